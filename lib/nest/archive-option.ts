@@ -30,7 +30,7 @@ export interface ArchiveSettings {
 
 export function readArchive(retention: OptionSection): ArchiveSettings | undefined {
   const given = retention.peek('archive');
-  const timeoutMs = retention.duration('archiveTimeout', DEFAULTS.retention.archiveTimeout, 100, '1h');
+  const timeoutMs = retention.duration('archiveTimeout', DEFAULTS.retention.archiveTimeout, '100ms', '1h');
   if (given === undefined) return undefined;
   if (typeof given !== 'function') {
     const isOff = given === false || given === null;

@@ -7,6 +7,7 @@ import {
   type Finding,
   type JobScheduler,
 } from 'nestjs-ratchet';
+import { registrationOf } from '../../lib/testing/contract/store/scene.js';
 import { DAY_MS, endedJobs } from '../support/ended-jobs.js';
 import { connectionOf, HandlerApps } from '../support/handler-app.js';
 import { until } from '../support/until.js';
@@ -132,6 +133,17 @@ describe('the option retention.archive', () => {
     expect(await store.jobs.retain(AGES)).toMatchObject({ idempotencyKeysDeleted: 0 });
     expect(await store.jobs.get(id)).toBeDefined();
     expect((await store.archive?.state())?.progress.failure).toBeUndefined();
+  });
+
+  it('keeps the expired jobs in the first round of retention, even if the node cannot start to archive yet', async () => {
+    const store = await apps.testStore.open();
+    const ids = await endedJobs(store, { daysAgo: 9 });
+    const other = await store.nodes.registerNode(registrationOf({ id: 'other' }));
+    await store.locks.tryLock('ratchet:archive', 60_000, other);
+    const { scheduler } = await apps.boot({}, { retention: { archive: () => undefined } });
+    await until(async () => (await store.archive?.state()) !== undefined);
+    await store.jobs.retain(AGES);
+    expect(await scheduler.count({ id: ids })).toBe(1);
   });
 
   it('stops after its current page when another node has taken over', async () => {
