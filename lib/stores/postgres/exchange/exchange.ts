@@ -6,7 +6,6 @@
  * (claim.ts), or records outcomes (settle.ts). Other callers may combine these parts in one statement.
  * docs/architecture.md lists the rules that the SQL must keep.
  */
-import { withReceiptFence } from '../insert/receipt-fence.js';
 import { performance } from 'node:perf_hooks';
 import type { BucketRef } from '../../../store/membership.js';
 import type {
@@ -20,6 +19,7 @@ import type { NewJob } from '../../../store/new-job.js';
 import type { Call } from '../connections/engine-connections.js';
 import { requireGeneration } from '../failover/generation.js';
 import { insertClaimed, insertClaimedChildren } from '../insert/insert-claimed.js';
+import { withReceiptFence } from '../insert/receipt-fence.js';
 import { insertRows, isLarge, parentParameters } from '../insert/insert-jobs.js';
 import { turnFields } from '../limits/stored-turns.js';
 import type { PostgresSession } from '../session.js';
@@ -74,7 +74,8 @@ export class HotPath {
       bucket.epoch,
       ...(fenced ? parentParameters(jobs) : []),
     ];
-    const [make, parameters] = withReceiptFence(jobs, plain, given);
+    const maySpool = jobs.some(({ mayBeSpooled }) => mayBeSpooled);
+    const [make, parameters] = maySpool ? withReceiptFence(jobs, plain, given) : [plain, given];
     const [row] = await session.engine.loops.claimAtOnce({ statement: session.statement(make), parameters });
     const claimed = decodeClaimedJobs(row?.['jobs'], bucket.lane);
     session.recentWrites.claimed(claimed);

@@ -74,10 +74,12 @@ export async function insertOne(
   const parameters = [encode(session, job), session.offsetMs, transaction ? performance.now() : SENT_AT];
   const { alone, inside, ifMarked } = job.debounce ? MERGE_OR_INSERT : INSERT;
   const woken = transaction ? undefined : await insertWithWakeup(session, job, insertAndWake, parameters);
+  const plain = transaction ? inside : alone;
+  const [make, values] = job.mayBeSpooled ? withReceiptFence([job], plain, parameters) : [plain, parameters];
   const [row] =
     woken ??
     (await (transaction?.mark === undefined
-      ? session.app(...withReceiptFence([job], transaction ? inside : alone, parameters), transaction)
+      ? session.app(make, values, transaction)
       : session.app(ifMarked, [...parameters, transaction.mark], transaction)));
   const result = row?.['result'] as string | null;
   if (result === 'ended') throw TransactionNotActiveError.ended();

@@ -14,7 +14,6 @@ export function withReceiptFence(
   make: MakeStatement,
   parameters: readonly unknown[],
 ): [MakeStatement, readonly unknown[]] {
-  if (!jobs.some((job) => job.mayBeSpooled)) return [make, parameters];
   const keys = jobs.filter((job) => job.mayBeSpooled).map(({ id }) => RECEIPT_PREFIX + id);
   const variant = variants.get(make) ?? fenced(make, parameters.length + 1);
   variants.set(make, variant);

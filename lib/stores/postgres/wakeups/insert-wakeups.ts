@@ -42,8 +42,10 @@ export async function insertWithWakeup(
 ): Promise<Row[] | undefined> {
   const wakeup = isDueAtOnce(job) ? session.wakeupOf?.(job) : undefined;
   if (!wakeup) return undefined;
+  const given = [...parameters, ...wakeup];
+  const [make, values] = job.mayBeSpooled ? withReceiptFence([job], statement, given) : [statement, given];
   try {
-    return await session.app(...withReceiptFence([job], statement, [...parameters, ...wakeup]));
+    return await session.app(make, values);
   } catch (error) {
     if (!(error instanceof StoreError && NOTIFY_ERRORS.has(error.sourceCode ?? ''))) throw error;
     session.wakeupOf = undefined;
