@@ -1,3 +1,5 @@
+import { once } from 'node:events';
+import { type AddressInfo, createServer } from 'node:net';
 import { describe, expect, it } from '@jest/globals';
 import { LISTEN_TIMING } from '../../../lib/cluster/coordinators/connection-health.js';
 import { ListenConnection } from '../../../lib/stores/postgres/wakeups/listen-connection.js';
@@ -94,6 +96,28 @@ describe('ListenConnection', () => {
     expect(clock.pending).toBe(0);
     expect(reasons).toHaveLength(1);
   });
+
+  it('closes without waiting for a timeout while it connects to a silent server', async () => {
+    const server = createServer((socket) => socket.on('error', () => undefined).resume());
+    await once(server.listen(0, '127.0.0.1'), 'listening');
+    const { port } = server.address() as AddressInfo;
+    const connection = new ListenConnection({
+      config: () => ({ host: '127.0.0.1', port, user: 'app' }),
+      applicationName: 'test',
+      channel: 'c',
+      // This clock stands still, so `close` resolves only if the attempt to connect ends.
+      clock: new FakeClock(),
+      timing: { ...LISTEN_TIMING, replyMs: 60_000 },
+      onPayload: () => undefined,
+      onUp: () => undefined,
+      onDown: () => undefined,
+    });
+    connection.start();
+    const [socket] = (await once(server, 'connection')) as [NodeJS.EventEmitter];
+    await once(socket, 'data');
+    await expect(connection.close()).resolves.toBeUndefined();
+    server.close();
+  }, 10_000);
 
   it('never connects when it was closed before it was started', async () => {
     const { connection, attempts } = refused();

@@ -178,8 +178,14 @@ export class ListenConnection {
     });
     if (this.#closed) throw new Error('closed');
     this.#client = client;
+    // After `end()`, pg never settles `connect()`. The timeout of that call would then keep the process alive.
+    const closed = new Promise<never>((_, reject) =>
+      client.on('end', () => {
+        if (this.#closed) reject(new Error('closed'));
+      }),
+    );
     try {
-      await guarded(client, timing.replyMs, client.connect());
+      await guarded(client, timing.replyMs, Promise.race([client.connect(), closed]));
       return client;
     } catch (error) {
       destroySocket(client);
