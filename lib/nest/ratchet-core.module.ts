@@ -103,7 +103,7 @@ function linkProviders(name: string): Provider[] {
     factoryProvider(
       AppBoot,
       [InstanceDirectory],
-      (directory) => new AppBoot(() => drainsInProgress(directory)),
+      (directory) => new AppBoot(() => drainsInProgress(directory), directory),
     ),
     {
       provide: JointShutdown,

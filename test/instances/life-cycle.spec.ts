@@ -1,4 +1,5 @@
 /** The boot, the outages and the shutdown of named instances, and their use in tests. */
+import { setImmediate } from 'node:timers/promises';
 import { afterAll, afterEach, beforeAll, describe, expect, it } from '@jest/globals';
 import { Inject, Injectable, Module, type ModuleMetadata } from '@nestjs/common';
 import { ModuleRef } from '@nestjs/core';
@@ -25,6 +26,7 @@ import { DefaultRetryPolicy } from '../../lib/jobs/retry-policy.js';
 import { memoryStore } from '../../lib/stores/memory/index.js';
 import { manualRatchet, RatchetTester, RatchetTestingModule } from '../../lib/testing/index.js';
 import { createTestDatabase, type TestDatabase } from '../support/database.js';
+import { FakeClock } from '../support/fake-clock.js';
 import { createTcpProxy } from '../support/tcp-proxy.js';
 import { until } from '../support/until.js';
 
@@ -88,6 +90,28 @@ describe('the boot of named instances', () => {
     ],
   ])('fails if %s', async (_, imports, message) => {
     await expect(boot({ imports: imports() })).rejects.toThrow(message);
+  });
+
+  it('warns about a missing app.init() only if the boot has not failed', async () => {
+    const warningsAfter = async (second: object) => {
+      const [clock, warnings] = [new FakeClock(), [] as unknown[]];
+      const imports = ['a', 'b'].map((name, index) =>
+        inMemory(name, { clock: { useValue: clock }, ...(index > 0 && second) }),
+      );
+      const logger = {
+        log: () => undefined,
+        error: () => undefined,
+        warn: (line: unknown) => warnings.push(line),
+      };
+      const builder = Test.createTestingModule({ imports }).setLogger(logger);
+      await builder.compile().catch(() => undefined);
+      clock.advance(10_000);
+      return warnings.filter((line) => String(line).includes('not initialized yet')).length;
+    };
+    const failLate = async () => await setImmediate().then(() => Promise.reject(new Error('broken')));
+
+    expect(await warningsAfter({})).toBe(2);
+    expect(await warningsAfter({ coordinator: { useFactory: failLate } })).toBe(0);
   });
 
   it('fails if the schedule of a job of a group names no instance', async () => {

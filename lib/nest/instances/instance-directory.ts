@@ -48,6 +48,8 @@ export class InstanceEntry implements InstanceIdentity {
 export class InstanceDirectory {
   /** The default instance comes first, and the others follow by name. So the order of imports does not matter. */
   readonly entries: readonly InstanceEntry[];
+  /** True from the moment when all instances have been created, until Nest starts to initialize the first one. */
+  awaitsInit = false;
   readonly #locations = new Map<string, string>();
   #cronAdopter: string | undefined;
 

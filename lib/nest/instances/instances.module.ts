@@ -54,5 +54,6 @@ async function createInstances(
 ): Promise<RatchetInstances> {
   refuseDependencyCycle(modules);
   await Promise.all(directory.entries.map(({ created }) => created));
+  directory.awaitsInit = true;
   return new RatchetInstances(directory);
 }

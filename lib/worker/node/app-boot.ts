@@ -21,12 +21,25 @@ export class AppBoot {
   #onOver: (() => void) | undefined;
   readonly #reminders: (() => void)[] = [];
 
-  /** @param drainsInProgress - Returns a promise for each instance of the app that is draining right now. */
-  constructor(readonly drainsInProgress: () => readonly Promise<void>[] = () => []) {}
+  /**
+   * @param drainsInProgress - Returns a promise for each instance of the app that is draining right now.
+   * @param app - The state that all instances of the app share.
+   */
+  constructor(
+    readonly drainsInProgress: () => readonly Promise<void>[] = () => [],
+    private readonly app = { awaitsInit: true },
+  ) {}
+
+  /** Nest calls this hook. If a hook of this instance fails, Nest never calls the hooks of the other instances. */
+  onModuleInit(): void {
+    this.app.awaitsInit = false;
+  }
 
   /** Schedules a warning for the case that the app is not initialized soon. `forgetReminders` cancels the warning. */
   expectInit(clock: Clock, events: EngineEvents, logger: LineLogger): void {
     const warn = (): void => {
+      // Another instance may have failed the boot, or may still wait for its database.
+      if (!this.app.awaitsInit) return;
       this.forgetReminders();
       logger.warn(
         'The app is not initialized yet, so this process can enqueue jobs but does not run any. ' +
