@@ -102,7 +102,7 @@ describe('ListenConnection', () => {
     await once(server.listen(0, '127.0.0.1'), 'listening');
     const { port } = server.address() as AddressInfo;
     const connection = new ListenConnection({
-      config: () => ({ host: '127.0.0.1', port, user: 'app' }),
+      config: () => Promise.resolve({ host: '127.0.0.1', port, user: 'app' }),
       applicationName: 'test',
       channel: 'c',
       // This clock stands still, so `close` resolves only if the attempt to connect ends.
