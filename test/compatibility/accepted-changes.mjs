@@ -20,6 +20,13 @@ export const ACCEPTED_CHANGES = [
       'New reasons of `explain`. Programs only read this type, and its comment says that releases add reasons.',
   },
   {
+    declaration: 'ReasonData',
+    was: 'not_found: object;',
+    now: 'not_found: object; spooled: { instance?: string; entryId?: string; since?: Date; error?: string; };',
+    reason:
+      'A new reason of `explain`. Programs only read this type, and its comment says that releases add reasons.',
+  },
+  {
     declaration: 'JobDecorator',
     was: 'Method extends JobHandler<Out, Result, Context>',
     now: 'Method extends (payload: Out, context: Context) => Result | Observed<Result>',
