@@ -55,10 +55,19 @@ export class LimitsMix {
     this.#options = options;
   }
 
-  /** For so long, and until all jobs have ended. */
+  /**
+   * Runs the load for `ms`, and then waits until all jobs have ended. On a busy machine, few jobs overlap, so the load
+   * continues for up to a minute until every limit has been reached.
+   */
   run(ms: number): Promise<{ findings: Finding[]; summary: Record<string, unknown> }> {
     return this.#during(
-      () => sleep(ms, undefined, { ref: false }),
+      async () => {
+        await sleep(ms, undefined, { ref: false });
+        const isBelowLimit = (): boolean =>
+          Object.values(judgeLimits(this.#seen(), this.#jobs).peaks).some(({ most, of }) => most < of);
+        const end = machineMs() + 60_000;
+        while (!this.#over && isBelowLimit() && machineMs() < end) await sleep(250);
+      },
       async () => {
         const end = machineMs() + STUCK_MS;
         while ((await this.#countLive()) > 0 && machineMs() < end) await sleep(100);
