@@ -35,7 +35,7 @@ interface Days {
 export interface ExpiredDays {
   /** The expired partitions of the history, oldest first. */
   readonly history: readonly Partition[];
-  /** Those partitions of `history` that have expired only because the history is too large. */
+  /** The partitions of `history` that expire early, because the history is too large. */
   readonly forSize: readonly Partition[];
   readonly execution: readonly Partition[];
 }
