@@ -74,6 +74,6 @@ it('600 spooled jobs run once each, although the mover is killed before it ackno
 }, 180_000);
 
 it('control: without receipts, a job of the killed mover runs twice', async () => {
-  const runs = await spoolAndKill(40, compileLibrary('spool-control', [NO_RECEIPTS]));
+  const runs = await spoolAndKill(JOBS, compileLibrary('spool-control', [NO_RECEIPTS]));
   expect(runs).toContain(2);
 }, 180_000);

@@ -16,6 +16,7 @@ import { memoryStore } from 'nestjs-ratchet/memory';
 import { postgresStore } from 'nestjs-ratchet/postgres';
 import { degradations, whyNotReady } from '../../lib/health/health-rules.js';
 import { StoreError } from '../../lib/store/store-fault.js';
+import { realTime } from '../../lib/support/timing/clock.js';
 import { connectionOf, type Options } from '../support/handler-app.js';
 import { PostgresApps } from '../support/postgres-apps.js';
 import { createTcpProxy, type TcpProxy } from '../support/tcp-proxy.js';
@@ -229,6 +230,18 @@ it('stays ready when put fails, and does not save a job twice if put stored the 
   probe.mockRestore();
   store = (entry) => scheduler.restore(entry).then(() => Promise.reject(new Error('no reply')));
   expect([await outcomeOf(scheduler.enqueue(Echo, 'b')), await scheduler.count()]).toEqual([true, 1]);
+});
+
+it('stops reporting a failed put after 30 seconds', async () => {
+  const { app, scheduler, jobs } = await bootInMemory('unavailable', () => Promise.reject(new Error('full')));
+  jest.spyOn(jobs, 'now').mockRejectedValue(new StoreError('unavailable', 'down', undefined));
+  expect(await outcomeOf(scheduler.enqueue(Echo, 'a'))).toBe('SPOOL_UNAVAILABLE');
+  const status = () => app.get(RatchetMonitor).snapshot().spool;
+  expect(status()).toEqual({ active: true, problem: expect.stringContaining('full') });
+  const later = jest.spyOn(realTime, 'monotonicMs').mockReturnValue(realTime.monotonicMs() + 30_001);
+  const laterStatus = status();
+  later.mockRestore();
+  expect(laterStatus).toEqual({ active: true });
 });
 
 it('stops retrying the insert of a buffered job that a drain has spooled', async () => {
