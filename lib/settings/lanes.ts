@@ -184,13 +184,21 @@ export function laneSettings(
  * Returns the lanes that this node serves. If `serveLanes` is set, these are exactly the listed lanes. Otherwise they
  * are the default lane, the configured lanes, and the lanes of all handlers, so a lane in a definition works without
  * configuration. A node without handlers serves no lane.
+ *
+ * @param halvedLane - A lane that gets only half of the node's slots, unless the `lanes` option lists it.
  */
-export function lanesOfNode(settings: Settings, handlerLanes: readonly string[]): readonly ServedLane[] {
+export function lanesOfNode(
+  settings: Settings,
+  handlerLanes: readonly string[],
+  halvedLane?: string,
+): readonly ServedLane[] {
   if (handlerLanes.length === 0) return [];
   const lanes = new Set(settings.serveLanes ?? ['default', ...settings.lanes.keys(), ...handlerLanes]);
   return [...lanes].map((lane) => {
     const given = laneSettings(settings, lane);
-    return { lane, ...given, planned: plannedBuckets(lane, given.buckets) };
+    const isHalved = lane === halvedLane && !settings.lanes.has(lane);
+    const concurrency = isHalved ? Math.max(1, Math.floor(given.concurrency / 2)) : given.concurrency;
+    return { lane, ...given, concurrency, planned: plannedBuckets(lane, given.buckets) };
   });
 }
 

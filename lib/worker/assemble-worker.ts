@@ -21,6 +21,7 @@ import type { LockStore } from '../store/lock-store.js';
 import type { NodeRef } from '../store/membership.js';
 import { unlessMissing } from '../store/missing-part.js';
 import type { ScheduleStore } from '../store/schedule-store.js';
+import { ENTRY_JOB_PREFIX } from '../store/spooled-job.js';
 import type { StoreConnection } from '../store/store.js';
 import type { EncryptionSource } from '../events/encryption-status.js';
 import type { LineLogger } from '../support/logging/line-logger.js';
@@ -105,7 +106,10 @@ function assembleNode(input: WorkerInput, logger: LineLogger): WorkerNode {
   const runsJobs = settings.worker === true;
   const ownHandlers = runsJobs ? handlers.all() : [];
   const annotated = runsJobs ? handlers.schedules() : [];
-  const lanes = lanesOfNode(settings, runsJobs ? handlers.lanes() : []);
+  // Entries of a spool wait in their slots during an outage, so they must leave slots for the other jobs of the spare.
+  const movers = ownHandlers.filter(({ definition }) => definition.name.startsWith(ENTRY_JOB_PREFIX));
+  const entryLane = movers.length < ownHandlers.length ? movers[0]?.definition.lane : undefined;
+  const lanes = lanesOfNode(settings, runsJobs ? handlers.lanes() : [], entryLane);
   const runnable = ownHandlers.map(({ definition: { name, version } }) => ({ name, version }));
   const faults = new FaultLog(clock, logger, events);
   const retries = new StoreRetries(clock, faults);

@@ -8,6 +8,7 @@ import { whyNotReady } from '../../lib/health/health-rules.js';
 import { THIS_PROCESS } from '../../lib/client/spool/process-origin.js';
 import { SpareEntries } from '../../lib/client/spool/spare-entries.js';
 import { StoreError } from '../../lib/store/store-fault.js';
+import { deferred } from '../support/engine-node.js';
 import { connectionOf, type Options } from '../support/handler-app.js';
 import { PostgresApps } from '../support/postgres-apps.js';
 import { createTcpProxy, type TcpProxy } from '../support/tcp-proxy.js';
@@ -132,6 +133,39 @@ it('leaves the entries of an app with another schema in a shared spare', async (
   const { spare } = await boot({ connection: undefined, store: memoryStore() }, store);
   const [entry] = (await spare.scheduler.find({ tag: id })).jobs;
   expect(await spare.scheduler.explain(entry!.id)).toMatchObject({ reason: 'no_handler' });
+});
+
+it('keeps slots free for the own jobs of the spare while entries wait for the database', async () => {
+  const Bill = defineJob('bill', { instance: 'spare' });
+  const { app, scheduler } = await apps.boot(
+    { bill: [Bill, () => 'billed'] },
+    { connection: undefined, store: memoryStore(), spool: { instance: 'spare' } },
+    { imports: [RatchetModule.forRoot({ name: 'spare', store: memoryStore(), concurrency: 4 })] },
+  );
+  const spare = app.get(RatchetInstances).get('spare');
+  const { jobs } = connectionOf(app);
+  jest.spyOn(jobs, 'insert').mockRejectedValue(new StoreError('unavailable', 'down', undefined));
+  const { promise: isBack, resolve: comeBack } = deferred();
+  const restoreNow = jobs.restore!.bind(jobs);
+  const restore = jest
+    .spyOn(jobs, 'restore')
+    .mockImplementation((given) => isBack.then(() => restoreNow(given)));
+  await Promise.all(Array.from({ length: 20 }, () => scheduler.enqueue(Echo, 'a')));
+  await until(() => restore.mock.calls.length >= 2);
+  expect(await (await spare.scheduler.enqueue(Bill)).result()).toBe('billed');
+  expect(restore).toHaveBeenCalledTimes(2);
+  comeBack();
+  await until(async () => (await scheduler.count()) === 20);
+});
+
+it('warns at boot if the spare keeps its jobs in memory, or does not serve the lane of the entries', async () => {
+  await apps.boot(
+    {},
+    { connection: undefined, store: memoryStore(), spool: { instance: 'spare' } },
+    { imports: [RatchetModule.forRoot({ name: 'spare', store: memoryStore(), serveLanes: ['default'] })] },
+  );
+  expect(apps.lines(/Spooled jobs are lost when this process ends/)).toHaveLength(1);
+  expect(apps.lines(/serveLanes of the instance "spare" lacks the lane "spool"/)).toHaveLength(1);
 });
 
 it('does not boot if the spool names an unknown instance or its own instance', async () => {
