@@ -13,9 +13,9 @@ it('starts no further restore while an earlier one still waits for a silent data
   const reply = deferred();
   const restore = jest.fn(() => reply.promise);
   const snooze = jest.fn();
-  const { invoke } = moverHandler(moverDefinition('default', 'ratchet', 'spare'), restore);
+  const mover = moverHandler(moverDefinition('default', 'ratchet', 'spare'), restore);
   const move = () =>
-    invoke({ entry: '' }, {
+    mover.invoke({ entry: '' }, {
       jobId: 'id',
       signal: new AbortController().signal,
       snooze,

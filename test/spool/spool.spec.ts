@@ -232,6 +232,44 @@ it('stays ready when put fails, and does not save a job twice if put stored the 
   expect([await outcomeOf(scheduler.enqueue(Echo, 'b')), await scheduler.count()]).toEqual([true, 1]);
 });
 
+it('writes a receipt for a job that the database takes after a failed put', async () => {
+  const entries: string[] = [];
+  const { scheduler, insert, jobs } = await bootInMemory('unavailable', (entry) =>
+    entries.push(entry) > 1 ? Promise.reject(new Error('no reply')) : Promise.resolve(),
+  );
+  jest.spyOn(jobs, 'now').mockRejectedValue(new StoreError('unavailable', 'down', undefined));
+  await scheduler.enqueue(Echo, 'starts the outage');
+  insert.mockRestore();
+  const { id, spooled } = await scheduler.enqueue(Echo, 'a');
+  expect([spooled, await jobs.restoredIds?.([id])]).toEqual([undefined, new Map([[id, id]])]);
+  expect(await scheduler.count()).toBe(1);
+});
+
+it('tries a database that answers probes but saves no jobs less and less often, and logs that once', async () => {
+  const { app, scheduler, insert } = await bootInMemory('unavailable');
+  const monotonicMs = realTime.monotonicMs.bind(realTime);
+  let aheadMs = 0;
+  jest.spyOn(realTime, 'monotonicMs').mockImplementation(() => monotonicMs() + aheadMs);
+  /** A signal cannot be spooled, so it sends a probe first. */
+  const isActiveAfter = async (ms: number) => {
+    aheadMs += ms;
+    await scheduler.signal(Go, 'probe', {});
+    return app.get(RatchetMonitor).snapshot().spool?.active;
+  };
+  await scheduler.enqueue(Echo, 'a');
+  expect(await isActiveAfter(0)).toBe(false);
+  for (const holdMs of [1_000, 2_000, 4_000, 8_000, 16_000, 16_000]) {
+    expect((await scheduler.enqueue(Echo, 'a')).spooled).toBe(true);
+    if (holdMs >= 8_000) expect(await isActiveAfter(holdMs / 2)).toBe(true);
+    expect(await isActiveAfter(holdMs >= 8_000 ? holdMs / 2 : holdMs)).toBe(false);
+  }
+  expect(apps.lines(/saved no job since its last outage/)).toHaveLength(1);
+  expect(apps.lines(/skip the spool/)).toHaveLength(1);
+  insert.mockRestore();
+  await scheduler.enqueue(Echo, 'a');
+  await until(() => apps.lines(/skip the spool/).length === 2);
+});
+
 it('stops reporting a failed put after 30 seconds', async () => {
   const { app, scheduler, jobs } = await bootInMemory('unavailable', () => Promise.reject(new Error('full')));
   jest.spyOn(jobs, 'now').mockRejectedValue(new StoreError('unavailable', 'down', undefined));

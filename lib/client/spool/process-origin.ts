@@ -1,6 +1,6 @@
 /**
  * Relates a process's `performance.now()` to the database's clock, so that a spooled job is dated like any other job,
- * whatever the process's wall clock says. `Spool` measures while the database is there, and `Restorer` at the move.
+ * whatever the process's wall clock says. `OutageWatch` measures while the database is there, and `Restorer` at the move.
  */
 import { randomUUID } from 'node:crypto';
 import { performance } from 'node:perf_hooks';

@@ -81,7 +81,7 @@ export class Restorer {
       earliestMs: origin.earliestMs - aheadMs,
       latestMs: origin.latestMs - aheadMs,
     });
-    // Asking for a feature notifies the nodes that reserved jobs are coming.
+    // `isActive` is called for its side effect, which notifies the nodes about jobs that need this feature.
     for (const { limits } of jobs)
       for (const feature of reservedFor(limits?.turns)) features?.isActive(feature as Feature);
     const inserted = requireAccepted(jobs, await store.jobs.restore(jobs));

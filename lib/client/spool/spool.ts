@@ -9,7 +9,6 @@ import { NotSpooledError, SpoolUnavailableError } from '../../errors/spool-error
 import type { EngineEvents } from '../../events/engine-events.js';
 import type { SpoolStatus } from '../../events/ratchet-monitor.js';
 import { currentJob } from '../../jobs/current-job.js';
-import { clockSkew } from '../../store/findings/finding.js';
 import type { JobRecords } from '../../store/job-records.js';
 import type { Inserted, NewJob } from '../../store/new-job.js';
 import { leavesTrace } from '../../store/spooled-job.js';
@@ -17,11 +16,11 @@ import { faultKindOf, isLockTimeout, isUnanswered } from '../../store/store-faul
 import { defined } from '../../support/collections/defined.js';
 import type { LineLogger } from '../../support/logging/line-logger.js';
 import { redactedMessage } from '../../support/logging/redact-error.js';
-import { Alarm, inOwnContext, inTime, realTime, within } from '../../support/timing/clock.js';
+import { inOwnContext, inTime, realTime, within } from '../../support/timing/clock.js';
 import { offeredToSpool } from '../intake/insert-retry.js';
 import { DrainQueue, type PutOutcome } from './drain-queue.js';
-import { guessOrigin, measureOrigin, type ProcessOrigin, refineOrigin, skewMsOf } from './process-origin.js';
-import { writeEntry } from './spool-entry.js';
+import { OutageWatch } from './outage-watch.js';
+import { datedJobs, writeEntry } from './spool-entry.js';
 
 export interface SpoolSettings {
   readonly put: (entry: string, ids: readonly string[]) => unknown;
@@ -32,15 +31,12 @@ export interface SpoolSettings {
 export interface SpoolParts {
   readonly instance: string;
   readonly settings: SpoolSettings;
-  readonly store: Pick<JobRecords, 'now' | 'restoredIds'>;
+  readonly store: Pick<JobRecords, 'now' | 'restore' | 'restoredIds'>;
   readonly cipher: EntryCipher;
   readonly events: EngineEvents;
   readonly logger: LineLogger;
 }
 
-const PROBE_GAP_MS = 500;
-/** While the database is there, a probe only keeps the measurement of its clock fresh. */
-const IDLE_PROBE_GAP_MS = 60_000;
 /** A failed `put` is reported for this time. Only another `put` could show that the spool still fails. */
 const PROBLEM_MS = 30_000;
 /** `explain` knows this many of the jobs that this process has spooled. */
@@ -49,31 +45,24 @@ const MAX_REMEMBERED_IDS = 10_000;
 const JOBS_PER_WAIT = 10_000;
 
 export class Spool {
-  readonly #probe = new Alarm(realTime, { background: true });
+  readonly #outage: OutageWatch;
   /** The buffered calls that are not saved yet. Each function starts the timeout of its call. */
   readonly #waitingForDrain = new Set<() => void>();
   readonly #drainQueue = new DrainQueue((calls) => this.#put(calls, true));
   readonly #spooled = new WeakSet<NewJob>();
   readonly #spooledIds = new Set<string>();
-  #origin: ProcessOrigin | undefined;
-  /** The origin that the entries carried while `#origin` was unknown. */
-  #guess: ProcessOrigin | undefined;
-  #checking: Promise<unknown> | undefined;
-  #isActive = false;
   #isDraining = false;
-  readonly #closing = new AbortController();
   #problem: string | undefined;
   #problemAtMs = 0;
 
-  constructor(private readonly parts: SpoolParts) {}
+  constructor(private readonly parts: SpoolParts) {
+    const { store, settings, logger } = parts;
+    this.#outage = new OutageWatch(store, settings.afterMs, logger, () => (this.#problem = undefined));
+  }
 
-  /** Measures the database's clock, which cannot be asked any more when it is needed. */
+  /** Reads the database's clock now, because an entry needs that reading during an outage. */
   async onModuleInit(): Promise<void> {
-    await within(
-      realTime,
-      this.parts.settings.afterMs,
-      inOwnContext(() => this.#sendProbe()),
-    );
+    await this.#outage.check();
   }
 
   hasSpooled(id: string): boolean {
@@ -98,18 +87,18 @@ export class Spool {
   }
 
   status(): SpoolStatus {
-    const isFailing = this.#isActive && realTime.monotonicMs() - this.#problemAtMs < PROBLEM_MS;
-    return defined({ active: this.#isActive, problem: isFailing ? this.#problem : undefined });
+    const isFailing = this.#outage.isAway && realTime.monotonicMs() - this.#problemAtMs < PROBLEM_MS;
+    return defined({ active: this.#outage.isAway, problem: isFailing ? this.#problem : undefined });
   }
 
   /** Returns the result of `insert`, or undefined if the jobs are in the spool. */
   async save<T>(jobs: readonly NewJob[], insert: () => Promise<T>): Promise<T | undefined> {
     const obstacle = whyNotSpoolable(jobs);
     if (obstacle !== undefined) return await this.withoutSpool(obstacle, insert);
-    if (jobs.length === 0 || this.#closing.signal.aborted) return await insert();
+    if (jobs.length === 0 || this.#outage.isClosed) return await insert();
     for (const job of jobs) Object.assign(job, { mayBeSpooled: true });
     const isTraceable = leavesTrace(jobs);
-    let wasOffered = this.#isActive;
+    let wasOffered = this.#outage.isAway;
     if (wasOffered) {
       if ((await this.#put([jobs], false)) === 'stored') return undefined;
       // The spool may have stored the entry anyway, and its move could not see a job that was inserted now.
@@ -123,7 +112,10 @@ export class Spool {
     }
     // Without the spool's help, the call waits for the database as it would without the option.
     try {
-      return await inserting;
+      const inserted = await inserting;
+      this.#outage.noteSaved();
+      if (wasOffered) await this.#writeReceipts(jobs);
+      return inserted;
     } catch (error) {
       if (wasOffered && faultKindOf(error) === 'bad_row' && (await this.#wasRestored(jobs))) return undefined;
       throw isCleanOutage(error) ? this.#unavailable(error) : error;
@@ -135,15 +127,8 @@ export class Spool {
    * timeout of a silent database, and is not rejected when the database has just come back.
    */
   async withoutSpool<T>(what: string, write: () => Promise<T>): Promise<T> {
-    if (this.#isActive && !currentJob()) {
-      this.#checking ??= within(
-        realTime,
-        this.parts.settings.afterMs,
-        inOwnContext(() => this.#sendProbe()),
-      ).finally(() => (this.#checking = undefined));
-      await this.#checking;
-      if (this.status().active) throw notSpooled(what);
-    }
+    if (this.#outage.isAway && !currentJob() && !(await this.#outage.check()) && this.status().active)
+      throw notSpooled(what);
     return await write().catch((error: unknown) => {
       throw explainNotSpooled(error, what);
     });
@@ -167,7 +152,7 @@ export class Spool {
       () => (isSaved = true),
       () => undefined,
     );
-    const isLost = this.#isDraining && (await this.#detectOutage(jobs, inserting, this.#isActive));
+    const isLost = this.#isDraining && (await this.#detectOutage(jobs, inserting, this.#outage.isAway));
     // No caller can repeat these jobs, so they are spooled even if their move could not find an earlier insert.
     const outcome = isLost ? await this.#drainQueue.add({ jobs, isSaved: () => isSaved }) : 'skipped';
     if (outcome === 'stored') return true;
@@ -186,8 +171,7 @@ export class Spool {
   }
 
   close(): void {
-    this.#closing.abort();
-    this.#probe.clear();
+    this.#outage.close();
   }
 
   /** True if the database is unreachable, or stays silent. Later calls then skip the database. */
@@ -204,49 +188,20 @@ export class Spool {
     const waitMs = skipsWait ? 0 : this.parts.settings.afterMs * (1 + jobs.length / JOBS_PER_WAIT);
     // After a blocked event loop, the timer fires before the reply is read.
     if (!(await within(realTime, waitMs, answered))) await setImmediate();
-    if (isLost && !this.#isActive) {
-      this.#isActive = true;
-      this.parts.logger.warn(
-        'The database is not available or has not replied in time, so new jobs go to the spool. They run after they have been restored.',
-      );
-      this.#planProbe();
-    }
+    if (isLost) this.#outage.noteLost();
     return isLost;
   }
 
-  #planProbe(): void {
-    if (this.#closing.signal.aborted) return;
-    const gapMs = this.#isActive || !this.#origin ? PROBE_GAP_MS : IDLE_PROBE_GAP_MS;
-    this.#probe.set(gapMs, () => void this.#sendProbe());
-  }
-
-  /** Never rejects. */
-  async #sendProbe(): Promise<void> {
-    const { settings, store, logger } = this.parts;
-    // A reply says nothing about an outage that began after the probe was sent.
-    const wasActive = this.#isActive;
-    const timedOut = (): Error => new Error('The probe got no reply.');
-    const timeoutMs = Math.max(settings.afterMs, 5_000);
-    const measuring = inTime(realTime, timeoutMs, measureOrigin(store), timedOut, this.#closing.signal);
-    const measured = await measuring.catch(() => undefined);
-    if (measured) this.#noteOrigin(measured);
-    if (measured && wasActive && this.#isActive) {
-      this.#isActive = false;
-      this.#problem = undefined;
-      logger.log('The database is available again, so new jobs skip the spool.');
-    }
-    this.#planProbe();
-  }
-
-  #noteOrigin(measured: ProcessOrigin): void {
-    this.#origin = refineOrigin(this.#origin, measured);
-    const [skew] = this.#guess ? clockSkew('This process', skewMsOf(this.#guess, measured)) : [];
-    this.#guess = undefined;
-    if (!skew) return;
-    this.parts.logger.warn(
-      `${skew.sentence} It also shifts the delays and signals of the jobs that this process has spooled since its ` +
-        `start, if another process restores those jobs from spool.put. ${skew.fix}`,
-    );
+  /**
+   * Writes the receipts for jobs that were inserted after a failed `put`, because that `put` may have stored its entry
+   * anyway. A restore finds the saved jobs, and then writes only their receipts. Never rejects.
+   */
+  async #writeReceipts(jobs: readonly NewJob[]): Promise<void> {
+    const { store, settings } = this.parts;
+    // If all jobs were duplicates, the restore would find none of them, and would insert a job whose key has just expired.
+    if (!store.restore || jobs.every(({ idempotencyKey }) => idempotencyKey)) return;
+    const dated = datedJobs(jobs, this.#outage.origin()).map((job) => ({ ...job, mayBeSpooled: undefined }));
+    await within(realTime, settings.afterMs, store.restore(dated));
   }
 
   /** True if a `put` that failed has stored its entry anyway, and the entry has been moved. */
@@ -269,7 +224,7 @@ export class Spool {
     const jobs = calls.flat();
     const { instance, settings, cipher, events, logger } = this.parts;
     for (const job of jobs) offeredToSpool.add(job);
-    const origin = this.#origin ?? (this.#guess = guessOrigin());
+    const origin = this.#outage.origin();
     const ids = jobs.map(({ id }) => id);
     const numbered =
       calls.length > 1 ? calls.flatMap((call, index) => call.map((job) => ({ ...job, call: index }))) : jobs;
