@@ -38,8 +38,8 @@ export class ModuleImportedTwiceError extends RatchetError {
     const how = instance === 'default' ? 'without a name' : `with the name "${instance}"`;
     super(
       `MODULE_IMPORTED_TWICE: RatchetModule.forRoot was called ${count} times ${how}, so that instance would run ` +
-        `${count} times in this application. Call forRoot only once, in the root module. Other modules can inject ` +
-        'JobScheduler without importing anything. If several modules must import Ratchet, share the object that ' +
+        `${count} times in this application. Call forRoot only once for each name, in the root module. Other modules ` +
+        'can inject JobScheduler without importing anything. If several modules must import Ratchet, share the object that ' +
         'forRoot returned. To use several databases, give each call its own name. With forRootAsync, pass the name ' +
         'next to useFactory.',
     );

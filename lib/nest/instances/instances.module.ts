@@ -1,6 +1,6 @@
 /**
  * Defines the module that exists once in an app, however many instances the app has. The module of every instance
- * imports it. It provides `RatchetInstances`, and tells all instances when the app's boot has ended.
+ * imports it. It provides `RatchetInstances`, and notifies all instances when the app's boot has ended.
  */
 import { Inject, Module, type OnApplicationBootstrap, type OnModuleDestroy } from '@nestjs/common';
 import { ModulesContainer } from '@nestjs/core';
