@@ -91,6 +91,16 @@ describe('createJobContext', () => {
     await expect(ctx.sleep('outer', 1)).rejects.toThrow('cannot be used twice');
   });
 
+  it('rejects a child of the default instance if its parent belongs to a named instance', async () => {
+    const Charge = defineJob('charge', { instance: 'billing' });
+    const ctx = createJobContext(Charge);
+    await expect(ctx.enqueue(defineJob('mail'))).rejects.toThrow(
+      /WRONG_INSTANCE.*"mail".*"charge".*"billing"/,
+    );
+    await ctx.enqueue(Charge);
+    expect(ctx.recorded.children).toMatchObject([{ name: 'charge' }]);
+  });
+
   it('runs steps with a round trip through JSON, skips supplied steps, and returns from sleeps', async () => {
     const ctx = createJobContext({ jobId: 'j', steps: { paid: { id: 7 }, newer: false } });
     expect(await ctx.step('date', () => ({ at: new Date(0) }))).toEqual({ at: '1970-01-01T00:00:00.000Z' });

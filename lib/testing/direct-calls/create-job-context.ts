@@ -8,6 +8,7 @@ import { uuidv7 } from 'uuidv7';
 import { JobMaker } from '../../client/job-maker.js';
 import { InvalidOptionError } from '../../errors/boot-errors.js';
 import { type AbortKind, InvalidSnoozeError, RatchetAbort } from '../../errors/execution-errors.js';
+import { WrongInstanceError } from '../../errors/instance-error.js';
 import { LimitNotFoundError } from '../../errors/limit-errors.js';
 import { InvalidStepError } from '../../errors/step-errors.js';
 import { wrongValue } from '../../errors/wording.js';
@@ -304,6 +305,18 @@ class DirectContext extends JobContext implements TestJobContext {
     definition: JobDefinition,
     ...[payload, options = {}]: unknown[]
   ): Promise<JobHandle<Result>> {
+    // Other mismatches may be valid, because this context does not know which instances belong to which group.
+    if (
+      this.instance !== 'default' &&
+      (definition as Partial<JobDefinition> | undefined)?.name &&
+      !definition.instance
+    ) {
+      throw new WrongInstanceError(
+        `The job "${definition.name}" belongs to the default instance, but its parent "${this.name}" belongs to ` +
+          `"${this.instance}". A child stays on the instance of its parent. Give both the same option instance, or ` +
+          'enqueue the job with the JobScheduler of the default instance.',
+      );
+    }
     const step = this.#steps.current();
     const {
       id,
