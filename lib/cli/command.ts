@@ -44,6 +44,8 @@ export interface Lookup {
   /** True if no two instances can have the same id. */
   readonly isUnique: boolean;
   readonly isIn: (app: App) => Promise<boolean>;
+  /** Finds an instance that knows about the id, if no instance has it. */
+  readonly isKnownTo?: (app: App) => Promise<boolean>;
 }
 
 export interface CommandContext {

@@ -133,19 +133,22 @@ async function findAndRun(
   command: Command,
   call: CommandContext,
   instances: readonly Instance[],
-  { thing, id, isUnique, isIn }: Lookup,
+  { thing, id, isUnique, isIn, isKnownTo }: Lookup,
 ): Promise<CommandResult> {
   const answers = await Promise.all(
     instances.map(async (instance) => {
       try {
         const app = await instance.session.app(ACTION_APP_OPTIONS);
-        return { ...instance, isFound: await isIn(app), failure: undefined, isIdInvalid: false };
+        const isFound = await isIn(app);
+        const isKnown = isFound || (await isKnownTo?.(app));
+        return { ...instance, isFound, isKnown, failure: undefined, isIdInvalid: false };
       } catch (error) {
         const failure = failureOf(error);
         // A `Failure` is about the instance's configuration. Any other usage error is about the id.
         return {
           ...instance,
           isFound: false,
+          isKnown: false,
           failure,
           isIdInvalid: failure.exit === 'usage' && failure !== error,
         };
@@ -159,7 +162,7 @@ async function findAndRun(
   const problems = answers.flatMap(({ name, failure }) =>
     section(`${instanceTitle(name)} could not be searched`, failure?.lines),
   );
-  const [first, second] = found;
+  const [first = answers.find(({ isKnown }) => isKnown), second] = found;
   if (second)
     throw new Failure(
       'usage',

@@ -379,7 +379,8 @@ export class JobScheduler {
    * for (const { severity, sentence, fix } of await scheduler.diagnose()) console.log(severity, sentence, fix);
    */
   diagnose(): Promise<readonly Finding[]> {
-    return diagnose(this.#parts.reasons, this.#parts.encryption?.status(), this.#parts.spoolReasons);
+    const { reasons, store, encryption, spoolReasons } = this.#parts;
+    return diagnose(reasons, store, encryption?.status(), spoolReasons);
   }
 
   /**

@@ -116,7 +116,10 @@ export class InstanceRouter {
       return parsed as ReadAnswers[Route];
     };
     const figures = async (): Promise<Partial<InstanceSummary>> => {
-      if (id !== null) return { hasJob: Boolean((await read('job', `?id=${encodeURIComponent(id)}`)).job) };
+      if (id !== null) {
+        const { job, explanation } = await read('job', `?id=${encodeURIComponent(id)}`);
+        return { hasJob: Boolean(job) || explanation.reason === 'spooled' };
+      }
       const [{ backlog }, findings] = await Promise.all([read('lanes'), read('findings')]);
       const sum = (field: 'due' | 'waiting' | 'delayed') =>
         backlog.reduce((total, row) => total + row[field], 0);

@@ -40,7 +40,10 @@ export function Job({ query: { id } }: ViewProps) {
             <JobPage job={job} {...story} />
           ) : (
             <Card>
-              <Empty icon="list" title="Job not found">
+              <Empty
+                icon="list"
+                title={story.explanation.reason === 'spooled' ? 'Job in the spool' : 'Job not found'}
+              >
                 {story.explanation.sentence}
               </Empty>
             </Card>

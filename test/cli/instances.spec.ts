@@ -204,3 +204,50 @@ describe('the command line with several instances', () => {
     });
   });
 });
+
+it('explains a spooled job while its own database is down, in the command line and in the dashboard', async () => {
+  const proxy = await createTcpProxy(main.url);
+  await proxy.close();
+  const app = await apps.boot({
+    imports: [
+      RatchetModule.forRoot({ name: 'billing', connection: billing.url, worker: false }),
+      RatchetModule.forRoot({
+        connection: proxy.url,
+        worker: false,
+        startup: { onDatabaseDown: 'continue' },
+        spool: { instance: 'billing' },
+      }),
+    ],
+  });
+  const [scheduler, Mail] = [app.get(JobScheduler), defineJob<number>('mail')];
+  const single = await scheduler.enqueue(Mail, 1);
+  const [, second] = await scheduler.enqueueMany(Mail, [{ payload: 2 }, { payload: 3 }]);
+  await apps.closeAll();
+  for (const { id } of [single, second!]) {
+    expect(await json(`explain ${id}`, withDown)).toMatchObject({
+      code: 0,
+      instance: 'billing',
+      reason: 'spooled',
+      entryId: expect.any(String),
+    });
+  }
+  expect(await ratchet(`cancel ${single.id}`)).toMatchObject({
+    code: 4,
+    err: saying('No instance has the job'),
+  });
+
+  const stop = new AbortController();
+  let url = '';
+  const serving = cli(main.url, `dashboard --config ${both}`, {
+    out: (text) => (url = text.trim()),
+    interruption: () => stop.signal,
+  });
+  try {
+    await until(() => url !== '');
+    const found = await fetch(new URL(`api/instances?id=${single.id}`, url));
+    expect(await found.json()).toMatchObject([{ hasJob: false }, { hasJob: true }]);
+  } finally {
+    stop.abort();
+    await serving;
+  }
+});

@@ -7,6 +7,9 @@ import { type TestDatabase } from '../support/database.js';
 import { createMigratedDatabase } from '../support/migrated-database.js';
 import { createStore, transactionOf } from '../support/store.js';
 
+/** Counting jobs would read a whole backlog, so only the spare of a spool may do it. */
+const NO_COUNTS = { count: () => Promise.reject(new Error('diagnose has counted jobs.')) };
+
 /** A store whose reads of rows are counted. */
 async function countingStore(database: TestDatabase) {
   const inside = transactionOf(await database.connect());
@@ -42,7 +45,7 @@ it('explain and diagnose read a bounded number of job rows, with and without pla
       const explained = await readSoFar();
       expect(explained).toBeGreaterThan(start);
       expect(explained - start).toBeLessThan(1_100);
-      expect((await diagnose(store))[0]).toMatchObject({ code: 'no_node', severity: 'critical' });
+      expect((await diagnose(store, NO_COUNTS))[0]).toMatchObject({ code: 'no_node', severity: 'critical' });
       expect((await readSoFar()) - explained).toBeLessThan(5_100);
     }
   } finally {
@@ -76,7 +79,9 @@ it('explain and diagnose find a cycle through two large batches by reading a bou
       expect(await explain(store, first!.parent)).toMatchObject({ cycle: { length: 4 } });
       const explained = await readSoFar();
       expect(explained - start).toBeLessThan(2_000);
-      expect((await diagnose(store)).filter(({ code }) => code === 'line_blocked')).toHaveLength(1);
+      expect((await diagnose(store, NO_COUNTS)).filter(({ code }) => code === 'line_blocked')).toHaveLength(
+        1,
+      );
       expect((await readSoFar()) - explained).toBeLessThan(6_000);
     }
   } finally {

@@ -158,6 +158,25 @@ it('keeps slots free for the own jobs of the spare while entries wait for the da
   await until(async () => (await scheduler.count()) === 20);
 });
 
+it('reports an entry in the diagnosis of the spare while that entry is being moved', async () => {
+  const { app, scheduler } = await apps.boot(
+    {},
+    { connection: undefined, store: memoryStore(), spool: { instance: 'spare' } },
+    { imports: [RatchetModule.forRoot({ name: 'spare', connection: apps.database.url })] },
+  );
+  const { jobs } = connectionOf(app);
+  jest.spyOn(jobs, 'insert').mockRejectedValue(new StoreError('unavailable', 'down', undefined));
+  const reply = deferred<[]>();
+  const restore = jest.spyOn(jobs, 'restore').mockReturnValueOnce(reply.promise);
+  await scheduler.enqueue(Echo, 'a');
+  await until(() => restore.mock.calls.length > 0);
+  const findings = await app.get(RatchetInstances).get('spare').scheduler.diagnose();
+  reply.resolve([]);
+  expect(findings).toContainEqual(
+    expect.objectContaining({ code: 'spool_waiting', data: { main: 'default', count: 1 } }),
+  );
+});
+
 it('warns at boot if the spare keeps its jobs in memory, or does not serve the lane of the entries', async () => {
   await apps.boot(
     {},

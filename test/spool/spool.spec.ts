@@ -145,12 +145,16 @@ describe.each(['PostgreSQL', 'memory'])('the spool on the store %s', (name) => {
   it('returns the result of the earlier job if the idempotency key was taken', async () => {
     const { entries, scheduler, fail } = await bootFailing();
     const options = { idempotencyKey: 'key' };
-    await scheduler.enqueueMany(Echo, [{ payload: 'first', options }, { payload: 'other' }]);
+    const [first] = await scheduler.enqueueMany(Echo, [{ payload: 'first', options }, { payload: 'other' }]);
     fail();
     const handles = await scheduler.enqueueMany(Echo, [{ payload: 'second', options }, { payload: 'b' }]);
     const results = Promise.all(handles.map((handle) => handle.result({ timeout: '20s' })));
     await scheduler.restore(entries[0]!);
     expect(await results).toEqual(['first', 'b']);
+    expect(await scheduler.explain(handles[0]!.id)).toMatchObject({
+      reason: 'not_found',
+      sentence: expect.stringContaining(`the job ${first!.id} has the same idempotency key`),
+    });
   });
 });
 

@@ -36,6 +36,7 @@ import type {
   RecurringSchedulePage,
 } from '../../client/schedules/schedule-info.js';
 import type { ListSchedulesOptions, OccurrencesOptions } from '../../client/schedules/schedule-types.js';
+import { explainHeldJob } from '../../client/spool/spool-reasons.js';
 import type { SearchPage } from '../statistics/ratchet-statistics.js';
 import type { ActionLog, LoggedAction } from '../../store/action-log.js';
 import type { JobLogLine } from '../../store/job-logs.js';
@@ -204,7 +205,8 @@ export class Operator {
 
   async job(id: string, maxSteps = DEFAULT_MAX_STEPS): Promise<JobDetails> {
     const { scheduler } = this.#parts;
-    const [job, explanation] = await Promise.all([scheduler.get(id), scheduler.explain(id)]);
+    const [job, own] = await Promise.all([scheduler.get(id), scheduler.explain(id)]);
+    const explanation = (own.reason === 'not_found' ? await explainHeldJob(scheduler, id) : undefined) ?? own;
     const [executions, logs, records] = job
       ? await Promise.all([
           scheduler.executions(id, { last: MAX_EXECUTIONS }),

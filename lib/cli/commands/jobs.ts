@@ -10,7 +10,9 @@ import { Operator } from '../../admin/operator/operator.js';
 import { dueTime } from '../../admin/operator/step-words.js';
 import { readPage } from '../../client/job-arguments.js';
 import type { JobInfo } from '../../client/job-info.js';
+import { JobScheduler } from '../../client/job-scheduler.js';
 import { RatchetBuckets } from '../../client/ratchet-buckets.js';
+import { explainHeldJob } from '../../client/spool/spool-reasons.js';
 import type { SearchPage } from '../../admin/statistics/ratchet-statistics.js';
 import { realTime } from '../../support/timing/clock.js';
 import type { CommandResult, CommandContext, Command } from '../command.js';
@@ -110,7 +112,11 @@ export const explain: Command = {
   summary: 'Explain why a job has its current status',
   usages: [['ID', "show the reason and what to do, then the job's details, steps, executions and log"]],
   maxWords: 1,
-  lookup: (call) => lookupOf('job', readIdArgument(call, 'job')),
+  lookup(call) {
+    const id = readIdArgument(call, 'job');
+    const isKnownTo = async (app: App) => (await explainHeldJob(app.get(JobScheduler), id)) !== undefined;
+    return { ...lookupOf('job', id), isKnownTo };
+  },
   async run(call) {
     const { session } = call;
     const id = readIdArgument(call, 'job');
@@ -148,7 +154,7 @@ export const explain: Command = {
         section('Log', log),
       ),
       hints: timeline.earlierSteps > 0 ? [`To see more steps, run: ${session.suggest('steps', id)}`] : [],
-      exit: job ? 'done' : 'refused',
+      exit: job || explanation.reason === 'spooled' ? 'done' : 'refused',
     };
   },
 };

@@ -7,11 +7,12 @@ import { describeError } from '../../errors/describe-error.js';
 import { counted } from '../../errors/wording.js';
 import type { EncryptionStatus } from '../../events/encryption-status.js';
 import { isUuid } from '../../support/input/values.js';
+import type { JobRecords } from '../../store/job-records.js';
 import type { Examination, ReasonStore } from '../../store/reason-store.js';
 import { isLockTimeout, isUnanswered } from '../../store/store-fault.js';
 import { type Explanation, type Finding, type FindingDraft, FINDING_CODES } from './explanation.js';
 import { keyFindings } from './encryption-reasons.js';
-import { withSpoolEntry } from './entry-reasons.js';
+import { entryBacklog, withSpoolEntry } from './entry-reasons.js';
 import { withExpiry } from './expiry-reasons.js';
 import { jobFindings } from './job-findings.js';
 import { nodeFindings } from './node-findings.js';
@@ -61,6 +62,7 @@ export async function explain(
  */
 export async function diagnose(
   { examination }: ReasonStore,
+  jobs: Pick<JobRecords, 'count'>,
   encryption?: EncryptionStatus,
   spool?: SpoolSource | null,
 ): Promise<readonly Finding[]> {
@@ -86,7 +88,10 @@ export async function diagnose(
   await check('server', () => examination.server());
   if (hasTables) {
     await check('nodes', () => examination.nodes().then(nodeFindings));
-    await check('jobs', () => examination.jobs().then(jobFindings));
+    await check('jobs', async () => {
+      const facts = await examination.jobs();
+      return [...jobFindings(facts), ...(await entryBacklog(facts.cluster, jobs))];
+    });
   }
   return sortBySeverity([...findings, ...own]).map(withMend);
 }

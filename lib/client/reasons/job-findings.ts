@@ -6,7 +6,7 @@ import { counted } from '../../errors/wording.js';
 import { type ClusterFacts, type JobsFacts, NO_SLOT_MS, type WaitingJobs } from '../../store/reason-store.js';
 import type { BacklogView } from '../../store/statistics-store.js';
 import { cycleFindings } from './cycle-reasons.js';
-import { entryBacklog } from './entry-reasons.js';
+import { mainInstanceOf } from './entry-reasons.js';
 import type { FindingDraft } from './explanation.js';
 import { limitFindings } from './limit-reasons.js';
 import { asPositional, command, START_A_WORKER } from '../../store/findings/fixes.js';
@@ -86,9 +86,9 @@ function* waitingFindings({ waiting, backlog, cluster, now }: JobsFacts): Iterab
   const oldest = new Map<string, WaitingJobs>();
   for (const jobs of waiting) {
     const obstacle = obstacleTo(jobs, cluster, now);
-    const entries = obstacle ? undefined : entryBacklog(jobs);
-    if (entries) yield entries;
-    else if (!obstacle) {
+    if (!obstacle) {
+      // Entries of a spool wait for another database, so they are not a backlog of this instance.
+      if (mainInstanceOf(jobs.name) !== undefined) continue;
       // It is normal for jobs to queue up behind a limit. Such jobs count as a backlog only if the limit would let them
       // start, but no worker has a free slot.
       const isBacklog = !jobs.limited || (jobs.cause === 'claim' && lacksSlot(jobs, cluster));

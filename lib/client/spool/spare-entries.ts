@@ -57,12 +57,12 @@ export class SpareEntries {
   async find(id: string): Promise<JobView | undefined> {
     const { jobs } = await this.parts();
     const query = { names: [this.definition.name], statuses: [...LIVE_STATUSES, 'failed'] } as const;
-    for (const tag of [id, timeTagOf(id)]) {
+    for (const tag of entryTagsOf(id)) {
       let page: FoundJobs | undefined;
       do {
         const before = page?.jobs.at(-1)?.id;
         page = await jobs.find({ ...query, tags: [tag] }, defined({ before, limit: 10 }));
-        const found = page.jobs.find((job) => payloadOf(job).ids?.includes(id));
+        const found = page.jobs.find((job) => holdsJob(job, id));
         if (found) return found;
       } while (page.more);
     }
@@ -98,11 +98,20 @@ export class SpareEntries {
   }
 }
 
+/** Returns the tags that the entry of a spooled job can have. */
+export function entryTagsOf(id: string): readonly string[] {
+  return [id, timeTagOf(id)];
+}
+
+export function holdsJob(entry: { readonly payload?: unknown }, id: string): boolean {
+  return payloadOf(entry).ids?.includes(id) ?? false;
+}
+
 /** The ids of one call share a few timestamps, so a large entry needs only a few of these tags instead of one for each job. */
 function timeTagOf(id: string): string {
   return id.slice(0, '01234567-890'.length);
 }
 
-function payloadOf({ payload }: JobView): Partial<EntryPayload> {
+function payloadOf({ payload }: { readonly payload?: unknown }): Partial<EntryPayload> {
   return payload ?? {};
 }

@@ -1,19 +1,23 @@
 /**
- * Adds the spool to `explain` and `diagnose` of an app with the option `spool`. `JobScheduler` calls this class. It must
- * answer while the database is away, and a spare that is away must not hide what the database says.
+ * Adds the spool to `explain` and `diagnose` of an app with the option `spool`. `JobScheduler` and `Operator` call this
+ * file. It must answer while the database is away, and a spare that is away must not hide what the database says.
  */
 import { describeError } from '../../errors/describe-error.js';
 import { counted } from '../../errors/wording.js';
 import type { SpoolStatus } from '../../events/ratchet-monitor.js';
+import type { JobFilter } from '../../jobs/job-filter.js';
+import { LIVE_STATUSES } from '../../jobs/job-status.js';
 import { firstLine, quoted } from '../../store/findings/words.js';
 import type { JobView } from '../../store/job-control.js';
 import type { JobRecords } from '../../store/job-records.js';
+import { ENTRY_JOB_PREFIX } from '../../store/spooled-job.js';
 import { defined } from '../../support/collections/defined.js';
 import { isUuid } from '../../support/input/values.js';
 import { inTime, realTime, within } from '../../support/timing/clock.js';
+import type { JobInfo } from '../job-info.js';
 import { withMend } from '../reasons/examiner.js';
 import type { Because, Explanation, FindingDraft } from '../reasons/explanation.js';
-import type { SpareEntries } from './spare-entries.js';
+import { entryTagsOf, holdsJob, type SpareEntries } from './spare-entries.js';
 import type { Spool, SpoolSettings } from './spool.js';
 
 export interface SpoolReasonParts {
@@ -62,12 +66,13 @@ export class SpoolReasons {
 
   async #lookUp(id: string, isDatabaseUp: boolean): Promise<Because | undefined> {
     const { spool, spare, store } = this.parts;
+    const ownerId = isDatabaseUp ? (await store.restoredIds?.([id]))?.get(id) : undefined;
+    if (ownerId !== undefined) return ownerId === id ? undefined : asDuplicateOf(ownerId);
     if (spare) {
       const entry = await spare.find(id);
       return entry && inSpare(spare.instance, entry);
     }
-    if (!spool.hasSpooled(id) || (isDatabaseUp && (await store.restoredIds?.([id]))?.has(id)))
-      return undefined;
+    if (!spool.hasSpooled(id)) return undefined;
     return {
       reason: 'spooled',
       sentence: isDatabaseUp
@@ -83,15 +88,57 @@ export class SpoolReasons {
   }
 }
 
-function inSpare(instance: string, { id: entryId, status, createdAt, error }: JobView): Because {
-  const data = { reason: 'spooled', instance, entryId, since: createdAt } as const;
-  const entry = `the job ${entryId} of the instance ${quoted(instance)}`;
+/**
+ * Explains a job of another instance whose entry waits in this instance. `Operator` calls this, because the command line
+ * does not know which instance is the spool of which.
+ */
+export async function explainHeldJob(
+  scheduler: { findAll(filter: JobFilter): AsyncIterable<HeldEntry> },
+  id: string,
+): Promise<Explanation | undefined> {
+  if (!isUuid(id)) return undefined;
+  const wanted = id.toLowerCase();
+  for (const tag of entryTagsOf(wanted)) {
+    for await (const job of scheduler.findAll({ tag, status: [...LIVE_STATUSES, 'failed'] })) {
+      // The tag is one of the app's own, and may be on any number of jobs.
+      if (!job.name.startsWith(ENTRY_JOB_PREFIX)) break;
+      // Without the key, the ids in an encrypted payload cannot be read. The tag of a single job is proof enough.
+      if (tag === wanted || holdsJob(job, wanted))
+        return { id: wanted, ...withMend(inSpare(undefined, job)) };
+    }
+  }
+  return undefined;
+}
+
+type HeldEntry = Pick<JobInfo, 'id' | 'name' | 'payload' | 'status' | 'createdAt' | 'error'>;
+
+function asDuplicateOf(ownerId: string): Because {
+  return {
+    reason: 'not_found',
+    sentence: `The job was spooled. It was not created at the move, because the job ${ownerId} has the same idempotency key.`,
+    fix: `Explain the job ${ownerId} instead.`,
+  };
+}
+
+/** @param instance - Undefined if the entry is in the instance that was asked. */
+function inSpare(
+  instance: string | undefined,
+  {
+    id: entryId,
+    status,
+    createdAt,
+    error,
+  }: Pick<HeldEntry | JobView, 'id' | 'status' | 'createdAt' | 'error'>,
+): Because {
+  const data = { reason: 'spooled', ...defined({ instance }), entryId, since: createdAt } as const;
+  const place = instance === undefined ? 'this instance' : `the instance ${quoted(instance)}`;
+  const entry = `the job ${entryId} of ${place}`;
   if (status === 'failed') {
     const sentence = `${WAITING} Its move has failed permanently (${firstLine(error ?? 'no error is stored')}).`;
     return { ...data, ...defined({ error }), sentence, fix: `Fix the cause, and then redrive ${entry}.` };
   }
-  const fix = `Bring the database back. If it is up, explain ${entry}, which moves this job.`;
-  return { ...data, sentence: `${WAITING} It waits in the instance ${quoted(instance)}.`, fix };
+  const fix = `Bring the database back. If this job stays in the spool, explain ${entry}, which moves this job.`;
+  return { ...data, sentence: `${WAITING} It waits in ${place}.`, fix };
 }
 
 function* activeFindings(status: SpoolStatus): Iterable<FindingDraft> {
