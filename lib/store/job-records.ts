@@ -49,7 +49,8 @@ export interface JobRecords<Tx = unknown> {
 
   /**
    * Inserts jobs from the spool like `insert`, and commits a receipt for each job with them, which lasts 30 days. A job
-   * that has a receipt, or was saved earlier, is not inserted and is reported as `existing`. Needed for the spool.
+   * that has a receipt, or was saved earlier, is not inserted and is reported as `existing`. An idempotency key
+   * counts from `acceptedAt`, whatever the order of the restores. Needed for the spool.
    */
   restore?(jobs: readonly SpooledJob[]): Promise<readonly Inserted[]>;
   /** Maps each id that has a receipt to its job, which is an earlier job if the idempotency key was taken. */

@@ -95,7 +95,7 @@ export class Spool {
   async save<T>(jobs: readonly NewJob[], insert: () => Promise<T>): Promise<T | undefined> {
     const obstacle = whyNotSpoolable(jobs);
     if (obstacle !== undefined) return await this.withoutSpool(obstacle, insert);
-    if (jobs.length === 0 || this.#outage.isClosed) return await insert();
+    if (this.#outage.isClosed) return await insert();
     for (const job of jobs) Object.assign(job, { mayBeSpooled: true });
     const isTraceable = leavesTrace(jobs);
     let wasOffered = this.#outage.isAway;
@@ -198,8 +198,7 @@ export class Spool {
    */
   async #writeReceipts(jobs: readonly NewJob[]): Promise<void> {
     const { store, settings } = this.parts;
-    // If all jobs were duplicates, the restore would find none of them, and would insert a job whose key has just expired.
-    if (!store.restore || jobs.every(({ idempotencyKey }) => idempotencyKey)) return;
+    if (!store.restore) return;
     const dated = datedJobs(jobs, this.#outage.origin()).map((job) => ({ ...job, mayBeSpooled: undefined }));
     await within(realTime, settings.afterMs, store.restore(dated));
   }
@@ -232,7 +231,7 @@ export class Spool {
       await settings.put(await writeEntry({ instance, jobs: numbered, origin, isInDoubt }, cipher), ids);
     let timeout: Error | undefined;
     const timedOut = (): Error =>
-      (timeout = new Error(`spool.put did not finish within ${settings.timeoutMs} ms.`));
+      (timeout = new Error(`The entry was not stored within spool.timeout (${settings.timeoutMs} ms).`));
     try {
       await inOwnContext(() => inTime(realTime, settings.timeoutMs, put(), timedOut));
     } catch (error) {

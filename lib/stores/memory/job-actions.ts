@@ -9,6 +9,7 @@ import type { ControlAction, ControlledJob } from '../../store/job-control.js';
 import { allOrNothing, type Inserted, type NewJob } from '../../store/new-job.js';
 import { afterAction } from '../../store/rules/actions.js';
 import { afterReplacement, checkKeys } from '../../store/rules/keys.js';
+import { planKeys } from '../../store/rules/spooled-keys.js';
 import { RECEIPT_MS, RECEIPT_PREFIX, type SpooledJob } from '../../store/spooled-job.js';
 import { StoreError } from '../../store/store-fault.js';
 import type { MemoryJob } from './memory-job.js';
@@ -81,12 +82,20 @@ export function restoreJobs(data: MemoryData, given: readonly SpooledJob[], now:
   };
   const originMs = now.getTime() - performance.now();
   const savedCalls = new Set(given.filter(isSaved).map(({ call }) => call));
-  const sent = given.filter(({ call }) => !savedCalls.has(call));
+  const unsaved = given.filter(({ call }) => !savedCalls.has(call));
+  const { owners, freed, written } = planKeys(unsaved, (key) => idempotencyKeys.get(key), now.getTime());
+  const sent = unsaved.filter(({ id }) => !owners.has(id));
+  const before = freed.map((key) => [key, idempotencyKeys.get(key)] as const);
+  for (const key of freed) idempotencyKeys.delete(key);
   const dated = sent.map((job) => ({ ...job, calledAtMs: job.acceptedAt.getTime() - originMs - 1 }));
   const inserted = insertJobs(data, dated, now);
+  // A rejected entry must leave the keys as they were.
+  for (const [key, row] of before) if (row) idempotencyKeys.set(key, row);
   const byId = new Map(sent.map(({ id }, index) => [id, inserted[index]]));
+  for (const [id, ownerId] of owners) byId.set(id, { outcome: 'existing', id: ownerId });
   const results = given.map((job) => byId.get(job.id) ?? ownerOf(job));
   if (!results.every((result) => 'id' in result)) return results;
+  for (const [key, row] of written) idempotencyKeys.set(key, row);
   const expiresAtMs = now.getTime() + RECEIPT_MS;
   given.forEach(({ id }, at) =>
     idempotencyKeys.set(RECEIPT_PREFIX + id, { id: results[at]?.id ?? id, expiresAtMs }),

@@ -3,6 +3,7 @@
  * live jobs, so the receipts are what keeps a job that has ended from being inserted again.
  */
 import type { Inserted } from '../../../store/new-job.js';
+import { type KeyPlan, type KeyRow, notesToRead, planKeys } from '../../../store/rules/spooled-keys.js';
 import { RECEIPT_MS, RECEIPT_PREFIX, type SpooledJob } from '../../../store/spooled-job.js';
 import type { StoreTransaction } from '../../../store/sql-transaction.js';
 import { StoreError } from '../../../store/store-fault.js';
@@ -11,6 +12,9 @@ import { ownTransaction, type PostgresSession } from '../session.js';
 import { type MakeStatement, storeClock } from '../sql.js';
 import type { JobInserter } from './job-inserter.js';
 import { pointKeys, selectKeyOwners } from './keys.js';
+
+const NIL_ID = '00000000-0000-0000-0000-000000000000';
+const FREE_KEY: KeyRow = { id: NIL_ID, expiresAtMs: 0 };
 
 /** A concurrent restore of the same entry waits here until the first restore has committed. */
 const insertReceipts: MakeStatement = (schema) => ({
@@ -38,6 +42,28 @@ update ${schema}.job j set created_at = least(j.created_at, to_timestamp(a.ms / 
   from unnest($1::uuid[], $2::float8[]) a (id, ms) where j.id = a.id and j.id = any ($1::uuid[])`,
 });
 
+/** Locks the idempotency keys `$1`. A missing key gets an expired row, so that a concurrent insert waits for it too. */
+const lockKeys: MakeStatement = (schema) => ({
+  text: `
+insert into ${schema}.idempotency_key as k (key, job_id, expires_at)
+select key, '${NIL_ID}', 'epoch' from unnest($1::text[]) key order by key
+    on conflict (key) do update set job_id = k.job_id`,
+});
+
+const selectKeyRows: MakeStatement = (schema) => ({
+  text: `
+select key, job_id::text as id, (extract(epoch from expires_at) * 1000)::text as expires_ms,
+       (extract(epoch from ${storeClock('$1')}) * 1000)::text as now_ms
+  from ${schema}.idempotency_key where key = any ($2::text[])`,
+});
+
+const writeKeyRows: MakeStatement = (schema) => ({
+  text: `
+insert into ${schema}.idempotency_key (key, job_id, expires_at)
+select key, id, to_timestamp(ms / 1000) from unnest($1::text[], $2::uuid[], $3::float8[]) a (key, id, ms)
+    on conflict (key) do update set job_id = excluded.job_id, expires_at = excluded.expires_at`,
+});
+
 export function restoreJobs(
   session: PostgresSession,
   inserter: JobInserter,
@@ -55,27 +81,70 @@ export function restoreJobs(
       ({ id, call, idempotencyKey }) => idempotencyKey && savedCalls.has(call) && !savedIds.has(id),
     );
     await pointToKeyOwners(session, skipped, inside);
-    const sent = jobs.filter(({ call }) => !savedCalls.has(call));
-    if (sent.length === 0) return existing;
-    const results = await inserter.insert(sent, inside).catch((error: unknown) => {
-      throw (error as Partial<StoreError>).sourceCode === '23505' ? concurrentSaveError(error) : error;
-    });
+    const unsaved = jobs.filter(({ call }) => !savedCalls.has(call));
+    if (unsaved.length === 0) return existing;
+    const { owners, freed, written } = await lockAndPlanKeys(session, unsaved, inside);
+    await writeKeys(session, new Map(freed.map((key) => [key, FREE_KEY])), inside);
+    const sent = unsaved.filter(({ id }) => !owners.has(id));
+    const results = await insertUnsaved(inserter, sent, inside);
     const byId = new Map(sent.map(({ id }, index) => [id, results[index]]));
-    const all = ids.map((id): Inserted => byId.get(id) ?? { outcome: 'existing', id });
+    const all = ids.map((id): Inserted => byId.get(id) ?? { outcome: 'existing', id: owners.get(id) ?? id });
     if (!results.every((result) => 'id' in result)) throw new RejectedRestore(all);
-    const created = sent.filter((_, index) => results[index]?.outcome === 'created');
-    const createdIds = created.map(({ id }) => id);
+    const sentIds = sent.map(({ id }) => id);
     // The enqueue's own insert may have committed since the check above, and its job may have ended already.
-    if ((await session.app(selectEnded, [createdIds], inside)).length > 0) throw concurrentSaveError();
-    await session.app(backdate, [createdIds, created.map(({ acceptedAt }) => acceptedAt.getTime())], inside);
-    const owners = results.map(({ id }) => id);
-    if (created.length < sent.length)
-      await session.write(pointKeys, [sent.map(({ id }) => RECEIPT_PREFIX + id), owners], inside);
+    if ((await session.app(selectEnded, [sentIds], inside)).length > 0) throw concurrentSaveError();
+    await session.app(backdate, [sentIds, sent.map(({ acceptedAt }) => acceptedAt.getTime())], inside);
+    await writeKeys(session, written, inside);
+    if (owners.size > 0) {
+      const receiptKeys = [...owners.keys()].map((id) => RECEIPT_PREFIX + id);
+      await session.write(pointKeys, [receiptKeys, [...owners.values()]], inside);
+    }
     return all;
   }).catch((error: unknown) => {
     if (error instanceof RejectedRestore) return error.results;
     throw error;
   });
+}
+
+async function insertUnsaved(
+  inserter: JobInserter,
+  jobs: readonly SpooledJob[],
+  inside: StoreTransaction,
+): Promise<readonly Inserted[]> {
+  if (jobs.length === 0) return [];
+  return await inserter.insert(jobs, inside).catch((error: unknown) => {
+    throw (error as Partial<StoreError>).sourceCode === '23505' ? concurrentSaveError(error) : error;
+  });
+}
+
+async function lockAndPlanKeys(
+  session: PostgresSession,
+  jobs: readonly SpooledJob[],
+  inside: StoreTransaction,
+): Promise<KeyPlan> {
+  const keys = [...new Set(jobs.flatMap(({ idempotencyKey }) => idempotencyKey?.key ?? []))];
+  if (keys.length === 0) return { owners: new Map(), freed: [], written: new Map() };
+  await session.app(lockKeys, [keys], inside);
+  const rows = await session.app(selectKeyRows, [session.offsetMs, [...keys, ...notesToRead(jobs)]], inside);
+  const byKey = new Map(
+    rows.map((row) => [row['key'], { id: String(row['id']), expiresAtMs: Number(row['expires_ms']) }]),
+  );
+  return planKeys(jobs, (key) => byKey.get(key), Number(rows[0]?.['now_ms']));
+}
+
+async function writeKeys(
+  session: PostgresSession,
+  rows: ReadonlyMap<string, KeyRow>,
+  inside: StoreTransaction,
+): Promise<void> {
+  if (rows.size === 0) return;
+  const values = [...rows.values()];
+  const columns = [
+    [...rows.keys()],
+    values.map(({ id }) => id),
+    values.map(({ expiresAtMs }) => expiresAtMs),
+  ];
+  await session.app(writeKeyRows, columns, inside);
 }
 
 /** A saved insert has skipped the jobs whose idempotency key was taken, so their receipts must name the keys' owners. */

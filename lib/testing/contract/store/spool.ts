@@ -5,6 +5,8 @@ import { faultKindOf } from '../../../store/store-fault.js';
 import { type Cases, errorOf, HOUR_MS, JOB_NAME, LANE, type Scene } from './scene.js';
 import { required } from './subject.js';
 
+const MINUTE_KEY = { key: 'key', expiresInMs: 60_000 };
+
 async function spooledJob({ jobs }: Scene, overrides: Partial<SpooledJob> = {}): Promise<SpooledJob> {
   const acceptedAt = new Date((await jobs.now()).getTime() - HOUR_MS);
   const about = { id: uuidv7(), name: JOB_NAME, version: 1, lane: LANE, priority: 2 } as const;
@@ -71,8 +73,38 @@ export function describeSpool({ it, expect }: Cases): void {
     expect([owners.get(saved.id), owners.get(skipped.id)]).toEqual([saved.id, owner.id]);
   });
 
+  it('counts the idempotency key of a restored job from its call, in any order and after a cleanup', async (scene) => {
+    const startMs = (await scene.jobs.now()).getTime() - HOUR_MS;
+    const calledAt = (afterMs: number) =>
+      spooledJob(scene, { acceptedAt: new Date(startMs + afterMs), idempotencyKey: MINUTE_KEY });
+    const [first, repeat, later] = [await calledAt(0), await calledAt(59_000), await calledAt(120_000)];
+    expect([await restore(scene, later), await restore(scene, first)]).toEqual([['created'], ['created']]);
+    await scene.jobs.retain({ historyMs: HOUR_MS, executionMs: HOUR_MS, deadLetterMs: HOUR_MS });
+    expect(await restore(scene, repeat)).toEqual(['existing']);
+    expect((await required(scene.jobs.restoredIds?.([repeat.id]), 'restoredIds')).get(repeat.id)).toBe(
+      first.id,
+    );
+    const [direct] = await scene.jobs.insert([await calledAt(HOUR_MS)]);
+    expect(direct?.outcome).toBe('created');
+    expect(await restore(scene, await calledAt(300_000))).toEqual(['created']);
+    expect(await scene.jobs.insert([await calledAt(HOUR_MS)])).toEqual([{ ...direct, outcome: 'existing' }]);
+  });
+
+  it('does not restore a job whose idempotency key was taken at its call and has expired since', async (scene) => {
+    const keyed = { acceptedAt: await scene.jobs.now(), idempotencyKey: MINUTE_KEY };
+    await scene.jobs.insert([await spooledJob(scene, keyed)]);
+    scene.travel(HOUR_MS);
+    expect(await restore(scene, await spooledJob(scene, keyed))).toEqual(['existing']);
+  });
+
+  it('creates one job if entries with the same idempotency key are restored at once', async (scene) => {
+    const keyed = () => spooledJob(scene, { idempotencyKey: MINUTE_KEY });
+    await Promise.all([1, 2, 3].map(async () => await restore(scene, await keyed(), await keyed())));
+    expect(await scene.jobs.count({})).toBe(1);
+  });
+
   it('names the owner of a taken idempotency key in the receipt', async (scene) => {
-    const keyed = { idempotencyKey: { key: 'key', expiresInMs: HOUR_MS } };
+    const keyed = { idempotencyKey: { key: 'key', expiresInMs: 2 * HOUR_MS } };
     const [first, second] = [await spooledJob(scene, keyed), await spooledJob(scene, keyed)];
     await scene.jobs.insert([first]);
     await restore(scene, second);
