@@ -185,6 +185,8 @@ function isFromPooler({ code = '', routine }: DriverError): boolean {
  * not recognized, the error counts as a connection failure (08006).
  */
 function stateOf(fault: DriverError): string {
+  // A database with `allow_connections = false` is closed for maintenance, but rejects a connection with a general code.
+  if (fault.code === '55000' && fault.routine === 'CheckMyDatabase') return '57P03';
   if (!isFromPooler(fault)) return fault.code ?? '';
   return POOLER_MESSAGES.find(([pattern]) => pattern.test(fault.message))?.[1] ?? '08006';
 }
