@@ -28,6 +28,8 @@ export interface RegisteredHandler {
    * True for the method of a schedule with scope `node`. The node calls such a method directly, without a stored job.
    */
   readonly ofNode?: boolean;
+  /** True for a handler of Ratchet itself. The app's `context.run` is not called for it, because no context was saved. */
+  readonly isBuiltIn?: boolean;
   /** Set if one call of the method runs many jobs. `invoke` then calls the method with a chunk of one job. */
   readonly chunk?: ChunkHandler;
   /** Set on the stand-in handler through which one job takes part in the call for its chunk. */

@@ -2,6 +2,7 @@
  * Declares the options of `RatchetModule` as users write them. Editors show these comments on hover. resolve-options.ts
  * validates the options, and the defaults here must match settings/defaults.ts.
  */
+import type { Observable } from 'rxjs';
 import type { PostgresStoreOptions } from '../stores/postgres/options.js';
 import type { DefaultAmbient } from '../jobs/transaction-types.js';
 import type { HandlerTransactionSource } from '../stores/postgres/clients/client.js';
@@ -266,8 +267,11 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
   /** Stores new jobs in a second place while the database is away. See docs/spool.md. */
   spool?:
     | {
-        /** Stores an entry durably, and resolves afterwards. Pass the entry to `JobScheduler.restore` later. */
-        put?: ((entry: string, id: string) => PromiseLike<unknown>) | undefined;
+        /**
+         * Stores an entry durably, and resolves or completes afterwards. A `fetch` response with an error status counts
+         * as a failure. Pass the entry to `JobScheduler.restore` later.
+         */
+        put?: ((entry: string, id: string) => PromiseLike<unknown> | Observable<unknown>) | undefined;
         /** The name of another instance that keeps the entries, and moves them back. Set either this or `put`. */
         instance?: string | undefined;
         /**

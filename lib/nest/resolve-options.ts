@@ -25,6 +25,7 @@ import { PostgresStore } from '../stores/postgres/lazy-store.js';
 import { DEFAULTS } from '../settings/defaults.js';
 import { defaultBufferSize, readLanes } from '../settings/lanes.js';
 import { type ArchiveSettings, readArchive } from './archive-option.js';
+import { refuseGenerator } from './await-work.js';
 import type { RatchetOptionsInput } from './options.js';
 import { PORT_TOKENS } from './ports.js';
 import type { EnhancerSettings, WorkerSettings } from '../settings/worker-settings.js';
@@ -409,6 +410,7 @@ function readSpool(spool: OptionSection): NonNullable<ResolvedOptions['spool']> 
       'put',
       'must be a function that stores an entry durably, such as (entry, id) => publish(entry, id). Or set spool.instance.',
     );
+  refuseGenerator(spool, 'put', put);
   return {
     put: put as NonNullable<ResolvedOptions['spool']>['put'],
     instance: spool.get('instance', readInstanceName),

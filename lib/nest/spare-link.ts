@@ -40,7 +40,7 @@ export class SpareLink implements OnModuleInit {
     }
     // Two instances that are each other's spool would pass an entry back and forth without end.
     if (spare.get<ResolvedOptions>(RESOLVED_OPTIONS).spool?.instance !== undefined) {
-      const problem = `must name another instance that has no spool.instance of its own, but it is "${spare.name}".`;
+      const problem = `must name another instance that has no spool.instance of its own, but the instance "${main.name}" names "${spare.name}".`;
       throw new InvalidOptionError([{ option: 'spool.instance', problem }]);
     }
     if (spare.get<StoreConnection>(ENCRYPTED_STORE).name === 'memory') {

@@ -9,6 +9,7 @@ import { InvalidOptionError } from '../errors/boot-errors.js';
 import { StoreCapabilityError } from '../errors/store-capability-error.js';
 import { InstanceRoute } from '../jobs/instance-route.js';
 import { loggerOf } from '../support/logging/line-logger.js';
+import { awaitWork } from './await-work.js';
 import { InstanceDirectory, type InstanceEntry } from './instances/instance-directory.js';
 import { factoryProvider, RESOLVED_OPTIONS, type Token } from './ports.js';
 import type { ResolvedOptions } from './resolve-options.js';
@@ -31,7 +32,14 @@ export function spoolProviders(): Provider[] {
       ({ options: { spool, encryption }, store, keys, events, spare, route }) => {
         if (!spool) return null;
         const put = (entry: string, ids: readonly string[]): unknown =>
-          spare ? spare.entries.put(entry, ids) : spool.put?.(entry, ids[0] ?? '');
+          spare
+            ? spare.entries.put(entry, ids)
+            : awaitWork('The function spool.put', spool.put?.(entry, ids[0] ?? ''), {
+                // An Observable that is still open at the timeout is unsubscribed.
+                get signal() {
+                  return AbortSignal.timeout(spool.timeoutMs + 1);
+                },
+              });
         const settings = { ...spool, put };
         if (!store.jobs.restore)
           throw new StoreCapabilityError(store.name, 'the module option spool', 'receipts for the spool');

@@ -177,6 +177,25 @@ it('reports an entry in the diagnosis of the spare while that entry is being mov
   );
 });
 
+it('moves an entry although the option context of the spare rejects jobs without a saved context', async () => {
+  const run = jest.fn(() => Promise.reject(new Error('no tenant')));
+  const { app, scheduler } = await apps.boot(
+    { echo: [Echo, (text: string) => text] },
+    { connection: undefined, store: memoryStore(), spool: { instance: 'spare' } },
+    {
+      imports: [
+        RatchetModule.forRoot({ name: 'spare', store: memoryStore(), context: { capture: () => 't', run } }),
+      ],
+    },
+  );
+  const { jobs, queue } = connectionOf(app);
+  jest.spyOn(queue, 'insertClaimed').mockResolvedValue([]);
+  jest.spyOn(jobs, 'insert').mockRejectedValue(new StoreError('unavailable', 'down', undefined));
+  const handle = await scheduler.enqueue(Echo, 'a');
+  expect([handle.spooled, await handle.result({ timeout: '10s' })]).toEqual([true, 'a']);
+  expect(run).not.toHaveBeenCalled();
+});
+
 it('warns at boot if the spare keeps its jobs in memory, or does not serve the lane of the entries', async () => {
   await apps.boot(
     {},

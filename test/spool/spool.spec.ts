@@ -14,6 +14,8 @@ import {
 } from 'nestjs-ratchet';
 import { memoryStore } from 'nestjs-ratchet/memory';
 import { postgresStore } from 'nestjs-ratchet/postgres';
+import pg from 'pg';
+import { defer, throwError } from 'rxjs';
 import { degradations, whyNotReady } from '../../lib/health/health-rules.js';
 import { StoreError } from '../../lib/store/store-fault.js';
 import { realTime } from '../../lib/support/timing/clock.js';
@@ -236,6 +238,48 @@ it('stays ready when put fails, and does not save a job twice if put stored the 
   expect([await outcomeOf(scheduler.enqueue(Echo, 'b')), await scheduler.count()]).toEqual([true, 1]);
 });
 
+it.each<[string, () => unknown]>([
+  ['a fetch response with an error status', () => Promise.resolve(new Response(null, { status: 503 }))],
+  ['an Observable that fails', () => throwError(() => new Error('full'))],
+  ['an array with a promise that rejects', () => [Promise.reject(new Error('full'))]],
+])('does not count a job as spooled if put returns %s', async (_, put) => {
+  const { scheduler } = await bootInMemory('unavailable', put as () => Promise<unknown>);
+  expect(await outcomeOf(scheduler.enqueue(Echo, 'a'))).toBe('SPOOL_UNAVAILABLE');
+});
+
+it('subscribes to an Observable that put returns, and does not boot if put is a generator function', async () => {
+  const entries: string[] = [];
+  const put = (entry: string) => defer(async () => entries.push(entry));
+  const { scheduler } = await bootInMemory('unavailable', put as never);
+  expect([await outcomeOf(scheduler.enqueue(Echo, 'a')), entries.length]).toEqual([true, 1]);
+  await expect(bootInMemory('unavailable', async function* () {} as never)).rejects.toThrow(
+    /spool\.put.*generator/,
+  );
+});
+
+it('spools a job while the database is closed to new connections', async () => {
+  const url = new URL(apps.database.url);
+  const name = url.pathname.slice(1);
+  url.pathname = '/postgres';
+  const admin = new pg.Client(url.href);
+  await admin.connect();
+  const { scheduler, proxy } = await boot({}, { spool: { put: async () => undefined, after: '1m' } });
+  try {
+    await admin.query(`alter database "${name}" allow_connections false`);
+    proxy.cut();
+    // A call that meets a connection that has just broken is spooled for that reason.
+    await until(() =>
+      scheduler.count().then(
+        () => false,
+        (error: Error) => error.message.includes('55000'),
+      ),
+    );
+    expect(await outcomeOf(scheduler.enqueue(Echo, 'a'))).toBe(true);
+  } finally {
+    await admin.query(`alter database "${name}" allow_connections true`).finally(() => admin.end());
+  }
+});
+
 it('writes a receipt for a job that the database takes after a failed put', async () => {
   const entries: string[] = [];
   const { scheduler, insert, jobs } = await bootInMemory('unavailable', (entry) =>
@@ -389,6 +433,7 @@ it('encrypts the entries of a process that booted during the outage, and correct
   const clock = shiftClock(-HOUR_MS);
   const { id } = await scheduler.enqueue(Echo, 'top secret');
   clock.mockRestore();
+  expect(await scheduler.enqueueMany(Echo, [])).toEqual([]);
   await expect(scheduler.enqueueBatch(Echo, ['a'])).rejects.toThrow('ENQUEUE_NOT_SPOOLED');
   const transaction = await apps.database.connect();
   await expect(scheduler.enqueue(Echo, 'a', { transaction })).rejects.toThrow('ENQUEUE_NOT_SPOOLED');

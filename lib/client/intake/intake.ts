@@ -285,6 +285,7 @@ export class Intake {
   async #commit(jobs: readonly NewJob[], canBatch: boolean): Promise<readonly Submitted[]> {
     try {
       if (this.#spool) {
+        if (jobs.length === 0) return [];
         const insert = (): Promise<readonly Accepted[]> =>
           this.#insert(this.#noteUnservedLanes(jobs), canBatch);
         const inserted = await this.#outstanding.add(this.#spool.save(jobs, insert));

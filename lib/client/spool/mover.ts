@@ -53,7 +53,7 @@ export function moverHandler(
     }
     tryLater(context);
   };
-  return { definition, owner: 'RatchetSpool.move', invoke };
+  return { definition, owner: 'RatchetSpool.move', isBuiltIn: true, invoke };
 }
 
 /** A snooze after a cancel or a timeout would log a warning about this handler. */

@@ -199,7 +199,8 @@ export class Execution {
     this.#progress = progress;
     if (settings.context ?? settings.onError) {
       const saved = extrasOf(job.metadata)?.context;
-      this.hooks = new ExecutionHooks(settings, saved, this.#context, (work) => this.#inJob(work), log);
+      const hooks = handler.isBuiltIn ? { ...settings, context: undefined } : settings;
+      this.hooks = new ExecutionHooks(hooks, saved, this.#context, (work) => this.#inJob(work), log);
     }
     this.#breakers = job.turns && parts.breakers?.watch(job, definition);
     this.#outcome = new SettlementMaker(
