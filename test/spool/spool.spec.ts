@@ -271,7 +271,7 @@ it('spools a job while the database is closed to new connections', async () => {
     await until(() =>
       scheduler.count().then(
         () => false,
-        (error: Error) => error.message.includes('55000'),
+        (error: unknown) => String(error).includes('55000'),
       ),
     );
     expect(await outcomeOf(scheduler.enqueue(Echo, 'a'))).toBe(true);
