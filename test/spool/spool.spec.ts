@@ -41,9 +41,13 @@ function shiftClock(byMs: number) {
 }
 
 /** Boots an app on the memory store. Its inserts fail with errors of the given kind. */
-async function bootInMemory(kind: 'unavailable' | 'unknown', put?: (entry: string) => Promise<unknown>) {
+async function bootInMemory(
+  kind: 'unavailable' | 'unknown',
+  put?: (entry: string) => Promise<unknown>,
+  after = 10,
+) {
   const entries: string[] = [];
-  const spool = { put: put ?? (async (entry: string) => entries.push(entry)), after: 10 };
+  const spool = { put: put ?? (async (entry: string) => entries.push(entry)), after };
   const { app, scheduler } = await apps.boot(
     {},
     { connection: undefined, store: memoryStore(), worker: false, spool },
@@ -282,8 +286,10 @@ it('spools a job while the database is closed to new connections', async () => {
 
 it('writes a receipt for a job that the database takes after a failed put', async () => {
   const entries: string[] = [];
-  const { scheduler, insert, jobs } = await bootInMemory('unavailable', (entry) =>
-    entries.push(entry) > 1 ? Promise.reject(new Error('no reply')) : Promise.resolve(),
+  const { scheduler, insert, jobs } = await bootInMemory(
+    'unavailable',
+    (entry) => (entries.push(entry) > 1 ? Promise.reject(new Error('no reply')) : Promise.resolve()),
+    30_000,
   );
   jest.spyOn(jobs, 'now').mockRejectedValue(new StoreError('unavailable', 'down', undefined));
   await scheduler.enqueue(Echo, 'starts the outage');
@@ -294,7 +300,8 @@ it('writes a receipt for a job that the database takes after a failed put', asyn
 });
 
 it('tries a database that answers probes but saves no jobs less and less often, and logs that once', async () => {
-  const { app, scheduler, insert } = await bootInMemory('unavailable');
+  // With a long `spool.after`, each call waits until its insert has failed, so no old insert delays the next call.
+  const { app, scheduler, insert } = await bootInMemory('unavailable', undefined, 30_000);
   const monotonicMs = realTime.monotonicMs.bind(realTime);
   let aheadMs = 0;
   jest.spyOn(realTime, 'monotonicMs').mockImplementation(() => monotonicMs() + aheadMs);
@@ -315,7 +322,7 @@ it('tries a database that answers probes but saves no jobs less and less often, 
   expect(apps.lines(/skip the spool/)).toHaveLength(1);
   insert.mockRestore();
   await scheduler.enqueue(Echo, 'a');
-  await until(() => apps.lines(/skip the spool/).length === 2);
+  expect(apps.lines(/skip the spool/)).toHaveLength(2);
 });
 
 it('stops reporting a failed put after 30 seconds', async () => {
