@@ -38,13 +38,13 @@ export interface Instance {
 
 /** An id to search for in all instances. */
 export interface Lookup {
-  /** What the id names, such as `job`. */
+  /** The kind of object that has this id, such as `job`. Messages use this word. */
   readonly thing: string;
   readonly id: string;
   /** True if no two instances can have the same id. */
   readonly isUnique: boolean;
   readonly isIn: (app: App) => Promise<boolean>;
-  /** Finds an instance that knows about the id, if no instance has it. */
+  /** A fallback for an id that no instance has. For example, a spare instance knows the jobs in its spool. */
   readonly isKnownTo?: (app: App) => Promise<boolean>;
 }
 

@@ -11,7 +11,10 @@ import { FAILURE_SUFFIX } from '../jobs/define-job.js';
 import { type DashboardAction, type DashboardJob, type Gate, GuardFailure, type Question } from './guard.js';
 import { type Call, Refusal } from './http.js';
 
-/** The known fields of an action and a job. A field that is left out is unknown. Without `job`, there is no job. */
+/**
+ * What Ratchet knows about a request when it asks the guard. A missing field of `action` or `job` is not known yet.
+ * `job` itself is missing if the request is not about a job.
+ */
 export interface Facts {
   readonly action?: Partial<DashboardAction> | undefined;
   readonly job?: KnownJob | undefined;
