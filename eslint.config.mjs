@@ -7,7 +7,7 @@ const layers = [
   ['jobs', 'events'],
   ['store', 'settings'],
   ['cluster', 'schedules', 'encryption'],
-  ['client', 'worker', 'stores/postgres', 'stores/memory'],
+  ['client', 'worker', 'stores/postgres', 'stores/memory', 'stores/mongodb'],
   ['admin'],
   ['nest'],
   ['cli', 'dashboard', 'testing', 'health', 'metrics', 'class-validator'],
@@ -15,7 +15,7 @@ const layers = [
 /** The imports within a layer. */
 const alsoImports = { support: ['errors'], schedules: ['cluster'], cli: ['dashboard'] };
 /** The only folders that may import a store. */
-const importsStores = { nest: ['stores/postgres'], testing: ['stores/memory'] };
+const importsStores = { nest: ['stores/postgres', 'stores/mongodb'], testing: ['stores/memory'] };
 const stores = layers.flat().filter((folder) => folder.startsWith('stores/'));
 
 function forbiddenFor(folder, layer) {

@@ -1,23 +1,18 @@
 /**
- * Prepares the database when the PostgreSQL store starts. `Migrator` checks or migrates the schema, and `StartUp`
- * retries the migrator until the database is reachable. The command line and `diagnose` also use `Migrator`. A
- * migration must not block running nodes for long.
+ * Prepares the database when the PostgreSQL store starts. `Migrator` checks or migrates the schema. The command line
+ * and `diagnose` also use it. A migration must not block running nodes for long.
  */
 import { describeError } from '../../../errors/describe-error.js';
 import {
-  DatabaseUnavailableError,
   DatabaseVersionError,
   SchemaNewerError,
   SchemaOlderError,
   SchemaPrivilegeError,
-  StoreClosedError,
 } from '../../../errors/store-errors.js';
 import { loggerOf } from '../../../support/logging/line-logger.js';
-import { redactSecrets } from '../../../support/logging/redact-secrets.js';
 import type { StoreTransaction } from '../../../store/sql-transaction.js';
-import { faultKindOf, isLockTimeout, isOutage } from '../../../store/store-fault.js';
+import { faultKindOf, isLockTimeout } from '../../../store/store-fault.js';
 import { realTime, sleep } from '../../../support/timing/clock.js';
-import { retry, retryDelayMs, type RetryPace } from '../../../support/timing/retry.js';
 import { toStoreError } from '../connections/classify-fault.js';
 import { quoteSchema, type SqlClient } from '../sql.js';
 import { MIGRATIONS, SCHEMA_VERSION } from './index.js';
@@ -233,53 +228,5 @@ export class Migrator {
         ? new SchemaPrivilegeError(this.schema, what, message, { cause: error })
         : fault;
     }
-  }
-}
-
-export interface StartUpOptions {
-  /** Whether to wait or to fail immediately if the database is unavailable at startup. */
-  readonly onDatabaseDown: 'wait' | 'fail';
-  readonly timeoutMs: number;
-}
-
-const RETRIES: RetryPace = { firstMs: 100, maxMs: 2_000, jitter: 0.5 };
-
-/**
- * Runs the migrator at startup, and retries while the database is unavailable, for example because it is still
- * starting.
- */
-export class StartUp {
-  readonly #logger = loggerOf('RatchetStore');
-  readonly #stopped = new AbortController();
-
-  constructor(
-    private readonly migrator: Migrator,
-    private readonly options: StartUpOptions,
-  ) {}
-
-  stop(): void {
-    this.#stopped.abort(new StoreClosedError());
-  }
-
-  async run(): Promise<void> {
-    const startedAt = realTime.monotonicMs();
-    await retry(() => this.migrator.migrate(), {
-      clock: realTime,
-      signal: this.#stopped.signal,
-      delayMs: (error, failures) => {
-        if (!isOutage(error)) return undefined;
-        const waited = realTime.monotonicMs() - startedAt;
-        const { message } = describeError(error);
-        if (this.options.onDatabaseDown === 'fail' || waited >= this.options.timeoutMs) {
-          throw new DatabaseUnavailableError(waited, message, { cause: error });
-        }
-        if (failures === 1)
-          this.#logger.warn(
-            'The database is not available yet. Ratchet keeps trying, and will start when it can connect. ' +
-              `The error was: ${redactSecrets(message)}`,
-          );
-        return retryDelayMs(RETRIES, failures);
-      },
-    });
   }
 }

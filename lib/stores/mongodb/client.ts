@@ -1,0 +1,65 @@
+/**
+ * Finds the `MongoClient` of a connection: the app's own, or a new client for the URL. This is the only file that loads
+ * the driver. An app on Mongoose has the driver only as a dependency of Mongoose, so other files import only its types.
+ */
+import type { MongoClient } from 'mongodb';
+import { InvalidOptionError } from '../../errors/boot-errors.js';
+import { describeError } from '../../errors/describe-error.js';
+import type { StoreContext } from '../../store/store.js';
+import { hasMethods } from '../../support/input/shapes.js';
+import { redactSecrets } from '../../support/logging/redact-secrets.js';
+import type { MongoStoreOptions } from './options.js';
+
+/** How long a request of Ratchet's own client waits for a primary, unless the URL says otherwise. An election is shorter. */
+const SERVER_SELECTION_MS = 15_000;
+
+export interface ClientLink {
+  readonly client: MongoClient;
+  /** True if the client belongs to the app, so that the app's sessions work with it. */
+  readonly isApps: boolean;
+  /** Undefined for the client's default database. */
+  readonly databaseName: string | undefined;
+  readonly url: string | undefined;
+}
+
+interface MongooseConnection {
+  readonly name?: string;
+  getClient(): MongoClient | undefined;
+  asPromise(): Promise<unknown>;
+}
+
+export async function linkClient(options: MongoStoreOptions, { nodeId }: StoreContext): Promise<ClientLink> {
+  const { client, url, database } = options;
+  if (!client)
+    return { client: await createClient(url ?? '', nodeId), isApps: false, databaseName: database, url };
+  if (!hasMethods(client, 'getClient'))
+    return { client: client as MongoClient, isApps: true, databaseName: database, url };
+  const connection = client as unknown as MongooseConnection;
+  if (!connection.getClient()) await connection.asPromise();
+  const inner = connection.getClient();
+  if (!inner)
+    throw invalid('client', 'is a Mongoose Connection that was never opened. Call connect or openUri first.');
+  return { client: inner, isApps: true, databaseName: database ?? connection.name, url };
+}
+
+async function createClient(url: string, nodeId: string): Promise<MongoClient> {
+  const { MongoClient } = await import('mongodb').catch((cause: unknown) => {
+    throw invalid(
+      'url',
+      'needs the package mongodb. Run "npm install mongodb", or pass the option client.',
+      cause,
+    );
+  });
+  try {
+    return new MongoClient(url, {
+      ...(!/[?&]appName=/i.test(url) && { appName: `ratchet:${nodeId}` }),
+      ...(!/[?&]serverSelectionTimeoutMS=/i.test(url) && { serverSelectionTimeoutMS: SERVER_SELECTION_MS }),
+    });
+  } catch (error) {
+    throw invalid('url', `is not a valid MongoDB URL: ${redactSecrets(describeError(error).message)}`);
+  }
+}
+
+function invalid(option: string, problem: string, cause?: unknown): InvalidOptionError {
+  return new InvalidOptionError([{ option, problem }], cause ? { cause } : undefined, 'mongoStore');
+}

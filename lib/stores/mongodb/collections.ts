@@ -1,0 +1,72 @@
+/**
+ * Lists the collections of the MongoDB store with their indexes. `migrations.ts` creates them. Each index of `job`
+ * is partial, so that a write pays only for the indexes that the job is in, and ended jobs never slow down a claim.
+ */
+import type { CreateCollectionOptions, IndexDescription } from 'mongodb';
+
+export interface CollectionPlan {
+  readonly options?: CreateCollectionOptions;
+  readonly indexes?: readonly IndexDescription[];
+}
+
+/** Returns an index of the documents that have the field `name`. */
+function where(name: string, key: IndexDescription['key'], unique = false): IndexDescription {
+  return { name, key, partialFilterExpression: { [name]: { $exists: true } }, ...(unique && { unique }) };
+}
+
+export const COLLECTIONS = {
+  job: {
+    indexes: [
+      // The last fields let a claim choose its jobs without reading their documents.
+      where('queue', {
+        queue: 1,
+        lane: 1,
+        priority: 1,
+        scheduledAt: 1,
+        _id: 1,
+        name: 1,
+        version: 1,
+        executions: 1,
+        bytes: 1,
+      }),
+      where('bucketId', { bucketId: 1 }),
+      where('endedAt', { status: 1, endedAt: 1 }),
+      where('heldKey', { heldKey: 1 }, true),
+      where('businessKey', { businessKey: 1, _id: 1 }),
+      where('parentId', { parentId: 1, _id: 1 }),
+      where('liveScheduleId', { liveScheduleId: 1 }),
+      where('notice', { 'notice.nodeId': 1 }),
+
+      // Steps
+
+      // Limits
+    ],
+  },
+  execution: {
+    indexes: [
+      { name: 'jobId', key: { jobId: 1 } },
+      { name: 'endedAt', key: { endedAt: 1 } },
+    ],
+  },
+  migration: {},
+  claim_lease: {},
+
+  // Enqueues and transactions
+  key: { indexes: [{ name: 'expiresAt', key: { expiresAt: 1 } }] },
+
+  // Nodes
+  node: {},
+  bucket: {},
+  lane: {},
+  failure_handler: {},
+
+  // Schedules
+
+  // Steps
+
+  // Limits
+
+  // History and statistics
+} satisfies Record<string, CollectionPlan>;
+
+export type CollectionName = keyof typeof COLLECTIONS;

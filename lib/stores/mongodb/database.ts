@@ -1,0 +1,162 @@
+/**
+ * Gives the parts of the MongoDB store their collections, the server's time, and short transactions. Every method of a
+ * part runs inside `request`, which bounds its duration and classifies its errors. All reads and writes use the concern
+ * `majority` on the primary, whatever the URL says. Otherwise an election could lose a job, or give out a claim twice.
+ */
+import type { ClientSession, Collection, Db, DbOptions, Document, MongoClient } from 'mongodb';
+import { SchemaNameError, StoreClosedError } from '../../errors/store-errors.js';
+import { StoreError } from '../../store/store-fault.js';
+import type { RequestUse, StoreContext } from '../../store/store.js';
+import { inTime, realTime } from '../../support/timing/clock.js';
+import { retry, retryDelayMs, type RetryPace } from '../../support/timing/retry.js';
+import type { ClientLink } from './client.js';
+import type { CollectionName } from './collections.js';
+import type { BucketDocument, JobDocument, LaneDocument, NodeDocument } from './documents.js';
+import { isConflict, toStoreError } from './faults.js';
+import { ServerClock } from './server-clock.js';
+
+const MAJORITY = {
+  writeConcern: { w: 'majority' },
+  readConcern: { level: 'majority' },
+  readPreference: 'primary',
+} as const;
+/** The app's client may have other settings, which would change the types in Ratchet's documents. */
+const BSON_SETTINGS = {
+  ignoreUndefined: true,
+  promoteLongs: true,
+  promoteValues: true,
+  useBigInt64: false,
+  raw: false,
+};
+
+/** After this long, a request counts as lost. The driver itself would wait for ever on a silent connection. */
+const TIMEOUTS_MS: Record<RequestUse, number> = {
+  claim: 20_000,
+  record: 20_000,
+  heartbeat: 20_000,
+  service: 60_000,
+  app: 60_000,
+};
+/** A transaction does not wait for a document that another one holds, so it is repeated for this long. */
+const CONFLICT_RETRY_MS = 5_000;
+const CONFLICT_PACE: RetryPace = { firstMs: 2, maxMs: 100, jitter: 0.9 };
+
+/** The store's own representation of a transaction of the app. */
+export interface MongoTransaction {
+  readonly session: ClientSession;
+}
+
+export class Database {
+  readonly client: MongoClient;
+  readonly db: Db;
+  readonly clock = new ServerClock();
+  readonly jobs: Collection<JobDocument>;
+  readonly nodes: Collection<NodeDocument>;
+  readonly buckets: Collection<BucketDocument>;
+  readonly lanes: Collection<LaneDocument>;
+  watcher: ((use: RequestUse, reply: Promise<unknown>) => void) | undefined;
+  #isClosed = false;
+
+  constructor(
+    readonly link: ClientLink,
+    readonly context: StoreContext,
+  ) {
+    if (/[$\0]|^system(\.|$)/.test(context.schema))
+      throw new SchemaNameError(context.schema, 'contains "$" or is "system", which MongoDB does not allow');
+    this.client = link.client;
+    this.db = link.client.db(link.databaseName, { ...MAJORITY, ...BSON_SETTINGS } as DbOptions);
+    this.jobs = this.collection('job');
+    this.nodes = this.collection('node');
+    this.buckets = this.collection('bucket');
+    this.lanes = this.collection('lane');
+  }
+
+  /** Returns the name that a collection has on the server, for `$unionWith` and `$lookup`. */
+  nameOf(name: CollectionName): string {
+    return `${this.context.schema}.${name}`;
+  }
+
+  collection<Shape extends Document>(name: CollectionName): Collection<Shape> {
+    return this.db.collection<Shape>(this.nameOf(name));
+  }
+
+  /** The store's time, with the offset of `travel`. Only read it inside `request`, which keeps the clock current. */
+  get now(): Date {
+    return this.clock.at();
+  }
+
+  /**
+   * Runs the commands of one call of the engine. An error of the driver becomes a `StoreError`. `work` is not stopped
+   * after a timeout, so its writes may still arrive later.
+   */
+  request<T>(use: RequestUse, work: () => Promise<T>, timeoutMs = TIMEOUTS_MS[use]): Promise<T> {
+    if (this.#isClosed) return Promise.reject(new StoreClosedError());
+    const run = async (): Promise<T> => {
+      try {
+        if (this.clock.isStale) await this.readClock();
+        return await work();
+      } catch (error) {
+        throw toStoreError(error);
+      }
+    };
+    const late = (): Error =>
+      new StoreError('unknown', `MongoDB did not answer within ${timeoutMs} ms.`, 'ETIMEDOUT');
+    const reply = inTime(realTime, timeoutMs, run(), late);
+    this.watcher?.(use, reply);
+    return reply;
+  }
+
+  /** Asks the primary for its time and its description. */
+  async readClock(): Promise<Document> {
+    const sentAtMs = realTime.monotonicMs();
+    const hello = await this.db.command({ hello: 1 });
+    this.clock.observe(hello['localTime'] as Date, sentAtMs);
+    return hello;
+  }
+
+  /**
+   * Waits until all earlier writes on the primary are on a majority of the members. A command that has run into its time
+   * limit does not wait for that, so a read could miss the part of the command that was written.
+   */
+  async awaitMajority(): Promise<void> {
+    const marks = this.collection<{ _id: string; count: number }>('claim_lease');
+    await marks.updateOne({ _id: '#majority' }, { $inc: { count: 1 } }, { upsert: true });
+  }
+
+  /**
+   * Runs `work` in a short transaction, and repeats it after a write conflict. The loops of a worker avoid transactions,
+   * because the documents of a frozen process stay locked until the server ends its transaction.
+   */
+  async transaction<T>(
+    work: (session: ClientSession) => Promise<T>,
+    retryMs = CONFLICT_RETRY_MS,
+  ): Promise<T> {
+    const giveUpAtMs = realTime.monotonicMs() + retryMs;
+    const session = this.client.startSession({ causalConsistency: false });
+    const attempt = async (): Promise<T> => {
+      session.startTransaction({ ...MAJORITY, readConcern: { level: 'snapshot' } });
+      try {
+        const result = await work(session);
+        await session.commitTransaction();
+        return result;
+      } finally {
+        if (session.inTransaction()) await session.abortTransaction().catch(() => undefined);
+      }
+    };
+    const delayMs = (error: unknown, failures: number): number | undefined => {
+      if (!isConflict(error)) return undefined;
+      if (realTime.monotonicMs() < giveUpAtMs) return retryDelayMs(CONFLICT_PACE, failures);
+      const message = `Another transaction has held a document of Ratchet for more than ${retryMs} ms.`;
+      throw new StoreError('unavailable', message, undefined, { cause: error, reason: 'locked' });
+    };
+    try {
+      return await retry(attempt, { clock: realTime, delayMs });
+    } finally {
+      await session.endSession();
+    }
+  }
+
+  close(): void {
+    this.#isClosed = true;
+  }
+}

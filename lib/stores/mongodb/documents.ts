@@ -1,0 +1,150 @@
+/**
+ * Declares the documents that several parts of the MongoDB store share. This is the stored format, so a released field
+ * keeps its name and meaning. A field whose value is `undefined` is absent, because partial indexes depend on that.
+ * Users' text is only ever a value, and never the name of a field.
+ */
+import type { PriorityRank } from '../../jobs/priority.js';
+import type {
+  BeatVitals,
+  BucketKind,
+  BucketStatus,
+  NodeRef,
+  NodeRegistration,
+} from '../../store/membership.js';
+import type { EnqueuedJob, Execution, JobState } from '../../store/rules/job-state.js';
+
+/** The fields of a job that can be large. Most reads leave them out. */
+export type LargeField = 'payload' | 'metadata' | 'result' | 'closed';
+
+/** A job, from its enqueue until retention deletes it. It contains its `JobState`, so the shared rules accept it as it is. */
+export interface JobDocument extends JobState, JobInput, DerivedFields {
+  readonly _id: string;
+  /** Every write of the job sets a new value from `newRevision`, so that another writer can tell that the job has changed. */
+  readonly revision: string;
+  /** Identifies the request that claimed the running job. */
+  readonly claimToken?: string | undefined;
+  /**
+   * The latest closed executions, oldest first. The collection `execution` has the older ones. The execution with which
+   * a job succeeded is not stored, because the job's own fields describe it.
+   */
+  readonly closed?: readonly ClosedExecution[] | undefined;
+  /** The length of `closed`. */
+  readonly closedCount?: number | undefined;
+  /** Set by the cancel of a running job, until the heartbeat of the job's node has fetched it. */
+  readonly notice?:
+    { readonly nodeId: string; readonly bucketId: string; readonly claimSeq: string } | undefined;
+
+  /** When the earliest of the job's sleeps and wait timeouts ends. */
+  readonly firstTimer?: Date | undefined;
+  readonly firstStepAt?: Date | undefined;
+  /** The value of the step record `NOTES.undo`, which the write that starts the compensations stores here. */
+  readonly undoCause?: string | undefined;
+}
+
+/** A job without its large fields. */
+export type JobHead = Omit<JobDocument, LargeField>;
+
+/** The attributes that the enqueue has set. */
+interface JobInput extends Pick<
+  EnqueuedJob,
+  | 'name'
+  | 'version'
+  | 'priority'
+  | 'payload'
+  | 'createdAt'
+  | 'maxRetries'
+  | 'backoff'
+  | 'timeoutMs'
+  | 'businessKey'
+  | 'idempotencyKey'
+  | 'metadata'
+  | 'trace'
+  | 'limitKey'
+  | 'batch'
+> {
+  /** The size of the payload and the metadata. Absent if they are small. */
+  readonly bytes?: number | undefined;
+  /** Absent if the job has no tags. */
+  readonly tags?: readonly string[] | undefined;
+  /** The id of the parent job, or else of the batch. */
+  readonly parentId?: string | undefined;
+  /** The schedule that created the job. */
+  readonly scheduleId?: string | undefined;
+}
+
+/** The fields that only exist for indexes. `derivedFields` computes them from the job's state. */
+export interface DerivedFields {
+  /**
+   * Set while the job is live and not running. A normal claim takes `plain` jobs, and `suspect` jobs, which were running
+   * in two or more crashes. Only an admission takes `limited` jobs.
+   */
+  readonly queue?: QueueKind | undefined;
+  /** The business key while the job is live. It has a unique index. */
+  readonly heldKey?: string | undefined;
+  /** The `scheduleId` while the job is live. */
+  readonly liveScheduleId?: string | undefined;
+}
+
+export type QueueKind = 'plain' | 'suspect' | 'limited' | 'paused';
+
+export interface ClosedExecution extends Execution {
+  readonly late?:
+    { readonly outcome: string; readonly error?: string | undefined; readonly at: Date } | undefined;
+  /** True if the job began to undo its steps when this execution ended. */
+  readonly beganUndo?: true | undefined;
+}
+
+/** An execution that no longer fitted into its job. The id consists of the job's id and the claim number. */
+export interface ExecutionDocument extends ClosedExecution {
+  readonly _id: string;
+  readonly jobId: string;
+}
+
+export interface NodeDocument extends Omit<NodeRegistration, 'id' | 'disabled' | 'profile' | 'cordoned'> {
+  readonly _id: string;
+  readonly epoch: string;
+  /** The node's `NodeProfile` as JSON text, because it has job names as keys. */
+  readonly profile?: string | undefined;
+  readonly disabled: readonly { readonly lane: string; readonly priorities: readonly PriorityRank[] }[];
+  readonly state: 'running' | 'draining';
+  readonly startedAt: Date;
+  readonly heartbeatAt: Date;
+  /** When an operator drained the node. */
+  readonly drainedAt?: Date | undefined;
+  readonly running: number;
+  readonly lagMs: number;
+  readonly vitals?: { readonly text: BeatVitals['text']; readonly takenAt: Date } | undefined;
+}
+
+export interface BucketDocument {
+  readonly _id: string;
+  /** Increases when the bucket is taken from its owner. */
+  readonly epoch: number;
+  readonly node: NodeRef;
+  readonly lane: string;
+  readonly priority?: PriorityRank | undefined;
+  readonly kind: BucketKind;
+  readonly status: BucketStatus;
+  readonly createdAt: Date;
+  readonly statusAt: Date;
+}
+
+/** The settings of a lane. A lane without settings has no document. */
+export interface LaneDocument {
+  readonly _id: string;
+  readonly pausedAt?: Date | undefined;
+}
+
+/** Says that the failures of the job with the name `_id` have a handler, whose jobs run in `lane`. */
+export interface FailureHandlerDocument {
+  readonly _id: string;
+  readonly lane: string;
+  readonly seenAt: Date;
+}
+
+/** An idempotency key, or a receipt of the spool. It may have expired without having been deleted yet. */
+export interface KeyDocument {
+  readonly _id: string;
+  readonly jobId: string;
+  readonly expiresAt: Date;
+}

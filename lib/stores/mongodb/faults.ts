@@ -1,0 +1,81 @@
+/**
+ * Turns the errors of the MongoDB driver into `StoreError`s. `Database.request` calls it. Errors are recognized by
+ * their shape, because the app may have another copy of the driver. When in doubt a failed request counts as `unknown`,
+ * because a request consists of several commands, and `updateMany` can fail after it has changed some documents.
+ */
+import { describeError } from '../../errors/describe-error.js';
+import { StoreError, type StoreFaultKind, type StoreFaultReason } from '../../store/store-fault.js';
+import { at } from '../../support/input/shapes.js';
+import { redactSecrets } from '../../support/logging/redact-secrets.js';
+
+/** The server's error codes that the store reacts to. */
+export const CODE = {
+  unauthorized: 13,
+  authenticationFailed: 18,
+  lockTimeout: 24,
+  namespaceNotFound: 26,
+  namespaceExists: 48,
+  timeLimit: 50,
+  immutableField: 66,
+  writeConflict: 112,
+  noSuchTransaction: 251,
+  duplicateKey: 11_000,
+} as const;
+
+/** The server is unreachable, is shutting down, or is no longer the primary. */
+const SERVER_GONE = [
+  6, 7, 64, 89, 91, 100, 133, 134, 189, 262, 9_001, 10_107, 11_600, 11_601, 11_602, 13_435, 13_436,
+];
+/** A document, or the result of an update, is larger than 16 MB. */
+const TOO_LARGE = [10_334, 17_419, 17_420];
+const OUT_OF_DISK = 14_031;
+
+export function codeOf(error: unknown): number | undefined {
+  const code = at(error, 'code') === 'STORE_FAULT' ? at(error, 'cause', 'code') : at(error, 'code');
+  return typeof code === 'number' ? code : undefined;
+}
+
+export function isDriverError(error: unknown): boolean {
+  return /^(Mongo|BSON|PoolCleared|WaitQueue)/.test(String(at(error, 'name')));
+}
+
+/** True if the server has rolled back a transaction, and the same transaction may succeed when it is repeated. */
+export function isConflict(error: unknown): boolean {
+  const code = codeOf(error);
+  return code === CODE.writeConflict || code === CODE.lockTimeout || code === CODE.noSuchTransaction;
+}
+
+/** Returns an error of the driver as a `StoreError`, and any other error unchanged. */
+export function toStoreError(error: unknown): unknown {
+  if (!isDriverError(error)) return error;
+  const code = codeOf(error);
+  const [kind, reason] = classify(error, code);
+  const refused = code === CODE.unauthorized ? 'set_up' : undefined;
+  const message = redactSecrets(describeError(error).message);
+  const sourceCode = code === undefined ? String(at(error, 'name')) : `MongoDB ${code}`;
+  return new StoreError(kind, message, sourceCode, { cause: error, reason, refused });
+}
+
+function classify(error: unknown, code: number | undefined): [StoreFaultKind, StoreFaultReason?] {
+  const name = String(at(error, 'name'));
+  if (isConflict(error)) return ['rolled_back'];
+  if (code === CODE.duplicateKey || TOO_LARGE.includes(code ?? 0) || name.startsWith('BSON'))
+    return ['bad_row'];
+  if (code === OUT_OF_DISK) return ['unknown', 'out_of_resources'];
+  if (code === CODE.timeLimit) return ['unknown', 'timed_out'];
+  if (SERVER_GONE.includes(code ?? 0) || name === 'MongoWriteConcernError') return ['unknown'];
+  // The driver reports a retry that found no server with the error of the first attempt, so nothing was sent here.
+  if (/ServerSelection|WaitQueue|NotConnected|TopologyClosed/.test(name)) return ['unavailable'];
+  if (/Network|PoolCleared|Timeout|Closed/.test(name)) return ['unknown'];
+  // A bulk write wraps a network error in an error without a code.
+  return [name === 'MongoBulkWriteError' && code === undefined ? 'unknown' : 'fatal'];
+}
+
+/** Returns the error code of each failed operation of an unordered bulk write by its position, or undefined if the whole command failed. */
+export function writeErrorsOf(error: unknown): Map<number, number> | undefined {
+  const list = at(error, 'writeErrors');
+  if (!Array.isArray(list) || list.length === 0) return undefined;
+  if ((error as { result?: { getWriteConcernError(): unknown } }).result?.getWriteConcernError())
+    return undefined;
+  return new Map((list as { index: number; code: number }[]).map(({ index, code }) => [index, code]));
+}

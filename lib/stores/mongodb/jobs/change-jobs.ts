@@ -1,0 +1,210 @@
+/**
+ * Changes jobs by the shared rules: it takes jobs that were read, lets a rule decide, and writes each result if the job
+ * is still unchanged. Outcomes, rescues and actions such as cancel all go through this file. It takes no lock, and it
+ * waits only briefly for a job that an open transaction holds.
+ */
+import type { AnyBulkWriteOperation, ClientSession } from 'mongodb';
+import { uuidv7 } from 'uuidv7';
+import { failureJobOf } from '../../../store/rules/failure-job.js';
+import { isLive } from '../../../store/rules/job-state.js';
+import { isLockTimeout } from '../../../store/store-fault.js';
+import type { Database } from '../database.js';
+import type { ExecutionDocument, FailureHandlerDocument, JobDocument, JobHead } from '../documents.js';
+import { CODE, codeOf, writeErrorsOf } from '../faults.js';
+import {
+  type DocumentChange,
+  enqueuedJobOf,
+  HEAD,
+  newJobDocument,
+  newRevision,
+  updateOf,
+} from './job-document.js';
+
+/** How long a write waits for a job that an open transaction holds. */
+export const LOCK_WAIT_MS = 500;
+/** A job that keeps changing between the read and the write is reported as `locked` after this many attempts. */
+const MAX_ATTEMPTS = 20;
+/** A job keeps this many closed executions in its own document, so that the document cannot grow without bound. */
+const MAX_CLOSED = 20;
+
+/** Returns the change for a job, or `undefined` to leave it. It is called again if the job has changed since it was read. */
+export type JobRule = (job: JobHead, now: Date) => DocumentChange | undefined;
+
+export interface ChangedJob {
+  readonly before: JobHead;
+  readonly change: DocumentChange;
+  /** The job for the failure handler, if the change has moved the job to the dead letter. */
+  readonly failureJob?: JobDocument | undefined;
+}
+
+/** A job that is in none of the lists was left by the rule, or no longer exists. */
+export interface ChangeResult {
+  readonly changed: ChangedJob[];
+  /** The jobs that an open transaction holds. */
+  readonly locked: JobHead[];
+  /** The jobs whose change a unique index has refused, such as a redrive while another job holds the business key. */
+  readonly refused: JobHead[];
+}
+
+type Verdict = ChangedJob | 'outdated' | 'locked' | 'refused';
+
+export function readHeads(
+  database: Database,
+  ids: readonly string[],
+  session?: ClientSession,
+): Promise<JobHead[]> {
+  if (ids.length === 0) return Promise.resolve([]);
+  const options = { projection: HEAD, batchSize: ids.length + 1, session };
+  return database.jobs.find({ _id: { $in: ids } }, options).toArray();
+}
+
+/** Applies the rule to each job. Each job changes atomically, but the list does not: after an error, some jobs may have changed. */
+export async function changeJobs(
+  database: Database,
+  jobs: readonly JobHead[],
+  rule: JobRule,
+): Promise<ChangeResult> {
+  const result: ChangeResult = { changed: [], locked: [], refused: [] };
+  let left = jobs;
+  for (let attempt = 1; left.length > 0; attempt += 1) {
+    const { now } = database;
+    const planned = left.flatMap((before) => {
+      const change = rule(before, now);
+      return change ? [{ before, change }] : [];
+    });
+    const outdated: string[] = [];
+    for (const [{ before }, verdict] of await write(database, planned)) {
+      if (typeof verdict !== 'string') result.changed.push(verdict);
+      else if (verdict === 'outdated' && attempt < MAX_ATTEMPTS) outdated.push(before._id);
+      else result[verdict === 'refused' ? 'refused' : 'locked'].push(before);
+    }
+    left = await readHeads(database, outdated);
+  }
+  const full = result.changed.filter(
+    ({ before, change }) => change.execution && (before.closedCount ?? 0) >= MAX_CLOSED,
+  );
+  // A failure does no harm here, because the job's next execution tries again.
+  await Promise.allSettled(full.map(({ before }) => moveOldExecutions(database, before._id)));
+  return result;
+}
+
+/**
+ * Writes one change inside a transaction, with the job for the failure handler if the job fails. Returns `undefined` if
+ * the job has changed since it was read. A unique index that refuses the change aborts the transaction.
+ */
+export async function changeWithin(
+  database: Database,
+  session: ClientSession,
+  { before, change }: ChangedJob,
+): Promise<ChangedJob | undefined> {
+  const { _id, revision } = before;
+  const update = updateOf(before, change, newRevision());
+  if ((await database.jobs.updateOne({ _id, revision }, update, { session })).matchedCount === 0)
+    return undefined;
+  const handler =
+    fails({ before, change }) && (await failureHandlers(database).findOne({ _id: before.name }, { session }));
+  const job = handler && (await database.jobs.findOne({ _id }, { session }));
+  if (!handler || !job) return { before, change };
+  const failureJob = newJobDocument(
+    failureJobOf(enqueuedJobOf(job), job, uuidv7(), handler.lane),
+    database.now,
+  );
+  await database.jobs.insertOne(failureJob, { session });
+  return { before, change, failureJob };
+}
+
+async function write(database: Database, planned: readonly ChangedJob[]): Promise<Map<ChangedJob, Verdict>> {
+  const names = [...new Set(planned.filter(fails).map(({ before }) => before.name))];
+  const handled =
+    names.length > 0 ? await failureHandlers(database).distinct('_id', { _id: { $in: names } }) : [];
+  const needsTransaction = (one: ChangedJob): boolean => fails(one) && handled.includes(one.before.name);
+  const [verdicts, others] = await Promise.all([
+    writeTogether(
+      database,
+      planned.filter((one) => !needsTransaction(one)),
+    ),
+    Promise.all(
+      planned.filter(needsTransaction).map(async (one) => [one, await writeFailure(database, one)] as const),
+    ),
+  ]);
+  return new Map([...verdicts, ...others]);
+}
+
+async function writeFailure(database: Database, planned: ChangedJob): Promise<Verdict> {
+  try {
+    const work = (session: ClientSession): Promise<ChangedJob | undefined> =>
+      changeWithin(database, session, planned);
+    return (await database.transaction(work, LOCK_WAIT_MS)) ?? 'outdated';
+  } catch (error) {
+    if (isLockTimeout(error)) return 'locked';
+    throw error;
+  }
+}
+
+/** Writes all changes with one command. If that command waits too long for a job, each job is tried alone. */
+async function writeTogether(
+  database: Database,
+  planned: readonly ChangedJob[],
+  revision = newRevision(),
+): Promise<[ChangedJob, Verdict][]> {
+  if (planned.length === 0) return [];
+  // A bulk write only counts its matches. To learn which jobs did not match, each update is an upsert whose insert
+  // always fails, because it would change `_id`. The server reports such errors with their positions.
+  const operations = planned.map(({ before, change }): AnyBulkWriteOperation<JobDocument> => {
+    const update = { ...updateOf(before, change, revision), $setOnInsert: { _id: '' } };
+    return { updateOne: { filter: { _id: before._id, revision: before.revision }, update, upsert: true } };
+  });
+  try {
+    await database.jobs.bulkWrite(operations, { ordered: false, maxTimeMS: LOCK_WAIT_MS + planned.length });
+    return planned.map((one) => [one, one]);
+  } catch (error) {
+    const codes = writeErrorsOf(error);
+    const isExpected = (code: number): boolean => code === CODE.immutableField || code === CODE.duplicateKey;
+    if (codes && [...codes.values()].every(isExpected))
+      return planned.map((one, index) => {
+        const code = codes.get(index);
+        return [one, code === undefined ? one : code === CODE.duplicateKey ? 'refused' : 'outdated'];
+      });
+    if (codeOf(error) !== CODE.timeLimit && ![...(codes?.values() ?? [])].includes(CODE.timeLimit))
+      throw error;
+  }
+  await database.awaitMajority();
+  const written = new Set(
+    await database.jobs.distinct('_id', { _id: { $in: planned.map(({ before }) => before._id) }, revision }),
+  );
+  const tryAlone = (one: ChangedJob): Promise<[ChangedJob, Verdict][]> | [ChangedJob, Verdict][] => {
+    if (written.has(one.before._id)) return [[one, one]];
+    return planned.length === 1 ? [[one, 'locked']] : writeTogether(database, [one], revision);
+  };
+  return (await Promise.all(planned.map(async (one) => tryAlone(one)))).flat();
+}
+
+/** Copies the older executions to their own collection, and only then removes them from the job. */
+async function moveOldExecutions(database: Database, jobId: string): Promise<void> {
+  const job = await database.jobs.findOne({ _id: jobId }, { projection: { closed: 1, revision: 1 } });
+  const { closed = [], revision } = job ?? {};
+  const [old, kept] = [closed.slice(0, -2), closed.slice(-2)];
+  if (old.length === 0) return;
+  await database.collection<ExecutionDocument>('execution').bulkWrite(
+    old.map((execution) => ({
+      replaceOne: {
+        filter: { _id: `${jobId} ${execution.claimSeq}` },
+        replacement: { ...execution, jobId },
+        upsert: true,
+      },
+    })),
+  );
+  const update = { $set: { closed: kept, closedCount: kept.length, revision: newRevision() } };
+  // The write of a running job would make its transactional handler fail.
+  await database.jobs.updateOne({ _id: jobId, revision, status: { $ne: 'running' } }, update, {
+    maxTimeMS: LOCK_WAIT_MS,
+  });
+}
+
+function fails({ before, change }: ChangedJob): boolean {
+  return isLive(before) && change.state.status === 'failed';
+}
+
+function failureHandlers(database: Database) {
+  return database.collection<FailureHandlerDocument>('failure_handler');
+}

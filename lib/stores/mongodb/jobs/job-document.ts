@@ -1,0 +1,153 @@
+/**
+ * Converts between the document of a job and the types of the engine, and builds the update for a change of a job. Every
+ * part of the MongoDB store that writes a job uses this file, so that the derived fields always agree with the job's state.
+ */
+import { randomBytes } from 'node:crypto';
+import type { UpdateFilter } from 'mongodb';
+import { RECURRENCE_KEYS, recurrenceOf } from '../../../jobs/recurrence.js';
+import type { ClaimedJob, ClaimRef } from '../../../store/exchange.js';
+import type { NewJob } from '../../../store/new-job.js';
+import { claimedJobOf, isSuspect, parsed, plainAttributesOf } from '../../../store/rules/claims.js';
+import {
+  type EnqueuedJob,
+  isLive,
+  type JobChange,
+  type JobState,
+  newJobState,
+} from '../../../store/rules/job-state.js';
+import type { DerivedFields, JobDocument, JobHead, LargeField, QueueKind } from '../documents.js';
+
+/** The projection that reads a `JobHead`. */
+export const HEAD = { payload: 0, metadata: 0, result: 0, closed: 0 } satisfies Record<LargeField, 0>;
+
+/** A claim can ignore the size of a payload below this. */
+const SMALL_BYTES = 2_000;
+
+const STATE_FIELDS = Object.keys({
+  status: 0,
+  lane: 0,
+  scheduledAt: 0,
+  firstDueAt: 0,
+  claimSeq: 0,
+  bucketId: 0,
+  node: 0,
+  begunAt: 0,
+  endedAt: 0,
+  pauseRequested: 0,
+  executions: 0,
+  failures: 0,
+  crashes: 0,
+  result: 0,
+  progress: 0,
+  error: 0,
+  outageSince: 0,
+  limits: 0,
+  versionMark: 0,
+  waits: 0,
+  woken: 0,
+  undo: 0,
+} satisfies Record<keyof JobState, 0>) as readonly (keyof JobState)[];
+
+const REVISION_PREFIX = randomBytes(6).toString('base64url');
+let revisions = 0;
+
+/** Returns a string that no other write has used. */
+export function newRevision(): string {
+  revisions += 1;
+  return REVISION_PREFIX + revisions.toString(36);
+}
+
+/** The filter that matches a job only while the claim is held. Never combine two lists of ids and claim numbers instead. */
+export function fenceOf({ id, claimSeq }: ClaimRef): { _id: string; claimSeq: number; status: 'running' } {
+  return { _id: id, claimSeq: Number(claimSeq), status: 'running' };
+}
+
+export function newJobDocument(job: NewJob, now: Date, createdAt = now): JobDocument {
+  const { id, name, version, priority, payload, metadata, businessKey, batch } = job;
+  const state = newJobState(job, now);
+  const bytes = payload.length + (metadata?.length ?? 0);
+  const scheduleId = metadata?.includes(RECURRENCE_KEYS.schedule)
+    ? recurrenceOf(parsed(metadata))?.scheduleId
+    : undefined;
+  return {
+    _id: id,
+    revision: newRevision(),
+    name,
+    version,
+    priority,
+    createdAt,
+    ...state,
+    ...derivedFields({ businessKey, scheduleId }, state),
+    ...plainAttributesOf(job),
+    backoff: job.backoff,
+    timeoutMs: job.timeoutMs,
+    businessKey,
+    idempotencyKey: job.idempotencyKey,
+    tags: job.tags.length > 0 ? job.tags : undefined,
+    trace: job.trace,
+    limitKey: job.limitKey,
+    batch,
+    parentId: (job.parent ?? batch)?.id,
+    scheduleId,
+    bytes: bytes > SMALL_BYTES ? bytes : undefined,
+    metadata,
+    payload,
+  };
+}
+
+/** Returns the job's attributes in the form that the shared rules take. */
+export function enqueuedJobOf(job: JobDocument): EnqueuedJob {
+  const parent = job.parentId === undefined ? undefined : { id: job.parentId, claimSeq: '' };
+  return { ...job, id: job._id, tags: job.tags ?? [], parent };
+}
+
+export function toClaimedJob(job: JobDocument, now: Date): ClaimedJob {
+  return claimedJobOf(enqueuedJobOf(job), job, now);
+}
+
+/** A change of a job. `fields` sets further fields in the same write, or removes those whose value is `undefined`. */
+export interface DocumentChange extends JobChange {
+  readonly fields?: Partial<JobDocument> | undefined;
+}
+
+/** Returns the update that stores a change. It must only be applied while the job still has the revision of `job`. */
+export function updateOf(job: JobHead, change: DocumentChange, revision: string): UpdateFilter<JobDocument> {
+  const { state, execution, undoCause } = change;
+  const before: Record<string, unknown> = job;
+  const after: Record<string, unknown> = { ...derivedFields(job, state), revision };
+  for (const field of STATE_FIELDS) after[field] = state[field];
+  if (state.status !== 'running') after['claimToken'] = undefined;
+  if (undoCause !== undefined) after['undoCause'] = undoCause;
+  const isStored = execution !== undefined && state.status !== 'succeeded';
+  if (isStored) after['closedCount'] = (job.closedCount ?? 0) + 1;
+
+  // Steps
+
+  // Limits
+
+  const changed = Object.entries(after).filter(([field, value]) => value !== before[field]);
+  const entries = Object.entries({ ...Object.fromEntries(changed), ...change.fields });
+  const removed = entries.filter(([, value]) => value === undefined);
+  return {
+    $set: Object.fromEntries(entries.filter(([, value]) => value !== undefined)),
+    ...(removed.length > 0 && { $unset: Object.fromEntries(removed.map(([field]) => [field, true])) }),
+    ...(isStored && {
+      $push: { closed: { ...execution, ...(undoCause !== undefined && { beganUndo: true }) } },
+    }),
+  } as UpdateFilter<JobDocument>;
+}
+
+function derivedFields(job: Pick<JobDocument, 'businessKey' | 'scheduleId'>, state: JobState): DerivedFields {
+  return {
+    queue: queueOf(state),
+    heldKey: isLive(state) ? job.businessKey : undefined,
+    liveScheduleId: isLive(state) ? job.scheduleId : undefined,
+  };
+}
+
+function queueOf(state: JobState): QueueKind | undefined {
+  if (state.status === 'paused') return 'paused';
+  if (state.status !== 'pending') return undefined;
+  if (state.limits) return 'limited';
+  return isSuspect(state) ? 'suspect' : 'plain';
+}

@@ -1,0 +1,140 @@
+/**
+ * Checks the server, and creates or checks the collections and their indexes. The store's `open` and the command line
+ * call this class. Any number of nodes may migrate at the same time without a lock: every migration can be repeated,
+ * and its number is only recorded after it has finished.
+ */
+import { InvalidOptionError } from '../../errors/boot-errors.js';
+import { describeError } from '../../errors/describe-error.js';
+import {
+  DatabaseVersionError,
+  SchemaNewerError,
+  SchemaOlderError,
+  SchemaPrivilegeError,
+} from '../../errors/store-errors.js';
+import type { Login, Migrations } from '../../store/migrations.js';
+import { at } from '../../support/input/shapes.js';
+import { loggerOf } from '../../support/logging/line-logger.js';
+import { type CollectionName, type CollectionPlan, COLLECTIONS } from './collections.js';
+import type { Database } from './database.js';
+import { CODE, codeOf, toStoreError } from './faults.js';
+
+/** The wire version of MongoDB 7.0. */
+const MIN_WIRE_VERSION = 21;
+
+interface Migration {
+  readonly version: number;
+  readonly name: string;
+  /** The oldest format whose nodes keep working after this migration. */
+  readonly compatibleFrom: number;
+  apply(database: Database): Promise<void>;
+}
+
+interface MigrationDocument {
+  readonly _id: number;
+  readonly name: string;
+  readonly compatibleFrom: number;
+  readonly appliedAt: Date;
+}
+
+const MIGRATIONS: readonly Migration[] = [
+  { version: 1, name: 'collections', compatibleFrom: 1, apply: createCollections },
+];
+
+export class MongoMigrations implements Migrations {
+  readonly all = MIGRATIONS.map(({ version, name }) => ({ version, name }));
+  readonly #logger = loggerOf('RatchetStore');
+
+  constructor(private readonly database: Database) {}
+
+  login(): Promise<Login> {
+    return this.#connected('use', async () => {
+      const { db } = this.database;
+      const status = await db.command({ connectionStatus: 1 });
+      const options = { nameOnly: true, authorizedCollections: true } as const;
+      const found = await db.listCollections({ name: /\.migration$/ }, options).toArray();
+      return {
+        role: (at(status, 'authInfo', 'authenticatedUsers', 0, 'user') as string | undefined) ?? 'anonymous',
+        database: db.databaseName,
+        schemas: found.map(({ name }) => name.replace(/\.migration$/, '')).sort(),
+      };
+    });
+  }
+
+  async version(): Promise<number> {
+    return (await this.#latest())?._id ?? 0;
+  }
+
+  migrate(): Promise<void> {
+    return this.prepare('auto');
+  }
+
+  /** Checks the server, and then treats the format as the module option `migrations` says. */
+  async prepare(mode: 'auto' | 'check' | 'off'): Promise<void> {
+    await this.#connected('use', () => this.#checkServer());
+    if (mode === 'off') return;
+    const { schema } = this.database.context;
+    const { _id: found = 0, compatibleFrom = 0 } = (await this.#latest()) ?? {};
+    if (compatibleFrom > MIGRATIONS.length) throw new SchemaNewerError(schema, found, MIGRATIONS.length);
+    if (mode === 'check' && found < MIGRATIONS.length)
+      throw new SchemaOlderError(schema, found, MIGRATIONS.length);
+    for (const migration of MIGRATIONS.slice(found))
+      await this.#connected('migrate', () => this.#apply(migration));
+  }
+
+  async #apply(migration: Migration): Promise<void> {
+    const { version, name, compatibleFrom } = migration;
+    await migration.apply(this.database);
+    const record = { $setOnInsert: { name, compatibleFrom, appliedAt: this.database.now } };
+    const { upsertedCount } = await this.#records.updateOne({ _id: version }, record, { upsert: true });
+    if (upsertedCount > 0)
+      this.#logger.log(
+        `Ratchet applied migration ${version} (${name}) to the schema "${this.database.context.schema}".`,
+      );
+  }
+
+  get #records() {
+    return this.database.collection<MigrationDocument>('migration');
+  }
+
+  #latest(): Promise<MigrationDocument | null> {
+    return this.#connected('use', () => this.#records.findOne({}, { sort: { _id: -1 } }));
+  }
+
+  async #checkServer(): Promise<void> {
+    const hello = await this.database.readClock();
+    if ((hello['maxWireVersion'] as number) < MIN_WIRE_VERSION) {
+      const { version } = await this.database.db.command({ buildInfo: 1 });
+      throw new DatabaseVersionError(String(version));
+    }
+    if (hello['setName'] !== undefined || hello['msg'] === 'isdbgrid') return;
+    const problem =
+      'is a standalone MongoDB server, which has no transactions. Ratchet needs a replica set, and one member is ' +
+      'enough. Restart the server with "mongod --replSet rs0", and then run "mongosh --eval \'rs.initiate()\'" once. ' +
+      'The data stays as it is.';
+    throw new InvalidOptionError([{ option: 'The server', problem }], undefined, 'mongoStore');
+  }
+
+  /** A migration has no time limit, because it may build an index of many jobs. */
+  async #connected<T>(needed: 'use' | 'migrate', work: () => Promise<T>): Promise<T> {
+    try {
+      await this.database.client.connect();
+      return await work();
+    } catch (error) {
+      if (codeOf(error) !== CODE.unauthorized) throw toStoreError(error);
+      const { schema } = this.database.context;
+      throw new SchemaPrivilegeError(schema, needed, describeError(error).message, { cause: error });
+    }
+  }
+}
+
+async function createCollections(database: Database): Promise<void> {
+  const plans = Object.entries(COLLECTIONS) as [CollectionName, CollectionPlan][];
+  await Promise.all(
+    plans.map(async ([name, { options, indexes = [] }]) => {
+      await database.db.createCollection(database.nameOf(name), options).catch((error: unknown) => {
+        if (codeOf(error) !== CODE.namespaceExists) throw error;
+      });
+      if (indexes.length > 0) await database.collection(name).createIndexes([...indexes]);
+    }),
+  );
+}

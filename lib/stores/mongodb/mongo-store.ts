@@ -1,0 +1,52 @@
+/** Creates all parts of the MongoDB store for one app. `mongoStore` calls this file. */
+import { StartUp } from '../../store/start-up.js';
+import type { StoreConnection, StoreContext } from '../../store/store.js';
+import { realTime, within } from '../../support/timing/clock.js';
+import { linkClient } from './client.js';
+import { Database, type MongoTransaction } from './database.js';
+import { MongoMigrations } from './migrations.js';
+import type { MongoStoreOptions } from './options.js';
+
+/** The driver says goodbye to the server when a client closes, and would wait long for a server that is away. */
+const DISCONNECT_MS = 2_000;
+
+export async function connect(options: MongoStoreOptions, context: StoreContext): Promise<StoreConnection> {
+  const link = await linkClient(options, context);
+  const database = new Database(link, context);
+  const migrations = new MongoMigrations(database);
+  const startUp = new StartUp({ migrate: () => migrations.prepare(context.migrations) }, context.startup);
+  const connection: Partial<StoreConnection<MongoTransaction>> = {
+    name: 'MongoDB',
+    migrations,
+
+    // Queue
+
+    // Jobs and history
+
+    // Transactions
+
+    // Nodes
+
+    // Schedules
+
+    // Steps
+
+    // Limits
+
+    // Statistics and reasons
+
+    open: () => startUp.run(),
+    close() {
+      startUp.stop();
+      database.close();
+      return Promise.resolve();
+    },
+    async disconnect() {
+      if (!link.isApps) await within(realTime, DISCONNECT_MS, link.client.close());
+    },
+    watchRequests(watcher) {
+      database.watcher = watcher;
+    },
+  };
+  return connection as StoreConnection;
+}

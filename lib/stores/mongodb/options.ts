@@ -1,0 +1,46 @@
+/** Declares and checks the options of `mongoStore`. An error must not show the URL, which may contain a password. */
+import { InvalidOptionError, type OptionProblem } from '../../errors/boot-errors.js';
+import { hasMethods } from '../../support/input/shapes.js';
+
+/** The options of {@link mongoStore}. At least one of `client` and `url` is required. */
+export interface MongoStoreOptions {
+  /**
+   * The app's `MongoClient` or Mongoose `Connection`. Ratchet sends its requests through this client, and never closes
+   * it. The option `transaction` and transactional handlers need it, because a session only works with its own client.
+   */
+  readonly client?: { startSession(): unknown } | undefined;
+  /**
+   * A `mongodb://` or `mongodb+srv://` URL. Without `client`, Ratchet opens a client of its own with this URL. With
+   * `client`, only the heartbeat thread connects to it.
+   */
+  readonly url?: string | undefined;
+  /**
+   * The name of the database.
+   *
+   * @defaultValue the database of `client`, or else the database in `url`
+   */
+  readonly database?: string | undefined;
+}
+
+export function checkOptions(given: unknown): MongoStoreOptions {
+  const isObject = typeof given === 'object' && given !== null && !hasMethods(given, 'startSession');
+  const { client, url, database, ...others } = (isObject ? given : {}) as Record<string, unknown>;
+  const problems: OptionProblem[] = Object.keys(others).map((option) => ({
+    option,
+    problem: 'is not an option. The options are client, url and database.',
+  }));
+  const add = (option: string, problem: string): number => problems.push({ option, problem });
+  if (client === undefined && url === undefined)
+    add('client or url', "is required, as in mongoStore({ url: 'mongodb://localhost/shop' }).");
+  if (client !== undefined && !hasMethods(client, 'db', 'startSession') && !hasMethods(client, 'getClient'))
+    add('client', 'must be a MongoClient or a Mongoose Connection, such as mongoose.connection.');
+  if (url !== undefined && !(typeof url === 'string' && /^mongodb(\+srv)?:\/\//.test(url.trim())))
+    add('url', 'must be a string that starts with mongodb:// or mongodb+srv://.');
+  if (database !== undefined && !(typeof database === 'string' && /^[^\0 "$./\\]{1,63}$/.test(database)))
+    add(
+      'database',
+      `must be a name of 1 to 63 characters without spaces or any of "$./\\, but it is ${JSON.stringify(database)}.`,
+    );
+  if (problems.length > 0) throw new InvalidOptionError(problems, undefined, 'mongoStore');
+  return { client, url: (url as string | undefined)?.trim(), database } as MongoStoreOptions;
+}
