@@ -17,6 +17,7 @@ import { Apps, typeOrm } from '../module/app.js';
 import { admin } from '../support/database.js';
 import { createFakePooler } from '../support/fake-pooler.js';
 import { until } from '../support/until.js';
+import { vacuumDeadRows } from '../support/vacuum.js';
 import { HastyClock, saying, Scene } from './scene.js';
 
 class Jobs {
@@ -238,9 +239,9 @@ describe('diagnose', () => {
     await scene.found('autovacuum_lagging', { data: { liveRows: 0 } });
     await client.query('rollback');
     scene.store.travel(0);
-    await scene.sql('vacuum ratchet.job');
+    await vacuumDeadRows(scene.apps.database, 'ratchet.job');
     expect(await codes()).toEqual(['no_node']);
-  });
+  }, 120_000);
 
   it('reports the old transaction of another role, but not a newer transaction', async () => {
     const [old, young] = [await scene.apps.database.connect(), await scene.apps.database.connect()];

@@ -9,6 +9,7 @@ import { type TestDatabase } from '../support/database.js';
 import { FakeClock } from '../support/fake-clock.js';
 import { createMigratedDatabase } from '../support/migrated-database.js';
 import { createStore } from '../support/store.js';
+import { vacuumDeadRows } from '../support/vacuum.js';
 
 const START_MS = Date.UTC(2020, 0, 1);
 const COLUMNS =
@@ -173,7 +174,7 @@ describe('statistics of 60 000 live, 60 000 finished and 20 000 failed jobs', ()
   });
 
   it('estimates the due jobs of 20 000 ordered keys behind 20 000 jobs of one key', async () => {
-    await database.query('vacuum ratchet.job');
+    await vacuumDeadRows(database, 'ratchet.job');
     await database.query(`
       insert into ratchet.job (${COLUMNS}, status, line, line_order, turns)
       select gen_random_uuid(), 'keyed', 1, 'keyed', 2, at, at, '1', 0, 0, 0, 0, 3, md5(key)::uuid, 1, array[E'keyed\\t' || key]
@@ -186,7 +187,7 @@ describe('statistics of 60 000 live, 60 000 finished and 20 000 failed jobs', ()
       estimated: true,
     });
     await database.query(`delete from ratchet.job where name = 'keyed'`);
-  });
+  }, 120_000);
 
   it('reads only the last 100 of 10 000 executions', async () => {
     const id = randomUUID();

@@ -105,10 +105,11 @@ describe('the queries that look for starving lanes', () => {
   );
 
   it('read few blocks of a large backlog when every lane is served', async () => {
-    await database.query("delete from ratchet.job where lane not like 'lane-_'");
+    // No job is deleted, because a transaction of another spec file can keep VACUUM from removing dead rows.
     await database.query(`insert into ratchet.bucket (id, node_id, node_epoch, lane, status, created_at, status_at)
-      values (gen_random_uuid(), 'a', 1, 'lane-9', 'active', now(), now())`);
-    await database.query('vacuum analyze ratchet.job');
+      select gen_random_uuid(), 'a', 1, lane, 'active', now(), now()
+        from unnest(array['lane-9', 'lost', 'only suspects', 'only waiting', 'paused']) lane`);
+    await database.query('analyze ratchet.job');
     const { blocks } = await explain(`starving ${STARVING}`);
     expect(blocks).toBeLessThan(200);
     expect((await client.query(`execute starving ${STARVING}`)).rows).toEqual([]);

@@ -13,6 +13,7 @@ import {
 import { setForStep } from '../../../lib/stores/postgres/session.js';
 import { type DueSchedule } from '../../../lib/store/schedule-store.js';
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';
+import { vacuumDeadRows } from '../../support/vacuum.js';
 import { createSchema, engineClient, SCHEMA, uuid } from '../exchange-fixture.js';
 import { explain, type Explained, prepare, reads, rowsOf } from './explain.js';
 
@@ -97,9 +98,10 @@ describe.each(['on empty tables', `beside ${STORED} schedules`, 'after ANALYZE']
           select 'distant ' || lpad(g::text, 7, '0'), now(), now(), 'enqueued', now() from generate_series(1, ${STORED}) g`);
       }
       if (when === 'after ANALYZE') {
-        await database.query('vacuum analyze ratchet.schedule, ratchet.job, ratchet.occurrence');
+        await vacuumDeadRows(database, 'ratchet.schedule', 'ratchet.job', 'ratchet.occurrence');
+        await database.query('analyze ratchet.schedule, ratchet.job, ratchet.occurrence');
       }
-    }, 60_000);
+    }, 120_000);
 
     it(
       'a poll, a heartbeat and a promotion read only the first index entry while nothing is due',
