@@ -60,7 +60,7 @@ export function inClaimOrder<Job extends QueuedJob & { readonly state: JobState 
  * Such a job must not be prefetched into the node's buffer. If it then crashed the node, the crash would not be counted
  * against it.
  */
-export function claimable<Job extends { readonly state: JobState }>(
+export function claimable<Job extends { readonly state: Pick<JobState, 'executions'> }>(
   inOrder: readonly Job[],
   freeSlots: number,
 ): readonly Job[] {

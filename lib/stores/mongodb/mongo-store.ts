@@ -6,6 +6,8 @@ import { linkClient } from './client.js';
 import { Database, type MongoTransaction } from './database.js';
 import { MongoMigrations } from './migrations.js';
 import type { MongoStoreOptions } from './options.js';
+import { ClaimWriter } from './queue/claims.js';
+import { MongoQueue } from './queue/mongo-queue.js';
 
 /** The driver says goodbye to the server when a client closes, and would wait long for a server that is away. */
 const DISCONNECT_MS = 2_000;
@@ -15,11 +17,12 @@ export async function connect(options: MongoStoreOptions, context: StoreContext)
   const database = new Database(link, context);
   const migrations = new MongoMigrations(database);
   const startUp = new StartUp({ migrate: () => migrations.prepare(context.migrations) }, context.startup);
+  const claims = new ClaimWriter(database);
   const connection: Partial<StoreConnection<MongoTransaction>> = {
     name: 'MongoDB',
     migrations,
 
-    // Queue
+    queue: new MongoQueue(database, claims),
 
     // Jobs and history
 

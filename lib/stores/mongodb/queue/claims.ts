@@ -1,0 +1,153 @@
+/**
+ * Makes the writes that claim jobs safe, for normal claims and for admissions. MongoDB cannot check the bucket and claim
+ * the jobs in one write, and a write can arrive long after its request has failed. So each request marks its jobs with a
+ * token, and reads the bucket again after the write. Jobs that the worker will never learn about are released.
+ */
+import type { UpdateFilter } from 'mongodb';
+import type { BucketRef } from '../../../store/membership.js';
+import { released } from '../../../store/rules/job-state.js';
+import { isOutage, StoreError } from '../../../store/store-fault.js';
+import { realTime } from '../../../support/timing/clock.js';
+import type { Database } from '../database.js';
+import type { JobDocument, JobHead } from '../documents.js';
+import { CODE, codeOf, writeErrorsOf } from '../faults.js';
+import { changeJobs } from '../jobs/change-jobs.js';
+import { HEAD, newRevision } from '../jobs/job-document.js';
+import { type BucketRead, readWithBucket } from './ownership.js';
+
+/** For this long after a claim has failed, its write may still arrive. No network keeps a packet longer. */
+const DOUBT_MS = 20 * 60_000;
+
+/** One request that may claim jobs. */
+export interface ClaimAttempt {
+  /** Returns the update that claims a job. Without `begunAt`, the job is claimed for the node's buffer. */
+  update(begunAt: Date | undefined, fields?: Partial<JobDocument>): UpdateFilter<JobDocument>;
+  /**
+   * Sends the write, and returns those of the jobs `ids` that it has won. The write may be an unordered bulk write, some
+   * of whose operations a unique index refuses. `isCut` says that the write ran into its `maxTimeMS`.
+   */
+  write(
+    ids: readonly string[],
+    send: () => Promise<unknown>,
+  ): Promise<BucketRead<JobDocument> & { isCut: boolean }>;
+}
+
+/** A request that failed after it had sent its write. */
+interface Doubt {
+  readonly bucketId: string;
+  readonly untilMs: number;
+  /** The jobs of the request that `reconcile` has shown to the worker. */
+  readonly shown: Set<string>;
+}
+
+export class ClaimWriter {
+  readonly #doubts = new Map<string, Doubt>();
+  readonly #underWay = new Set<Promise<unknown>>();
+  #reconciling = 0;
+
+  constructor(private readonly database: Database) {}
+
+  /** Takes the place of `Database.request` for a request that may claim jobs. */
+  request<T>(bucket: BucketRef, work: (attempt: ClaimAttempt) => Promise<T>): Promise<T> {
+    const token = newRevision();
+    const state = { hasWritten: false, hasFailed: false };
+    const attempt: ClaimAttempt = {
+      update: (begunAt, fields) => ({
+        $set: {
+          status: 'running',
+          bucketId: bucket.id,
+          node: bucket.node.id,
+          begunAt,
+          claimToken: token,
+          revision: token,
+          ...fields,
+        },
+        $inc: { claimSeq: 1, ...(begunAt && { executions: 1 }) },
+        $unset: { queue: true },
+      }),
+      write: (ids, send) => {
+        if (state.hasFailed) throw new StoreError('unknown', 'The claim has already timed out.', undefined);
+        state.hasWritten = true;
+        return this.#write(bucket, token, ids, send);
+      },
+    };
+    const reply = this.database
+      .request('claim', async () => {
+        await this.#releaseLateClaims(bucket);
+        return work(attempt);
+      })
+      .catch((error: unknown) => {
+        state.hasFailed = true;
+        if (!state.hasWritten) throw error;
+        this.#doubts.set(token, {
+          bucketId: bucket.id,
+          untilMs: realTime.monotonicMs() + DOUBT_MS,
+          shown: new Set(),
+        });
+        throw isOutage(error) ? asUnknown(error as StoreError) : error;
+      })
+      .finally(() => this.#underWay.delete(reply));
+    this.#underWay.add(reply);
+    return reply;
+  }
+
+  /** Runs the read of a `reconcile`. The worker takes over the jobs that `read` returns, so they are no longer released. */
+  async reconcile(read: () => Promise<JobDocument[]>): Promise<JobDocument[]> {
+    this.#reconciling += 1;
+    try {
+      await Promise.allSettled(this.#underWay);
+      const jobs = await read();
+      for (const { _id, claimToken = '' } of jobs) this.#doubts.get(claimToken)?.shown.add(_id);
+      return jobs;
+    } finally {
+      this.#reconciling -= 1;
+    }
+  }
+
+  async #write(bucket: BucketRef, claimToken: string, ids: readonly string[], send: () => Promise<unknown>) {
+    let isCut = false;
+    try {
+      await send();
+    } catch (error) {
+      const codes = [...(writeErrorsOf(error)?.values() ?? [codeOf(error)])];
+      isCut = codes.includes(CODE.timeLimit);
+      if (isCut) await this.database.awaitMajority();
+      else if (codes.some((code) => code !== CODE.duplicateKey)) throw error;
+    }
+    const won = [{ $match: { _id: { $in: ids }, claimToken } }, { $project: { closed: 0 } }];
+    const read = await readWithBucket<JobDocument>(this.database, bucket, [won]);
+    if (read.mayClaim) return { ...read, isCut };
+    await this.#release(read.rows);
+    return { ...read, rows: [], isCut };
+  }
+
+  async #releaseLateClaims({ id: bucketId }: BucketRef): Promise<void> {
+    for (const [token, { untilMs }] of this.#doubts)
+      if (untilMs < realTime.monotonicMs()) this.#doubts.delete(token);
+    const tokens = [...this.#doubts]
+      .filter(([, doubt]) => doubt.bucketId === bucketId)
+      .map(([token]) => token);
+    if (tokens.length === 0 || this.#reconciling > 0) return;
+    const filter = { bucketId, claimToken: { $in: tokens } };
+    const jobs = await this.database.jobs.find(filter, { projection: HEAD, hint: 'bucketId' }).toArray();
+    await this.#release(
+      jobs.filter(({ _id, claimToken = '' }) => this.#doubts.get(claimToken)?.shown.has(_id) === false),
+    );
+  }
+
+  /** Releases jobs whose handlers were never called, so their claims do not count as executions. */
+  async #release(jobs: readonly JobHead[]): Promise<void> {
+    const tokens = new Set(jobs.map(({ claimToken }) => claimToken));
+    await changeJobs(this.database, jobs, (job) => {
+      if (!tokens.has(job.claimToken)) return undefined;
+      const executions = job.executions - (job.begunAt ? 1 : 0);
+      return { state: { ...released(job), claimSeq: job.claimSeq + 1, executions } };
+    });
+  }
+}
+
+/** An earlier command of the request has written, so the worker must not take the failure to mean that nothing changed. */
+function asUnknown(error: StoreError): StoreError {
+  const { kind, message, sourceCode, reason, cause } = error;
+  return kind === 'unknown' ? error : new StoreError('unknown', message, sourceCode, { cause, reason });
+}

@@ -1,0 +1,74 @@
+/**
+ * Builds the queries for the first pending jobs of a lane that have no limits. Claims and admissions read them with
+ * `readWithBucket`. Each query reads one range of the index `queue` and no documents, so delayed and ended jobs cost nothing.
+ */
+import type { Document } from 'mongodb';
+import { PRIORITY_RANKS, type PriorityRank } from '../../../jobs/priority.js';
+import type { ExchangeRequest, HandlerFilter } from '../../../store/exchange.js';
+import type { BucketRef } from '../../../store/membership.js';
+import type { JobDocument } from '../documents.js';
+
+/** What a claim needs to know to choose a job. `bytes` is `null` for a small job. */
+export type QueueEntry = Pick<JobDocument, '_id' | 'queue' | 'priority' | 'scheduledAt' | 'executions'> & {
+  readonly bytes: number | null;
+};
+
+export type HeadsRequest = Pick<ExchangeRequest, 'bucket' | 'handlers' | 'floors' | 'only' | 'suspect'>;
+
+export const IN_DUE_ORDER = { scheduledAt: 1, _id: 1 } as const;
+const ENTRY = { queue: 1, priority: 1, scheduledAt: 1, executions: 1, bytes: 1 };
+
+/** Returns the pipelines for up to `count` runnable jobs of each priority that are due by `dueBy`, and for one suspect if the request allows it. */
+export function headPipelines(request: HeadsRequest, count: number, dueBy: Date): Document[][] {
+  const { bucket, handlers, floors, suspect } = request;
+  const shared = { lane: bucket.lane, ...runnableBy(handlers), ...onlyFilter(request) };
+  const heads = prioritiesOf(bucket).map((priority) => {
+    const floor = floors[priority];
+    const scheduledAt = { $lte: dueBy, ...(floor !== undefined && { $gte: new Date(floor) }) };
+    return first({ queue: 'plain', priority, scheduledAt, ...shared }, count);
+  });
+  const suspects = {
+    queue: 'suspect',
+    priority: { $in: prioritiesOf(bucket) },
+    scheduledAt: { $lte: dueBy },
+    ...shared,
+  };
+  return suspect ? [...heads, first(suspects, 1)] : heads;
+}
+
+/** Returns the pipeline for the first job that is due after `after`, whatever its name. */
+export function nextDuePipeline(request: Pick<HeadsRequest, 'bucket' | 'only'>, after: Date): Document[] {
+  const { bucket } = request;
+  const streams = {
+    queue: { $in: ['plain', 'suspect'] },
+    lane: bucket.lane,
+    priority: { $in: prioritiesOf(bucket) },
+  };
+  return first({ ...streams, scheduledAt: { $gt: after }, ...onlyFilter(request) }, 1);
+}
+
+export function prioritiesOf({ priority }: Pick<BucketRef, 'priority'>): readonly PriorityRank[] {
+  return priority === undefined ? PRIORITY_RANKS : [priority];
+}
+
+/** Returns the filter for the jobs that one of the handlers can run. */
+export function runnableBy(handlers: readonly HandlerFilter[]): Document {
+  const namesByVersion = new Map<number, string[]>();
+  for (const { name, version } of handlers)
+    namesByVersion.set(version, [...(namesByVersion.get(version) ?? []), name]);
+  const [one, ...others] = [...namesByVersion].map(([version, names]) => ({
+    name: { $in: names },
+    version: { $lte: version },
+  }));
+  if (!one) return { name: { $in: [] } };
+  return others.length === 0 ? one : { $or: [one, ...others] };
+}
+
+/** Returns the filter for the request's `only`, which names jobs and their parents. */
+export function onlyFilter({ only }: Pick<HeadsRequest, 'only'>): Document {
+  return only ? { $and: [{ $or: [{ _id: { $in: only } }, { parentId: { $in: only } }] }] } : {};
+}
+
+function first(filter: Document, count: number): Document[] {
+  return [{ $match: filter }, { $sort: IN_DUE_ORDER }, { $limit: count }, { $project: ENTRY }];
+}
