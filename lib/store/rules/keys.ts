@@ -67,6 +67,25 @@ function checkBusinessKey(job: NewJob, holders: Map<string, string>, known: Know
   return onConflict === 'return' ? { outcome: 'existing', id: holder } : { outcome: 'held', holder, running };
 }
 
+/**
+ * Returns the results of an insert in which a job that would be written has a disabled priority, or else `undefined`.
+ *
+ * @param disabledBy - Returns the nodes of a job's lane if all of them have disabled the job's priority.
+ */
+export function refuseDisabled(
+  jobs: readonly NewJob[],
+  results: readonly Inserted[],
+  disabledBy: (job: NewJob) => readonly string[],
+): Inserted[] | undefined {
+  const rejections = jobs.map((job, index): Inserted => {
+    const result = results[index];
+    const isWritten = result?.outcome === 'created' || (result && 'mergedDueInMs' in result);
+    const nodes = isWritten ? disabledBy(job) : [];
+    return nodes.length > 0 ? { outcome: 'disabled', nodes } : { outcome: 'left_out' };
+  });
+  return rejections.some(({ outcome }) => outcome === 'disabled') ? rejections : undefined;
+}
+
 export function afterReplacement(job: JobState, successorId: string, now: Date): JobState {
   return { ...ended(job, 'canceled', now), error: `superseded by ${successorId}` };
 }

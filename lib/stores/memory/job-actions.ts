@@ -8,7 +8,7 @@ import { dueAfterMerge } from '../../jobs/debounce.js';
 import type { ControlAction, ControlledJob } from '../../store/job-control.js';
 import { allOrNothing, type Inserted, type NewJob } from '../../store/new-job.js';
 import { afterAction } from '../../store/rules/actions.js';
-import { afterReplacement, checkKeys } from '../../store/rules/keys.js';
+import { afterReplacement, checkKeys, refuseDisabled } from '../../store/rules/keys.js';
 import { planKeys } from '../../store/rules/spooled-keys.js';
 import { RECEIPT_MS, RECEIPT_PREFIX, type SpooledJob } from '../../store/spooled-job.js';
 import { StoreError } from '../../store/store-fault.js';
@@ -35,15 +35,8 @@ export function insertJobs(
     ownerOf,
     lastDebounced: (key) => jobs.lastDebounced(key),
   });
-  const rejections = given.map(({ lane, priority }, index): Inserted => {
-    const result = results[index];
-    const nodes =
-      result?.outcome === 'created' || (result && 'mergedDueInMs' in result)
-        ? cluster.disabledBy(lane, priority)
-        : [];
-    return nodes.length > 0 ? { outcome: 'disabled', nodes } : { outcome: 'left_out' };
-  });
-  if (rejections.some(({ outcome }) => outcome === 'disabled')) return rejections;
+  const refusal = refuseDisabled(given, results, ({ lane, priority }) => cluster.disabledBy(lane, priority));
+  if (refusal) return refusal;
   if (results.some(({ outcome }) => outcome === 'held')) return allOrNothing(results);
   const repeated = given.find(
     ({ id, mayBeSpooled }, index) =>

@@ -35,6 +35,7 @@ export const COLLECTIONS = {
       where('businessKey', { businessKey: 1, _id: 1 }),
       where('parentId', { parentId: 1, _id: 1 }),
       where('liveScheduleId', { liveScheduleId: 1 }),
+      where('debounceKey', { debounceKey: 1, debounceNo: 1 }),
       where('notice', { 'notice.nodeId': 1 }),
 
       // Steps

@@ -70,6 +70,9 @@ interface JobInput extends Pick<
   readonly parentId?: string | undefined;
   /** The schedule that created the job. */
   readonly scheduleId?: string | undefined;
+  /** Set if the job is debounced. `debounceNo` counts the jobs of that key, so the highest number is the last job. */
+  readonly debounceKey?: string | undefined;
+  readonly debounceNo?: number | undefined;
 }
 
 /** The fields that only exist for indexes. `derivedFields` computes them from the job's state. */

@@ -1,0 +1,84 @@
+/**
+ * Inserts the jobs of one enqueue call, all or none. `MongoJobRecords`, the schedules and the steps call this file. One
+ * plain job is one command. Anything else runs in a transaction, which reads the keys before it writes, because a
+ * duplicate key would abort the transaction. A concurrent write of the same key then causes a write conflict.
+ */
+import type { ClientSession } from 'mongodb';
+import { allOrNothing, type Inserted, type NewJob } from '../../../store/new-job.js';
+import { checkKeys, refuseDisabled } from '../../../store/rules/keys.js';
+import { RECEIPT_PREFIX } from '../../../store/spooled-job.js';
+import { StoreError } from '../../../store/store-fault.js';
+import type { Database } from '../database.js';
+import { CODE, codeOf } from '../faults.js';
+import { fenceOf } from '../jobs/job-document.js';
+import { LOCK_WAIT_MS } from '../jobs/change-jobs.js';
+import { readDisabled } from './disabled.js';
+import { requireFittingJobs } from './job-size.js';
+import { readKeys, type StoredKeys } from './stored-keys.js';
+import { documentOf, writeJobs } from './write-jobs.js';
+
+/** Without `session`, the insert commits by itself. A rejected job leaves the transaction of `session` usable. */
+export async function insertJobs(
+  database: Database,
+  jobs: readonly NewJob[],
+  session?: ClientSession,
+): Promise<readonly Inserted[]> {
+  const [first] = jobs;
+  if (!first) return [];
+  requireFittingJobs(jobs);
+  if (session) return await insertWithin(database, session, jobs);
+  if (jobs.length === 1 && (await insertAlone(database, first)))
+    return [{ outcome: 'created', id: first.id }];
+  return await database.transaction((own) => insertWithin(database, own, jobs));
+}
+
+/** Inserts a job with one command. Returns false if nothing was written, and the job needs a transaction. */
+async function insertAlone(database: Database, job: NewJob): Promise<boolean> {
+  if (job.parent || job.batch || job.idempotencyKey || job.debounce || job.mayBeSpooled) return false;
+  if ((await readDisabled(database, [job]))(job).length > 0) return false;
+  const hasKey = job.businessKey !== undefined;
+  try {
+    await database.jobs.insertOne(documentOf(database, job), hasKey ? { maxTimeMS: LOCK_WAIT_MS } : {});
+    return true;
+  } catch (error) {
+    if (hasKey && (codeOf(error) === CODE.duplicateKey || codeOf(error) === CODE.timeLimit)) return false;
+    throw error;
+  }
+}
+
+/** @param known - The keys, if the caller has read them in the same transaction. */
+export async function insertWithin(
+  database: Database,
+  session: ClientSession,
+  jobs: readonly NewJob[],
+  known?: StoredKeys,
+): Promise<readonly Inserted[]> {
+  const fenced = (): Inserted[] => jobs.map(() => ({ outcome: 'fenced' }));
+  if (!(await areParentsHeld(database, session, jobs))) return fenced();
+  const keys = known ?? (await readKeys(database, session, jobs));
+  const results = checkKeys(jobs, keys);
+  const refusal = refuseDisabled(jobs, results, await readDisabled(database, jobs));
+  if (refusal) return refusal;
+  if (results.some(({ outcome }) => outcome === 'held')) return allOrNothing(results);
+  const restored = jobs.find(({ id, mayBeSpooled }) => mayBeSpooled && keys.ownerOf(RECEIPT_PREFIX + id));
+  if (restored)
+    throw new StoreError('bad_row', `The job ${restored.id} was already restored from the spool.`, undefined);
+
+  // Steps
+
+  return await writeJobs(database, session, jobs, results, keys);
+}
+
+/** The parents are only read, because a write would make a parent's transactional handler fail. */
+async function areParentsHeld(
+  database: Database,
+  session: ClientSession,
+  jobs: readonly NewJob[],
+): Promise<boolean> {
+  const parents = new Map(
+    jobs.flatMap(({ parent }) => (parent ? [[`${parent.id} ${parent.claimSeq}`, parent]] : [])),
+  );
+  for (const parent of parents.values())
+    if (!(await database.jobs.findOne(fenceOf(parent), { projection: { _id: 1 }, session }))) return false;
+  return true;
+}

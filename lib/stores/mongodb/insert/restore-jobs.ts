@@ -1,0 +1,80 @@
+/**
+ * Inserts jobs from the spool, each with a receipt that makes the restore safe to repeat. `MongoJobRecords` calls this
+ * file. The receipts, the keys and the jobs are written in one transaction, and a rejected entry writes nothing.
+ */
+import type { ClientSession } from 'mongodb';
+import type { Inserted } from '../../../store/new-job.js';
+import { type KeyRow, notesToRead, planKeys } from '../../../store/rules/spooled-keys.js';
+import { RECEIPT_MS, RECEIPT_PREFIX, type SpooledJob } from '../../../store/spooled-job.js';
+import type { Database } from '../database.js';
+import { insertWithin } from './insert-jobs.js';
+import { requireFittingJobs } from './job-size.js';
+import { readKeyRows, type StoredKeys } from './stored-keys.js';
+import { writeKeyRows } from './write-jobs.js';
+
+/** A discard leaves a key that consists of this prefix and the job's id. */
+export const DISCARDED_PREFIX = 'ratchet:discarded:';
+
+/** `planKeys` has already removed the duplicates, and a spooled job has no other keys. */
+const NO_KEYS: StoredKeys = {
+  heads: new Map(),
+  debounceNumbers: new Map(),
+  holderOf: () => undefined,
+  ownerOf: () => undefined,
+};
+
+export function restoreJobs(database: Database, jobs: readonly SpooledJob[]): Promise<readonly Inserted[]> {
+  requireFittingJobs(jobs);
+  return database.transaction((session) => restoreWithin(database, session, jobs));
+}
+
+export async function restoredIds(database: Database, ids: readonly string[]): Promise<Map<string, string>> {
+  const receipts = await readKeyRows(
+    database,
+    ids.map((id) => RECEIPT_PREFIX + id),
+  );
+  return new Map([...receipts].map(([key, { jobId }]) => [key.slice(RECEIPT_PREFIX.length), jobId]));
+}
+
+async function restoreWithin(
+  database: Database,
+  session: ClientSession,
+  jobs: readonly SpooledJob[],
+): Promise<readonly Inserted[]> {
+  const ids = jobs.map(({ id }) => id);
+  const keys = [
+    ...ids.flatMap((id) => [RECEIPT_PREFIX + id, DISCARDED_PREFIX + id]),
+    ...jobs.flatMap(({ idempotencyKey }) => idempotencyKey?.key ?? []),
+    ...notesToRead(jobs),
+  ];
+  const rows = await readKeyRows(database, keys, session);
+  if (ids.some((id) => rows.has(RECEIPT_PREFIX + id))) return ids.map((id) => ({ outcome: 'existing', id }));
+  const stored = new Set(await database.jobs.distinct('_id', { _id: { $in: ids } }, { session }));
+  const isSaved = ({ id }: SpooledJob): boolean => stored.has(id) || rows.has(DISCARDED_PREFIX + id);
+  const savedCalls = new Set(jobs.filter(isSaved).map(({ call }) => call));
+  const unsaved = jobs.filter(({ call }) => !savedCalls.has(call));
+  const rowOf = (key: string): KeyRow | undefined => {
+    const row = rows.get(key);
+    return row && { id: row.jobId, expiresAtMs: row.expiresAt.getTime() };
+  };
+  const nowMs = database.now.getTime();
+  const { owners, written } = planKeys(unsaved, rowOf, nowMs);
+  const sent = unsaved.filter(({ id }) => !owners.has(id));
+  const inserted = await insertWithin(database, session, sent, NO_KEYS);
+  const byId = new Map(sent.map(({ id }, index) => [id, inserted[index]]));
+  const results = jobs.map((job): Inserted => {
+    const keyOwner = job.idempotencyKey && !isSaved(job) ? rows.get(job.idempotencyKey.key) : undefined;
+    return byId.get(job.id) ?? { outcome: 'existing', id: owners.get(job.id) ?? keyOwner?.jobId ?? job.id };
+  });
+  if (!results.every((result) => 'id' in result)) return results;
+  const receipts = results.map(
+    ({ id }, index) => [`${RECEIPT_PREFIX}${ids[index]}`, { id, expiresAtMs: nowMs + RECEIPT_MS }] as const,
+  );
+  const documents = [...written, ...receipts].map(([_id, { id, expiresAtMs }]) => ({
+    _id,
+    jobId: id,
+    expiresAt: new Date(expiresAtMs),
+  }));
+  await writeKeyRows(database, session, documents);
+  return results;
+}

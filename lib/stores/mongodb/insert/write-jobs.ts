@@ -1,0 +1,113 @@
+/**
+ * Writes the jobs of an insert that nothing has rejected: their keys, the end of replaced jobs, merges into debounced
+ * jobs, and the new jobs. `insert-jobs.ts` calls this file inside the transaction in which it has read the keys.
+ */
+import type { AnyBulkWriteOperation, ClientSession } from 'mongodb';
+import { dueAfterMerge } from '../../../jobs/debounce.js';
+import { debounceKeyOf, type Inserted, type NewJob } from '../../../store/new-job.js';
+import { afterReplacement } from '../../../store/rules/keys.js';
+import type { SpooledJob } from '../../../store/spooled-job.js';
+import type { Database } from '../database.js';
+import type { JobDocument, JobHead, KeyDocument } from '../documents.js';
+import { type DocumentChange, newJobDocument, newRevision, updateOf } from '../jobs/job-document.js';
+import { keysOf, type StoredKeys } from './stored-keys.js';
+
+/** Two transactions that create a job for one `debounce` key both write this key, so that only one of them commits. */
+const DEBOUNCE_LOCK_PREFIX = 'ratchet:debounce:';
+
+/** The fields that a debounced job takes from the call that is merged into it. */
+const MERGED_FIELDS = [
+  'version',
+  'priority',
+  'payload',
+  'metadata',
+  'bytes',
+  'maxRetries',
+  'backoff',
+  'timeoutMs',
+  'idempotencyKey',
+  'tags',
+  'trace',
+  'limitKey',
+] as const satisfies readonly (keyof JobDocument)[];
+
+/** Returns the document of a new job, which counts as created when its enqueue was called. */
+export function documentOf(database: Database, job: NewJob, now = database.now): JobDocument {
+  const { acceptedAt, calledAtMs } = job as NewJob & Partial<SpooledJob>;
+  const calledAt = acceptedAt ?? (calledAtMs === undefined ? now : database.clock.at(calledAtMs));
+  return newJobDocument(job, now, calledAt < now ? calledAt : now);
+}
+
+/** Returns `results`, in which each merge has got its due time. */
+export async function writeJobs(
+  database: Database,
+  session: ClientSession,
+  jobs: readonly NewJob[],
+  results: readonly Inserted[],
+  keys: StoredKeys,
+): Promise<readonly Inserted[]> {
+  const { now } = database;
+  const created = new Map<string, JobDocument>();
+  const changes = new Map<JobHead, DocumentChange>();
+  const rows = new Map<string, KeyDocument>();
+
+  const create = (job: NewJob, replacedId = ''): void => {
+    const replaced = keys.heads.get(replacedId);
+    if (replaced) changes.set(replaced, { state: afterReplacement(replaced, job.id, now) });
+    const debounceKey = debounceKeyOf(job);
+    const document = documentOf(database, job, now);
+    if (debounceKey === undefined) return void created.set(job.id, document);
+    const debounceNo = (keys.debounceNumbers.get(debounceKey) ?? 0) + 1;
+    created.set(job.id, { ...document, debounceKey, debounceNo });
+    const _id = DEBOUNCE_LOCK_PREFIX + debounceKey;
+    rows.set(_id, { _id, jobId: job.id, expiresAt: now });
+  };
+
+  const merge = (job: NewJob, id: string): Inserted => {
+    const stored = keys.heads.get(id);
+    const target = stored ?? created.get(id);
+    if (!target || !job.debounce) throw new TypeError(`The job ${job.id} cannot be merged into ${id}.`);
+    const runAt = dueAfterMerge(job.debounce, target.createdAt, now);
+    const fresh = newJobDocument({ ...job, id, runAt }, now, target.createdAt);
+    const { debounceKey, debounceNo, parentId } = target;
+    const fields = Object.fromEntries(MERGED_FIELDS.map((field) => [field, fresh[field]]));
+    if (stored)
+      changes.set(stored, {
+        state: { ...stored, lane: job.lane, limits: job.limits, scheduledAt: runAt },
+        fields,
+      });
+    else created.set(id, { ...fresh, debounceKey, debounceNo, parentId });
+    return { outcome: 'existing', id, mergedDueInMs: Math.max(0, runAt.getTime() - now.getTime()) };
+  };
+
+  const written = results.map((result, index) => {
+    const job = jobs[index];
+    if (!job || !('id' in result)) return result;
+    const { key, expiresInMs = 0 } = job.idempotencyKey ?? {};
+    if (key !== undefined && keys.ownerOf(key) === undefined && !rows.has(key))
+      rows.set(key, { _id: key, jobId: result.id, expiresAt: new Date(now.getTime() + expiresInMs) });
+    if (result.outcome === 'created') create(job, result.replaced);
+    return 'mergedDueInMs' in result ? merge(job, result.id) : result;
+  });
+
+  await writeKeyRows(database, session, [...rows.values()]);
+  // A job that has changed since the transaction read it causes a write conflict, so these updates need no condition.
+  const updates = [...changes].map(([job, change]): AnyBulkWriteOperation<JobDocument> => ({
+    updateOne: { filter: { _id: job._id }, update: updateOf(job, change, newRevision()) },
+  }));
+  const operations = [...updates, ...[...created.values()].map((document) => ({ insertOne: { document } }))];
+  if (operations.length > 0) await database.jobs.bulkWrite(operations, { session });
+  return written;
+}
+
+export async function writeKeyRows(
+  database: Database,
+  session: ClientSession,
+  rows: readonly KeyDocument[],
+): Promise<void> {
+  if (rows.length === 0) return;
+  const operations = rows.map(({ _id, ...replacement }) => ({
+    replaceOne: { filter: { _id }, replacement, upsert: true },
+  }));
+  await keysOf(database).bulkWrite(operations, { session });
+}
