@@ -62,6 +62,20 @@ export const COLLECTIONS = {
   failure_handler: {},
 
   // Schedules
+  schedule: {
+    indexes: [
+      where('nextAt', { nextAt: 1, _id: 1 }),
+      where('businessKey', { businessKey: 1 }, true),
+      where('waiting', { waiting: 1 }),
+      where('fault', { fault: 1 }),
+      where('removedAt', { removedAt: 1 }),
+      { name: 'origin', key: { origin: 1, _id: 1 } },
+      { name: 'tags', key: { 'template.tags': 1, _id: 1 } },
+    ],
+  },
+  occurrence: {
+    indexes: [where('run', { '_id.history': 1, '_id.at': 1 }), { name: 'decidedAt', key: { decidedAt: 1 } }],
+  },
 
   // Steps
 

@@ -9,6 +9,7 @@ import { StoreError } from '../../store/store-fault.js';
 import type { RequestUse, StoreContext } from '../../store/store.js';
 import { inTime, realTime } from '../../support/timing/clock.js';
 import { retry, retryDelayMs, type RetryPace } from '../../support/timing/retry.js';
+import { AbandonedTransactions } from './abandoned-transactions.js';
 import type { ClientLink } from './client.js';
 import type { CollectionName } from './collections.js';
 import type { BucketDocument, JobDocument, LaneDocument, NodeDocument } from './documents.js';
@@ -55,6 +56,7 @@ export class Database {
   readonly buckets: Collection<BucketDocument>;
   readonly lanes: Collection<LaneDocument>;
   watcher: ((use: RequestUse, reply: Promise<unknown>) => void) | undefined;
+  readonly #abandoned: AbandonedTransactions;
   #isClosed = false;
 
   constructor(
@@ -64,6 +66,7 @@ export class Database {
     if (/[$\0]|^system(\.|$)/.test(context.schema))
       throw new SchemaNameError(context.schema, 'contains "$" or is "system", which MongoDB does not allow');
     this.client = link.client;
+    this.#abandoned = new AbandonedTransactions(link.client);
     this.db = link.client.db(link.databaseName, { ...MAJORITY, ...BSON_SETTINGS } as DbOptions);
     this.jobs = this.collection('job');
     this.nodes = this.collection('node');
@@ -111,6 +114,7 @@ export class Database {
     const sentAtMs = realTime.monotonicMs();
     const hello = await this.db.command({ hello: 1 });
     this.clock.observe(hello['localTime'] as Date, sentAtMs);
+    this.#abandoned.observe(hello);
     return hello;
   }
 
@@ -125,22 +129,26 @@ export class Database {
 
   /**
    * Runs `work` in a short transaction, and repeats it after a write conflict. The loops of a worker avoid transactions,
-   * because the documents of a frozen process stay locked until the server ends its transaction.
+   * because the documents of a frozen process stay locked until `AbandonedTransactions` ends its transaction.
    */
   async transaction<T>(
     work: (session: ClientSession) => Promise<T>,
     retryMs = CONFLICT_RETRY_MS,
   ): Promise<T> {
     const giveUpAtMs = realTime.monotonicMs() + retryMs;
-    const session = this.client.startSession({ causalConsistency: false });
     const attempt = async (): Promise<T> => {
+      const session = this.#abandoned.startSession();
       session.startTransaction({ ...MAJORITY, readConcern: { level: 'snapshot' } });
       try {
         const result = await work(session);
         await session.commitTransaction();
         return result;
-      } finally {
+      } catch (error) {
         if (session.inTransaction()) await session.abortTransaction().catch(() => undefined);
+        if (isConflict(error)) await this.#abandoned.abort();
+        throw error;
+      } finally {
+        await session.endSession();
       }
     };
     const delayMs = (error: unknown, failures: number): number | undefined => {
@@ -149,11 +157,7 @@ export class Database {
       const message = `Another transaction has held a document of Ratchet for more than ${retryMs} ms.`;
       throw new StoreError('unavailable', message, undefined, { cause: error, reason: 'locked' });
     };
-    try {
-      return await retry(attempt, { clock: realTime, delayMs });
-    } finally {
-      await session.endSession();
-    }
+    return await retry(attempt, { clock: realTime, delayMs });
   }
 
   close(): void {
