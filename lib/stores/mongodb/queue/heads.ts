@@ -51,17 +51,17 @@ export function prioritiesOf({ priority }: Pick<BucketRef, 'priority'>): readonl
   return priority === undefined ? PRIORITY_RANKS : [priority];
 }
 
-/** Returns the filter for the jobs that one of the handlers can run. */
+/** Returns the filter for the jobs that one of the handlers can run. With `$or`, the server would read each job that it skips. */
 export function runnableBy(handlers: readonly HandlerFilter[]): Document {
-  const namesByVersion = new Map<number, string[]>();
-  for (const { name, version } of handlers)
-    namesByVersion.set(version, [...(namesByVersion.get(version) ?? []), name]);
-  const [one, ...others] = [...namesByVersion].map(([version, names]) => ({
-    name: { $in: names },
-    version: { $lte: version },
+  const versions = new Map<string, number>();
+  for (const { name, version } of handlers) versions.set(name, Math.max(version, versions.get(name) ?? 0));
+  const [highest = 0, ...lower] = [...new Set(versions.values())].sort((one, other) => other - one);
+  const names = [...versions.keys()];
+  const tooNew = lower.map((version) => ({
+    name: { $in: names.filter((name) => versions.get(name) === version) },
+    version: { $gt: version },
   }));
-  if (!one) return { name: { $in: [] } };
-  return others.length === 0 ? one : { $or: [one, ...others] };
+  return { name: { $in: names }, version: { $lte: highest }, ...(tooNew.length > 0 && { $nor: tooNew }) };
 }
 
 /** Returns the filter for the request's `only`, which names jobs and their parents. */
