@@ -1,6 +1,21 @@
+import { describe, expect, it } from '@jest/globals';
 import { describeStoreContract } from 'nestjs-ratchet/testing';
+import { CalledMethods } from '../store/called-methods.js';
 import { requireAssertions } from '../store/require-assertions.js';
 import { useMongoSubject } from './mongo-subject.js';
 
 requireAssertions();
-describeStoreContract('The MongoDB store', useMongoSubject());
+const createSubject = useMongoSubject();
+const calls = new CalledMethods();
+
+describeStoreContract('The MongoDB store', async () => {
+  const subject = await createSubject();
+  return { ...subject, store: calls.record(subject.store) };
+});
+
+// The contract skips the cases of a part that the store lacks, so a missing part shows here.
+describe('after all cases of the store contract have run on MongoDB', () => {
+  it('every method of every part of a store has been called', () => {
+    expect(calls.missing()).toEqual([]);
+  });
+});

@@ -1,11 +1,17 @@
-/** Runs the specs that need a MongoDB server. `npm run test:mongodb` uses this file. */
+/** Runs the specs that need a MongoDB server, and the behaviour specs on that server. `npm run test:mongodb` uses this file. */
 import base from '../../jest.config.mjs';
+
+/** These files take their store from `RATCHET_TEST_STORE`, and need no PostgreSQL. */
+const BEHAVIOUR_SPECS = [
+  '{worker,steps,limits}/**/*',
+  'encryption/{options-and-values,schedules,unreadable}',
+];
 
 export default {
   ...base,
   rootDir: '../..',
-  roots: ['<rootDir>/test/mongodb'],
-  testPathIgnorePatterns: ['/node_modules/'],
-  globalSetup: undefined,
-  globalTeardown: undefined,
+  roots: ['<rootDir>/test'],
+  testMatch: ['mongodb/**/*', ...BEHAVIOUR_SPECS].map((path) => `<rootDir>/test/${path}.spec.ts`),
+  testPathIgnorePatterns: ['/node_modules/', '/fixtures/'],
+  globalSetup: '<rootDir>/test/mongodb/global-setup.mjs',
 };

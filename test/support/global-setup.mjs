@@ -66,6 +66,10 @@ async function dropTemplate() {
 export default async function setup() {
   packPeers();
   await import('../../tools/build-page.mjs');
+  if (process.env.RATCHET_TEST_STORE === 'mongodb') {
+    const { provideMongoServer } = await import('./mongodb/run-server.mjs');
+    globalThis.__RATCHET_STOP_MONGODB__ = await provideMongoServer();
+  }
   process.env.RATCHET_TEST_TEMPLATE = `t_template_${randomBytes(6).toString('hex')}`;
   if (process.env.RATCHET_TEST_DATABASE_URL) {
     globalThis.__RATCHET_STOP__ = dropTemplate;

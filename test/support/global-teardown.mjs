@@ -1,3 +1,3 @@
 export default async function teardown() {
-  await globalThis.__RATCHET_STOP__?.();
+  await Promise.all([globalThis.__RATCHET_STOP__?.(), globalThis.__RATCHET_STOP_MONGODB__?.()]);
 }

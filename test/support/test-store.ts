@@ -6,12 +6,14 @@ import { describe, it } from '@jest/globals';
 import { type StoreConnection, type StoreContext } from '../../lib/store/store.js';
 import { standaloneContext } from '../../lib/store/standalone-context.js';
 import { memoryEntry } from './stores/memory.js';
+import { mongoEntry } from './stores/mongodb.js';
 import { postgresEntry } from './stores/postgres.js';
 import { type CreatedStore, type StoreEntry } from './stores/store-entry.js';
 
 const STORES: Record<string, StoreEntry> = {
   postgres: postgresEntry,
   memory: memoryEntry,
+  mongodb: mongoEntry,
 };
 
 export const TEST_STORE = process.env['RATCHET_TEST_STORE'] ?? 'postgres';
@@ -21,6 +23,8 @@ export const HAS_TRANSACTIONS = STORE_ENTRY.hasTransactions;
 /** These two skip their tests on a store that has no transactions. */
 export const itWithTransactions: typeof it.skip = HAS_TRANSACTIONS ? it : it.skip;
 export const describeWithTransactions: typeof describe.skip = HAS_TRANSACTIONS ? describe : describe.skip;
+/** Skips its test on a store that has no `hasHandlerPool`. */
+export const itWithHandlerPool: typeof it.skip = STORE_ENTRY.hasHandlerPool ? it : it.skip;
 
 /** An empty store for one test or one file. */
 export interface TestStore extends CreatedStore {

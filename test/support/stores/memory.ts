@@ -11,6 +11,7 @@ const noTransactions = () =>
 export const memoryEntry: StoreEntry = {
   name: 'memory',
   hasTransactions: false,
+  hasHandlerPool: false,
   hasProbe: false,
   boundsPayloads: false,
   async create() {

@@ -2,8 +2,7 @@
 import { DataSource, type EntityManager } from 'typeorm';
 import { type TestDatabase } from '../database.js';
 import { TransactionalAdapterTypeOrm } from '../nestjs-cls.js';
-import { type OnDrop } from './postgres.js';
-import { type AppOrm, type AppOrmOptions } from './store-entry.js';
+import { type AppOrm, type AppOrmOptions, type OnDrop } from './store-entry.js';
 
 const query = (handle: unknown, text: string, parameters?: unknown[]): Promise<unknown> =>
   (handle as EntityManager).query(text, parameters);

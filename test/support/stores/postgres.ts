@@ -8,11 +8,18 @@ import { type TestDatabase } from '../database.js';
 import { createFlakyNetwork } from '../flaky-network.js';
 import { createMigratedDatabase } from '../migrated-database.js';
 import { createTcpProxy } from '../tcp-proxy.js';
-import { type AppData, type AppDataOptions, type CreatedStore, type StoreEntry } from './store-entry.js';
+import {
+  type AppData,
+  type AppDataOptions,
+  type CreatedStore,
+  type OnDrop,
+  type StoreEntry,
+} from './store-entry.js';
 
 export const postgresEntry: StoreEntry = {
   name: 'PostgreSQL',
   hasTransactions: true,
+  hasHandlerPool: true,
   hasProbe: true,
   boundsPayloads: true,
   appClients: ['TypeORM 1.x', 'TypeORM 0.3'],
@@ -26,9 +33,6 @@ const TABLES_TO_EMPTY = [
   ...['bucket', 'node', 'notice', 'failure_handler', 'lease', 'lane', 'archive'],
   ...['occurrence', 'schedule', 'limit_rule', 'limit_key', 'limit_breaker', 'line', 'line_change'],
 ];
-
-/** Registers what `drop` must end before it drops the database. */
-export type OnDrop = (end: () => Promise<unknown>) => void;
 
 export async function createPostgresStore(): Promise<CreatedStore & { readonly database: TestDatabase }> {
   const database = await createMigratedDatabase();

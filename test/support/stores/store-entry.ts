@@ -8,6 +8,8 @@ export interface StoreEntry {
   /** The name in the titles of tests. */
   readonly name: string;
   readonly hasTransactions: boolean;
+  /** Handlers can get their transactions from a client that Ratchet does not use otherwise. `exhaustPool` and `cutOff` need that. */
+  readonly hasHandlerPool: boolean;
   /** How many jobs one call of `JobRecords.control` changes at most. A store that changes all of them at once leaves it out. */
   readonly controlPageSize?: number;
   /** Its queue has `probe`, and starts a claim at the cursors that the worker sends. */
@@ -43,6 +45,9 @@ export interface CreatedStore {
   drop(): Promise<void>;
 }
 
+/** Registers what `drop` must end before it drops the database. */
+export type OnDrop = (end: () => Promise<unknown>) => void;
+
 export interface Network {
   /** Cuts all connections and refuses new ones, as a stopped server does. */
   refuse(): void;
@@ -70,8 +75,8 @@ export interface AppDataOptions {
 
 /** A list of strings that belongs to the app, in the database of the jobs, and the app's client for that database. */
 export interface AppData {
-  /** For the module option of this name. */
-  readonly handlerTransactions: NonNullable<RatchetModuleOptions['handlerTransactions']>;
+  /** For the module option of this name. It is undefined for a store that does not need the option. */
+  readonly handlerTransactions: RatchetModuleOptions['handlerTransactions'];
   /** Begins a transaction on a connection that does not count towards `connections`. */
   begin(): Promise<AppTransaction>;
   /** Adds a string inside a transaction: the `handle` of `begin`, or the `transaction` of a handler or a step. */

@@ -1,0 +1,77 @@
+/**
+ * Lends empty, migrated databases on the run's MongoDB server. To create the collections takes about a second, so each
+ * Jest worker keeps its databases and empties them. The global teardown drops them.
+ */
+import { type Db, MongoClient } from 'mongodb';
+import { mongoStore } from 'nestjs-ratchet/mongodb';
+import { standaloneContext } from '../../../lib/store/standalone-context.js';
+
+export interface MongoTestDatabase {
+  /** Names the database too. */
+  readonly url: string;
+  readonly client: MongoClient;
+  readonly db: Db;
+  /** Deletes all jobs and other documents, and the collections of other schemas. */
+  empty(): Promise<void>;
+  /** Closes `client`, and lets the next test use the database. */
+  release(): Promise<void>;
+}
+
+const URL_PARTS =
+  /^(?<start>mongodb(?:\+srv)?:\/\/(?:[^@/]*@)?)(?<hosts>[^/?]*)\/?(?<path>[^?]*)\??(?<query>.*)$/;
+const lent = new Set<number>();
+
+export function serverUrl(): string {
+  const url = process.env['RATCHET_TEST_MONGODB_URL'];
+  if (!url) throw new Error('This spec needs MongoDB. Run it with "npm run test:mongodb".');
+  return url;
+}
+
+/** Returns a name that no other run uses. The global teardown drops the database. */
+export function databaseName(suffix: string): string {
+  return `${process.env['RATCHET_TEST_MONGODB_PREFIX']}${process.env['JEST_WORKER_ID']}_${suffix}`;
+}
+
+/** Changes parts of a MongoDB URL. The class `URL` rejects a list of hosts. */
+export function changeUrl(
+  url: string,
+  { hosts, database, ...options }: Readonly<Record<string, string | undefined>>,
+): string {
+  const parts = URL_PARTS.exec(url)!.groups!;
+  const query = new URLSearchParams(parts['query']);
+  // The database in a URL is also where the server looks for the user.
+  if (parts['start']!.includes('@') && !query.has('authSource'))
+    query.set('authSource', parts['path'] || 'admin');
+  for (const [name, value] of Object.entries(options)) if (value !== undefined) query.set(name, value);
+  return `${parts['start']}${hosts ?? parts['hosts']}/${database ?? parts['path']}${query.size > 0 ? '?' : ''}${query.toString()}`;
+}
+
+export async function borrowDatabase(): Promise<MongoTestDatabase> {
+  let number = 0;
+  while (lent.has(number)) number += 1;
+  lent.add(number);
+  const url = changeUrl(serverUrl(), { database: databaseName(String(number)) });
+  const client = await MongoClient.connect(url, { writeConcern: { w: 'majority' } });
+  const db = client.db();
+  const empty = async (): Promise<void> => {
+    await emptyDatabase(db);
+    if (await db.collection('ratchet.migration').findOne()) return;
+    await (await mongoStore({ client }).connect(standaloneContext())).migrations?.migrate();
+  };
+  await empty();
+  const release = async (): Promise<void> => {
+    await client.close();
+    lent.delete(number);
+  };
+  return { url, client, db, empty, release };
+}
+
+async function emptyDatabase(db: Db): Promise<void> {
+  const collections = await db.listCollections({}, { nameOnly: false }).toArray();
+  await Promise.all(
+    collections.map(async ({ name, options }) => {
+      if (!/^(ratchet|app)\./.test(name)) await db.dropCollection(name);
+      else if (name !== 'ratchet.migration' && !options?.['capped']) await db.collection(name).deleteMany({});
+    }),
+  );
+}
