@@ -5,7 +5,7 @@ export const mongoEntry: StoreEntry = {
   name: 'MongoDB',
   hasTransactions: true,
   hasHandlerPool: false,
-  hasProbe: false,
+  hasProbe: true,
   boundsPayloads: true,
   appClients: ['MongoClient', 'Mongoose'],
   create: async () => (await import('./mongodb-store.js')).createMongoStore(),
