@@ -185,7 +185,7 @@ export class Arguments {
     const others = this.#flags.flatMap(({ name, typed, value = '' }) =>
       name === 'url' || (name && FLAGS[name].value === 'KEY') ? [] : [typed, value],
     );
-    return [...this.words, ...others].some((text) => /postgres(ql)?:\/\//i.test(text));
+    return [...this.words, ...others].some((text) => /(postgres(ql)?|mongodb(\+srv)?):\/\//i.test(text));
   }
 
   has(name: FlagName): boolean {

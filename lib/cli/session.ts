@@ -11,7 +11,7 @@ import { shellWord } from '../errors/wording.js';
 import { instanceField } from '../jobs/instance-route.js';
 import { type RatchetInstance, RatchetInstances } from '../nest/instances/ratchet-instances.js';
 import { accept } from '../support/input/reader.js';
-import { migrationsAt } from '../nest/store-by-url.js';
+import { isMongoUrl, migrationsAt, optionsFor } from '../nest/store-by-url.js';
 import type { Login, Migrations } from '../store/migrations.js';
 import { RatchetModule } from '../nest/ratchet.module.js';
 import { DEFAULTS } from '../settings/defaults.js';
@@ -82,6 +82,12 @@ export class Session {
 
   get hasUrl(): boolean {
     return this.#givenUrl !== '';
+  }
+
+  /** True if the database is MongoDB, which has no SQL. */
+  get isOnMongo(): boolean {
+    const { connection = this.#givenUrl } = this.instance?.options ?? {};
+    return typeof connection === 'string' && isMongoUrl(connection);
   }
 
   /** Returns the session for an instance of the `--config` file. That session is closed together with this one. */
@@ -195,7 +201,7 @@ export class Session {
       name,
       // The public type of the option leaves out these two values, which only the command line passes.
       encryption: (encryption ? new PassiveEncryption(encryption) : WITHOUT_KEYS) as never,
-      connection: this.#url,
+      ...optionsFor(this.#url),
       schema: this.schema,
       worker: false,
       migrations: 'off',
@@ -234,7 +240,7 @@ export class Session {
           'usage',
           `${name} must be a database URL. If it comes from an environment variable, set that variable.`,
         );
-      check(name, { connection });
+      if (!isMongoUrl(connection)) check(name, { connection });
       return connection;
     }
     const connection = this.#givenUrl;
@@ -244,7 +250,7 @@ export class Session {
         'No database URL was given. Set DATABASE_URL, or pass --url postgres://user@host:5432/database',
         ...this.#envFileAdvice(),
       );
-    check(this.flags.has('url') ? '--url' : 'DATABASE_URL', { connection });
+    if (!isMongoUrl(connection)) check(this.flags.has('url') ? '--url' : 'DATABASE_URL', { connection });
     return connection;
   }
 
@@ -256,9 +262,7 @@ export class Session {
 
   async #connect(): Promise<Database> {
     const timeoutMs = this.flags.read('timeout', TIMEOUT) ?? TIMEOUT_MS;
-    // The pool's connect timeout is slightly longer than the command's own timeout, so that the user sees our error
-    // message instead of the driver's. A much longer timeout would delay closing the pool.
-    const opened = await migrationsAt(this.#url, this.schema, timeoutMs + 100);
+    const opened = await migrationsAt(this.#url, this.schema, timeoutMs);
     this.#opened.push(opened);
     const { migrations } = opened;
     const timeoutMessage =

@@ -11,7 +11,7 @@ import { Failure } from '../failure.js';
 
 export const migrate: Command = {
   summary: 'Create the schema, or bring it up to date',
-  usages: [['', 'apply the missing migrations, in one transaction']],
+  usages: [['', 'apply the missing migrations']],
   flags: ['all'],
   async run({ session }) {
     const database = await session.database();
@@ -21,8 +21,10 @@ export const migrate: Command = {
       throw new Failure(
         'database',
         `The database role "${role}" is not allowed to run the migrations: ${describeError(error.cause).message}`,
-        'Connect as the owner, or ask the owner to run the SQL that this command prints: ' +
-          session.suggest('sql', '--from', String(from)),
+        session.isOnMongo
+          ? 'Connect as a user that has the role "readWrite" on the database.'
+          : 'Connect as the owner, or ask the owner to run the SQL that this command prints: ' +
+              session.suggest('sql', '--from', String(from)),
       );
     });
     const version = Math.max(from, needed);
@@ -46,7 +48,13 @@ export const sql: Command = {
   flags: ['from'],
   usesDefaultInstance: true,
   hasRawOutput: true,
-  run({ flags, session: { schema } }) {
+  run({ flags, session }) {
+    if (session.isOnMongo)
+      throw new Failure(
+        'usage',
+        `The database is MongoDB, whose migrations are not SQL. To apply them, run: ${session.suggest('migrate')}`,
+      );
+    const { schema } = session;
     const from = flags.read('from', accept.integer(0, SQL_VERSION)) ?? 0;
     const text = migrationSql(schema, from);
     return { json: { schema, from, version: SQL_VERSION, sql: text }, lines: text.trimEnd().split('\n') };

@@ -79,3 +79,12 @@ export function writeErrorsOf(error: unknown): Map<number, number> | undefined {
     return undefined;
   return new Map((list as { index: number; code: number }[]).map(({ index, code }) => [index, code]));
 }
+
+/** Returns the lines that the command line prints for a missing privilege, or `undefined` for any other error. */
+export function explainMongoRefusal(error: unknown): string[] | undefined {
+  if (at(error, 'code') !== 'STORE_FAULT' || codeOf(error) !== CODE.unauthorized) return undefined;
+  return [
+    'The database user lacks the privileges for this command. Reading needs the role "read" on the database, and changes need "readWrite".',
+    `MongoDB reported: ${describeError(error).message}`,
+  ];
+}

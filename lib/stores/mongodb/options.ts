@@ -34,7 +34,7 @@ export function checkOptions(given: unknown): MongoStoreOptions {
     add('client or url', "is required, as in mongoStore({ url: 'mongodb://localhost/shop' }).");
   if (client !== undefined && !hasMethods(client, 'db', 'startSession') && !hasMethods(client, 'getClient'))
     add('client', 'must be a MongoClient or a Mongoose Connection, such as mongoose.connection.');
-  if (url !== undefined && !(typeof url === 'string' && /^mongodb(\+srv)?:\/\//.test(url.trim())))
+  if (url !== undefined && !(typeof url === 'string' && isMongoUrl(url)))
     add('url', 'must be a string that starts with mongodb:// or mongodb+srv://.');
   if (database !== undefined && !(typeof database === 'string' && /^[^\0 "$./\\]{1,63}$/.test(database)))
     add(
@@ -43,4 +43,17 @@ export function checkOptions(given: unknown): MongoStoreOptions {
     );
   if (problems.length > 0) throw new InvalidOptionError(problems, undefined, 'mongoStore');
   return { client, url: (url as string | undefined)?.trim(), database } as MongoStoreOptions;
+}
+
+export function isMongoUrl(url: string): boolean {
+  return /^mongodb(\+srv)?:\/\//.test(url.trim());
+}
+
+/** Adds a parameter to a MongoDB URL, unless the URL already has that parameter. */
+export function withUrlDefault(url: string, name: string, value: number): string {
+  const [address = '', query] = url.trim().split(/\?(.*)/s);
+  if ([...new URLSearchParams(query).keys()].some((key) => key.toLowerCase() === name.toLowerCase()))
+    return url;
+  const path = /^[^/]*\/\/[^/]*$/.test(address) ? '/' : '';
+  return `${address}${path}?${query ? `${query}&` : ''}${name}=${value}`;
 }

@@ -121,6 +121,8 @@ export function missingUrlProblem(how: string): string {
 /** Returns a hint for a common mistake in a URL, with a leading space. Returns an empty string if no hint applies. */
 function hintForUrl(url: string): string {
   if (/^["']/.test(url)) return ' Remove the quotes around the URL.';
+  if (/^mongodb(\+srv)?:/i.test(url))
+    return " For MongoDB, pass the option store: mongoStore({ url }), from 'nestjs-ratchet/mongodb'.";
   if (/^prisma[+:]/i.test(url))
     return ' Only Prisma can use this URL, so pass the direct URL of the database instead.';
   return /:\/\/.*[#/?].*@/.test(url) ? ' In the password, write # as %23, / as %2F and ? as %3F.' : '';
