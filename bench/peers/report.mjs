@@ -23,17 +23,17 @@ const HEADINGS = {
  * Compares Ratchet's figure with the best figure among the entries that the goal lists in `of`. The bound of a goal
  * without `of` applies to Ratchet's figure itself.
  */
-function judge(goal, entries) {
+function judge(goal, entries, subject) {
   const valueOf = (name) => entries[name]?.medians[goal.figure];
   const rivals = goal.of?.filter((name) => name in entries).sort((a, b) => valueOf(a) - valueOf(b));
   const against = rivals?.at(goal.atLeast ? -1 : 0);
-  const ratio = valueOf('ratchet') / (rivals ? valueOf(against) : 1);
+  const ratio = valueOf(subject) / (rivals ? valueOf(against) : 1);
   if (!Number.isFinite(ratio)) return { ...goal, verdict: 'not measured' };
   const met = goal.atLeast ? ratio >= goal.atLeast : ratio <= goal.atMost;
   return { ...goal, against, ratio, verdict: met ? 'met' : 'missed' };
 }
 
-export function summarize({ title, goals }, measured) {
+export function summarize({ title, goals, subject = 'ratchet' }, measured) {
   const entries = {};
   for (const { name, rounds } of measured) {
     const medians = Object.keys(rounds[0]).map((figure) => [
@@ -42,7 +42,7 @@ export function summarize({ title, goals }, measured) {
     ]);
     entries[name] = { medians: Object.fromEntries(medians), rounds };
   }
-  return { title, entries, goals: goals.map((goal) => judge(goal, entries)) };
+  return { title, subject, entries, goals: goals.map((goal) => judge(goal, entries, subject)) };
 }
 
 function format(value) {
@@ -52,12 +52,12 @@ function format(value) {
 }
 
 /** The first figure is followed by its range. Each figure that a goal compares is followed by Ratchet's ratio to it. */
-function columnsOf(entries, goals) {
+function columnsOf(entries, goals, subject) {
   const figures = new Set(Object.values(entries).flatMap(({ medians }) => Object.keys(medians)));
-  const hasRatios = 'ratchet' in entries && Object.keys(entries).length > 1;
+  const hasRatios = subject in entries && Object.keys(entries).length > 1;
   return [...figures].flatMap((figure, index) => {
     const value = ({ medians }) => format(medians[figure]);
-    const ratio = ({ medians }) => format(entries.ratchet?.medians[figure] / medians[figure]);
+    const ratio = ({ medians }) => format(entries[subject]?.medians[figure] / medians[figure]);
     function range({ rounds }) {
       const values = rounds.map((round) => round[figure]);
       return `${format(Math.min(...values))} to ${format(Math.max(...values))}`;
@@ -66,13 +66,13 @@ function columnsOf(entries, goals) {
     return [
       { heading: HEADINGS[figure], cellOf: value },
       ...(index === 0 ? [{ heading: 'range', cellOf: range }] : []),
-      ...(isCompared && hasRatios ? [{ heading: 'ratchet/this', cellOf: ratio }] : []),
+      ...(isCompared && hasRatios ? [{ heading: `${subject}/this`, cellOf: ratio }] : []),
     ];
   });
 }
 
-export function print(scenario, { title, entries, goals, seconds }) {
-  const columns = columnsOf(entries, goals);
+export function print(scenario, { title, subject, entries, goals, seconds }) {
+  const columns = columnsOf(entries, goals, subject);
   const rows = [
     ['', ...columns.map(({ heading }) => heading)],
     ...Object.entries(entries).map(([name, entry]) => [name, ...columns.map(({ cellOf }) => cellOf(entry))]),

@@ -11,7 +11,7 @@ import { parseArgs } from 'node:util';
 import { now } from './numbers.mjs';
 import { print, summarize } from './report.mjs';
 import { GROUPS, SCENARIOS } from './scenarios/index.mjs';
-import { startPostgres, startRedis } from './servers.mjs';
+import { startMongo, startPostgres, startRedis } from './servers.mjs';
 import { SYSTEMS } from './systems/index.mjs';
 
 const USAGE = `npm run bench:peers -- [options]
@@ -134,11 +134,13 @@ function describeSetup(servers, rounds) {
   const versionOf = (name) =>
     JSON.parse(readFileSync(join(import.meta.dirname, 'node_modules', name, 'package.json'), 'utf8')).version;
   const packages = ['nestjs-ratchet', 'graphile-worker', 'pg-boss', '@dbos-inc/dbos-sdk', 'bullmq', 'pg'];
+  if (servers.mongodb) packages.push('agenda', 'mongodb');
   return {
     machine: `${availableParallelism()} × ${cpus()[0]?.model}`,
     node: process.version,
     postgres: servers.postgres.version,
     ...(servers.redis && { redis: servers.redis.version }),
+    ...(servers.mongodb && { mongod: servers.mongodb.version }),
     ...Object.fromEntries(packages.map((name) => [name, versionOf(name)])),
     rounds,
   };
@@ -150,6 +152,10 @@ async function run(options) {
     if (options.systems.includes('bullmq')) {
       servers.redis = await startRedis();
       if (!servers.redis) console.log('bullmq is skipped: there is no redis-server on the PATH');
+    }
+    if (options.systems.some((name) => SYSTEMS[name].server === 'mongodb')) {
+      servers.mongodb = await startMongo();
+      if (!servers.mongodb) console.log('MongoDB is skipped: there is no mongod on the PATH');
     }
     const systems = options.systems.filter((name) => servers[SYSTEMS[name].server]);
     const results = { setup: describeSetup(servers, options.rounds), scenarios: {} };
@@ -167,6 +173,7 @@ async function run(options) {
     }
   } finally {
     servers.redis?.stop();
+    await servers.mongodb?.stop();
     await servers.postgres.stop();
   }
 }

@@ -1,5 +1,5 @@
 /**
- * Starts PostgreSQL and Redis for the runner. Each server has a `version`, gives every entry a database of its own with
+ * Starts PostgreSQL, Redis and MongoDB for the runner. Each server has a `version`, gives every entry a database of its own with
  * `freshUrl(number)`, and reports the CPU time that it has used with `cpuMicros()`.
  */
 import { fork, spawn, spawnSync } from 'node:child_process';
@@ -7,9 +7,11 @@ import { once } from 'node:events';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { MongoClient } from 'mongodb';
 import pg from 'pg';
 import { freePort, freshDatabase, startServer } from '../server.mjs';
-import { cpuMicros, localPostmaster } from './server-cpu.mjs';
+import { cpuMicros, localPostmaster, processMicros } from './server-cpu.mjs';
 
 export async function startPostgres() {
   const { url, stop } = await startServer();
@@ -95,5 +97,50 @@ export async function startRedis() {
     freshUrl: (number) => `redis://127.0.0.1:${port}/${number}`,
     cpuMicros: () => cpuMicros(server.pid),
     stop,
+  };
+}
+
+/**
+ * Starts MongoDB as a replica set of one member. Its default write concern is `majority`, so a write is on the disk before
+ * it is answered. Resolves to `undefined` if mongod is not installed.
+ */
+export async function startMongo() {
+  const probe = spawnSync('mongod', ['--version'], { encoding: 'utf8' });
+  if (probe.error) return undefined;
+  const dbpath = mkdtempSync(join(tmpdir(), 'ratchet-bench-mongodb-'));
+  const port = await freePort();
+  const host = `127.0.0.1:${port}`;
+  const flags = [
+    '--bind_ip',
+    '127.0.0.1',
+    '--port',
+    `${port}`,
+    '--nounixsocket',
+    '--dbpath',
+    dbpath,
+    '--replSet',
+    'bench',
+  ];
+  const server = spawn('mongod', flags, { stdio: 'ignore' });
+  function kill() {
+    server.kill('SIGKILL');
+    rmSync(dbpath, { recursive: true, force: true, maxRetries: 5 });
+  }
+  process.once('exit', kill);
+  const client = await MongoClient.connect(`mongodb://${host}/?directConnection=true`);
+  const admin = client.db('admin');
+  await admin.command({ replSetInitiate: { _id: 'bench', members: [{ _id: 0, host }] } });
+  while (!(await admin.command({ hello: 1 })).isWritablePrimary) await sleep(50);
+  const nameOf = (number) => `bench_peers_${number}`;
+  return {
+    version: /v(\S+)/.exec(probe.stdout.replace('db version', ''))?.[1],
+    freshUrl: (number) => `mongodb://${host}/${nameOf(number)}?replicaSet=bench`,
+    drop: (number) => client.db(nameOf(number)).dropDatabase(),
+    // The threads of mongod end with their connections, and only the process keeps their time.
+    cpuMicros: () => processMicros(server.pid),
+    async stop() {
+      await client.close();
+      kill();
+    },
   };
 }

@@ -7,14 +7,15 @@
  * - `isFar` puts a delay of 2 ms between those processes and the database.
  * - `round(entry, number)` measures once and returns the figures. It throws if jobs were lost or ran twice.
  * - `warmUp(entry)` runs before the rounds. By default, it is a round whose figures are discarded.
- * - `goals` lists bounds (`atLeast` or `atMost`) for a `figure` of the entry `ratchet`. With `of`, the bound applies to
- *   the ratio between that figure and the best figure among the listed entries.
+ * - `goals` lists bounds (`atLeast` or `atMost`) for a `figure` of the entry `subject`, which is `ratchet` by default.
+ *   With `of`, the bound applies to the ratio between that figure and the best figure among the listed entries.
  */
 import { DRAINS, LARGE_BACKLOGS, MANY_PROCESSES } from './drains.mjs';
 import { ENQUEUES } from './enqueues.mjs';
 import { IMPORT } from './import.mjs';
 import { LATENCIES } from './latencies.mjs';
 import { LIMITS } from './limits.mjs';
+import { MONGODB } from './mongodb.mjs';
 import { BUSY_SLOTS } from './slots.mjs';
 import { STEADY } from './steady.mjs';
 import { STEPS } from './steps.mjs';
@@ -30,11 +31,12 @@ const EVERYDAY = {
   ...IMPORT,
 };
 
-export const SCENARIOS = { ...EVERYDAY, ...DRAINS, ...ENQUEUES, ...LATENCIES, ...LARGE_BACKLOGS };
+export const SCENARIOS = { ...EVERYDAY, ...DRAINS, ...ENQUEUES, ...LATENCIES, ...LARGE_BACKLOGS, ...MONGODB };
 
 /** The names that `--only` accepts for several scenarios at once. */
 export const GROUPS = {
   everyday: Object.keys(EVERYDAY),
   transactions: Object.keys(TRANSACTIONS),
   steady: Object.keys(STEADY),
+  mongodb: Object.keys(MONGODB),
 };

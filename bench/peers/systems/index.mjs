@@ -28,4 +28,7 @@ export const SYSTEMS = {
   'dbos-queue': { adapter: 'dbos', mode: 'queue', server: 'postgres' },
   'dbos-direct': { adapter: 'dbos', mode: 'direct', server: 'postgres' },
   bullmq: { adapter: 'bullmq', server: 'redis' },
+  'ratchet-mongodb': { adapter: 'ratchet-mongodb', server: 'mongodb' },
+  'agenda-default': { adapter: 'agenda', mode: 'default', server: 'mongodb' },
+  'agenda-tuned': { adapter: 'agenda', mode: 'tuned', server: 'mongodb' },
 };

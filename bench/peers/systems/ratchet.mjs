@@ -10,7 +10,7 @@ const Noop = defineJob(NAME);
 const defineKeyedJob = (keys) =>
   defineJob('bench.keyed', { concurrency: { limit: 1, key: ({ n }) => `key-${n % keys}` } });
 
-export async function open({ url, slots, handler, steps, keys, hasLimitedHandler }) {
+export async function open({ url, store, slots, handler, steps, keys, hasLimitedHandler }) {
   const definition = keys ? defineKeyedJob(keys) : Noop;
   async function runWithSteps(payload, context) {
     for (let step = 0; step < steps; step++) await context.step(`step-${step}`, async () => step);
@@ -21,7 +21,8 @@ export async function open({ url, slots, handler, steps, keys, hasLimitedHandler
 
   class App {}
   const options = handler ? { concurrency: slots } : { worker: false };
-  Module({ imports: [RatchetModule.forRoot({ connection: url, ...options })], providers })(App);
+  const database = store ? { store } : { connection: url };
+  Module({ imports: [RatchetModule.forRoot({ ...database, ...options })], providers })(App);
   const app = await NestFactory.createApplicationContext(App, { logger: ['error', 'warn'] });
   const scheduler = app.get(JobScheduler);
   return {

@@ -1,0 +1,50 @@
+/** Measures Ratchet on MongoDB beside Agenda on the same server, and beside Ratchet on PostgreSQL. */
+import { timedDrains } from './backlog.mjs';
+import { LARGE_BACKLOGS } from './drains.mjs';
+import { LATENCIES } from './latencies.mjs';
+import { LIMITS } from './limits.mjs';
+import { SLOTS } from './rounds.mjs';
+import { STEPS } from './steps.mjs';
+
+const SUBJECT = 'ratchet-mongodb';
+const AGENDA = ['agenda-default', 'agenda-tuned'];
+
+const drainBy = (processes) => ({
+  title: `drain no-op jobs on MongoDB, ${processes} × ${SLOTS} slots`,
+  subject: SUBJECT,
+  entries: [SUBJECT, ...AGENDA, 'ratchet'],
+  processes: () => processes,
+  ...timedDrains({
+    seconds: 4,
+    minBacklogOf: ({ name }) => (AGENDA.includes(name) ? 500 : 5000) * processes,
+  }),
+  goals: [
+    { figure: 'rate', atLeast: 10, of: AGENDA },
+    { figure: 'rate', atLeast: 0.167, of: ['ratchet'] },
+  ],
+});
+
+/** Runs a scenario that exists for PostgreSQL on both databases. Its figures are only reported. */
+const onBoth = (scenario, ...peers) => ({
+  ...scenario,
+  subject: SUBJECT,
+  entries: [SUBJECT, ...peers, 'ratchet'],
+  goals: [],
+});
+
+export const MONGODB = {
+  'mongodb-drain': drainBy(1),
+  'mongodb-processes4': drainBy(4),
+  'mongodb-deep': {
+    ...LARGE_BACKLOGS.deep,
+    subject: SUBJECT,
+    entries: [SUBJECT, `${SUBJECT}/10k`],
+    goals: [{ figure: 'rate', atLeast: 0.8, of: [`${SUBJECT}/10k`] }],
+  },
+  'mongodb-steps': onBoth(STEPS.steps5),
+  'mongodb-keys': {
+    ...onBoth(LIMITS['ordered-keys']),
+    title: 'drain jobs of 10 000 keys, in order and one at a time for each key',
+  },
+  'mongodb-latency': onBoth(LATENCIES['latency-other'], 'agenda-default'),
+};
