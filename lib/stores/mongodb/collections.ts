@@ -37,6 +37,17 @@ export const COLLECTIONS = {
       where('liveScheduleId', { liveScheduleId: 1 }),
       where('debounceKey', { debounceKey: 1, debounceNo: 1 }),
       where('notice', { 'notice.nodeId': 1 }),
+      where('closedSince', { closedSince: 1 }),
+      {
+        name: 'unusual',
+        key: { status: 1, _id: 1 },
+        partialFilterExpression: { status: { $in: ['failed', 'canceled', 'paused'] } },
+      },
+      {
+        name: 'suspended',
+        key: { waits: 1, queue: 1, lane: 1, priority: 1, scheduledAt: 1, _id: 1 },
+        partialFilterExpression: { waits: true },
+      },
 
       // Steps
 

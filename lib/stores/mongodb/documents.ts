@@ -30,6 +30,10 @@ export interface JobDocument extends JobState, JobInput, DerivedFields {
   readonly closed?: readonly ClosedExecution[] | undefined;
   /** The length of `closed`. */
   readonly closedCount?: number | undefined;
+  /** When the oldest execution in `closed` ended that retention may delete. */
+  readonly closedSince?: Date | undefined;
+  /** The error group of a failed job. */
+  readonly errorGroup?: string | undefined;
   /** Set by the cancel of a running job, until the heartbeat of the job's node has fetched it. */
   readonly notice?:
     { readonly nodeId: string; readonly bucketId: string; readonly claimSeq: string } | undefined;

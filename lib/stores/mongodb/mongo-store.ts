@@ -4,6 +4,7 @@ import type { StoreConnection, StoreContext } from '../../store/store.js';
 import { realTime, within } from '../../support/timing/clock.js';
 import { linkClient } from './client.js';
 import { Database, type MongoTransaction } from './database.js';
+import { MongoJobRecords } from './jobs/mongo-job-records.js';
 import { MongoMigrations } from './migrations.js';
 import type { MongoStoreOptions } from './options.js';
 import { ClaimWriter } from './queue/claims.js';
@@ -25,6 +26,7 @@ export async function connect(options: MongoStoreOptions, context: StoreContext)
     queue: new MongoQueue(database, claims),
 
     // Jobs and history
+    jobs: new MongoJobRecords(database) as unknown as StoreConnection<MongoTransaction>['jobs'],
 
     // Transactions
 

@@ -8,6 +8,7 @@ import { RECURRENCE_KEYS, recurrenceOf } from '../../../jobs/recurrence.js';
 import type { ClaimedJob, ClaimRef } from '../../../store/exchange.js';
 import type { NewJob } from '../../../store/new-job.js';
 import { claimedJobOf, isSuspect, parsed, plainAttributesOf } from '../../../store/rules/claims.js';
+import { errorGroupOf } from '../../../store/rules/error-groups.js';
 import {
   type EnqueuedJob,
   isLive,
@@ -120,6 +121,10 @@ export function updateOf(job: JobHead, change: DocumentChange, revision: string)
   if (undoCause !== undefined) after['undoCause'] = undoCause;
   const isStored = execution !== undefined && state.status !== 'succeeded';
   if (isStored) after['closedCount'] = (job.closedCount ?? 0) + 1;
+  // The execution that has ended a job is kept as long as the job, unless the job is redriven.
+  if (isLive(state) && (isStored || (job.endedAt && job.closedCount)))
+    after['closedSince'] = job.closedSince ?? execution?.endedAt ?? job.endedAt;
+  after['errorGroup'] = state.status === 'failed' ? errorGroupOf(job.name, state.error) : undefined;
 
   // Steps
 

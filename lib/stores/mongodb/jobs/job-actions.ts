@@ -1,0 +1,205 @@
+/**
+ * Cancels, pauses, resumes, reschedules and redrives jobs, for `MongoJobRecords` and the schedules. An action only changes
+ * a job that matches its filter at the moment of the write, and waits only briefly for a job that a transaction holds.
+ */
+import { ACTS_ON } from '../../../jobs/job-status.js';
+import type {
+  Canceled,
+  ControlAction,
+  ControlledJob,
+  ControlPlace,
+  ControlStep,
+  JobQuery,
+  Redriven,
+} from '../../../store/job-control.js';
+import { afterAction } from '../../../store/rules/actions.js';
+import { statusAt } from '../../../store/rules/job-state.js';
+import { canceledOf, controlledJobOf } from '../../../store/rules/views.js';
+import { StoreError } from '../../../store/store-fault.js';
+import { realTime } from '../../../support/timing/clock.js';
+import type { Database } from '../database.js';
+import type { JobHead } from '../documents.js';
+import { toStoreError } from '../faults.js';
+import { type ChangedJob, changeJobs, type ChangeResult, type JobRule, readHeads } from './change-jobs.js';
+import { HEAD } from './job-document.js';
+import { allOf, controllableFilterOf, type JobFilter, narrowedTo } from './job-filter.js';
+import { scanJobs, scanPastHistory } from './scan-jobs.js';
+
+/** The maximum number of jobs in one step of a bulk action. */
+export const CHUNK_JOBS = 500;
+/** How long an action waits in all for jobs that open transactions hold. */
+export const MAX_LOCK_WAIT_MS = 2_000;
+
+type Deferred = NonNullable<ControlPlace['deferred']>;
+
+/** Returns the rule of an action. The cancel of a running job leaves a notice for the job's node in the same write. */
+export function ruleOf(action: ControlAction): JobRule {
+  return (job, now) => {
+    const change = afterAction(job, action, now, job.firstStepAt);
+    const { node: nodeId, bucketId, claimSeq } = job;
+    if (!change || action.kind !== 'cancel' || nodeId === undefined || bucketId === undefined) return change;
+    return { ...change, fields: { notice: { nodeId, bucketId, claimSeq: String(claimSeq) } } };
+  };
+}
+
+/**
+ * Applies an action to those of the jobs that match `filter`.
+ *
+ * @param changed - Receives the changes as they are made, so that the caller knows them even after an error.
+ */
+export async function actOn(
+  database: Database,
+  ids: readonly string[],
+  action: ControlAction,
+  filter?: JobFilter,
+  changed: ChangedJob[] = [],
+): Promise<ChangeResult> {
+  const giveUpAtMs = realTime.monotonicMs() + MAX_LOCK_WAIT_MS;
+  const refused: JobHead[] = [];
+  let left = ids;
+  while (left.length > 0) {
+    const options = { projection: HEAD, sort: { _id: 1 }, hint: '_id_', batchSize: left.length + 1 } as const;
+    const jobs = await database.jobs.find(allOf({ _id: { $in: left } }, filter), options).toArray();
+    const rule = ruleOf(action);
+    // A job that has changed since this read may no longer match, so the next round reads it with the filter again.
+    const read = new Set<JobHead>(jobs);
+    const outdated: JobHead[] = [];
+    const result = await changeJobs(database, jobs, (job, now) => {
+      if (read.has(job)) return rule(job, now);
+      outdated.push(job);
+      return undefined;
+    });
+    changed.push(...result.changed);
+    refused.push(...result.refused);
+
+    // Steps
+
+    // Limits
+
+    const locked = [...result.locked, ...outdated];
+    if (realTime.monotonicMs() > giveUpAtMs) return { changed, refused, locked };
+    left = locked.map(({ _id }) => _id);
+  }
+  return { changed, refused, locked: [] };
+}
+
+export function controlledOf({ before, change }: ChangedJob): ControlledJob {
+  return controlledJobOf({ ...before, id: before._id }, before, change);
+}
+
+export async function cancelJob(database: Database, id: string): Promise<Canceled> {
+  const [changed] = (await actOnOne(database, id, { kind: 'cancel' })).changed;
+  if (changed) return canceledOf(controlledOf(changed), changed.before.node);
+  const [job] = await readHeads(database, [id]);
+  if (!job) return { outcome: 'not_found' };
+  // The job may have been redriven since the attempt.
+  if (ruleOf({ kind: 'cancel' })(job, database.now)) return cancelJob(database, id);
+  return { outcome: 'ended', status: statusAt(job, database.now) };
+}
+
+export async function redriveJob(database: Database, id: string): Promise<Redriven> {
+  const { changed, refused } = await actOnOne(database, id, { kind: 'redrive' });
+  const redriven = changed[0]?.before;
+  if (redriven) return { outcome: 'redriven', lane: redriven.lane, priority: redriven.priority };
+  const businessKey = refused[0]?.businessKey;
+  if (businessKey !== undefined) {
+    const holder = await database.jobs.findOne({ heldKey: businessKey }, { projection: { _id: 1 } });
+    return { outcome: 'held', holder: holder?._id, businessKey };
+  }
+  const [job] = await readHeads(database, [id]);
+  if (!job) return { outcome: 'not_found' };
+  // The job may have failed since the attempt.
+  if (job.status === 'failed' && refused.length === 0) return redriveJob(database, id);
+  return { outcome: 'not_failed', status: statusAt(job, database.now) };
+}
+
+/** Runs one step of a bulk action. A job that stays locked counts as matched, but not as changed. */
+export async function controlStep(
+  database: Database,
+  action: ControlAction,
+  given: JobQuery,
+  place: ControlPlace | undefined,
+): Promise<ControlStep> {
+  const isRedrive = action.kind === 'redrive';
+  const query = narrowedTo(ACTS_ON[action.kind], given);
+  const asOf = await startOf(database, place);
+  const filter = allOf(
+    controllableFilterOf(action.kind, query, database.now),
+    !query.ids && { [isRedrive ? 'endedAt' : 'createdAt']: { $lte: new Date(asOf) } },
+  );
+  const { ids, next } = place?.isScanned
+    ? nextParents(place)
+    : await nextChunk(database, { query, filter, isRedrive }, place, asOf);
+
+  // Steps
+
+  const changed: ChangedJob[] = [];
+  const failure = await actOn(database, ids, action, filter, changed).then(
+    () => undefined,
+    (cause: unknown) => ({ cause: toStoreError(cause) }),
+  );
+  return { matched: ids.length, changed: changed.map(controlledOf), next, ...(failure && { failure }) };
+}
+
+/** Returns the time at which a bulk action began. Jobs that appear later are ignored, so that the action finishes. */
+export async function startOf(database: Database, place: ControlPlace | undefined): Promise<string> {
+  if (place) return place.asOf;
+  // `database.now` lags a little, so a job that another process has just enqueued could seem to be newer.
+  const serverTime = (await database.readClock())['localTime'] as Date;
+  return new Date(serverTime.getTime() + database.clock.offsetMs).toISOString();
+}
+
+/** Finds the next jobs. A redrive defers parents, which would otherwise run and find their children still failed. */
+async function nextChunk(
+  database: Database,
+  { query, filter, isRedrive }: { query: JobQuery; filter: JobFilter; isRedrive: boolean },
+  place: ControlPlace | undefined,
+  asOf: string,
+): Promise<{ ids: string[]; next: ControlPlace | undefined }> {
+  const scan = { query, filter, order: 1, cursor: place?.after, limit: CHUNK_JOBS } as const;
+  const { ids, next: after } = await (place ? scanJobs : scanPastHistory)(database, scan);
+  const parents = isRedrive ? await parentsAmong(database, ids) : [];
+  const deferred = [...(place?.deferred ?? []), ...parents];
+  const others = ids.filter((id) => !parents.some((parent) => parent.id === id));
+  if (after !== undefined)
+    return { ids: others, next: { after, asOf, ...(deferred.length > 0 && { deferred }) } };
+  if (deferred.length === 0) return { ids: others, next: undefined };
+  deferred.sort((one, other) => other.depth - one.depth);
+  const rest = { after: '', asOf, deferred, isScanned: true };
+  return others.length > 0 ? { ids: others, next: rest } : nextParents(rest);
+}
+
+/** Takes deferred parents of one depth only, because the jobs of a step do not change atomically. */
+function nextParents(place: ControlPlace): { ids: string[]; next: ControlPlace | undefined } {
+  const { deferred = [] } = place;
+  const taken = deferred.slice(0, CHUNK_JOBS).filter(({ depth }) => depth === deferred[0]?.depth);
+  const left = deferred.slice(taken.length);
+  return { ids: taken.map(({ id }) => id), next: left.length > 0 ? { ...place, deferred: left } : undefined };
+}
+
+/** Returns those of the jobs that have steps and children, each with the number of its ancestors. */
+async function parentsAmong(database: Database, ids: readonly string[]): Promise<Deferred> {
+  const withSteps = await database.jobs.distinct('_id', { _id: { $in: ids }, versionMark: { $gt: 0 } });
+  if (withSteps.length === 0) return [];
+  const parentIds = await database.jobs.distinct('parentId', { parentId: { $in: withSteps } });
+  const parents = parentIds.map((id = '') => ({ id, depth: 0, ancestorId: id }));
+  // A parent only waits for the jobs of its batches, so the walk stops at a job that is in no batch.
+  for (let walking = parents; walking.length > 0;) {
+    const filter = { _id: { $in: walking.map(({ ancestorId }) => ancestorId) }, batch: { $exists: true } };
+    const found = await database.jobs.find(filter, { projection: { parentId: 1 } }).toArray();
+    const parentOf = new Map(found.map(({ _id, parentId }) => [_id, parentId]));
+    walking = walking.filter(({ ancestorId }) => parentOf.has(ancestorId));
+    for (const parent of walking) {
+      parent.depth += 1;
+      parent.ancestorId = parentOf.get(parent.ancestorId) ?? '';
+    }
+  }
+  return parents.map(({ id, depth }) => ({ id, depth }));
+}
+
+async function actOnOne(database: Database, id: string, action: ControlAction): Promise<ChangeResult> {
+  const result = await actOn(database, [id], action);
+  if (result.locked.length === 0) return result;
+  const message = `Another transaction has held job ${id} for more than ${MAX_LOCK_WAIT_MS} ms.`;
+  throw new StoreError('unavailable', message, undefined, { reason: 'locked' });
+}

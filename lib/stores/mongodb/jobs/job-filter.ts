@@ -1,0 +1,92 @@
+/**
+ * Turns a `JobQuery` into a filter on the collection `job`. Every part of the MongoDB store that finds jobs for users
+ * calls it. The condition for a status repeats the condition of a partial index, so that the server can use that index.
+ */
+import type { Filter } from 'mongodb';
+import { childId, MAX_BATCH_JOBS } from '../../../jobs/batches.js';
+import { FEATURE_LIMIT } from '../../../jobs/job-rules.js';
+import { ACTS_ON, type JobAction, type JobStatus, TERMINAL_STATUSES } from '../../../jobs/job-status.js';
+import type { JobQuery, TimeRange } from '../../../store/job-control.js';
+import type { JobDocument } from '../documents.js';
+
+export type JobFilter = Filter<JobDocument>;
+
+export const RUNNING: JobFilter = { bucketId: { $gte: '' } };
+/** The jobs that users see as `pending` or `waiting`. */
+export const QUEUED: JobFilter = { queue: { $in: ['plain', 'suspect', 'limited'] } };
+const NOTHING: JobFilter = { _id: { $in: [] } };
+
+export function filterOf(query: JobQuery, now: Date): JobFilter {
+  const { ids, statuses, names, lanes, priorities, businessKeys, tags = [], parentId, batchId } = query;
+  const { errorGroups, limit, limitKey, created, scheduled, ended } = query;
+  const byKey = limitKey === undefined ? {} : { $or: [{ key: limitKey }, { rateKey: limitKey }] };
+  return allOf(
+    ids && { _id: { $in: lowerCase(ids) } },
+    statuses && statusFilterOf(statuses, now),
+    names && { name: { $in: names } },
+    lanes && { lane: { $in: lanes } },
+    priorities && { priority: { $in: priorities } },
+    businessKeys && { businessKey: { $in: businessKeys } },
+    tags.length > 0 && { tags: { $all: tags } },
+    parentId !== undefined && { parentId: parentId.toLowerCase() },
+    batchId !== undefined && idsOfBatch(batchId),
+    errorGroups && { status: 'failed', errorGroup: { $in: lowerCase(errorGroups) } },
+    limit !== undefined && { 'limits.turns': { $elemMatch: { limit, ...byKey } } },
+    within('createdAt', created),
+    within('scheduledAt', scheduled),
+    within('endedAt', ended),
+  );
+}
+
+/** Narrows a query to the statuses that an action applies to. */
+export function narrowedTo(statuses: readonly JobStatus[], query: JobQuery): JobQuery {
+  return { ...query, statuses: statuses.filter((status) => query.statuses?.includes(status) ?? true) };
+}
+
+/** Returns the filter for the matching jobs that an action applies to, like `isControllable`. */
+export function controllableFilterOf(action: JobAction, query: JobQuery, now: Date): JobFilter {
+  return allOf(
+    filterOf(narrowedTo(ACTS_ON[action], query), now),
+    action === 'pause' && { pauseRequested: false },
+    action === 'resume' && { $or: [{ status: 'paused' }, { pauseRequested: true }] },
+  );
+}
+
+/** Returns the two kinds of `waiting` jobs, like `statusAt`: suspended jobs, and due jobs that need a permit. */
+export function waitingFiltersOf(now: Date): [suspended: JobFilter, limited: JobFilter] {
+  return [
+    { waits: true, status: 'pending', scheduledAt: { $gt: now } },
+    { queue: 'limited', scheduledAt: { $lte: now }, 'limits.turns.0.limit': { $ne: FEATURE_LIMIT } },
+  ];
+}
+
+export function idsOfBatch(batchId: string): JobFilter {
+  const id = batchId.toLowerCase();
+  return id === childId(id, -1) ? { _id: { $gt: id, $lte: childId(id, MAX_BATCH_JOBS - 1) } } : NOTHING;
+}
+
+export function allOf(...filters: readonly (JobFilter | false | undefined)[]): JobFilter {
+  const given = filters.filter((filter) => !!filter);
+  return given.length > 1 ? { $and: given } : (given[0] ?? {});
+}
+
+/** Ids are stored in lower case, but users may give a UUID in either case. */
+export function lowerCase(ids: readonly string[]): string[] {
+  return ids.map((id) => id.toLowerCase());
+}
+
+function statusFilterOf(statuses: readonly JobStatus[], now: Date): JobFilter {
+  const has = (status: JobStatus): boolean => statuses.includes(status);
+  const ended = TERMINAL_STATUSES.filter(has);
+  const filters: JobFilter[] = [];
+  if (has('pending')) filters.push(has('waiting') ? QUEUED : { ...QUEUED, $nor: waitingFiltersOf(now) });
+  else if (has('waiting')) filters.push(...waitingFiltersOf(now));
+  if (has('running')) filters.push(RUNNING);
+  if (has('paused')) filters.push({ queue: 'paused' });
+  if (ended.length > 0) filters.push({ status: { $in: ended }, endedAt: { $gte: new Date(0) } });
+  return filters.length > 1 ? { $or: filters } : (filters[0] ?? NOTHING);
+}
+
+function within(field: keyof JobDocument, { from, until }: TimeRange = {}): JobFilter | undefined {
+  return (from ?? until) && { [field]: { ...(from && { $gte: from }), ...(until && { $lt: until }) } };
+}

@@ -1,0 +1,115 @@
+/**
+ * Reads jobs by their ids, and turns their documents into the views that users get. `MongoJobRecords`, the statistics and
+ * the archive call this file. A reply has a bounded size, however large the jobs are.
+ */
+import type { FindCursor } from 'mongodb';
+import type { EndedJob, ExecutionView, JobView } from '../../../store/job-control.js';
+import { parsed } from '../../../store/rules/claims.js';
+import { executionOf, isLive, statusAt } from '../../../store/rules/job-state.js';
+import { endedJobOf, executionViewOf, jobViewOf } from '../../../store/rules/views.js';
+import type { LiveJob, WatchedAnswer, WatchMarks } from '../../../store/watched-jobs.js';
+import type { Database } from '../database.js';
+import type { ExecutionDocument, JobDocument } from '../documents.js';
+import { enqueuedJobOf } from './job-document.js';
+import { lowerCase } from './job-filter.js';
+
+/** A list of jobs ends after the job with which its texts exceed this length. */
+const MAX_REPLY_LENGTH = 8_000_000;
+
+/** Returns the view of a job without `waitingFor`, which `viewsOf` adds. */
+export function viewOf(job: JobDocument, now: Date): JobView {
+  return jobViewOf(enqueuedJobOf(job), job, now);
+}
+
+export function viewsOf(database: Database, jobs: readonly JobDocument[], now: Date): Promise<JobView[]> {
+  const views = jobs.map((job) => viewOf(job, now));
+
+  // Steps
+
+  // Limits
+
+  return Promise.resolve(views);
+}
+
+/** Reads the jobs of a cursor until the reply is full. `isCut` is true if the cursor had more jobs. */
+export async function readBounded(
+  cursor: FindCursor<JobDocument>,
+): Promise<{ readonly jobs: JobDocument[]; readonly isCut: boolean }> {
+  const jobs: JobDocument[] = [];
+  let length = 0;
+  for await (const job of cursor) {
+    if (length > MAX_REPLY_LENGTH) return { jobs, isCut: true };
+    jobs.push(job);
+    for (const text of [job.payload, job.metadata, job.result, job.progress, job.error])
+      length += text?.length ?? 0;
+  }
+  return { jobs, isCut: false };
+}
+
+export async function readExecutions(
+  database: Database,
+  id: string,
+  last?: number,
+): Promise<ExecutionView[]> {
+  const job = await database.jobs.findOne(
+    { _id: id },
+    { projection: { payload: 0, metadata: 0, result: 0 } },
+  );
+  if (!job) return [];
+  // The job is read first, because an execution is copied to the collection before it leaves the job.
+  const { closed = [], claimSeq, status, begunAt, endedAt } = job;
+  const hasOlder = closed.length < claimSeq - (status === 'running' || status === 'succeeded' ? 1 : 0);
+  const older = hasOlder
+    ? await database
+        .collection<ExecutionDocument>('execution')
+        .find({ jobId: id }, { sort: { number: -1 }, limit: last })
+        .toArray()
+    : [];
+  const current =
+    status === 'succeeded' || (status === 'running' && begunAt) ? [executionOf(job, status, endedAt)] : [];
+  const byClaim = new Map([...older, ...closed, ...current].map((one) => [one.claimSeq, one]));
+  return [...byClaim.values()]
+    .sort((one, other) => Number(one.claimSeq) - Number(other.claimSeq))
+    .slice(last ? -last : 0)
+    .map((execution) => executionViewOf(id, execution));
+}
+
+/** Says which jobs have ended, and describes the watched jobs that have changed. A job's revision is its mark. */
+export async function readWatched(
+  database: Database,
+  ids: readonly string[],
+  marks: WatchMarks,
+): Promise<WatchedAnswer> {
+  const batchSize = ids.length + marks.size + 1;
+  const states = await database.jobs
+    .find(
+      { _id: { $in: lowerCase([...ids, ...marks.keys()]) } },
+      { projection: { endedAt: 1, revision: 1 }, batchSize },
+    )
+    .toArray();
+  const known = new Set(states.map(({ _id }) => _id));
+  const absent = ids.filter((id) => !known.has(id.toLowerCase()));
+  const wanted = states.filter(
+    ({ _id, endedAt, revision }) => endedAt ?? (marks.has(_id) && marks.get(_id) !== revision),
+  );
+  if (wanted.length === 0) return { ended: [], postponed: [], absent, live: [] };
+  const { jobs, isCut } = await readBounded(
+    database.jobs.find(
+      { _id: { $in: wanted.map(({ _id }) => _id) } },
+      { projection: { payload: 0, metadata: 0, closed: 0 }, batchSize },
+    ),
+  );
+  const ended: EndedJob[] = [];
+  const live: LiveJob[] = [];
+  for (const job of jobs) {
+    const { _id: id, name, error, failures, revision: mark } = job;
+    const progress = marks.has(id) && { progress: parsed(job.progress) ?? undefined };
+    if (!isLive(job)) ended.push({ ...endedJobOf(id, name, job), ...progress });
+    else if (progress)
+      live.push({ id, name, status: statusAt(job, database.now), error, failures, mark, ...progress });
+  }
+  const read = new Set(jobs.map(({ _id }) => _id));
+  const left =
+    isCut && ended.length > 0 ? wanted.filter(({ _id, endedAt }) => endedAt && !read.has(_id)) : [];
+  return { ended, postponed: left.map(({ _id }) => _id), absent, live };
+}

@@ -1,0 +1,130 @@
+/**
+ * Implements `JobRecords` for MongoDB. The client calls this class to insert and read jobs, and to apply actions such as
+ * cancel or redrive. Workers call the methods for job logs and retention.
+ */
+import { TravelRefusedError } from '../../../errors/store-errors.js';
+import type {
+  Canceled,
+  ControlAction,
+  ControlPlace,
+  ControlStep,
+  EndedAnswer,
+  ExecutionView,
+  FoundJobs,
+  JobQuery,
+  JobView,
+  PageRequest,
+  Redriven,
+} from '../../../store/job-control.js';
+import type { Inserted, NewJob } from '../../../store/new-job.js';
+import type { SpooledJob } from '../../../store/spooled-job.js';
+import type { WatchedAnswer, WatchMarks } from '../../../store/watched-jobs.js';
+import type { Database, MongoTransaction } from '../database.js';
+import { insertJobs } from '../insert/insert-jobs.js';
+import { restoredIds, restoreJobs } from '../insert/restore-jobs.js';
+import { cancelJob, controlStep, redriveJob } from './job-actions.js';
+import { allOf, controllableFilterOf, filterOf } from './job-filter.js';
+import { readBounded, readExecutions, readWatched, viewsOf } from './job-views.js';
+import { findIds, SNAPSHOT } from './scan-jobs.js';
+
+export class MongoJobRecords {
+  readonly features = { errorGroups: true, limits: true, steps: true };
+
+  constructor(private readonly database: Database) {}
+
+  insert(jobs: readonly NewJob[], transaction?: MongoTransaction): Promise<readonly Inserted[]> {
+    return this.database.request('app', () => insertJobs(this.database, jobs, transaction?.session));
+  }
+
+  restore(jobs: readonly SpooledJob[]): Promise<readonly Inserted[]> {
+    return this.database.request('app', () => restoreJobs(this.database, jobs));
+  }
+
+  restoredIds(ids: readonly string[]): Promise<ReadonlyMap<string, string>> {
+    return this.database.request('app', () => restoredIds(this.database, ids));
+  }
+
+  get(id: string): Promise<JobView | undefined> {
+    const { database } = this;
+    return database.request('app', async () => {
+      const job = await database.jobs.findOne({ _id: id.toLowerCase() }, { projection: { closed: 0 } });
+      return job ? (await viewsOf(database, [job], database.now))[0] : undefined;
+    });
+  }
+
+  executions(id: string, last?: number): Promise<readonly ExecutionView[]> {
+    return this.database.request('app', () => readExecutions(this.database, id.toLowerCase(), last));
+  }
+
+  find(query: JobQuery, { limit, before }: PageRequest): Promise<FoundJobs> {
+    const { database } = this;
+    const findPage = async (cursor: string | undefined): Promise<FoundJobs> => {
+      const { now } = database;
+      const filter = filterOf(query, now);
+      const { ids, next } = await findIds(database, { query, filter, order: -1, cursor, limit });
+      if (ids.length === 0) return { jobs: [], more: false };
+      const { jobs, isCut } = await readBounded(
+        database.jobs.find(allOf({ _id: { $in: ids } }, filter), {
+          projection: { closed: 0 },
+          sort: { _id: -1 },
+          hint: '_id_',
+          batchSize: limit + 1,
+        }),
+      );
+      // All jobs of the page may have changed between the two reads.
+      if (jobs.length === 0 && next !== undefined) return findPage(next);
+      return { jobs: await viewsOf(database, jobs, now), more: isCut || next !== undefined };
+    };
+    return database.request('app', () => findPage(before));
+  }
+
+  count(query: JobQuery): Promise<number> {
+    const { database } = this;
+    return database.request('app', () =>
+      database.jobs.countDocuments(filterOf(query, database.now), SNAPSHOT),
+    );
+  }
+
+  ended(ids: readonly string[]): Promise<EndedAnswer> {
+    return this.database.request('app', async () => {
+      const { ended, postponed, absent } = await readWatched(this.database, ids, new Map());
+      return { ended, postponed, absent };
+    });
+  }
+
+  watched(ids: readonly string[], _everywhere: boolean, marks: WatchMarks): Promise<WatchedAnswer> {
+    return this.database.request('app', () => readWatched(this.database, ids, marks));
+  }
+
+  cancel(id: string): Promise<Canceled> {
+    return this.database.request('app', () => cancelJob(this.database, id.toLowerCase()));
+  }
+
+  redrive(id: string): Promise<Redriven> {
+    return this.database.request('app', () => redriveJob(this.database, id.toLowerCase()));
+  }
+
+  control(action: ControlAction, query: JobQuery, place?: ControlPlace): Promise<ControlStep> {
+    return this.database.request('app', () => controlStep(this.database, action, query, place));
+  }
+
+  countControllable(action: ControlAction['kind'], query: JobQuery): Promise<number> {
+    const { database } = this;
+    return database.request('app', () =>
+      database.jobs.countDocuments(controllableFilterOf(action, query, database.now), SNAPSHOT),
+    );
+  }
+
+  now(): Promise<Date> {
+    const { database } = this;
+    return database.request('app', async () => {
+      await database.readClock();
+      return database.now;
+    });
+  }
+
+  travel(offsetMs: number): void {
+    if (process.env['NODE_ENV'] === 'production') throw new TravelRefusedError();
+    this.database.clock.offsetMs = offsetMs;
+  }
+}
