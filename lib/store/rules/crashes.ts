@@ -1,7 +1,8 @@
 /**
- * Decides what happens to a running job whose node has stopped. The memory store calls this rule during a rescue.
+ * Decides what happens to a running job whose node has stopped. The memory and MongoDB stores call this rule during a rescue.
  * PostgreSQL has the same rule as SQL in `cluster/rescue.ts`, and the error texts here must match that SQL exactly.
  */
+import type { BuriedJob, RescueReport } from '../membership.js';
 import { ended, executionOf, type JobChange, type JobState, released, undoing } from './job-state.js';
 import { postponed } from './outcomes.js';
 
@@ -36,4 +37,36 @@ export function afterCrash(job: JobState, maxCrashRedeliveries: number, now: Dat
   if (job.undo !== 'owed') return { state: { ...ended(fenced, 'failed', now), crashes, error }, execution };
   const undoCause = JSON.stringify({ error, crashed: true });
   return { state: { ...undoing(fenced), error }, execution, undoCause };
+}
+
+/** A job that a rescue has changed. */
+export interface RescuedJob {
+  readonly id: string;
+  readonly name: string;
+  readonly before: JobState;
+  readonly change: JobChange;
+}
+
+/** Counts the rescued jobs for the report of a rescue. */
+export function summarizeRescue(jobs: readonly RescuedJob[]): Omit<RescueReport, 'buckets'> {
+  const counts = { recovered: 0, failed: 0, unbegun: 0 };
+  const buried: BuriedJob[] = [];
+  for (const { id, name, before, change } of jobs) {
+    const { status, lane, error = '', executions, failures, crashes } = change.state;
+    if (status === 'failed') counts.failed += 1;
+    else if (before.begunAt) counts.recovered += 1;
+    else counts.unbegun += 1;
+    if (status !== 'failed' && !change.undoCause) continue;
+    const claim = { id, name, lane, claimSeq: String(before.claimSeq), node: before.node ?? null };
+    buried.push({
+      ...claim,
+      error,
+      executions,
+      failures,
+      crashes,
+      ...(change.undoCause && { undoing: true }),
+    });
+  }
+  const { unbegun, ...others } = counts;
+  return { ...others, ...(unbegun > 0 && { unbegun }), ...(buried.length > 0 && { buried }) };
 }

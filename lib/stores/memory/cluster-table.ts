@@ -13,6 +13,7 @@ import type {
   Notice,
 } from '../../store/membership.js';
 import { type Departure, MAX_COUNTED } from '../../store/reason-store.js';
+import { ageMs, isSameNode } from '../../store/rules/nodes.js';
 
 export interface MemoryNode extends NodeRef {
   readonly registration: NodeRegistration;
@@ -141,10 +142,4 @@ export class ClusterTable {
   }
 }
 
-export function isSameNode(one: NodeRef, other: NodeRef): boolean {
-  return one.id === other.id && one.epoch === other.epoch;
-}
-
-export function ageMs(time: Date, now: Date): number {
-  return Math.max(0, now.getTime() - time.getTime());
-}
+export { ageMs, isSameNode };

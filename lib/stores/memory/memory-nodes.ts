@@ -13,7 +13,6 @@ import type {
   BeatRequest,
   BucketRef,
   BucketStatus,
-  BuriedJob,
   DrainedBucket,
   FeatureState,
   LostReport,
@@ -26,8 +25,8 @@ import type {
 } from '../../store/membership.js';
 import type { NodeRegistry } from '../../store/node-registry.js';
 import { canRun } from '../../store/rules/claims.js';
-import { afterCrash } from '../../store/rules/crashes.js';
-import { StoreError } from '../../store/store-fault.js';
+import { checkFeatures, isSameNode, isStale, RESERVING_MS } from '../../store/rules/nodes.js';
+import { afterCrash, summarizeRescue } from '../../store/rules/crashes.js';
 import type {
   FallbackNeed,
   FallbackNeedRequest,
@@ -37,12 +36,9 @@ import type {
   UnservedLane,
 } from '../../store/upkeep.js';
 import { defined } from '../../support/collections/defined.js';
-import { ageMs, type ClusterTable, isSameNode, type MemoryBucket, type MemoryNode } from './cluster-table.js';
+import { ageMs, type ClusterTable, type MemoryBucket, type MemoryNode } from './cluster-table.js';
 import { backlogOf, type JobTable, type Stream } from './job-table.js';
 import type { MemorySession } from './memory-session.js';
-
-/** Reserved jobs count as likely for this long after an attempt to activate a feature. */
-const RESERVING_MS = 60_000;
 
 export class MemoryNodes implements NodeRegistry {
   readonly isInProcess = true;
@@ -78,7 +74,7 @@ export class MemoryNodes implements NodeRegistry {
         alive: node !== undefined,
         nodes: this.#cluster.nodes.size,
         lost:
-          others.some((other) => isStale(other, request.graceMs, now)) || this.#unownedBuckets().length > 0,
+          others.some((other) => isSilent(other, request.graceMs, now)) || this.#unownedBuckets().length > 0,
         notices: node?.notices.splice(0) ?? [],
         scheduleInMs: schedules.promotable().length > 0 ? 0 : schedules.nextInMs(now),
         cordoned: node?.drainedAt !== undefined,
@@ -249,7 +245,7 @@ export class MemoryNodes implements NodeRegistry {
       signal?.throwIfAborted();
       const { nodes } = this.#cluster;
       const dead = [...nodes.values()]
-        .filter((other) => other.id !== node.id && isStale(other, graceMs, now))
+        .filter((other) => other.id !== node.id && isSilent(other, graceMs, now))
         .map((other) => nodeViewOf(other, now))
         .map(({ id, epoch, host, pid, heartbeatAgeMs }) => ({ id, epoch, host, pid, heartbeatAgeMs }));
       for (const { id } of dead) this.#cluster.deleteNode(id, now);
@@ -284,15 +280,7 @@ export class MemoryNodes implements NodeRegistry {
     const cluster = this.#cluster;
     const needed = new Set([...cluster.features].flatMap(([name, { isActive }]) => (isActive ? name : [])));
     if (this.session.data.dataKeys.size > 0) needed.add(ENCRYPTION_FEATURE);
-    const lacking = [...needed].filter((name) => !registration.features?.includes(name));
-    if (lacking.length > 0) {
-      throw new StoreError(
-        'fatal',
-        `STORE_FAULT: Node "${registration.id}" may not start, because the app uses features that this node lacks: ` +
-          `${lacking.sort().join(', ')}.`,
-        undefined,
-      );
-    }
+    checkFeatures(registration, needed);
     cluster.lastEpoch += 1;
     const ref = { id: registration.id, epoch: String(cluster.lastEpoch) };
     for (const { jobName, lane } of registration.failureHandlers ?? [])
@@ -335,23 +323,16 @@ export class MemoryNodes implements NodeRegistry {
     maxCrashRedeliveries: number,
     now: Date,
   ): Omit<RescueReport, 'buckets'> {
-    const counts = { recovered: 0, failed: 0, unbegun: 0 };
-    const buried: BuriedJob[] = [];
-    for (const job of buckets.flatMap(({ ref }) => this.#jobs.runningIn(ref.id))) {
-      const { begunAt, claimSeq, node = null } = job.state;
-      const change = afterCrash(job.state, maxCrashRedeliveries, now);
-      this.#jobs.apply(job, change);
-      const { status, lane, error = '', executions, failures, crashes } = change.state;
-      if (status === 'failed') counts.failed += 1;
-      else if (begunAt) counts.recovered += 1;
-      else counts.unbegun += 1;
-      if (status !== 'failed' && !change.undoCause) continue;
-      const claim = { id: job.id, name: job.job.name, lane, claimSeq: String(claimSeq), node };
-      buried.push({ ...claim, error, executions, failures, crashes, ...(job.isLive && { undoing: true }) });
-    }
+    const rescued = buckets
+      .flatMap(({ ref }) => this.#jobs.runningIn(ref.id))
+      .map((job) => {
+        const before = job.state;
+        const change = afterCrash(before, maxCrashRedeliveries, now);
+        this.#jobs.apply(job, change);
+        return { id: job.id, name: job.job.name, before, change };
+      });
     for (const { ref } of buckets) this.#cluster.buckets.delete(ref.id);
-    const { unbegun, ...others } = counts;
-    return { ...others, ...(unbegun > 0 && { unbegun }), ...(buried.length > 0 && { buried }) };
+    return summarizeRescue(rescued);
   }
 
   #pendingStreams(lane: string, priority?: PriorityRank): Stream[] {
@@ -376,8 +357,8 @@ export class MemoryNodes implements NodeRegistry {
   }
 }
 
-function isStale({ heartbeatAt, registration }: MemoryNode, graceMs: number, now: Date): boolean {
-  return ageMs(heartbeatAt, now) > Math.max(graceMs, registration.graceMs ?? 0);
+function isSilent({ heartbeatAt, registration }: MemoryNode, graceMs: number, now: Date): boolean {
+  return isStale({ heartbeatAt, graceMs: registration.graceMs }, graceMs, now);
 }
 
 /** True if the node owns the bucket but does not know about it, because the reply to `openFallback` was lost. */

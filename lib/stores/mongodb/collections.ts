@@ -3,6 +3,7 @@
  * is partial, so that a write pays only for the indexes that the job is in, and ended jobs never slow down a claim.
  */
 import type { CreateCollectionOptions, IndexDescription } from 'mongodb';
+import { FEATURE_LIMIT } from '../../jobs/job-rules.js';
 
 export interface CollectionPlan {
   readonly options?: CreateCollectionOptions;
@@ -47,6 +48,10 @@ export const COLLECTIONS = {
         name: 'suspended',
         key: { waits: 1, queue: 1, lane: 1, priority: 1, scheduledAt: 1, _id: 1 },
         partialFilterExpression: { waits: true },
+      {
+        name: 'reserved',
+        key: { name: 1, status: 1 },
+        partialFilterExpression: { 'limits.turns.limit': FEATURE_LIMIT },
       },
 
       // Steps
@@ -68,7 +73,21 @@ export const COLLECTIONS = {
 
   // Nodes
   node: {},
-  bucket: {},
+  departure: { indexes: [{ name: 'leftAt', key: { leftAt: 1 } }] },
+  cluster: {},
+  feature: {},
+  bucket: {
+    indexes: [
+      {
+        name: 'fallback',
+        key: { lane: 1 },
+        partialFilterExpression: { kind: 'fallback', status: 'active' },
+        unique: true,
+      },
+    ],
+  },
+  lease: {},
+  wakeup: { options: { capped: true, size: 1024 * 1024 } },
   lane: {},
   failure_handler: {},
 

@@ -110,6 +110,8 @@ export interface ExecutionDocument extends ClosedExecution {
 export interface NodeDocument extends Omit<NodeRegistration, 'id' | 'disabled' | 'profile' | 'cordoned'> {
   readonly _id: string;
   readonly epoch: string;
+  /** The epoch as a number, for comparisons. */
+  readonly epochNumber: number;
   /** The node's `NodeProfile` as JSON text, because it has job names as keys. */
   readonly profile?: string | undefined;
   readonly disabled: readonly { readonly lane: string; readonly priorities: readonly PriorityRank[] }[];
@@ -134,6 +136,8 @@ export interface BucketDocument {
   readonly status: BucketStatus;
   readonly createdAt: Date;
   readonly statusAt: Date;
+  /** The node that is rescuing the bucket. On a `lost` bucket, the node whose rescue has left jobs behind. */
+  readonly drainer?: NodeRef | undefined;
 }
 
 /** The settings of a lane. A lane without settings has no document. */

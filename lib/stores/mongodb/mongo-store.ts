@@ -3,6 +3,10 @@ import { StartUp } from '../../store/start-up.js';
 import type { StoreConnection, StoreContext } from '../../store/store.js';
 import { realTime, within } from '../../support/timing/clock.js';
 import { linkClient } from './client.js';
+import { Heartbeats } from './cluster/heartbeats.js';
+import { MongoBuckets } from './cluster/mongo-buckets.js';
+import { MongoLocks } from './cluster/mongo-locks.js';
+import { MongoNodes } from './cluster/mongo-nodes.js';
 import { Database, type MongoTransaction } from './database.js';
 import { MongoJobRecords } from './jobs/mongo-job-records.js';
 import { MongoMigrations } from './migrations.js';
@@ -19,6 +23,7 @@ export async function connect(options: MongoStoreOptions, context: StoreContext)
   const migrations = new MongoMigrations(database);
   const startUp = new StartUp({ migrate: () => migrations.prepare(context.migrations) }, context.startup);
   const claims = new ClaimWriter(database);
+  const heartbeats = new Heartbeats(database);
   const connection: Partial<StoreConnection<MongoTransaction>> = {
     name: 'MongoDB',
     migrations,
@@ -31,6 +36,9 @@ export async function connect(options: MongoStoreOptions, context: StoreContext)
     // Transactions
 
     // Nodes
+    nodes: new MongoNodes(database, heartbeats),
+    buckets: new MongoBuckets(database),
+    locks: new MongoLocks(database),
 
     // Schedules
 

@@ -3,13 +3,14 @@
  * Fencing tokens must always increase. They come from a sequence, so a row can be deleted as soon as its lock is
  * released.
  */
-import { createHash, randomBytes } from 'node:crypto';
+import { randomBytes } from 'node:crypto';
 import { Throttle } from '../../../support/logging/throttle.js';
+import { toStoredName, withLeaseRetries } from '../../../store/leases.js';
 import type { FencedLeases } from '../../../store/lock-store.js';
 import { realTime } from '../../../support/timing/clock.js';
 import type { PostgresSession } from '../session.js';
 import { type MakeStatement, quoteLiteral, type Row, storeClock } from '../sql.js';
-import { withLeaseRetries, takeLease } from './leases.js';
+import { takeLease } from './leases.js';
 
 /** The prefix for the names of the app's locks. None of Ratchet's own leases starts with this prefix. */
 const PREFIX = 'lock:';
@@ -85,14 +86,4 @@ export class PostgresFencedLeases implements FencedLeases {
   #query(make: MakeStatement, ...parameters: unknown[]): Promise<Row[]> {
     return withLeaseRetries(() => this.session.service(make, [this.session.offsetMs, ...parameters]));
   }
-}
-
-/**
- * Returns the form in which a key or owner is stored. Short ASCII strings stay readable. Any other string becomes `#`
- * plus a hash, which fits into the index and into every database encoding.
- */
-function toStoredName(text: string): string {
-  return /^(?!#)[ -~]{1,500}$/.test(text)
-    ? text
-    : `#${createHash('sha256').update(text, 'utf16le').digest('hex')}`;
 }

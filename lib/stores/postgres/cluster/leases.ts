@@ -1,10 +1,7 @@
 /**
- * Contains the SQL that takes, renews and releases leases, and retries it during a short outage. `PostgresLockStore`,
- * fenced-leases.ts and schedules/due.ts use this file. Every statement must be safe to repeat after a lost reply.
+ * Contains the SQL that takes, renews and releases leases. `PostgresLockStore`, fenced-leases.ts and schedules/due.ts
+ * use this file. Every statement must be safe to repeat after a lost reply.
  */
-import { isOutage } from '../../../store/store-fault.js';
-import { realTime } from '../../../support/timing/clock.js';
-import { listedDelayMs, retry } from '../../../support/timing/retry.js';
 import { type MakeStatement, storeClock } from '../sql.js';
 
 /**
@@ -38,26 +35,3 @@ returning name`,
 export const releaseLease: MakeStatement = (schema) => ({
   text: `delete from ${schema}.lease where name = $1 and node_id = $2 and node_epoch = $3::bigint`,
 });
-
-/** The delays between attempts, before jitter is added. */
-const RETRY_DELAYS_MS = [20, 200];
-
-/**
- * Retries stop once all attempts together have taken this long, so that the caller is not held up further. One lock
- * timeout or connect timeout can be enough to reach this limit.
- */
-const MAX_RETRY_TIME_MS = 1_500;
-
-/** Runs a lease statement, and retries it during a short outage. Rejects with the last error. */
-export function withLeaseRetries<T>(work: () => Promise<T>): Promise<T> {
-  const startedMs = realTime.monotonicMs();
-  return retry(work, {
-    clock: realTime,
-    delayMs: (error, failures) => {
-      const spent = realTime.monotonicMs() - startedMs > MAX_RETRY_TIME_MS;
-      // A retry is safe even after a lost reply, because taking, renewing and releasing a lease are idempotent.
-      if (spent || !isOutage(error)) return undefined;
-      return listedDelayMs(RETRY_DELAYS_MS, failures);
-    },
-  });
-}

@@ -1,0 +1,108 @@
+/**
+ * Builds the plan of a heartbeat, and interprets its reply. `MongoNodes` and the heartbeat's worker thread both send that
+ * plan with `send-beat.js`. A heartbeat only reads the few documents of nodes and buckets, and the heads of indexes.
+ */
+import type { BeatAnswer, BeatRequest } from '../../../store/membership.js';
+import { isStale } from '../../../store/rules/nodes.js';
+import { realTime } from '../../../support/timing/clock.js';
+import type { Database } from '../database.js';
+import type { JobDocument, NodeDocument } from '../documents.js';
+import { LOCK_WAIT_MS } from '../jobs/change-jobs.js';
+import { type BucketOwnership, needsRescue } from './bucket-documents.js';
+import { type BeatPlan, type BeatReply, sendBeat } from './send-beat.js';
+
+/** A heartbeat that takes longer than this, or than a third of the grace period, has failed. */
+const MAX_BEAT_MS = 5_000;
+
+/** One result of the heartbeat's aggregation. Each result has only one of the optional fields. */
+interface BeatRow {
+  readonly _id: string;
+  readonly bucket?: BucketOwnership;
+  readonly node?: Pick<NodeDocument, 'epoch' | 'heartbeatAt' | 'graceMs' | 'drainedAt' | 'buffers'> & {
+    readonly now: Date;
+  };
+  readonly notice?: JobDocument['notice'];
+}
+
+export class Heartbeats {
+  #election: string | undefined;
+  #electedAtMs = -Infinity;
+
+  constructor(private readonly database: Database) {}
+
+  get plan(): BeatPlan {
+    const { database } = this;
+    const now = database.clock.expression;
+    const bucket = { node: '$node', status: '$status', statusAt: '$statusAt', drainer: '$drainer' };
+    const node = {
+      ...{ epoch: '$epoch', heartbeatAt: '$heartbeatAt', graceMs: '$graceMs' },
+      ...{ drainedAt: '$drainedAt', buffers: '$buffers', now },
+    };
+    return {
+      nodes: database.nameOf('node'),
+      buckets: database.nameOf('bucket'),
+      jobs: database.nameOf('job'),
+      now,
+      lockWaitMs: LOCK_WAIT_MS,
+      pipeline: [
+        // The active buckets of a node all have the same owner, so one of them is enough.
+        {
+          $group: {
+            _id: { $cond: [{ $eq: ['$status', 'active'] }, '$node.epoch', '$_id'] },
+            bucket: { $first: bucket },
+          },
+        },
+        { $unionWith: { coll: database.nameOf('node'), pipeline: [{ $project: { node } }] } },
+
+        // Schedules
+      ],
+    };
+  }
+
+  /**
+   * The time limit turns an outage into a failed heartbeat, which the driver would hide by waiting for a new primary.
+   * After a failure, the node declares no other node dead until those nodes have had time to recover too.
+   */
+  async send({ node, graceMs, running, lagMs, vitals }: BeatRequest): Promise<BeatAnswer> {
+    const { database } = this;
+    const work = (): Promise<BeatReply> => {
+      const aged = vitals && { text: vitals.text, ageMs: realTime.monotonicMs() - vitals.takenMs };
+      return sendBeat(database.db, this.plan, { node, graceMs, running, lagMs, vitals: aged });
+    };
+    return this.decode(
+      await database.request('heartbeat', work, Math.ceil(Math.min(MAX_BEAT_MS, graceMs / 3))),
+    );
+  }
+
+  decode({ node: own, graceMs, alive, election, rows: documents }: BeatReply): BeatAnswer {
+    if (this.#election !== undefined && election !== this.#election)
+      this.#electedAtMs = realTime.monotonicMs();
+    this.#election = election;
+    const rows = documents as readonly BeatRow[];
+    const nodes = rows.flatMap(({ _id: id, node }) => (node ? { id, ...node } : []));
+    const others = nodes.filter(({ id }) => id !== own.id);
+    const epochs = new Set(nodes.map(({ epoch }) => epoch));
+    const now = nodes[0]?.now ?? this.database.now;
+    return {
+      alive,
+      nodes: nodes.length,
+      lost:
+        others.some((other) => isStale(other, graceMs, now)) ||
+        rows.some(({ bucket }) => bucket && needsRescue(bucket, epochs, own, now)),
+      notices: rows.flatMap(({ _id: jobId, notice }) =>
+        alive && notice ? { jobId, claimSeq: notice.claimSeq, reason: 'canceled' } : [],
+      ),
+      scheduleInMs: undefined,
+      cordoned: nodes.some(({ epoch, drainedAt }) => epoch === own.epoch && drainedAt),
+      buffersElsewhere: others.some(({ buffers }) => buffers),
+    };
+  }
+
+  /**
+   * True for half a grace period after a heartbeat has reached a new primary. An election can pass between two
+   * heartbeats of this node, while other nodes still wait for the old primary. The new primary's clock may differ too.
+   */
+  isAfterElection(graceMs: number): boolean {
+    return realTime.monotonicMs() - this.#electedAtMs < graceMs / 2;
+  }
+}

@@ -1,0 +1,171 @@
+/**
+ * Writes, lists and deletes the documents of nodes, for `MongoNodes` and the rescue. A node is identified by its id and
+ * an epoch. An epoch is never used twice, and a registration that arrives late never replaces a newer one.
+ */
+import type { Collection, Filter } from 'mongodb';
+import { FAILURE_SUFFIX } from '../../../jobs/define-job.js';
+import { ENCRYPTION_FEATURE } from '../../../jobs/features.js';
+import type { NodeRef, NodeRegistration, NodeView } from '../../../store/membership.js';
+import { type Departure, MAX_COUNTED } from '../../../store/reason-store.js';
+import { ageMs, checkFeatures } from '../../../store/rules/nodes.js';
+import type { CollectionName } from '../collections.js';
+import type { Database } from '../database.js';
+import type { FailureHandlerDocument, JobDocument, NodeDocument } from '../documents.js';
+import { CODE, codeOf } from '../faults.js';
+import { LOCK_WAIT_MS } from '../jobs/change-jobs.js';
+import { countUp } from './cluster-state.js';
+
+/** A node that has left, for `explain` and `diagnose`. The id is the node's epoch. Only the latest are kept. */
+export interface DepartureDocument extends Departure {
+  readonly _id: string;
+  readonly leftAt: Date;
+  readonly handlers: readonly string[];
+  /** True if the node still had buckets. */
+  readonly crashed: boolean;
+  readonly draining: boolean;
+}
+
+export function filterOfNode({ id, epoch }: NodeRef): { _id: string; epoch: string } {
+  return { _id: id, epoch };
+}
+
+export async function registerNode(database: Database, node: NodeRegistration): Promise<NodeRef> {
+  const document = await prepare(database, node);
+  try {
+    const older = { _id: node.id, epochNumber: { $lt: document.epochNumber } };
+    const replaced = await database.nodes.findOneAndReplace(older, document, { upsert: true });
+    if (replaced) await recordDeparture(database, replaced);
+  } catch (error) {
+    // A newer registration has the id. The caller learns that from its first heartbeat, like any node that was replaced.
+    if (codeOf(error) !== CODE.duplicateKey) throw error;
+  }
+  return confirm(database, node, document.epoch);
+}
+
+export async function returnNode(database: Database, node: NodeRegistration): Promise<NodeRef | undefined> {
+  const document = await prepare(database, node);
+  try {
+    await database.nodes.insertOne(document);
+    return await confirm(database, node, document.epoch);
+  } catch (error) {
+    if (codeOf(error) !== CODE.duplicateKey) throw error;
+  }
+  if (node.process === undefined) return undefined;
+  const own = await database.nodes.findOneAndUpdate({ _id: node.id, process: node.process }, [
+    { $set: { heartbeatAt: database.clock.expression } },
+  ]);
+  return own ? confirm(database, node, own.epoch) : undefined;
+}
+
+/** Checks that the node may register, records its failure handlers, and returns its document with a new epoch. */
+async function prepare(database: Database, node: NodeRegistration): Promise<NodeDocument> {
+  const { id, disabled = {}, profile, cordoned, ...others } = node;
+  const [{ epochs, activeFeatures }, dataKey] = await Promise.all([
+    countUp(database, 'epochs'),
+    database.collection('data_key' as CollectionName).findOne({}, { projection: { _id: 1 } }),
+  ]);
+  checkFeatures(node, [...activeFeatures, ...(dataKey ? [ENCRYPTION_FEATURE] : [])]);
+  const handlers = (node.failureHandlers ?? []).map(({ jobName, lane }) => ({
+    updateOne: { filter: { _id: jobName }, update: { $set: { lane, seenAt: database.now } }, upsert: true },
+  }));
+  if (handlers.length > 0) await failureHandlers(database).bulkWrite(handlers);
+  const { now } = database;
+  return {
+    ...others,
+    _id: id,
+    epoch: String(epochs),
+    epochNumber: epochs,
+    profile: profile && JSON.stringify(profile),
+    disabled: Object.entries(disabled).map(([lane, priorities]) => ({ lane, priorities })),
+    state: 'running',
+    startedAt: now,
+    heartbeatAt: now,
+    drainedAt: cordoned ? now : undefined,
+    running: 0,
+    lagMs: 0,
+  };
+}
+
+/** Checks the features again, because an activation may not have seen the node's document. */
+async function confirm(database: Database, node: NodeRegistration, epoch: string): Promise<NodeRef> {
+  const { activeFeatures } = await countUp(database, 'epochs');
+  try {
+    checkFeatures(node, activeFeatures);
+  } catch (error) {
+    await database.nodes.deleteOne({ _id: node.id, epoch });
+    throw error;
+  }
+  return { id: node.id, epoch };
+}
+
+/** Deletes the node that matches the filter, and returns it. Of several callers, only one gets the node. */
+export async function deleteNode(
+  database: Database,
+  filter: Filter<NodeDocument>,
+): Promise<NodeDocument | null> {
+  const node = await database.nodes.findOneAndDelete(filter);
+  if (node) await recordDeparture(database, node);
+  return node;
+}
+
+async function recordDeparture(database: Database, node: NodeDocument): Promise<void> {
+  const departures = database.collection<DepartureDocument>('departure');
+  const crashed = (await database.buckets.findOne({ 'node.epoch': node.epoch })) !== null;
+  const draining = node.state === 'draining';
+  const leftAt = database.now;
+  const seenAt = draining && !crashed ? leftAt : node.heartbeatAt;
+  const departure = { node: node._id, leftAt, seenAt, handlers: node.handlers, crashed, draining };
+  const [, oldest] = await Promise.all([
+    departures.replaceOne({ _id: node.epoch }, departure, { upsert: true }),
+    departures.findOne({}, { sort: { leftAt: -1 }, skip: MAX_COUNTED, projection: { leftAt: 1 } }),
+    clearNotices(database, { 'notice.nodeId': node._id }),
+  ]);
+  if (oldest) await departures.deleteMany({ leftAt: { $lte: oldest.leftAt } });
+}
+
+/**
+ * Removes notices that no heartbeat will fetch. A notice is not part of the job's state, so the job keeps its revision.
+ * A notice that stays behind does no harm, so a job that a transaction holds is skipped.
+ */
+export async function clearNotices(database: Database, filter: Filter<JobDocument>): Promise<void> {
+  await database.jobs
+    .updateMany(filter, { $unset: { notice: true } }, { hint: 'notice', maxTimeMS: LOCK_WAIT_MS })
+    .catch((error: unknown) => {
+      if (codeOf(error) !== CODE.timeLimit) throw error;
+    });
+}
+
+export async function listNodes(database: Database): Promise<NodeView[]> {
+  const options = { sort: { epochNumber: 1 }, projection: { profile: 0, vitals: 0 } } as const;
+  const nodes = await database.nodes.find({}, options).toArray();
+  const { now } = database;
+  return nodes.map(({ _id: id, schedules = [], drainedAt, graceMs = 0, ...node }) => {
+    const { epoch, host, pid, version, lanes, handlers, state, startedAt, heartbeatAt, running, lagMs } =
+      node;
+    return {
+      ...{ id, epoch, host, pid, version, lanes, handlers, state, startedAt, heartbeatAt, running, lagMs },
+      ...(drainedAt && { drainedAt }),
+      schedules: schedules.toSorted(),
+      heartbeatAgeMs: ageMs(heartbeatAt, now),
+      graceMs,
+    };
+  });
+}
+
+export async function forgetFailureHandlers(database: Database, maxAgeMs: number): Promise<string[]> {
+  const { now } = database;
+  const served = (await database.nodes.distinct('handlers'))
+    .filter((name) => name.endsWith(FAILURE_SUFFIX))
+    .map((name) => name.slice(0, -FAILURE_SUFFIX.length));
+  const handlers = failureHandlers(database);
+  await handlers.updateMany({ _id: { $in: served } }, { $set: { seenAt: now } });
+  const isOld = { seenAt: { $lt: new Date(now.getTime() - maxAgeMs) } };
+  const forgotten: string[] = [];
+  for (const _id of await handlers.distinct('_id', isOld))
+    if ((await handlers.deleteOne({ _id, ...isOld })).deletedCount > 0) forgotten.push(_id);
+  return forgotten;
+}
+
+function failureHandlers(database: Database): Collection<FailureHandlerDocument> {
+  return database.collection('failure_handler');
+}
