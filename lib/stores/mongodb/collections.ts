@@ -48,6 +48,7 @@ export const COLLECTIONS = {
         name: 'suspended',
         key: { waits: 1, queue: 1, lane: 1, priority: 1, scheduledAt: 1, _id: 1 },
         partialFilterExpression: { waits: true },
+      },
       {
         name: 'reserved',
         key: { name: 1, status: 1 },
