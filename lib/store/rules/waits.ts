@@ -1,10 +1,18 @@
 /**
- * Decides which signals a waiting job can receive, and when a batch of jobs stops or ends. The memory store calls these
- * rules, and PostgreSQL has the same rules in `stores/postgres/steps/`. For every store, `worker/steps/match-waits.ts`
+ * Decides which signals a waiting job can receive, and when a batch of jobs stops or ends. The memory store and the
+ * MongoDB store call these rules, and PostgreSQL has the same rules in `stores/postgres/steps/`. For every store, `worker/steps/match-waits.ts`
  * then picks among the signals and timers that have arrived.
  */
-import type { BatchCounts } from '../../jobs/batches.js';
-import type { BatchState, Moment, NewBatch, SentSignal, SourceSignals, StepRecord } from '../step-store.js';
+import type { BatchCounts, BatchProgress } from '../../jobs/batches.js';
+import type {
+  BatchState,
+  Moment,
+  NewBatch,
+  SentSignal,
+  SourceSignals,
+  StepRecord,
+  WaitBranch,
+} from '../step-store.js';
 
 /**
  * A batch counts as abandoned after it has received no new job for this long. This applies only while the batch still
@@ -18,6 +26,11 @@ const ABANDONED_AFTER_MS = 3_600_000;
  */
 export function replacesRecord(written: StepRecord, known: StepRecord): boolean {
   return written.tries > known.tries || (known.state === 'open' && written.tries === known.tries);
+}
+
+/** Sorts the branches of one wait: signals first, and then timers by their time. Ties are sorted by branch name. */
+export function compareBranches(one: WaitBranch, other: WaitBranch): number {
+  return Number(one.until ?? 0) - Number(other.until ?? 0) || (one.branch < other.branch ? -1 : 1);
 }
 
 export interface StoredSignal extends SentSignal {
@@ -116,6 +129,11 @@ export function batchStateOf(batch: StoredBatch): BatchState {
   if (end)
     return { ...state, status: isStopped || hasTooManyFailures(batch, end.counts) ? 'failed' : 'succeeded' };
   return { ...state, status: isStopped ? 'stopping' : isClosed ? 'running' : 'sending' };
+}
+
+export function batchProgressOf(batch: StoredBatch, jobs: BatchJobs): BatchProgress {
+  const { id, name, status, parentId, counts } = batchStateOf(batch);
+  return { id, name, status, parentId, live: counts ? 0 : jobs.live, ...(counts ?? countBatch(batch, jobs)) };
 }
 
 function hasTooManyFailures({ maxFailures = Infinity }: NewBatch, jobs: Omit<BatchJobs, 'live'>): boolean {

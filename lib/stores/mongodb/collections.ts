@@ -56,6 +56,8 @@ export const COLLECTIONS = {
       },
 
       // Steps
+      where('branches.topic', { 'branches.topic': 1, _id: 1 }),
+      where('batch.id', { 'batch.id': 1, status: 1 }),
 
       // Limits
     ],
@@ -109,6 +111,23 @@ export const COLLECTIONS = {
   },
 
   // Steps
+  step: {},
+  signal: {
+    indexes: [
+      { name: 'topic', key: { topic: 1, at: 1, _id: 1, identity: 1 } },
+      { name: 'identity', key: { identity: 1, at: 1 } },
+      { name: 'at', key: { at: 1 } },
+      where('news.id', { 'news.id': 1 }),
+    ],
+  },
+  batch: {
+    indexes: [
+      where('isOpen', { isOpen: 1, _id: 1 }),
+      where('parentId', { parentId: 1, isOpen: 1 }),
+      where('end.at', { 'end.at': 1 }),
+      where('news.id', { 'news.id': 1 }),
+    ],
+  },
 
   // Limits
 

@@ -45,6 +45,10 @@ const CONFLICT_PACE: RetryPace = { firstMs: 2, maxMs: 100, jitter: 0.9 };
 /** The store's own representation of a transaction of the app. */
 export interface MongoTransaction {
   readonly session: ClientSession;
+  /** Registers a check that runs once before the commit. If the check rejects, the transaction is aborted. */
+  beforeCommit(check: () => Promise<void>): void;
+  /** Registers a listener for the commit, which must not throw. */
+  afterCommit(listener: () => void): void;
 }
 
 export class Database {

@@ -12,12 +12,13 @@ import type {
   NodeRegistration,
 } from '../../store/membership.js';
 import type { EnqueuedJob, Execution, JobState } from '../../store/rules/job-state.js';
+import type { StepFields } from './steps/step-documents.js';
 
 /** The fields of a job that can be large. Most reads leave them out. */
-export type LargeField = 'payload' | 'metadata' | 'result' | 'closed';
+export type LargeField = 'payload' | 'metadata' | 'result' | 'closed' | 'stepLog' | 'branches';
 
 /** A job, from its enqueue until retention deletes it. It contains its `JobState`, so the shared rules accept it as it is. */
-export interface JobDocument extends JobState, JobInput, DerivedFields {
+export interface JobDocument extends JobState, JobInput, DerivedFields, StepFields {
   readonly _id: string;
   /** Every write of the job sets a new value from `newRevision`, so that another writer can tell that the job has changed. */
   readonly revision: string;
@@ -37,12 +38,6 @@ export interface JobDocument extends JobState, JobInput, DerivedFields {
   /** Set by the cancel of a running job, until the heartbeat of the job's node has fetched it. */
   readonly notice?:
     { readonly nodeId: string; readonly bucketId: string; readonly claimSeq: string } | undefined;
-
-  /** When the earliest of the job's sleeps and wait timeouts ends. */
-  readonly firstTimer?: Date | undefined;
-  readonly firstStepAt?: Date | undefined;
-  /** The value of the step record `NOTES.undo`, which the write that starts the compensations stores here. */
-  readonly undoCause?: string | undefined;
 }
 
 /** A job without its large fields. */

@@ -13,6 +13,7 @@ import { MongoMigrations } from './migrations.js';
 import type { MongoStoreOptions } from './options.js';
 import { ClaimWriter } from './queue/claims.js';
 import { MongoQueue } from './queue/mongo-queue.js';
+import { MongoSteps } from './steps/mongo-steps.js';
 
 /** The driver says goodbye to the server when a client closes, and would wait long for a server that is away. */
 const DISCONNECT_MS = 2_000;
@@ -42,7 +43,7 @@ export async function connect(options: MongoStoreOptions, context: StoreContext)
 
     // Schedules
 
-    // Steps
+    steps: new MongoSteps(database),
 
     // Limits
 

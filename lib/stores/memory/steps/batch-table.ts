@@ -5,7 +5,7 @@
 import { batchIdOf, type BatchProgress } from '../../../jobs/batches.js';
 import type { NewJob } from '../../../store/new-job.js';
 import { isLive, type JobState } from '../../../store/rules/job-state.js';
-import { batchAfterRedrive, batchStateOf, countBatch, type StoredBatch } from '../../../store/rules/waits.js';
+import { batchAfterRedrive, batchProgressOf, type StoredBatch } from '../../../store/rules/waits.js';
 import { ageMs } from '../cluster-table.js';
 import type { JobTable } from '../job-table.js';
 import type { MemoryJob } from '../memory-job.js';
@@ -67,12 +67,7 @@ export class BatchTable {
 
   progress(id: string): BatchProgress | undefined {
     const batch = this.byId.get(id.toLowerCase());
-    if (!batch) return undefined;
-    const { name, status, parentId, counts } = batchStateOf(batch.state);
-    const known = { id, name, status, parentId };
-    return counts
-      ? { ...known, live: 0, ...counts }
-      : { ...known, live: batch.jobs.live, ...countBatch(batch.state, batch.jobs) };
+    return batch && batchProgressOf(batch.state, batch.jobs);
   }
 
   /**

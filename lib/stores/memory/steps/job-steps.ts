@@ -4,7 +4,8 @@
  * batch.
  */
 import { performance } from 'node:perf_hooks';
-import { replacesRecord } from '../../../store/rules/waits.js';
+import { compareBranches, replacesRecord } from '../../../store/rules/waits.js';
+import { noteRecord } from '../../../store/rules/workflows.js';
 import type { StepRecord, WaitBranch } from '../../../store/step-store.js';
 
 export interface StoredRecord {
@@ -74,10 +75,7 @@ export class JobSteps {
   }
 
   note(name: string, value: string | undefined, now: Date): void {
-    this.put(
-      { name, no: 0, kind: 'note', state: 'succeeded', value, tries: 0, failures: 0, compensates: false },
-      now,
-    );
+    this.put(noteRecord(name, value), now);
   }
 
   /**
@@ -99,9 +97,4 @@ export class JobSteps {
 
 function earliest(times: Date[]): Date | undefined {
   return times.sort((one, other) => one.getTime() - other.getTime())[0];
-}
-
-/** Sorts signals first, and then timers by their time. Ties are sorted by branch name. */
-function compareBranches(one: WaitBranch, other: WaitBranch): number {
-  return Number(one.until ?? 0) - Number(other.until ?? 0) || (one.branch < other.branch ? -1 : 1);
 }

@@ -3,11 +3,12 @@
  * and ordered queues. `ctx.all` reads the graph to prevent deadlocks, and `explain` and `diagnose` report deadlocks.
  */
 import { isAtWait } from '../../../store/rules/job-state.js';
+import { openBatchesOf } from '../../../store/rules/workflows.js';
 import { BATCH_END } from '../../../store/step-store.js';
 import type { HeldQueue, WaitGraph, WaitLink } from '../../../store/wait-graph.js';
 import type { MemoryJob } from '../memory-job.js';
 import type { MemorySession } from '../memory-session.js';
-import { openBatchesOf } from './workflows.js';
+import { recordsOf } from './workflows.js';
 
 export class MemoryWaitGraph implements WaitGraph {
   constructor(private readonly session: MemorySession) {}
@@ -35,7 +36,9 @@ export class MemoryWaitGraph implements WaitGraph {
     const { jobs, batches } = this.session.data;
     const batch = batches.byId.get(jobs.get(jobId)?.job.batch?.id ?? '')?.state;
     const parent = batch && !batch.end ? jobs.get(batch.parentId ?? '') : undefined;
-    return batch && parent?.isLive && openBatchesOf(parent).includes(batch.id) ? parent : undefined;
+    return batch && parent?.isLive && openBatchesOf(recordsOf(parent)).includes(batch.id)
+      ? parent
+      : undefined;
   }
 
   /**

@@ -7,6 +7,7 @@ import { performance } from 'node:perf_hooks';
 import { SIGNAL_RETENTION_MS } from '../../../jobs/steps.js';
 import type { ControlAction } from '../../../store/job-control.js';
 import type { StoredSignal } from '../../../store/rules/waits.js';
+import { undoAfterRedrive } from '../../../store/rules/workflows.js';
 import { type NewSignal, NOTES, RETRY_WAIT, type WaitBranch } from '../../../store/step-store.js';
 import type { JobTable } from '../job-table.js';
 import type { MemoryJob } from '../memory-job.js';
@@ -118,11 +119,7 @@ export class StepTable {
     }
     if (action !== 'redrive') return;
     steps.note(NOTES.redriven, undefined, now);
-    if (steps.stored.has(NOTES.undone)) return;
-    const isOwed = steps.records.some(({ compensates, kind }) => compensates || kind === 'batch');
-    this.jobs.update(job, {
-      undo: steps.stored.has(NOTES.undo) ? 'begun' : isOwed ? 'owed' : undefined,
-    });
+    this.jobs.update(job, { undo: undoAfterRedrive(steps.records) });
   }
 
   #count(job: MemoryJob, step: string, by: number): void {

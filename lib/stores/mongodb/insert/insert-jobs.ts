@@ -12,6 +12,7 @@ import type { Database } from '../database.js';
 import { CODE, codeOf } from '../faults.js';
 import { fenceOf } from '../jobs/job-document.js';
 import { LOCK_WAIT_MS } from '../jobs/change-jobs.js';
+import { reserveBatchPositions } from '../steps/batches.js';
 import { readDisabled } from './disabled.js';
 import { requireFittingJobs } from './job-size.js';
 import { readKeys, type StoredKeys } from './stored-keys.js';
@@ -64,8 +65,7 @@ export async function insertWithin(
   if (restored)
     throw new StoreError('bad_row', `The job ${restored.id} was already restored from the spool.`, undefined);
 
-  // Steps
-
+  if (!(await reserveBatchPositions(database, jobs, session))) return fenced();
   return await writeJobs(database, session, jobs, results, keys);
 }
 

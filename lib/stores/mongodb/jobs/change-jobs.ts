@@ -63,6 +63,7 @@ export async function changeJobs(
   database: Database,
   jobs: readonly JobHead[],
   rule: JobRule,
+  lockWaitMs = LOCK_WAIT_MS,
 ): Promise<ChangeResult> {
   const result: ChangeResult = { changed: [], locked: [], refused: [] };
   let left = jobs;
@@ -73,7 +74,7 @@ export async function changeJobs(
       return change ? [{ before, change }] : [];
     });
     const outdated: string[] = [];
-    for (const [{ before }, verdict] of await write(database, planned)) {
+    for (const [{ before }, verdict] of await write(database, planned, lockWaitMs)) {
       if (typeof verdict !== 'string') result.changed.push(verdict);
       else if (verdict === 'outdated' && attempt < MAX_ATTEMPTS) outdated.push(before._id);
       else result[verdict === 'refused' ? 'refused' : 'locked'].push(before);
@@ -98,7 +99,7 @@ export async function changeWithin(
   { before, change }: ChangedJob,
 ): Promise<ChangedJob | undefined> {
   const { _id, revision } = before;
-  const update = updateOf(before, change, newRevision());
+  const update = updateOf(before, change, newRevision(), database.now);
   if ((await database.jobs.updateOne({ _id, revision }, update, { session })).matchedCount === 0)
     return undefined;
   const handler =
@@ -113,7 +114,11 @@ export async function changeWithin(
   return { before, change, failureJob };
 }
 
-async function write(database: Database, planned: readonly ChangedJob[]): Promise<Map<ChangedJob, Verdict>> {
+async function write(
+  database: Database,
+  planned: readonly ChangedJob[],
+  lockWaitMs: number,
+): Promise<Map<ChangedJob, Verdict>> {
   const names = [...new Set(planned.filter(fails).map(({ before }) => before.name))];
   const handled =
     names.length > 0 ? await failureHandlers(database).distinct('_id', { _id: { $in: names } }) : [];
@@ -122,6 +127,7 @@ async function write(database: Database, planned: readonly ChangedJob[]): Promis
     writeTogether(
       database,
       planned.filter((one) => !needsTransaction(one)),
+      lockWaitMs,
     ),
     Promise.all(
       planned.filter(needsTransaction).map(async (one) => [one, await writeFailure(database, one)] as const),
@@ -145,17 +151,18 @@ async function writeFailure(database: Database, planned: ChangedJob): Promise<Ve
 async function writeTogether(
   database: Database,
   planned: readonly ChangedJob[],
+  lockWaitMs: number,
   revision = newRevision(),
 ): Promise<[ChangedJob, Verdict][]> {
   if (planned.length === 0) return [];
   // A bulk write only counts its matches. To learn which jobs did not match, each update is an upsert whose insert
   // always fails, because it would change `_id`. The server reports such errors with their positions.
   const operations = planned.map(({ before, change }): AnyBulkWriteOperation<JobDocument> => {
-    const update = { ...updateOf(before, change, revision), $setOnInsert: { _id: '' } };
+    const update = { ...updateOf(before, change, revision, database.now), $setOnInsert: { _id: '' } };
     return { updateOne: { filter: { _id: before._id, revision: before.revision }, update, upsert: true } };
   });
   try {
-    await database.jobs.bulkWrite(operations, { ordered: false, maxTimeMS: LOCK_WAIT_MS + planned.length });
+    await database.jobs.bulkWrite(operations, { ordered: false, maxTimeMS: lockWaitMs + planned.length });
     return planned.map((one) => [one, one]);
   } catch (error) {
     const codes = writeErrorsOf(error);
@@ -174,7 +181,7 @@ async function writeTogether(
   );
   const tryAlone = (one: ChangedJob): Promise<[ChangedJob, Verdict][]> | [ChangedJob, Verdict][] => {
     if (written.has(one.before._id)) return [[one, one]];
-    return planned.length === 1 ? [[one, 'locked']] : writeTogether(database, [one], revision);
+    return planned.length === 1 ? [[one, 'locked']] : writeTogether(database, [one], lockWaitMs, revision);
   };
   return (await Promise.all(planned.map(async (one) => tryAlone(one)))).flat();
 }

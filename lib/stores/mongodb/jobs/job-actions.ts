@@ -20,7 +20,8 @@ import { realTime } from '../../../support/timing/clock.js';
 import type { Database } from '../database.js';
 import type { JobHead } from '../documents.js';
 import { toStoreError } from '../faults.js';
-import { type ChangedJob, changeJobs, type ChangeResult, type JobRule, readHeads } from './change-jobs.js';
+import { changeWorkflows, leftOutAmong } from '../steps/workflows.js';
+import { type ChangedJob, type ChangeResult, type JobRule, readHeads } from './change-jobs.js';
 import { HEAD } from './job-document.js';
 import { allOf, controllableFilterOf, type JobFilter, narrowedTo } from './job-filter.js';
 import { scanJobs, scanPastHistory } from './scan-jobs.js';
@@ -64,15 +65,13 @@ export async function actOn(
     // A job that has changed since this read may no longer match, so the next round reads it with the filter again.
     const read = new Set<JobHead>(jobs);
     const outdated: JobHead[] = [];
-    const result = await changeJobs(database, jobs, (job, now) => {
+    const result = await changeWorkflows(database, jobs, action.kind, (job, now) => {
       if (read.has(job)) return rule(job, now);
       outdated.push(job);
       return undefined;
     });
     changed.push(...result.changed);
     refused.push(...result.refused);
-
-    // Steps
 
     // Limits
 
@@ -131,14 +130,20 @@ export async function controlStep(
     ? nextParents(place)
     : await nextChunk(database, { query, filter, isRedrive }, place, asOf);
 
-  // Steps
-
+  const leftOut = isRedrive ? await leftOutAmong(database, ids) : new Set<string>();
+  const taken = ids.filter((id) => !leftOut.has(id));
   const changed: ChangedJob[] = [];
-  const failure = await actOn(database, ids, action, filter, changed).then(
+  const failure = await actOn(database, taken, action, filter, changed).then(
     () => undefined,
     (cause: unknown) => ({ cause: toStoreError(cause) }),
   );
-  return { matched: ids.length, changed: changed.map(controlledOf), next, ...(failure && { failure }) };
+  return {
+    matched: ids.length,
+    changed: changed.map(controlledOf),
+    next,
+    ...(leftOut.size > 0 && { leftOut: leftOut.size }),
+    ...(failure && { failure }),
+  };
 }
 
 /** Returns the time at which a bulk action began. Jobs that appear later are ignored, so that the action finishes. */

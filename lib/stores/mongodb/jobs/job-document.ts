@@ -16,10 +16,21 @@ import {
   type JobState,
   newJobState,
 } from '../../../store/rules/job-state.js';
+import { MAX_WAITS } from '../../../store/waiting-for.js';
 import type { DerivedFields, JobDocument, JobHead, LargeField, QueueKind } from '../documents.js';
+import { endedWaits, noteOf } from '../steps/job-changes.js';
 
 /** The projection that reads a `JobHead`. */
-export const HEAD = { payload: 0, metadata: 0, result: 0, closed: 0 } satisfies Record<LargeField, 0>;
+export const HEAD = {
+  payload: 0,
+  metadata: 0,
+  result: 0,
+  closed: 0,
+  stepLog: 0,
+  branches: 0,
+} satisfies Record<LargeField, 0>;
+/** The projection that reads what `viewsOf` needs. */
+export const VIEW = { closed: 0, stepLog: 0, branches: { $slice: MAX_WAITS } };
 
 /** A claim can ignore the size of a payload below this. */
 const SMALL_BYTES = 2_000;
@@ -111,14 +122,22 @@ export interface DocumentChange extends JobChange {
   readonly fields?: Partial<JobDocument> | undefined;
 }
 
-/** Returns the update that stores a change. It must only be applied while the job still has the revision of `job`. */
-export function updateOf(job: JobHead, change: DocumentChange, revision: string): UpdateFilter<JobDocument> {
+/**
+ * Returns the update that stores a change. It must only be applied while the job still has the revision of `job`.
+ *
+ * @param now - Only needed for a change that can start an undo.
+ */
+export function updateOf(
+  job: JobHead,
+  change: DocumentChange,
+  revision: string,
+  now = change.state.scheduledAt,
+): UpdateFilter<JobDocument> {
   const { state, execution, undoCause } = change;
   const before: Record<string, unknown> = job;
   const after: Record<string, unknown> = { ...derivedFields(job, state), revision };
   for (const field of STATE_FIELDS) after[field] = state[field];
   if (state.status !== 'running') after['claimToken'] = undefined;
-  if (undoCause !== undefined) after['undoCause'] = undoCause;
   const isStored = execution !== undefined && state.status !== 'succeeded';
   if (isStored) after['closedCount'] = (job.closedCount ?? 0) + 1;
   // The execution that has ended a job is kept as long as the job, unless the job is redriven.
@@ -126,19 +145,24 @@ export function updateOf(job: JobHead, change: DocumentChange, revision: string)
     after['closedSince'] = job.closedSince ?? execution?.endedAt ?? job.endedAt;
   after['errorGroup'] = state.status === 'failed' ? errorGroupOf(job.name, state.error) : undefined;
 
-  // Steps
-
   // Limits
 
   const changed = Object.entries(after).filter(([field, value]) => value !== before[field]);
-  const entries = Object.entries({ ...Object.fromEntries(changed), ...change.fields });
+  const entries = Object.entries({
+    ...Object.fromEntries(changed),
+    ...endedWaits(job, change),
+    ...change.fields,
+  });
+  const note = noteOf(job, change, now);
+  const pushed = {
+    ...(isStored && { closed: { ...execution, ...(undoCause !== undefined && { beganUndo: true }) } }),
+    ...(note && { stepLog: note }),
+  };
   const removed = entries.filter(([, value]) => value === undefined);
   return {
     $set: Object.fromEntries(entries.filter(([, value]) => value !== undefined)),
     ...(removed.length > 0 && { $unset: Object.fromEntries(removed.map(([field]) => [field, true])) }),
-    ...(isStored && {
-      $push: { closed: { ...execution, ...(undoCause !== undefined && { beganUndo: true }) } },
-    }),
+    ...(Object.keys(pushed).length > 0 && { $push: pushed }),
   } as UpdateFilter<JobDocument>;
 }
 

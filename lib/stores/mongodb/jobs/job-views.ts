@@ -5,11 +5,13 @@
 import type { FindCursor } from 'mongodb';
 import type { EndedJob, ExecutionView, JobView } from '../../../store/job-control.js';
 import { parsed } from '../../../store/rules/claims.js';
-import { executionOf, isLive, statusAt } from '../../../store/rules/job-state.js';
+import { executionOf, isAtWait, isLive, statusAt } from '../../../store/rules/job-state.js';
 import { endedJobOf, executionViewOf, jobViewOf } from '../../../store/rules/views.js';
+import { waitingAtStep } from '../../../store/waiting-for.js';
 import type { LiveJob, WatchedAnswer, WatchMarks } from '../../../store/watched-jobs.js';
 import type { Database } from '../database.js';
 import type { ExecutionDocument, JobDocument } from '../documents.js';
+import { openBatchIdsOf } from '../steps/batches.js';
 import { enqueuedJobOf } from './job-document.js';
 import { lowerCase } from './job-filter.js';
 
@@ -22,9 +24,12 @@ export function viewOf(job: JobDocument, now: Date): JobView {
 }
 
 export function viewsOf(database: Database, jobs: readonly JobDocument[], now: Date): Promise<JobView[]> {
-  const views = jobs.map((job) => viewOf(job, now));
-
-  // Steps
+  const views = jobs.map((job): JobView => {
+    const view = viewOf(job, now);
+    return job.status === 'pending' && isAtWait(job, now)
+      ? { ...view, waitingFor: waitingAtStep(job.branches ?? []) }
+      : view;
+  });
 
   // Limits
 
@@ -53,7 +58,7 @@ export async function readExecutions(
 ): Promise<ExecutionView[]> {
   const job = await database.jobs.findOne(
     { _id: id },
-    { projection: { payload: 0, metadata: 0, result: 0 } },
+    { projection: { payload: 0, metadata: 0, result: 0, stepLog: 0, branches: 0 } },
   );
   if (!job) return [];
   // The job is read first, because an execution is copied to the collection before it leaves the job.
@@ -74,7 +79,7 @@ export async function readExecutions(
     .map((execution) => executionViewOf(id, execution));
 }
 
-/** Says which jobs have ended, and describes the watched jobs that have changed. A job's revision is its mark. */
+/** Says which jobs have ended, and describes the watched jobs that have changed. A mark is the job's revision and its open batches. */
 export async function readWatched(
   database: Database,
   ids: readonly string[],
@@ -84,29 +89,41 @@ export async function readWatched(
   const states = await database.jobs
     .find(
       { _id: { $in: lowerCase([...ids, ...marks.keys()]) } },
-      { projection: { endedAt: 1, revision: 1 }, batchSize },
+      { projection: { endedAt: 1, revision: 1, versionMark: 1 }, batchSize },
     )
     .toArray();
   const known = new Set(states.map(({ _id }) => _id));
   const absent = ids.filter((id) => !known.has(id.toLowerCase()));
+  const parents = states.filter(
+    ({ _id, endedAt, versionMark }) => versionMark > 0 && !endedAt && marks.has(_id),
+  );
+  const batchIds = await openBatchIdsOf(
+    database,
+    parents.map(({ _id }) => _id),
+  );
+  const markOf = (id: string, revision: string): string => [revision, ...(batchIds.get(id) ?? [])].join();
   const wanted = states.filter(
-    ({ _id, endedAt, revision }) => endedAt ?? (marks.has(_id) && marks.get(_id) !== revision),
+    ({ _id, endedAt, revision }) => endedAt ?? (marks.has(_id) && marks.get(_id) !== markOf(_id, revision)),
   );
   if (wanted.length === 0) return { ended: [], postponed: [], absent, live: [] };
   const { jobs, isCut } = await readBounded(
     database.jobs.find(
       { _id: { $in: wanted.map(({ _id }) => _id) } },
-      { projection: { payload: 0, metadata: 0, closed: 0 }, batchSize },
+      { projection: { payload: 0, metadata: 0, closed: 0, stepLog: 0, branches: 0 }, batchSize },
     ),
   );
   const ended: EndedJob[] = [];
   const live: LiveJob[] = [];
   for (const job of jobs) {
-    const { _id: id, name, error, failures, revision: mark } = job;
+    const { _id: id, name, error, failures, revision } = job;
+    const watched = {
+      mark: markOf(id, revision),
+      ...(batchIds.has(id) && { openBatchIds: batchIds.get(id) }),
+    };
     const progress = marks.has(id) && { progress: parsed(job.progress) ?? undefined };
     if (!isLive(job)) ended.push({ ...endedJobOf(id, name, job), ...progress });
     else if (progress)
-      live.push({ id, name, status: statusAt(job, database.now), error, failures, mark, ...progress });
+      live.push({ id, name, status: statusAt(job, database.now), error, failures, ...watched, ...progress });
   }
   const read = new Set(jobs.map(({ _id }) => _id));
   const left =

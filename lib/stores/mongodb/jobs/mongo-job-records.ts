@@ -3,6 +3,8 @@
  * cancel or redrive. Workers call the methods for job logs and retention.
  */
 import { TravelRefusedError } from '../../../errors/store-errors.js';
+import type { BatchProgress } from '../../../jobs/batches.js';
+import type { WorkflowCounts } from '../../../jobs/job-filter.js';
 import type {
   Canceled,
   ControlAction,
@@ -22,7 +24,10 @@ import type { WatchedAnswer, WatchMarks } from '../../../store/watched-jobs.js';
 import type { Database, MongoTransaction } from '../database.js';
 import { insertJobs } from '../insert/insert-jobs.js';
 import { restoredIds, restoreJobs } from '../insert/restore-jobs.js';
+import { progressOfBatches } from '../steps/batches.js';
+import { countWorkflows } from '../steps/workflows.js';
 import { cancelJob, controlStep, redriveJob } from './job-actions.js';
+import { VIEW } from './job-document.js';
 import { allOf, controllableFilterOf, filterOf } from './job-filter.js';
 import { readBounded, readExecutions, readWatched, viewsOf } from './job-views.js';
 import { findIds, SNAPSHOT } from './scan-jobs.js';
@@ -47,7 +52,7 @@ export class MongoJobRecords {
   get(id: string): Promise<JobView | undefined> {
     const { database } = this;
     return database.request('app', async () => {
-      const job = await database.jobs.findOne({ _id: id.toLowerCase() }, { projection: { closed: 0 } });
+      const job = await database.jobs.findOne({ _id: id.toLowerCase() }, { projection: VIEW });
       return job ? (await viewsOf(database, [job], database.now))[0] : undefined;
     });
   }
@@ -65,7 +70,7 @@ export class MongoJobRecords {
       if (ids.length === 0) return { jobs: [], more: false };
       const { jobs, isCut } = await readBounded(
         database.jobs.find(allOf({ _id: { $in: ids } }, filter), {
-          projection: { closed: 0 },
+          projection: VIEW,
           sort: { _id: -1 },
           hint: '_id_',
           batchSize: limit + 1,
@@ -96,6 +101,10 @@ export class MongoJobRecords {
     return this.database.request('app', () => readWatched(this.database, ids, marks));
   }
 
+  progressOfBatches(ids: readonly string[]): Promise<readonly BatchProgress[]> {
+    return this.database.request('app', () => progressOfBatches(this.database, ids));
+  }
+
   cancel(id: string): Promise<Canceled> {
     return this.database.request('app', () => cancelJob(this.database, id.toLowerCase()));
   }
@@ -106,6 +115,13 @@ export class MongoJobRecords {
 
   control(action: ControlAction, query: JobQuery, place?: ControlPlace): Promise<ControlStep> {
     return this.database.request('app', () => controlStep(this.database, action, query, place));
+  }
+
+  countWorkflows(action: 'cancel' | 'redrive', query: JobQuery): Promise<WorkflowCounts> {
+    const { database } = this;
+    return database.request('app', () =>
+      countWorkflows(database, action, controllableFilterOf(action, query, database.now)),
+    );
   }
 
   countControllable(action: ControlAction['kind'], query: JobQuery): Promise<number> {

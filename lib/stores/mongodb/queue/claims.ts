@@ -114,7 +114,10 @@ export class ClaimWriter {
       if (isCut) await this.database.awaitMajority();
       else if (codes.some((code) => code !== CODE.duplicateKey)) throw error;
     }
-    const won = [{ $match: { _id: { $in: ids }, claimToken } }, { $project: { closed: 0 } }];
+    const won = [
+      { $match: { _id: { $in: ids }, claimToken } },
+      { $project: { closed: 0, stepLog: 0, branches: 0 } },
+    ];
     const read = await readWithBucket<JobDocument>(this.database, bucket, [won]);
     if (read.mayClaim) return { ...read, isCut };
     await this.#release(read.rows);

@@ -1,0 +1,70 @@
+/**
+ * Reads from a job's step records what a cancel or a redrive does to the job and its batches. The memory store and the
+ * MongoDB store call these rules. They must match `stores/postgres/control/workflows.ts`, and must predict what
+ * `Records.takeRedrive` does.
+ */
+import { NOTES, type StepRecord } from '../step-store.js';
+import type { JobState } from './job-state.js';
+
+type Records = readonly StepRecord[];
+
+/** Builds one of the records in `NOTES`, which a store writes itself. */
+export function noteRecord(name: string, value?: string): StepRecord {
+  return { name, no: 0, kind: 'note', state: 'succeeded', value, tries: 0, failures: 0, compensates: false };
+}
+
+/** Returns the value of `JobState.undo` for a job that has just been redriven. */
+export function undoAfterRedrive(records: Records): JobState['undo'] {
+  if (hasNote(records, NOTES.undone)) return undefined;
+  if (hasNote(records, NOTES.undo)) return 'begun';
+  return records.some(({ compensates, kind }) => compensates || kind === 'batch') ? 'owed' : undefined;
+}
+
+/** Returns the ids of the batches that the job replaces with new ones when it is redriven. */
+export function batchesToSendAgain(records: Records): string[] {
+  if (!hasNote(records, NOTES.undo)) return [];
+  const first = firstCompensated(records);
+  return batchesOf(records, ({ state, no }) => state === 'open' || no > first);
+}
+
+export function openBatchesOf(records: Records): string[] {
+  return batchesOf(records, ({ state }) => state === 'open');
+}
+
+export function batchesOf(records: Records, test: (record: StepRecord) => boolean): string[] {
+  return records
+    .filter((record) => record.kind === 'batch' && test(record))
+    .map(({ value = '{}' }) => (JSON.parse(value) as { batchId: string }).batchId);
+}
+
+/** True if undoing the job compensates a step or stops a batch. */
+export function hasWorkToUndo(records: Records): boolean {
+  return firstCompensated(records) < Infinity || openBatchesOf(records).length > 0;
+}
+
+export function hasUnfinishedUndo(records: Records): boolean {
+  return hasNote(records, NOTES.undo) && !hasNote(records, NOTES.undone);
+}
+
+/** True if a redrive runs steps again that were undone. */
+export function startsOver(records: Records): boolean {
+  return hasNote(records, NOTES.undone) && hasWorkToUndo(records);
+}
+
+/**
+ * Returns the sequence number (`no`) of the job's earliest step that is reversed when its compensations run, or
+ * `Infinity` if there is no such step.
+ */
+function firstCompensated(records: Records): number {
+  const lastCommit = records.reduce(
+    (last, { kind, no }) => (kind === 'commit' ? Math.max(last, no) : last),
+    0,
+  );
+  return records
+    .filter(({ compensates, state, no }) => compensates && state !== 'failed' && no > lastCommit)
+    .reduce((first, { no }) => Math.min(first, no), Infinity);
+}
+
+function hasNote(records: Records, note: string): boolean {
+  return records.some(({ name }) => name === note);
+}

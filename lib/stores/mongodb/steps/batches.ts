@@ -1,0 +1,202 @@
+/**
+ * Opens, closes, checks and counts batches, for `MongoSteps` and for inserts. No counter changes when a job ends, because
+ * that would need a transaction. Instead, a batch ends once it is closed and the index `batch.id` has no live job of it.
+ * A batch and its jobs are read from one snapshot, because a job that changes its status moves within that index.
+ */
+import type { ClientSession, Document, Filter, UpdateFilter } from 'mongodb';
+import { uuidv7 } from 'uuidv7';
+import type { BatchProgress } from '../../../jobs/batches.js';
+import type { NewJob } from '../../../store/new-job.js';
+import {
+  batchAfterCheck,
+  type BatchJobs,
+  batchProgressOf,
+  batchStateOf,
+  type StoredBatch,
+} from '../../../store/rules/waits.js';
+import {
+  BATCH_END,
+  type BatchState,
+  type CheckedBatches,
+  type NewBatch,
+  type StepStore,
+} from '../../../store/step-store.js';
+import type { Database } from '../database.js';
+import { CODE, codeOf } from '../faults.js';
+import { LOCK_WAIT_MS } from '../jobs/change-jobs.js';
+import { newRevision } from '../jobs/job-document.js';
+import { type BatchDocument, batchesOf, topicOf } from './step-documents.js';
+
+/** The number of open batches that one call of the periodic sweep checks. */
+const SWEEP_PAGE = 500;
+export const LIVE = { $in: ['pending', 'running', 'paused'] } as const;
+
+export async function openBatch(
+  database: Database,
+  batch: NewBatch,
+  session?: ClientSession,
+): Promise<BatchState> {
+  const { id, name, parentId, maxFailures, failsFast } = batch;
+  const update = {
+    $set: { sentAt: database.now, revision: newRevision() },
+    $setOnInsert: { id, name, parentId, maxFailures, failsFast, sent: 0, isOpen: true as const },
+  };
+  const stored = await batchesOf(database).findOneAndUpdate({ _id: id }, update, {
+    upsert: true,
+    returnDocument: 'after',
+    session,
+  });
+  return batchStateOf(stored as BatchDocument);
+}
+
+/**
+ * Reserves the positions of these jobs in their batch, if they have one. Call this in the transaction that inserts the
+ * jobs. Returns false if another execution has already enqueued jobs at these positions, or if the batch is closed.
+ */
+export async function reserveBatchPositions(
+  database: Database,
+  jobs: readonly NewJob[],
+  session: ClientSession,
+): Promise<boolean> {
+  const batch = jobs[0]?.batch;
+  if (!batch) return true;
+  const filter = { _id: batch.id, sent: batch.index, isClosed: { $ne: true } };
+  const update = { $inc: { sent: jobs.length }, $set: { sentAt: database.now, revision: newRevision() } };
+  return (await batchesOf(database).updateOne(filter, update, { session })).matchedCount > 0;
+}
+
+export async function closeBatch(
+  database: Database,
+  id: string,
+  how: 'sent' | 'stopped',
+  session?: ClientSession,
+): Promise<void> {
+  const fields = {
+    isClosed: true,
+    [how === 'sent' ? 'isWhole' : 'isStopped']: true,
+    revision: newRevision(),
+  };
+  await batchesOf(database).updateOne({ _id: id.toLowerCase(), isOpen: true }, { $set: fields }, { session });
+}
+
+export async function checkBatches(
+  database: Database,
+  which: Parameters<StepStore['checkBatches']>[0],
+): Promise<CheckedBatches> {
+  const chosen =
+    'ids' in which
+      ? [{ $match: { _id: { $in: which.ids }, isOpen: true } }]
+      : [
+          { $match: { isOpen: true, _id: { $gt: which.after ?? '' } } },
+          { $sort: { _id: 1 } },
+          { $limit: SWEEP_PAGE },
+        ];
+  // Only one live job is looked for. Failures are only counted if they can end or stop the batch now.
+  const mayStop = { $and: ['$failsFast', { $not: '$isStopped' }] };
+  const batches = await readBatches(database, [
+    ...chosen,
+    lookUpJobs(database, '_id', 'live', [{ $match: { status: LIVE } }, { $limit: 1 }, { $count: 'count' }]),
+    { $set: { countedId: { $cond: [{ $or: [{ $eq: ['$live', []] }, mayStop] }, '$_id', ''] } } },
+    lookUpJobs(database, 'countedId', 'counts', countByStatus({ $in: ['failed', 'canceled'] })),
+  ]);
+  const senders = batches.flatMap(({ isClosed, parentId }) => (isClosed ? [] : (parentId ?? [])));
+  const liveSenders =
+    senders.length === 0 ? [] : await database.jobs.distinct('_id', { _id: { $in: senders }, status: LIVE });
+  const checked = await Promise.all(
+    batches.map(async (batch) => {
+      const next = batchAfterCheck(
+        batch,
+        jobsOf(batch),
+        liveSenders.includes(batch.parentId ?? ''),
+        database.now,
+      );
+      const isChanged = next.end !== undefined || next.isStopped !== batch.isStopped;
+      return isChanged && (await writeChecked(database, batch, next)) ? next : batch;
+    }),
+  );
+  return {
+    ended: checked.filter(({ end }) => end).map(({ id }) => id),
+    stopping: checked.filter(({ end, isStopped }) => isStopped && !end).map(({ id }) => id),
+    next: 'after' in which ? batches[SWEEP_PAGE - 1]?._id : undefined,
+  };
+}
+
+/** Returns false if the batch has changed since it was read, or if a transaction holds it. The sweep then checks it again. */
+async function writeChecked(
+  database: Database,
+  { _id, revision, parentId }: BatchDocument,
+  { isStopped, end }: StoredBatch,
+): Promise<boolean> {
+  const news = end && parentId !== undefined ? { id: uuidv7(), topic: topicOf(BATCH_END, _id) } : undefined;
+  const update: UpdateFilter<BatchDocument> = {
+    $set: { isClosed: true, isStopped: isStopped ?? false, end, news, revision: newRevision() },
+    ...(end && { $unset: { isOpen: true } }),
+  };
+  try {
+    return (
+      (await batchesOf(database).updateOne({ _id, revision }, update, { maxTimeMS: LOCK_WAIT_MS }))
+        .matchedCount > 0
+    );
+  } catch (error) {
+    if (codeOf(error) === CODE.timeLimit) return false;
+    throw error;
+  }
+}
+
+export async function batchState(database: Database, id: string): Promise<BatchState | undefined> {
+  const batch = await batchesOf(database).findOne({ _id: id.toLowerCase() });
+  return batch ? batchStateOf(batch) : undefined;
+}
+
+export async function progressOfBatches(
+  database: Database,
+  ids: readonly string[],
+): Promise<BatchProgress[]> {
+  const batches = await readBatches(database, [
+    { $match: { _id: { $in: ids.map((id) => id.toLowerCase()) } } },
+    { $set: { countedId: { $cond: ['$isOpen', '$_id', ''] } } },
+    lookUpJobs(database, 'countedId', 'counts', countByStatus({ $in: [...LIVE.$in, 'failed', 'canceled'] })),
+  ]);
+  return batches.map((batch) => batchProgressOf(batch, jobsOf(batch)));
+}
+
+/** Returns the ids of the batches that have not ended, oldest first, by the id of their parent job. */
+export async function openBatchIdsOf(
+  database: Database,
+  parentIds: readonly string[],
+): Promise<Map<string, string[]>> {
+  const filter: Filter<BatchDocument> = { parentId: { $in: parentIds }, isOpen: true };
+  const options = { projection: { parentId: 1 }, hint: 'parentId' };
+  const batches = parentIds.length === 0 ? [] : await batchesOf(database).find(filter, options).toArray();
+  const ids = new Map<string, string[]>();
+  for (const { _id, parentId = '' } of batches) ids.set(parentId, [...(ids.get(parentId) ?? []), _id].sort());
+  return ids;
+}
+
+interface CountedBatch extends BatchDocument {
+  readonly live?: readonly unknown[];
+  readonly counts: readonly { readonly _id: string; readonly count: number }[];
+}
+
+function readBatches(database: Database, pipeline: Document[]): Promise<CountedBatch[]> {
+  const options = { readConcern: { level: 'snapshot' }, batchSize: SWEEP_PAGE + 1 } as const;
+  return batchesOf(database).aggregate<CountedBatch>(pipeline, options).toArray();
+}
+
+function lookUpJobs(database: Database, localField: string, as: string, pipeline: Document[]): Document {
+  return { $lookup: { from: database.nameOf('job'), localField, foreignField: 'batch.id', as, pipeline } };
+}
+
+function countByStatus(status: Document): Document[] {
+  return [{ $match: { status } }, { $group: { _id: '$status', count: { $sum: 1 } } }];
+}
+
+function jobsOf({ live = [], counts, deletedJobs = 0 }: CountedBatch): BatchJobs {
+  const countOf = (...statuses: readonly string[]): number =>
+    counts.reduce((sum, { _id, count }) => sum + (statuses.includes(_id) ? count : 0), 0);
+  return {
+    live: live.length + countOf(...LIVE.$in),
+    failed: countOf('failed'),
+    canceled: countOf('canceled') + deletedJobs,
+  };
+}

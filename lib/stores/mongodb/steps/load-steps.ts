@@ -1,0 +1,186 @@
+/**
+ * Reads step records for a replay or for display, in pieces of bounded size. `MongoSteps` calls this file. A replay checks
+ * the claim after its last read. Otherwise a node that was frozen could find no records for a job that has since been
+ * deleted, and would run all of its steps again.
+ */
+import type { StepInfo } from '../../../jobs/steps.js';
+import type { ClaimRef } from '../../../store/exchange.js';
+import { parsed } from '../../../store/rules/claims.js';
+import type { RecordPage, StepRecord, StepStore } from '../../../store/step-store.js';
+import { mapInSlices } from '../../../support/timing/slices.js';
+import type { Database } from '../database.js';
+import { committedMarks, markOf } from './commit-marks.js';
+import { stepId, stepRange, stepsOf, type StoredRecord } from './step-documents.js';
+import { applyLog, LOGGED_JOB, type LoggedJob, readDocuments, readRecords } from './step-log.js';
+import { MAX_LOG_BYTES, readHeld } from './write-steps.js';
+
+const PAGE_RECORDS = 500;
+
+/** Loads the jobs whose records are all in a short log with one read. */
+export async function loadSteps(
+  database: Database,
+  claims: readonly ClaimRef[],
+): ReturnType<StepStore['load']> {
+  const isShort = { $lte: ['$stepLogBytes', 2 * MAX_LOG_BYTES] };
+  const fields = {
+    movedEntries: 1,
+    stepLog: { $cond: [isShort, { $ifNull: ['$stepLog', []] }, '$$REMOVE'] },
+  };
+  const loaded = new Map<string, StepRecord[] | 'large'>();
+  for (const [id, job] of await readHeld(database, claims, fields)) {
+    const needsMoreReads = job.stepLog?.some(
+      ({ put, amend, commit }) => commit ?? put?.commitClaim ?? (put ?? amend)?.valueId,
+    );
+    const isLarge = !job.stepLog || job.movedEntries || needsMoreReads;
+    loaded.set(id, isLarge ? 'large' : (await readRecords(database, job)).map(toStepRecord));
+  }
+  return loaded;
+}
+
+export function loadPage(
+  database: Database,
+  claim: ClaimRef,
+  after: string | undefined,
+): Promise<RecordPage | undefined> {
+  return whileHeld(database, claim, async (job) => {
+    const filter = { _id: { ...stepRange(job._id, 'record'), $gt: stepId(job._id, 'record', after ?? '') } };
+    const options = { sort: { _id: 1 }, limit: PAGE_RECORDS, batchSize: PAGE_RECORDS } as const;
+    const documents = job.movedEntries ? await stepsOf(database).find(filter, options).toArray() : [];
+    const next = documents[PAGE_RECORDS - 1]?._id.slice(stepId(job._id, 'record', '').length);
+    const isWanted = (name: string): boolean =>
+      compareNames(name, after ?? '') > 0 && (next === undefined || compareNames(name, next) <= 0);
+    const found = await applyLog(database, job, documents, { isWanted, awaits: 'earlier' });
+    const records = [...found.values()]
+      .filter((record) => record !== undefined)
+      .sort((one, other) => compareNames(one.name, other.name));
+    // The engine fetches results later, and does not need the value of an open wait, which is only for display.
+    const isNeeded = ({ kind, state }: StoredRecord): boolean =>
+      kind !== 'wait' && (kind !== 'step' || state !== 'succeeded');
+    const whole = await withCommits(database, job, await withValues(database, records, isNeeded), true);
+    return { records: whole.map(toStepRecord), next };
+  });
+}
+
+export function loadResults(
+  database: Database,
+  claim: ClaimRef,
+  names: readonly string[],
+): ReturnType<StepStore['loadResults']> {
+  return whileHeld(database, claim, async (job) => {
+    const wanted = new Set(names);
+    const documents = job.movedEntries ? await readDocuments(database, [job], () => names) : [];
+    const found = await applyLog(database, job, documents, {
+      isWanted: (name) => wanted.has(name),
+      awaits: 'all',
+    });
+    const records = [...found.values()].filter(
+      (record): record is StoredRecord => record?.state === 'succeeded',
+    );
+    return new Map((await withValues(database, records, () => true)).map(({ name, value }) => [name, value]));
+  });
+}
+
+export async function listSteps(database: Database, jobId: string, results = Infinity): Promise<StepInfo[]> {
+  const job = await database.jobs.findOne({ _id: jobId.toLowerCase() }, { projection: LOGGED_JOB });
+  if (!job) return [];
+  const all = await withCommits(database, job, await readRecords(database, job), false);
+  all.sort((one, other) => one.beganAt.getTime() - other.beganAt.getTime() || one.no - other.no);
+  const steps = all.filter(({ kind }) => kind === 'step');
+  const leftOut = new Set(steps.slice(0, Math.max(0, steps.length - results)).map(({ name }) => name));
+  return mapInSlices(await withValues(database, all, ({ name }) => !leftOut.has(name)), (record) => {
+    const { name, kind, error, failures, compensates, beganAt, finishedAt: endedAt } = record;
+    const state = record.isRolledBack && record.state === 'succeeded' ? 'open' : record.state;
+    const value = leftOut.has(name) ? undefined : parsed(record.value);
+    return { name, kind, state, value, error, failures, compensates, beganAt, endedAt };
+  });
+}
+
+async function whileHeld<T>(
+  database: Database,
+  claim: ClaimRef,
+  read: (job: LoggedJob) => Promise<T>,
+): Promise<T | undefined> {
+  const job = (await readHeld(database, [claim], LOGGED_JOB)).get(claim.id);
+  const answer = job && (await read(job));
+  return job && (await readHeld(database, [claim], {})).size > 0 ? answer : undefined;
+}
+
+async function withValues(
+  database: Database,
+  records: readonly StoredRecord[],
+  isNeeded: (record: StoredRecord) => boolean,
+): Promise<StoredRecord[]> {
+  const ids = records.filter(isNeeded).flatMap(({ valueId }) => valueId ?? []);
+  const found =
+    ids.length === 0
+      ? []
+      : await stepsOf(database)
+          .find({ _id: { $in: ids } }, { batchSize: ids.length + 1 })
+          .toArray();
+  const values = new Map(found.map(({ _id, value }) => [_id, value]));
+  return records.map((record) => {
+    const value = values.get(record.valueId ?? '');
+    return value === undefined ? record : { ...record, value, unloadedBytes: undefined };
+  });
+}
+
+/** Sets `isRolledBack` on the records of the steps that ran inside a transaction of the app. */
+async function withCommits(
+  database: Database,
+  job: LoggedJob,
+  records: readonly StoredRecord[],
+  isReplay: boolean,
+): Promise<StoredRecord[]> {
+  const marks = records.flatMap(({ name, commitClaim }) =>
+    commitClaim === undefined
+      ? []
+      : { id: markOf(job._id, commitClaim, name), isFinal: isReplay && commitClaim < job.claimSeq },
+  );
+  const committed = await committedMarks(database, marks);
+  return records.map((record) => {
+    const { name, commitClaim } = record;
+    return commitClaim === undefined
+      ? record
+      : { ...record, isRolledBack: !committed.has(markOf(job._id, commitClaim, name)) };
+  });
+}
+
+function toStepRecord(record: StoredRecord): StepRecord {
+  const {
+    name,
+    no,
+    kind,
+    state,
+    value,
+    error,
+    tries,
+    failures,
+    compensates,
+    answerNo,
+    wroteRows,
+    isRolledBack,
+  } = record;
+  const unloadedBytes = state === 'succeeded' ? record.unloadedBytes : undefined;
+  const endedAt = record.finishedAt?.getTime();
+  return {
+    name,
+    no,
+    kind,
+    state,
+    value,
+    error,
+    tries,
+    failures,
+    compensates,
+    answerNo,
+    wroteRows,
+    isRolledBack,
+    unloadedBytes,
+    endedAt,
+  };
+}
+
+/** Compares as the server does, by UTF-8 bytes. JavaScript orders some characters differently. */
+function compareNames(one: string, other: string): number {
+  return Buffer.compare(Buffer.from(one), Buffer.from(other));
+}

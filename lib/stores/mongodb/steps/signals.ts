@@ -1,0 +1,217 @@
+/**
+ * Sends signals, and wakes the jobs that wait for signals or batches. `MongoSteps` calls this file. A signal or an ended
+ * batch carries `news` until its jobs have been woken, so the periodic sweep wakes them if the sender dies.
+ */
+import type { ClientSession, Collection } from 'mongodb';
+import { uuidv7 } from 'uuidv7';
+import { isAtWait } from '../../../store/rules/job-state.js';
+import type { NewSignal, Woken } from '../../../store/step-store.js';
+import { realTime, sleep } from '../../../support/timing/clock.js';
+import type { Database } from '../database.js';
+import type { JobHead } from '../documents.js';
+import { changeJobs } from '../jobs/change-jobs.js';
+import { HEAD } from '../jobs/job-document.js';
+import { batchesOf, identityOf, type News, signalsOf, topicOf } from './step-documents.js';
+
+/** One call of `wake` handles at most this much news, and about this many jobs. */
+const MAX_NEWS = 200;
+const MAX_JOBS = 500;
+/** A job that an open transaction holds must not delay the other jobs for long. */
+const WAKE_LOCK_WAIT_MS = 50;
+/**
+ * The server's clock counts whole milliseconds, and a job's time of creation is an estimate that is slightly early. So a
+ * call of `signal` lasts until the signal is this old. A job that is enqueued after the call is then younger than the signal.
+ */
+const SIGNAL_AGE_MS = 2;
+
+type Stream = Woken['streams'][number];
+
+export async function sendSignal(
+  database: Database,
+  signal: NewSignal,
+  session?: ClientSession,
+): Promise<void> {
+  const _id = uuidv7();
+  const { name, key, id, payload } = signal;
+  const topic = topicOf(name, key);
+  const fields = { name, key, id, topic, identity: identityOf(signal), payload, news: { id: _id, topic } };
+  // The time is the server's own. An estimate could be earlier than the enqueue of a job that must receive the signal.
+  const update = [
+    {
+      $replaceWith: { $mergeObjects: [{ $literal: { _id, ...fields } }, { at: database.clock.expression }] },
+    },
+  ];
+  const options = { upsert: true, returnDocument: 'after', projection: { at: 1 }, session } as const;
+  const [sentAtMs, { offsetMs }] = [realTime.monotonicMs(), database.clock];
+  const stored = await signalsOf(database).findOneAndUpdate({ _id }, update, options);
+  const at = (stored?.at ?? database.now).getTime() - offsetMs;
+  database.clock.observe(new Date(at), sentAtMs);
+  while (
+    database.now.getTime() - database.clock.offsetMs < at + SIGNAL_AGE_MS &&
+    realTime.monotonicMs() < sentAtMs + 100
+  )
+    await sleep(realTime, 1);
+}
+
+export async function wake(database: Database): Promise<Woken> {
+  const all = await readNews(database);
+  if (all.length === 0) return { streams: [], again: undefined };
+  const { jobs, done, unfinished } = await findWaiting(database, all);
+  const { streams, locked } = await wakeJobs(database, jobs);
+  const lockedTopics = new Set(
+    locked.length === 0 ? [] : await database.jobs.distinct('branches.topic', { _id: { $in: locked } }),
+  );
+  const isLocked = ({ topic }: News): boolean => lockedTopics.has(topic);
+  // News that stays gets a new id, so that the next call begins with other news.
+  const kept = [
+    ...done.filter(isLocked),
+    ...unfinished.map(({ news, last }) => (isLocked(news) ? news : { ...news, after: last })),
+  ];
+  const cleared = done.filter((news) => !isLocked(news));
+  const write = async (source: StoredNews['source']): Promise<unknown> => {
+    const own = (news: StoredNews): boolean => news.source === source;
+    const ids = cleared.filter(own).map(({ id }) => id);
+    const operations = [
+      ...(ids.length > 0
+        ? [
+            {
+              updateMany: {
+                filter: { 'news.id': { $in: ids } },
+                update: { $unset: { news: true as const } },
+              },
+            },
+          ]
+        : []),
+      ...kept
+        .filter(own)
+        .map(({ id, topic, after }) => ({
+          updateOne: {
+            filter: { 'news.id': id },
+            update: { $set: { news: { id: uuidv7(), topic, after } } },
+          },
+        })),
+    ];
+    const collection: Collection<{ news?: News }> = database.collection(source);
+    return operations.length > 0 && (await collection.bulkWrite(operations));
+  };
+  await Promise.all([write('signal'), write('batch')]);
+  const hasMore = done.length < all.length || all.length === MAX_NEWS;
+  return {
+    streams,
+    again:
+      hasMore && kept.filter(isLocked).length < done.length + unfinished.length
+        ? 'now'
+        : locked.length > 0
+          ? 'soon'
+          : undefined,
+  };
+}
+
+export async function isAwaited(
+  database: Database,
+  { name, key }: Pick<NewSignal, 'name' | 'key'>,
+): Promise<boolean> {
+  return (
+    (await database.jobs.findOne({ 'branches.topic': topicOf(name, key) }, { projection: { _id: 1 } })) !==
+    null
+  );
+}
+
+export async function isInUse(database: Database): Promise<boolean> {
+  const projection = { _id: 1 };
+  const found = await Promise.all([
+    database.jobs.findOne({ 'branches.topic': { $gte: '' } }, { projection, hint: 'branches.topic' }),
+    batchesOf(database).findOne({ isOpen: true }, { projection }),
+    readNews(database).then(([first]) => first),
+  ]);
+  return found.some(Boolean);
+}
+
+interface StoredNews extends News {
+  readonly source: 'signal' | 'batch';
+}
+
+function readNews(database: Database): Promise<StoredNews[]> {
+  const oldest = (source: StoredNews['source']) => [
+    { $match: { 'news.id': { $gte: '' } } },
+    { $sort: { 'news.id': 1 } },
+    { $limit: MAX_NEWS },
+    { $replaceWith: { $mergeObjects: ['$news', { source }] } },
+  ];
+  const pipeline = [
+    ...oldest('signal'),
+    { $unionWith: { coll: database.nameOf('batch'), pipeline: oldest('batch') } },
+    { $sort: { id: 1 } },
+    { $limit: MAX_NEWS },
+  ];
+  return signalsOf(database)
+    .aggregate<StoredNews>(pipeline, { batchSize: MAX_NEWS + 1 })
+    .toArray();
+}
+
+/** Finds the jobs for all news with one read. If they are too many, the news is taken one by one, each from its cursor. */
+async function findWaiting(database: Database, all: readonly StoredNews[]) {
+  const options = { projection: HEAD, hint: 'branches.topic', limit: MAX_JOBS, batchSize: MAX_JOBS };
+  const shared = await database.jobs
+    .find({ 'branches.topic': { $in: all.map(({ topic }) => topic) } }, options)
+    .toArray();
+  if (shared.length < MAX_JOBS) return { jobs: shared, done: all, unfinished: [] };
+  const jobs = new Map<string, JobHead>();
+  const done: StoredNews[] = [];
+  const unfinished: { readonly news: StoredNews; readonly last: string }[] = [];
+  for (const news of all) {
+    const filter = { 'branches.topic': news.topic, _id: { $gt: news.after ?? '' } };
+    const page = await database.jobs.find(filter, { ...options, sort: { _id: 1 } }).toArray();
+    for (const job of page) jobs.set(job._id, job);
+    const last = page[MAX_JOBS - 1]?._id;
+    if (last === undefined) done.push(news);
+    else unfinished.push({ news, last });
+    if (jobs.size >= MAX_JOBS) break;
+  }
+  return { jobs: [...jobs.values()], done, unfinished };
+}
+
+/**
+ * Makes suspended jobs due, and marks running jobs, which may be about to suspend. A job that changes its status in the
+ * meantime is read again. A woken job has already waited in the queue once, so it goes to the front of its lane and priority.
+ */
+async function wakeJobs(
+  database: Database,
+  jobs: readonly JobHead[],
+): Promise<{ readonly streams: Stream[]; readonly locked: string[] }> {
+  const { now } = database;
+  const keyOf = ({ lane, priority }: JobHead): string => `${priority} ${lane}`;
+  const frontOf = async ({ lane, priority }: JobHead): Promise<Date> => {
+    const filter = { queue: 'plain', lane, priority, scheduledAt: { $lt: now } } as const;
+    const options = {
+      projection: { _id: 0, scheduledAt: 1 },
+      sort: { scheduledAt: 1 },
+      hint: 'queue',
+    } as const;
+    return (await database.jobs.findOne(filter, options))?.scheduledAt ?? now;
+  };
+  const examples = new Map(jobs.filter((job) => isAtWait(job, now)).map((job) => [keyOf(job), job]));
+  const fronts = new Map(
+    await Promise.all([...examples].map(async ([key, job]) => [key, await frontOf(job)] as const)),
+  );
+  const { changed, locked } = await changeJobs(
+    database,
+    jobs,
+    (job) => {
+      if (job.status === 'running') return job.woken ? undefined : { state: { ...job, woken: true } };
+      return isAtWait(job, now)
+        ? { state: { ...job, waits: false, scheduledAt: fronts.get(keyOf(job)) ?? now } }
+        : undefined;
+    },
+    WAKE_LOCK_WAIT_MS,
+  );
+  const streams = new Map<string, Stream>();
+  for (const { before: job, change } of changed)
+    if (job.status !== 'running')
+      streams.set(keyOf(job), {
+        lane: job.lane,
+        priority: job.priority,
+        behind: change.state.scheduledAt < now,
+      });
+  return { streams: [...streams.values()], locked: locked.map(({ _id }) => _id) };
+}

@@ -1,0 +1,132 @@
+/**
+ * Declares how the MongoDB store keeps steps, signals and batches. The other files of this folder share these types.
+ *
+ * A step must be recorded atomically with the fence of its job, and only the job's own document can do that without a
+ * transaction. So each write appends entries to a short log in the job. When that log is full, the next write moves its
+ * entries to the collection `step`. A record is therefore its document in `step`, plus the later entries of the log.
+ */
+import { createHash } from 'node:crypto';
+import type { Collection } from 'mongodb';
+import type { StoredBatch } from '../../../store/rules/waits.js';
+import type { StepRecord, WaitBranch } from '../../../store/step-store.js';
+import type { Database } from '../database.js';
+
+/** The fields of a job that has steps. */
+export interface StepFields {
+  readonly stepLog?: readonly LogEntry[] | undefined;
+  /** The estimated size of the entries that workers have added to `stepLog`. */
+  readonly stepLogBytes?: number | undefined;
+  /** The number of entries that were moved from the log to the collection `step`. */
+  readonly movedEntries?: number | undefined;
+  /** Identifies the last write that has replaced `branches` or moved entries. Such writes must not overlap. */
+  readonly stepEdit?: string | undefined;
+  /** What the open waits of a live job wait for, in the order in which the waits began. */
+  readonly branches?: readonly StoredBranch[] | undefined;
+  /** When the earliest of the job's sleeps and wait timeouts ends. */
+  readonly firstTimer?: Date | undefined;
+  /** True if the job has begun a wait since it was enqueued or last redriven. */
+  readonly hasWaited?: true | undefined;
+  readonly firstStepAt?: Date | undefined;
+}
+
+/** A branch of a wait. A timer always has `until`, and a signal or a batch always has `topic`. */
+export interface StoredBranch extends WaitBranch {
+  readonly topic?: string | undefined;
+}
+
+export interface StoredRecord extends StepRecord {
+  /** The id of the document that holds a large `value`. `unloadedBytes` is then set. */
+  readonly valueId?: string | undefined;
+  /** The claim in which the step ran inside a transaction of the app. */
+  readonly commitClaim?: number | undefined;
+  readonly beganAt: Date;
+  readonly finishedAt?: Date | undefined;
+}
+
+/** One change of a record. An entry without `put` and `amend` deletes the record. */
+export interface LogEntry {
+  readonly name: string;
+  readonly put?: StoredRecord | undefined;
+  readonly amend?: Partial<StoredRecord> | undefined;
+  /** The identity of a signal that the job has received. */
+  readonly took?: string | undefined;
+  /** Set for the record of a transactional step. The entry only counts if the commit mark `id` exists. */
+  readonly commit?: { readonly id: string; readonly claimSeq: number } | undefined;
+}
+
+/** A document of the collection `step`. `stepId` builds its id, which says what kind of document it is. */
+export interface StepDocument {
+  readonly _id: string;
+  /** Absent if the record was deleted. The document stays, so that a late move cannot bring the record back. */
+  readonly record?: StoredRecord | undefined;
+  /** The number of the job's log entries that `record` reflects. */
+  readonly upTo?: number | undefined;
+  readonly value?: string | undefined;
+  /** False for a commit mark whose transaction was rolled back. */
+  readonly isCommitted?: boolean | undefined;
+}
+
+/** Says that the jobs which wait for `topic` have yet to be woken. */
+export interface News {
+  /** A UUIDv7, so that the oldest news comes first. */
+  readonly id: string;
+  readonly topic: string;
+  /** The id of the last job that was woken, if one call could not wake all jobs. */
+  readonly after?: string | undefined;
+}
+
+export interface SignalDocument {
+  readonly _id: string;
+  readonly name: string;
+  readonly key: string;
+  readonly id: string;
+  readonly topic: string;
+  readonly identity: string;
+  readonly payload: string;
+  readonly at: Date;
+  readonly news?: News | undefined;
+}
+
+export interface BatchDocument extends StoredBatch {
+  readonly _id: string;
+  /** Every write sets a new value, so that a check cannot end a batch whose jobs it has not seen. */
+  readonly revision: string;
+  /** Set until the batch has ended. */
+  readonly isOpen?: true | undefined;
+  /** The number of failed and canceled jobs that were deleted. They count as canceled. */
+  readonly deletedJobs?: number | undefined;
+  /** True if the batch's parent job was redriven and will send a new batch. */
+  readonly isSuperseded?: true | undefined;
+  readonly news?: News | undefined;
+}
+
+export const stepsOf = (database: Database): Collection<StepDocument> => database.collection('step');
+export const signalsOf = (database: Database): Collection<SignalDocument> => database.collection('signal');
+export const batchesOf = (database: Database): Collection<BatchDocument> => database.collection('batch');
+
+type StepPart = 'commit' | 'record' | 'took' | 'value';
+
+/** All ids begin with the id of the job, so the collection needs no further index. */
+export function stepId(jobId: string, part: StepPart, rest: string): string {
+  return `${jobId} ${part} ${rest}`;
+}
+
+/** Returns the range of the ids of a job's documents, or of those of one part. `!` is the character after the space. */
+export function stepRange(jobId: string, part?: StepPart): { $gte: string; $lt: string } {
+  const prefix = part ? `${jobId} ${part}` : jobId;
+  return { $gte: `${prefix} `, $lt: `${prefix}!` };
+}
+
+/** Identifies what a job can wait for: a signal with its key, or the end of a batch. */
+export function topicOf(name: string, key = ''): string {
+  return digest([name, key]);
+}
+
+export function identityOf({ name, key, id }: Pick<SignalDocument, 'name' | 'key' | 'id'>): string {
+  return digest([name, key, id]);
+}
+
+/** A digest keeps the indexes small, however long the names and keys are. */
+function digest(parts: readonly string[]): string {
+  return createHash('sha256').update(JSON.stringify(parts)).digest('base64url').slice(0, 22);
+}

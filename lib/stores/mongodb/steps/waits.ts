@@ -1,0 +1,232 @@
+/**
+ * Checks and ends the waits of running jobs for `MongoSteps`. The worker saves a wait before it checks the wait, and a
+ * sender saves its signal before it wakes jobs. All of these reads see every acknowledged write, so at least one of the
+ * two finds the other.
+ */
+import { signalsToTake, type StoredSignal } from '../../../store/rules/waits.js';
+import {
+  BATCH_END,
+  type OpenBranch,
+  type OpenWaitsState,
+  type SourceSignals,
+  type StepStore,
+  type WaitCheck,
+  type WaitEndings,
+} from '../../../store/step-store.js';
+import { groupBy } from '../../../support/collections/group-by.js';
+import type { Database } from '../database.js';
+import type { JobDocument } from '../documents.js';
+import {
+  batchesOf,
+  type LogEntry,
+  type SignalDocument,
+  signalsOf,
+  stepId,
+  stepRange,
+  stepsOf,
+  type StoredBranch,
+} from './step-documents.js';
+import { LargeValues, type LogWrite, readHeld, writeLogs } from './write-steps.js';
+
+/** The read that all jobs of a call share takes this many signals, and two more for each name and key. */
+const SHARED_SIGNALS = 1_000;
+
+type ListedSignal = Pick<SignalDocument, '_id' | 'topic' | 'identity' | 'at'>;
+
+/** The signals of one name and key that a job asks for. */
+interface Wish {
+  readonly job: JobDocument;
+  readonly source: string;
+  readonly topic: string;
+  readonly sinceMs: number;
+  readonly count: number;
+}
+
+export async function checkWaits(
+  database: Database,
+  checks: readonly WaitCheck[],
+): ReturnType<StepStore['checkWaits']> {
+  const jobs = await readHeld(database, checks, {
+    branches: 1,
+    createdAt: 1,
+    movedEntries: 1,
+    'stepLog.took': 1,
+  });
+  // The time is taken before the signals are read, so that a timer does not win against an earlier signal that was missed.
+  const { now } = database;
+  const wishes = checks.flatMap(({ id, signalsAhead }): Wish[] => {
+    const job = jobs.get(id);
+    if (!job || signalsAhead === undefined) return [];
+    return [...groupBy(job.branches ?? [], sourceOf)].flatMap(([source, branches]) => {
+      const [{ topic = '', sinceMs = 0 }] = branches as [StoredBranch];
+      if (source === undefined) return [];
+      return {
+        job,
+        source,
+        topic,
+        sinceMs: job.createdAt.getTime() - sinceMs,
+        count: branches.length + signalsAhead,
+      };
+    });
+  });
+  const batchIds = [...jobs.values()].flatMap(({ branches = [] }) =>
+    branches.flatMap(({ signal, key = '' }) => (signal === BATCH_END ? key : [])),
+  );
+  const [signals, ends] = await Promise.all([findSignals(database, wishes), endsOf(database, batchIds)]);
+  const stateOf = ({ _id, branches = [] }: JobDocument): OpenWaitsState => ({
+    branches: branches.map((stored): OpenBranch => {
+      const { step, branch, key = '', until } = stored;
+      const source = sourceOf(stored);
+      if (source !== undefined) return { step, branch, source };
+      if (until && until > now) return { step, branch, dueInMs: until.getTime() - now.getTime() };
+      const at = until ?? ends.get(key);
+      return { step, branch, came: at && { at: at.getTime(), rank: 0 } };
+    }),
+    sources: signals.get(_id) ?? new Map(),
+  });
+  return new Map([...jobs].map(([id, job]) => [id, stateOf(job)]));
+}
+
+export async function endWaits(
+  database: Database,
+  jobs: readonly WaitEndings[],
+): ReturnType<StepStore['endWaits']> {
+  const refs = jobs.flatMap(({ endings }) => endings.flatMap(({ signalRef }) => signalRef ?? []));
+  const options = { projection: { payload: 1, identity: 1 }, batchSize: refs.length + 1 };
+  const found =
+    refs.length === 0
+      ? []
+      : await signalsOf(database)
+          .find({ _id: { $in: refs } }, options)
+          .toArray();
+  const signals = new Map(found.map((signal) => [signal._id, signal]));
+  const large = new LargeValues();
+  const values = new Map<string, Map<string, string>>();
+  const writes = jobs.map(({ id, claimSeq, endings }): LogWrite => {
+    const results = new Map<string, string>();
+    values.set(id, results);
+    const entries = endings.flatMap(({ step, branch, signalRef, answerNo }): LogEntry[] => {
+      const signal = signals.get(signalRef ?? '');
+      if (signalRef !== undefined && !signal) return [];
+      const value = `{"key":${JSON.stringify(branch)},"value":${signal?.payload ?? 'null'}}`;
+      results.set(step, value);
+      const amend = {
+        state: 'succeeded',
+        ...large.fieldsOf(id, value),
+        answerNo,
+        finishedAt: database.now,
+      } as const;
+      return [{ name: step, amend, took: signal?.identity }];
+    });
+    const unawait = [...results.keys()];
+    return { id, claimSeq, entries, unawait, advances: unawait.some((step) => !step.startsWith('@')) };
+  });
+  const unserved = await writeLogs(database, writes, large);
+  for (const id of [...unserved.lost, ...unserved.skipped]) values.delete(id);
+  return { ...unserved, values };
+}
+
+function sourceOf({ signal, topic, sinceMs = 0 }: StoredBranch): string | undefined {
+  return signal === undefined || signal === BATCH_END ? undefined : `${topic} ${sinceMs}`;
+}
+
+async function endsOf(database: Database, ids: readonly string[]): Promise<Map<string, Date | undefined>> {
+  const options = { projection: { end: 1 }, batchSize: ids.length + 1 };
+  const batches =
+    ids.length === 0
+      ? []
+      : await batchesOf(database)
+          .find({ _id: { $in: ids } }, options)
+          .toArray();
+  return new Map(batches.map(({ _id, end }) => [_id, end?.at]));
+}
+
+/** Returns the signals that each job can receive, by job id and source. Usually one read finds the signals of all jobs. */
+async function findSignals(
+  database: Database,
+  wishes: readonly Wish[],
+): Promise<Map<string, Map<string, SourceSignals>>> {
+  const found = new Map<string, Map<string, SourceSignals>>();
+  if (wishes.length === 0) return found;
+  const topics = [...new Set(wishes.map(({ topic }) => topic))];
+  const sinceMs = wishes.reduce((earliest, wish) => Math.min(earliest, wish.sinceMs), Infinity);
+  const limit = SHARED_SIGNALS + 2 * topics.length;
+  const shared = await listSignals(database, topics, sinceMs, limit);
+  const cutAt = shared[limit - 1]?.topic;
+  const byTopic = groupBy(await withOriginals(database, shared), ({ topic }) => topic);
+  const takenByJob = new Map<JobDocument, Set<string>>();
+  for (const { job, source, topic, sinceMs: fromMs, count } of wishes) {
+    let sent = byTopic.get(topic) ?? [];
+    let isWhole = cutAt === undefined || topic < cutAt;
+    if (isWhole && (sent.at(-1)?.at ?? -Infinity) < fromMs) continue;
+    const taken = takenByJob.get(job) ?? (await takenSignals(database, job));
+    takenByJob.set(job, taken);
+    const take = (): SourceSignals => signalsToTake(sent, ({ at }) => at >= fromMs, taken, count);
+    for (let max = count + taken.size; !isWhole && !take().isCut; max *= 4) {
+      const listed = await listSignals(database, [topic], fromMs, max);
+      isWhole = listed.length < max;
+      sent = await withOriginals(
+        database,
+        listed.filter(({ identity }) => !taken.has(identity)),
+      );
+    }
+    const signals = take();
+    if (signals.signals.length > 0)
+      found.set(job._id, (found.get(job._id) ?? new Map<string, SourceSignals>()).set(source, signals));
+  }
+  return found;
+}
+
+/** Reads only the index, because the payloads may be large. */
+function listSignals(
+  database: Database,
+  topics: readonly string[],
+  sinceMs: number,
+  limit: number,
+): Promise<ListedSignal[]> {
+  const filter = { topic: { $in: topics }, at: { $gte: new Date(sinceMs) } };
+  const order = { topic: 1, at: 1, _id: 1 } as const;
+  const options = {
+    projection: { ...order, identity: 1 },
+    sort: order,
+    hint: 'topic',
+    limit,
+    batchSize: limit,
+  };
+  return signalsOf(database).find(filter, options).toArray();
+}
+
+/** Adds when each signal was first sent. A signal that was sent before a job existed stays too early when it is repeated. */
+async function withOriginals(
+  database: Database,
+  signals: readonly ListedSignal[],
+): Promise<(StoredSignal & { readonly topic: string })[]> {
+  if (signals.length === 0) return [];
+  const pipeline = [
+    { $match: { identity: { $in: signals.map(({ identity }) => identity) } } },
+    { $sort: { identity: 1, at: 1 } },
+    { $group: { _id: '$identity', at: { $first: '$at' } } },
+  ];
+  const originals = await signalsOf(database)
+    .aggregate<{ _id: string; at: Date }>(pipeline, { hint: 'identity', batchSize: signals.length + 1 })
+    .toArray();
+  const firstAt = new Map(originals.map(({ _id, at }) => [_id, at]));
+  // A signal wins against a timer of the same millisecond. Signals of one millisecond keep the order of their ids.
+  const momentOf = (at: Date) => ({ at: at.getTime(), rank: -1 });
+  return signals.map(({ _id: ref, topic, identity, at }) => ({
+    ref,
+    topic,
+    identity,
+    ...momentOf(at),
+    first: momentOf(firstAt.get(identity) ?? at),
+  }));
+}
+
+async function takenSignals(
+  database: Database,
+  { _id, stepLog = [], movedEntries }: JobDocument,
+): Promise<Set<string>> {
+  const moved = movedEntries ? await stepsOf(database).distinct('_id', { _id: stepRange(_id, 'took') }) : [];
+  const { length } = stepId(_id, 'took', '');
+  return new Set([...moved.map((id) => id.slice(length)), ...stepLog.flatMap(({ took }) => took ?? [])]);
+}

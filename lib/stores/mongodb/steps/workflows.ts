@@ -1,0 +1,214 @@
+/**
+ * Applies actions to jobs with steps and to jobs of batches, and previews what a cancel or a redrive would do to them.
+ * The actions in `jobs/job-actions.ts` call this file. The rules are in `store/rules/workflows.ts`.
+ */
+import type { ClientSession } from 'mongodb';
+import { batchIdOf } from '../../../jobs/batches.js';
+import type { WorkflowCounts } from '../../../jobs/job-filter.js';
+import type { ControlAction } from '../../../store/job-control.js';
+import { batchAfterRedrive } from '../../../store/rules/waits.js';
+import {
+  batchesToSendAgain,
+  hasUnfinishedUndo,
+  hasWorkToUndo,
+  openBatchesOf,
+  startsOver,
+  undoAfterRedrive,
+} from '../../../store/rules/workflows.js';
+import { RETRY_WAIT, type StepRecord } from '../../../store/step-store.js';
+import { isLockTimeout } from '../../../store/store-fault.js';
+import { defined } from '../../../support/collections/defined.js';
+import type { Database } from '../database.js';
+import type { JobHead } from '../documents.js';
+import {
+  type ChangedJob,
+  changeJobs,
+  type ChangeResult,
+  type JobRule,
+  LOCK_WAIT_MS,
+} from '../jobs/change-jobs.js';
+import { newRevision, updateOf } from '../jobs/job-document.js';
+import { allOf, type JobFilter } from '../jobs/job-filter.js';
+import { LIVE } from './batches.js';
+import { firstTimerOf } from './job-changes.js';
+import { batchesOf } from './step-documents.js';
+import { LOGGED_JOB, readRecords, recordsOf } from './step-log.js';
+
+const HAS_STEPS: JobFilter = { versionMark: { $gt: 0 } };
+const IN_BATCH: JobFilter = { 'batch.id': { $exists: true } };
+
+/** Works like `changeJobs`, and also changes the jobs' steps and batches. The rule must not accept a job that was read again. */
+export async function changeWorkflows(
+  database: Database,
+  jobs: readonly JobHead[],
+  action: ControlAction['kind'],
+  rule: JobRule,
+): Promise<ChangeResult> {
+  if (action === 'redrive') return await redriveJobs(database, jobs, rule);
+  const ids = jobs.filter(({ firstTimer }) => action === 'reschedule' && firstTimer).map(({ _id }) => _id);
+  const waiting =
+    ids.length === 0
+      ? []
+      : await database.jobs.find({ _id: { $in: ids } }, { projection: { branches: 1 } }).toArray();
+  const branchesById = new Map(waiting.map(({ _id, branches }) => [_id, branches]));
+  return await changeJobs(database, jobs, (job, now) => {
+    const change = rule(job, now);
+    // A reschedule moves the pending retries of steps to the new time.
+    const branches = branchesById
+      .get(job._id)
+      ?.map((one) => (one.step.startsWith(RETRY_WAIT) ? { ...one, until: change?.state.scheduledAt } : one));
+    return change && branches
+      ? { ...change, fields: { ...change.fields, branches, firstTimer: firstTimerOf(branches) } }
+      : change;
+  });
+}
+
+async function redriveJobs(
+  database: Database,
+  jobs: readonly JobHead[],
+  rule: JobRule,
+): Promise<ChangeResult> {
+  const undoById = new Map<string, JobHead['undo']>();
+  const superseded: string[] = [];
+  const withSteps = jobs
+    .filter(({ versionMark, status }) => versionMark > 0 && status === 'failed')
+    .map(({ _id }) => _id);
+  for await (const [{ _id }, records] of withSteps.length > 0
+    ? eachWithRecords(database, { _id: { $in: withSteps } })
+    : []) {
+    undoById.set(_id, undoAfterRedrive(records));
+    superseded.push(...batchesToSendAgain(records));
+  }
+  // The job's next execution deletes the records that name these batches. Until then, the flag only repeats the records.
+  if (superseded.length > 0)
+    await batchesOf(database).updateMany({ _id: { $in: superseded } }, { $set: { isSuperseded: true } });
+  const withUndo: JobRule = (job, now) => {
+    const change = rule(job, now);
+    return change && { ...change, state: { ...change.state, undo: undoById.get(job._id) } };
+  };
+  const children = jobs
+    .filter(({ batch }) => batch)
+    .flatMap((before) => {
+      const change = withUndo(before, database.now);
+      return change ? { before, change } : [];
+    });
+  const isWritten = children.length === 0 || (await redriveChildren(database, children));
+  const others = await changeJobs(
+    database,
+    jobs.filter(({ batch }) => !batch),
+    withUndo,
+  );
+  if (isWritten) return { ...others, changed: [...children, ...others.changed] };
+  return { ...others, locked: [...children.map(({ before }) => before), ...others.locked] };
+}
+
+/** Reopens the batches in the same transaction, because a batch that has ended is never checked again. */
+async function redriveChildren(database: Database, children: readonly ChangedJob[]): Promise<boolean> {
+  const work = async (session: ClientSession): Promise<boolean> => {
+    const unchanged = { $or: children.map(({ before: { _id, revision } }) => ({ _id, revision })) };
+    if ((await database.jobs.countDocuments(unchanged, { session })) < children.length) return false;
+    const revision = newRevision();
+    const operations = children.map(({ before, change }) => ({
+      updateOne: { filter: { _id: before._id }, update: updateOf(before, change, revision, database.now) },
+    }));
+    await database.jobs.bulkWrite(operations, { session });
+    const ids = [...new Set(children.flatMap(({ before }) => before.batch?.id ?? []))];
+    for (const batch of await batchesOf(database)
+      .find({ _id: { $in: ids } }, { session })
+      .toArray()) {
+      const next = batchAfterRedrive(batch);
+      await batchesOf(database).replaceOne(
+        { _id: batch._id },
+        { ...batch, ...next, revision, isOpen: next.end ? undefined : true },
+        { session },
+      );
+    }
+    return true;
+  };
+  try {
+    return await database.transaction(work, LOCK_WAIT_MS);
+  } catch (error) {
+    if (isLockTimeout(error)) return false;
+    throw error;
+  }
+}
+
+/**
+ * Returns those of the failed jobs that a bulk redrive must skip, because the compensations of an ancestor have reversed
+ * the work that they belong to. A job that has unfinished compensations of its own is never skipped.
+ */
+export async function leftOutAmong(database: Database, ids: readonly string[]): Promise<Set<string>> {
+  const isBelowSuperseded = supersededTest(database);
+  const leftOut = new Set<string>();
+  for (const id of ids) if (await isBelowSuperseded(id)) leftOut.add(id);
+  if (leftOut.size === 0) return leftOut;
+  for await (const [{ _id }, records] of eachWithRecords(database, {
+    _id: { $in: [...leftOut] },
+    ...HAS_STEPS,
+  }))
+    if (hasUnfinishedUndo(records)) leftOut.delete(_id);
+  return leftOut;
+}
+
+/** @param filter - Matches the jobs that the action would change. */
+export async function countWorkflows(
+  database: Database,
+  action: 'cancel' | 'redrive',
+  filter: JobFilter,
+): Promise<WorkflowCounts> {
+  const counts = { startOver: 0, toUndo: 0, leftOut: 0 };
+  if (action === 'redrive') {
+    const isBelowSuperseded = supersededTest(database);
+    for await (const [{ _id }, records] of eachWithRecords(
+      database,
+      allOf(filter, { $or: [HAS_STEPS, IN_BATCH] }),
+    )) {
+      if (hasUnfinishedUndo(records)) counts.toUndo += 1;
+      else if (await isBelowSuperseded(_id)) counts.leftOut += 1;
+      else if (startsOver(records)) counts.startOver += 1;
+    }
+  } else {
+    // Undoing a parent cancels its live children, which are then undone too.
+    const seen = new Set<string>();
+    const filters = [filter];
+    for (const next of filters)
+      for await (const [{ _id }, records] of eachWithRecords(database, allOf(next, { undo: 'owed' }))) {
+        if (seen.has(_id)) continue;
+        seen.add(_id);
+        if (hasWorkToUndo(records)) counts.toUndo += 1;
+        for (const id of openBatchesOf(records)) filters.push({ 'batch.id': id, status: LIVE });
+      }
+  }
+  return defined({
+    startOver: counts.startOver || undefined,
+    toUndo: counts.toUndo || undefined,
+    leftOut: counts.leftOut || undefined,
+  });
+}
+
+/** Returns a test for whether a job descends from a batch that its parent replaces. The test reads each batch once. */
+function supersededTest(database: Database): (jobId: string) => Promise<boolean> {
+  const known = new Map<string, boolean>();
+  const isSuperseded = async (_id: string): Promise<boolean> => {
+    const { parentId, isSuperseded: isMarked } = (await batchesOf(database).findOne({ _id })) ?? {};
+    if (parentId === undefined) return false;
+    return (
+      isMarked ??
+      (batchesToSendAgain(await recordsOf(database, parentId)).includes(_id) || (await isBelow(parentId)))
+    );
+  };
+  const isBelow = async (jobId: string): Promise<boolean> => {
+    const id = batchIdOf(jobId);
+    if (id !== undefined && !known.has(id)) known.set(id, await isSuperseded(id));
+    return known.get(id ?? '') ?? false;
+  };
+  return isBelow;
+}
+
+async function* eachWithRecords(
+  database: Database,
+  filter: JobFilter,
+): AsyncGenerator<[{ readonly _id: string }, StepRecord[]]> {
+  for await (const job of database.jobs.find(filter, { projection: LOGGED_JOB }))
+    yield [job, await readRecords(database, job)];
+}
