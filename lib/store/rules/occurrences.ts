@@ -1,7 +1,7 @@
 /**
- * Decides what happens to the occurrences of a recurring schedule. The memory store reads the schedule's state, calls
- * these functions, and writes the result if the schedule is still unchanged. PostgreSQL has the same rules as SQL in
- * `fire.ts`, `promote.ts` and `trigger.ts`.
+ * Decides what happens to the occurrences of a recurring schedule. The memory store and the MongoDB store read the
+ * schedule's state, call these functions, and write the result if the schedule is still unchanged. PostgreSQL has the same
+ * rules as SQL in `fire.ts`, `promote.ts` and `trigger.ts`.
  */
 import type { ScheduleSpec } from '../../jobs/recurrence.js';
 import { MOST_WAITING, type PlannedRun } from '../schedule-store.js';
@@ -62,7 +62,10 @@ export function decidePromotion(state: ScheduleState): 'enqueued' | 'held' | und
  * Returns the business key for the jobs of a schedule. Jobs that may overlap get no key, because two live jobs cannot
  * share one.
  */
-export function jobKeyOf({ overlap, businessKey }: ScheduleSpec): string | undefined {
+export function jobKeyOf({
+  overlap,
+  businessKey,
+}: Pick<ScheduleSpec, 'overlap' | 'businessKey'>): string | undefined {
   return overlap === 'allow' ? undefined : businessKey;
 }
 

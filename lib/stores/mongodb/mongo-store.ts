@@ -14,6 +14,7 @@ import type { MongoStoreOptions } from './options.js';
 import { ClaimWriter } from './queue/claims.js';
 import { MongoQueue } from './queue/mongo-queue.js';
 import { MongoSteps } from './steps/mongo-steps.js';
+import { MongoSchedules } from './schedules/mongo-schedules.js';
 
 /** The driver says goodbye to the server when a client closes, and would wait long for a server that is away. */
 const DISCONNECT_MS = 2_000;
@@ -41,7 +42,7 @@ export async function connect(options: MongoStoreOptions, context: StoreContext)
     buckets: new MongoBuckets(database),
     locks: new MongoLocks(database),
 
-    // Schedules
+    schedules: new MongoSchedules(database),
 
     steps: new MongoSteps(database),
 

@@ -4,13 +4,23 @@
  * skipped.
  */
 import { MAX_LIVE_COUNTED } from '../../../jobs/job-status.js';
-import { recurrenceMetadata, type ScheduleDates } from '../../../jobs/recurrence.js';
+import type { ScheduleDates } from '../../../jobs/recurrence.js';
 import { compareIds } from '../../../store/rules/claims.js';
+import {
+  type FiringPlan,
+  isOutsideDates,
+  isServed,
+  missedOccurrenceOf,
+  occurrenceOf,
+  planFiring,
+  type Run,
+  triggeredRun,
+  triggerOutcomeOf,
+  untoldAfter,
+} from '../../../store/rules/firings.js';
 import {
   decideOccurrences,
   decidePromotion,
-  IF_BUSY,
-  jobKeyOf,
   type OccurrenceDecision,
   triggerTimeMs,
 } from '../../../store/rules/occurrences.js';
@@ -39,7 +49,7 @@ import { actOn } from '../job-actions.js';
 import { ownerOf } from '../memory-locks.js';
 import { deepCopy } from '../copy.js';
 import type { MemorySession } from '../memory-session.js';
-import type { MemorySchedule, Run, ScheduleTable } from './schedule-table.js';
+import type { MemorySchedule, ScheduleTable } from './schedule-table.js';
 
 export class MemorySchedules extends ScheduleStore<unknown> {
   override readonly supportsExtendedSchedules = true;
@@ -144,58 +154,30 @@ export class MemorySchedules extends ScheduleStore<unknown> {
         .promotable()
         .slice(0, limit)
         .flatMap((schedule) => {
-          const state = this.#table.stateOf(schedule);
-          if (decidePromotion(state) === 'enqueued')
-            return schedule.waiting.splice(0, 1).map((run) => this.#enqueue(schedule, run, now));
-          const { heldBy = '' } = state;
-          for (const run of schedule.waiting.splice(0)) {
-            recordOccurrence(schedule, run, 'held', now, heldBy);
-            schedule.untold += run.missed;
-            onHeld?.({ scheduleId: schedule.spec.id, at: run.at, heldBy });
-          }
-          return [];
+          const decision = decidePromotion(this.#table.stateOf(schedule)) ?? 'held';
+          const runs = schedule.waiting.splice(0, decision === 'enqueued' ? 1 : Infinity);
+          const { outcome } = this.#apply(
+            schedule,
+            runs.map((run) => [run, decision]),
+            now,
+          );
+          if (decision === 'held') for (const { missed } of runs) schedule.untold += missed;
+          for (const held of outcome.held ?? []) onHeld?.(held);
+          return outcome.jobs;
         }),
     );
   }
 
-  override trigger({
-    id,
-    jobId,
-    ifBusy,
-    payload,
-    derived,
-  }: TriggerRequest): Promise<OccurrenceOutcome | undefined> {
+  override trigger(request: TriggerRequest): Promise<OccurrenceOutcome | undefined> {
     return this.session.run((now): OccurrenceOutcome | undefined => {
-      const schedule = this.#table.byId.get(id);
+      const schedule = this.#table.byId.get(request.id);
       if (!schedule || schedule.removedAt) return undefined;
       const { lane, priority } = schedule.spec.template;
       const nodes = this.session.data.cluster.disabledBy(lane, priority);
       if (nodes.length > 0) return { outcome: 'disabled', lane, priority, nodes };
-      const at = new Date(
-        triggerTimeMs(now.getTime(), schedule.nextAt, (ms) => schedule.occurrences.has(ms)),
-      );
-      // `at` can be slightly in the future. The negative delay makes the job due immediately, even on a frozen test
-      // clock.
-      const delayMs = now.getTime() - at.getTime();
-      const run = {
-        at,
-        jobId,
-        delayMs,
-        missed: 0,
-        ifBusy: ifBusy ?? IF_BUSY[schedule.spec.overlap],
-        trigger: { payload, derived: deepCopy(derived) },
-      };
-      const {
-        jobs: [job],
-        waiting,
-        held: [held] = [],
-      } = this.#decide(schedule, [run], now);
-      if (job) return { outcome: 'enqueued', job };
-      return {
-        outcome: waiting.length > 0 ? 'waiting' : 'skipped',
-        at,
-        ...(held && { heldBy: held.heldBy }),
-      };
+      const atMs = triggerTimeMs(now.getTime(), schedule.nextAt, (ms) => schedule.occurrences.has(ms));
+      const run = triggeredRun(deepCopy(request), schedule.spec, atMs, now);
+      return triggerOutcomeOf(run, this.#decide(schedule, [run], now));
     });
   }
 
@@ -228,7 +210,7 @@ export class MemorySchedules extends ScheduleStore<unknown> {
           nextAt: undefined,
         });
         this.#cancelJobs(schedule, now);
-        for (const run of schedule.waiting.splice(0)) recordOccurrence(schedule, run, 'skipped', now);
+        for (const run of schedule.waiting.splice(0)) skip(schedule, run, now);
         removed.push(id);
       }
       return removed;
@@ -281,82 +263,37 @@ export class MemorySchedules extends ScheduleStore<unknown> {
     if (schedule?.revision !== revision || schedule.nextAt?.getTime() !== nextAt.getTime())
       return { id, outcome: 'superseded' };
     schedule.nextAt = advanceTo;
-    const decided = this.#decide(schedule, runs, now);
-    for (const { from: scheduledFor, to: through, count } of missed) {
-      const row = { scheduledFor, through, count, triggered: false, decidedAt: now, jobId: undefined };
-      if (!schedule.occurrences.has(scheduledFor.getTime()))
-        schedule.occurrences.set(scheduledFor.getTime(), { ...row, outcome: 'missed' });
-      schedule.untold += count;
-    }
-    if (decided.jobs.length + decided.waiting.length > 0) schedule.untold = 0;
-    return decided;
+    const plan = this.#decide(schedule, runs, now);
+    for (const range of missed)
+      if (!schedule.occurrences.has(range.from.getTime()))
+        schedule.occurrences.set(range.from.getTime(), missedOccurrenceOf(range, now));
+    schedule.untold = untoldAfter(schedule.untold, missed, plan);
+    return plan.outcome;
   }
 
   /**
    * Decides whether each due run of a schedule becomes a job, is queued or is skipped, and stores the decision. A run
    * is ignored if a decision for the same time is already stored, so that one scheduled time never creates two jobs.
    */
-  #decide(
-    schedule: MemorySchedule,
-    runs: readonly Run[],
-    now: Date,
-  ): Extract<FiringOutcome, { outcome: 'fired' }> {
-    const { id } = schedule.spec;
-    const { heldBy = '', ...state } = this.#table.stateOf(schedule);
-    const jobs: FiredJob[] = [];
-    const times = { waiting: [] as Date[], skipped: [] as Date[], held: [] as Date[], refused: [] as Date[] };
-    for (const [run, decision] of decideOccurrences(runs, state)) {
-      if (schedule.occurrences.has(run.at.getTime())) continue;
-      if (decision === 'enqueued') {
-        jobs.push(this.#enqueue(schedule, run, now));
-        continue;
-      }
-      recordOccurrence(schedule, run, decision, now, heldBy);
-      times[decision].push(run.at);
-      if (decision === 'waiting')
-        schedule.waiting.splice(schedule.waiting.findLastIndex(({ at }) => at < run.at) + 1, 0, run);
-    }
-    const { waiting, skipped, held, refused } = times;
-    return {
-      id,
-      outcome: 'fired',
-      jobs,
-      waiting,
-      skipped,
-      ...(held.length > 0 && { held: held.map((at) => ({ scheduleId: id, at, heldBy })) }),
-      ...(state.isSwitchedOff && { refused }),
-    };
-  }
-
-  #enqueue(schedule: MemorySchedule, run: Run, now: Date): FiredJob {
-    const { jobs } = this.session.data;
-    const { spec, lastAt: previous } = schedule;
-    const { at, jobId, missed } = run;
-    const key = jobKeyOf(spec);
-    const { name, version, lane, priority, maxRetries, backoff, timeoutMs } = spec.template;
-    const { tags, extras } = run.trigger?.derived ?? spec.template;
-    const { scheduledAt } = jobs.add(
-      {
-        name,
-        version,
-        lane,
-        priority,
-        maxRetries,
-        backoff,
-        timeoutMs,
-        tags,
-        id: jobId,
-        payload: run.trigger?.payload ?? spec.template.payload,
-        delayMs: 0,
-        runAt: new Date(at.getTime() + run.delayMs),
-        metadata: recurrenceMetadata({ scheduleId: spec.id, scheduledFor: at, previous, missed }, extras),
-        businessKey: key === undefined || jobs.holderOf(key) ? undefined : key,
-      },
+  #decide(schedule: MemorySchedule, runs: readonly Run[], now: Date): FiringPlan {
+    const decided = decideOccurrences(runs, this.#table.stateOf(schedule));
+    return this.#apply(
+      schedule,
+      decided.filter(([{ at }]) => !schedule.occurrences.has(at.getTime())),
       now,
     );
-    recordOccurrence(schedule, run, 'enqueued', now);
-    if (!previous || previous < at) schedule.lastAt = at;
-    return { scheduleId: spec.id, at, jobId, lane, priority, name, missed, dueInMs: ageMs(now, scheduledAt) };
+  }
+
+  #apply(schedule: MemorySchedule, decided: readonly [Run, OccurrenceDecision][], now: Date): FiringPlan {
+    const plan = planFiring(schedule, decided, this.#table.stateOf(schedule), now);
+    for (const job of plan.jobs) this.session.data.jobs.add(job, now);
+    for (const [run, occurrence] of plan.occurrences) {
+      schedule.occurrences.set(run.at.getTime(), occurrence);
+      if (occurrence.outcome === 'waiting')
+        schedule.waiting.splice(schedule.waiting.findLastIndex(({ at }) => at < run.at) + 1, 0, run);
+    }
+    schedule.lastAt = plan.lastAt;
+    return plan;
   }
 
   /** Cancels the schedule's live jobs, except for running jobs, and returns the ids of the canceled jobs. */
@@ -396,37 +333,19 @@ export class MemorySchedules extends ScheduleStore<unknown> {
       liveJobs: Math.min(this.#table.liveJobs(schedule).size, MAX_LIVE_COUNTED),
       waiting,
       switchedOff,
-      served: this.#nodes().some(({ schedules = [], handlers }) =>
-        spec.scope === 'node' ? schedules.includes(spec.id) : handlers.includes(spec.template.name),
-      ),
+      served: isServed(spec, this.#nodes()),
     };
   }
 }
 
-/** Skips the waiting runs that the schedule's new dates exclude. PostgreSQL does this in a trigger of migration 18. */
-function skipOutsideDates(schedule: MemorySchedule, { from, until }: ScheduleDates, now: Date): void {
+/** Skips the waiting runs that the schedule's new dates exclude. */
+function skipOutsideDates(schedule: MemorySchedule, dates: ScheduleDates, now: Date): void {
   for (const run of schedule.waiting.splice(0)) {
-    const isOutside = (from !== undefined && run.at < from) || (until !== undefined && run.at > until);
-    if (isOutside && !run.trigger) recordOccurrence(schedule, run, 'skipped', now);
+    if (isOutsideDates(run, dates)) skip(schedule, run, now);
     else schedule.waiting.push(run);
   }
 }
 
-function recordOccurrence(
-  { occurrences }: MemorySchedule,
-  run: Run,
-  decision: OccurrenceDecision,
-  decidedAt: Date,
-  heldBy = '',
-): void {
-  occurrences.set(run.at.getTime(), {
-    scheduledFor: run.at,
-    through: run.at,
-    count: 1,
-    triggered: !!run.trigger,
-    decidedAt,
-    outcome: decision === 'held' || decision === 'refused' ? 'skipped' : decision,
-    jobId: decision === 'enqueued' ? run.jobId : undefined,
-    ...(decision === 'held' && { heldBy }),
-  });
+function skip({ occurrences }: MemorySchedule, run: Run, now: Date): void {
+  occurrences.set(run.at.getTime(), occurrenceOf(run, 'skipped', now));
 }

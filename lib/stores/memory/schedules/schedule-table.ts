@@ -4,27 +4,18 @@
  */
 import { RECURRENCE_KEYS, recurrenceOf } from '../../../jobs/recurrence.js';
 import { parsed } from '../../../store/rules/claims.js';
+import type { FiringState, Occurrence, Run } from '../../../store/rules/firings.js';
 import { isLive } from '../../../store/rules/job-state.js';
-import { decidePromotion, jobKeyOf, type ScheduleState } from '../../../store/rules/occurrences.js';
-import type {
-  OccurrenceRow,
-  PlannedRun,
-  ScheduleSpec,
-  TriggerRequest,
-} from '../../../store/schedule-store.js';
+import { decidePromotion, jobKeyOf } from '../../../store/rules/occurrences.js';
+import type { ScheduleSpec } from '../../../store/schedule-store.js';
 import type { ClusterTable } from '../cluster-table.js';
 import type { JobTable } from '../job-table.js';
 import type { MemoryJob } from '../memory-job.js';
 
-export interface Run extends PlannedRun {
-  /** Set if the run was triggered manually. Its fields replace those of the schedule's job template. */
-  readonly trigger?: Pick<TriggerRequest, 'payload' | 'derived'>;
-}
-
 export interface MemorySchedule {
   readonly createdAt: Date;
   /** The recorded occurrences, keyed by their scheduled time in milliseconds. */
-  readonly occurrences: Map<number, Omit<OccurrenceRow, 'jobStatus'>>;
+  readonly occurrences: Map<number, Occurrence>;
   /** The runs that are waiting for an earlier job of the schedule to end, oldest first. */
   readonly waiting: Run[];
   spec: ScheduleSpec;
@@ -65,18 +56,21 @@ export class ScheduleTable {
     return this.#liveJobs.get(spec.id) ?? new Set();
   }
 
-  /**
-   * Returns the state that decides whether the schedule's next run becomes a job, waits or is skipped. If a job from
-   * outside the schedule holds the schedule's business key, `heldBy` is that job's id.
-   */
-  stateOf(schedule: MemorySchedule): ScheduleState & { readonly heldBy: string | undefined } {
+  /** Returns the state that decides whether the schedule's next run becomes a job, waits or is skipped. */
+  stateOf(schedule: MemorySchedule): FiringState {
     const { spec, waiting } = schedule;
     const live = this.liveJobs(schedule);
     const key = jobKeyOf(spec);
     const holder = key === undefined ? undefined : this.jobs.holderOf(key);
-    const heldBy = holder && !live.has(holder) ? holder.id : undefined;
+    const isKeyHeld = holder !== undefined && !live.has(holder);
     const isSwitchedOff = this.cluster.disabledBy(spec.template.lane, spec.template.priority).length > 0;
-    return { hasLiveJob: live.size > 0, waiting: waiting.length, isKeyHeld: !!heldBy, heldBy, isSwitchedOff };
+    return {
+      hasLiveJob: live.size > 0,
+      waiting: waiting.length,
+      isKeyHeld,
+      keyHolderId: holder?.id,
+      isSwitchedOff,
+    };
   }
 
   promotable(): MemorySchedule[] {

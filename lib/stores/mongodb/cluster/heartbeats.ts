@@ -8,6 +8,7 @@ import { realTime } from '../../../support/timing/clock.js';
 import type { Database } from '../database.js';
 import type { JobDocument, NodeDocument } from '../documents.js';
 import { LOCK_WAIT_MS } from '../jobs/change-jobs.js';
+import { heartbeatStages, type ScheduleNews, scheduleInMsOf } from '../schedules/next-due.js';
 import { type BucketOwnership, needsRescue } from './bucket-documents.js';
 import { type BeatPlan, type BeatReply, sendBeat } from './send-beat.js';
 
@@ -22,6 +23,7 @@ interface BeatRow {
     readonly now: Date;
   };
   readonly notice?: JobDocument['notice'];
+  readonly schedule?: ScheduleNews['schedule'];
 }
 
 export class Heartbeats {
@@ -53,8 +55,7 @@ export class Heartbeats {
           },
         },
         { $unionWith: { coll: database.nameOf('node'), pipeline: [{ $project: { node } }] } },
-
-        // Schedules
+        { $unionWith: { coll: database.nameOf('schedule'), pipeline: heartbeatStages(database) } },
       ],
     };
   }
@@ -92,7 +93,7 @@ export class Heartbeats {
       notices: rows.flatMap(({ _id: jobId, notice }) =>
         alive && notice ? { jobId, claimSeq: notice.claimSeq, reason: 'canceled' } : [],
       ),
-      scheduleInMs: undefined,
+      scheduleInMs: scheduleInMsOf(rows, now),
       cordoned: nodes.some(({ epoch, drainedAt }) => epoch === own.epoch && drainedAt),
       buffersElsewhere: others.some(({ buffers }) => buffers),
     };

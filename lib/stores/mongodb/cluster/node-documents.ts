@@ -13,6 +13,7 @@ import type { Database } from '../database.js';
 import type { FailureHandlerDocument, JobDocument, NodeDocument } from '../documents.js';
 import { CODE, codeOf } from '../faults.js';
 import { LOCK_WAIT_MS } from '../jobs/change-jobs.js';
+import { setOrphanedAt } from '../schedules/write-schedules.js';
 import { countUp } from './cluster-state.js';
 
 /** A node that has left, for `explain` and `diagnose`. The id is the node's epoch. Only the latest are kept. */
@@ -95,6 +96,7 @@ async function confirm(database: Database, node: NodeRegistration, epoch: string
     await database.nodes.deleteOne({ _id: node.id, epoch });
     throw error;
   }
+  await setOrphanedAt(database, node.schedules ?? [], undefined);
   return { id: node.id, epoch };
 }
 

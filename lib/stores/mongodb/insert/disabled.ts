@@ -6,8 +6,8 @@ import type { Database } from '../database.js';
 /** Returns a function that lists the nodes that have disabled a job's priority, if all nodes of its lane have. */
 export async function readDisabled(
   database: Database,
-  jobs: readonly NewJob[],
-): Promise<(job: NewJob) => readonly string[]> {
+  jobs: readonly Pick<NewJob, 'lane' | 'priority'>[],
+): Promise<(job: Pick<NewJob, 'lane' | 'priority'>) => readonly string[]> {
   const lanes = [...new Set(jobs.filter((job) => job.priority !== rankOf('normal')).map((job) => job.lane))];
   if (lanes.length === 0) return () => [];
   const nodes = await database.nodes

@@ -5,7 +5,7 @@ import { StoreError } from '../../../store/store-fault.js';
 
 const MAX_INPUT_BYTES = 12_000_000;
 
-export function requireFittingJobs(jobs: readonly NewJob[]): void {
+export function requireFittingJobs(jobs: readonly Pick<NewJob, 'name' | 'payload' | 'metadata'>[]): void {
   for (const { name, payload, metadata = '' } of jobs) {
     // A character has at most three bytes, so most jobs need no exact count.
     if (3 * (payload.length + metadata.length) <= MAX_INPUT_BYTES) continue;

@@ -1,0 +1,252 @@
+/**
+ * Implements `ScheduleStore` for MongoDB. `RecurringScheduler` calls this class to manage schedules, and workers fire the
+ * due schedules. Each change is one short transaction, or a part of the app's transaction.
+ */
+import type { ClientSession } from 'mongodb';
+import {
+  type BrokenSchedule,
+  type DeletedSchedule,
+  type DueAnswer,
+  type DueRequest,
+  type DueSchedule,
+  type FiredJob,
+  type Firing,
+  type FiringOutcome,
+  type ListSchedules,
+  type OccurrenceOutcome,
+  type OccurrenceRow,
+  type OccurrencesRequest,
+  type OnHeld,
+  RECURRING_LEASE,
+  type ScheduleMark,
+  type ScheduleRow,
+  ScheduleStore,
+  type SchedulesWithin,
+  type ScheduleWrite,
+  type TriggerRequest,
+  type WriteOutcome,
+} from '../../../store/schedule-store.js';
+import { ageMs } from '../../../store/rules/nodes.js';
+import { isLockTimeout } from '../../../store/store-fault.js';
+import { leases, ownerOf, takeLease } from '../cluster/mongo-locks.js';
+import type { Database, MongoTransaction } from '../database.js';
+import { LOCK_WAIT_MS } from '../jobs/change-jobs.js';
+import { fireSchedules, promoteSchedules, triggerWithin } from './fire-schedules.js';
+import { heartbeatStages, nextDueStages, type ScheduleNews } from './next-due.js';
+import { listFilterOf, readOccurrences, readRows } from './read-schedules.js';
+import { faultOf, occurrencesOf, schedulesOf, specOf } from './schedule-documents.js';
+import {
+  deleteSchedules,
+  markSchedule,
+  removeOrphan,
+  setOrphanedAt,
+  writeSchedules,
+} from './write-schedules.js';
+
+/** The list of due schedules ends after the schedule with which the payloads exceed this length. */
+const MAX_PAYLOAD_LENGTH = 8_000_000;
+const FORGET_CHUNK = 2_000;
+
+/** Says how the commands of a call are sent: on their own, or in the app's transaction. */
+interface Scope {
+  read<Result>(work: (session: ClientSession | undefined) => Promise<Result>): Promise<Result>;
+  write<Result>(this: void, work: (session: ClientSession) => Promise<Result>): Promise<Result>;
+}
+
+export class MongoSchedules extends ScheduleStore<MongoTransaction> {
+  override readonly supportsExtendedSchedules = true;
+  readonly #own: SchedulesWithin;
+
+  constructor(private readonly database: Database) {
+    super();
+    this.#own = schedulesIn(database, {
+      read: (work) => database.request('app', () => work(undefined)),
+      write: (work) => database.request('app', () => database.transaction(work)),
+    });
+  }
+
+  override now(): Promise<Date> {
+    return this.database.request('app', () => Promise.resolve(this.database.now));
+  }
+
+  override byIds(ids: readonly string[]): ReturnType<ScheduleStore['byIds']> {
+    return this.#own.byIds(ids);
+  }
+
+  override list(request: ListSchedules): Promise<readonly ScheduleRow[]> {
+    return this.#own.list(request);
+  }
+
+  override write(writes: readonly ScheduleWrite[]): Promise<readonly WriteOutcome[]> {
+    return this.#own.write(writes);
+  }
+
+  override mark(id: string, revision: string, mark: ScheduleMark): Promise<boolean> {
+    return this.#own.mark(id, revision, mark);
+  }
+
+  override delete(ids: readonly string[]): Promise<readonly DeletedSchedule[]> {
+    return this.#own.delete(ids);
+  }
+
+  override within(transaction: MongoTransaction): Promise<SchedulesWithin> {
+    const inside: Scope['write'] = (work) => this.database.request('app', () => work(transaction.session));
+    return Promise.resolve(schedulesIn(this.database, { read: inside, write: inside }));
+  }
+
+  override due({ node, leaseMs, limit, except = [] }: DueRequest): Promise<DueAnswer> {
+    const { database } = this;
+    return database.request('service', async () => {
+      const { now } = database;
+      const later = { coll: database.nameOf('schedule'), pipeline: nextDueStages(now) };
+      const found = await schedulesOf(database)
+        .aggregate<ScheduleNews>([...heartbeatStages(database), { $unionWith: later }])
+        .toArray();
+      const times = found.map(({ schedule }) => schedule?.nextAt);
+      const nextAt = times.find((time) => time && time > now);
+      const idle = {
+        now,
+        heldForMs: undefined,
+        due: [],
+        broken: [],
+        more: false,
+        promotable: times.includes(undefined),
+        nextInMs: nextAt && ageMs(now, nextAt),
+      };
+      if (!times.some((time) => time && time <= now)) return idle;
+      if (await takeLease(database, RECURRING_LEASE, ownerOf(node), leaseMs))
+        return { ...idle, ...(await this.#readDue(now, limit, except)) };
+      const { expiresAt = now } = (await leases(database).findOne({ _id: RECURRING_LEASE })) ?? {};
+      return { ...idle, heldForMs: Math.min(leaseMs, ageMs(database.now, expiresAt)) };
+    });
+  }
+
+  override fire(firings: readonly Firing[]): Promise<readonly FiringOutcome[]> {
+    return this.database.request('service', () => fireSchedules(this.database, firings));
+  }
+
+  override promote(limit: number, onHeld?: OnHeld): Promise<readonly FiredJob[]> {
+    return this.database.request('service', () => promoteSchedules(this.database, limit, onHeld));
+  }
+
+  override trigger(request: TriggerRequest): Promise<OccurrenceOutcome | undefined> {
+    const { database } = this;
+    return database.request('app', () =>
+      database.transaction((session) => triggerWithin(database, session, request)),
+    );
+  }
+
+  override occurrences(request: OccurrencesRequest): Promise<readonly OccurrenceRow[]> {
+    return this.database.request('app', () => readOccurrences(this.database, request));
+  }
+
+  /** A node that registers clears `orphanedAt`. So either the removal is dropped, or that node finds the schedule removed. */
+  override sweep(windowMs: number): Promise<readonly string[]> {
+    const { database } = this;
+    const schedules = schedulesOf(database);
+    return database.request('service', async () => {
+      const projection = { orphanedAt: 1, removedAt: 1 };
+      const annotated = await schedules
+        .find({ origin: 'annotation' }, { projection, batchSize: 10_000 })
+        .toArray();
+      if (annotated.length === 0) return [];
+      const declared = new Set<unknown>(await database.nodes.distinct('schedules'));
+      const { now } = database;
+      const kept = annotated.filter(({ removedAt }) => !removedAt);
+      const found = kept
+        .filter(({ _id, orphanedAt }) => orphanedAt && declared.has(_id))
+        .map(({ _id }) => _id);
+      const lost = kept
+        .filter(({ _id, orphanedAt }) => !orphanedAt && !declared.has(_id))
+        .map(({ _id }) => _id);
+      await setOrphanedAt(database, found, undefined);
+      await setOrphanedAt(database, lost, now);
+      const removed: string[] = [];
+      for (const { _id, orphanedAt, removedAt } of annotated) {
+        if (!orphanedAt || (!removedAt && (declared.has(_id) || ageMs(orphanedAt, now) < windowMs))) continue;
+        try {
+          for (let isDone = false; !isDone;) {
+            const step = await database.transaction(
+              (session) => removeOrphan(database, session, _id, orphanedAt),
+              LOCK_WAIT_MS,
+            );
+            if (step.isNewlyRemoved) removed.push(_id);
+            isDone = step.isDone;
+          }
+        } catch (error) {
+          if (!isLockTimeout(error)) throw error;
+        }
+      }
+      return removed;
+    });
+  }
+
+  override async forget(maxAgeMs: number, signal?: AbortSignal): Promise<number> {
+    const { database } = this;
+    const before = (): Date => new Date(Math.max(0, database.now.getTime() - maxAgeMs));
+    const forgetSome = async (): Promise<number> => {
+      const old = { decidedAt: { $lt: before() }, run: { $exists: false } };
+      const options = {
+        projection: { _id: 1 },
+        limit: FORGET_CHUNK,
+        batchSize: FORGET_CHUNK,
+        hint: 'decidedAt',
+      };
+      const ids = (await occurrencesOf(database).find(old, options).toArray()).map(({ _id }) => _id);
+      return ids.length === 0
+        ? 0
+        : (await occurrencesOf(database).deleteMany({ _id: { $in: ids } })).deletedCount;
+    };
+    let deleted = 0;
+    for (let count = FORGET_CHUNK; count === FORGET_CHUNK; deleted += count) {
+      signal?.throwIfAborted();
+      count = await database.request('service', forgetSome);
+    }
+    await database.request('service', () =>
+      schedulesOf(database).deleteMany({ removedAt: { $lt: before() }, orphanedAt: { $exists: false } }),
+    );
+    return deleted;
+  }
+
+  async #readDue(
+    now: Date,
+    limit: number,
+    except: readonly string[],
+  ): Promise<Pick<DueAnswer, 'due' | 'broken' | 'more'>> {
+    const cursor = schedulesOf(this.database).find(
+      { nextAt: { $lte: now }, _id: { $nin: except } },
+      { sort: { nextAt: 1, _id: 1 }, limit: limit + 1, batchSize: limit + 2, hint: 'nextAt' },
+    );
+    const due: DueSchedule[] = [];
+    const broken: BrokenSchedule[] = [];
+    let length = 0;
+    for await (const schedule of cursor) {
+      if (due.length + broken.length === limit || length > MAX_PAYLOAD_LENGTH)
+        return { due, broken, more: true };
+      const { _id: id, revision, anchor, nextAt = now, lastAt, untold } = schedule;
+      const fault = faultOf(schedule);
+      if (fault) broken.push({ id, revision, fault });
+      else due.push({ ...specOf(schedule), revision, anchor, nextAt, lastAt, untold });
+      length += fault ? 0 : schedule.template.payload.length;
+    }
+    return { due, broken, more: false };
+  }
+}
+
+function schedulesIn(database: Database, scope: Scope): SchedulesWithin {
+  return {
+    byIds: (ids) =>
+      scope.read(async (session) => {
+        const schedules = await readRows(database, { _id: { $in: ids } }, { session });
+        return { now: database.now, schedules };
+      }),
+    list: (request) =>
+      scope.read((session) =>
+        readRows(database, listFilterOf(request), { sort: { _id: 1 }, limit: request.limit, session }),
+      ),
+    write: (writes) => scope.write((session) => writeSchedules(database, session, writes)),
+    mark: (id, revision, mark) =>
+      scope.write((session) => markSchedule(database, session, id, revision, mark)),
+    delete: (ids) => deleteSchedules(database, scope.write, ids),
+  };
+}

@@ -1,0 +1,147 @@
+/** Reads schedules and their occurrences for `MongoSchedules`, with a fixed number of commands for any number of schedules. */
+import type { ClientSession, Filter, FindOptions } from 'mongodb';
+import { MAX_LIVE_COUNTED } from '../../../jobs/job-status.js';
+import { isServed } from '../../../store/rules/firings.js';
+import { statusAt } from '../../../store/rules/job-state.js';
+import type {
+  ListSchedules,
+  OccurrenceRow,
+  OccurrencesRequest,
+  ScheduleRow,
+} from '../../../store/schedule-store.js';
+import type { Database } from '../database.js';
+import { readDisabled } from '../insert/disabled.js';
+import { readHeads } from '../jobs/change-jobs.js';
+import {
+  faultOf,
+  historyOf,
+  occurrencesOf,
+  type ScheduleDocument,
+  schedulesOf,
+  specOf,
+} from './schedule-documents.js';
+
+export function listFilterOf({
+  after = '',
+  tag,
+  businessKey,
+  origin,
+  search,
+  removed,
+}: ListSchedules): Filter<ScheduleDocument> {
+  // Escaping leaves no operator in the pattern, and no NUL, which MongoDB does not allow in one.
+  const $regex = search?.replace(
+    /[\0-\x2f\x3a-\x40\x5b-\x60\x7b-\x7f]/g,
+    (character) => `\\x{${character.charCodeAt(0).toString(16)}}`,
+  );
+  return {
+    _id: { $gt: after },
+    'template.tags': tag,
+    businessKey,
+    origin,
+    removedAt: removed ? undefined : { $exists: false },
+    $or: $regex
+      ? ['_id', 'name', 'template.name'].map((field) => ({ [field]: { $regex, $options: 'i' } }))
+      : undefined,
+  };
+}
+
+export async function readRows(
+  database: Database,
+  filter: Filter<ScheduleDocument>,
+  options: FindOptions & { readonly session: ClientSession | undefined },
+): Promise<ScheduleRow[]> {
+  const schedules = await schedulesOf(database)
+    .find(filter, { ...options, batchSize: 10_000 })
+    .toArray();
+  if (schedules.length === 0) return [];
+  const specs = schedules.map(specOf);
+  const [liveJobs, nodes, nodesThatDisable] = await Promise.all([
+    countLiveJobs(
+      database,
+      specs.map(({ id }) => id),
+      options.session,
+    ),
+    database.nodes.find({}, { projection: { schedules: 1, handlers: 1 } }).toArray(),
+    readDisabled(
+      database,
+      specs.map(({ template }) => template),
+    ),
+  ]);
+  return schedules.map((schedule) => {
+    const {
+      revision,
+      anchor,
+      nextAt,
+      lastAt,
+      paused,
+      removedAt,
+      createdAt,
+      updatedAt,
+      waiting = 0,
+    } = schedule;
+    const spec = specOf(schedule);
+    return {
+      ...spec,
+      ...{ revision, anchor, nextAt, lastAt, paused, removedAt, createdAt, updatedAt, waiting },
+      fault: schedule.fault ?? faultOf(schedule),
+      liveJobs: liveJobs.get(spec.id) ?? 0,
+      served: isServed(spec, nodes),
+      switchedOff: nodesThatDisable(spec.template).length > 0,
+    };
+  });
+}
+
+/** Reads a bounded part of the index with each command, and continues after the last schedule that it has reached. */
+async function countLiveJobs(
+  database: Database,
+  ids: readonly string[],
+  session: ClientSession | undefined,
+): Promise<Map<string, number>> {
+  const maxKeys = ids.length + MAX_LIVE_COUNTED * 5;
+  const counts = new Map<string, number>();
+  for (let left = ids; left.length > 0;) {
+    const stages = [
+      { $match: { liveScheduleId: { $in: left } } },
+      { $sort: { liveScheduleId: 1 } },
+      { $limit: maxKeys },
+      { $group: { _id: '$liveScheduleId', count: { $sum: 1 } } },
+      { $sort: { _id: 1 } },
+    ];
+    const groups = await database.jobs
+      .aggregate<{ _id: string; count: number }>(stages, { batchSize: left.length + 1, session })
+      .toArray();
+    const isCut = groups.reduce((sum, { count }) => sum + count, 0) === maxKeys;
+    if (isCut && (groups.at(-1)?.count ?? 0) < MAX_LIVE_COUNTED) groups.pop();
+    for (const { _id, count } of groups) counts.set(_id, Math.min(count, MAX_LIVE_COUNTED));
+    left = isCut ? left.filter((id) => !counts.has(id)) : [];
+  }
+  return counts;
+}
+
+export async function readOccurrences(
+  database: Database,
+  { scheduleId, limit, before, since }: OccurrencesRequest,
+): Promise<OccurrenceRow[]> {
+  const schedule = await schedulesOf(database).findOne({ _id: scheduleId }, { projection: { history: 1 } });
+  if (!schedule) return [];
+  const found = await occurrencesOf(database)
+    .find(historyOf(schedule, since, before), {
+      projection: { run: 0 },
+      sort: { _id: -1 },
+      limit,
+      batchSize: limit,
+    })
+    .toArray();
+  const jobs = await readHeads(
+    database,
+    found.flatMap(({ jobId }) => jobId ?? []),
+  );
+  const statuses = new Map(jobs.map((job) => [job._id, statusAt(job, database.now)]));
+  return found.map(({ _id, jobId, ...occurrence }) => ({
+    ...occurrence,
+    scheduledFor: _id.at,
+    jobId,
+    jobStatus: statuses.get(jobId ?? ''),
+  }));
+}
