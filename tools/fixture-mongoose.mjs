@@ -22,7 +22,11 @@ const npm = (...parameters) =>
 
 /** Returns what a program has printed, and why it failed. */
 function node(parameters, env) {
-  return run(process.execPath, parameters, { cwd: folder, env: { ...process.env, ...env }, timeout: 120_000 }).then(
+  return run(process.execPath, parameters, {
+    cwd: folder,
+    env: { ...process.env, ...env },
+    timeout: 120_000,
+  }).then(
     ({ stdout, stderr }) => (stdout + stderr).trim(),
     ({ stdout, message }) => `failed: ${message}${stdout}`,
   );
@@ -49,8 +53,16 @@ try {
   checks.equal('mongoose: the sample runs without pg', story.join('\n'), STORY.join('\n'));
   const env = { DATABASE_URL: url.replace(/(\/\/[^/?]+)[^?]*/, '$1/ratchet_sample') };
   const cli = (...words) => node(['node_modules/nestjs-ratchet/dist/cli/bin.js', ...words], env);
-  checks.equal('mongoose: the command line lists the job', await cli('jobs'), /customer\.welcome.*succeeded|succeeded.*customer\.welcome/);
-  checks.equal('mongoose: the command line shows the status', await cli('status'), /^Schema "ratchet" .* is up to date/);
+  checks.equal(
+    'mongoose: the command line lists the job',
+    await cli('jobs'),
+    /customer\.welcome.*succeeded|succeeded.*customer\.welcome/,
+  );
+  checks.equal(
+    'mongoose: the command line shows the status',
+    await cli('status'),
+    /^Schema "ratchet" .* is up to date/,
+  );
 } finally {
   await stopServer();
   await rm(folder, { recursive: true, force: true });

@@ -44,7 +44,10 @@ export class Customers {
    * job's success.
    */
   @Job(Welcome, { transactional: true })
-  async welcome({ name }: PayloadOf<typeof Welcome>, ctx: JobTransactionContext<ClientSession>): Promise<void> {
+  async welcome(
+    { name }: PayloadOf<typeof Welcome>,
+    ctx: JobTransactionContext<ClientSession>,
+  ): Promise<void> {
     await this.model.updateOne({ name }, { $inc: { credit: 10 } }, { session: ctx.transaction });
     if (ctx.failures === 0) throw new Error('a simulated failure after the write');
   }

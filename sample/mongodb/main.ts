@@ -41,7 +41,8 @@ try {
   const job = await customers.signUp('Ada', 'good');
   await job.result();
   console.log(`Ada: welcomed in execution ${(await app.get(JobScheduler).get(job.id))?.executions ?? 0}`);
-  for (const { name, credit } of await customers.model.find()) console.log(`customer ${name}, credit ${credit}`);
+  for (const { name, credit } of await customers.model.find())
+    console.log(`customer ${name}, credit ${credit}`);
 } finally {
   await app.close();
 }

@@ -13,7 +13,12 @@ const folderOf = (file: string): string => /^(stores\/)?[^/]+/.exec(file)![0];
 const depthOf = (file: string): number => layers.findIndex((folders) => folders.includes(folderOf(file)));
 /** The imports that the page lists below its picture. */
 const WITHIN_A_LAYER = ['cli → dashboard', 'schedules → cluster', 'support → errors'];
-const OF_A_STORE = ['nest → stores/postgres', 'index.ts → stores/postgres', 'testing → stores/memory'];
+const OF_A_STORE = [
+  'nest → stores/postgres',
+  'nest → stores/mongodb',
+  'index.ts → stores/postgres',
+  'testing → stores/memory',
+];
 
 function mayImport(file: string, to: string): boolean {
   const arrow = `${folderOf(file)} → ${folderOf(to)}`;

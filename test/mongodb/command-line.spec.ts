@@ -1,6 +1,14 @@
 import { afterAll, beforeAll, describe, expect, it } from '@jest/globals';
 import { type TestingModule } from '@nestjs/testing';
-import { defineJob, defineSignal, Job, type JobContext, JobScheduler, RatchetModule, Recurring } from 'nestjs-ratchet';
+import {
+  defineJob,
+  defineSignal,
+  Job,
+  type JobContext,
+  JobScheduler,
+  RatchetModule,
+  Recurring,
+} from 'nestjs-ratchet';
 import { mongoStore } from 'nestjs-ratchet/mongodb';
 import { withUrlDefault } from '../../lib/stores/mongodb/options.js';
 import { cli } from '../cli/terminal.js';
@@ -44,7 +52,8 @@ async function out(line: string): Promise<string> {
   expect(ran).toMatchObject({ code: 0 });
   return ran.out;
 }
-const reaches = (id: string, status: string) => until(async () => (await scheduler.get(id))?.status === status);
+const reaches = (id: string, status: string) =>
+  until(async () => (await scheduler.get(id))?.status === status);
 
 beforeAll(async () => {
   database = await borrowDatabase();
@@ -96,7 +105,9 @@ describe('the command line with a MongoDB URL', () => {
       await until(() => printed.includes('http://'));
       const page = new URL(printed.trim());
       const token = /token=([\w-]+)/.exec(page.href)?.[1] ?? '';
-      const overview = await fetch(new URL('api/overview', page), { headers: { authorization: `Bearer ${token}` } });
+      const overview = await fetch(new URL('api/overview', page), {
+        headers: { authorization: `Bearer ${token}` },
+      });
       expect([overview.status, await overview.text()]).toEqual([200, expect.stringContaining('default')]);
     } finally {
       interruption.abort();
@@ -106,17 +117,27 @@ describe('the command line with a MongoDB URL', () => {
 
   it('reports a schema without collections, and creates them with migrate', async () => {
     const before = await cli(database.url, 'status --schema other');
-    expect(before).toMatchObject({ code: 1, out: expect.stringContaining('Or did you mean --schema ratchet?') });
+    expect(before).toMatchObject({
+      code: 1,
+      out: expect.stringContaining('Or did you mean --schema ratchet?'),
+    });
     expect(await out('migrate --schema other')).toContain('Applied migration 1');
     expect(await out('status --schema other')).toContain('is up to date');
   });
 
   it('refuses to print SQL, and names the command that migrates', async () => {
-    expect(await cli(database.url, 'sql')).toMatchObject({ code: 2, out: '', err: expect.stringContaining('migrate') });
+    expect(await cli(database.url, 'sql')).toMatchObject({
+      code: 2,
+      out: '',
+      err: expect.stringContaining('migrate'),
+    });
   });
 
   it('never prints the password of a URL that is invalid or in the wrong place', async () => {
-    const runs = [await cli('mongodb://ann:s3c#ret@@/', 'status'), await cli(undefined, 'status mongodb://ann:s3cret@db/shop')];
+    const runs = [
+      await cli('mongodb://ann:s3c#ret@@/', 'status'),
+      await cli(undefined, 'status mongodb://ann:s3cret@db/shop'),
+    ];
     expect(runs.map(({ code }) => code)).toEqual([2, 2]);
     expect(JSON.stringify(runs)).not.toContain('s3c');
   });
