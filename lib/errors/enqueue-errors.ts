@@ -202,12 +202,16 @@ export class ForeignTransactionError extends RatchetError {
   constructor(
     /** The database of the transaction, as a noun without an article, such as `mysql database "shop"`. */
     readonly database: string,
+    /** Replaces the usual explanation and its fix. */
+    problem?: string,
   ) {
     super(
-      `FOREIGN_TRANSACTION: options.transaction: The transaction belongs to the ${database}, but Ratchet stores ` +
-        'its jobs in another database. Pass the manager of the DataSource that RatchetModule uses, or a transaction ' +
-        "of another client on Ratchet's database. With several instances, use the scheduler of the instance on that " +
-        'database. Otherwise, make the call after the commit.',
+      problem !== undefined
+        ? `FOREIGN_TRANSACTION: options.transaction: ${problem}`
+        : `FOREIGN_TRANSACTION: options.transaction: The transaction belongs to the ${database}, but Ratchet stores ` +
+            'its jobs in another database. Pass the manager of the DataSource that RatchetModule uses, or a transaction ' +
+            "of another client on Ratchet's database. With several instances, use the scheduler of the instance on that " +
+            'database. Otherwise, make the call after the commit.',
     );
   }
 }

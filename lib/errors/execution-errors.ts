@@ -121,12 +121,15 @@ export class GuardRefusedError extends RatchetError {
 export class TransactionalNeedsDataSourceError extends RatchetError {
   override readonly code = 'TRANSACTIONAL_NEEDS_DATA_SOURCE';
 
-  constructor(owners: readonly string[]) {
+  constructor(
+    owners: readonly string[],
+    fix = 'For TypeORM, set the option dataSource instead of connection or database. For other clients, set ' +
+      'handlerTransactions, for example to fromPrisma(prisma) or fromDrizzle(db).',
+  ) {
     super(
       `TRANSACTIONAL_NEEDS_DATA_SOURCE: ${owners.join(', ')}: A transactional handler or step needs the database ` +
-        'client of your app, but RatchetModule was not given one. For TypeORM, set the option dataSource instead of ' +
-        'connection or database. For other clients, set handlerTransactions, for example to fromPrisma(prisma) or ' +
-        'fromDrizzle(db). If you do not need a transaction, remove the option transactional.',
+        `client of your app, but RatchetModule was not given one. ${fix} ` +
+        'If you do not need a transaction, remove the option transactional.',
     );
   }
 }
@@ -168,12 +171,15 @@ export class TransactionalPoolTooSmallError extends RatchetError {
 export class TransactionBrokenError extends RatchetError {
   override readonly code = 'TRANSACTION_BROKEN';
 
-  constructor(owner: string, options?: { cause?: unknown }) {
+  constructor(
+    owner: string,
+    options?: { cause?: unknown },
+    fix = 'Rethrow the error, or run statements that may fail in a nested transaction with manager.transaction(…).',
+  ) {
     const { sourceCode = '25P02' } = (options?.cause ?? {}) as { sourceCode?: string };
     super(
       `TRANSACTION_BROKEN: ${owner}: A statement failed inside the handler's transaction, but the handler continued. ` +
-        `The database has aborted the transaction (${sourceCode}), so nothing can be committed. Rethrow the error, ` +
-        'or run statements that may fail in a nested transaction with manager.transaction(…).',
+        `The database has aborted the transaction (${sourceCode}), so nothing can be committed. ${fix}`,
       options,
     );
   }
@@ -215,11 +221,11 @@ export class TransactionEndedByHandlerError extends RatchetError {
   override readonly code = 'TRANSACTION_ENDED_BY_HANDLER';
 
   /** @param how - The action that ends the transaction, as a singular noun phrase, such as `release()`. */
-  constructor(owner: string, how: string) {
+  constructor(owner: string, how: string, canNest = true) {
     super(
       `TRANSACTION_ENDED_BY_HANDLER: ${owner}: The handler must not end its transaction, but ${how} ends it. ` +
         "Ratchet commits the job's outcome in that transaction. Return from the handler to commit, or throw to " +
-        'roll back. To roll back only a part of the work, use manager.transaction(…).',
+        `roll back.${canNest ? ' To roll back only a part of the work, use manager.transaction(…).' : ''}`,
     );
   }
 }

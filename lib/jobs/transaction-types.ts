@@ -21,7 +21,7 @@ export type QueryRunner = IfTypeOrm<TypeOrm.QueryRunner, never>;
 /**
  * The types that the `transaction` option accepts, by database client. A package that provides a store can add its own
  * type:
- * `declare module 'nestjs-ratchet' { interface TransactionHandles { mongodb: ClientSession } }`.
+ * `declare module 'nestjs-ratchet' { interface TransactionHandles { myStore: MyTransaction } }`.
  */
 export interface TransactionHandles {
   typeorm: EntityManager | QueryRunner;
@@ -33,12 +33,13 @@ export interface TransactionHandles {
   sequelize: SequelizeHandle;
   pg: QueryHandle;
   postgresJs: { unsafe(text: string): unknown };
+  mongoSession: { inTransaction(): boolean; commitTransaction(): Promise<unknown> };
 }
 
 /**
- * A transaction of TypeORM, Prisma, Drizzle, Kysely, Knex, MikroORM, Sequelize, pg, pg-promise or postgres.js. In most
- * of these libraries, a plain client has the same type as a transaction. Passing a plain client therefore compiles, but
- * is rejected at run time.
+ * A transaction of TypeORM, Prisma, Drizzle, Kysely, Knex, MikroORM, Sequelize, pg, pg-promise or postgres.js, or a
+ * session of the MongoDB driver or Mongoose. In most of these libraries, a plain client has the same type as a
+ * transaction. Passing a plain client therefore compiles, but is rejected at run time.
  */
 export type AnyTransaction = TransactionHandles[keyof TransactionHandles];
 

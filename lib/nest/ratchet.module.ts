@@ -113,7 +113,9 @@ export class RatchetModule extends ConfigurableModuleClass {
    * @throws InvalidOptionError with a list of all invalid options. Most options are checked at boot. The call itself
    * throws if the module cannot be built, for example if `options` is missing or `coordinator` is not a provider.
    */
-  static override forRoot(options: RatchetOptionsInput<AnyTransaction> & RatchetExtrasInput): DynamicModule;
+  static override forRoot(
+    options: RatchetOptionsInput<AnyTransaction | null> & RatchetExtrasInput,
+  ): DynamicModule;
   /** Configures Ratchet with a custom `jobStore`. Such an app does not need a database option. */
   static override forRoot(
     options: RatchetSettings<AnyTransaction> & RatchetExtras & { jobStore: PortOverride<JobStore> },
@@ -136,7 +138,10 @@ export class RatchetModule extends ConfigurableModuleClass {
    * @throws InvalidOptionError with a list of all invalid options, as {@link RatchetModule.forRoot} does.
    */
   static override forRootAsync(
-    options: ConfigurableModuleAsyncOptions<RatchetOptionsInput<AnyTransaction>, 'createRatchetOptions'> &
+    options: ConfigurableModuleAsyncOptions<
+      RatchetOptionsInput<AnyTransaction | null>,
+      'createRatchetOptions'
+    > &
       RatchetExtrasInput,
   ): DynamicModule;
   /**
@@ -145,7 +150,10 @@ export class RatchetModule extends ConfigurableModuleClass {
    */
   static override forRootAsync(options: RatchetModuleAsyncOptions<AnyTransaction>): DynamicModule;
   static override forRootAsync(
-    options: ConfigurableModuleAsyncOptions<RatchetOptionsInput<AnyTransaction>, 'createRatchetOptions'> &
+    options: ConfigurableModuleAsyncOptions<
+      RatchetOptionsInput<AnyTransaction | null>,
+      'createRatchetOptions'
+    > &
       RatchetExtrasInput,
   ): DynamicModule {
     return readingOptions(() => {

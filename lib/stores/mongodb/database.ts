@@ -5,6 +5,7 @@
  */
 import type { ClientSession, Collection, Db, DbOptions, Document, MongoClient } from 'mongodb';
 import { SchemaNameError, StoreClosedError } from '../../errors/store-errors.js';
+import type { ClaimRef } from '../../store/exchange.js';
 import { StoreError } from '../../store/store-fault.js';
 import type { RequestUse, StoreContext } from '../../store/store.js';
 import { inTime, realTime } from '../../support/timing/clock.js';
@@ -21,6 +22,7 @@ const MAJORITY = {
   readConcern: { level: 'majority' },
   readPreference: 'primary',
 } as const;
+export const TRANSACTION_OPTIONS = { ...MAJORITY, readConcern: { level: 'snapshot' } } as const;
 /** The app's client may have other settings, which would change the types in Ratchet's documents. */
 const BSON_SETTINGS = {
   ignoreUndefined: true,
@@ -60,7 +62,7 @@ export class Database {
   readonly buckets: Collection<BucketDocument>;
   readonly lanes: Collection<LaneDocument>;
   watcher: ((use: RequestUse, reply: Promise<unknown>) => void) | undefined;
-  readonly #abandoned: AbandonedTransactions;
+  readonly abandoned: AbandonedTransactions;
   #isClosed = false;
 
   constructor(
@@ -70,7 +72,7 @@ export class Database {
     if (/[$\0]|^system(\.|$)/.test(context.schema))
       throw new SchemaNameError(context.schema, 'contains "$" or is "system", which MongoDB does not allow');
     this.client = link.client;
-    this.#abandoned = new AbandonedTransactions(link.client);
+    this.abandoned = new AbandonedTransactions(link.client);
     this.db = link.client.db(link.databaseName, { ...MAJORITY, ...BSON_SETTINGS } as DbOptions);
     this.jobs = this.collection('job');
     this.nodes = this.collection('node');
@@ -118,7 +120,7 @@ export class Database {
     const sentAtMs = realTime.monotonicMs();
     const hello = await this.db.command({ hello: 1 });
     this.clock.observe(hello['localTime'] as Date, sentAtMs);
-    this.#abandoned.observe(hello);
+    this.abandoned.observe(hello);
     return hello;
   }
 
@@ -134,22 +136,25 @@ export class Database {
   /**
    * Runs `work` in a short transaction, and repeats it after a write conflict. The loops of a worker avoid transactions,
    * because the documents of a frozen process stay locked until `AbandonedTransactions` ends its transaction.
+   *
+   * @param claim - The claim for which the transaction writes. The rescue of that claim aborts the transaction.
    */
   async transaction<T>(
     work: (session: ClientSession) => Promise<T>,
     retryMs = CONFLICT_RETRY_MS,
+    claim?: ClaimRef,
   ): Promise<T> {
     const giveUpAtMs = realTime.monotonicMs() + retryMs;
     const attempt = async (): Promise<T> => {
-      const session = this.#abandoned.startSession();
-      session.startTransaction({ ...MAJORITY, readConcern: { level: 'snapshot' } });
+      const session = this.abandoned.startSession('short', claim);
+      session.startTransaction(TRANSACTION_OPTIONS);
       try {
         const result = await work(session);
         await session.commitTransaction();
         return result;
       } catch (error) {
         if (session.inTransaction()) await session.abortTransaction().catch(() => undefined);
-        if (isConflict(error)) await this.#abandoned.abort();
+        if (isConflict(error)) await this.abandoned.abort();
         throw error;
       } finally {
         await session.endSession();

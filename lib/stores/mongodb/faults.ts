@@ -20,6 +20,7 @@ export const CODE = {
   writeConflict: 112,
   noSuchTransaction: 251,
   duplicateKey: 11_000,
+  outOfDisk: 14_031,
 } as const;
 
 /** The server is unreachable, is shutting down, or is no longer the primary. */
@@ -28,7 +29,7 @@ const SERVER_GONE = [
 ];
 /** A document, or the result of an update, is larger than 16 MB. */
 const TOO_LARGE = [10_334, 17_419, 17_420];
-const OUT_OF_DISK = 14_031;
+const MAX_CAUSES = 8;
 
 export function codeOf(error: unknown): number | undefined {
   const code = at(error, 'code') === 'STORE_FAULT' ? at(error, 'cause', 'code') : at(error, 'code');
@@ -37,6 +38,22 @@ export function codeOf(error: unknown): number | undefined {
 
 export function isDriverError(error: unknown): boolean {
   return /^(Mongo|BSON|PoolCleared|WaitQueue)/.test(String(at(error, 'name')));
+}
+
+/** Returns the error of the driver that is `error` or one of its causes. Never throws. */
+export function driverErrorOf(error: unknown): unknown {
+  try {
+    for (let depth = 0, inner = error; inner && depth < MAX_CAUSES; depth += 1, inner = at(inner, 'cause'))
+      if (isDriverError(inner) && !String(at(inner, 'name')).startsWith('Mongoose')) return inner;
+  } catch {
+    // A handler can throw any value, such as one whose getters throw.
+  }
+  return undefined;
+}
+
+export function hasLabel(error: unknown, label: string): boolean {
+  const labels = at(error, 'errorLabels');
+  return Array.isArray(labels) && labels.includes(label);
 }
 
 /** True if the server has rolled back a transaction, and the same transaction may succeed when it is repeated. */
@@ -61,7 +78,7 @@ function classify(error: unknown, code: number | undefined): [StoreFaultKind, St
   if (isConflict(error)) return ['rolled_back'];
   if (code === CODE.duplicateKey || TOO_LARGE.includes(code ?? 0) || name.startsWith('BSON'))
     return ['bad_row'];
-  if (code === OUT_OF_DISK) return ['unknown', 'out_of_resources'];
+  if (code === CODE.outOfDisk) return ['unknown', 'out_of_resources'];
   if (code === CODE.timeLimit) return ['unknown', 'timed_out'];
   if (SERVER_GONE.includes(code ?? 0) || name === 'MongoWriteConcernError') return ['unknown'];
   // The driver reports a retry that found no server with the error of the first attempt, so nothing was sent here.

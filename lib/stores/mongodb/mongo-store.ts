@@ -15,6 +15,8 @@ import { ClaimWriter } from './queue/claims.js';
 import { MongoQueue } from './queue/mongo-queue.js';
 import { MongoSteps } from './steps/mongo-steps.js';
 import { MongoSchedules } from './schedules/mongo-schedules.js';
+import { repairFor } from './transactions/handler-transactions.js';
+import { MongoTransactions } from './transactions/mongo-transactions.js';
 
 /** The driver says goodbye to the server when a client closes, and would wait long for a server that is away. */
 const DISCONNECT_MS = 2_000;
@@ -36,6 +38,8 @@ export async function connect(options: MongoStoreOptions, context: StoreContext)
     jobs: new MongoJobRecords(database) as unknown as StoreConnection<MongoTransaction>['jobs'],
 
     // Transactions
+    transactions: new MongoTransactions(database),
+    repairFor,
 
     // Nodes
     nodes: new MongoNodes(database, heartbeats),

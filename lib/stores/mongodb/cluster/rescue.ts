@@ -179,6 +179,9 @@ export class Rescue {
       const options = { projection: HEAD, limit: CHUNK, batchSize: CHUNK, hint: 'bucketId' };
       const jobs = await this.#request(() => this.database.jobs.find(filter, options).toArray());
       if (jobs.length === 0) return progress;
+      // The open transaction of a dead handler would keep the job, or the app's documents, locked for a minute.
+      const claims = jobs.map(({ _id: id, claimSeq }) => ({ id, claimSeq: String(claimSeq) }));
+      await this.#request(() => this.database.abandoned.abortOfClaims(claims));
       await change(jobs);
     }
   }

@@ -27,10 +27,17 @@ export async function insertJobs(
   const [first] = jobs;
   if (!first) return [];
   requireFittingJobs(jobs);
-  if (session) return await insertWithin(database, session, jobs);
+  const { parent } = first;
+  // The snapshot of the caller's transaction may be old, so the parents are read outside it.
+  if (session)
+    return (await areParentsHeld(database, jobs))
+      ? await insertWithin(database, session, jobs)
+      : fenced(jobs);
   if (jobs.length === 1 && (await insertAlone(database, first)))
     return [{ outcome: 'created', id: first.id }];
-  return await database.transaction((own) => insertWithin(database, own, jobs));
+  const insert = async (own: ClientSession): Promise<readonly Inserted[]> =>
+    (await areParentsHeld(database, jobs, own)) ? await insertWithin(database, own, jobs) : fenced(jobs);
+  return await database.transaction(insert, undefined, parent);
 }
 
 /** Inserts a job with one command. Returns false if nothing was written, and the job needs a transaction. */
@@ -54,8 +61,6 @@ export async function insertWithin(
   jobs: readonly NewJob[],
   known?: StoredKeys,
 ): Promise<readonly Inserted[]> {
-  const fenced = (): Inserted[] => jobs.map(() => ({ outcome: 'fenced' }));
-  if (!(await areParentsHeld(database, session, jobs))) return fenced();
   const keys = known ?? (await readKeys(database, session, jobs));
   const results = checkKeys(jobs, keys);
   const refusal = refuseDisabled(jobs, results, await readDisabled(database, jobs));
@@ -65,15 +70,22 @@ export async function insertWithin(
   if (restored)
     throw new StoreError('bad_row', `The job ${restored.id} was already restored from the spool.`, undefined);
 
-  if (!(await reserveBatchPositions(database, jobs, session))) return fenced();
+  if (!(await reserveBatchPositions(database, jobs, session))) return fenced(jobs);
   return await writeJobs(database, session, jobs, results, keys);
 }
 
-/** The parents are only read, because a write would make a parent's transactional handler fail. */
+function fenced(jobs: readonly NewJob[]): Inserted[] {
+  return jobs.map(() => ({ outcome: 'fenced' }));
+}
+
+/**
+ * The parents are only read, because a write would make a parent's transactional handler fail. If the node freezes
+ * before its commit, the rescue of the parent aborts the transaction.
+ */
 async function areParentsHeld(
   database: Database,
-  session: ClientSession,
   jobs: readonly NewJob[],
+  session?: ClientSession,
 ): Promise<boolean> {
   const parents = new Map(
     jobs.flatMap(({ parent }) => (parent ? [[`${parent.id} ${parent.claimSeq}`, parent]] : [])),

@@ -81,11 +81,9 @@ export async function changeJobs(
     }
     left = await readHeads(database, outdated);
   }
-  const full = result.changed.filter(
-    ({ before, change }) => change.execution && (before.closedCount ?? 0) >= MAX_CLOSED,
-  );
+  const closing = result.changed.filter(({ change }) => change.execution);
   // A failure does no harm here, because the job's next execution tries again.
-  await Promise.allSettled(full.map(({ before }) => moveOldExecutions(database, before._id)));
+  await Promise.allSettled(closing.map(({ before }) => moveOldExecutions(database, before)));
   return result;
 }
 
@@ -187,7 +185,11 @@ async function writeTogether(
 }
 
 /** Copies the older executions to their own collection, and only then removes them from the job. */
-async function moveOldExecutions(database: Database, jobId: string): Promise<void> {
+export async function moveOldExecutions(
+  database: Database,
+  { _id: jobId, closedCount = 0 }: JobHead,
+): Promise<void> {
+  if (closedCount < MAX_CLOSED) return;
   const job = await database.jobs.findOne({ _id: jobId }, { projection: { closed: 1, revision: 1 } });
   const { closed = [], revision } = job ?? {};
   const [old, kept] = [closed.slice(0, -2), closed.slice(-2)];

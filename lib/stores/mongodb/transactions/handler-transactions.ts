@@ -1,0 +1,145 @@
+/**
+ * Implements `AppTransactions`: begins the transactions of transactional handlers and steps on the app's client, and
+ * records outcomes in them. A transaction is a snapshot, so its last write fails if anything else has changed the job.
+ * Each transaction carries the mark of its claim, by which a rescue finds and aborts it.
+ */
+import type { ClaimRef } from '../../../store/exchange.js';
+import { isHeld } from '../../../store/rules/job-state.js';
+import type { Repair } from '../../../store/store-upkeep.js';
+import type {
+  AppTransactionRequest,
+  AppTransactions,
+  SettlementWithin,
+  TransactionPool,
+} from '../../../store/transactions.js';
+import { realTime, sleep, within } from '../../../support/timing/clock.js';
+import { type Database, type MongoTransaction, TRANSACTION_OPTIONS } from '../database.js';
+import { CODE, codeOf, driverErrorOf } from '../faults.js';
+import { changeWithin, LOCK_WAIT_MS, moveOldExecutions, readHeads } from '../jobs/change-jobs.js';
+import { fenceOf, newRevision } from '../jobs/job-document.js';
+import { fatesOf } from '../queue/mongo-queue.js';
+import { outcomeChange } from '../queue/settle.js';
+import { HandlerTransaction } from './handler-transaction.js';
+
+const DEFAULT_LIFETIME_MS = 60_000;
+/** The driver's default. A transaction holds no connection between its commands, so a smaller pool is no limit. */
+const MIN_POOL_SIZE = 100;
+/** How long the primary's settings are cached, and how long a server has to show that it is there. */
+const SERVER_CHECK_MS = 2_000;
+const MAX_CONFLICT_PAUSE_MS = 200;
+
+interface Primary {
+  readonly electionId: string;
+  readonly lifetimeMs: number;
+}
+
+export class MongoHandlerTransactions implements AppTransactions<MongoTransaction> {
+  readonly pool: TransactionPool;
+  #primary: { readonly reading: Promise<Primary>; readonly atMs: number } | undefined;
+  /** When a transaction last ended, by the election of the primary on which it began. */
+  readonly #endedAtMs = new Map<string, number>();
+
+  constructor(private readonly database: Database) {
+    this.pool = { option: 'client', poolSize: Math.max(MIN_POOL_SIZE, database.client.options.maxPoolSize) };
+  }
+
+  mayBeStrict(): boolean {
+    return true;
+  }
+
+  begin({ claim, owner }: AppTransactionRequest): Promise<HandlerTransaction | undefined> {
+    const { database } = this;
+    return database.request('record', async () => {
+      const { electionId, lifetimeMs } = await this.#knownPrimary();
+      const session = database.abandoned.startSession('handler', claim);
+      let transaction: HandlerTransaction | undefined;
+      try {
+        session.startTransaction(TRANSACTION_OPTIONS);
+        // This read also starts the transaction on the server, so that the handler's first commands may run at once.
+        if (!(await database.jobs.findOne(fenceOf(claim), { projection: { _id: 1 }, session })))
+          return undefined;
+        const onEnd = (): void => void this.#endedAtMs.set(electionId, realTime.monotonicMs());
+        return (transaction = new HandlerTransaction(session, { owner, lifetimeMs, onEnd }));
+      } finally {
+        if (!transaction) await session.endSession();
+      }
+    });
+  }
+
+  settle(transaction: MongoTransaction, settlement: SettlementWithin): Promise<boolean> {
+    const { database } = this;
+    const { session } = transaction;
+    const { id, claimSeq, outcome, drop } = settlement;
+    return database.request('record', async () => {
+      try {
+        const [before] = await readHeads(database, [id], session);
+        const change = before && isHeld(before, claimSeq) && outcomeChange(before, settlement, database.now);
+        if (!change || !(await changeWithin(database, session, { before, change }))) return false;
+        if (drop && outcome === 'succeeded') await database.jobs.deleteOne({ _id: id }, { session });
+        if (outcome === 'snoozed')
+          transaction.afterCommit(() => void moveOldExecutions(database, before).catch(() => undefined));
+        return true;
+      } catch (error) {
+        // The snapshot still shows the claim after a cancel or a rescue, which only causes an error here.
+        if (await database.jobs.findOne(fenceOf(settlement), { projection: { _id: 1 } }).catch(() => true))
+          throw error;
+        return false;
+      }
+    });
+  }
+
+  fateOf(claim: ClaimRef & { readonly drop?: boolean }): Promise<'standing' | 'recorded' | 'lost'> {
+    const { database } = this;
+    return database.request('record', async () => {
+      await database.abandoned.abortOfClaims([claim]);
+      // This write waits for a transaction that still holds the job, and for the replication of its commit.
+      const update = { $set: { revision: newRevision() } };
+      await database.jobs.updateOne(fenceOf(claim), update, { maxTimeMS: LOCK_WAIT_MS });
+      const [fate] = await fatesOf(database, [claim]);
+      if (fate === 'standing' || fate === 'recorded') return fate;
+      return fate === 'absent' && claim.drop ? 'recorded' : 'lost';
+    });
+  }
+
+  /** An election aborts all open transactions. The engine asks directly after it has ended the failed transaction. */
+  async hasLostServer(): Promise<boolean> {
+    const recent = [...this.#endedAtMs].filter(([, atMs]) => realTime.monotonicMs() - atMs < SERVER_CHECK_MS);
+    let current: string | undefined;
+    const asking = this.database.readClock().then((hello) => (current = String(hello['electionId'])));
+    await within(realTime, SERVER_CHECK_MS, asking);
+    return current === undefined || recent.some(([electionId]) => electionId !== current);
+  }
+
+  #knownPrimary(): Promise<Primary> {
+    const atMs = realTime.monotonicMs();
+    if (!this.#primary || atMs - this.#primary.atMs > SERVER_CHECK_MS)
+      this.#primary = { reading: this.#readPrimary(), atMs };
+    return this.#primary.reading.catch((error: unknown) => {
+      this.#primary = undefined;
+      throw error;
+    });
+  }
+
+  async #readPrimary(): Promise<Primary> {
+    const { database } = this;
+    const parameter = 'transactionLifetimeLimitSeconds';
+    const asking = database.client
+      .db('admin')
+      .command({ getParameter: 1, [parameter]: 1 }, { readPreference: 'primary' });
+    const [hello, reply] = await Promise.all([database.readClock(), asking.catch(() => undefined)]);
+    const lifetimeMs = Number(reply?.[parameter]) * 1_000 || DEFAULT_LIFETIME_MS;
+    return { electionId: String(hello['electionId']), lifetimeMs };
+  }
+}
+
+/**
+ * MongoDB does not let a transaction wait for a document that another one holds, but fails it at once. The handler is
+ * not to blame, so the job waits a moment instead, and then runs again without using a retry.
+ */
+export function repairFor(error: unknown): Repair | undefined {
+  if (codeOf(driverErrorOf(error)) !== CODE.writeConflict) return undefined;
+  return {
+    name: 'wait after a write conflict',
+    run: () => sleep(realTime, Math.random() * MAX_CONFLICT_PAUSE_MS),
+  };
+}

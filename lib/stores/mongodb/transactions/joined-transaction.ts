@@ -1,0 +1,147 @@
+/**
+ * Represents one transaction of a `ClientSession` while Ratchet writes in it. `MongoTransactions` creates these objects.
+ * The driver reuses a session for the retry of a transaction, and sends a late command outside any transaction. So the
+ * commit and the abort wait for Ratchet's calls, and Ratchet's commands are refused once their transaction has ended.
+ */
+import type { ClientSession } from 'mongodb';
+import { TransactionNotActiveError } from '../../../errors/enqueue-errors.js';
+import { TransactionEnd } from '../../../store/transaction-end.js';
+import type { JoinedCall } from '../../../store/transactions.js';
+import { at } from '../../../support/input/shapes.js';
+import { realTime } from '../../../support/timing/clock.js';
+import type { MongoTransaction } from '../database.js';
+import { driverErrorOf, hasLabel } from '../faults.js';
+import { viewOf } from './session-view.js';
+
+/** After a commit without a reply, the app may repeat the commit. A missing job proves nothing for this long. */
+const IN_DOUBT_MS = 60_000;
+
+/** The keys are the driver's objects for single transactions. Several stores on one client share the entries. */
+const joined = new WeakMap<object, JoinedTransaction>();
+const watchedSessions = new WeakSet<ClientSession>();
+
+export class JoinedTransaction implements MongoTransaction, JoinedCall<MongoTransaction> {
+  readonly transaction = this;
+  /** The session for Ratchet's commands. The driver checks `hasEnded` at the moment when it sends a command. */
+  readonly session: ClientSession;
+  readonly end: TransactionEnd;
+  /** Turns the error of a call into the error for the app. `withTransaction` only retries after the driver's own errors. */
+  toAppError = (error: unknown): unknown =>
+    hasLabel(driverErrorOf(error), 'TransientTransactionError') ? driverErrorOf(error) : error;
+
+  readonly #original: ClientSession;
+  readonly #identity: object;
+  readonly #checks: (() => Promise<void>)[] = [];
+  readonly #listeners: (() => void)[] = [];
+  #lastCall: Promise<unknown> = Promise.resolve();
+  #isClosed = false;
+  #inDoubtUntilMs = 0;
+  /** Set if a call may have written only a part of its documents. */
+  #failure: { readonly error: unknown } | undefined;
+
+  /** Returns the transaction that the session is in right now. */
+  static of(session: ClientSession): JoinedTransaction {
+    const transaction = joined.get(identityOf(session)) ?? new JoinedTransaction(session);
+    joined.set(identityOf(session), transaction);
+    if (!watchedSessions.has(session)) watchEnds(session);
+    return transaction;
+  }
+
+  private constructor(session: ClientSession) {
+    this.#original = session;
+    this.#identity = identityOf(session);
+    this.session = viewOf(session, { hasEnded: () => !this.isActive });
+    this.end = new TransactionEnd({
+      owns: (handle) => handle === this || at(handle, 'transaction') === this.#identity,
+      isOpen: () => this.isActive || realTime.monotonicMs() < this.#inDoubtUntilMs,
+    });
+  }
+
+  get isActive(): boolean {
+    return identityOf(this.#original) === this.#identity && this.#original.inTransaction();
+  }
+
+  /** @throws TransactionNotActiveError once the commit or the abort was called. */
+  join(): this {
+    if (this.#isClosed || !this.isActive) throw hasEnded();
+    return this;
+  }
+
+  inTurn<T>(work: () => Promise<T>): Promise<T> {
+    const result = this.#lastCall.then(work).catch((error: unknown) => {
+      if (at(driverErrorOf(error), 'name') === 'MongoExpiredSessionError') throw hasEnded();
+      const appError = this.toAppError(error);
+      if (driverErrorOf(error) || at(error, 'kind') === 'unknown') this.#failure ??= { error: appError };
+      throw appError;
+    });
+    this.#lastCall = result.catch(() => undefined);
+    return result;
+  }
+
+  requireOpen(): Promise<void> {
+    return this.isActive ? Promise.resolve() : Promise.reject(hasEnded());
+  }
+
+  beforeCommit(check: () => Promise<void>): void {
+    this.#checks.push(check);
+  }
+
+  afterCommit(listener: () => void): void {
+    this.#listeners.push(listener);
+  }
+
+  /** Refuses further calls, and waits for the earlier ones. Never rejects. */
+  async close(): Promise<void> {
+    this.#isClosed = true;
+    await this.#lastCall;
+  }
+
+  /** Runs the app's commit, unless a call or a check has failed. The transaction is then aborted instead. */
+  async commit<T>(commit: () => Promise<T>): Promise<T> {
+    await this.close();
+    try {
+      if (this.#failure && this.isActive) throw this.#failure.error;
+      for (const check of this.#checks.splice(0)) if (this.isActive) await this.inTurn(check);
+    } catch (error) {
+      await this.#original.abortTransaction().catch(() => undefined);
+      // `withTransaction` calls this method on every error of a commit.
+      throw Object.assign(error as object, { hasErrorLabel: at(error, 'hasErrorLabel') ?? (() => false) });
+    }
+    try {
+      const result = await commit();
+      this.#inDoubtUntilMs = 0;
+      for (const listener of this.#listeners.splice(0)) listener();
+      return result;
+    } catch (error) {
+      const isInDoubt = hasLabel(error, 'UnknownTransactionCommitResult');
+      this.#inDoubtUntilMs = isInDoubt ? realTime.monotonicMs() + IN_DOUBT_MS : 0;
+      throw error;
+    }
+  }
+}
+
+/** The driver creates a new object for each transaction of a session. */
+function identityOf(session: ClientSession): object {
+  return at(session, 'transaction') as object;
+}
+
+/** `withTransaction` and `endSession` also end a transaction through these two methods. */
+function watchEnds(session: ClientSession): void {
+  watchedSessions.add(session);
+  const [commit, abort] = [session.commitTransaction.bind(session), session.abortTransaction.bind(session)];
+  session.commitTransaction = (...given) =>
+    joined.get(identityOf(session))?.commit(() => commit(...given)) ?? commit(...given);
+  session.abortTransaction = async (...given) => {
+    const closing = joined.get(identityOf(session))?.close();
+    if (closing) await closing;
+    return await abort(...given);
+  };
+}
+
+function hasEnded(): TransactionNotActiveError {
+  return new TransactionNotActiveError(
+    'session',
+    'has already ended the transaction of this call',
+    'Make the call inside the transaction, and await it before the commit.',
+  );
+}

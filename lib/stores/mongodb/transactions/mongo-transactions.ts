@@ -1,0 +1,87 @@
+/**
+ * Implements `Transactions` for the `ClientSession` of the MongoDB driver, which Mongoose uses too. `mongo-store.ts`
+ * creates this class. A session only works with its own client, so the store must have been given the app's client.
+ */
+import type { ClientSession } from 'mongodb';
+import { InvalidOptionError } from '../../../errors/boot-errors.js';
+import { ForeignTransactionError, TransactionNotActiveError } from '../../../errors/enqueue-errors.js';
+import { TransactionalNeedsDataSourceError } from '../../../errors/execution-errors.js';
+import type { TransactionFault, Transactions } from '../../../store/transactions.js';
+import { isPlainObject } from '../../../support/input/reader.js';
+import { at, hasMethods } from '../../../support/input/shapes.js';
+import type { Database, MongoTransaction } from '../database.js';
+import { CODE, codeOf, driverErrorOf, isConflict } from '../faults.js';
+import { joinedOfHandler } from './handler-transaction.js';
+import { MongoHandlerTransactions } from './handler-transactions.js';
+import { JoinedTransaction } from './joined-transaction.js';
+
+const GIVE_CLIENT =
+  "Give your app's MongoClient or Mongoose Connection to the store, as in mongoStore({ client, url }).";
+
+export class MongoTransactions implements Transactions<MongoTransaction> {
+  readonly forHandlers: MongoHandlerTransactions | undefined;
+
+  constructor(private readonly database: Database) {
+    if (database.context.handlerTransactions !== undefined) {
+      const problem = `cannot be combined with mongoStore, whose handlers need no such option. Remove it. ${GIVE_CLIENT}`;
+      throw new InvalidOptionError([{ option: 'handlerTransactions', problem }]);
+    }
+    this.forHandlers = database.link.isApps ? new MongoHandlerTransactions(database) : undefined;
+  }
+
+  /** An unknown object counts as open, so that `join` rejects it. It may be a transaction on another database. */
+  isOpen(handle: unknown): boolean {
+    if (handle instanceof JoinedTransaction) return handle.isActive;
+    if (isSession(handle)) return handle.inTransaction();
+    if (typeof handle !== 'object' || handle === null || hasMethods(handle, 'startSession')) return false;
+    return !isPlainObject(handle) || Object.keys(handle).length > 0;
+  }
+
+  join(handle: unknown): JoinedTransaction {
+    if (handle instanceof JoinedTransaction) return this.#requireOwn(handle).join();
+    if (!isSession(handle) || !handle.inTransaction())
+      throw new TransactionNotActiveError(
+        isSession(handle) ? 'session' : 'value',
+        isSession(handle) ? 'has no active transaction' : 'is not a MongoDB session',
+        'Pass the session that session.withTransaction() or connection.transaction() gives to its callback, or a ' +
+          'session after startTransaction(). To work without a transaction, leave the option out.',
+      );
+    const ofHandler = joinedOfHandler(handle);
+    if (ofHandler) return this.#requireOwn(ofHandler).join();
+    this.#requireOwn({ session: handle });
+    return JoinedTransaction.of(handle).join();
+  }
+
+  pin(handle: unknown): unknown {
+    return this.join(handle);
+  }
+
+  setUpError(owners: readonly string[]): Error {
+    return new TransactionalNeedsDataSourceError(owners, GIVE_CLIENT);
+  }
+
+  faultIn(thrown: unknown): TransactionFault | undefined {
+    const error = driverErrorOf(thrown);
+    if (codeOf(error) === CODE.noSuchTransaction) return 'aborted';
+    if (codeOf(error) === CODE.outOfDisk) return 'out_of_resources';
+    return isConflict(error) ? 'conflict' : undefined;
+  }
+
+  /** The store adds nothing to the app's client, but only to single sessions. */
+  close(): Promise<void> {
+    return Promise.resolve();
+  }
+
+  #requireOwn<Holder extends { readonly session: ClientSession }>(holder: Holder): Holder {
+    if (at(holder.session, 'client') === this.database.client) return holder;
+    const problem = this.database.link.isApps
+      ? 'The session belongs to another MongoClient than the one that mongoStore was given. Start the session from ' +
+        'that client or its Mongoose Connection.'
+      : `mongoStore has only the option url, so it cannot use the sessions of your client. ${GIVE_CLIENT}`;
+    throw new ForeignTransactionError('database of another MongoClient', problem);
+  }
+}
+
+function isSession(value: unknown): value is ClientSession {
+  return hasMethods(value, 'inTransaction', 'commitTransaction', 'endSession');
+}
