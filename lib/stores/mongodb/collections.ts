@@ -132,6 +132,17 @@ export const COLLECTIONS = {
   // Limits
 
   // History and statistics
+  log: { indexes: [{ name: 'jobId', key: { jobId: 1, claimSeq: 1, number: 1, bytes: 1 } }] },
+  deletion: {},
+  archive: {},
+  data_key: { indexes: [{ name: 'generation', key: { generation: 1 }, unique: true }] },
+  tally: { indexes: [{ name: 'expiresAt', key: { expiresAt: 1 }, expireAfterSeconds: 0 }] },
+  operator_action: {
+    indexes: [
+      { name: 'latest', key: { at: 1, _id: 1 } },
+      { name: 'expiry', key: { at: 1 }, expireAfterSeconds: 90 * 86_400 },
+    ],
+  },
 } satisfies Record<string, CollectionPlan>;
 
 export type CollectionName = keyof typeof COLLECTIONS;

@@ -8,8 +8,12 @@ import { MongoBuckets } from './cluster/mongo-buckets.js';
 import { MongoLocks } from './cluster/mongo-locks.js';
 import { MongoNodes } from './cluster/mongo-nodes.js';
 import { Database, type MongoTransaction } from './database.js';
+import { MongoActionLog } from './history/mongo-action-log.js';
+import { MongoArchive } from './history/mongo-archive.js';
+import { upkeepOf } from './history/retention.js';
 import { MongoJobRecords } from './jobs/mongo-job-records.js';
 import { MongoMigrations } from './migrations.js';
+import { MongoDataKeys } from './mongo-data-keys.js';
 import type { MongoStoreOptions } from './options.js';
 import { ClaimWriter } from './queue/claims.js';
 import { MongoQueue } from './queue/mongo-queue.js';
@@ -17,6 +21,7 @@ import { MongoSteps } from './steps/mongo-steps.js';
 import { MongoSchedules } from './schedules/mongo-schedules.js';
 import { repairFor } from './transactions/handler-transactions.js';
 import { MongoTransactions } from './transactions/mongo-transactions.js';
+import { MongoStatistics } from './statistics/mongo-statistics.js';
 
 /** The driver says goodbye to the server when a client closes, and would wait long for a server that is away. */
 const DISCONNECT_MS = 2_000;
@@ -28,6 +33,7 @@ export async function connect(options: MongoStoreOptions, context: StoreContext)
   const startUp = new StartUp({ migrate: () => migrations.prepare(context.migrations) }, context.startup);
   const claims = new ClaimWriter(database);
   const heartbeats = new Heartbeats(database);
+  const statistics = new MongoStatistics(database);
   const connection: Partial<StoreConnection<MongoTransaction>> = {
     name: 'MongoDB',
     migrations,
@@ -35,7 +41,11 @@ export async function connect(options: MongoStoreOptions, context: StoreContext)
     queue: new MongoQueue(database, claims),
 
     // Jobs and history
-    jobs: new MongoJobRecords(database) as unknown as StoreConnection<MongoTransaction>['jobs'],
+    jobs: new MongoJobRecords(database),
+    archive: new MongoArchive(database),
+    actions: new MongoActionLog(database),
+    dataKeys: new MongoDataKeys(database),
+    upkeep: (_clock, logger) => upkeepOf(logger),
 
     // Transactions
     transactions: new MongoTransactions(database),
@@ -53,6 +63,8 @@ export async function connect(options: MongoStoreOptions, context: StoreContext)
     // Limits
 
     // Statistics and reasons
+    statistics,
+    tallies: statistics,
 
     open: () => startUp.run(),
     close() {

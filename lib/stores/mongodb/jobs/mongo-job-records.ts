@@ -10,6 +10,7 @@ import type {
   ControlAction,
   ControlPlace,
   ControlStep,
+  DiscardStep,
   EndedAnswer,
   ExecutionView,
   FoundJobs,
@@ -18,21 +19,28 @@ import type {
   PageRequest,
   Redriven,
 } from '../../../store/job-control.js';
+import type { LogLimits, StoredLogLine } from '../../../store/job-logs.js';
+import type { JobRecords } from '../../../store/job-records.js';
 import type { Inserted, NewJob } from '../../../store/new-job.js';
 import type { SpooledJob } from '../../../store/spooled-job.js';
+import type { RetentionRequest, RetentionResult } from '../../../store/upkeep.js';
 import type { WatchedAnswer, WatchMarks } from '../../../store/watched-jobs.js';
 import type { Database, MongoTransaction } from '../database.js';
+import { appendLogs, deleteLogs, readLogs } from '../history/job-logs.js';
+import { Retention } from '../history/retention.js';
 import { insertJobs } from '../insert/insert-jobs.js';
 import { restoredIds, restoreJobs } from '../insert/restore-jobs.js';
 import { progressOfBatches } from '../steps/batches.js';
 import { countWorkflows } from '../steps/workflows.js';
+import { deleteDetails } from './delete-jobs.js';
+import { discardedAmong, discardStep } from './discard.js';
 import { cancelJob, controlStep, redriveJob } from './job-actions.js';
 import { VIEW } from './job-document.js';
 import { allOf, controllableFilterOf, filterOf } from './job-filter.js';
 import { readBounded, readExecutions, readWatched, viewsOf } from './job-views.js';
 import { findIds, SNAPSHOT } from './scan-jobs.js';
 
-export class MongoJobRecords {
+export class MongoJobRecords implements JobRecords<MongoTransaction> {
   readonly features = { errorGroups: true, limits: true, steps: true };
 
   constructor(private readonly database: Database) {}
@@ -97,8 +105,13 @@ export class MongoJobRecords {
     });
   }
 
-  watched(ids: readonly string[], _everywhere: boolean, marks: WatchMarks): Promise<WatchedAnswer> {
-    return this.database.request('app', () => readWatched(this.database, ids, marks));
+  watched(ids: readonly string[], everywhere: boolean, marks: WatchMarks): Promise<WatchedAnswer> {
+    return this.database.request('app', async () => {
+      const answer = await readWatched(this.database, ids, marks);
+      const watched = everywhere ? answer.absent.filter((id) => marks.has(id)) : [];
+      const discarded = await discardedAmong(this.database, watched);
+      return { ...answer, ...(discarded.length > 0 && { discarded }) };
+    });
   }
 
   progressOfBatches(ids: readonly string[]): Promise<readonly BatchProgress[]> {
@@ -129,6 +142,30 @@ export class MongoJobRecords {
     return database.request('app', () =>
       database.jobs.countDocuments(controllableFilterOf(action, query, database.now), SNAPSHOT),
     );
+  }
+
+  discard(query: JobQuery, place?: ControlPlace): Promise<DiscardStep> {
+    return this.database.request('app', () => discardStep(this.database, query, place));
+  }
+
+  appendLogs(lines: readonly StoredLogLine[], limits: LogLimits): Promise<void> {
+    return this.database.request('service', () => appendLogs(this.database, lines, limits));
+  }
+
+  logs(id: string): Promise<readonly StoredLogLine[]> {
+    return this.database.request('app', () => readLogs(this.database, id.toLowerCase()));
+  }
+
+  deleteLogs(ids: readonly string[]): Promise<void> {
+    return this.database.request('service', () => deleteLogs(this.database, ids));
+  }
+
+  deleteSteps(ids: readonly string[]): Promise<void> {
+    return this.database.request('service', () => deleteDetails(this.database, ids));
+  }
+
+  retain(request: RetentionRequest, signal?: AbortSignal): Promise<RetentionResult> {
+    return new Retention(this.database, request, signal).run();
   }
 
   now(): Promise<Date> {

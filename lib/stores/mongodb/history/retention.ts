@@ -1,0 +1,183 @@
+/**
+ * Deletes expired data in small chunks, for `MongoJobRecords.retain`. Each chunk is a request of its own, so a long run
+ * neither times out nor delays a shutdown. Jobs have no TTL index, because such an index would ignore the archive and
+ * leave the other documents of a job behind.
+ */
+import type { Document, Filter } from 'mongodb';
+import { counted } from '../../../errors/wording.js';
+import { type ArchiveSource, deletableBeforeMs } from '../../../store/archive-store.js';
+import type { StoreUpkeep } from '../../../store/store-upkeep.js';
+import type { RetentionRequest, RetentionResult } from '../../../store/upkeep.js';
+import type { LineLogger } from '../../../support/logging/line-logger.js';
+import type { CollectionName } from '../collections.js';
+import type { Database } from '../database.js';
+import { DISCARDED_PREFIX } from '../insert/restore-jobs.js';
+import { LOCK_WAIT_MS } from '../jobs/change-jobs.js';
+import { deleteJobs, finishAbandonedDeletion } from '../jobs/delete-jobs.js';
+import { newRevision } from '../jobs/job-document.js';
+import type { JobFilter } from '../jobs/job-filter.js';
+import {
+  type EndedKey,
+  endedWithin,
+  expiredBeforeMs,
+  expiredByAgeBeforeMs,
+  EXPIRY_TIMEOUT_MS,
+  nextEnded,
+} from './expired-jobs.js';
+import { readArchiveState } from './mongo-archive.js';
+
+const CHUNK_DOCUMENTS = 1_000;
+/** A chunk fails after this long, for example if an open transaction holds one of its documents. */
+const CHUNK_TIMEOUT = { maxTimeMS: 20 * LOCK_WAIT_MS };
+
+interface MongoRetentionResult extends RetentionResult {
+  readonly historyDeleted: number;
+  /** The number of jobs that had not reached their age, but were deleted because of `historyBytes`. */
+  readonly deletedForSize: number;
+}
+
+/** One run of retention. A part that fails does not stop the others. */
+export class Retention {
+  readonly #failed: { what: string; error: unknown }[] = [];
+  readonly #deleted = { history: 0, deadLetter: 0, forSize: 0, keys: 0 };
+
+  constructor(
+    private readonly database: Database,
+    private readonly request: RetentionRequest,
+    private readonly signal: AbortSignal | undefined,
+  ) {}
+
+  async run(): Promise<MongoRetentionResult> {
+    const { database, request } = this;
+    const now = await database.request('service', () => Promise.resolve(database.now));
+    const executionsBefore = new Date(now.getTime() - request.executionMs);
+    await this.#part('history', () => this.#deleteEnded('history'));
+    await this.#part('dead letters', () => this.#deleteEnded('deadLetter'));
+    await this.#part('deleted jobs', () => this.#repeat(() => finishAbandonedDeletion(database)));
+    await this.#part('executions', async () => {
+      await this.#deleteAll('execution', { endedAt: { $lt: executionsBefore } });
+      await this.#repeat(() => trimClosed(database, executionsBefore));
+    });
+    await this.#part('idempotency keys', () =>
+      this.#deleteAll('key', { expiresAt: { $lte: now } }, (ids) => {
+        this.#deleted.keys += ids.filter((id) => !id.startsWith(DISCARDED_PREFIX)).length;
+      }),
+    );
+
+    // Steps
+
+    // Limits
+
+    const { history, deadLetter, forSize, keys } = this.#deleted;
+    return {
+      historyDeleted: history,
+      deletedForSize: forSize,
+      deadLettersDeleted: deadLetter,
+      payloadsDeleted: 0,
+      idempotencyKeysDeleted: keys,
+      ...(this.#failed.length > 0 && { failed: this.#failed }),
+    };
+  }
+
+  async #deleteEnded(source: ArchiveSource): Promise<void> {
+    const { database, request } = this;
+    const expiry = (): Promise<number> => expiredBeforeMs(database, source, request);
+    const expiredMs = await database.request('service', expiry, EXPIRY_TIMEOUT_MS);
+    const byAgeMs = expiredByAgeBeforeMs(source, request, database.now);
+    let after: EndedKey | undefined;
+    await this.#repeat(async () => {
+      // The state is read for each chunk, because archiving may be turned on during a long run.
+      const archivedMs = deletableBeforeMs(await readArchiveState(database), source, database.now);
+      const range = endedWithin(source, { fromMs: 0, untilMs: Math.min(expiredMs, archivedMs) });
+      const jobs = await nextEnded(database, range, CHUNK_DOCUMENTS, after);
+      if (jobs.length === 0) return false;
+      after = jobs.at(-1);
+      const ids = jobs.map(({ _id }) => _id);
+
+      // Steps
+
+      this.#deleted[source] += await deleteJobs(database, ids, range);
+      this.#deleted.forSize += jobs.filter(({ endedAt }) => endedAt.getTime() >= byAgeMs).length;
+
+      // Limits
+
+      return true;
+    });
+  }
+
+  /** Deletes the matching documents of a collection. The filter must have an index. */
+  #deleteAll(
+    name: CollectionName,
+    filter: Filter<Document>,
+    onDeleted?: (ids: string[]) => void,
+  ): Promise<void> {
+    const collection = this.database.collection<{ _id: string }>(name);
+    return this.#repeat(async () => {
+      const options = { projection: { _id: 1 }, limit: CHUNK_DOCUMENTS, batchSize: CHUNK_DOCUMENTS };
+      const ids = (await collection.find(filter as Document, options).toArray()).map(({ _id }) => _id);
+      if (ids.length === 0) return false;
+      await collection.deleteMany({ $and: [filter as Document, { _id: { $in: ids } }] }, CHUNK_TIMEOUT);
+      onDeleted?.(ids);
+      return ids.length === CHUNK_DOCUMENTS;
+    });
+  }
+
+  /** Calls `chunk` until it returns false, or until the run is aborted. */
+  async #repeat(chunk: () => Promise<boolean>): Promise<void> {
+    while (!this.signal?.aborted && (await this.database.request('service', chunk)));
+  }
+
+  async #part(what: string, work: () => Promise<void>): Promise<void> {
+    if (!this.signal?.aborted) await work().catch((error: unknown) => this.#failed.push({ what, error }));
+  }
+}
+
+/** Returns the store's upkeep. MongoDB needs no tasks of its own, but a deletion because of size deserves a warning. */
+export function upkeepOf(logger: LineLogger): StoreUpkeep {
+  return {
+    tasks: [],
+    logRetention(result, { historyBytes = Infinity }) {
+      const { historyDeleted, deadLettersDeleted, deletedForSize } = result as MongoRetentionResult;
+      if (historyDeleted + deadLettersDeleted > 0)
+        logger.log(
+          `Retention deleted ${counted(historyDeleted, 'finished job')} and ${counted(deadLettersDeleted, 'dead letter')}.`,
+        );
+      if (deletedForSize > 0)
+        logger.warn(
+          `The job history was larger than retention.historyBytes (${historyBytes}), so retention deleted ` +
+            `${counted(deletedForSize, 'job')} early. Raise retention.historyBytes to keep finished jobs for longer.`,
+        );
+    },
+  };
+}
+
+/**
+ * Removes old executions from the documents of some jobs, and returns true if more jobs may have some. The execution
+ * that has ended a job stays. A running job is left alone, because a write would make its transactional handler fail.
+ */
+async function trimClosed(database: Database, before: Date): Promise<boolean> {
+  const filter: JobFilter = { closedSince: { $lt: before }, status: { $ne: 'running' } };
+  const options = { projection: { _id: 1 }, limit: CHUNK_DOCUMENTS, hint: 'closedSince' };
+  const ids = (await database.jobs.find(filter, options).toArray()).map(({ _id }) => _id);
+  if (ids.length === 0) return false;
+  const isFinal = { $and: ['$endedAt', { $eq: ['$$this.claimSeq', { $toString: '$claimSeq' }] }] };
+  const closedWhere = (cond: Document): Document => ({
+    $filter: { input: { $ifNull: ['$closed', []] }, cond },
+  });
+  const endTimes = { $map: { input: closedWhere({ $not: [isFinal] }), in: '$$this.endedAt' } };
+  await database.jobs.updateMany(
+    { ...filter, _id: { $in: ids } },
+    [
+      { $set: { closed: closedWhere({ $or: [isFinal, { $gte: ['$$this.endedAt', before] }] }) } },
+      {
+        $set: {
+          closedCount: { $size: '$closed' },
+          closedSince: { $ifNull: [{ $min: endTimes }, '$$REMOVE'] },
+          revision: { $literal: newRevision() },
+        },
+      },
+    ],
+    { ...CHUNK_TIMEOUT, hint: '_id_' },
+  );
+  return ids.length === CHUNK_DOCUMENTS;
+}

@@ -1,0 +1,84 @@
+/**
+ * Deletes jobs with the documents that they have in other collections, for discards and retention. The jobs go first, so
+ * that a redrive gets either a whole job or none. A note in the collection `deletion` lists the jobs meanwhile, so that
+ * retention can delete the other documents if this process dies.
+ */
+import { randomUUID } from 'node:crypto';
+import type { ClientSession, Collection } from 'mongodb';
+import type { Database } from '../database.js';
+import { LOCK_WAIT_MS } from './change-jobs.js';
+import { allOf, type JobFilter } from './job-filter.js';
+
+/** After this long, the process that has begun a deletion has finished it or has died. */
+const ABANDONED_MS = 600_000;
+
+interface DeletionDocument {
+  readonly _id: string;
+  readonly jobIds: readonly string[];
+  readonly at: Date;
+}
+
+/** Deletes those of the jobs that match `filter`, and returns their number. Give it at most a few thousand ids. */
+export function deleteJobs(database: Database, ids: readonly string[], filter?: JobFilter): Promise<number> {
+  return deletingDetails(database, ids, async () => {
+    const options = { hint: '_id_', maxTimeMS: 10 * LOCK_WAIT_MS + ids.length };
+    return (await database.jobs.deleteMany(allOf({ _id: { $in: ids } }, filter), options)).deletedCount;
+  });
+}
+
+/**
+ * Calls `remove`, which deletes some of the jobs, and then deletes all that belonged to those jobs. A transaction that
+ * deletes further jobs names them with `addIds`.
+ */
+export async function deletingDetails<T>(
+  database: Database,
+  ids: readonly string[],
+  remove: (addIds: (more: readonly string[], session: ClientSession) => Promise<unknown>) => Promise<T>,
+): Promise<T> {
+  const deletion = { _id: randomUUID(), jobIds: [...ids], at: database.now };
+  await deletionsOf(database).insertOne(deletion);
+  const result = await remove((more, session) => {
+    const { _id, jobIds } = deletion;
+    jobIds.push(...more);
+    return deletionsOf(database).updateOne({ _id }, { $set: { jobIds } }, { session });
+  });
+  await finish(database, deletion);
+  return result;
+}
+
+/** Finishes one deletion that was interrupted. Returns false if there is none. */
+export async function finishAbandonedDeletion(database: Database): Promise<boolean> {
+  const before = new Date(database.now.getTime() - ABANDONED_MS);
+  const deletion = await deletionsOf(database).findOne({ at: { $lt: before } });
+  if (deletion) await finish(database, deletion);
+  return deletion !== null;
+}
+
+/** Returns those of the ids that no job has. */
+export async function missingAmong(database: Database, ids: readonly string[]): Promise<string[]> {
+  const stored = new Set(await database.jobs.distinct('_id', { _id: { $in: ids } }));
+  return ids.filter((id) => !stored.has(id));
+}
+
+async function finish(database: Database, { _id, jobIds }: DeletionDocument): Promise<void> {
+  const gone = await missingAmong(database, jobIds);
+  if (gone.length > 0) await deleteDetails(database, gone);
+  await deletionsOf(database).deleteOne({ _id });
+}
+
+/** Deletes the documents that belong to jobs which no longer exist. */
+export async function deleteDetails(database: Database, jobIds: readonly string[]): Promise<void> {
+  const ofJobs = { jobId: { $in: jobIds } };
+  await Promise.all([
+    database.collection('execution').deleteMany(ofJobs),
+    database.collection('log').deleteMany(ofJobs),
+
+    // Steps
+
+    // Schedules
+  ]);
+}
+
+function deletionsOf(database: Database): Collection<DeletionDocument> {
+  return database.collection<DeletionDocument>('deletion');
+}

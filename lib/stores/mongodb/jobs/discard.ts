@@ -1,0 +1,166 @@
+/**
+ * Deletes ended jobs one page at a time, for `MongoJobRecords.discard`. A job is deleted in one transaction with its
+ * failure jobs, after that transaction has found that nobody needs the job.
+ */
+import type { ClientSession } from 'mongodb';
+import { FAILURE_SUFFIX } from '../../../jobs/define-job.js';
+import { TERMINAL_STATUSES, type TerminalJobStatus } from '../../../jobs/job-status.js';
+import type { ControlPlace, DiscardStep, JobQuery } from '../../../store/job-control.js';
+import { isStillNeeded, type JobUses } from '../../../store/rules/discard.js';
+import { isLive } from '../../../store/rules/job-state.js';
+import { isLockTimeout } from '../../../store/store-fault.js';
+import { DISCARD_NOTE_MS } from '../../../store/watched-jobs.js';
+import type { Database } from '../database.js';
+import type { JobHead } from '../documents.js';
+import { toStoreError } from '../faults.js';
+import { DISCARDED_PREFIX } from '../insert/restore-jobs.js';
+import { keysOf } from '../insert/stored-keys.js';
+import { writeKeyRows } from '../insert/write-jobs.js';
+import { deletingDetails } from './delete-jobs.js';
+import { CHUNK_JOBS, MAX_LOCK_WAIT_MS, startOf } from './job-actions.js';
+import { HEAD } from './job-document.js';
+import { allOf, filterOf, type JobFilter, lowerCase, narrowedTo } from './job-filter.js';
+import { scanJobs } from './scan-jobs.js';
+
+/** The result of one transaction. */
+interface Round {
+  /** The deleted jobs that match the query. This can include failure jobs from a later page. */
+  readonly deleted: readonly string[];
+  /** All deleted jobs, including the failure jobs that do not match the query. */
+  readonly gone: readonly JobHead[];
+  readonly needed: readonly string[];
+}
+
+/** Runs one step of a discard. A job that stays locked counts as matched, but not as deleted. */
+export async function discardStep(
+  database: Database,
+  given: JobQuery,
+  place: ControlPlace | undefined,
+): Promise<DiscardStep> {
+  const query = narrowedTo(TERMINAL_STATUSES, given);
+  const asOf = await startOf(database, place);
+  const filter = allOf(filterOf(query, database.now), !query.ids && { endedAt: { $lte: new Date(asOf) } });
+  const scan = { query, filter, order: 1, cursor: place?.after, limit: CHUNK_JOBS } as const;
+  const { ids, next: after } = await scanJobs(database, scan);
+  const rounds: Round[] = [];
+  let needed: readonly string[] = ids;
+  let failure: DiscardStep['failure'];
+  try {
+    // The jobs of a batch are no longer needed once their failed parent is deleted, so they are tried again.
+    for (let hasDeleted = true; hasDeleted && needed.length > 0;) {
+      const results = await deleteUnlocked(database, needed, filter);
+      rounds.push(...results);
+      needed = results.flatMap((round) => round.needed);
+      hasDeleted = results.some(({ gone }) => gone.length > 0);
+    }
+  } catch (cause) {
+    if (rounds.length === 0) throw cause;
+    failure = { cause: toStoreError(cause) };
+  }
+  const deleted = new Set(rounds.flatMap((round) => round.deleted));
+  return {
+    matched: new Set([...ids, ...deleted]).size,
+    deleted: deleted.size,
+    leftOut: needed.length,
+    next: after === undefined ? undefined : { after, asOf },
+    ...(rounds.some(({ gone }) => gone.some(({ limits }) => limits)) && { limited: true }),
+    ...(failure && { failure }),
+  };
+}
+
+/** Returns those of the missing jobs that were discarded recently. */
+export async function discardedAmong(database: Database, ids: readonly string[]): Promise<string[]> {
+  if (ids.length === 0) return [];
+  const noteIds = lowerCase(ids).map((id) => DISCARDED_PREFIX + id);
+  const noted = new Set(await keysOf(database).distinct('jobId', { _id: { $in: noteIds } }));
+  return ids.filter((id) => noted.has(id.toLowerCase()));
+}
+
+/** Tries all jobs together. If another transaction holds one of them, each half is tried without waiting again. */
+async function deleteUnlocked(
+  database: Database,
+  ids: readonly string[],
+  filter: JobFilter,
+  waitMs = MAX_LOCK_WAIT_MS,
+): Promise<Round[]> {
+  try {
+    return [await deleteUnneeded(database, ids, filter, waitMs)];
+  } catch (error) {
+    if (!isLockTimeout(error)) throw error;
+  }
+  if (ids.length === 1) return [];
+  const half = Math.ceil(ids.length / 2);
+  const first = await deleteUnlocked(database, ids.slice(0, half), filter, 0);
+  return [...first, ...(await deleteUnlocked(database, ids.slice(half), filter, 0))];
+}
+
+function deleteUnneeded(
+  database: Database,
+  ids: readonly string[],
+  filter: JobFilter,
+  waitMs: number,
+): Promise<Round> {
+  return deletingDetails(database, ids, (addIds) =>
+    database.transaction(async (session) => {
+      const read = (condition: JobFilter, hint: string): Promise<JobHead[]> =>
+        database.jobs
+          .find(condition, { projection: HEAD, session, hint, batchSize: 2 * CHUNK_JOBS })
+          .toArray();
+      const matching = (some: readonly string[]): Promise<JobHead[]> =>
+        some.length > 0 ? read(allOf({ _id: { $in: some } }, filter), '_id_') : Promise.resolve([]);
+      const jobs = await matching(ids);
+      const names = [...new Set(jobs.map(({ name }) => name + FAILURE_SUFFIX))];
+      const failureJobs = await read({ parentId: { $in: ids }, name: { $in: names } }, 'parentId');
+      const failureJobsOf = ({ _id }: JobHead): JobHead[] =>
+        failureJobs.filter(({ parentId }) => parentId === _id);
+      const batchUsesOf = await readBatchUses(database, session, jobs);
+      const isNeeded = (job: JobHead): boolean =>
+        isStillNeeded(job.status as TerminalJobStatus, {
+          ...batchUsesOf(job),
+          hasLiveFailureJob: failureJobsOf(job).some(isLive),
+        });
+      const unneeded = jobs.filter((job) => !isNeeded(job));
+      const companions = unneeded.flatMap(failureJobsOf);
+      const deleted = idsOf([...unneeded, ...(await matching(idsOf(companions)))]);
+      const gone = [...new Map([...unneeded, ...companions].map((job) => [job._id, job])).values()];
+      if (companions.length > 0) await addIds(idsOf(companions), session);
+      if (gone.length > 0) await deleteWithin(database, session, gone);
+      return { deleted, gone, needed: idsOf(jobs.filter(isNeeded)) };
+    }, waitMs),
+  );
+}
+
+/** Returns a function that says how a job's batch, and the parent of that batch, still use the job. */
+function readBatchUses(
+  database: Database,
+  session: ClientSession,
+  jobs: readonly JobHead[],
+): Promise<(job: JobHead) => Omit<JobUses, 'hasLiveFailureJob'>> {
+  // Steps
+  void [database, session, jobs];
+  return Promise.resolve(() => ({ isInOpenBatch: false, batchParent: undefined }));
+}
+
+async function deleteWithin(
+  database: Database,
+  session: ClientSession,
+  jobs: readonly JobHead[],
+): Promise<void> {
+  await database.jobs.deleteMany({ _id: { $in: idsOf(jobs) } }, { session });
+
+  // Steps
+
+  // Limits
+
+  // Watchers and the spool learn from a note that a job was discarded. Neither asks about a job that ended long ago.
+  const nowMs = database.now.getTime();
+  const expiresAt = new Date(nowMs + DISCARD_NOTE_MS);
+  const notes = jobs
+    .filter(({ endedAt }) => Number(endedAt) > nowMs - DISCARD_NOTE_MS)
+    .map(({ _id }) => ({ _id: DISCARDED_PREFIX + _id, jobId: _id, expiresAt }));
+  await writeKeyRows(database, session, notes);
+}
+
+function idsOf(jobs: readonly JobHead[]): string[] {
+  return jobs.map(({ _id }) => _id);
+}
