@@ -14,6 +14,7 @@ import {
 } from '../../../store/archive-store.js';
 import type { RetentionRequest } from '../../../store/upkeep.js';
 import type { Database } from '../database.js';
+import { VIEW } from '../jobs/job-document.js';
 import { allOf } from '../jobs/job-filter.js';
 import { readBounded, viewOf } from '../jobs/job-views.js';
 import { type EndedKey, endedWithin, expiredBeforeMs, EXPIRY_TIMEOUT_MS, nextEnded } from './expired-jobs.js';
@@ -84,7 +85,7 @@ export class MongoArchive implements ArchiveStore {
       const taken = keys.slice(0, limit);
       const { jobs, isCut } = await readBounded(
         database.jobs.find(allOf({ _id: { $in: taken.map((key) => key._id) } }, range), {
-          projection: { closed: 0 },
+          projection: VIEW,
           sort: { endedAt: 1, _id: 1 },
           hint: '_id_',
           batchSize: limit + 1,

@@ -93,9 +93,6 @@ export class Retention {
       if (jobs.length === 0) return false;
       after = jobs.at(-1);
       const ids = jobs.map(({ _id }) => _id);
-
-      // Steps
-
       this.#deleted[source] += await deleteJobs(database, ids, range);
       this.#deleted.forSize += jobs.filter(({ endedAt }) => endedAt.getTime() >= byAgeMs).length;
 

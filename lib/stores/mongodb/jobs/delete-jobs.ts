@@ -6,11 +6,15 @@
 import { randomUUID } from 'node:crypto';
 import type { ClientSession, Collection } from 'mongodb';
 import type { Database } from '../database.js';
+import { deleteCounting, readBatchUses } from '../steps/deleted-jobs.js';
+import { stepRange, stepsOf } from '../steps/step-documents.js';
 import { LOCK_WAIT_MS } from './change-jobs.js';
+import { HEAD } from './job-document.js';
 import { allOf, type JobFilter } from './job-filter.js';
 
 /** After this long, the process that has begun a deletion has finished it or has died. */
 const ABANDONED_MS = 600_000;
+const COUNTED_BY_BATCH: JobFilter = { batch: { $exists: true }, status: { $ne: 'succeeded' } };
 
 interface DeletionDocument {
   readonly _id: string;
@@ -18,11 +22,28 @@ interface DeletionDocument {
   readonly at: Date;
 }
 
-/** Deletes those of the jobs that match `filter`, and returns their number. Give it at most a few thousand ids. */
+/**
+ * Deletes those of the jobs that match `filter`, and returns their number. Give it at most a few thousand ids. A failed job
+ * of an open batch is kept, because the batch has yet to count that job.
+ */
 export function deleteJobs(database: Database, ids: readonly string[], filter?: JobFilter): Promise<number> {
   return deletingDetails(database, ids, async () => {
     const options = { hint: '_id_', maxTimeMS: 10 * LOCK_WAIT_MS + ids.length };
-    return (await database.jobs.deleteMany(allOf({ _id: { $in: ids } }, filter), options)).deletedCount;
+    const given = allOf({ _id: { $in: ids } }, filter);
+    const { deletedCount } = await database.jobs.deleteMany(
+      allOf(given, { $nor: [COUNTED_BY_BATCH] }),
+      options,
+    );
+    if (deletedCount === ids.length) return deletedCount;
+    return database.transaction(async (session) => {
+      const jobs = await database.jobs
+        .find(allOf(given, COUNTED_BY_BATCH), { projection: HEAD, hint: '_id_', session })
+        .toArray();
+      const usesOf = await readBatchUses(database, session, jobs);
+      const unneeded = jobs.filter((job) => job.status !== 'failed' || !usesOf(job).isInOpenBatch);
+      await deleteCounting(database, session, unneeded);
+      return deletedCount + unneeded.length;
+    });
   });
 }
 
@@ -62,18 +83,18 @@ export async function missingAmong(database: Database, ids: readonly string[]): 
 
 async function finish(database: Database, { _id, jobIds }: DeletionDocument): Promise<void> {
   const gone = await missingAmong(database, jobIds);
-  if (gone.length > 0) await deleteDetails(database, gone);
+  await deleteDetails(database, gone);
   await deletionsOf(database).deleteOne({ _id });
 }
 
 /** Deletes the documents that belong to jobs which no longer exist. */
 export async function deleteDetails(database: Database, jobIds: readonly string[]): Promise<void> {
+  if (jobIds.length === 0) return;
   const ofJobs = { jobId: { $in: jobIds } };
   await Promise.all([
     database.collection('execution').deleteMany(ofJobs),
     database.collection('log').deleteMany(ofJobs),
-
-    // Steps
+    stepsOf(database).deleteMany({ $or: jobIds.map((id) => ({ _id: stepRange(id) })) }),
 
     // Schedules
   ]);

@@ -6,7 +6,7 @@ import type { ClientSession } from 'mongodb';
 import { FAILURE_SUFFIX } from '../../../jobs/define-job.js';
 import { TERMINAL_STATUSES, type TerminalJobStatus } from '../../../jobs/job-status.js';
 import type { ControlPlace, DiscardStep, JobQuery } from '../../../store/job-control.js';
-import { isStillNeeded, type JobUses } from '../../../store/rules/discard.js';
+import { isStillNeeded } from '../../../store/rules/discard.js';
 import { isLive } from '../../../store/rules/job-state.js';
 import { isLockTimeout } from '../../../store/store-fault.js';
 import { DISCARD_NOTE_MS } from '../../../store/watched-jobs.js';
@@ -16,6 +16,7 @@ import { toStoreError } from '../faults.js';
 import { DISCARDED_PREFIX } from '../insert/restore-jobs.js';
 import { keysOf } from '../insert/stored-keys.js';
 import { writeKeyRows } from '../insert/write-jobs.js';
+import { deleteCounting, readBatchUses } from '../steps/deleted-jobs.js';
 import { deletingDetails } from './delete-jobs.js';
 import { CHUNK_JOBS, MAX_LOCK_WAIT_MS, startOf } from './job-actions.js';
 import { HEAD } from './job-document.js';
@@ -130,25 +131,12 @@ function deleteUnneeded(
   );
 }
 
-/** Returns a function that says how a job's batch, and the parent of that batch, still use the job. */
-function readBatchUses(
-  database: Database,
-  session: ClientSession,
-  jobs: readonly JobHead[],
-): Promise<(job: JobHead) => Omit<JobUses, 'hasLiveFailureJob'>> {
-  // Steps
-  void [database, session, jobs];
-  return Promise.resolve(() => ({ isInOpenBatch: false, batchParent: undefined }));
-}
-
 async function deleteWithin(
   database: Database,
   session: ClientSession,
   jobs: readonly JobHead[],
 ): Promise<void> {
-  await database.jobs.deleteMany({ _id: { $in: idsOf(jobs) } }, { session });
-
-  // Steps
+  await deleteCounting(database, session, jobs);
 
   // Limits
 

@@ -18,7 +18,7 @@ import {
   type TallyStore,
 } from '../../../store/statistics-store.js';
 import type { Database } from '../database.js';
-import { HEAD } from '../jobs/job-document.js';
+import { HEAD, VIEW } from '../jobs/job-document.js';
 import { allOf, controllableFilterOf, filterOf, lowerCase, narrowedTo } from '../jobs/job-filter.js';
 import { viewsOf } from '../jobs/job-views.js';
 import { type Scanned, scanPastHistory } from '../jobs/scan-jobs.js';
@@ -59,7 +59,7 @@ export class MongoStatistics extends StatisticsStore implements TallyStore {
       const { ids, next } = await this.#searchIds(query, page, now);
       const jobs = await database.jobs
         .find(allOf({ _id: { $in: ids } }, filterOf(query, now)), {
-          projection: { ...HEAD, progress: 0 },
+          projection: { ...HEAD, ...VIEW, progress: 0 },
           sort: { _id: -1 },
           hint: '_id_',
           batchSize: ids.length + 1,
