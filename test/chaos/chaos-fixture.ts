@@ -2,13 +2,13 @@ import { afterAll, afterEach, beforeAll, beforeEach } from '@jest/globals';
 import { Module, type INestApplicationContext } from '@nestjs/common';
 import { NestFactory } from '@nestjs/core';
 import { defineJob, JobScheduler, RatchetBuckets, RatchetModule } from 'nestjs-ratchet';
-import { auditBuckets } from '../support/bucket-audit.js';
 import { type Mutation } from '../support/compile.mjs';
 import { type TestDatabase } from '../support/database.js';
-import { createMigratedDatabase } from '../support/migrated-database.js';
-import { createSideTables, type Finding, judge, type Known, watchMembership } from './history-checker.js';
+import { type ChaosStore } from './chaos-store.js';
+import { type Finding, judge, type Known } from './history-checker.js';
 import { Network } from './network.js';
 import { type OwnServer } from './own-server.js';
+import { PostgresChaosStore } from './postgres-chaos-store.js';
 import { compileLibrary, WorkerProcess, type WorkerEvent } from './worker-process.js';
 
 export const GRACE_MS = 2_000;
@@ -46,6 +46,7 @@ export function size(enough: number, full: number): number {
 
 /** A database, a client that only enqueues, and workers that are real processes. Registers its own hooks. */
 export class ChaosFixture {
+  /** The database that the checkers read. On PostgreSQL, it is also the store. */
   database!: TestDatabase;
   scheduler!: JobScheduler;
   /** For the operator of the cluster. */
@@ -57,7 +58,7 @@ export class ChaosFixture {
   #library!: string;
 
   /** `server`: its own one, that the tests may stop. */
-  constructor(name: string, mutations: readonly Mutation[] = [], server?: OwnServer) {
+  constructor(name: string, mutations: readonly Mutation[] = [], server?: OwnServer, readonly store: ChaosStore = new PostgresChaosStore()) {
     beforeAll(async () => {
       this.#library = compileLibrary(name, mutations);
       await server?.open();
@@ -76,7 +77,7 @@ export class ChaosFixture {
     nodeId = 'node-a',
     how: { script?: string; url?: string; library?: string } = {},
   ): WorkerProcess {
-    const { script, url = this.database.url, library = this.#library } = how;
+    const { script, url = this.store.url, library = this.#library } = how;
     const worker = new WorkerProcess({
       library,
       url,
@@ -173,6 +174,7 @@ export class ChaosFixture {
   }
 
   async #countEnded(ids: readonly string[]): Promise<number> {
+    await this.store.publishHistory();
     const rows = await this.database.query(
       `select from ratchet.jobs where id = any ($1) and status in ('succeeded', 'failed', 'canceled')`,
       [ids],
@@ -181,24 +183,22 @@ export class ChaosFixture {
   }
 
   /** The verdict on the run; a node id of these processes died with all that it held when it was killed. */
-  judge(
+  async judge(
     acknowledged: readonly string[],
     known: Omit<Known, 'acknowledged' | 'killed'> = {},
   ): Promise<Finding[]> {
     const killed = this.#workers.filter((worker) => worker.crashed).map(({ pid }) => pid);
+    await this.store.publishHistory();
     return judge(this.database, { acknowledged, killed, graceMs: GRACE_MS, ...known });
   }
 
   async #open(): Promise<void> {
-    this.database = await createMigratedDatabase();
-    await createSideTables(this.database);
-    @Module({ imports: [RatchetModule.forRoot({ connection: this.database.url, worker: false })] })
+    this.database = await this.store.open();
+    @Module({ imports: [RatchetModule.forRoot({ ...this.store.options, worker: false })] })
     class Client {}
     this.#client = await NestFactory.createApplicationContext(Client, { logger: false, abortOnError: false });
     this.scheduler = this.#client.get(JobScheduler);
     this.buckets = this.#client.get(RatchetBuckets);
-    await watchMembership(this.database);
-    await auditBuckets(this.database);
   }
 
   async #close(): Promise<void> {
@@ -206,7 +206,7 @@ export class ChaosFixture {
     await Promise.all(this.#networks.splice(0).map((network) => network.close()));
     const unfinished = await this.#describeOpenWaits();
     await this.#client.close();
-    await this.database.drop();
+    await this.store.close();
     if (unfinished) throw new Error(unfinished);
   }
 }

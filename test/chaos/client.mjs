@@ -10,9 +10,13 @@ import { NestFactory } from '@nestjs/core';
 const [url, , options, library] = process.argv.slice(2);
 const { method, parameters } = JSON.parse(options);
 const { JobScheduler, RatchetModule } = await import(library);
+/** The module options that name the store. */
+const storeOptions = url.startsWith('mongodb:')
+  ? { store: (await import(new URL('stores/mongodb/index.js', library).href)).mongoStore({ url }) }
+  : { connection: url };
 
 class App {}
-Module({ imports: [RatchetModule.forRoot({ connection: url, worker: false })] })(App);
+Module({ imports: [RatchetModule.forRoot({ ...storeOptions, worker: false })] })(App);
 const app = await NestFactory.createApplicationContext(App, { logger: ['error', 'warn'] });
 const answer = await app.get(JobScheduler)[method](...parameters);
 process.stdout.write(`${JSON.stringify({ event: 'ready', pid: process.pid, answer: String(answer) })}\n`);

@@ -5,11 +5,12 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { Module } from '@nestjs/common';
 import { NestFactory } from '@nestjs/core';
 import { defineJob, defineLimit, JobScheduler, RatchetModule } from 'nestjs-ratchet';
-import { DataSource } from 'typeorm';
 import { type ChaosFixture } from './chaos-fixture.js';
+import { type ChaosApp } from './chaos-store.js';
 import { type Finding } from './history-checker.js';
 import { defineLimitedJobs } from './limited-jobs.mjs';
 import { type Enqueued, judgeLimits, machineMs, readSeen, type Seen } from './limits-checker.js';
+import { Outages } from './outages.js';
 import { Random } from './random.js';
 import { type WorkerProcess } from './worker-process.js';
 
@@ -47,12 +48,14 @@ export class LimitsMix {
   readonly #jobs = new Map<number, Account>();
   readonly #killedAt = new Map<number, number>();
   readonly #done = { kills: 0, freezes: 0 };
+  readonly #outages: Outages;
   #live = new Map<string, number>();
   #over = false;
 
   constructor(chaos: ChaosFixture, options: LimitsMixOptions) {
     this.#chaos = chaos;
     this.#options = options;
+    this.#outages = new Outages(chaos.store, new Random(options.seed + 2));
   }
 
   /**
@@ -66,7 +69,7 @@ export class LimitsMix {
         const isBelowLimit = (): boolean =>
           Object.values(judgeLimits(this.#seen(), this.#jobs).peaks).some(({ most, of }) => most < of);
         const end = machineMs() + 60_000;
-        while (!this.#over && isBelowLimit() && machineMs() < end) await sleep(250);
+        while (!this.#over && (this.#outages.isElectionOwed || isBelowLimit()) && machineMs() < end) await sleep(250);
       },
       async () => {
         const end = machineMs() + STUCK_MS;
@@ -92,8 +95,8 @@ export class LimitsMix {
   }
 
   async #during<T>(lasts: () => Promise<void>, afterwards: () => Promise<T>): Promise<T> {
-    const source = await new DataSource({ type: 'postgres', url: this.#chaos.database.url }).initialize();
-    @Module({ imports: [RatchetModule.forRoot({ dataSource: source, worker: false })] })
+    const app = await this.#chaos.store.connectApp();
+    @Module({ imports: [RatchetModule.forRoot({ ...app.options, worker: false })] })
     class Client {}
     const client = await NestFactory.createApplicationContext(Client, { logger: false, abortOnError: false });
     try {
@@ -102,14 +105,14 @@ export class LimitsMix {
       const loops = [
         this.#disturb(nodes),
         this.#repeat(() => this.#countLive().then(() => sleep(50))),
-        ...Array.from({ length: CUSTOMERS }, (_, no) => this.#feed(no, client.get(JobScheduler), source)),
+        ...Array.from({ length: CUSTOMERS }, (_, no) => this.#feed(no, client.get(JobScheduler), app)),
       ];
-      await Promise.race([lasts(), ...loops]).finally(() => (this.#over = true));
-      await Promise.all(loops);
+      loops.push(this.#outages.holdElections(() => this.#over));
+      await Promise.all([lasts().finally(() => (this.#over = true)), ...loops]).finally(() => (this.#over = true));
       return await afterwards();
     } finally {
       await client.close();
-      await source.destroy();
+      await app.close();
       rmSync(this.#folder, { recursive: true, force: true });
     }
   }
@@ -148,10 +151,9 @@ export class LimitsMix {
     });
   }
 
-  #feed(no: number, scheduler: JobScheduler, source: DataSource): Promise<void> {
+  #feed(no: number, scheduler: JobScheduler, app: ChaosApp): Promise<void> {
     const random = new Random(this.#options.seed * 1_000 + no);
-    return this.#repeat(async () => {
-      await sleep(random.between(0, 20));
+    const enqueueOne = async (): Promise<void> => {
       const definition = random.one(JOBS);
       const live = this.#live.get(definition.name) ?? 0;
       if (live >= BACKLOG) return;
@@ -170,7 +172,7 @@ export class LimitsMix {
       const way = random.one(['commit', 'rollback', 'cancel', ...Array<'plain'>(7).fill('plain')] as const);
       if (way === 'commit' || way === 'rollback') {
         if (way === 'rollback') account.fate = 'rolled back';
-        await source
+        await app
           .transaction(async (transaction) => {
             await scheduler.enqueue(definition, payload, { transaction });
             await sleep(random.between(0, 50));
@@ -188,15 +190,13 @@ export class LimitsMix {
       // Only while it waits: the handler of a running job outlives its cancel.
       const { changed } = await scheduler.cancel({ businessKey, status: 'waiting' });
       if (changed > 0) Object.assign(account, { fate: 'canceled', at: machineMs() });
-    });
+    };
+    return this.#repeat(() => sleep(random.between(0, 20)).then(() => this.#outages.whileUp(enqueueOne)));
   }
 
   async #countLive(): Promise<number> {
-    const rows = await this.#chaos.database.query(
-      'select name, count(*)::int as jobs from ratchet.job group by name',
-    );
-    this.#live = new Map(rows.map((row) => [row['name'] as string, row['jobs'] as number]));
-    return rows.length;
+    this.#live = await this.#outages.whileUp(() => this.#chaos.store.countLive());
+    return this.#live.size;
   }
 
   #seen(): Seen[] {
@@ -229,6 +229,7 @@ export class LimitsMix {
   }
 
   async #verdict(): Promise<{ findings: Finding[]; summary: Record<string, unknown> }> {
+    await this.#chaos.store.publishHistory();
     const seen = this.#seen();
     const excused = await this.#takenFromTheLiving(seen);
     const { findings, peaks } = judgeLimits(
@@ -269,6 +270,7 @@ export class LimitsMix {
       executions: seen.length,
       excused: excused.size,
       ...this.#done,
+      ...this.#outages.elections,
       longestWaitMs,
       peaks,
     };

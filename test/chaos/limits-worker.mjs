@@ -15,6 +15,10 @@ const [url, nodeId, options, library] = process.argv.slice(2);
 const { folder, jobs, ...settings } = JSON.parse(options);
 const ratchet = await import(library);
 const { defineLimitedJobs } = await import(jobs);
+/** The module options that name the store. */
+const storeOptions = url.startsWith('mongodb:')
+  ? { store: (await import(new URL('stores/mongodb/index.js', library).href)).mongoStore({ url }) }
+  : { connection: url };
 const file = openSync(join(folder, String(process.pid)), 'a');
 
 async function run({ n, ms, first }, ctx) {
@@ -36,7 +40,7 @@ for (const definition of defineLimitedJobs(ratchet)) {
 }
 class App {}
 Module({
-  imports: [ratchet.RatchetModule.forRoot({ connection: url, nodeId, ...settings })],
+  imports: [ratchet.RatchetModule.forRoot({ ...storeOptions, nodeId, ...settings })],
   providers: [Handlers],
 })(App);
 await NestFactory.createApplicationContext(App, { logger: ['error', 'warn'] });

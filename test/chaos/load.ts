@@ -1,12 +1,10 @@
 import { type INestApplicationContext, Module } from '@nestjs/common';
 import { NestFactory } from '@nestjs/core';
 import { type EnqueueOptions, JobScheduler, RatchetModule, type RatchetModuleOptions } from 'nestjs-ratchet';
-import type pg from 'pg';
-import { DataSource } from 'typeorm';
 import { JOB_PRIORITIES } from '../../lib/jobs/priority.js';
+import { type ChaosApp, type ChaosStore, countAllLive } from './chaos-store.js';
 import { type Random } from './random.js';
 
-const POOL_SIZE = 10;
 /** Not more than so many jobs are on their way: a run ends soon after its load. */
 const MOST_ON_THE_WAY = 1_000;
 
@@ -22,7 +20,8 @@ export class Load {
   readonly rolledBack: number[] = [];
   /** Enqueues of which nobody knows what became. */
   doubtful = 0;
-  readonly #source: DataSource;
+  readonly app: ChaosApp;
+  readonly #store: ChaosStore;
   readonly #random: Random;
   readonly #client: INestApplicationContext;
   readonly #scheduler: JobScheduler;
@@ -30,27 +29,24 @@ export class Load {
   #stopped = false;
   #running: Promise<void> = Promise.resolve();
 
-  private constructor(source: DataSource, client: INestApplicationContext, random: Random) {
-    this.#source = source;
+  private constructor(store: ChaosStore, app: ChaosApp, client: INestApplicationContext, random: Random) {
+    this.#store = store;
+    this.app = app;
     this.#client = client;
     this.#scheduler = client.get(JobScheduler);
     this.#random = random;
   }
 
   static async on(
-    url: string,
+    store: ChaosStore,
     random: Random,
     coordinator?: RatchetModuleOptions['coordinator'],
   ): Promise<Load> {
-    const source = new DataSource({ type: 'postgres', url, poolSize: POOL_SIZE, poolErrorHandler: () => {} });
-    await source.initialize();
-    // TypeORM listens to a connection a moment after it is made: one that is ended in that moment would end this process.
-    const { master } = source.driver as unknown as { master: pg.Pool };
-    master.on('connect', (client) => client.on('error', () => {}));
-    @Module({ imports: [RatchetModule.forRoot({ dataSource: source, worker: false, coordinator })] })
+    const app = await store.connectApp();
+    @Module({ imports: [RatchetModule.forRoot({ ...app.options, worker: false, coordinator })] })
     class Client {}
     const client = await NestFactory.createApplicationContext(Client, { logger: false, abortOnError: false });
-    return new Load(source, client, random);
+    return new Load(store, app, client, random);
   }
 
   start(): void {
@@ -64,15 +60,7 @@ export class Load {
 
   async close(): Promise<void> {
     await this.#client.close();
-    if (this.#source.isInitialized) await this.#source.destroy();
-  }
-
-  /** For the time of `work` somebody else in the application has all connections of its pool. */
-  async withoutConnections(work: () => Promise<void>): Promise<void> {
-    const runners = Array.from({ length: POOL_SIZE }, () => this.#source.createQueryRunner());
-    await Promise.allSettled(runners.map((runner) => runner.connect()));
-    await work();
-    await Promise.allSettled(runners.map((runner) => runner.release()));
+    await this.app.close();
   }
 
   /** One job, acknowledged or not. */
@@ -95,8 +83,7 @@ export class Load {
 
   async #busy(): Promise<boolean> {
     try {
-      const [row] = await this.#source.query<{ n: number }[]>('select count(*)::int as n from ratchet.job');
-      return row!.n > MOST_ON_THE_WAY;
+      return (await countAllLive(this.#store)) > MOST_ON_THE_WAY;
     } catch {
       return true;
     }
@@ -133,10 +120,10 @@ export class Load {
   async #inTransaction(payload: object, how: 'commit' | 'rollback'): Promise<void> {
     const numbers = Array.from({ length: 3 }, () => ++this.#n);
     try {
-      const ids = await this.#source.transaction(async (manager) => {
+      const ids = await this.app.transaction(async (transaction) => {
         const made: string[] = [];
         for (const n of numbers) {
-          const options = { transaction: manager };
+          const options = { transaction };
           made.push((await this.#scheduler.enqueueNamed('chaos.work', { n, ...payload }, options)).id);
         }
         if (how === 'rollback') throw ROLLBACK;

@@ -1,19 +1,23 @@
 import { type RatchetModuleOptions } from 'nestjs-ratchet';
 import { type ChaosFixture, FLEET, GRACE_MS, said } from './chaos-fixture.js';
+import { type ChaosApp, countAllLive } from './chaos-store.js';
 import { type Finding } from './history-checker.js';
-import { LimitedRole } from './limited-role.js';
 import { Load } from './load.js';
 import { Operator } from './operator.js';
+import { Outages } from './outages.js';
 import { type OwnServer } from './own-server.js';
+import { PostgresFaults } from './postgres-faults.js';
 import { Random } from './random.js';
-import { Supervisor } from './supervisor.js';
+import { type NodeNetwork, Supervisor } from './supervisor.js';
 
 export interface MixOptions {
   readonly seed: number;
   readonly nodes: number;
   readonly ms: number;
   /** Restarts are part of the mix when it is the test's own. */
-  readonly server: OwnServer | undefined;
+  readonly server?: OwnServer | undefined;
+  /** The default is `PostgresFaults`. */
+  readonly faults?: StoreFaults;
   readonly say: (line: string) => void;
   /** Carries the wakeups: nodes get its `url`, the load the `coordinator`. The load goes on until it has been restarted. */
   readonly broker?: {
@@ -21,6 +25,25 @@ export interface MixOptions {
     readonly coordinator: RatchetModuleOptions['coordinator'];
     restart(): Promise<void>;
   };
+}
+
+export type Action = readonly [name: string, act: () => Promise<void>];
+
+/** The part of the mix that depends on the store. */
+export interface StoreFaults {
+  createNetwork(): Promise<NodeNetwork>;
+  actions(scene: Scene): Action[];
+  close?(): Promise<void>;
+}
+
+/** What the faults of a store can act on. */
+export interface Scene {
+  readonly random: Random;
+  readonly nodes: number;
+  /** The client of the load. */
+  readonly app: ChaosApp;
+  /** Lets the packets of one node vanish for a while. */
+  cut(what: 'all' | 'listener'): Promise<void>;
 }
 
 export interface MixReport {
@@ -42,28 +65,33 @@ export class Mix {
   readonly #nodes: Supervisor[] = [];
   readonly #done = new Map<string, number>();
   readonly #operator: Operator;
+  readonly #outages: Outages;
   #load!: Load;
-  #role!: LimitedRole;
+  #faults!: StoreFaults;
 
   constructor(chaos: ChaosFixture, options: MixOptions) {
     this.#chaos = chaos;
     this.#options = options;
     this.#random = new Random(options.seed);
     this.#operator = new Operator(chaos, this.#random);
+    this.#outages = new Outages(chaos.store, new Random(options.seed + 2));
   }
 
   async run(): Promise<MixReport> {
-    const { nodes, ms, seed, broker } = this.#options;
+    const { nodes, ms, seed, broker, faults, server } = this.#options;
     const settings = { ...FLEET, brokerUrl: broker?.url };
-    this.#role = await LimitedRole.on(this.#chaos.database);
-    this.#load = await Load.on(this.#chaos.database.url, new Random(seed + 1), broker?.coordinator);
+    this.#faults = faults ?? (await PostgresFaults.on(this.#chaos.database, server));
+    this.#load = await Load.on(this.#chaos.store, new Random(seed + 1), broker?.coordinator);
     try {
       for (let n = 0; n < nodes; n++) {
-        this.#nodes.push(await Supervisor.of(this.#chaos, this.#role.url, `node-${String(n)}`, settings));
+        const network = await this.#faults.createNetwork();
+        this.#nodes.push(new Supervisor(this.#chaos, network, `node-${String(n)}`, settings));
       }
       await Promise.all(this.#nodes.map(({ worker }) => worker.ready()));
       this.#load.start();
-      await Promise.all([this.#actFor(ms), broker?.restart()]);
+      const untilMs = performance.now() + ms;
+      const isOver = (): boolean => performance.now() >= untilMs && !this.#outages.isElectionOwed;
+      await Promise.all([this.#actUntil(isOver), this.#outages.holdElections(isOver), broker?.restart()]);
       await this.#load.stop();
       await this.#operator.putRight();
       await this.#allEnded();
@@ -71,28 +99,24 @@ export class Mix {
       await this.#load.stop();
       await Promise.all(this.#nodes.map((node) => node.end()));
       await this.#load.close();
-      await this.#role.drop();
+      await this.#faults.close?.();
     }
     return { findings: await this.#judge(), summary: await this.#summary() };
   }
 
-  async #actFor(ms: number): Promise<void> {
-    const untilMs = performance.now() + ms;
-    while (performance.now() < untilMs) await this.#act();
+  async #actUntil(isOver: () => boolean): Promise<void> {
+    while (!isOver()) await this.#act();
   }
 
   async #act(): Promise<void> {
-    const actions: [string, () => Promise<void>][] = [
+    const actions: Action[] = [
       ['kill', () => this.#kill()],
       ['kill', () => this.#kill()],
       ['freeze', () => this.#freeze()],
       ['freeze', () => this.#freeze()],
       ['terminate', () => this.#terminate()],
       ['cut off', () => this.#cut('all')],
-      ['deafen', () => this.#cut('listener')],
-      ['sever sessions', () => this.#sever()],
-      ['read-only', () => this.#readOnly()],
-      ['exhaust the pool', () => this.#exhaust()],
+      ...this.#faults.actions({ random: this.#random, nodes: this.#nodes.length, app: this.#load.app, cut: (what) => this.#cut(what) }),
       [
         'block the loop',
         () => this.#load.one('chaos.spin', { ms: this.#random.integer(200, 1.5 * GRACE_MS) }),
@@ -102,7 +126,6 @@ export class Mix {
       ['drain a node', () => this.#operator.drainNode(this.#any().worker.nodeId)],
       ['poison', () => this.#load.one('chaos.abort', {})],
     ];
-    if (this.#options.server) actions.push(['restart the database', () => this.#restart()]);
     const [name, act] = this.#random.one(actions);
     this.#done.set(name, (this.#done.get(name) ?? 0) + 1);
     this.#options.say(`  ${name}`);
@@ -142,47 +165,12 @@ export class Mix {
     network.heal();
   }
 
-  async #sever(): Promise<void> {
-    await this.#chaos.database.terminateBackends().catch(() => 0);
-  }
-
-  async #readOnly(): Promise<void> {
-    const { database } = this.#chaos;
-    const set = (what: string): Promise<unknown> =>
-      database.query(`begin read write; alter database ${database.name} ${what}; commit`);
-    await set('set default_transaction_read_only = on');
-    await this.#sever();
-    await pause(this.#random.between(200, 2_000));
-    await set('reset default_transaction_read_only');
-    await this.#sever();
-  }
-
-  /** The connections that the server has for nodes, some or all of them; or those of the application that enqueues. */
-  async #exhaust(): Promise<void> {
-    const ms = this.#random.between(0.2, 2.5) * GRACE_MS;
-    // All or none of the nodes' needs, or something in between, for which they compete.
-    const left = this.#random.integer(0, 3 * this.#nodes.length);
-    if (this.#random.next() < 0.3) return this.#load.withoutConnections(() => pause(ms));
-    await this.#role.exhaust(left);
-    await pause(ms);
-    await this.#role.relieve();
-  }
-
-  async #restart(): Promise<void> {
-    const server = this.#options.server!;
-    await server.stop(this.#random.one(['fast', 'immediate']));
-    await pause(this.#random.between(0, 2_000));
-    await server.start();
-  }
-
   /** Also what nobody knows to be there: children, and jobs whose enqueue was in doubt. */
   async #allEnded(): Promise<void> {
     const lastMs = performance.now() + SETTLE_MS;
     for (;;) {
-      const [row] = await this.#chaos.database
-        .query<{ n: number }>('select count(*)::int as n from ratchet.job')
-        .catch(() => [{ n: 1 }]);
-      if (row!.n === 0 || performance.now() > lastMs) return;
+      const live = await countAllLive(this.#chaos.store).catch(() => 1);
+      if (live === 0 || performance.now() > lastMs) return;
       await pause(50);
     }
   }
@@ -209,6 +197,7 @@ export class Mix {
              (select deadlocks::int from pg_stat_database where datname = current_database()) as deadlocks`);
     return {
       ...Object.fromEntries(this.#done),
+      ...this.#outages.elections,
       acknowledged: this.#load.acknowledged.size,
       'rolled back': this.#load.rolledBack.length,
       'in doubt': this.#load.doubtful,

@@ -1,3 +1,4 @@
+import { NodeNotFoundError } from 'nestjs-ratchet';
 import { type ChaosFixture, until } from './chaos-fixture.js';
 import { type Random } from './random.js';
 
@@ -7,6 +8,7 @@ const LANES = ['default', 'mail'];
 export class Operator {
   readonly #chaos: ChaosFixture;
   readonly #random: Random;
+  readonly #drained = new Set<string>();
 
   constructor(chaos: ChaosFixture, random: Random) {
     this.#chaos = chaos;
@@ -35,6 +37,7 @@ export class Operator {
   async drainNode(nodeId: string): Promise<void> {
     const { buckets } = this.#chaos;
     const forgets = this.#random.next() < 0.2;
+    this.#drained.add(nodeId);
     await buckets.drainNode(nodeId).catch(() => undefined);
     await this.#pause();
     if (!forgets) await buckets.undrainNode(nodeId).catch(() => undefined);
@@ -42,13 +45,13 @@ export class Operator {
 
   /** From now on every lane is served, by every node. */
   async putRight(): Promise<void> {
-    const { buckets, database } = this.#chaos;
+    const { buckets } = this.#chaos;
     await until(async () => {
       for (const lane of LANES) await buckets.resumeLane(lane);
-      const cordoned = await database.query<{ id: string }>(
-        'select id from ratchet.node where cordoned_at is not null',
-      );
-      for (const { id } of cordoned) await buckets.undrainNode(id);
+      for (const id of this.#drained)
+        await buckets.undrainNode(id).catch((error: unknown) => {
+          if (!(error instanceof NodeNotFoundError)) throw error;
+        });
       return true;
     });
   }

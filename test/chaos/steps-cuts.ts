@@ -4,22 +4,6 @@ import { type FlakyNetwork } from '../support/flaky-network.js';
 import { GRACE_MS } from './chaos-fixture.js';
 import { type Random } from './random.js';
 
-/** The database does what these ask for, and its answer is lost with the connection. */
-const REQUESTS = {
-  'load-steps': /ratchet-load-steps/,
-  'check-waits': /ratchet-check-waits/,
-  'end-waits': /ratchet-end-waits/,
-  'write-steps': /ratchet-write-steps/,
-  'write-waits': /ratchet-write-waits/,
-  wake: /ratchet-wake/,
-  // TypeORM's: of a transactional step, or of the children of a batch.
-  commit: /COMMIT\0/,
-  'write in a transaction': /idle_in_transaction_session_timeout[^]*\.step as s/,
-  'sending of a batch': /\.batch as b |\.batch b set sent/,
-  'check of batches': /ratchet-check-batches/,
-  exchange: /ratchet-exchange/,
-};
-const KINDS = [...(Object.keys(REQUESTS) as (keyof typeof REQUESTS)[]), 'refuse', 'swallow'] as const;
 /** A node that sends no such request for so long gets the next cut instead. */
 const PATIENCE_MS = 700;
 
@@ -29,13 +13,15 @@ export class Cuts {
   readonly done: Record<string, number> = {};
   #turn = 0;
 
-  constructor(private readonly random: Random) {}
+  /** @param requests - The database does what these ask for, and its answer is lost with the connection. */
+  constructor(private readonly random: Random, private readonly requests: Readonly<Record<string, RegExp>>) {}
 
   async next(road: FlakyNetwork): Promise<void> {
-    const kind = KINDS[this.#turn++ % KINDS.length]!;
+    const kinds = [...Object.keys(this.requests), 'refuse', 'swallow'];
+    const kind = kinds[this.#turn++ % kinds.length]!;
     const count = (name: string): void => void (this.done[name] = (this.done[name] ?? 0) + 1);
     if (kind !== 'refuse' && kind !== 'swallow') {
-      const lost = road.loseReplyTo(REQUESTS[kind]).then(() => count(`lost ${kind}`));
+      const lost = road.loseReplyTo(this.requests[kind]!).then(() => count(`lost ${kind}`));
       return Promise.race([lost, sleep(PATIENCE_MS)]);
     }
     road[kind]();

@@ -5,16 +5,16 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { Module } from '@nestjs/common';
 import { NestFactory } from '@nestjs/core';
 import { defineJob, defineSignal, JobScheduler, RatchetModule } from 'nestjs-ratchet';
-import { DataSource } from 'typeorm';
-import { createFlakyNetwork, type FlakyNetwork } from '../support/flaky-network.js';
+import { type FlakyNetwork } from '../support/flaky-network.js';
 import { type ChaosFixture, GRACE_MS, SOON } from './chaos-fixture.js';
+import { type ChaosApp, countAllLive } from './chaos-store.js';
 import { type Finding } from './history-checker.js';
 import { machineMs } from './limits-checker.js';
+import { Outages } from './outages.js';
 import { type OwnServer } from './own-server.js';
 import { Random } from './random.js';
 import { createEffects, type Job, judgeSteps, type Note, type Outside, readJobs } from './steps-checker.js';
 import { Cuts } from './steps-cuts.js';
-import { ServerRestarts } from './steps-restarts.js';
 import { mustFail, partsOf, type Program, randomProgram, withoutFailure } from './steps-programs.js';
 import { judgeRedrives } from './steps-redrives.js';
 import { type WorkerProcess } from './worker-process.js';
@@ -67,10 +67,10 @@ export class StepsMix {
   readonly #done = { kills: 0, freezes: 0, signalsRolledBack: 0 };
   readonly #random: Random;
   readonly #cuts: Cuts;
-  readonly #restarts: ServerRestarts;
+  readonly #outages: Outages;
   readonly #roads = new Set<FlakyNetwork>();
   #nodes: Node[] = [];
-  #source!: DataSource;
+  #app!: ChaosApp;
   #scheduler!: JobScheduler;
   #over = false;
 
@@ -78,16 +78,16 @@ export class StepsMix {
     this.#chaos = chaos;
     this.#options = options;
     this.#random = new Random(options.seed);
-    this.#cuts = new Cuts(new Random(options.seed + 1));
-    this.#restarts = new ServerRestarts(options.server, new Random(options.seed + 2));
+    this.#cuts = new Cuts(new Random(options.seed + 1), chaos.store.stepRequests);
+    this.#outages = new Outages(chaos.store, new Random(options.seed + 2));
   }
 
   /** For so long, and until all jobs have ended. */
   async run(ms: number): Promise<Report> {
     const { database } = this.#chaos;
     await createEffects(database);
-    this.#source = await new DataSource({ type: 'postgres', url: database.url }).initialize();
-    @Module({ imports: [RatchetModule.forRoot({ dataSource: this.#source, worker: false })] })
+    this.#app = await this.#chaos.store.connectApp();
+    @Module({ imports: [RatchetModule.forRoot({ ...this.#app.options, worker: false })] })
     class Client {}
     const client = await NestFactory.createApplicationContext(Client, { logger: false, abortOnError: false });
     this.#scheduler = client.get(JobScheduler);
@@ -96,7 +96,7 @@ export class StepsMix {
         Array.from({ length: this.#options.nodes }, (_, no) => this.#start(`node-${no}`)),
       );
       await this.#round(ms * (1 - REDRIVES_SHARE), Infinity, (no) => this.#story(no));
-      const jobs = await readJobs(database);
+      const jobs = await this.#readJobs();
       const [findings, summary] = [await this.#judge(jobs), await this.#summary(jobs)];
       // What is stuck would hold up the next round, too.
       const again =
@@ -111,7 +111,8 @@ export class StepsMix {
           ...again?.summary,
           ...this.#done,
           ...this.#cuts.done,
-          restarts: this.#restarts.count,
+          ...this.#outages.elections,
+ restarts: this.#outages.restarts,
         },
       };
     } finally {
@@ -119,13 +120,13 @@ export class StepsMix {
       await Promise.all(this.#chaos.workers.map((worker) => worker.end()));
       await Promise.all([...this.#roads].map((road) => road.close()));
       await client.close();
-      await this.#source.destroy();
+      await this.#app.close();
       rmSync(this.#folder, { recursive: true, force: true });
     }
   }
 
   async #start(nodeId: string): Promise<Node> {
-    const road = await createFlakyNetwork(this.#chaos.database.url);
+    const road = await this.#chaos.store.createRoad();
     this.#roads.add(road);
     const how = { script: './steps-worker.mjs', url: road.url };
     const worker = this.#chaos.start({ ...NODE, folder: this.#folder }, nodeId, how);
@@ -138,7 +139,7 @@ export class StepsMix {
     this.#over = false;
     const troubles = this.#options.calm
       ? []
-      : [this.#disturb(), ...this.#nodes.map((_, place) => this.#cut(place))];
+      : [this.#disturb(), this.#outages.holdElections(() => this.#over), ...this.#nodes.map((_, place) => this.#cut(place))];
     await Promise.all([this.#feed(ms, most, story).finally(() => (this.#over = true)), ...troubles]);
     await this.#drain();
   }
@@ -153,7 +154,7 @@ export class StepsMix {
 
   /** By turns a kill and a freeze, which may outlast the grace. Every other heir has a new id, so that the jobs wait for the grace. */
   async #disturb(): Promise<void> {
-    const [nodes, random] = [this.#nodes, this.#random];
+    const [nodes, random, server] = [this.#nodes, this.#random, this.#options.server];
     while (!this.#over) {
       await sleep(random.between(100, 700));
       const place = random.integer(0, nodes.length - 1);
@@ -172,7 +173,7 @@ export class StepsMix {
       this.#roads.delete(road);
       await road.close();
       nodes[place] = await this.#start(kills % 2 === 1 ? node.nodeId : `node-${place}-${kills}`);
-      if (kills % KILLS_PER_RESTART === 1) await this.#restarts.next();
+      if (server && kills % KILLS_PER_RESTART === 1) await this.#outages.restart(server);
     }
   }
 
@@ -180,7 +181,8 @@ export class StepsMix {
     const end = machineMs() + ms;
     const stories: Promise<void>[] = [];
     const errors: unknown[] = [];
-    while (stories.length < most && (machineMs() < end || stories.length < LEAST_JOBS)) {
+    const isShort = (): boolean => stories.length < LEAST_JOBS || (!this.#options.calm && this.#outages.isElectionOwed);
+    while (stories.length < most && (machineMs() < end || isShort())) {
       const room = stories.length < LEAST_JOBS || (await this.#countLive()) < BACKLOG;
       for (let left = room ? 5 : 0; left > 0 && stories.length < most; left -= 1)
         stories.push(story(stories.length).catch((error: unknown) => void errors.push(error)));
@@ -193,7 +195,7 @@ export class StepsMix {
   async #story(no: number): Promise<void> {
     const random = new Random(this.#options.seed * 1_000_003 + no);
     const program = randomProgram(random, String(no));
-    const { id } = await this.#restarts.whileUp(() => this.#scheduler.enqueue(Flow, program));
+    const { id } = await this.#outages.whileUp(() => this.#scheduler.enqueue(Flow, program));
     this.#ids.push(id);
     const cancel = async () => {
       if (await this.#scheduler.cancel(id)) this.#canceled.add(id);
@@ -211,7 +213,7 @@ export class StepsMix {
     await this.#round(ms, failed.length, async (no) => {
       const job = failed[no]!;
       const { parts } = withoutFailure(job.program);
-      await this.#restarts.whileUp(async () => {
+      await this.#outages.whileUp(async () => {
         await this.#chaos.database.query('insert into side_mended values ($1, $2)', [
           job.id,
           JSON.stringify(parts),
@@ -226,7 +228,7 @@ export class StepsMix {
       Object.keys(records).some((name) => name.startsWith('@undo ')),
     );
     return {
-      findings: judgeRedrives(redriven, earlier, await readJobs(this.#chaos.database), this.#outside()),
+      findings: judgeRedrives(redriven, earlier, await this.#readJobs(), this.#outside()),
       summary: { redriven: redriven.length, 'redriven after an undo': undone.length },
     };
   }
@@ -248,14 +250,14 @@ export class StepsMix {
       if (way === 'twice') return [first, first];
       return way === 'rollback' ? [first, () => this.#send(key, `${signal} ghost`, holdMs, true)] : [first];
     });
-    await Promise.all([...acts, ...others].map((act) => sometime().then(() => this.#restarts.whileUp(act))));
+    await Promise.all([...acts, ...others].map((act) => sometime().then(() => this.#outages.whileUp(act))));
   }
 
   /** @param holdMs - in a transaction that stays open for so long. */
   async #send(key: string, id: string, holdMs?: number, rollsBack = false): Promise<void> {
     if (holdMs === undefined) await this.#scheduler.signal(Signal, { id }, { key, id });
     else
-      await this.#source
+      await this.#app
         .transaction(async (transaction) => {
           await this.#scheduler.signal(Signal, { id }, { key, id, transaction });
           await sleep(holdMs);
@@ -270,7 +272,12 @@ export class StepsMix {
   }
 
   async #countLive(): Promise<number> {
-    return (await this.#restarts.whileUp(() => this.#chaos.database.query('select from ratchet.job'))).length;
+    return this.#outages.whileUp(() => countAllLive(this.#chaos.store));
+  }
+
+  async #readJobs(): Promise<Job[]> {
+    await this.#chaos.store.publishHistory();
+    return readJobs(this.#chaos.database);
   }
 
   async #drain(): Promise<void> {

@@ -22,7 +22,7 @@ const file = folder && openSync(join(folder, String(process.pid)), 'a');
 const side = new pg.Pool({ connectionString: sideUrl, max: 2 });
 // A restart of the server ends the idle connections.
 side.on('error', () => {});
-const source = await new DataSource({ type: 'postgres', url, poolSize: 10 }).initialize();
+const { storeOptions, writeEffect } = await (url.startsWith('mongodb:') ? connectMongo : connectPostgres)();
 const say = (event, detail = {}) =>
   process.stdout.write(`${JSON.stringify({ event, pid: process.pid, ...detail })}\n`);
 const die = () => process.kill(process.pid, 'SIGKILL');
@@ -32,6 +32,24 @@ const PLACES = ['called', 'did', 'got', 'undoing', ...ENGINE_PLACES];
 let deadly;
 process.on('SIGUSR2', () => (deadly = PLACES[process.pid % PLACES.length]));
 const reach = (place) => void (place === deadly && die());
+
+async function connectPostgres() {
+  return {
+    storeOptions: { dataSource: await new DataSource({ type: 'postgres', url, poolSize: 10 }).initialize() },
+    writeEffect: (manager, { job, step, nonce }) => manager.query('insert into side_effect values ($1, $2, $3)', [job, step, nonce]),
+  };
+}
+
+/** The effects must be in the step's transaction, so they stay in MongoDB until the test copies them for the checker. */
+async function connectMongo() {
+  const { MongoClient } = await import('mongodb');
+  const { mongoStore } = await import(new URL('stores/mongodb/index.js', library).href);
+  const client = await MongoClient.connect(url);
+  return {
+    storeOptions: { store: mongoStore({ client, url }) },
+    writeEffect: (session, effect) => client.db().collection('app.effect').insertOne(effect, { session }),
+  };
+}
 
 function note(ctx, what, step, detail) {
   const at = Number(process.hrtime.bigint()) / 1e6;
@@ -52,7 +70,7 @@ const Signal = defineSignal('chaos.signal');
 async function work(ctx, part, name, { attempt, idempotencyKey, transaction }) {
   const value = { seq: Number(ctx.claimSeq), nonce: randomUUID(), entry: part.entry };
   note(ctx, 'called', name, { key: idempotencyKey });
-  await transaction?.query('insert into side_effect values ($1, $2, $3)', [ctx.jobId, name, value.nonce]);
+  await (transaction && writeEffect(transaction, { job: ctx.jobId, step: name, nonce: value.nonce }));
   if (part.ms) await sleep(part.ms);
   if (attempt <= part.failures) throw new Error('failed on purpose');
   if (part.doom) throw new UnrecoverableError('doomed on purpose');
@@ -194,7 +212,7 @@ for (const [name, value] of Object.entries(handlers)) {
 }
 class App {}
 Module({
-  imports: [RatchetModule.forRoot({ dataSource: source, nodeId, ...settings })],
+  imports: [RatchetModule.forRoot({ ...storeOptions, nodeId, ...settings })],
   providers: [Handlers],
 })(App);
 const app = await NestFactory.createApplicationContext(App, { logger: ['error', 'warn'] });

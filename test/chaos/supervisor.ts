@@ -1,10 +1,13 @@
 import { type ChaosFixture } from './chaos-fixture.js';
-import { Network } from './network.js';
+import { type Network } from './network.js';
 import { type WorkerProcess } from './worker-process.js';
+
+/** A node's road to the store. */
+export type NodeNetwork = Pick<Network, 'url' | 'swallow' | 'heal' | 'close'>;
 
 /** One place for a node: whenever its process ends, another is started, on the same road to the database. */
 export class Supervisor {
-  readonly network: Network;
+  readonly network: NodeNetwork;
   readonly #chaos: ChaosFixture;
   readonly #options: Record<string, unknown>;
   #worker: WorkerProcess;
@@ -13,9 +16,9 @@ export class Supervisor {
   #over = false;
   readonly #ended: Promise<void>;
 
-  private constructor(
+  constructor(
     chaos: ChaosFixture,
-    network: Network,
+    network: NodeNetwork,
     readonly place: string,
     options: Record<string, unknown>,
   ) {
@@ -25,16 +28,6 @@ export class Supervisor {
     this.#name = place;
     this.#worker = this.#start();
     this.#ended = this.#keep();
-  }
-
-  /** @param url - the database, as the node is to reach it. */
-  static async of(
-    chaos: ChaosFixture,
-    url: string,
-    place: string,
-    options: Record<string, unknown>,
-  ): Promise<Supervisor> {
-    return new Supervisor(chaos, await Network.to(url), place, options);
   }
 
   get worker(): WorkerProcess {

@@ -27,6 +27,10 @@ const { DebugPoints } = await inner(
   'observability/debug-points.js',
 );
 const { WORKER_PARTS } = await inner('nest/ports.js', 'module/ports.js', 'ratchet.tokens.js');
+/** The module options that name the store. */
+const storeOptions = url.startsWith('mongodb:')
+  ? { store: (await import(new URL('stores/mongodb/index.js', library).href)).mongoStore({ url }) }
+  : { connection: url };
 const side = new pg.Pool({
   connectionString: sideUrl,
   max: 4,
@@ -268,7 +272,7 @@ process.on('unhandledRejection', (reason) => say('unhandledRejection', { reason:
 async function start(id) {
   class App {}
   Module({
-    imports: [RatchetModule.forRoot({ connection: url, nodeId: id, ...settings })],
+    imports: [RatchetModule.forRoot({ ...storeOptions, nodeId: id, ...settings })],
     providers: [Handlers, { provide: 'points', useFactory: watchPoints, inject: [ModuleRef] }],
   })(App);
   const app = await NestFactory.createApplicationContext(App, { logger: ['error', 'warn'] });

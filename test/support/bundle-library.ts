@@ -11,6 +11,7 @@ const ENTRIES = [
   'events/engine-events.js',
   'nest/ports.js',
   'metrics/index.js',
+  'stores/mongodb/index.js',
   ...['redis', 'nats', 'amqp'].map((broker) => `cluster/brokers/${broker}.js`),
 ];
 /** The first file looks for the second in its own folder. */

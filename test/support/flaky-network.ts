@@ -25,7 +25,8 @@ interface Pair {
   doomed?: string;
 }
 
-export async function createFlakyNetwork(targetUrl: string): Promise<FlakyNetwork> {
+/** @param rewrite - Changes what the server sends. */
+export async function createFlakyNetwork(targetUrl: string, rewrite = (reply: Buffer) => reply): Promise<FlakyNetwork> {
   const target = new URL(targetUrl);
   const pairs = new Set<Pair>();
   let ended = 0;
@@ -60,7 +61,7 @@ export async function createFlakyNetwork(targetUrl: string): Promise<FlakyNetwor
     server.on('data', (chunk: Buffer) => {
       if (mode === 'swallow') return;
       if (!pair.doomed) {
-        client.write(chunk);
+        client.write(rewrite(chunk));
         return;
       }
       if (!isAnswered(pair.doomed, chunk)) return;
