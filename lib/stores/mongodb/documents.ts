@@ -12,7 +12,7 @@ import type {
   NodeRegistration,
 } from '../../store/membership.js';
 import type { EnqueuedJob, Execution, JobState } from '../../store/rules/job-state.js';
-import type { StepFields } from './steps/step-documents.js';
+import type { StepFields } from './steps/step-fields.js';
 
 /** The fields of a job that can be large. Most reads leave them out. */
 export type LargeField = 'payload' | 'metadata' | 'result' | 'closed' | 'stepLog' | 'branches';

@@ -18,6 +18,7 @@ import type { MongoStoreOptions } from './options.js';
 import { ClaimWriter } from './queue/claims.js';
 import { MongoQueue } from './queue/mongo-queue.js';
 import { MongoSteps } from './steps/mongo-steps.js';
+import { MongoWaitGraph } from './steps/wait-graph.js';
 import { MongoSchedules } from './schedules/mongo-schedules.js';
 import { repairFor } from './transactions/handler-transactions.js';
 import { MongoTransactions } from './transactions/mongo-transactions.js';
@@ -59,6 +60,7 @@ export async function connect(options: MongoStoreOptions, context: StoreContext)
     schedules: new MongoSchedules(database),
 
     steps: new MongoSteps(database),
+    waitGraph: new MongoWaitGraph(database),
 
     // Limits
 
