@@ -31,6 +31,10 @@ jobs:
           persist-credentials: false
       # The checkout belongs to the runner's user, but the container runs as root.
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      # .ci/run installs MongoDB from conda-forge, because Debian has no package of it.
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
       - run: .ci/run
 
   newer-node:

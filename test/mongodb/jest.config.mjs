@@ -1,5 +1,8 @@
 /** Runs the specs that need a MongoDB server, and the behaviour specs on that server. `npm run test:mongodb` uses this file. */
 import base from '../../jest.config.mjs';
+import { chooseSuites } from '../support/jest/suites.mjs';
+
+const suites = chooseSuites(process.env.RATCHET_SUITE, process.argv.slice(2), ['main', 'slow']);
 
 /** These files take their store from `RATCHET_TEST_STORE`, and need no PostgreSQL. */
 const BEHAVIOUR_SPECS = [
@@ -12,6 +15,6 @@ export default {
   rootDir: '../..',
   roots: ['<rootDir>/test'],
   testMatch: ['mongodb/**/*', ...BEHAVIOUR_SPECS].map((path) => `<rootDir>/test/${path}.spec.ts`),
-  testPathIgnorePatterns: ['/node_modules/', '/fixtures/'],
+  testPathIgnorePatterns: ['/node_modules/', '/fixtures/', ...suites.ignorePatterns],
   globalSetup: '<rootDir>/test/mongodb/global-setup.mjs',
 };

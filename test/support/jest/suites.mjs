@@ -17,7 +17,7 @@ const SUITES = {
     'test/(postgres/)?worker/shutdown',
   ],
   /** These specs kill and freeze real processes, and stop servers. */
-  chaos: ['test/chaos/'],
+  chaos: ['test/(mongodb/)?chaos/'],
   /** These specs need much CPU time, because they compile programs, start many processes or fill large tables. */
   slow: [
     'sample/(lanes|recurring)/',
@@ -51,11 +51,16 @@ const SUITES = {
   main: [''],
 };
 
-/** @param names - suites with commas between them, or nothing to choose by Jest's command line. */
-export function chooseSuites(names, jestArguments) {
+/**
+ * @param names - suites with commas between them, or nothing to choose by Jest's command line.
+ * @param usual - the suites that run if neither `names` nor a path is given.
+ */
+export function chooseSuites(names, jestArguments, usual = ['main']) {
   const all = Object.keys(SUITES);
-  const hasPath = jestArguments.some((argument) => !argument.startsWith('-'));
-  const chosen = names ? names.split(',') : hasPath ? all : ['main'];
+  const hasPath = jestArguments.some(
+    (argument, index) => !argument.startsWith('-') && jestArguments[index - 1] !== '--config',
+  );
+  const chosen = names ? names.split(',') : hasPath ? all : usual;
   if (chosen.some((name) => !all.includes(name)))
     throw new Error(`RATCHET_SUITE must list some of ${all.join(', ')}, but it is "${names}".`);
   return {
