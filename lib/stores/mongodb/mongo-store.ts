@@ -14,6 +14,7 @@ import { upkeepOf } from './history/retention.js';
 import { MongoJobRecords } from './jobs/mongo-job-records.js';
 import { MongoMigrations } from './migrations.js';
 import { MongoDataKeys } from './mongo-data-keys.js';
+import { mongoTestSupport } from './mongo-test-support.js';
 import type { MongoStoreOptions } from './options.js';
 import { ClaimWriter } from './queue/claims.js';
 import { MongoQueue } from './queue/mongo-queue.js';
@@ -67,6 +68,7 @@ export async function connect(options: MongoStoreOptions, context: StoreContext)
     // Statistics and reasons
     statistics,
     tallies: statistics,
+    testing: mongoTestSupport(database),
 
     open: () => startUp.run(),
     close() {
