@@ -11,7 +11,7 @@ import type { StoredBatch } from '../../../store/rules/waits.js';
 import type { Database } from '../database.js';
 import type { StoredRecord } from './step-fields.js';
 
-export type { LogEntry, StoredBranch, StoredRecord } from './step-fields.js';
+export type { LogEntry, StepFields, StoredBranch, StoredRecord } from './step-fields.js';
 
 /** A document of the collection `step`. `stepId` builds its id, which says what kind of document it is. */
 export interface StepDocument {
