@@ -124,7 +124,6 @@ export const COLLECTIONS = {
     indexes: [
       where('isOpen', { isOpen: 1, _id: 1 }),
       where('parentId', { parentId: 1, isOpen: 1 }),
-      where('end.at', { 'end.at': 1 }),
       where('news.id', { 'news.id': 1 }),
     ],
   },

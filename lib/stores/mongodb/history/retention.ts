@@ -5,6 +5,7 @@
  */
 import type { Document, Filter } from 'mongodb';
 import { counted } from '../../../errors/wording.js';
+import { SIGNAL_RETENTION_MS } from '../../../jobs/steps.js';
 import { type ArchiveSource, deletableBeforeMs } from '../../../store/archive-store.js';
 import type { StoreUpkeep } from '../../../store/store-upkeep.js';
 import type { RetentionRequest, RetentionResult } from '../../../store/upkeep.js';
@@ -16,6 +17,7 @@ import { LOCK_WAIT_MS } from '../jobs/change-jobs.js';
 import { deleteJobs, finishAbandonedDeletion } from '../jobs/delete-jobs.js';
 import { newRevision } from '../jobs/job-document.js';
 import type { JobFilter } from '../jobs/job-filter.js';
+import { deleteUnusedBatches } from '../steps/batches.js';
 import {
   type EndedKey,
   endedWithin,
@@ -64,7 +66,17 @@ export class Retention {
       }),
     );
 
-    // Steps
+    await this.#part('signals', () =>
+      this.#deleteAll('signal', { at: { $lt: new Date(now.getTime() - SIGNAL_RETENTION_MS) } }),
+    );
+    await this.#part('batches', async () => {
+      const endedBefore = new Date(now.getTime() - request.historyMs);
+      let after: string | undefined;
+      await this.#repeat(async () => {
+        after = await deleteUnusedBatches(database, endedBefore, after);
+        return after !== undefined;
+      });
+    });
 
     // Limits
 

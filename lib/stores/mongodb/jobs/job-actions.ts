@@ -137,12 +137,17 @@ export async function controlStep(
     () => undefined,
     (cause: unknown) => ({ cause: toStoreError(cause) }),
   );
+  // The deferred parents follow in the same step while it has room.
+  const goesOn = next?.isScanned && !failure && ids.length + (next.deferred?.length ?? 0) <= CHUNK_JOBS;
+  const rest = goesOn ? await controlStep(database, action, given, next).catch(() => undefined) : undefined;
+  const leftOutCount = leftOut.size + (rest?.leftOut ?? 0);
   return {
-    matched: ids.length,
-    changed: changed.map(controlledOf),
-    next,
-    ...(leftOut.size > 0 && { leftOut: leftOut.size }),
     ...(failure && { failure }),
+    ...rest,
+    matched: ids.length + (rest?.matched ?? 0),
+    changed: [...changed.map(controlledOf), ...(rest?.changed ?? [])],
+    next: rest ? rest.next : next,
+    ...(leftOutCount > 0 && { leftOut: leftOutCount }),
   };
 }
 

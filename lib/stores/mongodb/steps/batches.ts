@@ -173,18 +173,59 @@ export async function openBatchIdsOf(
   return ids;
 }
 
+/**
+ * Deletes the batches of one page that ended before the given time, and returns the cursor for the next page. A batch is
+ * kept while one of its jobs exists, and while its parent can still run, because the parent then reads the batch again.
+ */
+export async function deleteUnusedBatches(
+  database: Database,
+  endedBefore: Date,
+  after = '',
+): Promise<string | undefined> {
+  const parentCanRun = { $match: { status: { $in: [...LIVE.$in, 'failed'] } } };
+  const batches = await readBatches<BatchDocument & { users: unknown[]; parents: unknown[] }>(database, [
+    // The id of a batch begins with the time of its creation, so the young batches are not read.
+    { $match: { _id: { $gt: after, $lt: idPrefixAt(endedBefore) }, 'end.at': { $lt: endedBefore } } },
+    { $sort: { _id: 1 } },
+    { $limit: SWEEP_PAGE },
+    lookUpJobs(database, '_id', 'users', [{ $limit: 1 }, { $count: 'count' }]),
+    lookUpJobs(database, 'parentId', 'parents', [parentCanRun, { $count: 'count' }], '_id'),
+  ]);
+  const unused = batches.filter(({ users, parents }) => users.length + parents.length === 0);
+  if (unused.length > 0)
+    await batchesOf(database).deleteMany(
+      { $or: unused.map(({ _id, revision }) => ({ _id, revision })) },
+      { maxTimeMS: 10 * LOCK_WAIT_MS },
+    );
+  return batches[SWEEP_PAGE - 1]?._id;
+}
+
+function idPrefixAt(time: Date): string {
+  const hex = Math.max(0, time.getTime()).toString(16).padStart(12, '0');
+  return `${hex.slice(0, 8)}-${hex.slice(8)}`;
+}
+
 interface CountedBatch extends BatchDocument {
   readonly live?: readonly unknown[];
   readonly counts: readonly { readonly _id: string; readonly count: number }[];
 }
 
-function readBatches(database: Database, pipeline: Document[]): Promise<CountedBatch[]> {
+function readBatches<Row extends Document = CountedBatch>(
+  database: Database,
+  pipeline: Document[],
+): Promise<Row[]> {
   const options = { readConcern: { level: 'snapshot' }, batchSize: SWEEP_PAGE + 1 } as const;
-  return batchesOf(database).aggregate<CountedBatch>(pipeline, options).toArray();
+  return batchesOf(database).aggregate<Row>(pipeline, options).toArray();
 }
 
-function lookUpJobs(database: Database, localField: string, as: string, pipeline: Document[]): Document {
-  return { $lookup: { from: database.nameOf('job'), localField, foreignField: 'batch.id', as, pipeline } };
+function lookUpJobs(
+  database: Database,
+  localField: string,
+  as: string,
+  pipeline: Document[],
+  foreignField = 'batch.id',
+): Document {
+  return { $lookup: { from: database.nameOf('job'), localField, foreignField, as, pipeline } };
 }
 
 function countByStatus(status: Document): Document[] {
