@@ -1,5 +1,6 @@
 /**
  * An app without a worker, of any release, that makes one call of `JobScheduler`, says `ready` with the answer, and ends.
+ * After an enqueue, the event also has the job's id.
  *
  * argv: as of worker.mjs; the options are `method` and its `parameters`.
  */
@@ -19,5 +20,6 @@ class App {}
 Module({ imports: [RatchetModule.forRoot({ ...storeOptions, worker: false })] })(App);
 const app = await NestFactory.createApplicationContext(App, { logger: ['error', 'warn'] });
 const answer = await app.get(JobScheduler)[method](...parameters);
-process.stdout.write(`${JSON.stringify({ event: 'ready', pid: process.pid, answer: String(answer) })}\n`);
+const event = { event: 'ready', pid: process.pid, answer: String(answer), job: answer?.id };
+process.stdout.write(`${JSON.stringify(event)}\n`);
 await app.close();

@@ -29,6 +29,8 @@ export interface MongoServers {
   primary(among?: readonly Member[]): Promise<Member>;
   /** Makes the primary hand over to a secondary, and returns the new primary. */
   stepDown(): Promise<Member>;
+  /** Starts the killed members again, and waits until every member is a primary or a secondary. */
+  heal(): Promise<void>;
   /** Kills all members, and deletes their data. */
   stop(): Promise<void>;
 }

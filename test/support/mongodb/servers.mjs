@@ -90,6 +90,11 @@ class MongoServers {
     return this.primary();
   }
 
+  async heal() {
+    await Promise.all(this.members.filter(({ pid }) => !pid).map((member) => member.start()));
+    await Promise.all(this.members.map((member) => member.joined()));
+  }
+
   async stop() {
     await Promise.all(this.members.map((member) => member.kill()));
     if (!this.#reaper.stdin.writableEnded) this.#reaper.stdin.end();
@@ -164,7 +169,7 @@ class Member {
   }
 
   freeze() {
-    this.#isFrozen = this.#process.kill('SIGSTOP');
+    this.#isFrozen = this.#process?.kill('SIGSTOP') ?? false;
   }
 
   thaw() {
