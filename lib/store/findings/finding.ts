@@ -11,12 +11,14 @@ import { roundedDuration } from './words.js';
 export const FINDING_CODES = [
   'database_unreachable',
   'database_read_only',
+  'replication_stalled',
   'spool_active',
   'spool_refused',
   'spool_waiting',
   'schema_missing',
   'schema_behind',
   'schema_ahead',
+  'index_missing',
   'no_node',
   'node_silent',
   'node_stalled',
@@ -87,6 +89,15 @@ export type FindingDraft = Omit<Finding, 'mend'> & { readonly fix: string };
 
 /** Smaller clock differences are not reported, because the network delay of a heartbeat could explain them. */
 const MAX_SKEW_MS = 5_000;
+
+/**
+ * Returns by how much this process's clock is at least ahead of the server's clock. The server read its clock at some point
+ * between the request and the reply. The nearest time in that range counts, so that a slow network is not reported as skew.
+ */
+export function skewMsOf(requestedAt: Date, serverTime: Date, repliedAt: Date): number {
+  const serverMs = serverTime.getTime();
+  return Math.min(Math.max(serverMs, requestedAt.getTime()), repliedAt.getTime()) - serverMs;
+}
 
 export function* clockSkew(subject: string, skewMs: number): Iterable<FindingDraft> {
   if (Math.abs(skewMs) <= MAX_SKEW_MS) return;

@@ -37,7 +37,7 @@ export function byClaimOrder(now: Date, boostMs: number): (one: QueuedJob, other
  * True if the job was running in two or more crashes, and so may have caused them. A claim takes at most one such job,
  * and only if the node asks for one.
  */
-export function isSuspect({ crashes }: JobState): boolean {
+export function isSuspect({ crashes }: Pick<JobState, 'crashes'>): boolean {
   return crashes >= 2;
 }
 

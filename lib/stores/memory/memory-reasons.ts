@@ -2,10 +2,6 @@
  * Reads the state of jobs, nodes and limits from the memory store, for `explain` and `diagnose`. This store has no
  * database schema and no server, so the checks for those never report anything.
  */
-import { reservedFor } from '../../jobs/features.js';
-import { extrasOf } from '../../jobs/job-extras.js';
-import { DEBOUNCE_SUFFIX } from '../../jobs/job-rules.js';
-import { HASHED_KEYS_MARK } from '../../jobs/steps.js';
 import type { JobView } from '../../store/job-control.js';
 import type { LimitStore } from '../../store/limit-store.js';
 import type { NodeVitals } from '../../store/node-vitals.js';
@@ -21,9 +17,9 @@ import {
   ReasonStore,
   type StepFacts,
   type WaitingJobs,
-  type Work,
 } from '../../store/reason-store.js';
 import { compareDue, isSuspect, parsed } from '../../store/rules/claims.js';
+import { LOST_FOR_MS, ownFactsOf, RECENTLY_MS, workOf } from '../../store/rules/facts.js';
 import { isAtWait } from '../../store/rules/job-state.js';
 import { NOTES } from '../../store/step-store.js';
 import { findCycleOf, findCycles, type WaitGraph } from '../../store/wait-graph.js';
@@ -34,10 +30,6 @@ import { matchingJobs } from './job-queries.js';
 import type { MemoryJob } from './memory-job.js';
 import { type MemoryData, type MemorySession, viewOf } from './memory-session.js';
 import { countBacklog } from './memory-statistics.js';
-
-const RECENTLY_MS = 3_600_000;
-/** A lost bucket is reported as a problem if it has still not been rescued after this long. */
-const LOST_FOR_MS = 60_000;
 
 export class MemoryReasons extends ReasonStore implements Examination {
   override readonly examination: Examination = this;
@@ -60,18 +52,13 @@ export class MemoryReasons extends ReasonStore implements Examination {
       const job = jobs.get(id);
       if (!job) return undefined;
       const view = viewOf(this.#data, job, now);
-      const { status, bucketId, outageSince: outageAt } = job.state;
+      const { status, bucketId } = job.state;
       const owner = cluster.buckets.get(bucketId ?? '')?.ref.node;
       return defined({
-        now,
-        job: { ...view, ...workOf(job) },
-        debounceKey: job.state.limits?.turns.find(({ limit }) => limit.endsWith(DEBOUNCE_SUFFIX))?.key,
+        ...ownFactsOf(view, job.state, now),
         isUndone: job.steps?.stored.has(NOTES.undone),
         steps: this.#stepFacts(job, view),
         lastExecution: view.status === 'pending' ? job.executions.at(-1) : undefined,
-        outageAt,
-        firstDueAt: job.isLive ? job.state.firstDueAt : undefined,
-        expiresInMs: extrasOf(view.metadata)?.expiresInMs,
         orphaned: status === 'running' && !(owner && cluster.node(owner)),
         ahead: status === 'pending' && job.scheduledAt <= now ? this.#countAhead(job, now) : undefined,
         cluster: this.#clusterFacts([job.job.name], now),
@@ -162,7 +149,7 @@ export class MemoryReasons extends ReasonStore implements Examination {
           ({ state }) => state.status === 'pending' && !isAtWait(state, now),
         );
         const groupOf = (job: MemoryJob, count: number): WaitingJobs => ({
-          ...workOf(job),
+          ...workOf(job.job, job.state),
           count,
           exampleId: job.id,
           dueAt: job.scheduledAt,
@@ -264,11 +251,4 @@ export class MemoryReasons extends ReasonStore implements Examination {
       }),
     });
   }
-}
-
-function workOf({ job: { name, version, priority }, state: { lane, versionMark, limits } }: MemoryJob): Work {
-  const hashedVersion = versionMark === HASHED_KEYS_MARK ? version + versionMark : undefined;
-  const reserved = reservedFor(limits?.turns);
-  const features = reserved.length > 0 ? reserved : undefined;
-  return defined({ name, version, lane, priority, hasSteps: versionMark > 0, hashedVersion, features });
 }

@@ -65,7 +65,7 @@ export class AbandonedTransactions {
   async abortOfClaims(claims: readonly ClaimRef[]): Promise<void> {
     if (!this.#Timestamp || claims.length === 0) return;
     const marks = claims.flatMap((claim) => [this.#markOf('short', claim), this.#markOf('handler', claim)]);
-    await this.#find({ [MARK_FIELD]: { $in: marks } })
+    await this.find({ [MARK_FIELD]: { $in: marks } })
       .then((found) => this.#kill(found))
       .catch(() => undefined);
   }
@@ -84,7 +84,7 @@ export class AbandonedTransactions {
   }
 
   #findSuspects(): Promise<Document[]> {
-    return this.#find({
+    return this.find({
       active: false,
       [MARK_FIELD]: { $gte: this.#markOf('short'), $lt: this.#markOf('handler') },
       'transaction.timeInactiveMicros': { $gt: IDLE_MS * 1_000 },
@@ -92,7 +92,7 @@ export class AbandonedTransactions {
   }
 
   /** Lists only the sessions of the same database user, which needs no privilege. */
-  #find(filter: Document): Promise<Document[]> {
+  find(filter: Document): Promise<Document[]> {
     const stages = [{ $currentOp: { idleSessions: true } }, { $match: filter }];
     const options = { readPreference: 'primary', readConcern: { level: 'local' }, maxTimeMS: 2_000 } as const;
     return this.client.db('admin').aggregate(stages, options).toArray();

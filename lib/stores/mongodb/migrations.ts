@@ -64,6 +64,13 @@ export class MongoMigrations implements Migrations {
     return (await this.#latest())?._id ?? 0;
   }
 
+  /** Like `version`, but throws if a newer release has changed the format in a way that this release cannot use. */
+  async compatibleVersion(): Promise<number> {
+    const { _id: found = 0, compatibleFrom = 0 } = (await this.#latest()) ?? {};
+    if (compatibleFrom <= MIGRATIONS.length) return found;
+    throw new SchemaNewerError(this.database.context.schema, found, MIGRATIONS.length);
+  }
+
   migrate(): Promise<void> {
     return this.prepare('auto');
   }
@@ -73,8 +80,7 @@ export class MongoMigrations implements Migrations {
     await this.#connected('use', () => this.#checkServer());
     if (mode === 'off') return;
     const { schema } = this.database.context;
-    const { _id: found = 0, compatibleFrom = 0 } = (await this.#latest()) ?? {};
-    if (compatibleFrom > MIGRATIONS.length) throw new SchemaNewerError(schema, found, MIGRATIONS.length);
+    const found = await this.compatibleVersion();
     if (mode === 'check' && found < MIGRATIONS.length)
       throw new SchemaOlderError(schema, found, MIGRATIONS.length);
     for (const migration of MIGRATIONS.slice(found))

@@ -18,6 +18,7 @@ import { mongoTestSupport } from './mongo-test-support.js';
 import type { MongoStoreOptions } from './options.js';
 import { ClaimWriter } from './queue/claims.js';
 import { MongoQueue } from './queue/mongo-queue.js';
+import { MongoReasons } from './reasons/mongo-reasons.js';
 import { MongoSteps } from './steps/mongo-steps.js';
 import { MongoWaitGraph } from './steps/wait-graph.js';
 import { MongoSchedules } from './schedules/mongo-schedules.js';
@@ -36,6 +37,7 @@ export async function connect(options: MongoStoreOptions, context: StoreContext)
   const claims = new ClaimWriter(database);
   const heartbeats = new Heartbeats(database);
   const statistics = new MongoStatistics(database);
+  const waitGraph = new MongoWaitGraph(database);
   const connection: Partial<StoreConnection<MongoTransaction>> = {
     name: 'MongoDB',
     migrations,
@@ -61,13 +63,14 @@ export async function connect(options: MongoStoreOptions, context: StoreContext)
     schedules: new MongoSchedules(database),
 
     steps: new MongoSteps(database),
-    waitGraph: new MongoWaitGraph(database),
+    waitGraph,
 
     // Limits
 
     // Statistics and reasons
     statistics,
     tallies: statistics,
+    reasons: new MongoReasons(database, migrations, waitGraph),
     testing: mongoTestSupport(database),
 
     open: () => startUp.run(),

@@ -73,6 +73,14 @@ export async function findReservations(database: Database, names: readonly strin
   return states.length > 0 ? 'none' : 'unused';
 }
 
+/** Returns the names of the features that are not active, although a process has asked for them after `since`. */
+export async function readWantedFeatures(database: Database, since: Date): Promise<string[]> {
+  const { activeFeatures = [] } = (await cluster(database).findOne({ _id: ID })) ?? {};
+  return (
+    await features(database).distinct('_id', { _id: { $nin: activeFeatures }, wantedAt: { $gt: since } })
+  ).sort();
+}
+
 async function readFeatures(
   database: Database,
   active: readonly string[] = [],

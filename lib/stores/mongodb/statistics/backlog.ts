@@ -31,6 +31,8 @@ interface Range {
   readonly waits?: boolean | undefined;
 }
 
+type Stream = Pick<Range, 'queue' | 'lane' | 'priority'>;
+
 /** The running jobs have no `queue`. */
 interface Counted extends Range {
   readonly count: number;
@@ -145,26 +147,28 @@ async function countLargeBacklog(database: Database, now: Date): Promise<Counted
   });
 }
 
-/** Lists the ranges that may have jobs. The server jumps from lane to lane in the index. */
-async function listRanges(database: Database): Promise<Range[]> {
-  const ofQueue = async (queue: QueueKind): Promise<Range[]> => {
-    const lanes = await database.jobs.distinct('lane', { queue });
-    const ofLane = async (lane: string): Promise<Range[]> =>
-      (await database.jobs.distinct('priority', { queue, lane })).flatMap((priority) => [
-        { queue, lane, priority, isDue: true },
-        { queue, lane, priority, isDue: false },
-        { queue, lane, priority, isDue: false, waits: true },
-      ]);
-    const ranges: Range[] = [];
-    for (const lane of lanes) ranges.push(...(await ofLane(lane)));
-    return ranges;
+/** Lists the lanes and priorities that have jobs in these queues. The server jumps from lane to lane in the index. */
+export async function listStreams(database: Database, queues: readonly QueueKind[]): Promise<Stream[]> {
+  const ofQueue = async (queue: QueueKind): Promise<Stream[]> => {
+    const streams: Stream[] = [];
+    for (const lane of await database.jobs.distinct('lane', { queue }))
+      for (const priority of await database.jobs.distinct('priority', { queue, lane }))
+        streams.push({ queue, lane, priority });
+    return streams;
   };
-  const ranges = (await Promise.all(QUEUES.map(ofQueue))).flat();
-  return ranges.filter(({ queue, waits }) => queue !== 'paused' || !waits);
+  return (await Promise.all(queues.map(ofQueue))).flat();
+}
+
+async function listRanges(database: Database): Promise<Range[]> {
+  return (await listStreams(database, QUEUES)).flatMap((stream) => [
+    { ...stream, isDue: true },
+    { ...stream, isDue: false },
+    ...(stream.queue === 'paused' ? [] : [{ ...stream, isDue: false, waits: true }]),
+  ]);
 }
 
 /** Counts each range up to `max`. An empty range has no result. */
-async function countRanges(
+function countRanges(
   database: Database,
   ranges: readonly Range[],
   max: number,
@@ -177,18 +181,21 @@ async function countRanges(
     { $group: { _id: null, count: { $sum: 1 }, oldest: { $first: '$scheduledAt' } } },
     { $replaceWith: { $mergeObjects: ['$$ROOT', { $literal: { queue, lane, priority, isDue, waits } }] } },
   ]);
-  const counts: Counted[] = [];
-  for (let start = 0; start < pipelines.length; start += RANGES_PER_COMMAND)
-    counts.push(...(await runAll<Counted>(database, pipelines.slice(start, start + RANGES_PER_COMMAND))));
-  return counts;
+  return runAll<Counted>(database, pipelines);
 }
 
-function runAll<Row extends Document>(
+/** Runs pipelines on the collection `job` with few commands. The pipelines of one command share a snapshot. */
+export async function runAll<Row extends Document>(
   database: Database,
-  [first = [], ...others]: Document[][],
+  pipelines: Document[][],
 ): Promise<Row[]> {
-  const unions = others.map((pipeline) => ({ $unionWith: { coll: database.nameOf('job'), pipeline } }));
-  return database.jobs.aggregate<Row>([...first, ...unions], SNAPSHOT).toArray();
+  const replies: Row[][] = [];
+  for (let start = 0; start < pipelines.length; start += RANGES_PER_COMMAND) {
+    const [first = [], ...others] = pipelines.slice(start, start + RANGES_PER_COMMAND);
+    const unions = others.map((pipeline) => ({ $unionWith: { coll: database.nameOf('job'), pipeline } }));
+    replies.push(await database.jobs.aggregate<Row>([...first, ...unions], SNAPSHOT).toArray());
+  }
+  return replies.flat();
 }
 
 function sumOf(counts: readonly { readonly count: number }[]): number {

@@ -16,7 +16,7 @@ import {
   type WaitingJobs,
 } from '../../../store/reason-store.js';
 import { findCycleOf, findCycles } from '../../../store/wait-graph.js';
-import type { FindingDraft } from '../../../store/findings/finding.js';
+import { type FindingDraft, skewMsOf } from '../../../store/findings/finding.js';
 import {
   endSessionAdvice,
   partitionsMissing,
@@ -106,15 +106,12 @@ export class PostgresReasonStore extends ReasonStore implements Examination {
   }
 
   async server(): Promise<FindingDraft[]> {
-    const requestedAtMs = this.clock.now().getTime();
+    const requestedAt = this.clock.now();
     const { now, ...facts } = await this.#read<Omit<ServerFacts, 'skewMs'> & { now: Date }>(
       selectServerFacts,
       [this.session.schema],
     );
-    // The server read its clock at some point between the request and the reply. Compare with the nearest time in that
-    // range, so that a slow network is not reported as clock skew.
-    const nearestMs = Math.min(Math.max(now.getTime(), requestedAtMs), this.clock.now().getTime());
-    return [...serverFindings({ ...facts, skewMs: nearestMs - now.getTime() })];
+    return [...serverFindings({ ...facts, skewMs: skewMsOf(requestedAt, now, this.clock.now()) })];
   }
 
   nodes(): Promise<NodesFacts> {

@@ -1,0 +1,36 @@
+/** Builds the facts about one job for `explain` and `diagnose`. The memory store and the MongoDB store call these functions. */
+import { reservedFor } from '../../jobs/features.js';
+import { extrasOf } from '../../jobs/job-extras.js';
+import { DEBOUNCE_SUFFIX } from '../../jobs/job-rules.js';
+import { HASHED_KEYS_MARK } from '../../jobs/steps.js';
+import { defined } from '../../support/collections/defined.js';
+import type { JobView } from '../job-control.js';
+import type { JobFacts, Work } from '../reason-store.js';
+import { isLive, type JobState } from './job-state.js';
+
+/** Crashes and failures are reported for this long. */
+export const RECENTLY_MS = 3_600_000;
+/** A lost bucket is reported as a problem if it has still not been rescued after this long. */
+export const LOST_FOR_MS = 60_000;
+
+export function workOf(
+  { name, version, priority }: Pick<Work, 'name' | 'version' | 'priority'>,
+  { lane, versionMark, limits }: Pick<JobState, 'lane' | 'versionMark' | 'limits'>,
+): Work {
+  const hashedVersion = versionMark === HASHED_KEYS_MARK ? version + versionMark : undefined;
+  const reserved = reservedFor(limits?.turns);
+  const features = reserved.length > 0 ? reserved : undefined;
+  return defined({ name, version, lane, priority, hasSteps: versionMark > 0, hashedVersion, features });
+}
+
+/** Returns the facts that follow from the job alone. */
+export function ownFactsOf(view: JobView, state: JobState, now: Date): Omit<JobFacts, 'cluster'> {
+  return defined({
+    now,
+    job: { ...view, ...workOf(view, state) },
+    debounceKey: state.limits?.turns.find(({ limit }) => limit.endsWith(DEBOUNCE_SUFFIX))?.key,
+    outageAt: state.outageSince,
+    firstDueAt: isLive(state) ? state.firstDueAt : undefined,
+    expiresInMs: extrasOf(view.metadata)?.expiresInMs,
+  });
+}

@@ -1,0 +1,103 @@
+/**
+ * Reads what `diagnose` needs to know about jobs, for `MongoReasons`. It takes a sample from the front of each lane and
+ * priority, so its cost does not grow with the number of jobs.
+ */
+import { type JobsFacts, MAX_COUNTED, type WaitingJobs } from '../../../store/reason-store.js';
+import { RECENTLY_MS, workOf } from '../../../store/rules/facts.js';
+import { isAtWait } from '../../../store/rules/job-state.js';
+import { defined } from '../../../support/collections/defined.js';
+import type { Database } from '../database.js';
+import type { JobHead } from '../documents.js';
+import { IN_DUE_ORDER } from '../queue/heads.js';
+import { schedulesOf } from '../schedules/schedule-documents.js';
+import { listStreams, runAll } from '../statistics/backlog.js';
+import { batchesOf } from '../steps/step-documents.js';
+import { MAX_LISTED, readCluster } from './cluster-facts.js';
+
+/** The lanes and priorities that have jobs share this number evenly. */
+const MAX_SAMPLED_JOBS = 5_000;
+const MAX_LANES = 500;
+/** The number of job names for which the last node with a handler is looked up. */
+const MAX_NAMES = 200;
+const SAMPLED = {
+  name: 1,
+  version: 1,
+  versionMark: 1,
+  lane: 1,
+  priority: 1,
+  scheduledAt: 1,
+  waits: 1,
+  limits: 1,
+};
+
+export async function readJobsFacts(database: Database): Promise<JobsFacts> {
+  const { now } = database;
+  const all = await listStreams(database, ['plain', 'suspect', 'limited']);
+  const lanes = [...new Set(all.map(({ lane }) => lane))].sort();
+  const cutAfterLane = lanes.length > MAX_LANES ? lanes[MAX_LANES - 1] : undefined;
+  const streams = all.filter(({ lane }) => cutAfterLane === undefined || lane <= cutAfterLane);
+  const sample = await runAll<JobHead>(
+    database,
+    streams.map((stream) => [
+      { $match: stream },
+      { $sort: IN_DUE_ORDER },
+      { $limit: Math.ceil(MAX_SAMPLED_JOBS / streams.length) },
+      { $project: SAMPLED },
+    ]),
+  );
+  const waiting = groupsOf(sample.filter((job) => !isAtWait(job, now)));
+  const names = [...new Set(waiting.map(({ name }) => name))].slice(0, MAX_NAMES);
+  const someAreDue = waiting.some(({ dueAt }) => dueAt <= now);
+  const broken = await schedulesOf(database)
+    .find(
+      { fault: { $exists: true }, removedAt: { $exists: false } },
+      { projection: { fault: 1 }, limit: MAX_LISTED, hint: 'fault' },
+    )
+    .toArray();
+  return defined({
+    now,
+    waiting,
+    cutAfterLane,
+    cluster: await readCluster(database, names, someAreDue),
+    failed: await countRecentFailures(database, now),
+    brokenSchedules: broken.map(({ _id: id, fault = '' }) => ({ id, fault })),
+  });
+}
+
+/** Groups the jobs that the same nodes can run, with the oldest group first. */
+function groupsOf(jobs: readonly JobHead[]): WaitingJobs[] {
+  const groups = new Map<string, WaitingJobs>();
+  for (const job of jobs.toSorted((one, other) => one.scheduledAt.getTime() - other.scheduledAt.getTime())) {
+    const kind = { ...workOf(job, job), limited: job.limits !== undefined };
+    const key = JSON.stringify(kind);
+    const group = groups.get(key) ?? { ...kind, count: 0, exampleId: job._id, dueAt: job.scheduledAt };
+    groups.set(key, { ...group, count: group.count + 1 });
+  }
+  return [...groups.values()];
+}
+
+function countRecentFailures(database: Database, now: Date): Promise<JobsFacts['failed']> {
+  const pipeline = [
+    { $match: { status: 'failed', endedAt: { $gt: new Date(now.getTime() - RECENTLY_MS) } } },
+    { $sort: { endedAt: -1 } },
+    { $limit: MAX_COUNTED },
+    { $group: { _id: '$name', count: { $sum: 1 } } },
+    { $sort: { count: -1, _id: 1 } },
+    { $project: { _id: 0, name: '$_id', count: 1 } },
+  ];
+  return database.jobs.aggregate<JobsFacts['failed'][number]>(pipeline, { hint: 'endedAt' }).toArray();
+}
+
+/** Every deadlock includes a parent that keeps its position in an ordered queue while it waits for its children. */
+export async function readBlockingParents(database: Database): Promise<string[]> {
+  const batches = await batchesOf(database)
+    .find(
+      { isOpen: true, parentId: { $exists: true } },
+      { projection: { parentId: 1 }, sort: { _id: 1 }, limit: MAX_SAMPLED_JOBS, hint: 'isOpen' },
+    )
+    .toArray();
+  return database.jobs.distinct('_id', {
+    _id: { $in: batches.flatMap(({ parentId }) => parentId ?? []) },
+    'limits.order': { $exists: true, $ne: 'none' },
+  });
+}

@@ -1,0 +1,143 @@
+/**
+ * Implements `ReasonStore` for MongoDB, which gathers the facts for `explain` and `diagnose`. Jobs are read only by id, or
+ * from the start of an index up to a limit. No read waits for a transaction, and the reads do not share a snapshot.
+ */
+import type { FindingDraft } from '../../../store/findings/finding.js';
+import type { JobView } from '../../../store/job-control.js';
+import {
+  type Examination,
+  type JobFacts,
+  type JobsFacts,
+  MAX_COUNTED,
+  type NodesFacts,
+  ReasonStore,
+  type StepFacts,
+} from '../../../store/reason-store.js';
+import { parsed } from '../../../store/rules/claims.js';
+import { ownFactsOf } from '../../../store/rules/facts.js';
+import { isLive } from '../../../store/rules/job-state.js';
+import { NOTES } from '../../../store/step-store.js';
+import { findCycleOf, findCycles, type WaitGraph } from '../../../store/wait-graph.js';
+import { defined } from '../../../support/collections/defined.js';
+import { filterOfNode } from '../cluster/node-documents.js';
+import type { Database } from '../database.js';
+import type { JobDocument } from '../documents.js';
+import type { JobFilter } from '../jobs/job-filter.js';
+import { viewsOf } from '../jobs/job-views.js';
+import type { MongoMigrations } from '../migrations.js';
+import { LIVE, progressOfBatches } from '../steps/batches.js';
+import { applyLog, readDocuments } from '../steps/step-log.js';
+import { NO_CLUSTER, readCluster, readNodesFacts } from './cluster-facts.js';
+import { checkSchema, checkServer } from './database-findings.js';
+import { readBlockingParents, readJobsFacts } from './jobs-facts.js';
+
+export class MongoReasons extends ReasonStore implements Examination {
+  override readonly examination: Examination = this;
+
+  constructor(
+    private readonly database: Database,
+    private readonly migrations: MongoMigrations,
+    private readonly waitGraph: WaitGraph,
+  ) {
+    super();
+  }
+
+  override async job(id: string): Promise<JobFacts | undefined> {
+    const facts = await this.database.request('app', () => readJobFacts(this.database, id));
+    return facts && { ...facts, cycle: await findCycleOf(this.waitGraph, facts.job) };
+  }
+
+  schema(): Promise<FindingDraft[]> {
+    return this.database.request('app', () => checkSchema(this.database, this.migrations));
+  }
+
+  server(): Promise<FindingDraft[]> {
+    return this.database.request('app', () => checkServer(this.database));
+  }
+
+  nodes(): Promise<NodesFacts> {
+    return this.database.request('app', () => readNodesFacts(this.database));
+  }
+
+  async jobs(): Promise<JobsFacts> {
+    const { database } = this;
+    const facts = await database.request('app', () => readJobsFacts(database));
+    const parentIds = await database.request('app', () => readBlockingParents(database));
+    return { ...facts, cycles: await findCycles(this.waitGraph, parentIds) };
+  }
+}
+
+async function readJobFacts(database: Database, _id: string): Promise<JobFacts | undefined> {
+  const projection = { payload: 0, result: 0, progress: 0, closed: { $slice: -1 } };
+  const job = await database.jobs.findOne({ _id }, { projection });
+  if (!job) return undefined;
+  const { now } = database;
+  const [view] = (await viewsOf(database, [job], now)) as [JobView];
+  const isDue = job.status === 'pending' && job.scheduledAt <= now;
+  return defined({
+    ...ownFactsOf(view, job, now),
+    ...(job.versionMark > 0 && (await readStepFacts(database, job, view))),
+    lastExecution: view.status === 'pending' ? job.closed?.[0] : undefined,
+    orphaned: job.status === 'running' && (await isOrphaned(database, job)),
+    ahead: isDue ? await countAhead(database, job, now) : undefined,
+    cluster: isLive(job) ? await readCluster(database, [job.name], isDue) : NO_CLUSTER,
+  });
+}
+
+async function isOrphaned({ buckets, nodes }: Database, { bucketId = '' }: JobDocument): Promise<boolean> {
+  const bucket = await buckets.findOne({ _id: bucketId });
+  if (!bucket || bucket.status === 'lost' || bucket.drainer) return true;
+  return !(await nodes.findOne(filterOfNode(bucket.node), { projection: { _id: 1 } }));
+}
+
+async function countAhead(database: Database, job: JobDocument, now: Date): Promise<number> {
+  const { _id, lane, priority, scheduledAt } = job;
+  const ranges: JobFilter[] = [
+    { priority: { $gt: priority }, scheduledAt: { $lte: now } },
+    { priority, scheduledAt: { $lt: scheduledAt } },
+    { priority, scheduledAt, _id: { $lt: _id } },
+  ];
+  const options = { hint: 'queue', limit: MAX_COUNTED };
+  let count = 0;
+  for (const range of ranges)
+    count += await database.jobs.countDocuments({ queue: 'plain', lane, ...range }, options);
+  return Math.min(count, MAX_COUNTED);
+}
+
+async function readStepFacts(
+  database: Database,
+  job: JobDocument,
+  { waitingFor, undoing }: JobView,
+): Promise<Pick<JobFacts, 'isUndone' | 'steps'>> {
+  const waits = waitingFor?.reason === 'step' ? waitingFor.waits : [];
+  const waitNames = [...new Set(waits.map(({ step }) => step))];
+  const names = [...waitNames, NOTES.undo, NOTES.undone];
+  const documents = await readDocuments(database, [job], () => names);
+  const stored = await applyLog(database, job, documents, { isWanted: (name) => names.includes(name) });
+  const isUndone = stored.get(NOTES.undone) !== undefined;
+  if (waits.length === 0 && !undoing) return { isUndone };
+  const records = waitNames
+    .flatMap((name) => stored.get(name) ?? [])
+    .map(({ name, beganAt, error, failures }) => {
+      const sinceMs =
+        job.branches?.flatMap(({ step, sinceMs }) => (step === name ? (sinceMs ?? []) : [])) ?? [];
+      const countsFromAt =
+        sinceMs.length > 0 ? new Date(job.createdAt.getTime() - Math.max(...sinceMs)) : undefined;
+      return defined({ name, beganAt, error, failures, countsFromAt });
+    });
+  const note = stored.get(NOTES.undo);
+  const { error } = (parsed(note?.value) ?? {}) as { error?: string };
+  const batchId = waits.find((wait) => wait.batchId)?.batchId;
+  const batch = batchId === undefined ? undefined : await readBatch(database, batchId);
+  return {
+    isUndone,
+    steps: defined({ records, undo: note && defined({ beganAt: note.beganAt, error }), batch }),
+  };
+}
+
+async function readBatch(database: Database, id: string): Promise<StepFacts['batch']> {
+  const [batch] = await progressOfBatches(database, [id]);
+  const options = { projection: { _id: 1 }, hint: 'batch.id' };
+  const example = await database.jobs.findOne({ 'batch.id': id, status: LIVE }, options);
+  return batch && defined({ ...batch, exampleId: example?._id });
+}
