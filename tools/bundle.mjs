@@ -6,7 +6,7 @@
  * chunk names its source file. The source maps contain the sources, because the package does not include `lib/`.
  */
 import { chmod, cp, mkdir, readFile, writeFile } from 'node:fs/promises';
-import { dirname, join, relative } from 'node:path';
+import { basename, dirname, join, relative } from 'node:path';
 import { build } from 'esbuild';
 import { restoreNames } from './restore-names.mjs';
 import { typingsOf } from './typings.mjs';
@@ -15,8 +15,11 @@ const ROOT = join(import.meta.dirname, '..');
 const [LIB, BUILD, DIST] = ['lib', 'build', 'dist'].map((folder) => join(ROOT, folder));
 /** lib/nest/boot-checks.ts looks for package.json two folders above its own file, so the chunks must be one folder deep. */
 const CHUNKS = 'chunks';
-/** lib/stores/postgres/cluster/heartbeat.ts looks for this script next to its own file, which is a chunk. */
-const HEARTBEAT_THREAD = 'lib/stores/postgres/cluster/beat-worker.mjs';
+/** Each store looks for the script of its heartbeat thread next to its own file, which is a chunk. */
+const HEARTBEAT_THREADS = [
+  'lib/stores/postgres/cluster/beat-worker.mjs',
+  'lib/stores/mongodb/cluster/mongo-beat-worker.mjs',
+];
 /** The files that `import()` loads, after the main entry or together with it. */
 const LOADED_ON_DEMAND = ['lib/cli/run.ts', 'lib/stores/postgres/postgres-store.ts'];
 /** The entries that programs also use without the main entry. These entries must not load the main entry. */
@@ -93,7 +96,8 @@ await bundle({
   outbase: LIB,
   outdir: DIST,
 });
-await bundle({ entryPoints: [HEARTBEAT_THREAD], outfile: join(DIST, CHUNKS, 'beat-worker.mjs') });
+for (const script of HEARTBEAT_THREADS)
+  await bundle({ entryPoints: [script], outfile: join(DIST, CHUNKS, basename(script)) });
 await copyTypings();
 // npm makes the bin executable when it links the package, but each new build of a linked checkout replaces that file.
 await chmod(join(ROOT, bin), 0o755);

@@ -7,6 +7,7 @@ import { DynamicHeartbeatCalculator } from '../worker/heartbeat/dynamic-heartbea
 import type { EncryptionSettings } from '../encryption/encryption-options.js';
 import { counted, escapeControls, showValue } from '../errors/wording.js';
 import type { AnnotatedSchedule } from '../jobs/recurrence.js';
+import type { ConnectionCounts } from '../store/store.js';
 import { loggerOf } from '../support/logging/line-logger.js';
 import { laneNameWarnings, servedOnlyLine } from '../settings/lanes.js';
 import { PACKAGE_VERSION } from './boot-checks.js';
@@ -15,12 +16,8 @@ import type { Services } from './services.js';
 interface BootFacts extends Services<['options', 'handlers', 'nodeId', 'transactions']> {
   /** The class name of the coordinator. */
   readonly coordinator: string;
-  /**
-   * The number of connections that Ratchet always holds, the number that it may add under load, and the server's
-   * `max_connections`. The value is `undefined` if the store does not report these numbers.
-   */
-  readonly connections:
-    { readonly engine: number; readonly underLoad: number; readonly max: number } | undefined;
+  /** Undefined if the store does not count its connections. */
+  readonly connections: ConnectionCounts | undefined;
 }
 
 /** Logs a summary of this process at boot. Operators compare these summaries when two nodes behave differently. */
@@ -59,7 +56,7 @@ export class BootReport implements OnApplicationBootstrap {
     const opens = connections
       ? ` It opens ${counted(connections.engine, 'dedicated connection')}` +
         (connections.underLoad > 0 ? `, and up to ${connections.underLoad} more under load` : '') +
-        ` (max_connections is ${connections.max}).`
+        ` (${connections.maxSetting ?? "the server's limit"} is ${connections.max}).`
       : '';
     const { limit } = transactions;
     const transactionLimit = limit

@@ -188,6 +188,8 @@ export interface ConnectionCounts {
   readonly underLoad: number;
   /** The maximum number of connections that the server allows. */
   readonly max: number;
+  /** The name of the server's setting for `max`, if it has one. */
+  readonly maxSetting?: string | undefined;
 }
 
 /**

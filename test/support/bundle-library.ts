@@ -2,7 +2,7 @@
  * Joins the compiled library into a few chunks, as the build does. Tests start hundreds of worker processes, and each would otherwise
  * spend half of its start on loading the library's files one by one.
  */
-import { dirname, join } from 'node:path';
+import { basename, dirname, join } from 'node:path';
 import { type BuildOptions, buildSync } from 'esbuild';
 
 /** The files that worker scripts import. They keep their paths, and share the chunks, so that every class exists only once. */
@@ -14,9 +14,11 @@ const ENTRIES = [
   'stores/mongodb/index.js',
   ...['redis', 'nats', 'amqp'].map((broker) => `cluster/brokers/${broker}.js`),
 ];
-/** The first file looks for the second in its own folder. */
-const HEARTBEAT = 'stores/postgres/cluster/heartbeat.js';
-const HEARTBEAT_THREAD = 'stores/postgres/cluster/beat-worker.mjs';
+/** The first file of each pair looks for the second in its own folder. */
+const HEARTBEAT_THREADS = [
+  ['stores/postgres/cluster/heartbeat.js', 'stores/postgres/cluster/beat-worker.mjs'],
+  ['stores/mongodb/cluster/heartbeats.js', 'stores/mongodb/cluster/mongo-beat-worker.mjs'],
+] as const;
 
 export function bundleLibrary(from: string, to: string): void {
   const shared = {
@@ -38,11 +40,9 @@ export function bundleLibrary(from: string, to: string): void {
     outdir: to,
     metafile: true,
   }).metafile;
-  const [chunk] = Object.entries(outputs).find(([, { inputs }]) => HEARTBEAT in inputs) ?? [];
-  if (!chunk) throw new Error(`The library has no file ${HEARTBEAT}. Correct the path in bundle-library.ts.`);
-  buildSync({
-    ...shared,
-    entryPoints: [HEARTBEAT_THREAD],
-    outfile: join(from, dirname(chunk), 'beat-worker.mjs'),
-  });
+  for (const [file, script] of HEARTBEAT_THREADS) {
+    const [chunk] = Object.entries(outputs).find(([, { inputs }]) => file in inputs) ?? [];
+    if (!chunk) throw new Error(`The library has no file ${file}. Correct the path in bundle-library.ts.`);
+    buildSync({ ...shared, entryPoints: [script], outfile: join(from, dirname(chunk), basename(script)) });
+  }
 }

@@ -31,6 +31,7 @@ const BSON_SETTINGS = {
   useBigInt64: false,
   raw: false,
 };
+export const DB_OPTIONS = { ...MAJORITY, ...BSON_SETTINGS } as DbOptions;
 
 /** After this long, a request counts as lost. The driver itself would wait for ever on a silent connection. */
 const TIMEOUTS_MS: Record<RequestUse, number> = {
@@ -73,7 +74,7 @@ export class Database {
       throw new SchemaNameError(context.schema, 'contains "$" or is "system", which MongoDB does not allow');
     this.client = link.client;
     this.abandoned = new AbandonedTransactions(link.client);
-    this.db = link.client.db(link.databaseName, { ...MAJORITY, ...BSON_SETTINGS } as DbOptions);
+    this.db = link.client.db(link.databaseName, DB_OPTIONS);
     this.jobs = this.collection('job');
     this.nodes = this.collection('node');
     this.buckets = this.collection('bucket');

@@ -1,12 +1,14 @@
 /** Creates all parts of the MongoDB store for one app. `mongoStore` calls this file. */
 import { StartUp } from '../../store/start-up.js';
 import type { StoreConnection, StoreContext } from '../../store/store.js';
-import { realTime, within } from '../../support/timing/clock.js';
+import { realTime, Waiters, within } from '../../support/timing/clock.js';
 import { linkClient } from './client.js';
 import { Heartbeats } from './cluster/heartbeats.js';
 import { MongoBuckets } from './cluster/mongo-buckets.js';
+import { MongoCoordinator } from './cluster/mongo-coordinator.js';
 import { MongoLocks } from './cluster/mongo-locks.js';
 import { MongoNodes } from './cluster/mongo-nodes.js';
+import { countConnections, locationOf, watchPool } from './connection-facts.js';
 import { Database, type MongoTransaction } from './database.js';
 import { MongoActionLog } from './history/mongo-action-log.js';
 import { MongoArchive } from './history/mongo-archive.js';
@@ -34,6 +36,9 @@ export async function connect(options: MongoStoreOptions, context: StoreContext)
   const database = new Database(link, context);
   const migrations = new MongoMigrations(database);
   const startUp = new StartUp({ migrate: () => migrations.prepare(context.migrations) }, context.startup);
+  const opened = new Waiters();
+  const whenOpen = opened.wait(false);
+  const poolLoad = watchPool(link.client);
   const claims = new ClaimWriter(database);
   const heartbeats = new Heartbeats(database);
   const statistics = new MongoStatistics(database);
@@ -59,6 +64,11 @@ export async function connect(options: MongoStoreOptions, context: StoreContext)
     nodes: new MongoNodes(database, heartbeats),
     buckets: new MongoBuckets(database),
     locks: new MongoLocks(database),
+    coordinator: () => new MongoCoordinator(database, whenOpen),
+    heartbeatThread: () => Promise.resolve(heartbeats.thread()),
+    location: () => locationOf(database),
+    countConnections: (coordinator) => countConnections(database, coordinator instanceof MongoCoordinator),
+    load: () => ({ pooled: false, pool: poolLoad() }),
 
     schedules: new MongoSchedules(database),
 
@@ -73,7 +83,10 @@ export async function connect(options: MongoStoreOptions, context: StoreContext)
     reasons: new MongoReasons(database, migrations, waitGraph),
     testing: mongoTestSupport(database),
 
-    open: () => startUp.run(),
+    async open() {
+      await startUp.run();
+      opened.notify();
+    },
     close() {
       startUp.stop();
       database.close();

@@ -50,10 +50,10 @@ export function isMongoUrl(url: string): boolean {
 }
 
 /** Adds a parameter to a MongoDB URL, unless the URL already has that parameter. */
-export function withUrlDefault(url: string, name: string, value: number): string {
+export function withUrlDefault(url: string, name: string, value: number | string): string {
   const [address = '', query] = url.trim().split(/\?(.*)/s);
   if ([...new URLSearchParams(query).keys()].some((key) => key.toLowerCase() === name.toLowerCase()))
     return url;
   const path = /^[^/]*\/\/[^/]*$/.test(address) ? '/' : '';
-  return `${address}${path}?${query ? `${query}&` : ''}${name}=${value}`;
+  return `${address}${path}?${query ? `${query}&` : ''}${name}=${encodeURIComponent(value)}`;
 }

@@ -128,7 +128,12 @@ function partsOf(jobStore: PostgresJobStore, context: StoreContext): StoreConnec
       if (max === undefined) return undefined;
       const listening = coordinator instanceof PostgresCoordinator ? 1 : 0;
       const engine = worker ? WORKER_CONNECTIONS + listening : 0;
-      return { engine, underLoad: worker === true ? context.pool.exchange : 0, max };
+      return {
+        engine,
+        underLoad: worker === true ? context.pool.exchange : 0,
+        max,
+        maxSetting: 'max_connections',
+      };
     },
     load: () => ({ pooled: session.engine.pooled, pool: session.client.load?.() }),
     watchRequests(watcher) {

@@ -2,11 +2,18 @@
  * Builds the plan of a heartbeat, and interprets its reply. `MongoNodes` and the heartbeat's worker thread both send that
  * plan with `send-beat.js`. A heartbeat only reads the few documents of nodes and buckets, and the heads of indexes.
  */
+import { dirname, join } from 'node:path';
+import { fileURLToPath } from 'node:url';
+import type { HeartbeatThread, NoHeartbeatThread } from '../../../store/heartbeat-thread.js';
 import type { BeatAnswer, BeatRequest } from '../../../store/membership.js';
 import { isStale } from '../../../store/rules/nodes.js';
+import { StoreError } from '../../../store/store-fault.js';
+import { redactSecrets } from '../../../support/logging/redact-secrets.js';
 import { realTime } from '../../../support/timing/clock.js';
-import type { Database } from '../database.js';
+import { withUrlDefault } from '../options.js';
+import { DB_OPTIONS, type Database } from '../database.js';
 import type { JobDocument, NodeDocument } from '../documents.js';
+import { isDriverError, toStoreError } from '../faults.js';
 import { LOCK_WAIT_MS } from '../jobs/change-jobs.js';
 import { heartbeatStages, type ScheduleNews, scheduleInMsOf } from '../schedules/next-due.js';
 import { type BucketOwnership, needsRescue } from './bucket-documents.js';
@@ -75,6 +82,29 @@ export class Heartbeats {
     );
   }
 
+  /** Describes the worker thread. The thread needs a URL, because it cannot use a client of the main thread. */
+  thread(): HeartbeatThread | NoHeartbeatThread {
+    const { link, db, context } = this.database;
+    if (link.url === undefined)
+      return {
+        reason:
+          'the thread needs a connection of its own, so pass the option url to mongoStore, beside client',
+      };
+    const url = withUrlDefault(link.url, 'appName', `ratchet:${context.nodeId}/heartbeat`);
+    return {
+      driver: 'mongodb',
+      data: { plan: this.plan, databaseName: db.databaseName, dbOptions: DB_OPTIONS },
+      script: scriptPath,
+      settings: () => Promise.resolve({ url }),
+      decode: (reply) => this.decode(reply as BeatReply),
+      fault: (error) =>
+        isDriverError(error)
+          ? (toStoreError(error) as StoreError)
+          : new StoreError('unknown', redactSecrets(error.message), undefined),
+      standIn: (request) => this.send(request),
+    };
+  }
+
   decode({ node: own, graceMs, alive, election, rows: documents }: BeatReply): BeatAnswer {
     if (this.#election !== undefined && election !== this.#election)
       this.#electedAtMs = realTime.monotonicMs();
@@ -106,4 +136,11 @@ export class Heartbeats {
   isAfterElection(graceMs: number): boolean {
     return realTime.monotonicMs() - this.#electedAtMs < graceMs / 2;
   }
+}
+
+/** Bundlers would treat `new URL(…, import.meta.url)` as an import. A CommonJS bundle has no `import.meta.url` at all. */
+function scriptPath(): string {
+  if (import.meta.url) return join(dirname(fileURLToPath(import.meta.url)), 'mongo-beat-worker.mjs');
+  const error = new Error('the file mongo-beat-worker.mjs is missing from the bundle');
+  throw Object.assign(error, { code: 'MODULE_NOT_FOUND' });
 }

@@ -1,0 +1,152 @@
+import { afterEach, describe, expect, it } from '@jest/globals';
+import { MongoClient, type MongoClientOptions } from 'mongodb';
+import { describeCoordinatorContract } from 'nestjs-ratchet/testing';
+import { LISTEN_TIMING } from '../../lib/cluster/coordinators/connection-health.js';
+import { standaloneContext } from '../../lib/store/standalone-context.js';
+import { MongoCoordinator } from '../../lib/stores/mongodb/cluster/mongo-coordinator.js';
+import { COLLECTIONS } from '../../lib/stores/mongodb/collections.js';
+import { Database } from '../../lib/stores/mongodb/database.js';
+import { ContractParty } from '../../lib/testing/contract/coordinator/subject.js';
+import { createFlakyNetwork } from '../support/flaky-network.js';
+import { changeUrl, databaseName, serverUrl } from '../support/mongodb/database.js';
+import { startReplicaSet } from '../support/mongodb/servers.mjs';
+import { until } from '../support/until.js';
+
+const TIMING = { ...LISTEN_TIMING, lastRetryMs: 200 };
+const toEnd: (() => Promise<unknown>)[] = [];
+let databases = 0;
+
+afterEach(async () => {
+  for (const end of toEnd.splice(0).reverse()) await end();
+});
+
+function coordinatorOn(client: MongoClient, timing = TIMING): MongoCoordinator {
+  const link = { client, isApps: true, databaseName: undefined, url: undefined };
+  return new MongoCoordinator(new Database(link, standaloneContext()), Promise.resolve(), timing);
+}
+
+/** Returns the URL of a new database that has only an empty collection of wakeups. */
+async function createDatabase(server = serverUrl()): Promise<string> {
+  const url = changeUrl(server, { database: databaseName(`wakeups${(databases += 1)}`) });
+  const client = await MongoClient.connect(url);
+  await client.db().createCollection('ratchet.wakeup', COLLECTIONS.wakeup.options);
+  await client.close();
+  return url;
+}
+
+/** Only this proxy leads to the server, because the driver does not look for other members. */
+async function proxyTo(url: string) {
+  const client = await MongoClient.connect(url);
+  const { primary } = await client.db().command({ hello: 1 });
+  await client.close();
+  return createFlakyNetwork(changeUrl(url, { hosts: primary as string, directConnection: 'true' }));
+}
+
+function open(url: string, options: MongoClientOptions = {}, timing = TIMING) {
+  const client = new MongoClient(url, { minHeartbeatFrequencyMS: 50, ...options });
+  const party = new ContractParty('node', coordinatorOn(client, timing));
+  // The driver would wait long to say goodbye to a server that is away.
+  toEnd.push(() => party.coordinator.close().then(() => void client.close().catch(() => undefined)));
+  return Object.assign(party, { client });
+}
+
+const reaches = (party: ContractParty, state: string) =>
+  until(() => party.coordinator.health().state === state);
+
+async function delivers(from: ContractParty, to: ContractParty, lane: string): Promise<void> {
+  await until(() => {
+    from.wake(lane);
+    return to.hasReceived(lane);
+  });
+}
+
+describeCoordinatorContract(
+  'MongoCoordinator',
+  async () => {
+    const network = await proxyTo(await createDatabase());
+    const client = await MongoClient.connect(network.url, { minHeartbeatFrequencyMS: 50 });
+    return {
+      create: () => coordinatorOn(client),
+      cutTransport: () => network.refuse(),
+      restoreTransport: () => network.restore(),
+      close: () => client.close().then(() => network.close()),
+    };
+  },
+  { canBeCut: true },
+);
+
+describe('the coordinator of the MongoDB store', () => {
+  it('listens on an empty collection at once, and a later node gets no earlier message', async () => {
+    const url = await createDatabase();
+    const [first, second] = [open(url), open(url)];
+    await delivers(first, second, 'early');
+    await delivers(first, second, 'flushed');
+    const late = open(url);
+    await delivers(first, late, 'late');
+    expect([late.hasReceived('early'), first.catchUps, second.catchUps]).toEqual([false, 1, 1]);
+  });
+
+  it('catches up and listens again after newer messages have overrun its cursor', async () => {
+    const url = await createDatabase();
+    const [sender, listener] = [open(url), open(url)];
+    await reaches(listener, 'connected');
+    const flood = Array.from({ length: 40 }, () => ({ padding: 'x'.repeat(60_000) }));
+    await sender.client.db().collection('ratchet.wakeup').insertMany(flood);
+    await until(() => listener.catchUps > 1);
+    await delivers(sender, listener, 'after');
+    expect(listener.coordinator.health().state).toBe('connected');
+  });
+
+  it('reports a connection that has gone silent, and catches up when it is back', async () => {
+    const network = await proxyTo(await createDatabase());
+    toEnd.push(() => network.close());
+    const listener = open(network.url, {}, { ...TIMING, probeEveryMs: 100, replyMs: 1_000 });
+    await reaches(listener, 'connected');
+    network.swallow();
+    await reaches(listener, 'down');
+    const { catchUps } = listener;
+    network.restore();
+    await reaches(listener, 'connected');
+    expect(listener.catchUps).toBeGreaterThan(catchUps);
+  });
+
+  it.each(['socketTimeoutMS', 'timeoutMS'])(
+    'keeps its cursor while idle for longer than %s of the client',
+    async (limit) => {
+      const listener = open(await createDatabase(), { [limit]: 1_500, monitorCommands: true });
+      let waits = 0;
+      await reaches(listener, 'connected');
+      listener.client.on(
+        'commandSucceeded',
+        ({ commandName }) => (waits += Number(commandName === 'getMore')),
+      );
+      await until(() => waits >= 3);
+      expect(listener.catchUps).toBe(1);
+    },
+  );
+
+  it('leaves the only connection of a pool free, says so, and still sends', async () => {
+    const url = await createDatabase();
+    const small = open(url, { maxPoolSize: 1 });
+    await delivers(small, open(url), 'sent');
+    expect(small.coordinator.health()).toMatchObject({
+      state: 'down',
+      detail: expect.stringContaining('maxPoolSize'),
+    });
+  });
+
+  it('delivers wakeups after a step-down, and after a restart of all members', async () => {
+    const servers = await startReplicaSet({ members: 3, electionTimeoutMs: 1_000 });
+    toEnd.push(() => servers.stop());
+    const url = await createDatabase(servers.url);
+    const [sender, listener] = [open(url), open(url)];
+    await delivers(sender, listener, 'before');
+    await servers.stepDown();
+    await delivers(sender, listener, 'stepped down');
+    const { catchUps } = listener;
+    for (const member of servers.members) await member.kill();
+    await Promise.all(servers.members.map((member) => member.start()));
+    await delivers(sender, listener, 'killed');
+    expect(listener.catchUps).toBeGreaterThan(catchUps);
+  }, 120_000);
+});
