@@ -60,6 +60,9 @@ export const COLLECTIONS = {
       where('batch.id', { 'batch.id': 1, status: 1 }),
 
       // Limits
+      where('keyQueue', { keyQueue: 1, keyQueueMs: 1, _id: 1 }),
+      where('changedQueue', { changedQueue: 1, changeId: 1, _id: 1 }),
+      where('seats.permit', { 'seats.permit': 1, 'seats.no': 1 }, true),
     ],
   },
   execution: {
@@ -129,6 +132,19 @@ export const COLLECTIONS = {
   },
 
   // Limits
+  limit: {},
+  limit_key: {
+    indexes: [
+      { name: 'keepUntilMs', key: { keepUntilMs: 1 } },
+      where('changed', { limit: 1, 'changed.concurrency': 1 }),
+      where('heldUntilMs', { limit: 1, heldUntilMs: 1 }),
+      where('breaker.isOpen', { limit: 1, 'breaker.isOpen': 1 }),
+    ],
+  },
+  key_queue: {
+    indexes: [{ name: 'group', key: { group: 1, atMs: 1, tie: 1 } }, where('isStale', { isStale: 1 })],
+  },
+  contender: {},
 
   // History and statistics
   log: { indexes: [{ name: 'jobId', key: { jobId: 1, claimSeq: 1, number: 1, bytes: 1 } }] },

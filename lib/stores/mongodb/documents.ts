@@ -12,13 +12,14 @@ import type {
   NodeRegistration,
 } from '../../store/membership.js';
 import type { EnqueuedJob, Execution, JobState } from '../../store/rules/job-state.js';
+import type { LimitFields } from './limits/job-fields.js';
 import type { StepFields } from './steps/step-fields.js';
 
 /** The fields of a job that can be large. Most reads leave them out. */
 export type LargeField = 'payload' | 'metadata' | 'result' | 'closed' | 'stepLog' | 'branches';
 
 /** A job, from its enqueue until retention deletes it. It contains its `JobState`, so the shared rules accept it as it is. */
-export interface JobDocument extends JobState, JobInput, DerivedFields, StepFields {
+export interface JobDocument extends JobState, JobInput, DerivedFields, StepFields, LimitFields {
   readonly _id: string;
   /** Every write of the job sets a new value from `newRevision`, so that another writer can tell that the job has changed. */
   readonly revision: string;

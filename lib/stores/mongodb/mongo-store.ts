@@ -14,6 +14,7 @@ import { MongoActionLog } from './history/mongo-action-log.js';
 import { MongoArchive } from './history/mongo-archive.js';
 import { upkeepOf } from './history/retention.js';
 import { MongoJobRecords } from './jobs/mongo-job-records.js';
+import { MongoLimits } from './limits/mongo-limits.js';
 import { MongoMigrations } from './migrations.js';
 import { MongoDataKeys } from './mongo-data-keys.js';
 import { mongoTestSupport } from './mongo-test-support.js';
@@ -75,7 +76,7 @@ export async function connect(options: MongoStoreOptions, context: StoreContext)
     steps: new MongoSteps(database),
     waitGraph,
 
-    // Limits
+    limits: new MongoLimits(database, claims),
 
     // Statistics and reasons
     statistics,

@@ -2,7 +2,7 @@
  * Implements `TestSupport` for MongoDB, so that the tester of `manualRatchet` can clean up after a test. The cleanup
  * ignores the offset of `travel`, so it recognizes data from after a move of the clock by its future time.
  */
-import type { ClientSession } from 'mongodb';
+import type { ClientSession, Filter } from 'mongodb';
 import { ageMs } from '../../store/rules/nodes.js';
 import type { TestSupport, TestTraces } from '../../store/test-support.js';
 import { filterOfNode } from './cluster/node-documents.js';
@@ -11,6 +11,10 @@ import type { Database } from './database.js';
 import type { NodeDocument } from './documents.js';
 import { keysOf } from './insert/stored-keys.js';
 import { deleteDetails } from './jobs/delete-jobs.js';
+import { newRevision } from './jobs/job-document.js';
+import { limitKeyId } from './limits/job-fields.js';
+import { markStale } from './limits/key-queues.js';
+import { hintsOf, type LimitKeyDocument, limitKeysOf } from './limits/limit-documents.js';
 import {
   historyOf,
   occurrencesOf,
@@ -20,7 +24,16 @@ import {
 } from './schedules/schedule-documents.js';
 import { batchesOf, identityOf, signalsOf } from './steps/step-documents.js';
 
-const ERASED: readonly CollectionName[] = ['job', 'execution', 'log', 'step', 'key', 'signal', 'batch'];
+const ERASED: readonly CollectionName[] = [
+  'job',
+  'execution',
+  'log',
+  'step',
+  'key',
+  'signal',
+  'batch',
+  'key_queue',
+];
 
 export function mongoTestSupport(database: Database): TestSupport {
   const run = <Result>(work: (now: Date) => Promise<Result>): Promise<Result> =>
@@ -29,6 +42,16 @@ export function mongoTestSupport(database: Database): TestSupport {
     // MongoDB needs no partitions for future days.
     prepare: () => Promise.resolve(),
     erase: (traces) => database.request('app', () => erase(database, traces)),
+    keepPermits: ({ id, claimSeq, turns = [] }, bucketId, forMs) =>
+      database.request('app', async () => {
+        const keptUntil = new Date(database.now.getTime() + forMs);
+        const claim = { no: `${id} ${claimSeq} kept`, claimSeq: Number(claimSeq), bucketId, keptUntil };
+        const seats = turns.map((turn) => ({ permit: limitKeyId(turn), rateKey: turn.rateKey, ...claim }));
+        await database.jobs.updateOne(
+          { _id: id, 'seats.claimSeq': { $ne: claim.claimSeq } },
+          { $push: { seats: { $each: seats } }, $set: { revision: newRevision() } },
+        );
+      }),
     rewindSignals: (signals) =>
       run(async (now) => {
         const future = { identity: { $in: signals.map(identityOf) }, at: { $gt: now } };
@@ -105,12 +128,16 @@ async function rewindSchedule(
 async function erase(database: Database, traces: Partial<TestTraces> | 'all'): Promise<void> {
   if (traces === 'all') {
     await Promise.all(ERASED.map((name) => database.collection(name).deleteMany({})));
+    await resetLimitKeys(database, {});
     return;
   }
-  const { jobIds = [], signals = [], batchIds = [] } = traces;
+  const { jobIds = [], signals = [], batchIds = [], limitKeys = [] } = traces;
   for (let ids = jobIds; ids.length > 0;) {
     const given = { $in: ids };
+    // A deleted job may have blocked its key queue, which then has no hint.
+    const queues = await database.jobs.distinct('keyQueue', { _id: given, keyQueue: { $exists: true } });
     await database.jobs.deleteMany({ _id: given });
+    await markStale(database, new Map(queues.map((id = '') => [id, undefined])));
     await Promise.all([
       deleteDetails(database, ids),
       keysOf(database).deleteMany({ jobId: given }),
@@ -121,4 +148,15 @@ async function erase(database: Database, traces: Partial<TestTraces> | 'all'): P
   if (signals.length > 0)
     await signalsOf(database).deleteMany({ identity: { $in: signals.map(identityOf) } });
   if (batchIds.length > 0) await batchesOf(database).deleteMany({ _id: { $in: batchIds } });
+  if (limitKeys.length > 0) await resetLimitKeys(database, { _id: { $in: limitKeys.map(limitKeyId) } });
+  // A hint may describe a deleted job, or a time after a move of the clock.
+  await hintsOf(database).updateMany(
+    {},
+    { $set: { isStale: true, revision: newRevision() }, $unset: { served: true } },
+  );
+}
+
+async function resetLimitKeys(database: Database, filter: Filter<LimitKeyDocument>): Promise<void> {
+  const $unset = { starts: true, heldUntilMs: true, breaker: true } as const;
+  await limitKeysOf(database).updateMany(filter, { $unset, $set: { revision: newRevision() } });
 }

@@ -78,8 +78,6 @@ export class Retention {
       });
     });
 
-    // Limits
-
     const { history, deadLetter, forSize, keys } = this.#deleted;
     return {
       historyDeleted: history,
@@ -107,9 +105,6 @@ export class Retention {
       const ids = jobs.map(({ _id }) => _id);
       this.#deleted[source] += await deleteJobs(database, ids, range);
       this.#deleted.forSize += jobs.filter(({ endedAt }) => endedAt.getTime() >= byAgeMs).length;
-
-      // Limits
-
       return true;
     });
   }

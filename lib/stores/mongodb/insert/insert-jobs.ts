@@ -12,6 +12,7 @@ import type { Database } from '../database.js';
 import { CODE, codeOf } from '../faults.js';
 import { fenceOf } from '../jobs/job-document.js';
 import { LOCK_WAIT_MS } from '../jobs/change-jobs.js';
+import { isOrdered } from '../limits/job-fields.js';
 import { reserveBatchPositions } from '../steps/batches.js';
 import { readDisabled } from './disabled.js';
 import { requireFittingJobs } from './job-size.js';
@@ -27,6 +28,8 @@ export async function insertJobs(
   const [first] = jobs;
   if (!first) return [];
   requireFittingJobs(jobs);
+  // Ordered jobs are sorted by time. A fresh reading is later than the time of every enqueue that another process has finished.
+  if (jobs.some(isOrdered)) await database.readClock();
   const { parent } = first;
   // The snapshot of the caller's transaction may be old, so the parents are read outside it.
   if (session)

@@ -14,7 +14,14 @@ import { allOf, type JobFilter } from './job-filter.js';
 
 /** After this long, the process that has begun a deletion has finished it or has died. */
 const ABANDONED_MS = 600_000;
-const COUNTED_BY_BATCH: JobFilter = { batch: { $exists: true }, status: { $ne: 'succeeded' } };
+/** A batch or a key queue must learn that such a job is deleted. */
+const NEEDS_TRANSACTION: JobFilter = {
+  $or: [
+    { batch: { $exists: true }, status: { $ne: 'succeeded' } },
+    { keyQueue: { $exists: true } },
+    { changedQueue: { $exists: true } },
+  ],
+};
 
 interface DeletionDocument {
   readonly _id: string;
@@ -24,20 +31,21 @@ interface DeletionDocument {
 
 /**
  * Deletes those of the jobs that match `filter`, and returns their number. Give it at most a few thousand ids. A failed job
- * of an open batch is kept, because the batch has yet to count that job.
+ * of an open batch is kept, because the batch has yet to count that job. So is a job whose handler still holds a permit.
  */
 export function deleteJobs(database: Database, ids: readonly string[], filter?: JobFilter): Promise<number> {
   return deletingDetails(database, ids, async () => {
     const options = { hint: '_id_', maxTimeMS: 10 * LOCK_WAIT_MS + ids.length };
-    const given = allOf({ _id: { $in: ids } }, filter);
+    const keepsNoSeat = { $nor: [{ 'seats.keptUntil': { $gt: database.now } }] };
+    const given = allOf({ _id: { $in: ids } }, keepsNoSeat, filter);
     const { deletedCount } = await database.jobs.deleteMany(
-      allOf(given, { $nor: [COUNTED_BY_BATCH] }),
+      allOf(given, { $nor: [NEEDS_TRANSACTION] }),
       options,
     );
     if (deletedCount === ids.length) return deletedCount;
     return database.transaction(async (session) => {
       const jobs = await database.jobs
-        .find(allOf(given, COUNTED_BY_BATCH), { projection: HEAD, hint: '_id_', session })
+        .find(allOf(given, NEEDS_TRANSACTION), { projection: HEAD, hint: '_id_', session })
         .toArray();
       const usesOf = await readBatchUses(database, session, jobs);
       const unneeded = jobs.filter((job) => job.status !== 'failed' || !usesOf(job).isInOpenBatch);

@@ -116,6 +116,7 @@ function deleteUnneeded(
         failureJobs.filter(({ parentId }) => parentId === _id);
       const batchUsesOf = await readBatchUses(database, session, jobs);
       const isNeeded = (job: JobHead): boolean =>
+        job.seats?.some(({ keptUntil }) => Number(keptUntil) > database.now.getTime()) === true ||
         isStillNeeded(job.status as TerminalJobStatus, {
           ...batchUsesOf(job),
           hasLiveFailureJob: failureJobsOf(job).some(isLive),
@@ -137,8 +138,6 @@ async function deleteWithin(
   jobs: readonly JobHead[],
 ): Promise<void> {
   await deleteCounting(database, session, jobs);
-
-  // Limits
 
   // Watchers and the spool learn from a note that a job was discarded. Neither asks about a job that ended long ago.
   const nowMs = database.now.getTime();

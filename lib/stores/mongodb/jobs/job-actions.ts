@@ -20,6 +20,7 @@ import { realTime } from '../../../support/timing/clock.js';
 import type { Database } from '../database.js';
 import type { JobHead } from '../documents.js';
 import { toStoreError } from '../faults.js';
+import { keptSeats } from '../limits/job-fields.js';
 import { changeWorkflows, leftOutAmong } from '../steps/workflows.js';
 import { type ChangedJob, type ChangeResult, type JobRule, readHeads } from './change-jobs.js';
 import { HEAD } from './job-document.js';
@@ -39,7 +40,8 @@ export function ruleOf(action: ControlAction): JobRule {
     const change = afterAction(job, action, now, job.firstStepAt);
     const { node: nodeId, bucketId, claimSeq } = job;
     if (!change || action.kind !== 'cancel' || nodeId === undefined || bucketId === undefined) return change;
-    return { ...change, fields: { notice: { nodeId, bucketId, claimSeq: String(claimSeq) } } };
+    const notice = { nodeId, bucketId, claimSeq: String(claimSeq) };
+    return { ...change, fields: { notice, ...keptSeats(job, job.seats?.at(-1)?.graceMs, now) } };
   };
 }
 
@@ -72,8 +74,6 @@ export async function actOn(
     });
     changed.push(...result.changed);
     refused.push(...result.refused);
-
-    // Limits
 
     const locked = [...result.locked, ...outdated];
     if (realTime.monotonicMs() > giveUpAtMs) return { changed, refused, locked };

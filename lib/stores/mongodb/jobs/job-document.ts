@@ -18,6 +18,7 @@ import {
 } from '../../../store/rules/job-state.js';
 import { MAX_WAITS } from '../../../store/waiting-for.js';
 import type { DerivedFields, JobDocument, JobHead, LargeField, QueueKind } from '../documents.js';
+import { limitFields } from '../limits/job-fields.js';
 import { endedWaits, noteOf } from '../steps/job-changes.js';
 
 /** The projection that reads a `JobHead`. */
@@ -90,6 +91,7 @@ export function newJobDocument(job: NewJob, now: Date, createdAt = now): JobDocu
     createdAt,
     ...state,
     ...derivedFields({ businessKey, scheduleId }, state),
+    ...(job.limits && limitFields({ ...state, name, version, priority, createdAt }, state, newRevision())),
     ...plainAttributesOf(job),
     backoff: job.backoff,
     timeoutMs: job.timeoutMs,
@@ -144,8 +146,7 @@ export function updateOf(
   if (isLive(state) && (isStored || (job.endedAt && job.closedCount)))
     after['closedSince'] = job.closedSince ?? execution?.endedAt ?? job.endedAt;
   after['errorGroup'] = state.status === 'failed' ? errorGroupOf(job.name, state.error) : undefined;
-
-  // Limits
+  if (job.limits ?? state.limits) Object.assign(after, limitFields(job, state, newRevision()));
 
   const changed = Object.entries(after).filter(([field, value]) => value !== before[field]);
   const entries = Object.entries({

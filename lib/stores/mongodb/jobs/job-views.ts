@@ -11,6 +11,7 @@ import { waitingAtStep } from '../../../store/waiting-for.js';
 import type { LiveJob, WatchedAnswer, WatchMarks } from '../../../store/watched-jobs.js';
 import type { Database } from '../database.js';
 import type { ExecutionDocument, JobDocument } from '../documents.js';
+import { readWaitingFor } from '../limits/read-limits.js';
 import { openBatchIdsOf } from '../steps/batches.js';
 import { enqueuedJobOf } from './job-document.js';
 import { lowerCase } from './job-filter.js';
@@ -23,17 +24,20 @@ export function viewOf(job: JobDocument, now: Date): JobView {
   return jobViewOf(enqueuedJobOf(job), job, now);
 }
 
-export function viewsOf(database: Database, jobs: readonly JobDocument[], now: Date): Promise<JobView[]> {
-  const views = jobs.map((job): JobView => {
+export async function viewsOf(
+  database: Database,
+  jobs: readonly JobDocument[],
+  now: Date,
+): Promise<JobView[]> {
+  const limited = jobs.filter((job) => statusAt(job, now) === 'waiting' && !isAtWait(job, now));
+  const reasons = await readWaitingFor(database, limited);
+  return jobs.map((job): JobView => {
     const view = viewOf(job, now);
+    if (reasons.has(job._id)) return { ...view, waitingFor: reasons.get(job._id) };
     return job.status === 'pending' && isAtWait(job, now)
       ? { ...view, waitingFor: waitingAtStep(job.branches ?? []) }
       : view;
   });
-
-  // Limits
-
-  return Promise.resolve(views);
 }
 
 /** Reads the jobs of a cursor until the reply is full. `isCut` is true if the cursor had more jobs. */

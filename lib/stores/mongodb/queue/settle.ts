@@ -11,6 +11,7 @@ import type { JobDocument, JobHead } from '../documents.js';
 import { CODE, codeOf } from '../faults.js';
 import { changeJobs, type JobRule, LOCK_WAIT_MS, readHeads } from '../jobs/change-jobs.js';
 import { newRevision } from '../jobs/job-document.js';
+import { keptSeats } from '../limits/job-fields.js';
 
 /** With `wait`, a job that a transaction holds is tried this many times. */
 const WAIT_ROUNDS = 8;
@@ -89,7 +90,8 @@ export async function settle(database: Database, request: ExchangeRequest): Prom
 
 /** Returns the change that an outcome makes to a job whose claim is held. */
 export function outcomeChange(job: JobHead, settlement: Settlement, now: Date): ReturnType<JobRule> {
-  return afterOutcome(job, settlement, now, job.firstTimer);
+  const change = afterOutcome(job, settlement, now, job.firstTimer);
+  return { ...change, fields: keptSeats(job, settlement.keepPermitsMs, now) };
 }
 
 /** Writes the successes of simple jobs with one command. Jobs that get the same values share one update, which costs the server far less. */

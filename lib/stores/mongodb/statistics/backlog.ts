@@ -11,6 +11,7 @@ import type { Database } from '../database.js';
 import type { QueueKind } from '../documents.js';
 import { type JobFilter, RUNNING } from '../jobs/job-filter.js';
 import { SNAPSHOT } from '../jobs/scan-jobs.js';
+import { readStartable } from '../limits/read-limits.js';
 import { sampleCollection } from './survey.js';
 
 const QUEUES: readonly QueueKind[] = ['plain', 'suspect', 'limited', 'paused'];
@@ -47,10 +48,8 @@ export async function readBacklog(
 ): Promise<BacklogView[]> {
   const { now } = database;
   const counts = await countLiveJobs(database, now);
-
-  // Limits
-  void own;
-  const startable: readonly { lane: string; priority: PriorityRank; count: number; dueMs: number }[] = [];
+  const hasLimited = counts.some(({ queue, isDue }) => queue === 'limited' && isDue);
+  const startable = hasLimited ? await readStartable(database, own) : [];
 
   const streams = new Map(counts.map(({ lane, priority }) => [`${priority} ${lane}`, { lane, priority }]));
   return [...streams.values()]

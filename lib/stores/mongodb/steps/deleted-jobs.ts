@@ -8,6 +8,7 @@ import { isLive } from '../../../store/rules/job-state.js';
 import type { Database } from '../database.js';
 import type { JobHead } from '../documents.js';
 import { HEAD, newRevision } from '../jobs/job-document.js';
+import { noteDeletedJobs } from '../limits/key-queues.js';
 import { batchesOf } from './step-documents.js';
 
 /** Returns a function that says how a job's batch, and the parent of that batch, still use the job. */
@@ -41,6 +42,7 @@ export async function deleteCounting(
   jobs: readonly JobHead[],
 ): Promise<void> {
   await database.jobs.deleteMany({ _id: { $in: jobs.map(({ _id }) => _id) } }, { session });
+  await noteDeletedJobs(database, session, jobs);
   const counts = new Map<string, number>();
   for (const { batch, status } of jobs)
     if (batch && status !== 'succeeded') counts.set(batch.id, (counts.get(batch.id) ?? 0) + 1);

@@ -8,12 +8,15 @@ import { BATCH_END } from '../../../store/step-store.js';
 import type { HeldQueue, WaitGraph, WaitLink } from '../../../store/wait-graph.js';
 import type { Database } from '../database.js';
 import type { JobDocument } from '../documents.js';
+import { QUEUED, type QueuedJob, readFirstJobs } from '../limits/key-queues.js';
+import { LimitStates } from '../limits/limit-states.js';
 import { LIVE } from './batches.js';
 import { batchesOf } from './step-documents.js';
 import { recordsOf } from './step-log.js';
 
 /** The number of children of one batch that a search follows. */
 const MAX_CHILDREN = 2_000;
+const IS_QUEUED = { status: 'pending', 'limits.order': { $exists: true, $ne: 'none' } } as const;
 
 export class MongoWaitGraph implements WaitGraph {
   constructor(private readonly database: Database) {}
@@ -34,7 +37,7 @@ export class MongoWaitGraph implements WaitGraph {
     return this.database.request('app', async () => {
       const filter = { _id: { $in: jobIds }, ...awaitsOnlyChildren(this.database.now) };
       const parents = await this.database.jobs.find(filter, { projection: { branches: 1 } }).toArray();
-      const links: WaitLink[] = [];
+      const links = await this.#linksToHeads(jobIds);
       for (const parent of parents) links.push(...(await this.#linksToChildren(parent)));
       return links;
     });
@@ -52,6 +55,41 @@ export class MongoWaitGraph implements WaitGraph {
   }
 
   /**
+   * Returns the links from jobs to the first jobs of their ordered queues. Only a first job that waits for nothing but its
+   * children gets links. Any other first job will eventually end, and cannot cause a deadlock.
+   */
+  async #linksToHeads(jobIds: readonly string[]): Promise<WaitLink[]> {
+    const { database } = this;
+    const filter = { _id: { $in: jobIds }, ...IS_QUEUED };
+    const jobs = await database.jobs.find<QueuedJob>(filter, { projection: QUEUED }).toArray();
+    if (jobs.length === 0) return [];
+    const { heads } = await readFirstJobs(database, [...new Set(jobs.map(({ keyQueue }) => keyQueue))]);
+    const headIds = [...heads.values()].map(({ _id }) => _id);
+    const parentIds = new Set(
+      await database.jobs.distinct('_id', { _id: { $in: headIds }, ...awaitsOnlyChildren(database.now) }),
+    );
+    const states = await LimitStates.read(
+      database,
+      jobs.flatMap(({ limits }) => limits?.turns ?? []),
+    );
+    return jobs.flatMap(({ _id: jobId, keyQueue, limits }) => {
+      const head = heads.get(keyQueue);
+      const turn = limits?.turns[0];
+      if (!head || !turn || head._id === jobId || !parentIds.has(head._id) || !states.isStrict(turn))
+        return [];
+      const holds = head.limits?.order === 'held';
+      const { limit, key } = turn;
+      return {
+        jobId,
+        waitsFor: head._id,
+        limit,
+        ...(key && { key }),
+        ...(holds && { holdsWhenPaused: holds }),
+      };
+    });
+  }
+
+  /**
    * Returns the links from a parent job to those children that could be part of a deadlock. The children of a stopped
    * batch are being canceled. Such a child counts only if it must wait before it can run its compensations.
    */
@@ -59,13 +97,12 @@ export class MongoWaitGraph implements WaitGraph {
     const { database } = this;
     const ids = branches.map(({ key = '' }) => key);
     const stopped = await batchesOf(database).distinct('_id', { _id: { $in: ids }, isStopped: true });
-    const isQueued = { status: 'pending', 'limits.order': { $exists: true, $ne: 'none' } } as const;
     const filter: Filter<JobDocument> = {
       'batch.id': { $in: ids },
       status: LIVE,
       $and: [
         { $or: [{ 'batch.id': { $nin: stopped } }, { undo: 'begun' }] },
-        { $or: [awaitsOnlyChildren(database.now), isQueued] },
+        { $or: [awaitsOnlyChildren(database.now), IS_QUEUED] },
       ],
     };
     const children = await database.jobs

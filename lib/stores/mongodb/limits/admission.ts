@@ -1,0 +1,408 @@
+/**
+ * Claims jobs with limits, which is called an admission. `MongoLimits` keeps one `Admitter` for each bucket. An admission
+ * takes no lock. It brings the hints of the key queues up to date, searches for candidates, lets the shared rules choose,
+ * reserves rates and trials, and then claims each job together with its seats in one write.
+ */
+import { createHash } from 'node:crypto';
+import type { AnyBulkWriteOperation, Document } from 'mongodb';
+import { uuidv7 } from 'uuidv7';
+import { FEATURE_LIMIT } from '../../../jobs/job-rules.js';
+import { FAIR_ROUND_EVERY, type Turn } from '../../../jobs/turns.js';
+import type { ClaimRef } from '../../../store/exchange.js';
+import type { AdmissionAnswer, AdmissionRequest } from '../../../store/limit-store.js';
+import { type Admissions, chooseAdmissions } from '../../../store/rules/admission.js';
+import { realTime } from '../../../support/timing/clock.js';
+import type { CollectionName } from '../collections.js';
+import type { Database } from '../database.js';
+import type { JobDocument } from '../documents.js';
+import { changeJobs, LOCK_WAIT_MS, readHeads } from '../jobs/change-jobs.js';
+import { toClaimedJob } from '../jobs/job-document.js';
+import { withinBytes } from '../queue/claim-jobs.js';
+import type { ClaimAttempt } from '../queue/claims.js';
+import { nextDuePipeline, type QueueEntry } from '../queue/heads.js';
+import { type Pipeline, readWithBucket } from '../queue/ownership.js';
+import { CandidateSearch, RECHECK_MS } from './candidate-search.js';
+import { isOrdered, isResumed, limitKeyId, type Seat } from './job-fields.js';
+import {
+  FIRST_HINTS,
+  type Flag,
+  flagsAfter,
+  markStale,
+  moveHints,
+  type QueuedJob,
+  REFRESH_BATCH,
+  refreshHints,
+  STALE_HINTS,
+  type StaleHint,
+} from './key-queues.js';
+import { changeKeys, hintsOf, type LimitDocument, ONE_BATCH, type QueueHint } from './limit-documents.js';
+import { LimitStates } from './limit-states.js';
+import { Reservation } from './reservations.js';
+import {
+  type Contender,
+  contendersFor,
+  contendersOf,
+  findRivalJobs,
+  noteOffers,
+  OFFER_MS,
+  readUnlimited,
+  type RivalCandidate,
+} from './rivals.js';
+
+/** How long a bucket keeps slots free for jobs with limits, after it was too busy to take a permit that was left for it. */
+const RESERVE_MS = 1_000;
+/** A search is repeated without the permits that it has left to rivals, up to this many times in all. */
+const MAX_ROUNDS = 5;
+/** After a large enqueue, this many admissions in a row only refresh hints, so that the first keys get no head start. */
+const MAX_CATCH_UPS = 30;
+/** For this long, admissions leave out a job that an open transaction has held. */
+const PASS_OVER_MS = 5_000;
+/** The server refuses a claim that arrives this long after its reservation, which counts for only a little longer. */
+const RESERVED_CLAIM_MS = 4_000;
+/** The server refuses any claim that arrives this long after the admission began, as after a frozen process continues. */
+const CLAIM_MS = 15_000;
+
+/** What the first command of an admission reads, besides the bucket. */
+interface Survey {
+  readonly limits: LimitDocument[];
+  readonly flags: Flag[];
+  readonly stale: StaleHint[];
+  readonly firstHints: QueueHint[];
+  readonly contenders: Contender[];
+  readonly pending: QueueEntry[];
+}
+
+type Choice = Admissions<RivalCandidate>;
+
+export class Admitter {
+  #node: { readonly features: readonly string[]; readonly graceMs: number | undefined } | undefined;
+  /** Undefined for a node of the test kit, which does not poll, and so cannot take an offer. */
+  #contender: Omit<Contender, 'slots'> | undefined;
+  #unconfirmed: Reservation | undefined;
+  #reservedUntilMs = 0;
+  /** The queue after which the next refresh reads flags. One long queue then cannot hide the flags of the others. */
+  #flagCursor = '';
+  #catchUps = 0;
+  /** The queues whose hints have yet to be marked as stale. They stay here until that write has succeeded. */
+  readonly #toMark = new Map<string, QueueHint['served']>();
+  readonly #passedOver = new Map<string, number>();
+
+  /** @param wokenInARow - For each limit, how many resumed jobs in a row this process has started. */
+  constructor(
+    private readonly database: Database,
+    private readonly wokenInARow: Map<string, number>,
+  ) {}
+
+  async admit(request: AdmissionRequest, attempt: ClaimAttempt): Promise<AdmissionAnswer> {
+    const { database } = this;
+    const wantsJobs = request.want + request.wantAhead > 0;
+    if (wantsJobs && !this.#node) await this.#readNode(request);
+    await this.#markQueues();
+    const { ownership, mayClaim, now, survey } = await this.#survey(request, wantsJobs);
+    // The handlers of the previous admission have been called by now.
+    await this.#unconfirmed?.confirm(now);
+    this.#unconfirmed = undefined;
+    const empty = { ...ownership, claimed: [], cutOff: false, counted: false, busy: false };
+    if (!mayClaim) return { ...empty, nextDueInMs: undefined, pendingInMs: undefined };
+    const inMs = (ms: number): number | undefined => (ms === Infinity ? undefined : ms - now.getTime());
+    const pendingMs = survey.pending[0]?.scheduledAt.getTime() ?? Infinity;
+    const askAgain = { ...empty, nextDueInMs: 0, pendingInMs: inMs(pendingMs) };
+    if (!wantsJobs) return askAgain;
+
+    const states = new LimitStates(database, survey.limits, now);
+    const search = this.#createSearch(request, states);
+    const { firstHints, isBehind } = await this.#refresh(survey, states, search);
+    this.#catchUps = isBehind ? this.#catchUps + 1 : 0;
+    if (isBehind && this.#catchUps <= MAX_CATCH_UPS) return askAgain;
+
+    const choice = await this.#choose(request, states, search, firstHints, survey.contenders);
+    for (const id of search.wrongHints) this.#toMark.set(id, undefined);
+    const [claim] = await Promise.all([
+      this.#claim(request, attempt, states, search, choice),
+      moveHints(database, search.moves.values()),
+    ]);
+    await this.#markQueues();
+    await this.#publish(request, survey.contenders, search, choice, claim.claimed ?? [], now);
+
+    const nowMs = now.getTime();
+    const offerMs = search.leftPermits.size > 0 ? nowMs + RECHECK_MS : Infinity;
+    const nextMs = choice.hadPermits || isBehind ? nowMs : Math.min(search.nextMs, offerMs);
+    const isReserving = pendingMs <= nowMs && this.#reservedUntilMs > nowMs;
+    const pendingInMs = inMs(isReserving ? this.#reservedUntilMs : pendingMs);
+    return { ...empty, ...claim, nextDueInMs: inMs(nextMs), pendingInMs };
+  }
+
+  async #readNode({ bucket, handlers, limits, priorityBoostMs }: AdmissionRequest): Promise<void> {
+    const projection = { features: 1, graceMs: 1, profile: 1 };
+    const node = await this.database.nodes.findOne({ _id: bucket.node.id }, { projection });
+    if (!node) return;
+    const { features = [], graceMs, profile = '{}' } = node;
+    this.#node = { features, graceMs: (JSON.parse(profile) as { permitGraceMs?: number }).permitGraceMs };
+    if (!graceMs || limits.length === 0) return;
+    const abilities = [bucket.lane, bucket.priority, handlers, limits, features, priorityBoostMs];
+    const kind = createHash('sha256').update(JSON.stringify(abilities)).digest('base64url');
+    const request = { bucket, handlers, limits, priorityBoostMs };
+    this.#contender = { _id: bucket.id, kind, request, limitNames: limits.map(({ name }) => name), features };
+  }
+
+  async #survey(request: AdmissionRequest, wantsJobs: boolean) {
+    const pending = nextDuePipeline({ bucket: request.bucket }, new Date(-8.64e15));
+    const parts: [keyof Survey, CollectionName, Document[]][] = [['pending', 'job', pending]];
+    if (wantsJobs)
+      parts.push(
+        ['limits', 'limit', []],
+        // A flag becomes a stale hint, and then a listed hint. Reading in this order misses no queue.
+        ['flags', 'job', flagsAfter(this.#flagCursor)],
+        ['stale', 'key_queue', STALE_HINTS],
+        ['firstHints', 'key_queue', FIRST_HINTS],
+      );
+    if (wantsJobs && this.#contender) parts.push(['contenders', 'contender', contendersFor(this.#contender)]);
+    const pipelines = parts.map(([part, from, stages]): Pipeline => ({
+      from,
+      stages: [...stages, { $set: { part } }],
+    }));
+    const read = await readWithBucket<{ part: keyof Survey }>(this.database, request.bucket, pipelines);
+    const survey: Survey = { limits: [], flags: [], stale: [], firstHints: [], contenders: [], pending: [] };
+    for (const row of read.rows) (survey[row.part] as unknown[]).push(row);
+    return { ...read, survey };
+  }
+
+  #createSearch(request: AdmissionRequest, states: LimitStates): CandidateSearch {
+    for (const [id, untilMs] of this.#passedOver)
+      if (untilMs < realTime.monotonicMs()) this.#passedOver.delete(id);
+    return new CandidateSearch(this.database, states, {
+      request,
+      features: this.#node?.features ?? [],
+      passedOver: [...this.#passedOver.keys()],
+      isFairRound: (turns) =>
+        turns.some(({ limit }) => (this.wokenInARow.get(limit) ?? 0) >= FAIR_ROUND_EVERY - 1),
+    });
+  }
+
+  /** Refreshes one batch of hints. `isBehind` says that more hints may need a refresh. */
+  async #refresh({ flags, stale, firstHints }: Survey, states: LimitStates, search: CandidateSearch) {
+    const { database } = this;
+    const groups = firstHints.flatMap((hint) => {
+      const { gate, group } = hint;
+      if (!gate || 'permit' in gate) return [];
+      const isUnknown = gate.lacksPermit && !search.declared(gate.limit) && search.serves(hint);
+      return isUnknown || gate.version !== (states.limits.get(gate.limit)?.version ?? '') ? group : [];
+    });
+    const options = { ...ONE_BATCH, projection: { _id: 1 }, limit: REFRESH_BATCH };
+    const outdated =
+      groups.length > 0
+        ? await hintsOf(database)
+            .find({ group: { $in: groups } }, options)
+            .toArray()
+        : [];
+    // The flags before the cursor are read by the next admission, which then starts from the beginning again.
+    const hasSkippedFlags = this.#flagCursor !== '';
+    const lastQueue = flags[REFRESH_BATCH - 1]?.changedQueue;
+    const isBehind = [flags, stale, outdated].some(({ length }) => length === REFRESH_BATCH);
+    this.#flagCursor = lastQueue ?? '';
+    if (hasSkippedFlags) search.nextMs = states.now.getTime();
+    if (flags.length + stale.length + outdated.length === 0) return { firstHints, isBehind };
+    await refreshHints(
+      database,
+      states,
+      flags,
+      stale,
+      outdated.map(({ _id }) => _id),
+    );
+    return {
+      firstHints: await hintsOf(database).aggregate<QueueHint>(FIRST_HINTS, ONE_BATCH).toArray(),
+      isBehind,
+    };
+  }
+
+  async #choose(
+    request: AdmissionRequest,
+    states: LimitStates,
+    search: CandidateSearch,
+    firstHints: readonly QueueHint[],
+    contenders: readonly Contender[],
+  ): Promise<Choice> {
+    const { database } = this;
+    const { now } = states;
+    const others = contenders.filter(({ _id }) => _id !== request.bucket.id);
+    const foreign = firstHints.filter(
+      (hint) => !search.serves(hint) && hint.turns.some(({ limit }) => search.declared(limit)),
+    );
+    const needsUnlimited = firstHints.some((hint) => hint.atMs <= now.getTime() && search.serves(hint));
+    const [found, unlimited = []] = await Promise.all([
+      search.find(firstHints),
+      needsUnlimited ? readUnlimited(database, request, request.want + request.wantAhead, now) : [],
+    ]);
+    const rivals = found.length > 0 ? await findRivalJobs(database, states, others, foreign) : [];
+    for (let round = 1, queues = found; ; round += 1, queues = await search.find(firstHints)) {
+      const choice = chooseAdmissions<RivalCandidate>(request, {
+        nowMs: now.getTime(),
+        queues,
+        unlimited,
+        rivals,
+      });
+      for (const id of choice.leftPermits) search.leftPermits.add(id);
+      await noteOffers(
+        database,
+        choice.leftTo.flatMap(({ rivalId }) => rivalId ?? []),
+        now,
+      );
+      if (choice.chosen.length > 0 || choice.leftPermits.size === 0 || round === MAX_ROUNDS) return choice;
+    }
+  }
+
+  async #claim(
+    { bucket }: AdmissionRequest,
+    attempt: ClaimAttempt,
+    states: LimitStates,
+    search: CandidateSearch,
+    choice: Choice,
+  ): Promise<Partial<AdmissionAnswer>> {
+    const { database } = this;
+    const fitting = withinBytes(
+      choice.chosen.map(({ job, begun }) => ({ ...job.job, begun, hasMore: job.hasMore })),
+    );
+    const cutOff = choice.cutOff || fitting.length < choice.chosen.length;
+    await tidyUp(database, states);
+    const reservation = new Reservation(database);
+    const refused = await reservation.make(states, fitting, (name) => search.declared(name));
+    const jobs = fitting.filter(({ _id }) => !refused.has(_id));
+    if (jobs.length === 0) return reservation.keepOnly(new Set()).then(() => ({ cutOff }));
+
+    // The claim clears the job's flag, so the hint must learn about the change first.
+    for (const job of jobs) if (job.changedQueue && isOrdered(job)) this.#toMark.set(job.keyQueue, undefined);
+    if (jobs.some(({ keyQueue }) => this.#toMark.has(keyQueue))) await this.#markQueues();
+    const now = database.now;
+    const untilMs = reservation.isNeeded ? reservation.atMs + RESERVED_CLAIM_MS : Infinity;
+    const until = new Date(Math.min(untilMs, states.now.getTime() + CLAIM_MS));
+    const takeSeat = seatTaker(states, search);
+    const operations = jobs.map((job): AnyBulkWriteOperation<JobDocument> => {
+      const claim = { claimSeq: job.claimSeq + 1, bucketId: bucket.id, graceMs: this.#node?.graceMs };
+      const turns = job.limits?.turns.filter(({ limit }) => limit !== FEATURE_LIMIT) ?? [];
+      const seats = [
+        ...(job.seats ?? []),
+        ...turns.map((turn) => ({ ...takeSeat(turn, job), rateKey: turn.rateKey, ...claim })),
+      ];
+      const { $unset, ...update } = attempt.update(job.begun ? now : undefined, { seats });
+      const left = { keyQueue: true, keyQueueMs: true, changedQueue: true, changeId: true } as const;
+      const filter = {
+        _id: job._id,
+        revision: job.revision,
+        $expr: { $lt: [database.clock.expression, until] },
+      };
+      return { updateOne: { filter, update: { ...update, $unset: { ...$unset, ...left } }, hint: '_id_' } };
+    });
+    const send = async (): Promise<void> => {
+      try {
+        await database.jobs.bulkWrite(operations, { ordered: false, maxTimeMS: LOCK_WAIT_MS + jobs.length });
+      } finally {
+        this.#noteStarts(jobs, now);
+      }
+    };
+    const won = await attempt.write(
+      jobs.map(({ _id }) => _id),
+      send,
+    );
+    const rows = new Map(won.rows.map((job) => [job._id, job]));
+    const held = won.isCut && jobs.find(({ _id }) => !rows.has(_id));
+    if (held) this.#passedOver.set(held._id, realTime.monotonicMs() + PASS_OVER_MS);
+    await reservation.keepOnly(new Set(rows.keys()));
+    if (reservation.hasStarts) this.#unconfirmed = reservation;
+    const claimed = jobs
+      .flatMap(({ _id }) => rows.get(_id) ?? [])
+      .map((job) => ({ ...toClaimedJob(job, now), ...(reservation.isTrial(job._id) && { isTrial: true }) }));
+    return { ...won.ownership, claimed, cutOff, counted: reservation.hasStarts };
+  }
+
+  #noteStarts(jobs: readonly (QueuedJob & { readonly hasMore: boolean })[], now: Date): void {
+    const served = { atMs: now.getTime(), id: uuidv7() };
+    for (const job of jobs) {
+      const turns = job.limits?.turns ?? [];
+      for (const { limit } of turns)
+        this.wokenInARow.set(limit, isResumed(job) ? (this.wokenInARow.get(limit) ?? 0) + 1 : 0);
+      const hasKey = turns.some(({ key, rateKey }) => key || rateKey);
+      if (hasKey || isOrdered(job) || !job.hasMore)
+        this.#toMark.set(job.keyQueue, hasKey ? served : undefined);
+    }
+  }
+
+  async #markQueues(): Promise<void> {
+    const queues = new Map(this.#toMark);
+    await markStale(this.database, queues);
+    for (const id of queues.keys()) this.#toMark.delete(id);
+  }
+
+  /** Tells the bucket's rivals how many slots it has left, and whether an offer to it is still open. */
+  async #publish(
+    { bucket, want, wantAhead }: AdmissionRequest,
+    contenders: readonly Contender[],
+    search: CandidateSearch,
+    { hadPermits }: Choice,
+    claimed: AdmissionAnswer['claimed'],
+    now: Date,
+  ): Promise<void> {
+    if (!this.#contender) return;
+    const nowMs = now.getTime();
+    const stored = contenders.find(({ _id }) => _id === bucket.id);
+    const missedOffer = nowMs - (stored?.offeredAtMs ?? nowMs) >= OFFER_MS;
+    // A bucket that was too busy to take an offer reserves its slots. Otherwise less urgent jobs would fill them again.
+    if (hadPermits || !search.hasDueQueues) this.#reservedUntilMs = 0;
+    else if (missedOffer) this.#reservedUntilMs = nowMs + RESERVE_MS;
+    // A bucket that fills its buffer has fast handlers, so it will soon have a free slot.
+    const hasBufferCapacity = want + wantAhead > Math.max(want, claimed.length);
+    const slots = Math.max(want - claimed.filter(({ begun }) => begun).length, hasBufferCapacity ? 1 : 0);
+    const isOfferOver = claimed.length > 0 || missedOffer || !(hadPermits || search.leftPermits.size > 0);
+    const endsOffer = isOfferOver && stored?.offeredAtMs !== undefined;
+    // Without rivals nobody reads the number, so it is only written once.
+    const isKnown = stored && (stored.slots === slots || (contenders.length === 1 && stored.slots > 0));
+    if (isKnown && !endsOffer) return;
+    const { _id, ...fields } = this.#contender;
+    const update = {
+      $set: { ...fields, slots },
+      ...(endsOffer && { $unset: { offeredAtMs: true as const } }),
+    };
+    await contendersOf(this.database).updateOne({ _id }, update, { upsert: true });
+  }
+}
+
+/**
+ * Returns a function that takes the lowest free seat of a permit. The shared rules allow only as many jobs as the
+ * concurrency minus all seats, so two admissions that would together exceed the concurrency choose the same seat.
+ */
+function seatTaker(states: LimitStates, search: CandidateSearch) {
+  const taken = new Map<string, { readonly held: Set<Seat['no']>; next: number }>();
+  return (turn: Turn, job: QueuedJob): Pick<Seat, 'permit' | 'no'> => {
+    const permit = limitKeyId(turn);
+    if (!states.numbersAt(turn, search.declared(turn.limit))?.concurrency)
+      return { permit, no: `${job._id} ${job.claimSeq}` };
+    const seats = taken.get(permit) ?? { held: new Set(states.seatsOf(turn).map(({ no }) => no)), next: 0 };
+    taken.set(permit, seats);
+    while (seats.held.has(seats.next)) seats.next += 1;
+    return { permit, no: seats.next++ };
+  };
+}
+
+/** Removes the kept seats that have expired, and records when trials were found to have ended. */
+async function tidyUp(database: Database, states: LimitStates): Promise<void> {
+  const { expiredSeats, endedTrials } = states;
+  await freeKeptSeats(
+    database,
+    expiredSeats.map(({ jobId: id, claimSeq }) => ({ id, claimSeq: String(claimSeq) })),
+  );
+  const changes = endedTrials.map((document) => [document, { breaker: document.breaker }] as const);
+  for (const document of (await changeKeys(database, changes)).values()) states.update(document);
+}
+
+/** Frees the seats that these claims have kept after their end. Returns true if there were any. */
+export async function freeKeptSeats(database: Database, claims: readonly ClaimRef[]): Promise<boolean> {
+  const keys = new Set(claims.map(({ id, claimSeq }) => `${id} ${claimSeq}`));
+  const jobs = await readHeads(database, [...new Set(claims.map(({ id }) => id))]);
+  const { changed } = await changeJobs(database, jobs, (job) => {
+    const left = job.seats?.filter(
+      ({ keptUntil, claimSeq }) => !keptUntil || !keys.has(`${job._id} ${claimSeq}`),
+    );
+    if (left?.length === job.seats?.length) return undefined;
+    return { state: job, fields: { seats: left?.length ? left : undefined } };
+  });
+  return changed.length > 0;
+}

@@ -1,0 +1,338 @@
+/**
+ * Finds the jobs with limits that a bucket could claim, for `admission.ts`. It reads the first hints of each group, and
+ * then the first jobs of the queues whose permits are free. A search only reads. It collects the queues that lack a
+ * permit in `moves`, so that the admission can park them, and later searches need not look at them.
+ */
+import { isDeepStrictEqual } from 'node:util';
+import type { Document } from 'mongodb';
+import { reservedFor } from '../../../jobs/features.js';
+import type { Turn } from '../../../jobs/turns.js';
+import type { AdmissionRequest, DeclaredLimit } from '../../../store/limit-store.js';
+import {
+  byPosition,
+  type Candidate,
+  goesFirst,
+  type Permit,
+  UNCONFIRMED_MS,
+} from '../../../store/rules/admission.js';
+import { canRun, isSuspect } from '../../../store/rules/claims.js';
+import type { Database } from '../database.js';
+import { onlyFilter, prioritiesOf, runnableBy } from '../queue/heads.js';
+import { isOrdered, isResumed, limitKeyId } from './job-fields.js';
+import {
+  compareHints,
+  firstJobsOf,
+  groupOf,
+  IN_HINT_ORDER,
+  type Move,
+  type QueuedJob,
+  readFirstJobs,
+  streamOf,
+} from './key-queues.js';
+import { type Gate, groupBy, hintsOf, ONE_BATCH, type QueueHint, readAll } from './limit-documents.js';
+import type { LimitStates } from './limit-states.js';
+
+/** While jobs wait for a permit that has no time, the bucket polls at this interval, even if no wakeup arrives. */
+export const POLL_MS = 1_000;
+/** The delay before a bucket checks a permit again that another node is about to take or to leave. */
+export const RECHECK_MS = 100;
+/** If this many queues of one read lack the same permit, they wait behind one gate instead of sleeping one by one. */
+const CROWD = 8;
+/** One search reads at most this many hints, so that its admission ends in time. */
+const MAX_HINTS = 4_000;
+/** Each queue that gives more than its first job costs a query, so only this many queues do. */
+const MAX_DEEP_QUEUES = 32;
+
+export interface Searcher {
+  readonly request: Omit<AdmissionRequest, 'floors'>;
+  /** The features that the bucket's node has registered. */
+  readonly features: readonly string[];
+  /** The jobs to leave out, because an open transaction has held them. */
+  readonly passedOver?: readonly string[];
+  readonly isFairRound?: (turns: readonly Turn[]) => boolean;
+}
+
+export interface QueuedCandidate extends Candidate {
+  readonly job: QueuedJob;
+  /** True if the queue has further due jobs that were not read. */
+  readonly hasMore: boolean;
+}
+
+/** The progress of a search in one group of hints. */
+interface Cursor {
+  page: readonly QueueHint[];
+  /** The number of hints that were asked for. */
+  size: number;
+  foundCount: number;
+  /** How many of the found queues need each permit. */
+  readonly demand: Map<string, number>;
+}
+
+export class CandidateSearch {
+  /** The earliest time at which another search might find more jobs. */
+  nextMs = Infinity;
+  hasDueQueues = false;
+  /** The permits that the bucket leaves to other buckets. */
+  readonly leftPermits = new Set<string>();
+  readonly moves = new Map<string, Move>();
+  /** The queues whose hints do not describe their first jobs. */
+  readonly wrongHints = new Set<string>();
+  readonly #request: Searcher['request'];
+  readonly #max: number;
+  readonly #nowMs: number;
+
+  constructor(
+    private readonly database: Database,
+    private readonly states: LimitStates,
+    private readonly searcher: Searcher,
+  ) {
+    this.#request = searcher.request;
+    this.#max = this.#request.want + this.#request.wantAhead;
+    this.#nowMs = states.now.getTime();
+  }
+
+  declared(name: string): DeclaredLimit | undefined {
+    return this.#request.limits.find((limit) => limit.name === name);
+  }
+
+  serves(work: Pick<QueueHint, 'lane' | 'priority' | 'name' | 'version' | 'turns'>): boolean {
+    const { bucket, handlers } = this.#request;
+    return (
+      work.lane === bucket.lane &&
+      (bucket.priority ?? work.priority) === work.priority &&
+      canRun(handlers, work) &&
+      reservedFor(work.turns).every((feature) => this.searcher.features.includes(feature))
+    );
+  }
+
+  /** Returns the jobs that could start, as one list for each queue. `firstHints` has the first hint of each group. */
+  async find(firstHints: readonly QueueHint[]): Promise<QueuedCandidate[][]> {
+    const firsts = this.#request.only ? await this.#hintsOfOnly() : firstHints;
+    const found: QueueHint[] = [];
+    let cursors = firsts
+      .filter((hint) => this.serves(hint))
+      .map((hint): Cursor => ({ page: [hint], size: 1, foundCount: 0, demand: new Map() }));
+    for (let readCount = 0; cursors.length > 0;) {
+      const due = cursors.flatMap(({ page }) => page).filter(({ atMs }) => atMs <= this.#nowMs);
+      await this.states.load(due.flatMap(({ turns }) => turns));
+      cursors = cursors.filter((cursor) => this.#takePage(cursor, found));
+      readCount += cursors.reduce((sum, { size }) => sum + size, 0);
+      if (readCount > MAX_HINTS && cursors.every(({ page }) => page.length > 1)) {
+        this.#checkAgainIn(0);
+        break;
+      }
+      const hints = await readAll<QueueHint>(hintsOf(this.database), cursors.map(nextPageOf));
+      const pages = groupBy(hints, ({ group }) => group);
+      for (const cursor of cursors) cursor.page = pages.get(cursor.page[0]?.group ?? '') ?? [];
+    }
+    const streams = [...groupBy(found.sort(compareHints), ({ stream }) => stream).values()];
+    return await this.#readJobs(streams.flatMap((hints) => hints.slice(0, this.#max)).sort(compareHints));
+  }
+
+  /** Sorts the hints of a page into found and parked queues. Returns true if the next page is needed. */
+  #takePage(cursor: Cursor, found: QueueHint[]): boolean {
+    const { page, demand } = cursor;
+    const gate = page[0]?.gate;
+    const gatePermit = gate && 'permit' in gate ? gate : undefined;
+    const blocked: { readonly hint: QueueHint; readonly permit: Permit }[] = [];
+    const isUsedUp = ({ id, capacity }: Permit): boolean => (demand.get(id) ?? 0) >= capacity;
+    const isOfGroup = ({ id, isShared }: Permit): boolean => isShared === true || id === gatePermit?.permit;
+    let wanted = this.#max;
+    for (const hint of page) {
+      if (hint.atMs > this.#nowMs) {
+        this.#checkAgainIn(hint.atMs - this.#nowMs);
+        wanted = 0;
+        break;
+      }
+      this.hasDueQueues = true;
+      const permits = this.#permitsOf(hint.turns);
+      // A permit that all queues of the group need is checked once, so those queues are not parked for it.
+      const ofGroup = permits.filter(isOfGroup);
+      wanted = Math.min(this.#maxJobs(permits), ...ofGroup.map(({ capacity }) => capacity));
+      const closed = ofGroup.filter(({ capacity }) => capacity === 0);
+      if (closed.length > 0) this.#checkAgainIn(Math.max(...closed.map((permit) => this.#waitMs(permit))));
+      if (cursor.foundCount >= wanted) break;
+      const permit = permits.find(({ capacity }) => capacity === 0) ?? permits.find(isUsedUp);
+      if (permit) blocked.push({ hint, permit });
+      else {
+        for (const { id } of permits) demand.set(id, (demand.get(id) ?? 0) + 1);
+        cursor.foundCount += 1;
+        found.push(hint);
+        if (gatePermit) this.moves.set(hint._id, { hint });
+        this.#checkAgainIn(POLL_MS);
+      }
+    }
+    for (const same of groupBy(blocked, ({ permit }) => permit.id).values())
+      for (const { hint, permit } of same) this.#park(hint, permit, same.length >= CROWD);
+    if (page.length < cursor.size || cursor.foundCount >= wanted || this.#request.only) return false;
+    // Most gates have one queue. If there is a second, it is the first of its group in the next search.
+    if (gatePermit && !gatePermit.isCrowded) return (this.#checkAgainIn(0), false);
+    const [first] = page;
+    const hasOneQueue = first?.turns.every(({ key, rateKey }) => key === '' && rateKey === '');
+    if (hasOneQueue && !gate && cursor.foundCount > 0) return false;
+    cursor.size = Math.min(MAX_HINTS / 2, Math.max(2 * CROWD, wanted - cursor.foundCount, 4 * page.length));
+    return true;
+  }
+
+  #park(hint: QueueHint, permit: Permit, isCrowded: boolean): void {
+    if (this.leftPermits.has(permit.id)) return;
+    this.#checkAgainIn(this.#waitMs(permit));
+    // The permit is free, but earlier queues of this search may take it. Only many such queues are worth parking.
+    if (permit.capacity > 0 && !isCrowded) return;
+    const turn = hint.turns.find(({ limit }) => permit.id.startsWith(`${permit.kind} ${limit}\t`));
+    const limit = turn && this.states.limits.get(turn.limit);
+    let gate: Gate = { permit: permit.id, isCrowded };
+    let { atMs } = hint;
+    if (permit.freeAtMs !== undefined && !isCrowded && limit) {
+      // Another node may still withdraw a start that it has reserved, if it loses the race for the job.
+      const isInDoubt = this.states
+        .key(turn.limit, turn.rateKey)
+        .starts?.some((start) => !start.isConfirmed && start.atMs > this.#nowMs - UNCONFIRMED_MS);
+      gate = { limit: limit._id, version: limit.version, lacksPermit: true };
+      atMs = Math.min(permit.freeAtMs, isInDoubt ? this.#nowMs + POLL_MS : Infinity);
+      this.#checkAgainIn(atMs - this.#nowMs);
+    }
+    if (groupOf(hint.stream, gate) !== hint.group || atMs !== hint.atMs)
+      this.moves.set(hint._id, { hint, gate, atMs });
+  }
+
+  async #readJobs(hints: readonly QueueHint[]): Promise<QueuedCandidate[][]> {
+    const { database, states } = this;
+    const isStrict = ({ _id, turns: [first] }: QueueHint): boolean =>
+      first !== undefined &&
+      _id === limitKeyId(first) &&
+      states.numbersAt(first, this.declared(first.limit))?.concurrency === 1;
+    const idsOf = (some: readonly QueueHint[]): string[] => some.map(({ _id }) => _id);
+    const { heads, busy } = await readFirstJobs(database, idsOf(hints), idsOf(hints.filter(isStrict)));
+    const deep: Document[][] = [];
+    const queues = hints.flatMap((hint, index) => {
+      const head = heads.get(hint._id);
+      const strict = isStrict(hint);
+      const isDescribed = head && this.#isDescribed(head, hint);
+      if (head?.status !== 'pending' || !(isDescribed || (hint.isOvertaking && !strict))) {
+        this.#noteWrongHint(hint);
+        return [];
+      }
+      if (strict && busy.has(hint._id)) return (this.#checkAgainIn(RECHECK_MS), []);
+      const permits = this.#permitsOf(hint.turns);
+      const share = index < MAX_DEEP_QUEUES ? Math.floor((3 * this.#max) / (index + 1)) + 1 : 1;
+      const count = Math.min(this.#maxJobs(permits), share, ...permits.map(({ capacity }) => capacity));
+      const needsMore = !strict && (count > 1 || !isDescribed || !this.#mayStart(head));
+      const isDeep = needsMore || this.#request.only !== undefined;
+      if (isDeep) deep.push(firstJobsOf(hint._id, count + 1, this.#filterOf(hint, head, strict)));
+      return { hint, permits, count, jobs: isDeep ? undefined : [head] };
+    });
+    const read = groupBy(await readAll<QueuedJob>(database.jobs, deep), ({ keyQueue }) => keyQueue);
+    return queues.flatMap(({ hint, permits, count, jobs = read.get(hint._id) ?? [] }) => {
+      if (jobs.length === 0 && hint.isOvertaking) this.#noteWrongHint(hint);
+      const startable = jobs.slice(0, count).filter((job) => this.#mayStart(job));
+      const shared = { permits, hasMore: jobs.length > count };
+      return startable.length > 0 ? [startable.map((job) => ({ ...this.#rank(job, hint), ...shared }))] : [];
+    });
+  }
+
+  #isDescribed(job: QueuedJob, { stream, turns }: QueueHint): boolean {
+    const isDue = job.scheduledAt <= this.states.now;
+    return isDue && streamOf(job) === stream && isDeepStrictEqual(job.limits?.turns, turns);
+  }
+
+  #mayStart(job: QueuedJob): boolean {
+    const isAllowed =
+      (this.#request.suspect || !isSuspect(job)) && !this.searcher.passedOver?.includes(job._id);
+    const isDue = job.status === 'pending' && job.scheduledAt <= this.states.now;
+    return isAllowed && isDue && this.serves({ ...job, turns: job.limits?.turns ?? [] });
+  }
+
+  /** Returns the filter for the jobs of a queue that may start. No job of a strict queue is skipped, except by `only`. */
+  #filterOf({ turns }: QueueHint, head: QueuedJob, isStrict: boolean): Document {
+    const { bucket, handlers, suspect } = this.#request;
+    const { passedOver = [] } = this.searcher;
+    const shared = { keyQueueMs: { $lte: this.#nowMs }, ...onlyFilter(this.#request) };
+    const sameTurns = isOrdered(head) && { 'limits.turns': { $size: turns.length, $all: turns } };
+    if (isStrict) return { ...shared, ...sameTurns };
+    return {
+      ...shared,
+      ...sameTurns,
+      ...(sameTurns && {
+        status: 'pending',
+        // The comparison is an expression, so that the server does not consider the index by due time.
+        $expr: { $not: { $gt: ['$scheduledAt', this.states.now] } },
+        lane: bucket.lane,
+        priority: { $in: prioritiesOf(bucket) },
+        ...runnableBy(handlers),
+      }),
+      ...(!suspect && { crashes: { $lt: 2 } }),
+      ...(passedOver.length > 0 && { _id: { $nin: passedOver } }),
+    };
+  }
+
+  #rank(job: QueuedJob, { served, turns }: QueueHint): Omit<QueuedCandidate, 'permits' | 'hasMore'> {
+    const due = {
+      id: job._id,
+      priority: job.priority,
+      atMs: job.scheduledAt.getTime(),
+      executions: job.executions,
+    };
+    const since = served && byPosition(served, due) > 0 ? served : due;
+    const facts = { ...due, isOrdered: isOrdered(job), wasQueueServed: since !== due };
+    const first = isResumed(job) && goesFirst(facts, this.searcher.isFairRound?.(turns) ?? false);
+    return { ...due, job, since, goesFirst: first, isSuspect: isSuspect(job) };
+  }
+
+  /** Returns the hints of the queues that have a job which the request's `only` names. */
+  async #hintsOfOnly(): Promise<QueueHint[]> {
+    const filter = { ...onlyFilter(this.#request), status: 'pending' } as const;
+    const jobs = await this.database.jobs
+      .find(filter, { ...ONE_BATCH, projection: { keyQueue: 1, scheduledAt: 1 } })
+      .toArray();
+    const queued = jobs.filter(({ keyQueue }) => keyQueue !== undefined);
+    for (const { scheduledAt } of queued)
+      if (scheduledAt > this.states.now) this.#checkAgainIn(scheduledAt.getTime() - this.#nowMs);
+    const ids = queued.flatMap(({ keyQueue = '', scheduledAt }) =>
+      scheduledAt > this.states.now ? [] : keyQueue,
+    );
+    const listed = { _id: { $in: [...new Set(ids)] }, stream: { $exists: true } };
+    return await hintsOf(this.database).find(listed, ONE_BATCH).toArray();
+  }
+
+  #noteWrongHint({ _id, isOvertaking }: QueueHint): void {
+    this.wrongHints.add(_id);
+    // Nodes that declare different concurrencies can disagree about overtaking, so a refresh may write the same hint.
+    this.#checkAgainIn(isOvertaking ? RECHECK_MS : 0);
+  }
+
+  /**
+   * Returns how many jobs that need these permits are worth reading. If such jobs cannot wait in the node's buffer, one
+   * job more than there are free slots is enough to show that a job waits for a slot.
+   */
+  #maxJobs(permits: readonly Permit[]): number {
+    return permits.some(({ needsSlot }) => needsSlot)
+      ? Math.min(this.#max, this.#request.want + 1)
+      : this.#max;
+  }
+
+  #permitsOf(turns: readonly Turn[]): Permit[] {
+    return turns
+      .flatMap((turn) => this.states.permits(turn, this.declared(turn.limit)))
+      .map((permit) => (this.leftPermits.has(permit.id) ? { ...permit, capacity: 0 } : permit));
+  }
+
+  #waitMs({ freeAtMs }: Permit): number {
+    return freeAtMs === undefined ? POLL_MS : freeAtMs - this.#nowMs;
+  }
+
+  #checkAgainIn(ms: number): void {
+    this.nextMs = Math.min(this.nextMs, this.#nowMs + ms);
+  }
+}
+
+function nextPageOf({ page, size }: Cursor): Document[] {
+  const { group, atMs, tie } = page.at(-1) as QueueHint;
+  const after = {
+    $or: [
+      { group, atMs, tie: { $gt: tie } },
+      { group, atMs: { $gt: atMs } },
+    ],
+  };
+  return [{ $match: after }, { $sort: IN_HINT_ORDER }, { $limit: size }];
+}

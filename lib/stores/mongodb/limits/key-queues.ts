@@ -1,0 +1,270 @@
+/**
+ * Reads the first jobs of key queues, and keeps one hint for each queue, so that an admission need not look at all queues.
+ * A change of a job sets a flag on the job itself. An admission then marks the queue's hint as stale, and only afterwards
+ * clears the flag. A hint stops being stale only if nobody has marked it again since its jobs were read. So a process can
+ * die between any two commands, and no job is forgotten.
+ */
+import type { AnyBulkWriteOperation, ClientSession, Document } from 'mongodb';
+import { reservedFor } from '../../../jobs/features.js';
+import { byPosition } from '../../../store/rules/admission.js';
+import type { Database } from '../database.js';
+import type { JobHead } from '../documents.js';
+import { CODE, codeOf } from '../faults.js';
+import { newRevision } from '../jobs/job-document.js';
+import { isOrdered, isResumed } from './job-fields.js';
+import { type Gate, hintsOf, ONE_BATCH, type QueueHint, readAll } from './limit-documents.js';
+import type { LimitStates } from './limit-states.js';
+
+/** The number of flags, and of stale hints, that one refresh takes. */
+export const REFRESH_BATCH = 1_000;
+/** A refresh waits only this long for a flagged job that an open transaction holds. The flag then stays. */
+const CLEAR_WAIT_MS = 50;
+/** If the first jobs of an ordered queue may be overtaken, the next due job is searched among this many jobs. */
+const MAX_OVERTAKEN = 1_000;
+
+export const IN_QUEUE_ORDER = { keyQueue: 1, keyQueueMs: 1, _id: 1 } as const;
+export const IN_HINT_ORDER = { group: 1, atMs: 1, tie: 1 } as const;
+const QUEUED_FIELDS = [
+  ...['revision', 'name', 'version', 'priority', 'lane', 'status', 'scheduledAt', 'claimSeq', 'executions'],
+  ...['crashes', 'limits', 'undo', 'hasWaited', 'bytes', 'keyQueue', 'changedQueue', 'seats'],
+] as const;
+export const QUEUED = Object.fromEntries(QUEUED_FIELDS.map((field) => [field, 1]));
+
+export type QueuedJob = Pick<JobHead, '_id' | (typeof QUEUED_FIELDS)[number]> & { readonly keyQueue: string };
+export interface Flag {
+  readonly _id: string;
+  readonly changedQueue: string;
+  readonly changeId: string;
+}
+export type StaleHint = Pick<QueueHint, '_id' | 'revision' | 'served' | 'changedQueue'>;
+
+/** The pipeline for the first hint of each group. The server jumps from group to group in the index. */
+export const FIRST_HINTS = [
+  { $match: { group: { $gte: '' } } },
+  { $sort: IN_HINT_ORDER },
+  { $group: { _id: '$group', first: { $first: '$$ROOT' } } },
+  { $replaceWith: '$first' },
+];
+export const STALE_HINTS = [
+  { $match: { isStale: true } },
+  { $limit: REFRESH_BATCH },
+  { $project: { revision: 1, served: 1, changedQueue: 1 } },
+];
+
+/** Returns the pipeline for the flags of the queues after `queueId`. */
+export function flagsAfter(queueId: string): Document[] {
+  return [
+    { $match: { changedQueue: { $gt: queueId } } },
+    { $sort: { changedQueue: 1 } },
+    { $limit: REFRESH_BATCH },
+    { $project: { changedQueue: 1, changeId: 1 } },
+  ];
+}
+
+/**
+ * Returns the first job of each queue that has one. `busy` has those of the `ordered` queues of which a job is running.
+ * Both come from one snapshot, because a running job that is retried returns to the front of its queue.
+ */
+export async function readFirstJobs(
+  database: Database,
+  queueIds: readonly string[],
+  ordered: readonly string[] = [],
+): Promise<{ heads: Map<string, QueuedJob>; busy: Set<string> }> {
+  if (queueIds.length === 0) return { heads: new Map(), busy: new Set() };
+  const running = [
+    { $match: { 'seats.permit': { $in: ordered }, status: 'running' } },
+    { $project: { permits: '$seats.permit' } },
+  ];
+  const pipeline = [
+    { $match: { keyQueue: { $in: queueIds } } },
+    { $sort: IN_QUEUE_ORDER },
+    { $group: { _id: '$keyQueue', first: { $first: '$$ROOT' } } },
+    { $replaceWith: '$first' },
+    { $project: QUEUED },
+    ...(ordered.length > 0 ? [{ $unionWith: { coll: database.nameOf('job'), pipeline: running } }] : []),
+  ];
+  const options = {
+    ...ONE_BATCH,
+    ...(ordered.length > 0 && { readConcern: { level: 'snapshot' as const } }),
+  };
+  const rows = await database.jobs.aggregate<QueuedJob & { permits?: string[] }>(pipeline, options).toArray();
+  return {
+    heads: new Map(rows.filter(({ permits }) => !permits).map((job) => [job.keyQueue, job])),
+    busy: new Set(rows.flatMap(({ permits = [] }) => permits)),
+  };
+}
+
+/** Returns the pipeline for the first jobs of a queue that match `filter`. */
+export function firstJobsOf(keyQueue: string, count: number, filter: Document = {}): Document[] {
+  return [
+    { $match: { keyQueue, ...filter } },
+    { $sort: IN_QUEUE_ORDER },
+    { $limit: count },
+    { $project: QUEUED },
+  ];
+}
+
+export function streamOf(job: QueuedJob): string {
+  const { lane, priority, name, version, limits: { turns = [] } = {} } = job;
+  const limits = turns.map(({ limit, key, rateKey }) => [limit, key === '', rateKey === '']);
+  return JSON.stringify([lane, priority, name, version, isResumed(job), limits, reservedFor(turns)]);
+}
+
+export function groupOf(stream: string, gate: Gate | undefined): string {
+  return gate ? stream + JSON.stringify(Object.values(gate)) : stream;
+}
+
+/** Marks the hints of these queues as stale, and creates the missing ones. A queue with a position has started a job. */
+export async function markStale(
+  database: Database,
+  queues: ReadonlyMap<string, QueueHint['served']>,
+  revision = newRevision(),
+): Promise<void> {
+  if (queues.size === 0) return;
+  const operations = [...queues].map(([_id, served]) => ({
+    updateOne: {
+      filter: { _id },
+      update: { $set: { isStale: true as const, revision, served } },
+      upsert: true,
+    },
+  }));
+  await hintsOf(database).bulkWrite(operations, { ordered: false });
+}
+
+/** Leaves a note for each queue that the deletion of these jobs changes. A new document blocks no admission. */
+export async function noteDeletedJobs(
+  database: Database,
+  session: ClientSession,
+  jobs: readonly JobHead[],
+): Promise<void> {
+  const ids = new Set(jobs.flatMap(({ keyQueue, changedQueue }) => keyQueue ?? changedQueue ?? []));
+  const notes = [...ids].map((changedQueue) => ({
+    _id: newRevision(),
+    revision: '',
+    isStale: true,
+    changedQueue,
+  }));
+  if (notes.length > 0) await hintsOf(database).insertMany(notes as QueueHint[], { session });
+}
+
+/** Brings the hints of the flagged, stale and `outdated` queues up to date. */
+export async function refreshHints(
+  database: Database,
+  states: LimitStates,
+  flags: readonly Flag[],
+  stale: readonly StaleHint[],
+  outdated: readonly string[],
+): Promise<void> {
+  const changed = [...outdated, ...[...flags, ...stale].flatMap(({ changedQueue }) => changedQueue ?? [])];
+  const revision = newRevision();
+  await markStale(database, new Map(changed.map((id) => [id, undefined])), revision);
+  const revisions = new Map([
+    ...stale.map((hint) => [hint._id, hint.revision] as const),
+    ...changed.map((id) => [id, revision] as const),
+  ]);
+  await Promise.all([clearFlags(database, flags), listQueues(database, states, revisions)]);
+}
+
+async function clearFlags(database: Database, flags: readonly Flag[]): Promise<void> {
+  if (flags.length === 0) return;
+  const filter = {
+    _id: { $in: flags.map(({ _id }) => _id) },
+    changeId: { $in: flags.map(({ changeId }) => changeId) },
+  };
+  // The job keeps its revision, because no rule reads the flag, and an admission may be about to claim the job.
+  const update = { $unset: { changedQueue: true, changeId: true } } as const;
+  try {
+    await database.jobs.updateMany(filter, update, { hint: '_id_', maxTimeMS: CLEAR_WAIT_MS + flags.length });
+  } catch (error) {
+    if (codeOf(error) !== CODE.timeLimit) throw error;
+  }
+}
+
+/** @param revisions - The revision of each hint, which must be known before the queue's jobs are read. */
+async function listQueues(
+  database: Database,
+  states: LimitStates,
+  revisions: ReadonlyMap<string, string>,
+): Promise<void> {
+  if (revisions.size === 0) return;
+  const { heads } = await readFirstJobs(database, [...revisions.keys()]);
+  const gates = new Map<string, Gate>();
+  const overtaking = new Set<string>();
+  // An ordered job that waits for its retry holds back the jobs behind it only while its key allows one job at a time.
+  const retrying = [...heads.values()].flatMap((job) => {
+    const isRetrying = job.status === 'pending' && job.executions > 0 && job.scheduledAt > states.now;
+    return (
+      job.limits?.turns.slice(0, isRetrying && isOrdered(job) ? 1 : 0).map((turn) => ({ job, turn })) ?? []
+    );
+  });
+  await states.load(retrying.map(({ turn }) => turn));
+  for (const { job, turn } of retrying) {
+    const version = states.limits.get(turn.limit)?.version ?? '';
+    gates.set(job.keyQueue, { limit: turn.limit, version, lacksPermit: false });
+    if (!states.isStrict(turn)) overtaking.add(job.keyQueue);
+  }
+  const nextDue = [...overtaking].map((id) => [
+    ...firstJobsOf(id, MAX_OVERTAKEN, { status: 'pending' }),
+    { $sort: { scheduledAt: 1, _id: 1 } },
+    { $limit: 1 },
+  ]);
+  for (const job of await readAll<QueuedJob>(database.jobs, nextDue)) heads.set(job.keyQueue, job);
+
+  const operations = [...revisions].map(([_id, revision]): AnyBulkWriteOperation<QueueHint> => {
+    const head = heads.get(_id);
+    // A queue that a failed or paused job blocks needs no hint, because the end of the block sets a flag.
+    if (head?.status !== 'pending') return { deleteOne: { filter: { _id, revision, isStale: true } } };
+    const update = listing(head, revision, gates.get(_id), overtaking.has(_id));
+    return { updateOne: { filter: { _id, isStale: true }, update } };
+  });
+  await hintsOf(database).bulkWrite(operations, { ordered: false });
+}
+
+/** The hint is also written if it stays stale. Otherwise a queue that changes all the time would never be listed. */
+function listing(
+  head: QueuedJob,
+  revision: string,
+  gate: Gate | undefined,
+  isOvertaking: boolean,
+): Document[] {
+  const { _id, lane, priority, name, version, limits, scheduledAt } = head;
+  const stream = streamOf(head);
+  const described = { stream, group: groupOf(stream, gate), lane, priority, name, version, isOvertaking };
+  const dueMs = scheduledAt.getTime();
+  const fields = {
+    gate: gate ? { $literal: gate } : '$$REMOVE',
+    isStale: { $cond: [{ $eq: ['$revision', { $literal: revision }] }, '$$REMOVE', true] },
+    atMs: { $max: [dueMs, '$served.atMs'] },
+    tie: {
+      $cond: [
+        { $gte: ['$served.atMs', dueMs] },
+        { $concat: ['$served.id', { $literal: _id }] },
+        { $literal: _id },
+      ],
+    },
+  };
+  const values = { $literal: { ...described, turns: limits?.turns } };
+  return [{ $replaceWith: { $mergeObjects: ['$$ROOT', values] } }, { $set: fields }];
+}
+
+/** A hint with the gate and the time that it gets. A hint without a gate is ready. */
+export interface Move {
+  readonly hint: QueueHint;
+  readonly gate?: Gate | undefined;
+  readonly atMs?: number;
+}
+
+/** Parks queues or makes them ready. A hint that has changed since it was read is left alone. */
+export async function moveHints(database: Database, moves: Iterable<Move>): Promise<void> {
+  const operations = [...moves].map(({ hint, gate, atMs = hint.atMs }): AnyBulkWriteOperation<QueueHint> => {
+    const { _id, revision, group, tie } = hint;
+    const $set = { group: groupOf(hint.stream, gate), gate, atMs };
+    const update = { $set, ...(!gate && { $unset: { gate: true as const } }) };
+    return { updateOne: { filter: { _id, revision, group, atMs: hint.atMs, tie }, update, hint: '_id_' } };
+  });
+  if (operations.length > 0) await hintsOf(database).bulkWrite(operations, { ordered: false });
+}
+
+export function compareHints(one: QueueHint, other: QueueHint): number {
+  return byPosition({ atMs: one.atMs, id: one.tie }, { atMs: other.atMs, id: other.tie });
+}

@@ -1,0 +1,207 @@
+/**
+ * Reads the state of limits for some keys, and turns it into the permits of the shared rules. Each admission, and each
+ * read of `RatchetLimits`, has its own `LimitStates`. The state may be outdated by the time of a claim. The unique index
+ * on seats and the revision of a key's document then refuse that claim.
+ */
+import { DEBOUNCE_SUFFIX, FEATURE_LIMIT } from '../../../jobs/job-rules.js';
+import { holdKeyOf, type Turn } from '../../../jobs/turns.js';
+import type { DeclaredLimit, LimitNumbers, LimitUse } from '../../../store/limit-store.js';
+import { type Permit, permitsOf, type Start } from '../../../store/rules/admission.js';
+import { activeTrialOf, type Breaker, breakerKeyOf } from '../../../store/rules/breaker.js';
+import { isHeld } from '../../../store/rules/job-state.js';
+import type { Database } from '../database.js';
+import { readHeads } from '../jobs/change-jobs.js';
+import { limitKeyId, type Seat } from './job-fields.js';
+import {
+  type LimitDocument,
+  type LimitKeyDocument,
+  limitKeysOf,
+  limitsOf,
+  ONE_BATCH,
+} from './limit-documents.js';
+
+export interface HeldSeat extends Seat {
+  readonly jobId: string;
+}
+
+export class LimitStates {
+  readonly limits: ReadonlyMap<string, LimitDocument>;
+  /** The kept seats that no longer count. They stay in the unique index until an admission removes them. */
+  readonly expiredSeats: HeldSeat[] = [];
+  /** The documents whose trial has ended without a report, and does not say so yet. */
+  readonly endedTrials: LimitKeyDocument[] = [];
+  readonly #keys = new Map<string, LimitKeyDocument>();
+  readonly #seats = new Map<string, HeldSeat[]>();
+  readonly #starts = new WeakMap<LimitKeyDocument, readonly Start[]>();
+
+  constructor(
+    private readonly database: Database,
+    limits: readonly LimitDocument[],
+    readonly now: Date,
+  ) {
+    this.limits = new Map(limits.map((limit) => [limit._id, limit]));
+  }
+
+  static async read(database: Database, turns: readonly Turn[] = []): Promise<LimitStates> {
+    const limits = await limitsOf(database).find({}, ONE_BATCH).toArray();
+    const states = new LimitStates(database, limits, database.now);
+    await states.load(turns);
+    return states;
+  }
+
+  /** Reads what the other methods need to know about these permits, unless it was already read. */
+  async load(turns: readonly Turn[]): Promise<void> {
+    const [keyIds, permits]: [string[], string[]] = [[], []];
+    for (const { limit, key, rateKey } of turns) {
+      if (limit === FEATURE_LIMIT) continue;
+      const permit = limitKeyId({ limit, key });
+      if (!this.#seats.has(permit)) {
+        this.#seats.set(permit, []);
+        permits.push(permit);
+      }
+      for (const one of ['', key, rateKey]) {
+        const _id = limitKeyId({ limit, key: one });
+        if (this.#keys.has(_id)) continue;
+        this.#keys.set(_id, { _id, limit, key: one, keepUntilMs: 0 });
+        keyIds.push(_id);
+      }
+    }
+    await Promise.all([this.#loadKeys(keyIds), this.#loadSeats(permits)]);
+  }
+
+  key(limit: string, key: string): LimitKeyDocument {
+    const document = this.#keys.get(limitKeyId({ limit, key }));
+    if (!document) throw new TypeError(`The state of the limit ${limit} was used before it was read.`);
+    return document;
+  }
+
+  /** Takes over a document that this process has just written. */
+  update(document: LimitKeyDocument): void {
+    this.#keys.set(document._id, document);
+  }
+
+  seatsOf(turn: Turn): readonly HeldSeat[] {
+    return this.#seats.get(limitKeyId(turn)) ?? [];
+  }
+
+  declared(name: string): DeclaredLimit | undefined {
+    return this.limits.get(name)?.declared;
+  }
+
+  /** Returns the concurrency and rate that apply now. Values that were set at run time override the values in the code. */
+  numbersOf(declared: DeclaredLimit): LimitNumbers {
+    const { concurrency = declared.concurrency, rateLimit = declared.rateLimit } =
+      this.limits.get(declared.name)?.changed ?? {};
+    return { concurrency, rateLimit };
+  }
+
+  /** Returns the numbers for one permit, or undefined if its limit is not declared. */
+  numbersAt({ limit, key, rateKey }: Turn, declared: DeclaredLimit | undefined): LimitNumbers | undefined {
+    if (limit.endsWith(DEBOUNCE_SUFFIX)) return { concurrency: 1 };
+    if (!declared) return undefined;
+    const { concurrency, rateLimit } = this.numbersOf(declared);
+    return {
+      concurrency: this.key(limit, key).changed?.concurrency ?? concurrency,
+      rateLimit: this.key(limit, rateKey).changed?.rateLimit ?? rateLimit,
+    };
+  }
+
+  /** True if the key allows only one job at a time. A limit that no node has declared counts as strict. */
+  isStrict(turn: Turn): boolean {
+    const numbers = this.numbersAt(turn, this.declared(turn.limit));
+    return !numbers || numbers.concurrency === 1;
+  }
+
+  /** Returns the permit's circuit breaker with its key, if that breaker is open. */
+  openBreaker(turn: Turn, declared: DeclaredLimit | undefined): (Breaker & { key: string }) | undefined {
+    if (!declared?.breaker) return undefined;
+    const { breaker, key } = this.key(turn.limit, breakerKeyOf(declared.breaker, turn));
+    return breaker?.isOpen ? { ...breaker, key } : undefined;
+  }
+
+  /** Lists the permits that a job needs from one limit. */
+  permits(turn: Turn, declared: DeclaredLimit | undefined): Permit[] {
+    const numbers = this.numbersAt(turn, declared);
+    if (!numbers) return [];
+    const { limit, rateKey } = turn;
+    const nowMs = this.now.getTime();
+    const open = this.openBreaker(turn, declared);
+    const capacity = open ? Number(!activeTrialOf(open, nowMs)) : Infinity;
+    const keyState = {
+      ...numbers,
+      isPaused: this.limits.get(limit)?.pausedAt !== undefined,
+      running: this.seatsOf(turn).length,
+      starts: this.#startsOf(this.key(limit, rateKey)),
+      allHeldUntilMs: this.key(limit, '').heldUntilMs ?? 0,
+      keyHeldUntilMs: this.key(limit, holdKeyOf(turn)).heldUntilMs ?? 0,
+      breaker: declared?.breaker && { key: breakerKeyOf(declared.breaker, turn), capacity },
+    };
+    return permitsOf(turn, keyState, nowMs);
+  }
+
+  /** Returns when the key's hold ends, and when both the hold and the rate allow the next job to start. */
+  timesOf(turn: Turn): Pick<LimitUse, 'heldUntil' | 'nextFreeAt'> {
+    const permits = this.permits(turn, this.declared(turn.limit));
+    const latest = (subset: readonly Permit[]): Date | undefined => {
+      const ms = Math.max(0, ...subset.map(({ freeAtMs = 0 }) => freeAtMs));
+      return ms > 0 ? new Date(ms) : undefined;
+    };
+    return { heldUntil: latest(permits.filter(({ kind }) => kind === 'hold')), nextFreeAt: latest(permits) };
+  }
+
+  #startsOf(document: LimitKeyDocument): readonly Start[] {
+    const starts =
+      this.#starts.get(document) ??
+      (document.starts ?? [])
+        .toSorted((one, other) => one.atMs - other.atMs)
+        .flatMap((start) => new Array<Start>(start.count).fill(start));
+    this.#starts.set(document, starts);
+    return starts;
+  }
+
+  async #loadKeys(ids: readonly string[]): Promise<void> {
+    if (ids.length === 0) return;
+    const documents = await limitKeysOf(this.database)
+      .find({ _id: { $in: ids } }, ONE_BATCH)
+      .toArray();
+    const trialIds = documents.flatMap(({ breaker }) => breaker?.trial?.id ?? []);
+    const trialJobs = new Map((await readHeads(this.database, trialIds)).map((job) => [job._id, job]));
+    for (const document of documents) {
+      this.update(document);
+      const { breaker } = document;
+      if (!breaker?.trial) continue;
+      // A trial is reserved before its job is claimed, so a trial that seemed to have ended may be running by now.
+      const job = trialJobs.get(breaker.trial.id);
+      const isRunning = job !== undefined && isHeld(job, breaker.trial.claimSeq);
+      const endedAtMs = isRunning ? undefined : (breaker.trial.endedAtMs ?? this.now.getTime());
+      const corrected = { ...document, breaker: { ...breaker, trial: { ...breaker.trial, endedAtMs } } };
+      this.update(corrected);
+      if (endedAtMs !== breaker.trial.endedAtMs) this.endedTrials.push(corrected);
+    }
+  }
+
+  async #loadSeats(permits: readonly string[]): Promise<void> {
+    if (permits.length === 0) return;
+    const wanted = new Set(permits);
+    const { held, expired } = await readSeats(this.database, { $in: permits }, this.now);
+    for (const seat of held) if (wanted.has(seat.permit)) this.#seats.get(seat.permit)?.push(seat);
+    this.expiredSeats.push(...expired);
+  }
+}
+
+/** Reads all seats of the jobs that have a matching seat. A kept seat expires at its time, or when its bucket is no longer in use. */
+export async function readSeats(
+  database: Database,
+  permit: { $in: readonly string[] } | { $gte: string },
+  now: Date,
+): Promise<{ held: HeldSeat[]; expired: HeldSeat[] }> {
+  const options = { ...ONE_BATCH, projection: { seats: 1 }, hint: 'seats.permit' };
+  const jobs = await database.jobs.find({ 'seats.permit': permit }, options).toArray();
+  const seats = jobs.flatMap(({ _id: jobId, seats = [] }) => seats.map((seat) => ({ ...seat, jobId })));
+  const keptIn = seats.flatMap(({ keptUntil, bucketId }) => (keptUntil ? bucketId : []));
+  const inUse = { _id: { $in: keptIn }, status: { $in: ['active', 'completing'] } } as const;
+  const buckets = keptIn.length > 0 ? await database.buckets.distinct('_id', inUse) : [];
+  const counts = ({ keptUntil, bucketId }: Seat): boolean =>
+    !keptUntil || (keptUntil > now && buckets.includes(bucketId));
+  return { held: seats.filter(counts), expired: seats.filter((seat) => !counts(seat)) };
+}

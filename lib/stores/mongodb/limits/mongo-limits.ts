@@ -1,0 +1,275 @@
+/**
+ * Implements `LimitStore` for the MongoDB store. Workers call this class to claim jobs with limits, and `RatchetLimits`
+ * lists and changes limits here. Each change that may let a job start earlier ends by giving the limit a new version.
+ */
+import type { Filter, UpdateFilter } from 'mongodb';
+import { isInternalLimit } from '../../../jobs/limits.js';
+import type { ClaimRef } from '../../../store/exchange.js';
+import {
+  type AdmissionAnswer,
+  type AdmissionRequest,
+  type BreakerChange,
+  type BreakerReport,
+  type DeclaredLimit,
+  type LimitChange,
+  type LimitInfo,
+  type LimitKeyInfo,
+  type LimitNumbers,
+  LimitStore,
+} from '../../../store/limit-store.js';
+import { applyReport } from '../../../store/rules/breaker.js';
+import { StoreError } from '../../../store/store-fault.js';
+import type { Database } from '../database.js';
+import { changeJobs } from '../jobs/change-jobs.js';
+import { HEAD, newRevision } from '../jobs/job-document.js';
+import type { ClaimWriter } from '../queue/claims.js';
+import { Admitter, freeKeptSeats } from './admission.js';
+import { limitKeyId } from './job-fields.js';
+import { FIRST_HINTS, readFirstJobs } from './key-queues.js';
+import {
+  changeKeys,
+  hintsOf,
+  type LimitDocument,
+  type LimitKeyDocument,
+  limitKeysOf,
+  limitsOf,
+} from './limit-documents.js';
+import { listKeys, listLimits, readStartable } from './read-limits.js';
+import { contendersOf } from './rivals.js';
+
+/** A limit that no node has declared for this long is deleted, unless the limit is paused or was changed at run time. */
+const FORGET_AFTER_MS = 7 * 86_400_000;
+
+export class MongoLimits extends LimitStore {
+  readonly #admitters = new Map<string, Admitter>();
+  readonly #wokenInARow = new Map<string, number>();
+
+  constructor(
+    private readonly database: Database,
+    private readonly claims: ClaimWriter,
+  ) {
+    super();
+  }
+
+  override async admit(request: AdmissionRequest): Promise<AdmissionAnswer> {
+    const { bucket } = request;
+    const admitter = this.#admitters.get(bucket.id) ?? new Admitter(this.database, this.#wokenInARow);
+    this.#admitters.set(bucket.id, admitter);
+    return await this.claims.request(bucket, (attempt) => admitter.admit(request, attempt));
+  }
+
+  override releasePermits(claims: readonly ClaimRef[]): Promise<boolean> {
+    return this.database.request('service', () => freeKeptSeats(this.database, claims));
+  }
+
+  /** Also deletes what has expired. Different nodes can have different jobs under one limit, so the job names are merged. */
+  override declare(limits: readonly DeclaredLimit[]): Promise<void> {
+    const { database } = this;
+    return database.request('service', async () => {
+      const served = await database.nodes.distinct('handlers');
+      const operations = limits
+        .filter(({ name }) => !isInternalLimit(name))
+        .map((limit) => {
+          const declared = { $literal: { ...limit, jobs: [] } };
+          const others = { $setIntersection: [{ $ifNull: ['$jobNames', []] }, { $literal: served }] };
+          const names = { $setUnion: [others, { $literal: limit.jobs.map(({ name }) => name) }] };
+          const $set = {
+            declared,
+            jobNames: { $sortArray: { input: names, sortBy: 1 } },
+            seenAt: database.now,
+            version: { $cond: [{ $eq: ['$declared', declared] }, '$version', { $literal: newRevision() }] },
+          };
+          return { updateOne: { filter: { _id: limit.name }, update: [{ $set }], upsert: true } };
+        });
+      if (operations.length > 0) await limitsOf(database).bulkWrite(operations);
+      await this.#deleteUnused();
+    });
+  }
+
+  override waitingNames(names: readonly string[]): Promise<readonly string[]> {
+    const { database } = this;
+    return database.request('service', async () => {
+      // A queue is flagged, then stale, and then listed, so the three are read in this order.
+      const flagged = await database.jobs.distinct('name', {
+        changedQueue: { $gte: '' },
+        name: { $in: names },
+        queue: 'limited',
+      });
+      const stale = await hintsOf(database)
+        .find({ isStale: true }, { projection: { _id: 1 }, limit: 10_000 })
+        .toArray();
+      const { heads } = await readFirstJobs(
+        database,
+        stale.map(({ _id }) => _id),
+      );
+      const listed = await hintsOf(database).aggregate<{ name: string }>(FIRST_HINTS).toArray();
+      const waiting = new Set([...flagged, ...[...heads.values(), ...listed].map(({ name }) => name)]);
+      return names.filter((name) => waiting.has(name));
+    });
+  }
+
+  override startableNames(lane: string): Promise<readonly string[]> {
+    return this.database.request('service', async () => {
+      const startable = await readStartable(this.database);
+      return [...new Set(startable.filter((jobs) => jobs.lane === lane).map(({ name }) => name))];
+    });
+  }
+
+  override hold(limit: string, key: string, forMs: number): Promise<void> {
+    const { database } = this;
+    return database.request('record', async () => {
+      const heldUntilMs = database.now.getTime() + forMs;
+      const update = { $set: { limit, key }, $max: { heldUntilMs, keepUntilMs: heldUntilMs } };
+      await limitKeysOf(database).updateOne({ _id: limitKeyId({ limit, key }) }, update, { upsert: true });
+    });
+  }
+
+  override reportToBreakers(reports: readonly BreakerReport[]): Promise<readonly BreakerChange[]> {
+    return this.database.request('record', async () => {
+      const changes: BreakerChange[] = [];
+      for (const report of reports) {
+        const change = await this.#report(report);
+        if (change) changes.push({ report, change });
+      }
+      return changes;
+    });
+  }
+
+  override names(): Promise<readonly string[]> {
+    return this.database.request('app', async () => (await limitsOf(this.database).distinct('_id')).sort());
+  }
+
+  override list(name?: string): Promise<readonly LimitInfo[]> {
+    return this.database.request('app', () => listLimits(this.database, name));
+  }
+
+  override keys(
+    name: string,
+    which: { readonly most: number; readonly key?: string },
+  ): Promise<readonly LimitKeyInfo[]> {
+    return this.database.request('app', () => listKeys(this.database, name, which));
+  }
+
+  override change(name: string, change: LimitChange): Promise<boolean> {
+    if (change.kind === 'unblock') return this.database.request('app', () => this.#unblock(name, change.key));
+    const update = async (
+      update: UpdateFilter<LimitDocument>,
+      filter?: Filter<LimitDocument>,
+    ): Promise<boolean> =>
+      (await limitsOf(this.database).updateOne({ _id: name, ...filter }, update)).modifiedCount > 0;
+    return this.#changeLimit(name, async () => {
+      switch (change.kind) {
+        case 'pause':
+          return update({ $set: { pausedAt: this.database.now } }, { pausedAt: { $exists: false } });
+        case 'resume': {
+          const hasEnded = await this.#endHolds(name, change.key);
+          return (!change.key && (await update({ $unset: { pausedAt: true } }))) || hasEnded;
+        }
+        case 'set':
+          return update({ $set: changedFields(change.numbers) });
+        case 'clear':
+          return update({ $unset: { changed: true } });
+      }
+    });
+  }
+
+  override changeKey(limit: string, key: string, numbers: LimitNumbers | undefined): Promise<boolean> {
+    return this.#changeLimit(limit, async () => {
+      const update: UpdateFilter<LimitKeyDocument> = numbers
+        ? { $set: changedFields(numbers), $setOnInsert: { limit, key, keepUntilMs: 0 } }
+        : { $unset: { changed: true } };
+      const filter = { _id: limitKeyId({ limit, key }) };
+      const result = await limitKeysOf(this.database).updateOne(filter, update, {
+        upsert: numbers !== undefined,
+      });
+      return result.modifiedCount + result.upsertedCount > 0;
+    });
+  }
+
+  /** The version also changes if `apply` changes nothing, because an earlier call may have failed between the two writes. */
+  #changeLimit(_id: string, apply: () => Promise<boolean>): Promise<boolean> {
+    const limits = limitsOf(this.database);
+    return this.database.request('app', async () => {
+      if (!(await limits.findOne({ _id }))) return false;
+      const hasChanged = await apply();
+      await limits.updateOne({ _id }, { $set: { version: newRevision() } });
+      return hasChanged;
+    });
+  }
+
+  /** Ends the holds and closes the breakers of one key, or of all keys. Returns true if any of them has stopped jobs. */
+  async #endHolds(limit: string, key: string | undefined): Promise<boolean> {
+    const keys = limitKeysOf(this.database);
+    const which = key ? { _id: limitKeyId({ limit, key }) } : { limit };
+    const closed = await keys.updateMany(
+      { ...which, 'breaker.isOpen': true },
+      { $set: { 'breaker.isOpen': false, revision: newRevision() }, $unset: { 'breaker.trial': true } },
+    );
+    const held = { ...which, heldUntilMs: { $gt: this.database.now.getTime() } };
+    const ended = await keys.updateMany(held, { $unset: { heldUntilMs: true } });
+    return closed.modifiedCount + ended.modifiedCount > 0;
+  }
+
+  async #unblock(limit: string, key: string): Promise<boolean> {
+    const { database } = this;
+    const filter = { keyQueue: limitKeyId({ limit, key }), keyQueueMs: -Infinity };
+    const jobs = await database.jobs.find(filter, { projection: HEAD }).toArray();
+    const { changed, locked } = await changeJobs(database, jobs, (job) =>
+      job.status === 'failed' && job.keyQueue
+        ? { state: job, fields: { keyQueue: undefined, keyQueueMs: undefined } }
+        : undefined,
+    );
+    if (locked.length === 0) return changed.length > 0;
+    const message = `An open transaction holds the failed job ${locked[0]?._id}. Try again when it has ended.`;
+    throw new StoreError('unavailable', message, undefined, { reason: 'locked' });
+  }
+
+  async #report(report: BreakerReport): Promise<BreakerChange['change'] | undefined> {
+    const { database } = this;
+    const { limit, key, breaker: numbers } = report;
+    const _id = limitKeyId(report);
+    for (;;) {
+      const stored = await limitKeysOf(database).findOne({ _id }, { projection: { starts: 0 } });
+      const nowMs = database.now.getTime();
+      const { breaker, change } = applyReport(stored?.breaker, report, nowMs) ?? {};
+      if (!breaker) return undefined;
+      const hold = (change === 'opened' || change === 'reopened') && { heldUntilMs: nowMs + numbers.holdMs };
+      const before = stored ?? { _id, limit, key, keepUntilMs: 0 };
+      const written = await changeKeys(database, [
+        [before, { breaker, keepUntilMs: breaker.keepUntilMs, ...hold }],
+      ]);
+      if (written.size > 0) return change;
+    }
+  }
+
+  async #deleteUnused(): Promise<void> {
+    const { database } = this;
+    const nowMs = database.now.getTime();
+    const isUnchanged = { changed: { $exists: false } };
+    const noTrial = [
+      { 'breaker.trial': { $exists: false } },
+      { 'breaker.trial.endedAtMs': { $exists: true } },
+    ];
+    await limitKeysOf(database).deleteMany({ keepUntilMs: { $lt: nowMs }, ...isUnchanged, $or: noTrial });
+    const unused = {
+      seenAt: { $lt: new Date(nowMs - FORGET_AFTER_MS) },
+      pausedAt: { $exists: false },
+      ...isUnchanged,
+    };
+    for (const _id of await limitsOf(database).distinct('_id', unused))
+      if (!(await limitKeysOf(database).findOne({ limit: _id, changed: { $exists: true } })))
+        await limitsOf(database).deleteOne({ _id, ...unused });
+    // The buckets are read last, so that a new bucket is not taken for a deleted one.
+    const known = [...this.#admitters.keys(), ...(await contendersOf(database).distinct('_id'))];
+    const existing = new Set(await database.buckets.distinct('_id'));
+    const gone = known.filter((id) => !existing.has(id));
+    for (const id of gone) this.#admitters.delete(id);
+    if (gone.length > 0) await contendersOf(database).deleteMany({ _id: { $in: gone } });
+  }
+}
+
+/** Returns the fields that set these numbers. A number that is left out stays unchanged. */
+function changedFields({ concurrency, rateLimit }: LimitNumbers): Record<string, unknown> {
+  const rate = rateLimit && { max: rateLimit.max, durationMs: rateLimit.durationMs };
+  return { 'changed.concurrency': concurrency, 'changed.rateLimit': rate };
+}

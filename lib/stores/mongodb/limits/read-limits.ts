@@ -1,0 +1,317 @@
+/**
+ * Reads what operators see of limits: why a job waits, which jobs could start, and how busy each limit and key is. These
+ * reads use the jobs themselves, because no admission may have refreshed the hints. Each reads a bounded number of jobs.
+ */
+import type { PriorityRank } from '../../../jobs/priority.js';
+import type { JobTurns, Turn } from '../../../jobs/turns.js';
+import type { WaitingForLimit } from '../../../store/job-control.js';
+import type { DeclaredLimit, LimitInfo, LimitKeyInfo, LimitUse } from '../../../store/limit-store.js';
+import { activeTrialOf, breakerState } from '../../../store/rules/breaker.js';
+import { NEVER_DUE } from '../../../store/rules/outcomes.js';
+import { type ReadyJobs, startableJobs } from '../../../store/startable-jobs.js';
+import { MAX_BEHIND, type TurnFacts, waitingForOf } from '../../../store/waiting-for.js';
+import type { Database } from '../database.js';
+import type { JobHead } from '../documents.js';
+import { isOrdered, limitKeyId } from './job-fields.js';
+import { firstJobsOf, type QueuedJob, readFirstJobs } from './key-queues.js';
+import { groupBy, hintsOf, limitKeysOf, ONE_BATCH, readAll } from './limit-documents.js';
+import { LimitStates, readSeats } from './limit-states.js';
+
+/** A count reads this many due jobs. Beyond that, each further key queue counts as one job, for `MAX_QUEUES` queues. */
+const MAX_COUNTED_JOBS = 20_000;
+const MAX_QUEUES = 2_000;
+
+/** Due jobs of one key queue that have the same name, lane, priority and permits. `id` is that of the oldest job. */
+interface DueJobs {
+  readonly keyQueue: string;
+  readonly name: string;
+  readonly lane: string;
+  readonly priority: PriorityRank;
+  readonly limits: JobTurns;
+  readonly count: number;
+  readonly id: string;
+  readonly scheduledAt: Date;
+}
+
+export type StartableJobs = DueJobs & ReadyJobs;
+type Counts = Pick<LimitUse, 'running' | 'waiting' | 'approximate'>;
+
+/** Returns why each of the jobs waits, by id. Jobs that are not in a key queue have no entry. */
+export async function readWaitingFor(
+  database: Database,
+  jobs: readonly Pick<JobHead, '_id' | 'keyQueue' | 'limits'>[],
+): Promise<Map<string, WaitingForLimit | undefined>> {
+  const queueIds = [...new Set(jobs.flatMap(({ keyQueue }) => keyQueue ?? []))];
+  if (queueIds.length === 0) return new Map();
+  const waiting = { keyQueueMs: { $gt: -Infinity } };
+  const [states, { heads }, fronts] = await Promise.all([
+    LimitStates.read(
+      database,
+      jobs.flatMap(({ limits }) => limits?.turns ?? []),
+    ),
+    readFirstJobs(database, queueIds),
+    readAll<QueuedJob>(
+      database.jobs,
+      queueIds.map((id) => firstJobsOf(id, MAX_BEHIND, waiting)),
+    ),
+  ]);
+  const queues = groupBy(fronts, ({ keyQueue }) => keyQueue);
+  const reasons = new Map<string, WaitingForLimit | undefined>();
+  for (const { _id, keyQueue, limits } of jobs) {
+    if (keyQueue === undefined || !limits) continue;
+    const front = queues.get(keyQueue) ?? [];
+    const position = front.findIndex((job) => job._id === _id);
+    const ahead = position < 0 ? front : front.slice(0, position);
+    const dueAt = ahead[0]?.scheduledAt;
+    const facts = {
+      order: limits.order,
+      ahead: ahead.map((job) => job._id),
+      headDueAt: dueAt && dueAt > states.now && dueAt < NEVER_DUE ? dueAt : undefined,
+      blockedBy: blockerOf(heads.get(keyQueue)),
+      turns: limits.turns.map((turn) => factsOf(states, turn)),
+    };
+    reasons.set(_id, waitingForOf(facts));
+  }
+  return reasons;
+}
+
+/**
+ * Returns the due jobs with limits that could all start now if there were enough slots, in start order.
+ *
+ * @param own - The limits of this process's handlers, which apply if no worker has declared those limits yet.
+ */
+export async function readStartable(
+  database: Database,
+  own: readonly DeclaredLimit[] = [],
+): Promise<StartableJobs[]> {
+  const { groups } = await readDueJobs(database);
+  if (groups.length === 0) return [];
+  const [states, { heads }, pausedLanes] = await Promise.all([
+    LimitStates.read(
+      database,
+      groups.flatMap(({ limits }) => limits.turns),
+    ),
+    readFirstJobs(database, [...new Set(groups.filter(isOrdered).map(({ keyQueue }) => keyQueue))]),
+    database.lanes.distinct('_id', { pausedAt: { $exists: true } }),
+  ]);
+  const declaredOf = (name: string) => states.declared(name) ?? own.find((limit) => limit.name === name);
+  const free = new Map<string, number>();
+  const ready = [...groupBy(groups, ({ keyQueue }) => keyQueue)].flatMap(([keyQueue, ofQueue]) => {
+    const head = heads.get(keyQueue);
+    const first = ofQueue[0]?.limits.turns[0];
+    if (!head || !first) return ofQueue;
+    if (head.status !== 'pending') return [];
+    if (!states.isStrict(first)) return ofQueue;
+    const isOfHead = ({ name, lane, priority }: DueJobs): boolean =>
+      head.scheduledAt <= states.now &&
+      name === head.name &&
+      lane === head.lane &&
+      priority === head.priority;
+    const group = ofQueue.find(isOfHead);
+    return group ? [{ ...group, id: head._id, scheduledAt: head.scheduledAt, count: 1 }] : [];
+  });
+  const withPermits = ready.map((group) => {
+    const permits = group.limits.turns.flatMap((turn) => states.permits(turn, declaredOf(turn.limit)));
+    for (const { id, capacity } of permits) free.set(id, capacity);
+    const dueMs = states.now.getTime() - group.scheduledAt.getTime();
+    return {
+      ...group,
+      permits: permits.map(({ id }) => id),
+      dueMs,
+      isLanePaused: pausedLanes.includes(group.lane),
+    };
+  });
+  return startableJobs(withPermits, free);
+}
+
+export async function listLimits(database: Database, name: string | undefined): Promise<LimitInfo[]> {
+  const states = await LimitStates.read(database);
+  const limits = [...states.limits.values()].filter(({ _id }) => name === undefined || _id === name);
+  if (limits.length === 0) return [];
+  const sharedTurnOf = (limit: string): Turn => ({ limit, key: '', rateKey: '' });
+  await states.load(limits.map(({ _id }) => sharedTurnOf(_id)));
+  const countsOf = await countJobs(database, ({ limit }) => [limit]);
+  const infos: LimitInfo[] = [];
+  for (const { _id: limit, declared, jobNames, changed, pausedAt } of limits) {
+    const countKeys = (filter: object): Promise<number> =>
+      limitKeysOf(database).countDocuments({ limit, ...filter });
+    const times = states.timesOf(sharedTurnOf(limit));
+    const shared = states.key(limit, '').breaker;
+    const { failures = 0, windowMs = 0, holdMs = 0 } = declared.breaker ?? {};
+    const breaker = declared.breaker && {
+      ...{ failures, windowMs, holdMs },
+      ...breakerState(shared?.isOpen ? new Date(shared.openedAtMs ?? 0) : undefined, times.heldUntil),
+      openKeys: await countKeys({ 'breaker.isOpen': true, key: { $ne: '' } }),
+    };
+    infos.push({
+      name: limit,
+      jobs: jobNames,
+      keyed: declared.keyed,
+      changed,
+      changedKeys: (await countKeys({ changed: { $exists: true } })) || undefined,
+      pausedAt,
+      breaker,
+      ...states.numbersOf(declared),
+      declared: { concurrency: declared.concurrency, rateLimit: declared.rateLimit },
+      ...countsOf(limit),
+      ...times,
+    });
+  }
+  return infos.sort((one, other) => (one.name < other.name ? -1 : 1));
+}
+
+export async function listKeys(
+  database: Database,
+  limit: string,
+  which: { readonly most: number; readonly key?: string },
+): Promise<LimitKeyInfo[]> {
+  const states = await LimitStates.read(database);
+  const declared = states.declared(limit);
+  const seen = new Set<string>();
+  // A job is counted under its concurrency key. A job with a rate key is counted under that key too.
+  const countsOf = await countJobs(database, (turn) => {
+    const keys = turn.limit === limit ? [turn.key, turn.rateKey || turn.key] : [];
+    for (const key of keys) seen.add(key);
+    return keys;
+  });
+  const prefix = limitKeyId({ limit, key: '' });
+  const keysWhere = async (filter: object): Promise<string[]> => {
+    const options = { ...ONE_BATCH, projection: { key: 1 }, limit: MAX_QUEUES };
+    return (
+      await limitKeysOf(database)
+        .find({ limit, ...filter }, options)
+        .toArray()
+    ).map(({ key }) => key);
+  };
+  const [held, open, changed, blocked] = await Promise.all([
+    keysWhere({ heldUntilMs: { $gt: states.now.getTime() }, key: { $ne: '' } }),
+    declared?.breaker ? keysWhere({ 'breaker.isOpen': true, key: { $ne: '' } }) : ([] as string[]),
+    keysWhere({ changed: { $exists: true } }),
+    // The character after the tab is the line feed.
+    readBlockers(database, { $gte: prefix, $lt: `${limit}\n` }),
+  ]);
+  const needAttention = new Set([
+    ...held,
+    ...open,
+    ...blocked.map((job) => job.keyQueue.slice(prefix.length)),
+  ]);
+  const rankOf = (key: string): number => Number(needAttention.has(key));
+  const isRateShared = declared?.keyed.concurrency && !declared.keyed.rateLimit;
+  const busiest = [
+    ...new Set(which.key === undefined ? [...seen, ...needAttention, ...changed] : [which.key]),
+  ]
+    .map((key) => ({ turn: { limit, key, rateKey: isRateShared ? '' : key }, key, ...countsOf(key) }))
+    .sort(
+      (a, b) =>
+        b.running + b.waiting - a.running - a.waiting ||
+        (a.running + a.waiting === 0 ? rankOf(b.key) - rankOf(a.key) : 0) ||
+        (a.key < b.key ? -1 : 1),
+    )
+    .slice(0, which.most);
+  const turns = busiest.map(({ turn }) => turn);
+  const [{ heads }] = await Promise.all([readFirstJobs(database, turns.map(limitKeyId)), states.load(turns)]);
+  return busiest.map(({ turn, ...use }) => {
+    const times = states.timesOf(turn);
+    const { breaker, changed } = states.key(limit, use.key);
+    const isOpen = declared?.breaker && breaker?.isOpen && use.key !== '';
+    return {
+      ...use,
+      ...times,
+      changed,
+      breaker: isOpen ? breakerState(new Date(breaker.openedAtMs ?? 0), times.heldUntil) : undefined,
+      heldBy: blockerOf(heads.get(limitKeyId(turn))),
+    };
+  });
+}
+
+/** Returns the failed jobs that block the key queues in a range of ids. */
+export function readBlockers(
+  database: Database,
+  keyQueue: { $gte: string; $lt?: string } = { $gte: '' },
+): Promise<(Pick<JobHead, '_id' | 'limits' | 'endedAt'> & { readonly keyQueue: string })[]> {
+  const options = { ...ONE_BATCH, projection: { keyQueue: 1, limits: 1, endedAt: 1 }, limit: MAX_QUEUES };
+  return database.jobs
+    .find<QueuedJob>({ keyQueue, keyQueueMs: -Infinity }, { ...options, hint: 'keyQueue' })
+    .toArray();
+}
+
+/** Counts the jobs that hold a permit or wait for one. `groupsOf` returns the limit names or keys under which a job counts. */
+async function countJobs(
+  database: Database,
+  groupsOf: (turn: Turn) => string[],
+): Promise<(group: string) => Counts> {
+  const [{ groups, isCut }, { held }] = await Promise.all([
+    readDueJobs(database),
+    readSeats(database, { $gte: '' }, database.now),
+  ]);
+  const counts = new Map<string, Counts>();
+  const countsOf = (group: string): Counts =>
+    counts.get(group) ?? { running: 0, waiting: 0, approximate: isCut };
+  const add = (turns: readonly Turn[], kind: 'running' | 'waiting', count: number): void => {
+    for (const group of new Set(turns.flatMap(groupsOf)))
+      counts.set(group, { ...countsOf(group), [kind]: countsOf(group)[kind] + count });
+  };
+  for (const { permit, rateKey } of held) {
+    const tab = permit.indexOf('\t');
+    add([{ limit: permit.slice(0, tab), key: permit.slice(tab + 1), rateKey }], 'running', 1);
+  }
+  for (const { limits, count } of groups) add(limits.turns, 'waiting', count);
+  return countsOf;
+}
+
+async function readDueJobs(database: Database): Promise<{ groups: DueJobs[]; isCut: boolean }> {
+  const { now } = database;
+  const kind = {
+    keyQueue: '$keyQueue',
+    name: '$name',
+    lane: '$lane',
+    priority: '$priority',
+    limits: '$limits',
+  };
+  const oldest = { $min: { scheduledAt: '$scheduledAt', id: '$_id' } };
+  const pipeline = [
+    { $match: { queue: 'limited', scheduledAt: { $lte: now } } },
+    { $limit: MAX_COUNTED_JOBS },
+    { $group: { _id: kind, count: { $sum: 1 }, oldest } },
+    { $replaceWith: { $mergeObjects: ['$_id', '$oldest', { count: '$count' }] } },
+  ];
+  const groups = await database.jobs.aggregate<DueJobs>(pipeline, { ...ONE_BATCH, hint: 'queue' }).toArray();
+  if (groups.reduce((sum, { count }) => sum + count, 0) < MAX_COUNTED_JOBS) return { groups, isCut: false };
+  // A huge queue must not hide the other queues.
+  const known = new Set(groups.map(({ keyQueue }) => keyQueue));
+  const hints = await hintsOf(database)
+    .aggregate<{ _id: string }>([{ $sample: { size: MAX_QUEUES } }, { $project: { _id: 1 } }], ONE_BATCH)
+    .toArray();
+  const { heads } = await readFirstJobs(
+    database,
+    hints.flatMap(({ _id }) => (known.has(_id) ? [] : _id)),
+  );
+  for (const { _id: id, limits, ...head } of heads.values())
+    if (limits && head.status === 'pending' && head.scheduledAt <= now)
+      groups.push({ ...head, limits, id, count: 1 });
+  return { groups, isCut: true };
+}
+
+function blockerOf(head: QueuedJob | undefined): string | undefined {
+  return head && head.status !== 'pending' ? head._id : undefined;
+}
+
+function factsOf(states: LimitStates, turn: Turn): TurnFacts {
+  const declared = states.declared(turn.limit);
+  const numbers = states.numbersAt(turn, declared);
+  if (!numbers) return turn;
+  const seats = states.seatsOf(turn);
+  const kept = seats.filter(({ keptUntil }) => keptUntil);
+  const open = states.openBreaker(turn, declared);
+  return {
+    ...turn,
+    ...numbers,
+    ...states.timesOf(turn),
+    paused: states.limits.get(turn.limit)?.pausedAt !== undefined,
+    running: seats.length,
+    holders: seats.map(({ jobId }) => jobId).sort(),
+    keptBy: kept.map(({ jobId }) => jobId).sort(),
+    keptUntil: kept.map(({ keptUntil }) => keptUntil).sort((one, other) => Number(one) - Number(other))[0],
+    breaker: open && { key: open.key, trialId: activeTrialOf(open, states.now.getTime()) },
+  };
+}

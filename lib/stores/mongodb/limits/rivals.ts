@@ -1,0 +1,78 @@
+/**
+ * Lets buckets that share a limit, but run different jobs, take its permits in the order of their jobs. Such buckets are
+ * called rivals. Each bucket publishes what it can run, and a bucket leaves a free permit to a rival whose job should
+ * start first, which is called an offer. Nothing here is needed to keep a limit, so none of its writes is conditional.
+ */
+import type { Collection, Document } from 'mongodb';
+import type { AdmissionRequest } from '../../../store/limit-store.js';
+import { chooseAdmissions, type DueJob } from '../../../store/rules/admission.js';
+import type { Database } from '../database.js';
+import { headPipelines, type HeadsRequest, type QueueEntry } from '../queue/heads.js';
+import { readWithBucket } from '../queue/ownership.js';
+import { CandidateSearch, type QueuedCandidate } from './candidate-search.js';
+import type { QueueHint } from './limit-documents.js';
+import type { LimitStates } from './limit-states.js';
+
+/** An offer expires after this long, so that a busy or dead node cannot block the other nodes. */
+export const OFFER_MS = 1_250;
+
+/** What a bucket publishes. The id is that of the bucket. */
+export interface Contender {
+  readonly _id: string;
+  /** Buckets of the same kind can run the same jobs, so they are no rivals. */
+  readonly kind: string;
+  readonly request: Pick<AdmissionRequest, 'bucket' | 'handlers' | 'limits' | 'priorityBoostMs'>;
+  readonly limitNames: readonly string[];
+  readonly features: readonly string[];
+  /** The slots that the bucket's last admission has left free. */
+  readonly slots: number;
+  readonly offeredAtMs?: number | undefined;
+}
+
+export type RivalCandidate = QueuedCandidate & { readonly rivalId?: string };
+
+export const contendersOf = (database: Database): Collection<Contender> => database.collection('contender');
+
+/** Returns the pipeline for a bucket's own document and those of its rivals. */
+export function contendersFor({ _id, kind, limitNames }: Omit<Contender, 'slots'>): Document[] {
+  return [{ $match: { $or: [{ _id }, { kind: { $ne: kind }, limitNames: { $in: limitNames } }] } }];
+}
+
+/** Returns the jobs of the `foreign` groups that the rivals would claim now. */
+export async function findRivalJobs(
+  database: Database,
+  states: LimitStates,
+  rivals: readonly Contender[],
+  foreign: readonly QueueHint[],
+): Promise<RivalCandidate[]> {
+  const nowMs = states.now.getTime();
+  const found = new Map<string, RivalCandidate>();
+  for (const { _id: rivalId, slots, offeredAtMs = nowMs, features, ...rival } of rivals) {
+    if (slots === 0 || nowMs - offeredAtMs >= OFFER_MS) continue;
+    const request = { ...rival.request, want: slots, wantAhead: 0, suspect: true, floors: {} };
+    const queues = await new CandidateSearch(database, states, { request, features }).find(foreign);
+    const unlimited = queues.length > 0 && (await readUnlimited(database, request, slots, states.now));
+    if (!unlimited) continue;
+    for (const { job } of chooseAdmissions(request, { nowMs, queues, unlimited, rivals: [] }).chosen)
+      found.set(job.id, { ...job, rivalId });
+  }
+  return [...found.values()];
+}
+
+/** Returns the first due jobs without limits that a bucket could claim, or undefined if the bucket may not claim. */
+export async function readUnlimited(
+  database: Database,
+  request: HeadsRequest,
+  count: number,
+  now: Date,
+): Promise<DueJob[] | undefined> {
+  const pipelines = headPipelines({ ...request, suspect: false }, count, now);
+  const { mayClaim, rows } = await readWithBucket<QueueEntry>(database, request.bucket, pipelines);
+  return mayClaim ? rows.map((job) => ({ ...job, id: job._id, atMs: job.scheduledAt.getTime() })) : undefined;
+}
+
+export async function noteOffers(database: Database, ids: readonly string[], now: Date): Promise<void> {
+  const filter = { _id: { $in: ids }, offeredAtMs: { $exists: false } };
+  if (ids.length > 0)
+    await contendersOf(database).updateMany(filter, { $set: { offeredAtMs: now.getTime() } });
+}
