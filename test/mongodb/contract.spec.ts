@@ -8,10 +8,14 @@ requireAssertions();
 const createSubject = useMongoSubject();
 const calls = new CalledMethods();
 
-describeStoreContract('The MongoDB store', async () => {
-  const subject = await createSubject();
-  return { ...subject, store: calls.record(subject.store) };
-});
+describeStoreContract(
+  'The MongoDB store',
+  async () => {
+    const subject = await createSubject();
+    return { ...subject, store: calls.record(subject.store) };
+  },
+  { lacks: ['admissionCheck'] },
+);
 
 // The contract skips the cases of a part that the store lacks, so a missing part shows here.
 describe('after all cases of the store contract have run on MongoDB', () => {

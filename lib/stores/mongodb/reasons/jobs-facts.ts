@@ -8,9 +8,10 @@ import { isAtWait } from '../../../store/rules/job-state.js';
 import { defined } from '../../../support/collections/defined.js';
 import type { Database } from '../database.js';
 import type { JobHead } from '../documents.js';
+import { listLimits, readBlockers, readStartable, readWaitingFor } from '../limits/read-limits.js';
 import { IN_DUE_ORDER } from '../queue/heads.js';
 import { schedulesOf } from '../schedules/schedule-documents.js';
-import { listStreams, runAll } from '../statistics/backlog.js';
+import { listStreams, readBacklog, runAll } from '../statistics/backlog.js';
 import { batchesOf } from '../steps/step-documents.js';
 import { MAX_LISTED, readCluster } from './cluster-facts.js';
 
@@ -28,6 +29,7 @@ const SAMPLED = {
   scheduledAt: 1,
   waits: 1,
   limits: 1,
+  keyQueue: 1,
 };
 
 export async function readJobsFacts(database: Database): Promise<JobsFacts> {
@@ -57,11 +59,59 @@ export async function readJobsFacts(database: Database): Promise<JobsFacts> {
   return defined({
     now,
     waiting,
+    ...(waiting.some(({ limited }) => limited) && (await readLimitFacts(database, waiting, sample, now))),
     cutAfterLane,
     cluster: await readCluster(database, names, someAreDue),
     failed: await countRecentFailures(database, now),
     brokenSchedules: broken.map(({ _id: id, fault = '' }) => ({ id, fault })),
   });
+}
+
+/** Adds what limits have to do with the waiting jobs. */
+async function readLimitFacts(
+  database: Database,
+  groups: readonly WaitingJobs[],
+  sample: readonly JobHead[],
+  now: Date,
+): Promise<Pick<JobsFacts, 'waiting' | 'backlog' | 'pausedLimits' | 'blockedLines'>> {
+  const dueIds = new Set(
+    groups.flatMap(({ limited, dueAt, exampleId }) => (limited && dueAt <= now ? exampleId : [])),
+  );
+  const reasons = await readWaitingFor(
+    database,
+    sample.filter(({ _id }) => dueIds.has(_id)),
+  );
+  const startable = dueIds.size > 0 ? await readStartable(database) : [];
+  const waiting = groups.flatMap((group): WaitingJobs[] => {
+    if (!dueIds.has(group.exampleId)) return [group];
+    const { name, lane, priority } = group;
+    const oldest = { ...group, cause: reasons.get(group.exampleId)?.cause };
+    // If a limit blocks the oldest job, a later job may still only need a free slot. That job gets an entry of its own.
+    const free = startable.find(
+      (jobs) => jobs.name === name && jobs.lane === lane && jobs.priority === priority,
+    );
+    if (!free || oldest.cause === 'claim') return [oldest];
+    return [oldest, { ...group, count: 0, exampleId: free.id, dueAt: free.scheduledAt, cause: 'claim' }];
+  });
+  const pausedLimits = (await listLimits(database, undefined)).flatMap(
+    ({ name: limit, pausedAt, waiting: count, approximate }) =>
+      pausedAt && count > 0 ? { limit, pausedAt, count, approximate } : [],
+  );
+  const blockers = new Map((await readBlockers(database)).map((job) => [job.keyQueue, job]));
+  const behind = { keyQueue: { $in: [...blockers.keys()] }, keyQueueMs: { $gt: -Infinity } };
+  const blockedLines = (await database.jobs.distinct('keyQueue', behind)).flatMap((keyQueue = '') => {
+    const job = blockers.get(keyQueue);
+    const turn = job?.limits?.turns[0];
+    return turn
+      ? { limit: turn.limit, key: turn.key || undefined, jobId: job._id, failedAt: job.endedAt ?? now }
+      : [];
+  });
+  return {
+    waiting: waiting.sort((one, other) => one.dueAt.getTime() - other.dueAt.getTime()),
+    backlog: dueIds.size > 0 ? await readBacklog(database) : undefined,
+    pausedLimits,
+    blockedLines,
+  };
 }
 
 /** Groups the jobs that the same nodes can run, with the oldest group first. */
