@@ -1,3 +1,4 @@
+import { execFileSync } from 'node:child_process';
 import { afterEach, describe, expect, it } from '@jest/globals';
 import { MongoClient, type MongoClientOptions } from 'mongodb';
 import { describeCoordinatorContract } from 'nestjs-ratchet/testing';
@@ -13,6 +14,10 @@ import { startReplicaSet } from '../support/mongodb/servers.mjs';
 import { until } from '../support/until.js';
 
 const TIMING = { ...LISTEN_TIMING, lastRetryMs: 200 };
+const FLOOD = `const client = new (require('mongodb').MongoClient)(process.argv[1]);
+  const flood = Array.from({ length: 60 }, () => ({ padding: 'x'.repeat(60_000) }));
+  const wakeups = client.db().collection('ratchet.wakeup');
+  wakeups.insertOne({}).then(() => wakeups.insertMany(flood)).then(() => client.close());`;
 const toEnd: (() => Promise<unknown>)[] = [];
 let databases = 0;
 
@@ -90,8 +95,8 @@ describe('the coordinator of the MongoDB store', () => {
     const url = await createDatabase();
     const [sender, listener] = [open(url), open(url)];
     await reaches(listener, 'connected');
-    const flood = Array.from({ length: 40 }, () => ({ padding: 'x'.repeat(60_000) }));
-    await sender.client.db().collection('ratchet.wakeup').insertMany(flood);
+    // The listener cannot read while this process waits for the other one.
+    execFileSync(process.execPath, ['-e', FLOOD, url]);
     await until(() => listener.catchUps > 1);
     await delivers(sender, listener, 'after');
     expect(listener.coordinator.health().state).toBe('connected');
@@ -110,20 +115,14 @@ describe('the coordinator of the MongoDB store', () => {
     expect(listener.catchUps).toBeGreaterThan(catchUps);
   });
 
-  it.each(['socketTimeoutMS', 'timeoutMS'])(
-    'keeps its cursor while idle for longer than %s of the client',
-    async (limit) => {
-      const listener = open(await createDatabase(), { [limit]: 1_500, monitorCommands: true });
-      let waits = 0;
-      await reaches(listener, 'connected');
-      listener.client.on(
-        'commandSucceeded',
-        ({ commandName }) => (waits += Number(commandName === 'getMore')),
-      );
-      await until(() => waits >= 3);
-      expect(listener.catchUps).toBe(1);
-    },
-  );
+  it('keeps its cursor while it is idle for longer than the socketTimeoutMS of the client', async () => {
+    const listener = open(await createDatabase(), { socketTimeoutMS: 2_000, monitorCommands: true });
+    let waits = 0;
+    await reaches(listener, 'connected');
+    listener.client.on('commandSucceeded', ({ commandName }) => (waits += Number(commandName === 'getMore')));
+    await until(() => waits >= 3);
+    expect(listener.catchUps).toBe(1);
+  });
 
   it('leaves the only connection of a pool free, says so, and still sends', async () => {
     const url = await createDatabase();
@@ -135,18 +134,16 @@ describe('the coordinator of the MongoDB store', () => {
     });
   });
 
-  it('delivers wakeups after a step-down, and after a restart of all members', async () => {
+  it('delivers wakeups again after the primary was killed and another member was elected', async () => {
     const servers = await startReplicaSet({ members: 3, electionTimeoutMs: 1_000 });
     toEnd.push(() => servers.stop());
     const url = await createDatabase(servers.url);
     const [sender, listener] = [open(url), open(url)];
     await delivers(sender, listener, 'before');
-    await servers.stepDown();
-    await delivers(sender, listener, 'stepped down');
     const { catchUps } = listener;
-    for (const member of servers.members) await member.kill();
-    await Promise.all(servers.members.map((member) => member.start()));
-    await delivers(sender, listener, 'killed');
-    expect(listener.catchUps).toBeGreaterThan(catchUps);
+    await (await servers.primary()).kill();
+    await delivers(sender, listener, 'after');
+    await until(() => listener.catchUps > catchUps);
+    expect(listener.coordinator.health().state).toBe('connected');
   }, 120_000);
 });

@@ -16,6 +16,7 @@ import {
   reconnectPace,
 } from '../../../cluster/coordinators/connection-health.js';
 import type { CoordinatorHealth } from '../../../store/cluster-coordinator.js';
+import { at } from '../../../support/input/shapes.js';
 import { redactSecrets } from '../../../support/logging/redact-secrets.js';
 import { realTime, sleep } from '../../../support/timing/clock.js';
 import type { Database } from '../database.js';
@@ -115,10 +116,11 @@ export class MongoCoordinator extends BroadcastCoordinator {
 
   /** The mark separates old messages from new ones without a clock. It also keeps the collection from being empty, which would end the cursor. */
   async #openCursor(link: BrokerLink): Promise<BrokerSend> {
+    const { client } = this.database;
     const mark = uuidv7();
     await this.#wakeups.insertOne({ _id: mark }, WRITE_OPTIONS);
     // The wait must end before a time limit of the app's client does. A limit of 0 means none.
-    const { socketTimeoutMS, timeoutMS = 0 } = this.database.client.options;
+    const { socketTimeoutMS, timeoutMS = 0 } = client.options;
     const limitsMs = [socketTimeoutMS, timeoutMS].filter((ms) => ms > 0).map((ms) => Math.ceil(ms / 2));
     const cursor = this.#wakeups.find(
       {},
@@ -131,6 +133,13 @@ export class MongoCoordinator extends BroadcastCoordinator {
       },
     );
     link.onClose(() => cursor.close());
+    // The cursor reports a broken connection only after the driver has tried to kill the cursor, which waits for the server.
+    const onCleared = ({ address }: { address: string }): void => {
+      if (address === at(cursor, 'server', 'description', 'address'))
+        link.lose(`the connection to ${address} was lost`);
+    };
+    client.on('connectionPoolCleared', onCleared);
+    link.onClose(() => client.off('connectionPoolCleared', onCleared));
     const follow = async (): Promise<void> => {
       let isNew = false;
       // `next` would count an idle cursor as a timeout, if the client has the option `timeoutMS`.
