@@ -168,8 +168,9 @@ describe('a schedule from RecurringScheduler with encryption', () => {
   });
 
   itWithTransactions("is encrypted when it is written in the app's transaction", async () => {
+    const data = await apps.testStore.appData();
     const { app, recurring } = await boot();
-    const { handle: transaction, commit } = await (await apps.testStore.appData()).begin();
+    const { handle: transaction, commit } = await data.begin();
     await recurring.create({ ...yearly, payload: 'secret 1' }, { transaction });
     const updated = await recurring.update('digest', { payload: 'secret 2' }, { transaction });
     await commit();

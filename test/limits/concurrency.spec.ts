@@ -305,8 +305,8 @@ describe('a cluster-wide concurrency limit', () => {
     async () => {
       const Charge = defineJob<Work>('charge', { concurrency: ONE_A_KEY });
       const seen = new Witness();
-      const { scheduler } = await apps.boot({ charge: [Charge, seen.handler()] });
       const data = await apps.testStore.appData();
+      const { scheduler } = await apps.boot({ charge: [Charge, seen.handler()] });
       const [kept, undone] = [await data.begin(), await data.begin()];
       const late = await scheduler.enqueue(Charge, { key: 'a', no: 0 }, { transaction: kept.handle });
       await scheduler.enqueue(Charge, { key: 'a', no: 1 }, { transaction: undone.handle });

@@ -267,8 +267,8 @@ describe('enqueueBatch', () => {
   });
 
   itWithTransactions("saves the batch only when the caller's transaction commits", async () => {
-    const { scheduler } = await boot();
     const data = await apps.testStore.appData();
+    const { scheduler } = await boot();
     const first = await data.begin();
     const undone = await scheduler.enqueueBatch(Square, numbers(1_100), { transaction: first.handle });
     await first.rollback();

@@ -58,9 +58,10 @@ describe('a job with several waits on a real node', () => {
   itWithTransactions(
     'receives a signal whose transaction commits after later signals were consumed',
     async () => {
+      const data = await apps.testStore.appData();
       const { start, scheduler } = await bootFlow(apps, (ctx) => takeTicks(ctx, 4));
       const job = await start();
-      const transaction = await (await apps.testStore.appData()).begin();
+      const transaction = await data.begin();
       await scheduler.signal(Tick, 0, { key: job.id, transaction: transaction.handle });
       for (const tick of [1, 2]) await scheduler.signal(Tick, tick, { key: job.id });
       await until(async () => (await scheduler.steps(job.id)).some(({ name }) => name === 'tick 2'));
@@ -73,9 +74,10 @@ describe('a job with several waits on a real node', () => {
   itWithTransactions(
     'skips a repeated signal id that commits late, although that signal was sent first',
     async () => {
+      const data = await apps.testStore.appData();
       const { start, scheduler } = await bootFlow(apps, (ctx) => takeTicks(ctx, 2));
       const job = await start();
-      const transaction = await (await apps.testStore.appData()).begin();
+      const transaction = await data.begin();
       await scheduler.signal(Tick, 0, { key: job.id, id: 'same', transaction: transaction.handle });
       await scheduler.signal(Tick, 1, { key: job.id, id: 'same' });
       await until(async () => (await scheduler.steps(job.id)).some(({ name }) => name === 'tick 1'));

@@ -63,8 +63,9 @@ describe('a job receives only the signals sent after its enqueue call', () => {
   });
 
   itWithTransactions("when the insert waits behind another enqueue in the caller's transaction", async () => {
+    const data = await apps.testStore.appData();
     const { scheduler, other } = await boot();
-    const { handle: transaction, commit } = await (await apps.testStore.appData()).begin();
+    const { handle: transaction, commit } = await data.begin();
     await send(other, 1, 'before');
     const checked = deferred();
     const validate = (value: unknown) => checked.promise.then(() => ({ value }));

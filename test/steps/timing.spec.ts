@@ -103,7 +103,7 @@ describe('the timing of steps on a real node', () => {
     });
 
     itWithTransactions('a signal from a transaction arrives', async () => {
-      const [sender, data] = [await bootSender(), await apps.testStore.appData()];
+      const [data, sender] = [await apps.testStore.appData(), await bootSender()];
       await expectArrival(async () => {
         const { handle: transaction, commit } = await data.begin();
         await sender.signal(Answered, { by: 'Ann' }, { transaction });

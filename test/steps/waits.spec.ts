@@ -87,9 +87,9 @@ describe('a signal', () => {
   itWithTransactions(
     'is sent only when its transaction commits, and does not block other senders',
     async () => {
+      const data = await apps.testStore.appData();
       const { start, scheduler } = await bootFlow(apps, three);
       const job = await start();
-      const data = await apps.testStore.appData();
       const [kept, undone] = [await data.begin(), await data.begin()];
       await scheduler.signal(Answered, { by: 'late' }, { key: 'k', transaction: kept.handle });
       await scheduler.signal(Answered, { by: 'never' }, { key: 'k', id: 'same', transaction: undone.handle });
