@@ -95,7 +95,7 @@ export async function writeLogs(
   { documents }: LargeValues,
 ): Promise<Unserved> {
   if (documents.length > 0) await stepsOf(database).insertMany(documents);
-  const answer = await writeUnlessLocked(database, writes);
+  const answer = await edit(database, await append(database, writes));
   // The values of a write that was certainly rejected would stay for ever if their job has been deleted.
   const unused = documents.filter(({ _id }) => answer.lost.some((jobId) => _id.startsWith(jobId)));
   if (unused.length > 0) {
@@ -104,18 +104,6 @@ export async function writeLogs(
     await stepsOf(database).deleteMany({ _id: { $in: ids } });
   }
   return answer;
-}
-
-/** If the writes wait too long for a transaction, each is tried alone, so that only the job of that transaction is skipped. */
-async function writeUnlessLocked(database: Database, writes: readonly LogWrite[]): Promise<Unserved> {
-  try {
-    return await edit(database, await append(database, writes));
-  } catch (error) {
-    if (codeOf(error) !== CODE.timeLimit && !isLockTimeout(error)) throw error;
-  }
-  if (writes.length === 1) return { lost: [], skipped: writes.map(({ id }) => id) };
-  const answers = await Promise.all(writes.map((write) => writeUnlessLocked(database, [write])));
-  return { lost: answers.flatMap(({ lost }) => lost), skipped: answers.flatMap(({ skipped }) => skipped) };
 }
 
 /** A write, with the token by which a read can tell that the write has been applied. */
@@ -158,16 +146,33 @@ async function append(database: Database, writes: readonly LogWrite[]): Promise<
     };
     return { updateMany: { filter, update: [{ $set: fields }], hint: '_id_' } };
   });
-  const { matchedCount } = await database.jobs.bulkWrite(operations, {
-    maxTimeMS: LOCK_WAIT_MS + blind.length,
-  });
+  const matchedCount = await countMatches(database, operations, blind.length);
   return matchedCount === blind.length ? others : [...others, ...blind.map((write) => ({ write, token }))];
 }
 
-/** Reads the jobs, and applies the writes that are still missing, if no other edit has come in between. */
+/** Returns `undefined` if the command has run into its time limit. A read then shows which of its updates were applied. */
+async function countMatches(
+  database: Database,
+  operations: AnyBulkWriteOperation<JobDocument>[],
+  jobs: number,
+): Promise<number | undefined> {
+  try {
+    return (await database.jobs.bulkWrite(operations, { maxTimeMS: LOCK_WAIT_MS + jobs })).matchedCount;
+  } catch (error) {
+    if (codeOf(error) !== CODE.timeLimit) throw error;
+    await database.awaitMajority();
+    return undefined;
+  }
+}
+
+/**
+ * Reads the jobs, and applies the writes that are still missing, if no other edit has come in between. If the writes wait
+ * too long for a transaction, each missing write is tried alone, so that only the job of that transaction is skipped.
+ */
 async function edit(database: Database, given: readonly Attempt[]): Promise<Unserved> {
   const lost: string[] = [];
   let attempts = given;
+  let isBlocked = false;
   for (let round = 0; attempts.length > 0 && round < MAX_EDIT_ATTEMPTS; round += 1) {
     const projection = { ...LOGGED_JOB, stepLogBytes: 1, stepEdit: 1, branches: 1, revision: 1 };
     const jobs = await readHeld(
@@ -181,10 +186,16 @@ async function edit(database: Database, given: readonly Attempt[]): Promise<Unse
       return job && job.revision !== token ? { write, job } : [];
     });
     if (missing.length === 0) return { lost, skipped: [] };
+    if (isBlocked) return await editApart(database, missing, lost);
     const full = new Set(
       missing.map(({ job }) => job).filter(({ stepLogBytes = 0 }) => stepLogBytes >= MAX_LOG_BYTES),
     );
-    await copyLogs(database, [...full]);
+    try {
+      await copyLogs(database, [...full]);
+    } catch (error) {
+      if (!isLockTimeout(error)) throw error;
+      return await editApart(database, missing, lost);
+    }
     const { now } = database;
     const token = newRevision();
     const operations = missing.map(({ write, job }): AnyBulkWriteOperation<JobDocument> => {
@@ -209,12 +220,24 @@ async function edit(database: Database, given: readonly Attempt[]): Promise<Unse
       const update = [...(full.has(job) ? [{ $set: trim }] : []), { $set: fields }];
       return { updateOne: { filter: { ...fenceOf(write), stepEdit }, update, hint: '_id_' } };
     });
-    const { matchedCount } = await database.jobs.bulkWrite(operations, {
-      maxTimeMS: LOCK_WAIT_MS + missing.length,
-    });
+    const matchedCount = await countMatches(database, operations, missing.length);
+    isBlocked = matchedCount === undefined;
     attempts = matchedCount === missing.length ? [] : missing.map(({ write }) => ({ write, token }));
   }
   return { lost, skipped: attempts.map(({ write }) => write.id) };
+}
+
+async function editApart(
+  database: Database,
+  attempts: readonly Attempt[],
+  lost: string[],
+): Promise<Unserved> {
+  if (attempts.length === 1) return { lost, skipped: attempts.map(({ write }) => write.id) };
+  const answers = await Promise.all(attempts.map((attempt) => edit(database, [attempt])));
+  return {
+    lost: [...lost, ...answers.flatMap((answer) => answer.lost)],
+    skipped: answers.flatMap(({ skipped }) => skipped),
+  };
 }
 
 /**
