@@ -1,7 +1,15 @@
 import { afterEach, describe, expect, it } from '@jest/globals';
+import { type Provider } from '@nestjs/common';
 import { type ClientSession, type Document, MongoClient, type MongoClientOptions } from 'mongodb';
 import mongoose from 'mongoose';
-import { defineJob, defineSignal, type JobContext, UnrecoverableError } from 'nestjs-ratchet';
+import {
+  defineJob,
+  defineSignal,
+  Job,
+  type JobContext,
+  type JobTransactionContext,
+  UnrecoverableError,
+} from 'nestjs-ratchet';
 import { mongoStore } from 'nestjs-ratchet/mongodb';
 import { deferred } from '../support/engine-node.js';
 import { createFlakyNetwork } from '../support/flaky-network.js';
@@ -22,6 +30,7 @@ const CLIENTS = ['MongoClient', 'Mongoose'] as const;
 interface BootOptions extends Options {
   readonly kind?: (typeof CLIENTS)[number];
   readonly url?: string;
+  readonly providers?: Provider[];
   readonly driver?: MongoClientOptions;
   readonly handlers?: Parameters<HandlerApps['boot']>[0];
 }
@@ -31,17 +40,28 @@ function database(): MongoTestDatabase {
 }
 
 /** Boots an app that shares its client with Ratchet, and that stores orders. It has a worker only if it has handlers. */
-async function boot({ kind, url = database().url, driver, handlers, ...options }: BootOptions = {}) {
+async function boot({
+  kind,
+  url = database().url,
+  driver,
+  handlers,
+  providers,
+  ...options
+}: BootOptions = {}) {
   const connection = kind === 'Mongoose' ? await mongoose.createConnection(url).asPromise() : undefined;
   const client = connection?.getClient() ?? (await MongoClient.connect(url, driver));
   toClose.push(connection ?? client);
   const orders = await client.db().createCollection<{ _id: string; count?: number }>('app.order');
   const store = mongoStore({ client: connection ?? client });
-  const { app, scheduler } = await apps.boot(handlers ?? {}, {
-    store,
-    ...(!handlers && { worker: false }),
-    ...options,
-  });
+  const { app, scheduler } = await apps.boot(
+    handlers ?? {},
+    {
+      store,
+      ...(!handlers && { worker: false }),
+      ...options,
+    },
+    { providers },
+  );
   const transaction = <T>(work: (session: ClientSession) => Promise<T>): Promise<T> =>
     connection?.transaction(work) ?? client.withSession((session) => session.withTransaction(work));
   const begin = (): ClientSession => {
@@ -77,7 +97,7 @@ describe.each(CLIENTS)('enqueue in a transaction of %s', (kind) => {
       const repeated = await scheduler.enqueue(Echo, 'again', { idempotencyKey: 'i', transaction: session });
       expect(repeated.id).toBe(first.id);
       const rival = scheduler.enqueue(Echo, 'rival', { businessKey: 'b', transaction: session });
-      await expect(rival).rejects.toMatchObject({ code: 'DUPLICATE_JOB' });
+      await expect(rival).rejects.toMatchObject({ code: 'BUSINESS_KEY_HELD' });
       await orders.insertOne({ _id: 'kept' }, { session });
     });
     expect([await orders.distinct('_id'), await payloads()]).toEqual([['kept'], ['first']]);
@@ -147,9 +167,7 @@ describe('enqueue with a session that the app commits itself', () => {
     const session = begin();
     const job = await scheduler.enqueue(Echo, 'in doubt', { transaction: session });
     network.refuse();
-    await expect(session.commitTransaction()).rejects.toMatchObject({
-      errorLabels: expect.arrayContaining(['UnknownTransactionCommitResult']),
-    });
+    await expect(session.commitTransaction()).rejects.toThrow();
     network.restore();
     const result = job.result();
     // The poll that finds this job's result also finds the other job missing, which must not end the wait.
@@ -177,21 +195,17 @@ describe('enqueue with a session that the app commits itself', () => {
 
 describe('the transaction of a handler', () => {
   it('commits in the first execution although the handler reports progress', async () => {
-    const Report = defineJob('report', { transactional: true });
-    const { scheduler, orders } = await boot({
-      handlers: {
-        echo: [Echo, () => undefined],
-        report: [
-          Report,
-          async (_: unknown, ctx: JobContext & { transaction?: ClientSession }): Promise<void> => {
-            await orders.insertOne({ _id: 'kept' }, { session: ctx.transaction });
-            ctx.progress('half');
-            // The exchange that claims this job would take the report along.
-            await (await scheduler.enqueue(Echo, 0)).result();
-          },
-        ],
-      },
-    });
+    const Report = defineJob('report');
+    class Reports {
+      @Job(Report, { transactional: true })
+      async report(_: unknown, ctx: JobTransactionContext<ClientSession>): Promise<void> {
+        await orders.insertOne({ _id: 'kept' }, { session: ctx.transaction });
+        ctx.progress('half');
+        // The exchange that claims this job would take the report along.
+        await (await scheduler.enqueue(Echo, 0)).result();
+      }
+    }
+    const { scheduler, orders } = await boot({ handlers: { echo: [Echo, () => 0] }, providers: [Reports] });
     const job = await scheduler.enqueue(Report);
     await job.result();
     expect(await scheduler.get(job.id)).toMatchObject({ claimSeq: '1', progress: 'half' });
@@ -243,9 +257,9 @@ describe('large enqueues', () => {
     // The insert cannot read this key, so it fails only when it writes its last job.
     const rival = begin();
     await scheduler.enqueue(Echo, 0, { businessKey: '39', transaction: rival });
-    const session = begin();
-    await expect(scheduler.enqueueMany(Echo, jobs, { transaction: session })).rejects.toThrow('onflict');
-    await expect(session.commitTransaction()).rejects.toThrow('onflict');
+    const [session, conflict] = [begin(), { errorLabels: ['TransientTransactionError'] }];
+    await expect(scheduler.enqueueMany(Echo, jobs, { transaction: session })).rejects.toMatchObject(conflict);
+    await expect(session.commitTransaction()).rejects.toMatchObject(conflict);
     await rival.abortTransaction();
     expect(await scheduler.count({})).toBe(0);
     await scheduler.enqueueMany(Echo, jobs);
@@ -285,6 +299,8 @@ describe("users' text that looks like an operator or a field path", () => {
     const stored = { ...attributes, payload: value, progress: value, error: expect.stringContaining(text) };
     expect(await scheduler.get(job.id)).toMatchObject(stored);
     expect((await scheduler.steps(job.id)).map(({ name }) => name)).toEqual([text, `${text} wait`]);
-    expect([await scheduler.count({ tags: [text] }), await scheduler.count({ businessKey: text })]).toEqual([1, 1]);
+    expect([await scheduler.count({ tag: text }), await scheduler.count({ businessKey: text })]).toEqual([
+      1, 1,
+    ]);
   });
 });

@@ -8,13 +8,13 @@ import { SchemaNameError, StoreClosedError } from '../../errors/store-errors.js'
 import type { ClaimRef } from '../../store/exchange.js';
 import { StoreError } from '../../store/store-fault.js';
 import type { RequestUse, StoreContext } from '../../store/store.js';
-import { inTime, realTime } from '../../support/timing/clock.js';
+import { inTime, realTime, within } from '../../support/timing/clock.js';
 import { retry, retryDelayMs, type RetryPace } from '../../support/timing/retry.js';
 import { AbandonedTransactions } from './abandoned-transactions.js';
 import type { ClientLink } from './client.js';
 import type { CollectionName } from './collections.js';
 import type { BucketDocument, JobDocument, LaneDocument, NodeDocument } from './documents.js';
-import { isConflict, toStoreError } from './faults.js';
+import { isConflict, isDriverError, toStoreError } from './faults.js';
 import { ServerClock } from './server-clock.js';
 
 const MAJORITY = {
@@ -44,6 +44,8 @@ const TIMEOUTS_MS: Record<RequestUse, number> = {
 /** A transaction does not wait for a document that another one holds, so it is repeated for this long. */
 const CONFLICT_RETRY_MS = 5_000;
 const CONFLICT_PACE: RetryPace = { firstMs: 2, maxMs: 100, jitter: 0.9 };
+/** A write of `awaitMajority` waits this long for the previous one, which may hang on a silent connection. */
+const MARK_QUEUE_MS = 1_000;
 
 /** The store's own representation of a transaction of the app. */
 export interface MongoTransaction {
@@ -65,6 +67,8 @@ export class Database {
   watcher: ((use: RequestUse, reply: Promise<unknown>) => void) | undefined;
   readonly abandoned: AbandonedTransactions;
   #isClosed = false;
+  #lastMark: Promise<unknown> = Promise.resolve();
+  #nextMark: Promise<void> | undefined;
 
   constructor(
     readonly link: ClientLink,
@@ -129,9 +133,15 @@ export class Database {
    * Waits until all earlier writes on the primary are on a majority of the members. A command that has run into its time
    * limit does not wait for that, so a read could miss the part of the command that was written.
    */
-  async awaitMajority(): Promise<void> {
-    const marks = this.collection<{ _id: string; count: number }>('claim_lease');
-    await marks.updateOne({ _id: '#majority' }, { $inc: { count: 1 } }, { upsert: true });
+  awaitMajority(): Promise<void> {
+    // A slow server makes many commands time out at once. Their callers share one write, which begins after their calls.
+    return (this.#nextMark ??= this.#lastMark.then(async () => {
+      this.#nextMark = undefined;
+      const marks = this.collection<{ _id: string; count: number }>('claim_lease');
+      const writing = marks.updateOne({ _id: '#majority' }, { $inc: { count: 1 } }, { upsert: true });
+      this.#lastMark = within(realTime, MARK_QUEUE_MS, writing);
+      await writing;
+    }));
   }
 
   /**
@@ -151,7 +161,11 @@ export class Database {
       session.startTransaction(TRANSACTION_OPTIONS);
       try {
         const result = await work(session);
-        await session.commitTransaction();
+        await session.commitTransaction().catch((error: unknown) => {
+          // After some errors of the socket, the driver's commit fails with a TypeError.
+          if (isDriverError(error)) throw error;
+          throw new StoreError('unknown', 'MongoDB did not confirm the commit.', undefined, { cause: error });
+        });
         return result;
       } catch (error) {
         if (session.inTransaction()) await session.abortTransaction().catch(() => undefined);

@@ -64,6 +64,11 @@ export function isConflict(error: unknown): boolean {
 
 /** Returns an error of the driver as a `StoreError`, and any other error unchanged. */
 export function toStoreError(error: unknown): unknown {
+  // The driver passes on the socket's own error if the connection breaks while a command is being sent.
+  if (at(error, 'syscall') === 'read' || at(error, 'syscall') === 'write')
+    return new StoreError('unknown', describeError(error).message, String(at(error, 'code')), {
+      cause: error,
+    });
   if (!isDriverError(error)) return error;
   const code = codeOf(error);
   const [kind, reason] = classify(error, code);

@@ -3,7 +3,7 @@
  * The driver reuses a session for the retry of a transaction, and sends a late command outside any transaction. So the
  * commit and the abort wait for Ratchet's calls, and Ratchet's commands are refused once their transaction has ended.
  */
-import type { ClientSession } from 'mongodb';
+import type { ClientSession, WriteConcernSettings } from 'mongodb';
 import { TransactionNotActiveError } from '../../../errors/enqueue-errors.js';
 import { TransactionEnd } from '../../../store/transaction-end.js';
 import type { JoinedCall } from '../../../store/transactions.js';
@@ -108,12 +108,15 @@ export class JoinedTransaction implements MongoTransaction, JoinedCall<MongoTran
       throw Object.assign(error as object, { hasErrorLabel: at(error, 'hasErrorLabel') ?? (() => false) });
     }
     try {
+      requireMajority(this.#identity);
       const result = await commit();
       this.#inDoubtUntilMs = 0;
       for (const listener of this.#listeners.splice(0)) listener();
       return result;
     } catch (error) {
-      const isInDoubt = hasLabel(error, 'UnknownTransactionCommitResult');
+      // The driver leaves some errors of the connection without a label, so only the server's refusal is certain.
+      const isInDoubt =
+        hasLabel(error, 'UnknownTransactionCommitResult') || at(error, 'name') !== 'MongoServerError';
       this.#inDoubtUntilMs = isInDoubt ? realTime.monotonicMs() + IN_DOUBT_MS : 0;
       throw error;
     }
@@ -123,6 +126,15 @@ export class JoinedTransaction implements MongoTransaction, JoinedCall<MongoTran
 /** The driver creates a new object for each transaction of a session. */
 function identityOf(session: ClientSession): object {
   return at(session, 'transaction') as object;
+}
+
+/**
+ * Raises a weaker write concern of the commit to `majority`. Ratchet only reads what a majority has, so it would otherwise
+ * miss the job after the wakeup, and `result()` would report that the job does not exist.
+ */
+function requireMajority(transaction: object): void {
+  const { options } = transaction as { options: { writeConcern?: WriteConcernSettings } };
+  if ((options.writeConcern?.w ?? 1) === 1) options.writeConcern = { ...options.writeConcern, w: 'majority' };
 }
 
 /** `withTransaction` and `endSession` also end a transaction through these two methods. */
