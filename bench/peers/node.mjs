@@ -50,7 +50,8 @@ function fail(message) {
 
 async function untilNothingIsOpen() {
   for (const start = now(); ; await sleep(10)) {
-    const open = process.getActiveResourcesInfo().filter((kind) => /^(TCP|Timeout)/.test(kind));
+    const kinds = system.leavesTimers ? /^TCP/ : /^(TCP|Timeout)/;
+    const open = process.getActiveResourcesInfo().filter((kind) => kinds.test(kind));
     if (open.length === 0) return;
     if (now() - start > CLOSE_TIMEOUT_MS) fail(`${adapter} was closed, but still has ${open.join(', ')}.`);
   }

@@ -10,6 +10,9 @@ import { mongoStorage } from '../mongo-storage.mjs';
 const NAME = 'noop';
 const TUNED = { processEvery: 200, lockLimit: 200, defaultLockLimit: 200 };
 
+/** Agenda does not clear the timer with which it watches the lock of a job. */
+export const leavesTimers = true;
+
 export async function open({ url, mode, slots, mostlyIdle, handler }) {
   const client = await MongoClient.connect(url);
   const agenda = new Agenda({
