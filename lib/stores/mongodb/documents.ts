@@ -154,4 +154,6 @@ export interface KeyDocument {
   readonly _id: string;
   readonly jobId: string;
   readonly expiresAt: Date;
+  /** The notice of a job that was discarded before the heartbeat of its node had fetched the notice. */
+  readonly notice?: JobDocument['notice'];
 }

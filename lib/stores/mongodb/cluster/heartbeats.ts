@@ -30,6 +30,8 @@ interface BeatRow {
     readonly now: Date;
   };
   readonly notice?: JobDocument['notice'];
+  /** Set beside `notice` if the job was discarded. */
+  readonly jobId?: string;
   readonly schedule?: ScheduleNews['schedule'];
 }
 
@@ -50,7 +52,7 @@ export class Heartbeats {
     return {
       nodes: database.nameOf('node'),
       buckets: database.nameOf('bucket'),
-      jobs: database.nameOf('job'),
+      noticeSources: [database.nameOf('job'), database.nameOf('key')],
       now,
       lockWaitMs: LOCK_WAIT_MS,
       pipeline: [
@@ -120,7 +122,7 @@ export class Heartbeats {
       lost:
         others.some((other) => isStale(other, graceMs, now)) ||
         rows.some(({ bucket }) => bucket && needsRescue(bucket, epochs, own, now)),
-      notices: rows.flatMap(({ _id: jobId, notice }) =>
+      notices: rows.flatMap(({ _id, jobId = _id, notice }) =>
         alive && notice ? { jobId, claimSeq: notice.claimSeq, reason: 'canceled' } : [],
       ),
       scheduleInMs: scheduleInMsOf(rows, now),

@@ -4,10 +4,10 @@ import type { BeatRequest } from '../../../store/membership.js';
 
 /** The parts of a heartbeat that do not change. The plan must contain no functions, because the thread gets a copy. */
 export interface BeatPlan {
-  /** The names of three collections. */
+  /** The names of the collections. */
   readonly nodes: string;
   readonly buckets: string;
-  readonly jobs: string;
+  readonly noticeSources: readonly string[];
   /** The store's time as an aggregation expression. */
   readonly now: unknown;
   /** The aggregation that reads the state of the cluster. It starts in the collection of buckets. */

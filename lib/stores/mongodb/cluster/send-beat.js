@@ -15,8 +15,11 @@ export async function sendBeat(db, plan, { node, graceMs, running, lagMs, vitals
       : '$$REMOVE',
   };
   const updates = [{ q: { _id: node.id, epoch: node.epoch }, u: [{ $set: fields }] }];
-  const notices = [{ $match: { 'notice.nodeId': node.id } }, { $project: { notice: 1 } }];
-  const pipeline = [...plan.pipeline, { $unionWith: { coll: plan.jobs, pipeline: notices } }];
+  const notices = [{ $match: { 'notice.nodeId': node.id } }, { $project: { notice: 1, jobId: 1 } }];
+  const pipeline = [
+    ...plan.pipeline,
+    ...plan.noticeSources.map((coll) => ({ $unionWith: { coll, pipeline: notices } })),
+  ];
   // Only the reply to the plain command names the primary's election. The driver does not retry that command either, so
   // the node learns of an outage.
   const written = await db.command({ update: plan.nodes, updates, writeConcern: MAJORITY });
@@ -29,10 +32,11 @@ export async function sendBeat(db, plan, { node, graceMs, running, lagMs, vitals
   if (fetched.length > 0) {
     const filter = { $or: fetched.map(({ _id, notice }) => ({ _id, 'notice.claimSeq': notice.claimSeq })) };
     // If this write fails, the next heartbeat delivers the notices again, which does no harm.
-    await db
-      .collection(plan.jobs)
-      .updateMany(filter, { $unset: { notice: true } }, { maxTimeMS: plan.lockWaitMs })
-      .catch(() => undefined);
+    await Promise.allSettled(
+      plan.noticeSources.map((name) =>
+        db.collection(name).updateMany(filter, { $unset: { notice: true } }, { maxTimeMS: plan.lockWaitMs }),
+      ),
+    );
   }
   return { node, graceMs, alive, election: written.electionId?.toString(), rows };
 }

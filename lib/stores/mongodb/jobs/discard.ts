@@ -140,11 +140,12 @@ async function deleteWithin(
   await deleteCounting(database, session, jobs);
 
   // Watchers and the spool learn from a note that a job was discarded. Neither asks about a job that ended long ago.
+  // The note also takes over the job's notice, so that a canceled handler that is still running gets aborted.
   const nowMs = database.now.getTime();
   const expiresAt = new Date(nowMs + DISCARD_NOTE_MS);
   const notes = jobs
     .filter(({ endedAt }) => Number(endedAt) > nowMs - DISCARD_NOTE_MS)
-    .map(({ _id }) => ({ _id: DISCARDED_PREFIX + _id, jobId: _id, expiresAt }));
+    .map(({ _id, notice }) => ({ _id: DISCARDED_PREFIX + _id, jobId: _id, expiresAt, notice }));
   await writeKeyRows(database, session, notes);
 }
 

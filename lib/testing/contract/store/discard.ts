@@ -1,6 +1,7 @@
 /** Cases of `describeStoreContract` for `JobRecords.discard`: what it deletes, and which jobs it must keep. */
 import { FAILURE_SUFFIX } from '../../../jobs/define-job.js';
 import type { ControlPlace, JobQuery } from '../../../store/job-control.js';
+import { noticesOf } from '../job-store/subject.js';
 import { type Cases, JOB_NAME, LANE, type Scene } from './scene.js';
 import { awaitChildren, batchJobs, newBatch, step, write } from './steps/helpers.js';
 import { required } from './subject.js';
@@ -47,6 +48,15 @@ export function describeDiscard({ it, itWith, expect }: Cases): void {
     expect(await jobs.executions(failed.id)).toEqual([]);
     expect(await jobs.redrive(failed.id)).toEqual({ outcome: 'not_found' });
     expect(await discard(scene, { ids: [failed.id, running.id] })).toMatchObject({ matched: 0, deleted: 0 });
+  });
+
+  it('discard keeps the notice for the node that is still running a canceled job', async (scene) => {
+    const { node, jobs } = scene;
+    const { id, claimSeq } = await node.claimOne();
+    await jobs.cancel(id);
+    expect(await discard(scene, { ids: [id] })).toMatchObject({ deleted: 1 });
+    expect(await noticesOf(node.store, node.ref)).toEqual([{ jobId: id, claimSeq, reason: 'canceled' }]);
+    expect(await noticesOf(node.store, node.ref)).toEqual([]);
   });
 
   it('discard keeps a job until its failure job has ended, and then deletes both', async (scene) => {
