@@ -16,14 +16,16 @@ export class DataSourceUnsupportedError extends RatchetError {
   }
 }
 
-/** The database server is older than PostgreSQL 15. */
+/** The database server is older than PostgreSQL 15 or MongoDB 7. */
 export class DatabaseVersionError extends RatchetError {
   readonly code = 'DATABASE_VERSION';
 
-  constructor(version: string) {
+  constructor(version: string);
+  constructor(version: string, needed: { readonly product: string; readonly version: number });
+  constructor(version: string, needed = { product: 'PostgreSQL', version: 15 }) {
     super(
-      `DATABASE_VERSION: Ratchet needs PostgreSQL 15 or later, but the server runs PostgreSQL ${version}. ` +
-        'Upgrade the server.',
+      `DATABASE_VERSION: Ratchet needs ${needed.product} ${needed.version} or later, but the server runs ` +
+        `${needed.product} ${version}. Upgrade the server.`,
     );
   }
 }
@@ -62,18 +64,20 @@ export class SchemaNameError extends RatchetError {
 /** The database schema needs migrations, but the `migrations` option does not allow this process to run them. */
 export class SchemaOlderError extends RatchetError {
   readonly code = 'SCHEMA_OLDER';
+  /** The number of the last migration that the schema has. */
+  readonly found: number;
 
-  constructor(
-    schema: string,
-    /** The number of the last migration that the schema has. */
-    readonly found: number,
-    needed: number,
-  ) {
+  constructor(schema: string, found: number, needed: number);
+  /** @param options - `migration` completes the sentence "Set the option migrations to auto, or run …". */
+  constructor(schema: string, found: number, needed: number, options: { readonly migration: string });
+  constructor(schema: string, found: number, needed: number, options?: { readonly migration: string }) {
+    const migration =
+      options?.migration ?? `the SQL that migrationSql("${schema}", ${String(found)}) returns`;
     super(
       `SCHEMA_OLDER: The schema "${schema}" is at migration ${String(found)}, but this version of Ratchet needs ` +
-        `migration ${String(needed)}. Set the option migrations to "auto", or run the SQL that ` +
-        `migrationSql("${schema}", ${String(found)}) returns.`,
+        `migration ${String(needed)}. Set the option migrations to "auto", or run ${migration}.`,
     );
+    this.found = found;
   }
 }
 
@@ -94,18 +98,33 @@ export class SchemaPrivilegeError extends RatchetError {
   readonly code = 'SCHEMA_PRIVILEGE';
 
   /** @param reason - The message of the error from the database. */
-  constructor(schema: string, needed: 'migrate' | 'use', reason: string, options: { cause: unknown }) {
-    super(
+  constructor(schema: string, needed: 'migrate' | 'use', reason: string, options: { cause: unknown });
+  /** @param fix - Says which privileges to grant, for a database that is not PostgreSQL. */
+  constructor(
+    schema: string,
+    needed: 'migrate' | 'use',
+    reason: string,
+    options: { cause: unknown },
+    fix: string,
+  );
+  constructor(
+    schema: string,
+    needed: 'migrate' | 'use',
+    reason: string,
+    options: { cause: unknown },
+    fix?: string,
+  ) {
+    const grant =
       needed === 'migrate'
-        ? `SCHEMA_PRIVILEGE: The database role may not migrate the schema "${schema}": ${withFullStop(reason)} ` +
-            'Grant CREATE on the database to the role. Alternatively, let the owner of the database run the SQL that ' +
-            `migrationSql("${schema}") returns, and set the option migrations to "check".`
-        : `SCHEMA_PRIVILEGE: The schema "${schema}" exists, ` +
-            `but the database role may not use it: ${withFullStop(reason)} ` +
-            'Grant the role USAGE on the schema and its sequences, SELECT, INSERT, UPDATE and DELETE on its tables, ' +
-            'and EXECUTE on its functions.',
-      options,
-    );
+        ? 'Grant CREATE on the database to the role. Alternatively, let the owner of the database run the SQL that ' +
+          `migrationSql("${schema}") returns, and set the option migrations to "check".`
+        : 'Grant the role USAGE on the schema and its sequences, SELECT, INSERT, UPDATE and DELETE on its tables, ' +
+          'and EXECUTE on its functions.';
+    const problem =
+      needed === 'use' && fix === undefined
+        ? `The schema "${schema}" exists, but the database role may not use it`
+        : `The database role may not ${needed} the schema "${schema}"`;
+    super(`SCHEMA_PRIVILEGE: ${problem}: ${withFullStop(reason)} ${fix ?? grant}`, options);
   }
 }
 

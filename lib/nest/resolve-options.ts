@@ -210,7 +210,7 @@ function read(reader: OptionSection, hasJobStore: boolean, instance: string): Re
       reader.text(
         'schema',
         (value) => /^[a-z_][a-z0-9_]{0,47}$/.test(value) && !/^(pg_.*|information_schema)$/.test(value),
-        'a PostgreSQL schema name of up to 48 characters (a-z, 0-9 and _) that does not start with a digit or pg_',
+        'a schema name of up to 48 characters (a-z, 0-9 and _) that does not start with a digit or pg_',
       ) ?? DEFAULTS.schema,
     migrations: reader.oneOf('migrations', ['auto', 'check', 'off'], DEFAULTS.migrations),
     idempotencyExpiryMs: reader.duration('idempotencyExpiry', DEFAULTS.idempotencyExpiry, '1s'),

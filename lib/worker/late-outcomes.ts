@@ -69,7 +69,7 @@ export class LateOutcomes {
       ) {
         this.#logger.warn(
           `The handler of job ${late.jobId} ended late, and its outcome could not be noted: ${withFullStop(redactedMessage(error))} ` +
-            'Make sure that the node may update the tables "execution" and "dead_letter". ' +
+            'Make sure that the node may update executions and failed jobs (on PostgreSQL, the tables "execution" and "dead_letter"). ' +
             'This warning is logged only once.',
         );
       }

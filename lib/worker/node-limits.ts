@@ -188,7 +188,7 @@ export class NodeLimits {
       logger.warn(
         'Jobs with limits cannot start, because another node holds the lock that is needed to start them. ' +
           'If that node is frozen, the database frees the lock within 30 s. ' +
-          'Otherwise, look in pg_locks for the session that holds an advisory lock.',
+          'Otherwise, find the session that holds the lock. On PostgreSQL, it is an advisory lock in pg_locks.',
       );
     }
     return { ...answer, ...NO_OUTCOMES };

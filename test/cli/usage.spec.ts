@@ -39,7 +39,7 @@ describe('the command line without a database', () => {
     ['status --url mysql://app:hunter2@127.0.0.1/shop', '--url is not a PostgreSQL URL'],
     [
       'sql --schema a;b',
-      '--schema must be a PostgreSQL schema name of up to 48 characters (a-z, 0-9 and _) that does not start with a digit or pg_, but it is the string "a;b"',
+      '--schema must be a schema name of up to 48 characters (a-z, 0-9 and _) that does not start with a digit or pg_, but it is the string "a;b"',
     ],
     ['sql --schema a --schema b', '--schema can be passed only once'],
     ['sql --from 99', `--from must be an integer from 0 to ${SCHEMA_VERSION}, but it is the number 99`],

@@ -30,7 +30,7 @@ describe('running jobs whose bucket row was deleted', () => {
     expect(fixture.logs).toContainEqual({
       level: 'error',
       line: expect.stringMatching(
-        /^Found 5 running jobs in 5 buckets whose database row is missing\. 5 jobs will run again, and 0 jobs exceeded/,
+        /^Found 5 running jobs in 5 buckets that the database no longer has\. 5 jobs will run again, and 0 jobs exceeded/,
       ),
     });
     expect(await database.query('select 1 from ratchet.job')).toEqual([]);
@@ -70,7 +70,7 @@ describe('running jobs whose bucket row was deleted', () => {
     const errors = fixture.logs.filter(({ level }) => level === 'error').map(({ line }) => line);
     expect(errors).toEqual([
       expect.stringMatching(
-        /^Found 2 running jobs in 1 bucket whose database row is missing\. 2 jobs will run again/,
+        /^Found 2 running jobs in 1 bucket that the database no longer has\. 2 jobs will run again/,
       ),
     ]);
     expect(fixture.logs.map(({ line }) => line)).toContainEqual(

@@ -195,7 +195,7 @@ describe('time series, with a role that was granted its rights before the tally 
       await client.query(`begin; ${trouble}`);
       run();
       await Promise.all([tallies.backlog(), tally.flush()]).finally(() => client.query('rollback'));
-      expect(warn.mock.calls).toEqual([[expect.stringContaining('locks the table "tally"')]]);
+      expect(warn.mock.calls).toEqual([[expect.stringContaining(`locks Ratchet's "tally"`)]]);
     },
   );
 

@@ -347,7 +347,7 @@ export class Operator {
     this.#parts.events.emit('operator_acted', act);
     await this.#parts.log?.record(id, act).catch((error: unknown) => {
       this.#logger.warn(
-        `The action was performed, but it could not be recorded in the table operator_action: ${redactedMessage(error)}`,
+        `The action was performed, but it could not be recorded in operator_action: ${redactedMessage(error)}`,
       );
     });
   }

@@ -128,7 +128,7 @@ function failureOf(check: keyof Examination, error: unknown): FindingDraft {
     code: 'check_failed',
     severity: 'warning',
     sentence: `The ${check} could not be checked (${firstLine(message)}).`,
-    fix: "Use a database role that can read all of Ratchet's tables, and check whether another session has locked one of them.",
+    fix: "Use a database role that can read all of Ratchet's data, and check whether another session has locked that data.",
     data,
   };
 }

@@ -84,7 +84,7 @@ export function* nodeFindings(facts: NodesFacts): Iterable<FindingDraft> {
       severity: 'critical',
       sentence: `Jobs that node ${quoted(node)} had claimed in lane ${quoted(lane)} have not been rescued, so they cannot run again (bucket ${id}).`,
       fix:
-        'Make sure that at least one node is running, and end any transaction that locks the rows of these jobs. ' +
+        'Make sure that at least one node is running, and end any transaction that locks these jobs. ' +
         'The logs of the nodes name the jobs.',
       data: { bucket: id, lane, node },
     };
@@ -181,7 +181,7 @@ function* checkProgress(who: string, { lagMs, faults }: NodeVitals, node: NodeFa
       sentence: `${who} keeps retrying database operations that fail: ${listed(faults)}.`,
       fix:
         "Read the node's log for the database error. " +
-        "Check for missing grants, a full disk, locks, and triggers on Ratchet's tables.",
+        "Check for missing privileges, a full disk, locks, and triggers or validation rules on Ratchet's data.",
       data: { faults },
     };
   }

@@ -43,6 +43,6 @@ export const UNBLOCK_EVENT_LOOP =
 export const undrain = (node: string): string => `Run ${command('resume', 'node', ...asPositional(node))}.`;
 
 export const CHECK_TRANSACTIONS =
-  'Check that the database server has enough disk space and memory. Check that the client in `dataSource` or ' +
-  '`handlerTransactions` reaches the primary and can run a transaction. ' +
+  'Check that the database server has enough disk space and memory. Check that the client in `dataSource`, ' +
+  '`handlerTransactions` or `mongoStore` reaches the primary and can run a transaction. ' +
   'With Prisma Accelerate, pass a `timeout` to `fromPrisma`.';

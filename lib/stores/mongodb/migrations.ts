@@ -11,6 +11,7 @@ import {
   SchemaOlderError,
   SchemaPrivilegeError,
 } from '../../errors/store-errors.js';
+import { command } from '../../store/findings/fixes.js';
 import type { Login, Migrations } from '../../store/migrations.js';
 import { at } from '../../support/input/shapes.js';
 import { loggerOf } from '../../support/logging/line-logger.js';
@@ -82,7 +83,9 @@ export class MongoMigrations implements Migrations {
     const { schema } = this.database.context;
     const found = await this.compatibleVersion();
     if (mode === 'check' && found < MIGRATIONS.length)
-      throw new SchemaOlderError(schema, found, MIGRATIONS.length);
+      throw new SchemaOlderError(schema, found, MIGRATIONS.length, {
+        migration: command('migrate', `--schema=${schema}`),
+      });
     for (const migration of MIGRATIONS.slice(found))
       await this.#connected('migrate', () => this.#apply(migration));
   }
@@ -110,7 +113,7 @@ export class MongoMigrations implements Migrations {
     const hello = await this.database.readClock();
     if ((hello['maxWireVersion'] as number) < MIN_WIRE_VERSION) {
       const { version } = await this.database.db.command({ buildInfo: 1 });
-      throw new DatabaseVersionError(String(version));
+      throw new DatabaseVersionError(String(version), { product: 'MongoDB', version: 7 });
     }
     if (hello['setName'] !== undefined || hello['msg'] === 'isdbgrid') return;
     const problem =
@@ -128,7 +131,8 @@ export class MongoMigrations implements Migrations {
     } catch (error) {
       if (codeOf(error) !== CODE.unauthorized) throw toStoreError(error);
       const { schema } = this.database.context;
-      throw new SchemaPrivilegeError(schema, needed, describeError(error).message, { cause: error });
+      const fix = `Give the database user the role "readWrite" on the database "${this.database.db.databaseName}".`;
+      throw new SchemaPrivilegeError(schema, needed, describeError(error).message, { cause: error }, fix);
     }
   }
 }

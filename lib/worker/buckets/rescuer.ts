@@ -130,7 +130,7 @@ export class Rescuer {
     if (stuck.length === 0 || !this.#stuckLogThrottle.allows()) return;
     this.parts.logger.error(
       `Could not rescue ${counted(stuck.length, 'job')} from stopped nodes (${stuck.slice(0, 3).join(', ')}). ` +
-        'Either an open transaction has locked the rows, or the rows are damaged. ' +
+        'Either an open transaction has locked these jobs, or their stored data is damaged. ' +
         'All other jobs run again, and the rescue is retried every few seconds.',
     );
   }

@@ -130,8 +130,8 @@ export class Maintenance {
   }
 
   /**
-   * Rescues running jobs whose bucket no longer exists. Ratchet never deletes a bucket that holds jobs, so this is a
-   * safety net. No other check would find these jobs.
+   * Rescues running jobs whose bucket no longer exists. No other check would find these jobs. On PostgreSQL this is only
+   * a safety net. On MongoDB, a claim can arrive after its bucket was rescued and deleted.
    */
   async #rescueOrphans(signal: AbortSignal): Promise<void> {
     const { nodes, events, logger, maxCrashRedeliveries } = this.parts;
@@ -141,10 +141,10 @@ export class Maintenance {
     if (found === 0) return;
     emitRescued(events, report);
     logger.error(
-      `Found ${counted(found, 'running job')} in ${counted(buckets, 'bucket')} whose database row is missing. ` +
+      `Found ${counted(found, 'running job')} in ${counted(buckets, 'bucket')} that the database no longer has. ` +
         `${counted(recovered + unbegun, 'job')} will run again, and ${counted(failed, 'job')} exceeded ` +
-        'maxCrashRedeliveries and went to the dead letter. Never delete rows from the table "bucket". ' +
-        'If nobody has deleted any, please report this as a bug.',
+        'maxCrashRedeliveries and went to the dead letter. On MongoDB, this can happen after a frozen node was ' +
+        'declared dead, and needs no action. Otherwise, someone has deleted a bucket by hand, or this is a bug to report.',
     );
   }
 

@@ -123,8 +123,8 @@ export class NodeCounters {
     const isUnreachable = !isLocked && isUnanswered(error);
     if (this.#leaving || isUnreachable || !this.#hourly.allows('warn')) return;
     const fix = isLocked
-      ? 'End the transaction that locks the table "tally" or "job".'
-      : 'Apply the migrations, and give the database role the same privileges on the table "tally" as on "job".';
+      ? 'End the transaction that locks Ratchet\'s "tally" or "job" data.'
+      : 'Apply the migrations, and give the database role the same privileges on "tally" as on "job".';
     this.#logger.warn(
       'This node could not save its statistics. Jobs still run, but their counts are missing from the charts. ' +
         `${fix} Cause: ${redactedMessage(error)}`,
