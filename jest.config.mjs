@@ -4,6 +4,8 @@ const suites = chooseSuites(process.env.RATCHET_SUITE, process.argv.slice(2));
 
 /** ESM mode: Nest 12 ships ES modules only. */
 export default {
+  // Jest names its cache by this id, so the configurations that extend this one share the compiled files.
+  id: 'nestjs-ratchet',
   testEnvironment: '<rootDir>/test/support/jest/environment.mjs',
   runtime: '<rootDir>/test/support/jest/runtime.mjs',
   roots: ['<rootDir>/test', '<rootDir>/sample'],
@@ -20,7 +22,7 @@ export default {
   extensionsToTreatAsEsm: ['.ts'],
   transform: {
     '^.+\\.ts$': [
-      '@swc/jest',
+      '<rootDir>/test/support/jest/transform.mjs',
       {
         jsc: {
           parser: { syntax: 'typescript', decorators: true },
