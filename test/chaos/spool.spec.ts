@@ -6,10 +6,11 @@ import { HandlerApps, type Options } from '../support/handler-app.js';
 import { createMigratedDatabase } from '../support/migrated-database.js';
 import { createTestStore } from '../support/test-store.js';
 import { until } from '../support/until.js';
+import { size } from './chaos-fixture.js';
 import { OwnServer } from './own-server.js';
 import { compileLibrary, WorkerProcess } from './worker-process.js';
 
-const JOBS = 600;
+const JOBS = size(120, 600);
 const Count = defineJob<number>('chaos.count', { history: 'drop' });
 /** The jobs leave no history, so only the receipt shows that a job was restored. */
 const NO_RECEIPTS: Mutation = {
@@ -69,7 +70,7 @@ async function spoolAndKill(jobs: number, library: string): Promise<number[]> {
   return runs;
 }
 
-it('600 spooled jobs run once each, although the mover is killed before it acknowledges', async () => {
+it('spooled jobs run once each, although the mover is killed before it acknowledges', async () => {
   expect(await spoolAndKill(JOBS, compileLibrary('spool'))).toEqual(Array(JOBS).fill(1));
 }, 180_000);
 
