@@ -99,6 +99,8 @@ export default ts.config(
       '@typescript-eslint/consistent-type-imports': ['error', { fixStyle: 'inline-type-imports' }],
       '@typescript-eslint/unified-signatures': 'off',
       '@typescript-eslint/no-unnecessary-type-parameters': 'off',
+      // The project declares no enum, and this rule is the slowest of all.
+      '@typescript-eslint/no-unsafe-enum-assignment': 'off',
       // Nest declares the options of its factories as classes, and takes object literals for them.
       '@typescript-eslint/no-unsafe-class-instance-assignment': 'off',
     },
