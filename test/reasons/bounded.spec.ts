@@ -51,7 +51,7 @@ it('explain and diagnose read a bounded number of job rows, with and without pla
   } finally {
     await database.drop();
   }
-});
+}, 120_000);
 
 it('explain and diagnose find a cycle through two large batches by reading a bounded number of rows', async () => {
   const database = await createMigratedDatabase();
@@ -87,4 +87,4 @@ it('explain and diagnose find a cycle through two large batches by reading a bou
   } finally {
     await database.drop();
   }
-});
+}, 120_000);

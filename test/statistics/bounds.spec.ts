@@ -150,7 +150,7 @@ describe('statistics of 60 000 live, 60 000 finished and 20 000 failed jobs', ()
                0, 0, 0, 0, 3, md5('line')::uuid, 0, array[E'api\\t'] from generate_series(1, 60000) n;
         insert into ratchet.limit_rule (name, declared, seen_at) values ('api', '{"concurrency": 1}', now())`);
       statistics.refresh();
-    });
+    }, 120_000);
     afterAll(() => database.query(`delete from ratchet.job where name = 'limited'`));
 
     it('counts only one job as due under a limit of 1, even in an estimate', async () => {

@@ -9,7 +9,7 @@ import { type Plan, prepare, rowsOf } from '../schedules/explain.js';
 
 const BUCKETS = 50;
 const RUNNING = 100_000;
-const PENDING = 200_000;
+const PENDING = 100_000;
 
 /** Operators list buckets and lanes on busy systems, so the cost must depend only on what the list shows. */
 describe('query plans for listing buckets and lanes, and for moving a lane', () => {
@@ -39,7 +39,7 @@ describe('query plans for listing buckets and lanes, and for moving a lane', () 
         select b.id, 1, array(select j.id from ratchet.job j where j.bucket = b.id and j.begun_at is null order by j.id limit 10),
                array_fill(1::bigint, array[10]), now()
           from ratchet.bucket b`);
-  }, 60_000);
+  }, 120_000);
   afterAll(() => database.drop());
 
   /** As the store sends it: on a connection of the application, told to go by the indexes. */

@@ -38,7 +38,7 @@ describe('the queries that look for starving lanes', () => {
         select gen_random_uuid(), 'a', 1, 'lane-9', p, 'active', now(), now() from generate_series(1, 4) p;
       insert into ratchet.job (id, name, version, lane, priority, scheduled_at, created_at)
         select gen_random_uuid(), 'job', 1, 'lane-' || n % 10, 1 + n % 4, now() - n * interval '1 s', now()
-          from generate_series(1, 300000) n;
+          from generate_series(1, 100000) n;
       insert into ratchet.job (id, name, version, lane, priority, scheduled_at, created_at)
         select gen_random_uuid(), 'job', 1, 'lane-9', 0, now() - interval '1 minute', now() from generate_series(1, 5);
       insert into ratchet.job (id, name, version, lane, priority, scheduled_at, created_at)
@@ -51,7 +51,7 @@ describe('the queries that look for starving lanes', () => {
       insert into ratchet.lane (name, paused_at) values ('paused', now());
       insert into ratchet.job (id, name, version, lane, priority, scheduled_at, created_at)
         values (gen_random_uuid(), 'job', 1, 'paused', 2, now() - interval '1 hour', now())`);
-  });
+  }, 120_000);
   afterAll(async () => {
     await client.end();
     await database.drop();

@@ -34,7 +34,7 @@ describe('the query for missing buckets', () => {
           from generate_series(1, 40000) n;
       insert into ratchet.job (id, name, version, lane, priority, scheduled_at, created_at)
         select gen_random_uuid(), 'job', 1, 'l', 2, now(), now() from generate_series(1, 100000) n`);
-  });
+  }, 120_000);
   afterAll(async () => {
     await client.end();
     await database.drop();

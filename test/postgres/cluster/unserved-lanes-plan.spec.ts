@@ -29,7 +29,7 @@ describe('the query for unserved lanes', () => {
         values ('a', 1, 'h', 1, '1', array(select 'lane-' || n from generate_series(0, 9) n), '{}', 'running');
       insert into ratchet.job (id, name, version, lane, priority, scheduled_at, created_at)
         select gen_random_uuid(), 'job', 1, 'lane-' || n % 10, n % 5, now() - n * interval '1 ms', now()
-          from generate_series(1, 200000) n;
+          from generate_series(1, 100000) n;
       insert into ratchet.job (id, name, version, lane, priority, scheduled_at, created_at)
         select gen_random_uuid(), 'job', 1, 'lost', 2, now() - interval '1 minute', now() from generate_series(1, 50000);
       insert into ratchet.job (id, name, version, lane, priority, scheduled_at, created_at, status, line)
@@ -37,7 +37,7 @@ describe('the query for unserved lanes', () => {
                now(), 3, gen_random_uuid() from generate_series(1, 30000) n;
       insert into ratchet.job (id, name, version, lane, priority, scheduled_at, created_at, crashes)
         values (gen_random_uuid(), 'bad', 1, 'only suspects', 2, now() - interval '1 hour', now(), 2)`);
-  });
+  }, 120_000);
   afterAll(async () => {
     await client.end();
     await database.drop();

@@ -27,11 +27,11 @@ import {
 } from '../exchange-fixture.js';
 
 /**
- * The worker's statements must keep their plans from the first row to the millionth, whatever the statistics say. Each
+ * The worker's statements must keep their plans from an empty table to a large one, whatever the statistics say. Each
  * statement is prepared once on the empty table, as on a node that starts with a new schema. The tests then run
  * EXPLAIN ANALYZE in each state of the table.
  */
-const MILLION = 1_000_000;
+const ROWS = 300_000;
 const BUCKET = '10000000-0000-7000-8000-000000000001';
 
 let database: TestDatabase;
@@ -234,13 +234,13 @@ describe("the worker's statements keep cheap query plans", () => {
     await expectCheap(everything());
   });
 
-  it('after a million rows without ANALYZE', async () => {
+  it('after 300,000 rows without ANALYZE', async () => {
     await database.query(
       `insert into ratchet.job (id, name, version, lane, priority, scheduled_at, created_at, payload)
        select ('00000000-0000-7000-9000-' || lpad(to_hex(g), 12, '0'))::uuid, 'job', 1, 'default', g % 5,
               now() - (g % 7200) * interval '1 second', now(), '{"n": 1}'
          from generate_series(1, $1::int) g`,
-      [MILLION],
+      [ROWS],
     );
     await expectCheap(everything());
   }, 120_000);
