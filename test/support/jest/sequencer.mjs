@@ -8,12 +8,16 @@ import JestSequencer from '@jest/test-sequencer';
 
 /** Files whose size says nothing of their time: they start processes, fill tables, compile, or run a suite written elsewhere. */
 const LONG = /chaos|sample\.|embedded|contract|property|plan\.|types|snippets|quick-start/;
+/** These take minutes. By their size they would start late, and then run alone at the end. */
+const LONGEST = /(postgres-|clients\/|mongodb\/)contract|failover-mix|snippets|sample\./;
 const OTHERS_BETWEEN = 2;
 
 export default class Sequencer extends JestSequencer {
   sort(tests) {
     const bySize = tests.toSorted((a, b) => statSync(b.path).size - statSync(a.path).size);
-    const long = bySize.filter(({ path, context }) => LONG.test(relative(context.config.rootDir, path)));
+    const matching = (pattern) =>
+      bySize.filter(({ path, context }) => pattern.test(relative(context.config.rootDir, path)));
+    const long = [...new Set([...matching(LONGEST), ...matching(LONG)])];
     const others = bySize.filter((test) => !long.includes(test));
     return [...long.flatMap((test) => [test, ...others.splice(0, OTHERS_BETWEEN)]), ...others];
   }
