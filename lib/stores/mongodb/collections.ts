@@ -37,7 +37,7 @@ export const COLLECTIONS = {
       where('parentId', { parentId: 1, _id: 1 }),
       where('liveScheduleId', { liveScheduleId: 1 }),
       where('debounceKey', { debounceKey: 1, debounceNo: 1 }),
-      where('notice', { 'notice.nodeId': 1 }),
+      where('notice.nodeId', { 'notice.nodeId': 1 }),
       where('closedSince', { closedSince: 1 }),
       {
         name: 'unusual',
@@ -75,7 +75,7 @@ export const COLLECTIONS = {
   claim_lease: {},
 
   // Enqueues and transactions
-  key: { indexes: [{ name: 'expiresAt', key: { expiresAt: 1 } }, where('notice', { 'notice.nodeId': 1 })] },
+  key: { indexes: [{ name: 'expiresAt', key: { expiresAt: 1 } }, where('notice.nodeId', { 'notice.nodeId': 1 })] },
 
   // Nodes
   node: {},

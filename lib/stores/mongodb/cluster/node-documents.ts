@@ -131,7 +131,7 @@ async function recordDeparture(database: Database, node: NodeDocument): Promise<
  */
 export async function clearNotices(database: Database, filter: Filter<JobDocument>): Promise<void> {
   await database.jobs
-    .updateMany(filter, { $unset: { notice: true } }, { hint: 'notice', maxTimeMS: LOCK_WAIT_MS })
+    .updateMany(filter, { $unset: { notice: true } }, { hint: 'notice.nodeId', maxTimeMS: LOCK_WAIT_MS })
     .catch((error: unknown) => {
       if (codeOf(error) !== CODE.timeLimit) throw error;
     });
