@@ -83,7 +83,7 @@ describe('the command line with a MongoDB URL', () => {
     app.get(Shop).isDeclining = false;
     await out(`redrive ${id}`);
     await reaches(id, 'succeeded');
-    expect(await out('status')).toContain('redrive');
+    expect(await out('status')).toContain(`Redrove job ${id}`);
   });
 
   it('shows the steps of a waiting job, and wakes the job with a signal', async () => {
@@ -103,12 +103,20 @@ describe('the command line with a MongoDB URL', () => {
     });
     try {
       await until(() => printed.includes('http://'));
-      const page = new URL(printed.trim());
-      const token = /token=([\w-]+)/.exec(page.href)?.[1] ?? '';
-      const overview = await fetch(new URL('api/overview', page), {
-        headers: { authorization: `Bearer ${token}` },
-      });
-      expect([overview.status, await overview.text()]).toEqual([200, expect.stringContaining('default')]);
+      const page = /http:\S+/.exec(printed)![0];
+      for (const route of [
+        'series',
+        'findings',
+        'lanes',
+        'nodes',
+        'limits',
+        'dead-letter',
+        'names',
+        'jobs',
+        'schedules',
+      ])
+        expect([route, (await fetch(new URL(`api/${route}`, page))).status]).toEqual([route, 200]);
+      expect(await (await fetch(new URL('api/jobs', page))).text()).toContain('"name":"ship"');
     } finally {
       interruption.abort();
       await ran;

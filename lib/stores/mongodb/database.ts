@@ -4,10 +4,12 @@
  * `majority` on the primary, whatever the URL says. Otherwise an election could lose a job, or give out a claim twice.
  */
 import type { ClientSession, Collection, Db, DbOptions, Document, MongoClient } from 'mongodb';
+import { describeError } from '../../errors/describe-error.js';
 import { SchemaNameError, StoreClosedError } from '../../errors/store-errors.js';
 import type { ClaimRef } from '../../store/exchange.js';
 import { StoreError } from '../../store/store-fault.js';
 import type { RequestUse, StoreContext } from '../../store/store.js';
+import { at } from '../../support/input/shapes.js';
 import { inTime, realTime, within } from '../../support/timing/clock.js';
 import { retry, retryDelayMs, type RetryPace } from '../../support/timing/retry.js';
 import { AbandonedTransactions } from './abandoned-transactions.js';
@@ -67,6 +69,7 @@ export class Database {
   watcher: ((use: RequestUse, reply: Promise<unknown>) => void) | undefined;
   readonly abandoned: AbandonedTransactions;
   #isClosed = false;
+  #hasConnected = false;
   #lastMark: Promise<unknown> = Promise.resolve();
   #nextMark: Promise<void> | undefined;
 
@@ -120,8 +123,20 @@ export class Database {
     return reply;
   }
 
+  /** The driver would connect by itself, but a client whose first attempt has failed then stays closed. */
+  async connect(): Promise<void> {
+    if (this.#hasConnected) return;
+    await this.client.connect().catch((cause: unknown) => {
+      // The DNS lookup for a `mongodb+srv://` URL fails with an error of Node.js.
+      if (!/^query/.test(String(at(cause, 'syscall')))) throw cause;
+      throw new StoreError('unavailable', describeError(cause).message, undefined, { cause });
+    });
+    this.#hasConnected = true;
+  }
+
   /** Asks the primary for its time and its description. */
   async readClock(): Promise<Document> {
+    await this.connect();
     const sentAtMs = realTime.monotonicMs();
     const hello = await this.db.command({ hello: 1 });
     this.clock.observe(hello['localTime'] as Date, sentAtMs);

@@ -11,8 +11,10 @@ import {
   SchemaOlderError,
   SchemaPrivilegeError,
 } from '../../errors/store-errors.js';
+import { withFullStop } from '../../errors/wording.js';
 import { command } from '../../store/findings/fixes.js';
 import type { Login, Migrations } from '../../store/migrations.js';
+import { StoreError } from '../../store/store-fault.js';
 import { at } from '../../support/input/shapes.js';
 import { loggerOf } from '../../support/logging/line-logger.js';
 import { type CollectionName, type CollectionPlan, COLLECTIONS } from './collections.js';
@@ -21,6 +23,9 @@ import { CODE, codeOf, toStoreError } from './faults.js';
 
 /** The wire version of MongoDB 7.0. */
 const MIN_WIRE_VERSION = 21;
+const INITIATE = `run "mongosh --eval 'rs.initiate()'" once`;
+const MAKE_REPLICA_SET = `Restart the server with "mongod --replSet rs0", and then ${INITIATE}. The data stays as it is.`;
+const NOT_INITIATED = `The server has not joined a replica set yet. If the set is new, ${INITIATE}.`;
 
 interface Migration {
   readonly version: number;
@@ -76,10 +81,10 @@ export class MongoMigrations implements Migrations {
     return this.prepare('auto');
   }
 
-  /** Checks the server, and then treats the format as the module option `migrations` says. */
+  /** Checks the server, and then migrates or checks the format. With `'off'`, the boot must not depend on the server. */
   async prepare(mode: 'auto' | 'check' | 'off'): Promise<void> {
-    await this.#connected('use', () => this.#checkServer());
     if (mode === 'off') return;
+    await this.#connected('use', () => this.#checkServer());
     const { schema } = this.database.context;
     const found = await this.compatibleVersion();
     if (mode === 'check' && found < MIGRATIONS.length)
@@ -115,34 +120,79 @@ export class MongoMigrations implements Migrations {
       const { version } = await this.database.db.command({ buildInfo: 1 });
       throw new DatabaseVersionError(String(version), { product: 'MongoDB', version: 7 });
     }
-    if (hello['setName'] !== undefined || hello['msg'] === 'isdbgrid') return;
-    const problem =
+    if (hello['msg'] === 'isdbgrid') return this.#checkUnsharded();
+    if (hello['setName'] !== undefined) return;
+    if (hello['isreplicaset']) throw new StoreError('unavailable', NOT_INITIATED, undefined);
+    throw unfitServer(
       'is a standalone MongoDB server, which has no transactions. Ratchet needs a replica set, and one member is ' +
-      'enough. Restart the server with "mongod --replSet rs0", and then run "mongosh --eval \'rs.initiate()\'" once. ' +
-      'The data stays as it is.';
-    throw new InvalidOptionError([{ option: 'The server', problem }], undefined, 'mongoStore');
+        `enough. ${MAKE_REPLICA_SET}`,
+    );
+  }
+
+  async #checkUnsharded(): Promise<void> {
+    const { database } = this;
+    const names = (Object.keys(COLLECTIONS) as CollectionName[]).map((name) => database.nameOf(name));
+    const read = (collStats: string) =>
+      database.db.command({ collStats }).catch((error: unknown) => {
+        if (codeOf(error) !== CODE.namespaceNotFound) throw error;
+      });
+    const statistics = await Promise.all(names.map(read));
+    const sharded = names.filter((_, index) => statistics[index]?.['sharded']);
+    if (sharded.length === 0) return;
+    throw unfitServer(
+      `has sharded these collections of Ratchet: ${sharded.join(', ')}. They must be unsharded, because a unique index ` +
+        'only holds within one shard. On MongoDB 8, run sh.unshardCollection for each of them.',
+    );
   }
 
   /** A migration has no time limit, because it may build an index of many jobs. */
   async #connected<T>(needed: 'use' | 'migrate', work: () => Promise<T>): Promise<T> {
     try {
-      await this.database.client.connect();
+      await this.database.connect();
       return await work();
     } catch (error) {
-      if (codeOf(error) !== CODE.unauthorized) throw toStoreError(error);
+      if (codeOf(error) !== CODE.unauthorized) throw withAdvice(toStoreError(error));
       const { schema } = this.database.context;
       const fix = `Give the database user the role "readWrite" on the database "${this.database.db.databaseName}".`;
-      throw new SchemaPrivilegeError(schema, needed, describeError(error).message, { cause: error }, fix);
+      // The server repeats the whole command, with its session and its signature.
+      const reason = describeError(error).message.replace(/(\{ \w+: [^,]*),.*/s, '$1 }');
+      throw new SchemaPrivilegeError(schema, needed, reason, { cause: error }, fix);
     }
   }
+}
+
+function unfitServer(problem: string): InvalidOptionError {
+  return new InvalidOptionError([{ option: 'The server', problem }], undefined, 'mongoStore');
+}
+
+/** Adds the likely fix to an error of connecting. The driver often says only that it has timed out. */
+function withAdvice(error: unknown): unknown {
+  const advice = adviceFor(error);
+  if (advice === undefined) return error;
+  const { kind, message, sourceCode, cause } = error as StoreError;
+  return new StoreError(kind, `${withFullStop(message)} ${advice}`, sourceCode, { cause });
+}
+
+function adviceFor(error: unknown): string | undefined {
+  if (codeOf(error) === CODE.authenticationFailed)
+    return 'Check the user name and the password in the MongoDB URL. If the user belongs to another database, name that database with the option authSource.';
+  const servers = at(error, 'cause', 'reason', 'servers') as Map<string, { type: string }> | undefined;
+  if (!servers) return undefined;
+  // The driver forgets each server that is not a member of the set in the URL.
+  if (servers.size === 0)
+    return `No server in the URL belongs to the replica set that the URL names. Check the option replicaSet. A standalone server must become a replica set first. ${MAKE_REPLICA_SET}`;
+  return [...servers.values()].some(({ type }) => type === 'RSGhost') ? NOT_INITIATED : undefined;
 }
 
 async function createCollections(database: Database): Promise<void> {
   const plans = Object.entries(COLLECTIONS) as [CollectionName, CollectionPlan][];
   await Promise.all(
     plans.map(async ([name, { options, indexes = [] }]) => {
-      await database.db.createCollection(database.nameOf(name), options).catch((error: unknown) => {
+      await database.db.createCollection(database.nameOf(name), options).catch(async (error: unknown) => {
         if (codeOf(error) !== CODE.namespaceExists) throw error;
+        // A process with `migrations: 'off'` may have created the collection with an insert.
+        if (!options?.capped || (await database.collection(name).isCapped())) return;
+        await database.db.command({ convertToCapped: database.nameOf(name), size: options.size });
       });
       if (indexes.length > 0) await database.collection(name).createIndexes([...indexes]);
     }),

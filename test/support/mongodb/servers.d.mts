@@ -38,6 +38,8 @@ export interface MongoServers {
 /** True if `mongod` is on the `PATH`. */
 export function hasMongod(): boolean;
 export function startStandalone(): Promise<MongoServers>;
+export function startWithAuthentication(): Promise<MongoServers>;
+export function startShardedCluster(): Promise<MongoServers>;
 /** The defaults are one member, and MongoDB's own election timeout of 10 s. */
 export function startReplicaSet(options?: {
   members?: number;

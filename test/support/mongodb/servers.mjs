@@ -6,7 +6,7 @@
 import { spawn, spawnSync } from 'node:child_process';
 import { randomInt } from 'node:crypto';
 import { once } from 'node:events';
-import { mkdirSync, mkdtempSync, readFileSync, statfsSync } from 'node:fs';
+import { mkdirSync, mkdtempSync, readFileSync, statfsSync, writeFileSync } from 'node:fs';
 import { createServer } from 'node:net';
 import { freemem, tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -19,8 +19,10 @@ const ROOM_BYTES = 4e9;
 const PATIENCE_MS = 60_000;
 /** The system gives out higher ports to outgoing connections, which could take the port of a member that is down. */
 const PORTS = [20_000, 32_000];
+const LOCAL = ['--bind_ip', '127.0.0.1', '--nounixsocket', '--quiet'];
 const ARGUMENTS = [
-  ...['--bind_ip', '127.0.0.1', '--nounixsocket', '--quiet', '--wiredTigerCacheSizeGB', '0.5'],
+  ...LOCAL,
+  ...['--wiredTigerCacheSizeGB', '0.5'],
   ...['enableTestCommands=1', 'diagnosticDataCollectionEnabled=false'].flatMap(asParameter),
   // By default, the server keeps five minutes of old versions, which would fill the small cache.
   ...asParameter('minSnapshotHistoryWindowInSeconds=5'),
@@ -43,9 +45,21 @@ export function startReplicaSet({ members = 1, electionTimeoutMs = 10_000 } = {}
   return MongoServers.start(members, { electionTimeoutMillis: electionTimeoutMs, heartbeatIntervalMillis });
 }
 
+/** A replica set of one that needs a login. Its first user can be created without one. */
+export function startWithAuthentication() {
+  return MongoServers.start(1, {}, 'authenticated');
+}
+
+/** The smallest sharded cluster of MongoDB 8: one `mongos`, and a config server that is also the only shard. */
+export function startShardedCluster() {
+  return MongoServers.start(1, {}, 'sharded');
+}
+
 class MongoServers {
   members = [];
   #isSet;
+  #kind;
+  #router;
   #folder = makeDataFolder();
   #reaper = spawn('sh', ['-c', REAPER, this.#folder], {
     detached: true,
@@ -53,14 +67,16 @@ class MongoServers {
   });
   #reaped = once(this.#reaper, 'exit');
 
-  static async start(count, settings) {
+  static async start(count, settings, kind) {
     if (!hasMongod()) throw new Error('This test starts its own servers, so it needs mongod on the PATH.');
     const servers = new MongoServers();
     servers.#isSet = settings !== undefined;
+    servers.#kind = kind;
     try {
       for (let index = 0; index < count; index += 1) await servers.#add();
       await Promise.all(servers.members.map((member) => member.start()));
       if (settings) await servers.#initiate(settings);
+      if (kind === 'sharded') await servers.#addRouter();
       return servers;
     } catch (error) {
       await servers.stop();
@@ -69,6 +85,7 @@ class MongoServers {
   }
 
   get url() {
+    if (this.#router) return `mongodb://${this.#router.host}/`;
     const hosts = this.members.map(({ host }) => host).join(',');
     return `mongodb://${hosts}/${this.#isSet ? `?replicaSet=${SET}` : ''}`;
   }
@@ -101,19 +118,34 @@ class MongoServers {
     await this.#reaped;
   }
 
-  async #add() {
+  async #add(router) {
     const port = await findFreePort(this.members.map((member) => member.port));
     const folder = join(this.#folder, String(port));
     mkdirSync(folder);
     const more = this.#isSet ? ['--replSet', SET, '--oplogSize', '200'] : [];
+    if (this.#kind === 'sharded') more.push('--configsvr');
+    if (this.#kind === 'authenticated') {
+      writeFileSync(join(folder, 'key'), 'onlyForTests', { mode: 0o600 });
+      more.push('--keyFile', join(folder, 'key'));
+    }
+    const command = router ?? ['mongod', ...ARGUMENTS, ...more, '--dbpath', folder];
     const report = () => this.#reaper.stdin.write(`${this.members.map(({ pid }) => pid ?? '').join(' ')}\n`);
-    this.members.push(new Member(port, folder, more, report));
+    this.members.push(new Member(port, folder, command, report));
+  }
+
+  async #addRouter() {
+    await this.#add(['mongos', ...LOCAL, '--configdb', `${SET}/${this.members[0].host}`]);
+    this.#router = this.members.at(-1);
+    await this.#router.start();
+    await this.#router.command({ transitionFromDedicatedConfigServer: 1 });
   }
 
   async #initiate(settings) {
     const members = this.members.map(({ host }, _id) => ({ _id, host }));
     const [first] = this.members;
-    await first.command({ replSetInitiate: { _id: SET, members, settings } });
+    await first.command({
+      replSetInitiate: { _id: SET, members, settings, ...(this.#kind === 'sharded' && { configsvr: true }) },
+    });
     // A set of several members would otherwise wait for the election timeout.
     await poll('the first election', async () => {
       for (const member of this.members) if (await member.isPrimary()) return true;
@@ -126,17 +158,19 @@ class MongoServers {
 
 class Member {
   #folder;
+  #program;
   #arguments;
   #onChange;
   #process;
   #client;
   #isFrozen = false;
 
-  constructor(port, folder, more, onChange) {
+  constructor(port, folder, [program, ...more], onChange) {
     this.port = port;
     this.host = `127.0.0.1:${port}`;
     this.#folder = folder;
-    this.#arguments = [...ARGUMENTS, ...more, '--port', String(port), '--dbpath', folder];
+    this.#program = program;
+    this.#arguments = [...more, '--port', String(port)];
     this.#onChange = onChange;
   }
 
@@ -146,7 +180,7 @@ class Member {
 
   async start() {
     const log = join(this.#folder, 'log');
-    this.#process = spawn('mongod', [...this.#arguments, '--logpath', log, '--logappend'], {
+    this.#process = spawn(this.#program, [...this.#arguments, '--logpath', log, '--logappend'], {
       stdio: 'ignore',
     });
     this.#process.once('exit', () => {

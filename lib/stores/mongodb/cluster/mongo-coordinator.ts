@@ -118,7 +118,7 @@ export class MongoCoordinator extends BroadcastCoordinator {
   async #openCursor(link: BrokerLink): Promise<BrokerSend> {
     const { client } = this.database;
     const mark = uuidv7();
-    await this.#wakeups.insertOne({ _id: mark }, WRITE_OPTIONS);
+    await this.database.request('service', () => this.#wakeups.insertOne({ _id: mark }, WRITE_OPTIONS));
     // The wait must end before a time limit of the app's client does. A limit of 0 means none.
     const { socketTimeoutMS, timeoutMS = 0 } = client.options;
     const limitsMs = [socketTimeoutMS, timeoutMS].filter((ms) => ms > 0).map((ms) => Math.ceil(ms / 2));

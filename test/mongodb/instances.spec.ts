@@ -1,0 +1,114 @@
+import { afterEach, beforeEach, describe, expect, it } from '@jest/globals';
+import {
+  defineJob,
+  Job,
+  JobScheduler,
+  RatchetInstances,
+  RatchetModule,
+  type RatchetModuleOptions,
+  RatchetMonitor,
+} from 'nestjs-ratchet';
+import { MongoClient } from 'mongodb';
+import { mongoStore } from 'nestjs-ratchet/mongodb';
+import { whyNotReady } from '../../lib/health/health-rules.js';
+import { Apps } from '../module/app.js';
+import { createFlakyNetwork, type FlakyNetwork } from '../support/flaky-network.js';
+import { borrowDatabase, changeUrl, type MongoTestDatabase } from '../support/mongodb/database.js';
+import { until } from '../support/until.js';
+
+const Echo = defineJob<string, string>('echo');
+const Bill = defineJob('bill', { instance: 'spare' });
+
+class Handlers {
+  readonly echoed: string[] = [];
+
+  @Job(Echo)
+  echo(text: string): string {
+    this.echoed.push(text);
+    return text;
+  }
+
+  @Job(Bill)
+  bill(): string {
+    return 'billed';
+  }
+}
+
+const apps = new Apps();
+let main: MongoTestDatabase;
+let other: MongoTestDatabase;
+/** Leads to the main database. */
+let network: FlakyNetwork;
+
+beforeEach(async () => {
+  [main, other] = [await borrowDatabase(), await borrowDatabase()];
+  const { primary } = await main.db.command({ hello: 1 });
+  network = await createFlakyNetwork(
+    changeUrl(main.url, { hosts: primary as string, directConnection: 'true' }),
+  );
+});
+
+afterEach(async () => {
+  network.restore();
+  await apps.closeAll();
+  await Promise.all([network.close(), main.release(), other.release()]);
+});
+
+async function boot(
+  options: Partial<RatchetModuleOptions> = {},
+  spareStore = mongoStore({ url: other.url }),
+) {
+  const imports = [
+    RatchetModule.forRoot({ store: mongoStore({ url: network.url }), ...options }),
+    RatchetModule.forRoot({ name: 'spare', store: spareStore }),
+  ];
+  const app = await apps.boot({ imports, providers: [Handlers] });
+  return { app, scheduler: app.get(JobScheduler), spare: app.get(RatchetInstances).get('spare').scheduler };
+}
+
+const namesIn = ({ db }: MongoTestDatabase) => db.collection('ratchet.job').distinct('name');
+
+describe('named instances on MongoDB', () => {
+  it('keep their jobs in their own databases', async () => {
+    const { scheduler, spare } = await boot();
+    const jobs = [await scheduler.enqueue(Echo, 'a'), await spare.enqueue(Bill, undefined)];
+    expect(await Promise.all(jobs.map((job) => job.result()))).toEqual(['a', 'billed']);
+    expect([await namesIn(main), await namesIn(other)]).toEqual([['echo'], ['bill']]);
+  });
+
+  it('cannot share collections, even through different URLs', async () => {
+    // Nest closes nothing after a failed boot, so the instance that has opened first must use clients that the test closes.
+    const client = await MongoClient.connect(network.url);
+    const booting = boot({ store: mongoStore({ client }) }, mongoStore({ client: main.client }));
+    await expect(booting.finally(() => client.close())).rejects.toThrow(
+      'use the same database and the same schema',
+    );
+  });
+});
+
+describe('a MongoDB instance whose spare is on MongoDB too', () => {
+  const spool = { instance: 'spare', after: 500 };
+
+  it('boots during an outage, and runs its spooled job when the database is back', async () => {
+    network.refuse();
+    const store = mongoStore({ url: changeUrl(network.url, { serverSelectionTimeoutMS: '1000' }) });
+    const { app, scheduler, spare } = await boot({ store, spool, startup: { onDatabaseDown: 'continue' } });
+    expect(whyNotReady(app.get(RatchetMonitor).snapshot())).toBeUndefined();
+    const job = await scheduler.enqueue(Echo, 'early');
+    expect(await scheduler.explain(job.id)).toMatchObject({ reason: 'spooled', instance: 'spare' });
+    network.restore();
+    expect([job.spooled, await job.result()]).toEqual([true, 'early']);
+    await until(async () => (await spare.count()) === 0);
+    await until(() => app.get(RatchetMonitor).snapshot().coordinator.state === 'connected');
+  });
+
+  it('runs a spooled job once, although the driver sends its first insert after the outage', async () => {
+    const { app, scheduler, spare } = await boot({ spool });
+    network.refuse();
+    const job = await scheduler.enqueue(Echo, 'held back');
+    network.restore();
+    expect([job.spooled, await job.result()]).toEqual([true, 'held back']);
+    await until(async () => (await spare.count()) === 0);
+    expect([app.get(Handlers).echoed, await scheduler.count()]).toEqual([['held back'], 1]);
+  });
+});
