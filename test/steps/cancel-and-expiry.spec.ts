@@ -1,14 +1,15 @@
 import { describe, expect, it } from '@jest/globals';
 import { Injectable } from '@nestjs/common';
 import { defineJob, Job, type JobContext, OnJobFailure, RatchetEvents } from 'nestjs-ratchet';
-import { DatabaseKit, ListKit } from '../testing/app.js';
+import { StoreKit } from '../support/store-kit.js';
+import { ListKit } from '../testing/app.js';
 import { type FlowHandler, startInKit, useKit } from './flows.js';
 
 const REASON = 'The card was declined.';
 const reserve = (ctx: JobContext, did: (what: string) => string) =>
   ctx.step('reserve', () => did('reserve'), { compensate: () => did('release') });
 
-describe.each([new ListKit(), new DatabaseKit()])('in $name', (kit) => {
+describe.each([new ListKit(), new StoreKit()])('in $name', (kit) => {
   useKit(kit);
 
   it.each<[string, FlowHandler, string[]]>([

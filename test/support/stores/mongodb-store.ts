@@ -50,7 +50,7 @@ export async function createMongoStore(): Promise<CreatedStore & { readonly data
     appOrm: (options = {}) => createAppOrm(database, options, onDrop),
     async orderedJobIds(limit) {
       const connection = await mongoStore({ client }).connect(standaloneContext());
-      const { jobs } = await connection.jobs.find({ limit }, { limit: 1_000 });
+      const { jobs } = await connection.jobs.find({ limit }, { limit: 10_000 });
       const byId = jobs.toReversed();
       return byId.toSorted((a, b) => a.createdAt.getTime() - b.createdAt.getTime()).map(({ id }) => id);
     },
