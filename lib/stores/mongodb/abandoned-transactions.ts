@@ -15,7 +15,7 @@ import { realTime, sleep } from '../../support/timing/clock.js';
  * So Ratchet marks its own transactions with a time in 1970, which has no other effect. Its seconds give the kind of
  * the transaction, and its counter is a hash of the claim for which the transaction writes.
  */
-const MARK_SECONDS = { short: 1, handler: 2 };
+export const MARK_SECONDS = { short: 1, handler: 2 };
 type Kind = keyof typeof MARK_SECONDS;
 const MARK_FIELD = 'transaction.parameters.readConcern.afterClusterTime';
 /** A transaction is suspect once it has waited this long in total for its process. */

@@ -52,6 +52,10 @@ const MARK_QUEUE_MS = 1_000;
 /** The store's own representation of a transaction of the app. */
 export interface MongoTransaction {
   readonly session: ClientSession;
+  /** The same session for commands that `countCommands` leaves out. */
+  readonly uncountedSession: ClientSession;
+  /** Returns a number that rises with every command in the session, whether it reads or writes. */
+  countCommands(): number;
   /** Registers a check that runs once before the commit. If the check rejects, the transaction is aborted. */
   beforeCommit(check: () => Promise<void>): void;
   /** Registers a listener for the commit, which must not throw. */

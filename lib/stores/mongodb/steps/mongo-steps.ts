@@ -31,6 +31,7 @@ import { writeSteps } from './write-steps.js';
 export class MongoSteps extends StepStore<MongoTransaction> {
   /** The names of the steps that have run in each transaction of the app, by their claim. */
   readonly #notedSteps = new WeakMap<MongoTransaction, Map<string, Set<string>>>();
+  readonly #noteCounts = new WeakMap<MongoTransaction, number>();
 
   constructor(private readonly database: Database) {
     super();
@@ -74,7 +75,7 @@ export class MongoSteps extends StepStore<MongoTransaction> {
   }
 
   /** A transaction always runs on the primary. The read fails if an earlier error has aborted the transaction. */
-  override isWritable({ session }: MongoTransaction): Promise<boolean> {
+  override isWritable({ uncountedSession: session }: MongoTransaction): Promise<boolean> {
     return this.database.request('app', async () => {
       await stepsOf(this.database).findOne({ _id: '' }, { session });
       return true;
@@ -82,11 +83,7 @@ export class MongoSteps extends StepStore<MongoTransaction> {
   }
 
   /** The mark is only written directly before the commit, so that a transaction that hangs blocks no later execution. */
-  override async noteWithin(
-    transaction: MongoTransaction,
-    claim: ClaimRef,
-    step: string,
-  ): Promise<undefined> {
+  override async noteWithin(transaction: MongoTransaction, claim: ClaimRef, step: string): Promise<number> {
     const { database } = this;
     await this.isWritable(transaction);
     const claims = this.#notedSteps.get(transaction) ?? new Map<string, Set<string>>();
@@ -97,8 +94,10 @@ export class MongoSteps extends StepStore<MongoTransaction> {
         database.request('app', () => fenceCommit(database, transaction.session, claim, [...steps])),
       );
     this.#notedSteps.set(transaction, claims.set(key, steps.add(step)));
-    // MongoDB does not count the writes of a transaction.
-    return undefined;
+    const notes = (this.#noteCounts.get(transaction) ?? 0) + 1;
+    this.#noteCounts.set(transaction, notes);
+    // MongoDB does not count the writes of a transaction, so every command counts as a write.
+    return notes + transaction.countCommands();
   }
 
   override checkWaits(checks: readonly WaitCheck[]): ReturnType<StepStore['checkWaits']> {

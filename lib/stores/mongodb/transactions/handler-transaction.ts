@@ -47,6 +47,7 @@ export class HandlerTransaction implements MongoTransaction, AppTransaction {
   readonly isStrict = true;
   readonly handle: ClientSession;
   readonly session: ClientSession;
+  readonly uncountedSession: ClientSession;
   readonly #joined: JoinedTransaction;
   readonly #expiresAtMs: number;
   readonly #abandoned = new AbortController();
@@ -65,8 +66,13 @@ export class HandlerTransaction implements MongoTransaction, AppTransaction {
     this.#joined = JoinedTransaction.of(original);
     this.#joined.toAppError = (error) => this.#explain(error);
     this.session = this.#joined.session;
+    this.uncountedSession = this.#joined.uncountedSession;
     this.handle = this.#createHandle();
     handlerSessions.set(this.handle, this.#joined);
+  }
+
+  countCommands(): number {
+    return this.#joined.countCommands();
   }
 
   beforeCommit(check: () => Promise<void>): void {

@@ -22,8 +22,10 @@ import { outcomeChange } from '../queue/settle.js';
 import { HandlerTransaction } from './handler-transaction.js';
 
 const DEFAULT_LIFETIME_MS = 60_000;
-/** The driver's default. A transaction holds no connection between its commands, so a smaller pool is no limit. */
-const MIN_POOL_SIZE = 100;
+/** The driver's default, which also stands in for a pool without a limit. */
+const DEFAULT_POOL_SIZE = 100;
+/** The engine rejects a smaller pool, but here a transaction holds no connection between its commands. */
+const MIN_POOL_SIZE = 3;
 /** How long the primary's settings are cached, and how long a server has to show that it is there. */
 const SERVER_CHECK_MS = 2_000;
 const MAX_CONFLICT_PAUSE_MS = 200;
@@ -40,7 +42,9 @@ export class MongoHandlerTransactions implements AppTransactions<MongoTransactio
   readonly #endedAtMs = new Map<string, number>();
 
   constructor(private readonly database: Database) {
-    this.pool = { option: 'client', poolSize: Math.max(MIN_POOL_SIZE, database.client.options.maxPoolSize) };
+    // The handlers share the pool with Ratchet, so their commands must leave connections for heartbeats and outcomes.
+    const poolSize = Math.max(MIN_POOL_SIZE, database.client.options.maxPoolSize || DEFAULT_POOL_SIZE);
+    this.pool = { option: 'client', poolSize };
   }
 
   mayBeStrict(): boolean {

@@ -11,7 +11,7 @@ import { at } from '../../../support/input/shapes.js';
 import { realTime } from '../../../support/timing/clock.js';
 import type { MongoTransaction } from '../database.js';
 import { driverErrorOf, hasLabel } from '../faults.js';
-import { viewOf } from './session-view.js';
+import { countCommands, serverSessionOf, viewOf } from './session-view.js';
 
 /** After a commit without a reply, the app may repeat the commit. A missing job proves nothing for this long. */
 const IN_DOUBT_MS = 60_000;
@@ -24,6 +24,7 @@ export class JoinedTransaction implements MongoTransaction, JoinedCall<MongoTran
   readonly transaction = this;
   /** The session for Ratchet's commands. The driver checks `hasEnded` at the moment when it sends a command. */
   readonly session: ClientSession;
+  readonly uncountedSession: ClientSession;
   readonly end: TransactionEnd;
   /** Turns the error of a call into the error for the app. `withTransaction` only retries after the driver's own errors. */
   toAppError = (error: unknown): unknown =>
@@ -51,6 +52,10 @@ export class JoinedTransaction implements MongoTransaction, JoinedCall<MongoTran
     this.#original = session;
     this.#identity = identityOf(session);
     this.session = viewOf(session, { hasEnded: () => !this.isActive });
+    this.uncountedSession = viewOf(session, {
+      hasEnded: () => !this.isActive,
+      serverSession: () => serverSessionOf(session),
+    });
     this.end = new TransactionEnd({
       owns: (handle) => handle === this || at(handle, 'transaction') === this.#identity,
       isOpen: () => this.isActive || realTime.monotonicMs() < this.#inDoubtUntilMs,
@@ -80,6 +85,10 @@ export class JoinedTransaction implements MongoTransaction, JoinedCall<MongoTran
 
   requireOpen(): Promise<void> {
     return this.isActive ? Promise.resolve() : Promise.reject(hasEnded());
+  }
+
+  countCommands(): number {
+    return countCommands(this.#original);
   }
 
   beforeCommit(check: () => Promise<void>): void {

@@ -15,3 +15,23 @@ export function viewOf(session: ClientSession, getters: Record<string, () => unk
     set: (_, key, value) => Reflect.set(session, key, value),
   });
 }
+
+const commandCounts = new WeakMap<ClientSession, number>();
+
+/** Counts from the first call on. The driver reads the property `serverSession` for every command that it sends. */
+export function countCommands(session: ClientSession): number {
+  if (!commandCounts.has(session)) {
+    commandCounts.set(session, 0);
+    const get = (): unknown => {
+      commandCounts.set(session, countCommands(session) + 1);
+      return serverSessionOf(session);
+    };
+    Object.defineProperty(session, 'serverSession', { get, configurable: true });
+  }
+  return commandCounts.get(session) ?? 0;
+}
+
+/** Reads the property `serverSession` without counting a command. */
+export function serverSessionOf(session: ClientSession): unknown {
+  return Reflect.get(Object.getPrototypeOf(session) as object, 'serverSession', session);
+}
