@@ -2,7 +2,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { describe, expect, it } from '@jest/globals';
 import { defineJob, defineLimit, Job, type JobContext, RatchetLimits } from 'nestjs-ratchet';
 import { HandlerApps } from '../support/handler-app.js';
-import { itWithHandlerPool } from '../support/test-store.js';
+import { itWithTransactions } from '../support/test-store.js';
 import { allEnded, byKey, Witness, type Work, work } from './support.js';
 
 const apps = new HandlerApps();
@@ -22,7 +22,7 @@ describe('a rate limit', () => {
     expect(seen.mostWithin(200)).toBe(5);
   });
 
-  itWithHandlerPool(
+  itWithTransactions(
     'counts the start of a transactional handler from the moment it gets a connection',
     async () => {
       const Call = defineJob<Work>('call', { rateLimit: { max: 1, duration: 50 } });

@@ -2,7 +2,7 @@ import { expect, it } from '@jest/globals';
 import { UnrecoverableError } from 'nestjs-ratchet';
 import { HandlerApps } from '../support/handler-app.js';
 import { type AppData } from '../support/stores/store-entry.js';
-import { describeWithTransactions, itWithHandlerPool } from '../support/test-store.js';
+import { describeWithTransactions } from '../support/test-store.js';
 import { until } from '../support/until.js';
 import { type FlowHandler, hurry, outcomesOf } from './flows.js';
 import { bootFlow } from './support.js';
@@ -40,17 +40,17 @@ describeWithTransactions('a transactional step whose transaction cannot begin', 
     expect(await data.committed()).toEqual(['reserve']);
   }
 
-  itWithHandlerPool("uses no retry while the app's pool is exhausted", async () => {
+  it("uses no retry while the app's pool is exhausted", async () => {
     const data = await apps.testStore.appData({ connections: 3, connectTimeoutMs: 500 });
     await expectNoCharge(data, () => data.exhaustPool());
   });
 
-  itWithHandlerPool('uses no retry while the database rejects connections', async () => {
+  it('uses no retry while the database rejects connections', async () => {
     const data = await apps.testStore.appData({ canBeCutOff: true });
     await expectNoCharge(data, () => data.cutOff());
   });
 
-  itWithHandlerPool('does not fail the undo when the step is a compensation', async () => {
+  it('does not fail the undo when the step is a compensation', async () => {
     const data = await apps.testStore.appData({ canBeCutOff: true });
     let endOutage!: () => void;
     const { start, scheduler, done } = await boot(data, async (ctx, did) => {

@@ -23,8 +23,6 @@ export const HAS_TRANSACTIONS = STORE_ENTRY.hasTransactions;
 /** These two skip their tests on a store that has no transactions. */
 export const itWithTransactions: typeof it.skip = HAS_TRANSACTIONS ? it : it.skip;
 export const describeWithTransactions: typeof describe.skip = HAS_TRANSACTIONS ? describe : describe.skip;
-/** Skips its test on a store that has no `hasHandlerPool`. */
-export const itWithHandlerPool: typeof it.skip = STORE_ENTRY.hasHandlerPool ? it : it.skip;
 
 /** An empty store for one test or one file. */
 export interface TestStore extends CreatedStore {

@@ -304,7 +304,9 @@ describeWithTransactions('a drain with transactional handlers', () => {
 });
 
 describeWithTransactions('ctx.progress in a transactional handler', () => {
-  it('is visible to others while the handler runs under READ COMMITTED', async () => {
+  const itWithReadCommitted = STORE_ENTRY.hasOnlySnapshots ? it.skip : it;
+
+  itWithReadCommitted('is visible to others while the handler runs under READ COMMITTED', async () => {
     @Injectable()
     class Others {
       @Job('other')

@@ -11,7 +11,6 @@ const noTransactions = () =>
 export const memoryEntry: StoreEntry = {
   name: 'memory',
   hasTransactions: false,
-  hasHandlerPool: false,
   hasProbe: false,
   boundsPayloads: false,
   async create() {

@@ -1,8 +1,17 @@
 /** The `AppData` and the `AppOrm` for MongoDB: a `MongoClient` or a Mongoose connection, which Ratchet shares. */
 import { randomUUID } from 'node:crypto';
-import { type ClientSession, type Document, MongoClient, type MongoClientOptions } from 'mongodb';
+import {
+  type ClientSession,
+  type Document,
+  MongoClient,
+  type MongoClientOptions,
+  MongoServerSelectionError,
+} from 'mongodb';
 import { type AnyTransaction } from 'nestjs-ratchet';
 import { mongoStore } from 'nestjs-ratchet/mongodb';
+import { MARK_SECONDS } from '../../../lib/stores/mongodb/abandoned-transactions.js';
+import { realTime, within } from '../../../lib/support/timing/clock.js';
+import { deferred } from '../engine-node.js';
 import { type MongoTestDatabase } from '../mongodb/database.js';
 import {
   type AppData,
@@ -25,20 +34,17 @@ export function listOperations(client: MongoClient, $match: Document): Promise<D
 
 export async function createAppData(
   database: MongoTestDatabase,
-  { connections = 10 }: AppDataOptions,
+  { connections = 10, connectTimeoutMs }: AppDataOptions,
   onDrop: OnDrop,
 ): Promise<AppData & { readonly client: MongoClient }> {
   const client = await MongoClient.connect(database.url, { maxPoolSize: connections });
   onDrop(() => client.close());
-  const shared = (): never => {
-    throw new Error("On MongoDB, Ratchet shares the app's client. Use itWithHandlerPool.");
-  };
   return {
     client,
     ...(await entriesOf(database, client)),
     handlerTransactions: undefined,
-    exhaustPool: shared,
-    cutOff: shared,
+    exhaustPool: () => Promise.resolve(blockHandlers(client, connectTimeoutMs)),
+    cutOff: () => blockHandlers(client, 0),
     async begin() {
       const session = client.startSession();
       session.startTransaction();
@@ -48,6 +54,27 @@ export async function createAppData(
         rollback: () => session.abortTransaction(),
       };
     },
+  };
+}
+
+/**
+ * Lets the transactions of handlers find no server until the returned function is called, or fail after `timeoutMs`.
+ * Ratchet shares the client, so a real outage would also stop the node that the test wants to watch.
+ */
+function blockHandlers(client: MongoClient, timeoutMs = 60_000): () => void {
+  type Select = (selector: unknown, options: { session?: ClientSession }) => Promise<unknown>;
+  const { topology } = client as unknown as { topology: { selectServer: Select; description: never } };
+  const select = topology.selectServer.bind(topology);
+  const ended = deferred();
+  topology.selectServer = async (selector, options) => {
+    const isOfHandler = options.session?.operationTime?.t === MARK_SECONDS.handler;
+    if (isOfHandler && !(await within(realTime, timeoutMs, ended.promise)))
+      throw new MongoServerSelectionError('The test has blocked the handlers.', topology.description);
+    return await select(selector, options);
+  };
+  return () => {
+    topology.selectServer = select;
+    ended.resolve();
   };
 }
 

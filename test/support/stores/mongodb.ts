@@ -4,7 +4,7 @@ import { type StoreEntry } from './store-entry.js';
 export const mongoEntry: StoreEntry = {
   name: 'MongoDB',
   hasTransactions: true,
-  hasHandlerPool: false,
+  hasOnlySnapshots: true,
   hasProbe: true,
   boundsPayloads: true,
   appClients: ['MongoClient', 'Mongoose'],

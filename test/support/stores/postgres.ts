@@ -19,7 +19,6 @@ import {
 export const postgresEntry: StoreEntry = {
   name: 'PostgreSQL',
   hasTransactions: true,
-  hasHandlerPool: true,
   hasProbe: true,
   boundsPayloads: true,
   appClients: ['TypeORM 1.x', 'TypeORM 0.3'],

@@ -8,8 +8,8 @@ export interface StoreEntry {
   /** The name in the titles of tests. */
   readonly name: string;
   readonly hasTransactions: boolean;
-  /** Handlers can get their transactions from a client that Ratchet does not use otherwise. `exhaustPool` and `cutOff` need that. */
-  readonly hasHandlerPool: boolean;
+  /** Every transaction reads from a snapshot, so the store has nothing like READ COMMITTED. */
+  readonly hasOnlySnapshots?: true;
   /** How many jobs one call of `JobRecords.control` changes at most. A store that changes all of them at once leaves it out. */
   readonly controlPageSize?: number;
   /** Its queue has `probe`, and starts a claim at the cursors that the worker sends. */
