@@ -1,0 +1,232 @@
+/** Forces the races and failures that an admission without locks must survive, by acting between two of its commands. */
+import { afterAll, afterEach, beforeAll, describe, expect, it, jest } from '@jest/globals';
+import { Collection, type Document } from 'mongodb';
+import { mongoStore } from 'nestjs-ratchet/mongodb';
+import { LIMIT, Limited } from '../../lib/testing/contract/store/limits/helpers.js';
+import { HOUR_MS, idsOf, Scene } from '../../lib/testing/contract/store/scene.js';
+import { OpenedSubject } from '../../lib/testing/contract/store/subject.js';
+import { borrowDatabase, type MongoTestDatabase } from '../support/mongodb/database.js';
+
+const ORDERED = { concurrency: 1, isKeyed: true, order: 'kept' } as const;
+const SUCCEEDED = { outcome: 'succeeded' } as const;
+/** The request of a node that runs other jobs, and so races only for the permit. */
+const OTHER = { handlers: [{ name: 'other', version: 1 }] };
+// eslint-disable-next-line @typescript-eslint/unbound-method -- the spies call them with their own `this`
+const { bulkWrite: send, aggregate: read } = Collection.prototype;
+
+let database: MongoTestDatabase;
+let opened: OpenedSubject;
+beforeAll(async () => {
+  database = await borrowDatabase();
+});
+afterAll(() => database.release());
+afterEach(async () => {
+  jest.restoreAllMocks();
+  await opened.close();
+});
+
+async function begin(): Promise<{ scene: Scene; peer: Scene }> {
+  await database.empty();
+  opened = new OpenedSubject({ store: mongoStore({ client: database.client, url: database.url }) });
+  const scene = await Scene.begin({ opened, connections: [], offsetMs: 0 }, await opened.connect(), {
+    id: 'first',
+  });
+  return { scene, peer: await scene.peer() };
+}
+
+/** Runs `action` once, before the next bulk write on a collection is sent. */
+function beforeWrite(name: string, action: () => unknown): void {
+  let isDone = false;
+  jest.spyOn(Collection.prototype, 'bulkWrite').mockImplementation(async function (
+    this: Collection,
+    ...args
+  ) {
+    if (!isDone && this.collectionName === `ratchet.${name}`) {
+      isDone = true;
+      await action();
+    }
+    return send.apply(this, args);
+  });
+}
+
+/** Refreshes the hints without claiming a job, so that the next admission writes nothing before its claim. */
+const refresh = (limited: Limited) => limited.admit({ handlers: [] });
+
+describe('an admission that has read a free permit', () => {
+  it('claims nothing if another node takes the last seat first', async () => {
+    const { scene, peer } = await begin();
+    const limited = await Limited.declare(scene, { concurrency: 1 });
+    await limited.insert(1);
+    const other = await limited.insert(1, '', { name: 'other' });
+    let taken: string[] = [];
+    beforeWrite('job', async () => (taken = await limited.on(peer).admitIds(OTHER)));
+    expect([await limited.admitIds(), taken]).toEqual([[], other]);
+  });
+
+  it('does not exceed a lowered concurrency while a job holds a higher seat', async () => {
+    const { scene, peer } = await begin();
+    const limited = await Limited.declare(scene, { concurrency: 3 });
+    await limited.insert(6);
+    const running = await limited.admitAll();
+    await scene.limits.change(LIMIT, { kind: 'set', numbers: { concurrency: 2 } });
+    for (const job of running.slice(0, 2)) await scene.node.settle(job, SUCCEEDED);
+    await limited.insert(2, '', { name: 'other' });
+    beforeWrite('job', () => limited.on(peer).admitIds(OTHER));
+    expect(await limited.admitIds()).toEqual([]);
+    expect(await scene.limits.list()).toMatchObject([{ running: 2 }]);
+  });
+
+  it('does not let the second job of an ordered key pass the retry of the first job', async () => {
+    const { scene, peer } = await begin();
+    const limited = await Limited.declare(scene, ORDERED);
+    const [first] = await limited.insert(2, 'a');
+    await refresh(limited);
+    // The other node claims the first job after this node has read the seats, and before it reads the queue.
+    const claims: Awaited<ReturnType<Limited['admitAll']>> = [];
+    const spy = jest.spyOn(Collection.prototype, 'aggregate').mockImplementation(function (
+      this: Collection,
+      ...args
+    ) {
+      const cursor = read.apply(this, args);
+      if (this.collectionName !== 'ratchet.job') return cursor;
+      spy.mockRestore();
+      const toArray = cursor.toArray.bind(cursor);
+      cursor.toArray = async () => {
+        claims.push(await limited.on(peer).admitOne());
+        const rows = await toArray();
+        await peer.node.settle(claims[0]!, { outcome: 'retried', error: 'no', delayMs: HOUR_MS });
+        return rows;
+      };
+      return cursor;
+    });
+    expect([await limited.admitIds(), idsOf(claims)]).toEqual([[], [first]]);
+  });
+});
+
+describe('an admission under a rate limit', () => {
+  const rateLimit = { max: 1, durationMs: HOUR_MS };
+
+  it('claims nothing if another node reserves the last start first', async () => {
+    const { scene, peer } = await begin();
+    const limited = await Limited.declare(scene, { rateLimit });
+    await limited.insert(1);
+    const other = await limited.insert(1, '', { name: 'other' });
+    let taken: string[] = [];
+    beforeWrite('limit_key', async () => (taken = await limited.on(peer).admitIds(OTHER)));
+    expect([await limited.admitIds(), taken]).toEqual([[], other]);
+  });
+
+  it('claims nothing if its node freezes after the reservation, and withdraws that reservation', async () => {
+    const { scene } = await begin();
+    const limited = await Limited.declare(scene, { rateLimit });
+    const ids = await limited.insert(1);
+    beforeWrite('limit_key', () => scene.travel(6_000));
+    expect(await limited.admit()).toMatchObject({ claimed: [], counted: false, nextDueInMs: 0 });
+    expect(await limited.admitIds()).toEqual(ids);
+  });
+
+  it('merges the entries of many starts without losing a start', async () => {
+    const { scene } = await begin();
+    const limited = await Limited.declare(scene, { rateLimit: { max: 2_002, durationMs: HOUR_MS } });
+    const nowMs = (await scene.jobs.now()).getTime();
+    const starts = Array.from({ length: 2_000 }, (_, no) => ({
+      atMs: nowMs - 100 * no,
+      count: 1,
+      isConfirmed: true,
+    }));
+    const keys = database.db.collection<{ _id: string; starts: Document[] }>('ratchet.limit_key');
+    await keys.insertOne({ _id: `${LIMIT}\t`, limit: LIMIT, key: '', starts } as never);
+    await limited.insert(3);
+    expect((await limited.admitAll({ want: 1 })).length).toBe(2);
+    expect((await keys.findOne())?.starts.length).toBeLessThan(500);
+  });
+});
+
+describe('a key queue is found again', () => {
+  it.each([1, 2])('when its node dies at write %d of the hints', async (fatal) => {
+    const { scene, peer } = await begin();
+    const limited = await Limited.declare(scene, ORDERED);
+    const ids = await limited.insert(1, 'a');
+    const die = (left: number): void =>
+      beforeWrite('key_queue', () => (left > 1 ? die(left - 1) : Promise.reject(new Error('killed'))));
+    die(fatal);
+    await expect(limited.admit()).rejects.toThrow('killed');
+    expect(await limited.on(peer).admitIds()).toEqual(ids);
+  });
+
+  it('when a job arrives while another node deletes the hint of the empty queue', async () => {
+    const { scene, peer } = await begin();
+    const limited = await Limited.declare(scene, ORDERED);
+    await limited.insert(1, 'a');
+    const { claimed } = await limited.admit();
+    await scene.node.settle(claimed[0]!, SUCCEEDED);
+    let ids: string[] = [];
+    beforeWrite('key_queue', async () => {
+      ids = await limited.insert(1, 'a');
+      await refresh(limited.on(peer));
+    });
+    await refresh(limited);
+    expect([ids.length, await limited.admitIds()]).toEqual([1, ids]);
+  });
+
+  it('when the failed job that blocks it is discarded', async () => {
+    const { scene } = await begin();
+    const limited = await Limited.declare(scene, { ...ORDERED, order: 'held' });
+    const [first = '', second] = await limited.insert(2, 'a');
+    await scene.node.settle(await limited.admitOne(), { outcome: 'failed', error: 'no' });
+    expect(await limited.admitIds()).toEqual([]);
+    await scene.jobs.discard?.({ ids: [first] });
+    expect(await limited.admitIds()).toEqual([second]);
+  });
+});
+
+it('an admission passes over a job that an open transaction holds', async () => {
+  const { scene } = await begin();
+  const limited = await Limited.declare(scene, { concurrency: 5 });
+  const [held = '', ...others] = await limited.insert(3);
+  await database.client.withSession(async (session) => {
+    session.startTransaction();
+    const jobs = database.db.collection<{ _id: string }>('ratchet.job');
+    await jobs.updateOne({ _id: held }, { $set: { revision: 'held' } }, { session });
+    expect(await limited.admitIds()).toEqual(others);
+  });
+});
+
+it('a discard leaves a job whose handler still holds a permit', async () => {
+  const { scene } = await begin();
+  const limited = await Limited.declare(scene, { concurrency: 1 });
+  await limited.insert(2);
+  const job = await limited.admitOne();
+  await scene.node.settle(job, { outcome: 'failed', error: 'timeout', keepPermitsMs: HOUR_MS });
+  expect(await scene.jobs.discard?.({ ids: [job.id] })).toMatchObject({ deleted: 0, leftOut: 1 });
+  expect(await limited.admitIds()).toEqual([]);
+});
+
+it('an admission reads few documents among 10 000 keys, of which half wait for the rate of one tenant', async () => {
+  const { scene } = await begin();
+  const limited = await Limited.declare(scene, { ...ORDERED, rateLimit: { max: 1, durationMs: HOUR_MS } });
+  const jobs = Array.from({ length: 10_000 }, (_, no) => {
+    const turn = { limit: LIMIT, key: `user ${no}`, rateKey: no < 5_000 ? 'large' : `tenant ${no}` };
+    return scene.node.job({ limits: { turns: [turn], order: 'kept' } });
+  });
+  await scene.jobs.insert(jobs);
+  // The first admissions list the queues, and park those of the large tenant.
+  let startedCount = 0;
+  while (startedCount < 20) startedCount += (await limited.admit()).claimed.length;
+
+  const { db } = database;
+  await db.createCollection('system.profile', { capped: true, size: 8_000_000 });
+  await db.command({ profile: 2 });
+  const { claimed } = await limited.admit().finally(() => db.command({ profile: 0 }));
+  const commands = await db
+    .collection<{ keysExamined?: number; docsExamined?: number }>('system.profile')
+    .find()
+    .toArray();
+  const examined = commands.reduce(
+    (sum, { keysExamined = 0, docsExamined = 0 }) => sum + keysExamined + docsExamined,
+    0,
+  );
+  expect(claimed.length).toBe(10);
+  expect(examined).toBeGreaterThan(10);
+  expect(examined).toBeLessThan(1_000);
+}, 120_000);
