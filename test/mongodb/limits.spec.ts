@@ -146,6 +146,8 @@ describe('a key queue is found again', () => {
   it.each([1, 2])('when its node dies at write %d of the hints', async (fatal) => {
     const { scene, peer } = await begin();
     const limited = await Limited.declare(scene, ORDERED);
+    await limited.insert(1, 'a', { delayMs: HOUR_MS });
+    await refresh(limited);
     const ids = await limited.insert(1, 'a');
     const die = (left: number): void =>
       beforeWrite('key_queue', () => (left > 1 ? die(left - 1) : Promise.reject(new Error('killed'))));

@@ -115,7 +115,7 @@ export class Admitter {
     this.#catchUps = isBehind ? this.#catchUps + 1 : 0;
     if (isBehind && this.#catchUps <= MAX_CATCH_UPS) return askAgain;
 
-    const choice = await this.#choose(request, states, search, firstHints, survey.contenders);
+    const choice = await this.#choose(request, states, search, firstHints, survey);
     for (const id of search.wrongHints) this.#toMark.set(id, undefined);
     const [claim] = await Promise.all([
       this.#claim(request, attempt, states, search, choice),
@@ -220,7 +220,7 @@ export class Admitter {
     states: LimitStates,
     search: CandidateSearch,
     firstHints: readonly QueueHint[],
-    contenders: readonly Contender[],
+    { contenders, pending: [firstPending] }: Survey,
   ): Promise<Choice> {
     const { database } = this;
     const { now } = states;
@@ -228,7 +228,11 @@ export class Admitter {
     const foreign = firstHints.filter(
       (hint) => !search.serves(hint) && hint.turns.some(({ limit }) => search.declared(limit)),
     );
-    const needsUnlimited = firstHints.some((hint) => hint.atMs <= now.getTime() && search.serves(hint));
+    const needsUnlimited =
+      !request.alone &&
+      firstPending &&
+      firstPending.scheduledAt <= now &&
+      firstHints.some((hint) => hint.atMs <= now.getTime() && search.serves(hint));
     const [found, unlimited = []] = await Promise.all([
       search.find(firstHints),
       needsUnlimited ? readUnlimited(database, request, request.want + request.wantAhead, now) : [],

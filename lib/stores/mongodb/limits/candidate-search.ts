@@ -182,7 +182,7 @@ export class CandidateSearch {
     const turn = hint.turns.find(({ limit }) => permit.id.startsWith(`${permit.kind} ${limit}\t`));
     const limit = turn && this.states.limits.get(turn.limit);
     let gate: Gate = { permit: permit.id, isCrowded };
-    let { atMs } = hint;
+    let atMs: number | undefined;
     if (permit.freeAtMs !== undefined && !isCrowded && limit) {
       // Another node may still withdraw a start that it has reserved, if it loses the race for the job.
       const isInDoubt = this.states
@@ -192,7 +192,7 @@ export class CandidateSearch {
       atMs = Math.min(permit.freeAtMs, isInDoubt ? this.#nowMs + POLL_MS : Infinity);
       this.#checkAgainIn(atMs - this.#nowMs);
     }
-    if (groupOf(hint.stream, gate) !== hint.group || atMs !== hint.atMs)
+    if (groupOf(hint.stream, gate) !== hint.group || atMs !== undefined)
       this.moves.set(hint._id, { hint, gate, atMs });
   }
 

@@ -1,7 +1,7 @@
 /**
  * Reads the first jobs of key queues, and keeps one hint for each queue, so that an admission need not look at all queues.
- * A change of a job sets a flag on the job itself. An admission then marks the queue's hint as stale, and only afterwards
- * clears the flag. A hint stops being stale only if nobody has marked it again since its jobs were read. So a process can
+ * A change of a job sets a flag on the job itself. An admission then creates the queue's hint or marks it as stale, and only
+ * afterwards clears the flag. A hint stops being stale only if nobody has marked it again since its jobs were read. So a process can
  * die between any two commands, and no job is forgotten.
  */
 import type { AnyBulkWriteOperation, ClientSession, Document } from 'mongodb';
@@ -12,7 +12,15 @@ import type { JobHead } from '../documents.js';
 import { CODE, codeOf } from '../faults.js';
 import { newRevision } from '../jobs/job-document.js';
 import { isOrdered, isResumed } from './job-fields.js';
-import { type Gate, hintsOf, ONE_BATCH, type QueueHint, readAll } from './limit-documents.js';
+import {
+  duplicatesOf,
+  type Gate,
+  groupBy,
+  hintsOf,
+  ONE_BATCH,
+  type QueueHint,
+  readAll,
+} from './limit-documents.js';
 import type { LimitStates } from './limit-states.js';
 
 /** The number of flags, and of stale hints, that one refresh takes. */
@@ -21,6 +29,8 @@ export const REFRESH_BATCH = 1_000;
 const CLEAR_WAIT_MS = 50;
 /** If the first jobs of an ordered queue may be overtaken, the next due job is searched among this many jobs. */
 const MAX_OVERTAKEN = 1_000;
+/** One update of many hints costs the server far less than many updates, but each hint searches the update's list. */
+const HINTS_PER_UPDATE = 100;
 
 export const IN_QUEUE_ORDER = { keyQueue: 1, keyQueueMs: 1, _id: 1 } as const;
 export const IN_HINT_ORDER = { group: 1, atMs: 1, tie: 1 } as const;
@@ -37,6 +47,7 @@ export interface Flag {
   readonly changeId: string;
 }
 export type StaleHint = Pick<QueueHint, '_id' | 'revision' | 'served' | 'changedQueue'>;
+type Listing = Omit<QueueHint, keyof StaleHint | 'isStale'>;
 
 /** The pipeline for the first hint of each group. The server jumps from group to group in the index. */
 export const FIRST_HINTS = [
@@ -121,14 +132,30 @@ export async function markStale(
   revision = newRevision(),
 ): Promise<void> {
   if (queues.size === 0) return;
-  const operations = [...queues].map(([_id, served]) => ({
-    updateOne: {
-      filter: { _id },
-      update: { $set: { isStale: true as const, revision, served } },
-      upsert: true,
-    },
+  const fieldsOf = (id: string) => ({ isStale: true as const, revision, served: queues.get(id) });
+  const operations = [...groupBy(queues.keys(), (id) => queues.get(id)?.id ?? '').values()].map((ids) => ({
+    updateMany: { filter: { _id: { $in: ids } }, update: { $set: fieldsOf(ids[0] ?? '') } },
   }));
-  await hintsOf(database).bulkWrite(operations, { ordered: false });
+  if ((await hintsOf(database).bulkWrite(operations)).matchedCount === queues.size) return;
+  // A hint that exists by now was either marked above, or has been created since. Both are enough.
+  const missing = await withoutHint(database, [...queues.keys()]);
+  await insertHints(
+    database,
+    missing.map((_id) => ({ _id, ...fieldsOf(_id) })),
+  );
+}
+
+async function withoutHint(database: Database, ids: readonly string[]): Promise<string[]> {
+  if (ids.length === 0) return [];
+  const existing = new Set(await hintsOf(database).distinct('_id', { _id: { $in: ids } }));
+  return ids.filter((id) => !existing.has(id));
+}
+
+/** Returns the ids of the hints that another node has created first. */
+async function insertHints(database: Database, hints: readonly StaleHint[]): Promise<string[]> {
+  if (hints.length === 0) return [];
+  const refused = await duplicatesOf(hintsOf(database).insertMany(hints as QueueHint[], { ordered: false }));
+  return hints.flatMap(({ _id }, index) => (refused.has(index) ? _id : []));
 }
 
 /** Leaves a note for each queue that the deletion of these jobs changes. A new document blocks no admission. */
@@ -155,14 +182,28 @@ export async function refreshHints(
   stale: readonly StaleHint[],
   outdated: readonly string[],
 ): Promise<void> {
-  const changed = [...outdated, ...[...flags, ...stale].flatMap(({ changedQueue }) => changedQueue ?? [])];
+  const flagged = new Set([...flags, ...stale].flatMap(({ changedQueue }) => changedQueue ?? []));
+  // Most new jobs of a limit with many keys begin a new queue, whose hint needs only one write.
+  const created = new Set(await withoutHint(database, [...flagged]));
   const revision = newRevision();
-  await markStale(database, new Map(changed.map((id) => [id, undefined])), revision);
-  const revisions = new Map([
-    ...stale.map((hint) => [hint._id, hint.revision] as const),
-    ...changed.map((id) => [id, revision] as const),
-  ]);
-  await Promise.all([clearFlags(database, flags), listQueues(database, states, revisions)]);
+  const revisions = new Map(stale.map((hint) => [hint._id, hint.revision]));
+  const marked = [...outdated, ...flagged].filter((id) => !created.has(id));
+  const mark = (ids: readonly string[]): Promise<void> =>
+    markStale(database, new Map(ids.map((id) => [id, undefined])), revision);
+  await mark(marked);
+  for (const id of marked) revisions.set(id, revision);
+  for (const id of created) revisions.delete(id);
+
+  const listings = await describeQueues(database, states, [...revisions.keys(), ...created]);
+  const hints = [...created].flatMap((_id) => {
+    const listing = listings.get(_id);
+    return listing ? { _id, revision, ...listing } : [];
+  });
+  const create = async (): Promise<void> => {
+    await markStale(database, new Map((await insertHints(database, hints)).map((id) => [id, undefined])));
+    await clearFlags(database, flags);
+  };
+  await Promise.all([create(), writeListings(database, revisions, listings)]);
 }
 
 async function clearFlags(database: Database, flags: readonly Flag[]): Promise<void> {
@@ -180,14 +221,13 @@ async function clearFlags(database: Database, flags: readonly Flag[]): Promise<v
   }
 }
 
-/** @param revisions - The revision of each hint, which must be known before the queue's jobs are read. */
-async function listQueues(
+/** Describes the job that each queue could start next. A queue that is empty or blocked has no entry. */
+async function describeQueues(
   database: Database,
   states: LimitStates,
-  revisions: ReadonlyMap<string, string>,
-): Promise<void> {
-  if (revisions.size === 0) return;
-  const { heads } = await readFirstJobs(database, [...revisions.keys()]);
+  queueIds: readonly string[],
+): Promise<Map<string, Listing>> {
+  const { heads } = await readFirstJobs(database, queueIds);
   const gates = new Map<string, Gate>();
   const overtaking = new Set<string>();
   // An ordered job that waits for its retry holds back the jobs behind it only while its key allows one job at a time.
@@ -210,57 +250,74 @@ async function listQueues(
   ]);
   for (const job of await readAll<QueuedJob>(database.jobs, nextDue)) heads.set(job.keyQueue, job);
 
-  const operations = [...revisions].map(([_id, revision]): AnyBulkWriteOperation<QueueHint> => {
-    const head = heads.get(_id);
+  const listings = new Map<string, Listing>();
+  for (const [id, head] of heads) {
     // A queue that a failed or paused job blocks needs no hint, because the end of the block sets a flag.
-    if (head?.status !== 'pending') return { deleteOne: { filter: { _id, revision, isStale: true } } };
-    const update = listing(head, revision, gates.get(_id), overtaking.has(_id));
-    return { updateOne: { filter: { _id, isStale: true }, update } };
-  });
-  await hintsOf(database).bulkWrite(operations, { ordered: false });
+    if (head.status !== 'pending') continue;
+    const { _id: tie, lane, priority, name, version, limits: { turns = [] } = {}, scheduledAt } = head;
+    const [stream, gate] = [streamOf(head), gates.get(id)];
+    const position = { stream, gate, group: groupOf(stream, gate), atMs: scheduledAt.getTime(), tie };
+    listings.set(id, { ...position, lane, priority, name, version, turns, isOvertaking: overtaking.has(id) });
+  }
+  return listings;
 }
 
-/** The hint is also written if it stays stale. Otherwise a queue that changes all the time would never be listed. */
-function listing(
-  head: QueuedJob,
-  revision: string,
-  gate: Gate | undefined,
-  isOvertaking: boolean,
-): Document[] {
-  const { _id, lane, priority, name, version, limits, scheduledAt } = head;
-  const stream = streamOf(head);
-  const described = { stream, group: groupOf(stream, gate), lane, priority, name, version, isOvertaking };
-  const dueMs = scheduledAt.getTime();
-  const fields = {
-    gate: gate ? { $literal: gate } : '$$REMOVE',
-    isStale: { $cond: [{ $eq: ['$revision', { $literal: revision }] }, '$$REMOVE', true] },
-    atMs: { $max: [dueMs, '$served.atMs'] },
-    tie: {
-      $cond: [
-        { $gte: ['$served.atMs', dueMs] },
-        { $concat: ['$served.id', { $literal: _id }] },
-        { $literal: _id },
-      ],
-    },
-  };
-  const values = { $literal: { ...described, turns: limits?.turns } };
-  return [{ $replaceWith: { $mergeObjects: ['$$ROOT', values] } }, { $set: fields }];
+/**
+ * Updates or deletes stale hints. A hint that was marked again stays stale, but is still written. Otherwise a queue that
+ * changes all the time would never be listed.
+ *
+ * @param revisions - The revision that each hint had before the queue's jobs were read.
+ */
+async function writeListings(
+  database: Database,
+  revisions: ReadonlyMap<string, string>,
+  listings: ReadonlyMap<string, Listing>,
+): Promise<void> {
+  const operations: AnyBulkWriteOperation<QueueHint>[] = [];
+  const empty = [...revisions.keys()].filter((id) => !listings.has(id));
+  for (const [revision, ids] of groupBy(empty, (id) => revisions.get(id) ?? ''))
+    operations.push({ deleteMany: { filter: { _id: { $in: ids }, revision, isStale: true }, hint: '_id_' } });
+  const listed = [...revisions.keys()].filter((id) => listings.has(id));
+  for (let start = 0; start < listed.length; start += HINTS_PER_UPDATE) {
+    const ids = listed.slice(start, start + HINTS_PER_UPDATE);
+    const values = ids.map((id) => ({ ...listings.get(id), readRevision: revisions.get(id) }));
+    const own = { $arrayElemAt: [{ $literal: values }, { $indexOfArray: [{ $literal: ids }, '$_id'] }] };
+    const derived = {
+      isStale: { $cond: [{ $eq: ['$revision', '$readRevision'] }, '$$REMOVE', true] },
+      readRevision: '$$REMOVE',
+      atMs: { $max: ['$atMs', '$served.atMs'] },
+      tie: { $cond: [{ $gte: ['$served.atMs', '$atMs'] }, { $concat: ['$served.id', '$tie'] }, '$tie'] },
+    };
+    const kept = { _id: '$_id', revision: '$revision', served: '$served' };
+    const update = [{ $replaceWith: { $mergeObjects: [kept, own] } }, { $set: derived }];
+    operations.push({ updateMany: { filter: { _id: { $in: ids }, isStale: true }, update, hint: '_id_' } });
+  }
+  if (operations.length > 0) await hintsOf(database).bulkWrite(operations, { ordered: false });
 }
 
 /** A hint with the gate and the time that it gets. A hint without a gate is ready. */
 export interface Move {
   readonly hint: QueueHint;
   readonly gate?: Gate | undefined;
-  readonly atMs?: number;
+  readonly atMs?: number | undefined;
 }
 
 /** Parks queues or makes them ready. A hint that has changed since it was read is left alone. */
 export async function moveHints(database: Database, moves: Iterable<Move>): Promise<void> {
-  const operations = [...moves].map(({ hint, gate, atMs = hint.atMs }): AnyBulkWriteOperation<QueueHint> => {
-    const { _id, revision, group, tie } = hint;
+  const alike = groupBy(moves, ({ hint, gate, atMs }) =>
+    JSON.stringify([hint.group, hint.revision, hint.isStale, gate, atMs]),
+  );
+  const operations = [...alike.values()].map((same): AnyBulkWriteOperation<QueueHint> => {
+    const { hint, gate, atMs } = same[0] as Move;
+    const unchanged = {
+      revision: hint.revision,
+      group: hint.group,
+      isStale: { $exists: hint.isStale === true },
+    };
+    const filter = { _id: { $in: same.map((move) => move.hint._id) }, ...unchanged };
     const $set = { group: groupOf(hint.stream, gate), gate, atMs };
     const update = { $set, ...(!gate && { $unset: { gate: true as const } }) };
-    return { updateOne: { filter: { _id, revision, group, atMs: hint.atMs, tie }, update, hint: '_id_' } };
+    return { updateMany: { filter, update, hint: '_id_' } };
   });
   if (operations.length > 0) await hintsOf(database).bulkWrite(operations, { ordered: false });
 }

@@ -121,16 +121,21 @@ export async function changeKeys(
     const update: UpdateFilter<LimitKeyDocument> = { $set, $max: { keepUntilMs, heldUntilMs } };
     return { updateOne: { filter, update, upsert: true } };
   });
-  let refused = new Map<number, number>();
-  await limitKeysOf(database)
-    .bulkWrite(operations, { ordered: false })
-    .catch((error: unknown) => {
-      const codes = writeErrorsOf(error);
-      if (!codes || [...codes.values()].some((code) => code !== CODE.duplicateKey)) throw error;
-      refused = codes;
-    });
+  const refused = await duplicatesOf(limitKeysOf(database).bulkWrite(operations, { ordered: false }));
   const written = changes.filter((_, index) => !refused.has(index));
   return new Map(written.map(([before, change]) => [before._id, { ...before, ...change, revision }]));
+}
+
+/** Awaits an unordered bulk write, and returns the positions of the operations that have met an existing id. */
+export async function duplicatesOf(write: Promise<unknown>): Promise<Set<number>> {
+  try {
+    await write;
+    return new Set();
+  } catch (error) {
+    const codes = writeErrorsOf(error);
+    if (!codes || [...codes.values()].some((code) => code !== CODE.duplicateKey)) throw error;
+    return new Set(codes.keys());
+  }
 }
 
 export function groupBy<Item>(items: Iterable<Item>, keyOf: (item: Item) => string): Map<string, Item[]> {
