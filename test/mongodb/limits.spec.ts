@@ -76,6 +76,18 @@ describe('an admission that has read a free permit', () => {
     expect(await scene.limits.list()).toMatchObject([{ running: 2 }]);
   });
 
+  it('claims nothing if a handler of its node puts the key on hold meanwhile', async () => {
+    const { scene } = await begin();
+    const limited = await Limited.declare(scene, {
+      isKeyed: true,
+      rateLimit: { max: 5, durationMs: HOUR_MS },
+    });
+    await limited.insert(1, 'a');
+    const other = await limited.insert(1, 'b');
+    beforeWrite('limit_key', () => scene.limits.hold(LIMIT, 'a', HOUR_MS));
+    expect(await limited.admitIds()).toEqual(other);
+  });
+
   it('does not let the second job of an ordered key pass the retry of the first job', async () => {
     const { scene, peer } = await begin();
     const limited = await Limited.declare(scene, ORDERED);
@@ -214,7 +226,8 @@ it('an admission reads few documents among 10 000 keys, of which half wait for t
   await scene.jobs.insert(jobs);
   // The first admissions list the queues, and park those of the large tenant.
   let startedCount = 0;
-  while (startedCount < 20) startedCount += (await limited.admit()).claimed.length;
+  for (let round = 0; round < 30 && startedCount < 20; round += 1)
+    startedCount += (await limited.admit()).claimed.length;
 
   const { db } = database;
   await db.createCollection('system.profile', { capped: true, size: 8_000_000 });

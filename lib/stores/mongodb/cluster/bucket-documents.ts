@@ -14,6 +14,7 @@ import type { FallbackRequest } from '../../../store/upkeep.js';
 import { defined } from '../../../support/collections/defined.js';
 import type { Database } from '../database.js';
 import type { BucketDocument } from '../documents.js';
+import { freeKeptSeatsOf } from '../limits/seats.js';
 import { CODE, codeOf } from '../faults.js';
 import { filterOfNode } from './node-documents.js';
 
@@ -129,6 +130,10 @@ export async function drainBuckets(
     const { matchedCount } = await database.buckets.updateOne({ _id, status: 'active' }, update);
     if (matchedCount > 0) moved.push({ id: _id, lane, node });
   }
+  await freeKeptSeatsOf(
+    database,
+    moved.map(({ id }) => id),
+  );
   return moved;
 }
 

@@ -83,7 +83,7 @@ export async function readExecutions(
     .map((execution) => executionViewOf(id, execution));
 }
 
-/** Says which jobs have ended, and describes the watched jobs that have changed. A mark is the job's revision and its open batches. */
+/** Says which jobs have ended, and describes the watched jobs that have changed. A mark is the job's revision, its open batches, and whether it is due. */
 export async function readWatched(
   database: Database,
   ids: readonly string[],
@@ -93,7 +93,7 @@ export async function readWatched(
   const states = await database.jobs
     .find(
       { _id: { $in: lowerCase([...ids, ...marks.keys()]) } },
-      { projection: { endedAt: 1, revision: 1, versionMark: 1 }, batchSize },
+      { projection: { endedAt: 1, revision: 1, versionMark: 1, scheduledAt: 1 }, batchSize },
     )
     .toArray();
   const known = new Set(states.map(({ _id }) => _id));
@@ -105,9 +105,12 @@ export async function readWatched(
     database,
     parents.map(({ _id }) => _id),
   );
-  const markOf = (id: string, revision: string): string => [revision, ...(batchIds.get(id) ?? [])].join();
+  // The status `waiting` can begin or end without a write, when the job becomes due.
+  const { now } = database;
+  const markOf = ({ _id, revision, scheduledAt }: JobDocument): string =>
+    [revision, scheduledAt <= now, ...(batchIds.get(_id) ?? [])].join();
   const wanted = states.filter(
-    ({ _id, endedAt, revision }) => endedAt ?? (marks.has(_id) && marks.get(_id) !== markOf(_id, revision)),
+    (job) => job.endedAt ?? (marks.has(job._id) && marks.get(job._id) !== markOf(job)),
   );
   if (wanted.length === 0) return { ended: [], postponed: [], absent, live: [] };
   const { jobs, isCut } = await readBounded(
@@ -119,15 +122,15 @@ export async function readWatched(
   const ended: EndedJob[] = [];
   const live: LiveJob[] = [];
   for (const job of jobs) {
-    const { _id: id, name, error, failures, revision } = job;
+    const { _id: id, name, error, failures } = job;
     const watched = {
-      mark: markOf(id, revision),
+      mark: markOf(job),
       ...(batchIds.has(id) && { openBatchIds: batchIds.get(id) }),
     };
     const progress = marks.has(id) && { progress: parsed(job.progress) ?? undefined };
     if (!isLive(job)) ended.push({ ...endedJobOf(id, name, job), ...progress });
     else if (progress)
-      live.push({ id, name, status: statusAt(job, database.now), error, failures, ...watched, ...progress });
+      live.push({ id, name, status: statusAt(job, now), error, failures, ...watched, ...progress });
   }
   const read = new Set(jobs.map(({ _id }) => _id));
   const left =

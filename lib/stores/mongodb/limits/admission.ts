@@ -8,21 +8,20 @@ import type { AnyBulkWriteOperation, Document } from 'mongodb';
 import { uuidv7 } from 'uuidv7';
 import { FEATURE_LIMIT } from '../../../jobs/job-rules.js';
 import { FAIR_ROUND_EVERY, type Turn } from '../../../jobs/turns.js';
-import type { ClaimRef } from '../../../store/exchange.js';
 import type { AdmissionAnswer, AdmissionRequest } from '../../../store/limit-store.js';
 import { type Admissions, chooseAdmissions } from '../../../store/rules/admission.js';
 import { realTime } from '../../../support/timing/clock.js';
 import type { CollectionName } from '../collections.js';
 import type { Database } from '../database.js';
 import type { JobDocument } from '../documents.js';
-import { changeJobs, LOCK_WAIT_MS, readHeads } from '../jobs/change-jobs.js';
+import { LOCK_WAIT_MS } from '../jobs/change-jobs.js';
 import { toClaimedJob } from '../jobs/job-document.js';
 import { withinBytes } from '../queue/claim-jobs.js';
 import type { ClaimAttempt } from '../queue/claims.js';
 import { nextDuePipeline, type QueueEntry } from '../queue/heads.js';
 import { type Pipeline, readWithBucket } from '../queue/ownership.js';
 import { CandidateSearch, RECHECK_MS } from './candidate-search.js';
-import { isOrdered, isResumed, limitKeyId, type Seat } from './job-fields.js';
+import { isOrdered, isResumed, type LimitKey, limitKeyId, type Seat } from './job-fields.js';
 import {
   FIRST_HINTS,
   type Flag,
@@ -48,6 +47,7 @@ import {
   readUnlimited,
   type RivalCandidate,
 } from './rivals.js';
+import { claimOf, freeKeptSeats, freeSeatNumbers } from './seats.js';
 
 /** How long a bucket keeps slots free for jobs with limits, after it was too busy to take a permit that was left for it. */
 const RESERVE_MS = 1_000;
@@ -86,6 +86,8 @@ export class Admitter {
   /** The queues whose hints have yet to be marked as stale. They stay here until that write has succeeded. */
   readonly #toMark = new Map<string, QueueHint['served']>();
   readonly #passedOver = new Map<string, number>();
+  /** The holds and breaker reports that this process has sent since the current admission began. */
+  #stops: Promise<readonly LimitKey[]>[] | undefined;
 
   /** @param wokenInARow - For each limit, how many resumed jobs in a row this process has started. */
   constructor(
@@ -93,7 +95,20 @@ export class Admitter {
     private readonly wokenInARow: Map<string, number>,
   ) {}
 
-  async admit(request: AdmissionRequest, attempt: ClaimAttempt): Promise<AdmissionAnswer> {
+  /**
+   * Keeps the current admission from claiming jobs of the keys that a handler is putting on hold. That admission may have
+   * read the state of a key before the hold, and then see the end of the handler's job.
+   */
+  stop(keys: Promise<readonly LimitKey[]>): void {
+    this.#stops?.push(keys);
+  }
+
+  admit(request: AdmissionRequest, attempt: ClaimAttempt): Promise<AdmissionAnswer> {
+    this.#stops = [];
+    return this.#admit(request, attempt).finally(() => (this.#stops = undefined));
+  }
+
+  async #admit(request: AdmissionRequest, attempt: ClaimAttempt): Promise<AdmissionAnswer> {
     const { database } = this;
     const wantsJobs = request.want + request.wantAhead > 0;
     if (wantsJobs && !this.#node) await this.#readNode(request);
@@ -270,7 +285,10 @@ export class Admitter {
     await tidyUp(database, states);
     const reservation = new Reservation(database);
     const refused = await reservation.make(states, fitting, (name) => search.declared(name));
-    const jobs = fitting.filter(({ _id }) => !refused.has(_id));
+    const stopped = new Set((await Promise.all(this.#stops ?? [])).flat().map(limitKeyId));
+    const isStopped = ({ limit, key, rateKey }: Turn): boolean =>
+      ['', key, rateKey].some((one) => stopped.has(limitKeyId({ limit, key: one })));
+    const jobs = fitting.filter(({ _id, limits }) => !refused.has(_id) && !limits?.turns.some(isStopped));
     if (jobs.length === 0) return reservation.keepOnly(new Set()).then(() => ({ cutOff }));
 
     // The claim clears the job's flag, so the hint must learn about the change first.
@@ -279,7 +297,14 @@ export class Admitter {
     const now = database.now;
     const untilMs = reservation.isNeeded ? reservation.atMs + RESERVED_CLAIM_MS : Infinity;
     const until = new Date(Math.min(untilMs, states.now.getTime() + CLAIM_MS));
-    const takeSeat = seatTaker(states, search);
+    const numbers = new Map<string, Generator<number, never>>();
+    const takeSeat = (turn: Turn, job: QueuedJob): Pick<Seat, 'permit' | 'no'> => {
+      const permit = limitKeyId(turn);
+      const free = numbers.get(permit) ?? freeSeatNumbers(states.seatsOf(turn));
+      numbers.set(permit, free);
+      const hasConcurrency = states.numbersAt(turn, search.declared(turn.limit))?.concurrency;
+      return { permit, no: hasConcurrency ? free.next().value : `${job._id} ${job.claimSeq}` };
+    };
     const operations = jobs.map((job): AnyBulkWriteOperation<JobDocument> => {
       const claim = { claimSeq: job.claimSeq + 1, bucketId: bucket.id, graceMs: this.#node?.graceMs };
       const turns = job.limits?.turns.filter(({ limit }) => limit !== FEATURE_LIMIT) ?? [];
@@ -369,44 +394,10 @@ export class Admitter {
   }
 }
 
-/**
- * Returns a function that takes the lowest free seat of a permit. The shared rules allow only as many jobs as the
- * concurrency minus all seats, so two admissions that would together exceed the concurrency choose the same seat.
- */
-function seatTaker(states: LimitStates, search: CandidateSearch) {
-  const taken = new Map<string, { readonly held: Set<Seat['no']>; next: number }>();
-  return (turn: Turn, job: QueuedJob): Pick<Seat, 'permit' | 'no'> => {
-    const permit = limitKeyId(turn);
-    if (!states.numbersAt(turn, search.declared(turn.limit))?.concurrency)
-      return { permit, no: `${job._id} ${job.claimSeq}` };
-    const seats = taken.get(permit) ?? { held: new Set(states.seatsOf(turn).map(({ no }) => no)), next: 0 };
-    taken.set(permit, seats);
-    while (seats.held.has(seats.next)) seats.next += 1;
-    return { permit, no: seats.next++ };
-  };
-}
-
 /** Removes the kept seats that have expired, and records when trials were found to have ended. */
 async function tidyUp(database: Database, states: LimitStates): Promise<void> {
   const { expiredSeats, endedTrials } = states;
-  await freeKeptSeats(
-    database,
-    expiredSeats.map(({ jobId: id, claimSeq }) => ({ id, claimSeq: String(claimSeq) })),
-  );
+  await freeKeptSeats(database, expiredSeats.map(claimOf));
   const changes = endedTrials.map((document) => [document, { breaker: document.breaker }] as const);
   for (const document of (await changeKeys(database, changes)).values()) states.update(document);
-}
-
-/** Frees the seats that these claims have kept after their end. Returns true if there were any. */
-export async function freeKeptSeats(database: Database, claims: readonly ClaimRef[]): Promise<boolean> {
-  const keys = new Set(claims.map(({ id, claimSeq }) => `${id} ${claimSeq}`));
-  const jobs = await readHeads(database, [...new Set(claims.map(({ id }) => id))]);
-  const { changed } = await changeJobs(database, jobs, (job) => {
-    const left = job.seats?.filter(
-      ({ keptUntil, claimSeq }) => !keptUntil || !keys.has(`${job._id} ${claimSeq}`),
-    );
-    if (left?.length === job.seats?.length) return undefined;
-    return { state: job, fields: { seats: left?.length ? left : undefined } };
-  });
-  return changed.length > 0;
 }

@@ -166,8 +166,11 @@ export class CandidateSearch {
       for (const { hint, permit } of same) this.#park(hint, permit, same.length >= CROWD);
     if (page.length < cursor.size || cursor.foundCount >= wanted || this.#request.only) return false;
     // Most gates have one queue. If there is a second, it is the first of its group in the next search.
-    if (gatePermit && !gatePermit.isCrowded) return (this.#checkAgainIn(0), false);
     const [first] = page;
+    if (gatePermit && !gatePermit.isCrowded) {
+      if (first && this.moves.has(first._id)) this.#checkAgainIn(0);
+      return false;
+    }
     const hasOneQueue = first?.turns.every(({ key, rateKey }) => key === '' && rateKey === '');
     if (hasOneQueue && !gate && cursor.foundCount > 0) return false;
     cursor.size = Math.min(MAX_HINTS / 2, Math.max(2 * CROWD, wanted - cursor.foundCount, 4 * page.length));
@@ -213,7 +216,10 @@ export class CandidateSearch {
         this.#noteWrongHint(hint);
         return [];
       }
-      if (strict && busy.has(hint._id)) return (this.#checkAgainIn(RECHECK_MS), []);
+      if (strict && busy.has(hint._id)) {
+        this.#checkAgainIn(RECHECK_MS);
+        return [];
+      }
       const permits = this.#permitsOf(hint.turns);
       const share = index < MAX_DEEP_QUEUES ? Math.floor((3 * this.#max) / (index + 1)) + 1 : 1;
       const count = Math.min(this.#maxJobs(permits), share, ...permits.map(({ capacity }) => capacity));

@@ -43,8 +43,10 @@ interface Job extends LimitFields, Pick<JobState, 'status' | 'limits'> {
   readonly hasWaited?: true | undefined;
 }
 
+export type LimitKey = Pick<Turn, 'limit' | 'key'>;
+
 /** Joins a limit name and a key into one id. The id is unambiguous, because a limit name cannot contain a tab. */
-export function limitKeyId({ limit, key }: Pick<Turn, 'limit' | 'key'>): string {
+export function limitKeyId({ limit, key }: LimitKey): string {
   return `${limit}\t${key}`;
 }
 
@@ -60,8 +62,7 @@ export function isResumed({ hasWaited, undo }: Pick<Job, 'hasWaited'> & Pick<Job
 /** Returns the fields of a job with limits after it has changed to `state`. */
 export function limitFields(job: Job, state: JobState, changeId: string): LimitFields {
   const position = positionOf(job, state);
-  // A job that leaves an unordered queue needs no flag, because the queue's hint is then only too early.
-  const changedQueue = position?.keyQueue ?? (isOrdered(job) ? job.keyQueue : undefined);
+  const changedQueue = position?.keyQueue ?? job.keyQueue;
   const kept = job.seats?.filter(({ keptUntil }) => keptUntil);
   return {
     keyQueue: position?.keyQueue,

@@ -199,11 +199,9 @@ export async function refreshHints(
     const listing = listings.get(_id);
     return listing ? { _id, revision, ...listing } : [];
   });
-  const create = async (): Promise<void> => {
-    await markStale(database, new Map((await insertHints(database, hints)).map((id) => [id, undefined])));
-    await clearFlags(database, flags);
-  };
-  await Promise.all([create(), writeListings(database, revisions, listings)]);
+  await markStale(database, new Map((await insertHints(database, hints)).map((id) => [id, undefined])));
+  // Flags and notes are only removed now that each of their queues has a hint.
+  await Promise.all([clearFlags(database, flags), writeListings(database, revisions, listings)]);
 }
 
 async function clearFlags(database: Database, flags: readonly Flag[]): Promise<void> {

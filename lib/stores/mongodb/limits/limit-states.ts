@@ -11,7 +11,7 @@ import { activeTrialOf, type Breaker, breakerKeyOf } from '../../../store/rules/
 import { isHeld } from '../../../store/rules/job-state.js';
 import type { Database } from '../database.js';
 import { readHeads } from '../jobs/change-jobs.js';
-import { limitKeyId, type Seat } from './job-fields.js';
+import { limitKeyId } from './job-fields.js';
 import {
   type LimitDocument,
   type LimitKeyDocument,
@@ -19,10 +19,7 @@ import {
   limitsOf,
   ONE_BATCH,
 } from './limit-documents.js';
-
-export interface HeldSeat extends Seat {
-  readonly jobId: string;
-}
+import { type HeldSeat, readSeats } from './seats.js';
 
 export class LimitStates {
   readonly limits: ReadonlyMap<string, LimitDocument>;
@@ -187,21 +184,4 @@ export class LimitStates {
     for (const seat of held) if (wanted.has(seat.permit)) this.#seats.get(seat.permit)?.push(seat);
     this.expiredSeats.push(...expired);
   }
-}
-
-/** Reads all seats of the jobs that have a matching seat. A kept seat expires at its time, or when its bucket is no longer in use. */
-export async function readSeats(
-  database: Database,
-  permit: { $in: readonly string[] } | { $gte: string },
-  now: Date,
-): Promise<{ held: HeldSeat[]; expired: HeldSeat[] }> {
-  const options = { ...ONE_BATCH, projection: { seats: 1 }, hint: 'seats.permit' };
-  const jobs = await database.jobs.find({ 'seats.permit': permit }, options).toArray();
-  const seats = jobs.flatMap(({ _id: jobId, seats = [] }) => seats.map((seat) => ({ ...seat, jobId })));
-  const keptIn = seats.flatMap(({ keptUntil, bucketId }) => (keptUntil ? bucketId : []));
-  const inUse = { _id: { $in: keptIn }, status: { $in: ['active', 'completing'] } } as const;
-  const buckets = keptIn.length > 0 ? await database.buckets.distinct('_id', inUse) : [];
-  const counts = ({ keptUntil, bucketId }: Seat): boolean =>
-    !keptUntil || (keptUntil > now && buckets.includes(bucketId));
-  return { held: seats.filter(counts), expired: seats.filter((seat) => !counts(seat)) };
 }

@@ -23,7 +23,7 @@ import type { Database } from '../database.js';
 import { changeJobs } from '../jobs/change-jobs.js';
 import { HEAD, newRevision } from '../jobs/job-document.js';
 import type { ClaimWriter } from '../queue/claims.js';
-import { Admitter, freeKeptSeats } from './admission.js';
+import { Admitter } from './admission.js';
 import { limitKeyId } from './job-fields.js';
 import { FIRST_HINTS, readFirstJobs } from './key-queues.js';
 import {
@@ -36,6 +36,7 @@ import {
 } from './limit-documents.js';
 import { listKeys, listLimits, readStartable } from './read-limits.js';
 import { contendersOf } from './rivals.js';
+import { freeKeptSeats } from './seats.js';
 
 /** A limit that no node has declared for this long is deleted, unless the limit is paused or was changed at run time. */
 const FORGET_AFTER_MS = 7 * 86_400_000;
@@ -104,7 +105,14 @@ export class MongoLimits extends LimitStore {
       );
       const listed = await hintsOf(database).aggregate<{ name: string }>(FIRST_HINTS).toArray();
       const waiting = new Set([...flagged, ...[...heads.values(), ...listed].map(({ name }) => name)]);
-      return names.filter((name) => waiting.has(name));
+      const found: string[] = [];
+      // A hint can outlive its jobs. The check reads many index entries if it finds nothing, so it comes last.
+      for (const name of names.filter((one) => waiting.has(one)))
+        if (
+          await database.jobs.findOne({ queue: 'limited', name }, { projection: { _id: 1 }, hint: 'queue' })
+        )
+          found.push(name);
+      return found;
     });
   }
 
@@ -117,6 +125,7 @@ export class MongoLimits extends LimitStore {
 
   override hold(limit: string, key: string, forMs: number): Promise<void> {
     const { database } = this;
+    for (const admitter of this.#admitters.values()) admitter.stop(Promise.resolve([{ limit, key }]));
     return database.request('record', async () => {
       const heldUntilMs = database.now.getTime() + forMs;
       const update = { $set: { limit, key }, $max: { heldUntilMs, keepUntilMs: heldUntilMs } };
@@ -125,7 +134,7 @@ export class MongoLimits extends LimitStore {
   }
 
   override reportToBreakers(reports: readonly BreakerReport[]): Promise<readonly BreakerChange[]> {
-    return this.database.request('record', async () => {
+    const reply = this.database.request('record', async () => {
       const changes: BreakerChange[] = [];
       for (const report of reports) {
         const change = await this.#report(report);
@@ -133,6 +142,12 @@ export class MongoLimits extends LimitStore {
       }
       return changes;
     });
+    const changedKeys = reply.then(
+      (changes) => changes.map(({ report }) => report),
+      () => reports,
+    );
+    for (const admitter of this.#admitters.values()) admitter.stop(changedKeys);
+    return reply;
   }
 
   override names(): Promise<readonly string[]> {

@@ -15,7 +15,8 @@ import type { JobHead } from '../documents.js';
 import { isOrdered, limitKeyId } from './job-fields.js';
 import { firstJobsOf, type QueuedJob, readFirstJobs } from './key-queues.js';
 import { groupBy, hintsOf, limitKeysOf, ONE_BATCH, readAll } from './limit-documents.js';
-import { LimitStates, readSeats } from './limit-states.js';
+import { LimitStates } from './limit-states.js';
+import { readSeats } from './seats.js';
 
 /** A count reads this many due jobs. Beyond that, each further key queue counts as one job, for `MAX_QUEUES` queues. */
 const MAX_COUNTED_JOBS = 20_000;
