@@ -33,6 +33,7 @@ const SUITES = {
     'test/instances/shutdown',
     'test/limits/(sharing|woken-jobs)',
     'test/module/refused-outcomes',
+    'test/mongodb/limits',
     'test/postgres/.*plan\\.spec',
     'test/postgres/(failover-check|patched-globals|worker/transactional-cut)',
     'test/postgres/history/(archive|retention-bytes)',
