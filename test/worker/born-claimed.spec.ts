@@ -229,8 +229,8 @@ describe('a job is not inserted as already claimed', () => {
   });
 
   itWithTransactions('when it is enqueued in a transaction', async () => {
-    const { scheduler, born } = await idleApp();
     const orm = await apps.testStore.appOrm();
+    const { scheduler, born } = await idleApp();
     const job = await orm.transaction((transaction) =>
       scheduler.enqueue(Work, 1, { transaction: transaction as AnyTransaction }),
     );

@@ -47,7 +47,11 @@ export async function createMongoStore(): Promise<CreatedStore & { readonly data
       appClient = data.client;
       return data;
     },
-    appOrm: (options = {}) => createAppOrm(database, options, onDrop),
+    async appOrm(options = {}) {
+      const orm = await createAppOrm(database, options, onDrop);
+      appClient = (orm.client as { useValue: MongoClient }).useValue;
+      return orm;
+    },
     async orderedJobIds(limit) {
       const connection = await mongoStore({ client }).connect(standaloneContext());
       const { jobs } = await connection.jobs.find({ limit }, { limit: 10_000 });

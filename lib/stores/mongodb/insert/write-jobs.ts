@@ -31,11 +31,15 @@ const MERGED_FIELDS = [
   'limitKey',
 ] as const satisfies readonly (keyof JobDocument)[];
 
+/** A new job with the fields of the claim with which it starts. */
+export type ClaimedNewJob = NewJob & { readonly claim: Partial<JobDocument> };
+
 /** Returns the document of a new job, which counts as created when its enqueue was called. */
 export function documentOf(database: Database, job: NewJob, now = database.now): JobDocument {
-  const { acceptedAt, calledAtMs } = job as NewJob & Partial<SpooledJob>;
+  const { acceptedAt, calledAtMs, claim } = job as NewJob & Partial<SpooledJob & ClaimedNewJob>;
   const calledAt = acceptedAt ?? (calledAtMs === undefined ? now : database.clock.at(calledAtMs));
-  return newJobDocument(job, now, calledAt < now ? calledAt : now);
+  const document = newJobDocument(job, now, calledAt < now ? calledAt : now);
+  return claim ? { ...document, ...claim, begunAt: now } : document;
 }
 
 /** Returns `results`, in which each merge has got its due time. */

@@ -85,7 +85,7 @@ export class JobClaimer {
     const send = (jobs: readonly Entry[]): Promise<unknown> => {
       const starting = new Set(chosen.slice(0, want));
       const operations = claimOperations(jobs, starting, bucket, attempt, now);
-      return this.database.jobs.bulkWrite(operations, { maxTimeMS: LOCK_WAIT_MS + jobs.length });
+      return this.database.jobs.bulkWrite(operations, { maxTimeMS: LOCK_WAIT_MS + 2 * jobs.length });
     };
     const ids = chosen.map(({ id }) => id);
     const won = await attempt.write(ids, () => this.#send(chosen, send).finally(endTurn));

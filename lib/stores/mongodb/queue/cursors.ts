@@ -6,7 +6,6 @@ import type { Document } from 'mongodb';
 import type { PriorityRank } from '../../../jobs/priority.js';
 import type { ForeignRequest, ForeignStream, ProbeAnswer, ProbeRequest } from '../../../store/exchange.js';
 import { canRun } from '../../../store/rules/claims.js';
-import { realTime } from '../../../support/timing/clock.js';
 import type { Database } from '../database.js';
 import { IN_DUE_ORDER, prioritiesOf, runnableBy } from './heads.js';
 
@@ -15,20 +14,26 @@ const OLDEST_JOBS = 300;
 const NEWEST_JOBS = 2_000;
 const MAX_NAMES = 50;
 
+/**
+ * The worker only uses cursors while probes are slow, because a job behind a cursor waits for the next probe. So
+ * `tookMs` is the server's own time. The round trip says nothing about the deleted entries at the start of the index.
+ */
 export async function probe(
   database: Database,
   { lane, handlers, streams }: ProbeRequest,
 ): Promise<ProbeAnswer> {
-  const startedAtMs = realTime.monotonicMs();
   const oldest: Partial<Record<PriorityRank, string>> = {};
-  await Promise.all(
-    streams.map(async ({ priority, upTo }) => {
-      const filter = { lane, priority, scheduledAt: { $lte: new Date(upTo) }, ...runnableBy(handlers) };
-      const [job] = await scan(database, filter, 1);
-      if (job) oldest[priority] = job.scheduledAt.toISOString();
-    }),
-  );
-  return { oldest, tookMs: realTime.monotonicMs() - startedAtMs };
+  const durationsMs = streams.map(async ({ priority, upTo }) => {
+    const filter = { lane, priority, scheduledAt: { $lte: new Date(upTo) }, ...runnableBy(handlers) };
+    const [[job], { executionStats }] = await Promise.all([
+      scan(database, filter, 1),
+      find(database, filter, 1).explain('executionStats'),
+    ]);
+    if (job) oldest[priority] = job.scheduledAt.toISOString();
+    // The server's clock has whole milliseconds, so even the quickest query can show as one.
+    return (executionStats as { executionTimeMillis: number }).executionTimeMillis - 1;
+  });
+  return { oldest, tookMs: Math.max(0, ...(await Promise.all(durationsMs))) };
 }
 
 export async function foreign(database: Database, request: ForeignRequest): Promise<ForeignStream[]> {
@@ -50,14 +55,18 @@ export async function foreign(database: Database, request: ForeignRequest): Prom
       [...new Set(jobs.map(({ name }) => name))].slice(0, MAX_NAMES);
     const names = [
       ...new Set([...namesOf(others), ...namesOf(newest.filter((job) => !canRun(handlers, job)))]),
-    ];
+    ].sort();
     const resumeAt = ((own ?? newest[0])?.scheduledAt ?? due.scheduledAt.$lte).toISOString();
     return [{ priority, foreign: others.length, names, own: own !== undefined, resumeAt, hidden: 0 }];
   });
   return (await Promise.all(streams)).flat();
 }
 
-function scan(
+function scan(...query: Parameters<typeof find>) {
+  return find(...query).toArray();
+}
+
+function find(
   database: Database,
   filter: Document,
   limit: number,
@@ -70,7 +79,8 @@ function scan(
     hint: 'queue',
     projection: { name: 1, version: 1, scheduledAt: 1 },
   };
-  return database.jobs
-    .find<{ name: string; version: number; scheduledAt: Date }>({ queue: 'plain', ...filter }, options)
-    .toArray();
+  return database.jobs.find<{ name: string; version: number; scheduledAt: Date }>(
+    { queue: 'plain', ...filter },
+    options,
+  );
 }

@@ -3,6 +3,7 @@
  * exchange may have done a part of its work, which `reconcile` then finds.
  */
 import type {
+  ClaimedJob,
   ClaimRef,
   ExchangeAnswer,
   ExchangeRequest,
@@ -14,6 +15,8 @@ import type {
   ReconcileRequest,
 } from '../../../store/exchange.js';
 import type { JobQueue, LateOutcome } from '../../../store/job-queue.js';
+import type { BucketRef } from '../../../store/membership.js';
+import type { NewJob } from '../../../store/new-job.js';
 import { isHeld } from '../../../store/rules/job-state.js';
 import { acceptsLateOutcome, wasSettled } from '../../../store/rules/outcomes.js';
 import type { Database } from '../database.js';
@@ -23,6 +26,7 @@ import { newRevision, toClaimedJob } from '../jobs/job-document.js';
 import { JobClaimer } from './claim-jobs.js';
 import type { ClaimWriter } from './claims.js';
 import { foreign, probe } from './cursors.js';
+import { insertClaimed } from './insert-claimed.js';
 import { readWithBucket } from './ownership.js';
 import { settle, type Settled } from './settle.js';
 
@@ -110,6 +114,10 @@ export class MongoQueue implements JobQueue {
         .updateOne(filter, { $set: { late } });
       return inJob.matchedCount + apart.matchedCount > 0;
     });
+  }
+
+  insertClaimed(bucket: BucketRef, jobs: readonly NewJob[]): Promise<readonly ClaimedJob[]> {
+    return this.claims.request(bucket, (attempt) => insertClaimed(this.database, bucket, jobs, attempt));
   }
 
   probe(request: ProbeRequest): Promise<ProbeAnswer> {
