@@ -47,11 +47,16 @@ try {
   await install();
   const url = process.env.RATCHET_TEST_MONGODB_URL;
   checks.equal('mongoose: compiles', await node([join(ROOT, 'node_modules/typescript/bin/tsc')]), '');
-  // The sample's own failure is the only warning. Any other line would show that the heartbeat thread has not found the driver.
+  // The sample's own failure must be the only warning.
   const lines = (await node(['src/main.js'], { MONGODB_URL: url })).split('\n');
   const story = lines.filter((line) => !line.includes('a simulated failure'));
   checks.equal('mongoose: the sample runs without pg', story.join('\n'), STORY.join('\n'));
   const env = { DATABASE_URL: url.replace(/(\/\/[^/?]+)[^?]*/, '$1/ratchet_sample') };
+  checks.equal(
+    'mongoose: the heartbeat thread and the coordinator connect',
+    await node(['worker.mjs'], env),
+    'connected',
+  );
   const cli = (...words) => node(['node_modules/nestjs-ratchet/dist/cli/bin.js', ...words], env);
   checks.equal(
     'mongoose: the command line lists the job',

@@ -20,6 +20,7 @@ export const CODE = {
   writeConflict: 112,
   noSuchTransaction: 251,
   duplicateKey: 11_000,
+  notMember: 13_436,
   outOfDisk: 14_031,
 } as const;
 

@@ -176,6 +176,7 @@ function withAdvice(error: unknown): unknown {
 function adviceFor(error: unknown): string | undefined {
   if (codeOf(error) === CODE.authenticationFailed)
     return 'Check the user name and the password in the MongoDB URL. If the user belongs to another database, name that database with the option authSource.';
+  if (codeOf(error) === CODE.notMember) return NOT_INITIATED;
   const servers = at(error, 'cause', 'reason', 'servers') as Map<string, { type: string }> | undefined;
   if (!servers) return undefined;
   // The driver forgets each server that is not a member of the set in the URL.
