@@ -50,8 +50,7 @@ async function proxyTo(url: string) {
 function open(url: string, options: MongoClientOptions = {}, timing = TIMING) {
   const client = new MongoClient(url, { minHeartbeatFrequencyMS: 50, ...options });
   const party = new ContractParty('node', coordinatorOn(client, timing));
-  // The driver would wait long to say goodbye to a server that is away.
-  toEnd.push(() => party.coordinator.close().then(() => void client.close().catch(() => undefined)));
+  toEnd.push(() => party.coordinator.close().then(() => client.close()));
   return Object.assign(party, { client });
 }
 
