@@ -48,7 +48,7 @@ const echo = async (scheduler: JobScheduler) => (await scheduler.enqueue(Echo, '
 async function refusal(url: string, options: Partial<RatchetModuleOptions> = {}): Promise<string> {
   const message = await boot(url, { startup: { onDatabaseDown: 'fail' }, ...options }).then(
     () => 'The app has started.',
-    (error: Error) => error.message,
+    (error: unknown) => (error as Error).message,
   );
   expect(message).not.toMatch(/postgres|sql/i);
   return message;

@@ -120,6 +120,7 @@ export class MongoCoordinator extends BroadcastCoordinator {
     const mark = uuidv7();
     await this.database.request('service', () => this.#wakeups.insertOne({ _id: mark }, WRITE_OPTIONS));
     // The wait must end before a time limit of the app's client does. A limit of 0 means none.
+    // eslint-disable-next-line @typescript-eslint/no-deprecated -- the option works in version 6 of the driver
     const { socketTimeoutMS, timeoutMS = 0 } = client.options;
     const limitsMs = [socketTimeoutMS, timeoutMS].filter((ms) => ms > 0).map((ms) => Math.ceil(ms / 2));
     const cursor = this.#wakeups.find(
