@@ -44,7 +44,7 @@ export async function connect(options: MongoStoreOptions, context: StoreContext)
   const heartbeats = new Heartbeats(database);
   const statistics = new MongoStatistics(database);
   const waitGraph = new MongoWaitGraph(database);
-  const connection: Partial<StoreConnection<MongoTransaction>> = {
+  const connection: StoreConnection<MongoTransaction> = {
     name: 'MongoDB',
     migrations,
 
@@ -100,5 +100,5 @@ export async function connect(options: MongoStoreOptions, context: StoreContext)
       database.watcher = watcher;
     },
   };
-  return connection as StoreConnection;
+  return connection;
 }
