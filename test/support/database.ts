@@ -49,7 +49,13 @@ async function create(how: string): Promise<TestDatabase> {
   await admin((client) => client.query(`create database ${name} ${how}`));
   const url = new URL(serverUrl());
   url.pathname = `/${name}`;
-  const pool = new pg.Pool({ connectionString: url.href, max: 2, application_name: 'ratchet-test' });
+  // A server with JIT would compile the tests' queries of views for seconds. The library's own connections are not changed.
+  const pool = new pg.Pool({
+    connectionString: url.href,
+    max: 2,
+    application_name: 'ratchet-test',
+    options: '-c jit=off',
+  });
   pool.on('error', () => {});
   const clients: pg.Client[] = [];
   return {
