@@ -200,7 +200,7 @@ describe('a circuit breaker on a real node', () => {
     },
   );
 
-  it('holds back even the immediate retry of a step', async () => {
+  it.each([1, 100])('holds back even the retry of a step after %d ms', async (delay) => {
     const Charge = defineJob('charge', { breaker: { ...breaker, failures: 1 } });
     let calls = 0;
     const charge = (): never => {
@@ -208,7 +208,7 @@ describe('a circuit breaker on a real node', () => {
       return down();
     };
     const handler = (_: unknown, ctx: JobContext) =>
-      ctx.step('charge', charge, { backoff: { type: 'fixed', delay: 100 } });
+      ctx.step('charge', charge, { backoff: { type: 'fixed', delay } });
     const { scheduler } = await apps.boot({ charge: [Charge, handler] });
     const { id } = await scheduler.enqueue(Charge);
     await until(async () => calls > 1 || (await scheduler.get(id))?.waitingFor?.cause === 'breaker');

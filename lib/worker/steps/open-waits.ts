@@ -55,6 +55,8 @@ interface ReadAhead {
 
 export class OpenWaits {
   readonly #waiting = new Map<string, (record: StepRecord) => void>();
+  /** The waits that should only end in a later execution, because the job needs a new permit to continue. */
+  readonly #needPermit = new Set<string>();
   readonly #poll = new Alarm(realTime);
   #isChecking = false;
   #needsCheck = false;
@@ -120,6 +122,11 @@ export class OpenWaits {
     });
   }
 
+  /** Suspends the job at this wait even if its time has already come, unless other work of the handler is in progress. */
+  requirePermit(name: string): void {
+    this.#needPermit.add(name);
+  }
+
   advance(): void {
     const { replay } = this;
     if (this.#waiting.size === 0 || this.#isChecking || !replay.mayEndWaits || replay.isEnding) return;
@@ -173,9 +180,11 @@ export class OpenWaits {
     const nowMs = realTime.monotonicMs();
     const covered = new Set(branches.map(({ source }) => source));
     this.#readAhead = { sources, covered, taken: new Set(), expiresMs: nowMs + READ_AHEAD_MS };
-    const matches = matchWaits(branches, sources, this.#readAhead.taken, completeUntil(sources, true));
+    const mayLeave = isIdle && replay.isIdle && changes === replay.changes && !this.#awaitsCommit();
+    const mayEnd = mayLeave ? branches.filter(({ step }) => !this.#needPermit.has(step)) : branches;
+    const matches = matchWaits(mayEnd, sources, this.#readAhead.taken, completeUntil(sources, true));
     if (matches.length > 0) this.#signalsAhead = Math.min(this.#signalsAhead * 4, MAX_SIGNALS_AHEAD);
-    else if (isIdle && replay.isIdle && changes === replay.changes && !this.#awaitsCommit()) this.#leave();
+    else if (mayLeave) this.#leave();
     else this.#pollLater(branches, nowMs - startedMs);
     return matches;
   }
