@@ -149,7 +149,7 @@ export function updateOf(
   if (job.limits ?? state.limits) Object.assign(after, limitFields(job, state, newRevision()));
 
   const changed = Object.entries(after).filter(([field, value]) => value !== before[field]);
-  const entries = Object.entries({
+  const entries = Object.entries<unknown>({
     ...Object.fromEntries(changed),
     ...endedWaits(job, change),
     ...change.fields,
