@@ -225,8 +225,8 @@ export interface ExchangeAnswer {
    * The milliseconds until the next pending job of the lane is due, or `undefined` if there is none. Retries that this
    * same request scheduled are not considered.
    *
-   * 0 means that some due jobs were not claimed. Either their payloads were too large for this reply, or the next job
-   * needs a free slot and may not wait in the node's buffer.
+   * 0 means that some due jobs were not claimed. Their payloads were too large for this reply, the next job needs a
+   * free slot and may not wait in the node's buffer, or another node has won some of the jobs that the claim had chosen.
    */
   readonly nextDueInMs: number | undefined;
   /**

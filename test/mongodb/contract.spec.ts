@@ -1,8 +1,14 @@
 import { describe, expect, it } from '@jest/globals';
-import { describeStoreContract } from 'nestjs-ratchet/testing';
+import { describeStoreContract, type StoreCapability } from 'nestjs-ratchet/testing';
 import { CalledMethods } from '../store/called-methods.js';
 import { requireAssertions } from '../store/require-assertions.js';
 import { useMongoSubject } from './mongo-subject.js';
+
+/**
+ * MongoDB does not say which transaction holds a document, and an election loses no write of a majority. The other two
+ * methods only save round trips.
+ */
+const LACKS: readonly StoreCapability[] = ['admissionCheck', 'holderOf', 'insertClaimed', 'watchFailovers'];
 
 requireAssertions();
 const createSubject = useMongoSubject();
@@ -14,7 +20,7 @@ describeStoreContract(
     const subject = await createSubject();
     return { ...subject, store: calls.record(subject.store) };
   },
-  { lacks: ['admissionCheck'] },
+  { lacks: LACKS },
 );
 
 // The contract skips the cases of a part that the store lacks, so a missing part shows here.

@@ -36,8 +36,11 @@ export async function openBucket(database: Database, bucket: BucketRef): Promise
     if (known?.epoch !== bucket.epoch || !isSameNode(known.node, node))
       throw new NodeDeposedError(node.id, undefined);
   }
-  // The drain of the node may have come too early to see this bucket.
-  if ((await readOwner()).drainedAt) await drainBuckets(database, { _id: id });
+  if (!(await readOwner()).drainedAt) return bucket;
+  // The drain of the node may have come too early to see this bucket. A new bucket has no jobs yet, so it can be refused.
+  if (!isNew) await drainBuckets(database, { _id: id });
+  else if ((await database.buckets.deleteOne({ _id: id, status: 'active' })).deletedCount > 0)
+    throw new NodeCordonedError(node.id);
   return bucket;
 }
 

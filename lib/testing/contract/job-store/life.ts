@@ -181,8 +181,16 @@ export function describeLife(bench: ContractBench): void {
     const one = await bench.node();
     const two = await bench.nodeIn(one.bucket.lane);
     await bench.store.insert(Array.from({ length: 40 }, () => one.job()));
-    const claims = await Promise.all([one, two, one, two].map((node) => node.claim(15)));
-    const ids = claims.flat().map(({ id }) => id);
+    const claimUpTo = async (node: typeof one, want: number): Promise<string[]> => {
+      const { claimed, nextDueInMs } = await node.exchange({ want });
+      // A store may end a claim early after a lost race. It must then say that more jobs are due.
+      const goesOn = nextDueInMs === 0 && claimed.length > 0 && claimed.length < want;
+      return [
+        ...claimed.map(({ id }) => id),
+        ...(goesOn ? await claimUpTo(node, want - claimed.length) : []),
+      ];
+    };
+    const ids = (await Promise.all([one, two, one, two].map((node) => claimUpTo(node, 15)))).flat();
     bench.expect(new Set(ids).size).toBe(ids.length);
     bench.expect(ids.length).toBe(40);
   });
