@@ -5,8 +5,19 @@
 import { createHash } from 'node:crypto';
 import { ERROR_GROUP } from '../../jobs/error-group.js';
 
-export function firstLine(error = ''): string {
+const HEADLINE_LENGTH = 500;
+
+function firstLine(error = ''): string {
   return error.split('\n', 1).join();
+}
+
+/**
+ * Returns the first line of an error, for display. When a long line is cut, its last word is removed completely, because
+ * redaction would not recognize a secret that was cut in half.
+ */
+export function headlineOf(error: string | undefined): string {
+  const line = firstLine(error).slice(0, HEADLINE_LENGTH);
+  return line.length < HEADLINE_LENGTH ? line : line.replace(/(^| )[^ ]*$/, ' ...');
 }
 
 /** Returns a hash that is the same for similar errors of one job name. */

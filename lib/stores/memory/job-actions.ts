@@ -10,6 +10,7 @@ import { allOrNothing, type Inserted, type NewJob } from '../../store/new-job.js
 import { afterAction } from '../../store/rules/actions.js';
 import { afterReplacement, checkKeys, refuseDisabled } from '../../store/rules/keys.js';
 import { planKeys } from '../../store/rules/spooled-keys.js';
+import { controlledJobOf } from '../../store/rules/views.js';
 import { RECEIPT_MS, RECEIPT_PREFIX, type SpooledJob } from '../../store/spooled-job.js';
 import { StoreError } from '../../store/store-fault.js';
 import type { MemoryJob } from './memory-job.js';
@@ -119,11 +120,12 @@ export function actOn(
   now: Date,
 ): ControlledJob | undefined {
   const { jobs, cluster } = data;
-  const { id, name, priority, businessKey } = job.job;
-  const { lane, limits, bucketId } = job.state;
+  const { id, businessKey } = job.job;
+  const { bucketId } = job.state;
   if (action.kind === 'redrive' && businessKey !== undefined && jobs.holderOf(businessKey)) return undefined;
   const change = afterAction(job.state, action, now, job.steps?.firstStepAt);
   if (!change) return undefined;
+  const controlled = controlledJobOf(job.job, job.state, change);
   const claimSeq = String(job.state.claimSeq);
   const bucket = bucketId === undefined ? undefined : cluster.buckets.get(bucketId);
   const owner = action.kind === 'cancel' && bucket ? cluster.node(bucket.ref.node) : undefined;
@@ -132,13 +134,5 @@ export function actOn(
   jobs.apply(job, change);
   data.steps.updateAfterAction(job, action.kind, now);
   if (action.kind === 'redrive') markSupersededBatches(data, job);
-  return {
-    id,
-    name,
-    lane,
-    priority,
-    ...(bucket && { claimSeq }),
-    ...(limits && { limited: true }),
-    ...(change.undoCause !== undefined && { undoing: true }),
-  };
+  return controlled;
 }

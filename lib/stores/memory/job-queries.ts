@@ -2,12 +2,11 @@
  * Finds the jobs in the memory store that match a `JobQuery`, for job searches, bulk actions, statistics and
  * `diagnose`. A query by ids, by batch or for live statuses uses an index instead of scanning all jobs.
  */
-import { createHash } from 'node:crypto';
 import { batchIdOf, childId, MAX_BATCH_JOBS } from '../../jobs/batches.js';
-import { ERROR_GROUP } from '../../jobs/error-group.js';
 import { type JobStatus, LIVE_STATUSES } from '../../jobs/job-status.js';
 import type { JobQuery, TimeRange } from '../../store/job-control.js';
 import { compareIds, parentIdOf } from '../../store/rules/claims.js';
+import { errorGroupOf } from '../../store/rules/error-groups.js';
 import type { JobTable } from './job-table.js';
 import type { MemoryJob } from './memory-job.js';
 
@@ -58,23 +57,6 @@ export function matches(stored: MemoryJob, query: JobQuery, now: Date): boolean 
     isWithin(state.scheduledAt, query.scheduled) &&
     isWithin(state.endedAt, query.ended)
   );
-}
-
-export function firstLine(error = ''): string {
-  return error.split('\n', 1).join();
-}
-
-/**
- * Returns a hash that is the same for similar errors of one job name. Errors are grouped as in the PostgreSQL store,
- * but the hash values differ.
- */
-export function errorGroupOf(name: string, error: string | undefined): string {
-  const { readLength, varying, comparedLength, hashLength } = ERROR_GROUP;
-  const line = firstLine(error).slice(0, readLength).replace(new RegExp(varying, 'g'), '#');
-  return createHash('sha256')
-    .update(`${name}\n${line.slice(0, comparedLength)}`)
-    .digest('hex')
-    .slice(0, hashLength);
 }
 
 function isOneOf<T>(value: T | undefined, allowed: readonly T[] | undefined): boolean {

@@ -13,7 +13,6 @@ import type {
   ControlStep,
   DiscardStep,
   EndedAnswer,
-  EndedJob,
   ExecutionView,
   FoundJobs,
   JobQuery,
@@ -25,7 +24,7 @@ import type { LogLimits, StoredLogLine } from '../../store/job-logs.js';
 import type { JobRecords } from '../../store/job-records.js';
 import type { Inserted, NewJob } from '../../store/new-job.js';
 import { isControllable } from '../../store/rules/actions.js';
-import { parsed } from '../../store/rules/claims.js';
+import { canceledOf, endedJobOf } from '../../store/rules/views.js';
 import { RECEIPT_PREFIX, type SpooledJob } from '../../store/spooled-job.js';
 import type { RetentionRequest, RetentionResult } from '../../store/upkeep.js';
 import { type WatchedAnswer, type WatchMarks, withFoundStates } from '../../store/watched-jobs.js';
@@ -101,7 +100,10 @@ export class MemoryJobRecords implements JobRecords {
 
   ended(ids: readonly string[]): Promise<EndedAnswer> {
     return this.session.run(() => ({
-      ended: ids.flatMap((id) => endedJobOf(this.#jobs.get(id)) ?? []),
+      ended: ids.flatMap((id) => {
+        const job = this.#jobs.get(id);
+        return job && !job.isLive ? endedJobOf(job.id, job.job.name, job.state) : [];
+      }),
       absent: ids.filter((id) => !this.#jobs.get(id)),
       postponed: [],
     }));
@@ -128,10 +130,7 @@ export class MemoryJobRecords implements JobRecords {
       const { node } = job.state;
       const changed = actOn(this.session.data, job, { kind: 'cancel' }, now);
       if (!changed) return { outcome: 'ended', status: job.statusAt(now) };
-      const { lane, name, claimSeq, limited, undoing } = changed;
-      const canceled = { lane, name, ...(limited && { limited }), ...(undoing && { undoing }) };
-      if (claimSeq === undefined) return { outcome: 'canceled', ...canceled };
-      return { outcome: 'canceled_running', ...canceled, claimSeq, node };
+      return canceledOf(changed, node);
     });
   }
 
@@ -241,20 +240,4 @@ export class MemoryJobRecords implements JobRecords {
     const found = matchingJobs(this.#jobs, { ...query, statuses: query.statuses ?? ACTS_ON[action] }, now);
     return [...found].filter(({ state }) => isControllable(state, action)).reverse();
   }
-}
-
-function endedJobOf(job: MemoryJob | undefined): EndedJob | undefined {
-  if (!job || job.isLive) return undefined;
-  const { result, error, executions, failures, crashes } = job.state;
-  const status = job.state.status as EndedJob['status'];
-  return {
-    id: job.id,
-    name: job.job.name,
-    status,
-    result: parsed(result),
-    error,
-    executions,
-    failures,
-    crashes,
-  };
 }

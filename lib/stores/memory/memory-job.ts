@@ -9,7 +9,7 @@ import type { PriorityRank } from '../../jobs/priority.js';
 import type { ExecutionView, JobView } from '../../store/job-control.js';
 import type { LogLimits, StoredLogLine } from '../../store/job-logs.js';
 import type { NewJob } from '../../store/new-job.js';
-import { parsed, plainAttributesOf, shownAttributesOf } from '../../store/rules/claims.js';
+import { plainAttributesOf } from '../../store/rules/claims.js';
 import {
   type EnqueuedJob,
   type Execution,
@@ -19,6 +19,7 @@ import {
   newJobState,
   statusAt,
 } from '../../store/rules/job-state.js';
+import { executionViewOf, jobViewOf } from '../../store/rules/views.js';
 import type { JobSteps } from './steps/job-steps.js';
 
 export interface StoredExecution extends Execution {
@@ -73,31 +74,7 @@ export class MemoryJob {
   }
 
   view(now: Date): JobView {
-    const { job, state } = this;
-    return {
-      id: job.id,
-      name: job.name,
-      version: job.version,
-      status: statusAt(state, now),
-      lane: state.lane,
-      priority: job.priority,
-      payload: parsed(job.payload),
-      result: parsed(state.result) ?? undefined,
-      error: state.error,
-      progress: parsed(state.progress) ?? undefined,
-      scheduledAt: state.scheduledAt,
-      createdAt: job.createdAt,
-      begunAt: state.begunAt,
-      endedAt: state.endedAt,
-      node: state.node,
-      executions: state.executions,
-      failures: state.failures,
-      crashes: state.crashes,
-      claimSeq: String(state.claimSeq),
-      ...shownAttributesOf(job),
-      pauseRequested: state.pauseRequested,
-      ...(state.undo === 'begun' && { undoing: true }),
-    };
+    return jobViewOf(this.job, this.state, now);
   }
 
   /** Adds a line to the job's log in the correct order. A line that is already in the log is ignored. */
@@ -118,12 +95,7 @@ export class MemoryJob {
     const { state } = this;
     const running =
       state.status === 'running' && state.begunAt ? [executionOf(state, 'running', undefined)] : [];
-    return [...this.executions, ...running].map((execution: StoredExecution) => {
-      const { claimSeq, number, node, outcome, error, beganAt, endedAt, late } = execution;
-      const times = { beganAt, endedAt, lateAt: late?.at };
-      const lateOutcome = { lateOutcome: late?.outcome, lateError: late?.error };
-      return { jobId: this.id, claimSeq, number, node, outcome, error, ...times, ...lateOutcome };
-    });
+    return [...this.executions, ...running].map((execution) => executionViewOf(this.id, execution));
   }
 }
 

@@ -6,7 +6,9 @@ import type { JobAction } from '../../jobs/job-status.js';
 import type { JobQuery, PageRequest } from '../../store/job-control.js';
 import type { JobRecords } from '../../store/job-records.js';
 import type { DeclaredLimit } from '../../store/limit-store.js';
+import { errorGroupOf, headlineOf } from '../../store/rules/error-groups.js';
 import { isAtWait } from '../../store/rules/job-state.js';
+import { seriesPointOf, sumOfCounters } from '../../store/rules/tallies.js';
 import {
   BACKLOG_SAMPLE_MS,
   type BacklogView,
@@ -26,20 +28,9 @@ import {
 } from '../../store/statistics-store.js';
 import { defined } from '../../support/collections/defined.js';
 import { ageMs } from './cluster-table.js';
-import { errorGroupOf, firstLine, matchingJobs } from './job-queries.js';
+import { matchingJobs } from './job-queries.js';
 import type { MemoryData, MemorySession, CounterInterval } from './memory-session.js';
 
-const SUMMED_FIELDS = ['succeeded', 'failed', 'retried', 'started', 'waitMs', 'timed', 'durationMs'] as const;
-const ZERO_COUNTERS = {
-  succeeded: 0,
-  failed: 0,
-  retried: 0,
-  started: 0,
-  waitMs: 0,
-  maxWaitMs: 0,
-  timed: 0,
-  durationMs: 0,
-};
 const OMITTED_FIELDS = { payload: undefined, result: undefined, progress: undefined, metadata: undefined };
 
 export class MemoryStatistics extends StatisticsStore implements TallyStore {
@@ -60,23 +51,13 @@ export class MemoryStatistics extends StatisticsStore implements TallyStore {
       return Array.from({ length: points }, (_, index) => {
         const fromMs = (Math.floor(now.getTime() / stepMs) - points + 1 + index) * stepMs;
         const steps = all.filter(({ atMs }) => atMs >= fromMs && atMs < fromMs + stepMs);
-        const { succeeded, failed, retried, started, timed, ...sums } = steps
-          .flatMap(({ lanes }) =>
-            [...lanes.values()].filter((tally) => lane === undefined || tally.lane === lane),
-          )
-          .reduce(mergeCounters, ZERO_COUNTERS);
+        const counters = steps.flatMap(({ lanes }) =>
+          [...lanes.values()].filter((tally) => lane === undefined || tally.lane === lane),
+        );
         const samples = steps.flatMap(({ backlogs }) =>
           backlogs.size > 0 ? (backlogs.get(lane ?? '') ?? 0) : [],
         );
-        return {
-          at: new Date(fromMs),
-          succeeded,
-          failed,
-          retried,
-          ...(started > 0 && { waitMs: sums.waitMs / started, maxWaitMs: sums.maxWaitMs }),
-          ...(timed > 0 && { durationMs: sums.durationMs / timed }),
-          ...(samples.length > 0 && { backlog: Math.max(...samples) }),
-        };
+        return seriesPointOf(fromMs, counters, samples);
       });
     });
   }
@@ -89,7 +70,7 @@ export class MemoryStatistics extends StatisticsStore implements TallyStore {
         const endedMs = Number(state.endedAt);
         const known = groups.get(errorGroup);
         groups.set(errorGroup, {
-          ...(known ?? { name: job.name, errorGroup, error: firstLine(state.error), exampleId: id }),
+          ...(known ?? { name: job.name, errorGroup, error: headlineOf(state.error), exampleId: id }),
           count: (known?.count ?? 0) + 1,
           firstAt: new Date(Math.min(endedMs, known?.firstAt.getTime() ?? endedMs)),
           lastAt: new Date(Math.max(endedMs, known?.lastAt.getTime() ?? endedMs)),
@@ -104,7 +85,7 @@ export class MemoryStatistics extends StatisticsStore implements TallyStore {
   override async search(query: JobQuery, page: PageRequest): Promise<SearchedJobs> {
     const { jobs, more } = await this.jobs.find(query, page);
     return {
-      jobs: jobs.map((job) => ({ ...job, ...OMITTED_FIELDS, error: job.error && firstLine(job.error) })),
+      jobs: jobs.map((job) => ({ ...job, ...OMITTED_FIELDS, error: job.error && headlineOf(job.error) })),
       before: more ? jobs.at(-1)?.id : undefined,
       partial: false,
     };
@@ -136,7 +117,7 @@ export class MemoryStatistics extends StatisticsStore implements TallyStore {
     return this.session.run((now) => {
       for (const { lanes } of this.#currentIntervals(now))
         for (const tally of tallies)
-          lanes.set(tally.lane, mergeCounters({ ...tally }, lanes.get(tally.lane) ?? ZERO_COUNTERS));
+          lanes.set(tally.lane, { ...tally, ...sumOfCounters([tally, lanes.get(tally.lane) ?? {}]) });
       const isRecent = ({ stepMs, atMs }: CounterInterval): boolean =>
         stepMs === TALLY_STEPS_MS[0] && atMs > now.getTime() - BACKLOG_SAMPLE_MS && atMs <= now.getTime();
       return {
@@ -223,10 +204,4 @@ export function countBacklog(
       ...defined({ oldestDueMs: stream.due > 0 ? oldestDueMs : undefined }),
       estimated: false,
     }));
-}
-
-function mergeCounters<Tally extends typeof ZERO_COUNTERS>(one: Tally, other: typeof ZERO_COUNTERS): Tally {
-  const sum = { ...one, maxWaitMs: Math.max(one.maxWaitMs, other.maxWaitMs) };
-  for (const field of SUMMED_FIELDS) (sum as typeof ZERO_COUNTERS)[field] += other[field];
-  return sum;
 }

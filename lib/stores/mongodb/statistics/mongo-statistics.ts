@@ -4,7 +4,7 @@
  */
 import { ACTS_ON, type JobAction } from '../../../jobs/job-status.js';
 import type { JobQuery, PageRequest } from '../../../store/job-control.js';
-import { firstLine } from '../../../store/rules/error-groups.js';
+import { headlineOf } from '../../../store/rules/error-groups.js';
 import {
   type BacklogView,
   type DeadLetterSummary,
@@ -67,7 +67,7 @@ export class MongoStatistics extends StatisticsStore implements TallyStore {
         .toArray();
       const views = await viewsOf(database, jobs, now);
       return {
-        jobs: views.map((view) => ({ ...view, error: view.error && firstLine(view.error) })),
+        jobs: views.map((view) => ({ ...view, error: view.error && headlineOf(view.error) })),
         before: next,
         partial: next !== undefined && ids.length < page.limit,
       };

@@ -9,7 +9,7 @@ import {
   type JobCount,
   MAX_ERROR_GROUPS,
 } from '../../../store/statistics-store.js';
-import { firstLine } from '../../../store/rules/error-groups.js';
+import { headlineOf } from '../../../store/rules/error-groups.js';
 import type { Database } from '../database.js';
 import type { JobDocument } from '../documents.js';
 import { allOf, type JobFilter } from '../jobs/job-filter.js';
@@ -22,8 +22,6 @@ const NEWEST_FAILED_JOBS = 2_000;
 export const SAMPLED_JOBS = 3_000;
 /** The number of index entries that are read to learn the size of a set. */
 const MAX_INDEX_ENTRIES = 100_000;
-/** The error of a group is cut here, so that the summary stays small. */
-const MAX_ERROR_LENGTH = 1_000;
 
 /** Some jobs, each of which stands for `weight` jobs. Jobs that do not match the query may be among them. */
 interface Sample {
@@ -86,9 +84,7 @@ export async function summarizeDeadLetter(database: Database): Promise<DeadLette
   const examples = await database.jobs
     .find({ _id: { $in: largest.map(({ exampleId }) => exampleId) } }, { projection: { error: 1 } })
     .toArray();
-  const errors = new Map(
-    examples.map(({ _id, error }) => [_id, firstLine(error).slice(0, MAX_ERROR_LENGTH)]),
-  );
+  const errors = new Map(examples.map(({ _id, error }) => [_id, headlineOf(error)]));
   return {
     total: all.reduce((sum, { count }) => sum + count, 0),
     estimated: weight > 1,
