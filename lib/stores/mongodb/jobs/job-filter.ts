@@ -5,7 +5,13 @@
 import type { Filter } from 'mongodb';
 import { childId, MAX_BATCH_JOBS } from '../../../jobs/batches.js';
 import { FEATURE_LIMIT } from '../../../jobs/job-rules.js';
-import { ACTS_ON, type JobAction, type JobStatus, TERMINAL_STATUSES } from '../../../jobs/job-status.js';
+import {
+  ACTS_ON,
+  type JobAction,
+  type JobStatus,
+  LIVE_STATUSES,
+  TERMINAL_STATUSES,
+} from '../../../jobs/job-status.js';
 import type { JobQuery, TimeRange } from '../../../store/job-control.js';
 import type { JobDocument } from '../documents.js';
 
@@ -22,7 +28,8 @@ export function filterOf(query: JobQuery, now: Date): JobFilter {
   const byKey = limitKey === undefined ? {} : { $or: [{ key: limitKey }, { rateKey: limitKey }] };
   return allOf(
     ids && { _id: { $in: lowerCase(ids) } },
-    statuses && statusFilterOf(statuses, now),
+    // Without the statuses that `limit` and `ended` imply, the server would read the whole history.
+    !!(statuses ?? ended ?? limit) && statusFilterOf(statusesOf(query), now),
     names && { name: { $in: names } },
     lanes && { lane: { $in: lanes } },
     priorities && { priority: { $in: priorities } },
@@ -35,6 +42,16 @@ export function filterOf(query: JobQuery, now: Date): JobFilter {
     within('createdAt', created),
     within('scheduledAt', scheduled),
     within('endedAt', ended),
+  );
+}
+
+/** Returns the statuses that a matching job can have. */
+export function statusesOf({ statuses, errorGroups, limit, ended }: JobQuery): JobStatus[] {
+  return (statuses ? [...new Set(statuses)] : [...LIVE_STATUSES, ...TERMINAL_STATUSES]).filter(
+    (status) =>
+      (!errorGroups || status === 'failed') &&
+      (limit === undefined || (status !== 'succeeded' && status !== 'canceled')) &&
+      (!(ended?.from ?? ended?.until) || TERMINAL_STATUSES.some((one) => one === status)),
   );
 }
 

@@ -7,7 +7,7 @@ import type { Document } from 'mongodb';
 import { type JobStatus, LIVE_STATUSES, TERMINAL_STATUSES } from '../../../jobs/job-status.js';
 import type { JobQuery } from '../../../store/job-control.js';
 import type { Database } from '../database.js';
-import { allOf, filterOf, idsOfBatch, type JobFilter, QUEUED, RUNNING } from './job-filter.js';
+import { allOf, filterOf, idsOfBatch, type JobFilter, QUEUED, RUNNING, statusesOf } from './job-filter.js';
 
 /** The number of jobs that one call of `scanJobs` examines at most. */
 export const WINDOW_JOBS = 10_000;
@@ -139,16 +139,6 @@ export function rangesOf(query: JobQuery, now: Date): JobFilter[] {
   const terminal = TERMINAL_STATUSES.filter(has);
   if (terminal.length > 0) ranges.push(filterOf({ statuses: terminal, ended }, now));
   return ranges;
-}
-
-/** Returns the statuses that a matching job can have. */
-function statusesOf({ statuses, errorGroups, limit, ended }: JobQuery): JobStatus[] {
-  return (statuses ? [...new Set(statuses)] : [...LIVE_STATUSES, ...TERMINAL_STATUSES]).filter(
-    (status) =>
-      (!errorGroups || status === 'failed') &&
-      (limit === undefined || (status !== 'succeeded' && status !== 'canceled')) &&
-      (!(ended?.from ?? ended?.until) || isOneOf(status, TERMINAL_STATUSES)),
-  );
 }
 
 /** Returns the narrowest index that has all matching jobs in id order. */

@@ -8,6 +8,8 @@ import { isAtWait } from '../../../store/rules/job-state.js';
 import { defined } from '../../../support/collections/defined.js';
 import type { Database } from '../database.js';
 import type { JobHead } from '../documents.js';
+import { FIRST_HINTS, readFirstJobs } from '../limits/key-queues.js';
+import { hintsOf } from '../limits/limit-documents.js';
 import { listLimits, readBlockers, readStartable, readWaitingFor } from '../limits/read-limits.js';
 import { IN_DUE_ORDER } from '../queue/heads.js';
 import { schedulesOf } from '../schedules/schedule-documents.js';
@@ -18,6 +20,7 @@ import { MAX_LISTED, readCluster } from './cluster-facts.js';
 /** The lanes and priorities that have jobs share this number evenly. */
 const MAX_SAMPLED_JOBS = 5_000;
 const MAX_LANES = 500;
+const MAX_KINDS = 500;
 /** The number of job names for which the last node with a handler is looked up. */
 const MAX_NAMES = 200;
 const SAMPLED = {
@@ -38,7 +41,7 @@ export async function readJobsFacts(database: Database): Promise<JobsFacts> {
   const lanes = [...new Set(all.map(({ lane }) => lane))].sort();
   const cutAfterLane = lanes.length > MAX_LANES ? lanes[MAX_LANES - 1] : undefined;
   const streams = all.filter(({ lane }) => cutAfterLane === undefined || lane <= cutAfterLane);
-  const sample = await runAll<JobHead>(
+  const fronts = await runAll<JobHead>(
     database,
     streams.map((stream) => [
       { $match: stream },
@@ -47,6 +50,9 @@ export async function readJobsFacts(database: Database): Promise<JobsFacts> {
       { $project: SAMPLED },
     ]),
   );
+  const hasLimits = streams.some(({ queue }) => queue === 'limited');
+  const heads = hasLimits ? await readHeadsOfKeyQueues(database) : [];
+  const sample = [...new Map([...fronts, ...heads].map((job) => [job._id, job])).values()];
   const waiting = groupsOf(sample.filter((job) => !isAtWait(job, now)));
   const names = [...new Set(waiting.map(({ name }) => name))].slice(0, MAX_NAMES);
   const someAreDue = waiting.some(({ dueAt }) => dueAt <= now);
@@ -65,6 +71,31 @@ export async function readJobsFacts(database: Database): Promise<JobsFacts> {
     failed: await countRecentFailures(database, now),
     brokenSchedules: broken.map(({ _id: id, fault = '' }) => ({ id, fault })),
   });
+}
+
+/**
+ * A healthy backlog behind one limit can fill the whole sample. So this also reads the first job of one key queue of each
+ * kind, and of the queues that no admission has seen since they changed.
+ */
+async function readHeadsOfKeyQueues(database: Database): Promise<JobHead[]> {
+  const onlyIds = [{ $limit: MAX_KINDS }, { $project: { _id: 1 } }];
+  const changed = [
+    { $match: { changedQueue: { $gt: '' } } },
+    { $sort: { changedQueue: 1 } },
+    { $group: { _id: '$changedQueue' } },
+  ];
+  const unionWith = { coll: database.nameOf('job'), pipeline: [...changed, ...onlyIds] };
+  const queues = await hintsOf(database)
+    .aggregate<{ _id: string }>([...FIRST_HINTS, ...onlyIds, { $unionWith: unionWith }])
+    .toArray();
+  const { heads } = await readFirstJobs(
+    database,
+    queues.map(({ _id }) => _id),
+  );
+  const ids = [...heads.values()].map(({ _id }) => _id);
+  return database.jobs
+    .find({ _id: { $in: ids }, queue: 'limited' }, { projection: SAMPLED, hint: '_id_' })
+    .toArray();
 }
 
 /** Adds what limits have to do with the waiting jobs. */
