@@ -7,6 +7,10 @@ const suites = chooseSuites(process.env.RATCHET_SUITE, process.argv.slice(2), ['
 /** These files take their store from `RATCHET_TEST_STORE`, and need no PostgreSQL. */
 const BEHAVIOUR_SPECS = [
   '{worker,steps,limits}/**/*',
+  'recurring/{keys-and-tags,schedule-dates}',
+  'scheduler/{debounce,discard,recurring/recurring-scheduler}',
+  'statistics/limited-backlog',
+  'testing/{behaviour,job-control,recurring}',
   'encryption/{options-and-values,schedules,unreadable}',
 ];
 

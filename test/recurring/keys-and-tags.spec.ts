@@ -1,7 +1,8 @@
 import { afterAll, afterEach, beforeAll, describe, expect, it } from '@jest/globals';
 import { Injectable } from '@nestjs/common';
 import { defineJob, Job, RatchetEvents, Recurring, RecurringScheduler } from 'nestjs-ratchet';
-import { DatabaseKit, ListKit } from '../testing/app.js';
+import { StoreKit } from '../support/store-kit.js';
+import { ListKit } from '../testing/app.js';
 
 const Sync = defineJob('tenant.sync');
 const businessKey = 'tenant:7';
@@ -15,7 +16,7 @@ class Tenants {
   report(): void {}
 }
 
-describe.each([new ListKit(), new DatabaseKit()])('$name', (kit) => {
+describe.each([new ListKit(), new StoreKit()])('$name', (kit) => {
   beforeAll(() => kit.open());
   afterEach(() => kit.clear());
   afterAll(() => kit.close());

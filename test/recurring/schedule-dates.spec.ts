@@ -19,7 +19,8 @@ import { RuleCache } from '../../lib/schedules/time/recurrence-rule.js';
 import { ScheduleStore } from '../../lib/store/schedule-store.js';
 import { Apps } from '../module/app.js';
 import { until } from '../support/until.js';
-import { type AppUnderTest, DatabaseKit, ListKit } from '../testing/app.js';
+import { StoreKit } from '../support/store-kit.js';
+import { type AppUnderTest, ListKit } from '../testing/app.js';
 import { scheduleSpec } from './schedule-fixture.js';
 
 const HOUR_MS = 3_600_000;
@@ -47,7 +48,7 @@ class Handlers {
   }
 }
 
-describe.each([new ListKit(), new DatabaseKit()])('schedules in $name', (kit) => {
+describe.each([new ListKit(), new StoreKit()])('schedules in $name', (kit) => {
   let world: AppUnderTest;
   let recurring: RecurringScheduler;
   beforeAll(async () => {

@@ -10,7 +10,8 @@ import {
 import { byKey, type Work, work } from '../limits/support.js';
 import { deferred } from '../support/engine-node.js';
 import { HandlerApps } from '../support/handler-app.js';
-import { DatabaseKit, ListKit } from '../testing/app.js';
+import { StoreKit } from '../support/store-kit.js';
+import { ListKit } from '../testing/app.js';
 import { fail, Stage } from '../testing/limited-jobs.js';
 
 const InOrder = defineJob<Work>('in-order', {
@@ -30,7 +31,7 @@ const Charge = defineJob<Work>('charge', { concurrency: { limit: 1, key: byKey }
 const Refund = defineJob<Work>('refund', { limits: [Api], lane: 'money' });
 const Sleepy = defineJob<Work>('sleepy', { concurrency: 5 });
 
-describe.each([new ListKit(), new DatabaseKit()])('the backlog of jobs with limits, with $name', (kit) => {
+describe.each([new ListKit(), new StoreKit()])('the backlog of jobs with limits, with $name', (kit) => {
   beforeAll(() => kit.open());
   afterEach(() => kit.clear());
   afterAll(() => kit.close());

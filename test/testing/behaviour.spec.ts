@@ -1,7 +1,8 @@
 import { afterAll, afterEach, beforeAll, describe, expect, it } from '@jest/globals';
 import { type JobInfo, type JobScheduler, UnrecoverableError } from 'nestjs-ratchet';
 import { type RanJob, type RatchetTester } from 'nestjs-ratchet/testing';
-import { DatabaseKit, type Kit, ListKit, MemoryKit, type Settings } from './app.js';
+import { StoreKit } from '../support/store-kit.js';
+import { type Kit, ListKit, MemoryKit, type Settings } from './app.js';
 import { Family, Forgotten, Greet, Jobs, Mail, Scoped, ScopedJobs, Script, Slow, Urgent } from './jobs.js';
 
 interface World {
@@ -534,7 +535,7 @@ const behaviours: readonly Behaviour[] = [
   },
 ];
 
-const kits: readonly Kit[] = [new ListKit(), new MemoryKit(), new DatabaseKit()];
+const kits: readonly Kit[] = [new ListKit(), new MemoryKit(), new StoreKit()];
 
 describe.each(kits)('an app under test with $name', (kit) => {
   beforeAll(() => kit.open());

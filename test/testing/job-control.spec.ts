@@ -1,11 +1,12 @@
 import { afterAll, afterEach, beforeAll, describe, expect, it } from '@jest/globals';
 import { type JobContext, type JobFilter, type JobScheduler } from 'nestjs-ratchet';
 import { type RatchetTester } from 'nestjs-ratchet/testing';
-import { DatabaseKit, type Kit, ListKit } from './app.js';
+import { StoreKit } from '../support/store-kit.js';
+import { type Kit, ListKit } from './app.js';
 import { Family, Greet, Jobs, Mail, Script, Urgent } from './jobs.js';
 
 /** Finding and acting, by the list of `RatchetTestingModule` and by PostgreSQL alike. */
-const kits: readonly Kit[] = [new ListKit(), new DatabaseKit()];
+const kits: readonly Kit[] = [new ListKit(), new StoreKit()];
 const NOBODY = '00000000-0000-7000-8000-000000000000';
 const fails = (): never => {
   throw new Error('down');

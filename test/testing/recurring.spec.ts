@@ -20,7 +20,8 @@ import {
 } from 'nestjs-ratchet';
 import { type RanJob, RatchetTester, RatchetTestingModule } from 'nestjs-ratchet/testing';
 import { type Observable } from 'rxjs';
-import { DatabaseKit, type Kit, ListKit } from './app.js';
+import { StoreKit } from '../support/store-kit.js';
+import { type Kit, ListKit } from './app.js';
 import { Script } from './jobs.js';
 
 const Send = defineJob<{ list: string }>('list.send', { lane: 'mail' });
@@ -351,7 +352,7 @@ describe('a @Recurring method', () => {
 
 describe.each<[string, Kit]>([
   ['a list', new ListKit()],
-  ['a database', new DatabaseKit()],
+  ['a database', new StoreKit()],
 ])('recurring schedules under test on %s', (_, kit) => {
   beforeAll(() => kit.open());
   afterEach(() => kit.clear());

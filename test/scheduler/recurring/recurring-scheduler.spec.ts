@@ -12,7 +12,8 @@ import {
 } from 'nestjs-ratchet';
 import { type RatchetTester } from 'nestjs-ratchet/testing';
 import { z } from 'zod';
-import { DatabaseKit, type Kit, ListKit } from '../../testing/app.js';
+import { StoreKit } from '../../support/store-kit.js';
+import { type Kit, ListKit } from '../../testing/app.js';
 
 const Send = defineJob<{ list: string }>('list.send', { lane: 'mail', priority: 'high' });
 const Stubborn = defineJob('stubborn', { maxRetries: 7, timeout: '1m' });
@@ -39,7 +40,7 @@ const ids = (schedules: readonly RecurringScheduleInfo[]): string[] => schedules
 
 describe.each<[string, Kit]>([
   ['a list', new ListKit()],
-  ['a database', new DatabaseKit()],
+  ['a database', new StoreKit()],
 ])('RecurringScheduler on %s', (_, kit) => {
   let app: TestingModule;
   let tester: RatchetTester;
@@ -101,6 +102,8 @@ describe.each<[string, Kit]>([
 
     it('stores the given options', async () => {
       await boot();
+      // The tester registers its node in the background after a `create`, so `handlerMissing` would depend on a race.
+      await tester.drain();
       const made = await recurring.create({
         id: 'a',
         name: 'A',
@@ -131,7 +134,7 @@ describe.each<[string, Kit]>([
         jitterMs: 10_000,
         businessKey: 'key',
         tags: ['t'],
-        handlerMissing: kit instanceof DatabaseKit,
+        handlerMissing: false,
         job: {
           payload: { width: '3' },
           priority: 'low',
