@@ -209,7 +209,7 @@ function* checkPool(
       code: 'pool_too_small',
       severity: 'warning',
       sentence: `${who} has exhausted its pool of ${counted(exhaustedPool.size, 'connection')}, and ${counted(exhaustedPool.waiting, 'caller is', 'callers are')} waiting for a connection.`,
-      fix: `${ENLARGE_POOL} If the node uses Ratchet's own pool, raise \`pool.client\`.`,
+      fix: `${ENLARGE_POOL} If the node uses Ratchet's own pool, raise \`pool.client\`. On MongoDB, raise \`maxPoolSize\`.`,
       data: { ...exhaustedPool, slots },
     };
   } else if (transactional && transactional.atOnce <= slots / 2) {
