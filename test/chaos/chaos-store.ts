@@ -24,7 +24,7 @@ export interface ChaosStore {
   createRoad(): Promise<FlakyNetwork>;
   /** The requests of a node with steps whose replies the steps mix loses, by name. */
   readonly stepRequests: Readonly<Record<string, RegExp>>;
-  /** The ways in which the store's primary is replaced, by name. Each resolves when the store is healthy again. */
+  /** The ways in which the store's primary is replaced, by name. Each resolves when there is a new primary. */
   readonly elections: Readonly<Record<string, (random: Random) => Promise<void>>>;
   close(): Promise<void>;
 }

@@ -14,6 +14,8 @@ export interface MixOptions {
   readonly seed: number;
   readonly nodes: number;
   readonly ms: number;
+  /** On a slow machine, the mix goes on for up to a minute longer until this many jobs are acknowledged. */
+  readonly minJobs?: number;
   /** Restarts are part of the mix when it is the test's own. */
   readonly server?: OwnServer | undefined;
   /** The default is `PostgresFaults`. */
@@ -78,7 +80,7 @@ export class Mix {
   }
 
   async run(): Promise<MixReport> {
-    const { nodes, ms, seed, broker, faults, server } = this.#options;
+    const { nodes, ms, seed, broker, faults, server, minJobs = 0 } = this.#options;
     const settings = { ...FLEET, brokerUrl: broker?.url };
     this.#faults = faults ?? (await PostgresFaults.on(this.#chaos.database, server));
     this.#load = await Load.on(this.#chaos.store, new Random(seed + 1), broker?.coordinator);
@@ -90,7 +92,8 @@ export class Mix {
       await Promise.all(this.#nodes.map(({ worker }) => worker.ready()));
       this.#load.start();
       const untilMs = performance.now() + ms;
-      const isOver = (): boolean => performance.now() >= untilMs && !this.#outages.isElectionOwed;
+      const endMs = (): number => untilMs + (this.#load.acknowledged.size < minJobs ? 60_000 : 0);
+      const isOver = (): boolean => performance.now() >= endMs() && !this.#outages.isElectionOwed;
       await Promise.all([this.#actUntil(isOver), this.#outages.holdElections(isOver), broker?.restart()]);
       await this.#load.stop();
       await this.#operator.putRight();

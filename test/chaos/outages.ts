@@ -14,6 +14,7 @@ export class Outages {
   readonly elections: Record<string, number> = {};
   readonly #calls = new Set<Promise<unknown>>();
   #outage: Promise<void> | undefined;
+  #hasFailed = false;
 
   constructor(
     private readonly store: ChaosStore,
@@ -44,14 +45,17 @@ export class Outages {
     for (let turn = 0; kinds.length > 0 && (turn < kinds.length || !isOver()); turn += 1) {
       const [name, elect] = kinds[turn % kinds.length]!;
       await sleep(this.random.between(1_500, 3_000));
-      await this.#begin(() => elect(this.random));
+      await this.#begin(() => elect(this.random)).catch((error: unknown) => {
+        this.#hasFailed = true;
+        throw error;
+      });
       this.elections[name] = (this.elections[name] ?? 0) + 1;
     }
   }
 
-  /** True until each kind of election has taken place. A mix keeps up its load for that long. */
+  /** True until each kind of election has taken place, or one has failed. A mix keeps up its load for that long. */
   get isElectionOwed(): boolean {
-    return Object.keys(this.store.elections).some((name) => !this.elections[name]);
+    return !this.#hasFailed && Object.keys(this.store.elections).some((name) => !this.elections[name]);
   }
 
   #begin(outage: () => Promise<void>): Promise<void> {

@@ -104,9 +104,13 @@ export class MongoChaosStore implements ChaosStore {
     await this.#checkers.drop();
   }
 
+  /** The member stays down until the next kill or the next test, because a restart takes seconds. */
   async #killPrimary(): Promise<void> {
+    await this.replicaSet.heal();
     const primary = await this.replicaSet.primary();
+    // Without a checkpoint, the restart would replay up to a minute of writes.
+    await primary.command({ fsync: 1 });
     await primary.kill();
-    await Promise.all([this.replicaSet.primary(), this.replicaSet.heal()]);
+    await this.replicaSet.primary();
   }
 }
