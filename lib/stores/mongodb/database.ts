@@ -3,7 +3,7 @@
  * part runs inside `request`, which bounds its duration and classifies its errors. All reads and writes use the concern
  * `majority` on the primary, whatever the URL says. Otherwise an election could lose a job, or give out a claim twice.
  */
-import type { ClientSession, Collection, Db, DbOptions, Document, MongoClient } from 'mongodb';
+import type { ClientSession, Collection, Db, DbOptions, Document, MongoClient, ObjectId } from 'mongodb';
 import { describeError } from '../../errors/describe-error.js';
 import { SchemaNameError, StoreClosedError } from '../../errors/store-errors.js';
 import type { ClaimRef } from '../../store/exchange.js';
@@ -72,6 +72,8 @@ export class Database {
   readonly lanes: Collection<LaneDocument>;
   watcher: ((use: RequestUse, reply: Promise<unknown>) => void) | undefined;
   readonly abandoned: AbandonedTransactions;
+  /** Identifies the primary's term of office, as of the last `readClock`. */
+  election: string | undefined;
   #isClosed = false;
   #hasConnected = false;
   #lastMark: Promise<unknown> = Promise.resolve();
@@ -145,6 +147,7 @@ export class Database {
     const hello = await this.db.command({ hello: 1 });
     this.clock.observe(hello['localTime'] as Date, sentAtMs);
     this.abandoned.observe(hello);
+    this.election = (hello['electionId'] as ObjectId | undefined)?.toHexString();
     return hello;
   }
 
@@ -161,6 +164,13 @@ export class Database {
       this.#lastMark = within(realTime, MARK_QUEUE_MS, writing);
       await writing;
     }));
+  }
+
+  /** Like `awaitMajority`, and returns true if no election can have undone a write since `election` had this value. */
+  async confirmWritesSince(election: string | undefined): Promise<boolean> {
+    await this.awaitMajority();
+    await this.readClock();
+    return election !== undefined && election === this.election;
   }
 
   /**

@@ -3,6 +3,7 @@
  * their shape, because the app may have another copy of the driver. When in doubt a failed request counts as `unknown`,
  * because a request consists of several commands, and `updateMany` can fail after it has changed some documents.
  */
+import type { BulkWriteResult } from 'mongodb';
 import { describeError } from '../../errors/describe-error.js';
 import { StoreError, type StoreFaultKind, type StoreFaultReason } from '../../store/store-fault.js';
 import { at } from '../../support/input/shapes.js';
@@ -101,6 +102,18 @@ export function writeErrorsOf(error: unknown): Map<number, number> | undefined {
   if ((error as { result?: { getWriteConcernError(): unknown } }).result?.getWriteConcernError())
     return undefined;
   return new Map((list as { index: number; code: number }[]).map(({ index, code }) => [index, code]));
+}
+
+/**
+ * If a bulk write has run all of its `count` operations, and its time limit has only ended the wait for the secondaries,
+ * returns what `writeErrorsOf` returns for a confirmed write. The map is empty if no operation has failed.
+ */
+export function unconfirmedErrorsOf(error: unknown, count: number): Map<number, number> | undefined {
+  const { result } = error as { result?: Partial<BulkWriteResult> };
+  if (result?.getWriteConcernError?.()?.code !== CODE.timeLimit) return undefined;
+  const codes = new Map(result.getWriteErrors?.().map(({ index, code }) => [index, code]));
+  const done = (result.matchedCount ?? 0) + (result.insertedCount ?? 0) + codes.size;
+  return done === count && ![...codes.values()].includes(CODE.timeLimit) ? codes : undefined;
 }
 
 /** Returns the lines that the command line prints for a missing privilege, or `undefined` for any other error. */

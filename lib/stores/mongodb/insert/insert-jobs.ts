@@ -8,6 +8,7 @@ import { allOrNothing, type Inserted, type NewJob } from '../../../store/new-job
 import { checkKeys, refuseDisabled } from '../../../store/rules/keys.js';
 import { RECEIPT_PREFIX } from '../../../store/spooled-job.js';
 import { StoreError } from '../../../store/store-fault.js';
+import { at } from '../../../support/input/shapes.js';
 import type { Database } from '../database.js';
 import { CODE, codeOf } from '../faults.js';
 import { fenceOf } from '../jobs/job-document.js';
@@ -52,8 +53,14 @@ async function insertAlone(database: Database, job: NewJob): Promise<boolean> {
     await database.jobs.insertOne(documentOf(database, job), hasKey ? { maxTimeMS: LOCK_WAIT_MS } : {});
     return true;
   } catch (error) {
-    if (hasKey && (codeOf(error) === CODE.duplicateKey || codeOf(error) === CODE.timeLimit)) return false;
-    throw error;
+    if (hasKey && codeOf(error) === CODE.duplicateKey) return false;
+    if (!hasKey || codeOf(error) !== CODE.timeLimit) throw error;
+    // The time limit also ends the wait for the secondaries, so the job may have been written.
+    await database.awaitMajority();
+    if (await database.jobs.findOne({ _id: job.id }, { projection: { _id: 1 } })) return true;
+    // An election has undone the insert, or the job has already ended and was deleted.
+    if (at(error, 'result', 'n') === 1) throw error;
+    return false;
   }
 }
 

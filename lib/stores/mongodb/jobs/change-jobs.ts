@@ -10,20 +10,21 @@ import { isLive } from '../../../store/rules/job-state.js';
 import { isLockTimeout } from '../../../store/store-fault.js';
 import type { Database } from '../database.js';
 import type { ExecutionDocument, FailureHandlerDocument, JobDocument, JobHead } from '../documents.js';
-import { CODE, codeOf, writeErrorsOf } from '../faults.js';
+import { CODE, codeOf, unconfirmedErrorsOf, writeErrorsOf } from '../faults.js';
 import {
   type DocumentChange,
   enqueuedJobOf,
   HEAD,
   newJobDocument,
   newRevision,
+  unchangedFilterOf,
   updateOf,
 } from './job-document.js';
 
 /** How long a write waits for a job that an open transaction holds. */
 export const LOCK_WAIT_MS = 500;
 /** A job that keeps changing between the read and the write is reported as `locked` after this many attempts. */
-const MAX_ATTEMPTS = 20;
+export const MAX_ATTEMPTS = 20;
 /** A job keeps this many closed executions in its own document, so that the document cannot grow without bound. */
 const MAX_CLOSED = 20;
 
@@ -157,13 +158,17 @@ async function writeTogether(
   // always fails, because it would change `_id`. The server reports such errors with their positions.
   const operations = planned.map(({ before, change }): AnyBulkWriteOperation<JobDocument> => {
     const update = { ...updateOf(before, change, revision, database.now), $setOnInsert: { _id: '' } };
-    return { updateOne: { filter: { _id: before._id, revision: before.revision }, update, upsert: true } };
+    return { updateOne: { filter: unchangedFilterOf(before, change), update, upsert: true } };
   });
+  const { election } = database;
   try {
     await database.jobs.bulkWrite(operations, { ordered: false, maxTimeMS: lockWaitMs + planned.length });
     return planned.map((one) => [one, one]);
   } catch (error) {
-    const codes = writeErrorsOf(error);
+    // The read below would miss a change if another process has already changed the job again.
+    const unconfirmed = unconfirmedErrorsOf(error, planned.length);
+    const codes =
+      unconfirmed && (await database.confirmWritesSince(election)) ? unconfirmed : writeErrorsOf(error);
     const isExpected = (code: number): boolean => code === CODE.immutableField || code === CODE.duplicateKey;
     if (codes && [...codes.values()].every(isExpected))
       return planned.map((one, index) => {

@@ -22,7 +22,7 @@ import type { JobHead } from '../documents.js';
 import { toStoreError } from '../faults.js';
 import { keptSeats } from '../limits/job-fields.js';
 import { changeWorkflows, leftOutAmong } from '../steps/workflows.js';
-import { type ChangedJob, type ChangeResult, type JobRule, readHeads } from './change-jobs.js';
+import { type ChangedJob, type ChangeResult, type JobRule, MAX_ATTEMPTS, readHeads } from './change-jobs.js';
 import { HEAD } from './job-document.js';
 import { allOf, controllableFilterOf, type JobFilter, narrowedTo } from './job-filter.js';
 import { scanJobs, scanPastHistory } from './scan-jobs.js';
@@ -39,9 +39,12 @@ export function ruleOf(action: ControlAction): JobRule {
   return (job, now) => {
     const change = afterAction(job, action, now, job.firstStepAt);
     const { node: nodeId, bucketId, claimSeq } = job;
-    if (!change || action.kind !== 'cancel' || nodeId === undefined || bucketId === undefined) return change;
+    if (!change || nodeId === undefined || bucketId === undefined) return change;
+    // A busy handler writes its job faster than another process can read and write it.
+    const overtaking = { ...change, overtakesHandler: true };
+    if (action.kind !== 'cancel') return overtaking;
     const notice = { nodeId, bucketId, claimSeq: String(claimSeq) };
-    return { ...change, fields: { notice, ...keptSeats(job, job.seats?.at(-1)?.graceMs, now) } };
+    return { ...overtaking, fields: { notice, ...keptSeats(job, job.seats?.at(-1)?.graceMs, now) } };
   };
 }
 
@@ -60,7 +63,7 @@ export async function actOn(
   const giveUpAtMs = realTime.monotonicMs() + MAX_LOCK_WAIT_MS;
   const refused: JobHead[] = [];
   let left = ids;
-  while (left.length > 0) {
+  for (let round = 1; left.length > 0; round += 1) {
     const options = { projection: HEAD, sort: { _id: 1 }, hint: '_id_', batchSize: left.length + 1 } as const;
     const jobs = await database.jobs.find(allOf({ _id: { $in: left } }, filter), options).toArray();
     const rule = ruleOf(action);
@@ -76,7 +79,9 @@ export async function actOn(
     refused.push(...result.refused);
 
     const locked = [...result.locked, ...outdated];
-    if (realTime.monotonicMs() > giveUpAtMs) return { changed, refused, locked };
+    // On a slow server, a few rounds take that long although no transaction holds a job.
+    const mayGiveUp = result.locked.length > 0 || round >= MAX_ATTEMPTS;
+    if (mayGiveUp && realTime.monotonicMs() > giveUpAtMs) return { changed, refused, locked };
     left = locked.map(({ _id }) => _id);
   }
   return { changed, refused, locked: [] };

@@ -3,7 +3,7 @@
  * part of the MongoDB store that writes a job uses this file, so that the derived fields always agree with the job's state.
  */
 import { randomBytes } from 'node:crypto';
-import type { UpdateFilter } from 'mongodb';
+import type { Filter, UpdateFilter } from 'mongodb';
 import { RECURRENCE_KEYS, recurrenceOf } from '../../../jobs/recurrence.js';
 import type { ClaimedJob, ClaimRef } from '../../../store/exchange.js';
 import type { NewJob } from '../../../store/new-job.js';
@@ -122,10 +122,28 @@ export function toClaimedJob(job: JobDocument, now: Date): ClaimedJob {
 /** A change of a job. `fields` sets further fields in the same write, or removes those whose value is `undefined`. */
 export interface DocumentChange extends JobChange {
   readonly fields?: Partial<JobDocument> | undefined;
+  /** True if the change of a running job stays valid when the job's handler records steps or progress meanwhile. */
+  readonly overtakesHandler?: boolean;
+}
+
+/** What the rules and `updateOf` read of a running job. */
+const DECIDING_FIELDS = [
+  ...STATE_FIELDS.filter((field) => field !== 'progress' && field !== 'result'),
+  ...(['firstStepAt', 'hasWaited', 'closedCount', 'seats'] as const),
+];
+
+/** Returns the filter that matches a job while the change is still valid for it. */
+export function unchangedFilterOf(job: JobHead, { overtakesHandler }: DocumentChange): Filter<JobDocument> {
+  if (!overtakesHandler) return { _id: job._id, revision: job.revision };
+  const conditions = DECIDING_FIELDS.map((field) => [
+    field,
+    job[field] === undefined ? { $exists: false } : { $eq: job[field] },
+  ]);
+  return { ...Object.fromEntries(conditions), _id: job._id } as Filter<JobDocument>;
 }
 
 /**
- * Returns the update that stores a change. It must only be applied while the job still has the revision of `job`.
+ * Returns the update that stores a change. It must only be applied while the job matches `unchangedFilterOf`.
  *
  * @param now - Only needed for a change that can start an undo.
  */

@@ -1,0 +1,114 @@
+/**
+ * Calls of the app must give the right answer when writes are slow. The time limit of a write also ends its wait for the
+ * secondaries, so a write that has timed out may well have been applied.
+ */
+import { EventEmitter, once } from 'node:events';
+import { afterAll, afterEach, beforeAll, describe, expect, it, jest } from '@jest/globals';
+import { type INestApplicationContext, Injectable, Module } from '@nestjs/common';
+import { NestFactory } from '@nestjs/core';
+import { Collection, MongoClient } from 'mongodb';
+import { defineJob, Job, type JobContext, JobScheduler, RatchetModule } from 'nestjs-ratchet';
+import { mongoStore } from 'nestjs-ratchet/mongodb';
+import { changeUrl } from '../../support/mongodb/database.js';
+import { type MongoServers, startReplicaSet } from '../../support/mongodb/servers.mjs';
+import { until } from '../../support/until.js';
+
+const Idle = defineJob<object>('idle');
+const Busy = defineJob<object>('busy');
+const steps = new EventEmitter();
+
+@Injectable()
+class Handlers {
+  @Job(Busy)
+  async busy(_payload: object, ctx: JobContext): Promise<void> {
+    for (let number = 0; ; number += 1) {
+      await ctx.step(`step ${String(number)}`, () => number);
+      steps.emit('recorded');
+    }
+  }
+}
+
+let replicaSet: MongoServers;
+let client: MongoClient;
+let app: INestApplicationContext;
+
+beforeAll(async () => {
+  replicaSet = await startReplicaSet({ members: 2 });
+  client = await MongoClient.connect(changeUrl(replicaSet.url, { database: 'app' }), {
+    monitorCommands: true,
+  });
+}, 120_000);
+afterEach(async () => {
+  jest.restoreAllMocks();
+  await Promise.all(replicaSet.members.map((member) => member.resumeReplication()));
+  await app.close();
+});
+afterAll(async () => {
+  await client.close();
+  await replicaSet.stop();
+});
+
+describe('while the replication lags', () => {
+  it('an enqueue does not mistake its own job for the holder of its business key', async () => {
+    const scheduler = await boot(false);
+    const enqueue = () => scheduler.enqueue(Idle, {}, { businessKey: 'order-1' });
+    const { id } = await withLag(enqueue, () => Promise.resolve());
+    expect(await scheduler.get(id)).toMatchObject({ status: 'pending', businessKey: 'order-1' });
+  }, 90_000);
+
+  it('a cancel reports its success although the job is written again before the cancel is confirmed', async () => {
+    const scheduler = await boot(false);
+    const { id } = await scheduler.enqueue(Idle, {});
+    const jobs = client.db().collection<{ _id: string }>('ratchet.job', { writeConcern: { w: 1 } });
+    const writeAgain = () => jobs.updateOne({ _id: id }, { $set: { revision: 'later' } });
+    expect(await withLag(() => scheduler.cancel(id), writeAgain)).toBe(true);
+    expect(await scheduler.get(id)).toMatchObject({ status: 'canceled' });
+  }, 90_000);
+});
+
+it('a cancel succeeds although the job records a step between each read and write of the cancel', async () => {
+  const scheduler = await boot(true);
+  const { id } = await scheduler.enqueue(Busy, {});
+  await once(steps, 'recorded');
+  const { bulkWrite } = Collection.prototype as unknown as {
+    bulkWrite: (...given: unknown[]) => Promise<never>;
+  };
+  let delayed = 0;
+  jest.spyOn(Collection.prototype, 'bulkWrite').mockImplementation(async function (this: unknown, ...given) {
+    if (JSON.stringify(given[0]).includes('"notice"')) {
+      delayed += 1;
+      // The first step may have been written before the cancel read the job.
+      await once(steps, 'recorded');
+      await once(steps, 'recorded');
+    }
+    return bulkWrite.apply(this, given);
+  });
+  expect(await scheduler.cancel(id)).toBe(true);
+  expect(delayed).toBeGreaterThan(0);
+  expect(await scheduler.get(id)).toMatchObject({ status: 'canceled' });
+}, 90_000);
+
+async function boot(worker: boolean): Promise<JobScheduler> {
+  @Module({
+    imports: [RatchetModule.forRoot({ store: mongoStore({ client }), worker })],
+    providers: [Handlers],
+  })
+  class App {}
+  app = await NestFactory.createApplicationContext(App, { logger: false, abortOnError: false });
+  return app.get(JobScheduler);
+}
+
+/** Stops the replication until a write of `call` has timed out on it, and `meanwhile` has run. */
+async function withLag<T>(call: () => Promise<T>, meanwhile: () => Promise<unknown>): Promise<T> {
+  const primary = await replicaSet.primary();
+  const secondary = replicaSet.members.find((member) => member !== primary)!;
+  await secondary.stopReplication();
+  let hasTimedOut = false;
+  client.on('commandSucceeded', ({ reply }) => (hasTimedOut ||= 'writeConcernError' in (reply as object)));
+  const catchUp = async (): Promise<void> => {
+    await until(() => hasTimedOut);
+    await meanwhile();
+    await secondary.resumeReplication();
+  };
+  return (await Promise.all([call(), catchUp()]))[0];
+}
