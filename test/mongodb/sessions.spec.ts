@@ -1,4 +1,4 @@
-import { afterEach, describe, expect, it } from '@jest/globals';
+import { afterEach, describe, expect, it, jest } from '@jest/globals';
 import { type Provider } from '@nestjs/common';
 import { type ClientSession, type Document, MongoClient, type MongoClientOptions } from 'mongodb';
 import mongoose from 'mongoose';
@@ -11,6 +11,7 @@ import {
   UnrecoverableError,
 } from 'nestjs-ratchet';
 import { mongoStore } from 'nestjs-ratchet/mongodb';
+import { realTime } from '../../lib/support/timing/clock.js';
 import { deferred } from '../support/engine-node.js';
 import { createFlakyNetwork } from '../support/flaky-network.js';
 import { connectionOf, HandlerApps, type Options } from '../support/handler-app.js';
@@ -21,6 +22,7 @@ import { OtherProcess } from '../worker/other-process.js';
 const apps = new HandlerApps();
 const toClose: { close(): Promise<unknown> }[] = [];
 afterEach(async () => {
+  jest.restoreAllMocks();
   for (const one of toClose.splice(0)) await one.close();
 });
 
@@ -264,6 +266,20 @@ describe('large enqueues', () => {
     expect(await scheduler.count({})).toBe(0);
     await scheduler.enqueueMany(Echo, jobs);
     expect(await scheduler.count({})).toBe(40);
+  });
+
+  it('rejects an enqueueMany that is too slow for one transaction, and saves none of its jobs', async () => {
+    const { scheduler, client, begin } = await boot({ driver: { monitorCommands: true } });
+    const monotonicMs = realTime.monotonicMs.bind(realTime);
+    client.on('commandSucceeded', ({ commandName }) => {
+      if (commandName === 'insert')
+        jest.spyOn(realTime, 'monotonicMs').mockImplementation(() => monotonicMs() + 41_000);
+    });
+    const jobs = Array.from({ length: 2_001 }, () => ({ payload: 0 }));
+    const [transaction, message] = [begin(), 'cannot save 2001 jobs in one transaction'];
+    await expect(scheduler.enqueueMany(Echo, jobs, { transaction })).rejects.toThrow(message);
+    await expect(transaction.commitTransaction()).rejects.toThrow(message);
+    expect(await scheduler.count({})).toBe(0);
   });
 });
 

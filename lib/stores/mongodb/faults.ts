@@ -20,6 +20,7 @@ export const CODE = {
   immutableField: 66,
   writeConflict: 112,
   noSuchTransaction: 251,
+  transactionTooLarge: 388,
   duplicateKey: 11_000,
   notMember: 13_436,
   outOfDisk: 14_031,

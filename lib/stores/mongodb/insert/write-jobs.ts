@@ -3,17 +3,25 @@
  * jobs, and the new jobs. `insert-jobs.ts` calls this file inside the transaction in which it has read the keys.
  */
 import type { AnyBulkWriteOperation, ClientSession } from 'mongodb';
+import { counted } from '../../../errors/wording.js';
 import { dueAfterMerge } from '../../../jobs/debounce.js';
 import { debounceKeyOf, type Inserted, type NewJob } from '../../../store/new-job.js';
 import { afterReplacement } from '../../../store/rules/keys.js';
 import type { SpooledJob } from '../../../store/spooled-job.js';
+import { StoreError } from '../../../store/store-fault.js';
+import { realTime } from '../../../support/timing/clock.js';
 import type { Database } from '../database.js';
 import type { JobDocument, JobHead, KeyDocument } from '../documents.js';
+import { CODE, codeOf } from '../faults.js';
 import { type DocumentChange, newJobDocument, newRevision, updateOf } from '../jobs/job-document.js';
 import { keysOf, type StoredKeys } from './stored-keys.js';
 
 /** Two transactions that create a job for one `debounce` key both write this key, so that only one of them commits. */
 const DEBOUNCE_LOCK_PREFIX = 'ratchet:debounce:';
+
+/** A large insert must fail before the server ends its transaction, and before the engine doubts its result. */
+const MAX_WRITE_MS = 40_000;
+const COMMAND_JOBS = 2_000;
 
 /** The fields that a debounced job takes from the call that is merged into it. */
 const MERGED_FIELDS = [
@@ -100,8 +108,33 @@ export async function writeJobs(
     updateOne: { filter: { _id: job._id }, update: updateOf(job, change, newRevision()) },
   }));
   const operations = [...updates, ...[...created.values()].map((document) => ({ insertOne: { document } }))];
-  if (operations.length > 0) await database.jobs.bulkWrite(operations, { session });
+  await writeInTime(database, session, operations);
   return written;
+}
+
+/** Writes in several commands, and explains the failure if one transaction cannot take so many jobs. */
+async function writeInTime(
+  database: Database,
+  session: ClientSession,
+  operations: readonly AnyBulkWriteOperation<JobDocument>[],
+): Promise<void> {
+  const giveUpAtMs = realTime.monotonicMs() + MAX_WRITE_MS;
+  const refusal = (problem: string, options: { cause: unknown } | { reason: 'timed_out' }): StoreError => {
+    const message =
+      `MongoDB cannot save ${counted(operations.length, 'job')} in one transaction, because the transaction ${problem}. ` +
+      'Nothing was saved. Enqueue fewer jobs at a time, or use enqueueBatch without a transaction.';
+    return new StoreError('fatal', message, undefined, options);
+  };
+  for (let from = 0; from < operations.length; from += COMMAND_JOBS) {
+    if (realTime.monotonicMs() > giveUpAtMs)
+      throw refusal(`takes longer than ${MAX_WRITE_MS / 1_000} s`, { reason: 'timed_out' });
+    try {
+      await database.jobs.bulkWrite(operations.slice(from, from + COMMAND_JOBS), { session });
+    } catch (cause) {
+      if (codeOf(cause) !== CODE.transactionTooLarge) throw cause;
+      throw refusal("does not fit into the server's cache", { cause });
+    }
+  }
 }
 
 export async function writeKeyRows(

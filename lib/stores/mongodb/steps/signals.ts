@@ -9,7 +9,7 @@ import type { NewSignal, Woken } from '../../../store/step-store.js';
 import { realTime, sleep } from '../../../support/timing/clock.js';
 import type { Database } from '../database.js';
 import type { JobHead } from '../documents.js';
-import { changeJobs } from '../jobs/change-jobs.js';
+import { changeJobs, LOCK_WAIT_MS } from '../jobs/change-jobs.js';
 import { HEAD } from '../jobs/job-document.js';
 import { batchesOf, identityOf, type News, signalsOf, topicOf } from './step-documents.js';
 
@@ -82,17 +82,17 @@ export async function wake(database: Database): Promise<Woken> {
             },
           ]
         : []),
-      ...kept
-        .filter(own)
-        .map(({ id, topic, after }) => ({
-          updateOne: {
-            filter: { 'news.id': id },
-            update: { $set: { news: { id: uuidv7(), topic, after } } },
-          },
-        })),
+      ...kept.filter(own).map(({ id, topic, after }) => ({
+        updateOne: {
+          filter: { 'news.id': id },
+          update: { $set: { news: { id: uuidv7(), topic, after } } },
+        },
+      })),
     ];
     const collection: Collection<{ news?: News }> = database.collection(source);
-    return operations.length > 0 && (await collection.bulkWrite(operations));
+    return (
+      operations.length > 0 && (await collection.bulkWrite(operations, { maxTimeMS: 10 * LOCK_WAIT_MS }))
+    );
   };
   await Promise.all([write('signal'), write('batch')]);
   const hasMore = done.length < all.length || all.length === MAX_NEWS;

@@ -76,7 +76,8 @@ export class JoinedTransaction implements MongoTransaction, JoinedCall<MongoTran
     const result = this.#lastCall.then(work).catch((error: unknown) => {
       if (at(driverErrorOf(error), 'name') === 'MongoExpiredSessionError') throw hasEnded();
       const appError = this.toAppError(error);
-      if (driverErrorOf(error) || at(error, 'kind') === 'unknown') this.#failure ??= { error: appError };
+      const wasCutShort = at(error, 'kind') === 'unknown' || at(error, 'reason') === 'timed_out';
+      if (driverErrorOf(error) || wasCutShort) this.#failure ??= { error: appError };
       throw appError;
     });
     this.#lastCall = result.catch(() => undefined);
