@@ -141,7 +141,9 @@ describe('enqueue with a session that the app commits itself', () => {
   it('rejects a session that has no transaction, is committing, has ended, or belongs to another client', async () => {
     const { scheduler, client, begin, payloads } = await boot();
     const codeFor = (transaction: ClientSession): Promise<unknown> =>
-      scheduler.enqueue(Echo, 'rejected', { transaction }).catch(({ code }: { code: string }) => code);
+      scheduler
+        .enqueue(Echo, 'rejected', { transaction })
+        .catch((error: unknown) => (error as { code: string }).code);
     const [committing, ended, foreign] = [begin(), begin(), database().client.startSession()];
     await scheduler.enqueue(Echo, 'kept', { transaction: committing });
     const commit = committing.commitTransaction();
@@ -286,8 +288,8 @@ describe('large enqueues', () => {
 describe("users' text that looks like an operator or a field path", () => {
   it.each(['$payload', 'a.b', '{ $ne: null }'])('stays text if it is %s', async (text) => {
     const value: Document = { [text]: text, $ne: null, nested: { $set: { status: '$$REMOVE' } } };
-    const Signal = defineSignal<Document>('a.b');
-    const Flow = defineJob<Document>('a.b', { maxRetries: 1, backoff: { type: 'none' } });
+    const Signal = defineSignal<Document>(text);
+    const Flow = defineJob<Document>(text, { maxRetries: 1, backoff: { type: 'none' } });
     const waiting = deferred();
     const seen: unknown[] = [];
     const flow = async (payload: Document, ctx: JobContext): Promise<void> => {

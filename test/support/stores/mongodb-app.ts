@@ -134,7 +134,7 @@ async function openMongoose(url: string, options: MongoClientOptions) {
   const { default: mongoose } = await import('mongoose');
   const connection = await mongoose.createConnection(url, options as object).asPromise();
   return {
-    client: connection.getClient() as unknown as MongoClient,
+    client: connection.getClient(),
     given: connection,
     clsAdapter: new TransactionalAdapterMongoose({ mongooseConnectionToken: CLIENT }) as AppOrm['clsAdapter'],
     root: null,

@@ -115,7 +115,7 @@ export class JoinedTransaction implements MongoTransaction, JoinedCall<MongoTran
     } catch (error) {
       await this.#original.abortTransaction().catch(() => undefined);
       // `withTransaction` calls this method on every error of a commit.
-      throw Object.assign(error as object, { hasErrorLabel: at(error, 'hasErrorLabel') ?? (() => false) });
+      throw Object.assign(error as Error, { hasErrorLabel: at(error, 'hasErrorLabel') ?? (() => false) });
     }
     try {
       requireMajority(this.#identity);
