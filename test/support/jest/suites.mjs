@@ -13,7 +13,7 @@ const SUITES = {
     'test/limits/rates',
     'test/module/(boot-and-close|unknown-jobs)',
     'test/recurring/(firing|nodes|time/missed)',
-    'test/steps/(signals-from-call|timing)',
+    'test/steps/(signals-from-call|timing|waits)',
     'test/(postgres/)?worker/shutdown',
   ],
   /** These specs kill and freeze real processes, and stop servers. */
