@@ -5,10 +5,10 @@ import { requireAssertions } from '../store/require-assertions.js';
 import { useMongoSubject } from './mongo-subject.js';
 
 /**
- * MongoDB does not say which transaction holds a document, and an election loses no write of a majority. The other two
- * methods only save round trips.
+ * MongoDB does not say which transaction holds a document, and an election loses no write of a majority. The feature
+ * `admissionCheck` only saves a round trip.
  */
-const LACKS: readonly StoreCapability[] = ['admissionCheck', 'holderOf', 'insertClaimed', 'watchFailovers'];
+const LACKS: readonly StoreCapability[] = ['admissionCheck', 'holderOf', 'watchFailovers'];
 
 requireAssertions();
 const createSubject = useMongoSubject();
