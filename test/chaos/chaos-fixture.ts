@@ -58,7 +58,12 @@ export class ChaosFixture {
   #library!: string;
 
   /** `server`: its own one, that the tests may stop. */
-  constructor(name: string, mutations: readonly Mutation[] = [], server?: OwnServer, readonly store: ChaosStore = new PostgresChaosStore()) {
+  constructor(
+    name: string,
+    mutations: readonly Mutation[] = [],
+    server?: OwnServer,
+    readonly store: ChaosStore = new PostgresChaosStore(),
+  ) {
     beforeAll(async () => {
       this.#library = compileLibrary(name, mutations);
       await server?.open();

@@ -13,18 +13,18 @@ const POOL_SIZE = 10;
 export class PostgresChaosStore implements ChaosStore {
   readonly elections = {};
   readonly stepRequests = {
-  'load-steps': /ratchet-load-steps/,
-  'check-waits': /ratchet-check-waits/,
-  'end-waits': /ratchet-end-waits/,
-  'write-steps': /ratchet-write-steps/,
-  'write-waits': /ratchet-write-waits/,
-  wake: /ratchet-wake/,
-  // TypeORM's: of a transactional step, or of the children of a batch.
-  commit: /COMMIT\0/,
-  'write in a transaction': /idle_in_transaction_session_timeout[^]*\.step as s/,
-  'sending of a batch': /\.batch as b |\.batch b set sent/,
-  'check of batches': /ratchet-check-batches/,
-  exchange: /ratchet-exchange/,
+    'load-steps': /ratchet-load-steps/,
+    'check-waits': /ratchet-check-waits/,
+    'end-waits': /ratchet-end-waits/,
+    'write-steps': /ratchet-write-steps/,
+    'write-waits': /ratchet-write-waits/,
+    wake: /ratchet-wake/,
+    // TypeORM's: of a transactional step, or of the children of a batch.
+    commit: /COMMIT\0/,
+    'write in a transaction': /idle_in_transaction_session_timeout[^]*\.step as s/,
+    'sending of a batch': /\.batch as b |\.batch b set sent/,
+    'check of batches': /ratchet-check-batches/,
+    exchange: /ratchet-exchange/,
   };
   #database!: TestDatabase;
 

@@ -14,7 +14,10 @@ export class Cuts {
   #turn = 0;
 
   /** @param requests - The database does what these ask for, and its answer is lost with the connection. */
-  constructor(private readonly random: Random, private readonly requests: Readonly<Record<string, RegExp>>) {}
+  constructor(
+    private readonly random: Random,
+    private readonly requests: Readonly<Record<string, RegExp>>,
+  ) {}
 
   async next(road: FlakyNetwork): Promise<void> {
     const kinds = [...Object.keys(this.requests), 'refuse', 'swallow'];

@@ -36,7 +36,8 @@ const reach = (place) => void (place === deadly && die());
 async function connectPostgres() {
   return {
     storeOptions: { dataSource: await new DataSource({ type: 'postgres', url, poolSize: 10 }).initialize() },
-    writeEffect: (manager, { job, step, nonce }) => manager.query('insert into side_effect values ($1, $2, $3)', [job, step, nonce]),
+    writeEffect: (manager, { job, step, nonce }) =>
+      manager.query('insert into side_effect values ($1, $2, $3)', [job, step, nonce]),
   };
 }
 

@@ -26,7 +26,10 @@ interface Pair {
 }
 
 /** @param rewrite - Changes what the server sends. */
-export async function createFlakyNetwork(targetUrl: string, rewrite = (reply: Buffer) => reply): Promise<FlakyNetwork> {
+export async function createFlakyNetwork(
+  targetUrl: string,
+  rewrite = (reply: Buffer) => reply,
+): Promise<FlakyNetwork> {
   const target = new URL(targetUrl);
   const pairs = new Set<Pair>();
   let ended = 0;

@@ -75,7 +75,9 @@ export const COLLECTIONS = {
   claim_lease: {},
 
   // Enqueues and transactions
-  key: { indexes: [{ name: 'expiresAt', key: { expiresAt: 1 } }, where('notice.nodeId', { 'notice.nodeId': 1 })] },
+  key: {
+    indexes: [{ name: 'expiresAt', key: { expiresAt: 1 } }, where('notice.nodeId', { 'notice.nodeId': 1 })],
+  },
 
   // Nodes
   node: {},
