@@ -8,7 +8,6 @@ import { ENCRYPTION_FEATURE } from '../../../jobs/features.js';
 import type { NodeRef, NodeRegistration, NodeView } from '../../../store/membership.js';
 import { type Departure, MAX_COUNTED } from '../../../store/reason-store.js';
 import { ageMs, checkFeatures } from '../../../store/rules/nodes.js';
-import type { CollectionName } from '../collections.js';
 import type { Database } from '../database.js';
 import type { FailureHandlerDocument, JobDocument, NodeDocument } from '../documents.js';
 import { CODE, codeOf } from '../faults.js';
@@ -63,7 +62,7 @@ async function prepare(database: Database, node: NodeRegistration): Promise<Node
   const { id, disabled = {}, profile, cordoned, ...others } = node;
   const [{ epochs, activeFeatures }, dataKey] = await Promise.all([
     countUp(database, 'epochs'),
-    database.collection('data_key' as CollectionName).findOne({}, { projection: { _id: 1 } }),
+    database.collection('data_key').findOne({}, { projection: { _id: 1 } }),
   ]);
   checkFeatures(node, [...activeFeatures, ...(dataKey ? [ENCRYPTION_FEATURE] : [])]);
   const handlers = (node.failureHandlers ?? []).map(({ jobName, lane }) => ({

@@ -50,7 +50,7 @@ const FORGET_CHUNK = 2_000;
 /** Says how the commands of a call are sent: on their own, or in the app's transaction. */
 interface Scope {
   read<Result>(work: (session: ClientSession | undefined) => Promise<Result>): Promise<Result>;
-  write<Result>(this: void, work: (session: ClientSession) => Promise<Result>): Promise<Result>;
+  readonly write: <Result>(work: (session: ClientSession) => Promise<Result>) => Promise<Result>;
 }
 
 export class MongoSchedules extends ScheduleStore<MongoTransaction> {

@@ -80,7 +80,7 @@ export function toOccurrenceDocument(
 
 /** Returns the update that sets these fields, and removes those whose value is `undefined`. */
 export function scheduleUpdate(fields: Partial<ScheduleDocument>): UpdateFilter<ScheduleDocument> {
-  const removed = Object.entries(fields).filter(([, value]) => value === undefined);
+  const removed = Object.entries<unknown>(fields).filter(([, value]) => value === undefined);
   return {
     $inc: { writes: 1 },
     $set: defined(fields),
