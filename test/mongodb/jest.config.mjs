@@ -20,5 +20,8 @@ export default {
   roots: ['<rootDir>/test'],
   testMatch: ['mongodb/**/*', ...BEHAVIOUR_SPECS].map((path) => `<rootDir>/test/${path}.spec.ts`),
   testPathIgnorePatterns: ['/node_modules/', '/fixtures/', ...suites.ignorePatterns],
+  // The driver and the server need much more CPU time for a job than PostgreSQL does, and the server needs its share of the cores.
+  maxWorkers: suites.isSerial ? 1 : 3,
+  testTimeout: 90_000,
   globalSetup: '<rootDir>/test/mongodb/global-setup.mjs',
 };

@@ -19,6 +19,8 @@ export interface MongoTestDatabase {
 
 const URL_PARTS =
   /^(?<start>mongodb(?:\+srv)?:\/\/(?:[^@/]*@)?)(?<hosts>[^/?]*)\/?(?<path>[^?]*)\??(?<query>.*)$/;
+/** A coordinator ignores the wakeups that are older than its start. */
+const KEPT_DATA = ['ratchet.migration', 'ratchet.wakeup'];
 const lent = new Set<number>();
 
 export function serverUrl(): string {
@@ -66,12 +68,14 @@ export async function borrowDatabase(): Promise<MongoTestDatabase> {
   return { url, client, db, empty, release };
 }
 
+/** Most collections stay empty in a test, so one query first finds the others. */
 async function emptyDatabase(db: Db): Promise<void> {
-  const collections = await db.listCollections({}, { nameOnly: false }).toArray();
-  await Promise.all(
-    collections.map(async ({ name, options }) => {
-      if (!/^(ratchet|app)\./.test(name)) await db.dropCollection(name);
-      else if (name !== 'ratchet.migration' && !options?.['capped']) await db.collection(name).deleteMany({});
-    }),
-  );
+  const names = (await db.listCollections({}, { nameOnly: true }).toArray()).map(({ name }) => name);
+  const kept = names.filter((name) => /^(ratchet|app)\./.test(name));
+  for (const name of names) if (!kept.includes(name)) await db.dropCollection(name);
+  const stages = kept
+    .filter((name) => !KEPT_DATA.includes(name))
+    .map((coll) => ({ $unionWith: { coll, pipeline: [{ $limit: 1 }, { $replaceWith: { coll } }] } }));
+  const filled = await db.collection('none').aggregate<{ coll: string }>(stages).toArray();
+  for (const { coll } of filled) await db.collection(coll).deleteMany({});
 }

@@ -34,6 +34,8 @@ export async function createMongoStore(): Promise<CreatedStore & { readonly data
       const given = url === database.url ? appClient : undefined;
       const connection = await mongoStore({ client: given, url: named }).connect(context);
       connections.push(connection);
+      // Each thread would load the driver again, which doubles the cost of a test. `test/mongodb` tests the thread.
+      delete connection.heartbeatThread;
       return connection;
     },
   });
