@@ -31,6 +31,8 @@ import { scanJobs, scanPastHistory } from './scan-jobs.js';
 export const CHUNK_JOBS = 500;
 /** How long an action waits in all for jobs that open transactions hold. */
 export const MAX_LOCK_WAIT_MS = 2_000;
+/** A write also times out on an overloaded server, where one attempt can take that long. So an action only gives up after this many timeouts. */
+const MIN_TIMEOUTS = 3;
 
 type Deferred = NonNullable<ControlPlace['deferred']>;
 
@@ -63,6 +65,7 @@ export async function actOn(
   const giveUpAtMs = realTime.monotonicMs() + MAX_LOCK_WAIT_MS;
   const refused: JobHead[] = [];
   let left = ids;
+  let timeouts = 0;
   for (let round = 1; left.length > 0; round += 1) {
     const options = { projection: HEAD, sort: { _id: 1 }, hint: '_id_', batchSize: left.length + 1 } as const;
     const jobs = await database.jobs.find(allOf({ _id: { $in: left } }, filter), options).toArray();
@@ -79,8 +82,8 @@ export async function actOn(
     refused.push(...result.refused);
 
     const locked = [...result.locked, ...outdated];
-    // On a slow server, a few rounds take that long although no transaction holds a job.
-    const mayGiveUp = result.locked.length > 0 || round >= MAX_ATTEMPTS;
+    if (result.locked.length > 0) timeouts += 1;
+    const mayGiveUp = timeouts >= MIN_TIMEOUTS || round >= MAX_ATTEMPTS;
     if (mayGiveUp && realTime.monotonicMs() > giveUpAtMs) return { changed, refused, locked };
     left = locked.map(({ _id }) => _id);
   }
