@@ -37,6 +37,10 @@ export interface LimitsMixOptions {
   readonly nodes: number;
   /** The shortest time that a handler takes. @defaultValue `0` */
   readonly minJobMs?: number;
+  /** The most live jobs of each name. @defaultValue `BACKLOG` */
+  readonly backlog?: number;
+  /** The limits that the load must reach before it ends. @defaultValue every limit under which a job has run */
+  readonly reach?: readonly string[];
 }
 
 /** Jobs under all kinds of limits, enqueued, rolled back and canceled, on nodes that are killed and frozen. */
@@ -66,10 +70,16 @@ export class LimitsMix {
     return this.#during(
       async () => {
         await sleep(ms, undefined, { ref: false });
-        const isBelowLimit = (): boolean =>
-          Object.values(judgeLimits(this.#seen(), this.#jobs).peaks).some(({ most, of }) => most < of);
+        const isBelowLimit = (): boolean => {
+          const { peaks } = judgeLimits(this.#seen(), this.#jobs);
+          const { reach = Object.keys(peaks) } = this.#options;
+          return (
+            reach.length === 0 || reach.some((name) => !peaks[name] || peaks[name].most < peaks[name].of)
+          );
+        };
         const end = machineMs() + 60_000;
-        while (!this.#over && (this.#outages.isElectionOwed || isBelowLimit()) && machineMs() < end) await sleep(250);
+        while (!this.#over && (this.#outages.isElectionOwed || isBelowLimit()) && machineMs() < end)
+          await sleep(250);
       },
       async () => {
         const end = machineMs() + STUCK_MS;
@@ -108,7 +118,9 @@ export class LimitsMix {
         ...Array.from({ length: CUSTOMERS }, (_, no) => this.#feed(no, client.get(JobScheduler), app)),
       ];
       loops.push(this.#outages.holdElections(() => this.#over));
-      await Promise.all([lasts().finally(() => (this.#over = true)), ...loops]).finally(() => (this.#over = true));
+      await Promise.all([lasts().finally(() => (this.#over = true)), ...loops]).finally(
+        () => (this.#over = true),
+      );
       return await afterwards();
     } finally {
       await client.close();
@@ -156,7 +168,7 @@ export class LimitsMix {
     const enqueueOne = async (): Promise<void> => {
       const definition = random.one(JOBS);
       const live = this.#live.get(definition.name) ?? 0;
-      if (live >= BACKLOG) return;
+      if (live >= (this.#options.backlog ?? BACKLOG)) return;
       this.#live.set(definition.name, live + 1);
       const luck = random.next();
       const payload = {

@@ -119,7 +119,12 @@ export class Mix {
       ['freeze', () => this.#freeze()],
       ['terminate', () => this.#terminate()],
       ['cut off', () => this.#cut('all')],
-      ...this.#faults.actions({ random: this.#random, nodes: this.#nodes.length, app: this.#load.app, cut: (what) => this.#cut(what) }),
+      ...this.#faults.actions({
+        random: this.#random,
+        nodes: this.#nodes.length,
+        app: this.#load.app,
+        cut: (what) => this.#cut(what),
+      }),
       [
         'block the loop',
         () => this.#load.one('chaos.spin', { ms: this.#random.integer(200, 1.5 * GRACE_MS) }),

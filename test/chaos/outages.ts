@@ -39,12 +39,19 @@ export class Outages {
     });
   }
 
-  /** Holds the store's kinds of election by turns, until the mix is over and each kind has taken place. */
+  /**
+   * Holds the store's kinds of election by turns, until the mix is over and each kind has taken place. After the first of
+   * each kind, the pauses are longer, so that the nodes get work done in between.
+   */
   async holdElections(isOver: () => boolean): Promise<void> {
     const kinds = Object.entries(this.store.elections);
-    for (let turn = 0; kinds.length > 0 && (turn < kinds.length || !isOver()); turn += 1) {
-      const [name, elect] = kinds[turn % kinds.length]!;
-      await sleep(this.random.between(1_500, 3_000));
+    const isDone = (): boolean => !this.isElectionOwed && isOver();
+    while (kinds.length > 0) {
+      const atMs = performance.now() + this.random.between(1_500, 3_000) * (this.isElectionOwed ? 1 : 5);
+      while (performance.now() < atMs && !isDone()) await sleep(50);
+      if (isDone()) return;
+      const held = Object.values(this.elections).reduce((sum, count) => sum + count, 0);
+      const [name, elect] = kinds[held % kinds.length]!;
       await this.#begin(() => elect(this.random)).catch((error: unknown) => {
         this.#hasFailed = true;
         throw error;

@@ -2,6 +2,7 @@
  * `npm run test:chaos -- --minutes N [--seed S] [--nodes K] [--limits | --steps | --encryption]`: runs the mix of
  * mix.spec.ts for longer, or the spec that a flag names. It uses an embedded server of its own, or RATCHET_TEST_DATABASE_URL,
  * which is then not restarted. `--limits` and `--encryption` restart no server.
+ * With `--mongodb`, the plain mix or that of limits or steps runs on a replica set of its own.
  * Prints the seed and the verdict; exit code 1 on a bad one.
  */
 import { spawn } from 'node:child_process';
@@ -16,6 +17,7 @@ const { values } = parseArgs({
     limits: { type: 'boolean' },
     steps: { type: 'boolean' },
     encryption: { type: 'boolean' },
+    mongodb: { type: 'boolean' },
   },
 });
 const number = (name, fallback) => {
@@ -28,6 +30,16 @@ const seconds = 60 * number('minutes', 1);
 const seed = Math.floor(number('seed', 1 + Math.floor(Math.random() * 1_000_000)));
 const nodes = Math.floor(number('nodes', 3));
 
+const mix = ['limits', 'steps', 'encryption'].find((name) => values[name]) ?? 'mix';
+const mongoTitle = { mix: '^plain jobs', limits: '^limits', steps: '^jobs with steps' }[mix];
+if (values.mongodb && !mongoTitle) {
+  process.stderr.write(`--mongodb cannot be combined with --${mix}.\n`);
+  process.exit(2);
+}
+const spec = values.mongodb
+  ? ['--config', 'test/mongodb/jest.config.mjs', 'test/mongodb/chaos/mix.spec.ts', '-t', mongoTitle]
+  : [`test/chaos/${mix}.spec.ts`];
+
 const root = fileURLToPath(new URL('../..', import.meta.url));
 const jest = spawn(
   process.execPath,
@@ -37,10 +49,8 @@ const jest = spawn(
       '--disable-warning=ExperimentalWarning',
       'node_modules/jest/bin/jest.js',
     ],
-    ...[
-      '--runInBand',
-      `test/chaos/${['limits', 'steps', 'encryption'].find((name) => values[name]) ?? 'mix'}.spec.ts`,
-    ],
+    '--runInBand',
+    ...spec,
   ],
   {
     cwd: root,

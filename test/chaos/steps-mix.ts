@@ -41,6 +41,8 @@ export interface StepsMixOptions {
   readonly nodes: number;
   /** No node is killed, frozen or cut off. */
   readonly calm?: boolean;
+  /** The client sends the signals and cancels of at most this many jobs at a time. @defaultValue no limit */
+  readonly maxStories?: number;
   /** The server to restart. A server that somebody else gave us is not stopped. */
   readonly server?: OwnServer | undefined;
 }
@@ -112,7 +114,7 @@ export class StepsMix {
           ...this.#done,
           ...this.#cuts.done,
           ...this.#outages.elections,
- restarts: this.#outages.restarts,
+          restarts: this.#outages.restarts,
         },
       };
     } finally {
@@ -139,8 +141,15 @@ export class StepsMix {
     this.#over = false;
     const troubles = this.#options.calm
       ? []
-      : [this.#disturb(), this.#outages.holdElections(() => this.#over), ...this.#nodes.map((_, place) => this.#cut(place))];
-    await Promise.all([this.#feed(ms, most, story).finally(() => (this.#over = true)), ...troubles]);
+      : [
+          this.#disturb(),
+          this.#outages.holdElections(() => this.#over),
+          ...this.#nodes.map((_, place) => this.#cut(place)),
+        ];
+    const loops = [this.#feed(ms, most, story).finally(() => (this.#over = true)), ...troubles];
+    // After a failure, an election that is still to come would hit the next test.
+    await Promise.allSettled(loops);
+    await Promise.all(loops);
     await this.#drain();
   }
 
@@ -181,11 +190,19 @@ export class StepsMix {
     const end = machineMs() + ms;
     const stories: Promise<void>[] = [];
     const errors: unknown[] = [];
-    const isShort = (): boolean => stories.length < LEAST_JOBS || (!this.#options.calm && this.#outages.isElectionOwed);
+    const { maxStories = Infinity } = this.#options;
+    let ended = 0;
+    const isShort = (): boolean =>
+      stories.length < LEAST_JOBS || (!this.#options.calm && this.#outages.isElectionOwed);
     while (stories.length < most && (machineMs() < end || isShort())) {
       const room = stories.length < LEAST_JOBS || (await this.#countLive()) < BACKLOG;
-      for (let left = room ? 5 : 0; left > 0 && stories.length < most; left -= 1)
-        stories.push(story(stories.length).catch((error: unknown) => void errors.push(error)));
+      const free = Math.min(5, maxStories - (stories.length - ended));
+      for (let left = room ? free : 0; left > 0 && stories.length < most; left -= 1)
+        stories.push(
+          story(stories.length)
+            .catch((error: unknown) => void errors.push(error))
+            .finally(() => (ended += 1)),
+        );
       await sleep(50);
     }
     await Promise.all(stories);

@@ -21,8 +21,10 @@ const TABLES = `
   create table side_claim (job uuid, seq bigint, bucket uuid, is_late boolean)`;
 
 const AFTER_REPLAY = `
-  -- The node is read again after the insert of its bucket. A bucket that came too late must never claim a job.
-  delete from side_bucket_violation v where rule = 'a bucket is opened by a registered node that nobody drained'
+  -- The node is read again after the insert of its bucket. A bucket that came too late may be deleted at once, and must never claim a job.
+  delete from side_bucket_violation v
+   where (rule = 'a bucket is opened by a registered node that nobody drained'
+          or rule = 'a bucket ends at the end of its life' and before->>'status' = 'active')
      and not exists (select from side_claim c where c.bucket = v.bucket);
   -- A node can be declared dead just before it adopts a bucket. Other rules check that the bucket's owner was dead too.
   delete from side_bucket_violation where rule = 'a lost bucket is taken by a registered node';
