@@ -17,7 +17,7 @@ import type { ClientLink } from './client.js';
 import type { CollectionName } from './collections.js';
 import type { BucketDocument, JobDocument, LaneDocument, NodeDocument } from './documents.js';
 import { isConflict, isDriverError, toStoreError } from './faults.js';
-import { ServerClock } from './server-clock.js';
+import { MAX_READINGS, ServerClock } from './server-clock.js';
 
 const MAJORITY = {
   writeConcern: { w: 'majority' },
@@ -116,7 +116,7 @@ export class Database {
     if (this.#isClosed) return Promise.reject(new StoreClosedError());
     const run = async (): Promise<T> => {
       try {
-        if (this.clock.isStale) await this.readClock();
+        for (let count = 0; count < MAX_READINGS && this.clock.isStale; count += 1) await this.readClock();
         return await work();
       } catch (error) {
         throw toStoreError(error);

@@ -7,6 +7,10 @@ import { realTime } from '../../support/timing/clock.js';
 
 /** After this long without a reading, the clock is read again. Clocks drift by far less than a millisecond in this time. */
 const MAX_AGE_MS = 10_000;
+/** A slower reply may have waited for a busy process, as during its boot. The estimate would then be behind by that wait. */
+const QUICK_REPLY_MS = 50;
+/** A distant server never replies quickly, so the best of this many readings is accepted. */
+export const MAX_READINGS = 3;
 
 export class ServerClock {
   /** The offset that tests add with `travel`. */
@@ -14,9 +18,10 @@ export class ServerClock {
   /** The server's time minus the monotonic time of this process. */
   #differenceMs = -Infinity;
   #readAtMs = -Infinity;
+  #missingReadings = MAX_READINGS;
 
   get isStale(): boolean {
-    return realTime.monotonicMs() - this.#readAtMs > MAX_AGE_MS;
+    return this.#missingReadings > 0 || realTime.monotonicMs() - this.#readAtMs > MAX_AGE_MS;
   }
 
   /** Takes a time of the server, without the offset, from the reply to a request that was sent at the monotonic time `sentAtMs`. */
@@ -28,6 +33,8 @@ export class ServerClock {
     const isContradicted = this.#differenceMs > highestMs;
     this.#differenceMs = isContradicted ? lowestMs : Math.max(this.#differenceMs, lowestMs);
     this.#readAtMs = receivedAtMs;
+    if (isContradicted) this.#missingReadings = MAX_READINGS;
+    this.#missingReadings = receivedAtMs - sentAtMs <= QUICK_REPLY_MS ? 0 : this.#missingReadings - 1;
   }
 
   /** Returns the store's time at a monotonic time of this process, which is now by default. */
