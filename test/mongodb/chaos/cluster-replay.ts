@@ -85,11 +85,12 @@ export class ClusterReplay {
     const [before, after] = applyChange(this.#nodes, change);
     if (before && (!after || (after.epoch !== before.epoch && after.pid !== before.pid))) {
       const silentMs = at.getTime() - before.heartbeatAt.getTime();
-      this
-        .#add`insert into side_gone values (${id}, ${before.epoch}, ${before.pid}, ${!!after}, ${silentMs}, ${at})`;
+      this.#add(
+        sql`insert into side_gone values (${id}, ${before.epoch}, ${before.pid}, ${!!after}, ${silentMs}, ${at})`,
+      );
     }
-    this.#add`delete from ratchet.node where id = ${id}`;
-    if (after) this.#add`insert into ratchet.node values (${id}, ${after.epoch}, ${after.drainedAt})`;
+    this.#add(sql`delete from ratchet.node where id = ${id}`);
+    if (after) this.#add(sql`insert into ratchet.node values (${id}, ${after.epoch}, ${after.drainedAt})`);
   }
 
   /** Where PostgreSQL makes two moves, MongoDB makes one write. Both moves are replayed, so that both are judged. */
@@ -98,19 +99,20 @@ export class ClusterReplay {
     const [before, after] = applyChange(this.#buckets, change);
     if (!after) {
       if (before?.status === 'draining' && !before.drainer)
-        this.#add`update ratchet.bucket set status = 'ready_to_delete' where id = ${id}`;
-      this.#add`delete from ratchet.bucket where id = ${id}`;
+        this.#add(sql`update ratchet.bucket set status = 'ready_to_delete' where id = ${id}`);
+      this.#add(sql`delete from ratchet.bucket where id = ${id}`);
       return;
     }
     const { epoch, node, lane, kind, priority, status, drainer } = after;
     const isTakenOver = before && before.status !== 'lost' && status === 'draining' && epoch > before.epoch;
-    if (isTakenOver) this.#add`update ratchet.bucket set status = 'lost', epoch = epoch + 1 where id = ${id}`;
+    if (isTakenOver)
+      this.#add(sql`update ratchet.bucket set status = 'lost', epoch = epoch + 1 where id = ${id}`);
     const row = [node.id, node.epoch, lane, kind, priority, status, drainer?.id, drainer?.epoch];
     const epochStep = epoch - (before?.epoch ?? 0);
-    if (!before) this.#add`insert into ratchet.bucket values (${id}, ${epoch}, ${row})`;
+    if (!before) this.#add(sql`insert into ratchet.bucket values (${id}, ${epoch}, ${row})`);
     else
-      this.#add`update ratchet.bucket set epoch = epoch + ${epochStep},
-                (node_id, node_epoch, lane, kind, priority, status, drainer_id, drainer_epoch) = (${row}) where id = ${id}`;
+      this.#add(sql`update ratchet.bucket set epoch = epoch + ${epochStep},
+                (node_id, node_epoch, lane, kind, priority, status, drainer_id, drainer_epoch) = (${row}) where id = ${id}`);
   }
 
   #replayJob({ id, document, fields }: Change): void {
@@ -121,21 +123,25 @@ export class ClusterReplay {
       claimSeq?: number;
       node: string;
     };
-    this.#add`delete from ratchet.job where id = ${id}`;
+    this.#add(sql`delete from ratchet.job where id = ${id}`);
     if (bucketId === undefined) return;
     const bucket = this.#buckets.get(bucketId);
     const isLate = !bucket || bucket.status === 'lost' || bucket.drainer !== undefined;
-    this.#add`insert into side_claim values (${id}, ${claimSeq}, ${bucketId}, ${isLate})`;
+    this.#add(sql`insert into side_claim values (${id}, ${claimSeq}, ${bucketId}, ${isLate})`);
     if (isLate) this.lateClaims.set(`${id} ${String(claimSeq)}`, { node });
-    else this.#add`insert into ratchet.job values (${id}, ${bucketId})`;
+    else this.#add(sql`insert into ratchet.job values (${id}, ${bucketId})`);
   }
 
-  #add(texts: TemplateStringsArray, ...values: Value[]): void {
-    this.#statements.push(String.raw({ raw: texts }, ...values.map(toSql)));
+  #add(statement: string): void {
+    this.#statements.push(statement);
   }
 }
 
 type Value = string | number | boolean | Date | undefined | Value[];
+
+function sql(texts: TemplateStringsArray, ...values: Value[]): string {
+  return String.raw({ raw: texts }, ...values.map(toSql));
+}
 
 function toSql(value: Value): string {
   if (Array.isArray(value)) return value.map(toSql).join(', ');

@@ -29,7 +29,9 @@ export const REQUESTS = {
 export class MongoChaosStore implements ChaosStore {
   readonly stepRequests = REQUESTS;
   readonly elections = {
-    'step-downs': async (): Promise<void> => void (await this.replicaSet.stepDown()),
+    'step-downs': async (): Promise<void> => {
+      await this.replicaSet.stepDown();
+    },
     'killed primaries': (): Promise<void> => this.#killPrimary(),
   };
   url = '';
