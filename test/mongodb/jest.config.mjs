@@ -14,11 +14,21 @@ const BEHAVIOUR_SPECS = [
   'encryption/{options-and-values,schedules,unreadable}',
 ];
 
+/** All behaviour specs would take more time than `.ci/run` has. It names its suites, and then gets these files. */
+const CORE_SPECS = [
+  'worker/{born-claimed,faults,one-node,orphaned-claims,rules,shutdown,transactional}',
+  'steps/{steps,transactional-steps,undo}',
+  'limits/{breakers,holds,kept-permits}',
+  'scheduler/{debounce,recurring/recurring-scheduler}',
+  'encryption/schedules',
+];
+const sharedSpecs = process.env.RATCHET_SUITE ? CORE_SPECS : BEHAVIOUR_SPECS;
+
 export default {
   ...base,
   rootDir: '../..',
   roots: ['<rootDir>/test'],
-  testMatch: ['mongodb/**/*', ...BEHAVIOUR_SPECS].map((path) => `<rootDir>/test/${path}.spec.ts`),
+  testMatch: ['mongodb/**/*', ...sharedSpecs].map((path) => `<rootDir>/test/${path}.spec.ts`),
   testPathIgnorePatterns: ['/node_modules/', '/fixtures/', ...suites.ignorePatterns],
   // The driver and the server need much more CPU time for a job than PostgreSQL does, and the server needs its share of the cores.
   maxWorkers: suites.isSerial ? 1 : 3,
