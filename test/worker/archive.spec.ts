@@ -1,5 +1,7 @@
 import { randomBytes } from 'node:crypto';
-import { describe, expect, it } from '@jest/globals';
+import { once } from 'node:events';
+import { setTimeout } from 'node:timers/promises';
+import { describe, expect, it, jest } from '@jest/globals';
 import {
   type ArchivedJob,
   type ArchiveJobs,
@@ -9,6 +11,7 @@ import {
 } from 'nestjs-ratchet';
 import { registrationOf } from '../../lib/testing/contract/store/scene.js';
 import { DAY_MS, endedJobs } from '../support/ended-jobs.js';
+import { deferred } from '../support/engine-node.js';
 import { connectionOf, HandlerApps } from '../support/handler-app.js';
 import { until } from '../support/until.js';
 
@@ -224,5 +227,25 @@ describe('the option retention.archive', () => {
       (async () => apps.boot({}, { retention: { archive: archive as never } }))();
     await expect(bootWith(false)).rejects.toThrow(/retention\.archive must be a function.*stop-archiving/);
     await expect(bootWith(async function* () {})).rejects.toThrow('generator function');
+  });
+});
+
+describe('a node that shuts down during retention', () => {
+  it('waits until it has released the lease, so that the next node does not skip its own retention', async () => {
+    const store = await apps.testStore.open();
+    const app = await apps.create(apps.module({}));
+    const started = deferred();
+    jest.spyOn(connectionOf(app).jobs, 'retain').mockImplementation(async (_, signal) => {
+      started.resolve();
+      await once(signal!, 'abort');
+      // This stands for a last statement that takes longer than the rest of the shutdown.
+      await setTimeout(600);
+      throw signal!.reason;
+    });
+    await app.init();
+    await started.promise;
+    await app.close();
+    const other = await store.nodes.registerNode(registrationOf({ id: 'other' }));
+    expect(await store.locks.tryLock('ratchet:retention', 1_000, other)).toBe(true);
   });
 });

@@ -227,6 +227,11 @@ export class WorkerNode {
     await Promise.all([limits.stopChecks(), ...tasks.map(async (task) => task?.stop())]);
   }
 
+  /** Resolves when the maintenance tasks have released their leases. Other nodes skip a task whose lease is left behind. */
+  async whenMaintenanceStopped(): Promise<void> {
+    await this.#maintenance?.stop();
+  }
+
   async whenIdle(): Promise<void> {
     await Promise.all([
       ...this.parts.buckets.all.map((bucket) => bucket.whenIdle()),
