@@ -77,7 +77,7 @@ beforeAll(async () => {
     useFactory: () => ({
       connection: database.url,
       handlerTransactions: fromSequelize(db),
-      transaction: () => namespace.get('transaction') as Transaction | undefined,
+      transaction: () => namespace.get('transaction'),
       context: {
         capture: () => undefined,
         run: (_: unknown, ctx: { transaction: unknown }, next: () => Promise<unknown>) =>
