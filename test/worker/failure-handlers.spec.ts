@@ -199,7 +199,8 @@ describe('@OnJobFailure', () => {
   });
 
   it('is called for a job that exceeds maxCrashRedeliveries, even if the rescuing node has neither handler', async () => {
-    const app = await boot([Failures], { poll: pollOption('100ms') });
+    // This node may notice the lost bucket first, and must then reach the same verdict.
+    const app = await boot([Failures], { poll: pollOption('100ms'), maxCrashRedeliveries: 0 });
     // A process that claimed and died.
     const { jobs, queue, nodes } = fixture.other.connection;
     const node = await nodes.registerNode({
