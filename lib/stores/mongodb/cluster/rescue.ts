@@ -27,7 +27,7 @@ import { clearNotices, deleteNode } from './node-documents.js';
 /** The number of jobs that one request rescues. */
 const CHUNK = 200;
 
-/** What the rescue of one bucket has done. `stuck` has the ids of the jobs that could not be rescued. */
+/** The result of rescuing one bucket. `stuck` has the ids of the jobs that could not be rescued. */
 interface Progress {
   readonly rescued: RescuedJob[];
   readonly stuck: string[];

@@ -126,7 +126,7 @@ export interface DocumentChange extends JobChange {
   readonly overtakesHandler?: boolean;
 }
 
-/** What the rules and `updateOf` read of a running job. */
+/** The fields of a running job that the rules and `updateOf` read. */
 const DECIDING_FIELDS = [
   ...STATE_FIELDS.filter((field) => field !== 'progress' && field !== 'result'),
   ...(['firstStepAt', 'hasWaited', 'closedCount', 'seats'] as const),

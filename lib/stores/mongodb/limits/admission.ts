@@ -62,7 +62,7 @@ const RESERVED_CLAIM_MS = 4_000;
 /** The server refuses any claim that arrives this long after the admission began, as after a frozen process continues. */
 const CLAIM_MS = 15_000;
 
-/** What the first command of an admission reads, besides the bucket. */
+/** The documents that the first command of an admission reads, besides the bucket. */
 interface Survey {
   readonly limits: LimitDocument[];
   readonly flags: Flag[];

@@ -16,7 +16,7 @@ import type { LimitStates } from './limit-states.js';
 /** An offer expires after this long, so that a busy or dead node cannot block the other nodes. */
 export const OFFER_MS = 1_250;
 
-/** What a bucket publishes. The id is that of the bucket. */
+/** The state that a bucket publishes for other buckets. `_id` is the bucket's id. */
 export interface Contender {
   readonly _id: string;
   /** Buckets of the same kind can run the same jobs, so they are no rivals. */

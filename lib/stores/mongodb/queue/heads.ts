@@ -8,7 +8,7 @@ import type { ExchangeRequest, HandlerFilter } from '../../../store/exchange.js'
 import type { BucketRef } from '../../../store/membership.js';
 import type { JobDocument } from '../documents.js';
 
-/** What a claim needs to know to choose a job. `bytes` is `null` for a small job. */
+/** The fields by which a claim chooses a job. `bytes` is `null` for a small job. */
 export type QueueEntry = Pick<JobDocument, '_id' | 'queue' | 'priority' | 'scheduledAt' | 'executions'> & {
   readonly bytes: number | null;
 };

@@ -32,7 +32,7 @@ import { settle, type Settled } from './settle.js';
 
 const NOTHING_CLAIMED = { claimed: [], nextDueInMs: undefined };
 
-/** What has become of a claim whose outcome may have been recorded. */
+/** The state of a claim whose outcome may have been recorded. */
 export type Fate = 'standing' | 'recorded' | 'undoing' | 'lost' | 'absent';
 
 export class MongoQueue implements JobQueue {

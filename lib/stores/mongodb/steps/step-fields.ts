@@ -10,7 +10,7 @@ export interface StepFields {
   readonly movedEntries?: number | undefined;
   /** Identifies the last write that has replaced `branches` or moved entries. Such writes must not overlap. */
   readonly stepEdit?: string | undefined;
-  /** What the open waits of a live job wait for, in the order in which the waits began. */
+  /** The signals, timers and batches that a live job waits for, in the order in which the waits began. */
   readonly branches?: readonly StoredBranch[] | undefined;
   /** When the earliest of the job's sleeps and wait timeouts ends. */
   readonly firstTimer?: Date | undefined;
