@@ -33,6 +33,7 @@ import {
   type LimitKeyDocument,
   limitKeysOf,
   limitsOf,
+  ONE_BATCH,
 } from './limit-documents.js';
 import { listKeys, listLimits, readStartable } from './read-limits.js';
 import { contendersOf } from './rivals.js';
@@ -40,6 +41,8 @@ import { freeKeptSeats } from './seats.js';
 
 /** A limit that no node has declared for this long is deleted, unless the limit is paused or was changed at run time. */
 const FORGET_AFTER_MS = 7 * 86_400_000;
+/** `waitingNames` reads at most this many flagged jobs and stale hints. */
+const MAX_UNLISTED = 1_000;
 
 export class MongoLimits extends LimitStore {
   readonly #admitters = new Map<string, Admitter>();
@@ -91,28 +94,33 @@ export class MongoLimits extends LimitStore {
     const { database } = this;
     return database.request('service', async () => {
       // A queue is flagged, then stale, and then listed, so the three are read in this order.
-      const flagged = await database.jobs.distinct('name', {
-        changedQueue: { $gte: '' },
-        name: { $in: names },
-        queue: 'limited',
-      });
+      const options = { ...ONE_BATCH, limit: MAX_UNLISTED };
+      const flagged = await database.jobs
+        .find({ changedQueue: { $gte: '' } }, { ...options, projection: { name: 1 }, hint: 'changedQueue' })
+        .toArray();
       const stale = await hintsOf(database)
-        .find({ isStale: true }, { projection: { _id: 1 }, limit: 10_000 })
+        .find({ isStale: true }, { ...options, projection: { _id: 1 } })
         .toArray();
       const { heads } = await readFirstJobs(
         database,
         stale.map(({ _id }) => _id),
       );
       const listed = await hintsOf(database).aggregate<{ name: string }>(FIRST_HINTS).toArray();
-      const waiting = new Set([...flagged, ...[...heads.values(), ...listed].map(({ name }) => name)]);
-      const found: string[] = [];
-      // A hint can outlive its jobs. The check reads many index entries if it finds nothing, so it comes last.
-      for (const name of names.filter((one) => waiting.has(one)))
-        if (
-          await database.jobs.findOne({ queue: 'limited', name }, { projection: { _id: 1 }, hint: 'queue' })
-        )
-          found.push(name);
-      return found;
+      const hinted = new Set([...flagged, ...heads.values(), ...listed].map(({ name }) => name));
+      const isCut = flagged.length === MAX_UNLISTED || stale.length === MAX_UNLISTED;
+      // A hint can outlive its jobs, so the index decides. Only the last of these reads can scan the whole index.
+      const left = new Set(names.filter((name) => isCut || hinted.has(name)));
+      const found = new Set<string>();
+      while (left.size > 0) {
+        const job = await database.jobs.findOne(
+          { queue: 'limited', name: { $in: [...left] } },
+          { projection: { _id: 0, name: 1 }, hint: 'queue' },
+        );
+        if (!job) break;
+        left.delete(job.name);
+        found.add(job.name);
+      }
+      return names.filter((name) => found.has(name));
     });
   }
 

@@ -16,8 +16,9 @@ import {
   undoAfterRedrive,
 } from '../../../store/rules/workflows.js';
 import { RETRY_WAIT, type StepRecord } from '../../../store/step-store.js';
-import { isLockTimeout } from '../../../store/store-fault.js';
+import { isLockTimeout, StoreError } from '../../../store/store-fault.js';
 import { defined } from '../../../support/collections/defined.js';
+import { realTime } from '../../../support/timing/clock.js';
 import type { Database } from '../database.js';
 import type { JobHead } from '../documents.js';
 import {
@@ -29,6 +30,7 @@ import {
 } from '../jobs/change-jobs.js';
 import { newRevision, updateOf } from '../jobs/job-document.js';
 import { allOf, type JobFilter } from '../jobs/job-filter.js';
+import { SCAN_TIMEOUT } from '../jobs/scan-jobs.js';
 import { LIVE } from './batches.js';
 import { firstTimerOf } from './job-changes.js';
 import { batchesOf } from './step-documents.js';
@@ -171,8 +173,13 @@ export async function countWorkflows(
     // Undoing a parent cancels its live children, which are then undone too.
     const seen = new Set<string>();
     const filters = [filter];
+    const giveUpAtMs = realTime.monotonicMs() + SCAN_TIMEOUT.maxTimeMS;
     for (const next of filters)
-      for await (const [{ _id }, records] of eachWithRecords(database, allOf(next, { undo: 'owed' }))) {
+      for await (const [{ _id }, records] of eachWithRecords(
+        database,
+        allOf(next, { undo: 'owed' }),
+        giveUpAtMs,
+      )) {
         if (seen.has(_id)) continue;
         seen.add(_id);
         if (hasWorkToUndo(records)) counts.toUndo += 1;
@@ -205,10 +212,18 @@ function supersededTest(database: Database): (jobId: string) => Promise<boolean>
   return isBelow;
 }
 
+/** Gives up when its request has timed out, because the caller no longer waits for the result. */
 async function* eachWithRecords(
   database: Database,
   filter: JobFilter,
+  giveUpAtMs = realTime.monotonicMs() + SCAN_TIMEOUT.maxTimeMS,
 ): AsyncGenerator<[{ readonly _id: string }, StepRecord[]]> {
-  for await (const job of database.jobs.find(filter, { projection: LOGGED_JOB }))
+  for await (const job of database.jobs.find(filter, { projection: LOGGED_JOB, ...SCAN_TIMEOUT })) {
+    if (realTime.monotonicMs() > giveUpAtMs) {
+      const message =
+        'The filter matches too many jobs with steps to read them in time. Use a narrower filter.';
+      throw new StoreError('unknown', message, undefined, { reason: 'timed_out' });
+    }
     yield [job, await readRecords(database, job)];
+  }
 }
