@@ -97,7 +97,10 @@ export interface ClosedExecution extends Execution {
   readonly beganUndo?: true | undefined;
 }
 
-/** An execution that no longer fitted into its job. The id consists of the job's id and the claim number. */
+/**
+ * An execution that no longer fitted into its job, or whose late outcome arrived while the job was running. The id consists
+ * of the job's id and the claim number.
+ */
 export interface ExecutionDocument extends ClosedExecution {
   readonly _id: string;
   readonly jobId: string;

@@ -11,6 +11,7 @@ import { isLockTimeout } from '../../../store/store-fault.js';
 import type { Database } from '../database.js';
 import type { ExecutionDocument, FailureHandlerDocument, JobDocument, JobHead } from '../documents.js';
 import { CODE, codeOf, unconfirmedErrorsOf, writeErrorsOf } from '../faults.js';
+import { fewAtATime, MAX_PARALLEL_WRITES } from './few-at-a-time.js';
 import {
   type DocumentChange,
   enqueuedJobOf,
@@ -23,6 +24,8 @@ import {
 
 /** How long a write waits for a job that an open transaction holds. */
 export const LOCK_WAIT_MS = 500;
+/** Once many jobs have turned out to be held, the others get only this wait, so that the request ends in time. */
+const SHORT_LOCK_WAIT_MS = 50;
 /** A job that keeps changing between the read and the write is reported as `locked` after this many attempts. */
 export const MAX_ATTEMPTS = 20;
 /** A job keeps this many closed executions in its own document, so that the document cannot grow without bound. */
@@ -84,7 +87,7 @@ export async function changeJobs(
   }
   const closing = result.changed.filter(({ change }) => change.execution);
   // A failure does no harm here, because the job's next execution tries again.
-  await Promise.allSettled(closing.map(({ before }) => moveOldExecutions(database, before)));
+  await fewAtATime(closing, ({ before }) => moveOldExecutions(database, before).catch(() => undefined));
   return result;
 }
 
@@ -128,8 +131,9 @@ async function write(
       planned.filter((one) => !needsTransaction(one)),
       lockWaitMs,
     ),
-    Promise.all(
-      planned.filter(needsTransaction).map(async (one) => [one, await writeFailure(database, one)] as const),
+    fewAtATime(
+      planned.filter(needsTransaction),
+      async (one) => [one, await writeFailure(database, one)] as const,
     ),
   ]);
   return new Map([...verdicts, ...others]);
@@ -182,11 +186,15 @@ async function writeTogether(
   const written = new Set(
     await database.jobs.distinct('_id', { _id: { $in: planned.map(({ before }) => before._id) }, revision }),
   );
-  const tryAlone = (one: ChangedJob): Promise<[ChangedJob, Verdict][]> | [ChangedJob, Verdict][] => {
-    if (written.has(one.before._id)) return [[one, one]];
-    return planned.length === 1 ? [[one, 'locked']] : writeTogether(database, [one], lockWaitMs, revision);
-  };
-  return (await Promise.all(planned.map(async (one) => tryAlone(one)))).flat();
+  let lockedCount = 0;
+  return await fewAtATime(planned, async (one): Promise<[ChangedJob, Verdict]> => {
+    if (written.has(one.before._id)) return [one, one];
+    if (planned.length === 1) return [one, 'locked'];
+    const waitMs = lockedCount < MAX_PARALLEL_WRITES ? lockWaitMs : SHORT_LOCK_WAIT_MS;
+    const [result] = (await writeTogether(database, [one], waitMs, revision)) as [[ChangedJob, Verdict]];
+    if (result[1] === 'locked') lockedCount += 1;
+    return result;
+  });
 }
 
 /** Copies the older executions to their own collection, and only then removes them from the job. */
@@ -201,9 +209,9 @@ export async function moveOldExecutions(
   if (old.length === 0) return;
   await database.collection<ExecutionDocument>('execution').bulkWrite(
     old.map((execution) => ({
-      replaceOne: {
+      updateOne: {
         filter: { _id: `${jobId} ${execution.claimSeq}` },
-        replacement: { ...execution, jobId },
+        update: { $set: { ...execution, jobId } },
         upsert: true,
       },
     })),

@@ -10,7 +10,7 @@ import { endedJobOf, executionViewOf, jobViewOf } from '../../../store/rules/vie
 import { waitingAtStep } from '../../../store/waiting-for.js';
 import type { LiveJob, WatchedAnswer, WatchMarks } from '../../../store/watched-jobs.js';
 import type { Database } from '../database.js';
-import type { ExecutionDocument, JobDocument } from '../documents.js';
+import type { ClosedExecution, ExecutionDocument, JobDocument } from '../documents.js';
 import { readWaitingFor } from '../limits/read-limits.js';
 import { openBatchIdsOf } from '../steps/batches.js';
 import { enqueuedJobOf } from './job-document.js';
@@ -66,17 +66,17 @@ export async function readExecutions(
   );
   if (!job) return [];
   // The job is read first, because an execution is copied to the collection before it leaves the job.
-  const { closed = [], claimSeq, status, begunAt, endedAt } = job;
-  const hasOlder = closed.length < claimSeq - (status === 'running' || status === 'succeeded' ? 1 : 0);
-  const older = hasOlder
-    ? await database
-        .collection<ExecutionDocument>('execution')
-        .find({ jobId: id }, { sort: { number: -1 }, limit: last })
-        .toArray()
-    : [];
+  const { closed = [], status, begunAt, endedAt } = job;
+  const copies = await database
+    .collection<ExecutionDocument>('execution')
+    .find({ jobId: id }, { sort: { number: -1 }, limit: last })
+    .toArray();
   const current =
     status === 'succeeded' || (status === 'running' && begunAt) ? [executionOf(job, status, endedAt)] : [];
-  const byClaim = new Map([...older, ...closed, ...current].map((one) => [one.claimSeq, one]));
+  // An execution can be in both places, and only one of them may have its late outcome.
+  const byClaim = new Map<string, ClosedExecution>();
+  for (const one of [...copies, ...closed, ...current])
+    byClaim.set(one.claimSeq, { ...byClaim.get(one.claimSeq), ...one });
   return [...byClaim.values()]
     .sort((one, other) => Number(one.claimSeq) - Number(other.claimSeq))
     .slice(last ? -last : 0)

@@ -102,17 +102,19 @@ export class MongoQueue implements JobQueue {
       const job = await database.jobs.findOne({ _id: jobId }, { projection: { closed: 1 } });
       const execution = job && (await closedExecution(database, job, claimSeq));
       if (!execution || execution.late || !acceptsLateOutcome(execution)) return false;
+      const _id = `${jobId} ${claimSeq}`;
+      const executions = database.collection<ExecutionDocument>('execution');
+      if (await executions.findOne({ _id, late: { $exists: true } })) return false;
       const late = { outcome, error, at: database.now };
-      const inJob = await database.jobs.updateOne(
-        { _id: jobId, closed: { $elemMatch: { claimSeq, late: { $exists: false } } } },
+      // A running job is left alone, because a write would make its transactional handler fail.
+      const { matchedCount } = await database.jobs.updateOne(
+        { _id: jobId, status: { $ne: 'running' }, 'closed.claimSeq': claimSeq },
         { $set: { 'closed.$.late': late, revision: newRevision() } },
         { maxTimeMS: LOCK_WAIT_MS },
       );
-      const filter = { _id: `${jobId} ${claimSeq}`, late: { $exists: false } };
-      const apart = await database
-        .collection<ExecutionDocument>('execution')
-        .updateOne(filter, { $set: { late } });
-      return inJob.matchedCount + apart.matchedCount > 0;
+      if (matchedCount === 0)
+        await executions.updateOne({ _id }, { $set: { ...execution, jobId, late } }, { upsert: true });
+      return true;
     });
   }
 

@@ -15,6 +15,7 @@ import type { Database } from '../database.js';
 import type { JobDocument } from '../documents.js';
 import { CODE, codeOf } from '../faults.js';
 import { LOCK_WAIT_MS } from '../jobs/change-jobs.js';
+import { fewAtATime } from '../jobs/few-at-a-time.js';
 import { fenceOf, newRevision } from '../jobs/job-document.js';
 import { firstTimerOf } from './job-changes.js';
 import {
@@ -33,7 +34,7 @@ export const MAX_LOG_BYTES = 8_000;
 const ENTRY_BYTES = 200;
 /** A longer value is stored in a document of its own. */
 const MAX_INLINE_LENGTH = 1_000;
-/** The open waits must leave room in the job's document for its payload and its result. */
+/** The open waits are part of the job's document, which MongoDB limits to 16 MB. */
 const MAX_BRANCH_BYTES = 6_000_000;
 const MAX_EDIT_ATTEMPTS = 5;
 
@@ -233,7 +234,7 @@ async function editApart(
   lost: string[],
 ): Promise<Unserved> {
   if (attempts.length === 1) return { lost, skipped: attempts.map(({ write }) => write.id) };
-  const answers = await Promise.all(attempts.map((attempt) => edit(database, [attempt])));
+  const answers = await fewAtATime(attempts, (attempt) => edit(database, [attempt]));
   return {
     lost: [...lost, ...answers.flatMap((answer) => answer.lost)],
     skipped: answers.flatMap(({ skipped }) => skipped),

@@ -1,0 +1,139 @@
+/** Checks how the store writes jobs while a transaction is open, whether that transaction holds them or has only read them. */
+import { afterAll, afterEach, beforeAll, describe, expect, it } from '@jest/globals';
+import { MongoClient } from 'mongodb';
+import { mongoStore } from 'nestjs-ratchet/mongodb';
+import { FAILURE_SUFFIX } from '../../lib/jobs/define-job.js';
+import type { ClaimedJob } from '../../lib/store/exchange.js';
+import type { AppTransaction, AppTransactions } from '../../lib/store/transactions.js';
+import { Limited } from '../../lib/testing/contract/store/limits/helpers.js';
+import { idsOf, JOB_NAME, Scene } from '../../lib/testing/contract/store/scene.js';
+import { OpenedSubject } from '../../lib/testing/contract/store/subject.js';
+import { borrowDatabase, type MongoTestDatabase } from '../support/mongodb/database.js';
+
+const TIMED_OUT = { outcome: 'retried', error: 'timeout', delayMs: 0 } as const;
+
+let database: MongoTestDatabase;
+let client: MongoClient;
+let opened: OpenedSubject;
+beforeAll(async () => {
+  database = await borrowDatabase();
+});
+afterAll(() => database.release());
+afterEach(async () => {
+  await opened.close();
+  await client.close();
+});
+
+async function begin(): Promise<Scene> {
+  await database.empty();
+  client = await MongoClient.connect(database.url);
+  opened = new OpenedSubject({ store: mongoStore({ client, url: database.url }) });
+  return Scene.begin({ opened, connections: [], offsetMs: 0 }, await opened.connect(), {
+    handlers: [JOB_NAME, JOB_NAME + FAILURE_SUFFIX],
+    failureHandlers: [{ jobName: JOB_NAME, lane: 'failures' }],
+  });
+}
+
+/** Ends the transaction of a handler as the worker does after a success. */
+function succeed(handlers: AppTransactions, open: AppTransaction, { id, claimSeq }: ClaimedJob) {
+  const settle = () => handlers.settle(open, { id, claimSeq, outcome: 'succeeded' });
+  return open.commit(settle).finally(() => open.end());
+}
+
+describe('the late outcome of an execution that has timed out', () => {
+  it('does not break the transaction of the retry', async () => {
+    const { node, jobs, connection, claimNext } = await begin();
+    const first = await node.claimOne();
+    await node.settle(first, TIMED_OUT);
+    const claim = await claimNext();
+    const { transactions, queue } = connection;
+    const handlers = transactions!.forHandlers!;
+    const open = (await handlers.begin({ claim, owner: 'Jobs.handle', isolation: undefined }))!;
+    const late = { jobId: first.id, claimSeq: first.claimSeq, outcome: 'succeeded' } as const;
+    expect([await queue.recordLate(late), await queue.recordLate(late)]).toEqual([true, false]);
+
+    expect(await succeed(handlers, open, claim)).toBe('committed');
+    expect(await queue.recordLate(late)).toBe(false);
+    expect(await jobs.executions(first.id)).toMatchObject([
+      { outcome: 'retried', lateOutcome: 'succeeded' },
+      { outcome: 'succeeded' },
+    ]);
+  });
+
+  it('is still shown after 25 further retries', async () => {
+    const { node, jobs, connection, claimNext } = await begin();
+    const first = await node.claimOne();
+    await node.settle(first, TIMED_OUT);
+    for (let retry = 0; retry < 25; retry += 1) {
+      const claim = await claimNext();
+      if (retry === 0)
+        await connection.queue.recordLate({ jobId: first.id, claimSeq: first.claimSeq, outcome: 'failed' });
+      await node.settle(claim, TIMED_OUT);
+    }
+    const executions = await jobs.executions(first.id);
+    expect([executions.length, executions[0]?.lateOutcome]).toEqual([26, 'failed']);
+  });
+});
+
+it('waitingNames finds a name whose only job lies behind 1 000 new jobs of another name', async () => {
+  const scene = await begin();
+  const limited = await Limited.declare(scene, { concurrency: 1 });
+  await limited.insert(1_000, '', { name: 'many' });
+  await limited.insert(1, '', { name: 'rare' });
+  expect(await scene.limits.waitingNames(['rare', 'none', 'many'])).toEqual(['rare', 'many']);
+});
+
+describe('a write of 60 jobs leaves most connections to the app', () => {
+  async function claimMany({ node, jobs }: Scene): Promise<readonly ClaimedJob[]> {
+    await jobs.insert(Array.from({ length: 60 }, () => node.job()));
+    return node.claim(60);
+  }
+
+  /** Runs `write` while a transaction holds these jobs, and checks how many connections were in use at once. */
+  async function whileHeld<T>(ids: readonly string[], write: () => Promise<T>): Promise<T> {
+    let [inUse, mostInUse] = [0, 0];
+    client.on('connectionCheckOutStarted', () => (mostInUse = Math.max(mostInUse, (inUse += 1))));
+    client.on('connectionCheckedIn', () => (inUse -= 1));
+    const result = await database.client.withSession(async (session) => {
+      session.startTransaction();
+      await database.db
+        .collection<{ _id: string }>('ratchet.job')
+        .updateMany({ _id: { $in: ids } }, { $set: { revision: 'held' } }, { session });
+      return await write();
+    });
+    expect(mostInUse).toBeLessThan(15);
+    return result;
+  }
+
+  it.each([1, 40])('when it records retries, and a transaction holds %d of the jobs', async (count) => {
+    const scene = await begin();
+    const claims = await claimMany(scene);
+    const [held, free] = [idsOf(claims.slice(0, count)), idsOf(claims.slice(count))];
+    const settle = claims.map(({ id, claimSeq }) => ({ id, claimSeq, ...TIMED_OUT }));
+    const { recorded, skipped } = await whileHeld(held, () => scene.node.exchange({ settle }));
+    expect([recorded.toSorted(), skipped.toSorted()]).toEqual([free.sort(), held.sort()]);
+  });
+
+  it('when it records failures that have a handler', async () => {
+    const scene = await begin();
+    const claims = await claimMany(scene);
+    const settle = claims.map(({ id, claimSeq }) => ({
+      id,
+      claimSeq,
+      outcome: 'failed' as const,
+      error: 'no',
+    }));
+    const { recorded, spawned } = await whileHeld([], () => scene.node.exchange({ settle }));
+    expect([recorded.length, spawned.length]).toEqual([60, 60]);
+  });
+
+  it('when it records steps, and a transaction holds one of the jobs', async () => {
+    const scene = await begin();
+    const claims = await claimMany(scene);
+    const held = idsOf(claims).sort().slice(0, 1);
+    const record = { name: 'charge', no: 1, kind: 'step', state: 'succeeded' } as const;
+    const records = [{ ...record, tries: 0, failures: 0, compensates: false }];
+    const writes = claims.map(({ id, claimSeq }) => ({ id, claimSeq, records }));
+    expect(await whileHeld(held, () => scene.steps.write(writes))).toEqual({ lost: [], skipped: held });
+  });
+});
