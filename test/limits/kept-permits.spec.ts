@@ -1,6 +1,7 @@
 import { describe, expect, it } from '@jest/globals';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { defineJob, type JobContext, type JobHandle, RatchetBuckets, RatchetLimits } from 'nestjs-ratchet';
+import { deferred } from '../support/engine-node.js';
 import { HandlerApps } from '../support/handler-app.js';
 import { itWithTransactions } from '../support/test-store.js';
 import { until } from '../support/until.js';
@@ -78,6 +79,22 @@ describe('a handler that ignores its abort signal', () => {
 
     expect(seen.started).toEqual(['a0', 'a0', 'a1']);
     expect(seen.most['a']).toBe(1);
+  });
+
+  it('keeps its permit after a retry of its job has succeeded without history', async () => {
+    const options = { concurrency: 2, timeout: 200, backoff: { type: 'none' }, history: 'drop' } as const;
+    const Dropped = defineJob<Work>('call', options);
+    const hanging = deferred();
+    const retried = deferred();
+    let calls = 0;
+    const handler = () => (++calls === 1 ? hanging.promise : retried.resolve());
+    const { scheduler, app } = await apps.boot({ call: [Dropped, handler] });
+    const { id } = await scheduler.enqueue(Dropped, { key: 'a', no: 0 });
+    await retried.promise;
+    await until(async () => (await scheduler.get(id))?.status !== 'running');
+
+    expect(await app.get(RatchetLimits).get('call')).toMatchObject({ running: 1 });
+    hanging.resolve();
   });
 
   async function expectPermitKeptInStep(transactional: boolean): Promise<void> {

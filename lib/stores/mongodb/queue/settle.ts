@@ -65,8 +65,9 @@ export async function settle(database: Database, request: ExchangeRequest): Prom
   const dropped = settled.filter(
     ({ before, change }) => change.state.status === 'succeeded' && outcomes.get(before._id)?.drop,
   );
-  if (dropped.length > 0)
-    await database.jobs.deleteMany({ _id: { $in: dropped.map(({ before }) => before._id) } });
+  // A job whose earlier handler still hangs stores that handler's permits, so it is left to retention.
+  const droppable = { _id: { $in: dropped.map(({ before }) => before._id) }, seats: { $exists: false } };
+  if (dropped.length > 0) await database.jobs.deleteMany(droppable);
 
   for (const { before } of settled) recorded.add(before._id);
   const served = new Set([
