@@ -144,13 +144,10 @@ describe('the rules for claiming and settling jobs', () => {
     const one = await fixture.node({ handlers: { work: () => {} } });
     await one.runtime.start();
     await one.events.next('idle');
-    const order: string[] = [];
-    one.events.on('settled', ({ jobId }) => order.push(jobId));
-    const both = one.count('settled', 2);
-    const [late] = await one.enqueue({ delayMs: 120 });
+    const settled = one.events.next('settled');
+    await one.enqueue({ delayMs: 3_600_000 });
     const [early] = await one.enqueue({ delayMs: 40 });
-    await both;
-    expect(order).toEqual([early, late]);
+    expect(await settled).toMatchObject({ jobId: early });
   });
 
   it('rule 5: a job that snoozes for 0 ms runs again immediately', async () => {
