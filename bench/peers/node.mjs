@@ -60,11 +60,11 @@ async function untilNothingIsOpen() {
 const commands = {
   ready() {},
 
-  /** Starts a worker for a backlog. Its handlers wait for the command `go`, and do nothing else. */
-  async drain(workload) {
+  /** Starts a worker for a backlog. Its handlers do nothing. They wait for the command `go`, unless `isUngated` is set. */
+  async drain({ isUngated, ...workload }) {
     handled = 0;
     firstJob = Promise.withResolvers();
-    gate = Promise.withResolvers();
+    gate = isUngated ? undefined : Promise.withResolvers();
     const atGate = () => {
       firstJob.resolve();
       return gate.promise;

@@ -1,5 +1,6 @@
 /** Times workers that drain a backlog. All scenarios that report the rate of a worker use this file. */
 import { setTimeout as sleep } from 'node:timers/promises';
+import { now } from '../numbers.mjs';
 import {
   askAll,
   checkAndClear,
@@ -38,10 +39,22 @@ export async function timeWorkers(entry, jobs, { workload, watch, end = untilDra
   return figures;
 }
 
+/** Like `timeWorkers`, but the time includes the start of the workers, and so every claim. */
+async function timeFromStart(entry, jobs, { workload }) {
+  const { nodes, storage } = entry;
+  const [before, start] = [await takeSample(entry), now()];
+  await askAll(nodes, 'drain', { slots: SLOTS, jobs, ...workload, isUngated: true });
+  await untilHandled(nodes, jobs, start);
+  const { at } = await untilDrained(storage);
+  const cpu = cpuPerJob(before, await takeSample(entry), jobs);
+  await askAll(nodes, 'close');
+  return { rate: (jobs * 1000) / (at - start), ...cpu, jobs };
+}
+
 /** Creates a backlog and drains it. With `pinned`, a long transaction holds a snapshot meanwhile. */
 export async function drain(entry, jobs, options = {}) {
   await entry.storage.fill(jobs, options.workload);
-  const run = () => timeWorkers(entry, jobs, options);
+  const run = () => (options.includesStart ? timeFromStart : timeWorkers)(entry, jobs, options);
   const figures = await (options.pinned ? entry.storage.pinned(run) : run());
   await checkAndClear(entry, jobs);
   return figures;
@@ -56,9 +69,10 @@ export function timedDrains({
   workloadOf = () => ({}),
   minBacklogOf = (entry) => 3000 * entry.nodes.length,
   warmUpJobsPerProcess,
+  includesStart,
 }) {
   async function drainAndResize(entry, jobs = entry.backlog) {
-    const figures = await drain(entry, jobs, { workload: workloadOf(entry) });
+    const figures = await drain(entry, jobs, { workload: workloadOf(entry), includesStart });
     entry.backlog = Math.max(minBacklogOf(entry), Math.ceil((figures.rate * seconds) / 100) * 100);
     return figures;
   }

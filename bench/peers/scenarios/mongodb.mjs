@@ -15,7 +15,9 @@ const drainBy = (processes) => ({
   entries: [SUBJECT, ...AGENDA, 'ratchet'],
   processes: () => processes,
   ...timedDrains({
-    seconds: 4,
+    seconds: 8,
+    // By default, Agenda claims the whole backlog before it calls the first handler.
+    includesStart: true,
     minBacklogOf: ({ name }) => (AGENDA.includes(name) ? 500 : 5000) * processes,
   }),
   goals: [

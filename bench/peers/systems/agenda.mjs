@@ -22,7 +22,8 @@ export async function open({ url, mode, slots, mostlyIdle, handler }) {
     ...(mode === 'tuned' && TUNED),
     ...(mostlyIdle && { notificationChannel: new MongoChangeStreamNotificationChannel({ db: client.db() }) }),
   });
-  agenda.on('error', console.error);
+  // `stop` does not wait for a poll that is in flight.
+  agenda.on('error', (error) => error.name === 'MongoClientClosedError' || console.error(error));
   if (handler) agenda.define(NAME, async (job) => void (await handler(job.attrs.data)));
   await agenda.ready;
   if (handler) await agenda.start();
