@@ -1,74 +1,88 @@
 /**
  * Claims jobs without limits for `MongoQueue`, in three round trips: read the first jobs of each priority, claim the
- * chosen ones with a write that repeats the conditions, and read which of them were won. MongoDB has no `SKIP LOCKED`, so
- * nodes race for the same jobs. After a lost race they take turns, by a lease that only saves work.
+ * chosen ones with a write that repeats the conditions, and read which of them were won. Nodes can race for the
+ * same jobs, and only that write decides who gets each job.
  */
-import type { AnyBulkWriteOperation } from 'mongodb';
+import type { AnyBulkWriteOperation, BulkWriteOptions } from 'mongodb';
+import type { PriorityRank } from '../../../jobs/priority.js';
 import type { ClaimedJob, ExchangeAnswer, ExchangeRequest } from '../../../store/exchange.js';
 import type { BucketRef } from '../../../store/membership.js';
 import { byClaimOrder, claimable, compareDue } from '../../../store/rules/claims.js';
-import { realTime, sleep } from '../../../support/timing/clock.js';
+import { realTime } from '../../../support/timing/clock.js';
 import type { Database } from '../database.js';
 import type { JobDocument } from '../documents.js';
 import { CODE, codeOf } from '../faults.js';
 import { LOCK_WAIT_MS } from '../jobs/change-jobs.js';
-import { newRevision, toClaimedJob } from '../jobs/job-document.js';
+import { toClaimedJob } from '../jobs/job-document.js';
 import type { ClaimAttempt } from './claims.js';
-import { headPipelines, nextDuePipeline, type QueueEntry } from './heads.js';
-import { type Ownership, readWithBucket } from './ownership.js';
+import { headPipelines, nextDuePipeline, prioritiesOf, type QueueEntry } from './heads.js';
+import { LaneLease } from './lane-lease.js';
+import { type BucketRead, type Ownership, readWithBucket } from './ownership.js';
 
 /** A claim stops after the job whose payload brings the total to this size. */
-export const MAX_CLAIM_BYTES = 8_000_000;
-/** The clock is a little behind the server's, so the read also takes the jobs that are due this soon, and sorts them out later. */
+const MAX_CLAIM_BYTES = 8_000_000;
+/**
+ * The store's clock is behind the server's by up to a round trip, so the read also takes the jobs that are due this soon.
+ * The claim drops those that are not due yet. A claim that does not ask for the next due job needs the larger margin.
+ */
 const CLOCK_MARGIN_MS = 20;
+const SMALL_CLAIM_MARGIN_MS = 1_000;
 /** A claim that has won nothing is repeated at once, up to this many times in all. */
 const MAX_ROUNDS = 4;
 /** For this long, claims leave out a job that an open transaction has held. */
 const PASS_OVER_MS = 5_000;
-/** After a race for at least `MIN_RACE_JOBS` jobs, claims take the lane's lease for `TURNS_MS`. A smaller race costs less than the lease. */
+/** After a race for this many jobs, claims take the lane's lease. A smaller race costs less than the lease. */
 const MIN_RACE_JOBS = 8;
-const TURNS_MS = 10_000;
-const LEASE_MS = 500;
+/** A claim that an open transaction has blocked is repeated in this many parts. */
+const BLOCKED_PARTS = 16;
 
 type Claim = Ownership & Pick<ExchangeAnswer, 'claimed' | 'nextDueInMs'>;
 type Entry = QueueEntry & { readonly id: string; readonly state: QueueEntry };
+type Send = (jobs: readonly Entry[], options?: BulkWriteOptions) => Promise<unknown>;
+
+/** The state of the claims for one lane, or for one priority of a lane. */
+interface Stream {
+  readonly lease: LaneLease;
+  /** The priorities that had due jobs, if the last read found more jobs than it wanted. */
+  backlogs: ReadonlySet<PriorityRank>;
+}
 
 export class JobClaimer {
-  /** The monotonic times until which a job is left out, and until which the claims of a lane take its lease. */
+  /** The monotonic time until which each job is left out. */
   readonly #passedOver = new Map<string, number>();
-  readonly #takesTurns = new Map<string, number>();
+  readonly #streams = new Map<string, Stream>();
 
   constructor(private readonly database: Database) {}
 
   async claim(request: ExchangeRequest, attempt: ClaimAttempt): Promise<Claim> {
-    for (const times of [this.#passedOver, this.#takesTurns])
-      for (const [key, untilMs] of times) if (untilMs < realTime.monotonicMs()) times.delete(key);
+    for (const [id, untilMs] of this.#passedOver)
+      if (untilMs < realTime.monotonicMs()) this.#passedOver.delete(id);
+    const stream = this.#streamOf(request.bucket);
     for (let round = 1; ; round += 1) {
-      const endTurn = this.#takesTurns.has(request.bucket.lane)
-        ? await this.#awaitTurn(request.bucket)
-        : undefined;
-      const { hasLost, ...claim } = await this.#claimOnce(request, attempt, endTurn).finally(endTurn);
+      const release = await stream.lease.acquire();
+      const { hasLost, ...claim } = await this.#claimOnce(request, attempt, stream, release).finally(release);
       if (!hasLost || claim.claimed.length > 0 || round === MAX_ROUNDS) return claim;
     }
+  }
+
+  #streamOf({ lane, priority }: BucketRef): Stream {
+    const id = `${priority ?? ''} ${lane}`;
+    const stream = this.#streams.get(id) ?? { lease: new LaneLease(this.database, id), backlogs: new Set() };
+    this.#streams.set(id, stream);
+    return stream;
   }
 
   async #claimOnce(
     request: ExchangeRequest,
     attempt: ClaimAttempt,
-    endTurn?: () => void,
+    stream: Stream,
+    releaseLease: () => void,
   ): Promise<Claim & { hasLost?: boolean }> {
     const { bucket, want, wantAhead = 0, priorityBoostMs } = request;
     const wanted = want + wantAhead;
-    const dueBy = new Date(this.database.now.getTime() + CLOCK_MARGIN_MS);
-    const pipelines = [
-      ...headPipelines(request, wanted + this.#passedOver.size, dueBy),
-      nextDuePipeline(request, dueBy),
-    ];
-    const { ownership, mayClaim, now, rows } = await readWithBucket<QueueEntry>(
-      this.database,
-      bucket,
-      pipelines,
-    );
+    const marginMs = request.expectsFew ? SMALL_CLAIM_MARGIN_MS : CLOCK_MARGIN_MS;
+    const dueBy = new Date(this.database.now.getTime() + marginMs);
+    const { ownership, mayClaim, now, rows } = await this.#readHeads(request, stream, dueBy);
     const isDue = ({ scheduledAt }: QueueEntry): boolean => scheduledAt <= now && scheduledAt <= dueBy;
     const nextDueAtMs = rows.reduce(
       (min, row) => (isDue(row) ? min : Math.min(min, row.scheduledAt.getTime())),
@@ -82,54 +96,70 @@ export class JobClaimer {
     const nextDueInMs = chosen.length < due.length ? 0 : untilNextMs;
     if (chosen.length === 0) return { ...ownership, claimed: [], nextDueInMs };
 
-    const send = (jobs: readonly Entry[]): Promise<unknown> => {
-      const starting = new Set(chosen.slice(0, want));
-      const operations = claimOperations(jobs, starting, bucket, attempt, now);
-      return this.database.jobs.bulkWrite(operations, { maxTimeMS: LOCK_WAIT_MS + 2 * jobs.length });
-    };
+    const starting = new Set(chosen.slice(0, want));
+    const send: Send = (jobs, options) =>
+      this.database.jobs.bulkWrite(claimOperations(jobs, starting, bucket, attempt, now), {
+        maxTimeMS: LOCK_WAIT_MS + 2 * jobs.length,
+        ...options,
+      });
     const ids = chosen.map(({ id }) => id);
-    const won = await attempt.write(ids, () => this.#send(chosen, send).finally(endTurn));
+    const won = await attempt.write(ids, () => this.#write(chosen, send).finally(releaseLease));
     const hasLost = won.mayClaim && won.rows.length < chosen.length;
-    if (chosen.length - won.rows.length >= MIN_RACE_JOBS)
-      this.#takesTurns.set(bucket.lane, realTime.monotonicMs() + TURNS_MS);
+    if (chosen.length - won.rows.length >= MIN_RACE_JOBS) stream.lease.noteContention();
     const claimed: ClaimedJob[] = won.rows
       .map((job) => toClaimedJob(job, now))
       .sort(byClaimOrder(now, priorityBoostMs));
     return { ...won.ownership, claimed, nextDueInMs: hasLost ? 0 : nextDueInMs, hasLost };
   }
 
-  /** Sends the write. If an open transaction holds one of the jobs, the jobs are claimed one by one, and the held ones are passed over. */
-  async #send(jobs: readonly Entry[], send: (jobs: readonly Entry[]) => Promise<unknown>): Promise<void> {
-    try {
-      await send(jobs);
-    } catch (error) {
-      if (codeOf(error) !== CODE.timeLimit) throw error;
-      const [only] = jobs;
-      if (only && jobs.length === 1) this.#passedOver.set(only.id, realTime.monotonicMs() + PASS_OVER_MS);
-      else await Promise.all(jobs.map((job) => this.#send([job], send)));
-      await this.database.awaitMajority();
+  /**
+   * A query costs the server more than claiming a job does. So only the priorities with a backlog get queries of their own,
+   * and the others share one. If the shared query is cut off, it may have left out urgent jobs, and the read is repeated.
+   */
+  async #readHeads(request: ExchangeRequest, stream: Stream, dueBy: Date): Promise<BucketRead<QueueEntry>> {
+    const { bucket, want, wantAhead = 0, floors, suspect, expectsFew } = request;
+    const count = want + wantAhead + this.#passedOver.size + 1;
+    const heads = { ...request, suspect: suspect && !expectsFew };
+    let merged = prioritiesOf(bucket).filter((one) => !stream.backlogs.has(one) && floors[one] === undefined);
+    for (; ; merged = []) {
+      const pipelines = headPipelines(heads, count, dueBy, merged);
+      if (!expectsFew) pipelines.push(nextDuePipeline(request, dueBy));
+      const read = await readWithBucket<QueueEntry>(this.database, bucket, pipelines);
+      const due = read.rows.filter(({ queue, scheduledAt }) => queue === 'plain' && scheduledAt <= dueBy);
+      stream.backlogs = new Set(due.length >= count ? due.map(({ priority }) => priority) : []);
+      if (due.filter(({ priority }) => merged.includes(priority)).length < count) return read;
     }
   }
 
-  /** Waits for the lane's lease, but not much longer than one lease lasts. Returns the function that releases the lease. */
-  async #awaitTurn({ lane, priority }: BucketRef): Promise<() => void> {
-    const leases = this.database.collection<{ _id: string; owner: string; until: Date }>('claim_lease');
-    const options = { writeConcern: { w: 1 } };
-    const [_id, owner] = [`${priority ?? ''} ${lane}`, newRevision()];
-    const giveUpAtMs = realTime.monotonicMs() + 2 * LEASE_MS;
-    for (let delayMs = 2; realTime.monotonicMs() < giveUpAtMs; delayMs = Math.min(2 * delayMs, 32)) {
-      const { now } = this.database;
-      const update = { $set: { owner, until: new Date(now.getTime() + LEASE_MS) } };
-      try {
-        await leases.updateOne({ _id, until: { $lte: now } }, update, { ...options, upsert: true });
-        break;
-      } catch (error) {
-        if (codeOf(error) !== CODE.duplicateKey) throw error;
-        await sleep(realTime, delayMs);
-      }
-    }
-    let release: Promise<unknown> | undefined;
-    return () => void (release ??= leases.deleteOne({ _id, owner }, options).catch(() => undefined));
+  async #write(jobs: readonly Entry[], send: Send): Promise<void> {
+    if (await endsInTime(send(jobs))) return;
+    await this.#writeInParts(jobs, send);
+    await this.database.awaitMajority();
+  }
+
+  /**
+   * Repeats a write that has run into its time limit, and passes over the jobs that open transactions hold. The limit may
+   * also have ended a wait for slow secondaries, so the parts wait only for the primary.
+   */
+  async #writeInParts(jobs: readonly Entry[], send: Send): Promise<void> {
+    const size = Math.ceil(jobs.length / BLOCKED_PARTS);
+    const parts = Array.from({ length: Math.ceil(jobs.length / size) }, async (_, index) => {
+      const part = jobs.slice(index * size, (index + 1) * size);
+      if (await endsInTime(send(part, { writeConcern: { w: 1 } }))) return;
+      if (part.length > 1) return await this.#writeInParts(part, send);
+      for (const { id } of part) this.#passedOver.set(id, realTime.monotonicMs() + PASS_OVER_MS);
+    });
+    await Promise.all(parts);
+  }
+}
+
+async function endsInTime(write: Promise<unknown>): Promise<boolean> {
+  try {
+    await write;
+    return true;
+  } catch (error) {
+    if (codeOf(error) !== CODE.timeLimit) throw error;
+    return false;
   }
 }
 

@@ -15,7 +15,7 @@ import { changeJobs } from '../jobs/change-jobs.js';
 import { HEAD, newRevision } from '../jobs/job-document.js';
 import { type BucketRead, readWithBucket } from './ownership.js';
 
-/** For this long after a claim has failed, its write may still arrive. No network keeps a packet longer. */
+/** For this long after a claim has failed, its write may still arrive. Linux stops resending TCP data after about 15 minutes. */
 const DOUBT_MS = 20 * 60_000;
 
 /** One request that may claim jobs. */
@@ -66,7 +66,12 @@ export class ClaimWriter {
         $unset: { queue: true },
       }),
       write: (ids, send) => {
-        if (state.hasFailed) throw new StoreError('unknown', 'The claim has already timed out.', undefined);
+        if (state.hasFailed)
+          throw new StoreError(
+            'unknown',
+            'The claim was not sent, because its request had already failed.',
+            undefined,
+          );
         state.hasWritten = true;
         return this.#write(bucket, token, ids, send);
       },

@@ -18,15 +18,31 @@ export type HeadsRequest = Pick<ExchangeRequest, 'bucket' | 'handlers' | 'floors
 export const IN_DUE_ORDER = { scheduledAt: 1, _id: 1 } as const;
 const ENTRY = { queue: 1, priority: 1, scheduledAt: 1, executions: 1, bytes: 1 };
 
-/** Returns the pipelines for up to `count` runnable jobs of each priority that are due by `dueBy`, and for one suspect if the request allows it. */
-export function headPipelines(request: HeadsRequest, count: number, dueBy: Date): Document[][] {
+/**
+ * Returns the pipelines for up to `count` runnable jobs of each priority that are due by `dueBy`, and for one suspect if
+ * the request allows it.
+ *
+ * @param merged - These priorities share one pipeline, which ignores their cursors and returns any `count` of their jobs.
+ */
+export function headPipelines(
+  request: HeadsRequest,
+  count: number,
+  dueBy: Date,
+  merged: readonly PriorityRank[] = [],
+): Document[][] {
   const { bucket, handlers, floors, suspect } = request;
   const shared = { lane: bucket.lane, ...runnableBy(handlers), ...onlyFilter(request) };
-  const heads = prioritiesOf(bucket).map((priority) => {
-    const floor = floors[priority];
-    const scheduledAt = { $lte: dueBy, ...(floor !== undefined && { $gte: new Date(floor) }) };
-    return first({ queue: 'plain', priority, scheduledAt, ...shared }, count);
-  });
+  const heads = prioritiesOf(bucket)
+    .filter((priority) => !merged.includes(priority))
+    .map((priority) => {
+      const floor = floors[priority];
+      const scheduledAt = { $lte: dueBy, ...(floor !== undefined && { $gte: new Date(floor) }) };
+      return first({ queue: 'plain', priority, scheduledAt, ...shared }, count);
+    });
+  if (merged.length > 0) {
+    const due = { queue: 'plain', priority: { $in: merged }, scheduledAt: { $lte: dueBy }, ...shared };
+    heads.push([{ $match: due }, { $limit: count }, { $project: ENTRY }]);
+  }
   const suspects = {
     queue: 'suspect',
     priority: { $in: prioritiesOf(bucket) },

@@ -38,5 +38,7 @@ export async function insertClaimed(
   if (insert.isRejected) return [];
   const won = new Map(rows.map((job) => [job._id, toClaimedJob(job, database.now)]));
   if (won.size === jobs.length) return jobs.flatMap(({ id }) => won.get(id) ?? []);
-  throw new StoreError('unknown', 'The jobs were taken from this node while it inserted them.', undefined);
+  const message =
+    'This node lost its bucket while it inserted the jobs. If they were saved, they will run on any node.';
+  throw new StoreError('unknown', message, undefined);
 }
