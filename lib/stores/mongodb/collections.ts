@@ -122,14 +122,14 @@ export const COLLECTIONS = {
       { name: 'topic', key: { topic: 1, at: 1, _id: 1, identity: 1 } },
       { name: 'identity', key: { identity: 1, at: 1 } },
       { name: 'at', key: { at: 1 } },
-      where('news.id', { 'news.id': 1 }),
+      where('wake.id', { 'wake.id': 1 }),
     ],
   },
   batch: {
     indexes: [
       where('isOpen', { isOpen: 1, _id: 1 }),
       where('parentId', { parentId: 1, isOpen: 1 }),
-      where('news.id', { 'news.id': 1 }),
+      where('wake.id', { 'wake.id': 1 }),
     ],
   },
 

@@ -12,10 +12,11 @@ import type { BucketRef, BucketStatus, NodeRef } from '../../../store/membership
 import { ageMs, isSameNode } from '../../../store/rules/nodes.js';
 import type { FallbackRequest } from '../../../store/upkeep.js';
 import { defined } from '../../../support/collections/defined.js';
+import { tolerate } from '../commands.js';
 import type { Database } from '../database.js';
 import type { BucketDocument } from '../documents.js';
 import { freeKeptSeatsOf } from '../limits/seats.js';
-import { CODE, codeOf } from '../faults.js';
+import { CODE } from '../faults.js';
 import { filterOfNode } from './node-documents.js';
 
 /** If some jobs of a bucket could not be rescued, all nodes wait this long before they try that bucket again. */
@@ -75,13 +76,8 @@ async function insertBucket(database: Database, bucket: BucketRef): Promise<bool
   const { id: _id, epoch, lane, priority, kind = 'standard', node } = bucket;
   const { now } = database;
   const fields = { _id, epoch, lane, priority, kind, node: { id: node.id, epoch: node.epoch } };
-  try {
-    await database.buckets.insertOne(defined({ ...fields, status: 'active', createdAt: now, statusAt: now }));
-    return true;
-  } catch (error) {
-    if (codeOf(error) === CODE.duplicateKey) return false;
-    throw error;
-  }
+  const document = defined<BucketDocument>({ ...fields, status: 'active', createdAt: now, statusAt: now });
+  return (await tolerate(CODE.duplicateKey, database.buckets.insertOne(document))) !== undefined;
 }
 
 export async function setBucketStatus(

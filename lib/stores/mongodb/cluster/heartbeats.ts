@@ -15,7 +15,7 @@ import { DB_OPTIONS, type Database } from '../database.js';
 import type { JobDocument, NodeDocument } from '../documents.js';
 import { isDriverError, toStoreError } from '../faults.js';
 import { LOCK_WAIT_MS } from '../jobs/change-jobs.js';
-import { heartbeatStages, type ScheduleNews, scheduleInMsOf } from '../schedules/next-due.js';
+import { heartbeatStages, type NextDueRow, scheduleInMsOf } from '../schedules/next-due.js';
 import { type BucketOwnership, needsRescue } from './bucket-documents.js';
 import { type BeatPlan, type BeatReply, sendBeat } from './send-beat.js';
 
@@ -32,7 +32,7 @@ interface BeatRow {
   readonly notice?: JobDocument['notice'];
   /** Set beside `notice` if the job was discarded. */
   readonly jobId?: string;
-  readonly schedule?: ScheduleNews['schedule'];
+  readonly schedule?: NextDueRow['schedule'];
 }
 
 export class Heartbeats {

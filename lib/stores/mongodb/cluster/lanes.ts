@@ -16,13 +16,11 @@ import type {
 } from '../../../store/upkeep.js';
 import type { Database } from '../database.js';
 import type { BucketDocument, JobDocument, NodeDocument, QueueKind } from '../documents.js';
+import { PENDING_QUEUES } from '../jobs/job-filter.js';
 import { isUnknownTo } from './bucket-documents.js';
 
-const PENDING: readonly QueueKind[] = ['plain', 'suspect', 'limited'];
-export const NOT_RUNNING: readonly QueueKind[] = [...PENDING, 'paused'];
-
 const MAX_UNSERVED = 20;
-/** One search for starving jobs looks into this many lanes. They are chosen at random, so that each gets its turn. */
+/** One search for starving jobs looks into this many lanes. They are chosen at random, so that every lane is searched eventually. */
 const MAX_SEARCHED = 100;
 /** This many jobs of one lane and priority are read in search of jobs that the node can run. */
 const MAX_READ = 10_000;
@@ -53,10 +51,10 @@ export function readLaneNodes(database: Database): Promise<LaneNode[]> {
 export async function findUnservedLanes(database: Database): Promise<UnservedLane[]> {
   const { now } = database;
   const served = await database.nodes.distinct('lanes', { state: 'running', drainedAt: { $exists: false } });
-  const lanes = (await lanesWithJobs(database, PENDING, now)).filter((lane) => !served.includes(lane));
+  const lanes = (await lanesWithJobs(database, PENDING_QUEUES, now)).filter((lane) => !served.includes(lane));
   const found: UnservedLane[] = [];
   for (const lane of lanes.slice(0, MAX_UNSERVED)) {
-    const backlog = await readBacklog(database, jobsOf(PENDING, lane, undefined, now));
+    const backlog = await describeOldestJobs(database, jobsOf(PENDING_QUEUES, lane, undefined, now));
     if (backlog) found.push({ lane, ...backlog });
   }
   return found;
@@ -69,15 +67,19 @@ export async function findStarving(database: Database, request: StarvingRequest)
     ...fallbacks.flatMap((bucket) => (isUnknownTo(bucket, request.node, request.known) ? [] : bucket.lane)),
     ...(await database.lanes.distinct('_id', { pausedAt: { $exists: true } })),
   ]);
-  const lanes = (await lanesWithJobs(database, PENDING, dueAt)).filter(
+  const lanes = (await lanesWithJobs(database, PENDING_QUEUES, dueAt)).filter(
     (lane) => !excluded.has(lane) && !PRIORITY_RANKS.every((priority) => isServed(serving, lane, priority)),
   );
   const start = Math.floor(Math.random() * lanes.length);
   const streams: StarvingStream[] = [];
   for (const lane of [...lanes.slice(start), ...lanes.slice(0, start)].slice(0, MAX_SEARCHED).sort()) {
-    for (const priority of (await prioritiesWithJobs(database, PENDING, lane, dueAt)).reverse()) {
+    for (const priority of (await prioritiesWithJobs(database, PENDING_QUEUES, lane, dueAt)).reverse()) {
       if (isServed(serving, lane, priority)) continue;
-      const backlog = await readBacklog(database, jobsOf(PENDING, lane, priority, dueAt), request.handlers);
+      const backlog = await describeOldestJobs(
+        database,
+        jobsOf(PENDING_QUEUES, lane, priority, dueAt),
+        request.handlers,
+      );
       if (backlog) streams.push({ lane, priority, ...backlog });
     }
   }
@@ -92,10 +94,10 @@ export async function findFallbackNeed(
   const { lane } = request.bucket;
   const { serving } = await readActiveBuckets(database);
   let need: FallbackNeed = 'idle';
-  for (const priority of await prioritiesWithJobs(database, PENDING, lane)) {
-    const jobs = jobsOf(PENDING, lane, priority);
+  for (const priority of await prioritiesWithJobs(database, PENDING_QUEUES, lane)) {
+    const jobs = jobsOf(PENDING_QUEUES, lane, priority);
     const hasJobs =
-      (await readBacklog(database, jobs, request.handlers)) !== undefined ||
+      (await describeOldestJobs(database, jobs, request.handlers)) !== undefined ||
       (await database.jobs.countDocuments(jobs, { limit: MAX_READ, hint: 'queue' })) === MAX_READ;
     if (!hasJobs) continue;
     if (!isServed(serving, lane, priority)) return 'starving';
@@ -137,7 +139,7 @@ export async function prioritiesWithJobs(
 }
 
 /** Describes the oldest jobs that match the filter, and that one of the handlers can run if handlers are given. */
-async function readBacklog(
+async function describeOldestJobs(
   database: Database,
   jobs: Filter<JobDocument>,
   handlers?: Handlers,

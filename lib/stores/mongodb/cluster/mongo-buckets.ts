@@ -19,15 +19,9 @@ import type { Database } from '../database.js';
 import type { NodeDocument } from '../documents.js';
 import { changeJobs } from '../jobs/change-jobs.js';
 import { HEAD } from '../jobs/job-document.js';
+import { ALL_QUEUES } from '../jobs/job-filter.js';
 import { drainBuckets } from './bucket-documents.js';
-import {
-  disabledBy,
-  jobsOf,
-  lanesWithJobs,
-  NOT_RUNNING,
-  prioritiesWithJobs,
-  readLaneNodes,
-} from './lanes.js';
+import { disabledBy, jobsOf, lanesWithJobs, prioritiesWithJobs, readLaneNodes } from './lanes.js';
 
 const MAX_MOVED = 1_000;
 
@@ -79,7 +73,7 @@ export class MongoBuckets extends BucketStore {
       const [nodes, buckets, withJobs, paused] = await Promise.all([
         readLaneNodes(database),
         database.buckets.find({}, { projection: { lane: 1 } }).toArray(),
-        lanesWithJobs(database, NOT_RUNNING),
+        lanesWithJobs(database, ALL_QUEUES),
         this.#pausedLanes(),
       ]);
       const bucketLanes = buckets.map(({ lane }) => lane);
@@ -149,7 +143,7 @@ export class MongoBuckets extends BucketStore {
     return this.#request(async () => {
       const nodes = await readLaneNodes(this.database);
       const moving =
-        priority === undefined ? await prioritiesWithJobs(this.database, NOT_RUNNING, from) : [priority];
+        priority === undefined ? await prioritiesWithJobs(this.database, ALL_QUEUES, from) : [priority];
       return moving
         .map((rank) => ({ priority: rank, nodes: disabledBy(nodes, to, rank) }))
         .filter((obstacle) => obstacle.nodes.length > 0);
@@ -160,7 +154,7 @@ export class MongoBuckets extends BucketStore {
     const { database } = this;
     return this.#request(async () => {
       const options = { projection: HEAD, limit: MAX_MOVED, batchSize: MAX_MOVED, hint: 'queue' };
-      const jobs = await database.jobs.find(jobsOf(NOT_RUNNING, from, priority), options).toArray();
+      const jobs = await database.jobs.find(jobsOf(ALL_QUEUES, from, priority), options).toArray();
       const { changed } = await changeJobs(database, jobs, (job) =>
         job.queue && job.lane === from ? { state: { ...job, lane: to } } : undefined,
       );

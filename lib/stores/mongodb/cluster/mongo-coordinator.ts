@@ -114,11 +114,11 @@ export class MongoCoordinator extends BroadcastCoordinator {
     await link.close();
   }
 
-  /** The mark separates old messages from new ones without a clock. It also keeps the collection from being empty, which would end the cursor. */
+  /** A first, empty message separates old messages from new ones without a clock. It also keeps the collection from being empty, which would end the cursor. */
   async #openCursor(link: BrokerLink): Promise<BrokerSend> {
     const { client } = this.database;
-    const mark = uuidv7();
-    await this.database.request('service', () => this.#wakeups.insertOne({ _id: mark }, WRITE_OPTIONS));
+    const startId = uuidv7();
+    await this.database.request('service', () => this.#wakeups.insertOne({ _id: startId }, WRITE_OPTIONS));
     // The wait must end before a time limit of the app's client does. A limit of 0 means none.
     // eslint-disable-next-line @typescript-eslint/no-deprecated -- the option works in version 6 of the driver
     const { socketTimeoutMS, timeoutMS = 0 } = client.options;
@@ -147,7 +147,7 @@ export class MongoCoordinator extends BroadcastCoordinator {
       while (!cursor.closed) {
         const { _id, text } = (await cursor.tryNext()) ?? {};
         if (isNew && text !== undefined) link.receive(text);
-        isNew ||= _id === mark;
+        isNew ||= _id === startId;
       }
     };
     follow().then(link.lose, link.lose);

@@ -2,16 +2,18 @@
  * Writes, lists and deletes the documents of nodes, for `MongoNodes` and the rescue. A node is identified by its id and
  * an epoch. An epoch is never used twice, and a registration that arrives late never replaces a newer one.
  */
-import type { Collection, Filter } from 'mongodb';
+import type { Filter } from 'mongodb';
 import { FAILURE_SUFFIX } from '../../../jobs/define-job.js';
 import { ENCRYPTION_FEATURE } from '../../../jobs/features.js';
 import type { NodeRef, NodeRegistration, NodeView } from '../../../store/membership.js';
 import { type Departure, MAX_COUNTED } from '../../../store/reason-store.js';
 import { ageMs, checkFeatures } from '../../../store/rules/nodes.js';
+import { pick } from '../../../support/collections/pick.js';
+import { tolerate } from '../commands.js';
 import type { Database } from '../database.js';
-import type { FailureHandlerDocument, JobDocument, NodeDocument } from '../documents.js';
-import { CODE, codeOf } from '../faults.js';
-import { LOCK_WAIT_MS } from '../jobs/change-jobs.js';
+import type { JobDocument, NodeDocument } from '../documents.js';
+import { CODE } from '../faults.js';
+import { failureHandlers, LOCK_WAIT_MS } from '../jobs/change-jobs.js';
 import { setOrphanedAt } from '../schedules/write-schedules.js';
 import { countUp } from './cluster-state.js';
 
@@ -31,25 +33,18 @@ export function filterOfNode({ id, epoch }: NodeRef): { _id: string; epoch: stri
 
 export async function registerNode(database: Database, node: NodeRegistration): Promise<NodeRef> {
   const document = await prepare(database, node);
-  try {
-    const older = { _id: node.id, epochNumber: { $lt: document.epochNumber } };
-    const replaced = await database.nodes.findOneAndReplace(older, document, { upsert: true });
-    if (replaced) await recordDeparture(database, replaced);
-  } catch (error) {
-    // A newer registration has the id. The caller learns that from its first heartbeat, like any node that was replaced.
-    if (codeOf(error) !== CODE.duplicateKey) throw error;
-  }
+  const older = { _id: node.id, epochNumber: { $lt: document.epochNumber } };
+  // If a newer registration has the id, the caller learns that from its first heartbeat, like any node that was replaced.
+  const replacing = database.nodes.findOneAndReplace(older, document, { upsert: true });
+  const replaced = await tolerate(CODE.duplicateKey, replacing);
+  if (replaced) await recordDeparture(database, replaced);
   return confirm(database, node, document.epoch);
 }
 
 export async function returnNode(database: Database, node: NodeRegistration): Promise<NodeRef | undefined> {
   const document = await prepare(database, node);
-  try {
-    await database.nodes.insertOne(document);
-    return await confirm(database, node, document.epoch);
-  } catch (error) {
-    if (codeOf(error) !== CODE.duplicateKey) throw error;
-  }
+  if (await tolerate(CODE.duplicateKey, database.nodes.insertOne(document)))
+    return confirm(database, node, document.epoch);
   if (node.process === undefined) return undefined;
   const own = await database.nodes.findOneAndUpdate({ _id: node.id, process: node.process }, [
     { $set: { heartbeatAt: database.clock.expression } },
@@ -129,28 +124,23 @@ async function recordDeparture(database: Database, node: NodeDocument): Promise<
  * A notice that stays behind does no harm, so a job that a transaction holds is skipped.
  */
 export async function clearNotices(database: Database, filter: Filter<JobDocument>): Promise<void> {
-  await database.jobs
-    .updateMany(filter, { $unset: { notice: true } }, { hint: 'notice.nodeId', maxTimeMS: LOCK_WAIT_MS })
-    .catch((error: unknown) => {
-      if (codeOf(error) !== CODE.timeLimit) throw error;
-    });
+  const options = { hint: 'notice.nodeId', maxTimeMS: LOCK_WAIT_MS };
+  await tolerate(CODE.timeLimit, database.jobs.updateMany(filter, { $unset: { notice: true } }, options));
 }
 
 export async function listNodes(database: Database): Promise<NodeView[]> {
   const options = { sort: { epochNumber: 1 }, projection: { profile: 0, vitals: 0 } } as const;
   const nodes = await database.nodes.find({}, options).toArray();
   const { now } = database;
-  return nodes.map(({ _id: id, schedules = [], drainedAt, graceMs = 0, ...node }) => {
-    const { epoch, host, pid, version, lanes, handlers, state, startedAt, heartbeatAt, running, lagMs } =
-      node;
-    return {
-      ...{ id, epoch, host, pid, version, lanes, handlers, state, startedAt, heartbeatAt, running, lagMs },
-      ...(drainedAt && { drainedAt }),
-      schedules: schedules.toSorted(),
-      heartbeatAgeMs: ageMs(heartbeatAt, now),
-      graceMs,
-    };
-  });
+  return nodes.map(({ _id: id, schedules = [], drainedAt, graceMs = 0, ...node }) => ({
+    id,
+    ...pick(node, ['epoch', 'host', 'pid', 'version', 'lanes', 'handlers', 'state']),
+    ...pick(node, ['startedAt', 'heartbeatAt', 'running', 'lagMs']),
+    ...(drainedAt && { drainedAt }),
+    schedules: schedules.toSorted(),
+    heartbeatAgeMs: ageMs(node.heartbeatAt, now),
+    graceMs,
+  }));
 }
 
 export async function forgetFailureHandlers(database: Database, maxAgeMs: number): Promise<string[]> {
@@ -165,8 +155,4 @@ export async function forgetFailureHandlers(database: Database, maxAgeMs: number
   for (const _id of await handlers.distinct('_id', isOld))
     if ((await handlers.deleteOne({ _id, ...isOld })).deletedCount > 0) forgotten.push(_id);
   return forgotten;
-}
-
-function failureHandlers(database: Database): Collection<FailureHandlerDocument> {
-  return database.collection('failure_handler');
 }

@@ -4,8 +4,8 @@
  */
 import type { ClientSession, Collection } from 'mongodb';
 import type { LogLimits, StoredLogLine } from '../../../store/job-logs.js';
+import { duplicatesOf } from '../commands.js';
 import type { Database } from '../database.js';
-import { CODE, writeErrorsOf } from '../faults.js';
 import { missingAmong } from '../jobs/delete-jobs.js';
 
 interface LineDocument extends Omit<StoredLogLine, 'claimSeq'> {
@@ -29,12 +29,7 @@ export async function appendLogs(
       bytes: Buffer.byteLength(message),
     }),
   );
-  await linesOf(database)
-    .insertMany(documents, { ordered: false })
-    .catch((error: unknown) => {
-      const codes = writeErrorsOf(error);
-      if (!codes || [...codes.values()].some((code) => code !== CODE.duplicateKey)) throw error;
-    });
+  await duplicatesOf(linesOf(database).insertMany(documents, { ordered: false }));
   const jobIds = [...new Set(lines.map(({ jobId }) => jobId))];
   // The last lines of a job are saved after its end, and a discard may have come first.
   await deleteLogs(database, await missingAmong(database, jobIds));

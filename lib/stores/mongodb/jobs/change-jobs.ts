@@ -3,15 +3,15 @@
  * is still unchanged. Outcomes, rescues and actions such as cancel all go through this file. It takes no lock, and it
  * waits only briefly for a job that an open transaction holds.
  */
-import type { AnyBulkWriteOperation, ClientSession } from 'mongodb';
+import type { AnyBulkWriteOperation, ClientSession, Collection } from 'mongodb';
 import { uuidv7 } from 'uuidv7';
 import { failureJobOf } from '../../../store/rules/failure-job.js';
 import { isLive } from '../../../store/rules/job-state.js';
 import { isLockTimeout } from '../../../store/store-fault.js';
+import { fewAtATime, findByIds, MAX_PARALLEL_WRITES } from '../commands.js';
 import type { Database } from '../database.js';
 import type { ExecutionDocument, FailureHandlerDocument, JobDocument, JobHead } from '../documents.js';
 import { CODE, codeOf, unconfirmedErrorsOf, writeErrorsOf } from '../faults.js';
-import { fewAtATime, MAX_PARALLEL_WRITES } from './few-at-a-time.js';
 import {
   type DocumentChange,
   enqueuedJobOf,
@@ -57,9 +57,7 @@ export function readHeads(
   ids: readonly string[],
   session?: ClientSession,
 ): Promise<JobHead[]> {
-  if (ids.length === 0) return Promise.resolve([]);
-  const options = { projection: HEAD, batchSize: ids.length + 1, session };
-  return database.jobs.find({ _id: { $in: ids } }, options).toArray();
+  return findByIds(database.jobs, ids, { projection: HEAD, session });
 }
 
 /** Applies the rule to each job. Each job changes atomically, but the list does not: after an error, some jobs may have changed. */
@@ -227,6 +225,6 @@ function fails({ before, change }: ChangedJob): boolean {
   return isLive(before) && change.state.status === 'failed';
 }
 
-function failureHandlers(database: Database) {
-  return database.collection<FailureHandlerDocument>('failure_handler');
+export function failureHandlers(database: Database): Collection<FailureHandlerDocument> {
+  return database.collection('failure_handler');
 }

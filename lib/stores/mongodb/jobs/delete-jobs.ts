@@ -103,8 +103,6 @@ export async function deleteDetails(database: Database, jobIds: readonly string[
     database.collection('execution').deleteMany(ofJobs),
     database.collection('log').deleteMany(ofJobs),
     stepsOf(database).deleteMany({ $or: jobIds.map((id) => ({ _id: stepRange(id) })) }),
-
-    // Schedules
   ]);
 }
 

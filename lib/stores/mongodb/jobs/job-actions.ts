@@ -1,5 +1,5 @@
 /**
- * Cancels, pauses, resumes, reschedules and redrives jobs, for `MongoJobRecords` and the schedules. An action only changes
+ * Cancels, pauses, resumes, reschedules and redrives jobs, for `MongoJobRecords`. An action only changes
  * a job that matches its filter at the moment of the write, and waits only briefly for a job that a transaction holds.
  */
 import { ACTS_ON } from '../../../jobs/job-status.js';
@@ -55,7 +55,7 @@ export function ruleOf(action: ControlAction): JobRule {
  *
  * @param changed - Receives the changes as they are made, so that the caller knows them even after an error.
  */
-export async function actOn(
+async function actOn(
   database: Database,
   ids: readonly string[],
   action: ControlAction,
@@ -90,7 +90,7 @@ export async function actOn(
   return { changed, refused, locked: [] };
 }
 
-export function controlledOf({ before, change }: ChangedJob): ControlledJob {
+function controlledOf({ before, change }: ChangedJob): ControlledJob {
   return controlledJobOf({ ...before, id: before._id }, before, change);
 }
 
@@ -218,6 +218,6 @@ async function parentsAmong(database: Database, ids: readonly string[]): Promise
 async function actOnOne(database: Database, id: string, action: ControlAction): Promise<ChangeResult> {
   const result = await actOn(database, [id], action);
   if (result.locked.length === 0) return result;
-  const message = `Another transaction has held job ${id} for more than ${MAX_LOCK_WAIT_MS} ms.`;
+  const message = `Another transaction has held job ${id} for more than ${MAX_LOCK_WAIT_MS} ms. Try again when that transaction has ended.`;
   throw new StoreError('unavailable', message, undefined, { reason: 'locked' });
 }

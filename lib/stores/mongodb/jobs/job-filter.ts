@@ -13,13 +13,15 @@ import {
   TERMINAL_STATUSES,
 } from '../../../jobs/job-status.js';
 import type { JobQuery, TimeRange } from '../../../store/job-control.js';
-import type { JobDocument } from '../documents.js';
+import type { JobDocument, QueueKind } from '../documents.js';
 
 export type JobFilter = Filter<JobDocument>;
 
 export const RUNNING: JobFilter = { bucketId: { $gte: '' } };
-/** The jobs that users see as `pending` or `waiting`. */
-export const QUEUED: JobFilter = { queue: { $in: ['plain', 'suspect', 'limited'] } };
+/** The queues of the jobs that users see as `pending` or `waiting`. */
+export const PENDING_QUEUES: readonly QueueKind[] = ['plain', 'suspect', 'limited'];
+export const ALL_QUEUES: readonly QueueKind[] = [...PENDING_QUEUES, 'paused'];
+export const QUEUED: JobFilter = { queue: { $in: PENDING_QUEUES } };
 const NOTHING: JobFilter = { _id: { $in: [] } };
 
 export function filterOf(query: JobQuery, now: Date): JobFilter {
@@ -70,7 +72,7 @@ export function controllableFilterOf(action: JobAction, query: JobQuery, now: Da
 }
 
 /** Returns the two kinds of `waiting` jobs, like `statusAt`: suspended jobs, and due jobs that need a permit. */
-export function waitingFiltersOf(now: Date): [suspended: JobFilter, limited: JobFilter] {
+function waitingFiltersOf(now: Date): [suspended: JobFilter, limited: JobFilter] {
   return [
     { waits: true, status: 'pending', scheduledAt: { $gt: now } },
     { queue: 'limited', scheduledAt: { $lte: now }, 'limits.turns.0.limit': { $ne: FEATURE_LIMIT } },
@@ -80,6 +82,12 @@ export function waitingFiltersOf(now: Date): [suspended: JobFilter, limited: Job
 export function idsOfBatch(batchId: string): JobFilter {
   const id = batchId.toLowerCase();
   return id === childId(id, -1) ? { _id: { $gt: id, $lte: childId(id, MAX_BATCH_JOBS - 1) } } : NOTHING;
+}
+
+/** Returns the start of the ids that were created at this time. The id of a job or batch is a UUIDv7, which begins with its time. */
+export function idPrefixAt(timeMs: number): string {
+  const hex = Math.max(0, timeMs).toString(16).padStart(12, '0');
+  return `${hex.slice(0, 8)}-${hex.slice(8)}`;
 }
 
 export function allOf(...filters: readonly (JobFilter | false | undefined)[]): JobFilter {

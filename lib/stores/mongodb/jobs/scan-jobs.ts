@@ -10,9 +10,9 @@ import type { Database } from '../database.js';
 import { allOf, filterOf, idsOfBatch, type JobFilter, QUEUED, RUNNING, statusesOf } from './job-filter.js';
 
 /** The number of jobs that one call of `scanJobs` examines at most. */
-export const WINDOW_JOBS = 10_000;
+const WINDOW_JOBS = 10_000;
 /** If the index ranges of a query have at most this many jobs, all of those jobs are read. */
-export const FEW_JOBS = 5_000;
+const FEW_JOBS = 5_000;
 /** The statuses of the index `unusual`, which sorts their jobs by id. */
 const UNUSUAL_STATUSES: readonly JobStatus[] = ['failed', 'canceled', 'paused'];
 /** The server stops a long read when its request has timed out. Otherwise each retry of the caller would add a scan. */
@@ -89,7 +89,7 @@ export async function findIds(database: Database, scan: Scan): Promise<Scanned> 
 }
 
 /** Returns the ids of all jobs in the index ranges of the query, or `undefined` if there are too many. */
-export async function fewIds(database: Database, query: JobQuery): Promise<string[] | undefined> {
+async function fewIds(database: Database, query: JobQuery): Promise<string[] | undefined> {
   const ranges = rangesOf(query, database.now);
   if (ranges.length === 0) return [];
   const limit = { $limit: FEW_JOBS + 1 };

@@ -12,6 +12,7 @@ import type { AdmissionAnswer, AdmissionRequest } from '../../../store/limit-sto
 import { type Admissions, chooseAdmissions } from '../../../store/rules/admission.js';
 import { realTime } from '../../../support/timing/clock.js';
 import type { CollectionName } from '../collections.js';
+import { ONE_BATCH } from '../commands.js';
 import type { Database } from '../database.js';
 import type { JobDocument } from '../documents.js';
 import { LOCK_WAIT_MS } from '../jobs/change-jobs.js';
@@ -34,7 +35,7 @@ import {
   STALE_HINTS,
   type StaleHint,
 } from './key-queues.js';
-import { changeKeys, hintsOf, type LimitDocument, ONE_BATCH, type QueueHint } from './limit-documents.js';
+import { changeKeys, hintsOf, type LimitDocument, type QueueHint } from './limit-documents.js';
 import { LimitStates } from './limit-states.js';
 import { Reservation } from './reservations.js';
 import {
@@ -282,7 +283,7 @@ export class Admitter {
       choice.chosen.map(({ job, begun }) => ({ ...job.job, begun, hasMore: job.hasMore })),
     );
     const cutOff = choice.cutOff || fitting.length < choice.chosen.length;
-    await tidyUp(database, states);
+    await freeExpiredSeatsAndTrials(database, states);
     const reservation = new Reservation(database);
     const refused = await reservation.make(states, fitting, (name) => search.declared(name));
     const stopped = new Set((await Promise.all(this.#stops ?? [])).flat().map(limitKeyId));
@@ -395,7 +396,7 @@ export class Admitter {
 }
 
 /** Removes the kept seats that have expired, and records when trials were found to have ended. */
-async function tidyUp(database: Database, states: LimitStates): Promise<void> {
+async function freeExpiredSeatsAndTrials(database: Database, states: LimitStates): Promise<void> {
   const { expiredSeats, endedTrials } = states;
   await freeKeptSeats(database, expiredSeats.map(claimOf));
   const changes = endedTrials.map((document) => [document, { breaker: document.breaker }] as const);

@@ -16,6 +16,8 @@ import {
   UNCONFIRMED_MS,
 } from '../../../store/rules/admission.js';
 import { canRun, isSuspect } from '../../../store/rules/claims.js';
+import { groupBy } from '../../../support/collections/group-by.js';
+import { ONE_BATCH, readAll } from '../commands.js';
 import type { Database } from '../database.js';
 import { onlyFilter, prioritiesOf, runnableBy } from '../queue/heads.js';
 import { isOrdered, isResumed, limitKeyId } from './job-fields.js';
@@ -29,7 +31,7 @@ import {
   readFirstJobs,
   streamOf,
 } from './key-queues.js';
-import { type Gate, groupBy, hintsOf, ONE_BATCH, type QueueHint, readAll } from './limit-documents.js';
+import { type Gate, hintsOf, type QueueHint } from './limit-documents.js';
 import type { LimitStates } from './limit-states.js';
 
 /** While jobs wait for a permit that has no time, the bucket polls at this interval, even if no wakeup arrives. */

@@ -7,20 +7,14 @@
 import type { AnyBulkWriteOperation, ClientSession, Document } from 'mongodb';
 import { reservedFor } from '../../../jobs/features.js';
 import { byPosition } from '../../../store/rules/admission.js';
+import { groupBy } from '../../../support/collections/group-by.js';
+import { duplicatesOf, ONE_BATCH, readAll, tolerate } from '../commands.js';
 import type { Database } from '../database.js';
 import type { JobHead } from '../documents.js';
-import { CODE, codeOf } from '../faults.js';
+import { CODE } from '../faults.js';
 import { newRevision } from '../jobs/job-document.js';
 import { isOrdered, isResumed } from './job-fields.js';
-import {
-  duplicatesOf,
-  type Gate,
-  groupBy,
-  hintsOf,
-  ONE_BATCH,
-  type QueueHint,
-  readAll,
-} from './limit-documents.js';
+import { type Gate, hintsOf, type QueueHint } from './limit-documents.js';
 import type { LimitStates } from './limit-states.js';
 
 /** The number of flags, and of stale hints, that one refresh takes. */
@@ -32,13 +26,13 @@ const MAX_OVERTAKEN = 1_000;
 /** One update of many hints costs the server far less than many updates, but each hint searches the update's list. */
 const HINTS_PER_UPDATE = 100;
 
-export const IN_QUEUE_ORDER = { keyQueue: 1, keyQueueMs: 1, _id: 1 } as const;
+const IN_QUEUE_ORDER = { keyQueue: 1, keyQueueMs: 1, _id: 1 } as const;
 export const IN_HINT_ORDER = { group: 1, atMs: 1, tie: 1 } as const;
 const QUEUED_FIELDS = [
   ...['revision', 'name', 'version', 'priority', 'lane', 'status', 'scheduledAt', 'claimSeq', 'executions'],
   ...['crashes', 'limits', 'undo', 'hasWaited', 'bytes', 'keyQueue', 'changedQueue', 'seats'],
 ] as const;
-export const QUEUED = Object.fromEntries(QUEUED_FIELDS.map((field) => [field, 1]));
+export const QUEUED_PROJECTION = Object.fromEntries(QUEUED_FIELDS.map((field) => [field, 1]));
 
 export type QueuedJob = Pick<JobHead, '_id' | (typeof QUEUED_FIELDS)[number]> & { readonly keyQueue: string };
 export interface Flag {
@@ -91,7 +85,7 @@ export async function readFirstJobs(
     { $sort: IN_QUEUE_ORDER },
     { $group: { _id: '$keyQueue', first: { $first: '$$ROOT' } } },
     { $replaceWith: '$first' },
-    { $project: QUEUED },
+    { $project: QUEUED_PROJECTION },
     ...(ordered.length > 0 ? [{ $unionWith: { coll: database.nameOf('job'), pipeline: running } }] : []),
   ];
   const options = {
@@ -111,7 +105,7 @@ export function firstJobsOf(keyQueue: string, count: number, filter: Document = 
     { $match: { keyQueue, ...filter } },
     { $sort: IN_QUEUE_ORDER },
     { $limit: count },
-    { $project: QUEUED },
+    { $project: QUEUED_PROJECTION },
   ];
 }
 
@@ -125,7 +119,7 @@ export function groupOf(stream: string, gate: Gate | undefined): string {
   return gate ? stream + JSON.stringify(Object.values(gate)) : stream;
 }
 
-/** Marks the hints of these queues as stale, and creates the missing ones. A queue with a position has started a job. */
+/** Marks the hints of these queues as stale, and creates the missing ones. A queue with a `served` value has just started a job. */
 export async function markStale(
   database: Database,
   queues: ReadonlyMap<string, QueueHint['served']>,
@@ -212,11 +206,8 @@ async function clearFlags(database: Database, flags: readonly Flag[]): Promise<v
   };
   // The job keeps its revision, because no rule reads the flag, and an admission may be about to claim the job.
   const update = { $unset: { changedQueue: true, changeId: true } } as const;
-  try {
-    await database.jobs.updateMany(filter, update, { hint: '_id_', maxTimeMS: CLEAR_WAIT_MS + flags.length });
-  } catch (error) {
-    if (codeOf(error) !== CODE.timeLimit) throw error;
-  }
+  const options = { hint: '_id_', maxTimeMS: CLEAR_WAIT_MS + flags.length };
+  await tolerate(CODE.timeLimit, database.jobs.updateMany(filter, update, options));
 }
 
 /** Describes the job that each queue could start next. A queue that is empty or blocked has no entry. */

@@ -1,17 +1,13 @@
-/** Declares the collections of the MongoDB store's limits, and the helpers that read and write several documents at once. */
-import type { Collection, Document, UpdateFilter } from 'mongodb';
+/** Declares the collections of the MongoDB store's limits, and changes the documents of keys by compare-and-set. */
+import type { Collection, UpdateFilter } from 'mongodb';
 import type { PriorityRank } from '../../../jobs/priority.js';
 import type { Turn } from '../../../jobs/turns.js';
 import type { DeclaredLimit, LimitNumbers } from '../../../store/limit-store.js';
 import type { Start } from '../../../store/rules/admission.js';
 import type { Breaker } from '../../../store/rules/breaker.js';
+import { duplicatesOf } from '../commands.js';
 import type { Database } from '../database.js';
-import { CODE, writeErrorsOf } from '../faults.js';
 import { newRevision } from '../jobs/job-document.js';
-
-/** The server accepts at most 1 000 pipelines in one command. */
-const PIPELINES_PER_COMMAND = 200;
-export const ONE_BATCH = { batchSize: 1_000_000 } as const;
 
 export interface LimitDocument {
   readonly _id: string;
@@ -89,20 +85,6 @@ export const limitKeysOf = (database: Database): Collection<LimitKeyDocument> =>
   database.collection('limit_key');
 export const hintsOf = (database: Database): Collection<QueueHint> => database.collection('key_queue');
 
-/** Runs several pipelines on one collection with few commands, and returns their results in order. */
-export async function readAll<Row extends Document>(
-  collection: Pick<Collection, 'aggregate' | 'collectionName'>,
-  pipelines: readonly Document[][],
-): Promise<Row[]> {
-  const rows: Row[][] = [];
-  for (let start = 0; start < pipelines.length; start += PIPELINES_PER_COMMAND) {
-    const [first = [], ...others] = pipelines.slice(start, start + PIPELINES_PER_COMMAND);
-    const unions = others.map((pipeline) => ({ $unionWith: { coll: collection.collectionName, pipeline } }));
-    rows.push(await collection.aggregate<Row>([...first, ...unions], ONE_BATCH).toArray());
-  }
-  return rows.flat();
-}
-
 export type KeyChange = Pick<LimitKeyDocument, 'starts' | 'breaker' | 'heldUntilMs'> & {
   readonly keepUntilMs?: number | undefined;
 };
@@ -124,25 +106,4 @@ export async function changeKeys(
   const refused = await duplicatesOf(limitKeysOf(database).bulkWrite(operations, { ordered: false }));
   const written = changes.filter((_, index) => !refused.has(index));
   return new Map(written.map(([before, change]) => [before._id, { ...before, ...change, revision }]));
-}
-
-/** Awaits an unordered bulk write, and returns the positions of the operations that have met an existing id. */
-export async function duplicatesOf(write: Promise<unknown>): Promise<Set<number>> {
-  try {
-    await write;
-    return new Set();
-  } catch (error) {
-    const codes = writeErrorsOf(error);
-    if (!codes || [...codes.values()].some((code) => code !== CODE.duplicateKey)) throw error;
-    return new Set(codes.keys());
-  }
-}
-
-export function groupBy<Item>(items: Iterable<Item>, keyOf: (item: Item) => string): Map<string, Item[]> {
-  const groups = new Map<string, Item[]>();
-  for (const item of items) {
-    const key = keyOf(item);
-    if (groups.get(key)?.push(item) === undefined) groups.set(key, [item]);
-  }
-  return groups;
 }

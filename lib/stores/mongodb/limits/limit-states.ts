@@ -9,16 +9,11 @@ import type { DeclaredLimit, LimitNumbers, LimitUse } from '../../../store/limit
 import { type Permit, permitsOf, type Start } from '../../../store/rules/admission.js';
 import { activeTrialOf, type Breaker, breakerKeyOf } from '../../../store/rules/breaker.js';
 import { isHeld } from '../../../store/rules/job-state.js';
+import { findByIds, ONE_BATCH } from '../commands.js';
 import type { Database } from '../database.js';
 import { readHeads } from '../jobs/change-jobs.js';
 import { limitKeyId } from './job-fields.js';
-import {
-  type LimitDocument,
-  type LimitKeyDocument,
-  limitKeysOf,
-  limitsOf,
-  ONE_BATCH,
-} from './limit-documents.js';
+import { type LimitDocument, type LimitKeyDocument, limitKeysOf, limitsOf } from './limit-documents.js';
 import { type HeldSeat, readSeats } from './seats.js';
 
 export class LimitStates {
@@ -68,7 +63,10 @@ export class LimitStates {
 
   key(limit: string, key: string): LimitKeyDocument {
     const document = this.#keys.get(limitKeyId({ limit, key }));
-    if (!document) throw new TypeError(`The state of the limit ${limit} was used before it was read.`);
+    if (!document)
+      throw new TypeError(
+        `The state of the limit "${limit}" was used before it was read. This is a bug in Ratchet.`,
+      );
     return document;
   }
 
@@ -157,10 +155,7 @@ export class LimitStates {
   }
 
   async #loadKeys(ids: readonly string[]): Promise<void> {
-    if (ids.length === 0) return;
-    const documents = await limitKeysOf(this.database)
-      .find({ _id: { $in: ids } }, ONE_BATCH)
-      .toArray();
+    const documents = await findByIds(limitKeysOf(this.database), ids);
     const trialIds = documents.flatMap(({ breaker }) => breaker?.trial?.id ?? []);
     const trialJobs = new Map((await readHeads(this.database, trialIds)).map((job) => [job._id, job]));
     for (const document of documents) {

@@ -19,6 +19,7 @@ import {
 } from '../../../store/limit-store.js';
 import { applyReport } from '../../../store/rules/breaker.js';
 import { StoreError } from '../../../store/store-fault.js';
+import { ONE_BATCH } from '../commands.js';
 import type { Database } from '../database.js';
 import { changeJobs } from '../jobs/change-jobs.js';
 import { HEAD, newRevision } from '../jobs/job-document.js';
@@ -33,7 +34,6 @@ import {
   type LimitKeyDocument,
   limitKeysOf,
   limitsOf,
-  ONE_BATCH,
 } from './limit-documents.js';
 import { listKeys, listLimits, readStartable } from './read-limits.js';
 import { contendersOf } from './rivals.js';

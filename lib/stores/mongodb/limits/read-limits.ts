@@ -10,11 +10,13 @@ import { activeTrialOf, breakerState } from '../../../store/rules/breaker.js';
 import { NEVER_DUE } from '../../../store/rules/outcomes.js';
 import { type ReadyJobs, startableJobs } from '../../../store/startable-jobs.js';
 import { MAX_BEHIND, type TurnFacts, waitingForOf } from '../../../store/waiting-for.js';
+import { groupBy } from '../../../support/collections/group-by.js';
+import { ONE_BATCH, readAll } from '../commands.js';
 import type { Database } from '../database.js';
 import type { JobHead } from '../documents.js';
 import { isOrdered, limitKeyId } from './job-fields.js';
 import { firstJobsOf, type QueuedJob, readFirstJobs } from './key-queues.js';
-import { groupBy, hintsOf, limitKeysOf, ONE_BATCH, readAll } from './limit-documents.js';
+import { hintsOf, limitKeysOf } from './limit-documents.js';
 import { LimitStates } from './limit-states.js';
 import { readSeats } from './seats.js';
 

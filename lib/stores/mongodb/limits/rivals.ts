@@ -16,10 +16,10 @@ import type { LimitStates } from './limit-states.js';
 /** An offer expires after this long, so that a busy or dead node cannot block the other nodes. */
 export const OFFER_MS = 1_250;
 
-/** The state that a bucket publishes for other buckets. `_id` is the bucket's id. */
+/** The state that each bucket with limits publishes, so that its rivals can find the bucket. `_id` is the bucket's id. */
 export interface Contender {
   readonly _id: string;
-  /** Buckets of the same kind can run the same jobs, so they are no rivals. */
+  /** Buckets of the same kind can run the same jobs, so they are not rivals. */
   readonly kind: string;
   readonly request: Pick<AdmissionRequest, 'bucket' | 'handlers' | 'limits' | 'priorityBoostMs'>;
   readonly limitNames: readonly string[];

@@ -3,10 +3,10 @@
  * the write that ends a claim also frees its seats. Only the seats of a handler that is still running are kept longer.
  */
 import type { ClaimRef } from '../../../store/exchange.js';
+import { ONE_BATCH } from '../commands.js';
 import type { Database } from '../database.js';
 import { changeJobs, readHeads } from '../jobs/change-jobs.js';
 import type { Seat } from './job-fields.js';
-import { ONE_BATCH } from './limit-documents.js';
 
 export interface HeldSeat extends Seat {
   readonly jobId: string;
@@ -38,7 +38,10 @@ export function* freeSeatNumbers(held: readonly Seat[]): Generator<number, never
   for (let no = 0; ; no += 1) if (!taken.has(no)) yield no;
 }
 
-/** Frees the seats that these claims have kept after their end. Returns true if there were any. */
+/**
+ * Frees the seats that these claims have kept after their end. Returns true if there were any. This also writes a job whose
+ * retry is running, although a transactional retry then runs again. Otherwise a long retry would block a second seat.
+ */
 export async function freeKeptSeats(database: Database, claims: readonly ClaimRef[]): Promise<boolean> {
   const keys = new Set(claims.map(({ id, claimSeq }) => `${id} ${claimSeq}`));
   const jobs = await readHeads(database, [...new Set(claims.map(({ id }) => id))]);

@@ -10,8 +10,9 @@ import { quoted, roundedDuration } from '../../../store/findings/words.js';
 import { at } from '../../../support/input/shapes.js';
 import { redactSecrets } from '../../../support/logging/redact-secrets.js';
 import { type CollectionName, type CollectionPlan, COLLECTIONS } from '../collections.js';
+import { tolerate } from '../commands.js';
 import type { Database } from '../database.js';
-import { CODE, codeOf } from '../faults.js';
+import { CODE } from '../faults.js';
 import type { MongoMigrations } from '../migrations.js';
 
 const CONNECTIONS_LOW_RATIO = 0.9;
@@ -44,7 +45,7 @@ async function findMissingIndexes(database: Database): Promise<FindingDraft[]> {
   const findings: FindingDraft[] = [];
   for (const [name, { indexes }] of Object.entries(COLLECTIONS) as [CollectionName, CollectionPlan][]) {
     if (!indexes) continue;
-    const stored = await unless(CODE.namespaceNotFound, database.collection(name).indexes());
+    const stored = await tolerate(CODE.namespaceNotFound, database.collection(name).indexes());
     for (const index of indexes)
       if (!stored?.some((one) => one.name === index.name))
         findings.push(indexMissing(database.nameOf(name), index));
@@ -71,7 +72,7 @@ export async function checkServer(database: Database): Promise<FindingDraft[]> {
   const requestedAt = clock.now();
   const hello = await database.readClock();
   const skewMs = skewMsOf(requestedAt, hello['localTime'] as Date, clock.now());
-  const status = await unless(
+  const status = await tolerate(
     CODE.unauthorized,
     database.db.command({ serverStatus: 1, metrics: 0, wiredTiger: 0 }),
   );
@@ -130,12 +131,4 @@ function longTransaction(operation: Document): FindingDraft {
     fix: `Commit or abort that transaction, or end it with \`db.adminCommand({ killSessions: [{ id: UUID("${session}") }] })\`.`,
     data: { kind: 'session', session, application, ageMs },
   };
-}
-
-/** Returns `undefined` if the server refuses the command with this error code. */
-function unless<Reply>(code: number, reply: Promise<Reply>): Promise<Reply | undefined> {
-  return reply.catch((error: unknown) => {
-    if (codeOf(error) === code) return undefined;
-    throw error;
-  });
 }

@@ -6,14 +6,17 @@ import { type JobsFacts, MAX_COUNTED, type WaitingJobs } from '../../../store/re
 import { RECENTLY_MS, workOf } from '../../../store/rules/facts.js';
 import { isAtWait } from '../../../store/rules/job-state.js';
 import { defined } from '../../../support/collections/defined.js';
+import { readAll } from '../commands.js';
 import type { Database } from '../database.js';
 import type { JobHead } from '../documents.js';
+import { PENDING_QUEUES } from '../jobs/job-filter.js';
+import { SNAPSHOT } from '../jobs/scan-jobs.js';
 import { FIRST_HINTS, readFirstJobs } from '../limits/key-queues.js';
 import { hintsOf } from '../limits/limit-documents.js';
 import { listLimits, readBlockers, readStartable, readWaitingFor } from '../limits/read-limits.js';
 import { IN_DUE_ORDER } from '../queue/heads.js';
 import { schedulesOf } from '../schedules/schedule-documents.js';
-import { listStreams, readBacklog, runAll } from '../statistics/backlog.js';
+import { listStreams, readBacklog } from '../statistics/backlog.js';
 import { batchesOf } from '../steps/step-documents.js';
 import { MAX_LISTED, readCluster } from './cluster-facts.js';
 
@@ -37,18 +40,19 @@ const SAMPLED = {
 
 export async function readJobsFacts(database: Database): Promise<JobsFacts> {
   const { now } = database;
-  const all = await listStreams(database, ['plain', 'suspect', 'limited']);
+  const all = await listStreams(database, PENDING_QUEUES);
   const lanes = [...new Set(all.map(({ lane }) => lane))].sort();
   const cutAfterLane = lanes.length > MAX_LANES ? lanes[MAX_LANES - 1] : undefined;
   const streams = all.filter(({ lane }) => cutAfterLane === undefined || lane <= cutAfterLane);
-  const fronts = await runAll<JobHead>(
-    database,
+  const fronts = await readAll<JobHead>(
+    database.jobs,
     streams.map((stream) => [
       { $match: stream },
       { $sort: IN_DUE_ORDER },
       { $limit: Math.ceil(MAX_SAMPLED_JOBS / streams.length) },
       { $project: SAMPLED },
     ]),
+    SNAPSHOT,
   );
   const hasLimits = streams.some(({ queue }) => queue === 'limited');
   const heads = hasLimits ? await readHeadsOfKeyQueues(database) : [];

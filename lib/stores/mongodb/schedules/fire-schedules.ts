@@ -100,7 +100,7 @@ async function fireWithin(
   firings: readonly Firing[],
 ): Promise<Map<Firing, FiringPlan>> {
   const byId = new Map(firings.map((firing) => [firing.id, firing]));
-  const schedules = (await readSchedules(database, session, [...byId.keys()])).filter(
+  const schedules = (await readActiveSchedules(database, session, [...byId.keys()])).filter(
     ({ _id, revision, nextAt }) => {
       const firing = byId.get(_id);
       return firing?.revision === revision && firing.nextAt.getTime() === nextAt?.getTime();
@@ -162,7 +162,7 @@ async function promoteWithin(
   session: ClientSession,
   ids: readonly string[],
 ): Promise<Change[]> {
-  const schedules = await readSchedules(database, session, ids);
+  const schedules = await readActiveSchedules(database, session, ids);
   const stateOf = await readStates(database, session, schedules);
   const { now } = database;
   const changes: Change[] = [];
@@ -230,7 +230,7 @@ export async function triggerWithin(
   return triggerOutcomeOf(run, plan);
 }
 
-function readSchedules(
+function readActiveSchedules(
   database: Database,
   session: ClientSession,
   ids: readonly string[],

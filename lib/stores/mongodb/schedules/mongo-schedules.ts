@@ -32,7 +32,7 @@ import { leases, ownerOf, takeLease } from '../cluster/mongo-locks.js';
 import type { Database, MongoTransaction } from '../database.js';
 import { LOCK_WAIT_MS } from '../jobs/change-jobs.js';
 import { fireSchedules, promoteSchedules, triggerWithin } from './fire-schedules.js';
-import { heartbeatStages, nextDueStages, type ScheduleNews } from './next-due.js';
+import { heartbeatStages, nextDueStages, type NextDueRow } from './next-due.js';
 import { listFilterOf, readOccurrences, readRows } from './read-schedules.js';
 import { faultOf, occurrencesOf, schedulesOf, specOf } from './schedule-documents.js';
 import {
@@ -100,7 +100,7 @@ export class MongoSchedules extends ScheduleStore<MongoTransaction> {
       const { now } = database;
       const later = { coll: database.nameOf('schedule'), pipeline: nextDueStages(now) };
       const found = await schedulesOf(database)
-        .aggregate<ScheduleNews>([...heartbeatStages(database), { $unionWith: later }])
+        .aggregate<NextDueRow>([...heartbeatStages(database), { $unionWith: later }])
         .toArray();
       const times = found.map(({ schedule }) => schedule?.nextAt);
       const nextAt = times.find((time) => time && time > now);

@@ -33,14 +33,14 @@ export function promotableStages(database: Database, limit: number): Document[] 
 }
 
 /** A result of `heartbeatStages`. Without `nextAt`, it says that a waiting occurrence can become a job now. */
-export interface ScheduleNews {
+export interface NextDueRow {
   readonly schedule?: { readonly nextAt?: Date } | undefined;
 }
 
-/** Returns the stages on `schedule` that give the `ScheduleNews` of the first schedule that is due after a time. */
+/** Returns the stages on `schedule` that give the `NextDueRow` of the first schedule that is due after a time. */
 export function nextDueStages(after = FIRST_DATE): Document[] {
-  const news = { $project: { 'schedule.nextAt': '$nextAt' } };
-  return [{ $match: { nextAt: { $gt: after } } }, { $sort: { nextAt: 1 } }, { $limit: 1 }, news];
+  const toRow = { $project: { 'schedule.nextAt': '$nextAt' } };
+  return [{ $match: { nextAt: { $gt: after } } }, { $sort: { nextAt: 1 } }, { $limit: 1 }, toRow];
 }
 
 /** Returns the stages on `schedule` whose results `scheduleInMsOf` reads. */
@@ -49,7 +49,7 @@ export function heartbeatStages(database: Database): Document[] {
   return [...nextDueStages(), { $unionWith: { coll: database.nameOf('schedule'), pipeline } }];
 }
 
-export function scheduleInMsOf(news: readonly ScheduleNews[], now: Date): number | undefined {
-  const times = news.flatMap(({ schedule }) => (schedule ? ageMs(now, schedule.nextAt ?? now) : []));
+export function scheduleInMsOf(rows: readonly NextDueRow[], now: Date): number | undefined {
+  const times = rows.flatMap(({ schedule }) => (schedule ? ageMs(now, schedule.nextAt ?? now) : []));
   return times.length > 0 ? Math.min(...times) : undefined;
 }

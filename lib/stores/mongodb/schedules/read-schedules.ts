@@ -1,4 +1,4 @@
-/** Reads schedules and their occurrences for `MongoSchedules`, with a fixed number of commands for any number of schedules. */
+/** Reads schedules and their occurrences for `MongoSchedules`, without a command for each schedule. */
 import type { ClientSession, Filter, FindOptions } from 'mongodb';
 import { MAX_LIVE_COUNTED } from '../../../jobs/job-status.js';
 import { isServed } from '../../../store/rules/firings.js';
@@ -9,6 +9,7 @@ import type {
   OccurrencesRequest,
   ScheduleRow,
 } from '../../../store/schedule-store.js';
+import { pick } from '../../../support/collections/pick.js';
 import type { Database } from '../database.js';
 import { readDisabled } from '../insert/disabled.js';
 import { readHeads } from '../jobs/change-jobs.js';
@@ -69,21 +70,12 @@ export async function readRows(
     ),
   ]);
   return schedules.map((schedule) => {
-    const {
-      revision,
-      anchor,
-      nextAt,
-      lastAt,
-      paused,
-      removedAt,
-      createdAt,
-      updatedAt,
-      waiting = 0,
-    } = schedule;
     const spec = specOf(schedule);
     return {
       ...spec,
-      ...{ revision, anchor, nextAt, lastAt, paused, removedAt, createdAt, updatedAt, waiting },
+      ...pick(schedule, ['revision', 'anchor', 'nextAt', 'lastAt', 'paused']),
+      ...pick(schedule, ['removedAt', 'createdAt', 'updatedAt']),
+      waiting: schedule.waiting ?? 0,
       fault: schedule.fault ?? faultOf(schedule),
       liveJobs: liveJobs.get(spec.id) ?? 0,
       served: isServed(spec, nodes),

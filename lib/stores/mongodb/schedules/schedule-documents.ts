@@ -5,10 +5,11 @@
  */
 import type { Collection, Filter, UpdateFilter } from 'mongodb';
 import { showValue } from '../../../errors/wording.js';
-import { rankOf } from '../../../jobs/priority.js';
+import { PRIORITY_RANKS, rankOf } from '../../../jobs/priority.js';
 import type { JobTemplate, ScheduleSpec } from '../../../jobs/recurrence.js';
 import type { Occurrence, Run } from '../../../store/rules/firings.js';
 import { defined } from '../../../support/collections/defined.js';
+import { pick } from '../../../support/collections/pick.js';
 import { at } from '../../../support/input/shapes.js';
 import type { Database } from '../database.js';
 
@@ -96,26 +97,15 @@ export function nextRevision(schedule: Pick<ScheduleDocument, 'revision'> | unde
 
 /** Picks the settings of a schedule, because the engine may pass a whole `ScheduleRow` as a spec. */
 export function settingsOf(spec: Omit<ScheduleSpec, 'id'>): Omit<ScheduleSpec, 'id'> {
-  const { name, expression, timeZone, origin, owner, misfire, overlap, jitterMs, scope, enabled } = spec;
-  const { businessKey, from, until } = spec;
-  const timing = { expression, timeZone, misfire, overlap, jitterMs, from, until };
-  return { name, origin, owner, scope, enabled, businessKey, ...timing, template: templateOf(spec.template) };
-}
-
-function templateOf(template: JobTemplate): JobTemplate {
-  const { name, version, lane, priority, payload, maxRetries, backoff, timeoutMs, tags, extras, features } =
-    template;
+  const { template } = spec;
   return {
-    name,
-    version,
-    lane,
-    priority,
-    payload,
-    maxRetries,
-    backoff,
-    timeoutMs,
-    tags,
-    ...defined({ extras, features }),
+    ...pick(spec, ['name', 'origin', 'owner', 'scope', 'enabled', 'businessKey']),
+    ...pick(spec, ['expression', 'timeZone', 'misfire', 'overlap', 'jitterMs', 'from', 'until']),
+    template: {
+      ...pick(template, ['name', 'version', 'lane', 'priority', 'payload']),
+      ...pick(template, ['maxRetries', 'backoff', 'timeoutMs', 'tags']),
+      ...defined(pick(template, ['extras', 'features'])),
+    },
   };
 }
 
@@ -145,7 +135,7 @@ const CHECKS = Object.entries<(value: unknown) => boolean>({
   'template.lane': isText,
   'template.payload': isText,
   'template.version': isCount,
-  'template.priority': (value) => [0, 1, 2, 3, 4].includes(value as number),
+  'template.priority': (value) => PRIORITY_RANKS.some((rank) => rank === value),
   'template.tags': Array.isArray,
 }).map(([field, isValid]) => ({ field, path: field.split('.'), isValid }));
 

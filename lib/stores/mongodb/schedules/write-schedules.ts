@@ -11,8 +11,9 @@ import type {
   ScheduleWrite,
   WriteOutcome,
 } from '../../../store/schedule-store.js';
+import { tolerate } from '../commands.js';
 import type { Database } from '../database.js';
-import { CODE, codeOf } from '../faults.js';
+import { CODE } from '../faults.js';
 import { requireFittingJobs } from '../insert/job-size.js';
 import { changeWithin, LOCK_WAIT_MS } from '../jobs/change-jobs.js';
 import { ruleOf } from '../jobs/job-actions.js';
@@ -178,13 +179,9 @@ export async function setOrphanedAt(
 ): Promise<void> {
   if (ids.length === 0) return;
   const filter = { _id: { $in: ids }, orphanedAt: { $exists: !orphanedAt }, removedAt: { $exists: false } };
-  try {
-    await schedulesOf(database).updateMany(filter, scheduleUpdate({ orphanedAt }), {
-      maxTimeMS: LOCK_WAIT_MS + ids.length,
-    });
-  } catch (error) {
-    if (codeOf(error) !== CODE.timeLimit) throw error;
-  }
+  const update = scheduleUpdate({ orphanedAt });
+  const options = { maxTimeMS: LOCK_WAIT_MS + ids.length };
+  await tolerate(CODE.timeLimit, schedulesOf(database).updateMany(filter, update, options));
 }
 
 /**

@@ -7,21 +7,19 @@ import type { Document } from 'mongodb';
 import type { PriorityRank } from '../../../jobs/priority.js';
 import type { DeclaredLimit } from '../../../store/limit-store.js';
 import type { BacklogView } from '../../../store/statistics-store.js';
+import { readAll } from '../commands.js';
 import type { Database } from '../database.js';
 import type { QueueKind } from '../documents.js';
-import { type JobFilter, RUNNING } from '../jobs/job-filter.js';
+import { ALL_QUEUES, type JobFilter, PENDING_QUEUES, RUNNING } from '../jobs/job-filter.js';
 import { SNAPSHOT } from '../jobs/scan-jobs.js';
 import { readStartable } from '../limits/read-limits.js';
 import { sampleCollection } from './survey.js';
 
-const QUEUES: readonly QueueKind[] = ['plain', 'suspect', 'limited', 'paused'];
 /** A backlog of up to this many jobs is counted with one command. */
 const SMALL_BACKLOG_JOBS = 20_000;
 /** In a larger backlog, each count first stops here. The counts that reach this number then share `COUNTED_JOBS`. */
 const SMALL_RANGE_JOBS = 1_000;
 const COUNTED_JOBS = 250_000;
-/** The number of index ranges that one command counts. */
-const RANGES_PER_COMMAND = 200;
 
 /** The jobs of one range of the index `queue`. With `waits`, only the suspended jobs among them. */
 interface Range {
@@ -104,14 +102,15 @@ async function countLiveJobs(database: Database, now: Date): Promise<Counted[]> 
   ];
   const suspended: JobFilter = {
     waits: true,
-    queue: { $in: QUEUES.slice(0, -1) },
+    queue: { $in: PENDING_QUEUES },
     scheduledAt: { $gt: now },
   };
-  const counts = await runAll<Counted>(database, [
-    grouped({ queue: { $in: QUEUES } }, SMALL_BACKLOG_JOBS),
+  const pipelines = [
+    grouped({ queue: { $in: ALL_QUEUES } }, SMALL_BACKLOG_JOBS),
     grouped(suspended, SMALL_BACKLOG_JOBS, true),
     grouped(RUNNING, COUNTED_JOBS),
-  ]);
+  ];
+  const counts = await readAll<Counted>(database.jobs, pipelines, SNAPSHOT);
   if (sumOf(counts.filter(({ queue, waits }) => queue && !waits)) < SMALL_BACKLOG_JOBS) return counts;
   return [...counts.filter(({ queue }) => !queue), ...(await countLargeBacklog(database, now))];
 }
@@ -159,7 +158,7 @@ export async function listStreams(database: Database, queues: readonly QueueKind
 }
 
 async function listRanges(database: Database): Promise<Range[]> {
-  return (await listStreams(database, QUEUES)).flatMap((stream) => [
+  return (await listStreams(database, ALL_QUEUES)).flatMap((stream) => [
     { ...stream, isDue: true },
     { ...stream, isDue: false },
     ...(stream.queue === 'paused' ? [] : [{ ...stream, isDue: false, waits: true }]),
@@ -180,21 +179,7 @@ function countRanges(
     { $group: { _id: null, count: { $sum: 1 }, oldest: { $first: '$scheduledAt' } } },
     { $replaceWith: { $mergeObjects: ['$$ROOT', { $literal: { queue, lane, priority, isDue, waits } }] } },
   ]);
-  return runAll<Counted>(database, pipelines);
-}
-
-/** Runs pipelines on the collection `job` with few commands. The pipelines of one command share a snapshot. */
-export async function runAll<Row extends Document>(
-  database: Database,
-  pipelines: Document[][],
-): Promise<Row[]> {
-  const replies: Row[][] = [];
-  for (let start = 0; start < pipelines.length; start += RANGES_PER_COMMAND) {
-    const [first = [], ...others] = pipelines.slice(start, start + RANGES_PER_COMMAND);
-    const unions = others.map((pipeline) => ({ $unionWith: { coll: database.nameOf('job'), pipeline } }));
-    replies.push(await database.jobs.aggregate<Row>([...first, ...unions], SNAPSHOT).toArray());
-  }
-  return replies.flat();
+  return readAll<Counted>(database.jobs, pipelines, SNAPSHOT);
 }
 
 function sumOf(counts: readonly { readonly count: number }[]): number {

@@ -19,7 +19,14 @@ import {
 } from '../../../store/statistics-store.js';
 import type { Database } from '../database.js';
 import { HEAD, VIEW } from '../jobs/job-document.js';
-import { allOf, controllableFilterOf, filterOf, lowerCase, narrowedTo } from '../jobs/job-filter.js';
+import {
+  allOf,
+  controllableFilterOf,
+  filterOf,
+  idPrefixAt,
+  lowerCase,
+  narrowedTo,
+} from '../jobs/job-filter.js';
 import { viewsOf } from '../jobs/job-views.js';
 import { type Scanned, scanPastHistory } from '../jobs/scan-jobs.js';
 import { readBacklog } from './backlog.js';
@@ -136,8 +143,7 @@ export class MongoStatistics extends StatisticsStore implements TallyStore {
     const found = await scanPastHistory(this.database, scan);
     const until = query.created?.until ?? query.ended?.until;
     if (!until || found.next === undefined || found.ids.length > 0) return found;
-    const time = (until.getTime() + CLOCK_SKEW_MS).toString(16).padStart(12, '0');
-    const cursor = `${time.slice(0, 8)}-${time.slice(8)}-0000-0000-000000000000`;
+    const cursor = `${idPrefixAt(until.getTime() + CLOCK_SKEW_MS)}-0000-0000-000000000000`;
     return cursor < found.next ? scanPastHistory(this.database, { ...scan, cursor }) : found;
   }
 }

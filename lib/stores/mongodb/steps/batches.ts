@@ -21,10 +21,12 @@ import {
   type NewBatch,
   type StepStore,
 } from '../../../store/step-store.js';
+import { tolerate } from '../commands.js';
 import type { Database } from '../database.js';
-import { CODE, codeOf } from '../faults.js';
+import { CODE } from '../faults.js';
 import { LOCK_WAIT_MS } from '../jobs/change-jobs.js';
 import { newRevision } from '../jobs/job-document.js';
+import { idPrefixAt } from '../jobs/job-filter.js';
 import { type BatchDocument, batchesOf, topicOf } from './step-documents.js';
 
 /** The number of open batches that one call of the periodic sweep checks. */
@@ -127,20 +129,13 @@ async function writeChecked(
   { _id, revision, parentId }: BatchDocument,
   { isStopped, end }: StoredBatch,
 ): Promise<boolean> {
-  const news = end && parentId !== undefined ? { id: uuidv7(), topic: topicOf(BATCH_END, _id) } : undefined;
+  const wake = end && parentId !== undefined ? { id: uuidv7(), topic: topicOf(BATCH_END, _id) } : undefined;
   const update: UpdateFilter<BatchDocument> = {
-    $set: { isClosed: true, isStopped: isStopped ?? false, end, news, revision: newRevision() },
+    $set: { isClosed: true, isStopped: isStopped ?? false, end, wake, revision: newRevision() },
     ...(end && { $unset: { isOpen: true } }),
   };
-  try {
-    return (
-      (await batchesOf(database).updateOne({ _id, revision }, update, { maxTimeMS: LOCK_WAIT_MS }))
-        .matchedCount > 0
-    );
-  } catch (error) {
-    if (codeOf(error) === CODE.timeLimit) return false;
-    throw error;
-  }
+  const writing = batchesOf(database).updateOne({ _id, revision }, update, { maxTimeMS: LOCK_WAIT_MS });
+  return (await tolerate(CODE.timeLimit, writing))?.matchedCount === 1;
 }
 
 export async function batchState(database: Database, id: string): Promise<BatchState | undefined> {
@@ -185,7 +180,9 @@ export async function deleteUnusedBatches(
   const parentCanRun = { $match: { status: { $in: [...LIVE.$in, 'failed'] } } };
   const batches = await readBatches<BatchDocument & { users: unknown[]; parents: unknown[] }>(database, [
     // The id of a batch begins with the time of its creation, so the young batches are not read.
-    { $match: { _id: { $gt: after, $lt: idPrefixAt(endedBefore) }, 'end.at': { $lt: endedBefore } } },
+    {
+      $match: { _id: { $gt: after, $lt: idPrefixAt(endedBefore.getTime()) }, 'end.at': { $lt: endedBefore } },
+    },
     { $sort: { _id: 1 } },
     { $limit: SWEEP_PAGE },
     lookUpJobs(database, '_id', 'users', [{ $limit: 1 }, { $count: 'count' }]),
@@ -198,11 +195,6 @@ export async function deleteUnusedBatches(
       { maxTimeMS: 10 * LOCK_WAIT_MS },
     );
   return batches[SWEEP_PAGE - 1]?._id;
-}
-
-function idPrefixAt(time: Date): string {
-  const hex = Math.max(0, time.getTime()).toString(16).padStart(12, '0');
-  return `${hex.slice(0, 8)}-${hex.slice(8)}`;
 }
 
 interface CountedBatch extends BatchDocument {

@@ -11,6 +11,7 @@ import { ClaimLostError } from '../../../errors/execution-errors.js';
 import type { ClaimRef } from '../../../store/exchange.js';
 import { STOPPED } from '../../../store/step-store.js';
 import { StoreError } from '../../../store/store-fault.js';
+import { findByIds } from '../commands.js';
 import type { Database } from '../database.js';
 import { CODE, codeOf } from '../faults.js';
 import { LOCK_WAIT_MS } from '../jobs/change-jobs.js';
@@ -65,12 +66,7 @@ export async function fenceCommit(
 /** Returns the ids of the marks whose transactions have committed. */
 export async function committedMarks(database: Database, marks: readonly AskedMark[]): Promise<Set<string>> {
   const read = async (ids: readonly string[]): Promise<Map<string, boolean | undefined>> => {
-    const found =
-      ids.length === 0
-        ? []
-        : await stepsOf(database)
-            .find({ _id: { $in: ids } }, { batchSize: ids.length + 1 })
-            .toArray();
+    const found = await findByIds(stepsOf(database), ids);
     return new Map(found.map(({ _id, isCommitted }) => [_id, isCommitted]));
   };
   const known = await read(marks.map(({ id }) => id));
@@ -88,7 +84,8 @@ async function awaitTransactions(database: Database, ids: readonly string[]): Pr
     await stepsOf(database).bulkWrite(operations, { maxTimeMS: LOCK_WAIT_MS + ids.length });
   } catch (error) {
     if (codeOf(error) !== CODE.timeLimit) throw error;
-    const message = 'The transaction of a step has neither committed nor rolled back yet.';
+    const [jobId] = ids[0]?.split(' ') ?? [];
+    const message = `Job ${jobId}: The transaction of an earlier step is still open. The job continues when that transaction has ended.`;
     throw new StoreError('unavailable', message, undefined, { cause: error, reason: 'locked' });
   }
 }

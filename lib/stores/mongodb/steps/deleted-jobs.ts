@@ -5,6 +5,7 @@
 import type { ClientSession } from 'mongodb';
 import type { JobUses } from '../../../store/rules/discard.js';
 import { isLive } from '../../../store/rules/job-state.js';
+import { findByIds } from '../commands.js';
 import type { Database } from '../database.js';
 import type { JobHead } from '../documents.js';
 import { HEAD, newRevision } from '../jobs/job-document.js';
@@ -18,14 +19,9 @@ export async function readBatchUses(
   jobs: readonly JobHead[],
 ): Promise<(job: JobHead) => Omit<JobUses, 'hasLiveFailureJob'>> {
   const ids = [...new Set(jobs.flatMap(({ batch }) => batch?.id ?? []))];
-  if (ids.length === 0) return () => ({ isInOpenBatch: false, batchParent: undefined });
-  const batches = await batchesOf(database)
-    .find({ _id: { $in: ids } }, { session })
-    .toArray();
+  const batches = await findByIds(batchesOf(database), ids, { session });
   const parentIds = batches.flatMap(({ parentId }) => parentId ?? []);
-  const parents = await database.jobs
-    .find({ _id: { $in: parentIds } }, { projection: HEAD, session })
-    .toArray();
+  const parents = await findByIds(database.jobs, parentIds, { projection: HEAD, session });
   return (job) => {
     const batch = batches.find(({ _id }) => _id === job.batch?.id);
     const parent = parents.find(({ _id }) => _id === batch?.parentId);

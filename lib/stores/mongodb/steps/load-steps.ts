@@ -7,7 +7,9 @@ import type { StepInfo } from '../../../jobs/steps.js';
 import type { ClaimRef } from '../../../store/exchange.js';
 import { parsed } from '../../../store/rules/claims.js';
 import type { RecordPage, StepRecord, StepStore } from '../../../store/step-store.js';
+import { pick } from '../../../support/collections/pick.js';
 import { mapInSlices } from '../../../support/timing/slices.js';
+import { findByIds } from '../commands.js';
 import type { Database } from '../database.js';
 import { committedMarks, markOf } from './commit-marks.js';
 import { stepId, stepRange, stepsOf, type StoredRecord } from './step-documents.js';
@@ -15,6 +17,10 @@ import { applyLog, LOGGED_JOB, type LoggedJob, readDocuments, readRecords } from
 import { MAX_LOG_BYTES, readHeld } from './write-steps.js';
 
 const PAGE_RECORDS = 500;
+const STEP_RECORD_FIELDS = [
+  ...['name', 'no', 'kind', 'state', 'value', 'error', 'tries', 'failures'],
+  ...['compensates', 'answerNo', 'wroteRows', 'isRolledBack'],
+] as const;
 
 /** Loads the jobs whose records are all in a short log with one read. */
 export async function loadSteps(
@@ -111,12 +117,7 @@ async function withValues(
   isNeeded: (record: StoredRecord) => boolean,
 ): Promise<StoredRecord[]> {
   const ids = records.filter(isNeeded).flatMap(({ valueId }) => valueId ?? []);
-  const found =
-    ids.length === 0
-      ? []
-      : await stepsOf(database)
-          .find({ _id: { $in: ids } }, { batchSize: ids.length + 1 })
-          .toArray();
+  const found = await findByIds(stepsOf(database), ids);
   const values = new Map(found.map(({ _id, value }) => [_id, value]));
   return records.map((record) => {
     const value = values.get(record.valueId ?? '');
@@ -146,37 +147,10 @@ async function withCommits(
 }
 
 function toStepRecord(record: StoredRecord): StepRecord {
-  const {
-    name,
-    no,
-    kind,
-    state,
-    value,
-    error,
-    tries,
-    failures,
-    compensates,
-    answerNo,
-    wroteRows,
-    isRolledBack,
-  } = record;
-  const unloadedBytes = state === 'succeeded' ? record.unloadedBytes : undefined;
-  const endedAt = record.finishedAt?.getTime();
   return {
-    name,
-    no,
-    kind,
-    state,
-    value,
-    error,
-    tries,
-    failures,
-    compensates,
-    answerNo,
-    wroteRows,
-    isRolledBack,
-    unloadedBytes,
-    endedAt,
+    ...pick(record, STEP_RECORD_FIELDS),
+    unloadedBytes: record.state === 'succeeded' ? record.unloadedBytes : undefined,
+    endedAt: record.finishedAt?.getTime(),
   };
 }
 

@@ -1,8 +1,8 @@
 /**
  * Sends signals, and wakes the jobs that wait for signals or batches. `MongoSteps` calls this file. A signal or an ended
- * batch carries `news` until its jobs have been woken, so the periodic sweep wakes them if the sender dies.
+ * batch carries a pending `wake` until its jobs have been woken, so the periodic sweep wakes them if the sender dies.
  */
-import type { ClientSession, Collection } from 'mongodb';
+import type { AnyBulkWriteOperation, ClientSession } from 'mongodb';
 import { uuidv7 } from 'uuidv7';
 import { isAtWait } from '../../../store/rules/job-state.js';
 import type { NewSignal, Woken } from '../../../store/step-store.js';
@@ -11,10 +11,10 @@ import type { Database } from '../database.js';
 import type { JobHead } from '../documents.js';
 import { changeJobs, LOCK_WAIT_MS } from '../jobs/change-jobs.js';
 import { HEAD } from '../jobs/job-document.js';
-import { batchesOf, identityOf, type News, signalsOf, topicOf } from './step-documents.js';
+import { batchesOf, identityOf, type PendingWake, signalsOf, topicOf } from './step-documents.js';
 
-/** One call of `wake` handles at most this much news, and about this many jobs. */
-const MAX_NEWS = 200;
+/** One call of `wake` handles at most this many pending wakes, and about this many jobs. */
+const MAX_WAKES = 200;
 const MAX_JOBS = 500;
 /** A job that an open transaction holds must not delay the other jobs for long. */
 const WAKE_LOCK_WAIT_MS = 50;
@@ -23,6 +23,10 @@ const WAKE_LOCK_WAIT_MS = 50;
  * call of `signal` lasts until the signal is this old. A job that is enqueued after the call is then younger than the signal.
  */
 const SIGNAL_AGE_MS = 2;
+/** The call does not wait longer than this for that age, even if the server's clock has jumped. */
+const MAX_SIGNAL_WAIT_MS = 100;
+/** The collections whose documents can have a pending wake. */
+const SOURCES = ['signal', 'batch'] as const;
 
 type Stream = Woken['streams'][number];
 
@@ -34,7 +38,7 @@ export async function sendSignal(
   const _id = uuidv7();
   const { name, key, id, payload } = signal;
   const topic = topicOf(name, key);
-  const fields = { name, key, id, topic, identity: identityOf(signal), payload, news: { id: _id, topic } };
+  const fields = { name, key, id, topic, identity: identityOf(signal), payload, wake: { id: _id, topic } };
   // The time is the server's own. An estimate could be earlier than the enqueue of a job that must receive the signal.
   const update = [
     {
@@ -48,63 +52,50 @@ export async function sendSignal(
   database.clock.observe(new Date(at), sentAtMs);
   while (
     database.now.getTime() - database.clock.offsetMs < at + SIGNAL_AGE_MS &&
-    realTime.monotonicMs() < sentAtMs + 100
+    realTime.monotonicMs() < sentAtMs + MAX_SIGNAL_WAIT_MS
   )
     await sleep(realTime, 1);
 }
 
 export async function wake(database: Database): Promise<Woken> {
-  const all = await readNews(database);
+  const all = await readWakes(database);
   if (all.length === 0) return { streams: [], again: undefined };
   const { jobs, done, unfinished } = await findWaiting(database, all);
   const { streams, locked } = await wakeJobs(database, jobs);
   const lockedTopics = new Set(
     locked.length === 0 ? [] : await database.jobs.distinct('branches.topic', { _id: { $in: locked } }),
   );
-  const isLocked = ({ topic }: News): boolean => lockedTopics.has(topic);
-  // News that stays gets a new id, so that the next call begins with other news.
+  const isLocked = ({ topic }: PendingWake): boolean => lockedTopics.has(topic);
   const kept = [
     ...done.filter(isLocked),
-    ...unfinished.map(({ news, last }) => (isLocked(news) ? news : { ...news, after: last })),
+    ...unfinished.map(({ pending, last }) => (isLocked(pending) ? pending : { ...pending, after: last })),
   ];
-  const cleared = done.filter((news) => !isLocked(news));
-  const write = async (source: StoredNews['source']): Promise<unknown> => {
-    const own = (news: StoredNews): boolean => news.source === source;
-    const ids = cleared.filter(own).map(({ id }) => id);
-    const operations = [
-      ...(ids.length > 0
-        ? [
-            {
-              updateMany: {
-                filter: { 'news.id': { $in: ids } },
-                update: { $unset: { news: true as const } },
-              },
-            },
-          ]
-        : []),
-      ...kept.filter(own).map(({ id, topic, after }) => ({
-        updateOne: {
-          filter: { 'news.id': id },
-          update: { $set: { news: { id: uuidv7(), topic, after } } },
-        },
-      })),
-    ];
-    const collection: Collection<{ news?: News }> = database.collection(source);
-    return (
-      operations.length > 0 && (await collection.bulkWrite(operations, { maxTimeMS: 10 * LOCK_WAIT_MS }))
-    );
-  };
-  await Promise.all([write('signal'), write('batch')]);
-  const hasMore = done.length < all.length || all.length === MAX_NEWS;
-  return {
-    streams,
-    again:
-      hasMore && kept.filter(isLocked).length < done.length + unfinished.length
-        ? 'now'
-        : locked.length > 0
-          ? 'soon'
-          : undefined,
-  };
+  const cleared = done.filter((pending) => !isLocked(pending));
+  await Promise.all(SOURCES.map((source) => writeWakes(database, source, cleared, kept)));
+  const hasMore = done.length < all.length || all.length === MAX_WAKES;
+  const hasAdvanced = kept.filter(isLocked).length < done.length + unfinished.length;
+  if (hasMore && hasAdvanced) return { streams, again: 'now' };
+  return { streams, again: locked.length > 0 ? 'soon' : undefined };
+}
+
+/** Writes the wakes of one collection. A wake that is kept gets a new id, so that the next call begins with other wakes. */
+async function writeWakes(
+  database: Database,
+  source: StoredWake['source'],
+  cleared: readonly StoredWake[],
+  kept: readonly StoredWake[],
+): Promise<void> {
+  const isOwn = (pending: StoredWake): boolean => pending.source === source;
+  const operations: AnyBulkWriteOperation[] = kept.filter(isOwn).map(({ id, topic, after }) => ({
+    updateOne: { filter: { 'wake.id': id }, update: { $set: { wake: { id: uuidv7(), topic, after } } } },
+  }));
+  const ids = cleared.filter(isOwn).map(({ id }) => id);
+  if (ids.length > 0)
+    operations.unshift({
+      updateMany: { filter: { 'wake.id': { $in: ids } }, update: { $unset: { wake: true } } },
+    });
+  if (operations.length > 0)
+    await database.collection(source).bulkWrite(operations, { maxTimeMS: 10 * LOCK_WAIT_MS });
 }
 
 export async function isAwaited(
@@ -122,50 +113,50 @@ export async function isInUse(database: Database): Promise<boolean> {
   const found = await Promise.all([
     database.jobs.findOne({ 'branches.topic': { $gte: '' } }, { projection, hint: 'branches.topic' }),
     batchesOf(database).findOne({ isOpen: true }, { projection }),
-    readNews(database).then(([first]) => first),
+    readWakes(database).then(([first]) => first),
   ]);
   return found.some(Boolean);
 }
 
-interface StoredNews extends News {
-  readonly source: 'signal' | 'batch';
+interface StoredWake extends PendingWake {
+  readonly source: (typeof SOURCES)[number];
 }
 
-function readNews(database: Database): Promise<StoredNews[]> {
-  const oldest = (source: StoredNews['source']) => [
-    { $match: { 'news.id': { $gte: '' } } },
-    { $sort: { 'news.id': 1 } },
-    { $limit: MAX_NEWS },
-    { $replaceWith: { $mergeObjects: ['$news', { source }] } },
+function readWakes(database: Database): Promise<StoredWake[]> {
+  const oldest = (source: StoredWake['source']) => [
+    { $match: { 'wake.id': { $gte: '' } } },
+    { $sort: { 'wake.id': 1 } },
+    { $limit: MAX_WAKES },
+    { $replaceWith: { $mergeObjects: ['$wake', { source }] } },
   ];
   const pipeline = [
     ...oldest('signal'),
     { $unionWith: { coll: database.nameOf('batch'), pipeline: oldest('batch') } },
     { $sort: { id: 1 } },
-    { $limit: MAX_NEWS },
+    { $limit: MAX_WAKES },
   ];
   return signalsOf(database)
-    .aggregate<StoredNews>(pipeline, { batchSize: MAX_NEWS + 1 })
+    .aggregate<StoredWake>(pipeline, { batchSize: MAX_WAKES + 1 })
     .toArray();
 }
 
-/** Finds the jobs for all news with one read. If they are too many, the news is taken one by one, each from its cursor. */
-async function findWaiting(database: Database, all: readonly StoredNews[]) {
+/** Finds the jobs for all wakes with one read. If the jobs are too many, the wakes are taken one by one, each from its cursor. */
+async function findWaiting(database: Database, all: readonly StoredWake[]) {
   const options = { projection: HEAD, hint: 'branches.topic', limit: MAX_JOBS, batchSize: MAX_JOBS };
   const shared = await database.jobs
     .find({ 'branches.topic': { $in: all.map(({ topic }) => topic) } }, options)
     .toArray();
   if (shared.length < MAX_JOBS) return { jobs: shared, done: all, unfinished: [] };
   const jobs = new Map<string, JobHead>();
-  const done: StoredNews[] = [];
-  const unfinished: { readonly news: StoredNews; readonly last: string }[] = [];
-  for (const news of all) {
-    const filter = { 'branches.topic': news.topic, _id: { $gt: news.after ?? '' } };
+  const done: StoredWake[] = [];
+  const unfinished: { readonly pending: StoredWake; readonly last: string }[] = [];
+  for (const pending of all) {
+    const filter = { 'branches.topic': pending.topic, _id: { $gt: pending.after ?? '' } };
     const page = await database.jobs.find(filter, { ...options, sort: { _id: 1 } }).toArray();
     for (const job of page) jobs.set(job._id, job);
     const last = page[MAX_JOBS - 1]?._id;
-    if (last === undefined) done.push(news);
-    else unfinished.push({ news, last });
+    if (last === undefined) done.push(pending);
+    else unfinished.push({ pending, last });
     if (jobs.size >= MAX_JOBS) break;
   }
   return { jobs: [...jobs.values()], done, unfinished };

@@ -26,8 +26,8 @@ export interface StepDocument {
 }
 
 /** Says that the jobs which wait for `topic` have yet to be woken. */
-export interface News {
-  /** A UUIDv7, so that the oldest news comes first. */
+export interface PendingWake {
+  /** A UUIDv7, so that the oldest wake comes first. */
   readonly id: string;
   readonly topic: string;
   /** The id of the last job that was woken, if one call could not wake all jobs. */
@@ -43,7 +43,7 @@ export interface SignalDocument {
   readonly identity: string;
   readonly payload: string;
   readonly at: Date;
-  readonly news?: News | undefined;
+  readonly wake?: PendingWake | undefined;
 }
 
 export interface BatchDocument extends StoredBatch {
@@ -56,7 +56,7 @@ export interface BatchDocument extends StoredBatch {
   readonly deletedJobs?: number | undefined;
   /** True if the batch's parent job was redriven and will send a new batch. */
   readonly isSuperseded?: true | undefined;
-  readonly news?: News | undefined;
+  readonly wake?: PendingWake | undefined;
 }
 
 export const stepsOf = (database: Database): Collection<StepDocument> => database.collection('step');

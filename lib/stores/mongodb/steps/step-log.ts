@@ -5,9 +5,9 @@
  */
 import type { AnyBulkWriteOperation } from 'mongodb';
 import { replacesRecord } from '../../../store/rules/waits.js';
+import { duplicatesOf, findByIds } from '../commands.js';
 import type { Database } from '../database.js';
 import type { JobDocument } from '../documents.js';
-import { CODE, writeErrorsOf } from '../faults.js';
 import { committedMarks } from './commit-marks.js';
 import {
   type LogEntry,
@@ -81,10 +81,7 @@ export async function readDocuments(
   namesOf: (job: LoggedJob) => readonly string[],
 ): Promise<StepDocument[]> {
   const ids = jobs.flatMap((job) => namesOf(job).map((name) => stepId(job._id, 'record', name)));
-  if (ids.length === 0) return [];
-  return await stepsOf(database)
-    .find({ _id: { $in: ids } }, { batchSize: ids.length + 1 })
-    .toArray();
+  return await findByIds(stepsOf(database), ids);
 }
 
 /**
@@ -116,13 +113,9 @@ export async function copyLogs(database: Database, jobs: readonly LoggedJob[]): 
         });
   }
   if (inserts.length + operations.length === 0) return;
-  try {
-    await stepsOf(database).bulkWrite([...inserts, ...operations], { ordered: false });
-  } catch (error) {
-    // Another copy has inserted a record first, and may have had fewer entries.
-    const codes = [...(writeErrorsOf(error)?.values() ?? [undefined])];
-    if (!codes.every((code) => code === CODE.duplicateKey)) throw error;
-    await database.awaitMajority();
-    await copyLogs(database, jobs);
-  }
+  const writing = stepsOf(database).bulkWrite([...inserts, ...operations], { ordered: false });
+  if ((await duplicatesOf(writing)).size === 0) return;
+  // Another copy has inserted a record first, and may have had fewer entries.
+  await database.awaitMajority();
+  await copyLogs(database, jobs);
 }

@@ -8,7 +8,7 @@ import { BATCH_END } from '../../../store/step-store.js';
 import type { HeldQueue, WaitGraph, WaitLink } from '../../../store/wait-graph.js';
 import type { Database } from '../database.js';
 import type { JobDocument } from '../documents.js';
-import { QUEUED, type QueuedJob, readFirstJobs } from '../limits/key-queues.js';
+import { QUEUED_PROJECTION, type QueuedJob, readFirstJobs } from '../limits/key-queues.js';
 import { LimitStates } from '../limits/limit-states.js';
 import { LIVE } from './batches.js';
 import { batchesOf } from './step-documents.js';
@@ -61,7 +61,7 @@ export class MongoWaitGraph implements WaitGraph {
   async #linksToHeads(jobIds: readonly string[]): Promise<WaitLink[]> {
     const { database } = this;
     const filter = { _id: { $in: jobIds }, ...IS_QUEUED };
-    const jobs = await database.jobs.find<QueuedJob>(filter, { projection: QUEUED }).toArray();
+    const jobs = await database.jobs.find<QueuedJob>(filter, { projection: QUEUED_PROJECTION }).toArray();
     if (jobs.length === 0) return [];
     const { heads } = await readFirstJobs(database, [...new Set(jobs.map(({ keyQueue }) => keyQueue))]);
     const headIds = [...heads.values()].map(({ _id }) => _id);

@@ -14,6 +14,7 @@ import {
   type WaitEndings,
 } from '../../../store/step-store.js';
 import { groupBy } from '../../../support/collections/group-by.js';
+import { findByIds } from '../commands.js';
 import type { Database } from '../database.js';
 import type { JobDocument } from '../documents.js';
 import {
@@ -34,7 +35,7 @@ const SHARED_SIGNALS = 1_000;
 type ListedSignal = Pick<SignalDocument, '_id' | 'topic' | 'identity' | 'at'>;
 
 /** The signals of one name and key that a job asks for. */
-interface Wish {
+interface SignalRequest {
   readonly job: JobDocument;
   readonly source: string;
   readonly topic: string;
@@ -54,7 +55,7 @@ export async function checkWaits(
   });
   // The time is taken before the signals are read, so that a timer does not win against an earlier signal that was missed.
   const { now } = database;
-  const wishes = checks.flatMap(({ id, signalsAhead }): Wish[] => {
+  const requests = checks.flatMap(({ id, signalsAhead }): SignalRequest[] => {
     const job = jobs.get(id);
     if (!job || signalsAhead === undefined) return [];
     return [...groupBy(job.branches ?? [], sourceOf)].flatMap(([source, branches]) => {
@@ -72,7 +73,7 @@ export async function checkWaits(
   const batchIds = [...jobs.values()].flatMap(({ branches = [] }) =>
     branches.flatMap(({ signal, key = '' }) => (signal === BATCH_END ? key : [])),
   );
-  const [signals, ends] = await Promise.all([findSignals(database, wishes), endsOf(database, batchIds)]);
+  const [signals, ends] = await Promise.all([findSignals(database, requests), endsOf(database, batchIds)]);
   const stateOf = ({ _id, branches = [] }: JobDocument): OpenWaitsState => ({
     branches: branches.map((stored): OpenBranch => {
       const { step, branch, key = '', until } = stored;
@@ -92,13 +93,7 @@ export async function endWaits(
   jobs: readonly WaitEndings[],
 ): ReturnType<StepStore['endWaits']> {
   const refs = jobs.flatMap(({ endings }) => endings.flatMap(({ signalRef }) => signalRef ?? []));
-  const options = { projection: { payload: 1, identity: 1 }, batchSize: refs.length + 1 };
-  const found =
-    refs.length === 0
-      ? []
-      : await signalsOf(database)
-          .find({ _id: { $in: refs } }, options)
-          .toArray();
+  const found = await findByIds(signalsOf(database), refs, { projection: { payload: 1, identity: 1 } });
   const signals = new Map(found.map((signal) => [signal._id, signal]));
   const large = new LargeValues();
   const values = new Map<string, Map<string, string>>();
@@ -131,31 +126,25 @@ function sourceOf({ signal, topic, sinceMs = 0 }: StoredBranch): string | undefi
 }
 
 async function endsOf(database: Database, ids: readonly string[]): Promise<Map<string, Date | undefined>> {
-  const options = { projection: { end: 1 }, batchSize: ids.length + 1 };
-  const batches =
-    ids.length === 0
-      ? []
-      : await batchesOf(database)
-          .find({ _id: { $in: ids } }, options)
-          .toArray();
+  const batches = await findByIds(batchesOf(database), ids, { projection: { end: 1 } });
   return new Map(batches.map(({ _id, end }) => [_id, end?.at]));
 }
 
 /** Returns the signals that each job can receive, by job id and source. Usually one read finds the signals of all jobs. */
 async function findSignals(
   database: Database,
-  wishes: readonly Wish[],
+  requests: readonly SignalRequest[],
 ): Promise<Map<string, Map<string, SourceSignals>>> {
   const found = new Map<string, Map<string, SourceSignals>>();
-  if (wishes.length === 0) return found;
-  const topics = [...new Set(wishes.map(({ topic }) => topic))];
-  const sinceMs = wishes.reduce((earliest, wish) => Math.min(earliest, wish.sinceMs), Infinity);
+  if (requests.length === 0) return found;
+  const topics = [...new Set(requests.map(({ topic }) => topic))];
+  const sinceMs = requests.reduce((earliest, request) => Math.min(earliest, request.sinceMs), Infinity);
   const limit = SHARED_SIGNALS + 2 * topics.length;
   const shared = await listSignals(database, topics, sinceMs, limit);
   const cutAt = shared[limit - 1]?.topic;
   const byTopic = groupBy(await withOriginals(database, shared), ({ topic }) => topic);
   const takenByJob = new Map<JobDocument, Set<string>>();
-  for (const { job, source, topic, sinceMs: fromMs, count } of wishes) {
+  for (const { job, source, topic, sinceMs: fromMs, count } of requests) {
     let sent = byTopic.get(topic) ?? [];
     let isWhole = cutAt === undefined || topic < cutAt;
     if (isWhole && (sent.at(-1)?.at ?? -Infinity) < fromMs) continue;

@@ -19,6 +19,7 @@ import { RETRY_WAIT, type StepRecord } from '../../../store/step-store.js';
 import { isLockTimeout, StoreError } from '../../../store/store-fault.js';
 import { defined } from '../../../support/collections/defined.js';
 import { realTime } from '../../../support/timing/clock.js';
+import { findByIds } from '../commands.js';
 import type { Database } from '../database.js';
 import type { JobHead } from '../documents.js';
 import {
@@ -48,10 +49,7 @@ export async function changeWorkflows(
 ): Promise<ChangeResult> {
   if (action === 'redrive') return await redriveJobs(database, jobs, rule);
   const ids = jobs.filter(({ firstTimer }) => action === 'reschedule' && firstTimer).map(({ _id }) => _id);
-  const waiting =
-    ids.length === 0
-      ? []
-      : await database.jobs.find({ _id: { $in: ids } }, { projection: { branches: 1 } }).toArray();
+  const waiting = await findByIds(database.jobs, ids, { projection: { branches: 1 } });
   const branchesById = new Map(waiting.map(({ _id, branches }) => [_id, branches]));
   return await changeJobs(database, jobs, (job, now) => {
     const change = rule(job, now);
@@ -115,9 +113,7 @@ async function redriveChildren(database: Database, children: readonly ChangedJob
     }));
     await database.jobs.bulkWrite(operations, { session });
     const ids = [...new Set(children.flatMap(({ before }) => before.batch?.id ?? []))];
-    for (const batch of await batchesOf(database)
-      .find({ _id: { $in: ids } }, { session })
-      .toArray()) {
+    for (const batch of await findByIds(batchesOf(database), ids, { session })) {
       const next = batchAfterRedrive(batch);
       await batchesOf(database).replaceOne(
         { _id: batch._id },

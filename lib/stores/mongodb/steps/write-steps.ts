@@ -11,11 +11,11 @@ import { compareBranches } from '../../../store/rules/waits.js';
 import type { StepWrite, Unserved, WaitBranch } from '../../../store/step-store.js';
 import { isLockTimeout, StoreError } from '../../../store/store-fault.js';
 import { groupBy } from '../../../support/collections/group-by.js';
+import { fewAtATime, findByIds, tolerate } from '../commands.js';
 import type { Database } from '../database.js';
 import type { JobDocument } from '../documents.js';
-import { CODE, codeOf } from '../faults.js';
+import { CODE } from '../faults.js';
 import { LOCK_WAIT_MS } from '../jobs/change-jobs.js';
-import { fewAtATime } from '../jobs/few-at-a-time.js';
 import { fenceOf, newRevision } from '../jobs/job-document.js';
 import { firstTimerOf } from './job-changes.js';
 import {
@@ -157,13 +157,10 @@ async function countMatches(
   operations: AnyBulkWriteOperation<JobDocument>[],
   jobs: number,
 ): Promise<number | undefined> {
-  try {
-    return (await database.jobs.bulkWrite(operations, { maxTimeMS: LOCK_WAIT_MS + jobs })).matchedCount;
-  } catch (error) {
-    if (codeOf(error) !== CODE.timeLimit) throw error;
-    await database.awaitMajority();
-    return undefined;
-  }
+  const writing = database.jobs.bulkWrite(operations, { maxTimeMS: LOCK_WAIT_MS + jobs });
+  const result = await tolerate(CODE.timeLimit, writing);
+  if (!result) await database.awaitMajority();
+  return result?.matchedCount;
 }
 
 /**
@@ -314,9 +311,9 @@ export async function readHeld(
   claims: readonly ClaimRef[],
   fields: Document,
 ): Promise<Map<string, JobDocument>> {
-  const options = { projection: { ...fields, status: 1, claimSeq: 1 }, batchSize: claims.length + 1 };
-  const jobs = await database.jobs.find({ _id: { $in: claims.map(({ id }) => id) } }, options).toArray();
   const claimSeqs = new Map(claims.map(({ id, claimSeq }) => [id, claimSeq]));
+  const projection = { ...fields, status: 1, claimSeq: 1 };
+  const jobs = await findByIds(database.jobs, [...claimSeqs.keys()], { projection });
   return new Map(
     jobs.filter((job) => isHeld(job, claimSeqs.get(job._id) ?? '')).map((job) => [job._id, job]),
   );

@@ -1,0 +1,75 @@
+/** Sends the kinds of commands that several parts of the MongoDB store need: reads of lists, and writes that may fail in an expected way. */
+import type { AggregateOptions, Collection, Document, Filter, FindOptions, WithId } from 'mongodb';
+import { CODE, codeOf, writeErrorsOf } from './faults.js';
+
+/** Without this option, the first reply has only 101 documents, and the rest needs a second round trip. */
+export const ONE_BATCH = { batchSize: 1_000_000 } as const;
+export const MAX_PARALLEL_WRITES = 10;
+/** The server accepts at most 1 000 pipelines in one command. */
+const PIPELINES_PER_COMMAND = 200;
+
+/** Returns the documents that exist, in any order. An empty list needs no command. */
+export async function findByIds<Shape extends { readonly _id: string }>(
+  collection: Collection<Shape>,
+  ids: readonly string[],
+  options?: FindOptions,
+): Promise<WithId<Shape>[]> {
+  if (ids.length === 0) return [];
+  const filter = { _id: { $in: ids } } as Filter<Shape>;
+  return await collection.find(filter, { ...ONE_BATCH, ...options }).toArray();
+}
+
+/** Runs several pipelines on one collection with few commands, and returns their results in order. */
+export async function readAll<Row extends Document>(
+  collection: Pick<Collection, 'aggregate' | 'collectionName'>,
+  pipelines: readonly Document[][],
+  options: AggregateOptions = ONE_BATCH,
+): Promise<Row[]> {
+  const rows: Row[][] = [];
+  for (let start = 0; start < pipelines.length; start += PIPELINES_PER_COMMAND) {
+    const [first = [], ...others] = pipelines.slice(start, start + PIPELINES_PER_COMMAND);
+    const unions = others.map((pipeline) => ({ $unionWith: { coll: collection.collectionName, pipeline } }));
+    rows.push(await collection.aggregate<Row>([...first, ...unions], options).toArray());
+  }
+  return rows.flat();
+}
+
+/** Returns the reply of a command, or `undefined` if the command fails with this error code. */
+export function tolerate<Reply>(code: number, reply: Promise<Reply>): Promise<Reply | undefined> {
+  return reply.catch((error: unknown) => {
+    if (codeOf(error) === code) return undefined;
+    throw error;
+  });
+}
+
+/** Awaits an unordered bulk write, and returns the positions of the operations that have met an existing id. */
+export async function duplicatesOf(write: Promise<unknown>): Promise<Set<number>> {
+  try {
+    await write;
+    return new Set();
+  } catch (error) {
+    const codes = writeErrorsOf(error);
+    if (!codes || [...codes.values()].some((code) => code !== CODE.duplicateKey)) throw error;
+    return new Set(codes.keys());
+  }
+}
+
+/**
+ * Calls `write` for each item, and returns the results in order. Only a few writes run at once, because the store shares
+ * its connections with the app. After an error, no further write begins.
+ */
+export async function fewAtATime<Item, Result>(
+  items: readonly Item[],
+  write: (item: Item) => Promise<Result>,
+): Promise<Result[]> {
+  const results: Result[] = [];
+  // The loops share this generator. A loop that throws closes the generator, which ends the other loops.
+  const entries = (function* () {
+    yield* items.entries();
+  })();
+  const loop = async (): Promise<void> => {
+    for (const [index, item] of entries) results[index] = await write(item);
+  };
+  await Promise.all(items.slice(0, MAX_PARALLEL_WRITES).map(loop));
+  return results;
+}
