@@ -338,7 +338,8 @@ export class JobScheduler {
   }
 
   /**
-   * Returns the executions of a job, oldest first. Returns an empty array if the job does not exist.
+   * Returns the executions of a job, oldest first. Returns an empty array if the job does not exist. On PostgreSQL, the
+   * earlier executions of a job that was dropped or has expired are still returned until `retention.executions` is over.
    *
    * @param options - `last`: returns only the newest N executions, from 1 to 1000. By default, all are returned.
    * @throws InvalidJobIdError if the id is not a UUID.
