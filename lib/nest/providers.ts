@@ -397,7 +397,8 @@ export function intakeOptions({
   messages,
   events,
 }: Services<typeof INTAKE_SERVICES>): IntakeOptions {
-  const { transaction: ambient, intake: buffer } = options;
+  const context = store.transactions?.context;
+  const { transaction: ambient = context?.current.bind(context), intake: buffer } = options;
   return { store: store.jobs, transactions: transactionsOf(store), messages, events, ambient, buffer };
 }
 

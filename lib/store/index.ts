@@ -219,6 +219,7 @@ export type {
   CommitEnd,
   JoinedCall,
   SettlementWithin,
+  TransactionContext,
   TransactionFault,
   TransactionPool,
   Transactions,

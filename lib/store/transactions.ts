@@ -34,6 +34,19 @@ export interface Transactions<Tx = unknown> {
    * Without this method, the later writes could end up in the retry instead of the original transaction.
    */
   pin?(handle: unknown): unknown;
+  /** Set if the app's database client passes transactions on in an async context of its own. */
+  readonly context?: TransactionContext | undefined;
+  /**
+   * Returns the handle of a transaction that the calling handler has opened, if the store can find that without the
+   * module option `transaction`. Steps then count as done only if that transaction commits. Enqueues do not join it.
+   */
+  openedByHandler?(): unknown;
+  /**
+   * Returns a function that tells whether the transaction that `handle` is in right now was certainly rolled back.
+   * Implement this method if the driver repeats the callback of a transaction, so that the steps in the callback can
+   * run again. Must not throw.
+   */
+  watchRollback?(handle: unknown): () => boolean;
   /** Begins the transactions of transactional handlers and steps. */
   readonly forHandlers?: AppTransactions<Tx> | undefined;
   /**
@@ -49,6 +62,14 @@ export interface Transactions<Tx = unknown> {
   faultIn?(thrown: unknown): TransactionFault | undefined;
   /** Removes the listeners that the store has added to the app's database clients. */
   close(): Promise<void>;
+}
+
+/** The async context in which the app's database client looks for the current transaction. */
+export interface TransactionContext {
+  /** Returns the handle of the calling code, if any. This is the default of the module option `transaction`. */
+  current(): unknown;
+  /** Calls `work` so that its queries use the transaction of `handle`, or no transaction if `handle` is undefined. */
+  run<T>(handle: unknown, work: () => T): T;
 }
 
 /**

@@ -55,8 +55,8 @@ export interface IntakeOptions {
   /** Receives the events and metrics for new jobs after the jobs are committed. */
   readonly events: EngineEvents;
   readonly transactions: Transactions;
-  /** The module option `transaction`, which returns the transaction of the calling code, if any. */
-  readonly ambient?: () => unknown;
+  /** The module option `transaction`, or the store's default for it. Returns the transaction of the calling code, if any. */
+  readonly ambient?: (() => unknown) | undefined;
   /** Limits the backlog of jobs that have a business key or idempotency key and are waiting to be inserted. */
   readonly limits?: BacklogLimits;
   /**

@@ -8,7 +8,7 @@ import { createHash } from 'node:crypto';
 import type { ClientSession, Document, MongoClient, Timestamp } from 'mongodb';
 import type { ClaimRef } from '../../store/exchange.js';
 import { at } from '../../support/input/shapes.js';
-import { realTime, sleep } from '../../support/timing/clock.js';
+import { inOwnContext, realTime, sleep } from '../../support/timing/clock.js';
 
 /**
  * The server shows no name or comment of an idle transaction, but it shows the `afterClusterTime` of its read concern.
@@ -38,7 +38,8 @@ export class AbandonedTransactions {
 
   /** Starts a session whose first transaction other processes may abort. */
   startSession(kind: Kind, claim?: ClaimRef): ClientSession {
-    const session = this.client.startSession({ causalConsistency: true });
+    // In the context of a job, the session would count as a session of the handler.
+    const session = inOwnContext(() => this.client.startSession({ causalConsistency: true }));
     const mark = this.#markOf(kind, claim);
     if (mark) session.advanceOperationTime(mark);
     return session;

@@ -58,7 +58,7 @@ export async function connect(options: MongoStoreOptions, context: StoreContext)
     upkeep: (_clock, logger) => upkeepOf(logger),
 
     // Transactions
-    transactions: new MongoTransactions(database),
+    transactions: new MongoTransactions(database, options.client),
     repairFor,
 
     // Nodes

@@ -7,7 +7,7 @@ import { AsyncResource } from 'node:async_hooks';
 import { setMaxListeners } from 'node:events';
 import { setImmediate } from 'node:timers';
 import type { LoggerService } from '@nestjs/common';
-import type { AppTransaction } from '../../store/transactions.js';
+import type { AppTransaction, TransactionContext } from '../../store/transactions.js';
 import type { AnyTransaction, DeclaredTransaction, EntityManager } from '../../jobs/transaction-types.js';
 import { describeError } from '../../errors/describe-error.js';
 import {
@@ -72,6 +72,7 @@ interface ContextParts {
   readonly nodeId: string;
   readonly route?: InstanceRoute | undefined;
   readonly holdLimit: HoldLimit;
+  readonly transactions?: { readonly context?: TransactionContext | undefined };
 }
 
 /** The members that a context needs from its `Execution`. */
@@ -350,7 +351,7 @@ export class ExecutionContext
   }
 
   override defer(cleanup: unknown): void {
-    const given = readCleanup(cleanup);
+    const given = this.#withTransaction(undefined, readCleanup(cleanup));
     const { hooks } = this.#owner;
     const isInTransaction = hooks && this.parent().transaction !== undefined;
     const isFirst = !this.#cleanups;
@@ -381,9 +382,10 @@ export class ExecutionContext
 
   async runInStep<T>(step: StepScope, work: () => T): Promise<Awaited<T>> {
     const hooks = step.transaction === undefined ? undefined : this.#owner.hooks;
-    const call = hooks ? () => hooks.aroundStep(step.transaction, work) : work;
+    let call: () => unknown = hooks ? () => hooks.aroundStep(step.transaction, work) : work;
+    if (step.transaction !== undefined) call = this.#withTransaction(step.transaction, call);
     try {
-      return await jobStorage.run({ job: this, step }, call);
+      return (await jobStorage.run({ job: this, step }, call)) as Awaited<T>;
     } finally {
       step.isOver = true;
     }
@@ -397,6 +399,13 @@ export class ExecutionContext
 
   holdProgress(): () => void {
     return this.#progress.hold();
+  }
+
+  /** Returns a function that calls `work` while the app's database client sees `handle` as the current transaction. */
+  #withTransaction(handle: unknown, work: () => unknown): () => unknown {
+    const context = this.#parts.transactions?.context;
+    // A lazy query starts when it is awaited, so that must happen inside the context too.
+    return context ? () => context.run(handle, async () => await work()) : work;
   }
 
   /**

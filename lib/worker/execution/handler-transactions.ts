@@ -14,6 +14,7 @@ import type {
   AppTransaction,
   AppTransactionRequest,
   AppTransactions,
+  TransactionContext,
   TransactionPool,
 } from '../../store/transactions.js';
 import { FaultLog } from '../../store/fault-log.js';
@@ -40,7 +41,7 @@ const SEARCH_GAP_MS = 1_000;
  * `begin`.
  */
 export type StepTransactionSource = Pick<HandlerTransactions, 'begin'> &
-  Partial<Pick<HandlerTransactions, 'mayBeStrict'>>;
+  Partial<Pick<HandlerTransactions, 'mayBeStrict' | 'context'>>;
 
 export interface HandlerTransactionsParts {
   readonly store: Pick<StoreConnection, 'name' | 'transactions' | 'repairFor'>;
@@ -72,6 +73,10 @@ export class HandlerTransactions implements OnModuleInit {
     this.#retries = new StoreRetries(clock, faults);
     this.#retries.moveToBackground();
     this.#trouble = new TransactionTrouble(clock, events);
+  }
+
+  get context(): TransactionContext | undefined {
+    return this.parts.store.transactions?.context;
   }
 
   /** The error message if transactions are currently failing for a reason outside the handlers' code. */

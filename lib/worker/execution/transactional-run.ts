@@ -75,7 +75,9 @@ export class TransactionalRun {
     this.#transaction = transaction;
     context.enter(transaction.begun);
     if (transaction.begun.isStrict) context.holdProgress();
-    const end: HandlerEnd = await host.startHandler().then(
+    const start = (): Promise<unknown> => host.startHandler();
+    const running = this.parts.transactions.context?.run(transaction.begun.handle, start) ?? start();
+    const end: HandlerEnd = await running.then(
       (result) => ({ result }),
       (error: unknown) => ({ error }),
     );

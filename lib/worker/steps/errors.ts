@@ -15,7 +15,8 @@ export class WaitInTransactionError extends RatchetError {
     super(
       `WAIT_IN_TRANSACTION: ${owner} called ${call} inside a database transaction. ` +
         'A job cannot wait inside a transaction, because the transaction would never commit. ' +
-        'Move @Transactional() from the handler to the methods that its steps call, and then redrive the job.',
+        'Open the transactions inside the steps instead, and then redrive the job. If the handler has @Transactional(), ' +
+        'move that to the methods that the steps call.',
     );
   }
 }

@@ -13,7 +13,7 @@ import { readStepInput, readStepName, type StepKind } from '../../jobs/steps.js'
 import type { StepRecord } from '../../store/step-store.js';
 import { type AttemptParts, Attempts, resultOf } from './attempts.js';
 import { BatchSteps } from './batch-steps.js';
-import { WaitInTransactionError } from './errors.js';
+import { ExecutionEndedError, WaitInTransactionError } from './errors.js';
 import type { Call, CallKind } from './handler-calls.js';
 import { OpenWaits } from './open-waits.js';
 import { RecordLoader } from './record-loader.js';
@@ -46,6 +46,14 @@ interface Request extends CallKind {
   readonly record: StepRecord | undefined;
 }
 
+/** The latest call with a name, if the handler made that call in a transaction that the driver may repeat. */
+interface RepeatableCall {
+  readonly wasRolledBack: () => boolean;
+  /** The record of the name before the call. If the record is still the same, the call has run nothing. */
+  readonly before: StepRecord | undefined;
+  isPending: boolean;
+}
+
 type AnswerOf<T> = (record: StepRecord) => T;
 
 export class JobSteps {
@@ -54,6 +62,7 @@ export class JobSteps {
   readonly #batches: BatchSteps;
   readonly #warnings: StepWarnings;
   readonly #names = new Set<string>();
+  #repeatable: Map<string, RepeatableCall> | undefined;
   #waits: OpenWaits | undefined;
   /** Created when the execution resumes a job that has records, or when a large result must be fetched. */
   #loader: RecordLoader | undefined;
@@ -340,10 +349,46 @@ export class JobSteps {
         'Move this call into the handler itself.';
       throw new InvalidStepError(label, 'name', name, allowed);
     }
-    const record = this.#useName(name, label);
-    if (!record || record.kind === kind) return answer({ ...callKind, name, label, record });
-    replay.changed(name, `calls ctx.${method} in place of`);
-    return this.#refuse(callKind);
+    const earlier = this.#repeatable?.get(name);
+    const isRepeat = earlier?.wasRolledBack() === true;
+    if (isRepeat && earlier.isPending) {
+      const problem = `${label} was still running when its transaction was rolled back and repeated`;
+      const advice =
+        'Await every step before the callback of the transaction throws, for example with Promise.allSettled.';
+      const error = new ExecutionEndedError(this.parts.job.name, problem, advice);
+      replay.end({ error }, error);
+      return this.#refuse(callKind);
+    }
+    const record = isRepeat ? this.#useNameAgain(name, earlier) : this.#useName(name, label);
+    if (record && record.kind !== kind) {
+      replay.changed(name, `calls ctx.${method} in place of`);
+      return this.#refuse(callKind);
+    }
+    const result = answer({ ...callKind, name, label, record });
+    this.#noteRepeatable(name, transaction, record, result);
+    return result;
+  }
+
+  #noteRepeatable(
+    name: string,
+    transaction: unknown,
+    before: StepRecord | undefined,
+    result: Promise<unknown>,
+  ): void {
+    const wasRolledBack = this.parts.node.surrounding.watchRollback(transaction);
+    if (!wasRolledBack) return void this.#repeatable?.delete(name);
+    const call = { wasRolledBack, before, isPending: true };
+    const ended = (): void => void (call.isPending = false);
+    result.then(ended, ended);
+    (this.#repeatable ??= new Map()).set(name, call);
+  }
+
+  /** Returns the record for a name that comes again after a rollback. A step that ran in that transaction must run again. */
+  #useNameAgain(name: string, earlier: RepeatableCall): StepRecord | undefined {
+    const { records } = this.#replay;
+    const record = records.get(name);
+    if (record?.needsCommit && record !== earlier.before) records.put({ ...record, isRolledBack: true });
+    return records.get(name);
   }
 
   #refuse<T>(kind: CallKind): Promise<T> {

@@ -1,7 +1,7 @@
 /**
  * Handles transactions that the app opens around calls of `ctx.step`, for example with `@Transactional()` on a handler.
- * The step engine finds them through the module option `transaction`. A step inside such a transaction counts as done
- * only if the transaction commits, and a compensation must run outside the transaction.
+ * The step engine finds them through the module option `transaction`, or through the store. A step inside such a
+ * transaction counts as done only if the transaction commits, and a compensation must run outside the transaction.
  */
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { types } from 'node:util';
@@ -18,7 +18,7 @@ import { realTime, within } from '../../support/timing/clock.js';
  * of the app.
  */
 export interface AmbientIntake {
-  readonly transactions?: Pick<Transactions, 'faultIn'>;
+  readonly transactions?: Pick<Transactions, 'faultIn' | 'openedByHandler' | 'watchRollback'>;
   within<T>(handle: unknown, work: (inside: unknown) => Promise<T>): Promise<T>;
   ambientTransaction?(): unknown;
 }
@@ -55,10 +55,15 @@ export class SurroundingTransactions {
    */
   current(): unknown {
     try {
-      return this.intake.ambientTransaction?.();
+      return this.intake.ambientTransaction?.() ?? this.intake.transactions?.openedByHandler?.();
     } catch {
       return undefined;
     }
+  }
+
+  /** Returns a function that tells whether the transaction was rolled back, or undefined if the store cannot tell. */
+  watchRollback(handle: unknown): (() => boolean) | undefined {
+    return handle === undefined ? undefined : this.intake.transactions?.watchRollback?.(handle);
   }
 
   /**

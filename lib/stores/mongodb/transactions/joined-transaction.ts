@@ -37,6 +37,7 @@ export class JoinedTransaction implements MongoTransaction, JoinedCall<MongoTran
   #lastCall: Promise<unknown> = Promise.resolve();
   #isClosed = false;
   #inDoubtUntilMs = 0;
+  #mayHaveCommitted = false;
   /** Set if a call may have written only a part of its documents. */
   #failure: { readonly error: unknown } | undefined;
 
@@ -64,6 +65,10 @@ export class JoinedTransaction implements MongoTransaction, JoinedCall<MongoTran
 
   get isActive(): boolean {
     return identityOf(this.#original) === this.#identity && this.#original.inTransaction();
+  }
+
+  get wasRolledBack(): boolean {
+    return !this.isActive && !this.#mayHaveCommitted;
   }
 
   /** @throws TransactionNotActiveError once the commit or the abort was called. */
@@ -119,6 +124,7 @@ export class JoinedTransaction implements MongoTransaction, JoinedCall<MongoTran
     }
     try {
       requireMajority(this.#identity);
+      this.#mayHaveCommitted = true;
       const result = await commit();
       this.#inDoubtUntilMs = 0;
       for (const listener of this.#listeners.splice(0)) listener();
@@ -127,6 +133,7 @@ export class JoinedTransaction implements MongoTransaction, JoinedCall<MongoTran
       // The driver leaves some errors of the connection without a label, so only the server's refusal is certain.
       const isInDoubt =
         hasLabel(error, 'UnknownTransactionCommitResult') || at(error, 'name') !== 'MongoServerError';
+      this.#mayHaveCommitted = !hasLabel(error, 'TransientTransactionError');
       this.#inDoubtUntilMs = isInDoubt ? realTime.monotonicMs() + IN_DOUBT_MS : 0;
       throw error;
     }

@@ -6,11 +6,12 @@ import type { ClientSession } from 'mongodb';
 import { InvalidOptionError } from '../../../errors/boot-errors.js';
 import { ForeignTransactionError, TransactionNotActiveError } from '../../../errors/enqueue-errors.js';
 import { TransactionalNeedsDataSourceError } from '../../../errors/execution-errors.js';
-import type { TransactionFault, Transactions } from '../../../store/transactions.js';
+import type { TransactionContext, TransactionFault, Transactions } from '../../../store/transactions.js';
 import { isPlainObject } from '../../../support/input/reader.js';
 import { at, hasMethods } from '../../../support/input/shapes.js';
 import type { Database, MongoTransaction } from '../database.js';
 import { CODE, codeOf, driverErrorOf, isConflict } from '../faults.js';
+import { mongooseContextOf, sessionOfHandler, watchSessions } from './calling-session.js';
 import { joinedOfHandler } from './handler-transaction.js';
 import { MongoHandlerTransactions } from './handler-transactions.js';
 import { JoinedTransaction } from './joined-transaction.js';
@@ -20,13 +21,20 @@ const GIVE_CLIENT =
 
 export class MongoTransactions implements Transactions<MongoTransaction> {
   readonly forHandlers: MongoHandlerTransactions | undefined;
+  readonly context: TransactionContext | undefined;
 
-  constructor(private readonly database: Database) {
+  /** @param client - The option `client` of `mongoStore`. */
+  constructor(
+    private readonly database: Database,
+    client: unknown,
+  ) {
     if (database.context.handlerTransactions !== undefined) {
       const problem = `cannot be combined with mongoStore, whose handlers need no such option. Remove it. ${GIVE_CLIENT}`;
       throw new InvalidOptionError([{ option: 'handlerTransactions', problem }]);
     }
     this.forHandlers = database.link.isApps ? new MongoHandlerTransactions(database) : undefined;
+    this.context = mongooseContextOf(client);
+    if (database.link.isApps) watchSessions(database.client);
   }
 
   /** An unknown object counts as open, so that `join` rejects it. It may be a transaction on another database. */
@@ -56,6 +64,19 @@ export class MongoTransactions implements Transactions<MongoTransaction> {
     return this.join(handle);
   }
 
+  openedByHandler(): unknown {
+    return sessionOfHandler();
+  }
+
+  watchRollback(handle: unknown): () => boolean {
+    try {
+      const transaction = this.join(handle);
+      return () => transaction.wasRolledBack;
+    } catch {
+      return () => false;
+    }
+  }
+
   setUpError(owners: readonly string[]): Error {
     return new TransactionalNeedsDataSourceError(owners, GIVE_CLIENT);
   }
@@ -67,7 +88,7 @@ export class MongoTransactions implements Transactions<MongoTransaction> {
     return isConflict(error) ? 'conflict' : undefined;
   }
 
-  /** The store adds nothing to the app's client, but only to single sessions. */
+  /** What the store adds to the app's client refers to no store, and all stores on that client share it. */
   close(): Promise<void> {
     return Promise.resolve();
   }

@@ -1,0 +1,68 @@
+/**
+ * Finds the session of the calling code when nobody has passed it to Ratchet. `MongoTransactions` calls this file.
+ * An enqueue only joins a session that Mongoose's own queries would join. A step must know about every transaction
+ * around it, because it would otherwise count as done after a rollback of its writes.
+ */
+import type { AsyncLocalStorage } from 'node:async_hooks';
+import type { ClientSession, MongoClient } from 'mongodb';
+import { jobStorage } from '../../../jobs/current-job.js';
+import type { TransactionContext } from '../../../store/transactions.js';
+import { at, hasMethods } from '../../../support/input/shapes.js';
+
+type SessionStorage = AsyncLocalStorage<{ readonly session: unknown } | undefined>;
+
+const watchedClients = new WeakSet<MongoClient>();
+/** The keys are values of `jobStorage`. Each callback of `withTransaction` runs with a value of its own. */
+const sessionsByScope = new WeakMap<object, Set<ClientSession>>();
+
+/** Follows Mongoose's setting `transactionAsyncLocalStorage`, which the app may turn on at any time. */
+export function mongooseContextOf(client: unknown): TransactionContext | undefined {
+  if (!hasMethods(client, 'getClient')) return undefined;
+  const storage = () => at(client, 'base', 'transactionAsyncLocalStorage') as SessionStorage | undefined;
+  return {
+    current: () => storage()?.getStore()?.session,
+    run: (session, work) => {
+      const current = storage();
+      return current ? current.run({ session }, work) : work();
+    },
+  };
+}
+
+/** Notes each session that a handler starts outside its steps. The driver has no event for that. */
+export function watchSessions(client: MongoClient): void {
+  if (watchedClients.has(client)) return;
+  watchedClients.add(client);
+  const startSession = client.startSession.bind(client);
+  client.startSession = (options) => {
+    const session = startSession(options);
+    const scope = session.explicit ? jobStorage.getStore() : undefined;
+    if (scope && scope.step === undefined) watchSession(session, scope);
+    return session;
+  };
+}
+
+/** Returns the session of the transaction that the calling handler has open, if any. */
+export function sessionOfHandler(): ClientSession | undefined {
+  const scope = jobStorage.getStore();
+  return [...((scope && sessionsByScope.get(scope)) ?? [])].findLast((session) => session.inTransaction());
+}
+
+function watchSession(session: ClientSession, scope: object): void {
+  // Nothing shows which code belongs to a transaction of `startTransaction`, so it counts for the whole handler.
+  const sessions = sessionsByScope.get(scope) ?? new Set();
+  sessionsByScope.set(scope, sessions.add(session));
+  session.once('ended', () => sessions.delete(session));
+  const withTransaction = session.withTransaction.bind(session);
+  session.withTransaction = async (work, options) => {
+    const outer = jobStorage.getStore();
+    if (!outer) return await withTransaction(work, options);
+    const inner = { ...outer };
+    sessionsByScope.set(inner, new Set([session]));
+    sessions.delete(session);
+    try {
+      return await jobStorage.run(inner, () => withTransaction(work, options));
+    } finally {
+      if (!session.hasEnded) sessions.add(session);
+    }
+  };
+}
