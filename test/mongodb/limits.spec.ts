@@ -154,8 +154,8 @@ describe('an admission under a rate limit', () => {
   });
 });
 
-describe('a key queue is found again', () => {
-  it.each([1, 2])('when its node dies at write %d of the hints', async (fatal) => {
+describe('a waiting job still starts', () => {
+  it.each([1, 2])('when a node dies at write %d of a refresh of the hints', async (fatal) => {
     const { scene, peer } = await begin();
     const limited = await Limited.declare(scene, ORDERED);
     await limited.insert(1, 'a', { delayMs: HOUR_MS });
@@ -168,7 +168,7 @@ describe('a key queue is found again', () => {
     expect(await limited.on(peer).admitIds()).toEqual(ids);
   });
 
-  it('when a job arrives while another node deletes the hint of the empty queue', async () => {
+  it('when it arrives while another node deletes the hint of the empty queue', async () => {
     const { scene, peer } = await begin();
     const limited = await Limited.declare(scene, ORDERED);
     await limited.insert(1, 'a');
@@ -181,6 +181,15 @@ describe('a key queue is found again', () => {
     });
     await refresh(limited);
     expect([ids.length, await limited.admitIds()]).toEqual([1, ids]);
+  });
+
+  it('when another node clears its flag between the read and the write of a reschedule', async () => {
+    const { scene, peer } = await begin();
+    const limited = await Limited.declare(scene, ORDERED);
+    const ids = await limited.insert(1, 'a', { delayMs: HOUR_MS });
+    beforeWrite('job', () => refresh(limited.on(peer)));
+    await scene.jobs.control({ kind: 'reschedule', delayMs: 0 }, { ids });
+    expect(await limited.admitIds()).toEqual(ids);
   });
 
   it('when the failed job that blocks it is discarded', async () => {

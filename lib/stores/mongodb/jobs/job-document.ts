@@ -166,7 +166,10 @@ export function updateOf(
   after['errorGroup'] = state.status === 'failed' ? errorGroupOf(job.name, state.error) : undefined;
   if (job.limits ?? state.limits) Object.assign(after, limitFields(job, state, newRevision()));
 
-  const changed = Object.entries(after).filter(([field, value]) => value !== before[field]);
+  // An admission clears `changedQueue` without a new revision, so the job may have lost the flag since it was read.
+  const changed = Object.entries(after).filter(
+    ([field, value]) => value !== before[field] || field === 'changedQueue',
+  );
   const entries = Object.entries<unknown>({
     ...Object.fromEntries(changed),
     ...endedWaits(job, change),
