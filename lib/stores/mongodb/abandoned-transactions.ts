@@ -5,7 +5,7 @@
  * It must never abort a transaction that the app has started.
  */
 import { createHash } from 'node:crypto';
-import type { ClientSession, Document, MongoClient, Timestamp } from 'mongodb';
+import type { ClientSession, Db, Document, MongoClient, Timestamp } from 'mongodb';
 import type { ClaimRef } from '../../store/exchange.js';
 import { at } from '../../support/input/shapes.js';
 import { inOwnContext, realTime, sleep } from '../../support/timing/clock.js';
@@ -28,7 +28,10 @@ export class AbandonedTransactions {
   #Timestamp: typeof Timestamp | undefined;
   #nextCheckAtMs = 0;
 
-  constructor(private readonly client: MongoClient) {}
+  constructor(
+    private readonly client: MongoClient,
+    private readonly admin: Db,
+  ) {}
 
   /** Takes the driver's class `Timestamp` from a reply, because the driver refuses the classes of its other copies. */
   observe(reply: Document): void {
@@ -40,6 +43,8 @@ export class AbandonedTransactions {
   startSession(kind: Kind, claim?: ClaimRef): ClientSession {
     // In the context of a job, the session would count as a session of the handler.
     const session = inOwnContext(() => this.client.startSession({ causalConsistency: true }));
+    // The commit would inherit this option from the app's client.
+    Object.assign(session, { timeoutMS: undefined });
     const mark = this.#markOf(kind, claim);
     if (mark) session.advanceOperationTime(mark);
     return session;
@@ -81,7 +86,7 @@ export class AbandonedTransactions {
   async #kill(operations: readonly Document[]): Promise<void> {
     const killSessions = operations.map((one) => ({ id: at(one, 'lsid', 'id') }));
     // An empty list would end all sessions of the database user.
-    if (killSessions.length > 0) await this.client.db('admin').command({ killSessions });
+    if (killSessions.length > 0) await this.admin.command({ killSessions });
   }
 
   #findSuspects(): Promise<Document[]> {
@@ -95,8 +100,8 @@ export class AbandonedTransactions {
   /** Lists only the sessions of the same database user, which needs no privilege. */
   find(filter: Document): Promise<Document[]> {
     const stages = [{ $currentOp: { idleSessions: true } }, { $match: filter }];
-    const options = { readPreference: 'primary', readConcern: { level: 'local' }, maxTimeMS: 2_000 } as const;
-    return this.client.db('admin').aggregate(stages, options).toArray();
+    const options = { readConcern: { level: 'local' }, maxTimeMS: 2_000 } as const;
+    return this.admin.aggregate(stages, options).toArray();
   }
 }
 

@@ -1,6 +1,7 @@
 /**
- * Finds the `MongoClient` of a connection: the app's own, or a new client for the URL. This is the only file that loads
- * the driver. An app on Mongoose has the driver only as a dependency of Mongoose, so other files import only its types.
+ * Finds the `MongoClient` of a connection: the app's own, or a new client for the URL. Only this file and the
+ * heartbeat's worker thread load the driver. An app on Mongoose has the driver only as a dependency of Mongoose, so
+ * other files import only its types.
  */
 import type { MongoClient } from 'mongodb';
 import { InvalidOptionError } from '../../errors/boot-errors.js';
@@ -8,7 +9,7 @@ import { describeError } from '../../errors/describe-error.js';
 import type { StoreContext } from '../../store/store.js';
 import { hasMethods } from '../../support/input/shapes.js';
 import { redactSecrets } from '../../support/logging/redact-secrets.js';
-import type { MongoStoreOptions } from './options.js';
+import { type MongoStoreOptions, withUrlDefault } from './options.js';
 
 /** How long a request of Ratchet's own client waits for a primary, unless the URL says otherwise. An election is shorter. */
 const SERVER_SELECTION_MS = 15_000;
@@ -32,14 +33,19 @@ export async function linkClient(options: MongoStoreOptions, { nodeId }: StoreCo
   const { client, url, database } = options;
   if (!client)
     return { client: await createClient(url ?? '', nodeId), isApps: false, databaseName: database, url };
-  if (!hasMethods(client, 'getClient'))
-    return { client: client as MongoClient, isApps: true, databaseName: database, url };
-  const connection = client as unknown as MongooseConnection;
-  if (!connection.getClient()) await connection.asPromise();
-  const inner = connection.getClient();
+  const connection = hasMethods(client, 'getClient') ? (client as unknown as MongooseConnection) : undefined;
+  if (connection && !connection.getClient()) await connection.asPromise();
+  const inner = connection ? connection.getClient() : (client as MongoClient);
   if (!inner)
     throw invalid('client', 'is a Mongoose Connection that was never opened. Call connect or openUri first.');
-  return { client: inner, isApps: true, databaseName: database ?? connection.name, url };
+  // The driver adds the flag to every command of the client. A URL cannot set the flag.
+  if (inner.options.serverApi?.strict)
+    throw invalid(
+      'client',
+      'has the option serverApi.strict, which forbids commands that Ratchet needs, such as distinct. ' +
+        'Remove "strict: true" from serverApi. The other settings of serverApi can stay.',
+    );
+  return { client: inner, isApps: true, databaseName: database ?? connection?.name, url };
 }
 
 async function createClient(url: string, nodeId: string): Promise<MongoClient> {
@@ -51,10 +57,10 @@ async function createClient(url: string, nodeId: string): Promise<MongoClient> {
     );
   });
   try {
-    return new MongoClient(url, {
-      ...(!/[?&]appName=/i.test(url) && { appName: `ratchet:${nodeId}` }),
-      ...(!/[?&]serverSelectionTimeoutMS=/i.test(url) && { serverSelectionTimeoutMS: SERVER_SELECTION_MS }),
-    });
+    const named = withUrlDefault(url, 'appName', `ratchet:${nodeId}`);
+    // `connect` waits for a server that fits the read preference. Ratchet needs no secondary, whatever the URL says.
+    const options = { readPreference: 'primaryPreferred' } as const;
+    return new MongoClient(withUrlDefault(named, 'serverSelectionTimeoutMS', SERVER_SELECTION_MS), options);
   } catch (error) {
     throw invalid('url', `is not a valid MongoDB URL: ${redactSecrets(describeError(error).message)}`);
   }

@@ -33,7 +33,8 @@ const BSON_SETTINGS = {
   useBigInt64: false,
   raw: false,
 };
-export const DB_OPTIONS = { ...MAJORITY, ...BSON_SETTINGS } as DbOptions;
+/** The `timeoutMS` of the app's client would replace each `maxTimeMS`, so that a write would wait long for a locked job. */
+export const DB_OPTIONS = { ...MAJORITY, ...BSON_SETTINGS, timeoutMS: undefined } as DbOptions;
 
 /** After this long, a request counts as lost. The driver itself would wait for ever on a silent connection. */
 const TIMEOUTS_MS: Record<RequestUse, number> = {
@@ -65,6 +66,7 @@ export interface MongoTransaction {
 export class Database {
   readonly client: MongoClient;
   readonly db: Db;
+  readonly admin: Db;
   readonly clock = new ServerClock();
   readonly jobs: Collection<JobDocument>;
   readonly nodes: Collection<NodeDocument>;
@@ -86,8 +88,9 @@ export class Database {
     if (/[$\0]|^system(\.|$)/.test(context.schema))
       throw new SchemaNameError(context.schema, 'contains "$" or is "system", which MongoDB does not allow');
     this.client = link.client;
-    this.abandoned = new AbandonedTransactions(link.client);
     this.db = link.client.db(link.databaseName, DB_OPTIONS);
+    this.admin = link.client.db('admin', DB_OPTIONS);
+    this.abandoned = new AbandonedTransactions(link.client, this.admin);
     this.jobs = this.collection('job');
     this.nodes = this.collection('node');
     this.buckets = this.collection('bucket');

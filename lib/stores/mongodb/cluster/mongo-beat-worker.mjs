@@ -39,7 +39,9 @@ async function connect() {
   const { url } = await freshSettings();
   const limits = { serverSelectionTimeoutMS: limitMs, connectTimeoutMS: limitMs, socketTimeoutMS: limitMs };
   // Polling needs one connection to each member for monitoring, and streaming needs two.
-  client = new MongoClient(url, { ...limits, minPoolSize: 0, maxPoolSize: 1, serverMonitoringMode: 'poll' });
+  const pool = { minPoolSize: 0, maxPoolSize: 1, serverMonitoringMode: 'poll' };
+  // `connect` would wait for a secondary if the URL asks for one.
+  client = new MongoClient(url, { ...limits, ...pool, readPreference: 'primaryPreferred' });
   // The driver gets more time than its own limit, because its error says why it has found no primary.
   await within(limitMs + CLOSE_MS, client.connect());
 }

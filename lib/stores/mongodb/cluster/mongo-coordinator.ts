@@ -119,16 +119,15 @@ export class MongoCoordinator extends BroadcastCoordinator {
     const { client } = this.database;
     const startId = uuidv7();
     await this.database.request('service', () => this.#wakeups.insertOne({ _id: startId }, WRITE_OPTIONS));
-    // The wait must end before a time limit of the app's client does. A limit of 0 means none.
+    // The wait must end before the client's limit for a silent socket. A limit of 0 means none.
     // eslint-disable-next-line @typescript-eslint/no-deprecated -- the option works in version 6 of the driver
-    const { socketTimeoutMS, timeoutMS = 0 } = client.options;
-    const limitsMs = [socketTimeoutMS, timeoutMS].filter((ms) => ms > 0).map((ms) => Math.ceil(ms / 2));
+    const limitMs = Math.ceil(client.options.socketTimeoutMS / 2) || Infinity;
     const cursor = this.#wakeups.find(
       {},
       {
         tailable: true,
         awaitData: true,
-        maxAwaitTimeMS: Math.min(MAX_AWAIT_MS, ...limitsMs),
+        maxAwaitTimeMS: Math.min(MAX_AWAIT_MS, limitMs),
         batchSize: 100_000,
         readConcern: { level: 'local' },
       },
@@ -143,7 +142,6 @@ export class MongoCoordinator extends BroadcastCoordinator {
     link.onClose(() => client.off('connectionPoolCleared', onCleared));
     const follow = async (): Promise<void> => {
       let isNew = false;
-      // `next` would count an idle cursor as a timeout, if the client has the option `timeoutMS`.
       while (!cursor.closed) {
         const { _id, text } = (await cursor.tryNext()) ?? {};
         if (isNew && text !== undefined) link.receive(text);

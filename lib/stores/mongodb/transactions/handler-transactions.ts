@@ -127,9 +127,7 @@ export class MongoHandlerTransactions implements AppTransactions<MongoTransactio
   async #readPrimary(): Promise<Primary> {
     const { database } = this;
     const parameter = 'transactionLifetimeLimitSeconds';
-    const asking = database.client
-      .db('admin')
-      .command({ getParameter: 1, [parameter]: 1 }, { readPreference: 'primary' });
+    const asking = database.admin.command({ getParameter: 1, [parameter]: 1 });
     const [hello, reply] = await Promise.all([database.readClock(), asking.catch(() => undefined)]);
     const lifetimeMs = Number(reply?.[parameter]) * 1_000 || DEFAULT_LIFETIME_MS;
     return { electionId: String(hello['electionId']), lifetimeMs };
