@@ -1,6 +1,6 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { afterEach, beforeEach, describe, expect, it, jest } from '@jest/globals';
-import { Collection } from 'mongodb';
+import { type ClientSession, Collection } from 'mongodb';
 import { mongoStore } from 'nestjs-ratchet/mongodb';
 import type { BeatAnswer, NodeRef } from '../../lib/store/membership.js';
 import type { HeartbeatThread } from '../../lib/store/heartbeat-thread.js';
@@ -32,7 +32,7 @@ afterEach(async () => {
 /** Wraps the next call of a method of the driver. `send` runs the method. */
 function intercept(
   method: 'bulkWrite' | 'distinct',
-  around: (send: () => Promise<unknown>) => Promise<unknown>,
+  around: (send: () => Promise<unknown>, options: { session?: ClientSession }) => Promise<unknown>,
 ): void {
   const methods = Collection.prototype as unknown as Record<
     typeof method,
@@ -40,8 +40,13 @@ function intercept(
   >;
   const original = methods[method];
   jest.spyOn(methods, method).mockImplementationOnce(function (this: unknown, ...all) {
-    return around(() => original.apply(this, all));
+    return around(() => original.apply(this, all), all.at(-1) as object);
   });
+}
+
+function skipTime(ms: number): void {
+  const monotonicMs = realTime.monotonicMs.bind(realTime);
+  jest.spyOn(realTime, 'monotonicMs').mockImplementation(() => monotonicMs() + ms);
 }
 
 async function nodeWithJob() {
@@ -74,7 +79,7 @@ describe('the search for running jobs without a bucket', () => {
     expect([(await claiming).claimed, await store.jobs.get(id)]).toMatchObject([[], { status: 'pending' }]);
   });
 
-  it('leaves the job of a node alone that starts between its two reads', async () => {
+  it("does not rescue the job of a node that starts between the search's two reads", async () => {
     await (await nodeWithJob()).claim();
     intercept('distinct', async (send) => {
       const reply = await send();
@@ -93,17 +98,14 @@ describe('a short transaction that meets a document of an open transaction', () 
     await opened.readClock();
     return opened;
   };
-  const write = (
-    one: Database,
-    _id: string,
-    session: Parameters<Parameters<Database['transaction']>[0]>[0],
-  ) => one.lanes.updateOne({ _id }, { $set: { pausedAt: new Date() } }, { session, upsert: true });
+  const write = (one: Database, _id: string, session: ClientSession) =>
+    one.lanes.updateOne({ _id }, { $set: { pausedAt: new Date() } }, { session, upsert: true });
 
-  it('aborts the transaction of a frozen process, but not one of the app, of a handler, or on a slow network', async () => {
+  it('aborts the transaction of a frozen process, but not a transaction of the app, of a handler, or of a process on a slow network', async () => {
     const [other, own] = [await open(), await open()];
     const sessions = {
       app: database.client.startSession(),
-      handler: other.abandoned.startSession('handler', { id: 'job', claimSeq: '1' }),
+      handler: other.abandoned.startSession('long', { id: 'job', claimSeq: '1' }),
       slow: other.abandoned.startSession('short'),
       frozen: other.abandoned.startSession('short'),
     };
@@ -123,6 +125,64 @@ describe('a short transaction that meets a document of an open transaction', () 
       Object.values(sessions).map((session) => session.commitTransaction()),
     );
     expect(commits.map(({ status }) => status)).toEqual(['fulfilled', 'fulfilled', 'fulfilled', 'rejected']);
+  });
+
+  it('does not abort the next transaction of the app or of a handler when its target ends just before the abort', async () => {
+    const own = await open();
+    const claim = { id: 'job', claimSeq: '1' };
+    const begin = async (name: string, session: ClientSession): Promise<ClientSession> => {
+      session.startTransaction({ readConcern: { level: 'snapshot' } });
+      await write(own, name, session);
+      return session;
+    };
+    const target = await begin('target', own.abandoned.startSession('long', claim));
+    const [find, next] = [own.abandoned.find.bind(own.abandoned), [] as ClientSession[]];
+    jest.spyOn(own.abandoned, 'find').mockImplementationOnce(async (filter) => {
+      const found = await find(filter);
+      await target.endSession();
+      next.push(await begin('handler', own.abandoned.startSession('long', { ...claim, id: 'other' })));
+      next.push(await begin('app', database.client.startSession()));
+      return found;
+    });
+    await own.abandoned.abortOfClaims([claim]);
+    const commits = await Promise.allSettled(next.map((session) => session.commitTransaction()));
+    expect(commits.map(({ status }) => status)).toEqual(['fulfilled', 'fulfilled']);
+  });
+
+  it('reuses its server sessions after a pause, so that the server does not run out of sessions', async () => {
+    const own = await open();
+    const idOfNext = () => own.transaction((session) => Promise.resolve(JSON.stringify(session.id)));
+    const first = await idOfNext();
+    skipTime(60_000);
+    expect(await idOfNext()).toBe(first);
+  });
+
+  it('does not abort a large enqueue whose process is busy between two commands', async () => {
+    const own = await open();
+    intercept('bulkWrite', async (send, { session }) => {
+      const reply = await send();
+      const idle = { 'lsid.id': session?.id?.id, 'transaction.timeInactiveMicros': { $gt: 2_000_000 } };
+      await until(async () => (await own.abandoned.find(idle)).length > 0);
+      await own.abandoned.abort();
+      return reply;
+    });
+    const inserts = jest.spyOn(Collection.prototype, 'bulkWrite');
+    await store.jobs.insert(Array.from({ length: 200 }, () => newJob()));
+    expect(inserts).toHaveBeenCalledTimes(1);
+  });
+
+  it('is repeated when its first attempt was slow', async () => {
+    const [own, rival] = [await open(), database.client.startSession()];
+    rival.startTransaction();
+    await write(own, 'held', rival);
+    let attempts = 0;
+    await own.transaction(async (session) => {
+      attempts += 1;
+      if (attempts === 1) skipTime(6_000);
+      else await rival.endSession();
+      await write(own, 'held', session);
+    });
+    expect(attempts).toBe(2);
   });
 });
 
@@ -162,7 +222,7 @@ describe('the heartbeat thread', () => {
     }
   });
 
-  it('does not make its node look dead if its URL leads to other data', async () => {
+  it('does not report its node as dead when the option url names another database', async () => {
     const { data } = (await store.heartbeatThread!()) as HeartbeatThread;
     const elsewhere = { data: { ...data, databaseName: `${database.db.databaseName}x` } };
     const { beater, answers, failures } = await beat(await registerTestNode(store.nodes), elsewhere);

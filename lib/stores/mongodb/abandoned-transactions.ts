@@ -2,7 +2,7 @@
  * Aborts the transactions that a killed or frozen process has left open. The server keeps their documents locked
  * for a minute, even if the connection is closed, and a schedule or a key would be blocked for that long.
  * `Database.transaction` calls this class after a write conflict, and a rescue calls it for the claims of a dead node.
- * It must never abort a transaction that the app has started.
+ * The server can only abort a whole session, so Ratchet's transactions use server sessions that the app never gets.
  */
 import { createHash } from 'node:crypto';
 import type { ClientSession, Db, Document, MongoClient, Timestamp } from 'mongodb';
@@ -12,21 +12,32 @@ import { inOwnContext, realTime, sleep } from '../../support/timing/clock.js';
 
 /**
  * The server shows no name or comment of an idle transaction, but it shows the `afterClusterTime` of its read concern.
- * So Ratchet marks its own transactions with a time in 1970, which has no other effect. Its seconds give the kind of
- * the transaction, and its counter is a hash of the claim for which the transaction writes.
+ * So Ratchet tags its own transactions with a time in 1970, which has no other effect. The seconds give the kind of
+ * the transaction, and the counter is a hash of the claim for which the transaction writes.
+ *
+ * A long transaction belongs to a handler or a large insert, and may be idle. Only the rescue of its claim aborts it.
  */
-export const MARK_SECONDS = { short: 1, handler: 2 };
-type Kind = keyof typeof MARK_SECONDS;
-const MARK_FIELD = 'transaction.parameters.readConcern.afterClusterTime';
-/** A transaction is suspect once it has waited this long in total for its process. */
+export const TAG_SECONDS = { short: 1, long: 2 };
+export type TransactionKind = keyof typeof TAG_SECONDS;
+const TAG_FIELD = 'transaction.parameters.readConcern.afterClusterTime';
+/** A short transaction counts as idle once it has waited this long in total for its process. */
 const IDLE_MS = 2_000;
-/** A suspect transaction that sends no command within this time is aborted. One on a slow network keeps sending. */
+/** An idle transaction that sends no command within this time is aborted. A process on a slow network keeps sending. */
 const CONFIRM_MS = 300;
 const CHECK_EVERY_MS = 1_000;
+/** A server session is not reused for this long, so that a late abort does not hit the session's next transaction. */
+const REST_MS = 2_000;
+
+/** The driver's pool of server sessions, which is not part of its public types. */
+interface SessionPool {
+  release(serverSession: unknown): void;
+}
 
 export class AbandonedTransactions {
   #Timestamp: typeof Timestamp | undefined;
   #nextCheckAtMs = 0;
+  /** The server sessions of ended transactions, oldest first. */
+  readonly #resting: { readonly sinceMs: number; readonly putBack: () => void }[] = [];
 
   constructor(
     private readonly client: MongoClient,
@@ -40,25 +51,34 @@ export class AbandonedTransactions {
   }
 
   /** Starts a session whose first transaction other processes may abort. */
-  startSession(kind: Kind, claim?: ClaimRef): ClientSession {
+  startSession(kind: TransactionKind, claim?: ClaimRef): ClientSession {
+    // The driver gives out the server session that was put back last, so the new session gets this one.
+    const [oldest] = this.#resting;
+    if (oldest && realTime.monotonicMs() - oldest.sinceMs > REST_MS) this.#resting.shift()?.putBack();
     // In the context of a job, the session would count as a session of the handler.
     const session = inOwnContext(() => this.client.startSession({ causalConsistency: true }));
-    // The commit would inherit this option from the app's client.
-    Object.assign(session, { timeoutMS: undefined });
-    const mark = this.#markOf(kind, claim);
-    if (mark) session.advanceOperationTime(mark);
+    const pool = at(session, 'sessionPool') as SessionPool;
+    const release = (serverSession: unknown): void =>
+      void this.#resting.push({
+        sinceMs: realTime.monotonicMs(),
+        putBack: () => pool.release(serverSession),
+      });
+    // The commit would otherwise inherit `timeoutMS` from the app's client.
+    Object.assign(session, { sessionPool: { release }, timeoutMS: undefined });
+    const tag = this.#tagOf(kind, claim);
+    if (tag) session.advanceOperationTime(tag);
     return session;
   }
 
-  /** Never rejects. If the server refuses the commands, the transactions end by the server's own time limit. */
+  /** Aborts the idle short transactions. Never rejects. If the server refuses the commands, the transactions end by the server's own time limit. */
   async abort(): Promise<void> {
     if (!this.#Timestamp || realTime.monotonicMs() < this.#nextCheckAtMs) return;
     this.#nextCheckAtMs = realTime.monotonicMs() + CHECK_EVERY_MS;
     try {
-      const suspects = new Set((await this.#findSuspects()).map(progressOf));
-      if (suspects.size === 0) return;
+      const idle = new Set((await this.#findIdle()).map(progressOf));
+      if (idle.size === 0) return;
       await sleep(realTime, CONFIRM_MS);
-      await this.#kill((await this.#findSuspects()).filter((one) => suspects.has(progressOf(one))));
+      await this.#kill((await this.#findIdle()).filter((one) => idle.has(progressOf(one))));
     } catch {
       // The caller reports the conflict that brought it here.
     }
@@ -70,17 +90,17 @@ export class AbandonedTransactions {
    */
   async abortOfClaims(claims: readonly ClaimRef[]): Promise<void> {
     if (!this.#Timestamp || claims.length === 0) return;
-    const marks = claims.flatMap((claim) => [this.#markOf('short', claim), this.#markOf('handler', claim)]);
-    await this.find({ [MARK_FIELD]: { $in: marks } })
+    const tags = claims.flatMap((claim) => [this.#tagOf('short', claim), this.#tagOf('long', claim)]);
+    await this.find({ [TAG_FIELD]: { $in: tags } })
       .then((found) => this.#kill(found))
       .catch(() => undefined);
   }
 
-  #markOf(kind: Kind, claim?: ClaimRef): Timestamp | undefined {
+  #tagOf(kind: TransactionKind, claim?: ClaimRef): Timestamp | undefined {
     const i = claim
       ? createHash('sha256').update(`${claim.id} ${claim.claimSeq}`).digest().readUInt32BE()
       : 0;
-    return this.#Timestamp && new this.#Timestamp({ t: MARK_SECONDS[kind], i });
+    return this.#Timestamp && new this.#Timestamp({ t: TAG_SECONDS[kind], i });
   }
 
   async #kill(operations: readonly Document[]): Promise<void> {
@@ -89,10 +109,10 @@ export class AbandonedTransactions {
     if (killSessions.length > 0) await this.admin.command({ killSessions });
   }
 
-  #findSuspects(): Promise<Document[]> {
+  #findIdle(): Promise<Document[]> {
     return this.find({
       active: false,
-      [MARK_FIELD]: { $gte: this.#markOf('short'), $lt: this.#markOf('handler') },
+      [TAG_FIELD]: { $gte: this.#tagOf('short'), $lt: this.#tagOf('long') },
       'transaction.timeInactiveMicros': { $gt: IDLE_MS * 1_000 },
     });
   }

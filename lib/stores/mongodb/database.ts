@@ -12,7 +12,7 @@ import type { RequestUse, StoreContext } from '../../store/store.js';
 import { at } from '../../support/input/shapes.js';
 import { inTime, realTime, within } from '../../support/timing/clock.js';
 import { retry, retryDelayMs, type RetryPace } from '../../support/timing/retry.js';
-import { AbandonedTransactions } from './abandoned-transactions.js';
+import { AbandonedTransactions, type TransactionKind } from './abandoned-transactions.js';
 import type { ClientLink } from './client.js';
 import type { CollectionName } from './collections.js';
 import type { BucketDocument, JobDocument, LaneDocument, NodeDocument } from './documents.js';
@@ -44,7 +44,7 @@ const TIMEOUTS_MS: Record<RequestUse, number> = {
   service: 60_000,
   app: 60_000,
 };
-/** A transaction does not wait for a document that another one holds, so it is repeated for this long. */
+/** A transaction does not wait for a document that another one holds, so it is repeated for this long after its first conflict. */
 const CONFLICT_RETRY_MS = 5_000;
 const CONFLICT_PACE: RetryPace = { firstMs: 2, maxMs: 100, jitter: 0.9 };
 /** A write of `awaitMajority` waits this long for the previous one, which may hang on a silent connection. */
@@ -186,10 +186,11 @@ export class Database {
     work: (session: ClientSession) => Promise<T>,
     retryMs = CONFLICT_RETRY_MS,
     claim?: ClaimRef,
+    kind: TransactionKind = 'short',
   ): Promise<T> {
-    const giveUpAtMs = realTime.monotonicMs() + retryMs;
+    let giveUpAtMs: number | undefined;
     const attempt = async (): Promise<T> => {
-      const session = this.abandoned.startSession('short', claim);
+      const session = this.abandoned.startSession(kind, claim);
       session.startTransaction(TRANSACTION_OPTIONS);
       try {
         const result = await work(session);
@@ -209,6 +210,7 @@ export class Database {
     };
     const delayMs = (error: unknown, failures: number): number | undefined => {
       if (!isConflict(error)) return undefined;
+      giveUpAtMs ??= realTime.monotonicMs() + retryMs;
       if (realTime.monotonicMs() < giveUpAtMs) return retryDelayMs(CONFLICT_PACE, failures);
       const message = `Another transaction has held a document of Ratchet for more than ${retryMs} ms.`;
       throw new StoreError('unavailable', message, undefined, { cause: error, reason: 'locked' });

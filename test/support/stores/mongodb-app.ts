@@ -9,7 +9,7 @@ import {
 } from 'mongodb';
 import { type AnyTransaction } from 'nestjs-ratchet';
 import { mongoStore } from 'nestjs-ratchet/mongodb';
-import { MARK_SECONDS } from '../../../lib/stores/mongodb/abandoned-transactions.js';
+import { TAG_SECONDS } from '../../../lib/stores/mongodb/abandoned-transactions.js';
 import { realTime, within } from '../../../lib/support/timing/clock.js';
 import { deferred } from '../engine-node.js';
 import { type MongoTestDatabase } from '../mongodb/database.js';
@@ -67,7 +67,7 @@ function blockHandlers(client: MongoClient, timeoutMs = 60_000): () => void {
   const select = topology.selectServer.bind(topology);
   const ended = deferred();
   topology.selectServer = async (selector, options) => {
-    const isOfHandler = options.session?.operationTime?.t === MARK_SECONDS.handler;
+    const isOfHandler = options.session?.operationTime?.t === TAG_SECONDS.long;
     if (isOfHandler && !(await within(realTime, timeoutMs, ended.promise)))
       throw new MongoServerSelectionError('The test has blocked the handlers.', topology.description);
     return await select(selector, options);

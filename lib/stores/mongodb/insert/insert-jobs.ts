@@ -20,6 +20,9 @@ import { requireFittingJobs } from './job-size.js';
 import { readKeys, type StoredKeys } from './stored-keys.js';
 import { documentOf, writeJobs } from './write-jobs.js';
 
+const MAX_SHORT_JOBS = 100;
+const MAX_SHORT_LENGTH = 1_000_000;
+
 /** Without `session`, the insert commits by itself. A rejected job leaves the transaction of `session` usable. */
 export async function insertJobs(
   database: Database,
@@ -41,7 +44,13 @@ export async function insertJobs(
     return [{ outcome: 'created', id: first.id }];
   const insert = async (own: ClientSession): Promise<readonly Inserted[]> =>
     (await areParentsHeld(database, jobs, own)) ? await insertWithin(database, own, jobs) : fenced(jobs);
-  return await database.transaction(insert, undefined, parent);
+  return await database.transaction(insert, undefined, parent, isLarge(jobs) ? 'long' : 'short');
+}
+
+/** A healthy process may need seconds to prepare and send the commands of a large insert. */
+function isLarge(jobs: readonly NewJob[]): boolean {
+  const length = jobs.reduce((sum, { payload }) => sum + payload.length, 0);
+  return jobs.length > MAX_SHORT_JOBS || length > MAX_SHORT_LENGTH;
 }
 
 /** Inserts a job with one command. Returns false if nothing was written, and the job needs a transaction. */

@@ -1,7 +1,7 @@
 /**
  * Implements `AppTransactions`: begins the transactions of transactional handlers and steps on the app's client, and
  * records outcomes in them. A transaction is a snapshot, so its last write fails if anything else has changed the job.
- * Each transaction carries the mark of its claim, by which a rescue finds and aborts it.
+ * Each transaction carries the tag of its claim, by which a rescue finds and aborts it.
  */
 import type { ClaimRef } from '../../../store/exchange.js';
 import { isHeld } from '../../../store/rules/job-state.js';
@@ -55,7 +55,7 @@ export class MongoHandlerTransactions implements AppTransactions<MongoTransactio
     const { database } = this;
     return database.request('record', async () => {
       const { electionId, lifetimeMs } = await this.#knownPrimary();
-      const session = database.abandoned.startSession('handler', claim);
+      const session = database.abandoned.startSession('long', claim);
       let transaction: HandlerTransaction | undefined;
       try {
         session.startTransaction(TRANSACTION_OPTIONS);
