@@ -15,6 +15,7 @@ import { RatchetStatistics } from '../admin/statistics/ratchet-statistics.js';
 import { type InstanceIdentity, InstanceRoute } from '../jobs/instance-route.js';
 import { AppBoot } from '../worker/node/app-boot.js';
 import { RatchetRuntime } from '../worker/runtime.js';
+import { reportingBootFailure } from './instances/boot-failure.js';
 import { noteConfiguredName } from './instances/configured-names.js';
 import { INSTANCE_IDENTITY, InstanceDirectory } from './instances/instance-directory.js';
 import { getRatchetToken, renameProviders, tokenOf } from './instances/instance-tokens.js';
@@ -65,7 +66,7 @@ export class RatchetCoreModule {
       imports: [...instance.imports, ...imports],
       // The factory of the options runs before its own instance exists, so what it injects is not renamed.
       providers: [
-        ...renameProviders(identity.name, options, new Set([RATCHET_OPTIONS])),
+        ...renameProviders(identity.name, options.map(reportingBootFailure), new Set([RATCHET_OPTIONS])),
         ...instance.providers,
       ],
       exports: instance.exports,
@@ -84,7 +85,7 @@ export function instanceMetadata(
   extraProviders: readonly Provider[] = [],
 ): Required<Omit<ModuleMetadata, 'controllers'>> {
   const { name } = identity;
-  const own = [...engine, ...linkProviders(name)];
+  const own = [...engine, ...linkProviders(name)].map(reportingBootFailure);
   const tokens = new Set([RATCHET_OPTIONS, ...own.map(tokenOf)]);
   return {
     imports: [DiscoveryModule, RatchetInstancesModule],

@@ -57,7 +57,15 @@ export function storeProviders(ports: RatchetPorts): Provider[] {
   return [
     factoryProvider(
       STORE_CONTEXT,
-      [RESOLVED_OPTIONS, NODE_ID, ModulesContainer, ModuleRef, EngineEvents, HandlerRegistry],
+      [
+        RESOLVED_OPTIONS,
+        NODE_ID,
+        ModulesContainer,
+        ModuleRef,
+        EngineEvents,
+        HandlerRegistry,
+        InstanceDirectory,
+      ],
       storeContext,
     ),
     factoryProvider(BackgroundOpen, [RESOLVED_OPTIONS, InstanceDirectory], backgroundOpen),
@@ -116,6 +124,7 @@ function storeContext(
   moduleRef: ModuleRef,
   events: EngineEvents,
   handlers: HandlerRegistry,
+  { bootFailure }: InstanceDirectory,
 ): StoreContext {
   const clockToken = getRatchetToken(Clock, engine.instance);
   return {
@@ -134,6 +143,7 @@ function storeContext(
     modules,
     events,
     declaredLimits: () => declaredLimits(handlers.all()),
+    bootFailed: bootFailure.signal,
   };
 }
 

@@ -179,6 +179,11 @@ export interface StoreContext {
   readonly events: EngineEvents;
   /** Returns the limits of this process's handlers. Do not call it before `open`. */
   readonly declaredLimits: () => readonly DeclaredLimit[];
+  /**
+   * Aborted with the error if the boot fails before any node has started, for example because of another instance.
+   * Nest then closes nothing, so a store should close the connections that would keep the process running.
+   */
+  readonly bootFailed?: AbortSignal | undefined;
 }
 
 export interface ConnectionCounts {

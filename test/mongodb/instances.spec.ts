@@ -1,4 +1,4 @@
-import { afterEach, beforeEach, describe, expect, it } from '@jest/globals';
+import { afterEach, beforeEach, describe, expect, it, jest } from '@jest/globals';
 import {
   defineJob,
   Job,
@@ -11,7 +11,9 @@ import {
 import { MongoClient } from 'mongodb';
 import { mongoStore } from 'nestjs-ratchet/mongodb';
 import { whyNotReady } from '../../lib/health/health-rules.js';
+import { at } from '../../lib/support/input/shapes.js';
 import { Apps } from '../module/app.js';
+import { deferred } from '../support/engine-node.js';
 import { createFlakyNetwork, type FlakyNetwork } from '../support/flaky-network.js';
 import { borrowDatabase, changeUrl, type MongoTestDatabase } from '../support/mongodb/database.js';
 import { until } from '../support/until.js';
@@ -49,6 +51,7 @@ beforeEach(async () => {
 });
 
 afterEach(async () => {
+  jest.restoreAllMocks();
   network.restore();
   await apps.closeAll();
   await Promise.all([network.close(), main.release(), other.release()]);
@@ -77,12 +80,43 @@ describe('named instances on MongoDB', () => {
   });
 
   it('cannot share collections, even through different URLs', async () => {
-    // Nest closes nothing after a failed boot, so the instance that has opened first must use clients that the test closes.
-    const client = await MongoClient.connect(network.url);
-    const booting = boot({ store: mongoStore({ client }) }, mongoStore({ client: main.client }));
-    await expect(booting.finally(() => client.close())).rejects.toThrow(
+    await expect(boot({}, mongoStore({ url: main.url }))).rejects.toThrow(
       'use the same database and the same schema',
     );
+  });
+});
+
+describe("a failed boot closes Ratchet's own clients, so that the process can exit,", () => {
+  /** Resolves when the boot has failed, and every client that it has connected is closed. */
+  async function expectCleanFailure(start: () => Promise<unknown>, code: string): Promise<void> {
+    const { contexts: clients } = jest.spyOn(MongoClient.prototype, 'connect').mock;
+    await expect(start()).rejects.toMatchObject({ code });
+    await until(() => clients.length > 0 && clients.every((client) => !at(client, 'topology')));
+  }
+
+  it('when another instance cannot open its store', () =>
+    expectCleanFailure(() => boot({ schema: 'missing', migrations: 'check' }), 'SCHEMA_OLDER'));
+
+  it('when another instance fails while this instance is still connecting', () =>
+    expectCleanFailure(async () => {
+      const connecting = deferred();
+      jest.spyOn(MongoClient.prototype, 'connect').mockImplementationOnce(function (this: MongoClient) {
+        connecting.resolve();
+        return this.connect();
+      });
+      await boot({}, { connect: () => connecting.promise.then(() => ({}) as never) });
+    }, 'INVALID_OPTION'));
+
+  it('when a transactional handler has no client', () => {
+    class Transactional {
+      @Job(Echo, { transactional: true })
+      echo(text: string): string {
+        return text;
+      }
+    }
+    const module = RatchetModule.forRoot({ store: mongoStore({ url: main.url }) });
+    const start = () => apps.boot({ imports: [module], providers: [Transactional] });
+    return expectCleanFailure(start, 'TRANSACTIONAL_NEEDS_DATA_SOURCE');
   });
 });
 

@@ -50,6 +50,8 @@ export class InstanceDirectory {
   readonly entries: readonly InstanceEntry[];
   /** True from the moment when all instances have been created, until Nest starts to initialize the first one. */
   awaitsInit = false;
+  /** Aborted with the error when a provider of any instance fails the boot. */
+  readonly bootFailure = new AbortController();
   readonly #locations = new Map<string, string>();
   #cronAdopter: string | undefined;
 

@@ -29,7 +29,7 @@ import { repairFor } from './transactions/handler-transactions.js';
 import { MongoTransactions } from './transactions/mongo-transactions.js';
 import { MongoStatistics } from './statistics/mongo-statistics.js';
 
-/** The driver says goodbye to the server when a client closes, and would wait long for a server that is away. */
+/** When a client closes, the driver ends its sessions on the server, and would wait long for a server that is unreachable. */
 const DISCONNECT_MS = 2_000;
 
 export async function connect(options: MongoStoreOptions, context: StoreContext): Promise<StoreConnection> {
@@ -85,7 +85,10 @@ export async function connect(options: MongoStoreOptions, context: StoreContext)
     testing: mongoTestSupport(database),
 
     async open() {
+      context.bootFailed?.throwIfAborted();
       await startUp.run();
+      // The client may have connected after the listener below has closed it. The engine then closes it again.
+      context.bootFailed?.throwIfAborted();
       opened.notify();
     },
     close() {
@@ -100,5 +103,8 @@ export async function connect(options: MongoStoreOptions, context: StoreContext)
       database.watcher = watcher;
     },
   };
+  context.bootFailed?.addEventListener('abort', () => {
+    void connection.close().then(() => connection.disconnect?.());
+  });
   return connection;
 }
