@@ -5,8 +5,9 @@ import { defineJob, Job, JobScheduler, RatchetModule, type RatchetModuleOptions 
 import { mongoStore } from 'nestjs-ratchet/mongodb';
 import { standaloneContext } from '../../lib/store/standalone-context.js';
 import { COLLECTIONS } from '../../lib/stores/mongodb/collections.js';
+import { Database } from '../../lib/stores/mongodb/database.js';
 import { Apps } from '../module/app.js';
-import { createFlakyNetwork } from '../support/flaky-network.js';
+import { createFlakyNetwork, type FlakyNetwork } from '../support/flaky-network.js';
 import {
   borrowDatabase,
   changeUrl,
@@ -71,6 +72,15 @@ describe('the boot on a replica set', () => {
   beforeAll(async () => void (database = await borrowDatabase()));
   afterAll(() => database.release());
 
+  async function startOutage(): Promise<FlakyNetwork> {
+    const { primary } = await database.db.command({ hello: 1 });
+    const direct = { hosts: primary as string, directConnection: 'true', serverSelectionTimeoutMS: '1000' };
+    const network = await createFlakyNetwork(changeUrl(database.url, direct));
+    toEnd.push(() => network.close());
+    network.refuse();
+    return network;
+  }
+
   it('creates each collection and index when twenty nodes start at once, and records the migration once', async () => {
     const url = changeUrl(serverUrl(), { database: databaseName('twenty') });
     const db = (await connect(url)).db();
@@ -100,11 +110,7 @@ describe('the boot on a replica set', () => {
   });
 
   it("starts during an outage with migrations: 'off', and works when the server is back", async () => {
-    const { primary } = await database.db.command({ hello: 1 });
-    const direct = { hosts: primary as string, directConnection: 'true', serverSelectionTimeoutMS: '1000' };
-    const network = await createFlakyNetwork(changeUrl(database.url, direct));
-    toEnd.push(() => network.close());
-    network.refuse();
+    const network = await startOutage();
     const scheduler = await boot(network.url, {
       migrations: 'off',
       worker: false,
@@ -116,6 +122,14 @@ describe('the boot on a replica set', () => {
     expect(await scheduler.get(id)).toMatchObject({ status: 'pending' });
   });
 
+  it("starts a worker during an outage with migrations: 'off'", async () => {
+    const network = await startOutage();
+    const connection = await mongoStore({ url: network.url }).connect(
+      standaloneContext({ migrations: 'off' }),
+    );
+    await expect(connection.open().finally(() => connection.disconnect?.())).resolves.toBeUndefined();
+  });
+
   it('runs on a newer format only if that format is compatible', async () => {
     const migrations = database.db.collection<{ _id: number; compatibleFrom: number }>('ratchet.migration');
     toEnd.push(() => migrations.deleteOne({ _id: 99 }));
@@ -125,14 +139,19 @@ describe('the boot on a replica set', () => {
     expect(await echo(await boot(database.url))).toBe('hello');
   });
 
-  it('logs its coordinator and its connections, and asks for a URL if the heartbeat thread has none', async () => {
-    const [lines, warnings] = [capture('log'), capture('warn')];
+  it('logs its coordinator and its connections', async () => {
+    const lines = capture('log');
     await boot(database.url, { store: mongoStore({ client: database.client }) });
     expect(lines).toContainEqual(
       expect.stringMatching(
         /MongoCoordinator\. It opens 1 dedicated connection, and up to 99 more under load \(the server's limit is \d+\)\.$/,
       ),
     );
+  });
+
+  it('asks for a URL if the heartbeat thread has none', async () => {
+    const warnings = capture('warn');
+    await boot(database.url, { store: mongoStore({ client: database.client }) });
     expect(warnings).toContainEqual(
       expect.stringMatching(/cannot run in a worker thread.*pass the option url/),
     );
@@ -153,6 +172,15 @@ describe('the boot on another kind of server', () => {
     expect(await refusal(changeUrl(url, { replicaSet: 'rs0', serverSelectionTimeoutMS: '1500' }))).toMatch(
       commands,
     );
+  }, 120_000);
+
+  it("rejects a standalone server with migrations: 'off': a worker at boot, and any other process at its first call", async () => {
+    const [url] = await start(startStandalone());
+    const problem = /^INVALID_OPTION: mongoStore: url points to a standalone MongoDB server/;
+    expect(await refusal(url, { migrations: 'off' })).toMatch(problem);
+    const scheduler = await boot(url, { migrations: 'off', worker: false });
+    await expect(scheduler.enqueue(Echo, 'lost')).rejects.toThrow(problem);
+    await expect(scheduler.count()).rejects.toThrow(problem);
   }, 120_000);
 
   it('runs jobs on a sharded cluster, and refuses to start once a collection is sharded', async () => {
@@ -190,5 +218,19 @@ describe('the boot on another kind of server', () => {
     expect(await echo(scheduler)).toBe('hello');
     expect((await scheduler.diagnose()).filter(({ severity }) => severity === 'critical')).toEqual([]);
     expect(warnings.filter((line) => /wakeup|heartbeat|authoriz/.test(line))).toEqual([]);
+
+    // The same role may abort the transactions that another process of that user has left open.
+    const open = async (): Promise<Database> => {
+      const link = { client: await connect(as('readWrite')), isApps: true, databaseName: undefined, url };
+      const opened = new Database(link, standaloneContext());
+      await opened.readClock();
+      return opened;
+    };
+    const [frozen, rescuer, claim] = [await open(), await open(), { id: 'job', claimSeq: '1' }];
+    const session = frozen.abandoned.startSession('long', claim);
+    session.startTransaction();
+    await frozen.db.collection('order').insertOne({}, { session });
+    await rescuer.abandoned.abortOfClaims([claim]);
+    await expect(session.commitTransaction()).rejects.toMatchObject({ codeName: 'NoSuchTransaction' });
   }, 120_000);
 });

@@ -17,6 +17,7 @@ import type { ClientLink } from './client.js';
 import type { CollectionName } from './collections.js';
 import type { BucketDocument, JobDocument, LaneDocument, NodeDocument } from './documents.js';
 import { isConflict, isDriverError, toStoreError } from './faults.js';
+import { requireFitServer } from './server-check.js';
 import { MAX_READINGS, ServerClock } from './server-clock.js';
 
 const MAJORITY = {
@@ -135,6 +136,7 @@ export class Database {
   /** The driver would connect by itself, but a client whose first attempt has failed then stays closed. */
   async connect(): Promise<void> {
     if (this.#hasConnected) return;
+    if (this.#isClosed) throw new StoreClosedError();
     await this.client.connect().catch((cause: unknown) => {
       // The DNS lookup for a `mongodb+srv://` URL fails with an error of Node.js.
       if (!/^query/.test(String(at(cause, 'syscall')))) throw cause;
@@ -148,6 +150,7 @@ export class Database {
     await this.connect();
     const sentAtMs = realTime.monotonicMs();
     const hello = await this.db.command({ hello: 1 });
+    await requireFitServer(this, hello);
     this.clock.observe(hello['localTime'] as Date, sentAtMs);
     this.abandoned.observe(hello);
     this.election = (hello['electionId'] as ObjectId | undefined)?.toHexString();

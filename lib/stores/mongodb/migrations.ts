@@ -17,14 +17,14 @@ import type { Login, Migrations } from '../../store/migrations.js';
 import { StoreError } from '../../store/store-fault.js';
 import { at } from '../../support/input/shapes.js';
 import { loggerOf } from '../../support/logging/line-logger.js';
+import { realTime, within } from '../../support/timing/clock.js';
 import { type CollectionName, type CollectionPlan, COLLECTIONS } from './collections.js';
 import type { Database } from './database.js';
 import { CODE, codeOf, toStoreError } from './faults.js';
+import { INITIATE, MAKE_REPLICA_SET, unfitServer } from './server-check.js';
 
-/** The wire version of MongoDB 7.0. */
-const MIN_WIRE_VERSION = 21;
-const INITIATE = `run "mongosh --eval 'rs.initiate()'" once`;
-const MAKE_REPLICA_SET = `Restart the server with "mongod --replSet rs0", and then ${INITIATE}. The data stays as it is.`;
+/** With `migrations: 'off'`, a worker waits at most this long for the check of its server. */
+const CHECK_MS = 2_000;
 const NOT_INITIATED = `The server has not joined a replica set yet. If the set is new, ${INITIATE}.`;
 
 interface Migration {
@@ -83,7 +83,11 @@ export class MongoMigrations implements Migrations {
 
   /** Checks the server, and then migrates or checks the format. With `'off'`, the boot must not depend on the server. */
   async prepare(mode: 'auto' | 'check' | 'off'): Promise<void> {
-    if (mode === 'off') return;
+    if (mode === 'off') {
+      // A process that only enqueues sends no request at boot.
+      if (this.database.context.worker !== false) await this.#checkServerIfReachable();
+      return;
+    }
     await this.#connected('use', () => this.#checkServer());
     const { schema } = this.database.context;
     const found = await this.compatibleVersion();
@@ -116,17 +120,16 @@ export class MongoMigrations implements Migrations {
 
   async #checkServer(): Promise<void> {
     const hello = await this.database.readClock();
-    if ((hello['maxWireVersion'] as number) < MIN_WIRE_VERSION) {
-      const { version } = await this.database.db.command({ buildInfo: 1 });
-      throw new DatabaseVersionError(String(version), { product: 'MongoDB', version: 7 });
-    }
     if (hello['msg'] === 'isdbgrid') return this.#checkUnsharded();
-    if (hello['setName'] !== undefined) return;
-    if (hello['isreplicaset']) throw new StoreError('unavailable', NOT_INITIATED, undefined);
-    throw unfitServer(
-      'is a standalone MongoDB server, which has no transactions. Ratchet needs a replica set, and one member is ' +
-        `enough. ${MAKE_REPLICA_SET}`,
-    );
+    if (hello['setName'] === undefined) throw new StoreError('unavailable', NOT_INITIATED, undefined);
+  }
+
+  /** Only an unfit server fails the boot. If the server does not reply in time, the first request checks it. */
+  async #checkServerIfReachable(): Promise<void> {
+    const checking = this.#checkServer().catch((error: unknown) => {
+      if (error instanceof InvalidOptionError || error instanceof DatabaseVersionError) throw error;
+    });
+    if (await within(realTime, CHECK_MS, checking)) await checking;
   }
 
   async #checkUnsharded(): Promise<void> {
@@ -140,7 +143,8 @@ export class MongoMigrations implements Migrations {
     const sharded = names.filter((_, index) => statistics[index]?.['sharded']);
     if (sharded.length === 0) return;
     throw unfitServer(
-      `has sharded these collections of Ratchet: ${sharded.join(', ')}. They must be unsharded, because a unique index ` +
+      database,
+      `a cluster that has sharded these collections of Ratchet: ${sharded.join(', ')}. They must be unsharded, because a unique index ` +
         'only holds within one shard. On MongoDB 8, run sh.unshardCollection for each of them.',
     );
   }
@@ -159,10 +163,6 @@ export class MongoMigrations implements Migrations {
       throw new SchemaPrivilegeError(schema, needed, reason, { cause: error }, fix);
     }
   }
-}
-
-function unfitServer(problem: string): InvalidOptionError {
-  return new InvalidOptionError([{ option: 'The server', problem }], undefined, 'mongoStore');
 }
 
 /** Adds the likely fix to an error of connecting. The driver often says only that it has timed out. */
