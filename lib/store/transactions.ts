@@ -134,6 +134,8 @@ export type SettlementWithin = Settlement & { readonly outcome: 'succeeded' | 's
  */
 export interface AppTransactions<Tx = unknown> {
   readonly pool: TransactionPool;
+  /** True if the database has no serializable transactions. Ratchet then refuses a handler or step that asks for them. */
+  readonly lacksSerializable?: boolean;
   /**
    * Returns `true` if a transaction with this isolation level might keep one snapshot throughout, as REPEATABLE READ
    * does. Returns `false` only if it certainly does not. See {@link AppTransaction.isStrict}.

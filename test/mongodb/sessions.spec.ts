@@ -16,7 +16,9 @@ import { deferred } from '../support/engine-node.js';
 import { createFlakyNetwork } from '../support/flaky-network.js';
 import { connectionOf, HandlerApps, type Options } from '../support/handler-app.js';
 import { changeUrl, type MongoTestDatabase } from '../support/mongodb/database.js';
-import { registerTestNode } from '../support/store.js';
+import { startReplicaSet } from '../support/mongodb/servers.mjs';
+import { newJob, registerTestNode } from '../support/store.js';
+import { until } from '../support/until.js';
 import { OtherProcess } from '../worker/other-process.js';
 
 const apps = new HandlerApps();
@@ -77,19 +79,24 @@ async function boot({
 }
 
 describe.each(CLIENTS)('enqueue in a transaction of %s', (kind) => {
-  it("commits the job with the app's documents, and rolls back a job that was not awaited", async () => {
+  it("commits a job that was not awaited together with the app's documents", async () => {
     const { scheduler, transaction, orders, payloads } = await boot({ kind });
     await transaction(async (session) => {
       await orders.insertOne({ _id: 'kept' }, { session });
       void scheduler.enqueue(Echo, 'kept', { transaction: session });
     });
+    expect([await orders.distinct('_id'), await payloads()]).toEqual([['kept'], ['kept']]);
+  });
+
+  it("rolls back a job that was not awaited together with the app's documents", async () => {
+    const { scheduler, transaction, orders, payloads } = await boot({ kind });
     const failing = transaction(async (session) => {
       await orders.insertOne({ _id: 'lost' }, { session });
       void scheduler.enqueue(Echo, 'lost', { transaction: session });
       throw new Error('out of stock');
     });
     await expect(failing).rejects.toThrow('out of stock');
-    expect([await orders.distinct('_id'), await payloads()]).toEqual([['kept'], ['kept']]);
+    expect([await orders.distinct('_id'), await payloads()]).toEqual([[], []]);
   });
 
   it('leaves the transaction usable after a key was found to be taken', async () => {
@@ -195,6 +202,30 @@ describe('enqueue with a session that the app commits itself', () => {
       expect(await job.result()).toBe(round);
     }
   });
+
+  it("waits for the app's own write concern, and then also for a majority", async () => {
+    const servers = await startReplicaSet();
+    try {
+      // One member cannot satisfy `w: 2`. A named concern is handled in the same way.
+      const [member] = servers.members;
+      const members = [{ _id: 0, host: member!.host, tags: { zone: 'a' } }];
+      const settings = { getLastErrorModes: { oneZone: { zone: 1 } } };
+      await member!.command({ replSetReconfig: { _id: 'rs', version: 2, members, settings } });
+      const url = changeUrl(servers.url, { database: 'shop', w: 'oneZone' });
+      const driver = { monitorCommands: true };
+      const { app, scheduler, client, transaction } = await boot({ url, driver });
+      const concerns: unknown[] = [];
+      client.on('commandStarted', ({ commandName, command }) => {
+        if (commandName === 'commitTransaction') concerns.push(command['writeConcern']);
+      });
+      await transaction((session) => scheduler.enqueue(Echo, 0, { transaction: session }));
+      expect([concerns, await scheduler.count()]).toMatchObject([[{ w: 'oneZone' }, { w: 'majority' }], 1]);
+      await app.close();
+      await client.close();
+    } finally {
+      await servers.stop();
+    }
+  });
 });
 
 describe('the transaction of a handler', () => {
@@ -234,22 +265,96 @@ describe('the transaction of a handler', () => {
     expect(await orders.find().sort('_id').toArray()).toEqual([{ _id: 'held', count: 2 }, { _id: 'own' }]);
     await frozen.end();
   });
+
+  it("keeps a job with history: 'drop' while an earlier handler of that job still holds a permit", async () => {
+    const Once = defineJob('once', {
+      concurrency: 2,
+      history: 'drop',
+      timeout: 500,
+      backoff: { type: 'none' },
+    });
+    const [hung, starts] = [deferred(), [] as unknown[]];
+    class Hanging {
+      @Job(Once, { transactional: true })
+      async run(): Promise<void> {
+        if (starts.push(0) === 1) await hung.promise;
+      }
+    }
+    const { scheduler } = await boot({ handlers: {}, providers: [Hanging] });
+    const { id } = await scheduler.enqueue(Once);
+    try {
+      await until(async () => ['succeeded', undefined].includes((await scheduler.get(id))?.status));
+      expect(await database().db.collection('ratchet.job').distinct('seats.claimSeq')).toEqual([1]);
+    } finally {
+      hung.resolve();
+    }
+  });
+
+  it('is refused at boot with the isolation level SERIALIZABLE, which a snapshot does not give', async () => {
+    class Strict {
+      @Job('repeatable', { transactional: { isolation: 'REPEATABLE READ' } })
+      repeatable(): void {}
+
+      @Job('serializable', { transactional: { isolation: 'SERIALIZABLE' } })
+      serializable(): void {}
+    }
+    await expect(boot({ handlers: {}, providers: [Strict] })).rejects.toThrow(
+      /^STORE_UNSUPPORTED: the isolation level SERIALIZABLE \(Strict\.serializable\) needs/,
+    );
+  });
+
+  it('does not run a step with the isolation level SERIALIZABLE', async () => {
+    const Flow = defineJob('flow', { maxRetries: 0 });
+    const flow = (_: unknown, ctx: JobContext) =>
+      ctx.step('write', () => 'ran', { transactional: { isolation: 'SERIALIZABLE' } });
+    const { scheduler } = await boot({ handlers: { flow: [Flow, flow] } });
+    await expect((await scheduler.enqueue(Flow)).result()).rejects.toThrow('isolation level SERIALIZABLE');
+  });
 });
 
 describe('large enqueues', () => {
   const limits = { payloadBytes: 20_000_000 };
 
-  it('runs a job of nearly 12 MB, and rejects a larger one without breaking the transaction', async () => {
+  it('runs a job of nearly 9 MB, and rejects a larger one without breaking the transaction', async () => {
     const { scheduler, transaction } = await boot({
       limits,
       handlers: { echo: [Echo, (text: string, ctx) => ctx.step('measure', () => text.length)] },
     });
     const job = await transaction(async (session) => {
-      const tooLarge = scheduler.enqueue(Echo, '€'.repeat(4_000_000), { transaction: session });
-      await expect(tooLarge).rejects.toThrow('12000002 bytes, but the limit on MongoDB is 12000000 bytes');
-      return await scheduler.enqueue(Echo, 'x'.repeat(11_999_000), { transaction: session });
+      const tooLarge = scheduler.enqueue(Echo, '€'.repeat(3_000_000), { transaction: session });
+      await expect(tooLarge).rejects.toThrow('9000002 bytes, but the limit on MongoDB is 9000000 bytes');
+      return await scheduler.enqueue(Echo, 'x'.repeat(8_999_000), { transaction: session });
     });
-    expect(await job.result()).toBe(11_999_000);
+    expect(await job.result()).toBe(8_999_000);
+  });
+
+  it('splits the keys of a large insert over several reads, because a command may have only 16 MB', async () => {
+    const { app, client } = await boot({ driver: { monitorCommands: true } });
+    const jobsOf = (length: number) =>
+      Array.from({ length }, (_, index) =>
+        newJob({
+          businessKey: `b${index}`,
+          idempotencyKey: { key: `i${index}`, expiresInMs: 60_000 },
+        }),
+      );
+    const keyCounts: number[] = [];
+    client.on('commandStarted', ({ commandName, command }) => {
+      if (commandName === 'find') keyCounts.push(JSON.stringify(command).split(/"[bi]\d+"/).length - 1);
+    });
+    await connectionOf(app).jobs.insert(jobsOf(2_001));
+    expect(keyCounts.filter((count) => count > 0)).toEqual([2_000, 1, 2_000, 1]);
+  });
+
+  it('merges the calls for many debounce keys without a command for each key', async () => {
+    const Sync = defineJob<{ key: string }>('sync', { debounce: { period: 60_000, key: ({ key }) => key } });
+    const { scheduler, client } = await boot({ driver: { monitorCommands: true } });
+    const calls = Array.from({ length: 50 }, (_, index) => ({ payload: { key: String(index) } }));
+    const first = await scheduler.enqueueMany(Sync, calls);
+    let commands = 0;
+    client.on('commandStarted', () => (commands += 1));
+    const second = await scheduler.enqueueMany(Sync, calls);
+    expect(second.map(({ id }) => id)).toEqual(first.map(({ id }) => id));
+    expect(commands).toBeLessThan(20);
   });
 
   it('saves all or none of an enqueueMany that needs several commands', async () => {

@@ -117,7 +117,7 @@ export class HandlerTransactions implements OnModuleInit {
   onModuleInit(): void {
     const { handlers, worker } = this.parts;
     const transactional = worker ? transactionalOf(handlers) : [];
-    if (transactional.length > 0) this.#sourceFor(transactional.map(({ owner }) => owner));
+    if (transactional.length > 0) this.#sourceFor(transactional);
   }
 
   /**
@@ -132,7 +132,7 @@ export class HandlerTransactions implements OnModuleInit {
     signal: AbortSignal,
   ): Promise<HandlerTransaction | undefined> {
     const { store, debug } = this.parts;
-    const source = this.#sourceFor([owner]);
+    const source = this.#sourceFor([{ owner, transactional }]);
     const permits = (this.#permits ??= new Permits(atOnceOf(source.pool)));
     await permits.take(signal);
     try {
@@ -212,7 +212,8 @@ export class HandlerTransactions implements OnModuleInit {
     await Promise.all([...this.#open.keys()].map((transaction) => transaction.abandon(stopped)));
   }
 
-  #sourceFor(owners: readonly string[]): AppTransactions {
+  #sourceFor(handlers: readonly Pick<RegisteredHandler, 'owner' | 'transactional'>[]): AppTransactions {
+    const owners = handlers.map(({ owner }) => owner);
     const { name, transactions } = this.parts.store;
     const source = this.#source;
     if (!source) {
@@ -221,6 +222,11 @@ export class HandlerTransactions implements OnModuleInit {
         transactions?.setUpError?.(owners) ??
         new StoreCapabilityError(name, feature, 'transactions for handlers')
       );
+    }
+    const serializable = handlers.find(({ transactional }) => transactional?.isolation === 'SERIALIZABLE');
+    if (serializable && source.lacksSerializable) {
+      const feature = `the isolation level SERIALIZABLE (${serializable.owner})`;
+      throw new StoreCapabilityError(name, feature, 'serializable transactions');
     }
     const { poolSize, option } = source.pool;
     if (poolSize < MIN_POOL_SIZE)

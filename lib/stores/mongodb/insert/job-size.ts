@@ -3,7 +3,8 @@ import { showValue } from '../../../errors/wording.js';
 import type { NewJob } from '../../../store/new-job.js';
 import { StoreError } from '../../../store/store-fault.js';
 
-const MAX_INPUT_BYTES = 12_000_000;
+/** A document may have 16.7 MB. The open waits take up to 6 MB, the result 1 MB, and the errors 0.4 MB by default. */
+const MAX_INPUT_BYTES = 9_000_000;
 
 export function requireFittingJobs(jobs: readonly Pick<NewJob, 'name' | 'payload' | 'metadata'>[]): void {
   for (const { name, payload, metadata = '' } of jobs) {

@@ -2,7 +2,7 @@
  * Reads what the keys of new jobs refer to: idempotency keys, receipts of the spool, the holders of business keys, and
  * the last job of each `debounce` key. The inserts call this file inside their transaction, before they write.
  */
-import type { ClientSession, Collection } from 'mongodb';
+import type { AbstractCursor, ClientSession, Collection } from 'mongodb';
 import { debounceKeyOf, type NewJob } from '../../../store/new-job.js';
 import { isLive } from '../../../store/rules/job-state.js';
 import type { KnownKeys } from '../../../store/rules/keys.js';
@@ -10,6 +10,8 @@ import { RECEIPT_PREFIX } from '../../../store/spooled-job.js';
 import type { Database } from '../database.js';
 import type { JobHead, KeyDocument } from '../documents.js';
 import { HEAD } from '../jobs/job-document.js';
+
+const COMMAND_KEYS = 2_000;
 
 export interface StoredKeys extends KnownKeys {
   /** The jobs that the keys refer to, by id. */
@@ -28,9 +30,8 @@ export async function readKeyRows(
   keys: readonly string[],
   session?: ClientSession,
 ): Promise<Map<string, KeyDocument>> {
-  if (keys.length === 0) return new Map();
-  const found = keysOf(database).find({ _id: { $in: keys } }, { session, batchSize: keys.length + 1 });
-  return new Map((await found.toArray()).map((row) => [row._id, row]));
+  const rows = await readInParts(keys, ($in) => keysOf(database).find({ _id: { $in } }, { session }));
+  return new Map(rows.map((row) => [row._id, row]));
 }
 
 export async function readKeys(
@@ -66,9 +67,10 @@ async function readHolders(
   jobs: readonly NewJob[],
 ): Promise<Map<string, JobHead>> {
   const keys = jobs.flatMap(({ businessKey }) => businessKey ?? []);
-  if (keys.length === 0) return new Map();
-  const options = { session, projection: HEAD, batchSize: keys.length + 1, hint: 'heldKey' };
-  const found = await database.jobs.find({ heldKey: { $exists: true, $in: keys } }, options).toArray();
+  const options = { session, projection: HEAD, hint: 'heldKey' };
+  const found = await readInParts(keys, ($in) =>
+    database.jobs.find({ heldKey: { $exists: true, $in } }, options),
+  );
   return new Map(found.map((job) => [job.heldKey ?? '', job]));
 }
 
@@ -77,11 +79,32 @@ async function readLastDebounced(
   session: ClientSession,
   jobs: readonly NewJob[],
 ): Promise<Map<string, JobHead>> {
-  const found = new Map<string, JobHead>();
-  for (const key of new Set(jobs.flatMap((job) => debounceKeyOf(job) ?? []))) {
-    const options = { session, projection: HEAD, sort: { debounceNo: -1 }, hint: 'debounceKey' } as const;
-    const last = await database.jobs.findOne({ debounceKey: key }, options);
-    if (last) found.set(key, last);
-  }
-  return found;
+  const keys = [...new Set(jobs.flatMap((job) => debounceKeyOf(job) ?? []))];
+  // In exactly this form, the server reads only one index entry for each key. With `$exists`, it reads all entries.
+  const lastOfEach = [
+    { $sort: { debounceKey: -1, debounceNo: -1 } },
+    { $group: { _id: '$debounceKey', job: { $first: '$$ROOT' } } },
+    { $replaceWith: '$job' },
+    { $project: HEAD },
+  ];
+  const options = { session, hint: 'debounceKey' };
+  const found = await readInParts(keys, ($in) =>
+    database.jobs.aggregate<JobHead>([{ $match: { debounceKey: { $in } } }, ...lastOfEach], options),
+  );
+  return new Map(found.map((job) => [job.debounceKey ?? '', job]));
+}
+
+/** Reads the documents of many keys with several commands, because a command may have only 16 MB. */
+async function readInParts<Row>(
+  keys: readonly string[],
+  read: (keys: readonly string[]) => AbstractCursor<Row>,
+): Promise<Row[]> {
+  const rows: Row[] = [];
+  for (let from = 0; from < keys.length; from += COMMAND_KEYS)
+    rows.push(
+      ...(await read(keys.slice(from, from + COMMAND_KEYS))
+        .batchSize(COMMAND_KEYS + 1)
+        .toArray()),
+    );
+  return rows;
 }

@@ -37,6 +37,8 @@ interface Primary {
 
 export class MongoHandlerTransactions implements AppTransactions<MongoTransaction> {
   readonly pool: TransactionPool;
+  /** Two snapshots can both commit after each has changed a document that the other has only read. */
+  readonly lacksSerializable = true;
   #primary: { readonly reading: Promise<Primary>; readonly atMs: number } | undefined;
   /** When a transaction last ended, by the election of the primary on which it began. */
   readonly #endedAtMs = new Map<string, number>();
@@ -79,7 +81,12 @@ export class MongoHandlerTransactions implements AppTransactions<MongoTransactio
         const [before] = await readHeads(database, [id], session);
         const change = before && isHeld(before, claimSeq) && outcomeChange(before, settlement, database.now);
         if (!change || !(await changeWithin(database, session, { before, change }))) return false;
-        if (drop && outcome === 'succeeded') await database.jobs.deleteOne({ _id: id }, { session });
+        // The seat of an earlier handler that still runs is stored in the job, so retention deletes such a job later.
+        if (drop && outcome === 'succeeded')
+          await database.jobs.deleteOne(
+            { _id: id, 'seats.keptUntil': { $not: { $gt: database.now } } },
+            { session },
+          );
         if (outcome === 'snoozed')
           transaction.afterCommit(() => void moveOldExecutions(database, before).catch(() => undefined));
         return true;

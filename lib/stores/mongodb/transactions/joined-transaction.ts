@@ -123,9 +123,8 @@ export class JoinedTransaction implements MongoTransaction, JoinedCall<MongoTran
       throw Object.assign(error as Error, { hasErrorLabel: at(error, 'hasErrorLabel') ?? (() => false) });
     }
     try {
-      requireMajority(this.#identity);
       this.#mayHaveCommitted = true;
-      const result = await commit();
+      const result = await commitWithMajority(this.#identity, commit);
       this.#inDoubtUntilMs = 0;
       for (const listener of this.#listeners.splice(0)) listener();
       return result;
@@ -146,12 +145,16 @@ function identityOf(session: ClientSession): object {
 }
 
 /**
- * Raises a weaker write concern of the commit to `majority`. Ratchet only reads what a majority has, so it would otherwise
- * miss the job after the wakeup, and `result()` would report that the job does not exist.
+ * Commits with the write concern `majority`. Ratchet only reads what a majority has, so it would otherwise miss the job
+ * after the wakeup, and an election could lose the job. A concern such as `w: 3` may be weaker or stronger than a
+ * majority, so the commit is sent with both concerns. The server only waits when it gets a commit again.
  */
-function requireMajority(transaction: object): void {
+async function commitWithMajority<T>(transaction: object, commit: () => Promise<T>): Promise<T> {
   const { options } = transaction as { options: { writeConcern?: WriteConcernSettings } };
-  if ((options.writeConcern?.w ?? 1) === 1) options.writeConcern = { ...options.writeConcern, w: 'majority' };
+  const { w = 1 } = options.writeConcern ?? {};
+  if (w !== 1 && w !== 'majority') await commit();
+  options.writeConcern = { ...options.writeConcern, w: 'majority' };
+  return await commit();
 }
 
 /** `withTransaction` and `endSession` also end a transaction through these two methods. */
