@@ -49,12 +49,18 @@ const TIMEOUTS_MS: Record<RequestUse, number> = {
 const CONFLICT_RETRY_MS = 5_000;
 const CONFLICT_PACE: RetryPace = { firstMs: 2, maxMs: 100, jitter: 0.9 };
 /** A write of `awaitMajority` waits this long for the previous one, which may hang on a silent connection. */
-const MARK_QUEUE_MS = 1_000;
+const BARRIER_QUEUE_MS = 1_000;
+
+export const UNCONFIRMED_COMMIT =
+  'MongoDB did not confirm the commit, so the transaction may or may not have been saved.';
+const CONFLICT =
+  'The transaction has conflicted with another transaction, and was rolled back. Try again. If this repeats, run ' +
+  '"nestjs-ratchet diagnose" to find long transactions.';
 
 /** The store's own representation of a transaction of the app. */
 export interface MongoTransaction {
   readonly session: ClientSession;
-  /** The same session for commands that `countCommands` leaves out. */
+  /** The same session, but `countCommands` ignores its commands. Use it for a check that must not look like a step's work. */
   readonly uncountedSession: ClientSession;
   /** Returns a number that rises with every command in the session, whether it reads or writes. */
   countCommands(): number;
@@ -75,12 +81,12 @@ export class Database {
   readonly lanes: Collection<LaneDocument>;
   watcher: ((use: RequestUse, reply: Promise<unknown>) => void) | undefined;
   readonly abandoned: AbandonedTransactions;
-  /** Identifies the primary's term of office, as of the last `readClock`. */
+  /** The id of the primary's election, as of the last `readClock`. */
   election: string | undefined;
   #isClosed = false;
   #hasConnected = false;
-  #lastMark: Promise<unknown> = Promise.resolve();
-  #nextMark: Promise<void> | undefined;
+  #lastBarrier: Promise<unknown> = Promise.resolve();
+  #nextBarrier: Promise<void> | undefined;
 
   constructor(
     readonly link: ClientLink,
@@ -163,11 +169,11 @@ export class Database {
    */
   awaitMajority(): Promise<void> {
     // A slow server makes many commands time out at once. Their callers share one write, which begins after their calls.
-    return (this.#nextMark ??= this.#lastMark.then(async () => {
-      this.#nextMark = undefined;
-      const marks = this.collection<{ _id: string; count: number }>('claim_lease');
-      const writing = marks.updateOne({ _id: '#majority' }, { $inc: { count: 1 } }, { upsert: true });
-      this.#lastMark = within(realTime, MARK_QUEUE_MS, writing);
+    return (this.#nextBarrier ??= this.#lastBarrier.then(async () => {
+      this.#nextBarrier = undefined;
+      const barriers = this.collection<{ _id: string; count: number }>('claim_lease');
+      const writing = barriers.updateOne({ _id: '#majority' }, { $inc: { count: 1 } }, { upsert: true });
+      this.#lastBarrier = within(realTime, BARRIER_QUEUE_MS, writing);
       await writing;
     }));
   }
@@ -180,8 +186,8 @@ export class Database {
   }
 
   /**
-   * Runs `work` in a short transaction, and repeats it after a write conflict. The loops of a worker avoid transactions,
-   * because the documents of a frozen process stay locked until `AbandonedTransactions` ends its transaction.
+   * Runs `work` in a short transaction, and repeats it after a write conflict. Claims and ordinary outcomes avoid
+   * transactions, because the documents of a frozen process stay locked until `AbandonedTransactions` ends its transaction.
    *
    * @param claim - The claim for which the transaction writes. The rescue of that claim aborts the transaction.
    */
@@ -200,7 +206,7 @@ export class Database {
         await session.commitTransaction().catch((error: unknown) => {
           // After some errors of the socket, the driver's commit fails with a TypeError.
           if (isDriverError(error)) throw error;
-          throw new StoreError('unknown', 'MongoDB did not confirm the commit.', undefined, { cause: error });
+          throw new StoreError('unknown', UNCONFIRMED_COMMIT, undefined, { cause: error });
         });
         return result;
       } catch (error) {
@@ -215,8 +221,7 @@ export class Database {
       if (!isConflict(error)) return undefined;
       giveUpAtMs ??= realTime.monotonicMs() + retryMs;
       if (realTime.monotonicMs() < giveUpAtMs) return retryDelayMs(CONFLICT_PACE, failures);
-      const message = `Another transaction has held a document of Ratchet for more than ${retryMs} ms.`;
-      throw new StoreError('unavailable', message, undefined, { cause: error, reason: 'locked' });
+      throw new StoreError('unavailable', CONFLICT, undefined, { cause: error, reason: 'locked' });
     };
     return await retry(attempt, { clock: realTime, delayMs });
   }

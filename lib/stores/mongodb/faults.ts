@@ -27,9 +27,28 @@ export const CODE = {
 } as const;
 
 /** The server is unreachable, is shutting down, or is no longer the primary. */
-const SERVER_GONE = [
-  6, 7, 64, 89, 91, 100, 133, 134, 189, 262, 9_001, 10_107, 11_600, 11_601, 11_602, 13_435, 13_436,
-];
+const SERVER_GONE = Object.values({
+  ...{
+    hostUnreachable: 6,
+    hostNotFound: 7,
+    networkTimeout: 89,
+    socketException: 9_001,
+    exceededTimeLimit: 262,
+  },
+  ...{ shutdownInProgress: 91, interruptedAtShutdown: 11_600, interrupted: 11_601, replStateChange: 11_602 },
+  ...{
+    primarySteppedDown: 189,
+    notWritablePrimary: 10_107,
+    notPrimaryNoSecondaryOk: 13_435,
+    notMember: CODE.notMember,
+  },
+  ...{
+    writeConcernFailed: 64,
+    unsatisfiableWriteConcern: 100,
+    noServerForReadPreference: 133,
+    noMajorityYet: 134,
+  },
+});
 /** A document, or the result of an update, is larger than 16 MB. */
 const TOO_LARGE = [10_334, 17_419, 17_420];
 const MAX_CAUSES = 8;

@@ -25,7 +25,7 @@ import { MongoReasons } from './reasons/mongo-reasons.js';
 import { MongoSteps } from './steps/mongo-steps.js';
 import { MongoWaitGraph } from './steps/wait-graph.js';
 import { MongoSchedules } from './schedules/mongo-schedules.js';
-import { repairFor } from './transactions/handler-transactions.js';
+import { repairFor } from './transactions/mongo-handler-transactions.js';
 import { MongoTransactions } from './transactions/mongo-transactions.js';
 import { MongoStatistics } from './statistics/mongo-statistics.js';
 

@@ -99,7 +99,8 @@ function fenced(jobs: readonly NewJob[]): Inserted[] {
 
 /**
  * The parents are only read, because a write would make a parent's transactional handler fail. If the node freezes
- * before its commit, the rescue of the parent aborts the transaction.
+ * before its commit, the rescue of the parent aborts the transaction. A transaction of the app is not aborted, so it can
+ * commit a child after the parent has lost its claim.
  */
 async function areParentsHeld(
   database: Database,

@@ -50,7 +50,7 @@ export function documentOf(database: Database, job: NewJob, now = database.now):
   return claim ? { ...document, ...claim, begunAt: now } : document;
 }
 
-/** Returns `results`, in which each merge has got its due time. */
+/** Writes the jobs, and returns `results` with the due time added to each merged job. */
 export async function writeJobs(
   database: Database,
   session: ClientSession,

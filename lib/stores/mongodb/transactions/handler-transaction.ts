@@ -13,10 +13,10 @@ import { StoreError } from '../../../store/store-fault.js';
 import type { AppTransaction, CommitEnd } from '../../../store/transactions.js';
 import { at } from '../../../support/input/shapes.js';
 import { inTime, realTime, within } from '../../../support/timing/clock.js';
-import type { MongoTransaction } from '../database.js';
+import { type MongoTransaction, UNCONFIRMED_COMMIT } from '../database.js';
 import { CODE, codeOf, driverErrorOf, hasLabel, toStoreError } from '../faults.js';
 import { JoinedTransaction } from './joined-transaction.js';
-import { viewOf } from './session-view.js';
+import { proxySession } from './session-view.js';
 
 /** A rollback without a reply is given up after this long. The rescue of the job, or the server, then ends the transaction. */
 const ROLLBACK_MS = 2_000;
@@ -31,7 +31,7 @@ const ENDING_METHODS = [
 
 const handlerSessions = new WeakMap<ClientSession, JoinedTransaction>();
 
-/** Returns the transaction of a session that a handler has got as `ctx.transaction`. */
+/** Returns the transaction of a session that a handler has received as `ctx.transaction`. */
 export function joinedOfHandler(handle: ClientSession): JoinedTransaction | undefined {
   return handlerSessions.get(handle);
 }
@@ -97,7 +97,7 @@ export class HandlerTransaction implements MongoTransaction, AppTransaction {
       throw this.#reason ?? this.#explain(error);
     }
     this.#requireUsable();
-    const late = (): Error => new StoreError('unknown', 'MongoDB did not confirm the commit.', 'ETIMEDOUT');
+    const late = (): Error => new StoreError('unknown', UNCONFIRMED_COMMIT, 'ETIMEDOUT');
     const committing = this.original.commitTransaction();
     this.#committing = inTime(realTime, COMMIT_MS, committing, late, this.#abandoned.signal);
     try {
@@ -139,9 +139,9 @@ export class HandlerTransaction implements MongoTransaction, AppTransaction {
       this.#reason ??= error;
       throw error;
     };
-    return viewOf(original, {
+    return proxySession(original, {
       ...Object.fromEntries(ENDING_METHODS.map((method) => [method, () => refuse(method)])),
-      // The driver reads this property when an operation begins, which is the place for a clear error.
+      // The driver reads this property when an operation begins, so a late command fails here with a clear error.
       client: () => {
         this.#requireUsable();
         if (this.#isClosed) throw this.#over();

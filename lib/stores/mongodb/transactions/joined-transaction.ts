@@ -11,7 +11,7 @@ import { at } from '../../../support/input/shapes.js';
 import { realTime } from '../../../support/timing/clock.js';
 import type { MongoTransaction } from '../database.js';
 import { driverErrorOf, hasLabel } from '../faults.js';
-import { countCommands, serverSessionOf, viewOf } from './session-view.js';
+import { countCommands, serverSessionOf, proxySession } from './session-view.js';
 
 /** After a commit without a reply, the app may repeat the commit. A missing job proves nothing for this long. */
 const IN_DOUBT_MS = 60_000;
@@ -52,8 +52,8 @@ export class JoinedTransaction implements MongoTransaction, JoinedCall<MongoTran
   private constructor(session: ClientSession) {
     this.#original = session;
     this.#identity = identityOf(session);
-    this.session = viewOf(session, { hasEnded: () => !this.isActive });
-    this.uncountedSession = viewOf(session, {
+    this.session = proxySession(session, { hasEnded: () => !this.isActive });
+    this.uncountedSession = proxySession(session, {
       hasEnded: () => !this.isActive,
       serverSession: () => serverSessionOf(session),
     });

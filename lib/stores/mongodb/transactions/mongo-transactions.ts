@@ -13,7 +13,7 @@ import type { Database, MongoTransaction } from '../database.js';
 import { CODE, codeOf, driverErrorOf, isConflict } from '../faults.js';
 import { mongooseContextOf, sessionOfHandler, watchSessions } from './calling-session.js';
 import { joinedOfHandler } from './handler-transaction.js';
-import { MongoHandlerTransactions } from './handler-transactions.js';
+import { MongoHandlerTransactions } from './mongo-handler-transactions.js';
 import { JoinedTransaction } from './joined-transaction.js';
 
 const GIVE_CLIENT =

@@ -5,7 +5,7 @@
 import type { ClientSession } from 'mongodb';
 
 /** Returns a session that reads the given properties from their functions. Everything else goes to `session`. */
-export function viewOf(session: ClientSession, getters: Record<string, () => unknown>): ClientSession {
+export function proxySession(session: ClientSession, getters: Record<string, () => unknown>): ClientSession {
   return new Proxy(session, {
     get(_, key) {
       if (typeof key === 'string' && Object.hasOwn(getters, key)) return getters[key]?.();

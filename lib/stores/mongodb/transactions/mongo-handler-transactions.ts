@@ -83,10 +83,7 @@ export class MongoHandlerTransactions implements AppTransactions<MongoTransactio
         if (!change || !(await changeWithin(database, session, { before, change }))) return false;
         // The seat of an earlier handler that still runs is stored in the job, so retention deletes such a job later.
         if (drop && outcome === 'succeeded')
-          await database.jobs.deleteOne(
-            { _id: id, 'seats.keptUntil': { $not: { $gt: database.now } } },
-            { session },
-          );
+          await database.jobs.deleteOne({ _id: id, seats: { $exists: false } }, { session });
         if (outcome === 'snoozed')
           transaction.afterCommit(() => void moveOldExecutions(database, before).catch(() => undefined));
         return true;
