@@ -93,8 +93,8 @@ export class EnqueueConflictError extends RatchetError {
 
   constructor(options: { cause: unknown }) {
     super(
-      'ENQUEUE_CONFLICT: The enqueue conflicted with another transaction. The cause is a serialization failure ' +
-        '(40001), a deadlock (40P01), or a key that the other transaction has not committed yet. Try again. ' +
+      'ENQUEUE_CONFLICT: The enqueue conflicted with another transaction. The cause is a concurrent change of ' +
+        'the same data, a deadlock, or a key that the other transaction has not committed yet. Try again. ' +
         'If you enqueue inside a transaction, roll it back and run the whole transaction again.',
       options,
     );

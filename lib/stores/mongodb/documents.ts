@@ -70,7 +70,7 @@ interface JobInput extends Pick<
   readonly parentId?: string | undefined;
   /** The schedule that created the job. */
   readonly scheduleId?: string | undefined;
-  /** Set if the job is debounced. `debounceNo` counts the jobs of that key, so the highest number is the last job. */
+  /** Set if the job is debounced. `debounceNo` rises with each call for that key, so the last job has the highest number. */
   readonly debounceKey?: string | undefined;
   readonly debounceNo?: number | undefined;
 }

@@ -7,7 +7,7 @@ import type { ClientSession } from 'mongodb';
 import { allOrNothing, type Inserted, type NewJob } from '../../../store/new-job.js';
 import { checkKeys, refuseDisabled } from '../../../store/rules/keys.js';
 import { RECEIPT_PREFIX } from '../../../store/spooled-job.js';
-import { StoreError } from '../../../store/store-fault.js';
+import { isLockTimeout, StoreError } from '../../../store/store-fault.js';
 import { at } from '../../../support/input/shapes.js';
 import type { Database } from '../database.js';
 import { CODE, codeOf } from '../faults.js';
@@ -22,6 +22,8 @@ import { documentOf, writeJobs } from './write-jobs.js';
 
 const MAX_SHORT_JOBS = 100;
 const MAX_SHORT_LENGTH = 1_000_000;
+/** A debounced call waits this long for a transaction that holds its key, and then creates its own job. */
+const DEBOUNCE_WAIT_MS = 2_000;
 
 /** Without `session`, the insert commits by itself. A rejected job leaves the transaction of `session` usable. */
 export async function insertJobs(
@@ -38,13 +40,22 @@ export async function insertJobs(
   // The snapshot of the caller's transaction may be old, so the parents are read outside it.
   if (session)
     return (await areParentsHeld(database, jobs))
-      ? await insertWithin(database, session, jobs)
+      ? await insertWithin(database, session, jobs, await readKeys(database, session, jobs, true))
       : fenced(jobs);
   if (jobs.length === 1 && (await insertAlone(database, first)))
     return [{ outcome: 'created', id: first.id }];
-  const insert = async (own: ClientSession): Promise<readonly Inserted[]> =>
-    (await areParentsHeld(database, jobs, own)) ? await insertWithin(database, own, jobs) : fenced(jobs);
-  return await database.transaction(insert, undefined, parent, isLarge(jobs) ? 'long' : 'short');
+  const kind = isLarge(jobs) ? 'long' : 'short';
+  const insert = async (own: ClientSession, isBusy = false): Promise<readonly Inserted[]> => {
+    if (!(await areParentsHeld(database, jobs, own))) return fenced(jobs);
+    const keys = await readKeys(database, own, jobs);
+    return await insertWithin(database, own, jobs, { ...keys, isBusy: () => isBusy });
+  };
+  try {
+    return await database.transaction(insert, first.debounce && DEBOUNCE_WAIT_MS, parent, kind);
+  } catch (error) {
+    if (!first.debounce || !isLockTimeout(error)) throw error;
+    return await database.transaction((own) => insert(own, true), undefined, parent, kind);
+  }
 }
 
 /** A healthy process may need seconds to prepare and send the commands of a large insert. */
@@ -57,31 +68,39 @@ function isLarge(jobs: readonly NewJob[]): boolean {
 async function insertAlone(database: Database, job: NewJob): Promise<boolean> {
   if (job.parent || job.batch || job.idempotencyKey || job.debounce || job.mayBeSpooled) return false;
   if ((await readDisabled(database, [job]))(job).length > 0) return false;
-  const hasKey = job.businessKey !== undefined;
-  try {
-    await database.jobs.insertOne(documentOf(database, job), hasKey ? { maxTimeMS: LOCK_WAIT_MS } : {});
+  const { heldKey, ...document } = documentOf(database, job);
+  if (heldKey === undefined) {
+    await database.jobs.insertOne(document);
     return true;
+  }
+  try {
+    // Unlike an insert, an upsert can name the unique index. The command then fails if that index is missing.
+    const options = { upsert: true, hint: 'heldKey', maxTimeMS: LOCK_WAIT_MS };
+    return (
+      (await database.jobs.updateOne({ heldKey }, { $setOnInsert: document }, options)).upsertedCount > 0
+    );
   } catch (error) {
-    if (hasKey && codeOf(error) === CODE.duplicateKey) return false;
-    if (!hasKey || codeOf(error) !== CODE.timeLimit) throw error;
+    if (codeOf(error) === CODE.duplicateKey) return false;
+    if (codeOf(error) !== CODE.timeLimit) throw error;
     // The time limit also ends the wait for the secondaries, so the job may have been written.
     await database.awaitMajority();
     if (await database.jobs.findOne({ _id: job.id }, { projection: { _id: 1 } })) return true;
     // An election has undone the insert, or the job has already ended and was deleted.
-    if (at(error, 'result', 'n') === 1) throw error;
+    if (at(error, 'result', 'upserted')) throw error;
     return false;
   }
 }
 
-/** @param known - The keys, if the caller has read them in the same transaction. */
+/** @param keys - The keys, which the caller has read in the same transaction. */
 export async function insertWithin(
   database: Database,
   session: ClientSession,
   jobs: readonly NewJob[],
-  known?: StoredKeys,
+  keys: StoredKeys,
 ): Promise<readonly Inserted[]> {
-  const keys = known ?? (await readKeys(database, session, jobs));
-  const results = checkKeys(jobs, keys);
+  const lastDebounced: StoredKeys['lastDebounced'] = (key) =>
+    keys.isBusy?.(key) ? undefined : keys.lastDebounced?.(key);
+  const results = checkKeys(jobs, { ...keys, lastDebounced });
   const refusal = refuseDisabled(jobs, results, await readDisabled(database, jobs));
   if (refusal) return refusal;
   if (results.some(({ outcome }) => outcome === 'held')) return allOrNothing(results);

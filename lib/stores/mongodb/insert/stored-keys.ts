@@ -9,7 +9,12 @@ import type { KnownKeys } from '../../../store/rules/keys.js';
 import { RECEIPT_PREFIX } from '../../../store/spooled-job.js';
 import type { Database } from '../database.js';
 import type { JobHead, KeyDocument } from '../documents.js';
-import { HEAD } from '../jobs/job-document.js';
+import { HEAD, newRevision } from '../jobs/job-document.js';
+
+/** Reads outside the transaction. A read with the concern `majority` could be older than the transaction's snapshot. */
+const LATEST = { readConcern: { level: 'local' } } as const;
+
+type ReadScope = { readonly session: ClientSession } | typeof LATEST;
 
 const COMMAND_KEYS = 2_000;
 
@@ -18,6 +23,8 @@ export interface StoredKeys extends KnownKeys {
   readonly heads: ReadonlyMap<string, JobHead>;
   /** The `debounceNo` of the last job with each `debounce` key, whether or not that job is live. */
   readonly debounceNumbers: ReadonlyMap<string, number>;
+  /** True if another transaction holds or has changed a `debounce` key. A call for such a key gets its own job. */
+  readonly isBusy?: (debounceKey: string) => boolean;
 }
 
 export function keysOf(database: Database): Collection<KeyDocument> {
@@ -34,24 +41,36 @@ export async function readKeyRows(
   return new Map(rows.map((row) => [row._id, row]));
 }
 
+/** @param isOld - True if the transaction began before the enqueue, so that its snapshot may be out of date. */
 export async function readKeys(
   database: Database,
   session: ClientSession,
   jobs: readonly NewJob[],
+  isOld = false,
 ): Promise<StoredKeys> {
   const names = jobs.flatMap(({ id, idempotencyKey, mayBeSpooled }) => [
     ...(idempotencyKey ? [idempotencyKey.key] : []),
     ...(mayBeSpooled ? [RECEIPT_PREFIX + id] : []),
   ]);
   const rows = await readKeyRows(database, names, session);
-  const holders = await readHolders(database, session, jobs);
-  const lastJobs = await readLastDebounced(database, session, jobs);
+  const holders = await readHolders(database, { session }, jobs);
+  if (isOld) await requireCurrentHolders(database, session, holders);
+  const lastJobs = await readLastDebounced(database, { session }, jobs);
+  const busyKeys = new Set<string>();
+  for (const [key, latest] of isOld ? await readLastDebounced(database, LATEST, jobs) : []) {
+    const seen = lastJobs.get(key);
+    // The number in the snapshot is higher if the transaction itself has created the last job, or merged a call into it.
+    if (latest.revision === seen?.revision || (seen?.debounceNo ?? 0) > (latest.debounceNo ?? 0)) continue;
+    busyKeys.add(key);
+    lastJobs.set(key, latest);
+  }
   const known = (job: JobHead | undefined): ReturnType<KnownKeys['holderOf']> =>
     job && isLive(job) ? { id: job._id, state: job } : undefined;
   const { now } = database;
   return {
     heads: new Map([...holders.values(), ...lastJobs.values()].map((job) => [job._id, job])),
     debounceNumbers: new Map([...lastJobs].map(([key, job]) => [key, job.debounceNo ?? 0])),
+    isBusy: (key) => busyKeys.has(key),
     holderOf: (key) => known(holders.get(key)),
     lastDebounced: (key) => known(lastJobs.get(key)),
     ownerOf(key) {
@@ -61,13 +80,36 @@ export async function readKeys(
   };
 }
 
-async function readHolders(
+/**
+ * Causes a write conflict if a holder has ended or stopped running since the snapshot, so that the transaction is
+ * repeated. The other holders are not written, because the write would lock them until the commit.
+ */
+async function requireCurrentHolders(
   database: Database,
   session: ClientSession,
-  jobs: readonly NewJob[],
+  holders: ReadonlyMap<string, JobHead>,
+): Promise<void> {
+  const latest = await readHolders(database, LATEST, [...holders.values()]);
+  const outdated = [...holders].flatMap(([key, { _id, status }]) => {
+    const holder = latest.get(key);
+    return holder?._id !== _id || (status === 'running' && holder.status !== 'running') ? [_id] : [];
+  });
+  if (outdated.length === 0) return;
+  // The list also has the jobs that the transaction itself has created. Their write succeeds, and does no harm.
+  await database.jobs.updateMany(
+    { _id: { $in: outdated } },
+    { $set: { revision: newRevision() } },
+    { session },
+  );
+}
+
+async function readHolders(
+  database: Database,
+  scope: ReadScope,
+  jobs: readonly Pick<NewJob, 'businessKey'>[],
 ): Promise<Map<string, JobHead>> {
   const keys = jobs.flatMap(({ businessKey }) => businessKey ?? []);
-  const options = { session, projection: HEAD, hint: 'heldKey' };
+  const options = { ...scope, projection: HEAD, hint: 'heldKey' };
   const found = await readInParts(keys, ($in) =>
     database.jobs.find({ heldKey: { $exists: true, $in } }, options),
   );
@@ -76,7 +118,7 @@ async function readHolders(
 
 async function readLastDebounced(
   database: Database,
-  session: ClientSession,
+  scope: ReadScope,
   jobs: readonly NewJob[],
 ): Promise<Map<string, JobHead>> {
   const keys = [...new Set(jobs.flatMap((job) => debounceKeyOf(job) ?? []))];
@@ -87,7 +129,7 @@ async function readLastDebounced(
     { $replaceWith: '$job' },
     { $project: HEAD },
   ];
-  const options = { session, hint: 'debounceKey' };
+  const options = { ...scope, hint: 'debounceKey' };
   const found = await readInParts(keys, ($in) =>
     database.jobs.aggregate<JobHead>([{ $match: { debounceKey: { $in } } }, ...lastOfEach], options),
   );

@@ -69,8 +69,10 @@ export async function writeJobs(
     const debounceKey = debounceKeyOf(job);
     const document = documentOf(database, job, now);
     if (debounceKey === undefined) return void created.set(job.id, document);
-    const debounceNo = (keys.debounceNumbers.get(debounceKey) ?? 0) + 1;
+    // The time puts this job after the jobs that open transactions have created for the key.
+    const debounceNo = Math.max((keys.debounceNumbers.get(debounceKey) ?? 0) + 1, now.getTime());
     created.set(job.id, { ...document, debounceKey, debounceNo });
+    if (keys.isBusy?.(debounceKey)) return;
     const _id = DEBOUNCE_LOCK_PREFIX + debounceKey;
     rows.set(_id, { _id, jobId: job.id, expiresAt: now });
   };
@@ -81,12 +83,12 @@ export async function writeJobs(
     if (!target || !job.debounce) throw new TypeError(`The job ${job.id} cannot be merged into ${id}.`);
     const runAt = dueAfterMerge(job.debounce, target.createdAt, now);
     const fresh = newJobDocument({ ...job, id, runAt }, now, target.createdAt);
-    const { debounceKey, debounceNo, parentId } = target;
+    const { debounceKey, debounceNo = 0, parentId } = target;
     const fields = Object.fromEntries(MERGED_FIELDS.map((field) => [field, fresh[field]]));
     if (stored)
       changes.set(stored, {
         state: { ...stored, lane: job.lane, limits: job.limits, scheduledAt: runAt },
-        fields,
+        fields: { ...fields, debounceNo: debounceNo + 1 },
       });
     else created.set(id, { ...fresh, debounceKey, debounceNo, parentId });
     return { outcome: 'existing', id, mergedDueInMs: Math.max(0, runAt.getTime() - now.getTime()) };

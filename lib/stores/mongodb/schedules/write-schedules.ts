@@ -44,15 +44,14 @@ export async function writeSchedules(
 ): Promise<WriteOutcome[]> {
   requireFittingJobs(writes.map(({ spec: { template } }) => ({ ...template, metadata: template.extras })));
   const keys = writes.flatMap(({ spec }) => spec.businessKey ?? []);
-  const filter = {
-    $or: [
-      { _id: { $in: writes.map(({ spec }) => spec.id) } },
-      ...(keys.length > 0 ? [{ businessKey: { $in: keys } }] : []),
-    ],
-  };
-  const stored = await readSchedules(database, session, filter);
+  const stored = await readSchedules(database, session, { _id: { $in: writes.map(({ spec }) => spec.id) } });
+  // The hint makes the read fail if the unique index is missing.
+  const keyed =
+    keys.length > 0
+      ? await readSchedules(database, session, { businessKey: { $in: keys } }, 'businessKey')
+      : [];
   const byId = new Map(stored.map((schedule) => [schedule._id, schedule]));
-  const holders = new Map(stored.map(({ businessKey, _id }) => [businessKey, _id]));
+  const holders = new Map(keyed.map(({ businessKey, _id }) => [businessKey, _id]));
   const { now } = database;
   const operations: AnyBulkWriteOperation<ScheduleDocument>[] = [];
   const write = async ({ spec, revision, anchor, nextAt }: ScheduleWrite): Promise<WriteOutcome> => {
@@ -211,9 +210,10 @@ function readSchedules(
   database: Database,
   session: ClientSession,
   filter: Filter<ScheduleDocument>,
+  hint = '_id_',
 ): Promise<ScheduleDocument[]> {
   return schedulesOf(database)
-    .find(filter, { projection: WITHOUT_PAYLOAD, batchSize: 10_000, session })
+    .find(filter, { projection: WITHOUT_PAYLOAD, batchSize: 10_000, hint, session })
     .toArray();
 }
 
