@@ -218,6 +218,9 @@ describe('the boot on another kind of server', () => {
     expect(await echo(scheduler)).toBe('hello');
     expect((await scheduler.diagnose()).filter(({ severity }) => severity === 'critical')).toEqual([]);
     expect(warnings.filter((line) => /wakeup|heartbeat|authoriz/.test(line))).toEqual([]);
+    const afterMigration = await refusal(as('read'));
+    expect(afterMigration).toContain('"readWrite"');
+    expect(afterMigration).not.toContain('lsid');
 
     // The same role may abort the transactions that another process of that user has left open.
     const open = async (): Promise<Database> => {

@@ -5,6 +5,7 @@
  */
 import type { BulkWriteResult } from 'mongodb';
 import { describeError } from '../../errors/describe-error.js';
+import { command } from '../../store/findings/fixes.js';
 import { StoreError, type StoreFaultKind, type StoreFaultReason } from '../../store/store-fault.js';
 import { at } from '../../support/input/shapes.js';
 import { redactSecrets } from '../../support/logging/redact-secrets.js';
@@ -34,6 +35,7 @@ const SERVER_GONE = Object.values({
     networkTimeout: 89,
     socketException: 9_001,
     exceededTimeLimit: 262,
+    writeResultsUnavailable: 83,
   },
   ...{ shutdownInProgress: 91, interruptedAtShutdown: 11_600, interrupted: 11_601, replStateChange: 11_602 },
   ...{
@@ -52,6 +54,11 @@ const SERVER_GONE = Object.values({
 /** A document, or the result of an update, is larger than 16 MB. */
 const TOO_LARGE = [10_334, 17_419, 17_420];
 const MAX_CAUSES = 8;
+/** The server has no error code of its own for a command that names a missing index. */
+const UNKNOWN_HINT = 'hint provided does not correspond to an existing index';
+const INDEX_MISSING =
+  'The database lacks an index that Ratchet needs, because it was never migrated, was dropped, or was restored without ' +
+  `indexes. Start the app with the option migrations set to "auto", or run ${command('migrate')}.`;
 
 export function codeOf(error: unknown): number | undefined {
   const code = at(error, 'code') === 'STORE_FAULT' ? at(error, 'cause', 'code') : at(error, 'code');
@@ -94,10 +101,21 @@ export function toStoreError(error: unknown): unknown {
   if (!isDriverError(error)) return error;
   const code = codeOf(error);
   const [kind, reason] = classify(error, code);
-  const refused = code === CODE.unauthorized ? 'set_up' : undefined;
   const message = redactSecrets(describeError(error).message);
   const sourceCode = code === undefined ? String(at(error, 'name')) : `MongoDB ${code}`;
-  return new StoreError(kind, message, sourceCode, { cause: error, reason, refused });
+  const setUpError = (text: string): StoreError =>
+    new StoreError('fatal', text, sourceCode, { cause: error, refused: 'set_up' });
+  if (message.includes(UNKNOWN_HINT)) return setUpError(INDEX_MISSING);
+  if (code === CODE.unauthorized)
+    return setUpError(
+      `MongoDB refused a command: ${refusalOf(error)}. Connect as a database user with the role "readWrite".`,
+    );
+  return new StoreError(kind, message, sourceCode, { cause: error, reason });
+}
+
+/** Shortens the message for a missing privilege, in which the server repeats the whole command with its session and its signature. */
+export function refusalOf(error: unknown): string {
+  return redactSecrets(describeError(error).message.replace(/(\{ \w+: [^,]*),.*/s, '$1 }'));
 }
 
 function classify(error: unknown, code: number | undefined): [StoreFaultKind, StoreFaultReason?] {
@@ -141,6 +159,6 @@ export function explainMongoRefusal(error: unknown): string[] | undefined {
   if (at(error, 'code') !== 'STORE_FAULT' || codeOf(error) !== CODE.unauthorized) return undefined;
   return [
     'The database user lacks the privileges for this command. Reading needs the role "read" on the database, and changes need "readWrite".',
-    `MongoDB reported: ${describeError(error).message}`,
+    `MongoDB reported: ${refusalOf(at(error, 'cause'))}`,
   ];
 }

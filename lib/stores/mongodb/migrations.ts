@@ -3,8 +3,8 @@
  * call this class. Any number of nodes may migrate at the same time without a lock: every migration can be repeated,
  * and its number is only recorded after it has finished.
  */
+import type { IndexDescription } from 'mongodb';
 import { InvalidOptionError } from '../../errors/boot-errors.js';
-import { describeError } from '../../errors/describe-error.js';
 import {
   DatabaseVersionError,
   SchemaNewerError,
@@ -19,8 +19,9 @@ import { at } from '../../support/input/shapes.js';
 import { loggerOf } from '../../support/logging/line-logger.js';
 import { realTime, within } from '../../support/timing/clock.js';
 import { type CollectionName, type CollectionPlan, COLLECTIONS } from './collections.js';
+import { tolerate } from './commands.js';
 import type { Database } from './database.js';
-import { CODE, codeOf, toStoreError } from './faults.js';
+import { CODE, codeOf, refusalOf, toStoreError } from './faults.js';
 import { INITIATE, MAKE_REPLICA_SET, unfitServer } from './server-check.js';
 
 /** With `migrations: 'off'`, a worker waits at most this long for the check of its server. */
@@ -41,6 +42,8 @@ interface MigrationDocument {
   readonly compatibleFrom: number;
   readonly appliedAt: Date;
 }
+
+const PLANS = Object.entries(COLLECTIONS) as [CollectionName, CollectionPlan][];
 
 const MIGRATIONS: readonly Migration[] = [
   { version: 1, name: 'collections', compatibleFrom: 1, apply: createCollections },
@@ -97,6 +100,37 @@ export class MongoMigrations implements Migrations {
       });
     for (const migration of MIGRATIONS.slice(found))
       await this.#connected('migrate', () => this.#apply(migration));
+    // A later migration may have replaced an index.
+    if (found === MIGRATIONS.length) await this.#requireIndexes(mode);
+  }
+
+  /** Returns the indexes that were dropped after the migration, or left out of a restore. */
+  async missingIndexes(): Promise<{ readonly collection: string; readonly index: IndexDescription }[]> {
+    const { database } = this;
+    const missing = PLANS.map(async ([name, { indexes }]) => {
+      if (!indexes) return [];
+      const stored = await tolerate(CODE.namespaceNotFound, database.collection(name).indexes());
+      return indexes
+        .filter((index) => !stored?.some((one) => one.name === index.name))
+        .map((index) => ({ collection: database.nameOf(name), index }));
+    });
+    return (await Promise.all(missing)).flat();
+  }
+
+  async #requireIndexes(mode: 'auto' | 'check'): Promise<void> {
+    const [first, ...others] = await this.#connected('use', () => this.missingIndexes());
+    if (!first) return;
+    const { schema } = this.database.context;
+    const more = others.length > 0 ? ` and ${others.length} more` : '';
+    const problem = `Indexes of Ratchet are missing: "${first.index.name}" of the collection "${first.collection}"${more}.`;
+    if (mode === 'check') {
+      const fix = `Set the option migrations to "auto", or run ${command('migrate', `--schema=${schema}`)}.`;
+      throw new StoreError('fatal', `${problem} ${fix}`, undefined, { refused: 'set_up' });
+    }
+    this.#logger.warn(
+      `${problem} Ratchet creates them again, which can take a while if there are many jobs.`,
+    );
+    await this.#connected('migrate', () => createCollections(this.database));
   }
 
   async #apply(migration: Migration): Promise<void> {
@@ -158,9 +192,7 @@ export class MongoMigrations implements Migrations {
       if (codeOf(error) !== CODE.unauthorized) throw withAdvice(toStoreError(error));
       const { schema } = this.database.context;
       const fix = `Give the database user the role "readWrite" on the database "${this.database.db.databaseName}".`;
-      // The server repeats the whole command, with its session and its signature.
-      const reason = describeError(error).message.replace(/(\{ \w+: [^,]*),.*/s, '$1 }');
-      throw new SchemaPrivilegeError(schema, needed, reason, { cause: error }, fix);
+      throw new SchemaPrivilegeError(schema, needed, refusalOf(error), { cause: error }, fix);
     }
   }
 }
@@ -186,9 +218,8 @@ function adviceFor(error: unknown): string | undefined {
 }
 
 async function createCollections(database: Database): Promise<void> {
-  const plans = Object.entries(COLLECTIONS) as [CollectionName, CollectionPlan][];
   await Promise.all(
-    plans.map(async ([name, { options, indexes = [] }]) => {
+    PLANS.map(async ([name, { options, indexes = [] }]) => {
       await database.db.createCollection(database.nameOf(name), options).catch(async (error: unknown) => {
         if (codeOf(error) !== CODE.namespaceExists) throw error;
         // A process with `migrations: 'off'` may have created the collection with an insert.

@@ -9,7 +9,6 @@ import { command } from '../../../store/findings/fixes.js';
 import { quoted, roundedDuration } from '../../../store/findings/words.js';
 import { at } from '../../../support/input/shapes.js';
 import { redactSecrets } from '../../../support/logging/redact-secrets.js';
-import { type CollectionName, type CollectionPlan, COLLECTIONS } from '../collections.js';
 import { tolerate } from '../commands.js';
 import type { Database } from '../database.js';
 import { CODE } from '../faults.js';
@@ -25,7 +24,11 @@ export async function checkSchema(database: Database, migrations: MongoMigration
   const { schema } = database.context;
   const [found, needed] = [await migrations.compatibleVersion(), migrations.all.length];
   // A later migration may have replaced an index.
-  if (found >= needed) return found === needed ? await findMissingIndexes(database) : [];
+  if (found > needed) return [];
+  if (found === needed)
+    return (await migrations.missingIndexes()).map(({ collection, index }) =>
+      indexMissing(collection, index),
+    );
   const state =
     found === 0
       ? "has none of Ratchet's collections"
@@ -39,18 +42,6 @@ export async function checkSchema(database: Database, migrations: MongoMigration
       data: { schema, found, needed },
     },
   ];
-}
-
-async function findMissingIndexes(database: Database): Promise<FindingDraft[]> {
-  const findings: FindingDraft[] = [];
-  for (const [name, { indexes }] of Object.entries(COLLECTIONS) as [CollectionName, CollectionPlan][]) {
-    if (!indexes) continue;
-    const stored = await tolerate(CODE.namespaceNotFound, database.collection(name).indexes());
-    for (const index of indexes)
-      if (!stored?.some((one) => one.name === index.name))
-        findings.push(indexMissing(database.nameOf(name), index));
-  }
-  return findings;
 }
 
 function indexMissing(collection: string, { key, ...options }: IndexDescription): FindingDraft {
