@@ -74,9 +74,10 @@ export interface TransactionContext {
 
 /**
  * The reason why a transaction failed. `conflict` means that another transaction changed the same data, and `aborted`
- * means that an earlier error has aborted this transaction.
+ * means that an earlier error has aborted this transaction. `locked` is a conflict in a database that does not let a
+ * transaction wait for a lock. The engine then waits instead, and repeats the handler or step without using a retry.
  */
-export type TransactionFault = 'out_of_resources' | 'read_only' | 'conflict' | 'aborted';
+export type TransactionFault = 'out_of_resources' | 'read_only' | 'conflict' | 'locked' | 'aborted';
 
 /** One Ratchet call, such as an enqueue, that has joined a transaction of the app. */
 export interface JoinedCall<Tx = unknown> {
@@ -167,8 +168,11 @@ export interface AppTransactions<Tx = unknown> {
   /**
    * Checks whether the database server is unreachable, is read-only or has been replaced. If so, a job whose
    * transaction has just failed does not use up an attempt. Never rejects.
+   *
+   * @param failure - The error of the handler or the commit, and for how long such faults have already postponed the
+   * job. Only a store that cannot check the server itself should rely on the error.
    */
-  hasLostServer?(): Promise<boolean>;
+  hasLostServer?(failure?: { readonly error: unknown; readonly outageMs: number }): Promise<boolean>;
 }
 
 export interface TransactionPool {

@@ -7,12 +7,15 @@ import type { MongoClient } from 'mongodb';
 import { InvalidOptionError } from '../../errors/boot-errors.js';
 import { describeError } from '../../errors/describe-error.js';
 import type { StoreContext } from '../../store/store.js';
-import { hasMethods } from '../../support/input/shapes.js';
+import { at, hasMethods } from '../../support/input/shapes.js';
 import { redactSecrets } from '../../support/logging/redact-secrets.js';
+import { realTime, within } from '../../support/timing/clock.js';
 import { type MongoStoreOptions, withUrlDefault } from './options.js';
 
 /** How long a request of Ratchet's own client waits for a primary, unless the URL says otherwise. An election is shorter. */
 const SERVER_SELECTION_MS = 15_000;
+/** When a client closes, the driver ends its sessions on the server, and would wait long for a server that is unreachable. */
+const DISCONNECT_MS = 2_000;
 
 export interface ClientLink {
   readonly client: MongoClient;
@@ -58,12 +61,23 @@ async function createClient(url: string, nodeId: string): Promise<MongoClient> {
   });
   try {
     const named = withUrlDefault(url, 'appName', `ratchet:${nodeId}`);
+    // The driver cannot cancel a handshake, so a silent server keeps the process alive for this long after the shutdown.
+    const bounded = withUrlDefault(named, 'connectTimeoutMS', SERVER_SELECTION_MS);
     // `connect` waits for a server that fits the read preference. Ratchet needs no secondary, whatever the URL says.
     const options = { readPreference: 'primaryPreferred' } as const;
-    return new MongoClient(withUrlDefault(named, 'serverSelectionTimeoutMS', SERVER_SELECTION_MS), options);
+    return new MongoClient(withUrlDefault(bounded, 'serverSelectionTimeoutMS', SERVER_SELECTION_MS), options);
   } catch (error) {
     throw invalid('url', `is not a valid MongoDB URL: ${redactSecrets(describeError(error).message)}`);
   }
+}
+
+/** Closes a client of Ratchet's own, also if its server does not reply. */
+export async function closeClient(client: MongoClient): Promise<void> {
+  if (await within(realTime, DISCONNECT_MS, client.close())) return;
+  // The driver would close its connections only after the server's reply, and has no public way to skip that wait.
+  const topology = at(client, 'topology');
+  for (const method of ['closeCheckedOutConnections', 'close'])
+    (at(topology, method) as (() => void) | undefined)?.call(topology);
 }
 
 function invalid(option: string, problem: string, cause?: unknown): InvalidOptionError {

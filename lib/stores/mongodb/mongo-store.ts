@@ -1,8 +1,8 @@
 /** Creates all parts of the MongoDB store for one app. `mongoStore` calls this file. */
 import { StartUp } from '../../store/start-up.js';
 import type { StoreConnection, StoreContext } from '../../store/store.js';
-import { realTime, Waiters, within } from '../../support/timing/clock.js';
-import { linkClient } from './client.js';
+import { Waiters } from '../../support/timing/clock.js';
+import { closeClient, linkClient } from './client.js';
 import { Heartbeats } from './cluster/heartbeats.js';
 import { MongoBuckets } from './cluster/mongo-buckets.js';
 import { MongoCoordinator } from './cluster/mongo-coordinator.js';
@@ -25,12 +25,8 @@ import { MongoReasons } from './reasons/mongo-reasons.js';
 import { MongoSteps } from './steps/mongo-steps.js';
 import { MongoWaitGraph } from './steps/wait-graph.js';
 import { MongoSchedules } from './schedules/mongo-schedules.js';
-import { repairFor } from './transactions/mongo-handler-transactions.js';
 import { MongoTransactions } from './transactions/mongo-transactions.js';
 import { MongoStatistics } from './statistics/mongo-statistics.js';
-
-/** When a client closes, the driver ends its sessions on the server, and would wait long for a server that is unreachable. */
-const DISCONNECT_MS = 2_000;
 
 export async function connect(options: MongoStoreOptions, context: StoreContext): Promise<StoreConnection> {
   const link = await linkClient(options, context);
@@ -59,7 +55,6 @@ export async function connect(options: MongoStoreOptions, context: StoreContext)
 
     // Transactions
     transactions: new MongoTransactions(database, options.client),
-    repairFor,
 
     // Nodes
     nodes: new MongoNodes(database, heartbeats),
@@ -97,7 +92,7 @@ export async function connect(options: MongoStoreOptions, context: StoreContext)
       return Promise.resolve();
     },
     async disconnect() {
-      if (!link.isApps) await within(realTime, DISCONNECT_MS, link.client.close());
+      if (!link.isApps) await closeClient(link.client);
     },
     watchRequests(watcher) {
       database.watcher = watcher;

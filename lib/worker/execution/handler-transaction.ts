@@ -20,6 +20,8 @@ import type {
   SettlementWithin,
   TransactionFault,
 } from '../../store/transactions.js';
+import { realTime, sleep } from '../../support/timing/clock.js';
+import { retryDelayMs, type RetryPace } from '../../support/timing/retry.js';
 import type { StoreRetries } from '../store-retries.js';
 import type { TransactionTrouble } from './transaction-trouble.js';
 
@@ -28,6 +30,15 @@ import type { TransactionTrouble } from './transaction-trouble.js';
  * another session holds, the handler is not to blame. No retry is used, up to `MAX_EXCUSED_TRIES` times in a row.
  */
 const EXCUSED: readonly StoreFaultKind[] = ['rolled_back', 'unavailable'];
+
+/** A handler or step that keeps finding its data locked is repeated at this pace, for more than two minutes. */
+const LOCKED_PACE: RetryPace = { firstMs: 10, maxMs: 1_000, jitter: 0.8 };
+const MAX_LOCKED_TRIES = 240;
+
+/** Returns the pause after the fault `locked` has occurred `tries` times in a row, or undefined if the fault now uses a retry. */
+export function lockedDelayMs(tries: number): number | undefined {
+  return tries > MAX_LOCKED_TRIES ? undefined : retryDelayMs(LOCKED_PACE, tries);
+}
 
 /** The result of a commit. `excused` holds an error that rolled the transaction back but uses no retry. */
 export type Completed = 'recorded' | 'lost' | { readonly excused: unknown };
@@ -155,12 +166,12 @@ export class HandlerTransaction {
    * nothing: handlers wrap errors, and a handler can also break its own connection.
    */
   async serverFault(error: unknown): Promise<string | undefined> {
-    const { source, trouble } = this.parts;
+    const { source, trouble, job } = this.parts;
     if (this.#faultIn(error) === 'out_of_resources') {
       trouble.failed('commit', error);
       return "the database does not have enough resources for the job's transaction";
     }
-    return (await source.hasLostServer?.())
+    return (await source.hasLostServer?.({ error, outageMs: job.outageMs ?? 0 }))
       ? "the database became unavailable during the job's transaction"
       : undefined;
   }
@@ -177,11 +188,16 @@ export class HandlerTransaction {
     const fault = this.#faultIn(error);
     const repair = this.parts.store.repairFor?.(error);
     await repair?.run('minimal').catch(() => undefined);
-    if (repair || code === 'ENQUEUE_CONFLICT' || fault === 'read_only') return true;
+    if (repair || code === 'ENQUEUE_CONFLICT' || fault === 'read_only' || fault === 'locked') return true;
     return (
       hasReturned &&
       (EXCUSED.includes(faultKindOf(error)) || fault === 'conflict' || code === 'TRANSACTION_CUT_OFF')
     );
+  }
+
+  /** True if the database has failed the transaction instead of letting it wait for a lock. */
+  wasLocked(error: unknown): boolean {
+    return this.#faultIn(error) === 'locked';
   }
 
   /** Writes the outcome and commits. `onFault` is called if the statement that writes the outcome fails. */
@@ -218,6 +234,12 @@ export class HandlerTransaction {
 
   async #excuses(error: unknown, kinds: readonly StoreFaultKind[]): Promise<boolean> {
     const { store, excusedTries, job } = this.parts;
+    if (this.wasLocked(error)) {
+      const delayMs = lockedDelayMs(excusedTries.count(job.id, 'locked'));
+      if (delayMs === undefined) excusedTries.forget(job.id);
+      else await sleep(realTime, delayMs);
+      return delayMs !== undefined;
+    }
     const repair = store.repairFor?.(error);
     if (!(repair || kinds.includes(faultKindOf(error))) || !excusedTries.take(job.id)) return false;
     // The repair must run after the rollback, because it may need a lock that this transaction held.
@@ -266,17 +288,24 @@ const MAX_TRACKED_JOBS = 1_000;
  * ever when conflicts do not stop. It does not need to be exact, so each node counts separately.
  */
 export class ExcusedTries {
-  readonly #tries = new Map<string, number>();
+  readonly #tries = new Map<string, Record<'locked' | 'other', number>>();
 
   /** Counts one more failure that uses no retry. Returns false if the job has already had too many of them in a row. */
   take(jobId: string): boolean {
-    const tries = (this.#tries.get(jobId) ?? 0) + 1;
+    if (this.count(jobId, 'other') <= MAX_EXCUSED_TRIES) return true;
+    this.forget(jobId);
+    return false;
+  }
+
+  /** Counts one more failure with this cause, and returns how many the job has had. */
+  count(jobId: string, cause: 'locked' | 'other'): number {
+    const tries = this.#tries.get(jobId) ?? { locked: 0, other: 0 };
+    tries[cause] += 1;
     this.#tries.delete(jobId);
-    if (tries > MAX_EXCUSED_TRIES) return false;
     this.#tries.set(jobId, tries);
     const [oldest] = this.#tries.keys();
     if (this.#tries.size > MAX_TRACKED_JOBS && oldest !== undefined) this.#tries.delete(oldest);
-    return true;
+    return tries[cause];
   }
 
   /** Resets the job's count, after an outcome or a failure that uses a retry. */

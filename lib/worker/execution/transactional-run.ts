@@ -124,7 +124,7 @@ export class TransactionalRun {
         host.committed(settlement);
         return undefined;
       }
-      if (completed !== 'lost') return this.#release(completed.excused);
+      if (completed !== 'lost') return this.#release(completed.excused, transaction);
     } catch (error) {
       // The node is stopping and will never learn whether the commit succeeded, so `commit` stays `pending`.
       if (error instanceof NodeStopping) return undefined;
@@ -149,7 +149,7 @@ export class TransactionalRun {
     await transaction.rollBack();
     this.commit = 'none';
     if (!host.isOpen() || host.isCanceled() || !('error' in end)) return host.settle(end);
-    if (await transaction.excuses(end.error)) return this.#release(end.error);
+    if (await transaction.excuses(end.error)) return this.#release(end.error, transaction);
     const serverFault = await transaction.serverFault(end.error);
     if (!host.isOpen() || !serverFault) return host.settle(end);
     host.record(this.#outage(serverFault, end.error));
@@ -157,9 +157,10 @@ export class TransactionalRun {
   }
 
   /** Releases the job after an error that the handler did not cause. The job is due immediately, and uses no retry. */
-  #release(cause: unknown): undefined {
+  #release(cause: unknown, transaction: HandlerTransaction): undefined {
     const { log, outcome } = this.affected;
-    log.warn(
+    // A wait for a lock is routine, and needs no warning.
+    log[transaction.wasLocked(cause) ? 'debug' : 'warn'](
       `The job is released and will run again. This does not use a retry. Cause: ${redactedMessage(cause)}`,
     );
     this.host.record(outcome.released(cause));

@@ -11,7 +11,7 @@ import type { StepRecord, StepStore } from '../../store/step-store.js';
 import { realTime, sleep } from '../../support/timing/clock.js';
 import { listedDelayMs } from '../../support/timing/retry.js';
 import { HandlerChildren } from '../execution/handler-children.js';
-import type { HandlerTransaction } from '../execution/handler-transaction.js';
+import { type HandlerTransaction, lockedDelayMs } from '../execution/handler-transaction.js';
 import type { StepTransactionSource } from '../execution/handler-transactions.js';
 import type { ExecutionLog, SettlementMaker } from '../execution/outcome.js';
 import { Halt, type Replay, type Write } from './replay.js';
@@ -46,7 +46,10 @@ export interface TransactionalAttempt {
  * Wraps an error that rolled back the transaction, but that the step did not cause. Such an error does not use a retry.
  */
 class Excused {
-  constructor(readonly error: unknown) {}
+  constructor(
+    readonly error: unknown,
+    readonly wasLocked: boolean,
+  ) {}
 }
 
 export class StepTransactions {
@@ -102,10 +105,13 @@ export class StepTransactions {
   /** Repeats the attempt until it succeeds, or fails with an error that uses a retry. */
   async #runWithFreeRetries(attempt: TransactionalAttempt): Promise<StepRecord> {
     const { log, context } = this.parts;
-    for (let tries = 1; ; tries += 1) {
+    const tries = { locked: 0, other: 0 };
+    for (;;) {
       const ended = await this.#runOnce(attempt);
       if (!(ended instanceof Excused)) return ended;
-      const delayMs = listedDelayMs(FREE_RETRY_DELAYS_MS, tries);
+      const delayMs = ended.wasLocked
+        ? lockedDelayMs((tries.locked += 1))
+        : listedDelayMs(FREE_RETRY_DELAYS_MS, (tries.other += 1));
       if (delayMs === undefined) throw ended.error;
       log.debug(
         `Step "${attempt.name}" was rolled back and will run again. This does not use a retry. ` +
@@ -145,7 +151,8 @@ export class StepTransactions {
         this.replay.end({ left: 'outage', cause: error });
         throw new Halt();
       }
-      if (await transaction.excusesStep(error, hasReturned)) return new Excused(error);
+      if (await transaction.excusesStep(error, hasReturned))
+        return new Excused(error, transaction.wasLocked(error));
       throw error;
     } finally {
       signal.removeEventListener('abort', rollBack);

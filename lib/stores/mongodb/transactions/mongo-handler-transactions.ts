@@ -3,18 +3,19 @@
  * records outcomes in them. A transaction is a snapshot, so its last write fails if anything else has changed the job.
  * Each transaction carries the tag of its claim, by which a rescue finds and aborts it.
  */
+import type { Document } from 'mongodb';
 import type { ClaimRef } from '../../../store/exchange.js';
 import { isHeld } from '../../../store/rules/job-state.js';
-import type { Repair } from '../../../store/store-upkeep.js';
+import { faultReasonOf, isUnanswered } from '../../../store/store-fault.js';
 import type {
   AppTransactionRequest,
   AppTransactions,
   SettlementWithin,
   TransactionPool,
 } from '../../../store/transactions.js';
-import { realTime, sleep, within } from '../../../support/timing/clock.js';
+import { realTime, within } from '../../../support/timing/clock.js';
 import { type Database, type MongoTransaction, TRANSACTION_OPTIONS } from '../database.js';
-import { CODE, codeOf, driverErrorOf } from '../faults.js';
+import { CODE, codeOf, driverErrorOf, hasLabel, isConflict, toStoreError } from '../faults.js';
 import { changeWithin, LOCK_WAIT_MS, moveOldExecutions, readHeads } from '../jobs/change-jobs.js';
 import { fenceOf, newRevision } from '../jobs/job-document.js';
 import { fatesOf } from '../queue/mongo-queue.js';
@@ -28,7 +29,8 @@ const DEFAULT_POOL_SIZE = 100;
 const MIN_POOL_SIZE = 3;
 /** How long the primary's settings are cached, and how long a server has to show that it is there. */
 const SERVER_CHECK_MS = 2_000;
-const MAX_CONFLICT_PAUSE_MS = 200;
+/** On a sharded cluster, a job whose transactions keep being aborted for this long is itself to blame. */
+const MAX_ABORTED_MS = 30_000;
 
 interface Primary {
   readonly electionId: string;
@@ -110,12 +112,18 @@ export class MongoHandlerTransactions implements AppTransactions<MongoTransactio
   }
 
   /** An election aborts all open transactions. The engine asks directly after it has ended the failed transaction. */
-  async hasLostServer(): Promise<boolean> {
+  async hasLostServer(failure?: { readonly error: unknown; readonly outageMs: number }): Promise<boolean> {
     const recent = [...this.#endedAtMs].filter(([, atMs]) => realTime.monotonicMs() - atMs < SERVER_CHECK_MS);
-    let current: string | undefined;
-    const asking = this.database.readClock().then((hello) => (current = String(hello['electionId'])));
-    await within(realTime, SERVER_CHECK_MS, asking);
-    return current === undefined || recent.some(([electionId]) => electionId !== current);
+    let hello: Document | undefined;
+    await within(
+      realTime,
+      SERVER_CHECK_MS,
+      this.database.readClock().then((reply) => (hello = reply)),
+    );
+    if (!hello) return true;
+    if (hello['msg'] === 'isdbgrid') return isFaultOfShard(failure?.error, failure?.outageMs ?? 0);
+    const current = String(hello['electionId']);
+    return recent.some(([electionId]) => electionId !== current);
   }
 
   #knownPrimary(): Promise<Primary> {
@@ -138,14 +146,15 @@ export class MongoHandlerTransactions implements AppTransactions<MongoTransactio
   }
 }
 
-/**
- * MongoDB does not let a transaction wait for a document that another one holds, but fails it at once. The handler is
- * not to blame, so the job waits a moment instead, and then runs again without using a retry.
- */
-export function repairFor(error: unknown): Repair | undefined {
-  if (codeOf(driverErrorOf(error)) !== CODE.writeConflict) return undefined;
-  return {
-    name: 'wait after a write conflict',
-    run: () => sleep(realTime, Math.random() * MAX_CONFLICT_PAUSE_MS),
-  };
+/** A router does not report the elections of its shards, so only the error can show that a shard was at fault. */
+function isFaultOfShard(thrown: unknown, outageMs: number): boolean {
+  const error = driverErrorOf(thrown);
+  // The server gives this error after an election, but also if the handler has ignored the failure of a command.
+  if (codeOf(error) === CODE.noSuchTransaction) return outageMs < MAX_ABORTED_MS;
+  if (isConflict(error)) return false;
+  const fault = toStoreError(error);
+  return (
+    hasLabel(error, 'TransientTransactionError') ||
+    (isUnanswered(fault) && faultReasonOf(fault) !== 'timed_out')
+  );
 }

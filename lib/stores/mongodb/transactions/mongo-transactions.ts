@@ -85,7 +85,7 @@ export class MongoTransactions implements Transactions<MongoTransaction> {
     const error = driverErrorOf(thrown);
     if (codeOf(error) === CODE.noSuchTransaction) return 'aborted';
     if (codeOf(error) === CODE.outOfDisk) return 'out_of_resources';
-    return isConflict(error) ? 'conflict' : undefined;
+    return isConflict(error) ? 'locked' : undefined;
   }
 
   /** What the store adds to the app's client refers to no store, and all stores on that client share it. */
