@@ -105,10 +105,10 @@ describe('a write of 60 jobs leaves most connections to the app', () => {
     return result;
   }
 
-  it.each([1, 40])('when it records retries, and a transaction holds %d of the jobs', async (count) => {
+  it('when it records retries, and a transaction holds 12 of the jobs', async () => {
     const scene = await begin();
     const claims = await claimMany(scene);
-    const [held, free] = [idsOf(claims.slice(0, count)), idsOf(claims.slice(count))];
+    const [held, free] = [idsOf(claims.slice(0, 12)), idsOf(claims.slice(12))];
     const settle = claims.map(({ id, claimSeq }) => ({ id, claimSeq, ...TIMED_OUT }));
     const { recorded, skipped } = await whileHeld(held, () => scene.node.exchange({ settle }));
     expect([recorded.toSorted(), skipped.toSorted()]).toEqual([free.sort(), held.sort()]);

@@ -4,7 +4,7 @@ import { CODE, codeOf, writeErrorsOf } from './faults.js';
 
 /** Without this option, the first reply has only 101 documents, and the rest needs a second round trip. */
 export const ONE_BATCH = { batchSize: 1_000_000 } as const;
-export const MAX_PARALLEL_WRITES = 10;
+const MAX_PARALLEL_WRITES = 10;
 /** The server accepts at most 1 000 pipelines in one command. */
 const PIPELINES_PER_COMMAND = 200;
 

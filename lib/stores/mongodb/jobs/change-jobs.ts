@@ -8,7 +8,7 @@ import { uuidv7 } from 'uuidv7';
 import { failureJobOf } from '../../../store/rules/failure-job.js';
 import { isLive } from '../../../store/rules/job-state.js';
 import { isLockTimeout } from '../../../store/store-fault.js';
-import { fewAtATime, findByIds, MAX_PARALLEL_WRITES } from '../commands.js';
+import { fewAtATime, findByIds } from '../commands.js';
 import type { Database } from '../database.js';
 import type { ExecutionDocument, FailureHandlerDocument, JobDocument, JobHead } from '../documents.js';
 import { CODE, codeOf, unconfirmedErrorsOf, writeErrorsOf } from '../faults.js';
@@ -24,7 +24,8 @@ import {
 
 /** How long a write waits for a job that an open transaction holds. */
 export const LOCK_WAIT_MS = 500;
-/** Once many jobs have turned out to be held, the others get only this wait, so that the request ends in time. */
+/** After this many held jobs of one write, the other jobs get only the short wait, so that the request ends in time. */
+const MAX_AWAITED_JOBS = 100;
 const SHORT_LOCK_WAIT_MS = 50;
 /** A job that keeps changing between the read and the write is reported as `locked` after this many attempts. */
 export const MAX_ATTEMPTS = 20;
@@ -188,7 +189,7 @@ async function writeTogether(
   return await fewAtATime(planned, async (one): Promise<[ChangedJob, Verdict]> => {
     if (written.has(one.before._id)) return [one, one];
     if (planned.length === 1) return [one, 'locked'];
-    const waitMs = lockedCount < MAX_PARALLEL_WRITES ? lockWaitMs : SHORT_LOCK_WAIT_MS;
+    const waitMs = lockedCount < MAX_AWAITED_JOBS ? lockWaitMs : SHORT_LOCK_WAIT_MS;
     const [result] = (await writeTogether(database, [one], waitMs, revision)) as [[ChangedJob, Verdict]];
     if (result[1] === 'locked') lockedCount += 1;
     return result;
