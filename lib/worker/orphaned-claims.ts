@@ -22,6 +22,8 @@ export interface OrphanedClaimsParts extends Pick<
 
 export class OrphanedClaims {
   readonly watch: PeriodicTask;
+  /** The buckets that have had a claim without a reply. Such a claim can still reach the database after `adopt` has read. */
+  readonly #withLostReply = new WeakSet<WorkerBucket>();
 
   constructor(
     private readonly parts: OrphanedClaimsParts,
@@ -41,8 +43,9 @@ export class OrphanedClaims {
    * rejects.
    */
   async adopt(bucket: WorkerBucket): Promise<void> {
-    const { clock, events, logger } = this.parts;
+    const { clock, events } = this.parts;
     const { reconcileReason: cause = 'interval', ref } = bucket;
+    if (cause === 'unknown_commit') this.#withLostReply.add(bucket);
     bucket.beginRequest(0, true);
     try {
       const { strays } = await this.reconcile([bucket], ref.id);
@@ -57,12 +60,7 @@ export class OrphanedClaims {
       // The adopted jobs may have been paused while the node did not know about them.
       bucket.buffer.requireCheck();
       events.emit('reconciled', { cause, buckets: 1, strays: jobs.length, recorded: 0, lost: 0 });
-      if (cause === 'interval' && jobs.length > 0) {
-        logger.error(
-          `This node had lost track of ${counted(jobs.length, 'claimed job')}, which will run now. No work was lost. ` +
-            'Please report this as a bug, and include the log lines before this one.',
-        );
-      }
+      if (cause === 'interval' && jobs.length > 0) this.#logFound(bucket, jobs.length);
     } catch (error) {
       bucket.claimFailures.failed('reconcile', error, clock.monotonicMs());
     }
@@ -85,6 +83,21 @@ export class OrphanedClaims {
     await debug.reach('reconcile.answered', who);
     for (const bucket of buckets) if (answer.deposed.includes(bucket.ref.id)) bucket.lose();
     return answer;
+  }
+
+  #logFound(bucket: WorkerBucket, count: number): void {
+    const { logger } = this.parts;
+    const jobs = counted(count, 'claimed job');
+    if (this.#withLostReply.has(bucket))
+      logger.warn(
+        `This node has found ${jobs} from a request that reached the database after it had failed. ` +
+          'The jobs will run now. No work was lost, and no action is needed.',
+      );
+    else
+      logger.error(
+        `This node had lost track of ${jobs}, which will run now. No work was lost. ` +
+          'Please report this as a bug, and include the log lines before this one.',
+      );
   }
 
   /**

@@ -31,6 +31,28 @@ describe('the periodic check for orphaned claims', () => {
     expect(fixture.logs.filter(({ level }) => level === 'error')).toHaveLength(1);
   });
 
+  it('runs the job of a failed claim that arrives late, and does not report a bug', async () => {
+    const one = await fixture.node({
+      settings,
+      parts: { clock: new HastyClock() },
+      handlers: { work: () => {} },
+    });
+    await one.runtime.start();
+    await one.events.next('idle');
+    const reconciled = one.events.next('reconciled', ({ cause }) => cause === 'unknown_commit');
+    void one.faults.fail('exchange', { kind: 'unknown', when: 'before' });
+    const first = one.events.next('settled');
+    await one.enqueue({});
+    await Promise.all([reconciled, first]);
+    const settled = one.events.next('settled');
+    const [id] = await one.enqueue({ delayMs: 3_600_000 });
+    await fixture.other.claimFor(one.opened[0]!, id!);
+    expect(await settled).toMatchObject({ jobId: id, outcome: 'succeeded' });
+    expect(fixture.logs.filter(({ line }) => line.includes('1 claimed job'))).toEqual([
+      { level: 'warn', line: expect.stringContaining('no action is needed') },
+    ]);
+  });
+
   it('does not treat a claim as orphaned while its reply is still in flight', async () => {
     const runs: string[] = [];
     const one = await fixture.node({
