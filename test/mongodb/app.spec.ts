@@ -142,7 +142,7 @@ describe('operating an app on MongoDB', () => {
     ]);
   });
 
-  it('is live and ready', async () => {
+  it('reports the app as live and ready', async () => {
     const health = await new HealthApp().boot({ store: apps.testStore.store });
     try {
       expect([await health.live(), await health.ready()]).toMatchObject([{ code: 200 }, { code: 200 }]);

@@ -123,7 +123,7 @@ describe('the coordinator of the MongoDB store', () => {
     expect(listener.catchUps).toBe(1);
   });
 
-  it('leaves the only connection of a pool free, says so, and still sends', async () => {
+  it('with maxPoolSize 1, logs a warning instead of listening, and still sends wakeups', async () => {
     const url = await createDatabase();
     const small = open(url, { maxPoolSize: 1 });
     await delivers(small, open(url), 'sent');

@@ -1,3 +1,4 @@
+import { once } from 'node:events';
 import { connect, createServer, type AddressInfo, type Socket } from 'node:net';
 import { isAnswered, reset } from './tcp-proxy.js';
 
@@ -12,6 +13,11 @@ export interface FlakyNetwork {
   swallow(): void;
   /** Drops the connection instead of the next reply to a request that matches. Resolves when it happened. */
   loseReplyTo(request: RegExp): Promise<void>;
+  /**
+   * Holds back the next request that matches, and cuts the connection of its client. Resolves with a function that
+   * delivers the request and waits for the server's reply.
+   */
+  delay(request: RegExp): Promise<() => Promise<void>>;
   /** Back to normal; connections that were swallowed are cut. */
   restore(): void;
   /** Connections that have ended so far. */
@@ -35,6 +41,7 @@ export async function createFlakyNetwork(
   let ended = 0;
   let mode: 'pass' | 'refuse' | 'swallow' = 'pass';
   let losing: { request: RegExp; lost: () => void } | undefined;
+  let delaying: { request: RegExp; held: (deliver: () => Promise<void>) => void } | undefined;
   const cut = (): void => {
     for (const { client } of pairs) reset(client);
   };
@@ -58,6 +65,16 @@ export async function createFlakyNetwork(
     client.on('data', (chunk) => {
       if (mode === 'swallow') return;
       const request = chunk.toString('latin1');
+      if (delaying?.request.test(request)) {
+        client.off('close', end);
+        reset(client);
+        delaying.held(async () => {
+          server.write(chunk);
+          await once(server, 'data').finally(end);
+        });
+        delaying = undefined;
+        return;
+      }
       if (losing?.request.test(request)) pair.doomed = request;
       server.write(chunk);
     });
@@ -91,6 +108,7 @@ export async function createFlakyNetwork(
       mode = 'swallow';
     },
     loseReplyTo: (request) => new Promise((lost) => (losing = { request, lost })),
+    delay: (request) => new Promise((held) => (delaying = { request, held })),
     restore() {
       if (mode === 'swallow') cut();
       mode = 'pass';

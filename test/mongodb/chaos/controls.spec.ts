@@ -10,7 +10,7 @@ import { useChaosServers } from './chaos-servers.js';
 import { MongoChaosStore } from './mongo-chaos-store.js';
 
 /** The node does not learn that it was declared dead, so only the fence protects the job of its successor. */
-const DEAF: readonly Mutation[] = [
+const IGNORES_DEATH: readonly Mutation[] = [
   { file: 'node/worker-node.ts', from: '(dead) => this.#declaredDead(dead)', to: '() => {}' },
   { file: 'worker/bucket.ts', from: /if \(!answer\.owned\)/g, to: 'if (false)' },
 ];
@@ -33,19 +33,19 @@ const rules = (findings: readonly Finding[]): string[] => [...new Set(findings.m
 
 describe('a node that resumes after it was declared dead, and finishes a job that another node is running', () => {
   describe('with the fence', () => {
-    const chaos = fixture('deaf', DEAF);
+    const chaos = fixture('deaf', IGNORES_DEATH);
     it('has its outcome rejected', async () => {
-      const { id, heir } = await finishLate(chaos);
+      const { id, successor } = await finishLate(chaos);
       await until(async () => (await chaos.scheduler.executions(id)).some(({ lateAt }) => lateAt));
       expect(await chaos.scheduler.get(id)).toMatchObject({ status: 'running' });
-      await chaos.go(id, heir.pid);
+      await chaos.go(id, successor.pid);
       await chaos.ended([id]);
       expect(await chaos.judge([id])).toEqual([]);
     }, 90_000);
   });
 
   describe('without the fence', () => {
-    const chaos = fixture('no-fence', [...DEAF, NO_FENCE]);
+    const chaos = fixture('no-fence', [...IGNORES_DEATH, NO_FENCE]);
     it('has its outcome recorded, and the checker detects that', async () => {
       const { id } = await finishLate(chaos);
       await chaos.ended([id]);
@@ -94,11 +94,11 @@ async function finishLate(chaos: ChaosFixture) {
   const frozen = chaos.start(SOON, 'a');
   await frozen.until(begun(id));
   frozen.kill('SIGSTOP');
-  const heir = chaos.start(SOON, 'b');
-  await heir.until(begun(id));
+  const successor = chaos.start(SOON, 'b');
+  await successor.until(begun(id));
   await chaos.go(id, frozen.pid);
   frozen.kill('SIGCONT');
-  return { id, heir };
+  return { id, successor };
 }
 
 /** Stops the replication. A node then claims the job `held`, and another process enqueues a job. */

@@ -10,7 +10,7 @@ import { type FlakyNetwork } from '../../support/flaky-network.js';
 import { changeUrl } from '../../support/mongodb/database.js';
 import { type MongoServers } from '../../support/mongodb/servers.mjs';
 import { HistoryCopy } from './history-copy.js';
-import { createReplicaSetRoad } from './replica-set-road.js';
+import { createReplicaSetProxy } from './replica-set-proxy.js';
 
 /** Each pattern matches the BSON of a command. */
 export const REQUESTS = {
@@ -91,13 +91,19 @@ export class MongoChaosStore implements ChaosStore {
     return this.#store.jobs.countDocuments(filter, { readConcern: { level: 'local' } });
   }
 
+  /** Returns the stored owner of a lease, which contains the id of its node. */
+  async leaseHolder(_id: string): Promise<string> {
+    const leases = this.#store.db.collection<{ _id: string; owner: string }>('ratchet.lease');
+    return (await leases.findOne({ _id }))!.owner;
+  }
+
   publishHistory(): Promise<void> {
     return this.#history.update();
   }
 
   createRoad(): Promise<FlakyNetwork> {
     const hosts = this.replicaSet.members.map(({ host }) => host);
-    return createReplicaSetRoad(this.url, hosts);
+    return createReplicaSetProxy(this.url, hosts);
   }
 
   /** The MongoDB database is left to the end of the replica set. */

@@ -5,7 +5,7 @@
 import { createFlakyNetwork, type FlakyNetwork } from '../../support/flaky-network.js';
 import { changeUrl } from '../../support/mongodb/database.js';
 
-export async function createReplicaSetRoad(url: string, hosts: readonly string[]): Promise<FlakyNetwork> {
+export async function createReplicaSetProxy(url: string, hosts: readonly string[]): Promise<FlakyNetwork> {
   const proxyHosts = new Map<string, string>();
   const rewrite = (reply: Buffer): Buffer => {
     for (const [host, proxyHost] of proxyHosts)
@@ -35,6 +35,7 @@ export async function createReplicaSetRoad(url: string, hosts: readonly string[]
     swallow: onAll('swallow'),
     restore: onAll('restore'),
     loseReplyTo: (request) => Promise.race(proxies.map((proxy) => proxy.loseReplyTo(request))),
+    delay: (request) => Promise.race(proxies.map((proxy) => proxy.delay(request))),
     async close() {
       await Promise.all(proxies.map((proxy) => proxy.close()));
     },
