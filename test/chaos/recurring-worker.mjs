@@ -11,6 +11,9 @@ import pg from 'pg';
 
 const [url, nodeId, options, library, sideUrl] = process.argv.slice(2);
 const { RatchetModule, Recurring } = await import(library);
+const storeOptions = url.startsWith('mongodb:')
+  ? { store: (await import(new URL('stores/mongodb/index.js', library).href)).mongoStore({ url }) }
+  : { connection: url };
 const side = new pg.Pool({ connectionString: sideUrl, max: 2, application_name: 'ratchet-test' });
 side.on('error', () => {});
 const say = (event, detail = {}) =>
@@ -43,7 +46,7 @@ process.on('unhandledRejection', (reason) => say('unhandledRejection', { reason:
 
 class App {}
 Module({
-  imports: [RatchetModule.forRoot({ connection: url, nodeId, ...JSON.parse(options) })],
+  imports: [RatchetModule.forRoot({ ...storeOptions, nodeId, ...JSON.parse(options) })],
   providers: [Handlers],
 })(App);
 const app = await NestFactory.createApplicationContext(App, { logger: ['error', 'warn'] });

@@ -1,6 +1,7 @@
 /**
  * Runs the three mixes of `test/chaos` on a replica set of three members, whose primary steps down and is killed. The
  * checkers are those of PostgreSQL. `npm run test:chaos -- --mongodb` makes a mix longer, and gives it another seed.
+ * The test of schedules is in this file so that it shares the servers.
  */
 import { expect, it } from '@jest/globals';
 import { ChaosFixture } from '../../chaos/chaos-fixture.js';
@@ -12,6 +13,7 @@ import { StepsMix } from '../../chaos/steps-mix.js';
 import { useChaosServers } from './chaos-servers.js';
 import { MongoChaosStore } from './mongo-chaos-store.js';
 import { MongoFaults } from './mongo-faults.js';
+import { expectEachOccurrenceOnce, runSchedules } from './schedules-run.js';
 
 const { seconds, seed, nodes, say } = runLength(10);
 const ms = seconds * 1_000;
@@ -52,6 +54,15 @@ it(
     const report = await new LimitsMix(chaos, { seed, nodes, backlog: 8, reach: Object.keys(peaks) }).run(ms);
     expectGood(report, ['kills', 'freezes', 'canceled', 'rolled back']);
     expect(report.summary).toMatchObject({ peaks });
+  },
+  TIMEOUT_MS,
+);
+
+it(
+  'no occurrence is lost or becomes two jobs while the firing node is frozen or killed, and the primary is replaced',
+  async () => {
+    await runSchedules(chaos, store);
+    await expectEachOccurrenceOnce(chaos, store);
   },
   TIMEOUT_MS,
 );
