@@ -8,7 +8,6 @@ import {
   type ChunkItem,
   defineJob,
   defineSignal,
-  fromPg,
   Job,
   type JobContext,
   type JobFailedError,
@@ -20,13 +19,14 @@ import {
   RecurringScheduler,
   UnrecoverableError,
 } from 'nestjs-ratchet';
-import pg from 'pg';
+import { featuresOf } from '../../lib/jobs/features.js';
 import type { JobQueue } from '../../lib/store/job-queue.js';
-import { connectionOf, type Options } from '../support/handler-app.js';
+import { connectionOf, HandlerApps, type Options } from '../support/handler-app.js';
 import { pollOption } from '../support/poll.js';
-import { PostgresApps } from '../support/postgres-apps.js';
+import type { AppData } from '../support/stores/store-entry.js';
 import { until } from '../support/until.js';
-import { dump, keepEveryWrite, reveals } from './dump-search.js';
+import { OtherProcess } from '../worker/other-process.js';
+import { reveals } from './dump-search.js';
 
 // prettier-ignore
 const KINDS = [
@@ -176,19 +176,18 @@ const FOR_HANDLERS: readonly Kind[] = [
   'updated schedule', 'schedule in a transaction', 'trigger',
 ];
 
-const apps = new PostgresApps();
+const apps = new HandlerApps();
 
 const kindsIn = (text: string): Kind[] => KINDS.filter((kind) => reveals(text, mark(kind)));
 const ended = (jobs: readonly JobHandle[]) => Promise.allSettled(jobs.map((job) => job.result()));
 
-async function boot(options: Options, pool: pg.Pool): Promise<INestApplicationContext> {
-  await keepEveryWrite(apps.database);
+async function boot(options: Options, { handlerTransactions }: AppData): Promise<INestApplicationContext> {
   const context = {
     capture: () => tenant.getStore(),
     run: <T>(saved: string | undefined, _: unknown, next: () => T): T => tenant.run(saved, next),
   };
   const quick = { heartbeat: { interval: '200ms', grace: '10s' }, poll: pollOption('50ms') } as const;
-  const all = { ...quick, context, handlerTransactions: fromPg(pool), maxCrashRedeliveries: 1, ...options };
+  const all = { ...quick, context, handlerTransactions, ...options };
   return (await apps.boot({}, all, { providers: [Handlers] })).app;
 }
 
@@ -225,9 +224,8 @@ async function runBatches(scheduler: JobScheduler): Promise<void> {
   await Promise.allSettled(batches.map((batch) => batch.result()));
 }
 
-async function writeInTransaction(app: INestApplicationContext): Promise<void> {
-  const transaction = await apps.database.connect();
-  await transaction.query('begin');
+async function writeInTransaction(app: INestApplicationContext, data: AppData): Promise<void> {
+  const { handle: transaction, commit } = await data.begin();
   const scheduler = app.get(JobScheduler);
   await scheduler.enqueue(Echo, mark('in a transaction'), { transaction });
   await scheduler.signal(Approved, mark('signal in a transaction'), { key: 'transaction', transaction });
@@ -235,19 +233,20 @@ async function writeInTransaction(app: INestApplicationContext): Promise<void> {
   await app
     .get(RecurringScheduler)
     .create({ id: 'atomic', expression: { every: '1s' }, job: Echo, payload }, { transaction });
-  await transaction.query('commit');
+  await commit();
 }
 
-/** Gives a waiting job to a node that does not exist, as its last allowed crash. */
+/** Lets a node die while it runs a delayed job. No crash is allowed, so the job goes to the dead letter. */
 async function crash(id: string): Promise<void> {
-  await apps.database.query(
-    `with dead as (
-       insert into ratchet.bucket (id, lane, node_id, node_epoch, status, created_at, status_at)
-       values (gen_random_uuid(), 'default', 'dead', -1, 'active', now(), now()) returning id)
-     update ratchet.job set status = 1, claim_seq = 1, executions = 1, begun_at = now(), crashes = 1,
-            bucket = (select id from dead) where id = $1`,
-    [id],
-  );
+  const other = new OtherProcess(await apps.testStore.open());
+  const { nodes } = other.connection;
+  const features = featuresOf({ context: true, encryption: true });
+  const registration = { id: 'dying', host: 'test', pid: 1, version: '0', lanes: [], handlers: [], features };
+  const node = await nodes.registerNode(registration);
+  await other.claimFor(await nodes.openBucket(node, 'default'), id);
+  const successor = await nodes.registerNode(registration);
+  await nodes.rescueOwn(successor, 0);
+  await nodes.removeNode(successor);
 }
 
 async function readEverything(app: INestApplicationContext): Promise<string> {
@@ -265,8 +264,9 @@ async function readEverything(app: INestApplicationContext): Promise<string> {
 
 /** Runs the whole scene. Returns the text of two dumps, of what the app has read, and of what handlers have received. */
 async function runScene(options: Options): Promise<Record<'dumped' | 'read' | 'received', string>> {
-  const pool = new pg.Pool({ connectionString: apps.database.url }).on('error', () => {});
-  const app = await boot(options, pool);
+  const dump = await apps.testStore.recordWrites!();
+  const data = await apps.testStore.appData();
+  const app = await boot(options, data);
   const [scheduler, recurring] = [app.get(JobScheduler), app.get(RecurringScheduler)];
   const received = (): string => JSON.stringify(app.get(Handlers).received);
   const receives = (kind: Kind): Promise<void> => until(() => received().includes(mark(kind)));
@@ -282,9 +282,14 @@ async function runScene(options: Options): Promise<Record<'dumped' | 'read' | 'r
   const delayed = await scheduler.enqueue(Echo, mark('delayed'), { delay: '1h' });
   const debounced = await scheduler.enqueue(Debounced, mark('debounced'));
   await crash((await scheduler.enqueue(Failing, { text: mark('crashed') }, { delay: '1h' })).id);
-  await Promise.all([ended(jobs), runBatches(scheduler), writeInTransaction(app), receives('schedule')]);
+  await Promise.all([
+    ended(jobs),
+    runBatches(scheduler),
+    writeInTransaction(app, data),
+    receives('schedule'),
+  ]);
   await until(async () => (await scheduler.steps(workflow.id)).some(({ name }) => name === 'awaited'));
-  const midway = { dumped: await dump(apps.database), read: await readEverything(app) };
+  const midway = { dumped: await dump(), read: await readEverything(app) };
 
   await recurring.update('created', { payload: mark('updated schedule') });
   await scheduler.signal(Approved, mark('awaited signal'), { key: 'awaited' });
@@ -296,8 +301,7 @@ async function runScene(options: Options): Promise<Record<'dumped' | 'read' | 'r
   await until(async () => kindsIn(await readEverything(app)).includes('failure handler'));
   const read = midway.read + (await readEverything(app));
   await app.close();
-  await pool.end();
-  return { dumped: midway.dumped + (await dump(apps.database)), read, received: received() };
+  return { dumped: midway.dumped + (await dump()), read, received: received() };
 }
 
 describe('a dump of the database', () => {

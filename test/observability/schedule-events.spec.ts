@@ -24,7 +24,7 @@ describe('events of recurring schedules', () => {
       events.on(name, (event) => told.push([name, event]));
     }
     await one.runtime.start();
-    await fixture.away('a', '2 hours 1 minute');
+    await fixture.away('a', 121 * 60_000);
     notifyScheduleDue(one.messages);
     await fixture.ran(1);
     const skipped = one.events.next('schedule_skipped');

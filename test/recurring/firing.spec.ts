@@ -1,9 +1,10 @@
-import { beforeEach, describe, expect, it } from '@jest/globals';
+import { describe, expect, it } from '@jest/globals';
 import { type Misfire, type Overlap } from '../../lib/jobs/recurrence.js';
 import { notifyScheduleDue } from '../../lib/schedules/recurring-parts.js';
 import { StoreError } from '../../lib/store/store-fault.js';
-import { deferred } from '../support/engine-node.js';
-import { annotated, recurringFixture } from './recurring-fixture.js';
+import { deferred, type EngineNode } from '../support/engine-node.js';
+import { annotated, recurringOnAnyStore } from './recurring-fixture.js';
+import { jobTemplate } from './schedule-fixture.js';
 
 const SECOND_MS = 1_000;
 const HOUR_MS = 3_600_000;
@@ -12,18 +13,20 @@ const msOf = (dates: readonly Date[]): number[] => dates.map((date) => date.getT
 const hours = (dates: readonly Date[]): number[] =>
   dates.map((date) => (date.getTime() - dates[0]!.getTime()) / HOUR_MS);
 
+/** Also waits for the node's first check of the schedules, which would otherwise race with the changes of the test. */
+async function start({ runtime, events }: EngineNode): Promise<void> {
+  await Promise.all([events.next('schedules_looked'), runtime.start()]);
+}
+
 describe('firing recurring schedules', () => {
-  const fixture = recurringFixture();
-  beforeEach(() => {
-    fixture.runs.length = 0;
-  });
+  const fixture = recurringOnAnyStore();
 
   it('runs each occurrence once at its planned time, and passes the occurrence to the method', async () => {
     const one = await fixture.node({
       handlers: { work: fixture.method() },
       schedules: [annotated({ id: 'tick', expression: '@every 1s' })],
     });
-    await one.runtime.start();
+    await start(one);
     await fixture.ran(3);
     const { anchor } = await fixture.row('tick');
     const [first, second, third] = fixture.runs;
@@ -51,11 +54,11 @@ describe('firing recurring schedules', () => {
       handlers: { work: (payload, { recurrence }) => void seen.push([payload, recurrence]) },
       schedules: [annotated({ id: 'a', expression: '@every 1h' }, { payload: '{"n":1}' })],
     });
-    await one.runtime.start();
+    await start(one);
     const plain = one.events.next('settled');
     await one.enqueue({ payload: '{"n":2}' });
     await plain;
-    await fixture.away('a', '1 second');
+    await fixture.away('a', SECOND_MS);
     const settled = one.events.next('settled');
     notifyScheduleDue(one.messages);
     await settled;
@@ -79,7 +82,7 @@ describe('firing recurring schedules', () => {
         const before = await fixture.node({ handlers: { work: fixture.method() }, schedules });
         await before.runtime.start();
         await before.runtime.close();
-        await fixture.away('hourly', '2 hours 30 minutes');
+        await fixture.away('hourly', 2.5 * HOUR_MS);
         const after = await fixture.node({ handlers: { work: fixture.method() }, schedules });
         const looked = after.events.next('schedules_looked');
         await after.runtime.start();
@@ -103,19 +106,19 @@ describe('firing recurring schedules', () => {
     it('misfire skip passes the missed count to the next run, even long after the outage', async () => {
       const schedules = [annotated({ id: 'hourly', expression: '@every 1h', misfire: 'skip' })];
       const one = await fixture.node({ handlers: { work: fixture.method() }, schedules });
-      await one.runtime.start();
+      await start(one);
       const looked = one.events.next('schedules_looked', ({ due }) => due === 1);
-      await fixture.away('hourly', '2 hours 30 minutes');
+      await fixture.away('hourly', 2.5 * HOUR_MS);
       notifyScheduleDue(one.messages);
       await looked;
       expect(fixture.runs).toEqual([]);
       // While the first job is live, the next occurrence would be skipped.
       const ended = one.events.next('schedule_job_ended');
-      one.real.travel(HOUR_MS / 2);
+      one.jobs.travel(HOUR_MS / 2);
       notifyScheduleDue(one.messages);
       await ended;
       expect(fixture.runs).toMatchObject([{ missed: 3 }]);
-      one.real.travel(1.5 * HOUR_MS);
+      one.jobs.travel(1.5 * HOUR_MS);
       notifyScheduleDue(one.messages);
       await fixture.ran(2);
       expect(fixture.runs[1]).toMatchObject({ missed: 0, previous: fixture.runs[0]!.scheduledFor });
@@ -129,14 +132,9 @@ describe('firing recurring schedules', () => {
           annotated({ id: 'catch up', expression: '@every 1h', misfire: { catchUp: 1 } }),
         ],
       });
-      await one.runtime.start();
-      const looked = one.events.next('schedules_looked', ({ due }) => due === 2);
-      await fixture.database.query(
-        `update ratchet.schedule set next_at = date_trunc('milliseconds', now()) - interval '3 hours 1 second',
-                anchor_at = date_trunc('milliseconds', now()) - interval '4 hours 1 second'`,
-      );
+      await start(one);
+      for (const id of ['once', 'catch up']) await fixture.away(id, 3 * HOUR_MS + SECOND_MS);
       notifyScheduleDue(one.messages);
-      await looked;
       await fixture.ran(3);
       const of = (id: string): number[] =>
         fixture.runs.filter((run) => run.id === id).map(({ missed }) => missed);
@@ -148,10 +146,10 @@ describe('firing recurring schedules', () => {
         handlers: { work: fixture.method() },
         schedules: [annotated({ id: 'tick', expression: '@every 1s', misfire: 'once' })],
       });
-      await one.runtime.start();
+      await start(one);
       await fixture.ran(1);
       const before = fixture.runs.length;
-      await fixture.away('tick', '30 days');
+      await fixture.away('tick', 30 * 24 * HOUR_MS);
       notifyScheduleDue(one.messages);
       await fixture.ran(before + 1);
       // Those of the seconds that the node has been there for are on time, and run.
@@ -184,14 +182,14 @@ describe('firing recurring schedules', () => {
           ),
         ],
       });
-      await one.runtime.start();
-      await fixture.away('a', '1 second');
+      await start(one);
+      await fixture.away('a', SECOND_MS);
       notifyScheduleDue(one.messages);
       await fixture.ran(1);
       let hoursAhead = 0;
       const nextHour = async (): Promise<void> => {
         const looked = one.events.next('schedules_looked', ({ due }) => due === 1);
-        one.real.travel((hoursAhead += 1) * HOUR_MS);
+        one.jobs.travel((hoursAhead += 1) * HOUR_MS);
         notifyScheduleDue(one.messages);
         await looked;
       };
@@ -266,9 +264,9 @@ describe('firing recurring schedules', () => {
         annotated({ id: 'b', expression: '@every 1h', overlap: 'allow' }),
       ],
     });
-    await one.runtime.start();
-    await fixture.away('a', '1 second');
-    await fixture.away('b', '1 second');
+    await start(one);
+    await fixture.away('a', SECOND_MS);
+    await fixture.away('b', SECOND_MS);
     let lost = 0;
     one.debug.at('recurring.fired', () => {
       lost += 1;
@@ -280,13 +278,11 @@ describe('firing recurring schedules', () => {
     await fault;
     await recovered;
     await fixture.ran(2);
-    await fixture.away('a', '1 second');
+    await fixture.away('a', SECOND_MS);
     notifyScheduleDue(one.messages);
     await fixture.ran(3);
     expect(fixture.runs.map(({ id }) => id).sort()).toEqual(['a', 'a', 'b']);
-    expect(await fixture.database.query('select count(*)::int as n from ratchet.occurrence')).toEqual([
-      { n: 3 },
-    ]);
+    expect([await fixture.occurrences('a'), await fixture.occurrences('b')].flat()).toHaveLength(3);
   });
 
   it('marks a schedule with an invalid row as broken with the cause, and runs the other schedules', async () => {
@@ -296,12 +292,12 @@ describe('firing recurring schedules', () => {
         annotated({ id, expression: '@every 1h' }),
       ),
     });
-    await one.runtime.start();
-    await fixture.database.query(`update ratchet.schedule set expression = 'at dawn' where id = 'bad rule'`);
-    await fixture.database.query(`update ratchet.schedule set time_zone = 'Mars/Base' where id = 'bad zone'`);
-    await fixture.database.query(`update ratchet.schedule set backoff = '"soon"' where id = 'bad backoff'`);
+    await start(one);
     const broken = one.count('schedule_broken', 3);
-    for (const id of ['bad rule', 'bad zone', 'bad backoff', 'good']) await fixture.away(id, '1 second');
+    await fixture.away('bad rule', SECOND_MS, { expression: 'at dawn' });
+    await fixture.away('bad zone', SECOND_MS, { timeZone: 'Mars/Base' });
+    await fixture.away('bad backoff', SECOND_MS, { template: jobTemplate({ backoff: 'soon' as never }) });
+    await fixture.away('good', SECOND_MS);
     notifyScheduleDue(one.messages);
     await Promise.all([fixture.ran(1), broken]);
     expect(fixture.runs).toMatchObject([{ id: 'good' }]);
@@ -333,9 +329,9 @@ describe('firing recurring schedules', () => {
         annotated({ id: 'good', expression: '@every 1h' }),
       ],
     });
-    await one.runtime.start();
-    await fixture.away('nobody', '1 second');
-    await fixture.away('good', '1 second');
+    await start(one);
+    await fixture.away('nobody', SECOND_MS);
+    await fixture.away('good', SECOND_MS);
     notifyScheduleDue(one.messages);
     await fixture.ran(1);
     expect(fixture.runs).toMatchObject([{ id: 'good' }]);

@@ -1,14 +1,11 @@
-import { beforeEach, describe, expect, it } from '@jest/globals';
+import { describe, expect, it } from '@jest/globals';
 import { ClusterCoordinator, type Wakeup, type WakeupHint } from '../../lib/store/cluster-coordinator.js';
 import { ClusterMessages } from '../../lib/cluster/cluster-messages.js';
 import { type PriorityRank } from '../../lib/jobs/priority.js';
-import { PostgresScheduleStore } from '../../lib/stores/postgres/postgres-schedule-store.js';
 import { notifyScheduleDue } from '../../lib/schedules/recurring-parts.js';
-import { type ScheduleStore } from '../../lib/store/schedule-store.js';
 import { deferred } from '../support/engine-node.js';
-import { createStore } from '../support/store.js';
-import { type Node } from '../postgres/engine-fixture.js';
-import { annotated, recurringFixture } from './recurring-fixture.js';
+import { type Node } from '../worker/worker-fixture.js';
+import { annotated, recurringOnAnyStore } from './recurring-fixture.js';
 import { scheduleSpec } from './schedule-fixture.js';
 
 const SECOND_MS = 1_000;
@@ -59,15 +56,12 @@ class Bus {
 }
 
 describe('recurring schedules on several nodes', () => {
-  const fixture = recurringFixture();
+  const fixture = recurringOnAnyStore();
   const tick = annotated({
     id: 'tick',
     expression: '@every 1s',
     misfire: { catchUp: 1_000 },
     overlap: 'allow',
-  });
-  beforeEach(() => {
-    fixture.runs.length = 0;
   });
 
   const times = (): number[] => fixture.runs.map(({ scheduledFor }) => scheduledFor.getTime());
@@ -85,9 +79,7 @@ describe('recurring schedules on several nodes', () => {
     await fixture.ran(3);
     await Promise.all(nodes.map(({ runtime }) => runtime.close()));
     expectEachOnce();
-    expect(await fixture.database.query('select count(*)::int as n from ratchet.schedule')).toEqual([
-      { n: 1 },
-    ]);
+    expect(await fixture.other.connection.schedules!.list({ limit: 10 })).toHaveLength(1);
   });
 
   it('another node fires within seconds when the lease holder freezes, and no occurrence runs twice when the holder resumes', async () => {
@@ -151,7 +143,8 @@ describe('recurring schedules on several nodes', () => {
 
   describe('a schedule that another process creates', () => {
     /** In a process without an engine. */
-    async function create(store: ScheduleStore, dueInMs: number): Promise<Date> {
+    async function create(dueInMs: number): Promise<Date> {
+      const store = fixture.other.connection.schedules!;
       const now = await store.now();
       const nextAt = new Date(now.getTime() + dueInMs);
       const spec = scheduleSpec({ id: 'made', origin: 'api', owner: undefined, expression: '@every 1h' });
@@ -163,11 +156,8 @@ describe('recurring schedules on several nodes', () => {
     it('is noticed with the next heartbeat when there is no coordinator', async () => {
       const one = await node('hears', { schedules: [], settings: QUICK_BEATS });
       await one.runtime.start();
-      const elsewhere = createStore(fixture.database.url);
-      await elsewhere.open();
-      const nextAt = await create(new PostgresScheduleStore(elsewhere), 700);
+      const nextAt = await create(700);
       await fixture.ran(1);
-      await elsewhere.close();
       expect(fixture.runs).toMatchObject([{ id: 'made', scheduledFor: nextAt }]);
       expect(fixture.runs[0]!.startedAt.getTime() - nextAt.getTime()).toBeLessThan(2_000);
     });
@@ -180,7 +170,7 @@ describe('recurring schedules on several nodes', () => {
       });
       await one.runtime.start();
       await one.events.next('schedules_looked');
-      await create(fixture.schedules(one), 300);
+      await create(300);
       const since = performance.now();
       notifyScheduleDue(new ClusterMessages(bus.wire(), 'elsewhere'), 300);
       await fixture.ran(1);

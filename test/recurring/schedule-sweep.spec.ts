@@ -104,7 +104,7 @@ describe('the sweep of schedules whose @Recurring decorator is gone', () => {
   it('runs as part of maintenance, and retention later deletes the occurrences with the history', async () => {
     const one = await fixture.node({ handlers: { work: fixture.method() }, schedules: [old] });
     await one.runtime.start();
-    await fixture.away('old', '1 second');
+    await fixture.away('old', 1_000);
     notifyScheduleDue(one.messages);
     await fixture.ran(1);
     await one.runtime.close();

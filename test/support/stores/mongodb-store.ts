@@ -91,6 +91,14 @@ export async function createMongoStore(): Promise<CreatedStore & { readonly data
         await sleep(120);
       }
     },
+    async recordWrites() {
+      const { operationTime } = await db.command({ ping: 1 });
+      const ns = { $regex: `^${db.databaseName}\\.` };
+      // The oplog has each write. The writes of a transaction are in one entry.
+      const filter = { ts: { $gt: operationTime }, $or: [{ ns }, { 'o.applyOps.ns': ns }] };
+      const oplog = client.db('local').collection('oplog.rs');
+      return async () => JSON.stringify(await oplog.find(filter).toArray());
+    },
     async createNetwork() {
       const { primary } = await db.command({ hello: 1 });
       const hosts = client.options.hosts.length === 1 ? client.options.hosts[0]!.toString() : String(primary);

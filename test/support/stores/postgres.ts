@@ -8,6 +8,7 @@ import { type TestDatabase } from '../database.js';
 import { createFlakyNetwork } from '../flaky-network.js';
 import { createMigratedDatabase } from '../migrated-database.js';
 import { createTcpProxy } from '../tcp-proxy.js';
+import { dump, keepEveryWrite } from './postgres-dump.js';
 import {
   type AppData,
   type AppDataOptions,
@@ -78,6 +79,10 @@ export async function createPostgresStore(): Promise<CreatedStore & { readonly d
         [`ratchet/${exceptNodeId}%`],
       );
       return rows.map(({ name }) => name);
+    },
+    async recordWrites() {
+      await keepEveryWrite(database);
+      return () => dump(database);
     },
     async createNetwork() {
       const network = await createFlakyNetwork(database.url);
