@@ -2,7 +2,6 @@ import { describe, expect, it } from '@jest/globals';
 import { defineSignal } from 'nestjs-ratchet';
 import { connectionOf, HandlerApps } from '../support/handler-app.js';
 import { itWithTransactions } from '../support/test-store.js';
-import { until } from '../support/until.js';
 import { Answered, bootFlow, hasLeft } from './support.js';
 
 const apps = new HandlerApps();
@@ -31,15 +30,13 @@ describe('a wait', () => {
 
   it('returns whichever of a signal and a timer came first, however late the job resumes', async () => {
     const { app, start, scheduler } = await bootFlow(apps, (ctx) =>
-      ctx.waitForAny('end', { answered: Answered.for(ctx.jobId), late: ctx.timer(600) }),
+      ctx.waitForAny('end', { answered: Answered.for(ctx.jobId), late: ctx.timer('10s') }),
     );
     const [early, late] = [await start(), await start()];
     await Promise.all([hasLeft(scheduler, early), hasLeft(scheduler, late)]);
-    const storeMs = async () => (await connectionOf(app).jobs.now()).getTime();
-    const timersEndMs = (await storeMs()) + 600;
     await scheduler.pause({ id: [early.id, late.id] });
     await scheduler.signal(Answered, { by: 'early' }, { key: early.id });
-    await until(async () => (await storeMs()) > timersEndMs);
+    connectionOf(app).jobs.travel(11_000);
     await scheduler.signal(Answered, { by: 'late' }, { key: late.id });
     await scheduler.resume({ id: [early.id, late.id] });
     expect(await early.result()).toEqual({ key: 'answered', value: { by: 'early' } });

@@ -2,6 +2,7 @@ import { describe, expect, it } from '@jest/globals';
 import { type JobContext } from '../../lib/jobs/job-definition.js';
 import { deferred } from '../support/engine-node.js';
 import { pollEvery } from '../support/poll.js';
+import { until } from '../support/until.js';
 import { WorkerFixture } from './worker-fixture.js';
 
 describe('signals to running executions', () => {
@@ -127,11 +128,8 @@ describe('signals to running executions', () => {
       },
     });
     await one.runtime.start();
-    const reported = one.count('round_trip', 1, ({ sent, claimed }) => sent === 0 && claimed === 0);
-    const begun = one.events.next('job_started');
     const [id] = await one.enqueue({});
-    await begun;
-    await reported;
+    await until(async () => (await one.jobs.get(id!))?.progress !== undefined);
     expect(await one.jobs.get(id!)).toMatchObject({ status: 'running', progress: { done: 1 } });
     await fixture.other.takeOver(id!, one.opened[0]);
     goOn.resolve();
