@@ -70,6 +70,11 @@ export function chooseSuites(names, jestArguments, usual = ['main']) {
   };
 }
 
+/** @param path - relative to the repository. */
+export function isTiming(path) {
+  return SUITES.timing.some((start) => new RegExp(`^${start}`).test(path));
+}
+
 function patternOf(name) {
   const lists = Object.values(SUITES);
   const earlier = lists.slice(0, lists.indexOf(SUITES[name])).flat();
