@@ -6,7 +6,7 @@ import { FAILURE_SUFFIX } from '../../lib/jobs/define-job.js';
 import type { ClaimedJob } from '../../lib/store/exchange.js';
 import type { AppTransaction, AppTransactions } from '../../lib/store/transactions.js';
 import { Limited } from '../../lib/testing/contract/store/limits/helpers.js';
-import { idsOf, JOB_NAME, Scene } from '../../lib/testing/contract/store/scene.js';
+import { HOUR_MS, idsOf, JOB_NAME, Scene } from '../../lib/testing/contract/store/scene.js';
 import { OpenedSubject } from '../../lib/testing/contract/store/subject.js';
 import { borrowDatabase, type MongoTestDatabase } from '../support/mongodb/database.js';
 
@@ -73,6 +73,22 @@ describe('the late outcome of an execution that has timed out', () => {
     const executions = await jobs.executions(first.id);
     expect([executions.length, executions[0]?.lateOutcome]).toEqual([26, 'failed']);
   });
+});
+
+it('frees a kept permit at once while the retry is in a transaction, which can then be repeated', async () => {
+  const scene = await begin();
+  const limited = await Limited.declare(scene, { concurrency: 2 });
+  await limited.insert(1);
+  const first = await limited.admitOne();
+  await scene.node.settle(first, { ...TIMED_OUT, keepPermitsMs: HOUR_MS });
+  const claim = await limited.admitOne();
+  const handlers = scene.connection.transactions!.forHandlers!;
+  const request = { claim, owner: 'Jobs.handle', isolation: undefined };
+  const open = (await handlers.begin(request))!;
+  const next = await limited.insert(1);
+  expect([await scene.limits.releasePermits([first]), await limited.admitIds()]).toEqual([true, next]);
+  await expect(succeed(handlers, open, claim)).rejects.toMatchObject({ kind: 'rolled_back' });
+  expect(await succeed(handlers, (await handlers.begin(request))!, claim)).toBe('committed');
 });
 
 it('waitingNames finds a name whose only job lies behind 1 000 new jobs of another name', async () => {
