@@ -42,7 +42,7 @@ export async function linkClient(options: MongoStoreOptions, { nodeId }: StoreCo
   if (!inner)
     throw invalid('client', 'is a Mongoose Connection that was never opened. Call connect or openUri first.');
   // The driver adds the flag to every command of the client. A URL cannot set the flag.
-  if (inner.options.serverApi?.strict)
+  if (at(inner, 'options', 'serverApi', 'strict'))
     throw invalid(
       'client',
       'has the option serverApi.strict, which forbids commands that Ratchet needs, such as distinct. ' +

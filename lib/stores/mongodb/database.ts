@@ -35,7 +35,8 @@ const BSON_SETTINGS = {
   raw: false,
 };
 /** The `timeoutMS` of the app's client would replace each `maxTimeMS`, so that a write would wait long for a locked job. */
-export const DB_OPTIONS = { ...MAJORITY, ...BSON_SETTINGS, timeoutMS: undefined } as DbOptions;
+const NO_TIME_LIMIT = { timeoutMS: undefined };
+export const DB_OPTIONS = { ...MAJORITY, ...BSON_SETTINGS, ...NO_TIME_LIMIT } as DbOptions;
 
 /** After this long, a request counts as lost. The driver itself would wait for ever on a silent connection. */
 const TIMEOUTS_MS: Record<RequestUse, number> = {

@@ -120,7 +120,6 @@ export class MongoCoordinator extends BroadcastCoordinator {
     const startId = uuidv7();
     await this.database.request('service', () => this.#wakeups.insertOne({ _id: startId }, WRITE_OPTIONS));
     // The wait must end before the client's limit for a silent socket. A limit of 0 means none.
-    // eslint-disable-next-line @typescript-eslint/no-deprecated -- the option works in version 6 of the driver
     const limitMs = Math.ceil(client.options.socketTimeoutMS / 2) || Infinity;
     const cursor = this.#wakeups.find(
       {},
