@@ -48,7 +48,7 @@ try {
   const url = process.env.RATCHET_TEST_MONGODB_URL;
   checks.equal('mongoose: compiles', await node([join(ROOT, 'node_modules/typescript/bin/tsc')]), '');
   // The sample's own failure must be the only warning.
-  const lines = (await node(['src/main.js'], { MONGODB_URL: url })).split('\n');
+  const lines = (await node(['src/main.js'], { DATABASE_URL: url })).split('\n');
   const story = lines.filter((line) => !line.includes('a simulated failure'));
   checks.equal('mongoose: the sample runs without pg', story.join('\n'), STORY.join('\n'));
   const env = { DATABASE_URL: url.replace(/(\/\/[^/?]+)[^?]*/, '$1/ratchet_sample') };

@@ -1,6 +1,6 @@
 /**
  * The entry point of `npm run sample:mongodb`, an app on `@nestjs/mongoose`. It signs up two customers, of whom one is
- * rolled back, and prints what was saved. On the server of MONGODB_URL, it touches only the database `ratchet_sample`.
+ * rolled back, and prints what was saved. On the server of DATABASE_URL, it touches only the database `ratchet_sample`.
  */
 import 'reflect-metadata';
 import { Module } from '@nestjs/common';
@@ -11,9 +11,11 @@ import { JobScheduler, RatchetModule } from 'nestjs-ratchet';
 import { mongoStore } from 'nestjs-ratchet/mongodb';
 import { Customer, Customers, CustomerSchema } from './customers.js';
 
-const url = process.env['MONGODB_URL']?.trim();
-if (!url) {
-  console.error('Set MONGODB_URL to the URL of a replica set. docs/mongodb.md shows how to start one.');
+const url = process.env['DATABASE_URL']?.trim();
+if (!url?.startsWith('mongodb')) {
+  console.error(
+    'Set DATABASE_URL to the URL of a MongoDB replica set. docs/mongodb.md shows how to start one.',
+  );
   process.exit(2);
 }
 
