@@ -70,9 +70,12 @@ const OTHERS = {
     help: 'the last migration that is already applied (default: 0, for an empty database)',
   },
   port: { value: 'N', help: 'the port to listen on at 127.0.0.1 (default: any free port)' },
-  url: { value: 'URL', help: 'the database URL (default: the environment variable DATABASE_URL)' },
+  url: {
+    value: 'URL',
+    help: 'a postgres:// or mongodb:// URL (default: the environment variable DATABASE_URL)',
+  },
   envFile: { value: 'FILE', help: 'read DATABASE_URL and other variables from a file such as .env' },
-  schema: { value: 'NAME', help: "the database schema with Ratchet's tables (default: ratchet)" },
+  schema: { value: 'NAME', help: 'the module option schema of your app (default: ratchet)' },
   config: {
     value: 'FILE',
     help: 'a module that exports redact, encryption and instances; without it, payloads are hidden',

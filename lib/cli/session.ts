@@ -11,7 +11,7 @@ import { shellWord } from '../errors/wording.js';
 import { instanceField } from '../jobs/instance-route.js';
 import { type RatchetInstance, RatchetInstances } from '../nest/instances/ratchet-instances.js';
 import { accept } from '../support/input/reader.js';
-import { isMongoUrl, migrationsAt, optionsFor } from '../nest/store-by-url.js';
+import { isMongoUrl, migrationsAt, namesDatabase, optionsFor } from '../nest/store-by-url.js';
 import type { Login, Migrations } from '../store/migrations.js';
 import { RatchetModule } from '../nest/ratchet.module.js';
 import { DEFAULTS } from '../settings/defaults.js';
@@ -133,7 +133,11 @@ export class Session {
     const elsewhere = schemas
       .filter((name) => name !== this.schema && !this.instance)
       .map((name) => `Or did you mean --schema ${shellWord(name)}?`);
-    return [`${schema} does not contain Ratchet's tables.`, fix, ...elsewhere];
+    return [
+      `${schema} does not contain Ratchet's ${this.isOnMongo ? 'collections' : 'tables'}.`,
+      fix,
+      ...elsewhere,
+    ];
   }
 
   /**
@@ -240,18 +244,16 @@ export class Session {
           'usage',
           `${name} must be a database URL. If it comes from an environment variable, set that variable.`,
         );
-      if (!isMongoUrl(connection)) check(name, { connection });
-      return connection;
+      return checkUrl(name, connection);
     }
     const connection = this.#givenUrl;
     if (!connection)
       throw new Failure(
         'usage',
-        'No database URL was given. Set DATABASE_URL, or pass --url postgres://user@host:5432/database',
+        'No database URL was given. Set DATABASE_URL, or pass --url postgres://user@host:5432/database or --url mongodb://host/database',
         ...this.#envFileAdvice(),
       );
-    if (!isMongoUrl(connection)) check(this.flags.has('url') ? '--url' : 'DATABASE_URL', { connection });
-    return connection;
+    return checkUrl(this.flags.has('url') ? '--url' : 'DATABASE_URL', connection);
   }
 
   #envFileAdvice(): string[] {
@@ -291,6 +293,29 @@ function check(name: string | ((option: string) => string), options: RatchetOpti
     throw new Failure(
       'usage',
       ...error.problems.map(({ option, problem }) => `${nameOf(option)} ${problem}`),
+    );
+  }
+}
+
+/** Returns the URL if it is valid. `name` is the flag or variable that the URL came from. */
+function checkUrl(name: string, connection: string): string {
+  if (isMongoUrl(connection)) {
+    if (namesDatabase(connection)) return connection;
+    throw new Failure(
+      'usage',
+      `${name} must name the database of your app after the host, as in mongodb://host/shop. ` +
+        'If the URL of your app names no database either, MongoDB uses the database "test".',
+    );
+  }
+  try {
+    check(name, { connection });
+    return connection;
+  } catch (error) {
+    if (!(error instanceof Failure) || /^\W?(postgres|prisma)/i.test(connection)) throw error;
+    throw new Failure(
+      'usage',
+      ...error.lines,
+      'For MongoDB, it must be a URL such as mongodb://host/database.',
     );
   }
 }

@@ -18,6 +18,7 @@ import {
   readInput,
   type RulesFor,
 } from '../support/input/reader.js';
+import { hasMethods } from '../support/input/shapes.js';
 import type { MaybePromise } from '../support/timing/maybe-promise.js';
 import { makeDefinition } from '../jobs/define-job.js';
 import type { EnqueueItemOptions, EnqueueManyItem } from '../jobs/enqueue-options.js';
@@ -274,7 +275,7 @@ export class JobMaker {
     if (options === undefined) return defaults;
     const prefix = path ? `${path}.` : '';
     const read = (input: Input): EnqueueSettings => {
-      const given = input.fields(ENQUEUE_RULES, { also: allow });
+      const given = input.fields(ENQUEUE_RULES, { also: allow, onUnknown: refuseSession });
       const { delay, timeout, expiresIn, retry, metadata, idempotencyKey, ...sameName } = given;
       if (given.runAt && delay !== undefined)
         input.at('runAt').refuse('cannot be combined with delay. Pass only one of them.');
@@ -340,6 +341,12 @@ function refuseForDebounce(input: Input, given: Partial<Record<keyof typeof ENQU
   }
 }
 
+/** Mongoose and the MongoDB driver call their option `session`. */
+function refuseSession(input: Input, key: string): void {
+  if (key === 'session')
+    input.refuse('is not a known key. To enqueue in a transaction, pass transaction: session.');
+}
+
 function enqueueRefusal(jobName: string): InputRefusal {
   return (...fault) => new InvalidEnqueueOptionError(jobName, ...fault);
 }
@@ -347,6 +354,8 @@ function enqueueRefusal(jobName: string): InputRefusal {
 function readIdempotencyKey(input: Input): { key: string; expiresIn?: number } {
   if (typeof input.value === 'string') return { key: JOB_RULES.key(input) };
   const allowed = 'a string or an object { key, expiresIn }';
+  if (hasMethods(input.value, 'toHexString'))
+    input.refuse(`${allowed}. For an ObjectId, pass id.toString().`);
   const { key, expiresIn } = input.fields(
     { key: JOB_RULES.key, expiresIn: accept.positiveDuration },
     { allowed },
@@ -498,7 +507,7 @@ export function transactionOf(definition: JobDefinition, options: unknown): unkn
     name,
     'transaction',
     null,
-    'the EntityManager or QueryRunner of a transaction, or a transaction of another database client. ' +
+    'the EntityManager or QueryRunner of a transaction, a MongoDB session, or a transaction of another database client. ' +
       'To enqueue outside a transaction, leave the option out or pass undefined.',
   );
 }

@@ -239,8 +239,7 @@ export class TransactionOverError extends RatchetError {
   constructor(owner: string, statement: unknown) {
     super(
       `TRANSACTION_OVER: ${owner}: The handler and its transaction have already ended, so this statement was not ` +
-        `sent: ${showValue(statement, 200)}. Await everything that the handler starts on ctx.manager or ` +
-        'ctx.transaction.',
+        `sent: ${showValue(statement, 200)}. Await everything that the handler starts in its transaction.`,
     );
   }
 }

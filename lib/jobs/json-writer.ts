@@ -440,6 +440,8 @@ const FIXES: Readonly<Record<string, string>> = {
   Buffer: "Pass buffer.toString('base64'), or store the bytes elsewhere and pass a reference to them.",
   Map: 'Pass Object.fromEntries(map) or an array instead.',
   Set: 'Pass an array instead.',
+  ObjectId: 'Pass id.toString() instead.',
+  'a Mongoose document': 'Pass document.id, and load the document in the handler.',
   Arguments: 'Pass [...arguments] instead.',
 };
 
@@ -448,6 +450,7 @@ function kindOf(value: object): string {
   if (types.isDate(value)) return 'Date';
   const tag = Object.prototype.toString.call(value).slice(8, -1);
   if (NO_JSON_FORM.has(tag)) return tag;
+  if ('$isNew' in value && 'toObject' in value) return 'a Mongoose document';
   const { constructor } = value;
   return typeof constructor === 'function' && constructor.name !== '' ? constructor.name : 'a class';
 }

@@ -66,7 +66,7 @@ type StoredObject<T> =
         : IsError<T> extends true
           ? { name: string; message: string }
           : T extends { toJSON(...parameters: never): infer Json }
-            ? OwnForm<T, Json>
+            ? OwnForm<T, MongooseJson<T, Json>>
             : T extends readonly unknown[]
               ? Items<T>
               : T extends Opaque
@@ -86,6 +86,16 @@ type IsError<T> = T extends Error ? (keyof Error extends keyof T ? true : false)
  * of that class instead, to avoid endless recursion.
  */
 type OwnForm<T, Json> = unknown extends Json ? Json : [Json, T] extends [T, Json] ? Fields<T> : Item<Json>;
+
+/** The last overload of `toJSON` in Mongoose 9 is generic and so loses the fields. The overload before it has them. */
+type MongooseJson<T, Json> =
+  T extends Having<'$session' | '$isDeleted'>
+    ? keyof Json extends '_id' | '__v'
+      ? T extends { toJSON(...parameters: never): infer WithFields; toJSON(...parameters: never): unknown }
+        ? WithFields
+        : Json
+      : Json
+    : Json;
 
 /**
  * The stored form of an array. A mapped type is used for tuples only. For other arrays, the compiler would expand a

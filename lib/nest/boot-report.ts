@@ -61,7 +61,7 @@ export class BootReport implements OnApplicationBootstrap {
     const { limit } = transactions;
     const transactionLimit = limit
       ? ` At most ${counted(limit.atOnce, 'transactional handler')} can run at once, because the ` +
-        `${limit.option === 'dataSource' ? 'DataSource' : 'pool of handlerTransactions'} ` +
+        `${limit.option === 'dataSource' ? 'DataSource' : `pool of ${limit.option}`} ` +
         `has ${counted(limit.poolSize, 'connection')}.`
       : '';
     return `nestjs-ratchet ${PACKAGE_VERSION}: ${role}${uses}${opens}${transactionLimit}${encryptionNote(options.encryption)}`;

@@ -143,7 +143,7 @@ describe('the command line with a MongoDB URL', () => {
 
   it('never prints the password of a URL that is invalid or in the wrong place', async () => {
     const runs = [
-      await cli('mongodb://ann:s3c#ret@@/', 'status'),
+      await cli('mongodb://ann:s3c#ret@@/shop', 'status'),
       await cli(undefined, 'status mongodb://ann:s3cret@db/shop'),
     ];
     expect(runs.map(({ code }) => code)).toEqual([2, 2]);

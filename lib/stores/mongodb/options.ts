@@ -10,8 +10,8 @@ export interface MongoStoreOptions {
    */
   readonly client?: { startSession(): unknown } | undefined;
   /**
-   * A `mongodb://` or `mongodb+srv://` URL. Without `client`, Ratchet opens a client of its own with this URL. With
-   * `client`, only the heartbeat thread connects to it.
+   * A `mongodb://` or `mongodb+srv://` URL. Without `client`, Ratchet opens a client of its own with this URL, and
+   * the URL or `database` must name the database. With `client`, only the heartbeat thread connects to it.
    */
   readonly url?: string | undefined;
   /**
@@ -36,6 +36,12 @@ export function checkOptions(given: unknown): MongoStoreOptions {
     add('client', 'must be a MongoClient or a Mongoose Connection, such as mongoose.connection.');
   if (url !== undefined && !(typeof url === 'string' && isMongoUrl(url)))
     add('url', 'must be a string that starts with mongodb:// or mongodb+srv://.');
+  // The driver would use the database "test". The app's own client keeps its default, because the app's data is there.
+  else if (url !== undefined && client === undefined && database === undefined && !namesDatabase(url))
+    add(
+      'url',
+      'names no database. Add the name after the host, as in mongodb://host/shop, or set the option database.',
+    );
   if (database !== undefined && !(typeof database === 'string' && /^[^\0 "$./\\]{1,63}$/.test(database)))
     add(
       'database',
@@ -47,6 +53,10 @@ export function checkOptions(given: unknown): MongoStoreOptions {
 
 export function isMongoUrl(url: string): boolean {
   return /^mongodb(\+srv)?:\/\//.test(url.trim());
+}
+
+export function namesDatabase(url: string): boolean {
+  return /^[^/]*\/\/([^/]*@)?[^/?@]*\/[^?]/.test(url.trim());
 }
 
 /** Adds a parameter to a MongoDB URL, unless the URL already has that parameter. */
