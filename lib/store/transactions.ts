@@ -176,7 +176,7 @@ export interface AppTransactions<Tx = unknown> {
 }
 
 export interface TransactionPool {
-  /** The name of the module option that supplies the pool. It is used in messages. */
+  /** Names what supplies the pool, such as a module option. It is used in messages. */
   readonly option: string;
   /** The maximum number of connections in the app's pool. */
   readonly poolSize: number;

@@ -1,7 +1,7 @@
 /** Uses transactions as Mongoose apps do: with `transactionAsyncLocalStorage`, and with callbacks that the driver repeats. */
 import { afterEach, describe, expect, it } from '@jest/globals';
 import { type ClientSession } from 'mongodb';
-import { type Connection, Mongoose } from 'mongoose';
+import { type Connection, Mongoose, Schema } from 'mongoose';
 import { defineJob, Job, type JobContext, UnrecoverableError } from 'nestjs-ratchet';
 import { mongoStore } from 'nestjs-ratchet/mongodb';
 import { deferred } from '../support/engine-node.js';
@@ -28,7 +28,10 @@ async function boot({ hasStorage = true, transactional, ...options }: Setup = {}
   const mongoose = new Mongoose({ transactionAsyncLocalStorage: hasStorage });
   const connection = await mongoose.createConnection(url).asPromise();
   connections.push(connection);
-  const Counter = connection.model('Counter', new mongoose.Schema({ _id: String, count: Number }));
+  const Counter = connection.model(
+    'Counter',
+    new Schema<{ _id: string; count: number }>({ _id: String, count: Number }),
+  );
   await Counter.init();
   let handler: (ctx: JobContext) => unknown;
   class Jobs {
@@ -49,7 +52,7 @@ async function boot({ hasStorage = true, transactional, ...options }: Setup = {}
     connection,
     scheduler,
     add,
-    counts: async () => Object.fromEntries((await Counter.find()).map(({ _id, count }) => [_id!, count])),
+    counts: async () => Object.fromEntries((await Counter.find()).map(({ _id, count }) => [_id, count])),
     children: async () => (await scheduler.find({ name: Child })).jobs.map(({ payload }) => payload),
     run: async (given: typeof handler) => ((handler = given), (await scheduler.enqueue(Work)).result()),
     /** Fails with a write conflict, after which the driver repeats the transaction. */

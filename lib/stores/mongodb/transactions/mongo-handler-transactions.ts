@@ -48,7 +48,7 @@ export class MongoHandlerTransactions implements AppTransactions<MongoTransactio
   constructor(private readonly database: Database) {
     // The handlers share the pool with Ratchet, so their commands must leave connections for heartbeats and outcomes.
     const poolSize = Math.max(MIN_POOL_SIZE, database.client.options.maxPoolSize || DEFAULT_POOL_SIZE);
-    this.pool = { option: 'client', poolSize };
+    this.pool = { option: 'the MongoClient', poolSize };
   }
 
   mayBeStrict(): boolean {
