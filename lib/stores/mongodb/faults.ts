@@ -20,6 +20,7 @@ export const CODE = {
   timeLimit: 50,
   immutableField: 66,
   writeConflict: 112,
+  parallelInTransaction: 117,
   noSuchTransaction: 251,
   transactionTooLarge: 388,
   duplicateKey: 11_000,
@@ -53,6 +54,8 @@ const SERVER_GONE = Object.values({
 });
 /** A document, or the result of an update, is larger than 16 MB. */
 const TOO_LARGE = [10_334, 17_419, 17_420];
+const ONE_AT_A_TIME =
+  ' (In a MongoDB transaction, await each call before the next one, and do not use Promise.all.)';
 const MAX_CAUSES = 8;
 /** The server has no error code of its own for a command that names a missing index. */
 const UNKNOWN_HINT = 'hint provided does not correspond to an existing index';
@@ -101,7 +104,8 @@ export function toStoreError(error: unknown): unknown {
   if (!isDriverError(error)) return error;
   const code = codeOf(error);
   const [kind, reason] = classify(error, code);
-  const message = redactSecrets(describeError(error).message);
+  const advice = code === CODE.parallelInTransaction ? ONE_AT_A_TIME : '';
+  const message = redactSecrets(describeError(error).message) + advice;
   const sourceCode = code === undefined ? String(at(error, 'name')) : `MongoDB ${code}`;
   const setUpError = (text: string): StoreError =>
     new StoreError('fatal', text, sourceCode, { cause: error, refused: 'set_up' });

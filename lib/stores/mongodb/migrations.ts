@@ -191,7 +191,10 @@ export class MongoMigrations implements Migrations {
     } catch (error) {
       if (codeOf(error) !== CODE.unauthorized) throw withAdvice(toStoreError(error));
       const { schema } = this.database.context;
-      const fix = `Give the database user the role "readWrite" on the database "${this.database.db.databaseName}".`;
+      const role = `the role "readWrite" on the database "${this.database.db.databaseName}"`;
+      const fix = this.database.client.options.credentials
+        ? `Give the database user ${role}.`
+        : `Put a user and a password into the MongoDB URL. That user needs ${role}.`;
       throw new SchemaPrivilegeError(schema, needed, refusalOf(error), { cause: error }, fix);
     }
   }
@@ -214,7 +217,10 @@ function adviceFor(error: unknown): string | undefined {
   // The driver forgets each server that is not a member of the set in the URL.
   if (servers.size === 0)
     return `No server in the URL belongs to the replica set that the URL names. Check the option replicaSet. A standalone server must become a replica set first. ${MAKE_REPLICA_SET}`;
-  return [...servers.values()].some(({ type }) => type === 'RSGhost') ? NOT_INITIATED : undefined;
+  const types = [...servers.values()].map(({ type }) => type);
+  if (types.every((type) => type === 'Unknown'))
+    return 'No MongoDB server has answered. Check that the server is running, and check the host and the port in the URL.';
+  return types.includes('RSGhost') ? NOT_INITIATED : undefined;
 }
 
 async function createCollections(database: Database): Promise<void> {

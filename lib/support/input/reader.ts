@@ -47,8 +47,8 @@ interface ObjectForm {
    * is treated as absent.
    */
   readonly refuseUndefined?: 'unknown keys' | 'all keys';
-  /** Throws a custom error for an unknown key, instead of the error that suggests a similar key. */
-  readonly onUnknown?: (input: Input, key: string) => never;
+  /** May throw a custom error for an unknown key, instead of the error that suggests a similar key. */
+  readonly onUnknown?: (input: Input, key: string) => void;
 }
 
 /**

@@ -97,7 +97,7 @@ export class MongoTransactions implements Transactions<MongoTransaction> {
     if (at(holder.session, 'client') === this.database.client) return holder;
     const problem = this.database.link.isApps
       ? 'The session belongs to another MongoClient than the one that mongoStore was given. Start the session from ' +
-        'that client or its Mongoose Connection.'
+        "that client or its Mongoose Connection. With Mongoose's transactionAsyncLocalStorage, make the call after the transaction."
       : `mongoStore has only the option url, so it cannot use the sessions of your client. ${GIVE_CLIENT}`;
     throw new ForeignTransactionError('database of another MongoClient', problem);
   }
