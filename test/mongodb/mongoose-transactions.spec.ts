@@ -42,12 +42,10 @@ async function boot({ hasStorage = true, transactional, ...options }: Setup = {}
   }
   const store = mongoStore({ client: connection });
   const { scheduler } = await apps.boot({}, { store, ...options }, { providers: [Jobs] });
-  const add = (_id: string, session?: ClientSession | null) =>
-    Counter.updateOne(
-      { _id },
-      { $inc: { count: 1 } },
-      { upsert: true, ...(session !== undefined && { session }) },
-    );
+  const add = (_id: string, session?: ClientSession | null) => {
+    const query = Counter.updateOne({ _id }, { $inc: { count: 1 } }, { upsert: true });
+    return session === undefined ? query : query.session(session);
+  };
   return {
     connection,
     scheduler,

@@ -57,6 +57,8 @@ export class MongoMigrations implements Migrations {
 
   login(): Promise<Login> {
     return this.#connected('use', async () => {
+      // This rejects a standalone server, on which a command would otherwise advise a migration that must fail.
+      await this.database.readClock();
       const { db } = this.database;
       const status = await db.command({ connectionStatus: 1 });
       const options = { nameOnly: true, authorizedCollections: true } as const;
