@@ -118,6 +118,10 @@ export function specOf(schedule: ScheduleDocument): ScheduleSpec {
 const isText = (value: unknown): boolean => typeof value === 'string' && value !== '';
 const isCount = (value: unknown): boolean => typeof value === 'number' && value >= 0;
 const isDate = (value: unknown): boolean => Object.prototype.toString.call(value) === '[object Date]';
+const isBackoff = (value: unknown): boolean =>
+  ['none', 'fixed', 'exponential'].includes(at(value, 'type') as string) &&
+  ['delayMs', 'maxDelayMs', 'jitter'].every((field) => isCount(at(value, field))) &&
+  isCount(at(value, 'factor') ?? 0);
 const optional = (isValid: (value: unknown) => boolean) => (value: unknown) =>
   value === undefined || isValid(value);
 
@@ -136,6 +140,7 @@ const CHECKS = Object.entries<(value: unknown) => boolean>({
   'template.payload': isText,
   'template.version': isCount,
   'template.priority': (value) => PRIORITY_RANKS.some((rank) => rank === value),
+  'template.backoff': optional(isBackoff),
   'template.tags': Array.isArray,
 }).map(([field, isValid]) => ({ field, path: field.split('.'), isValid }));
 
@@ -149,7 +154,7 @@ export function faultOf(schedule: ScheduleDocument): string | undefined {
 /** Returns the template with harmless values in place of its invalid ones. */
 function placeholderFor(schedule: ScheduleDocument): JobTemplate {
   const harmless = { name: '', lane: '', payload: 'null', version: 0, priority: rankOf('normal'), tags: [] };
-  const invalid = Object.entries(harmless).filter(([name]) =>
+  const invalid = Object.entries({ ...harmless, backoff: undefined }).filter(([name]) =>
     CHECKS.some(
       ({ field, path, isValid }) => field === `template.${name}` && !isValid(at(schedule, ...path)),
     ),
