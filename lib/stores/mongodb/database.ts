@@ -157,7 +157,7 @@ export class Database {
     await this.connect();
     const sentAtMs = realTime.monotonicMs();
     const hello = await this.db.command({ hello: 1 });
-    await requireFitServer(this, hello);
+    await requireFitServer(this.link, this.db, hello);
     this.clock.observe(hello['localTime'] as Date, sentAtMs);
     this.abandoned.observe(hello);
     this.election = (hello['electionId'] as ObjectId | undefined)?.toHexString();

@@ -179,7 +179,7 @@ export class MongoMigrations implements Migrations {
     const sharded = names.filter((_, index) => statistics[index]?.['sharded']);
     if (sharded.length === 0) return;
     throw unfitServer(
-      database,
+      database.link,
       `a cluster that has sharded these collections of Ratchet: ${sharded.join(', ')}. They must be unsharded, because a unique index ` +
         'only holds within one shard. On MongoDB 8, run sh.unshardCollection for each of them.',
     );

@@ -2,30 +2,30 @@
  * Rejects a server on which the store cannot run. `Database.readClock` calls this file with every description of the
  * server. So the check also precedes the first request of an app that has started without its server.
  */
-import type { Document } from 'mongodb';
+import type { Db, Document } from 'mongodb';
 import { InvalidOptionError } from '../../errors/boot-errors.js';
 import { DatabaseVersionError } from '../../errors/store-errors.js';
-import type { Database } from './database.js';
+import type { ClientLink } from './client.js';
 
 /** The wire version of MongoDB 7.0. */
 const MIN_WIRE_VERSION = 21;
 export const INITIATE = `run "mongosh --eval 'rs.initiate()'" once`;
 export const MAKE_REPLICA_SET = `Restart the server with "mongod --replSet rs0", and then ${INITIATE}. The data stays as it is.`;
 
-export async function requireFitServer(database: Database, hello: Document): Promise<void> {
+export async function requireFitServer(link: ClientLink, db: Db, hello: Document): Promise<void> {
   if ((hello['maxWireVersion'] as number) < MIN_WIRE_VERSION) {
-    const { version } = await database.db.command({ buildInfo: 1 });
+    const { version } = await db.command({ buildInfo: 1 });
     throw new DatabaseVersionError(String(version), { product: 'MongoDB', version: 7 });
   }
   if (hello['msg'] === 'isdbgrid' || hello['setName'] !== undefined || hello['isreplicaset']) return;
   throw unfitServer(
-    database,
+    link,
     'a standalone MongoDB server, which has no transactions. Ratchet needs a replica set, and one member is ' +
       `enough. ${MAKE_REPLICA_SET}`,
   );
 }
 
-export function unfitServer({ link }: Database, server: string): InvalidOptionError {
+export function unfitServer(link: ClientLink, server: string): InvalidOptionError {
   const problems = [{ option: link.isApps ? 'client' : 'url', problem: `points to ${server}` }];
   return new InvalidOptionError(problems, undefined, 'mongoStore');
 }
