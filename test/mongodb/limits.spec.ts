@@ -233,12 +233,13 @@ it('an admission reads few documents among 10 000 keys, of which half wait for t
     return scene.node.job({ limits: { turns: [turn], order: 'kept' } });
   });
   await scene.jobs.insert(jobs);
-  // The first admissions list the queues, and park those of the large tenant.
+  // The first admissions list the queues, and park those of the large tenant. A busy server needs more of them.
+  const { db } = database;
+  const hasFlags = () => db.collection('ratchet.job').findOne({ changedQueue: { $gte: '' } });
   let startedCount = 0;
-  for (let round = 0; round < 30 && startedCount < 20; round += 1)
+  for (let round = 0; round < 100 && (startedCount < 20 || (await hasFlags())); round += 1)
     startedCount += (await limited.admit()).claimed.length;
 
-  const { db } = database;
   await db.createCollection('system.profile', { capped: true, size: 8_000_000 });
   await db.command({ profile: 2 });
   const { claimed } = await limited.admit().finally(() => db.command({ profile: 0 }));

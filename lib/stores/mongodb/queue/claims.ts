@@ -16,7 +16,7 @@ import { HEAD, newRevision } from '../jobs/job-document.js';
 import { type BucketRead, readWithBucket } from './ownership.js';
 
 /** For this long after a claim has failed, its write may still arrive. Linux stops resending TCP data after about 15 minutes. */
-const DOUBT_MS = 20 * 60_000;
+const LATE_WRITE_MS = 20 * 60_000;
 
 /** One request that may claim jobs. */
 export interface ClaimAttempt {
@@ -33,15 +33,15 @@ export interface ClaimAttempt {
 }
 
 /** A request that failed after it had sent its write. */
-interface Doubt {
+interface FailedClaim {
   readonly bucketId: string;
   readonly untilMs: number;
   /** The jobs of the request that `reconcile` has shown to the worker. */
-  readonly shown: Set<string>;
+  readonly reconciledIds: Set<string>;
 }
 
 export class ClaimWriter {
-  readonly #doubts = new Map<string, Doubt>();
+  readonly #failedClaims = new Map<string, FailedClaim>();
   readonly #underWay = new Set<Promise<unknown>>();
   #reconciling = 0;
 
@@ -84,10 +84,10 @@ export class ClaimWriter {
       .catch((error: unknown) => {
         state.hasFailed = true;
         if (!state.hasWritten) throw error;
-        this.#doubts.set(token, {
+        this.#failedClaims.set(token, {
           bucketId: bucket.id,
-          untilMs: realTime.monotonicMs() + DOUBT_MS,
-          shown: new Set(),
+          untilMs: realTime.monotonicMs() + LATE_WRITE_MS,
+          reconciledIds: new Set(),
         });
         throw isOutage(error) ? asUnknown(error as StoreError) : error;
       })
@@ -102,7 +102,7 @@ export class ClaimWriter {
     try {
       await Promise.allSettled(this.#underWay);
       const jobs = await read();
-      for (const { _id, claimToken = '' } of jobs) this.#doubts.get(claimToken)?.shown.add(_id);
+      for (const { _id, claimToken = '' } of jobs) this.#failedClaims.get(claimToken)?.reconciledIds.add(_id);
       return jobs;
     } finally {
       this.#reconciling -= 1;
@@ -125,32 +125,41 @@ export class ClaimWriter {
     ];
     const read = await readWithBucket<JobDocument>(this.database, bucket, [won]);
     if (read.mayClaim) return { ...read, isCut };
-    await this.#release(read.rows);
+    // The failure makes the worker look for the jobs, and later claims try the release again.
+    if (!(await this.#release(read.rows)))
+      throw new StoreError(
+        'unknown',
+        'A claim could not be released, because an open transaction holds its job.',
+        undefined,
+      );
     return { ...read, rows: [], isCut };
   }
 
   async #releaseLateClaims({ id: bucketId }: BucketRef): Promise<void> {
-    for (const [token, { untilMs }] of this.#doubts)
-      if (untilMs < realTime.monotonicMs()) this.#doubts.delete(token);
-    const tokens = [...this.#doubts]
-      .filter(([, doubt]) => doubt.bucketId === bucketId)
+    for (const [token, { untilMs }] of this.#failedClaims)
+      if (untilMs < realTime.monotonicMs()) this.#failedClaims.delete(token);
+    const tokens = [...this.#failedClaims]
+      .filter(([, failed]) => failed.bucketId === bucketId)
       .map(([token]) => token);
     if (tokens.length === 0 || this.#reconciling > 0) return;
     const filter = { bucketId, claimToken: { $in: tokens } };
     const jobs = await this.database.jobs.find(filter, { projection: HEAD, hint: 'bucketId' }).toArray();
     await this.#release(
-      jobs.filter(({ _id, claimToken = '' }) => this.#doubts.get(claimToken)?.shown.has(_id) === false),
+      jobs.filter(
+        ({ _id, claimToken = '' }) => this.#failedClaims.get(claimToken)?.reconciledIds.has(_id) === false,
+      ),
     );
   }
 
-  /** Releases jobs whose handlers were never called, so their claims do not count as executions. */
-  async #release(jobs: readonly JobHead[]): Promise<void> {
+  /** Releases jobs whose handlers were never called, so their claims do not count as executions. Returns false if a job is locked. */
+  async #release(jobs: readonly JobHead[]): Promise<boolean> {
     const tokens = new Set(jobs.map(({ claimToken }) => claimToken));
-    await changeJobs(this.database, jobs, (job) => {
+    const { locked } = await changeJobs(this.database, jobs, (job) => {
       if (!tokens.has(job.claimToken)) return undefined;
       const executions = job.executions - (job.begunAt ? 1 : 0);
       return { state: { ...released(job), claimSeq: job.claimSeq + 1, executions } };
     });
+    return locked.length === 0;
   }
 }
 

@@ -38,7 +38,7 @@ export type Fate = 'standing' | 'recorded' | 'undoing' | 'lost' | 'absent';
 export class MongoQueue implements JobQueue {
   readonly features = { concurrentExchanges: true, claimAhead: true, outages: true };
   readonly #claimer: JobClaimer;
-  /** The outcomes that were in a failed exchange. The write may still arrive after `reconcile` has looked. */
+  /** The outcomes that were in a failed exchange. The write may still arrive after `reconcile` has read the job. */
   readonly #inDoubt = new Set<string>();
 
   constructor(
@@ -92,7 +92,7 @@ export class MongoQueue implements JobQueue {
         bucketId: job.bucketId ?? '',
         job: toClaimedJob(job, database.now),
       }));
-      return { strays, deposed, ...(await this.#sortOut(unsettled, deposed.length === 0)) };
+      return { strays, deposed, ...(await this.#classifyOutcomes(unsettled, deposed.length === 0)) };
     });
   }
 
@@ -155,7 +155,7 @@ export class MongoQueue implements JobQueue {
     const doubted = request.settle.filter(
       (claim) => settled.lost.includes(claim.id) && this.#inDoubt.has(keyOf(claim)),
     );
-    const earlier = await this.#sortOut(doubted, true);
+    const earlier = await this.#classifyOutcomes(doubted, true);
     for (const claim of request.settle)
       if (!settled.skipped.includes(claim.id)) this.#inDoubt.delete(keyOf(claim));
     const undoing = [...(settled.undoing ?? []), ...(earlier.undoing ?? [])];
@@ -168,8 +168,8 @@ export class MongoQueue implements JobQueue {
     };
   }
 
-  /** Sorts outcomes that were sent by whether they were recorded. Those whose claims are still held are in no list. */
-  async #sortOut(claims: ReconcileRequest['unsettled'], ownsBuckets: boolean) {
+  /** Divides sent outcomes into recorded and lost ones. An outcome whose claim is still held is in neither list. */
+  async #classifyOutcomes(claims: ReconcileRequest['unsettled'], ownsBuckets: boolean) {
     const fates = await fatesOf(this.database, claims);
     const [recorded, undoing, lost]: [string[], string[], string[]] = [[], [], []];
     for (const [index, claim] of claims.entries()) {
