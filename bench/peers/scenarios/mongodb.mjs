@@ -18,7 +18,7 @@ const drainBy = (processes) => ({
     seconds: 8,
     // By default, Agenda claims the whole backlog before it calls the first handler.
     includesStart: true,
-    minBacklogOf: ({ name }) => (AGENDA.includes(name) ? 500 : 5000) * processes,
+    minBacklogOf: ({ name }) => (AGENDA.includes(name) ? 500 : 20_000) * processes,
   }),
   goals: [
     { figure: 'rate', atLeast: 10, of: AGENDA },

@@ -114,20 +114,25 @@ export class JobClaimer {
 
   /**
    * A query costs the server more than claiming a job does. So only the priorities with a backlog get queries of their own,
-   * and the others share one. If the shared query is cut off, it may have left out urgent jobs, and the read is repeated.
+   * the others share one, and the next due job is only read without a backlog. The read is repeated if the backlog has
+   * ended, or if the shared query was cut off and so may have left out urgent jobs.
    */
   async #readHeads(request: ExchangeRequest, stream: Stream, dueBy: Date): Promise<BucketRead<QueueEntry>> {
     const { bucket, want, wantAhead = 0, floors, suspect, expectsFew } = request;
     const count = want + wantAhead + this.#passedOver.size + 1;
     const heads = { ...request, suspect: suspect && !expectsFew };
     let merged = prioritiesOf(bucket).filter((one) => !stream.backlogs.has(one) && floors[one] === undefined);
-    for (; ; merged = []) {
+    let readsNextDue = !expectsFew && stream.backlogs.size === 0;
+    for (;;) {
       const pipelines = headPipelines(heads, count, dueBy, merged);
-      if (!expectsFew) pipelines.push(nextDuePipeline(request, dueBy));
+      if (readsNextDue) pipelines.push(nextDuePipeline(request, dueBy));
       const read = await readWithBucket<QueueEntry>(this.database, bucket, pipelines);
       const due = read.rows.filter(({ queue, scheduledAt }) => queue === 'plain' && scheduledAt <= dueBy);
-      stream.backlogs = new Set(due.length >= count ? due.map(({ priority }) => priority) : []);
-      if (due.filter(({ priority }) => merged.includes(priority)).length < count) return read;
+      const hasBacklog = due.length >= count;
+      stream.backlogs = new Set(hasBacklog ? due.map(({ priority }) => priority) : []);
+      if (due.filter(({ priority }) => merged.includes(priority)).length >= count) merged = [];
+      else if (hasBacklog || readsNextDue || expectsFew) return read;
+      else readsNextDue = true;
     }
   }
 

@@ -41,7 +41,13 @@ export function headPipelines(
     });
   if (merged.length > 0) {
     const due = { queue: 'plain', priority: { $in: merged }, scheduledAt: { $lte: dueBy }, ...shared };
-    heads.push([{ $match: due }, { $limit: count }, { $project: ENTRY }]);
+    // A forward scan of an empty priority would run into the deleted entries at the start of the next priority.
+    heads.push([
+      { $match: due },
+      { $sort: { priority: -1, scheduledAt: -1 } },
+      { $limit: count },
+      { $project: ENTRY },
+    ]);
   }
   const suspects = {
     queue: 'suspect',

@@ -8,11 +8,12 @@ import type { Database } from '../database.js';
 import { CODE, codeOf } from '../faults.js';
 import { newRevision } from '../jobs/job-document.js';
 
-const LEASE_MS = 500;
+/** The largest claim must fit into this time on a busy server. */
+const LEASE_MS = 1_000;
 /** Claims take the lease for this long after the last sign that another node is claiming too. */
 const CONTENDED_MS = 10_000;
 const FIRST_DELAY_MS = 4;
-const MAX_DELAY_MS = 32;
+const MAX_DELAY_MS = 64;
 const WRITE_OPTIONS = { writeConcern: { w: 1 } };
 
 export class LaneLease {
