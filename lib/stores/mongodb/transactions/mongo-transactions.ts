@@ -88,7 +88,7 @@ export class MongoTransactions implements Transactions<MongoTransaction> {
     return isConflict(error) ? 'locked' : undefined;
   }
 
-  /** What the store adds to the app's client refers to no store, and all stores on that client share it. */
+  /** The wrappers on the app's client stay, because they refer to no store, and other stores on that client share them. */
   close(): Promise<void> {
     return Promise.resolve();
   }
