@@ -41,7 +41,7 @@ export class ModuleImportedTwiceError extends RatchetError {
         `${count} times in this application. Call forRoot only once for each name, in the root module. Other modules ` +
         'can inject JobScheduler without importing anything. If several modules must import Ratchet, share the object that ' +
         'forRoot returned. To use several databases, give each call its own name. With forRootAsync, pass the name ' +
-        'next to useFactory.',
+        'next to useFactory. In a test, RatchetTestingModule replaces RatchetModule, so import only one of them.',
     );
   }
 }

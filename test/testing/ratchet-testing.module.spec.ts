@@ -197,7 +197,10 @@ describe('RatchetTestingModule', () => {
 
   it('cannot be combined with RatchetModule or a second RatchetTestingModule', async () => {
     const real = RatchetModule.forRoot({ connection: 'postgres://localhost/none' });
-    await expect(compile({}, { imports: [real] })).rejects.toMatchObject({ code: 'PORT_OUTSIDE_MODULE' });
+    await expect(compile({}, { imports: [real] })).rejects.toMatchObject({
+      code: 'MODULE_IMPORTED_TWICE',
+      message: expect.stringContaining('RatchetTestingModule replaces RatchetModule'),
+    });
     await expect(
       compile({}, { imports: [RatchetTestingModule.forRoot({ maxRetries: 1 })] }),
     ).rejects.toMatchObject({
