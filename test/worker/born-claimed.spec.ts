@@ -140,14 +140,16 @@ describe('a job that is inserted as already claimed', () => {
       },
       { lanes: { default: { buckets: { lowest: 1, low: 1, normal: 1, high: 1, critical: 1 } } } },
     );
-    // The other buckets may still be looking for work.
+    // The other buckets may still be looking for work. The job is then inserted as pending, and may be claimed ahead.
+    let result: unknown;
     while (born.length === 0) {
       const [job] = await Promise.all([
         scheduler.enqueue(Work, 1, { priority: 'high' }),
         engine.next('settled'),
       ]);
-      expect(await job.result()).toEqual([{ priority: 3 }]);
+      result = await job.result();
     }
+    expect(result).toEqual([{ priority: 3 }]);
   });
 
   it('can be a child job, unless the parent has lost its claim', async () => {

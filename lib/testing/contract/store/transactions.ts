@@ -151,6 +151,31 @@ export function describeJoining({ it, itWith, expect }: Cases): void {
     expect(await scene.jobs.count({})).toBe(1);
   });
 
+  it('watchRollback, if the store has it, reports a rollback but not an open or committed transaction', async (scene) => {
+    const transactions = transactionsOf(scene);
+    const answers: (boolean | undefined)[] = [];
+    for (const end of ['commit', 'rollback']) {
+      let wasRolledBack: (() => boolean) | undefined;
+      await errorOf(() =>
+        scene.opened.inTransaction((handle) => {
+          wasRolledBack = transactions.watchRollback?.(handle);
+          answers.push(wasRolledBack?.());
+          return end === 'commit' ? Promise.resolve() : Promise.reject(ROLLBACK);
+        }),
+      );
+      answers.push(wasRolledBack?.());
+    }
+    const expected = [false, false, false, true];
+    expect(answers).toEqual(transactions.watchRollback ? expected : expected.map(() => undefined));
+  });
+
+  it('openedByHandler, if the store has it, ignores a transaction that no handler has opened', async (scene) => {
+    const found = await scene.opened.inTransaction(() =>
+      Promise.resolve(transactionsOf(scene).openedByHandler?.()),
+    );
+    expect(found).toBe(undefined);
+  });
+
   itWith('setUpError')('setUpError names the handlers that need a transaction', async ({ opened }) => {
     const { transactions } = await opened.connect({ handlerTransactions: undefined });
     expect(transactions?.setUpError?.(['Billing.charge']).message.includes('Billing.charge')).toBe(true);
