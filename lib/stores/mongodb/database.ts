@@ -61,7 +61,10 @@ const CONFLICT =
 /** The store's own representation of a transaction of the app. */
 export interface MongoTransaction {
   readonly session: ClientSession;
-  /** The same session, but `countCommands` ignores its commands. Use it for a check that must not look like a step's work. */
+  /**
+   * A view of `session` whose commands `countCommands` ignores. A step counts as having written if that count rises while
+   * the step runs, so Ratchet's own check of the transaction uses this view.
+   */
   readonly uncountedSession: ClientSession;
   /** Returns a number that rises with every command in the session, whether it reads or writes. */
   countCommands(): number;

@@ -113,9 +113,11 @@ export class JobClaimer {
   }
 
   /**
-   * A query costs the server more than claiming a job does. So only the priorities with a backlog get queries of their own,
-   * the others share one, and the next due job is only read without a backlog. The read is repeated if the backlog has
-   * ended, or if the shared query was cut off and so may have left out urgent jobs.
+   * Reads the jobs that the claim can choose from. A query costs the server more than claiming a job does, so the
+   * priorities without a backlog share one query. During a backlog, the query for the next due job is left out.
+   *
+   * The read is repeated if the shared query has reached its limit, because that query may then have missed the oldest
+   * jobs. The read is also repeated when a backlog has ended, to find the next due job.
    */
   async #readHeads(request: ExchangeRequest, stream: Stream, dueBy: Date): Promise<BucketRead<QueueEntry>> {
     const { bucket, want, wantAhead = 0, floors, suspect, expectsFew } = request;

@@ -1,7 +1,7 @@
 /**
  * Lets the nodes claim the jobs of a busy lane one after another, for `JobClaimer`. MongoDB has no `SKIP LOCKED`, so nodes
  * that claim at the same time choose the same jobs, and all but one waste their work. The lease only saves that work. No
- * guarantee depends on it, so its writes do not wait for a majority, and a node that has waited too long claims without it.
+ * guarantee depends on the lease. So these writes do not wait for a majority, and a node stops waiting after two seconds.
  */
 import { realTime, sleep } from '../../../support/timing/clock.js';
 import type { Database } from '../database.js';
