@@ -48,7 +48,7 @@ const fakedGlobals = [
   ...['Timeout', 'Interval', 'Immediate']
     .flatMap((kind) => [`set${kind}`, `clear${kind}`])
     .map((name) => ({ name, message: 'Fake timers stop it: import it from node:timers.' })),
-  { name: 'performance', message: 'Fake timers stop it: import it from node:perf_hooks.' },
+  { name: 'performance', message: 'Fake timers stop it: use realTime of lib/support/timing.' },
   { name: 'queueMicrotask', message: 'Fake timers stop it: use a promise.' },
 ];
 
@@ -67,6 +67,26 @@ const bareLogger = {
   selector: "NewExpression[callee.name='Logger']",
   message: "The application's logger may throw: use loggerOf() of lib/support/logging.",
 };
+
+/** The simulation replaces the time and the randomness of `lib/support`. A value from another source would make its seeds unrepeatable. */
+const unrepeatable = [
+  ...[
+    'MemberExpression[object.name=/^(Date|performance)$/][property.name="now"]',
+    'NewExpression[callee.name="Date"][arguments.length=0]',
+    'ImportDeclaration[source.value=/^node:timers/] > ImportSpecifier[imported.name=/^set(Timeout|Interval)$/]',
+  ].map((selector) => ({ selector, message: 'Take times and timers from lib/support/timing/clock.ts.' })),
+  ...[
+    'MemberExpression[object.name="Math"][property.name="random"]',
+    'ImportDeclaration[source.value="uuidv7"]',
+  ].map((selector) => ({ selector, message: 'Take random numbers and ids from lib/support/randomness.ts.' })),
+];
+/** These files are the sources themselves, or never run on virtual time. */
+const readsSystemTime = [
+  'lib/support/{randomness,timing/clock}.ts',
+  'lib/worker/heartbeat/worker-thread-beater.ts',
+  'lib/stores/postgres/{database.ts,embedded/**}',
+  'lib/testing/contract/**',
+];
 
 export default ts.config(
   {
@@ -138,6 +158,10 @@ export default ts.config(
     files: ['lib/**/*.ts'],
     // The entries that use the public one only cannot reach lib/support/logging.
     ignores: ['lib/{support/logging,class-validator,health}/**'],
+    rules: { 'no-restricted-syntax': ['error', instanceofError, bareLogger, rawErrorInLog, ...unrepeatable] },
+  },
+  {
+    files: readsSystemTime,
     rules: { 'no-restricted-syntax': ['error', instanceofError, bareLogger, rawErrorInLog] },
   },
   {

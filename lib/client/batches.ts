@@ -4,7 +4,6 @@
  * The payloads are never all in memory at once. When a parent job runs again, only the missing jobs are enqueued.
  */
 import { PLAIN_ATTRIBUTES } from '../jobs/job-attributes.js';
-import { performance } from 'node:perf_hooks';
 import { UNREADABLE } from '../encryption/values.js';
 import { EnqueueConflictError, EnqueueInDoubtError } from '../errors/enqueue-errors.js';
 import { BatchFailedError, BatchNotFoundError, InvalidStepError } from '../errors/step-errors.js';
@@ -378,7 +377,7 @@ function readBatchRequest(
   const all = (given ?? {}) as Record<string, unknown>;
   return {
     call,
-    calledAtMs: performance.now(),
+    calledAtMs: realTime.monotonicMs(),
     definition,
     payloads: readStepInput(
       call,

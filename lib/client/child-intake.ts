@@ -3,8 +3,8 @@
  * `ChildIntake`.
  * A child is saved only while its parent still holds its claim.
  */
-import { uuidv7 } from 'uuidv7';
 import type { AnyTransaction } from '../jobs/transaction-types.js';
+import { newId } from '../support/randomness.js';
 import type { Intake } from './intake/intake.js';
 import type { ChildEnqueueOptions, JobHandle } from '../jobs/enqueue-options.js';
 import { ChildIntake, type ParentClaim } from '../jobs/handler-registry.js';
@@ -36,7 +36,7 @@ export class SchedulerChildIntake extends ChildIntake {
     payload: unknown,
     options: ChildEnqueueOptions<AnyTransaction>,
   ): Promise<JobHandle> {
-    const id = uuidv7();
+    const id = newId();
     const { id: parentId, claimSeq } = parent;
     requireSaved(definition, options);
     const transaction = transactionOf(definition, options) ?? parent.transaction;

@@ -3,10 +3,8 @@
  * `durability` and `transaction`, which decide how the job is saved.
  * `JobScheduler`, `ctx.enqueue`, batches, signals and schedules call this file, which does no I/O.
  */
-import { performance } from 'node:perf_hooks';
 import { setImmediate } from 'node:timers';
 import { types } from 'node:util';
-import { uuidv7 } from 'uuidv7';
 import { defined } from '../support/collections/defined.js';
 import { InvalidEnqueueOptionError } from '../errors/enqueue-errors.js';
 import { InvalidJobDefinitionError } from '../errors/handler-errors.js';
@@ -19,6 +17,8 @@ import {
   type RulesFor,
 } from '../support/input/reader.js';
 import { hasMethods } from '../support/input/shapes.js';
+import { newId } from '../support/randomness.js';
+import { realTime } from '../support/timing/clock.js';
 import type { MaybePromise } from '../support/timing/maybe-promise.js';
 import { makeDefinition } from '../jobs/define-job.js';
 import type { EnqueueItemOptions, EnqueueManyItem } from '../jobs/enqueue-options.js';
@@ -127,7 +127,7 @@ export class JobMaker {
     allow: readonly string[],
     parent?: JobExtras,
   ): MaybePromise<NewJob> {
-    const calledAtMs = performance.now();
+    const calledAtMs = realTime.monotonicMs();
     try {
       this.#requireDefinition(definition);
       const { name, version } = definition;
@@ -188,7 +188,7 @@ export class JobMaker {
       idOf(index: number): string;
     },
   ): Promise<NewJob[]> {
-    const calledAtMs = batch?.calledAtMs ?? performance.now();
+    const calledAtMs = batch?.calledAtMs ?? realTime.monotonicMs();
     this.#requireDefinition(definition);
     const { name, version } = definition;
     const origin = batch ? batch.origin : this.originOf(definition);
@@ -201,7 +201,7 @@ export class JobMaker {
     const { maxRetries, backoff } = common;
     const inherited = { ...this.#defaultSettings(definition), ...defined({ maxRetries, backoff }) };
     const jobs: NewJob[] = [];
-    const ids = given.map((_, index) => batch?.idOf(batch.first + index) ?? uuidv7());
+    const ids = given.map((_, index) => batch?.idOf(batch.first + index) ?? newId());
     for (const [index, id] of ids.entries()) {
       const itemPath = `items[${index}]`;
       const item = itemOf(name, given[index], itemPath, shared);

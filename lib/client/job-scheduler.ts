@@ -3,11 +3,11 @@
  * The service delegates most of the work: `JobMaker` validates new jobs, `Intake` saves the jobs, and `JobControl` runs
  * the actions.
  */
-import { uuidv7 } from 'uuidv7';
 import type { AnyTransaction } from '../jobs/transaction-types.js';
 import type { ClusterMessages } from '../cluster/cluster-messages.js';
 import { defined } from '../support/collections/defined.js';
 import { isUuid } from '../support/input/values.js';
+import { newId } from '../support/randomness.js';
 import type { Intake } from './intake/intake.js';
 import type {
   BufferedEnqueueManyOptions,
@@ -665,7 +665,7 @@ export class JobScheduler {
     allow: readonly string[] = ['transaction', 'durability'],
   ): Promise<JobHandle<never>> {
     // Create the id before the first await, so that ids increase in call order.
-    const id = uuidv7();
+    const id = newId();
     const transaction = transactionOf(definition, options);
     const { maker, intake, results, events } = this.#parts;
     const buffered = isBuffered(definition, options, () => intake.inTransaction());

@@ -2,10 +2,10 @@
  * Implements `JobScheduler.signal`: validates and saves a signal, in the caller's transaction if there is one.
  * The waiting jobs are woken only after the commit.
  */
-import { uuidv7 } from 'uuidv7';
 import { accept, isPlainObject, type RulesFor } from '../support/input/reader.js';
 import { makeDefinition } from '../jobs/define-job.js';
 import { readStepInput, SIGNAL_RULES, type SignalDefinition, type SignalOptions } from '../jobs/steps.js';
+import { newId } from '../support/randomness.js';
 import type { StepParts } from './step-parts.js';
 
 const RULES = {
@@ -35,7 +35,7 @@ export function sendSignal(
   maker.route?.requireOwn(`The signal ${JSON.stringify(name)}`, instance);
   const {
     key = '',
-    id = uuidv7(),
+    id = newId(),
     transaction,
   } = readStepInput(`signal(${JSON.stringify(name)})`, 'options', options, (input) => {
     // Reject `key: undefined`. That usually means a missing id, and no job would receive the signal.

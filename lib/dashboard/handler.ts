@@ -9,7 +9,7 @@ import { RatchetError } from '../errors/ratchet-error.js';
 import { loggerOf } from '../support/logging/line-logger.js';
 import { redactedHeadline, redactedMessage } from '../support/logging/redact-error.js';
 import { Throttle } from '../support/logging/throttle.js';
-import { inTime, realTime } from '../support/timing/clock.js';
+import { inTime, realTime, wallClockMs } from '../support/timing/clock.js';
 import { type Action, readAction } from '../admin/operator/action.js';
 import { ActionPermission } from './action-permission.js';
 import { type Api, createApi, type Providers, type ReadAnswers } from './api.js';
@@ -189,7 +189,7 @@ async function readRequestedAction(call: Call, route: string): Promise<Action> {
   }
   const body = await readJson(call);
   // The end of a time range is exclusive, so add 1 ms to include jobs from the current millisecond.
-  return readAction(body, route === 'preview' ? new Date(Date.now() + 1) : undefined);
+  return readAction(body, route === 'preview' ? new Date(wallClockMs() + 1) : undefined);
 }
 
 function isRead({ raw: { method } }: Call): boolean {

@@ -3,8 +3,8 @@
  * jobs. The jobs of a batch have consecutive ids that follow the batch's own id. So a store finds them, in the order of
  * their payloads, as one range of its primary key, and needs no extra column or index.
  */
-import { uuidv7 } from 'uuidv7';
 import type { Duration } from '../support/input/values.js';
+import { newId } from '../support/randomness.js';
 import type { EnqueueOverrides } from './enqueue-options.js';
 import type { JobStatus } from './job-status.js';
 
@@ -20,7 +20,7 @@ export const MAX_BATCH_JOBS = 2 ** 26 - 1;
  */
 const ID_PREFIX_LENGTH = 28;
 
-export const newBatchId = (): string => childId(uuidv7(), -1);
+export const newBatchId = (): string => childId(newId(), -1);
 
 /** Returns the id of the job at this index in the batch. The first job has the index 0. */
 export const childId = (batchId: string, index: number): string =>

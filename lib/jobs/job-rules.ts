@@ -4,6 +4,7 @@
  */
 import { accept, type Input } from '../support/input/reader.js';
 import { MAX_DURATION_MS } from '../support/input/values.js';
+import { wallClockMs } from '../support/timing/clock.js';
 import { readBackoff } from './backoff.js';
 import { JOB_PRIORITIES } from './priority.js';
 
@@ -64,5 +65,5 @@ function readTags(input: Input): readonly string[] {
  */
 function readRunAt(input: Input): Date {
   const allowed = 'a valid Date between 1970 and 100 years from now';
-  return accept.dateUntil(Date.now() + MAX_DURATION_MS, allowed)(input);
+  return accept.dateUntil(wallClockMs() + MAX_DURATION_MS, allowed)(input);
 }

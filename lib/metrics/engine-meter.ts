@@ -4,7 +4,6 @@
  * The number of label values must stay bounded. Lanes, job names and limits beyond `maxLanes` or `maxNames` share the
  * label value `_other`.
  */
-import { performance } from 'node:perf_hooks';
 import { showValue } from '../errors/wording.js';
 import { JOB_PRIORITIES, priorityOf, type PriorityRank } from '../jobs/priority.js';
 import type { LineLogger } from '../support/logging/line-logger.js';
@@ -15,6 +14,7 @@ import type { RatchetSnapshot } from '../events/ratchet-monitor.js';
 import type { StoreConnection } from '../store/store.js';
 import type { LimitInfo } from '../store/limit-store.js';
 import { faultKindOf, type StoreFaultKind } from '../store/store-fault.js';
+import { realTime } from '../support/timing/clock.js';
 import type { Backlog } from './backlog-reporter.js';
 import { makeInstruments } from './instruments.js';
 import type { MetricsSettings } from './metrics-options.js';
@@ -265,8 +265,8 @@ export class EngineMeter implements JobMeter {
       return;
     }
     store.watchRequests((use, reply) => {
-      const startedAtMs = performance.now();
-      const recordDuration = (): void => databaseTime.of(use).add(performance.now() - startedAtMs);
+      const startedAtMs = realTime.monotonicMs();
+      const recordDuration = (): void => databaseTime.of(use).add(realTime.monotonicMs() - startedAtMs);
       reply.then(recordDuration, (error: unknown) => {
         recordDuration();
         databaseErrors.of(faultKindOf(error)).value += 1;

@@ -4,6 +4,7 @@
  */
 import type { Meter } from '@opentelemetry/api';
 import { neverThrowing } from '../support/logging/line-logger.js';
+import { wallClockMs } from '../support/timing/clock.js';
 import type { ProducedHistograms } from './metric-producer.js';
 import {
   type Collection,
@@ -120,7 +121,7 @@ export function bucketReader(
 }
 
 function timeNow(): [seconds: number, nanoseconds: number] {
-  const ms = Date.now();
+  const ms = wallClockMs();
   return [Math.floor(ms / 1_000), (ms % 1_000) * 1_000_000];
 }
 

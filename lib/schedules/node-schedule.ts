@@ -2,7 +2,6 @@
  * Runs the occurrences of one schedule with the scope `node`, which each node runs directly without storing a job.
  * `NodeScopeRunner` decides when an occurrence is due, and calls `fire`.
  */
-import { uuidv7 } from 'uuidv7';
 import type { AbortKind } from '../errors/execution-errors.js';
 import { showValue } from '../errors/wording.js';
 import { type AnnotatedSchedule, type Recurrence, recurrenceMetadata } from '../jobs/recurrence.js';
@@ -11,6 +10,7 @@ import { redactErrorText } from '../support/logging/redact-error.js';
 import type { EngineEvents } from '../events/engine-events.js';
 import type { ClaimedJob, Settlement } from '../store/exchange.js';
 import { MOST_WAITING } from '../store/schedule-store.js';
+import { newId } from '../support/randomness.js';
 
 /**
  * One run of a schedule with the scope `node`. It is like the execution of a job, but nothing is stored in the
@@ -136,7 +136,7 @@ export class NodeSchedule {
  */
 function nodeJob({ spec: { template }, jobName }: AnnotatedSchedule, recurrence: Recurrence): ClaimedJob {
   return {
-    id: uuidv7(),
+    id: newId(),
     name: jobName,
     version: template.version,
     lane: template.lane,

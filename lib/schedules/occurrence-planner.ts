@@ -4,9 +4,9 @@
  * the database.
  */
 
-import { uuidv7 } from 'uuidv7';
 import type { Misfire, Overlap, ScheduleSpec } from '../jobs/recurrence.js';
 import type { DueSchedule, Firing, MissedRange, PlannedRun } from '../store/schedule-store.js';
+import { newId } from '../support/randomness.js';
 import { occurrencesUntil } from './time/occurrences.js';
 import type { RuleCache } from './time/recurrence-rule.js';
 
@@ -168,7 +168,7 @@ export class FiringPlanner {
 
   /** @param times - The result of `count` for the same `now`. */
   plan(schedule: DueSchedule, times: DueTimes, now: Date): Firing {
-    return planFiring(schedule, times, now, uuidv7, this.upMs());
+    return planFiring(schedule, times, now, newId, this.upMs());
   }
 
   #emptyCount(schedule: DueSchedule): DueTimes {

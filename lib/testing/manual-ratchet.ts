@@ -11,6 +11,7 @@ import { missingLimits } from '../nest/store-providers.js';
 import { LimitStore } from '../store/limit-store.js';
 import { optionRefusal, readOption } from '../support/input/option-section.js';
 import { accept, readInput } from '../support/input/reader.js';
+import { wallClockMs } from '../support/timing/clock.js';
 import { RatchetRuntime } from '../worker/runtime.js';
 import { manualProviders, TESTER_SERVICES, testerOf } from './manual-providers.js';
 import { ManualRuntime } from './manual-runtime.js';
@@ -87,7 +88,7 @@ function overrides(ownOnly: boolean, fires: ScheduleFilter): FactoryProvider[] {
   // An override cannot add a new provider, so the `Traces` object is kept as a field of the `Intake` provider.
   const tracesOf = (intake: Intake): Traces => (intake as RecordingIntake).traces;
   return [
-    ...manualProviders(Date.now),
+    ...manualProviders(wallClockMs),
     providerWithServices(Intake, INTAKE_SERVICES, (given) => new RecordingIntake(intakeOptions(given))),
     providerWithServices(LimitStore, ['store', 'intake'], ({ store: { limits }, intake }) =>
       limits ? tracesOf(intake).watchLimits(limits) : missingLimits(),

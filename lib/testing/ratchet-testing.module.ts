@@ -228,7 +228,7 @@ function providers(options: TestingOptionsInput): Provider[] {
 }
 
 function ownProviders(options: TestingOptionsInput): FactoryProvider[] {
-  const startAt = readOption(options.startAt ?? new Date(), 'startAt', accept.when(isDate, 'a Date'));
+  const startAt = readOption(options.startAt ?? realTime.now(), 'startAt', accept.when(isDate, 'a Date'));
   const startMs = startAt.getTime();
   const fires = readOption(options.schedules, 'schedules', readScheduleFilter);
   const { mockTransaction } = options;

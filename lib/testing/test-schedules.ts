@@ -2,7 +2,6 @@
  * Fires recurring schedules for `RatchetTester`. In a shared database, it must not fire the schedules of other
  * applications.
  */
-import { uuidv7 } from 'uuidv7';
 import { defined } from '../support/collections/defined.js';
 import { RecurringScheduleNotFoundError } from '../errors/recurring-errors.js';
 import { nearest } from '../errors/wording.js';
@@ -13,6 +12,7 @@ import { RuleCache } from '../schedules/time/recurrence-rule.js';
 import type { NewJob } from '../store/new-job.js';
 import type { Firing, PlannedRun, ScheduleRow, ScheduleStore } from '../store/schedule-store.js';
 import type { Input } from '../support/input/reader.js';
+import { newId } from '../support/randomness.js';
 import type { RatchetTesterParts } from './test-executions.js';
 
 /**
@@ -102,7 +102,7 @@ export class TestSchedules {
     this.parts.events.emit('schedule_used', { scheduleId: id });
     const isPlain = Object.values<unknown>(overrides).every((value) => value === undefined);
     if (row.scope === 'cluster' && isPlain) {
-      const fired = await store.trigger({ id, jobId: uuidv7(), ifBusy: 'run' });
+      const fired = await store.trigger({ id, jobId: newId(), ifBusy: 'run' });
       if (fired?.outcome === 'enqueued') {
         this.#report.fired([fired.job]);
         return fired.job.jobId;
@@ -148,7 +148,7 @@ export class TestSchedules {
     let at = nextAt < from ? rule.next(from, anchor) : this.#rules.dueAt(schedule, nextAt);
     while (at && at <= now && runs.length < MAX_RUNS) {
       const delayMs = jitterOf(id, at, maxJitterMs(schedule, at));
-      runs.push({ at, jobId: uuidv7(), delayMs, missed: 0, ifBusy: IF_BUSY[overlap] });
+      runs.push({ at, jobId: newId(), delayMs, missed: 0, ifBusy: IF_BUSY[overlap] });
       at = rule.next(at, anchor);
     }
     return { id, revision, nextAt, advanceTo: at, runs, missed: [] };
@@ -182,7 +182,7 @@ function occurrenceJob(
 ): NewJob {
   const { name, version, lane, priority, payload, maxRetries, backoff, timeoutMs, tags } = template;
   return defined({
-    id: uuidv7(),
+    id: newId(),
     name,
     version,
     lane,

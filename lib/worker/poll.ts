@@ -4,6 +4,7 @@
  */
 import type { PollSettings } from '../settings/worker-settings.js';
 import { FEW_JOBS } from '../store/exchange.js';
+import { random as defaultRandom } from '../support/randomness.js';
 
 /**
  * How often a bucket polls for jobs.
@@ -76,7 +77,7 @@ export class PollPace {
   /** @param random - Returns a number from 0 to 1. */
   constructor(
     private readonly settings: PollSettings,
-    private readonly random: () => number = Math.random,
+    private readonly random: () => number = defaultRandom,
   ) {}
 
   /** Notes that there may be work, which starts a new burst of polls. */

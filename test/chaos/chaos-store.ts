@@ -6,7 +6,7 @@
 import { type AnyTransaction, type RatchetModuleOptions } from 'nestjs-ratchet';
 import { type TestDatabase } from '../support/database.js';
 import { type FlakyNetwork } from '../support/flaky-network.js';
-import { type Random } from './random.js';
+import { type Random } from '../support/random.js';
 
 export interface ChaosStore {
   /** Creates an empty store for one test. Returns the database of the checkers, with its side tables. */

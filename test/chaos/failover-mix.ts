@@ -16,7 +16,7 @@ import {
   Signal,
   Transactional,
 } from './failover-fleet.js';
-import { Random } from './random.js';
+import { Random } from '../support/random.js';
 
 const SCHEDULE = 'every second';
 

@@ -11,7 +11,7 @@ import { type Finding } from './history-checker.js';
 import { defineLimitedJobs } from './limited-jobs.mjs';
 import { type Enqueued, judgeLimits, machineMs, readSeen, type Seen } from './limits-checker.js';
 import { Outages } from './outages.js';
-import { Random } from './random.js';
+import { Random } from '../support/random.js';
 import { type WorkerProcess } from './worker-process.js';
 
 const JOBS = defineLimitedJobs({ defineJob, defineLimit });

@@ -3,7 +3,7 @@ import { NestFactory } from '@nestjs/core';
 import { type EnqueueOptions, JobScheduler, RatchetModule, type RatchetModuleOptions } from 'nestjs-ratchet';
 import { JOB_PRIORITIES } from '../../lib/jobs/priority.js';
 import { type ChaosApp, type ChaosStore, countAllLive } from './chaos-store.js';
-import { type Random } from './random.js';
+import { type Random } from '../support/random.js';
 
 /** Not more than so many jobs are on their way: a run ends soon after its load. */
 const MOST_ON_THE_WAY = 1_000;

@@ -7,7 +7,7 @@ import { Operator } from './operator.js';
 import { Outages } from './outages.js';
 import { type OwnServer } from './own-server.js';
 import { PostgresFaults } from './postgres-faults.js';
-import { Random } from './random.js';
+import { Random } from '../support/random.js';
 import { type NodeNetwork, Supervisor } from './supervisor.js';
 
 export interface MixOptions {

@@ -1,6 +1,6 @@
 import { NodeNotFoundError } from 'nestjs-ratchet';
 import { type ChaosFixture, until } from './chaos-fixture.js';
-import { type Random } from './random.js';
+import { type Random } from '../support/random.js';
 
 const LANES = ['default', 'mail'];
 

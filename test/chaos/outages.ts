@@ -6,7 +6,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { GRACE_MS } from './chaos-fixture.js';
 import { type ChaosStore } from './chaos-store.js';
 import { type OwnServer } from './own-server.js';
-import { type Random } from './random.js';
+import { type Random } from '../support/random.js';
 
 export class Outages {
   restarts = 0;

@@ -2,7 +2,7 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { type FlakyNetwork } from '../support/flaky-network.js';
 import { GRACE_MS } from './chaos-fixture.js';
-import { type Random } from './random.js';
+import { type Random } from '../support/random.js';
 
 /** A node that sends no such request for so long gets the next cut instead. */
 const PATIENCE_MS = 700;

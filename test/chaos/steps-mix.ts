@@ -12,7 +12,7 @@ import { type Finding } from './history-checker.js';
 import { machineMs } from './limits-checker.js';
 import { Outages } from './outages.js';
 import { type OwnServer } from './own-server.js';
-import { Random } from './random.js';
+import { Random } from '../support/random.js';
 import { createEffects, type Job, judgeSteps, type Note, type Outside, readJobs } from './steps-checker.js';
 import { Cuts } from './steps-cuts.js';
 import { mustFail, partsOf, type Program, randomProgram, withoutFailure } from './steps-programs.js';

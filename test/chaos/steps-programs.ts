@@ -1,5 +1,5 @@
 /** Random handlers, as data: steps-worker.mjs does what the program in a job's payload says. */
-import { type Random } from './random.js';
+import { type Random } from '../support/random.js';
 
 export interface StepPart {
   readonly kind: 'step';

@@ -10,6 +10,7 @@ import type { JobAction } from '../../jobs/job-status.js';
 import type { OperatorActedEvent } from '../../events/ratchet-event-map.js';
 import { SCHEDULE_LIMITS } from '../../schedules/schedule-options.js';
 import { readActionFilter, readJobId } from '../../client/job-arguments.js';
+import { wallClockMs } from '../../support/timing/clock.js';
 import { readFilterText, timeAt } from './filter-text.js';
 import { LIMIT_FIELDS, LIMIT_KINDS, type LimitAction, parseLimitAction } from './limit-action.js';
 import { type SignalAction, parseSignalAction } from './signal-action.js';
@@ -95,7 +96,7 @@ function parseAction(input: Input, defaultAsOf: Date | undefined): Action {
   if (isOneOf(ID_KINDS, kind)) return { kind, id: accept.text(SCHEDULE_LIMITS.idLength)(only('id')) };
   if (given['filter'] === undefined) return { kind, id: readJobId(kind, only('id').value) };
   input.object(['kind', 'filter', 'asOf']);
-  const asOf = given['asOf'] === undefined ? defaultAsOf : timeAt(Date.now())(input.at('asOf'));
+  const asOf = given['asOf'] === undefined ? defaultAsOf : timeAt(wallClockMs())(input.at('asOf'));
   const filter = readFilterText(given['filter'], asOf?.getTime());
   // Validate the filter before the cutoff time (`asOf`) is added to it. Afterwards, an empty filter would have one
   // condition, and would wrongly be accepted.

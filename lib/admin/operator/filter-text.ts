@@ -11,6 +11,7 @@ import type { JobFilter, TimeWindow } from '../../jobs/job-filter.js';
 import { LIVE_STATUSES, TERMINAL_STATUSES } from '../../jobs/job-status.js';
 import { JOB_PRIORITIES } from '../../jobs/priority.js';
 import { readBatchId, readFilter } from '../../client/job-arguments.js';
+import { wallClockMs } from '../../support/timing/clock.js';
 
 const SYNONYMS = new Map([
   ['cancelled', 'canceled'],
@@ -53,7 +54,7 @@ export type FilterKey = keyof ReturnType<typeof rulesAt>;
  * @param nowMs - The time from which a relative time such as `2h` counts back.
  * @throws InvalidJobFilterError
  */
-export function readFilterText(given: unknown, nowMs = Date.now()): JobFilter {
+export function readFilterText(given: unknown, nowMs = wallClockMs()): JobFilter {
   const {
     under,
     batch,

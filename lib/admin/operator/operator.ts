@@ -3,7 +3,6 @@
  * the `redact` hook. Both also make their changes through it, so that every action is recorded with the name of the
  * person who took it.
  */
-import { uuidv7 } from 'uuidv7';
 import type {
   KeyRotation,
   RatchetEncryption,
@@ -37,6 +36,7 @@ import type {
 } from '../../client/schedules/schedule-info.js';
 import type { ListSchedulesOptions, OccurrencesOptions } from '../../client/schedules/schedule-types.js';
 import { explainHeldJob } from '../../client/spool/spool-reasons.js';
+import { newId } from '../../support/randomness.js';
 import type { SearchPage } from '../statistics/ratchet-statistics.js';
 import type { ActionLog, LoggedAction } from '../../store/action-log.js';
 import type { JobLogLine } from '../../store/job-logs.js';
@@ -130,7 +130,7 @@ export class Operator {
    * @throws JobNotFoundError, or any error of the service that performs the action.
    */
   async act(action: Action, by: Actor, signal?: AbortSignal): Promise<ActionOutcome> {
-    const id = uuidv7();
+    const id = newId();
     const toEvent = (sentence: string): OperatorActedEvent => eventOf(action.kind, by, sentence);
     // Record that a bulk action has started. A failure of this write is ignored, because `#record` writes the same
     // entry again after the action, and logs a warning if that fails.
@@ -151,7 +151,7 @@ export class Operator {
   async rotateKey(options: RotateKeyOptions, by: Actor): Promise<KeyRotation & { sentence: string }> {
     const rotation = await this.#parts.encryption.rotateKey(options);
     const sentence = rotationSentence(rotation);
-    await this.#record(uuidv7(), eventOf('rotate_key', by, sentence));
+    await this.#record(newId(), eventOf('rotate_key', by, sentence));
     return { ...rotation, sentence };
   }
 
@@ -171,7 +171,7 @@ export class Operator {
   async stopArchiving(by: Actor): Promise<string> {
     await this.#parts.archiving.archive?.turnOff();
     const sentence = 'Turned archiving off. Retention now deletes expired jobs without archiving them.';
-    await this.#record(uuidv7(), eventOf('stop_archiving', by, sentence));
+    await this.#record(newId(), eventOf('stop_archiving', by, sentence));
     return sentence;
   }
 

@@ -4,7 +4,6 @@
  * After a lost reply, the job ids are looked up before anything is sent again, so that a retry does not duplicate a
  * job.
  */
-import { performance } from 'node:perf_hooks';
 import { isKeyUnavailable } from '../../errors/encryption-error.js';
 import { EnqueueConflictError, EnqueueInDoubtError } from '../../errors/enqueue-errors.js';
 import type { Inserted, NewJob } from '../../store/new-job.js';
@@ -77,7 +76,7 @@ export class InsertRetry {
     unlimited?: UnlimitedRetry,
     lost?: { readonly error: unknown },
   ): Promise<readonly Inserted[]> {
-    const startedAt = performance.now();
+    const startedAt = realTime.monotonicMs();
     /**
      * Holds the error of the first insert attempt that got no reply. That attempt may have saved the jobs, even if all
      * later attempts fail.
@@ -102,7 +101,9 @@ export class InsertRetry {
           (doubt !== undefined && kind === 'bad_row' && !(unlimited && clash));
         clash = kind === 'bad_row' || (clash && kind !== 'unknown');
         const errorToThrow = doubt && kind !== 'bad_row' ? doubt.error : error;
-        const delay = isTemporary ? delayAfter(attempt, performance.now() - startedAt, unlimited) : undefined;
+        const delay = isTemporary
+          ? delayAfter(attempt, realTime.monotonicMs() - startedAt, unlimited)
+          : undefined;
         if (delay === undefined) throw errorToThrow;
         unlimited?.failed(error);
         if (delay > 0) await sleep(realTime, delay, unlimited?.signal);

@@ -2,7 +2,6 @@
  * `Intake` saves newly enqueued jobs to the store. `JobScheduler`, `ctx.enqueue`, batches and signals all call it.
  * Events and wakeups are sent only after the commit, with one wakeup for each lane and priority that got a job.
  */
-import { performance } from 'node:perf_hooks';
 import { setImmediate } from 'node:timers';
 import { types } from 'node:util';
 import { type ClusterMessages, forOneNode } from '../../cluster/cluster-messages.js';
@@ -15,7 +14,7 @@ import type { JobEnqueuedEvent } from '../../events/ratchet-event-map.js';
 import { FEW_JOBS } from '../../store/exchange.js';
 import { LIMITS_LANE } from '../../store/limit-store.js';
 import { allOrNothing, debounceKeyOf, type Inserted, isDueAtOnce, type NewJob } from '../../store/new-job.js';
-import { realTime, within } from '../../support/timing/clock.js';
+import { realTime, wallClockMs, within } from '../../support/timing/clock.js';
 import type { MaybePromise } from '../../support/timing/maybe-promise.js';
 import type { JobRecords } from '../../store/job-records.js';
 import { explainNotSpooled, type Spool } from '../spool/spool.js';
@@ -362,11 +361,11 @@ export class Intake {
   async #write(jobs: readonly NewJob[], joined: JoinedCall): Promise<readonly Inserted[]> {
     let committed = (): void => undefined;
     const early = joined.inserted?.();
-    const startedAt = (early && jobs[0]?.calledAtMs) ?? performance.now();
+    const startedAt = (early && jobs[0]?.calledAtMs) ?? realTime.monotonicMs();
     // Register the listener before the insert. A caller that sends a raw COMMIT can finish before the insert returns.
     joined.afterCommit(() => committed());
     const inserted = early ? [early] : await this.#store.insert(jobs, joined.transaction);
-    committed = () => this.#afterCommit(jobs, inserted, performance.now() - startedAt);
+    committed = () => this.#afterCommit(jobs, inserted, realTime.monotonicMs() - startedAt);
     // `follow` detects if the insert is undone by a rollback to a savepoint, but costs a query. Call it only if there
     // are event listeners or metrics, which must not report a job that does not exist. A wakeup for such a job is
     // harmless, and costs only one empty poll.
@@ -433,7 +432,7 @@ export function emitEnqueued(
   events: EngineEvents,
   jobs: readonly NewJob[],
   inserted: readonly Inserted[],
-  nowMs = Date.now(),
+  nowMs = wallClockMs(),
 ): void {
   const hasListeners = hasEnqueueListeners(events);
   if (!hasListeners && !events.meter) return;
@@ -484,7 +483,7 @@ export function wakeLanes(
   const forFew = jobs.length <= FEW_JOBS && jobs.every(isDueAtOnce) ? forOneNode() : {};
   const streams = new Map<string, { readonly job: NewJob; dueInMs: number; behind: boolean }>();
   for (const job of jobs) {
-    const distance = job.runAt ? job.runAt.getTime() - Date.now() : job.delayMs - sinceInsertMs;
+    const distance = job.runAt ? job.runAt.getTime() - wallClockMs() : job.delayMs - sinceInsertMs;
     const dueInMs = distance > (job.runAt ? MAX_CLOCK_SKEW_MS : 0) ? distance : 0;
     const key = `${job.priority}${job.lane}`;
     const stream = streams.get(key) ?? { job, dueInMs, behind: false };

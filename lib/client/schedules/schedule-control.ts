@@ -2,7 +2,6 @@
  * Writes and logs all changes to schedules for `RecurringScheduler`, which has already validated the arguments.
  * If a change is part of the caller's transaction, it is logged and announced to other nodes only after the commit.
  */
-import { uuidv7 } from 'uuidv7';
 import type { ClusterMessages } from '../../cluster/cluster-messages.js';
 import { PriorityDisabledError } from '../../errors/control-errors.js';
 import {
@@ -54,6 +53,7 @@ import type {
   SchedulesWithin,
   TriggerRequest,
 } from '../../store/schedule-store.js';
+import { newId } from '../../support/randomness.js';
 import { realTime } from '../../support/timing/clock.js';
 import type { JobMaker } from '../job-maker.js';
 import type { ReadNewSchedule, ReadPatch, ReadTrigger } from './schedule-arguments.js';
@@ -203,7 +203,7 @@ export class ScheduleControl {
     const text = payload && (await this.#payloadOf(label, template, payload.value, id));
     const derived = text === undefined ? undefined : await this.#derivedFrom(text, template);
     activateFeatures(row, this.#parts.features);
-    const request = { id, jobId: uuidv7(), ifBusy, payload: text, ...(derived && { derived }) };
+    const request = { id, jobId: newId(), ifBusy, payload: text, ...(derived && { derived }) };
     const occurrence = await this.#parts.store.trigger(request);
     if (!occurrence) throw await this.notFound('trigger', id);
     if (occurrence.outcome === 'disabled') {

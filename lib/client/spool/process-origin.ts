@@ -3,8 +3,8 @@
  * whatever the process's wall clock says. `OutageWatch` measures while the database is there, and `Restorer` at the move.
  */
 import { randomUUID } from 'node:crypto';
-import { performance } from 'node:perf_hooks';
 import type { JobRecords } from '../../store/job-records.js';
+import { realTime, wallClockMs } from '../../support/timing/clock.js';
 
 /**
  * The database's time at the moment when `performance.now()` of a process was 0, in milliseconds since 1970. A round
@@ -20,14 +20,14 @@ export interface ProcessOrigin {
 export const THIS_PROCESS = randomUUID();
 
 export async function measureOrigin(store: Pick<JobRecords, 'now'>): Promise<ProcessOrigin> {
-  const sentAtMs = performance.now();
+  const sentAtMs = realTime.monotonicMs();
   const nowMs = (await store.now()).getTime();
   // A `Date` is up to 1 ms early.
-  return { earliestMs: nowMs - performance.now(), latestMs: nowMs + 1 - sentAtMs };
+  return { earliestMs: nowMs - realTime.monotonicMs(), latestMs: nowMs + 1 - sentAtMs };
 }
 
 export function guessOrigin(): ProcessOrigin {
-  const originMs = Date.now() - performance.now();
+  const originMs = wallClockMs() - realTime.monotonicMs();
   return { earliestMs: originMs, latestMs: originMs + 1, guessedBy: THIS_PROCESS };
 }
 

@@ -2,7 +2,6 @@
  * Implements `JobScheduler.restore`, which moves an entry of the spool to the database. Every app has this class, because
  * the process that restores entries need not have the option `spool`.
  */
-import { performance } from 'node:perf_hooks';
 import type { ClusterMessages } from '../../cluster/cluster-messages.js';
 import type { EntryCipher } from '../../encryption/entry-cipher.js';
 import { describeError } from '../../errors/describe-error.js';
@@ -66,7 +65,7 @@ export class Restorer {
       );
     }
     const own = await measureOrigin(store.jobs);
-    const nowMs = own.latestMs + performance.now();
+    const nowMs = own.latestMs + realTime.monotonicMs();
     const { guessedBy } = content.origin;
     const measured =
       guessedBy === undefined

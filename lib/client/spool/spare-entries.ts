@@ -2,14 +2,14 @@
  * Writes and reads the entries in a spare instance, for `spool: { instance }`. Each entry is a job of that instance,
  * whose handler is in mover.ts. nest/spare-link.ts creates this class.
  */
-import { performance } from 'node:perf_hooks';
-import { uuidv7 } from 'uuidv7';
 import type { JobDefinition } from '../../jobs/job-definition.js';
 import { LIVE_STATUSES } from '../../jobs/job-status.js';
 import { rankOf } from '../../jobs/priority.js';
 import type { FoundJobs, JobView } from '../../store/job-control.js';
 import type { JobRecords } from '../../store/job-records.js';
 import { defined } from '../../support/collections/defined.js';
+import { newId } from '../../support/randomness.js';
+import { realTime } from '../../support/timing/clock.js';
 import type { Intake } from '../intake/intake.js';
 import { measureOrigin, type ProcessOrigin } from './process-origin.js';
 
@@ -38,9 +38,9 @@ export class SpareEntries {
   async put(entry: string, ids: readonly string[]): Promise<void> {
     const { intake } = await this.parts();
     const { name, version, lane } = this.definition;
-    const putAtMs = performance.now();
+    const putAtMs = realTime.monotonicMs();
     await intake.submit({
-      id: uuidv7(),
+      id: newId(),
       name,
       version,
       lane,

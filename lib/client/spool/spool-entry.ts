@@ -3,7 +3,6 @@
  * older release cannot read needs a new `FORMAT`. No error shows the content of an entry.
  */
 import { createHash } from 'node:crypto';
-import { performance } from 'node:perf_hooks';
 import { types } from 'node:util';
 import type { EntryCipher, EntryKey } from '../../encryption/entry-cipher.js';
 import { EntryTooNewError, InvalidEntryError } from '../../errors/spool-error.js';
@@ -11,6 +10,7 @@ import type { NewJob } from '../../store/new-job.js';
 import type { SpooledJob } from '../../store/spooled-job.js';
 import { isPlainObject } from '../../support/input/reader.js';
 import { isUuid } from '../../support/input/values.js';
+import { realTime } from '../../support/timing/clock.js';
 import type { ProcessOrigin } from './process-origin.js';
 
 const FORMAT = 1;
@@ -32,7 +32,7 @@ export async function writeEntry({ jobs, ...content }: EntryContent, cipher: Ent
   const text = JSON.stringify({
     ...content,
     jobs: jobs.map((job) => {
-      const { calledAtMs = performance.now(), runAt } = job;
+      const { calledAtMs = realTime.monotonicMs(), runAt } = job;
       return { ...job, ...local, calledAtMs, runAtMs: runAt?.getTime() };
     }),
   });

@@ -2,7 +2,6 @@
  * Implements the `result()` of a job that is still in the spool. The handle of such a job calls this class, which polls
  * for the job's receipt. The job must not be reported as missing before that receipt exists.
  */
-import { performance } from 'node:perf_hooks';
 import { describeError } from '../../errors/describe-error.js';
 import { ResultTimeoutError } from '../../errors/result-errors.js';
 import type { ResultOptions } from '../../jobs/enqueue-options.js';
@@ -34,7 +33,7 @@ export class SpooledResults {
 
   async #result(job: AwaitedJob, options: ResultOptions | undefined): Promise<unknown> {
     const { results } = this;
-    const startedAtMs = performance.now();
+    const startedAtMs = realTime.monotonicMs();
     const wait = new ReceiptWait(job.id);
     this.#waits.add(wait);
     this.#planPoll();
@@ -48,7 +47,7 @@ export class SpooledResults {
     }
     const id = wait.ownerId ?? job.id;
     const timeoutMs = durationMs(options?.timeout);
-    const timeout = timeoutMs && Math.max(1, Math.ceil(timeoutMs - (performance.now() - startedAtMs)));
+    const timeout = timeoutMs && Math.max(1, Math.ceil(timeoutMs - (realTime.monotonicMs() - startedAtMs)));
     return await results.result({ id, about: job.about }, { ...options, timeout }).catch((error: unknown) => {
       throw timeoutMs && error instanceof ResultTimeoutError ? new ResultTimeoutError(id, timeoutMs) : error;
     });

@@ -90,7 +90,7 @@ export class ConnectionHealth {
   }
 
   setHealth(health: CoordinatorHealth): void {
-    this.health = { ...health, since: new Date() };
+    this.health = { ...health, since: realTime.now() };
     this.#onHealth(this.health);
   }
 }

@@ -10,6 +10,7 @@ import { listOf, nearest, showValue, wrongValue } from '../../errors/wording.js'
 import { type InputRefusal, readInput } from '../../support/input/reader.js';
 import { defaultScheduleId, readScheduleId, SCHEDULE_RULES } from '../../schedules/schedule-options.js';
 import { normalizeLenientCron } from '../../schedules/time/cron-text.js';
+import { realTime } from '../../support/timing/clock.js';
 import type { RecurringDeclaration } from './marks.js';
 
 /**
@@ -147,7 +148,7 @@ function refuseUnsupportedOptions(owner: string, given: object): void {
 function processTimeZone(owner: string): string {
   const name = new Intl.DateTimeFormat().resolvedOptions().timeZone as string | undefined;
   if (name !== undefined && !/^(Etc\/Unknown$|(GMT)?[+-])/.test(name)) return name;
-  const hoursWest = new Date().getTimezoneOffset() / 60;
+  const hoursWest = realTime.now().getTimezoneOffset() / 60;
   if (hoursWest === 0) return 'UTC';
   if (Number.isInteger(hoursWest)) return `Etc/GMT${hoursWest > 0 ? '+' : ''}${hoursWest}`;
   const fix =

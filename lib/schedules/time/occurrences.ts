@@ -4,9 +4,9 @@
  * loop.
  */
 
-import { performance } from 'node:perf_hooks';
 import { setImmediate } from 'node:timers';
 import { abortReason, isAborted } from '../../support/input/values.js';
+import { realTime } from '../../support/timing/clock.js';
 import { millisecondsOf } from './calendar.js';
 import type { RecurrenceRule } from './recurrence-rule.js';
 
@@ -54,12 +54,12 @@ export async function occurrencesUntil(
   let next: Date | undefined = first;
   while (next !== undefined && next.getTime() <= limit) {
     if (signal && isAborted(signal)) throw abortReason(signal);
-    const sliceEnd = performance.now() + SLICE_MS;
+    const sliceEnd = realTime.monotonicMs() + SLICE_MS;
     do {
       if (keep > 0) kept[count % keep] = next;
       count += 1;
       next = rule.next(next, anchor);
-    } while (next !== undefined && next.getTime() <= limit && performance.now() < sliceEnd);
+    } while (next !== undefined && next.getTime() <= limit && realTime.monotonicMs() < sliceEnd);
     if (next !== undefined && next.getTime() <= limit) await new Promise(setImmediate);
   }
   const oldest = count > keep && keep > 0 ? count % keep : 0;

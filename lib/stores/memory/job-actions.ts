@@ -3,7 +3,6 @@
  * `MemorySchedules` are the callers. The functions must stay synchronous, so that several calls can form one atomic
  * request.
  */
-import { performance } from 'node:perf_hooks';
 import { dueAfterMerge } from '../../jobs/debounce.js';
 import type { ControlAction, ControlledJob } from '../../store/job-control.js';
 import { allOrNothing, type Inserted, type NewJob } from '../../store/new-job.js';
@@ -13,6 +12,7 @@ import { planKeys } from '../../store/rules/spooled-keys.js';
 import { controlledJobOf } from '../../store/rules/views.js';
 import { RECEIPT_MS, RECEIPT_PREFIX, type SpooledJob } from '../../store/spooled-job.js';
 import { StoreError } from '../../store/store-fault.js';
+import { realTime } from '../../support/timing/clock.js';
 import type { MemoryJob } from './memory-job.js';
 import type { MemoryData } from './memory-session.js';
 import { markSupersededBatches } from './steps/workflows.js';
@@ -74,7 +74,7 @@ export function restoreJobs(data: MemoryData, given: readonly SpooledJob[], now:
       job.idempotencyKey && !isSaved(job) ? idempotencyKeys.get(job.idempotencyKey.key) : undefined;
     return { outcome: 'existing', id: owner?.id ?? job.id };
   };
-  const originMs = now.getTime() - performance.now();
+  const originMs = now.getTime() - realTime.monotonicMs();
   const savedCalls = new Set(given.filter(isSaved).map(({ call }) => call));
   const unsaved = given.filter(({ call }) => !savedCalls.has(call));
   const { owners, freed, written } = planKeys(unsaved, (key) => idempotencyKeys.get(key), now.getTime());

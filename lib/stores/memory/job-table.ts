@@ -5,7 +5,6 @@
  * Jobs that are not running are indexed in streams, which are groups of similar jobs in due order. Jobs that were
  * running in two or more crashes (`suspect`) have separate streams.
  */
-import { uuidv7 } from 'uuidv7';
 import type { PriorityRank } from '../../jobs/priority.js';
 import type { ClaimedJob, ClaimRef } from '../../store/exchange.js';
 import type { BucketRef } from '../../store/membership.js';
@@ -15,6 +14,7 @@ import { failureJobOf } from '../../store/rules/failure-job.js';
 import { isHeld, type JobChange, type JobState } from '../../store/rules/job-state.js';
 import type { UnservedLane } from '../../store/upkeep.js';
 import { SortedList } from '../../support/collections/sorted-list.js';
+import { newId } from '../../support/randomness.js';
 import { deepCopy } from './copy.js';
 import { MemoryJob } from './memory-job.js';
 
@@ -139,7 +139,7 @@ export class JobTable {
     for (const watcher of this.#watchers) watcher(job, before, change);
     const handler = wasLive && state.status === 'failed' && this.failureHandlers.get(job.job.name);
     if (!handler || !state.endedAt) return undefined;
-    return this.add(failureJobOf(job.job, state, uuidv7(), handler.lane), state.endedAt);
+    return this.add(failureJobOf(job.job, state, newId(), handler.lane), state.endedAt);
   }
 
   claim(job: MemoryJob, bucket: BucketRef, now: Date, { isAhead = false } = {}): ClaimedJob {

@@ -2,7 +2,6 @@
  * Represents a job in the memory store, whether or not it has ended. `JobTable` creates and owns every `MemoryJob`. The
  * payload, result and progress are stored as JSON strings, and parsed again each time the job is read.
  */
-import { performance } from 'node:perf_hooks';
 import type { JobStatus } from '../../jobs/job-status.js';
 import { LogTail } from '../../jobs/log-tail.js';
 import type { PriorityRank } from '../../jobs/priority.js';
@@ -20,6 +19,7 @@ import {
   statusAt,
 } from '../../store/rules/job-state.js';
 import { executionViewOf, jobViewOf } from '../../store/rules/views.js';
+import { realTime } from '../../support/timing/clock.js';
 import type { JobSteps } from './steps/job-steps.js';
 
 export interface StoredExecution extends Execution {
@@ -46,7 +46,7 @@ export class MemoryJob {
 
   constructor(job: NewJob, now: Date) {
     this.id = job.id;
-    this.calledAtMs = job.calledAtMs ?? performance.now();
+    this.calledAtMs = job.calledAtMs ?? realTime.monotonicMs();
     this.priority = job.priority;
     const copies = {
       ...plainAttributesOf(job),

@@ -2,7 +2,6 @@
  * Implements `NodeRegistry` for the memory store. Workers call this class to register a node, send heartbeats, open and
  * close buckets, and rescue the jobs of dead nodes.
  */
-import { uuidv7 } from 'uuidv7';
 import { NodeCordonedError } from '../../errors/control-errors.js';
 import { NodeDeposedError } from '../../errors/store-errors.js';
 import { FAILURE_SUFFIX } from '../../jobs/define-job.js';
@@ -36,6 +35,7 @@ import type {
   UnservedLane,
 } from '../../store/upkeep.js';
 import { defined } from '../../support/collections/defined.js';
+import { newId } from '../../support/randomness.js';
 import { ageMs, type ClusterTable, type MemoryBucket, type MemoryNode } from './cluster-table.js';
 import { backlogOf, type JobTable, type Stream } from './job-table.js';
 import type { MemorySession } from './memory-session.js';
@@ -152,7 +152,7 @@ export class MemoryNodes implements NodeRegistry {
     });
   }
 
-  openBucket(node: NodeRef, lane: string, priority?: PriorityRank, id = uuidv7()): Promise<BucketRef> {
+  openBucket(node: NodeRef, lane: string, priority?: PriorityRank, id = newId()): Promise<BucketRef> {
     return this.session.run((now) => {
       const owner = this.#cluster.nodes.get(node.id);
       const known = this.#cluster.buckets.get(id);
@@ -216,7 +216,7 @@ export class MemoryNodes implements NodeRegistry {
       if (owner?.state !== 'running' || owner.drainedAt) return undefined;
       const fallback = this.#fallbackOf(lane);
       if (fallback) return isUnknownTo(fallback, node, known) ? { ...fallback } : undefined;
-      return this.#open({ id: uuidv7(), epoch: 1, lane, kind: 'fallback', node }, now);
+      return this.#open({ id: newId(), epoch: 1, lane, kind: 'fallback', node }, now);
     });
   }
 

@@ -4,7 +4,7 @@
  */
 import { randomUUID } from 'node:crypto';
 import type { Store, StoreConnection, StoreContext } from '../../store/store.js';
-import type { Clock } from '../../support/timing/clock.js';
+import { type Clock, unfakedWallClockMs } from '../../support/timing/clock.js';
 import { MemoryLimits } from './limits/memory-limits.js';
 import { MemoryActionLog } from './memory-action-log.js';
 import { MemoryArchive } from './memory-archive.js';
@@ -23,12 +23,6 @@ import { MemorySchedules } from './schedules/memory-schedules.js';
 import { MemorySteps } from './steps/memory-steps.js';
 import { MemoryWaitGraph } from './steps/memory-wait-graph.js';
 
-/**
- * The real `Date.now`, saved before a test can install fake timers. The store's clock must keep running under fake
- * timers, as a database's clock does.
- */
-const realNowMs = Date.now;
-
 export class MemoryStore implements Store {
   readonly #schemas = new Map<string, MemoryData>();
   readonly #id = randomUUID();
@@ -38,7 +32,7 @@ export class MemoryStore implements Store {
    * Requests then do not wait for a tick of the event loop, and step durations are recorded as 0.
    */
   constructor(
-    private readonly clock: Pick<Clock, 'now'> = { now: () => new Date(realNowMs()) },
+    private readonly clock: Pick<Clock, 'now'> = { now: () => new Date(unfakedWallClockMs()) },
     private readonly options = { isRealTime: true },
   ) {}
 

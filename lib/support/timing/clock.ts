@@ -2,6 +2,8 @@
  * The timing helpers that all of Ratchet uses: the `Clock`, a resettable timer, waits with a timeout, and the empty
  * async context in which timers and loops run. This clock must never decide whether a job is due. Only the clock of the
  * database decides that.
+ *
+ * Lint forbids other files to read the system's time directly, so that a test can run the engine on virtual time.
  */
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { performance } from 'node:perf_hooks';
@@ -26,20 +28,34 @@ export abstract class Clock {
 
 const MAX_TIMEOUT_MS = 2 ** 31 - 1;
 
+/** The real `Date.now`, saved before an app's test can install fake timers. */
+const unfakedDateNow = Date.now;
+
+let replacement: Clock | undefined;
+
+/**
+ * Makes every `SystemClock` of this process follow `source` instead of the system. Only Ratchet's own tests call this
+ * function. `undefined` restores the system's time.
+ */
+export function replaceTimeSource(source: Clock | undefined): void {
+  replacement = source;
+}
+
 /**
  * The default {@link Clock}, which uses the real timers of Node.js. Like the clock of the database, it keeps running
  * when a test uses fake timers.
  */
 export class SystemClock extends Clock {
   override monotonicMs(): number {
-    return performance.now();
+    return replacement ? replacement.monotonicMs() : performance.now();
   }
 
   override now(): Date {
-    return new Date();
+    return replacement ? replacement.now() : new Date();
   }
 
   override timer(ms: number, callback: () => void, background = false): () => void {
+    if (replacement) return replacement.timer(ms, callback, background);
     let handle: NodeJS.Timeout;
     const arm = (left: number): void => {
       const step = Math.min(left, MAX_TIMEOUT_MS);
@@ -56,6 +72,16 @@ export class SystemClock extends Clock {
  * timeouts for sockets, the database server or application code.
  */
 export const realTime: Clock = new SystemClock();
+
+/** Returns the milliseconds since 1970 as the app sees them. The fake timers of an app's test change this time. */
+export function wallClockMs(): number {
+  return replacement ? replacement.now().getTime() : Date.now();
+}
+
+/** Returns the milliseconds since 1970. Like the clock of a database, this time keeps running under fake timers. */
+export function unfakedWallClockMs(): number {
+  return replacement ? replacement.now().getTime() : unfakedDateNow();
+}
 
 /**
  * A single timer that can be reset. Its callback runs in an empty async context, not in the context of the code that

@@ -4,7 +4,6 @@
  */
 import { setMaxListeners } from 'node:events';
 import type { LoggerService } from '@nestjs/common';
-import { uuidv7 } from 'uuidv7';
 import { JobMaker } from '../../client/job-maker.js';
 import { InvalidOptionError } from '../../errors/boot-errors.js';
 import { type AbortKind, InvalidSnoozeError, RatchetAbort } from '../../errors/execution-errors.js';
@@ -36,6 +35,8 @@ import {
 } from '../../support/input/reader.js';
 import { hasMethods } from '../../support/input/shapes.js';
 import { type Duration, DURATION_WORDS, durationMs } from '../../support/input/values.js';
+import { newId } from '../../support/randomness.js';
+import { realTime, wallClockMs } from '../../support/timing/clock.js';
 import { readCancelReason, readCleanup, readTimer } from '../../worker/steps/step-arguments.js';
 import { NotSuppliedError } from '../testing-errors.js';
 import type {
@@ -209,9 +210,9 @@ class DirectContext extends JobContext implements TestJobContext {
 
   constructor(definition: JobDefinition | undefined, options: TestContextOptions, isChunkItem = false) {
     super();
-    const { scheduleId, previous, missed = 0, scheduledFor = new Date(), signal } = options;
+    const { scheduleId, previous, missed = 0, scheduledFor = realTime.now(), signal } = options;
     const timeoutMs = definition?.timeoutMs;
-    this.jobId = options.jobId ?? uuidv7();
+    this.jobId = options.jobId ?? newId();
     this.name = options.name ?? definition?.name ?? 'test';
     this.payload = options.payload;
     this.failures = options.failures ?? 0;
@@ -233,7 +234,7 @@ class DirectContext extends JobContext implements TestJobContext {
     this.missed = missed;
     this.recurrence = scheduleId === undefined ? undefined : { scheduleId, scheduledFor, previous, missed };
     this.deadline =
-      options.deadline ?? (timeoutMs === undefined ? undefined : new Date(Date.now() + timeoutMs));
+      options.deadline ?? (timeoutMs === undefined ? undefined : new Date(wallClockMs() + timeoutMs));
     this.signal = this.#controller.signal;
     setMaxListeners(Infinity, this.signal);
     const follow = (): void => this.#controller.abort(signal?.reason);
@@ -322,7 +323,7 @@ class DirectContext extends JobContext implements TestJobContext {
       id,
       name,
       payload: text,
-    } = await this.#maker.make(uuidv7(), definition, payload, options, ['transaction', 'durability']);
+    } = await this.#maker.make(newId(), definition, payload, options, ['transaction', 'durability']);
     const stored: unknown = payload === undefined ? undefined : JSON.parse(text);
     this.recorded.children.push({ id, name, payload: stored, options: options as object });
     step?.childIds.add(id);

@@ -17,6 +17,7 @@ import { runLazy } from '../../jobs/lazy-values.js';
 import { encodeResult } from '../../jobs/payload-codec.js';
 import { readStepInput, readStepName } from '../../jobs/steps.js';
 import { DEFAULTS } from '../../settings/defaults.js';
+import { wallClockMs } from '../../support/timing/clock.js';
 import {
   type Branch,
   readBranches,
@@ -263,7 +264,7 @@ function answer<T>(work: () => T): Promise<T> {
 }
 
 function delayMsOf({ delayMs = 0, until }: Pick<Branch, 'delayMs' | 'until'>): number {
-  return until ? Math.max(0, until.getTime() - Date.now()) : delayMs;
+  return until ? Math.max(0, until.getTime() - wallClockMs()) : delayMs;
 }
 
 type ChildEnd = Pick<BatchItem, 'result' | 'error'> & {

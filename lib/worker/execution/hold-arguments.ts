@@ -11,6 +11,7 @@ import { type HoldOptions, YEAR_MS } from '../../jobs/limits.js';
 import { MAX_OUTAGE_MS, waitMsOf } from '../../jobs/outage.js';
 import { holdKeyOf, type Turn } from '../../jobs/turns.js';
 import { redactSecrets } from '../../support/logging/redact-secrets.js';
+import { wallClockMs } from '../../support/timing/clock.js';
 import type { ExecutionLog } from './outcome.js';
 
 export interface HoldFallback {
@@ -59,7 +60,7 @@ export function readHold(
       ? keyedTarget(turn, turns, call, log)
       : { limit: turn.limit, key: scope === 'all' ? '' : turn.rateKey };
 
-  const askedMs = waitMsOf(duration, Date.now());
+  const askedMs = waitMsOf(duration, wallClockMs());
   if (askedMs === undefined) {
     const forMs = fallback.backoffInsteadOf(duration);
     if (duration !== null && duration !== undefined)

@@ -24,6 +24,7 @@ import { redactedHeadline, redactErrorText } from '../../support/logging/redact-
 import { redactSecrets } from '../../support/logging/redact-secrets.js';
 import type { WorkerSettings } from '../../settings/worker-settings.js';
 import type { ClaimedJob, Settlement } from '../../store/exchange.js';
+import { wallClockMs } from '../../support/timing/clock.js';
 import type { ReplayEnd } from '../steps/replay.js';
 import type { Step } from '../steps/step.js';
 
@@ -136,7 +137,7 @@ export class SettlementMaker {
     step: RetrySettings & { readonly failures: number; readonly outageMs: number },
   ): { readonly delayMs: number | undefined; readonly isCharged: boolean; readonly isOutage: boolean } {
     this.breakers?.failed(error);
-    const outage = this.#outageOf(error, Date.now());
+    const outage = this.#outageOf(error, wallClockMs());
     const delayMs = outage && outageDelayMs(outage, step.outageMs, this.#backoff(step));
     if (delayMs !== undefined) return { delayMs, isCharged: false, isOutage: true };
     return {

@@ -3,8 +3,8 @@
  * buckets for `FallbackBuckets`. At shutdown it also stops the claimer and the recorder, the two loops that claim jobs
  * and record outcomes for all buckets.
  */
-import { uuidv7 } from 'uuidv7';
 import type { NodeRegistry } from '../../store/node-registry.js';
+import { newId } from '../../support/randomness.js';
 import type { FallbackHost } from '../buckets/fallback-buckets.js';
 import { OwnedBucket } from '../buckets/owned-bucket.js';
 import { describeError } from '../../errors/describe-error.js';
@@ -220,7 +220,7 @@ export class NodeBuckets implements FallbackHost {
       const node = registration.node as NodeRef;
       // Use the same bucket id for all retries. If an attempt opened the bucket but its reply was lost, the next
       // attempt finds that bucket.
-      const id = uuidv7();
+      const id = newId();
       const open = (): Promise<BucketRef | Refusal> =>
         this.parts.nodes.openBucket(node, lane, priority, id).catch(refusalOf);
       const answer = await retries.until('opening of a bucket', open, name);

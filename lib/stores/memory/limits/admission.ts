@@ -7,7 +7,6 @@
  * for a rival, which is called an offer.
  */
 import { isDeepStrictEqual } from 'node:util';
-import { uuidv7 } from 'uuidv7';
 import { FEATURE_LIMIT } from '../../../jobs/job-rules.js';
 import { FAIR_ROUND_EVERY } from '../../../jobs/turns.js';
 import type { AdmissionAnswer, AdmissionRequest, DeclaredLimit } from '../../../store/limit-store.js';
@@ -21,6 +20,7 @@ import {
   UNCONFIRMED_MS,
 } from '../../../store/rules/admission.js';
 import { canRun, isSuspect } from '../../../store/rules/claims.js';
+import { newId } from '../../../support/randomness.js';
 import type { Contender } from '../cluster-table.js';
 import type { MemoryJob } from '../memory-job.js';
 import { claimableStreams, dueJobs, passesOnlyFilter } from '../memory-queue.js';
@@ -102,7 +102,7 @@ export function admit(data: MemoryData, request: AdmissionRequest, now: Date): A
   const { chosen, cutOff, hadPermits } = choice;
 
   const start = (own.start = { atMs: nowMs, isConfirmed: false });
-  const served = { atMs: nowMs, id: uuidv7() };
+  const served = { atMs: nowMs, id: newId() };
   let counted = false;
   const claimed = chosen.map(({ job: { job }, begun }) => {
     const { wokenInARow, queues } = data.limits;

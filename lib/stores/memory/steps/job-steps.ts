@@ -3,10 +3,10 @@
  * Each wait is stored as a list of branches, one for each event that can end it: a signal, a timer or the end of a
  * batch.
  */
-import { performance } from 'node:perf_hooks';
 import { compareBranches, replacesRecord } from '../../../store/rules/waits.js';
 import { noteRecord } from '../../../store/rules/workflows.js';
 import type { StepRecord, WaitBranch } from '../../../store/step-store.js';
+import { realTime } from '../../../support/timing/clock.js';
 
 export interface StoredRecord {
   readonly record: StepRecord;
@@ -83,7 +83,7 @@ export class JobSteps {
    * already exists stays unchanged, so its timer does not restart.
    */
   open(branches: readonly WaitBranch[], now: Date): void {
-    const rank = performance.now();
+    const rank = realTime.monotonicMs();
     for (const branch of branches) {
       const known = this.waits.get(branch.step) ?? [];
       if (known.some((one) => one.branch === branch.branch)) continue;

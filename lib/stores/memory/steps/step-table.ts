@@ -3,12 +3,12 @@
  * the main caller. This table also updates a job's step records and waits when the job ends, starts an undo, or is
  * rescheduled or redriven.
  */
-import { performance } from 'node:perf_hooks';
 import { SIGNAL_RETENTION_MS } from '../../../jobs/steps.js';
 import type { ControlAction } from '../../../store/job-control.js';
 import type { StoredSignal } from '../../../store/rules/waits.js';
 import { undoAfterRedrive } from '../../../store/rules/workflows.js';
 import { type NewSignal, NOTES, RETRY_WAIT, type WaitBranch } from '../../../store/step-store.js';
+import { realTime } from '../../../support/timing/clock.js';
 import type { JobTable } from '../job-table.js';
 import type { MemoryJob } from '../memory-job.js';
 import { JobSteps } from './job-steps.js';
@@ -59,7 +59,7 @@ export class StepTable {
     const topic = topicOf(signal.name, signal.key);
     const identity = identityOf(signal);
     const ref = String((this.#lastRef += 1));
-    const moment = { at: now.getTime(), rank: performance.now() };
+    const moment = { at: now.getTime(), rank: realTime.monotonicMs() };
     const first = this.#originals.get(identity) ?? moment;
     const sent = this.signals.get(topic) ?? [];
     sent.push({ ...moment, ref, identity, first });

@@ -4,7 +4,6 @@
  * a drain or a takeover, or the process that made the change sees the bucket.
  */
 import type { Filter } from 'mongodb';
-import { uuidv7 } from 'uuidv7';
 import { NodeCordonedError } from '../../../errors/control-errors.js';
 import { NodeDeposedError } from '../../../errors/store-errors.js';
 import type { DrainedByHand } from '../../../store/bucket-store.js';
@@ -12,6 +11,7 @@ import type { BucketRef, BucketStatus, NodeRef } from '../../../store/membership
 import { ageMs, isSameNode } from '../../../store/rules/nodes.js';
 import type { FallbackRequest } from '../../../store/upkeep.js';
 import { defined } from '../../../support/collections/defined.js';
+import { newId } from '../../../support/randomness.js';
 import { tolerate } from '../commands.js';
 import type { Database } from '../database.js';
 import type { BucketDocument } from '../documents.js';
@@ -56,7 +56,7 @@ export async function openFallback(
       drainedAt: { $exists: false },
     })) !== null;
   if (!(await mayOpen())) return undefined;
-  const bucket = { id: uuidv7(), epoch: 1, lane, kind: 'fallback', node } as const;
+  const bucket = { id: newId(), epoch: 1, lane, kind: 'fallback', node } as const;
   if (await insertBucket(database, bucket)) {
     if (await mayOpen()) return bucket;
     await database.buckets.deleteOne({ _id: bucket.id });

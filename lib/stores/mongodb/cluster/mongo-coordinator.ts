@@ -4,7 +4,6 @@
  * never resumed. The worker opens a new one at the end of the collection, and checks the database for what it missed.
  */
 import type { Collection } from 'mongodb';
-import { uuidv7 } from 'uuidv7';
 import type { BrokerLink, BrokerSend } from '../../../cluster/brokers/broker.js';
 import { Link } from '../../../cluster/brokers/link.js';
 import { BroadcastCoordinator } from '../../../cluster/coordinators/broadcast-coordinator.js';
@@ -18,6 +17,7 @@ import {
 import type { CoordinatorHealth } from '../../../store/cluster-coordinator.js';
 import { at } from '../../../support/input/shapes.js';
 import { redactSecrets } from '../../../support/logging/redact-secrets.js';
+import { newId } from '../../../support/randomness.js';
 import { realTime, sleep } from '../../../support/timing/clock.js';
 import type { Database } from '../database.js';
 
@@ -66,7 +66,7 @@ export class MongoCoordinator extends BroadcastCoordinator {
 
   protected override async broadcast(texts: readonly string[]): Promise<void> {
     await this.whenOpen;
-    const documents = texts.map((text) => ({ _id: uuidv7(), text }));
+    const documents = texts.map((text) => ({ _id: newId(), text }));
     const use = this.database.context.worker === false ? 'app' : 'service';
     await this.database.request(
       use,
@@ -117,7 +117,7 @@ export class MongoCoordinator extends BroadcastCoordinator {
   /** A first, empty message separates old messages from new ones without a clock. It also keeps the collection from being empty, which would end the cursor. */
   async #openCursor(link: BrokerLink): Promise<BrokerSend> {
     const { client } = this.database;
-    const startId = uuidv7();
+    const startId = newId();
     await this.database.request('service', () => this.#wakeups.insertOne({ _id: startId }, WRITE_OPTIONS));
     // The wait must end before the client's limit for a silent socket. A limit of 0 means none.
     const limitMs = Math.ceil(client.options.socketTimeoutMS / 2) || Infinity;
@@ -148,7 +148,7 @@ export class MongoCoordinator extends BroadcastCoordinator {
       }
     };
     follow().then(link.lose, link.lose);
-    return (text) => this.#wakeups.insertOne({ _id: uuidv7(), text }, WRITE_OPTIONS);
+    return (text) => this.#wakeups.insertOne({ _id: newId(), text }, WRITE_OPTIONS);
   }
 
   #warning(reason: string, ending: string): string {

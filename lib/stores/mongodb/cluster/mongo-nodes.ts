@@ -2,7 +2,6 @@
  * Implements `NodeRegistry` for MongoDB. Workers call this class to register a node, send heartbeats, open and close
  * buckets, and rescue the jobs of dead nodes. The other files of this folder do the work.
  */
-import { uuidv7 } from 'uuidv7';
 import type { PriorityRank } from '../../../jobs/priority.js';
 import type {
   BeatAnswer,
@@ -28,6 +27,7 @@ import type {
   UnservedLane,
 } from '../../../store/upkeep.js';
 import { defined } from '../../../support/collections/defined.js';
+import { newId } from '../../../support/randomness.js';
 import type { Database } from '../database.js';
 import { abandonBuckets, openBucket, openFallback, setBucketStatus } from './bucket-documents.js';
 import { activateFeatures, findReservations } from './cluster-state.js';
@@ -92,7 +92,7 @@ export class MongoNodes implements NodeRegistry {
     return this.#request(findReservations, names);
   }
 
-  openBucket(node: NodeRef, lane: string, priority?: PriorityRank, id = uuidv7()): Promise<BucketRef> {
+  openBucket(node: NodeRef, lane: string, priority?: PriorityRank, id = newId()): Promise<BucketRef> {
     return this.#request(openBucket, defined({ id, epoch: 1, lane, node, priority }));
   }
 

@@ -4,10 +4,10 @@
  * waits only briefly for a job that an open transaction holds.
  */
 import type { AnyBulkWriteOperation, ClientSession, Collection } from 'mongodb';
-import { uuidv7 } from 'uuidv7';
 import { failureJobOf } from '../../../store/rules/failure-job.js';
 import { isLive } from '../../../store/rules/job-state.js';
 import { isLockTimeout } from '../../../store/store-fault.js';
+import { newId } from '../../../support/randomness.js';
 import { fewAtATime, findByIds } from '../commands.js';
 import type { Database } from '../database.js';
 import type { ExecutionDocument, FailureHandlerDocument, JobDocument, JobHead } from '../documents.js';
@@ -108,7 +108,7 @@ export async function changeWithin(
   const job = handler && (await database.jobs.findOne({ _id }, { session }));
   if (!handler || !job) return { before, change };
   const failureJob = newJobDocument(
-    failureJobOf(enqueuedJobOf(job), job, uuidv7(), handler.lane),
+    failureJobOf(enqueuedJobOf(job), job, newId(), handler.lane),
     database.now,
   );
   await database.jobs.insertOne(failureJob, { session });

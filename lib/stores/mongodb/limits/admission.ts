@@ -5,11 +5,11 @@
  */
 import { createHash } from 'node:crypto';
 import type { AnyBulkWriteOperation, Document } from 'mongodb';
-import { uuidv7 } from 'uuidv7';
 import { FEATURE_LIMIT } from '../../../jobs/job-rules.js';
 import { FAIR_ROUND_EVERY, type Turn } from '../../../jobs/turns.js';
 import type { AdmissionAnswer, AdmissionRequest } from '../../../store/limit-store.js';
 import { type Admissions, chooseAdmissions } from '../../../store/rules/admission.js';
+import { newId } from '../../../support/randomness.js';
 import { realTime } from '../../../support/timing/clock.js';
 import type { CollectionName } from '../collections.js';
 import { ONE_BATCH } from '../commands.js';
@@ -345,7 +345,7 @@ export class Admitter {
   }
 
   #noteStarts(jobs: readonly (QueuedJob & { readonly hasMore: boolean })[], now: Date): void {
-    const served = { atMs: now.getTime(), id: uuidv7() };
+    const served = { atMs: now.getTime(), id: newId() };
     for (const job of jobs) {
       const turns = job.limits?.turns ?? [];
       for (const { limit } of turns)

@@ -4,7 +4,6 @@
  * A batch and its jobs are read from one snapshot, because a job that changes its status moves within that index.
  */
 import type { ClientSession, Document, Filter, UpdateFilter } from 'mongodb';
-import { uuidv7 } from 'uuidv7';
 import type { BatchProgress } from '../../../jobs/batches.js';
 import type { NewJob } from '../../../store/new-job.js';
 import {
@@ -21,6 +20,7 @@ import {
   type NewBatch,
   type StepStore,
 } from '../../../store/step-store.js';
+import { newId } from '../../../support/randomness.js';
 import { tolerate } from '../commands.js';
 import type { Database } from '../database.js';
 import { CODE } from '../faults.js';
@@ -129,7 +129,7 @@ async function writeChecked(
   { _id, revision, parentId }: BatchDocument,
   { isStopped, end }: StoredBatch,
 ): Promise<boolean> {
-  const wake = end && parentId !== undefined ? { id: uuidv7(), topic: topicOf(BATCH_END, _id) } : undefined;
+  const wake = end && parentId !== undefined ? { id: newId(), topic: topicOf(BATCH_END, _id) } : undefined;
   const update: UpdateFilter<BatchDocument> = {
     $set: { isClosed: true, isStopped: isStopped ?? false, end, wake, revision: newRevision() },
     ...(end && { $unset: { isOpen: true } }),

@@ -3,9 +3,9 @@
  * batch carries a pending `wake` until its jobs have been woken, so the periodic sweep wakes them if the sender dies.
  */
 import type { AnyBulkWriteOperation, ClientSession } from 'mongodb';
-import { uuidv7 } from 'uuidv7';
 import { isAtWait } from '../../../store/rules/job-state.js';
 import type { NewSignal, Woken } from '../../../store/step-store.js';
+import { newId } from '../../../support/randomness.js';
 import { realTime, sleep } from '../../../support/timing/clock.js';
 import type { Database } from '../database.js';
 import type { JobHead } from '../documents.js';
@@ -35,7 +35,7 @@ export async function sendSignal(
   signal: NewSignal,
   session?: ClientSession,
 ): Promise<void> {
-  const _id = uuidv7();
+  const _id = newId();
   const { name, key, id, payload } = signal;
   const topic = topicOf(name, key);
   const fields = { name, key, id, topic, identity: identityOf(signal), payload, wake: { id: _id, topic } };
@@ -87,7 +87,7 @@ async function writeWakes(
 ): Promise<void> {
   const isOwn = (pending: StoredWake): boolean => pending.source === source;
   const operations: AnyBulkWriteOperation[] = kept.filter(isOwn).map(({ id, topic, after }) => ({
-    updateOne: { filter: { 'wake.id': id }, update: { $set: { wake: { id: uuidv7(), topic, after } } } },
+    updateOne: { filter: { 'wake.id': id }, update: { $set: { wake: { id: newId(), topic, after } } } },
   }));
   const ids = cleared.filter(isOwn).map(({ id }) => id);
   if (ids.length > 0)

@@ -4,7 +4,6 @@
  * A claim share-locks the row of its bucket, so every status change waits for a claim that is in progress.
  */
 import { setImmediate } from 'node:timers';
-import { uuidv7 } from 'uuidv7';
 import { defined } from '../../../support/collections/defined.js';
 import { NodeCordonedError } from '../../../errors/control-errors.js';
 import { NodeDeposedError } from '../../../errors/store-errors.js';
@@ -12,6 +11,7 @@ import type { PriorityRank } from '../../../jobs/priority.js';
 import type { BucketView } from '../../../store/bucket-store.js';
 import { BUCKET_TRANSITIONS, type BucketActor } from '../../../store/bucket-transitions.js';
 import type { BucketRef, BucketStatus, NodeRef } from '../../../store/membership.js';
+import { newId } from '../../../support/randomness.js';
 import type { PostgresSession } from '../session.js';
 import { type MakeStatement, type Row, storeClock } from '../sql.js';
 import { STATUS } from '../job-codes.js';
@@ -52,7 +52,7 @@ export async function openBucket(
   node: NodeRef,
   lane: string,
   priority?: PriorityRank,
-  id: string = uuidv7(),
+  id: string = newId(),
 ): Promise<BucketRef> {
   const parameters = [session.offsetMs, id, node.id, node.epoch, lane, priority ?? null];
   const [row] = await session.service(insertBucket, parameters);

@@ -4,7 +4,6 @@
  * The code calls the pending jobs of one lane and priority a stream, and calls a stream starving if no bucket serves
  * it.
  */
-import { uuidv7 } from 'uuidv7';
 import type { PriorityRank } from '../../../jobs/priority.js';
 import type { BucketRef } from '../../../store/membership.js';
 import type {
@@ -14,6 +13,7 @@ import type {
   StarvingAnswer,
   StarvingRequest,
 } from '../../../store/upkeep.js';
+import { newId } from '../../../support/randomness.js';
 import type { PostgresSession } from '../session.js';
 import { type MakeStatement, runnable, storeClock } from '../sql.js';
 import { PENDING, pendingLanes, SUSPECT, WAITING } from './lanes.js';
@@ -168,7 +168,7 @@ export async function openFallback(
   session: PostgresSession,
   { node, lane, known }: FallbackRequest,
 ): Promise<BucketRef | undefined> {
-  const parameters = [session.offsetMs, uuidv7(), node.id, node.epoch, lane, [...known]];
+  const parameters = [session.offsetMs, newId(), node.id, node.epoch, lane, [...known]];
   const [row] = await session.service(insertFallback, parameters);
   return row && { id: row['id'] as string, epoch: row['epoch'] as number, lane, kind: 'fallback', node };
 }

@@ -3,7 +3,6 @@
  * `PostgresJobStore.control` runs one `BulkStep` for each chunk, and `controlStatement` builds its SQL. A step must not
  * wait for a locked row while it holds locks on other rows, because that could cause a deadlock.
  */
-import { performance } from 'node:perf_hooks';
 import { isUuid } from '../../../support/input/values.js';
 import { ACTS_ON, LIVE_STATUSES } from '../../../jobs/job-status.js';
 import { isoText } from '../../../jobs/json-writer.js';
@@ -17,6 +16,7 @@ import type {
 } from '../../../store/job-control.js';
 import { RETRY_WAIT } from '../../../store/step-store.js';
 import { faultKindOf, isLockTimeout } from '../../../store/store-fault.js';
+import { realTime } from '../../../support/timing/clock.js';
 import {
   ALIASES,
   type ComposedQuery,
@@ -401,10 +401,10 @@ export class BulkStep {
    * in time.
    */
   async #oneByOne(ids: readonly string[], asOf: string): Promise<readonly string[]> {
-    const until = performance.now() + MAX_LOCK_WAIT_MS;
+    const until = realTime.monotonicMs() + MAX_LOCK_WAIT_MS;
     const skipped: string[] = [];
     for (const [index, id] of ids.entries()) {
-      if (performance.now() > until) return [...skipped, ...ids.slice(index)];
+      if (realTime.monotonicMs() > until) return [...skipped, ...ids.slice(index)];
       const acted = await this.#tryAct({ ids: [id] }, 'skip', MAX_KEY_WAIT_MS, asOf);
       skipped.push(...(acted ? acted.skipped : [id]));
     }
@@ -412,10 +412,10 @@ export class BulkStep {
   }
 
   async #waitFor(skipped: readonly string[], asOf: string): Promise<void> {
-    const until = performance.now() + MAX_LOCK_WAIT_MS;
+    const until = realTime.monotonicMs() + MAX_LOCK_WAIT_MS;
     let left = skipped;
     while (left.length > 0) {
-      const remainingMs = Math.floor(until - performance.now());
+      const remainingMs = Math.floor(until - realTime.monotonicMs());
       if (remainingMs < 1) return;
       await this.#tryAct({ ids: left.slice(0, 1) }, 'wait', remainingMs, asOf);
       const rest = left.slice(1);

@@ -6,7 +6,6 @@
  * (claim.ts), or records outcomes (settle.ts). Other callers may combine these parts in one statement.
  * docs/architecture.md lists the rules that the SQL must keep.
  */
-import { performance } from 'node:perf_hooks';
 import type { BucketRef } from '../../../store/membership.js';
 import type {
   ClaimedJob,
@@ -16,6 +15,7 @@ import type {
   Settlement,
 } from '../../../store/exchange.js';
 import type { NewJob } from '../../../store/new-job.js';
+import { realTime } from '../../../support/timing/clock.js';
 import type { Call } from '../connections/engine-connections.js';
 import { requireGeneration } from '../failover/generation.js';
 import { insertClaimed, insertClaimedChildren } from '../insert/insert-claimed.js';
@@ -69,7 +69,7 @@ export class HotPath {
     const plain = fenced ? insertClaimedChildren : insertClaimed;
     const given = [
       session.offsetMs,
-      insertRows(jobs, performance.now()),
+      insertRows(jobs, realTime.monotonicMs()),
       bucket.id,
       bucket.epoch,
       ...(fenced ? parentParameters(jobs) : []),

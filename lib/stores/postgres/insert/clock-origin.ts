@@ -4,9 +4,9 @@
  * insert. The time must be precise, because a job is compared with signals that may be sent microseconds later. An
  * estimate from the insert's own round trip would be too rough.
  */
-import { performance } from 'node:perf_hooks';
 import type { NewJob } from '../../../store/new-job.js';
 import { faultKindOf, StoreError } from '../../../store/store-fault.js';
+import { realTime } from '../../../support/timing/clock.js';
 import type { PostgresSession } from '../session.js';
 import type { MakeStatement } from '../sql.js';
 import { isOrdered, SENT_AT } from './insert-jobs.js';
@@ -59,11 +59,11 @@ export class ClockOrigin {
    * Call this before `originFor`.
    */
   async refresh(): Promise<void> {
-    if (performance.now() - this.#measuredAtMs < MAX_AGE_MS) return;
+    if (realTime.monotonicMs() - this.#measuredAtMs < MAX_AGE_MS) return;
     const probes: Probe[] = [];
     while (needsAnotherProbe(probes)) probes.push(await this.#probe());
     this.#originMs = bestOriginMs(probes);
-    this.#measuredAtMs = performance.now();
+    this.#measuredAtMs = realTime.monotonicMs();
   }
 
   /**
@@ -84,10 +84,10 @@ export class ClockOrigin {
   }
 
   async #probe(): Promise<Probe> {
-    const startedAtMs = performance.now();
+    const startedAtMs = realTime.monotonicMs();
     try {
       const [row] = await this.session.app(selectOrigin, [SENT_AT]);
-      return { originMs: Number(row?.['origin']), roundTripMs: performance.now() - startedAtMs };
+      return { originMs: Number(row?.['origin']), roundTripMs: realTime.monotonicMs() - startedAtMs };
     } catch (error) {
       if (faultKindOf(error) !== 'unknown') throw error;
       // Report a lost reply as `unavailable` instead of `unknown`. No job has been sent yet, so it is certain that

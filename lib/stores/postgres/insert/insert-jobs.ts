@@ -2,10 +2,10 @@
  * Builds the variants of the statement that inserts jobs, and encodes the jobs as the JSON parameter of that statement.
  * `JobInserter` chooses and sends the variant. The handling of keys must match store/rules/keys.ts.
  */
-import { performance } from 'node:perf_hooks';
 import { isoText, jsonText } from '../../../jobs/json-writer.js';
 import type { NewJob } from '../../../store/new-job.js';
 import type { StoreTransaction } from '../../../store/sql-transaction.js';
+import { realTime } from '../../../support/timing/clock.js';
 import { isInside } from '../callers-transaction.js';
 import { requireGeneration } from '../failover/generation.js';
 import { PLAIN_ATTRIBUTES } from '../../../jobs/job-attributes.js';
@@ -174,7 +174,7 @@ export function createdAt(now: string, origin: string, calls: readonly string[])
  * A query parameter whose value is `performance.now()` at the moment when the query is sent. `pg` calls `toPostgres`
  * only after getting a connection, so the wait for the pool is not included.
  */
-export const SENT_AT = { toPostgres: (): string => String(performance.now()) };
+export const SENT_AT = { toPostgres: (): string => String(realTime.monotonicMs()) };
 
 export function isOrdered({ limits }: NewJob): boolean {
   return (limits?.order ?? 'none') !== 'none';

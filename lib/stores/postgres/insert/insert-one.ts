@@ -5,10 +5,10 @@
  * The functions handle all common cases, including keys that are taken. In a rare case they write nothing, and the
  * result here is `undefined`. The caller must then use the general statements of insert-jobs.ts.
  */
-import { performance } from 'node:perf_hooks';
 import { TransactionNotActiveError } from '../../../errors/enqueue-errors.js';
 import type { Inserted, NewJob } from '../../../store/new-job.js';
 import type { StoreTransaction } from '../../../store/sql-transaction.js';
+import { realTime } from '../../../support/timing/clock.js';
 import { isInside } from '../callers-transaction.js';
 import { PLAIN_ATTRIBUTES } from '../../../jobs/job-attributes.js';
 import { columnOf } from '../job-columns.js';
@@ -71,7 +71,7 @@ export async function insertOne(
 ): Promise<Inserted | undefined> {
   // `SENT_AT` only works with `pg`, and a transaction may use another client. A transaction does not wait for a
   // connection, so the current time is the send time there.
-  const parameters = [encode(session, job), session.offsetMs, transaction ? performance.now() : SENT_AT];
+  const parameters = [encode(session, job), session.offsetMs, transaction ? realTime.monotonicMs() : SENT_AT];
   const { alone, inside, ifMarked } = job.debounce ? MERGE_OR_INSERT : INSERT;
   const woken = transaction ? undefined : await insertWithWakeup(session, job, insertAndWake, parameters);
   const plain = transaction ? inside : alone;
@@ -130,7 +130,7 @@ export function insertFirst(
   if (!session.encoding.certainlyHolds(json)) return undefined;
   const spentMarks = transaction.unheard?.spentMarks ?? ['', ''];
   const marks = [transaction.mark, ...spentMarks, busyMarks.join(' ')];
-  const parameters = [json, performance.now(), ...marks, expectedId ?? null, null];
+  const parameters = [json, realTime.monotonicMs(), ...marks, expectedId ?? null, null];
   return session.app(markAndInsert, parameters, transaction).then(([row]) => {
     const [id = '', ...words] = (row?.['result'] as string).split(' ');
     const inserted = decode(job, words);

@@ -2,12 +2,12 @@
  * Decides which statements an enqueue needs, and sends them in order. `PostgresJobStore.insert` calls `JobInserter`,
  * which uses `KeyedGroup` for several jobs with keys. A call inserts either all of its jobs or none.
  */
-import { performance } from 'node:perf_hooks';
 import { showValue } from '../../../errors/wording.js';
 import { allOrNothing, type Inserted, type NewJob } from '../../../store/new-job.js';
 import type { StoreTransaction } from '../../../store/sql-transaction.js';
 import { StoreError } from '../../../store/store-fault.js';
 import { splitBySize } from '../../../support/collections/split-by-size.js';
+import { realTime } from '../../../support/timing/clock.js';
 import { withCommitGuard } from '../callers-transaction.js';
 import { selectNodesThatDisable } from '../cluster/lanes.js';
 import type { PostgresSession } from '../session.js';
@@ -111,7 +111,7 @@ export class JobInserter {
     if (isDated) {
       // Inside a transaction there is no wait for a connection, so the current time is the send time. `SENT_AT` could
       // not be used anyway: it only works with `pg`, and the transaction may use another client.
-      const sentAt = transaction ? performance.now() : SENT_AT;
+      const sentAt = transaction ? realTime.monotonicMs() : SENT_AT;
       parameters.push(sentAt, jobs[0]?.isBuffered ? this.#origin.originFor(jobs) : null);
     }
     if (jobs.some(({ mayBeSpooled }) => mayBeSpooled))

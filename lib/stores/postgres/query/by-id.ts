@@ -15,6 +15,7 @@ import {
   type WatchMarks,
 } from '../../../store/watched-jobs.js';
 import type { ShownAttributes } from '../../../jobs/job-attributes.js';
+import { wallClockMs } from '../../../support/timing/clock.js';
 import { ATTRIBUTE_COLUMNS, SHOWN } from '../job-columns.js';
 import { discardedKey } from '../migrations/0018-discard.js';
 import type { PostgresSession } from '../session.js';
@@ -55,7 +56,7 @@ function notEndedBefore(id: string, offsetMs: number): string {
   if (madeAt === undefined) return EVER;
   const bound = madeAt - DAY_MS + Math.min(0, offsetMs);
   // An id that only looks like a UUIDv7 can contain a time in the far future. Such a time is not used as a bound.
-  return bound > Date.now() + DAY_MS ? EVER : isoText(new Date(bound));
+  return bound > wallClockMs() + DAY_MS ? EVER : isoText(new Date(bound));
 }
 
 /**
@@ -340,7 +341,7 @@ function decodeEndedJob(v: Json): EndedJob {
 }
 
 function boundsOf(ids: readonly string[], offsetMs: number): { since: string; until: string } {
-  const nowMs = Date.now();
+  const nowMs = wallClockMs();
   let oldestMs = nowMs;
   for (const id of ids) oldestMs = Math.min(oldestMs, idTime(id) ?? Number.NEGATIVE_INFINITY);
   return {

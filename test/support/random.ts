@@ -24,6 +24,11 @@ export class Random {
     return Math.floor(this.between(low, high + 1));
   }
 
+  /** Returns true with the given probability. */
+  chance(probability: number): boolean {
+    return this.next() < probability;
+  }
+
   one<T>(of: readonly T[]): T {
     return of[this.integer(0, of.length - 1)]!;
   }
