@@ -1,23 +1,163 @@
+/** A database never runs a migration again, so an edit of a released migration would give old and new databases different schemas. */
 import { createHash } from 'node:crypto';
-import { expect, it } from '@jest/globals';
+import { readdirSync, readFileSync } from 'node:fs';
+import { join, relative } from 'node:path';
+import { describe, expect, it } from '@jest/globals';
+import { FAILURE_SUFFIX } from '../../lib/jobs/define-job.js';
+import { ARCHIVE_FEATURE, ENCRYPTION_FEATURE } from '../../lib/jobs/features.js';
+import { EXTRAS_KEY } from '../../lib/jobs/job-extras.js';
+import { DEBOUNCE_SUFFIX, FEATURE_LIMIT } from '../../lib/jobs/job-rules.js';
+import { MAX_BOOSTS, rankOf } from '../../lib/jobs/priority.js';
+import { RECURRENCE_KEYS } from '../../lib/jobs/recurrence.js';
+import { HASHED_KEYS_MARK, MAX_STEPS_VERSION, STEPS_MARK } from '../../lib/jobs/steps.js';
+import { FAIR_ROUND_EVERY, LOOP_EXECUTIONS } from '../../lib/jobs/turns.js';
+import { KEEP_BREAKER_MS, TRIAL_REPORT_MS } from '../../lib/store/rules/breaker.js';
+import { FIRST_COLLECTIONS } from '../../lib/stores/mongodb/0001-collections.js';
+import { MIGRATIONS as MONGODB_MIGRATIONS } from '../../lib/stores/mongodb/migrations.js';
+import {
+  GENERATION_GAP,
+  nextClaimSeq,
+  UNCHECKED_GENERATION,
+} from '../../lib/stores/postgres/failover/generation.js';
+import { STATUS } from '../../lib/stores/postgres/job-codes.js';
+import * as frozen from '../../lib/stores/postgres/migrations/frozen.js';
 import { MIGRATIONS } from '../../lib/stores/postgres/migrations/index.js';
+import { hasMark, isInHashedRange, withoutMark } from '../../lib/stores/postgres/version-marks.js';
 
-/** Migrations are built from constants that other code shares, so an edit elsewhere can change their SQL. Add to this list with each release. */
+const LIB = join(import.meta.dirname, '../../lib');
+
+/** The version, the name, `oldestNode` and the hash of the SQL. Add to this list with each release. */
 const RELEASED = [
-  'a5e24bd3f97ea85f',
-  '4869cee734749e3a',
-  '674fbfcab5a50d8e',
-  '636d01668d1ca629',
-  '34df8b23be06b9c2',
-  '74a00d1d330ccec9',
-  '8f2d1e70aa216e24',
-  'f50c4e015876d1bc',
-  '886393338ee8e595',
-  'b7706def8a7bc399',
-  'ad99f74bfd5eccc9',
+  // Up to 0.1.0
+  [1, 'one-node', 1, 'a5e24bd3f97ea85f'],
+  [2, 'job-control', 1, '4869cee734749e3a'],
+  [3, 'many-nodes', 3, '674fbfcab5a50d8e'],
+  [4, 'keys-of-ended-jobs', 3, '636d01668d1ca629'],
+  [5, 'recurring-schedules', 3, '34df8b23be06b9c2'],
+  [6, 'buckets', 3, '74a00d1d330ccec9'],
+  [7, 'identities', 3, '8f2d1e70aa216e24'],
+  [8, 'held-occurrences', 3, 'f50c4e015876d1bc'],
+  [9, 'operations', 3, '886393338ee8e595'],
+  [10, 'limits', 3, 'b7706def8a7bc399'],
+  [11, 'steps', 3, 'ad99f74bfd5eccc9'],
+  // 0.2.0
+  [12, 'replay', 3, '084f91cc0cd28c02'],
+  [13, 'woken jobs', 3, '2611cca9fc46fb37'],
+  [14, 'permits', 3, '3b93bbf473cec25b'],
+  [15, 'generations', 3, '9d5ad53290b14462'],
+  [16, 'insert job', 3, 'd85a3bacb16ae95a'],
+  [17, 'sql enqueue', 3, '661d28a2a716db71'],
+  [18, 'job options', 3, 'bdde7c49275d8d8b'],
+  [19, 'data keys and archive', 3, 'fb4911904c653d9b'],
 ];
 
-it('the SQL of every released migration is the same as in its release', () => {
-  const hashes = MIGRATIONS.map(({ sql }) => createHash('sha256').update(sql).digest('hex').slice(0, 16));
-  expect(hashes.slice(0, RELEASED.length)).toEqual(RELEASED);
+/** The version, the name, `compatibleFrom` and the hash of the collections and indexes. Add to this list with each release. */
+const RELEASED_ON_MONGODB = [
+  // 0.2.0
+  [1, 'collections', 1, '46c9a3ac6883cb7b'],
+];
+
+const hashOf = (text: string): string => createHash('sha256').update(text).digest('hex').slice(0, 16);
+
+it('every released migration of PostgreSQL is the same as in its release', () => {
+  const found = MIGRATIONS.map(({ version, name, oldestNode, sql }) => [
+    version,
+    name,
+    oldestNode,
+    hashOf(sql),
+  ]);
+  expect(found.slice(0, RELEASED.length)).toEqual(RELEASED);
+});
+
+it('every released migration of MongoDB is the same as in its release', () => {
+  const found = MONGODB_MIGRATIONS.map(({ version, name, compatibleFrom, creates }) => {
+    const plans = Object.entries(creates).sort(([one], [other]) => (one < other ? -1 : 1));
+    return [version, name, compatibleFrom, hashOf(JSON.stringify(plans))];
+  });
+  expect(found.slice(0, RELEASED_ON_MONGODB.length)).toEqual(RELEASED_ON_MONGODB);
+});
+
+describe('the files of migrations', () => {
+  const isFrozen = (path: string): boolean =>
+    /^stores\/(\w+\/(migrations\/)?\d{4}-[\w-]+|postgres\/migrations\/(frozen|migration))\.[jt]s$/.test(path);
+  const files = readdirSync(LIB, { recursive: true, encoding: 'utf8' }).filter((file) =>
+    file.endsWith('.ts'),
+  );
+
+  /** Returns the modules from which the file takes values. The paths of the library's own modules start at `lib/`. */
+  function importsOf(file: string): string[] {
+    const text = readFileSync(join(LIB, file), 'utf8');
+    const statements = /^(?:import|export) (?!type )(?:[\w\s{},*]+ from )?'([^']+)';$/gm;
+    return [...text.matchAll(statements)].map(([, from = '']) =>
+      from.startsWith('.') ? relative(LIB, join(LIB, file, '..', from)) : from,
+    );
+  }
+
+  it('import values only from each other, so that no edit elsewhere can change a migration', () => {
+    const migrations = files.filter(isFrozen);
+    expect(migrations).toContain('stores/mongodb/0001-collections.ts');
+    expect(importsOf('stores/postgres/migrations/0014-admission.ts')).toEqual(
+      expect.arrayContaining(
+        ['0014-candidates', 'frozen'].map((name) => `stores/postgres/migrations/${name}.js`),
+      ),
+    );
+    const liveImports = migrations.flatMap((file) =>
+      importsOf(file).flatMap((from) => (isFrozen(from) ? [] : `${file} imports ${from}`)),
+    );
+    expect(liveImports).toEqual([]);
+  });
+
+  it('are the only files that import the frozen copies', () => {
+    const importers = files.filter((file) =>
+      importsOf(file).includes('stores/postgres/migrations/frozen.js'),
+    );
+    expect(importers.filter((file) => !isFrozen(file))).toEqual([]);
+  });
+});
+
+/**
+ * If one of these tests fails, the engine and the database disagree. A stored value must go back to what it was. For a rule, add a
+ * migration that replaces the functions which contain it, and compare the constant with that migration instead.
+ */
+describe('the engine agrees with the released migrations', () => {
+  const stored = {
+    STATUS,
+    NORMAL_PRIORITY: rankOf('normal'),
+    STEPS_MARK,
+    HASHED_KEYS_MARK,
+    MAX_STEPS_VERSION,
+    GENERATION_GAP,
+    UNCHECKED_GENERATION,
+    FEATURE_LIMIT,
+    DEBOUNCE_SUFFIX,
+    FAILURE_SUFFIX,
+    EXTRAS_KEY,
+    SCHEDULE_KEY: RECURRENCE_KEYS.schedule,
+    ENCRYPTION_FEATURE,
+    ARCHIVE_FEATURE,
+  };
+  const rules = { MAX_BOOSTS, LOOP_EXECUTIONS, FAIR_ROUND_EVERY, TRIAL_REPORT_MS, KEEP_BREAKER_MS };
+
+  it('on every stored value, and on every number of a rule that SQL functions apply too', () => {
+    const copies = Object.entries(frozen).filter(([, value]) => typeof value !== 'function');
+    expect({ ...stored, ...rules }).toEqual(Object.fromEntries(copies));
+  });
+
+  it('on the SQL that numbers claims and reads version marks', () => {
+    const write = (
+      from: Pick<typeof frozen, 'nextClaimSeq' | 'isInHashedRange' | 'hasMark' | 'withoutMark'>,
+    ) =>
+      [
+        from.nextClaimSeq('seq', 'base'),
+        from.isInHashedRange('v'),
+        from.hasMark('s', 'j'),
+        from.withoutMark('s', 'j'),
+      ].map((sql) => sql.replaceAll(/\s+/g, ' '));
+    expect(write({ nextClaimSeq, isInHashedRange, hasMark, withoutMark })).toEqual(write(frozen));
+  });
+
+  it("on the limit by which MongoDB's index finds reserved jobs", () => {
+    const index = FIRST_COLLECTIONS.job.indexes.find(({ name }) => name === 'reserved');
+    expect(index?.partialFilterExpression).toEqual({ 'limits.turns.limit': FEATURE_LIMIT });
+  });
 });

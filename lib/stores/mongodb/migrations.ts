@@ -18,7 +18,8 @@ import { StoreError } from '../../store/store-fault.js';
 import { at } from '../../support/input/shapes.js';
 import { loggerOf } from '../../support/logging/line-logger.js';
 import { realTime, within } from '../../support/timing/clock.js';
-import { type CollectionName, type CollectionPlan, COLLECTIONS } from './collections.js';
+import { type CollectionPlan, FIRST_COLLECTIONS } from './0001-collections.js';
+import { type CollectionName, COLLECTIONS } from './collections.js';
 import { tolerate } from './commands.js';
 import type { Database } from './database.js';
 import { CODE, codeOf, refusalOf, toStoreError } from './faults.js';
@@ -28,12 +29,15 @@ import { INITIATE, MAKE_REPLICA_SET, unfitServer } from './server-check.js';
 const CHECK_MS = 2_000;
 const NOT_INITIATED = `The server has not joined a replica set yet. If the set is new, ${INITIATE}.`;
 
+type Plans = Partial<Record<CollectionName, CollectionPlan>>;
+
 interface Migration {
   readonly version: number;
   readonly name: string;
   /** The oldest format whose nodes keep working after this migration. */
   readonly compatibleFrom: number;
-  apply(database: Database): Promise<void>;
+  /** The collections and indexes that the migration creates. */
+  readonly creates: Plans;
 }
 
 interface MigrationDocument {
@@ -43,10 +47,11 @@ interface MigrationDocument {
   readonly appliedAt: Date;
 }
 
-const PLANS = Object.entries(COLLECTIONS) as [CollectionName, CollectionPlan][];
+const entriesOf = (plans: Plans) => Object.entries(plans) as [CollectionName, CollectionPlan][];
 
-const MIGRATIONS: readonly Migration[] = [
-  { version: 1, name: 'collections', compatibleFrom: 1, apply: createCollections },
+/** A released migration must never change, so add a new migration instead. */
+export const MIGRATIONS: readonly Migration[] = [
+  { version: 1, name: 'collections', compatibleFrom: 1, creates: FIRST_COLLECTIONS },
 ];
 
 export class MongoMigrations implements Migrations {
@@ -109,7 +114,7 @@ export class MongoMigrations implements Migrations {
   /** Returns the indexes that were dropped after the migration, or left out of a restore. */
   async missingIndexes(): Promise<{ readonly collection: string; readonly index: IndexDescription }[]> {
     const { database } = this;
-    const missing = PLANS.map(async ([name, { indexes }]) => {
+    const missing = entriesOf(COLLECTIONS).map(async ([name, { indexes }]) => {
       if (!indexes) return [];
       const stored = await tolerate(CODE.namespaceNotFound, database.collection(name).indexes());
       return indexes
@@ -132,12 +137,12 @@ export class MongoMigrations implements Migrations {
     this.#logger.warn(
       `${problem} Ratchet creates them again, which can take a while if there are many jobs.`,
     );
-    await this.#connected('migrate', () => createCollections(this.database));
+    await this.#connected('migrate', () => createCollections(this.database, COLLECTIONS));
   }
 
   async #apply(migration: Migration): Promise<void> {
     const { version, name, compatibleFrom } = migration;
-    await migration.apply(this.database);
+    await createCollections(this.database, migration.creates);
     const record = { $setOnInsert: { name, compatibleFrom, appliedAt: this.database.now } };
     const { upsertedCount } = await this.#records.updateOne({ _id: version }, record, { upsert: true });
     if (upsertedCount > 0)
@@ -225,9 +230,9 @@ function adviceFor(error: unknown): string | undefined {
   return types.includes('RSGhost') ? NOT_INITIATED : undefined;
 }
 
-async function createCollections(database: Database): Promise<void> {
+async function createCollections(database: Database, plans: Plans): Promise<void> {
   await Promise.all(
-    PLANS.map(async ([name, { options, indexes = [] }]) => {
+    entriesOf(plans).map(async ([name, { options, indexes = [] }]) => {
       await database.db.createCollection(database.nameOf(name), options).catch(async (error: unknown) => {
         if (codeOf(error) !== CODE.namespaceExists) throw error;
         // A process with `migrations: 'off'` may have created the collection with an insert.

@@ -1,5 +1,4 @@
-import { MAX_BOOSTS } from '../../../jobs/priority.js';
-import { STEPS_MARK } from '../../../jobs/steps.js';
+import { MAX_BOOSTS, STEPS_MARK } from './frozen.js';
 import { carryGrants, type Migration } from './migration.js';
 
 /*

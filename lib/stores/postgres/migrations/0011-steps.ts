@@ -1,4 +1,4 @@
-import { STEPS_MARK } from '../../../jobs/steps.js';
+import { STEPS_MARK } from './frozen.js';
 import { carryGrants, type Migration } from './migration.js';
 
 const NEW_TABLES = ['step', 'step_wait', 'signal', 'signal_news', 'batch', 'batch_canceled'];

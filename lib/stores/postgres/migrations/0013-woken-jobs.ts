@@ -5,9 +5,8 @@
  *
  * The SQL calls a queue of jobs that wait for the same permits (a key queue) a `line`.
  */
-import { HASHED_KEYS_MARK } from '../../../jobs/steps.js';
-import { hasMark, withoutMark } from '../version-marks.js';
 import { batchOf } from './0011-steps.js';
+import { HASHED_KEYS_MARK, hasMark, withoutMark } from './frozen.js';
 import type { Migration } from './migration.js';
 
 /**

@@ -3,9 +3,6 @@
  * limits. limits/admit.ts calls the function, and so do nodes of older releases. The SQL must not change once it is
  * released. See "Limits" in docs/architecture.md for the rules, and 0014-candidates.ts for the terms in the SQL.
  */
-import { FAIR_ROUND_EVERY } from '../../../jobs/turns.js';
-import { STEPS_MARK } from '../../../jobs/steps.js';
-import { nextClaimSeq } from '../failover/generation.js';
 import { placeOf, standsInLine } from './0010-limits.js';
 import { isResumed } from './0013-woken-jobs.js';
 import { NOTE_ENDED_TRIALS, OPEN_BREAKERS, READ_BREAKERS } from './0014-breakers.js';
@@ -34,6 +31,7 @@ import {
   rateRoomAt,
 } from './0014-permit-rules.js';
 import { NO_RIVALS, RANK_AGAINST_RIVALS, REGISTER, UPDATE_CONTENDER, WOULD_ADMIT } from './0014-rivals.js';
+import { FAIR_ROUND_EVERY, nextClaimSeq, STEPS_MARK } from './frozen.js';
 
 /**
  * A job counts against a rate limit from its claim, and the node later confirms when the handler really started.

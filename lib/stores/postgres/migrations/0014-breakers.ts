@@ -6,8 +6,8 @@
  * The variable `breakers` maps the name of each limit with a breaker to the breaker's scope. It is null if the node
  * declares no breaker.
  */
-import { TRIAL_REPORT_MS } from '../../../store/rules/breaker.js';
 import { limitOf } from './0014-permit-rules.js';
+import { TRIAL_REPORT_MS } from './frozen.js';
 
 export const BREAKER_TABLE = `
 -- One row for each circuit breaker that has had a failure. "turn" is a limit's name, a tab, and the breaker's key.

@@ -9,13 +9,17 @@
  * - `stream`: the key queues of one job name, lane and priority. `fronts` are the queues that the admission takes jobs
  *   from.
  */
-import { LOOP_EXECUTIONS } from '../../../jobs/turns.js';
-import { MAX_BOOSTS } from '../../../jobs/priority.js';
-import { HASHED_KEYS_MARK, MAX_STEPS_VERSION, STEPS_MARK } from '../../../jobs/steps.js';
-import { isInHashedRange } from '../version-marks.js';
 import { holdsLine, placeOf, standsInLine } from './0010-limits.js';
 import { isResumed } from './0013-woken-jobs.js';
 import { concurrencyAt, knowsFeaturesOf, limitOf, rateAt, rateRoomAt } from './0014-permit-rules.js';
+import {
+  HASHED_KEYS_MARK,
+  isInHashedRange,
+  LOOP_EXECUTIONS,
+  MAX_BOOSTS,
+  MAX_STEPS_VERSION,
+  STEPS_MARK,
+} from './frozen.js';
 
 /**
  * Selects the limit permits (as rows `k`) of handlers that are still running after a timeout or cancel. A permit counts

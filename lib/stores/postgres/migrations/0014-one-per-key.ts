@@ -5,7 +5,6 @@
  * another kind, the shortcut claims nothing and leaves the admission to that search. The SQL must not change once it is
  * released. See 0014-candidates.ts for the terms in the SQL.
  */
-import { nextClaimSeq } from '../failover/generation.js';
 import { placeOf, standsInLine } from './0010-limits.js';
 import { isResumed } from './0013-woken-jobs.js';
 import {
@@ -17,6 +16,7 @@ import {
   strictHead,
 } from './0014-candidates.js';
 import { concurrencyAt, rateAt } from './0014-permit-rules.js';
+import { nextClaimSeq } from './frozen.js';
 
 /** The columns that are equal in a job and in the row of its key queue, as long as that job is first in the queue. */
 const likeness = (row: string): string =>

@@ -3,7 +3,7 @@
  * numbers apply to the permit, and which nodes may get it. The SQL must not change once it is released. See
  * 0014-candidates.ts for the terms in the SQL.
  */
-import { FEATURE_LIMIT, DEBOUNCE_SUFFIX } from '../../../jobs/job-rules.js';
+import { DEBOUNCE_SUFFIX, FEATURE_LIMIT } from './frozen.js';
 
 /** SQL for the position of a permit's limit in `limit_names`. Null if the node does not declare that limit. */
 export const limitOf = (turn: string): string =>

@@ -4,7 +4,6 @@
  * called an offer. An offer expires quickly, so that a full or dead node cannot block the other nodes. The SQL must not
  * change once it is released.
  */
-import { columnsOf } from '../sql.js';
 import { READ_BREAKERS } from './0014-breakers.js';
 import {
   ASSIGN_SLOTS,
@@ -21,6 +20,7 @@ import {
   SHARED_VARIABLES,
 } from './0014-candidates.js';
 import { knowsFeaturesOf } from './0014-permit-rules.js';
+import { columnsOf } from './frozen.js';
 
 /**
  * When buckets compete for a limit, their next jobs are ranked to decide which bucket gets a permit. Buckets that can

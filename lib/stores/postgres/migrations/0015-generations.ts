@@ -3,7 +3,7 @@
  * such event starts a new generation of the database (see ../failover/generation.ts). The migration rewrites no rows.
  * Its SQL must not change once it is released.
  */
-import { GENERATION_GAP, UNCHECKED_GENERATION } from '../failover/generation.js';
+import { GENERATION_GAP, UNCHECKED_GENERATION } from './frozen.js';
 import { carryGrants, type Migration } from './migration.js';
 
 /**

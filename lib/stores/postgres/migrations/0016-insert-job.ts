@@ -5,8 +5,8 @@
  *
  * The migration also adds the function of 0016-next-admission.ts.
  */
-import { STATUS } from '../job-codes.js';
 import { NEXT_ADMISSION } from './0016-next-admission.js';
+import { STATUS } from './frozen.js';
 import type { Migration } from './migration.js';
 
 /**

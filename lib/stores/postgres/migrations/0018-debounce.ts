@@ -6,9 +6,8 @@
  * would abort the app's transaction. If the key stays locked, the call becomes a separate job. That is safe, because the
  * jobs of a key run one after another.
  */
-import { RECURRENCE_KEYS } from '../../../jobs/recurrence.js';
-import { STATUS } from '../job-codes.js';
 import { placeOf } from './0010-limits.js';
+import { SCHEDULE_KEY, STATUS } from './frozen.js';
 
 /** How long one statement waits for other transactions that have enqueued the same keys. */
 const MAX_WAIT = `interval '2 seconds'`;
@@ -51,7 +50,7 @@ begin
       union all
       (select j.* from job j where j.line = new_job.line and j.status = ${STATUS.paused})
       order by created_at desc, id desc limit 1
-    ) j where j.executions = 0 and j.metadata ->> '${RECURRENCE_KEYS.schedule}' is null;
+    ) j where j.executions = 0 and j.metadata ->> '${SCHEDULE_KEY}' is null;
 
     if last_id is null then
       -- The advisory lock keeps two calls from both creating the first job. The call that gets the lock looks once more,

@@ -3,9 +3,7 @@
  * (cluster/features.ts), and a trigger then rejects such nodes. The rules are triggers, because they must also apply to
  * the statements of older releases. See "Rolling deploys" in docs/architecture.md.
  */
-import { FAILURE_SUFFIX } from '../../../jobs/define-job.js';
-import { FEATURE_LIMIT } from '../../../jobs/job-rules.js';
-import { STATUS } from '../job-codes.js';
+import { FAILURE_SUFFIX, FEATURE_LIMIT, STATUS } from './frozen.js';
 import { carryGrants } from './migration.js';
 
 /** Returns the arguments of the advisory lock. `table` is SQL for the name of the table `feature`. */

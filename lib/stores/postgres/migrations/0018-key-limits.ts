@@ -3,7 +3,7 @@
  * it. Both functions run under the lock of admissions, so an admission never sees a breaker change. The SQL must not
  * change once it is released. See store/rules/breaker.ts for the rules.
  */
-import { KEEP_BREAKER_MS } from '../../../store/rules/breaker.js';
+import { KEEP_BREAKER_MS } from './frozen.js';
 
 const BEGIN_TRIALS = `
 -- Makes each of the jobs the trial of its open breakers, and returns the ids of those jobs as a JSON array. Call this in

@@ -5,9 +5,8 @@
  * do not know the new columns, so triggers correct what those statements write. A statement of this release sets
  * `occurrence.is_checked` if there is nothing to correct, and then no trigger function runs.
  */
-import { EXTRAS_KEY } from '../../../jobs/job-extras.js';
-import { STATUS } from '../job-codes.js';
 import { RESERVED_PREFIX, reservedQueueOf } from './0018-features.js';
+import { EXTRAS_KEY, STATUS } from './frozen.js';
 
 const COLUMNS = `
 -- extras: what each job gets under the key ratchet:extras of its metadata. features: what a node must know to run the jobs.

@@ -5,12 +5,9 @@
  * The function never activates the feature. The lock of an activation would be held until the caller commits, and no node
  * could start in the meantime. So these jobs stay reserved until a process has activated the feature.
  */
-import { EXTRAS_KEY } from '../../../jobs/job-extras.js';
-import { FEATURE_LIMIT } from '../../../jobs/job-rules.js';
-import { rankOf } from '../../../jobs/priority.js';
-import { STATUS } from '../job-codes.js';
 import { enqueueJob, named } from './0017-sql-enqueue.js';
 import { RESERVED_PREFIX, reservedQueueOf } from './0018-features.js';
+import { EXTRAS_KEY, FEATURE_LIMIT, NORMAL_PRIORITY, STATUS } from './frozen.js';
 
 /** Stores the option in the metadata, in the format of `withExtras`. */
 const READ_EXPIRES_IN = `
@@ -41,7 +38,7 @@ const RESERVE = `
 const ANNOUNCE_RESERVATION = `
   if new_job.line is not null then
     insert into line_change (line, name) values (new_job.line, new_job.name);
-    if notifies then perform _enqueue_wake('${FEATURE_LIMIT}', ${rankOf('normal')}::smallint, false); end if;
+    if notifies then perform _enqueue_wake('${FEATURE_LIMIT}', ${NORMAL_PRIORITY}::smallint, false); end if;
   end if;`;
 
 export const SQL_EXPIRY = enqueueJob({

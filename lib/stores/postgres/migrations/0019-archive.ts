@@ -2,7 +2,7 @@
  * The part of migration 19 for the module option `retention.archive`. Nodes of older releases do not read the table
  * `archive`, and would delete jobs that are not archived yet. So a trigger denies those nodes the lease for retention.
  */
-import { ARCHIVE_FEATURE } from '../../../jobs/features.js';
+import { ARCHIVE_FEATURE } from './frozen.js';
 import { carryGrants } from './migration.js';
 
 export const ARCHIVE = `

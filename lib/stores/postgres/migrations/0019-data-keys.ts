@@ -3,8 +3,8 @@
  * decrypt. The feature `encryption` does that too, but an operator may delete the features in order to roll back.
  * The migration also includes 0019-archive.ts.
  */
-import { ENCRYPTION_FEATURE } from '../../../jobs/features.js';
 import { ARCHIVE } from './0019-archive.js';
+import { ENCRYPTION_FEATURE } from './frozen.js';
 import { carryGrants, type Migration } from './migration.js';
 
 export const dataKeys: Migration = {
