@@ -11,4 +11,5 @@ export function findBreakingChanges(
   releasedText: string,
   currentText: string,
   accepted?: readonly AcceptedChange[],
+  acceptedLater?: readonly AcceptedChange[],
 ): string[];

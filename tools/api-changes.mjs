@@ -17,11 +17,13 @@ const hasModifier = (node, kind) => node.modifiers?.some((modifier) => modifier.
 /**
  * @param accepted - changes that are made on purpose. Each replaces the text `was` with `now` in the released `declaration`, so that
  *   everything else in that declaration, and the new text, are still checked.
+ * @param acceptedLater - the accepted changes of later releases. Each applies only if this release has its text.
  * @returns a sentence for each problem.
  */
-export function findBreakingChanges(releasedText, currentText, accepted = []) {
+export function findBreakingChanges(releasedText, currentText, accepted = [], acceptedLater = []) {
   const [released, current] = [releasedText, currentText].map(readApi);
   const problems = accepted.flatMap((change) => applyAccepted(released, change));
+  for (const change of acceptedLater) applyAccepted(released, change);
   for (const line of released.exports)
     if (!current.exports.has(line)) problems.push(`"${line.replace(' exports ', '" no longer exports ')}.`);
   // A type without an export may be renamed or removed. The signatures that used it are listed then.

@@ -1,17 +1,16 @@
 /**
- * Checks the built package against the last release: no export or signature has disappeared, and a program that was written for that
- * release still compiles. Needs `npm run build` before.
+ * Checks the built package against every release: no export or signature has disappeared, and the programs that were written for the
+ * releases still compile. Needs `npm run build` before.
  */
 import { readFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { ACCEPTED_CHANGES } from '../test/compatibility/accepted-changes.mjs';
+import { RELEASES } from '../test/compatibility/accepted-changes.mjs';
 import { findBreakingChanges } from './api-changes.mjs';
 import { Checks, ROOT, run } from './packed.mjs';
 
 const node = (...parameters) => run(process.execPath, parameters, { cwd: ROOT, maxBuffer: 2 ** 26 });
 
-const [released, current, compilerErrors] = await Promise.all([
-  readFile(join(ROOT, 'test/compatibility/public-api.txt'), 'utf8'),
+const [current, compilerErrors] = await Promise.all([
   node('tools/public-api.mjs'),
   node('node_modules/typescript/bin/tsc', '-p', 'test/fixtures/released').then(
     () => '',
@@ -20,11 +19,15 @@ const [released, current, compilerErrors] = await Promise.all([
 ]);
 
 const checks = new Checks();
-const problems = findBreakingChanges(released, current.stdout, ACCEPTED_CHANGES);
-checks.equal('every export and signature of the last release is still there', problems.length, 0);
-if (problems.length > 0)
-  console.log(
-    `${problems.join('\n')}\nIf a signature must change, add it with its reason to test/compatibility/accepted-changes.mjs.`,
-  );
-checks.equal('a program that was written for the last release compiles', compilerErrors, '');
+for (const [index, { version, accepted }] of RELEASES.entries()) {
+  const released = await readFile(join(ROOT, `test/compatibility/public-api-${version}.txt`), 'utf8');
+  const acceptedLater = RELEASES.slice(index + 1).flatMap((later) => later.accepted);
+  const problems = findBreakingChanges(released, current.stdout, accepted, acceptedLater);
+  checks.equal(`every export and signature of ${version} is still there`, problems.length, 0);
+  if (problems.length > 0)
+    console.log(
+      `${problems.join('\n')}\nIf a signature must change, add it with its reason to test/compatibility/accepted-changes.mjs.`,
+    );
+}
+checks.equal('the programs that were written for the releases compile', compilerErrors, '');
 checks.finish();

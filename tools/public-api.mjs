@@ -1,7 +1,7 @@
 /**
  * Prints what a build offers, without comments and without the names of its files: the exports of each entry, and every
  * declaration that a user can reach from them. A change that only moves code leaves the text as it is.
- * check-compatibility.mjs compares it with the text of the last release.
+ * check-compatibility.mjs compares it with the text of each release.
  *
  * `diff <(node tools/public-api.mjs ../built-checkout) <(node tools/public-api.mjs)`
  */

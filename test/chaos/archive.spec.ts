@@ -1,6 +1,6 @@
-/** Archiving with a node that is killed in the middle, and beside a node of the last release. */
+/** Archiving with a node that is killed in the middle, and beside a node of version 0.1.0. */
 import { describe, expect, it } from '@jest/globals';
-import { compileRelease, hasRelease, LAST_RELEASE } from '../support/last-release.mjs';
+import { compileRelease, hasRelease, SCHEMA_11_RELEASE } from '../support/last-release.mjs';
 import { until } from '../support/until.js';
 import { ChaosFixture, said, SOON } from './chaos-fixture.js';
 
@@ -9,7 +9,7 @@ describe('archiving', () => {
   const count = async (rows: string): Promise<number> =>
     Number((await chaos.database.query<{ count: string }>(`select count(*) from ${rows}`))[0]?.count);
 
-  it('loses no job when its node is killed, and a node of the last release deletes nothing meanwhile', async () => {
+  it('loses no job when its node is killed, and a node of version 0.1.0 deletes nothing meanwhile', async () => {
     await chaos.database.query(`
       create table side_archive (id uuid);
       select ratchet.ensure_partitions(1, current_date - 9);
@@ -24,8 +24,8 @@ describe('archiving', () => {
     const expireLeases = () => chaos.database.query('delete from ratchet.lease');
     await expireLeases();
 
-    if (hasRelease(LAST_RELEASE)) {
-      const { library, worker: script } = compileRelease(LAST_RELEASE, 'archive');
+    if (hasRelease(SCHEMA_11_RELEASE)) {
+      const { library, worker: script } = compileRelease(SCHEMA_11_RELEASE, 'archive');
       const old = chaos.start(SOON, 'old', { library, script });
       // The old node asks for this lease after the lease for retention, on the same connection.
       await until(

@@ -3,7 +3,7 @@ import { randomBytes } from 'node:crypto';
 import { beforeAll, describe, expect, it } from '@jest/globals';
 import type { INestApplicationContext } from '@nestjs/common';
 import { JobScheduler, RatchetEncryption, RecurringScheduler } from 'nestjs-ratchet';
-import { compileRelease, hasRelease, LAST_RELEASE } from '../support/last-release.mjs';
+import { compileRelease, hasRelease, SCHEMA_11_RELEASE } from '../support/last-release.mjs';
 import { until } from '../support/until.js';
 import { begun, ChaosFixture } from './chaos-fixture.js';
 import { CIPHERTEXT, Echo, EncryptedFleet, Failing, Go, receivedBy, Waiting } from './encrypted-fleet.js';
@@ -35,11 +35,11 @@ async function isStoredPlain(text: string): Promise<boolean> {
   return rows.length > 0;
 }
 
-(hasRelease(LAST_RELEASE) ? describe : describe.skip)('a deploy that turns encryption on', () => {
+(hasRelease(SCHEMA_11_RELEASE) ? describe : describe.skip)('a deploy that turns encryption on', () => {
   const fleet = new EncryptedFleet(chaos);
-  let lastRelease: string;
+  let oldRelease: string;
   beforeAll(() => {
-    lastRelease = compileRelease(LAST_RELEASE, 'encryption').library;
+    oldRelease = compileRelease(SCHEMA_11_RELEASE, 'encryption').library;
   }, 60_000);
 
   /** A client tries to start encryption during its boot. */
@@ -51,13 +51,13 @@ async function isStoredPlain(text: string): Promise<boolean> {
     return client;
   }
 
-  it('writes plain values while a node of the last release is registered, and never gives that node ciphertext', async () => {
-    const killed = fleet.start('old', {}, lastRelease);
+  it('writes plain values while a node of version 0.1.0 is registered, and never gives that node ciphertext', async () => {
+    const killed = fleet.start('old', {}, oldRelease);
     await killed.ready();
     await killed.end();
     await expectPlainWrites('while killed');
 
-    const old = fleet.start('old', {}, lastRelease);
+    const old = fleet.start('old', {}, oldRelease);
     await old.ready();
     await writeEveryKind(await expectPlainWrites('while running'), 'early');
     await receiveEveryKind('early', old);
@@ -71,7 +71,7 @@ async function isStoredPlain(text: string): Promise<boolean> {
     await first.exited;
     await writeEveryKind(await fleet.client(encryption), 'late');
     old.kill('SIGCONT');
-    const restarts = ['auto', 'off'].map((migrations) => fleet.start('old', { migrations }, lastRelease));
+    const restarts = ['auto', 'off'].map((migrations) => fleet.start('old', { migrations }, oldRelease));
     for (const restart of restarts) {
       expect(await restart.exited).toMatchObject({ code: 1 });
       await until(() => restart.log.some((line) => REJECTED.test(line)));
@@ -103,7 +103,7 @@ async function isStoredPlain(text: string): Promise<boolean> {
   }, 90_000);
 
   it('waits while a node that was declared dead can still claim jobs, because its rescue has not finished', async () => {
-    const old = fleet.start('old', { heartbeat: { interval: '10m', grace: '1h' } }, lastRelease);
+    const old = fleet.start('old', { heartbeat: { interval: '10m', grace: '1h' } }, oldRelease);
     await chaos.sees(`select from ratchet.bucket where status = 'active'`);
     await old.ready();
     // A rescue first deletes the node, and closes the node's buckets in later transactions.
@@ -116,11 +116,11 @@ async function isStoredPlain(text: string): Promise<boolean> {
     await chaos.sees('select from ratchet.data_key');
   }, 90_000);
 
-  it('gives ciphertext to a handler of the last release if the check of nodes is removed', async () => {
+  it('gives ciphertext to a handler of version 0.1.0 if the check of nodes is removed', async () => {
     const unchecked = compileLibrary('encryption-unchecked', [
       { file: 'encryption/key-ring.ts', from: 'feature && !feature.isActive', to: 'false' },
     ]);
-    const old = fleet.start('old', {}, lastRelease);
+    const old = fleet.start('old', {}, oldRelease);
     await old.ready();
     await fleet.start('client', { encryption, worker: false }, unchecked).ready();
     const { id } = await (await fleet.client(encryption)).get(JobScheduler).enqueue(Echo, 'secret');

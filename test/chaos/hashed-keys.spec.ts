@@ -1,13 +1,11 @@
 import { beforeAll, describe, expect, it } from '@jest/globals';
 import { defineJob } from 'nestjs-ratchet';
 import { HASHED_KEYS_MARK } from '../../lib/jobs/steps.js';
-import { compileRelease, hasRelease } from '../support/last-release.mjs';
+import { compileRelease, hasRelease, SCHEMA_11_RELEASE } from '../support/last-release.mjs';
 import { begun, ChaosFixture, said, SOON } from './chaos-fixture.js';
 import { type WorkerProcess } from './worker-process.js';
 
-/** The release that knows steps, but not their keys in the hashed format. */
-const SCHEMA_11_RELEASE = '7e8f8edb858e5cb9381ea04b1696e3fb27c08b3c';
-
+// This release knows steps, but not their keys in the hashed format.
 (hasRelease(SCHEMA_11_RELEASE) ? describe : describe.skip)('a node of schema 11', () => {
   const chaos = new ChaosFixture('hashed-keys');
   let release: ReturnType<typeof compileRelease>;

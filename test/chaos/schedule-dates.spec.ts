@@ -1,8 +1,8 @@
-/** Schedules with dates or a context, which a new web process creates while only a node of the last release runs. */
+/** Schedules with dates or a context, which a new web process creates while only a node of version 0.1.0 runs. */
 import { beforeAll, describe, expect, it } from '@jest/globals';
 import { defineJob, RatchetModule, RecurringScheduler } from 'nestjs-ratchet';
 import { Apps } from '../module/app.js';
-import { compileRelease, hasRelease, LAST_RELEASE } from '../support/last-release.mjs';
+import { compileRelease, hasRelease, SCHEMA_11_RELEASE } from '../support/last-release.mjs';
 import { until } from '../support/until.js';
 import { ChaosFixture, said, SOON } from './chaos-fixture.js';
 import type { WorkerProcess } from './worker-process.js';
@@ -11,13 +11,13 @@ const Work = defineJob('dates.work');
 const script = './schedule-dates-worker.mjs';
 const HOUR_MS = 3_600_000;
 
-(hasRelease(LAST_RELEASE) ? describe : describe.skip)(
-  'schedules during a deploy from the last release',
+(hasRelease(SCHEMA_11_RELEASE) ? describe : describe.skip)(
+  'schedules during a deploy from version 0.1.0',
   () => {
     const chaos = new ChaosFixture('schedule-dates');
     let library: string;
     beforeAll(() => {
-      ({ library } = compileRelease(LAST_RELEASE, 'schedule-dates'));
+      ({ library } = compileRelease(SCHEMA_11_RELEASE, 'schedule-dates'));
     }, 60_000);
 
     const runsOf = (node: WorkerProcess, id: string) =>

@@ -1,10 +1,14 @@
 /**
- * The signatures of the last release that have changed on purpose. Each entry replaces the text `was` with `now` in one `declaration` of
- * public-api.txt, and its `reason` says why programs keep working, or why they must not. Empty this list with each release.
- *
- * @type {import('../../tools/api-changes.mjs').AcceptedChange[]}
+ * The released signatures that have changed on purpose. Each entry replaces the text `was` with `now` in one `declaration` of
+ * public-api-<version>.txt, and its `reason` says why programs keep working, or why they must not. Add an entry only to the list of the
+ * last release. The entry then also applies to the older releases that have its text.
  */
-export const ACCEPTED_CHANGES = [
+
+/** @type {import('../../tools/api-changes.mjs').AcceptedChange[]} */
+const SINCE_0_2_0 = [];
+
+/** @type {import('../../tools/api-changes.mjs').AcceptedChange[]} */
+const SINCE_0_1_0 = [
   {
     declaration: 'JobLimit',
     was: 'duration: number | string',
@@ -154,4 +158,10 @@ export const ACCEPTED_CHANGES = [
     now: 'not_due: Delay & { debounceKey?: string; };',
     reason: 'The reason gains an optional field.',
   },
+];
+
+/** Every release whose API is checked, oldest first. */
+export const RELEASES = [
+  { version: '0.1.0', accepted: SINCE_0_1_0 },
+  { version: '0.2.0', accepted: SINCE_0_2_0 },
 ];

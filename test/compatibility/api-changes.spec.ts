@@ -97,8 +97,16 @@ describe('the check of the public API', () => {
     expect(problemsAfter('<boolean>', '<true>', [{ ...change, was: '<bool>' }])).toContain('does not have');
   });
 
-  it('notices one missing method in the whole API of the last release', () => {
-    const released = readFileSync(new URL('public-api.txt', import.meta.url), 'utf8');
+  it('applies an accepted change of a later release only where the older release has its text', () => {
+    const change = { declaration: 'Context', was: '<boolean>', now: '<true>', reason: 'It is narrower.' };
+    const problemsWith = (later: AcceptedChange): string =>
+      findBreakingChanges(RELEASED, RELEASED.replace('<boolean>', '<true>'), [], [later]).join();
+    expect(problemsWith(change)).toBe('');
+    expect(problemsWith({ ...change, was: '<bool>' })).toMatch(/^Context\.cancel has changed/);
+  });
+
+  it.each(['0.1.0', '0.2.0'])('notices one missing method in the whole API of %s', (version) => {
+    const released = readFileSync(new URL(`public-api-${version}.txt`, import.meta.url), 'utf8');
     const method = 'commit(name: string): Promise<void>;';
     expect(findBreakingChanges(released, released.replace(method, ''))).toEqual([
       `JobContext.commit is gone.\n  was: ${method}`,

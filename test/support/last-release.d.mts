@@ -1,5 +1,8 @@
-/** The commit of the last release, which has schema 11. */
+/** The commit of the last release. A spec that needs a node without some feature must use one of the other constants. */
 export const LAST_RELEASE: string;
+
+/** The commit of version 0.1.0, which has no MongoDB store, context, debounce, expiry, encryption, archive or dates of schedules. */
+export const SCHEMA_11_RELEASE: string;
 
 /** The commit of the release that has no limits and no steps. */
 export const SCHEMA_6_RELEASE: string;

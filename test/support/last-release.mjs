@@ -7,8 +7,11 @@ import { compileFolder } from './compile.mjs';
 
 const ROOT = fileURLToPath(new URL('../..', import.meta.url));
 
-/** Schema 11. CONTRIBUTING.md says what to do when a release moves this on. */
-export const LAST_RELEASE = '7e8f8edb858e5cb9381ea04b1696e3fb27c08b3c';
+/** Version 0.2.0, with schema 19. CONTRIBUTING.md says what to do when a release moves this on. */
+export const LAST_RELEASE = 'bec15e2458ffd6ebf4a11147067c45578683c6d2';
+
+/** Version 0.1.0, which has no MongoDB store, context, debounce, expiry, encryption, archive or dates of schedules. */
+export const SCHEMA_11_RELEASE = '7e8f8edb858e5cb9381ea04b1696e3fb27c08b3c';
 
 /** Schema 6, which has no limits and no steps. */
 export const SCHEMA_6_RELEASE = '8cfa2c4c4f67292c3075e89ba8422a0b2cfe332d';

@@ -1,5 +1,5 @@
 /**
- * A process of the last release for rolling-deploy.spec.ts. Each message boots a node, closes it or calls its scheduler.
+ * A process of version 0.1.0 for rolling-deploy.spec.ts. Each message boots a node, closes it or calls its scheduler.
  * The process reports each job that it runs. argv: the URL of the compiled library.
  */
 import 'reflect-metadata';

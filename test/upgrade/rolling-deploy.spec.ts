@@ -1,4 +1,4 @@
-/** A deploy introduces context, debounce and expiry while a real node of the last release has the same handlers. */
+/** A deploy introduces context, debounce and expiry while a real node of version 0.1.0 has the same handlers. */
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { type ChildProcess, fork } from 'node:child_process';
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from '@jest/globals';
@@ -18,7 +18,7 @@ import {
 import { degradations } from '../../lib/health/health-rules.js';
 import { Apps } from '../module/app.js';
 import { createTestDatabase, type TestDatabase } from '../support/database.js';
-import { compileRelease, hasRelease, LAST_RELEASE } from '../support/last-release.mjs';
+import { compileRelease, hasRelease, SCHEMA_11_RELEASE } from '../support/last-release.mjs';
 import { until } from '../support/until.js';
 
 const Work = defineJob<{ fails?: 'once' | 'permanently' }, string | undefined>('deploy.work', {
@@ -71,7 +71,7 @@ interface Reply {
   readonly error?: string;
 }
 
-(hasRelease(LAST_RELEASE) ? describe : describe.skip)('a deploy that introduces job options', () => {
+(hasRelease(SCHEMA_11_RELEASE) ? describe : describe.skip)('a deploy that introduces job options', () => {
   const apps = new Apps();
   const ranOnOld: string[] = [];
   const complaints: unknown[] = [];
@@ -80,7 +80,7 @@ interface Reply {
   let calls = 0;
 
   beforeAll(async () => {
-    const { library } = compileRelease(LAST_RELEASE, 'rolling-deploy');
+    const { library } = compileRelease(SCHEMA_11_RELEASE, 'rolling-deploy');
     oldProcess = fork(new URL('old-node.mjs', import.meta.url), [library], { execArgv: [] });
     oldProcess.on('message', ({ ran }: Reply) => ran && ranOnOld.push(ran));
     database = await createTestDatabase();
