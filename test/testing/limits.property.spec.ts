@@ -21,7 +21,7 @@ import { DatabaseKit, type Kit, ListKit } from './app.js';
 import { fail, serviceDown, Stage, type Staying } from './limited-jobs.js';
 
 const MINUTE_MS = 60_000;
-const RUNS = Number(process.env['RATCHET_PROPERTY_RUNS'] ?? 8);
+const RUNS = Number(process.env['RATCHET_PROPERTY_RUNS'] ?? 40);
 
 const minutes = fc.integer({ min: 1, max: 3 }).map((count) => count * MINUTE_MS);
 const maybe = <T>(value: fc.Arbitrary<T>) => fc.option(value, { nil: undefined, freq: 2 });

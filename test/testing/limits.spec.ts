@@ -118,6 +118,19 @@ describe.each([new ListKit(), new MemoryKit(), new DatabaseKit()])('limits with 
     expect(await drain()).toBe('c1 c2');
   });
 
+  it('does not let a job overtake an older job without limits because another key has a backlog', async () => {
+    const { tester, enqueue, drain } = await boot(kit);
+    for (const [definition, labels] of [
+      [Passing, 'a0 a1'],
+      [Plain, 'p2'],
+      [Passing, 'b3'],
+    ] as const) {
+      await enqueue(definition, labels);
+      await tester.advance('1s');
+    }
+    expect(await drain()).toBe('a0 p2 b3 a1');
+  });
+
   it('enforces a shared concurrency limit across job names and lanes', async () => {
     const { tester, stage, enqueue, drain, limits } = await boot(kit);
     await enqueue(Call, 'a0 a1');

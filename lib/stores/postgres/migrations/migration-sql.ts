@@ -85,6 +85,7 @@ export const LANDMARKS: Readonly<Record<string, number>> = {
   '_enqueue_job()': 17,
   'feature.activated_at': 18,
   'data_key.wrapped': 19,
+  'has_migration_20()': 20,
 };
 
 /** The sequences and functions that the migrations create, and that remain when the tables are dropped. */
@@ -119,6 +120,7 @@ const FUNCTIONS = [
   'skip_waiting_out_of_range()',
   'drop_occurrence_after_end()',
   'complete_occurrence_job()',
+  'has_migration_20()',
 ];
 
 /**
