@@ -176,7 +176,7 @@ export default ts.config(
   },
   {
     // Mistakes and right usages that only the compiler reads.
-    files: ['test/types/must-*.ts'],
+    files: ['test/unit/slow/types/must-*.ts'],
     rules: { '@typescript-eslint/ban-ts-comment': 'off', '@typescript-eslint/no-unused-vars': 'off' },
   },
   {
@@ -185,6 +185,7 @@ export default ts.config(
       globals: {
         require: 'readonly',
         exports: 'readonly',
+        module: 'readonly',
         process: 'readonly',
         console: 'readonly',
         URL: 'readonly',

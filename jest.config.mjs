@@ -1,23 +1,11 @@
-import { chooseSuites } from './test/support/jest/suites.mjs';
-
-const suites = chooseSuites(process.env.RATCHET_SUITE, process.argv.slice(2));
-
 /** ESM mode: Nest 12 ships ES modules only. */
 export default {
-  // Jest names its cache by this id, so the configurations that extend this one share the compiled files.
-  id: 'nestjs-ratchet',
   testEnvironment: '<rootDir>/test/support/jest/environment.mjs',
   runtime: '<rootDir>/test/support/jest/runtime.mjs',
   roots: ['<rootDir>/test', '<rootDir>/sample'],
   testMatch: ['**/*.spec.ts'],
-  testPathIgnorePatterns: [
-    '/node_modules/',
-    '/dist/',
-    '/fixtures/',
-    '<rootDir>/test/(pgbouncer|browser|promtool|mongodb)/',
-    '<rootDir>/test/brokers/servers/',
-    ...suites.ignorePatterns,
-  ],
+  testPathIgnorePatterns: ['/node_modules/', '/dist/', '<rootDir>/test/fixtures/'],
+  filter: '<rootDir>/test/support/jest/filter.cjs',
   modulePathIgnorePatterns: ['<rootDir>/dist/', '<rootDir>/sample/dist/'],
   extensionsToTreatAsEsm: ['.ts'],
   transform: {
@@ -49,12 +37,11 @@ export default {
     '^nestjs-ratchet/store$': '<rootDir>/lib/store/index.ts',
     '^nestjs-ratchet/testing$': '<rootDir>/lib/testing/index.ts',
   },
-  globalSetup: '<rootDir>/test/support/global-setup.mjs',
-  globalTeardown: '<rootDir>/test/support/global-teardown.mjs',
+  runner: '<rootDir>/test/support/jest/runner.mjs',
   setupFilesAfterEnv: ['<rootDir>/test/support/setup.ts'],
   testSequencer: '<rootDir>/test/support/jest/sequencer.mjs',
   // Also on two cores: a file waits about half of its time, for graces, backoffs and schedules.
-  maxWorkers: suites.isSerial ? 1 : 4,
+  maxWorkers: 4,
   // Node does not free the ES modules of a sandbox.
   workerIdleMemoryLimit: '700MB',
   testTimeout: 30000,

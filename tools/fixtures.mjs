@@ -99,7 +99,7 @@ async function tryClients(tarball, url) {
     await node(folder, [TSC, '-p', 'tsconfig.typings.json']),
     '',
   );
-  await cp(join(ROOT, 'test/types/declared/app.ts'), join(folder, 'declared.cts'));
+  await cp(join(ROOT, 'test/unit/slow/types/declared/app.ts'), join(folder, 'declared.cts'));
   checks.equal(
     'clients: a CommonJS app can declare its transaction type',
     await node(folder, [TSC, '-p', 'tsconfig.declared.json']),

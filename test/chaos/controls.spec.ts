@@ -1,5 +1,5 @@
 import { describe, expect, it } from '@jest/globals';
-import { type Edit, FleetStore } from '../buckets/fleet-store.js';
+import { type Edit, FleetStore } from '../postgres/buckets/fleet-store.js';
 import { type Mutation } from '../support/compile.mjs';
 import { registerTestNode } from '../support/store.js';
 import { begun, ChaosFixture, FULL_BUFFER, NO_FENCE, SOON, until } from './chaos-fixture.js';

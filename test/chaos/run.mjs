@@ -37,18 +37,14 @@ if (values.mongodb && !mongoTitle) {
   process.exit(2);
 }
 const spec = values.mongodb
-  ? ['--config', 'test/mongodb/jest.config.mjs', 'test/mongodb/chaos/mix.spec.ts', '-t', mongoTitle]
-  : [`test/chaos/${mix}.spec.ts`];
+  ? ['test/mongodb/chaos/mix.spec.ts', '-t', mongoTitle]
+  : [mix === 'mix' ? 'test/chaos/every-version/mix.spec.ts' : `test/chaos/${mix}.spec.ts`];
 
 const root = fileURLToPath(new URL('../..', import.meta.url));
 const jest = spawn(
   process.execPath,
   [
-    ...[
-      '--experimental-vm-modules',
-      '--disable-warning=ExperimentalWarning',
-      'node_modules/jest/bin/jest.js',
-    ],
+    ...['--experimental-vm-modules', '--disable-warning=ExperimentalWarning', 'test/support/jest/run.mjs'],
     '--runInBand',
     ...spec,
   ],

@@ -1,7 +1,7 @@
 /** Schedules with dates or a context, which a new web process creates while only a node of version 0.1.0 runs. */
 import { beforeAll, describe, expect, it } from '@jest/globals';
 import { defineJob, RatchetModule, RecurringScheduler } from 'nestjs-ratchet';
-import { Apps } from '../module/app.js';
+import { Apps } from '../support/module/app.js';
 import { compileRelease, hasRelease, SCHEMA_11_RELEASE } from '../support/last-release.mjs';
 import { until } from '../support/until.js';
 import { ChaosFixture, said, SOON } from './chaos-fixture.js';

@@ -2,7 +2,7 @@ import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { beforeAll, describe, expect, it } from '@jest/globals';
 import ts from 'typescript';
-import { readPage, ROOT, tableRows } from '../docs/markdown.js';
+import { readPage, ROOT, tableRows } from '../unit/docs/markdown.js';
 
 const MAIN = join(ROOT, 'lib/index.ts');
 const STORE = join(ROOT, 'lib/store/index.ts');

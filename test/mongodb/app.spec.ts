@@ -11,9 +11,9 @@ import {
 } from 'nestjs-ratchet';
 import { serveDashboard } from 'nestjs-ratchet/dashboard';
 import { mongoStore } from 'nestjs-ratchet/mongodb';
-import { ask } from '../dashboard/support.js';
-import { HealthApp } from '../health/health-app.js';
-import { workedApp } from '../metrics/scrape.js';
+import { ask } from '../postgres/dashboard/support.js';
+import { HealthApp } from '../postgres/health/health-app.js';
+import { workedApp } from '../behaviour/metrics/scrape.js';
 import { endedJobs } from '../support/ended-jobs.js';
 import { deferred } from '../support/engine-node.js';
 import { connectionOf, HandlerApps } from '../support/handler-app.js';

@@ -6,7 +6,7 @@ import { mongoStore } from 'nestjs-ratchet/mongodb';
 import { standaloneContext } from '../../lib/store/standalone-context.js';
 import { COLLECTIONS } from '../../lib/stores/mongodb/collections.js';
 import { Database } from '../../lib/stores/mongodb/database.js';
-import { Apps } from '../module/app.js';
+import { Apps } from '../support/module/app.js';
 import { createFlakyNetwork, type FlakyNetwork } from '../support/flaky-network.js';
 import {
   borrowDatabase,

@@ -11,8 +11,8 @@ import {
 } from 'nestjs-ratchet';
 import { mongoStore } from 'nestjs-ratchet/mongodb';
 import { withUrlDefault } from '../../lib/stores/mongodb/options.js';
-import { cli } from '../cli/terminal.js';
-import { Apps } from '../module/app.js';
+import { cli } from '../postgres/cli/terminal.js';
+import { Apps } from '../support/module/app.js';
 import { borrowDatabase, type MongoTestDatabase } from '../support/mongodb/database.js';
 import { until } from '../support/until.js';
 

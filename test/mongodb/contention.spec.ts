@@ -5,7 +5,7 @@ import { mongoStore } from 'nestjs-ratchet/mongodb';
 import { deferred } from '../support/engine-node.js';
 import { connectionOf, HandlerApps } from '../support/handler-app.js';
 import { type MongoTestDatabase } from '../support/mongodb/database.js';
-import { OtherProcess } from '../worker/other-process.js';
+import { OtherProcess } from '../behaviour/worker/other-process.js';
 
 const apps = new HandlerApps();
 const Echo = defineJob<string>('echo');

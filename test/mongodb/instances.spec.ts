@@ -12,7 +12,7 @@ import { MongoClient } from 'mongodb';
 import { mongoStore } from 'nestjs-ratchet/mongodb';
 import { whyNotReady } from '../../lib/health/health-rules.js';
 import { at } from '../../lib/support/input/shapes.js';
-import { Apps } from '../module/app.js';
+import { Apps } from '../support/module/app.js';
 import { deferred } from '../support/engine-node.js';
 import { createFlakyNetwork, type FlakyNetwork } from '../support/flaky-network.js';
 import { borrowDatabase, changeUrl, type MongoTestDatabase } from '../support/mongodb/database.js';

@@ -19,7 +19,7 @@ import { changeUrl, type MongoTestDatabase } from '../support/mongodb/database.j
 import { startReplicaSet } from '../support/mongodb/servers.mjs';
 import { newJob, registerTestNode } from '../support/store.js';
 import { until } from '../support/until.js';
-import { OtherProcess } from '../worker/other-process.js';
+import { OtherProcess } from '../behaviour/worker/other-process.js';
 
 const apps = new HandlerApps();
 const toClose: { close(): Promise<unknown> }[] = [];

@@ -2,7 +2,7 @@ import { afterEach, beforeAll, afterAll, expect, it } from '@jest/globals';
 import { type ClientSession, MongoClient } from 'mongodb';
 import { defineJob, Job, JobScheduler, type JobTransactionContext, RatchetModule } from 'nestjs-ratchet';
 import { mongoStore } from 'nestjs-ratchet/mongodb';
-import { Apps } from '../module/app.js';
+import { Apps } from '../support/module/app.js';
 import { captureLogs, deferred } from '../support/engine-node.js';
 import { type MongoServers, startShardedCluster } from '../support/mongodb/servers.mjs';
 

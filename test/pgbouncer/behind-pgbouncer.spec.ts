@@ -17,13 +17,13 @@ import pg from 'pg';
 import { EngineEvents } from '../../lib/events/engine-events.js';
 import { openDatabase } from '../../sample/database.js';
 import { readOptions } from '../../sample/sample-options.js';
-import { allEnded, byKey, Witness, type Work, work } from '../limits/support.js';
-import { Apps, ended, typeOrm } from '../module/app.js';
+import { allEnded, byKey, Witness, type Work, work } from '../behaviour/limits/support.js';
+import { Apps, ended, typeOrm } from '../support/module/app.js';
 import { createTestDatabase, type TestDatabase } from '../support/database.js';
 import { pollOption } from '../support/poll.js';
 import { createStore, newJob, registerTestNode, turn } from '../support/store.js';
 import { createTcpProxy, type TcpProxy } from '../support/tcp-proxy.js';
-import { hasLeft } from '../steps/support.js';
+import { hasLeft } from '../behaviour/steps/support.js';
 import { startPgBouncer } from './pgbouncer.js';
 
 const DAY_MS = 86_400_000;

@@ -2,7 +2,7 @@ import { afterAll, beforeAll, describe, expect, it } from '@jest/globals';
 import { Test, type TestingModule } from '@nestjs/testing';
 import { defineJob, JobScheduler, RatchetModule } from 'nestjs-ratchet';
 import pg from 'pg';
-import { byKey, type Work } from '../limits/support.js';
+import { byKey, type Work } from '../behaviour/limits/support.js';
 import { type TestDatabase } from '../support/database.js';
 import { createMigratedDatabase } from '../support/migrated-database.js';
 import { until } from '../support/until.js';

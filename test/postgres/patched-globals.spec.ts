@@ -4,7 +4,7 @@ import { defineJob, Job, JobContext, JobScheduler, RatchetModule, RecurringSched
 import pg from 'pg';
 import { z } from 'zod';
 import { EngineEvents } from '../../lib/events/engine-events.js';
-import { Apps, typeOrm } from '../module/app.js';
+import { Apps, typeOrm } from '../support/module/app.js';
 import { createTestDatabase, type TestDatabase } from '../support/database.js';
 
 const AT = '2040-02-03T04:05:06.007Z';

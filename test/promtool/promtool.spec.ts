@@ -3,8 +3,8 @@ import { spawnSync } from 'node:child_process';
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { pagesOf } from '../metrics/exporter.js';
-import { ALERTS, dashboardQueries, scrape, workedApp } from '../metrics/scrape.js';
+import { pagesOf } from '../behaviour/metrics/exporter.js';
+import { ALERTS, dashboardQueries, scrape, workedApp } from '../behaviour/metrics/scrape.js';
 import { HandlerApps } from '../support/handler-app.js';
 
 const apps = new HandlerApps();

@@ -20,7 +20,7 @@ export interface TestDatabase {
 /** The run's server. */
 export function serverUrl(): string {
   const url = process.env['RATCHET_TEST_DATABASE_URL'];
-  if (!url) throw new Error('RATCHET_TEST_DATABASE_URL is not set: run the tests with `npm test`');
+  if (!url) throw new Error('This spec needs PostgreSQL, so it belongs in test/postgres.');
   return url;
 }
 

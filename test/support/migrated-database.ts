@@ -7,7 +7,7 @@ import { createStore } from './store.js';
 
 /** A database in which the library has migrated the schema `ratchet`, and done nothing else. */
 export async function createMigratedDatabase(): Promise<TestDatabase> {
-  // Named by the global setup; the first who needs it on a server makes it.
+  // The runner chooses the name. The first test that needs the template on a server creates it.
   const template = process.env['RATCHET_TEST_TEMPLATE']!;
   await admin(async (client) => {
     await client.query('select pg_advisory_lock(hashtext($1))', [template]);

@@ -2,7 +2,7 @@ import { type ModuleMetadata } from '@nestjs/common';
 import { Test, type TestingModule } from '@nestjs/testing';
 import { RatchetModule } from 'nestjs-ratchet';
 import { manualRatchet } from 'nestjs-ratchet/testing';
-import { type Settings, TestKit } from '../testing/app.js';
+import { type Settings, TestKit } from './testing/app.js';
 import { createTestStore, STORE_ENTRY, type TestStore } from './test-store.js';
 
 /** Apps under `manualRatchet`, on the store that `RATCHET_TEST_STORE` names. */

@@ -16,7 +16,7 @@ import {
   UnrecoverableError,
 } from 'nestjs-ratchet';
 import { degradations } from '../../lib/health/health-rules.js';
-import { Apps } from '../module/app.js';
+import { Apps } from '../support/module/app.js';
 import { createTestDatabase, type TestDatabase } from '../support/database.js';
 import { compileRelease, hasRelease, SCHEMA_11_RELEASE } from '../support/last-release.mjs';
 import { until } from '../support/until.js';

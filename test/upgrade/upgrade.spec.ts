@@ -15,7 +15,7 @@ import {
   type RecurringContext,
   RecurringScheduler,
 } from 'nestjs-ratchet';
-import { Apps } from '../module/app.js';
+import { Apps } from '../support/module/app.js';
 import { createTestDatabase, type TestDatabase } from '../support/database.js';
 import { fixturesSince, loadFixture } from './fixtures.js';
 

@@ -2,7 +2,7 @@
 import { afterAll, beforeAll, describe, expect, it } from '@jest/globals';
 import * as ratchet from 'nestjs-ratchet';
 import { DataSource } from 'typeorm';
-import { Apps } from '../module/app.js';
+import { Apps } from '../support/module/app.js';
 import { createTestDatabase, type TestDatabase } from '../support/database.js';
 import { until } from '../support/until.js';
 import { fixturesSince, loadFixture } from './fixtures.js';

@@ -1,7 +1,7 @@
 /**
  * Declares the mutable state of a job, and the helpers that the rules in this folder share. Each rule is a pure
  * function from one state to the next. The memory store reads the state, calls a rule, and writes the result if the job
- * is still unchanged. PostgreSQL has the same rules in SQL, and `test/store/rules/` checks that the two agree.
+ * is still unchanged. PostgreSQL has the same rules in SQL, and `test/postgres/store/rules/` checks that the two agree.
  */
 import { FEATURE_LIMIT } from '../../jobs/job-rules.js';
 import type { JobStatus, TerminalJobStatus } from '../../jobs/job-status.js';

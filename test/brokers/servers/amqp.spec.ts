@@ -4,7 +4,7 @@ import { connect } from 'amqplib';
 import { AmqpCoordinator } from 'nestjs-ratchet/amqp';
 import { createTcpProxy } from '../../support/tcp-proxy.js';
 import { until } from '../../support/until.js';
-import { Parties, QUICK } from '../parties.js';
+import { Parties, QUICK } from '../../unit/brokers/parties.js';
 import { describeBroker } from './broker-suite.js';
 import { PASSWORD, rabbitServer, USER } from './server.js';
 

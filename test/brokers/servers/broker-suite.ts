@@ -22,7 +22,7 @@ import { Mix } from '../../chaos/mix.js';
 import { createMigratedDatabase } from '../../support/migrated-database.js';
 import { createTcpProxy } from '../../support/tcp-proxy.js';
 import { until } from '../../support/until.js';
-import { type Parties, Party, QUICK } from '../parties.js';
+import { type Parties, Party, QUICK } from '../../unit/brokers/parties.js';
 import { type Server } from './server.js';
 
 /** A client that the app has made. */

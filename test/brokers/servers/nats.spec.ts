@@ -6,7 +6,7 @@ import { connect as connectOld } from 'nats';
 import { NatsCoordinator } from 'nestjs-ratchet/nats';
 import { createTcpProxy } from '../../support/tcp-proxy.js';
 import { until } from '../../support/until.js';
-import { Parties } from '../parties.js';
+import { Parties } from '../../unit/brokers/parties.js';
 import { type AppClient, describeBroker } from './broker-suite.js';
 import { natsServer, PASSWORD, USER } from './server.js';
 

@@ -4,7 +4,7 @@ import { RedisCoordinator } from 'nestjs-ratchet/redis';
 import { createClient, createClientPool, createCluster, createSentinel } from 'redis';
 import { createTcpProxy } from '../../support/tcp-proxy.js';
 import { until } from '../../support/until.js';
-import { Parties } from '../parties.js';
+import { Parties } from '../../unit/brokers/parties.js';
 import { describeBroker } from './broker-suite.js';
 import { PASSWORD, redisServer, sentinelOf, USER } from './server.js';
 

@@ -5,7 +5,7 @@ import { MAX_FRAME_BYTES } from '../../../lib/cluster/brokers/stomp-frames.js';
 import { readServers } from '../../../lib/cluster/brokers/stomp-source.js';
 import { createTcpProxy } from '../../support/tcp-proxy.js';
 import { until } from '../../support/until.js';
-import { Parties, QUICK } from '../parties.js';
+import { Parties, QUICK } from '../../unit/brokers/parties.js';
 import { activeMq, ODD_LOGIN } from './activemq.js';
 import { describeBroker } from './broker-suite.js';
 import { PASSWORD, USER } from './server.js';

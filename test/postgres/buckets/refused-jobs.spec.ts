@@ -7,7 +7,7 @@ import { type NodeRef } from '../../../lib/store/membership.js';
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';
 import { createStore, newJob, transactionOf, turn } from '../../support/store.js';
 import { SCHEMA } from '../exchange-fixture.js';
-import { type Plan } from '../schedules/explain.js';
+import { type Plan } from '../../plans/schedules/explain.js';
 
 let database: TestDatabase;
 let store: PostgresJobStore;

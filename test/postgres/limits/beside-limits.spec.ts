@@ -1,6 +1,6 @@
 import { describe, expect, it, jest } from '@jest/globals';
 import { defineJob, NoCoordinator } from 'nestjs-ratchet';
-import { allEnded, Witness, type Work, work } from '../../limits/support.js';
+import { allEnded, Witness, type Work, work } from '../../behaviour/limits/support.js';
 import { connectionOf } from '../../support/handler-app.js';
 import { PostgresApps } from '../../support/postgres-apps.js';
 

@@ -1,6 +1,6 @@
 import { describe, expect, it } from '@jest/globals';
 import { defineJob } from 'nestjs-ratchet';
-import { allEnded, byKey, Witness, type Work, work } from '../../limits/support.js';
+import { allEnded, byKey, Witness, type Work, work } from '../../behaviour/limits/support.js';
 import { PostgresApps } from '../../support/postgres-apps.js';
 
 const apps = new PostgresApps();

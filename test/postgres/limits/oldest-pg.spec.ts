@@ -1,13 +1,13 @@
 import { createRequire } from 'node:module';
 import { expect, it, jest } from '@jest/globals';
-import type { Work } from '../../limits/support.js';
+import type { Work } from '../../behaviour/limits/support.js';
 
 // `pg-old` is the oldest release of `pg` that the peer range allows. Everything below gets it in the place of today's.
 const oldest: unknown = createRequire(import.meta.url)('pg-old');
 jest.unstable_mockModule('pg', () => ({ default: oldest }));
 const { defineJob, defineLimit } = await import('nestjs-ratchet');
 const { PostgresApps } = await import('../../support/postgres-apps.js');
-const { allEnded, byKey, Witness, work } = await import('../../limits/support.js');
+const { allEnded, byKey, Witness, work } = await import('../../behaviour/limits/support.js');
 
 const apps = new PostgresApps();
 

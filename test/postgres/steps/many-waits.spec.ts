@@ -1,7 +1,7 @@
 import { describe, expect, it } from '@jest/globals';
 import { type JobContext, type JobScheduler } from 'nestjs-ratchet';
-import { bootFlow, hasLeft } from '../../steps/support.js';
-import { takeTicks, Tick, upTo } from '../../steps/ticks.js';
+import { bootFlow, hasLeft } from '../../behaviour/steps/support.js';
+import { takeTicks, Tick, upTo } from '../../behaviour/steps/ticks.js';
 import { PostgresApps } from '../../support/postgres-apps.js';
 import { until } from '../../support/until.js';
 

@@ -2,11 +2,11 @@
 import { describe, expect, it } from '@jest/globals';
 import { type StepContext, UnrecoverableError } from 'nestjs-ratchet';
 import { HASHED_KEYS_MARK, STEPS_MARK } from '../../../lib/jobs/steps.js';
-import { arrivals, type FlowHandler, payEach, startInKit, useKit } from '../../steps/flows.js';
-import { hasLeft } from '../../steps/support.js';
-import { bootTenantApp, CLS } from '../../steps/tenant-app.js';
+import { arrivals, type FlowHandler, payEach, startInKit, useKit } from '../../behaviour/steps/flows.js';
+import { hasLeft } from '../../behaviour/steps/support.js';
+import { bootTenantApp, CLS } from '../../behaviour/steps/tenant-app.js';
 import { PostgresApps } from '../../support/postgres-apps.js';
-import { DatabaseKit } from '../../testing/app.js';
+import { DatabaseKit } from '../../support/testing/app.js';
 
 const keyOf = ({ idempotencyKey }: StepContext): string => idempotencyKey;
 

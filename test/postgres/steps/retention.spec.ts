@@ -1,8 +1,8 @@
-/** What retention leaves in the tables. test/steps/retention.spec.ts has the rules for every store. */
+/** What retention leaves in the tables. test/behaviour/steps/retention.spec.ts has the rules for every store. */
 import { describe, expect, it } from '@jest/globals';
 import { defineJob, UnrecoverableError } from 'nestjs-ratchet';
-import { DAY_MS, retain } from '../../steps/retain.js';
-import { Answered, hasLeft } from '../../steps/support.js';
+import { DAY_MS, retain } from '../../behaviour/steps/retain.js';
+import { Answered, hasLeft } from '../../behaviour/steps/support.js';
 import { PostgresApps } from '../../support/postgres-apps.js';
 
 const apps = new PostgresApps();

@@ -6,7 +6,7 @@ import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { describe, expect, it } from '@jest/globals';
 import { defineSignal, type JobHandle } from 'nestjs-ratchet';
-import { failureOf, hasLeft } from '../../steps/support.js';
+import { failureOf, hasLeft } from '../../behaviour/steps/support.js';
 import { compileFolder } from '../../support/compile.mjs';
 import { type TestDatabase } from '../../support/database.js';
 import { PostgresApps } from '../../support/postgres-apps.js';

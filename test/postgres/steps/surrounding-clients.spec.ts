@@ -5,7 +5,7 @@ import { Kysely, PostgresDialect, sql } from 'kysely';
 import { type JobContext, UnrecoverableError } from 'nestjs-ratchet';
 import pg from 'pg';
 import { PostgresApps } from '../../support/postgres-apps.js';
-import { bootFlow, failureOf } from '../../steps/support.js';
+import { bootFlow, failureOf } from '../../behaviour/steps/support.js';
 
 const apps = new PostgresApps();
 const pools: pg.Pool[] = [];

@@ -1,7 +1,7 @@
 import { beforeEach, describe, expect, it } from '@jest/globals';
 import { defineJob, type JobContext, OnJobFailure, UnrecoverableError } from 'nestjs-ratchet';
 import { HASHED_KEYS_MARK } from '../../../lib/jobs/steps.js';
-import { saying, Scene } from '../../reasons/scene.js';
+import { saying, Scene } from '../reasons/scene.js';
 import { deferred } from '../../support/engine-node.js';
 
 describe('the version mark for hashed idempotency keys', () => {

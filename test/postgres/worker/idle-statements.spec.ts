@@ -3,7 +3,7 @@ import { type CoordinatorHealth, NoCoordinator } from '../../../lib/store/cluste
 import { ClusterMessages } from '../../../lib/cluster/cluster-messages.js';
 import { type AnnotatedSchedule } from '../../../lib/jobs/recurrence.js';
 import { EngineConnection } from '../../../lib/stores/postgres/connections/engine-connections.js';
-import { annotated } from '../../recurring/recurring-fixture.js';
+import { annotated } from '../../support/recurring/recurring-fixture.js';
 import { FakeClock, settled } from '../../support/fake-clock.js';
 import { engineFixture } from '../engine-fixture.js';
 

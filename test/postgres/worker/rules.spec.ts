@@ -2,7 +2,7 @@ import { describe, expect, it } from '@jest/globals';
 import { deferred } from '../../support/engine-node.js';
 import { engineFixture } from '../engine-fixture.js';
 
-/** The rules that need row locks, partitions or a value that PostgreSQL rejects. The other rules are in test/worker. */
+/** The rules that need row locks, partitions or a value that PostgreSQL rejects. The other rules are in test/behaviour. */
 describe('recording outcomes on PostgreSQL', () => {
   const fixture = engineFixture();
 

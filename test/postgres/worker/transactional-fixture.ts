@@ -10,7 +10,7 @@ import { sqlAppTransactions } from '../../../lib/stores/postgres/transactions/sq
 import { JobStore } from '../../../lib/store/job-store.js';
 import { SystemClock } from '../../../lib/support/timing/clock.js';
 import { HandlerTransactions } from '../../../lib/worker/execution/handler-transactions.js';
-import { ended } from '../../module/app.js';
+import { ended } from '../../support/module/app.js';
 import { type TestDatabase } from '../../support/database.js';
 import { createMigratedDatabase } from '../../support/migrated-database.js';
 

@@ -1,15 +1,67 @@
-/** Runs the files of the suite `timing` one at a time, after all other files. A run can then include that suite without `RATCHET_SUITE`. */
-import { relative, sep } from 'node:path';
+/**
+ * Runs the chosen spec files in groups, and provides the servers that each group needs. A run of files that need no
+ * server starts none. The files that run alone come last.
+ */
 import JestRunner from 'jest-runner';
-import { isTiming } from './suites.mjs';
+import { packPeers } from '../packed-peers.mjs';
+import { needsOf } from './suites.mjs';
 
-export default class TimingLastRunner extends JestRunner {
+/** These files keep a core busy, and each worker has a server of its own. */
+const WORKERS_WITH_OWN_SERVER = 2;
+/** MongoDB's server needs its share of the cores. */
+const WORKERS_ON_MONGODB = 3;
+
+export default class GroupRunner extends JestRunner {
   async runTests(tests, watcher, options) {
-    const timing = tests.filter(({ path, context }) =>
-      isTiming(relative(context.config.rootDir, path).replaceAll(sep, '/')),
-    );
-    const others = tests.filter((test) => !timing.includes(test));
-    if (others.length > 0) await super.runTests(others, watcher, options);
-    await super.runTests(timing, watcher, { ...options, serial: true });
+    packPeers();
+    await import('../../../tools/build-page.mjs');
+    const where = (isWanted) => tests.filter(({ path }) => isWanted(needsOf(path)));
+    const shared = where(({ hasOwnServer, runsAlone }) => !hasOwnServer && !runsAlone);
+    const alone = where(({ hasOwnServer, runsAlone }) => !hasOwnServer && runsAlone);
+    const withOwnServer = where(({ hasOwnServer }) => hasOwnServer);
+    const { maxWorkers } = this._globalConfig;
+    const run = (group, workers) => this.#runGroup(group, watcher, options.serial ? 1 : workers);
+
+    // A server that the user has given cannot be multiplied, so the files then take turns.
+    const servers = process.env.RATCHET_TEST_DATABASE_URL || options.serial ? 1 : WORKERS_WITH_OWN_SERVER;
+    const ownServers = Math.min(servers, maxWorkers);
+    await withServers(withOwnServer, ownServers, () => run(withOwnServer, ownServers));
+    await withServers([...shared, ...alone], 1, async () => {
+      await run(shared, uses(shared, 'mongodb') ? Math.min(maxWorkers, WORKERS_ON_MONGODB) : maxWorkers);
+      await run(alone, 1);
+    });
+  }
+
+  async #runGroup(tests, watcher, maxWorkers) {
+    if (tests.length === 0) return;
+    const config = this._globalConfig;
+    // Jest's runner reads the number of workers from this field.
+    this._globalConfig = { ...config, maxWorkers };
+    try {
+      await super.runTests(tests, watcher, { serial: maxWorkers === 1 });
+    } finally {
+      this._globalConfig = config;
+    }
+  }
+}
+
+function uses(tests, store) {
+  return tests.some(({ path }) => needsOf(path).store === store);
+}
+
+/** The servers announce themselves in `process.env`, which is restored afterwards. */
+async function withServers(tests, postgresServers, work) {
+  const before = { ...process.env };
+  const stops = [];
+  try {
+    if (uses(tests, 'postgres'))
+      stops.push(await (await import('../postgres-server.mjs')).providePostgresServers(postgresServers));
+    if (uses(tests, 'mongodb'))
+      stops.push(await (await import('../mongodb/run-server.mjs')).provideMongoServer());
+    await work();
+  } finally {
+    await Promise.all(stops.map((stop) => stop()));
+    for (const name of Object.keys(process.env)) if (!(name in before)) delete process.env[name];
+    Object.assign(process.env, before);
   }
 }

@@ -1,82 +1,101 @@
 /**
- * Divides the spec files into suites. A plain `npm test` runs the suite `main`, and `.ci/run` runs all of them.
- * `RATCHET_SUITE=slow npm test` runs another suite, and `npm test -- <path>` runs the matching files of any suite.
+ * Decides what a spec file needs and which suites run it. Only the file's folder counts, so this file names no spec.
+ * Jest's configuration, the runner and `setup.ts` call it. CONTRIBUTING.md explains the folders.
  */
+import { relative, sep } from 'node:path';
+import { fileURLToPath } from 'node:url';
 
-/** Each entry is a regular expression for the start of a path. A file belongs to the first suite that matches it. */
-const SUITES = {
-  /** These specs assert that something happens within about 3 s of real time, so they run one file at a time. */
-  timing: [
-    'test/chaos/shutdown',
-    'test/cluster/coordinators/(postgres-coordinator|two-nodes)',
-    'test/cluster/worker-thread-beater',
-    'test/limits/rates',
-    'test/module/(boot-and-close|unknown-jobs)',
-    'test/recurring/(firing|nodes|time/missed)',
-    'test/steps/(signals-from-call|timing|waits)',
-    'test/(postgres/)?worker/shutdown',
-  ],
-  /** These specs kill and freeze real processes, and stop servers. */
-  chaos: ['test/(mongodb/)?chaos/'],
-  /** These specs need much CPU time, because they compile programs, start many processes or fill large tables. */
-  slow: [
-    'sample/(lanes|recurring)/',
-    'test/buckets/fleet(-mutations|\\.property)',
-    'test/cli/(cluster|encryption|instances)',
-    'test/clients/contract',
-    'test/cluster/heartbeat-set-ups',
-    'test/dashboard/permissions',
-    'test/docs/(configuration|snippets)',
-    'test/embedded/embedded-postgres',
-    'test/encryption/(dump|kms|unreadable)',
-    'test/handlers/chunks',
-    'test/instances/shutdown',
-    'test/limits/(sharing|woken-jobs)',
-    'test/module/refused-outcomes',
-    'test/mongodb/limits',
-    'test/postgres/.*plan\\.spec',
-    'test/postgres/(failover-check|patched-globals|worker/transactional-cut)',
-    'test/postgres/history/(archive|retention-bytes)',
-    'test/postgres/sql-enqueue\\.spec',
-    'test/postgres/steps/(small-heap|version-marks)',
-    'test/reasons/(diagnose|dying-nodes)',
-    'test/recurring/time/(cron-package|cron-rule\\.property)',
-    'test/steps/(large-records|transaction-around-handler|undo-context)',
-    'test/store/(postgres-contract|released-contracts|rules/job-rules\\.property)',
-    'test/testing/limits',
-    'test/upgrade/rolling-deploy',
-    'test/tools/run-specs',
-    'test/types/',
-    'test/worker/(execution-rejections|node-life)',
-  ],
-  main: [''],
-};
+const ROOT = fileURLToPath(new URL('../../..', import.meta.url));
+
+const NO_SERVER = { store: 'memory' };
+const POSTGRES = { store: 'postgres' };
 
 /**
- * @param names - suites with commas between them, or nothing to choose by Jest's command line.
- * @param usual - the suites that run if neither `names` nor a path is given.
+ * A file belongs to the first folder that contains it. `store` is the store of its tests. With `takesAnyStore`, a suite or
+ * `RATCHET_TEST_STORE` can choose another store.
  */
-export function chooseSuites(names, jestArguments, usual = ['main']) {
-  const all = Object.keys(SUITES);
-  const hasPath = jestArguments.some(
-    (argument, index) => !argument.startsWith('-') && jestArguments[index - 1] !== '--config',
-  );
-  const chosen = names ? names.split(',') : hasPath ? all : usual;
-  if (chosen.some((name) => !all.includes(name)))
-    throw new Error(`RATCHET_SUITE must list some of ${all.join(', ')}, but it is "${names}".`);
+const FOLDERS = {
+  'test/unit': NO_SERVER,
+  'test/compatibility': NO_SERVER,
+  'test/behaviour': { ...NO_SERVER, takesAnyStore: true },
+  'test/simulation/servers': { ...POSTGRES, takesAnyStore: true },
+  'test/simulation': NO_SERVER,
+  'test/smoke': POSTGRES,
+  'test/postgres': POSTGRES,
+  'test/plans': { ...POSTGRES, hasOwnServer: true },
+  'test/upgrade': POSTGRES,
+  'test/chaos': POSTGRES,
+  // Each of these files starts a replica set and several nodes.
+  'test/mongodb/chaos': { store: 'mongodb', runsAlone: true },
+  'test/mongodb': { store: 'mongodb' },
+  'test/browser': { ...POSTGRES, timeoutMs: 180_000 },
+  'test/promtool': POSTGRES,
+  'test/pgbouncer': POSTGRES,
+  'test/brokers': POSTGRES,
+  sample: POSTGRES,
+};
+
+const ON_MEMORY = ['test/unit', 'test/compatibility', 'test/behaviour', 'test/simulation'];
+const ON_EVERY_SERVER = ['test/behaviour', 'test/simulation/servers'];
+const isQuick = ({ subfolder }) => subfolder !== 'slow' && subfolder !== 'real-time';
+const isForEveryVersion = ({ subfolder }) => subfolder === 'every-version';
+const within =
+  (...folders) =>
+  (spec) =>
+    folders.includes(spec.folder);
+
+/** `includes` chooses a suite's files, and `store` is for those of them that take any store. */
+export const SUITES = {
+  quick: { includes: (spec) => within(...ON_MEMORY, 'test/smoke')(spec) && isQuick(spec) },
+  slow: { includes: (spec) => within(...ON_MEMORY, 'test/smoke')(spec) && !isQuick(spec) },
+  postgres: {
+    store: 'postgres',
+    includes: within(...ON_EVERY_SERVER, 'test/postgres', 'test/plans', 'test/upgrade', 'sample'),
+  },
+  'old-postgres': {
+    store: 'postgres',
+    includes: (spec) =>
+      within('test/smoke', 'test/plans', 'test/upgrade')(spec) ||
+      (within('test/behaviour', 'test/postgres', 'test/chaos')(spec) && isForEveryVersion(spec)),
+  },
+  mongodb: { store: 'mongodb', includes: within(...ON_EVERY_SERVER, 'test/mongodb') },
+  'old-mongodb': {
+    store: 'mongodb',
+    includes: (spec) => within('test/behaviour', 'test/mongodb')(spec) && isForEveryVersion(spec),
+  },
+  chaos: { includes: within('test/chaos') },
+  'mongodb-chaos': { includes: within('test/mongodb/chaos') },
+  browser: { includes: within('test/browser') },
+  promtool: { includes: within('test/promtool') },
+  pgbouncer: { includes: within('test/pgbouncer') },
+  brokers: { includes: within('test/brokers') },
+};
+
+/** Returns the names of the suites that run a spec file. */
+export function suitesOf(path) {
+  const spec = locate(path);
+  return spec ? Object.keys(SUITES).filter((name) => SUITES[name].includes(spec)) : [];
+}
+
+/** Returns what a spec file needs in this run. */
+export function needsOf(path, env = process.env) {
+  const spec = locate(path);
+  if (!spec)
+    throw new Error(`No suite runs ${path}. Move it into one of ${Object.keys(FOLDERS).join(', ')}.`);
+  const { takesAnyStore, hasOwnServer = false, runsAlone = false, ...folder } = FOLDERS[spec.folder];
+  const chosen = takesAnyStore && (SUITES[env.RATCHET_SUITE]?.store || env.RATCHET_TEST_STORE);
+  const store = chosen || folder.store;
   return {
-    ignorePatterns: all.filter((name) => !chosen.includes(name)).map(patternOf),
-    isSerial: Boolean(names) && chosen.includes('timing'),
+    store,
+    hasOwnServer,
+    runsAlone: runsAlone || spec.subfolder === 'real-time',
+    // MongoDB's driver and server need much more CPU time for a job than PostgreSQL does.
+    timeoutMs: folder.timeoutMs ?? (store === 'mongodb' ? 90_000 : undefined),
   };
 }
 
-/** @param path - relative to the repository. */
-export function isTiming(path) {
-  return SUITES.timing.some((start) => new RegExp(`^${start}`).test(path));
-}
-
-function patternOf(name) {
-  const lists = Object.values(SUITES);
-  const earlier = lists.slice(0, lists.indexOf(SUITES[name])).flat();
-  return `<rootDir>/${earlier.map((start) => `(?!${start})`).join('')}(${SUITES[name].join('|')})`;
+function locate(path) {
+  const fromRoot = relative(ROOT, path).replaceAll(sep, '/');
+  const folder = Object.keys(FOLDERS).find((each) => fromRoot.startsWith(`${each}/`));
+  return folder && { folder, subfolder: fromRoot.slice(folder.length + 1).split('/')[0] };
 }

@@ -1,6 +1,6 @@
 /**
  * Lends empty, migrated databases on the run's MongoDB server. To create the collections takes about a second, so each
- * Jest worker keeps its databases and empties them. The global teardown drops them.
+ * Jest worker keeps its databases and empties them. The end of the run drops them.
  */
 import { type Db, MongoClient } from 'mongodb';
 import { mongoStore } from 'nestjs-ratchet/mongodb';
@@ -25,11 +25,11 @@ const lent = new Set<number>();
 
 export function serverUrl(): string {
   const url = process.env['RATCHET_TEST_MONGODB_URL'];
-  if (!url) throw new Error('This spec needs MongoDB. Run it with "npm run test:mongodb".');
+  if (!url) throw new Error('This spec needs MongoDB. It belongs in test/mongodb.');
   return url;
 }
 
-/** Returns a name that no other run uses. The global teardown drops the database. */
+/** Returns a name that no other run uses. The end of the run drops the database. */
 export function databaseName(suffix: string): string {
   return `${process.env['RATCHET_TEST_MONGODB_PREFIX']}${process.env['JEST_WORKER_ID']}_${suffix}`;
 }

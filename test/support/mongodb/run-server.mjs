@@ -1,5 +1,5 @@
 /**
- * Provides the one MongoDB server that all spec files of a run share. The global setups call this file. It takes the first
+ * Provides the one MongoDB server that all spec files of a run share. `jest/runner.mjs` calls this file. It takes the first
  * of three sources, and fails if there is none, so that the specs are never skipped.
  */
 import { randomBytes } from 'node:crypto';

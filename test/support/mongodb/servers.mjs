@@ -1,6 +1,6 @@
 /**
  * Starts real `mongod` processes for tests: a standalone server, or a replica set whose members a test can kill, freeze
- * and cut off from replication. The global setup and the specs use this file. No process and no file outlives the
+ * and cut off from replication. The runner and the specs use this file. No process and no file outlives the
  * process that started it, even if that process is killed.
  */
 import { spawn, spawnSync } from 'node:child_process';

@@ -1,6 +1,6 @@
 /**
  * Migration 17 adds the SQL function `enqueue`, for triggers and for programs in other languages. The function must do
- * what `enqueueNamed` does in a process without the job's definition, and test/postgres/sql-enqueue.spec.ts compares
+ * what `enqueueNamed` does in a process without the job's definition, and test/postgres/every-version/sql-enqueue.spec.ts compares
  * the two. The migration changes no table. Its SQL must not change once it is released, so it imports no shared
  * constants.
  */

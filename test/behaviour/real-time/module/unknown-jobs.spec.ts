@@ -1,0 +1,46 @@
+import { describe, expect, it } from '@jest/globals';
+import { type JobPriority, type JobScheduler } from 'nestjs-ratchet';
+import { until } from '../../../chaos/chaos-fixture.js';
+import { HandlerApps } from '../../../support/handler-app.js';
+import { pollOption } from '../../../support/poll.js';
+
+describe('jobs that a node has no handler for', () => {
+  const apps = new HandlerApps();
+  const options = { poll: pollOption('1h') };
+  const told = (name: string): Promise<string> =>
+    until(async () => apps.lines(new RegExp(`this node skips.*: .*${name}`))[0]);
+  const burst = (scheduler: JobScheduler, priority: JobPriority = 'normal'): Promise<unknown> =>
+    Promise.all(Array.from({ length: 1_000 }, () => scheduler.enqueueNamed('burst', {}, { priority })));
+
+  it("delay the node's own jobs by at most 2 s, even right after a scan", async () => {
+    const { scheduler } = await apps.boot({ own: () => performance.now() }, options);
+    await scheduler.enqueueNamed('first', {});
+    await told('first');
+    for (let round = 0; round < 3; round += 1) {
+      await burst(scheduler);
+      const own = await scheduler.enqueueNamed('own', {});
+      const enqueuedMs = performance.now();
+      expect(((await own.result()) as number) - enqueuedMs).toBeLessThan(2_000);
+    }
+  });
+
+  it('do not hide a high-priority job while low-priority jobs fill every claim', async () => {
+    const { scheduler } = await apps.boot(
+      { own: () => 'done', filler: (_, context) => context.snooze(0) },
+      { ...options, concurrency: 1 },
+    );
+    await Promise.all([1, 2, 3].map(() => scheduler.enqueueNamed('filler', {}, { priority: 'low' })));
+    await burst(scheduler, 'high');
+    const own = await scheduler.enqueueNamed('own', {}, { priority: 'high' });
+    expect(await own.result()).toBe('done');
+  });
+
+  it('are logged once for each name, even behind a thousand other jobs', async () => {
+    const { scheduler } = await apps.boot({ own: () => {} }, options);
+    await burst(scheduler);
+    await told('burst');
+    await scheduler.enqueueNamed('latecomer', {});
+    await told('latecomer');
+    expect(apps.lines(/this node skips/)).toHaveLength(2);
+  });
+});

@@ -1,0 +1,183 @@
+import { describe, expect, it } from '@jest/globals';
+import { defineJob, type JobContext, UnrecoverableError } from 'nestjs-ratchet';
+import { Operator } from '../../../lib/admin/operator/operator.js';
+import { Answered, bootFlow, failureOf, hasLeft } from '../../behaviour/steps/support.js';
+import { PostgresApps } from '../../support/postgres-apps.js';
+import { until } from '../../support/until.js';
+import { cli } from './terminal.js';
+
+const apps = new PostgresApps();
+const ratchet = (line: string | string[]) => cli(apps.database.url, line);
+const out = async (line: string | string[]) => (await ratchet(line)).out;
+const IN_AN_HOUR = { type: 'fixed', delay: '1h' } as const;
+
+function fail(): never {
+  throw new Error('cannot reach postgres://shop:hunter2@bank/books');
+}
+
+describe('the command line and steps', () => {
+  it('shows which signal a job waits for, and sends the signal without logging its payload', async () => {
+    const { scheduler, start } = await bootFlow(
+      apps,
+      async (ctx) => {
+        await ctx.step('ask', () => 'private');
+        return ctx.waitForSignal('answer', Answered.for('007'));
+      },
+      // It learns of nothing unless it is woken.
+      { options: { poll: { burst: '1h', min: '1h', max: '1h', deepIdle: '1h' } } },
+    );
+    const job = await start();
+    await hasLeft(scheduler, job);
+    const [listed, explained] = [await out('jobs'), await out(`explain ${job.id}`)];
+    expect(listed).toMatch(/waiting .* signal "answered" \(key "007"\)/);
+    expect(explained).toMatch(/Steps:\n.*\n.* step +ask +succeeded .*hidden without --config/);
+    expect(explained).toMatch(/wait +answer +waiting +- +waits for signal "answered"/);
+    expect(listed + explained).not.toMatch(/9999-\d\d-\d\dT|private/);
+
+    expect(await out(`run-now ${job.id}`)).toContain('will still wait at step "answer"');
+    await hasLeft(scheduler, job, 2);
+    expect(await out('signal answered --key 7')).toContain(
+      'The signal has no payload. No job is waiting for this signal now',
+    );
+    const sent = await out('signal answered --key 007 --id e1 --payload {"by":"annabel"}');
+    expect(sent).toContain('Sent signal "answered" for key "007", id "e1"');
+    expect(sent).not.toContain('No job is waiting');
+    expect(await job.result()).toEqual({ by: 'annabel' });
+    const record = await out('status --json');
+    expect(record).toContain('Sent signal');
+    expect(record + (await out(`steps ${job.id} --json`))).not.toContain('annabel');
+    expect(await out(`steps ${job.id} --limit 1`)).toMatch(
+      /^\(1 earlier step not shown\)\n.*\n.*ended by signal/,
+    );
+  });
+
+  it('reports that a canceled job is undone first, and shows the progress of the undo', async () => {
+    const { scheduler, start } = await bootFlow(apps, async (ctx) => {
+      await ctx.step('charge', () => 1, { compensate: fail, backoff: IN_AN_HOUR, maxRetries: 3 });
+      await ctx.sleep('cool off', '3d');
+    });
+    const job = await start();
+    await hasLeft(scheduler, job);
+    expect(await out(`cancel ${job.id}`)).toContain('steps will be undone first');
+    await hasLeft(scheduler, job, 2);
+
+    expect(await out('jobs')).toMatch(
+      /waiting \(being undone\) .* a retry of the compensation of "charge" at 2/,
+    );
+    expect(await out(`explain ${job.id}`)).toContain(`run-now ${job.id}`);
+    await out(`run-now ${job.id}`);
+    await hasLeft(scheduler, job, 3);
+    expect(await out(`cancel ${job.id}`)).toContain('is being undone');
+    const steps = await out(`steps ${job.id}`);
+    expect(await out('abandon --name flow')).toContain('Would abandon 1 job');
+    expect(await out('abandon --name flow --yes')).toContain('Abandoned 1 job');
+    expect(await out(`steps ${job.id}`)).toMatch(/undo +- +unfinished/);
+    expect(steps).toMatch(/undo +- +running +- +the job was canceled/);
+    expect(steps).toMatch(
+      /compensation +charge +retrying +- +2 failed attempts; waits for a retry .*cannot reach/,
+    );
+    expect(steps).not.toMatch(/hunter2|@retry|@undo/);
+  });
+
+  it('shows an undone step, and previews the effect of a redrive or cancel on workflows', async () => {
+    const Part = defineJob<number>('part', { maxRetries: 0 });
+    let isBroken = true;
+    const { app, scheduler, start } = await bootFlow(
+      apps,
+      async (ctx) => {
+        await ctx.step('charge', () => 1, { compensate: () => undefined });
+        await ctx.all('parts', Part, [1]);
+        await ctx.sleep('cool off', '3d');
+      },
+      { more: { part: [Part, () => isBroken && fail()] } },
+    );
+    const job = await start();
+    await failureOf(scheduler, job);
+    isBroken = false;
+    expect(await out(`steps ${job.id}`)).toMatch(/step +charge +undone/);
+
+    const preview = /Would redrive 1 job .* 1 workflow would start over.* Would leave out 1 job whose parent/;
+    const operator = app.get(Operator);
+    expect(await out('redrive --status failed')).toMatch(preview);
+    const inDashboard = await operator.preview({ kind: 'redrive', filter: { status: 'failed' } });
+    expect(inDashboard.sentence).toMatch(preview);
+    const [part] = (await scheduler.find({ name: Part })).jobs;
+    expect((await operator.preview({ kind: 'redrive', id: part?.id ?? '' })).sentence).toContain(
+      'done twice',
+    );
+    expect(await out('redrive --status failed --yes')).toMatch(
+      /^Redrove 1 job \(status "failed"\)\. Left out 1 job whose parent was undone/,
+    );
+
+    await until(async () => (await scheduler.steps(job.id)).some(({ name }) => name === 'cool off'));
+    expect(await out(`steps ${job.id}`)).toMatch(/step +charge +succeeded/);
+    expect(await out('cancel --name flow')).toContain('1 workflow would be undone');
+  });
+
+  it('shows the progress of a batch, and lists its jobs', async () => {
+    const Part = defineJob<number>('part');
+    const part = (number: number, ctx: JobContext) => {
+      if (number === 1) throw new UnrecoverableError('torn');
+      return number === 2 ? ctx.sleep('dry', '1h') : undefined;
+    };
+    const { scheduler, start } = await bootFlow(apps, (ctx) => ctx.all('parts', Part, [0, 1, 2]), {
+      more: { part: [Part, part] },
+    });
+    const job = await start();
+    await hasLeft(scheduler, job);
+    const [, id = ''] = /batch (\S+)/.exec(await out('jobs --name flow')) ?? [];
+    const { items } = await scheduler.batch(id).page();
+    await Promise.allSettled(items.slice(0, 2).map((item) => scheduler.handle(item.id).result()));
+
+    const counts = '1 of 3 succeeded, 1 failed, 1 remaining';
+    expect(await out(`batch ${id}`)).toContain(counts);
+    expect(await out(`steps ${job.id}`)).toMatch(new RegExp(`batch +parts +running +${id}: ${counts}\n$`));
+    expect(JSON.parse(await out(`jobs --batch ${id} --status failed --json`))).toMatchObject({
+      jobs: [{ id: items[1]?.id }],
+    });
+    expect(await out(`cancel --batch ${id}`)).toContain('Would cancel 1 job');
+  });
+
+  it("passes the job name to the app's redact hook, and truncates long step results", async () => {
+    const redact = (value: unknown, { name, field }: { name?: string | undefined; field: string }) =>
+      name === 'flow' && field === 'error' ? '[private]' : value;
+    const { app, scheduler, start } = await bootFlow(
+      apps,
+      async (ctx) => {
+        await ctx.step('read', () => 'x'.repeat(9_000), {
+          compensate: fail,
+          backoff: IN_AN_HOUR,
+          maxRetries: 3,
+        });
+        await ctx.step('write', () => Promise.reject(new Error('the bank said no')), { maxRetries: 0 });
+      },
+      { options: { redact } },
+    );
+    const job = await start();
+    await hasLeft(scheduler, job);
+    const { steps, ...rest } = await app.get(Operator).job(job.id);
+    expect(steps).toMatchObject([
+      { step: 'read', value: `"${'x'.repeat(3_999)}…` },
+      { step: 'write', state: 'failed', error: '[private]' },
+      { kind: 'undo', state: 'running', error: '[private]' },
+      { kind: 'compensation', step: 'read', state: 'retrying', error: '[private]' },
+    ]);
+    expect(JSON.stringify([steps, rest])).not.toContain('bank');
+  });
+
+  it('rejects invalid signal, batch and step arguments with the reason', async () => {
+    const unknown = '0193b2f1-08aa-7c03-8e41-27d100000000';
+    for (const [line, code, words] of [
+      ['signal', 2, 'Specify the name of the signal'],
+      ['signal @batch', 2, 'cannot start with "@"'],
+      ['signal answered --payload {by', 2, 'must be valid JSON'],
+      ['signal answered --id a --id b', 2, '--id can be passed only once'],
+      ['signal answered --key', 2, '--key needs a value'],
+      ['jobs --batch 7', 2, 'the id of a batch'],
+      [`batch ${unknown}`, 4, 'There is no batch'],
+      [`steps ${unknown}`, 4, 'JOB_NOT_FOUND'],
+    ] as const) {
+      expect(await ratchet(line)).toMatchObject({ code, err: expect.stringContaining(words) });
+    }
+  });
+});

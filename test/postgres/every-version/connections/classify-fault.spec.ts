@@ -1,0 +1,150 @@
+import { afterAll, beforeAll, describe, expect, it } from '@jest/globals';
+import {
+  classifyFault,
+  toConnectError,
+  toStoreError,
+} from '../../../../lib/stores/postgres/connections/classify-fault.js';
+import { type PostgresJobStore } from '../../../../lib/stores/postgres/postgres-job-store.js';
+import { createTestDatabase, type TestDatabase } from '../../../support/database.js';
+import { createStore } from '../../../support/store.js';
+
+let database: TestDatabase;
+let store: PostgresJobStore;
+
+beforeAll(async () => {
+  database = await createTestDatabase();
+  store = createStore(database.url);
+  await store.open();
+});
+afterAll(async () => {
+  await store.close();
+  await database.drop();
+});
+
+const errorOf = (text: string): Promise<unknown> =>
+  database.query(text).then(
+    () => undefined,
+    (error: unknown) => error,
+  );
+
+const history = (columns: string, values: string): string =>
+  `insert into ratchet.job_history (id, name, version, lane, priority, outcome, scheduled_at, created_at, claim_seq, executions,
+     failures, crashes, ended_at${columns}) values (gen_random_uuid(), 'n', 1, 'l', 1, 'succeeded', now(), now(), 1, 1, 0, 0, ${values})`;
+
+describe('classifyFault', () => {
+  it.each([
+    [`select 1/0`, 'bad_row'],
+    [`select '"\\u0000"'::jsonb`, 'bad_row'],
+    [history('', `'1999-01-01'`), 'missing_partition'],
+    [
+      `insert into ratchet.job (id, name, version, lane, priority, scheduled_at, created_at) values (gen_random_uuid(), 'n', 1, 'l', 9, now(), now())`,
+      'bad_row',
+    ],
+    [`select * from nowhere`, 'fatal'],
+    [`begin read only; create table t ()`, 'unavailable'],
+    [`set local statement_timeout = 1; select pg_sleep(1)`, 'unavailable'],
+    [`do $$ begin raise exception 'x' using errcode = '40001'; end $$`, 'rolled_back'],
+    [`do $$ begin raise exception 'x' using errcode = '40P01'; end $$`, 'rolled_back'],
+    [`do $$ begin raise exception 'x' using errcode = '53300'; end $$`, 'unavailable'],
+    [`do $$ begin raise exception 'x' using errcode = '57P01'; end $$`, 'unknown'],
+    [`do $$ begin raise exception 'x' using errcode = '57P03'; end $$`, 'unavailable'],
+  ])('classifies the error of "%s" as %s', async (text, kind) => {
+    const error = await errorOf(text);
+    await database.query('rollback').catch(() => undefined);
+    expect(classifyFault(error)).toBe(kind);
+  });
+
+  it.each([
+    [{ code: 'ECONNREFUSED' }, 'unavailable'],
+    [{ code: 'ECONNRESET' }, 'unknown'],
+    [{ code: 'EHOSTUNREACH', syscall: 'read' }, 'unknown'],
+    [{ code: 'ETIMEDOUT', syscall: 'connect' }, 'unavailable'],
+    [new Error('Connection terminated due to connection timeout'), 'unavailable'],
+    [new Error('Connection terminated unexpectedly'), 'unknown'],
+    [new Error('timeout exceeded when trying to connect'), 'unavailable'],
+    [new Error('Client has encountered a connection error and is not queryable'), 'unknown'],
+    [{ message: 'wrapped', driverError: { code: '40001' } }, 'rolled_back'],
+    [{ code: '58P01' }, 'unavailable'],
+    [{ code: 'XX000', routine: 'mdzeroextend', message: 'Disk quota exceeded' }, 'unavailable'],
+    [{ code: '42501', routine: 'mdopenfork', message: 'Read-only file system' }, 'unavailable'],
+    [{ code: '54000', routine: 'GetNewTransactionId' }, 'unavailable'],
+    [{ code: '54000', routine: 'index_form_tuple' }, 'bad_row'],
+    [new TypeError('x is not a function'), 'fatal'],
+    [null, 'fatal'],
+    ['text', 'fatal'],
+  ])('classifies %j as %s', (error, kind) => {
+    expect(classifyFault(error)).toBe(kind);
+  });
+
+  it.each([
+    [
+      { code: 'ECONNREFUSED', message: 'connect ECONNREFUSED' },
+      'The database cannot be reached: connect ECON',
+    ],
+    [new Error('timeout exceeded when trying to connect'), 'The database cannot be reached: timeout'],
+    [{ code: 'ECONNRESET', message: 'read ECONNRESET' }, 'The connection to the database was lost: read'],
+    [new Error('Connection terminated unexpectedly'), 'The connection to the database was lost: Connection'],
+    [
+      { code: '28000', message: 'role "x" is not permitted to log in' },
+      'The database refused the connection: role',
+    ],
+    [{ code: '57P03', message: 'starting up' }, 'The database refused the connection: starting up (57P03)'],
+    [
+      { code: '42501', message: 'no' },
+      'The database rejected a statement: no (42501). Grant the database role',
+    ],
+    [
+      { code: '3D000', message: 'no' },
+      'The database refused the connection: no (3D000). Create the database',
+    ],
+    [
+      { code: '28P01', message: 'no' },
+      'The database refused the connection: no (28P01). Check the user name and password',
+    ],
+    [{ code: '55P03', message: 'lock timeout' }, 'The database rejected a statement: lock timeout (55P03)'],
+  ])('gives %j the message: %s', (error, told) => {
+    expect(toStoreError(error).message).toContain(`STORE_FAULT: ${told}`);
+  });
+
+  it.each([
+    ['08P01', 'FATAL', 'server conn crashed?', 'unknown', 'unavailable'],
+    ['08P01', 'ERROR', 'query_timeout', 'unknown', 'unavailable'],
+    ['08P01', 'FATAL', 'query_wait_timeout', 'unavailable', 'unavailable'],
+    ['08P01', 'FATAL', 'password authentication failed', 'fatal', 'fatal'],
+    ['08P01', 'FATAL', 'no such database: shop', 'fatal', 'fatal'],
+    ['XX000', 'FATAL', '{:shutdown, :db_termination}', 'unknown', 'unavailable'],
+    ['XX000', 'FATAL', 'Max client connections reached', 'unavailable', 'unavailable'],
+    ['XX000', 'FATAL', 'Tenant or user not found', 'fatal', 'fatal'],
+    ['53200', 'FATAL', 'out of memory', 'unknown', 'unavailable'],
+    ['53100', 'PANIC', 'could not write to file', 'unknown', 'unavailable'],
+  ])(
+    'classifies %s %s "%s" as %s after a statement was sent, and as %s while connecting',
+    (code, severity, message, after, before) => {
+      expect(toStoreError({ code, severity, message })).toMatchObject({ kind: after });
+      expect(toStoreError({ code, severity, message }).refused).toBeUndefined();
+      expect(toConnectError({ code, severity, message })).toMatchObject({ kind: before });
+      expect(toConnectError({ code, severity, message }).refused).toBeUndefined();
+    },
+  );
+
+  it.each(['P0001', 'XX000', '08P01', '08006', '57P01', '53300'])(
+    'treats %s as a rejected row if the session stays open',
+    async (state) => {
+      const error = await errorOf(`do $$ begin raise exception 'x' using errcode = '${state}'; end $$`);
+      expect(toStoreError(error)).toMatchObject({ refused: 'row', sourceCode: state });
+    },
+  );
+
+  it('does not treat a terminated session or a broken pipe as a rejected statement', async () => {
+    expect(
+      toStoreError(await errorOf('select pg_terminate_backend(pg_backend_pid())')).refused,
+    ).toBeUndefined();
+    expect(toStoreError({ code: 'EPIPE' }).refused).toBeUndefined();
+  });
+
+  it('returns a StoreError unchanged', () => {
+    const first = toStoreError({ code: '40001', message: 'm' });
+    expect(toStoreError(first)).toBe(first);
+    expect(first).toMatchObject({ kind: 'rolled_back', sourceCode: '40001', retryable: true });
+  });
+});

@@ -1,0 +1,243 @@
+import { describe, expect, it, jest } from '@jest/globals';
+import { Injectable } from '@nestjs/common';
+import { Test } from '@nestjs/testing';
+import {
+  BucketStore,
+  defineJob,
+  defineSignal,
+  JobScheduler,
+  JobStore,
+  LockStore,
+  RatchetBuckets,
+  RatchetLimits,
+  RatchetModule,
+  RatchetStatistics,
+  Recurring,
+  RecurringScheduler,
+  ScheduleStore,
+} from 'nestjs-ratchet';
+import { memoryStore } from 'nestjs-ratchet/memory';
+import { postgresStore } from 'nestjs-ratchet/postgres';
+import { type Store, type StoreConnection } from 'nestjs-ratchet/store';
+import { RatchetTestingModule } from 'nestjs-ratchet/testing';
+import { resolveOptions } from '../../../lib/nest/resolve-options.js';
+import { HandlerApps } from '../../support/handler-app.js';
+
+const apps = new HandlerApps();
+const Double = defineJob<number>('double');
+const double = { double: [Double, (n: number) => 2 * n] } as const;
+
+function changed(store: Store, change: (connection: StoreConnection) => Partial<StoreConnection>): Store {
+  return {
+    async connect(context) {
+      const connection = await store.connect(context);
+      return { ...connection, ...change(connection) };
+    },
+  };
+}
+
+const without = (part: keyof StoreConnection): Store => changed(memoryStore(), () => ({ [part]: undefined }));
+
+const failure = (code: string, text: string) => ({ code, message: expect.stringContaining(text) });
+
+describe('the option store', () => {
+  it('may come from the factory of forRootAsync', async () => {
+    const store = memoryStore();
+    await apps.boot(double, { store });
+    const app = await Test.createTestingModule({
+      imports: [RatchetModule.forRootAsync({ useFactory: async () => ({ store, worker: false }) })],
+    }).compile();
+    await app.init();
+    try {
+      const job = await app.get(JobScheduler).enqueue(Double, 21);
+      expect(await job.result()).toBe(42);
+    } finally {
+      await app.close();
+    }
+  });
+
+  it('keeps steps, limits and statistics when it wraps another store', async () => {
+    const inserted: string[] = [];
+    const store = changed(apps.testStore.store, ({ jobs }) => ({
+      jobs: new Proxy(jobs, {
+        get: (target, key): unknown => {
+          const member: unknown = Reflect.get(target, key);
+          if (key === 'insert') inserted.push(key);
+          return typeof member === 'function' ? member.bind(target) : member;
+        },
+      }),
+    }));
+    const Limited = defineJob('limited', { concurrency: 1 });
+    const { app, scheduler } = await apps.boot(
+      { limited: [Limited, (_, ctx) => ctx.step('one', () => 'done')] },
+      { store },
+    );
+    expect(await (await scheduler.enqueue(Limited)).result()).toBe('done');
+    expect(inserted).toEqual(['insert']);
+    expect(await app.get(RatchetStatistics).count({ status: 'succeeded' })).toMatchObject({ count: 1 });
+  });
+
+  it('warns when it is the memory store in production', async () => {
+    await apps.boot({}, { store: memoryStore(), worker: false });
+    expect(apps.lines(/jobs are lost/)).toEqual([]);
+    const env = jest.replaceProperty(process, 'env', { ...process.env, NODE_ENV: 'production' });
+    await apps.boot({}, { store: memoryStore(), worker: false }).finally(() => env.restore());
+    expect(apps.lines(/jobs are lost/)).toHaveLength(1);
+  });
+
+  it.each([
+    [{ store: memoryStore }, 'it is a function. Call it'],
+    [{ store: Promise.resolve(memoryStore()) }, 'it is a promise'],
+    [{ store: 'postgres://me:secret@db/shop' }, 'it is a string. Pass a URL as the option connection'],
+    [{ store: { connect() {}, query() {} } }, 'must be a Store'],
+    [{ store: memoryStore(), connection: 'postgres://db/shop' }, 'cannot be combined with connection'],
+  ])('rejects an invalid value with the fix (case %#)', (options, text) => {
+    const resolve = () => resolveOptions(options as never);
+    expect(resolve).toThrow(text);
+    expect(resolve).not.toThrow('secret');
+  });
+
+  it.each([
+    [{ connection: undefined }, 'DATABASE_URL is set'],
+    [{ connection: 'mysql://db/shop' }, 'is not a PostgreSQL URL'],
+    [{ connection: 'postgres://db/shop', schema: 'a' }, 'schema'],
+  ])('fails the boot, and not the import, when postgresStore gets %j', async (options, text) => {
+    const store = postgresStore(options);
+    await expect(apps.boot({}, { store })).rejects.toMatchObject(failure('INVALID_OPTION', text));
+  });
+
+  it('fails the boot when connect leaves out a required part', async () => {
+    await expect(apps.boot({}, { store: without('queue') })).rejects.toMatchObject(
+      failure('INVALID_OPTION', 'connect() must also have queue'),
+    );
+  });
+});
+
+describe('a store that lacks a part', () => {
+  it.each(['buckets', 'schedules', 'limits', 'steps', 'statistics', 'reasons', 'coordinator'] as const)(
+    'runs plain jobs without %s',
+    async (part) => {
+      const { scheduler } = await apps.boot(double, { store: without(part) });
+      expect(await (await scheduler.enqueue(Double, 2)).result()).toBe(4);
+      expect(apps.lines(/UNSUPPORTED/)).toEqual([]);
+    },
+  );
+
+  it('fails the boot of an app with @Recurring when it has no schedules', async () => {
+    @Injectable()
+    class Reports {
+      @Recurring('0 3 * * *')
+      nightly(): void {}
+    }
+    await expect(
+      apps.boot({}, { store: without('schedules') }, { providers: [Reports] }),
+    ).rejects.toMatchObject(
+      failure('STORE_UNSUPPORTED', 'needs a store with schedules, but the memory store has none'),
+    );
+  });
+
+  it('fails the boot of an app with a limited handler when it has no limits', async () => {
+    const Limited = defineJob('limited', { concurrency: 1 });
+    const store = without('limits');
+    await expect(apps.boot({ limited: [Limited, () => 1] }, { store })).rejects.toMatchObject({
+      code: 'LIMITS_UNSUPPORTED',
+    });
+    const { app, scheduler } = await apps.boot({}, { store, worker: false });
+    await expect(scheduler.enqueue(Limited)).rejects.toMatchObject({ code: 'LIMITS_UNSUPPORTED' });
+    await expect(app.get(RatchetLimits).list()).rejects.toMatchObject({ code: 'LIMITS_UNSUPPORTED' });
+  });
+
+  it('rejects the calls that need the missing part', async () => {
+    const none = { buckets: undefined, schedules: undefined, steps: undefined, statistics: undefined };
+    const { app, scheduler } = await apps.boot({}, { store: changed(memoryStore(), () => none) });
+    await expect(app.get(RatchetBuckets).lanes()).rejects.toMatchObject(
+      failure('STORE_UNSUPPORTED', 'RatchetBuckets needs a store with buckets'),
+    );
+    await expect(app.get(RecurringScheduler).get('daily')).rejects.toMatchObject(
+      failure('STORE_UNSUPPORTED', 'needs a store with schedules'),
+    );
+    await expect(app.get(RatchetStatistics).backlog()).rejects.toMatchObject(
+      failure('STORE_UNSUPPORTED', 'RatchetStatistics needs a store with statistics'),
+    );
+    await expect(scheduler.signal(defineSignal<string>('paid'), 'a')).rejects.toMatchObject(
+      failure('STEPS_UNSUPPORTED', 'needs a store with steps'),
+    );
+  });
+});
+
+describe('the public store ports', () => {
+  it('can be injected whichever store the app has', async () => {
+    const { app, scheduler } = await apps.boot({}, { store: memoryStore(), worker: false });
+    const { id } = await scheduler.enqueue(Double, 1);
+    expect(app.get(JobStore)).toBeInstanceOf(JobStore);
+    expect(await app.get(JobStore).get(id)).toMatchObject({ name: 'double', status: 'pending' });
+    expect(await app.get(LockStore).tryLock('a', 1_000, { id: 'n', epoch: '1' })).toBe(true);
+    expect(await app.get(BucketStore).lanes()).toMatchObject([{ name: 'default' }]);
+    expect(await app.get(ScheduleStore).byIds(['a'])).toMatchObject({ schedules: [] });
+  });
+
+  it('keep the other parts of the store when one port is replaced', async () => {
+    const { locks } = await apps.testStore.open();
+    const Limited = defineJob('limited', { concurrency: 1 });
+    const { app, scheduler } = await apps.boot(
+      { limited: [Limited, (_, ctx) => ctx.step('one', () => 'done')] },
+      { store: memoryStore(), lockStore: { useValue: locks } },
+    );
+    expect(app.get(LockStore)).toBe(locks);
+    expect(await (await scheduler.enqueue(Limited)).result()).toBe('done');
+  });
+
+  it.each([LockStore, ScheduleStore, BucketStore])(
+    'fail the boot when a jobStore injects %p, which depends on the jobStore',
+    async (port) => {
+      const jobStore = { inject: [port], useFactory: () => ({}) as JobStore };
+      await expect(apps.boot({}, { jobStore })).rejects.toThrow('circular dependency');
+    },
+  );
+
+  it('can be spied on in the test kit', async () => {
+    const app = await Test.createTestingModule({ imports: [RatchetTestingModule.forRoot()] }).compile();
+    const spies = (['byIds', 'write'] as const).map((method) => jest.spyOn(app.get(ScheduleStore), method));
+    await app.get(RecurringScheduler).create({ id: 'daily', job: Double, payload: 1, expression: '@daily' });
+    for (const spy of spies) expect(spy).toHaveBeenCalled();
+    await app.close();
+  });
+
+  describe('with a jobStore and no database', () => {
+    async function ownPorts() {
+      const { app } = await apps.boot({}, { store: memoryStore(), worker: false });
+      return { jobStore: { useValue: app.get(JobStore) }, lockStore: { useValue: app.get(LockStore) } };
+    }
+
+    it('enqueue jobs, and name the port that a feature needs', async () => {
+      const imports = [RatchetModule.forRoot(await ownPorts())];
+      const app = await (await Test.createTestingModule({ imports }).compile()).init();
+      try {
+        const { id } = await app.get(JobScheduler).enqueue(Double, 1);
+        expect(await app.get(JobScheduler).get(id)).toMatchObject({ status: 'pending' });
+        await expect(app.get(RatchetBuckets).lanes()).rejects.toMatchObject(
+          failure('INVALID_OPTION', 'To use RatchetBuckets, pass a bucketStore too'),
+        );
+        await expect(app.get(RecurringScheduler).get('daily')).rejects.toMatchObject(
+          failure('INVALID_OPTION', 'To use recurring schedules, pass a scheduleStore too'),
+        );
+      } finally {
+        await app.close();
+      }
+    });
+
+    it('fail the boot with the option encryption, instead of storing plain values', async () => {
+      const encryption = { keys: { first: Buffer.alloc(32, 1) } };
+      const imports = [RatchetModule.forRoot({ ...(await ownPorts()), encryption })];
+      await expect(Test.createTestingModule({ imports }).compile()).rejects.toMatchObject(
+        failure('STORE_UNSUPPORTED', 'the module option encryption needs a store with data keys'),
+      );
+    });
+
+    it('fail the boot without a lockStore', async () => {
+      const { jobStore } = await ownPorts();
+      const boot = Test.createTestingModule({ imports: [RatchetModule.forRoot({ jobStore })] }).compile();
+      await expect(boot).rejects.toMatchObject(failure('INVALID_OPTION', 'pass a lockStore too'));
+    });
+  });
+});

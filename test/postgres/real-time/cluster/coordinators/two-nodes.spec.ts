@@ -1,0 +1,239 @@
+import { afterAll, afterEach, beforeAll, describe, expect, it, jest } from '@jest/globals';
+import { Injectable, Logger } from '@nestjs/common';
+import { type TestingModule } from '@nestjs/testing';
+import {
+  ClusterCoordinator,
+  defineJob,
+  Job,
+  type JobContext,
+  JobScheduler,
+  RatchetModule,
+} from 'nestjs-ratchet';
+import { DebugPoints, EngineEvents } from '../../../../../lib/events/engine-events.js';
+import { ClusterMessages } from '../../../../../lib/cluster/cluster-messages.js';
+import { Apps } from '../../../../support/module/app.js';
+import { createTestDatabase, type TestDatabase } from '../../../../support/database.js';
+import { LISTENERS } from '../../../cluster/coordinators/postgres-fixture.js';
+import { holdAt } from '../../../../support/engine-node.js';
+import { pollOption } from '../../../../support/poll.js';
+
+const Mail = defineJob<{ readonly n: number }>('mail.send', { lane: 'mail' });
+const Endless = defineJob('endless', { lane: 'mail' });
+const ENQUEUES = process.env['RATCHET_SHOW_FIGURES'] ? 200 : 60;
+
+@Injectable()
+class MailJobs {
+  onMail: (n: number) => void = () => {};
+  onEndless: () => void = () => {};
+
+  @Job(Mail)
+  send({ n }: { n: number }): void {
+    this.onMail(n);
+  }
+
+  @Job(Endless)
+  async wait(_payload: unknown, context: JobContext): Promise<void> {
+    this.onEndless();
+    await new Promise((resolve) => context.signal.addEventListener('abort', resolve));
+    context.signal.throwIfAborted();
+  }
+}
+
+const apps = new Apps();
+let database: TestDatabase;
+
+beforeAll(async () => {
+  Logger.overrideLogger(false);
+  database = await createTestDatabase();
+});
+afterEach(() => apps.closeAll());
+afterAll(() => database.drop());
+
+const eventsOf = (app: TestingModule): EngineEvents => app.get(EngineEvents, { strict: false });
+
+/** Nothing is found by polling while a test runs. */
+function boot(options: object, providers: (typeof MailJobs)[] = []): Promise<TestingModule> {
+  const ratchet = RatchetModule.forRoot({ connection: database.url, poll: pollOption('1h'), ...options });
+  return apps.boot({ imports: [ratchet], providers });
+}
+
+/** A node with the handlers, that listens. */
+async function listeningNode(options = {}): Promise<TestingModule> {
+  const app = await boot(options, [MailJobs]);
+  const up = eventsOf(app).next('coordinator', ({ state }) => state === 'up');
+  if (app.get(ClusterCoordinator).health().state !== 'connected') await up;
+  return app;
+}
+
+describe('a job that is enqueued on one node and run by another', () => {
+  it.each([
+    ['a node without the handler', {}],
+    ['a process that only enqueues', { worker: false }],
+  ])('starts within milliseconds of its enqueue by %s, long before any poll', async (_who, options) => {
+    const runner = await listeningNode();
+    const enqueuer = await boot(options);
+    const latencies: number[] = [];
+    for (let n = 0; n < ENQUEUES; n += 1) {
+      const started = new Promise<number>((resolve) => {
+        runner.get(MailJobs).onMail = () => resolve(performance.now());
+      });
+      const beganMs = performance.now();
+      await enqueuer.get(JobScheduler).enqueue(Mail, { n });
+      latencies.push((await started) - beganMs);
+    }
+    latencies.sort((a, b) => a - b);
+    const p50 = latencies[ENQUEUES / 2] ?? Infinity;
+    if (process.env['RATCHET_SHOW_FIGURES'])
+      process.stdout.write(
+        `p50 ${p50.toFixed(1)} ms, p95 ${(latencies[ENQUEUES * 0.95] ?? 0).toFixed(1)} ms\n`,
+      );
+    // Milliseconds on a quiet machine; the tests of this project share theirs.
+    expect(p50).toBeLessThan(200);
+  });
+
+  it('starts when it is due if it has a delay, without a poll', async () => {
+    const runner = await listeningNode();
+    const enqueuer = await boot({ worker: false });
+    const started = new Promise<number>((resolve) => {
+      runner.get(MailJobs).onMail = () => resolve(performance.now());
+    });
+    const beganMs = performance.now();
+    await enqueuer.get(JobScheduler).enqueue(Mail, { n: 1 }, { delay: 400 });
+    expect((await started) - beganMs).toBeGreaterThanOrEqual(399);
+  });
+
+  it('has its signal aborted immediately when another process cancels it', async () => {
+    const runner = await listeningNode();
+    const enqueuer = await boot({ worker: false });
+    const started = new Promise<void>((resolve) => {
+      runner.get(MailJobs).onEndless = resolve;
+    });
+    const { id } = await enqueuer.get(JobScheduler).enqueue(Endless);
+    await started;
+    const aborted = eventsOf(runner).next('execution_aborted', ({ jobId }) => jobId === id);
+    const beganMs = performance.now();
+    await enqueuer.get(JobScheduler).cancel(id);
+    await aborted;
+    // Without the notification, the node would learn of the cancel with its next heartbeat, seconds later.
+    expect(performance.now() - beganMs).toBeLessThan(1_000);
+  });
+
+  it('is retried on time by an idle node if the node on which it failed has become full', async () => {
+    const first = await listeningNode({ concurrency: 1 });
+    const second = await listeningNode();
+    const retried = new Promise<number>((resolve) => (second.get(MailJobs).onMail = resolve));
+    first.get(MailJobs).onMail = () => {
+      throw new Error('not now');
+    };
+    const scheduler = first.get(JobScheduler);
+    // The first node normally claims these two jobs as it inserts them. Otherwise, the second node must not take them.
+    const hold = holdAt(second.get(DebugPoints, { strict: false }), 'claim.sending');
+    const failed = eventsOf(first).next('settled');
+    await scheduler.enqueue(Mail, { n: 7 }, { backoff: { type: 'fixed', delay: 500 } });
+    await failed;
+    const full = new Promise<void>((resolve) => (first.get(MailJobs).onEndless = resolve));
+    const told = new Promise<void>((resolve) => {
+      second
+        .get(ClusterMessages, { strict: false })
+        .onWakeup(({ ticket }) => ticket === undefined && resolve());
+    });
+    const { id } = await scheduler.enqueue(Endless);
+    await Promise.all([full, told]);
+    hold.goOn();
+    expect(await retried).toBe(7);
+    await scheduler.cancel(id);
+  });
+
+  it('starts after the reconnect if its wakeup was sent while the node was not listening', async () => {
+    const runner = await listeningNode();
+    const enqueuer = await boot({ worker: false });
+    const started = new Promise<void>((resolve) => {
+      runner.get(MailJobs).onMail = () => resolve();
+    });
+    const down = eventsOf(runner).next('coordinator', ({ state }) => state === 'down');
+    await database.query(`select pg_terminate_backend(pid) from (${LISTENERS}) as listeners`);
+    expect((await down).detail).toMatch(/./);
+    await enqueuer.get(JobScheduler).enqueue(Mail, { n: 1 });
+    await started;
+  });
+});
+
+describe('a steady stream of jobs from another process to three nodes', () => {
+  /** Starts the nodes, and runs jobs until each node has announced its free slots to the others. */
+  async function cluster(options = {}) {
+    const nodes = [await listeningNode(options), await listeningNode(options), await listeningNode(options)];
+    const scheduler = (await boot({ worker: false })).get(JobScheduler);
+    const pairs = new Set<string>();
+    nodes.forEach((node, index) =>
+      node
+        .get(ClusterMessages, { strict: false })
+        .onAvailability(({ source }) => pairs.add(`${index}${source}`)),
+    );
+    /** Enqueues a job, and resolves to the node that runs it. */
+    const run = async (): Promise<TestingModule> => {
+      const started = new Promise<TestingModule>((resolve) => {
+        for (const node of nodes) node.get(MailJobs).onMail = () => resolve(node);
+      });
+      await scheduler.enqueue(Mail, { n: 1 });
+      return started;
+    };
+    while (pairs.size < 6) await run();
+    return { nodes, scheduler, run };
+  }
+
+  it('costs about one claim for each job, and reaches every node', async () => {
+    const { nodes, run } = await cluster();
+    let claims = 0;
+    for (const node of nodes) eventsOf(node).on('round_trip', ({ wanted }) => (claims += Math.sign(wanted)));
+    const runners = new Set<TestingModule>();
+    for (let n = 0; n < ENQUEUES; n += 1) runners.add(await run());
+    expect(runners.size).toBe(3);
+    // On a busy machine, a job can take so long that a second node steps in.
+    expect(claims / ENQUEUES).toBeLessThan(2);
+  });
+
+  it('keeps running without a poll while two of the nodes hang', async () => {
+    const { nodes, run } = await cluster();
+    const holds = nodes
+      .slice(1)
+      .map((node) => holdAt(node.get(DebugPoints, { strict: false }), 'claim.sending'));
+    let ranOnFirst = 0;
+    try {
+      for (let n = 0; n < 8; n += 1) if ((await run()) === nodes[0]) ranOnFirst += 1;
+    } finally {
+      for (const { goOn } of holds) goOn();
+    }
+    // Each of the other nodes may have had one claim in flight before it hung.
+    expect(ranOnFirst).toBeGreaterThanOrEqual(6);
+  });
+
+  it('shows in the metrics that a node has taken over a job from a node that hangs', async () => {
+    const { nodes, run } = await cluster();
+    const holds = nodes
+      .slice(1)
+      .map((node) => holdAt(node.get(DebugPoints, { strict: false }), 'claim.sending'));
+    const steppedIn = jest.fn();
+    const ignore = (): void => {};
+    const others = { enqueued: ignore, started: ignore, settled: ignore, stepEnded: ignore, woken: ignore };
+    eventsOf(nodes[0]!).meter = { ...others, steppedIn };
+    try {
+      for (let n = 0; n < ENQUEUES && steppedIn.mock.calls.length === 0; n += 1) await run();
+    } finally {
+      for (const { goOn } of holds) goOn();
+    }
+    expect(steppedIn).toHaveBeenCalled();
+  });
+
+  it('fills the slots of all nodes without a poll', async () => {
+    const { nodes, scheduler } = await cluster({ concurrency: 2 });
+    let running = 0;
+    const full = new Promise<void>((resolve) => {
+      for (const node of nodes) node.get(MailJobs).onEndless = () => (running += 1) === 6 && resolve();
+    });
+    const jobs = await scheduler.enqueueMany(Endless, Array(4).fill({ payload: undefined }));
+    const more = [await scheduler.enqueue(Endless), await scheduler.enqueue(Endless)];
+    await full;
+    expect(running).toBe(6);
+    for (const { id } of [...jobs, ...more]) await scheduler.cancel(id);
+  });
+});

@@ -1,0 +1,193 @@
+import { once } from 'node:events';
+import { describe, expect, it } from '@jest/globals';
+import { Global, Module, type Provider } from '@nestjs/common';
+import { Test } from '@nestjs/testing';
+import { fromPg, type JobContext, JobScheduler, RatchetRuntime } from 'nestjs-ratchet';
+import pg from 'pg';
+import { until } from '../../../chaos/chaos-fixture.js';
+import { deferred } from '../../../support/engine-node.js';
+import { createFlakyNetwork } from '../../../support/flaky-network.js';
+import { PostgresApps } from '../../../support/postgres-apps.js';
+
+const apps = new PostgresApps();
+const never = (): Promise<never> => new Promise(() => {});
+
+function hook(
+  name: string,
+  run: (scheduler: JobScheduler, runtime: RatchetRuntime) => Promise<unknown>,
+): Provider {
+  return {
+    provide: Symbol(name),
+    inject: [JobScheduler, RatchetRuntime],
+    useFactory: (scheduler: JobScheduler, runtime: RatchetRuntime) => ({
+      [name]: () => run(scheduler, runtime),
+    }),
+  };
+}
+
+async function tookMs(work: Promise<unknown>): Promise<number> {
+  const beganMs = performance.now();
+  await work;
+  return performance.now() - beganMs;
+}
+
+describe('the boot of an app', () => {
+  it('runs no job before the bootstrap hooks of all modules have ended', async () => {
+    let ended = 0;
+    const ids: string[] = [];
+    const warmUp = hook('onApplicationBootstrap', async (scheduler) => {
+      for (let n = 0; n < 20; n += 1) ids.push((await scheduler.enqueueNamed('work', {})).id);
+      ended += 1;
+    });
+    @Module({ providers: [warmUp] })
+    class Feature {}
+    @Global()
+    @Module({ providers: [warmUp] })
+    class Everywhere {}
+    const { scheduler } = await apps.boot(
+      { work: () => ended },
+      {},
+      { imports: [Feature, Everywhere], providers: [warmUp] },
+    );
+    expect(new Set(await Promise.all(ids.map((id) => scheduler.handle(id).result())))).toEqual(new Set([3]));
+  });
+
+  it.each(['awaits a result', 'calls start()'])('runs jobs for a hook that %s', async (how) => {
+    const ran = deferred();
+    const seed = hook('onApplicationBootstrap', async (scheduler, runtime) => {
+      const handle = await scheduler.enqueueNamed('work', {});
+      await (how === 'calls start()' ? runtime.start() : handle.result());
+      await ran.promise;
+    });
+    const { app } = await apps.boot({ work: () => ran.resolve() }, {}, { providers: [seed] });
+    expect(app.get(RatchetRuntime).state).toBe('running');
+  });
+
+  it('logs a hint to call app.init() when the app is never initialized', async () => {
+    const app = await apps.create(apps.module({ work: () => 'done' }));
+    const handle = await app.get(JobScheduler).enqueueNamed('work', {});
+    expect(await until(async () => apps.lines(/not initialized/)[0])).toContain('app.init()');
+    await app.init();
+    expect(await handle.result()).toBe('done');
+  });
+});
+
+describe('the shutdown of an app', () => {
+  async function closeWith(
+    count: number,
+    work: (payload: never, context: JobContext) => unknown,
+  ): Promise<void> {
+    const { app, scheduler } = await apps.boot(
+      { work },
+      { concurrency: count, buckets: 2, drainTimeout: 200 },
+    );
+    await Promise.all(Array.from({ length: count }, () => scheduler.enqueueNamed('work', {})));
+    await until(async () => app.get(RatchetRuntime).running === count);
+    // A disk on which a commit takes its time.
+    await apps.database.query(`
+      create function slow() returns trigger language plpgsql as $$ begin perform pg_sleep(0.003); return new; end $$;
+      create trigger slow before update on ratchet.execution for each row execute function slow()`);
+    await app.close();
+    expect(
+      await apps.database.query('select from ratchet.job where status = 0 and crashes = 0'),
+    ).toHaveLength(count);
+  }
+
+  it('releases 800 running jobs without a false warning', async () => {
+    await closeWith(800, (_, { signal }) => once(signal, 'abort'));
+    expect(apps.lines(/counts as a crash|is still running|Aborted the handlers.* \(0 running/)).toEqual([]);
+    expect(await apps.database.query('select from ratchet.node')).toEqual([]);
+  });
+
+  it('logs one line for all handlers that ignore their signal', async () => {
+    await closeWith(50, never);
+    expect(apps.lines(/ctx\.signal/)).toEqual([expect.stringContaining('Jobs.work (50)')]);
+  });
+
+  it('logs no release or abort when no job is running', async () => {
+    const { app } = await apps.boot({ work: () => {} });
+    await app.close();
+    expect(apps.lines(/Released the unfinished jobs|Aborted the handlers/)).toEqual([]);
+  });
+
+  it('uses the shorter timeout of a drain that a later shutdown hook requests', async () => {
+    const hurry = hook('beforeApplicationShutdown', (_, runtime) => runtime.drain({ timeout: 0 }));
+    const { app, scheduler } = await apps.boot(
+      { work: never },
+      { drainTimeout: '1h' },
+      { providers: [hurry] },
+    );
+    await scheduler.enqueueNamed('work', {});
+    await until(async () => app.get(RatchetRuntime).running === 1);
+    await app.close();
+    expect(await apps.database.query('select status from ratchet.job')).toEqual([{ status: 0 }]);
+  });
+
+  it('saves every buffered job that is enqueued while it drains, and afterwards', async () => {
+    let taken = 0;
+    const requests = hook('beforeApplicationShutdown', async (scheduler, runtime) => {
+      do {
+        await new Promise(setImmediate);
+        await scheduler.enqueueNamed('work', {}, { durability: 'buffered' });
+        taken += 1;
+      } while (runtime.state !== 'drained');
+    });
+    const { app } = await apps.boot({ work: () => {} }, {}, { providers: [requests] });
+    await app.close();
+    expect(await apps.database.query('select from ratchet.job')).toHaveLength(taken);
+  });
+
+  it.each([true, false])(
+    'ends within drainTimeout plus 2 s while an enqueue waits for an unresponsive database (worker: %s)',
+    async (worker) => {
+      const network = await createFlakyNetwork(apps.database.url);
+      const { app, scheduler } = await apps.boot(
+        { work: never },
+        { connection: network.url, drainTimeout: 500, worker },
+      );
+      await scheduler.enqueueNamed('work', {});
+      network.swallow();
+      const enqueued = scheduler.enqueueNamed('work', {}).catch(() => 'refused');
+      expect(await tookMs(app.close())).toBeLessThan(2_500);
+      expect(await enqueued).toBe('refused');
+      await network.close();
+    },
+  );
+
+  it('drains within 2 s of the timeout while a transactional step and a deferred function hang on a silent database', async () => {
+    const network = await createFlakyNetwork(apps.database.url);
+    const pool = new pg.Pool({ connectionString: network.url });
+    pool.on('connect', (client) => client.on('error', () => {})).on('error', () => {});
+    let isInStep = false;
+    const work = async (_payload: unknown, ctx: JobContext): Promise<void> => {
+      ctx.defer(never);
+      await ctx.step('hang', () => ((isInStep = true), never()), { transactional: true });
+    };
+    const { app, scheduler } = await apps.boot(
+      { work },
+      { connection: network.url, handlerTransactions: fromPg(pool), drainTimeout: 500 },
+    );
+    await scheduler.enqueueNamed('work', {});
+    await until(async () => isInStep);
+    network.swallow();
+
+    const drainMs = await tookMs(app.get(RatchetRuntime).drain());
+    const closeMs = await tookMs(app.close());
+
+    await network.close();
+    expect(drainMs).toBeLessThanOrEqual(500 + 2_000);
+    expect(closeMs).toBeLessThanOrEqual(2_000);
+  });
+
+  it('ends within drainTimeout plus 2 s while the node is still registering', async () => {
+    const network = await createFlakyNetwork(apps.database.url);
+    const root = apps.module({ work: never }, { connection: network.url, drainTimeout: 500 });
+    const app = await Test.createTestingModule({ imports: [root] }).compile();
+    network.swallow();
+    const booted = app.init();
+    await until(async () => app.get(RatchetRuntime).state === 'starting');
+    expect(await tookMs(app.close())).toBeLessThan(2_500);
+    await booted;
+    await network.close();
+  });
+});

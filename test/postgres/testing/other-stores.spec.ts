@@ -1,0 +1,123 @@
+import { afterAll, afterEach, beforeAll, describe, expect, it } from '@jest/globals';
+import { Injectable } from '@nestjs/common';
+import {
+  defineJob,
+  defineSignal,
+  Job,
+  type JobContext,
+  JobScheduler,
+  RatchetLimits,
+  RatchetModule,
+  Recurring,
+  RecurringScheduler,
+} from 'nestjs-ratchet';
+import { manualRatchet, RatchetTester } from 'nestjs-ratchet/testing';
+import { PostgresLockStore } from '../../../lib/stores/postgres/postgres-lock-store.js';
+import { Apps } from '../../support/module/app.js';
+import { createTestDatabase, type TestDatabase } from '../../support/database.js';
+import { createStore } from '../../support/store.js';
+import { MemoryKit } from '../../support/testing/app.js';
+import { Family, Greet, Jobs, Script } from '../../support/testing/jobs.js';
+
+const payload = { name: 'Ana' };
+const Hourly = defineJob('hourly', { rateLimit: { max: 1, duration: '1h' } });
+const Waits = defineJob('waits');
+const Delivered = defineSignal<string>('delivered');
+
+@Injectable()
+class Shop {
+  @Job(Hourly)
+  hourly(): void {}
+
+  @Job(Waits)
+  waits(_: unknown, ctx: JobContext): Promise<unknown> {
+    return ctx.waitForSignal('delivery', Delivered);
+  }
+}
+
+@Injectable()
+class Daily {
+  @Recurring('@daily', { id: 'daily' })
+  run(): void {}
+}
+
+describe('manualRatchet on a memory store that several apps use', () => {
+  const kit = new MemoryKit();
+  afterEach(() => kit.clear());
+
+  it('runs and clears only its own jobs and their children', async () => {
+    const [other, own] = [await kit.boot([Jobs, Script]), await kit.boot([Jobs, Script])];
+    await other.scheduler.enqueue(Greet, payload);
+    await own.scheduler.enqueue(Family, { children: 1 });
+    expect((await own.tester.drain()).map(({ name }) => name)).toEqual(['family', 'family']);
+    await own.tester.clear();
+    expect(await own.scheduler.count({})).toBe(1);
+    await own.tester.clear({ all: true });
+    expect(await own.scheduler.count({})).toBe(0);
+  });
+
+  it('starts its schedules from now, however far an earlier app travelled', async () => {
+    for (let run = 0; run < 2; run += 1) {
+      const { app, tester } = await kit.boot([Daily]);
+      expect(await app.get(RecurringScheduler).occurrences('daily')).toEqual([]);
+      expect(await tester.drain({ within: '2d' })).toHaveLength(2);
+      await tester.advance('1d');
+      await app.close();
+    }
+  });
+
+  it('does not reset a schedule that another test is using', async () => {
+    const { tester } = await kit.boot([Daily]);
+    await tester.advance('1d');
+    await (await kit.boot([Daily])).app.close();
+    expect(await tester.drain({ within: '1d' })).toHaveLength(2);
+  });
+
+  it('leaves no start, hold or signal in the future of the next test', async () => {
+    const earlier = await kit.boot([Shop]);
+    await earlier.tester.advance('3d');
+    await earlier.scheduler.enqueue(Hourly);
+    await earlier.tester.runNext();
+    await earlier.app.get(RatchetLimits).hold(Hourly, '1d');
+    await earlier.scheduler.signal(Delivered, 'too early');
+    await earlier.app.close();
+
+    const { scheduler, tester } = await kit.boot([Shop]);
+    await scheduler.enqueue(Hourly);
+    await scheduler.enqueue(Waits);
+    expect((await tester.drain()).map(({ outcome }) => outcome)).toEqual(['succeeded', 'waited']);
+  });
+});
+
+describe("manualRatchet on an app's own JobStore", () => {
+  const apps = new Apps();
+  let database: TestDatabase;
+  beforeAll(async () => {
+    database = await createTestDatabase();
+  });
+  afterEach(() => apps.closeAll());
+  afterAll(() => database.drop());
+
+  it('runs jobs after time travel, and clears by canceling', async () => {
+    const inner = createStore(database.url);
+    // Ratchet does not recognise this object as its own store.
+    const own = new Proxy({} as typeof inner, {
+      get(_, key): unknown {
+        const value: unknown = Reflect.get(inner, key);
+        return typeof value === 'function' ? value.bind(inner) : value;
+      },
+    });
+    const ports = { jobStore: { useValue: own }, lockStore: { useValue: new PostgresLockStore(inner) } };
+    const app = await apps.boot(
+      { imports: [RatchetModule.forRoot({ connection: database.url, ...ports })], providers: [Jobs, Script] },
+      manualRatchet,
+    );
+    const [scheduler, tester] = [app.get(JobScheduler), RatchetTester.of(app)];
+    await scheduler.enqueue(Greet, payload, { delay: '200d' });
+    expect(await tester.drain({ within: '300d' })).toMatchObject([{ outcome: 'succeeded' }]);
+
+    const { id } = await scheduler.enqueue(Greet, payload);
+    await tester.clear();
+    expect(await scheduler.get(id)).toMatchObject({ status: 'canceled' });
+  });
+});

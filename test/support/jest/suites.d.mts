@@ -1,0 +1,14 @@
+export interface Needs {
+  /** The value of `RATCHET_TEST_STORE` for the file. */
+  readonly store: string;
+  /** No other spec file uses the file's PostgreSQL server at the same time. */
+  readonly hasOwnServer: boolean;
+  /** No other spec file runs at the same time. */
+  readonly runsAlone: boolean;
+  /** Replaces the usual timeout of a test. */
+  readonly timeoutMs: number | undefined;
+}
+
+export const SUITES: Readonly<Record<string, unknown>>;
+export function suitesOf(path: string): string[];
+export function needsOf(path: string, env?: NodeJS.ProcessEnv): Needs;

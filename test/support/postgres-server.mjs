@@ -1,0 +1,108 @@
+/**
+ * Provides the PostgreSQL servers of a run. `jest/runner.mjs` calls this file. It takes the server of `RATCHET_TEST_DATABASE_URL`, else
+ * containers of `RATCHET_TEST_IMAGE`, else the library's own embedded server, which also starts in a folder that only root can enter.
+ */
+import { randomBytes } from 'node:crypto';
+import { existsSync, rmSync } from 'node:fs';
+import { chmod, mkdtemp, readdir, rm, statfs } from 'node:fs/promises';
+import { freemem, tmpdir } from 'node:os';
+import { dirname, join } from 'node:path';
+import { fileURLToPath, pathToFileURL } from 'node:url';
+import pg from 'pg';
+import { compileFolder, forgetOldCompilations } from './compile.mjs';
+
+const ROOT = join(dirname(fileURLToPath(import.meta.url)), '..', '..');
+/** Fast and forgetful: these data live as long as the run. */
+const SETTINGS = {
+  fsync: 'off',
+  synchronous_commit: 'off',
+  full_page_writes: 'off',
+  max_connections: '300',
+  max_wal_size: '256',
+};
+const MEMORY = '/dev/shm';
+const ROOM_BYTES = 4e9;
+
+/** Sets `RATCHET_TEST_SERVER_URLS`, from which `setup.ts` takes one URL for each Jest worker. Returns the function that cleans up. */
+export async function providePostgresServers(count) {
+  const { RATCHET_TEST_DATABASE_URL: url, RATCHET_TEST_IMAGE: image } = process.env;
+  process.env.RATCHET_TEST_TEMPLATE = `t_template_${randomBytes(6).toString('hex')}`;
+  const start = () => (image ? startContainer(image) : startEmbedded());
+  const servers = url
+    ? [{ url, stop: () => dropTemplate(url) }]
+    : await Promise.all(Array.from({ length: count }, start));
+  process.env.RATCHET_TEST_SERVER_URLS = JSON.stringify(servers.map((server) => server.url));
+  return () => Promise.all(servers.map((server) => server.stop()));
+}
+
+/** Another version in a container, where a Docker engine runs: `RATCHET_TEST_IMAGE=postgres:16 npm test`. */
+async function startContainer(image) {
+  const { GenericContainer, Wait } = await import('testcontainers');
+  const settings = Object.entries(SETTINGS).flatMap(([name, value]) => ['-c', `${name}=${value}`]);
+  const container = await new GenericContainer(image)
+    .withEnvironment({ POSTGRES_PASSWORD: 'postgres' })
+    .withExposedPorts(5432)
+    .withCommand(['postgres', ...settings])
+    // The image starts a server twice: first to initialise itself.
+    .withWaitStrategy(Wait.forLogMessage(/ready to accept connections/, 2))
+    .start();
+  const address = `${container.getHost()}:${container.getMappedPort(5432)}`;
+  return { url: `postgres://postgres:postgres@${address}/postgres`, stop: () => container.stop() };
+}
+
+/** In memory, where there is room: each database that is made, emptied or dropped is hundreds of files. */
+async function makeDataFolder() {
+  const room = await statfs(MEMORY).then(
+    ({ bavail, bsize }) => bavail * bsize,
+    () => 0,
+  );
+  if (Math.min(room, freemem()) < ROOM_BYTES) return mkdtemp(join(tmpdir(), 'ratchet-test-'));
+  // What interrupted runs have left.
+  for (const name of await readdir(MEMORY)) {
+    const pid = /^ratchet-test-(\d+)-/.exec(name)?.[1];
+    if (pid && !existsSync(`/proc/${pid}`)) await rm(join(MEMORY, name), { recursive: true }).catch(() => {});
+  }
+  return mkdtemp(join(MEMORY, `ratchet-test-${process.pid}-`));
+}
+
+/** That of migrated-database.ts, from a server that outlives the run. */
+async function dropTemplate(url) {
+  const client = new pg.Client({ connectionString: url });
+  await client.connect();
+  await client.query(`drop database if exists ${process.env.RATCHET_TEST_TEMPLATE}`);
+  await client.end();
+}
+
+let embedded;
+
+function loadEmbedded() {
+  forgetOldCompilations();
+  // Another run may be going on, so the folder belongs to this process.
+  const library = join(ROOT, '.ratchet', `test-library-${process.pid}`);
+  process.on('exit', () => rmSync(library, { recursive: true, force: true }));
+  compileFolder(join(ROOT, 'lib'), library);
+  return import(pathToFileURL(join(library, 'stores', 'postgres', 'embedded', 'index.js')).href);
+}
+
+async function startEmbedded() {
+  const { startEmbeddedPostgres } = await (embedded ??= loadEmbedded());
+  const folder = await makeDataFolder();
+  await chmod(folder, 0o755);
+  const dataDir = join(folder, 'data');
+  const first = await startEmbeddedPostgres({ dataDir });
+  const client = new pg.Client({ connectionString: first.url });
+  await client.connect();
+  for (const [name, value] of Object.entries(SETTINGS))
+    await client.query(`alter system set ${name} = ${value}`);
+  // Tests open thousands of connections, and by default the driver hashes the password 4096 times for each.
+  await client.query('set scram_iterations = 1');
+  await client.query(`alter role current_user password ${client.escapeLiteral(client.password)}`);
+  await client.end();
+  await first.stop();
+  const server = await startEmbeddedPostgres({ dataDir });
+  const stop = async () => {
+    await server.stop();
+    await rm(folder, { recursive: true, force: true });
+  };
+  return { url: server.url, stop };
+}

@@ -1,0 +1,173 @@
+/** @own-library - A test expects a warning that the library logs only once. */
+import { afterEach, describe, expect, it } from '@jest/globals';
+import { type CallHandler, Injectable, type Provider, Scope } from '@nestjs/common';
+import { APP_INTERCEPTOR } from '@nestjs/core';
+import { Cron } from '@nestjs/schedule';
+import { Test, type TestingModule } from '@nestjs/testing';
+import { DummyDriver, Kysely, PostgresAdapter, PostgresIntrospector, PostgresQueryCompiler } from 'kysely';
+import { defineJob, Job, JobScheduler, OnJobFailure, type RatchetSettings, Recurring } from 'nestjs-ratchet';
+import { RatchetTester, RatchetTestingModule } from 'nestjs-ratchet/testing';
+import { defer, EMPTY, map, type Observable, type Observer, of, throwError } from 'rxjs';
+import { DataSource } from 'typeorm';
+import { captureLogs } from '../../support/engine-node.js';
+
+const Work = defineJob('work');
+const Doomed = defineJob('doomed', { maxRetries: 0 });
+let app: TestingModule;
+
+afterEach(() => app.close());
+
+async function boot(providers: Provider[], settings: RatchetSettings) {
+  app = await Test.createTestingModule({
+    imports: [RatchetTestingModule.forRoot(settings)],
+    providers,
+  }).compile();
+  await app.init();
+  return { tester: app.get(RatchetTester), scheduler: app.get(JobScheduler) };
+}
+
+/** Has the methods of an Observable without being an instance of this copy of rxjs. */
+function foreign(inner: Observable<unknown>): object {
+  return {
+    subscribe: (observer: Observer<unknown>) => inner.subscribe(observer),
+    pipe: () => undefined,
+    forEach: () => undefined,
+  };
+}
+
+const kysely = new Kysely<{ orders: { id: number } }>({
+  dialect: {
+    createAdapter: () => new PostgresAdapter(),
+    createDriver: () => new DummyDriver(),
+    createIntrospector: (database) => new PostgresIntrospector(database),
+    createQueryCompiler: () => new PostgresQueryCompiler(),
+  },
+});
+
+const interceptor = {
+  provide: APP_INTERCEPTOR,
+  useValue: { intercept: (_: unknown, next: CallHandler) => next.handle() },
+};
+
+describe.each<[string, RatchetSettings, Scope]>([
+  ['called directly', {}, Scope.DEFAULT],
+  ['that is request-scoped', {}, Scope.REQUEST],
+  ['behind guards', { enhancers: { guards: true } }, Scope.DEFAULT],
+  ['behind an interceptor', { enhancers: { interceptors: true } }, Scope.DEFAULT],
+  ['that is request-scoped, behind an interceptor', { enhancers: { interceptors: true } }, Scope.REQUEST],
+])('a handler %s', (_, settings, scope) => {
+  async function bootWork() {
+    let handler = (): unknown => undefined;
+    @Injectable({ scope })
+    class Jobs {
+      @Job(Work)
+      work(): unknown {
+        return handler();
+      }
+    }
+    const { tester, scheduler } = await boot([Jobs, interceptor], settings);
+    return async (given: () => unknown) => {
+      handler = given;
+      const { id } = await scheduler.enqueue(Work);
+      await tester.drain();
+      const { status, result, error, executions } = (await scheduler.get(id))!;
+      return status === 'succeeded' ? { result } : { status, error, executions };
+    };
+  }
+
+  it('has the last value of its Observable as its result', async () => {
+    const run = await bootWork();
+    expect(await run(() => of(1, 2))).toEqual({ result: 2 });
+    expect(await run(() => Promise.resolve(of(3)))).toEqual({ result: 3 });
+    expect(await run(() => foreign(of(4)))).toEqual({ result: 4 });
+    expect(await run(() => EMPTY)).toEqual({ result: undefined });
+  });
+
+  it('fails without a retry when it returns lazy work that Ratchet cannot start', async () => {
+    const run = await bootWork();
+    const cases: [string, () => unknown][] = [
+      [
+        'a generator',
+        function* () {
+          yield 1;
+        },
+      ],
+      [
+        'a generator',
+        async function* () {
+          yield await Promise.resolve(1);
+        },
+      ],
+      ['a query builder', () => kysely.deleteFrom('orders')],
+      ['a query builder', () => new DataSource({ type: 'postgres' }).createQueryBuilder().delete()],
+      ['an array of Observables', () => Promise.all([of(1), of(2)] as unknown[])],
+      ['an array of Observables', () => Promise.allSettled([of(1)] as unknown[])],
+      ['an object of Observables', () => ({ refund: of(1) })],
+      ['an Observable that emitted another', () => of(1).pipe(map((one) => of(one)))],
+    ];
+    for (const [what, handler] of cases) {
+      const error: unknown = expect.stringContaining(`LAZY_VALUE: Jobs.work returned ${what}`);
+      expect(await run(handler)).toEqual({ status: 'failed', executions: 1, error });
+    }
+  });
+
+  it('still succeeds when it returns a function, an iterator, or a client with a subscribe method', async () => {
+    const run = await bootWork();
+    expect(await run(() => () => 1)).toHaveProperty('result');
+    expect(await run(() => new Set([1]).values())).toEqual({ result: {} });
+    expect(await run(() => ({ port: 1, subscribe: () => undefined }))).toEqual({ result: { port: 1 } });
+  });
+});
+
+it('Ratchet subscribes to Observables from failure handlers, schedules and adopted @Cron methods', async () => {
+  const ran = new Set<string>();
+  const running = (name: string) => defer(() => of(ran.add(name).size));
+  @Injectable()
+  class Jobs {
+    @Job(Doomed)
+    doomed() {
+      return throwError(() => new Error('no'));
+    }
+
+    @OnJobFailure(Doomed)
+    failed() {
+      return running('failure handler');
+    }
+
+    @Recurring({ every: '1m' })
+    cluster() {
+      return running('cluster');
+    }
+
+    @Recurring({ every: '1m' }, { id: 'cache', scope: 'node' })
+    node() {
+      return running('node');
+    }
+
+    @Cron('* * * * *')
+    cron() {
+      return running('cron');
+    }
+  }
+  const { tester, scheduler } = await boot([Jobs], { adoptCron: true });
+  await scheduler.enqueue(Doomed);
+  await tester.fire('cache');
+  await tester.drain({ within: '2m' });
+  expect([...ran].sort()).toEqual(['cluster', 'cron', 'failure handler', 'node']);
+});
+
+it('a handler that returns a function gets one warning', async () => {
+  @Injectable()
+  class Forgetful {
+    @Job(Work)
+    work() {
+      return () => 1;
+    }
+  }
+  const { tester, scheduler } = await boot([Forgetful], {});
+  const logs = captureLogs();
+  await scheduler.enqueue(Work);
+  await scheduler.enqueue(Work);
+  await tester.drain();
+  expect(logs.filter(({ line }) => line.includes('Forgetful.work returned a function'))).toHaveLength(1);
+});

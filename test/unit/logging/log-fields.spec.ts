@@ -1,0 +1,62 @@
+import { afterEach, expect, it, jest } from '@jest/globals';
+import { ConsoleLogger, Logger } from '@nestjs/common';
+import { Logger as NestPino, PinoLogger } from 'nestjs-pino';
+import { JobLogger } from '../../../lib/worker/execution/job-logger.js';
+import { ExecutionLog } from '../../../lib/worker/execution/outcome.js';
+
+const FIELDS = { jobId: 'id-1', jobName: 'mail.send', execution: 2 };
+const lines: string[] = [];
+const write = (line: unknown): boolean => lines.push(String(line)) > 0;
+const parsed = () => lines.map((line): unknown => JSON.parse(line));
+
+function logEverything(): void {
+  const logger = new JobLogger({ name: 'mail.send', jobId: 'id-1', execution: 2 }, 'node=node', undefined);
+  logger.log('sent');
+  logger.log({ to: 'ada' });
+  logger.error('refused', 'Error: refused\n    at send (mail.js:1:1)');
+  new ExecutionLog({ id: 'id-1', name: 'mail.send', executions: 2 }, undefined).warn('It is slow.');
+  new Logger('App').log('not a job');
+}
+
+function useConsole(json: boolean): void {
+  for (const stream of [process.stdout, process.stderr])
+    jest.spyOn(stream, 'write').mockImplementation(write);
+  Logger.overrideLogger(new ConsoleLogger({ json }));
+}
+
+afterEach(() => {
+  jest.restoreAllMocks();
+  lines.length = 0;
+});
+
+it("only the lines of a job have its fields in Nest's JSON logger", () => {
+  useConsole(true);
+  logEverything();
+  expect(parsed()).toMatchObject([
+    { ...FIELDS, message: 'sent' },
+    { ...FIELDS, message: { to: 'ada' } },
+    { ...FIELDS, stack: expect.stringContaining('mail.js') },
+    FIELDS,
+    {},
+  ]);
+  expect(lines.at(-1)).not.toContain('jobId');
+});
+
+it('only the lines of a job have its fields in pino', () => {
+  Logger.overrideLogger(new NestPino(new PinoLogger({ pinoHttp: [{}, { write }] }), {}));
+  logEverything();
+  expect(parsed()).toMatchObject([
+    { ...FIELDS, msg: 'sent' },
+    { ...FIELDS, to: 'ada' },
+    { ...FIELDS, err: { stack: expect.stringContaining('mail.js') } },
+    FIELDS,
+    {},
+  ]);
+  expect(lines.at(-1)).not.toContain('jobId');
+});
+
+it('the text logger prints no fields', () => {
+  useConsole(false);
+  logEverything();
+  expect(lines.join()).not.toContain('jobId');
+});

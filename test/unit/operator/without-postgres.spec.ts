@@ -1,0 +1,21 @@
+import { afterEach, expect, it } from '@jest/globals';
+import { JobScheduler, RatchetEvents } from 'nestjs-ratchet';
+import { RatchetTestingModule } from 'nestjs-ratchet/testing';
+import { Operator } from '../../../lib/admin/operator/operator.js';
+import { Apps } from '../../support/module/app.js';
+
+const apps = new Apps();
+afterEach(() => apps.closeAll());
+
+it('without PostgreSQL, an operator can cancel a job, and actions() rejects with a hint to the operator.acted event', async () => {
+  const app = await apps.boot({ imports: [RatchetTestingModule.forRoot()] });
+  const operator = app.get(Operator);
+  const acted = new Promise((resolve) => app.get(RatchetEvents).on('operator.acted', resolve));
+  const { id } = await app.get(JobScheduler).enqueueNamed('any');
+
+  expect(await operator.act({ kind: 'cancel', id }, { actor: 'ann', via: 'dashboard' })).toMatchObject({
+    changed: 1,
+  });
+  expect(await acted).toMatchObject({ actor: 'ann', kind: 'cancel' });
+  await expect(operator.actions()).rejects.toThrow(/jobStore.*operator\.acted/);
+});

@@ -1,0 +1,176 @@
+/** Negative controls: each of these stores breaks one rule on purpose, and the contract case for that rule must fail on it. */
+import { describe, expect, it } from '@jest/globals';
+import { memoryStore } from 'nestjs-ratchet/memory';
+import { describeStoreContract, type StoreCapability } from 'nestjs-ratchet/testing';
+import { type StoreConnection } from '../../../lib/store/store.js';
+import { collectCases } from './collect-cases.js';
+import { MEMORY_LACKS } from './memory-lacks.js';
+
+type Parts = { [Name in keyof StoreConnection]-?: NonNullable<StoreConnection[Name]> };
+type Breakage = (parts: Parts) => void;
+
+/** A case fails at an expectation, or because something that it relies on is missing. Any other error is a fault of this spec. */
+const FAILED_CASE = /^\S*expect\(|^The case needs/;
+
+/** Replaces a method. The replacement gets the real one. */
+function replace<Part extends object, Name extends keyof Part>(
+  part: Part,
+  name: Name,
+  make: (real: Part[Name]) => Part[Name],
+): void {
+  part[name] = make((part[name] as () => unknown).bind(part) as Part[Name]);
+}
+
+/** Runs the one case whose title contains `title` on a memory store. */
+function runCase(
+  title: string,
+  breakage?: Breakage,
+  lacks: readonly StoreCapability[] = MEMORY_LACKS,
+): Promise<void> {
+  const createSubject = () => {
+    const real = memoryStore();
+    const connect: typeof real.connect = async (context) => {
+      const connection = await real.connect(context);
+      breakage?.(connection as Parts);
+      return connection;
+    };
+    return { store: { connect } };
+  };
+  const cases = collectCases(() => describeStoreContract('', createSubject, { lacks }));
+  const found = [...cases].filter(([name]) => name.includes(title));
+  if (found.length !== 1) throw new Error(`${found.length} cases have "${title}" in their title.`);
+  return found[0]![1]();
+}
+
+const BREAKAGES: readonly (readonly [fault: string, caseTitle: string, Breakage])[] = [
+  [
+    'writes steps without a fence',
+    'write rejects a stale claim, and still writes',
+    ({ steps, jobs }) =>
+      replace(
+        steps,
+        'write',
+        (write) => async (writes) =>
+          write(
+            await Promise.all(
+              writes.map(async (one) => ({ ...one, claimSeq: (await jobs.get(one.id))!.claimSeq })),
+            ),
+          ),
+      ),
+  ],
+  [
+    'overwrites a step that has succeeded',
+    'a finished record is overwritten only',
+    ({ steps }) => {
+      let tries = 0;
+      replace(
+        steps,
+        'write',
+        (write) => (writes) =>
+          write(
+            writes.map((one) => ({
+              ...one,
+              records: one.records.map((record) => ({ ...record, tries: (tries += 1) })),
+            })),
+          ),
+      );
+    },
+  ],
+  [
+    'drops a signal that nobody waits for yet',
+    'a wait finds an earlier signal',
+    ({ steps }) =>
+      replace(steps, 'signal', (signal) => async (sent) => {
+        if (await steps.isAwaited(sent)) await signal(sent);
+      }),
+  ],
+  [
+    'loses the wakeup of a job that is still running',
+    'a job that is woken after checkWaits but before it is settled',
+    ({ steps, jobs }) =>
+      replace(
+        steps,
+        'wake',
+        (wake) => async () =>
+          (await jobs.count({ statuses: ['running'] })) > 0 ? { streams: [], again: undefined } : wake(),
+      ),
+  ],
+  [
+    'forgets that a job needs an undo',
+    'a failure makes a job with compensations due for its undo',
+    ({ steps }) =>
+      replace(
+        steps,
+        'write',
+        (write) => (writes) => write(writes.map((one) => ({ ...one, undo: undefined }))),
+      ),
+  ],
+  [
+    'counts permits before it admits, without a lock',
+    'never exceed the concurrency',
+    ({ limits }) =>
+      replace(limits, 'admit', (admit) => async (request) => {
+        const [{ concurrency = Infinity, running } = { running: 0 }] = await limits.list();
+        const want = Math.max(0, Math.min(request.want, concurrency - running));
+        return admit({ ...request, want, limits: [] });
+      }),
+  ],
+  [
+    'lets a job pass the retry of an earlier job of its key',
+    'an ordered job keeps its position in the key queue while it waits for its retry',
+    ({ jobs }) =>
+      replace(
+        jobs,
+        'insert',
+        (insert) => (all) =>
+          insert(all.map((job) => (job.limits ? { ...job, limits: { ...job.limits, order: 'none' } } : job))),
+      ),
+  ],
+  [
+    'frees the permit of a handler that is still running',
+    'an outcome with keepPermitsMs keeps the permit',
+    ({ queue }) =>
+      replace(
+        queue,
+        'exchange',
+        (exchange) => (request) =>
+          exchange({ ...request, settle: request.settle.map((one) => ({ ...one, keepPermitsMs: 0 })) }),
+      ),
+  ],
+  [
+    'counts delayed jobs as due',
+    'backlog counts live jobs by state',
+    ({ statistics }) =>
+      replace(
+        statistics,
+        'backlog',
+        (backlog) => async () => (await backlog()).map((view) => ({ ...view, due: view.due + view.delayed })),
+      ),
+  ],
+  [
+    'lacks a part that is not listed in `lacks`',
+    'has every optional part',
+    (parts) => Object.assign(parts, { limits: undefined }),
+  ],
+];
+
+describe('describeStoreContract', () => {
+  it.each(BREAKAGES)('fails for a store that %s', async (_fault, title, breakage) => {
+    await runCase(title);
+    await expect(runCase(title, breakage)).rejects.toThrow(FAILED_CASE);
+  });
+
+  it('fails when `lacks` lists a part that the store has', async () => {
+    await expect(runCase('has every optional part', undefined, [...MEMORY_LACKS, 'steps'])).rejects.toThrow(
+      FAILED_CASE,
+    );
+  });
+
+  it('registers no case for a part that is listed in `lacks`', () => {
+    const groupsWith = (lacks: StoreCapability[]): string[] =>
+      [
+        ...collectCases(() => describeStoreContract('', () => ({ store: memoryStore() }), { lacks })).keys(),
+      ].filter((title) => title.startsWith('steps:'));
+    expect([groupsWith([]).length > 0, groupsWith(['steps'])]).toEqual([true, []]);
+  });
+});
