@@ -1,7 +1,7 @@
-/** Nodes of the last release on today's schema, as in a rolling deploy or after a rollback. */
+/** Nodes of earlier releases on today's schema, as in a rolling deploy or after a rollback. */
 import { beforeAll, describe, expect, it } from '@jest/globals';
 import { defineJob, defineSignal } from 'nestjs-ratchet';
-import { compileRelease, hasRelease, LAST_RELEASE } from '../support/last-release.mjs';
+import { compileRelease, hasRelease, LAST_RELEASE, SCHEMA_11_RELEASE } from '../support/last-release.mjs';
 import { until } from '../support/until.js';
 import { begun, ChaosFixture, said, SOON } from './chaos-fixture.js';
 
@@ -12,17 +12,24 @@ const Limited = defineJob<{ key: string }>('chaos.hold', {
 });
 const LIMITED = { ...SOON, limited: true };
 
-const isHere = hasRelease(LAST_RELEASE);
-const title = isHere
-  ? 'a node of the last release and a node of the current code'
-  : `a node of the last release and a node of the current code: NOT RUN, because git does not have the commit ${LAST_RELEASE}`;
+// The fixture's client is of today, so the schema is the newest before a node starts.
+const chaos = new ChaosFixture('last-release');
 
-(isHere ? describe : describe.skip)(title, () => {
-  // The fixture's client is of today, so the schema is the newest before a node starts.
-  const chaos = new ChaosFixture('last-release');
+for (const [name, commit] of Object.entries({
+  'version 0.1.0': SCHEMA_11_RELEASE,
+  'the last release': LAST_RELEASE,
+})) {
+  const title = `a node of ${name} and a node of the current code`;
+  if (hasRelease(commit)) describe(title, () => describeSideBySide(commit));
+  else
+    describe.skip(`${title}: NOT RUN, because git does not have the commit ${commit}`, () =>
+      describeSideBySide(commit));
+}
+
+function describeSideBySide(commit: string): void {
   let release: ReturnType<typeof compileRelease>;
   beforeAll(() => {
-    release = compileRelease(LAST_RELEASE, 'chaos');
+    release = compileRelease(commit, `chaos-${commit}`);
   }, 60_000);
 
   it('run jobs side by side, and the new node takes over when the old node is killed', async () => {
@@ -161,4 +168,4 @@ const title = isHere
     const steps = await chaos.scheduler.steps(id);
     return steps.some((step) => step.name === name) && (await chaos.scheduler.get(id))?.status === 'waiting';
   }
-});
+}

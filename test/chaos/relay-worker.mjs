@@ -1,5 +1,5 @@
 /**
- * A node for last-release.spec.ts, which runs it on the last release and on today's code by turns. The job `chaos.relay` has legs, and
+ * A node for last-release.spec.ts, which runs it on an earlier release and on today's code by turns. The job `chaos.relay` has legs, and
  * leaves its handler in the middle of each: at a signal, and at the long retry of a step.
  *
  * argv: as of worker.mjs. Among the options is `turn`, which the steps return and write to the table `side_call`.

@@ -1,72 +1,131 @@
 /**
  * Creates a fixture for this folder. The script fills an empty database with the last release
- * (`test/support/last-release.mjs`), as an app would, and prints the database as SQL that PostgreSQL 15 and later can
- * load.
+ * (`test/support/last-release.mjs`), as an app would, and prints the database.
  *
- *   node test/upgrade/fill.mjs postgres://…/empty > test/upgrade/schema-11.sql
+ *   node test/upgrade/fill.mjs postgres://…/empty > test/upgrade/schema-19.sql
+ *   node test/upgrade/fill.mjs mongodb://…/empty > test/upgrade/mongodb-1.jsonl
  *
- * Run the script on PostgreSQL 15, with that version's `pg_dump` on the path. Two processes run one after the other,
- * and each is killed while it runs jobs. The second process rescues the jobs of the first. Its own jobs are left for
- * the test that loads the fixture.
+ * Use the oldest supported server, so that every server can load the fixture. PostgreSQL needs that version's `pg_dump`
+ * on the path. The processes of `LIVES` run one after the other, and each is killed. The second process rescues the
+ * jobs of the first. The jobs of the other processes are left for the test that loads the fixture.
  */
 import 'reflect-metadata';
 import { execFileSync, spawn } from 'node:child_process';
 import { once } from 'node:events';
+import { createServer } from 'node:net';
+import { setTimeout as sleep } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
 import { Module } from '@nestjs/common';
 import { NestFactory } from '@nestjs/core';
+import { MongoClient } from 'mongodb';
 import pg from 'pg';
-import { DataSource } from 'typeorm';
 import { compileRelease, LAST_RELEASE } from '../support/last-release.mjs';
+import { isMongoUrl, openAppDatabase, ownConnection } from './app-database.mjs';
+import { defineFeatures, INSTANCE, SECRET } from './features.mjs';
+import { dumpDatabase } from './mongodb-dump.mjs';
 import { defineWorkflows } from './workflows.mjs';
 
 const [url, library, life] = process.argv.slice(2);
 const LARGE = { text: 'large '.repeat(400) };
+const SCHEMAS = ['ratchet', INSTANCE];
+const HEARTBEAT = { interval: '500ms', grace: '2s' };
+const LIVES = { first: runJobs, second: runJobs, outage: spoolJobs, features: runFeatures };
 
 if (library === undefined) await makeFixture();
-else await live();
+else {
+  const { mongoStore } = await import(new URL('stores/mongodb/index.js', library).href);
+  await LIVES[life](await import(library), await openAppDatabase(url, mongoStore), mongoStore);
+  process.kill(process.pid, 'SIGKILL');
+}
 
 async function makeFixture() {
   const { library: compiled } = compileRelease(LAST_RELEASE, 'fill');
-  for (const each of ['first', 'second']) {
+  for (const each of Object.keys(LIVES)) {
     const child = spawn(process.execPath, [fileURLToPath(import.meta.url), url, compiled, each], {
       // What Nest's logger prints is no part of the fixture.
       stdio: ['ignore', 2, 2],
     });
     const [, signal] = await once(child, 'exit');
-    if (signal !== 'SIGKILL') throw new Error(`the ${each} process did not come to its end`);
+    if (signal !== 'SIGKILL') throw new Error(`The process "${each}" did not come to its end.`);
   }
-  const client = new pg.Client({ connectionString: url });
-  await client.connect();
-  // Nothing of the machine that made it.
-  await client.query(`update ratchet.node set host = 'host', pid = 1`);
-  await client.end();
-  const dump = execFileSync(
-    'pg_dump',
-    [
-      '--schema=ratchet',
-      '--schema=outside',
-      '--rows-per-insert=100',
-      '--no-owner',
-      '--no-privileges',
-      '--no-comments',
-      url,
-    ],
-    { encoding: 'utf8', maxBuffer: 2 ** 28 },
-  );
+  const dump = await (isMongoUrl(url) ? dumpMongoDb() : dumpPostgres());
+  if (dump.includes(SECRET)) throw new Error('A value that must be encrypted is readable.');
   // The stacks of the engine's own errors name the folder of this checkout.
-  const lines = dump
-    .replaceAll(new URL('../..', import.meta.url).href, '')
-    .replaceAll(fileURLToPath(new URL('../..', import.meta.url)), '')
-    .split('\n')
-    .filter((line) => !/^(--|\\|SET default_table|$)/.test(line));
-  process.stdout.write(`${lines.join('\n')}\n`);
+  const root = new URL('../..', import.meta.url);
+  process.stdout.write(dump.replaceAll(root.href, '').replaceAll(fileURLToPath(root), ''));
 }
 
-/** A life of a node that ends by SIGKILL. */
-async function live() {
-  const ratchet = await import(library);
-  const { defineJob, Job, JobScheduler, OnJobFailure, RatchetBuckets, RatchetModule, Recurring } = ratchet;
+async function dumpPostgres() {
+  const client = new pg.Client({ connectionString: url });
+  await client.connect();
+  // A fixture must not name the machine that made it.
+  for (const schema of SCHEMAS) await client.query(`update ${schema}.node set host = 'host', pid = 1`);
+  await client.end();
+  const schemas = [...SCHEMAS, 'outside'].map((schema) => `--schema=${schema}`);
+  const dump = execFileSync(
+    'pg_dump',
+    [...schemas, '--rows-per-insert=100', '--no-owner', '--no-privileges', '--no-comments', url],
+    { encoding: 'utf8', maxBuffer: 2 ** 28 },
+  );
+  const lines = dump.split('\n').filter((line) => !/^(--|\\|SET default_table|$)/.test(line));
+  return `${lines.join('\n')}\n`;
+}
+
+async function dumpMongoDb() {
+  const client = await MongoClient.connect(url);
+  const db = client.db();
+  for (const schema of SCHEMAS)
+    await db.collection(`${schema}.node`).updateMany({}, { $set: { host: 'host', pid: 1 } });
+  return dumpDatabase(db).finally(() => client.close());
+}
+
+function boot({ RatchetModule }, instances, providers) {
+  class App {}
+  Module({ imports: instances.map((options) => RatchetModule.forRoot(options)), providers })(App);
+  return NestFactory.createApplicationContext(App, { logger: ['error', 'warn'] });
+}
+
+async function until(check) {
+  while (!(await check())) await sleep(50);
+}
+
+/** Enqueues while the database of the named instance is away: into a transport, and into the spare. */
+async function spoolJobs(ratchet, database, mongoStore) {
+  const away = createServer((socket) => socket.destroy()).listen(0, '127.0.0.1');
+  await once(away, 'listening');
+  const awayUrl = `${new URL(url).protocol}//127.0.0.1:${away.address().port}/away`;
+  const features = defineFeatures(ratchet, database, 'old');
+  for (const label of ['moved', 'in a transport', 'in the spare']) {
+    const put = (key, job) => database.addCall({ job, name: `entry: ${label}`, key, release: 'old' });
+    const common = { nodeId: `${life}-life`, worker: false };
+    const spare = { ...database.ownConnection(), ...common };
+    const instance = {
+      ...features.options,
+      ...ownConnection(awayUrl, mongoStore),
+      ...common,
+      migrations: 'off',
+      spool: label === 'in the spare' ? { instance: 'default' } : { put },
+    };
+    const app = await boot(ratchet, [spare, instance], []);
+    await features.spool(app.get(ratchet.RatchetInstances).get(INSTANCE), label);
+  }
+}
+
+async function runFeatures(ratchet, database) {
+  const features = defineFeatures(ratchet, database, 'old');
+  const instance = {
+    ...features.options,
+    ...database.ownConnection(),
+    nodeId: `${life}-life`,
+    heartbeat: HEARTBEAT,
+    retention: { archive() {} },
+  };
+  const app = await boot(ratchet, [instance], [features.Handlers]);
+  await features.start(app.get(ratchet.RatchetInstances).get(INSTANCE), until);
+}
+
+async function runJobs(ratchet, database) {
+  const { defineJob, Job, JobScheduler, OnJobFailure, RatchetBuckets, Recurring } = ratchet;
   const backoff = { type: 'fixed', delay: 1, jitter: 0 };
   const definitions = {
     sum: defineJob('upgrade.sum'),
@@ -123,56 +182,41 @@ async function live() {
   decorate(Recurring({ every: '1s' }, { id: 'often', tags: ['kept'] }), 'often');
   decorate(Recurring('0 3 * * *', { id: 'rarely', timeZone: 'Europe/Lisbon' }), 'rarely');
 
-  const dataSource = await new DataSource({ type: 'postgres', url, poolSize: 20 }).initialize();
-  const workflows = defineWorkflows(ratchet, dataSource, 'old');
-
-  class App {}
-  Module({
-    imports: [
-      RatchetModule.forRoot({
-        dataSource,
-        nodeId: `${life}-life`,
-        heartbeat: { interval: '500ms', grace: '2s' },
-        lanes: {
-          ...workflows.lanes,
-          ahead: { concurrency: 2, bufferSize: 10 },
-          mail: { buckets: { lowest: 0, critical: 1 } },
-        },
-      }),
-    ],
-    providers: [Handlers, workflows.Handlers],
-  })(App);
-  const app = await NestFactory.createApplicationContext(App, { logger: ['error', 'warn'] });
-  const scheduler = app.get(JobScheduler);
-  const database = new pg.Client({ connectionString: url });
-  await database.connect();
-  const until = async (sql) => {
-    while ((await database.query(sql)).rowCount === 0)
-      await new Promise((resolve) => setTimeout(resolve, 50));
+  const workflows = defineWorkflows(ratchet, database, 'old');
+  const lanes = {
+    ...workflows.lanes,
+    // A job that was claimed ahead gets no crash, so the fixture would depend on the speed of the machine.
+    default: { bufferSize: 0 },
+    ahead: { concurrency: 2, bufferSize: 10 },
+    mail: { buckets: { lowest: 0, critical: 1 } },
   };
+  const options = { ...database.options, nodeId: `${life}-life`, heartbeat: HEARTBEAT, lanes };
+  const app = await boot(ratchet, [options], [Handlers, workflows.Handlers]);
+  const scheduler = app.get(JobScheduler);
+  const recurring = app.get(ratchet.RecurringScheduler);
 
-  if (life === 'first') {
+  if (life === 'first')
     await scheduler.enqueue(definitions.hold, { life }, { businessKey: 'crashed-once', tags: ['kept'] });
-    while (running.size < 1) await new Promise((resolve) => setTimeout(resolve, 20));
-    process.kill(process.pid, 'SIGKILL');
-  }
-  await until(`select from ratchet.job where crashes = 1 and begun_at is not null`);
+  await until(() => running.size > 0);
+  if (life === 'first') return;
+
   await workflows.start(scheduler, until);
   await fillJobs(scheduler, definitions);
-  await fillSchedules(app.get(ratchet.RecurringScheduler), definitions);
+  await fillSchedules(recurring, definitions);
   // Paused, with a job in it; nobody has a handler of the other.
   await app.get(RatchetBuckets).pauseLane('mail');
   await scheduler.enqueue(definitions.sum, { a: 5, b: 5 }, { lane: 'mail' });
   await scheduler.enqueueNamed('upgrade.next', { since: 'before' }, { businessKey: 'next' });
-  await until(
-    `select from ratchet.job where name = 'upgrade.ahead' and progress is not null having count(*) = 2`,
-  );
-  await until(`select from ratchet.job where progress is not null and status = 1`);
-  await until(`select from ratchet.occurrence where outcome = 'waiting'`);
-  await until(`select from ratchet.job_history where name = 'often#recurring' having count(*) >= 2`);
-  await until(`select from ratchet.job_history where name = 'upgrade.nap'`);
-  await until(`select from ratchet.job_history where name = 'upgrade.broken#failed' having count(*) = 2`);
-  process.kill(process.pid, 'SIGKILL');
+  const withProgress = async (filter) =>
+    (await scheduler.find({ ...filter, status: 'running' })).jobs.filter((job) => job.progress && job.begunAt)
+      .length;
+  const succeeded = (name) => scheduler.count({ name, status: 'succeeded' });
+  await until(async () => (await withProgress({ name: 'upgrade.ahead' })) === 2);
+  await until(() => withProgress({ businessKey: 'running' }));
+  await until(async () => (await recurring.get('queue')).waiting > 0);
+  await until(async () => (await succeeded('often#recurring')) >= 2);
+  await until(() => succeeded('upgrade.nap'));
+  await until(async () => (await succeeded('upgrade.broken#failed')) === 2);
 }
 
 async function fillJobs(scheduler, { sum, flaky, broken, hold, nap, parent, ahead }) {
@@ -194,11 +238,15 @@ async function fillJobs(scheduler, { sum, flaky, broken, hold, nap, parent, ahea
   await scheduler.enqueue(sum, { a: 3, b: 3 }, { ...later, idempotencyKey: { key: 'live', expiresIn } });
   await scheduler.pause((await scheduler.enqueue(sum, { a: 4, b: 4, ...LARGE }, { delay: '1h' })).id);
   await scheduler.cancel((await scheduler.enqueue(sum, { a: 0, b: 0 }, { delay: '1h' })).id);
-  // Two end, two hold the lane's slots, and two are left behind them.
-  await scheduler.enqueueMany(
-    ahead,
-    [false, false, true, true, false, false].map((each) => ({ payload: { hold: each } })),
-  );
+  // Two end, two hold the lane's slots, and two are left behind them. The slots must be free first, because a job that
+  // was claimed ahead does not count as started.
+  const enqueueAhead = (holds) =>
+    scheduler.enqueueMany(
+      ahead,
+      holds.map((each) => ({ payload: { hold: each } })),
+    );
+  await Promise.all((await enqueueAhead([false, false])).map((job) => job.result()));
+  await enqueueAhead([true, true, false, false]);
 }
 
 async function fillSchedules(recurring, { sum, hold }) {

@@ -1,37 +1,72 @@
-/** Finds and loads the databases that releases have filled (fill.mjs). */
+/** Finds the databases that releases have filled (fill.mjs), and loads those of PostgreSQL. */
 import { readdirSync, readFileSync } from 'node:fs';
-import { type TestDatabase } from '../support/database.js';
+import { createTestDatabase, type TestDatabase } from '../support/database.js';
+import { type AppDatabase, openAppDatabase } from './app-database.mjs';
 
-/** The files of this schema version and of later ones. */
-export function fixturesSince(version: number): string[] {
-  return readdirSync(import.meta.dirname).filter(
-    (file) => Number(/^schema-(\d+)\.sql$/.exec(file)?.[1]) >= version,
-  );
+export interface Fixture {
+  readonly file: string;
+  /** False if the release gave every step an idempotency key that contains the step's name. */
+  readonly hasHashedKeys: boolean;
+  /** Loads at least these schemas into a new database, which `close` drops. */
+  open(schemas: readonly string[]): Promise<AppDatabase>;
+}
+
+/** Returns the fixtures whose names are the prefix, a dash and a version, with their content. */
+export function fixtureFiles(prefix: string): { file: string; version: number; read: () => string }[] {
+  return readdirSync(import.meta.dirname).flatMap((file) => {
+    const version = Number(new RegExp(`^${prefix}-(\\d+)\\.(sql|jsonl)$`).exec(file)?.[1]);
+    const read = (): string => readFileSync(new URL(file, import.meta.url), 'utf8');
+    return version ? { file, version, read } : [];
+  });
+}
+
+/** Returns PostgreSQL's fixtures of this schema version and of later versions. */
+export function fixturesSince(oldest: number): Fixture[] {
+  return fixtureFiles('schema')
+    .filter(({ version }) => version >= oldest)
+    .map(({ file, version, read }) => ({
+      file,
+      hasHashedKeys: version > 11,
+      async open(schemas) {
+        const database = await createTestDatabase();
+        await (await database.connect()).query(read());
+        for (const schema of schemas) await moveTimes(database, schema);
+        return openAsApp(database);
+      },
+    }));
+}
+
+/** Connects to the database as the app does. `close` also drops the database. */
+export async function openAsApp(database: TestDatabase): Promise<AppDatabase> {
+  const app = await openAppDatabase(database.url);
+  return { ...app, close: () => app.close().then(() => database.drop()) };
 }
 
 /**
- * Loads a fixture, and moves all its times on by whole hours, so that the app that filled it was killed an hour or two ago: its keys hold,
- * and its leases do not. The days of its partitions stay what they are.
+ * Moves all times of a schema on by whole hours, so that the app that filled it was killed an hour or two ago: its keys hold,
+ * and its leases do not. The days of its partitions stay what they are. Triggers are off, because no job or schedule really changes.
  */
-export async function loadFixture(database: TestDatabase, file: string): Promise<void> {
-  const client = await database.connect();
-  await client.query(readFileSync(new URL(file, import.meta.url), 'utf8'));
-  await client.query(`
+async function moveTimes(database: TestDatabase, schema: string): Promise<void> {
+  await database.query(`
 do $$
 declare
   since interval;
   moved record;
 begin
-  perform ratchet.ensure_partitions(14);
-  select date_trunc('hour', now() - max(heartbeat_at)) - interval '1 hour' into since from ratchet.node;
+  perform ${schema}.ensure_partitions(14);
+  select date_trunc('hour', now() - max(heartbeat_at)) - interval '1 hour' into since from ${schema}.node;
   for moved in
-    select c.oid::regclass as name, string_agg(format('%1$I = %1$I + $1', a.attname), ', ') as sets
+    select c.oid::regclass as name,
+           string_agg(format(case when a.atttypid = 'timestamptz'::regtype then '%1$I = %1$I + $1'
+                                  else '%1$I = array(select unnest(%1$I) + $1)' end, a.attname), ', ') as sets
       from pg_class c join pg_attribute a on a.attrelid = c.oid
-     where c.relnamespace = 'ratchet'::regnamespace and c.relkind in ('r', 'p') and not c.relispartition
-       and a.atttypid = 'timestamptz'::regtype and not a.attisdropped
+     where c.relnamespace = '${schema}'::regnamespace and c.relkind in ('r', 'p') and not c.relispartition
+       and a.atttypid in ('timestamptz'::regtype, 'timestamptz[]'::regtype) and not a.attisdropped
      group by c.oid
   loop
+    execute format('alter table %s disable trigger user', moved.name);
     execute format('update %s set %s', moved.name, moved.sets) using since;
+    execute format('alter table %s enable trigger user', moved.name);
   end loop;
 end
 $$`);

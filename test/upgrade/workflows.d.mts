@@ -1,11 +1,11 @@
 import { type Type } from '@nestjs/common';
 import type * as Ratchet from 'nestjs-ratchet';
-import { type DataSource } from 'typeorm';
+import { type AppDatabase } from './app-database.mjs';
 
 /** The handlers of the jobs with steps that are under way in the fixtures. */
 export function defineWorkflows(
   ratchet: typeof Ratchet,
-  source: DataSource,
+  database: AppDatabase,
   release: 'old' | 'new',
 ): {
   readonly Handlers: Type;

@@ -1,8 +1,8 @@
 /**
- * The jobs with steps that are under way in the fixtures. fill.mjs starts them on the last release, and workflows.spec.ts finishes them
+ * The jobs with steps that are under way in the fixtures. fill.mjs starts them on the last release, and workflow-cases.ts finishes them
  * with the same handlers on today's code. The records in the fixtures must still fit, so add workflows and do not change the existing ones.
  *
- * Every call of a step or a compensation adds a row to the table `outside.call`, which is part of the fixture.
+ * Every call of a step or a compensation is noted in the app's database, which is part of the fixture.
  */
 const LANE = 'workflows';
 /** A fixture is loaded as if it was made one to two hours ago, so `SOON` has passed by then and `LATE` has not. */
@@ -14,10 +14,10 @@ const STEP_NAMES = ['charge', 'charge:1', 'charge card #2 (50%)', 'charge café'
 
 /**
  * @param ratchet - the library of either release.
- * @param source - the app's TypeORM data source.
+ * @param database - see app-database.mjs.
  * @param release - `old` or `new`. Services are down, or hang, only for the old release.
  */
-export function defineWorkflows(ratchet, source, release) {
+export function defineWorkflows(ratchet, database, release) {
   const { defineJob, defineSignal, Job, UnrecoverableError } = ratchet;
   const isOld = release === 'old';
   const Workflow = defineJob('upgrade.workflow', { lane: LANE });
@@ -34,16 +34,14 @@ export function defineWorkflows(ratchet, source, release) {
     hangs: () => new Promise(() => {}),
   };
 
-  async function call(ctx, name, { idempotencyKey, transaction = source }, trouble) {
-    await transaction.query('insert into outside.call (job, name, key, release) values ($1, $2, $3, $4)', [
-      ctx.jobId,
-      name,
-      idempotencyKey,
-      release,
-    ]);
+  async function call(ctx, name, { idempotencyKey, transaction }, trouble) {
+    await database.addCall({ job: ctx.jobId, name, key: idempotencyKey, release }, transaction);
     if (isOld) await TROUBLES[trouble]?.();
     return `${release} ${name}`;
   }
+
+  const hasCalled = async (id, ...names) =>
+    (await database.calls()).some(({ job, name }) => job === id && names.includes(name));
 
   const step = (ctx, name, { trouble, ...options } = {}) =>
     ctx.step(name, (context) => call(ctx, name, context, trouble), options);
@@ -113,10 +111,7 @@ export function defineWorkflows(ratchet, source, release) {
     },
     async redriven(ctx) {
       const a = await undoable(ctx, 'a');
-      const undos = await source.query(`select from outside.call where job = $1 and name = 'undo old a'`, [
-        ctx.jobId,
-      ]);
-      if (undos.length === 0) throw permanentError('out of stock');
+      if (!(await hasCalled(ctx.jobId, 'undo old a'))) throw permanentError('out of stock');
       return [a, await step(ctx, 'b', { ...RETRY_SOON, trouble: 'down' }), await step(ctx, 'c')];
     },
     async batch(ctx) {
@@ -144,11 +139,8 @@ export function defineWorkflows(ratchet, source, release) {
     Job(definition)(Handlers.prototype, definition.name, { value });
   }
 
-  /** Brings every workflow to the place where the fixture has it. `until` waits for a query to return a row. */
+  /** Brings every workflow to the place where the fixture has it. `until` waits for a function to return a truthy value. */
   async function start(scheduler, until) {
-    await source.query(`
-      create schema outside;
-      create table outside.call (no serial, job uuid, name text, key text, release text)`);
     const ids = {};
     for (const workflow of Object.keys(workflows).filter((name) => !['quick', 'gate'].includes(name)))
       ids[workflow] = (await scheduler.enqueue(Workflow, { workflow }, { tags: [workflow] })).id;
@@ -160,20 +152,22 @@ export function defineWorkflows(ratchet, source, release) {
     for (const id of [1, 2]) await scheduler.signal(Go, `old ${id}`, { key: 'signals', id });
     await scheduler.signal(Go, 'old', { key: 'early signal' });
 
-    await until(`select from ratchet.dead_letter where id = '${ids.redriven}'`);
+    await until(async () => (await scheduler.get(ids.redriven)).status === 'failed');
     await scheduler.redrive(ids.redriven);
-    await until(`select from ratchet.step where job_id = '${ids.signals}' and name = 'signal 3'`);
+    await until(async () => (await scheduler.steps(ids.signals)).some(({ name }) => name === 'signal 3'));
     // Three calls hang: in "cut off", in the batch's child of that name, and in "undo cut off".
-    await until(`
-      select from ratchet.jobs j where lane = '${LANE}' and status in ('pending', 'running')
-      having count(*) = 3 and bool_and(exists (select from outside.call c where c.job = j.id and c.name in ('b', 'undo old b')))`);
+    await until(async () => {
+      const { jobs } = await scheduler.find({ lane: LANE, status: ['pending', 'running'] });
+      const hanging = await Promise.all(jobs.map(({ id }) => hasCalled(id, 'b', 'undo old b')));
+      return jobs.length === 3 && hanging.every(Boolean);
+    });
   }
 
   return { Handlers, Go, start, lanes: { [LANE]: { concurrency: 10 } } };
 }
 
 /** A real stack would put the paths of this machine into the fixture. */
-function withPlainStack(error) {
+export function withPlainStack(error) {
   error.stack = `${error.name}: ${error.message}\n    at Handlers (app.js:1:1)`;
   return error;
 }

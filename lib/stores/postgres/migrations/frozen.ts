@@ -1,7 +1,7 @@
 /**
  * The values and SQL fragments that the released migrations contain. They are copies, because an edit of the engine's
  * own constants must not change SQL that databases have already run. Nothing here may change, and only migrations
- * import this file. `test/upgrade/released-migrations.spec.ts` says which constants of the engine must equal these
+ * import this file. `test/compatibility/released-migrations.spec.ts` says which constants of the engine must equal these
  * copies. Those constants also have the comments that explain the values.
  */
 

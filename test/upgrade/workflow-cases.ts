@@ -1,37 +1,29 @@
-/** Jobs with steps that a release left under way (workflows.mjs) finish correctly after the upgrade. */
-import { afterAll, beforeAll, describe, expect, it } from '@jest/globals';
+/** Jobs with steps that a release left under way (workflows.mjs) finish correctly after the upgrade, on any store. */
+import { afterAll, beforeAll, expect, it } from '@jest/globals';
 import * as ratchet from 'nestjs-ratchet';
-import { DataSource } from 'typeorm';
 import { Apps } from '../support/module/app.js';
-import { createTestDatabase, type TestDatabase } from '../support/database.js';
 import { until } from '../support/until.js';
-import { fixturesSince, loadFixture } from './fixtures.js';
+import { type AppDatabase, type Call } from './app-database.mjs';
+import { type Fixture } from './fixtures.js';
 import { defineWorkflows } from './workflows.mjs';
 
-interface Call {
-  readonly job: string;
-  readonly name: string;
-  readonly key: string;
-  readonly release: 'old' | 'new';
-}
+/** The hashes of two step names, as version 0.2.0 writes them into idempotency keys. */
+const HASHES = { b: '3e23e8160039594a33894f6564e1b134', c: '2e7d2c03a9507ae265ecf5b5356885a5' };
 
-describe.each(fixturesSince(11))('after the upgrade of %s', (file) => {
+export function describeWorkflows(fixture: Fixture): void {
   const apps = new Apps();
   const errors: unknown[] = [];
-  let database: TestDatabase;
-  let source: DataSource;
+  let database: AppDatabase;
   let scheduler: ratchet.JobScheduler;
   let Go: ratchet.SignalDefinition<string>;
 
   beforeAll(async () => {
-    database = await createTestDatabase();
-    await loadFixture(database, file);
-    source = await new DataSource({ type: 'postgres', url: database.url, poolSize: 20 }).initialize();
-    const workflows = defineWorkflows(ratchet, source, 'new');
+    database = await fixture.open(['ratchet']);
+    const workflows = defineWorkflows(ratchet, database, 'new');
     const metadata = {
       imports: [
         ratchet.RatchetModule.forRoot({
-          dataSource: source,
+          ...database.options,
           lanes: workflows.lanes,
           heartbeat: { interval: '500ms', grace: '2s' },
           poll: { burst: '50ms', min: '50ms', max: '500ms' },
@@ -46,24 +38,19 @@ describe.each(fixturesSince(11))('after the upgrade of %s', (file) => {
   }, 60_000);
   afterAll(async () => {
     await apps.closeAll();
-    await source.destroy();
-    await database.drop();
+    await database.close();
     expect(errors).toEqual([]);
   }, 60_000);
 
   /** In the order of their enqueue. */
   async function idsOf(tag: string): Promise<string[]> {
-    const rows = await database.query<{ id: string }>(
-      'select id from ratchet.jobs where $1 = any (tags) order by created_at, id',
-      [tag],
-    );
-    return rows.map(({ id }) => id);
+    return (await scheduler.find({ tag })).jobs.map(({ id }) => id).reverse();
   }
 
   const idOf = async (tag: string): Promise<string> => (await idsOf(tag))[0]!;
   const resultOf = (id: string): Promise<unknown> => scheduler.handle(id).result();
-  const callsOf = (...ids: string[]): Promise<Call[]> =>
-    database.query<Call>('select * from outside.call where job = any ($1) order by no', [ids]);
+  const callsOf = async (...ids: string[]): Promise<Call[]> =>
+    (await database.calls()).filter(({ job }) => ids.includes(job));
 
   /** The steps and compensations that ran after the upgrade, in their order. */
   async function newCallsOf(id: string): Promise<string[]> {
@@ -158,9 +145,11 @@ describe.each(fixturesSince(11))('after the upgrade of %s', (file) => {
     const id = await idOf('redriven');
     expect(await resultOf(id)).toEqual(['old a', 'new b', 'new c']);
     expect(await newCallsOf(id)).toEqual(['b', 'c']);
-    expect(await keysOf(id, 'b')).toEqual([`${id}:b:1`, `${id}:b:1`]);
+    const keyOf = (name: 'b' | 'c'): string =>
+      fixture.hasHashedKeys ? `${id}.1.${HASHES[name]}` : `${id}:${name}:1`;
+    expect(await keysOf(id, 'b')).toEqual([keyOf('b'), keyOf('b')]);
     // The old node might have been cut off in this step, which leaves no record.
-    expect(await keysOf(id, 'c')).toEqual([`${id}:c:1`]);
+    expect(await keysOf(id, 'c')).toEqual([keyOf('c')]);
   });
 
   it('a job that was undone before the upgrade starts over with a new key when it is redriven', async () => {
@@ -189,10 +178,9 @@ describe.each(fixturesSince(11))('after the upgrade of %s', (file) => {
   });
 
   it('a batch without a parent job finishes', async () => {
-    const [batch] = await database.query<{ id: string }>(
-      'select id from ratchet.batch where parent_id is null',
-    );
-    expect(await scheduler.batch(batch!.id).result()).toMatchObject({ total: 2, succeeded: 2 });
+    const { jobs } = await scheduler.find({ name: 'upgrade.workflow' });
+    const child = jobs.find(({ parentId }) => parentId && !jobs.some(({ id }) => id === parentId));
+    expect(await scheduler.batch(child!.parentId!).result()).toMatchObject({ total: 2, succeeded: 2 });
   });
 
   it.each(['behind a sleep', 'behind a signal'])(
@@ -210,4 +198,4 @@ describe.each(fixturesSince(11))('after the upgrade of %s', (file) => {
       ]);
     },
   );
-});
+}

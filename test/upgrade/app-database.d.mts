@@ -1,0 +1,25 @@
+import { type RatchetModuleOptions } from 'nestjs-ratchet';
+import type * as MongoDb from 'nestjs-ratchet/mongodb';
+
+/** A call of a handler, a step or a compensation. */
+export interface Call {
+  readonly job: string;
+  readonly name: string;
+  readonly key: string;
+  readonly release: 'old' | 'new';
+}
+
+export interface AppDatabase {
+  readonly url: string;
+  /** The module options with which Ratchet shares the app's client. */
+  readonly options: RatchetModuleOptions;
+  /** Returns the module options with which Ratchet connects by itself. */
+  ownConnection(): RatchetModuleOptions;
+  /** Only PostgreSQL has this method. */
+  query?<Row>(text: string, parameters?: unknown[]): Promise<Row[]>;
+  /** Returns all calls, oldest first. */
+  calls(): Promise<Call[]>;
+  close(): Promise<void>;
+}
+
+export function openAppDatabase(url: string, mongoStore?: typeof MongoDb.mongoStore): Promise<AppDatabase>;

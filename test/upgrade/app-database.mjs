@@ -1,0 +1,58 @@
+/**
+ * The database of the app that the fixtures come from, on PostgreSQL or MongoDB. fill.mjs uses it with the last release, and the
+ * specs with today's code. Handlers note their calls in `outside.call`, which is part of a fixture.
+ */
+
+export const isMongoUrl = (url) => url.startsWith('mongodb');
+
+/** @param mongoStore - the function of the release that runs. Only a MongoDB URL needs it. */
+export function ownConnection(url, mongoStore) {
+  return isMongoUrl(url) ? { store: mongoStore({ url }) } : { connection: url };
+}
+
+export async function openAppDatabase(url, mongoStore) {
+  const database = await (isMongoUrl(url) ? openMongoDb(url, mongoStore) : openPostgres(url));
+  return { ...database, url, ownConnection: () => ownConnection(url, mongoStore) };
+}
+
+async function openPostgres(url) {
+  const { DataSource } = await import('typeorm');
+  const source = await new DataSource({ type: 'postgres', url, poolSize: 20 }).initialize();
+  await source.query(`
+    create schema if not exists outside;
+    create table if not exists outside.call (no serial, job uuid, name text, key text, release text)`);
+  return {
+    options: { dataSource: source },
+    query: (text, parameters) => source.query(text, parameters),
+    async addCall({ job, name, key, release }, transaction = source) {
+      const row = [job, name, key, release];
+      await transaction.query(
+        'insert into outside.call (job, name, key, release) values ($1, $2, $3, $4)',
+        row,
+      );
+    },
+    calls: () => source.query('select job, name, key, release from outside.call order by no'),
+    close: () => source.destroy(),
+  };
+}
+
+async function openMongoDb(url, mongoStore) {
+  const { MongoClient } = await import('mongodb');
+  const client = await MongoClient.connect(url);
+  const calls = await client.db().createCollection('outside.call');
+  const counter = client.db().collection('outside.counter');
+  return {
+    options: { store: mongoStore({ client, url }) },
+    async addCall(call, session) {
+      // The counter gives the calls of all processes one order.
+      const { no } = await counter.findOneAndUpdate(
+        { _id: 'call' },
+        { $inc: { no: 1 } },
+        { upsert: true, returnDocument: 'after' },
+      );
+      await calls.insertOne({ _id: no, ...call }, { session });
+    },
+    calls: () => calls.find().sort({ _id: 1 }).project({ _id: 0 }).toArray(),
+    close: () => client.close(),
+  };
+}

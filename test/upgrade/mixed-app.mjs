@@ -1,0 +1,76 @@
+/**
+ * The app that mixed-cases.ts runs on the last release and on today's code at the same time. Each release serves the lane with
+ * its own name, so a test chooses the release that runs a job. The app uses encryption and context, which both releases must write alike.
+ */
+import { AsyncLocalStorage } from 'node:async_hooks';
+
+/**
+ * @param ratchet - the library of either release.
+ * @param database - see app-database.mjs.
+ * @param release - `old` or `new`.
+ */
+export function defineMixedApp(ratchet, database, release) {
+  const { defineJob, defineSignal, Job, UnrecoverableError } = ratchet;
+  const jobs = {
+    Echo: defineJob('mixed.echo'),
+    Parent: defineJob('mixed.parent'),
+    Ordered: defineJob('mixed.ordered', { concurrency: { limit: 1, key: () => 'a' } }),
+    Debounced: defineJob('mixed.debounced', { debounce: { period: '1h' } }),
+    Debouncer: defineJob('mixed.debouncer'),
+    Relay: defineJob('mixed.relay'),
+  };
+  const Baton = defineSignal('mixed.baton');
+  const tenant = new AsyncLocalStorage();
+  const note = (ctx, name, key = '') => database.addCall({ job: ctx.jobId, name, key, release });
+
+  async function echo(payload, ctx) {
+    await note(ctx, 'echo');
+    if (payload.hangsOn === release) await new Promise(() => {});
+    return { release, tenant: tenant.getStore(), payload };
+  }
+
+  const handlers = {
+    Echo: echo,
+    Debounced: echo,
+    Debouncer: async (payload, ctx) => (await ctx.enqueue(jobs.Debounced, payload, { lane: release })).id,
+    async Parent({ childLane }, ctx) {
+      const results = [];
+      for await (const { result } of await ctx.all('children', jobs.Echo, [{ from: release }], {
+        lane: childLane,
+      }))
+        results.push(result);
+      return results;
+    },
+    async Ordered({ no }, ctx) {
+      await note(ctx, `begin ${no}`);
+      await note(ctx, `end ${no}`);
+    },
+    async Relay(_payload, ctx) {
+      for (const leg of [0, 1, 2]) {
+        const run = ({ idempotencyKey }) =>
+          note(ctx, `leg ${leg}`, idempotencyKey).then(() => `${release} ${leg}`);
+        await ctx.step(`leg ${leg}`, run, { compensate: (result) => note(ctx, `undo ${result}`) });
+        if (leg < 2) await ctx.waitForSignal(`baton ${leg}`, Baton.for(ctx.jobId));
+      }
+      throw new UnrecoverableError('failed on purpose');
+    },
+  };
+  class Handlers {}
+  for (const [name, handler] of Object.entries(handlers)) {
+    const value = (...given) => handler(...given);
+    Object.defineProperty(Handlers.prototype, name, { value });
+    Job(jobs[name])(Handlers.prototype, name, { value });
+  }
+
+  const options = {
+    ...database.ownConnection(),
+    nodeId: release,
+    lanes: { [release]: {} },
+    serveLanes: [release],
+    heartbeat: { interval: '1s', grace: '4s' },
+    poll: { burst: '50ms', min: '50ms', max: '500ms' },
+    encryption: { keys: { first: Buffer.alloc(32, 1) } },
+    context: { capture: () => tenant.getStore(), run: (saved, _ctx, next) => tenant.run(saved, next) },
+  };
+  return { Handlers, jobs, Baton, tenant, options };
+}

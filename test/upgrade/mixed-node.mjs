@@ -1,0 +1,18 @@
+/** The process of the last release for mixed-cases.ts. Its arguments are the URLs of the database and of the compiled library. */
+import 'reflect-metadata';
+import { Module } from '@nestjs/common';
+import { NestFactory } from '@nestjs/core';
+import { isMongoUrl, openAppDatabase } from './app-database.mjs';
+import { defineMixedApp } from './mixed-app.mjs';
+
+const [url, library] = process.argv.slice(2);
+const ratchet = await import(library);
+const { mongoStore } = isMongoUrl(url) ? await import(new URL('stores/mongodb/index.js', library).href) : {};
+const { Handlers, options } = defineMixedApp(ratchet, await openAppDatabase(url, mongoStore), 'old');
+
+class App {}
+Module({ imports: [ratchet.RatchetModule.forRoot(options)], providers: [Handlers] })(App);
+const logger = { log() {}, warn() {}, error: (message) => process.send({ error: String(message) }) };
+await NestFactory.createApplicationContext(App, { logger });
+process.on('disconnect', () => process.exit());
+process.send({ isReady: true });
