@@ -8,6 +8,8 @@ import {
   describeJobStoreContract,
   describeLockStoreContract,
   describeScheduleStoreContract,
+  describeStoreContract,
+  type JobStoreSubject,
 } from 'nestjs-ratchet/testing';
 import { jobStoreOf } from '../../../lib/nest/job-store-adapter.js';
 import { standaloneContext } from '../../../lib/store/standalone-context.js';
@@ -15,7 +17,8 @@ import { clientConfigOf } from '../../../lib/stores/postgres/connections/connect
 import { PoolSqlClient } from '../../../lib/stores/postgres/connections/pool-sql-client.js';
 import { createMigratedDatabase } from '../../support/migrated-database.js';
 import { createStore } from '../../support/store.js';
-import { collectCases } from '../../unit/store/collect-cases.js';
+import { collectCases, registerOnly } from '../../unit/store/collect-cases.js';
+import { MEMORY_LACKS } from '../../unit/store/memory-lacks.js';
 
 /** The abstract methods of `JobStore` at commit 7e8f8ed. This list must not grow. */
 const RELEASED_METHODS =
@@ -42,7 +45,7 @@ async function openOnPostgres(url: string): Promise<JobStore> {
   return store;
 }
 
-describeJobStoreContract('A JobStore of the release', async () => {
+async function subjectOnPostgres(): Promise<JobStoreSubject> {
   const database = await createMigratedDatabase();
   const store = await openOnPostgres(database.url);
   const app = new PoolSqlClient(clientConfigOf(database.url), 2);
@@ -59,15 +62,41 @@ describeJobStoreContract('A JobStore of the release', async () => {
       await database.drop();
     },
   };
-});
+}
 
-/** The other suites need no SQL. `postgres-contract.spec.ts` runs their cases on PostgreSQL. */
-async function openInMemory() {
-  const connection = await memoryStore().connect(standaloneContext());
+async function openInMemory(store = memoryStore()) {
+  const connection = await store.connect(standaloneContext());
   await connection.open();
   return { connection, jobs: delegateTo(jobStoreOf(connection)), close: () => connection.close() };
 }
 
+async function subjectInMemory(): Promise<JobStoreSubject> {
+  const store = memoryStore();
+  const { jobs, close } = await openInMemory(store);
+  const lacking = () => Promise.reject(new Error('This case needs PostgreSQL.'));
+  const peer = async () => (await openInMemory(store)).jobs;
+  return { store: jobs, peer, transaction: lacking, deleteBucket: lacking, close };
+}
+
+const unused = () => Promise.reject(new Error('No case is run.'));
+const sharedCases = collectCases(() => describeStoreContract('', unused, { lacks: MEMORY_LACKS }));
+
+/**
+ * `postgres-contract.spec.ts` already runs the cases that `describeStoreContract` shares. Here they only have to pass without
+ * the newer methods, which the memory store shows too. The cases of the group "upkeep" assert more under the released suite.
+ */
+const needsPostgres = (title: string): boolean =>
+  !sharedCases.has(`jobs, queue and nodes > ${title}`) || title.startsWith('upkeep > ');
+
+registerOnly(needsPostgres, () =>
+  describeJobStoreContract('A JobStore of the release on PostgreSQL', subjectOnPostgres),
+);
+registerOnly(
+  (title) => !needsPostgres(title),
+  () => describeJobStoreContract('A JobStore of the release in memory', subjectInMemory),
+);
+
+// The other suites need no SQL. `postgres-contract.spec.ts` runs their cases on PostgreSQL.
 describeBucketStoreContract('A BucketStore beside a JobStore of the release', async () => {
   const { connection, jobs, close } = await openInMemory();
   return { buckets: connection.buckets!, jobs, close };
@@ -97,7 +126,6 @@ describeLockStoreContract('A LockStore without fenced leases', async () => {
 });
 
 it('the released contract suites have as many cases as they had at their release', () => {
-  const unused = () => Promise.reject(new Error('No case is run.'));
   const count = (register: () => void): number => collectCases(register).size;
   expect({
     jobs: count(() => describeJobStoreContract('', unused)),

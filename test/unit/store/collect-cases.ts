@@ -1,4 +1,6 @@
 /** Registers a contract suite with a stand-in for the test runner, so that a spec can list its cases and run some of them. */
+import { describe, it } from '@jest/globals';
+
 export type CollectedCases = ReadonlyMap<string, () => Promise<void>>;
 
 /** Returns the cases by their titles, each of which follows the titles of its groups. The hooks of the suite are dropped. */
@@ -15,6 +17,27 @@ export function collectCases(register: () => void): CollectedCases {
     beforeAll: () => undefined,
     afterAll: () => undefined,
   };
+  withGlobals(standIn, register);
+  return cases;
+}
+
+/** Registers a contract suite with the test runner, but only the cases whose titles `wants` accepts. The titles are those of `collectCases`. */
+export function registerOnly(wants: (title: string) => boolean, register: () => void): void {
+  const groups: string[] = [];
+  const standIn = {
+    describe(name: string, body: () => void) {
+      groups.push(name);
+      describe(name, body);
+      groups.pop();
+    },
+    it(name: string, body: () => Promise<void>) {
+      if (wants([...groups.slice(1), name].join(' > '))) it(name, body);
+    },
+  };
+  withGlobals(standIn, register);
+}
+
+function withGlobals(standIn: object, register: () => void): void {
   const real = Object.fromEntries(
     Object.keys(standIn).map((name) => [name, Reflect.get(globalThis, name) as unknown]),
   );
@@ -24,5 +47,4 @@ export function collectCases(register: () => void): CollectedCases {
   } finally {
     Object.assign(globalThis, real);
   }
-  return cases;
 }
