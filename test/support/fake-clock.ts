@@ -1,56 +1,54 @@
-import { Clock } from '../../lib/support/timing/clock.js';
+import { VirtualClock } from '../../lib/testing/virtual-clock.js';
 
-interface Timer {
-  readonly atMs: number;
-  readonly callback: () => void;
-}
-
-/** A clock that stands still until a test moves it. Timers run in order of their time, each at its own time. */
-export class FakeClock extends Clock {
-  #nowMs = 0;
-  readonly #timers = new Set<Timer>();
+/**
+ * The clock of the test kit, for a spec that passes a clock to one class and moves the time by hand. The monotonic time starts at 0.
+ * A spec that runs whole nodes uses `useVirtualTime` of `time.ts` instead.
+ */
+export class FakeClock extends VirtualClock {
+  #blockedUntilMs = 0;
+  readonly #pending = new Set<object>();
 
   constructor(private readonly startMs = Date.UTC(2030, 0, 1)) {
-    super();
+    super(() => 0);
   }
 
   override monotonicMs(): number {
-    return this.#nowMs;
+    return Math.max(super.monotonicMs(), this.#blockedUntilMs);
   }
 
   override now(): Date {
-    return new Date(this.startMs + this.#nowMs);
+    return new Date(this.startMs + this.monotonicMs());
   }
 
   override timer(ms: number, callback: () => void): () => void {
-    const timer = { atMs: this.#nowMs + Math.max(0, ms), callback };
-    this.#timers.add(timer);
-    return () => void this.#timers.delete(timer);
+    const cancel = super.timer(this.#timersBehindMs() + Math.max(0, ms), () => {
+      this.#pending.delete(cancel);
+      callback();
+    });
+    this.#pending.add(cancel);
+    return () => {
+      this.#pending.delete(cancel);
+      cancel();
+    };
   }
 
-  /** Timers that have neither run nor been canceled. */
+  /** The number of timers that have neither run nor been canceled. */
   get pending(): number {
-    return this.#timers.size;
+    return this.#pending.size;
   }
 
-  /** Moves on by `ms`, running what becomes due. */
-  advance(ms: number): void {
-    const untilMs = this.#nowMs + ms;
-    for (let next = this.#next(untilMs); next; next = this.#next(untilMs)) {
-      this.#timers.delete(next);
-      this.#nowMs = Math.max(this.#nowMs, next.atMs);
-      next.callback();
-    }
-    this.#nowMs = untilMs;
+  /** Moves the time by `ms`, and runs the timers that become due. */
+  override advance(ms: number): void {
+    super.advance(this.#timersBehindMs() + ms);
   }
 
-  /** Time goes by and no timer runs: the event loop stands still. */
+  /** Moves the time by `ms` and runs no timer, as a blocked event loop does. */
   block(ms: number): void {
-    this.#nowMs += ms;
+    this.#blockedUntilMs = this.monotonicMs() + ms;
   }
 
-  #next(untilMs: number): Timer | undefined {
-    return [...this.#timers].filter(({ atMs }) => atMs <= untilMs).sort((a, b) => a.atMs - b.atMs)[0];
+  #timersBehindMs(): number {
+    return this.monotonicMs() - super.monotonicMs();
   }
 }
 
