@@ -45,6 +45,7 @@ export class NodeRecurring {
   #held = false;
   #yieldMs = 0;
   #stopped = false;
+  #stopping: Promise<void> | undefined;
 
   constructor(parts: NodeRecurringParts) {
     this.#parts = { ...parts, rules: new RuleCache() };
@@ -118,8 +119,15 @@ export class NodeRecurring {
     this.#runner?.hold(held);
   }
 
-  /** Stops firing schedules and starting new runs. Resolves when no request to fire schedules is in flight. */
-  async stop(): Promise<void> {
+  /**
+   * Stops firing schedules and starting new runs. Resolves when no request to fire schedules is in flight, and the
+   * lease for firing them is released.
+   */
+  stop(): Promise<void> {
+    return (this.#stopping ??= this.#stop());
+  }
+
+  async #stop(): Promise<void> {
     this.#stopped = true;
     this.#unregister();
     this.#postponed.stop();

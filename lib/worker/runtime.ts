@@ -88,7 +88,7 @@ const STEP_LIMITS = {
   release: { maxMs: 3_000, overtimeMs: 1_400 },
   abort: { maxMs: 500, overtimeMs: 1_200 },
   leave: { maxMs: 3_000, overtimeMs: 1_550 },
-  maintenance: { maxMs: 2_000, overtimeMs: 1_550 },
+  leases: { maxMs: 2_000, overtimeMs: 1_550 },
   close: { maxMs: 1_500, overtimeMs: 1_750 },
 } satisfies Record<string, StepLimit>;
 
@@ -433,7 +433,7 @@ export class RatchetRuntime
       this.#saveOrAbandon(deadline, STEP_LIMITS.leave),
       deadline.wait(node.whenLateOutcomesNoted(), STEP_LIMITS.leave),
       deadline.wait(logs.flush(), STEP_LIMITS.leave),
-      deadline.wait(node.whenMaintenanceStopped(), STEP_LIMITS.maintenance),
+      deadline.wait(node.whenLeasesReleased(), STEP_LIMITS.leases),
     ]);
     this.#step('deregister', beganMs, left);
   }

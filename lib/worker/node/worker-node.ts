@@ -227,9 +227,12 @@ export class WorkerNode {
     await Promise.all([limits.stopChecks(), ...tasks.map(async (task) => task?.stop())]);
   }
 
-  /** Resolves when the maintenance tasks have released their leases. Other nodes skip a task whose lease is left behind. */
-  async whenMaintenanceStopped(): Promise<void> {
-    await this.#maintenance?.stop();
+  /**
+   * Resolves when the leases for maintenance tasks and for firing schedules are released. Other nodes must wait for a
+   * lease that is left behind.
+   */
+  async whenLeasesReleased(): Promise<void> {
+    await Promise.all([this.#maintenance?.stop(), this.parts.recurring?.stop()]);
   }
 
   async whenIdle(): Promise<void> {
