@@ -6,13 +6,14 @@ import fc from 'fast-check';
 import { needsOf } from './jest/suites.mjs';
 
 // A file gets only the server that its folder promises. A misplaced file then fails in every run, and not only when it runs alone.
-const { store, timeoutMs } = needsOf(expect.getState().testPath!);
+const { store, timeoutMs, hasVirtualTime } = needsOf(expect.getState().testPath!);
 const servers = JSON.parse(process.env['RATCHET_TEST_SERVER_URLS'] ?? '[]') as string[];
 process.env['RATCHET_TEST_STORE'] = store;
 if (store === 'postgres')
   process.env['RATCHET_TEST_DATABASE_URL'] = servers[Number(process.env['JEST_WORKER_ID']) % servers.length];
 else delete process.env['RATCHET_TEST_DATABASE_URL'];
 if (timeoutMs) jest.setTimeout(timeoutMs);
+if (hasVirtualTime) (await import('./time.js')).useVirtualTime();
 
 // Nest stays loaded (jest/runtime.mjs), with the logger of the file before.
 Object.assign(Logger, { logLevels: undefined, logBuffer: [] });

@@ -1,10 +1,17 @@
-import { setTimeout } from 'node:timers/promises';
+import { sleep, SystemClock } from '../../lib/support/timing/clock.js';
 
-/** Polls until a condition holds. Use it for changes in the database that emit no event. */
-export async function until(holds: () => boolean | Promise<boolean>, limitMs = 25_000): Promise<void> {
-  const end = performance.now() + limitMs;
-  while (!(await holds())) {
-    if (performance.now() > end) throw new Error(`never came true: ${holds.toString()}`);
-    await setTimeout(10);
+/** This clock follows virtual time, if a test runs on it. */
+const clock = new SystemClock();
+
+type Found<T> = T extends boolean ? void : NonNullable<T>;
+
+/** Polls until `holds` returns a truthy value, and returns that value. Use it for changes in the database that emit no event. */
+export async function until<T>(holds: () => T | Promise<T>, limitMs = 25_000): Promise<Found<T>> {
+  const end = clock.monotonicMs() + limitMs;
+  for (;;) {
+    const found = await holds();
+    if (found) return found as Found<T>;
+    if (clock.monotonicMs() > end) throw new Error(`never came true: ${holds.toString()}`);
+    await sleep(clock, 10);
   }
 }

@@ -2,7 +2,7 @@
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { randomBytes } from 'node:crypto';
 import { once } from 'node:events';
-import { describe, expect, it, jest } from '@jest/globals';
+import { expect, it, jest } from '@jest/globals';
 import { type INestApplicationContext, Injectable } from '@nestjs/common';
 import {
   type ChunkItem,
@@ -24,6 +24,7 @@ import type { JobQueue } from '../../../lib/store/job-queue.js';
 import { connectionOf, HandlerApps, type Options } from '../../support/handler-app.js';
 import { pollOption } from '../../support/poll.js';
 import type { AppData } from '../../support/stores/store-entry.js';
+import { describeWithTransactions } from '../../support/test-store.js';
 import { until } from '../../support/until.js';
 import { OtherProcess } from '../worker/other-process.js';
 import { reveals } from './dump-search.js';
@@ -304,7 +305,7 @@ async function runScene(options: Options): Promise<Record<'dumped' | 'read' | 'r
   return { dumped: midway.dumped + (await dump()), read, received: received() };
 }
 
-describe('a dump of the database', () => {
+describeWithTransactions('a dump of the database', () => {
   /** No method returns a signal that no job has waited for. */
   const READABLE = KINDS.filter((kind) => kind !== 'unclaimed signal');
 

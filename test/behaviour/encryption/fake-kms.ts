@@ -2,6 +2,7 @@
 import { jest } from '@jest/globals';
 import type { JobScheduler } from 'nestjs-ratchet';
 import { DataKey } from '../../../lib/encryption/data-key.js';
+import { nowMs } from '../../support/time.js';
 import { until } from '../../support/until.js';
 
 export const UNAVAILABLE = { code: 'ENCRYPTION_KEY_UNAVAILABLE' };
@@ -63,7 +64,7 @@ export async function untilDelayed(scheduler: JobScheduler, id: string): Promise
 export async function hurry(scheduler: JobScheduler, ids: readonly string[]): Promise<void> {
   await until(async () => {
     const { jobs } = await scheduler.find({ id: [...ids] });
-    const soon = Date.now() + 1_000;
+    const soon = nowMs() + 1_000;
     for (const { id, status, scheduledAt } of jobs)
       if (status === 'pending' && scheduledAt.getTime() > soon) await scheduler.reschedule(id, { delay: 0 });
     return jobs.every(({ endedAt }) => endedAt !== undefined);

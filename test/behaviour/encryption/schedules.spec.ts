@@ -4,6 +4,7 @@ import { defineJob, Job, RatchetEncryption, Recurring, RecurringScheduler } from
 import { deferred } from '../../support/engine-node.js';
 import { connectionOf, HandlerApps, type Options } from '../../support/handler-app.js';
 import { itWithTransactions } from '../../support/test-store.js';
+import { sleep } from '../../support/time.js';
 import { until } from '../../support/until.js';
 import { FakeKms, TAMPERED, tamperWith, UNAVAILABLE } from './fake-kms.js';
 
@@ -103,6 +104,8 @@ describe('@Recurring with encryption', () => {
     await (await boot('first')).app.close();
     const kms = FakeKms.down();
     await boot('older', kms);
+    // A node is only newer if it starts in a later millisecond.
+    await sleep(1);
     const { recurring } = await boot('newer');
     kms.restore();
     // The newer node does not declare this schedule, so the older node registers it when the key is back.

@@ -11,6 +11,7 @@ import {
 import { z } from 'zod';
 import { deferred } from '../../support/engine-node.js';
 import { HandlerApps, type Options } from '../../support/handler-app.js';
+import { sleep } from '../../support/time.js';
 import { until } from '../../support/until.js';
 import { chunkHandler, type ChunkWork, type Row, rows, sizesOf } from './chunk-handler.js';
 
@@ -199,16 +200,10 @@ describe('the wait of a chunk', () => {
     const definition = defineJob<Row>('row.limited', { concurrency: 10 });
     const { app, scheduler, calls } = await boot({ size: 100, wait: '1s' }, { definition });
     await scheduler.enqueueMany(definition, rows(1));
-    let concurrency = 10;
-    const changes = setInterval(
-      () =>
-        void app
-          .get(RatchetLimits)
-          .set(definition, { concurrency: ++concurrency })
-          .catch(() => undefined),
-      400,
-    );
-    await until(() => calls.length > 0).finally(() => clearInterval(changes));
+    for (let concurrency = 11; calls.length === 0; concurrency += 1) {
+      await sleep(400);
+      await app.get(RatchetLimits).set(definition, { concurrency });
+    }
     expect(sizesOf(calls)).toEqual([1]);
   });
 });

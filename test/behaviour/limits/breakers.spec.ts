@@ -17,6 +17,7 @@ import { StoreKit } from '../../support/store-kit.js';
 import { until } from '../../support/until.js';
 import { ListKit } from '../../support/testing/app.js';
 import { Stage } from '../../support/testing/limited-jobs.js';
+import { monotonicMs } from '../../support/time.js';
 import { byKey, work, type Work } from './support.js';
 
 const breaker = { failures: 2, window: '1m', hold: '10m' } as const;
@@ -188,7 +189,7 @@ describe('a circuit breaker on a real node', () => {
       const [trial] = await scheduler.enqueueMany(Save, rows(2));
       const isClaimed = async () => (await scheduler.count({ status: 'running' })) === 1;
       await until(isClaimed);
-      const fromMs = performance.now();
+      const fromMs = monotonicMs();
       if (how === 'canceled') await scheduler.cancel(trial!.id);
       else {
         await app.get(RatchetBuckets).pauseLane('default');
@@ -196,7 +197,7 @@ describe('a circuit breaker on a real node', () => {
         await app.get(RatchetBuckets).resumeLane('default');
       }
       await until(isClaimed);
-      expect(performance.now() - fromMs).toBeLessThan(TRIAL_REPORT_MS);
+      expect(monotonicMs() - fromMs).toBeLessThan(TRIAL_REPORT_MS);
     },
   );
 

@@ -4,6 +4,7 @@ import { ClusterMessages } from '../../../lib/cluster/cluster-messages.js';
 import { LIMITS_LANE } from '../../../lib/store/limit-store.js';
 import { HandlerApps } from '../../support/handler-app.js';
 import { itWithTransactions } from '../../support/test-store.js';
+import { nowMs } from '../../support/time.js';
 import { until } from '../../support/until.js';
 import { allEnded, byKey, Witness, type Work, work } from './support.js';
 
@@ -273,7 +274,7 @@ describe('a cluster-wide concurrency limit', () => {
     const old = await scheduler.enqueue(
       Charge,
       { key: 'o', no: 0 },
-      { priority: 'low', runAt: new Date(Date.now() - 3_600_000) },
+      { priority: 'low', runAt: new Date(nowMs() - 3_600_000) },
     );
     await apps.boot({ charge: [Charge, seen.handler()] }, { concurrency: 1 });
     await allEnded([young, old]);

@@ -1,9 +1,9 @@
 import { describe, expect, it } from '@jest/globals';
-import { setTimeout as sleep } from 'node:timers/promises';
 import { defineJob, type JobContext, type JobHandle, RatchetBuckets, RatchetLimits } from 'nestjs-ratchet';
 import { deferred } from '../../support/engine-node.js';
 import { HandlerApps } from '../../support/handler-app.js';
 import { itWithTransactions } from '../../support/test-store.js';
+import { sleep } from '../../support/time.js';
 import { until } from '../../support/until.js';
 import { allEnded, byKey, Witness, type Work, work } from './support.js';
 
@@ -136,7 +136,7 @@ describe('a handler that ignores its abort signal', () => {
     async (how) => {
       const seen = new Witness();
       seen.hold('a0');
-      const body = seen.handler(({ key }, { signal }) => key === 'b' && sleep(60_000, undefined, { signal }));
+      const body = seen.handler(({ key }, { signal }) => key === 'b' && sleep(60_000, { signal }));
       const handler = (payload: Work, ctx: JobContext) =>
         how === 'timeout in a step' ? ctx.step('slow', () => body(payload, ctx)) : body(payload, ctx);
       const { scheduler } = await apps.boot({ call: [Call, handler] }, { permitGrace: 100 });
@@ -179,7 +179,7 @@ describe('a handler that ignores its abort signal', () => {
 describe('a permit is released without waiting for permitGrace', () => {
   it.each(['timeout', 'cancel'])('when the handler stops at its abort signal after a %s', async (how) => {
     const seen = new Witness();
-    const handler = seen.handler(({ no }, { signal }) => no === 0 && sleep(60_000, undefined, { signal }));
+    const handler = seen.handler(({ no }, { signal }) => no === 0 && sleep(60_000, { signal }));
     const { scheduler } = await apps.boot({ call: [Call, handler] });
     const first = await scheduler.enqueue(
       Call,

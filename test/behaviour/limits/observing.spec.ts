@@ -13,6 +13,7 @@ import {
 import { degradations } from '../../../lib/health/health-rules.js';
 import { measured, reaches, scrape } from '../metrics/scrape.js';
 import { connectionOf, HandlerApps } from '../../support/handler-app.js';
+import { useRealTime } from '../../support/time.js';
 import { allEnded, byKey, Witness, type Work, work } from './support.js';
 
 const apps = new HandlerApps();
@@ -86,6 +87,8 @@ describe('jobs with limits in a lane that no node serves', () => {
 });
 
 describe('the metrics of limits', () => {
+  useRealTime();
+
   it('show job counts, the current settings, a pause and a hold, but no limit key', async () => {
     const seen = new Witness();
     const { app, scheduler } = await apps.boot({ call: [Call, seen.handler()] }, {}, measured());
@@ -135,6 +138,8 @@ describe('the metrics of limits', () => {
 });
 
 describe('events of limits and outages', () => {
+  useRealTime();
+
   it('each change that this process makes to a limit emits an event, and a call that changes nothing emits none', async () => {
     const Step = defineJob<Work>('step', {
       maxRetries: 0,

@@ -9,6 +9,7 @@ import {
 } from 'nestjs-ratchet';
 import { requireSupported } from '../../../lib/client/job-arguments.js';
 import { HandlerApps } from '../../support/handler-app.js';
+import { nowMs } from '../../support/time.js';
 import { until } from '../../support/until.js';
 import { byKey, Witness, type Work, work } from './support.js';
 
@@ -97,7 +98,7 @@ describe('a job with limits', () => {
     const [first, second] = await enqueue(Mail, 'a', 2);
     await reaches(first, 'succeeded');
     const inHours = async () =>
-      Math.round(((await waitingFor(second))!.until!.getTime() - Date.now()) / HOUR_MS);
+      Math.round(((await waitingFor(second))!.until!.getTime() - nowMs()) / HOUR_MS);
     await limits.hold('mail', '1m');
     expect(await waitingFor(second)).toMatchObject({ limit: 'mail', key: 'a', cause: 'rate' });
     expect(await inHours()).toBe(1);

@@ -1,5 +1,4 @@
 import { describe, expect, it } from '@jest/globals';
-import { setTimeout as sleep } from 'node:timers/promises';
 import {
   defineJob,
   defineLimit,
@@ -9,6 +8,7 @@ import {
   RatchetLimits,
 } from 'nestjs-ratchet';
 import { HandlerApps } from '../../support/handler-app.js';
+import { sleep } from '../../support/time.js';
 import { allEnded, Witness, type Work, work } from './support.js';
 
 const apps = new HandlerApps();

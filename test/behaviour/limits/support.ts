@@ -1,5 +1,6 @@
 import { type JobContext, type JobHandle } from 'nestjs-ratchet';
 import { deferred } from '../../support/engine-node.js';
+import { monotonicMs } from '../../support/time.js';
 
 /** What the jobs of these tests carry: whose they are, and their number. */
 export interface Work {
@@ -30,7 +31,7 @@ export class Witness {
     return async (payload: Work, context: JobContext): Promise<void> => {
       const label = `${payload.key}${payload.no}`;
       this.started.push(label);
-      this.startedMs.push(performance.now());
+      this.startedMs.push(monotonicMs());
       this.#count(payload.key, 1);
       this.#start(label).resolve();
       try {

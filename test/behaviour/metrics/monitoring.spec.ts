@@ -1,7 +1,11 @@
 import { readFileSync } from 'node:fs';
 import { HandlerApps } from '../../support/handler-app.js';
+import { useRealTime } from '../../support/time.js';
 import { pagesOf } from './exporter.js';
 import { ALERTS, dashboardQueries } from './scrape.js';
+
+// The metrics are scraped over HTTP.
+useRealTime();
 
 const apps = new HandlerApps();
 

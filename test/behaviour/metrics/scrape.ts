@@ -5,6 +5,7 @@ import { type INestApplicationContext } from '@nestjs/common';
 import { defineJob, UnrecoverableError } from 'nestjs-ratchet';
 import { RatchetMetrics, RatchetMetricsModule, type RatchetMetricsOptions } from 'nestjs-ratchet/metrics';
 import { type HandlerApps } from '../../support/handler-app.js';
+import { nowMs } from '../../support/time.js';
 import { until } from '../../support/until.js';
 
 export const ALERTS = fileURLToPath(new URL('../../../monitoring/alerts.yml', import.meta.url));
@@ -50,7 +51,7 @@ export async function workedApp(apps: HandlerApps, options?: RatchetMetricsOptio
   );
   await scheduler.enqueueNamed('later', null, { lane: ODD_LANE, delay: '1h' });
   await (await scheduler.enqueueNamed('third', null, { backoff: { type: 'fixed', delay: 1 } })).result();
-  await scheduler.enqueueNamed('never', null, { priority: 'high', runAt: new Date(Date.now() - 100_000) });
+  await scheduler.enqueueNamed('never', null, { priority: 'high', runAt: new Date(nowMs() - 100_000) });
   await reaches(app, 'jobs_dead_total{name="never",lane="default"}', 1);
   await reaches(app, 'backlog_reporter', 1);
   await reaches(app, 'encryption_state{state="encrypted"}', 1);

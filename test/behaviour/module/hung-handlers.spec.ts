@@ -12,10 +12,10 @@ import {
   SystemClock,
 } from 'nestjs-ratchet';
 import { degradations } from '../../../lib/health/health-rules.js';
-import { until } from '../../chaos/chaos-fixture.js';
 import { byKey, type Work, work } from '../limits/support.js';
 import { deferred } from '../../support/engine-node.js';
 import { HandlerApps } from '../../support/handler-app.js';
+import { until } from '../../support/until.js';
 
 /** Real time that can leap. Waits of ten seconds, that of the look for blocked lanes among them, are short, and counted. */
 class LeapingClock extends SystemClock {

@@ -21,6 +21,7 @@ import { Apps } from '../../support/module/app.js';
 import { until } from '../../support/until.js';
 import { StoreKit } from '../../support/store-kit.js';
 import { type AppUnderTest, ListKit } from '../../support/testing/app.js';
+import { nowMs, useVirtualTime } from '../../support/time.js';
 import { scheduleSpec } from './schedule-fixture.js';
 
 const HOUR_MS = 3_600_000;
@@ -228,11 +229,12 @@ describe('a schedule with dates after an outage', () => {
 });
 
 describe('a schedule with dates on a running node', () => {
+  useVirtualTime();
   const apps = new Apps();
   afterEach(() => apps.closeAll());
 
   it("with the scope 'node' runs only at the times inside its dates", async () => {
-    const from = new Date(Date.now() + 700);
+    const from = new Date(nowMs() + 700);
     const seen: [string, Date][] = [];
     @Injectable()
     class Caches {
@@ -247,11 +249,9 @@ describe('a schedule with dates on a running node', () => {
       imports: [RatchetModule.forRoot({ store: memoryStore() })],
       providers: [Caches],
     });
-    const bootedInTime = Date.now() < from.getTime() - 100;
     await until(() => seen.some(([id]) => id === 'witness'));
     const others = seen.filter(([id]) => id !== 'witness');
-    // On a slow machine, the only occurrence can be over before the node has started.
-    if (bootedInTime || others.length > 0) expect(others).toEqual([['once', from]]);
+    expect(others).toEqual([['once', from]]);
     expect(await app.get(RecurringScheduler).get('once')).toMatchObject({ ended: true });
   });
 

@@ -4,6 +4,7 @@ import { byKey, type Work } from '../limits/support.js';
 import { StoreKit } from '../../support/store-kit.js';
 import { ListKit } from '../../support/testing/app.js';
 import { fail, Stage } from '../../support/testing/limited-jobs.js';
+import { nowMs } from '../../support/time.js';
 
 const debounce = { key: byKey, period: '10m', maxWait: '25m' } as const;
 const Index = defineJob<Work>('index', { debounce, backoff: { type: 'fixed', delay: '1h', jitter: 0 } });
@@ -164,7 +165,12 @@ describe.each([new ListKit(), new StoreKit()])('debounce with $name', (kit) => {
   it('rejects the options and calls that contradict debounce', async () => {
     const { scheduler } = await boot();
     const payload = { key: 'a', no: 0 };
-    const calls = [{ delay: '1s' }, { runAt: new Date() }, { businessKey: 'k' }, { durability: 'buffered' }];
+    const calls = [
+      { delay: '1s' },
+      { runAt: new Date(nowMs()) },
+      { businessKey: 'k' },
+      { durability: 'buffered' },
+    ];
     for (const options of calls)
       await expect(scheduler.enqueue(Index, payload, options as object)).rejects.toThrow(
         /combined with debounce/,

@@ -7,6 +7,7 @@ import { HandlerApps } from '../../support/handler-app.js';
 import { StoreKit } from '../../support/store-kit.js';
 import { until } from '../../support/until.js';
 import { ListKit } from '../../support/testing/app.js';
+import { monotonicMs } from '../../support/time.js';
 import { aborted, Child, codeOf, type FlowHandler, outcomesOf, startInKit, useKit } from './flows.js';
 import { Answered, hasLeft, bootFlow, failureOf } from './support.js';
 
@@ -180,8 +181,8 @@ describe('handler cleanup on a real node', () => {
     await start();
     await began.promise;
     const draining = app.get(RatchetRuntime).drain({ timeout: 4_000 });
-    const secondHalfMs = performance.now() + 2_100;
-    await until(() => performance.now() > secondHalfMs);
+    const secondHalfMs = monotonicMs() + 2_100;
+    await until(() => monotonicMs() > secondHalfMs);
     halfOver.resolve();
     expect(await caught.promise).toEqual([true, 'JOB_ABORTED']);
     await draining;

@@ -1,8 +1,8 @@
-import { setTimeout as sleep } from 'node:timers/promises';
 import { describe, expect, it } from '@jest/globals';
 import { UnrecoverableError } from 'nestjs-ratchet';
 import { StoreKit } from '../../support/store-kit.js';
 import { ListKit } from '../../support/testing/app.js';
+import { sleep } from '../../support/time.js';
 import { type FlowHandler, startInKit, useKit } from './flows.js';
 
 describe.each([new ListKit(), new StoreKit()])('deploys in $name', (kit) => {

@@ -5,6 +5,7 @@ import { defineJob, Job, type JobContext, type JobPolicy, type JobScheduler } fr
 import { deferred } from '../../support/engine-node.js';
 import { until } from '../../support/until.js';
 import { type Kit, type Settings } from '../../support/testing/app.js';
+import { nowMs } from '../../support/time.js';
 
 export type FlowHandler = (ctx: JobContext, did: (what: string) => string) => unknown;
 
@@ -121,7 +122,7 @@ export async function hurry(scheduler: JobScheduler, id: string) {
   await until(async () => {
     const job = await scheduler.get(id);
     if (job?.endedAt) return true;
-    if (job && job.status !== 'running' && job.scheduledAt.getTime() > Date.now())
+    if (job && job.status !== 'running' && job.scheduledAt.getTime() > nowMs())
       await scheduler.reschedule(id, { delay: 0 });
     return false;
   });

@@ -19,8 +19,12 @@ import { realTime } from '../../../lib/support/timing/clock.js';
 import { HandlerApps } from '../../support/handler-app.js';
 import { TestHttpServer } from '../../support/http-server.js';
 import { itWithTransactions } from '../../support/test-store.js';
+import { useRealTime } from '../../support/time.js';
 import { until } from '../../support/until.js';
 import { AT_ONCE, bootFlow, failureOf, hasLeft } from './support.js';
+
+// The handlers call an HTTP server.
+useRealTime();
 
 const apps = new HandlerApps();
 const server = new TestHttpServer();

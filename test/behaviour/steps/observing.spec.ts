@@ -11,8 +11,12 @@ import { DebugPoints } from '../../../lib/events/engine-events.js';
 import { StoreError } from '../../../lib/store/store-fault.js';
 import { measured, scrape, valuesOf } from '../metrics/scrape.js';
 import { HandlerApps } from '../../support/handler-app.js';
+import { useRealTime } from '../../support/time.js';
 import { until } from '../../support/until.js';
 import { Answered, AT_ONCE } from './support.js';
+
+// The metrics are scraped over HTTP.
+useRealTime();
 
 const apps = new HandlerApps();
 const Flow = defineJob('flow', { backoff: AT_ONCE });

@@ -1,8 +1,8 @@
-import { setTimeout as sleep } from 'node:timers/promises';
 import { describe, expect, it } from '@jest/globals';
 import { defineSignal, type StepFailedError, UnrecoverableError } from 'nestjs-ratchet';
 import { StoreKit } from '../../support/store-kit.js';
 import { ListKit } from '../../support/testing/app.js';
+import { sleep } from '../../support/time.js';
 import { arrivals, Child, milestones, payEach, startInKit, useKit } from './flows.js';
 
 const Ready = defineSignal('ready');

@@ -6,7 +6,11 @@ import axios, { type AxiosError } from 'axios';
 import { of } from 'rxjs';
 import { HandlerApps } from '../../support/handler-app.js';
 import { TestHttpServer } from '../../support/http-server.js';
+import { nowMs, useRealTime } from '../../support/time.js';
 import { bootFlow, failureOf } from './support.js';
+
+// The steps call an HTTP server.
+useRealTime();
 
 const apps = new HandlerApps();
 const server = new TestHttpServer();
@@ -71,7 +75,7 @@ describe('the result of a step', () => {
 
   it('logs no warning when JSON loses nothing', async () => {
     await record({
-      date: () => new Date(),
+      date: () => new Date(nowMs()),
       entity: () => [new Order()],
       own: () => new URL('https://example.com/'),
       nothing: () => [undefined, { note: undefined }],

@@ -1,11 +1,12 @@
 /** Tests what happens to steps when the nestjs-cls transaction around them fails or rolls back. */
-import { setImmediate, setTimeout as sleep } from 'node:timers/promises';
+import { setImmediate } from 'node:timers/promises';
 import { expect, it } from '@jest/globals';
 import { UnrecoverableError } from 'nestjs-ratchet';
 import { deferred } from '../../support/engine-node.js';
 import { HandlerApps } from '../../support/handler-app.js';
 import { ClsService } from '../../support/nestjs-cls.js';
 import { describeWithTransactions, itWithTransactions } from '../../support/test-store.js';
+import { sleep } from '../../support/time.js';
 import { aborted, milestones } from './flows.js';
 import { Answered, failureOf, hasLeft } from './support.js';
 import { bootTenantApp, CLS } from './tenant-app.js';

@@ -1,10 +1,10 @@
-import { setTimeout as sleep } from 'node:timers/promises';
 import { describe, expect, it } from '@jest/globals';
 import { currentJob, type JobContext, type StepFailedError, UnrecoverableError } from 'nestjs-ratchet';
 import { inOwnContext } from '../../../lib/support/timing/clock.js';
 import { deferred } from '../../support/engine-node.js';
 import { HandlerApps } from '../../support/handler-app.js';
 import { HAS_TRANSACTIONS, itWithTransactions } from '../../support/test-store.js';
+import { sleep } from '../../support/time.js';
 import { Answered, bootFlow, failureOf, hasLeft } from './support.js';
 
 const apps = new HandlerApps();

@@ -1,9 +1,9 @@
-import { setTimeout as sleep } from 'node:timers/promises';
 import { expect, it } from '@jest/globals';
 import { type JobContext, RatchetRuntime } from 'nestjs-ratchet';
 import { deferred } from '../../support/engine-node.js';
 import { HandlerApps } from '../../support/handler-app.js';
 import { describeWithTransactions } from '../../support/test-store.js';
+import { sleep } from '../../support/time.js';
 import { until } from '../../support/until.js';
 import { aborted, Child, codeOf, outcomesOf } from './flows.js';
 import { Answered, failureOf, hasLeft } from './support.js';

@@ -1,6 +1,5 @@
 import { randomBytes } from 'node:crypto';
 import { once } from 'node:events';
-import { setTimeout } from 'node:timers/promises';
 import { describe, expect, it, jest } from '@jest/globals';
 import {
   type ArchivedJob,
@@ -13,6 +12,7 @@ import { registrationOf } from '../../../lib/testing/contract/store/scene.js';
 import { DAY_MS, endedJobs } from '../../support/ended-jobs.js';
 import { deferred } from '../../support/engine-node.js';
 import { connectionOf, HandlerApps } from '../../support/handler-app.js';
+import { sleep } from '../../support/time.js';
 import { until } from '../../support/until.js';
 
 const apps = new HandlerApps();
@@ -239,7 +239,7 @@ describe('a node that shuts down during retention', () => {
       started.resolve();
       await once(signal!, 'abort');
       // This stands for a last statement that takes longer than the rest of the shutdown.
-      await setTimeout(600);
+      await sleep(600);
       throw signal!.reason;
     });
     await app.init();

@@ -22,6 +22,7 @@ import { connectionOf, HandlerApps } from '../../support/handler-app.js';
 import { pollOption } from '../../support/poll.js';
 import { newJob } from '../../support/store.js';
 import { itWithTransactions, STORE_ENTRY } from '../../support/test-store.js';
+import { nowMs } from '../../support/time.js';
 import { LIVE, OtherProcess } from './other-process.js';
 
 const Work = defineJob<unknown>('work');
@@ -210,7 +211,7 @@ describe('a job is not inserted as already claimed', () => {
       ['work', 1, { businessKey: 'a' }],
       ['work', 1, { idempotencyKey: 'a' }],
       ['work', 1, { delay: '1h' }],
-      ['work', 1, { runAt: new Date(Date.now() + 3_600_000) }],
+      ['work', 1, { runAt: new Date(nowMs() + 3_600_000) }],
       ['work', 1, { durability: 'buffered' }],
       ['work', 1, { version: 2 }],
       ['unknown', 1, {}],

@@ -1,4 +1,3 @@
-import { setTimeout } from 'node:timers/promises';
 import { describe, expect, it, jest } from '@jest/globals';
 import { EXTRAS_KEY } from '../../../lib/jobs/job-extras.js';
 import { type PriorityRank } from '../../../lib/jobs/priority.js';
@@ -8,6 +7,7 @@ import { JobBuffer } from '../../../lib/worker/buffer.js';
 import { deferred, holdAt, type TestHandler } from '../../support/engine-node.js';
 import { FakeClock, settled } from '../../support/fake-clock.js';
 import { registerTestNode } from '../../support/store.js';
+import { nowMs, sleep } from '../../support/time.js';
 import { claimingAhead, many, StoppedClock } from './pace-fixture.js';
 import { type Node, WorkerFixture } from './worker-fixture.js';
 import { LIVE } from './other-process.js';
@@ -175,7 +175,7 @@ describe('a bucket that claims ahead', () => {
     ['may be a poison pill', (id: string) => fixture.other.makeSuspect(id)],
   ])('does not starve a job that %s while the buffer is never empty', async (_, givePast) => {
     // Slower than claims are, so that the buffer is filled again before it runs dry.
-    const node = await pacedNode(() => setTimeout(4));
+    const node = await pacedNode(() => sleep(4));
     const ids = await node.enqueue(...many(200, { runAt: await node.jobs.now() }));
     const id = ids[80]!;
     await givePast(id);
@@ -184,8 +184,8 @@ describe('a bucket that claims ahead', () => {
   });
 
   it('runs a job that has crashed twice before the backlog ends, although the buffer is full', async () => {
-    const node = await pacedNode(() => setTimeout(4));
-    const [id] = await node.enqueue({ lane: 'aside', runAt: new Date(Date.now() - 1_000) }, ...many(300));
+    const node = await pacedNode(() => sleep(4));
+    const [id] = await node.enqueue({ lane: 'aside', runAt: new Date(nowMs() - 1_000) }, ...many(300));
     await fixture.other.makeSuspect(id!);
     const done = workOff(node, 301);
     await node.count('job_started', 50);

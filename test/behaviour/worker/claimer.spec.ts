@@ -9,6 +9,7 @@ import { deferred, holdAt } from '../../support/engine-node.js';
 import { claimingAhead, many, StoppedClock } from './pace-fixture.js';
 import { pollEvery } from '../../support/poll.js';
 import { STORE_ENTRY } from '../../support/test-store.js';
+import { monotonicMs } from '../../support/time.js';
 import { WorkerFixture } from './worker-fixture.js';
 import { ENDED } from './other-process.js';
 
@@ -131,7 +132,7 @@ describe('the claimer', () => {
   itWithBoundedAnswers(
     'claims large payloads in several consecutive requests, without waiting for a poll',
     async () => {
-      const beganMs = performance.now();
+      const beganMs = monotonicMs();
       const ran = new Set<unknown>();
       const one = await fixture.node({
         settings: { ...settings, concurrency: 1_000 },
@@ -152,9 +153,7 @@ describe('the claimer', () => {
       expect(ran.size).toBe(jobs);
       expect(claims.length).toBeGreaterThan(1);
       // One look a second, however many claims.
-      expect(one.faults.calls('foreign')).toBeLessThanOrEqual(
-        Math.ceil((performance.now() - beganMs) / 1_000),
-      );
+      expect(one.faults.calls('foreign')).toBeLessThanOrEqual(Math.ceil((monotonicMs() - beganMs) / 1_000));
     },
   );
 

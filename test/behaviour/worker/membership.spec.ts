@@ -1,5 +1,6 @@
 import { describe, expect, it } from '@jest/globals';
 import { type Beater, type BeatListener } from '../../../lib/worker/heartbeat/beater.js';
+import { monotonicMs } from '../../support/time.js';
 import { WorkerFixture } from './worker-fixture.js';
 
 /** Nothing is acknowledged until the test says so. */
@@ -22,7 +23,7 @@ class SilentBeater implements Beater {
   }
 
   acknowledge(): void {
-    this.acknowledgedAtMs = performance.now();
+    this.acknowledgedAtMs = monotonicMs();
     this.#listener?.answered({ alive: true, nodes: 1, lost: false, notices: [], scheduleInMs: undefined });
   }
 }

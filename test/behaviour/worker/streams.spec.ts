@@ -3,6 +3,7 @@ import { type ProbeAnswer, type StreamPlace } from '../../../lib/store/exchange.
 import { pollEvery } from '../../support/poll.js';
 import { newJob, registerTestNode, turn } from '../../support/store.js';
 import { STORE_ENTRY } from '../../support/test-store.js';
+import { nowMs } from '../../support/time.js';
 import { WorkerFixture } from './worker-fixture.js';
 
 const itWithProbe = STORE_ENTRY.hasProbe ? it : it.skip;
@@ -26,7 +27,7 @@ describe('scanning a lane for due jobs', () => {
     await one.events.next('idle');
     // A row of ours before the passed-over ones.
     const again = one.events.next('settled');
-    await one.jobs.insert([newJob({ name: 'work', runAt: new Date(Date.now() - 3_600_000) })]);
+    await one.jobs.insert([newJob({ name: 'work', runAt: new Date(nowMs() - 3_600_000) })]);
     one.messages.newWork('default', 2, { behind: true });
     await again;
     const warnings = fixture.logs.filter(({ line }) => line.includes('that this node skips'));
@@ -36,7 +37,7 @@ describe('scanning a lane for due jobs', () => {
 
   it('a job is found behind many jobs without a handler that have the same due time', async () => {
     const one = await fixture.node({ handlers: { work: () => {} } });
-    const runAt = new Date(Date.now() - 60_000);
+    const runAt = new Date(nowMs() - 60_000);
     await one.jobs.insert(Array.from({ length: 900 }, () => newJob({ name: 'other', runAt })));
     const settled = one.events.next('settled');
     await one.enqueue({ runAt });
@@ -71,7 +72,7 @@ describe('scanning a lane for due jobs', () => {
       for (const hint of [{ behind: true }, undefined]) {
         const settled = one.events.next('settled');
         const [hidden] = await one.jobs.insert([
-          newJob({ name: 'work', runAt: new Date(Date.now() - 3_600_000) }),
+          newJob({ name: 'work', runAt: new Date(nowMs() - 3_600_000) }),
         ]);
         if (hint) one.messages.newWork('default', 2, hint);
         expect(await settled).toMatchObject({ jobId: (hidden as { id: string }).id });
@@ -89,7 +90,7 @@ describe('scanning a lane for due jobs', () => {
       const probe = one.queue.probe!.bind(one.queue);
       one.queue.probe = async (request): Promise<ProbeAnswer> => ({ ...(await probe(request)), tookMs: 5 });
       const requests = jest.spyOn(one.queue, 'exchange');
-      const runAt = new Date(Date.now() - 60_000);
+      const runAt = new Date(nowMs() - 60_000);
       const [released] = await one.enqueue({ runAt });
       const elsewhere = await one.nodes.openBucket(await registerTestNode(one.nodes), 'default');
       await one.queue.exchange(turn(elsewhere, { handlers: [{ name: 'work', version: 1 }] }));

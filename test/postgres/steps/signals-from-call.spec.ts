@@ -1,6 +1,6 @@
 import { randomUUID } from 'node:crypto';
 import { describe, expect, it } from '@jest/globals';
-import { listen, Listen, send } from '../../behaviour/real-time/steps/listen.js';
+import { listen, Listen, send } from '../../behaviour/steps/listen.js';
 import { PostgresApps } from '../../support/postgres-apps.js';
 
 const apps = new PostgresApps();

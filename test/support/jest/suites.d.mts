@@ -3,6 +3,8 @@ export interface Needs {
   readonly store: string;
   /** No other spec file uses the file's PostgreSQL server at the same time. */
   readonly hasOwnServer: boolean;
+  /** The file's tests run on virtual time, unless they call `useRealTime`. */
+  readonly hasVirtualTime: boolean;
   /** No other spec file runs at the same time. */
   readonly runsAlone: boolean;
   /** Replaces the usual timeout of a test. */

@@ -88,6 +88,7 @@ export function needsOf(path, env = process.env) {
   return {
     store,
     hasOwnServer,
+    hasVirtualTime: spec.folder === 'test/behaviour' && store === 'memory',
     runsAlone: runsAlone || spec.subfolder === 'real-time',
     // MongoDB's driver and server need much more CPU time for a job than PostgreSQL does.
     timeoutMs: folder.timeoutMs ?? (store === 'mongodb' ? 90_000 : undefined),

@@ -11,6 +11,7 @@ import { type EngineNodeOptions, type TestHandler } from '../engine-node.js';
 import { engineFixture, type EngineFixture, type Node } from '../../postgres/engine-fixture.js';
 import { WorkerFixture } from '../../behaviour/worker/worker-fixture.js';
 import { jobTemplate, scheduleSpec } from '../../behaviour/recurring/schedule-fixture.js';
+import { nowMs } from '../time.js';
 
 /** What a method was told. */
 export interface SeenRun {
@@ -97,7 +98,7 @@ function scheduleTools(store: () => ScheduleStore<unknown>): ScheduleTools {
     method(body) {
       return async (payload, context: JobContext) => {
         const { scheduleId, scheduledFor, previous, missed, jobId } = context as RecurringContext;
-        runs.push({ id: scheduleId, scheduledFor, previous, missed, jobId, startedAt: new Date() });
+        runs.push({ id: scheduleId, scheduledFor, previous, missed, jobId, startedAt: new Date(nowMs()) });
         for (const wake of [...waiters]) wake();
         return body?.(payload, context);
       };

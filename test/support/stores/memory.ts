@@ -3,6 +3,7 @@ import { memoryStore } from 'nestjs-ratchet/memory';
 import { afterOutcome } from '../../../lib/store/rules/outcomes.js';
 import { standaloneContext } from '../../../lib/store/standalone-context.js';
 import { type MemorySession } from '../../../lib/stores/memory/memory-session.js';
+import { nowMs } from '../time.js';
 import { type StoreEntry } from './store-entry.js';
 
 const noTransactions = () =>
@@ -39,7 +40,7 @@ export const memoryEntry: StoreEntry = {
         for (const { ref } of cluster.bucketsWhere((_, { status }) => status === 'lost')) {
           for (const job of table.runningIn(ref.id)) {
             const claim = { id: job.id, claimSeq: String(job.state.claimSeq) };
-            table.apply(job, afterOutcome(job.state, { ...claim, outcome: 'released' }, new Date()));
+            table.apply(job, afterOutcome(job.state, { ...claim, outcome: 'released' }, new Date(nowMs())));
           }
           cluster.buckets.delete(ref.id);
         }

@@ -17,11 +17,33 @@ function findSqlImports(source: string): string[] {
     .map(([statement]) => statement);
 }
 
+/** Returns the calls and imports of a source text that do not follow virtual time. */
+function findSystemTime(source: string): string[] {
+  return source.match(/\b(Date|performance)\.now\(|\bnew Date\(\)|\bset(Timeout|Interval)\b/g) ?? [];
+}
+
 describe('the behaviour specs', () => {
-  it.each(['test/behaviour'])('in %s import nothing that needs PostgreSQL', (folder) => {
-    const files = readdirSync(join(ROOT, folder), { recursive: true, encoding: 'utf8' })
-      .filter((file) => /\.m?[jt]s$/.test(file))
-      .map((file) => join(folder, file));
+  const files = readdirSync(join(ROOT, 'test/behaviour'), { recursive: true, encoding: 'utf8' })
+    .filter((file) => /\.m?[jt]s$/.test(file))
+    .map((file) => join('test/behaviour', file));
+
+  it('take the time from test/support/time.ts, and not from the system', () => {
+    const found = files.flatMap((file) =>
+      findSystemTime(readFileSync(join(ROOT, file), 'utf8')).map((call) => `${file}: ${call}`),
+    );
+    expect(found).toEqual([]);
+  });
+
+  it.each([
+    'Date.now()',
+    'performance.now()',
+    'new Date()',
+    "import { setTimeout as sleep } from 'node:timers/promises';",
+  ])('would fail that check of the time with %j', (source) => {
+    expect(findSystemTime(source)).toHaveLength(1);
+  });
+
+  it('import nothing that needs PostgreSQL', () => {
     expect(files.length).toBeGreaterThan(5);
     const found = files.flatMap((file) =>
       findSqlImports(readFileSync(join(ROOT, file), 'utf8')).map((statement) => `${file}: ${statement}`),

@@ -1,10 +1,10 @@
-import { setTimeout as sleep } from 'node:timers/promises';
 import { afterEach, describe, expect, it, jest } from '@jest/globals';
 import { defineJob, type JobHandle } from 'nestjs-ratchet';
-import { StoreError } from '../../../../lib/store/store-fault.js';
-import { deferred } from '../../../support/engine-node.js';
-import { connectionOf, HandlerApps } from '../../../support/handler-app.js';
-import { itWithTransactions } from '../../../support/test-store.js';
+import { StoreError } from '../../../lib/store/store-fault.js';
+import { deferred } from '../../support/engine-node.js';
+import { connectionOf, HandlerApps } from '../../support/handler-app.js';
+import { itWithTransactions } from '../../support/test-store.js';
+import { sleep, useRealTime } from '../../support/time.js';
 import { listen, Listen, send } from './listen.js';
 
 const apps = new HandlerApps();
@@ -35,21 +35,26 @@ describe('a job receives only the signals sent after its enqueue call', () => {
     expect(await resultsOf(jobs)).toEqual(jobs.map(() => 'after'));
   });
 
-  it('when buffered jobs are saved after an outage by a node whose clock is an hour ahead', async () => {
-    const { app, scheduler, other } = await boot();
-    const { now } = Date;
-    jest.spyOn(Date, 'now').mockImplementation(() => now() + 3_600_000);
-    const outage = jest
-      .spyOn(connectionOf(app).jobs, 'insert')
-      .mockRejectedValue(new StoreError('unavailable', 'STORE_FAULT: away', 'ECONNREFUSED'));
-    const jobs: JobHandle[] = [];
-    for (let key = 0; key < 3; key += 1) {
-      await send(other, key, 'before');
-      jobs.push(...(await scheduler.enqueueMany(Listen, [{ payload: key }, { payload: key }], buffered)));
-      await send(other, key, 'after');
-    }
-    outage.mockRestore();
-    expect(await resultsOf(jobs)).toEqual(jobs.map(() => 'after'));
+  describe('with a wrong system clock', () => {
+    // Virtual time does not read `Date.now`.
+    useRealTime();
+
+    it('when buffered jobs are saved after an outage by a node whose clock is an hour ahead', async () => {
+      const { app, scheduler, other } = await boot();
+      const { now } = Date;
+      jest.spyOn(Date, 'now').mockImplementation(() => now() + 3_600_000);
+      const outage = jest
+        .spyOn(connectionOf(app).jobs, 'insert')
+        .mockRejectedValue(new StoreError('unavailable', 'STORE_FAULT: away', 'ECONNREFUSED'));
+      const jobs: JobHandle[] = [];
+      for (let key = 0; key < 3; key += 1) {
+        await send(other, key, 'before');
+        jobs.push(...(await scheduler.enqueueMany(Listen, [{ payload: key }, { payload: key }], buffered)));
+        await send(other, key, 'after');
+      }
+      outage.mockRestore();
+      expect(await resultsOf(jobs)).toEqual(jobs.map(() => 'after'));
+    });
   });
 
   it('and buffered jobs of an ordered queue are created in the order of their calls', async () => {

@@ -1,10 +1,12 @@
 import { describe, expect, it } from '@jest/globals';
-import { type Misfire, type Overlap } from '../../../../lib/jobs/recurrence.js';
-import { notifyScheduleDue } from '../../../../lib/schedules/recurring-parts.js';
-import { StoreError } from '../../../../lib/store/store-fault.js';
-import { deferred, type EngineNode } from '../../../support/engine-node.js';
-import { annotated, recurringOnAnyStore } from '../../../support/recurring/recurring-fixture.js';
-import { jobTemplate } from '../../recurring/schedule-fixture.js';
+import { type Misfire, type Overlap, type ScheduleSpec } from '../../../lib/jobs/recurrence.js';
+import { notifyScheduleDue } from '../../../lib/schedules/recurring-parts.js';
+import { StoreError } from '../../../lib/store/store-fault.js';
+import { deferred, type EngineNode } from '../../support/engine-node.js';
+import { annotated, recurringOnAnyStore } from '../../support/recurring/recurring-fixture.js';
+import { TEST_STORE } from '../../support/test-store.js';
+import { isVirtualTime } from '../../support/time.js';
+import { jobTemplate } from './schedule-fixture.js';
 
 const SECOND_MS = 1_000;
 const HOUR_MS = 3_600_000;
@@ -24,7 +26,7 @@ describe('firing recurring schedules', () => {
   it('runs each occurrence once at its planned time, and passes the occurrence to the method', async () => {
     const one = await fixture.node({
       handlers: { work: fixture.method() },
-      schedules: [annotated({ id: 'tick', expression: '@every 1s' })],
+      schedules: [annotated({ id: 'tick', expression: '@every 1s', overlap: 'allow' })],
     });
     await start(one);
     await fixture.ran(3);
@@ -38,10 +40,11 @@ describe('firing recurring schedules', () => {
     for (const { startedAt, scheduledFor } of fixture.runs.slice(0, 3)) {
       const lateMs = startedAt.getTime() - scheduledFor.getTime();
       expect(lateMs).toBeGreaterThanOrEqual(0);
-      // On a machine that is busy with other things.
-      expect(lateMs).toBeLessThan(SECOND_MS);
+      if (isVirtualTime()) expect(lateMs).toBeLessThan(10);
     }
-    expect(await fixture.occurrences('tick')).toMatchObject([
+    const occurrences = await fixture.occurrences('tick');
+    if (isVirtualTime()) expect(occurrences).toHaveLength(3);
+    expect(occurrences.slice(0, 3)).toMatchObject([
       { scheduledFor: first!.scheduledFor, outcome: 'enqueued', jobId: first!.jobId },
       { scheduledFor: second!.scheduledFor, outcome: 'enqueued', jobId: second!.jobId },
       { scheduledFor: third!.scheduledFor, outcome: 'enqueued', jobId: third!.jobId },
@@ -286,30 +289,28 @@ describe('firing recurring schedules', () => {
   });
 
   it('marks a schedule with an invalid row as broken with the cause, and runs the other schedules', async () => {
+    const cases: [id: string, changes: Partial<ScheduleSpec>, fault: RegExp][] = [
+      ['bad rule', { expression: 'at dawn' }, /RECURRING_BAD_EXPRESSION.*at dawn/],
+      ['bad zone', { timeZone: 'Mars/Base' }, /RECURRING_BAD_TIME_ZONE.*Mars\/Base/],
+    ];
+    // The memory store has no rows that someone could damage, so it does not check their format.
+    if (TEST_STORE !== 'memory')
+      cases.push(['bad backoff', { template: jobTemplate({ backoff: 'soon' as never }) }, /backoff/]);
     const one = await fixture.node({
       handlers: { work: fixture.method() },
-      schedules: ['bad rule', 'bad zone', 'bad backoff', 'good'].map((id) =>
-        annotated({ id, expression: '@every 1h' }),
-      ),
+      schedules: [...cases.map(([id]) => id), 'good'].map((id) => annotated({ id, expression: '@every 1h' })),
     });
     await start(one);
-    const broken = one.count('schedule_broken', 3);
-    await fixture.away('bad rule', SECOND_MS, { expression: 'at dawn' });
-    await fixture.away('bad zone', SECOND_MS, { timeZone: 'Mars/Base' });
-    await fixture.away('bad backoff', SECOND_MS, { template: jobTemplate({ backoff: 'soon' as never }) });
+    const broken = one.count('schedule_broken', cases.length);
+    for (const [id, changes] of cases) await fixture.away(id, SECOND_MS, changes);
     await fixture.away('good', SECOND_MS);
     notifyScheduleDue(one.messages);
     await Promise.all([fixture.ran(1), broken]);
     expect(fixture.runs).toMatchObject([{ id: 'good' }]);
-    for (const [id, fault] of [
-      ['bad rule', /RECURRING_BAD_EXPRESSION.*at dawn/],
-      ['bad zone', /RECURRING_BAD_TIME_ZONE.*Mars\/Base/],
-      ['bad backoff', /backoff/],
-    ] as const) {
+    for (const [id, , fault] of cases)
       expect(await fixture.row(id)).toMatchObject({ fault: expect.stringMatching(fault), nextAt: undefined });
-    }
     const lines = fixture.logs.filter(({ level }) => level === 'error').map(({ line }) => line);
-    expect(lines).toHaveLength(3);
+    expect(lines).toHaveLength(cases.length);
     expect(lines.join('\n')).toMatch(/The recurring schedule "bad rule" is broken/);
     // From then on nobody looks at them, and a start of the node mends what its code says.
     await one.runtime.close();

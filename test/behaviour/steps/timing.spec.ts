@@ -1,22 +1,22 @@
-import { setTimeout as sleep } from 'node:timers/promises';
 import { describe, expect, it } from '@jest/globals';
 import { type JobContext, JobScheduler, RatchetRuntime, UnrecoverableError } from 'nestjs-ratchet';
-import { deferred } from '../../../support/engine-node.js';
-import { HandlerApps } from '../../../support/handler-app.js';
-import { StoreKit } from '../../../support/store-kit.js';
-import { itWithTransactions } from '../../../support/test-store.js';
-import { ListKit } from '../../../support/testing/app.js';
-import { Child, type FlowHandler, hasRecord, outcomesOf, startInKit, useKit } from '../../steps/flows.js';
-import { Answered, bootFlow, failureOf } from '../../steps/support.js';
+import { deferred } from '../../support/engine-node.js';
+import { HandlerApps } from '../../support/handler-app.js';
+import { StoreKit } from '../../support/store-kit.js';
+import { itWithTransactions } from '../../support/test-store.js';
+import { ListKit } from '../../support/testing/app.js';
+import { isVirtualTime, monotonicMs, nowMs, sleep } from '../../support/time.js';
+import { Child, type FlowHandler, hasRecord, outcomesOf, startInKit, useKit } from './flows.js';
+import { Answered, bootFlow, failureOf } from './support.js';
 
 /** The slow step gives up after so long, so that a wait which does not end fails its test instead of hanging. */
-const SLOW_STEP_MS = 4_000;
+const SLOW_STEP_MS = 20_000;
 
 /** Runs `wait` and one more step beside a step that goes on until both have ended. */
 function besideSlowStep(wait: (ctx: JobContext) => Promise<unknown>): FlowHandler {
   return async (ctx, did) => {
     const ended = deferred();
-    const slow = () => Promise.race([ended.promise, sleep(SLOW_STEP_MS, undefined, { ref: false })]);
+    const slow = () => Promise.race([ended.promise, sleep(SLOW_STEP_MS, { background: true })]);
     const [, answer] = await Promise.all([
       ctx.step('slow', () => slow().then(() => did('slow step ended'))),
       wait(ctx).then(async (value) => {
@@ -53,7 +53,7 @@ describe('the timing of steps on a real node', () => {
 
     it.each<[string, number, (ctx: JobContext) => Promise<unknown>]>([
       ['a sleep', 200, (ctx) => ctx.sleep('pause', 200)],
-      ['a sleep until a date', 200, (ctx) => ctx.sleep('pause', { until: new Date(Date.now() + 200) })],
+      ['a sleep until a date', 200, (ctx) => ctx.sleep('pause', { until: new Date(nowMs() + 200) })],
       ['the timeout of a signal', 200, (ctx) => ctx.waitForSignal('answer', Answered, { timeout: 200 })],
       ['a second sleep', 200, (ctx) => ctx.sleep('one', 100).then(() => ctx.sleep('two', 100))],
       [
@@ -69,9 +69,9 @@ describe('the timing of steps on a real node', () => {
       ['a batch', 0, (ctx) => ctx.all('children', Child, [1, 2]).then(() => undefined)],
     ])('%s ends without waiting for that step, and not too early', async (_, minMs, wait) => {
       const timed = async (ctx: JobContext): Promise<number> => {
-        const began = Date.now();
+        const began = nowMs();
         await wait(ctx);
-        return Date.now() - began;
+        return nowMs() - began;
       };
       const { start, done } = await bootFlow(apps, besideSlowStep(timed), {
         more: { child: [Child, () => 1] },
@@ -79,6 +79,8 @@ describe('the timing of steps on a real node', () => {
       const tookMs = await (await start()).result();
       expect(done).toEqual(WAIT_FIRST);
       expect(tookMs).toBeGreaterThanOrEqual(minMs - 5);
+      // The job checks its open waits every 100 ms.
+      if (isVirtualTime()) expect(tookMs).toBeLessThanOrEqual(minMs + 110);
     });
 
     async function expectArrival(send: (own: JobScheduler) => Promise<unknown>): Promise<void> {
@@ -89,7 +91,9 @@ describe('the timing of steps on a real node', () => {
       const job = await start();
       await hasRecord(scheduler, job.id, 'answer');
       await send(scheduler);
+      const sentMs = monotonicMs();
       expect(await job.result()).toEqual({ by: 'Ann' });
+      if (isVirtualTime()) expect(monotonicMs() - sentMs).toBeLessThan(200);
       expect(done).toEqual(WAIT_FIRST);
     }
     const bootSender = async () => (await apps.boot({}, { worker: false })).scheduler;
@@ -113,8 +117,8 @@ describe('the timing of steps on a real node', () => {
   });
 
   describe('a drain', () => {
-    const DRAIN_MS = 2_400;
-    const AFTER_HALF_MS = 1_300;
+    const DRAIN_MS = 6_000;
+    const AFTER_HALF_MS = 3_100;
 
     /** Drains the node while the handler is at `hold()`, which ends `holdMs` into the drain. */
     async function drainedAt(holdMs: number, handlerOf: (hold: () => Promise<void>) => FlowHandler) {

@@ -1,30 +1,30 @@
 import { describe, expect, it } from '@jest/globals';
 import { defineSignal } from 'nestjs-ratchet';
-import { connectionOf, HandlerApps } from '../../../support/handler-app.js';
-import { itWithTransactions } from '../../../support/test-store.js';
-import { Answered, bootFlow, hasLeft } from '../../steps/support.js';
+import { connectionOf, HandlerApps } from '../../support/handler-app.js';
+import { itWithTransactions } from '../../support/test-store.js';
+import { monotonicMs, sleep } from '../../support/time.js';
+import { Answered, bootFlow, hasLeft } from './support.js';
 
 const apps = new HandlerApps();
 
 describe('a wait', () => {
   it('holds no slot, and suspends the handler without running its finally block', async () => {
+    let firstId: string | undefined;
     const { start, scheduler, done } = await bootFlow(
       apps,
       async (ctx, did) => {
         try {
-          await ctx.sleep('long', ctx.jobId === first ? '1h' : 100);
+          await ctx.sleep('long', ctx.jobId === (firstId ??= ctx.jobId) ? '1h' : 100);
         } finally {
           did('finally');
         }
       },
       { options: { concurrency: 1 } },
     );
-    let first = '';
-    first = (await scheduler.enqueueNamed('flow', undefined, { delay: 50 })).id;
-    await hasLeft(scheduler, scheduler.handle(first));
-    const beganMs = performance.now();
+    await hasLeft(scheduler, await start());
+    const beganMs = monotonicMs();
     await (await start()).result();
-    expect(performance.now() - beganMs).toBeGreaterThanOrEqual(100);
+    expect(monotonicMs() - beganMs).toBeGreaterThanOrEqual(100);
     expect(done).toEqual(['finally']);
   });
 
@@ -123,8 +123,7 @@ describe('a signal', () => {
       for (let no = 0; no < 10; no += 1) {
         await ctx.step(
           `ask ${no}`,
-          () =>
-            void setTimeout(() => void scheduler.signal(Answered, { by: 'x' }, { key: ctx.jobId }), no % 5),
+          () => void sleep(no % 5).then(() => scheduler.signal(Answered, { by: 'x' }, { key: ctx.jobId })),
         );
         await ctx.waitForSignal(`answer ${no}`, Answered.for(ctx.jobId));
       }

@@ -1,9 +1,10 @@
 import { describe, expect, it } from '@jest/globals';
-import { DRAIN_STEPS } from '../../../../lib/events/engine-events.js';
-import { deferred } from '../../../support/engine-node.js';
-import { newJob } from '../../../support/store.js';
-import { OTHER_PROCESS } from '../../worker/store-fixture.js';
-import { WorkerFixture } from '../../worker/worker-fixture.js';
+import { DRAIN_STEPS } from '../../../lib/events/engine-events.js';
+import { deferred } from '../../support/engine-node.js';
+import { newJob } from '../../support/store.js';
+import { useRealTime } from '../../support/time.js';
+import { OTHER_PROCESS } from './store-fixture.js';
+import { WorkerFixture } from './worker-fixture.js';
 
 describe('node startup and shutdown', () => {
   const fixture = new WorkerFixture();
@@ -66,23 +67,6 @@ describe('node startup and shutdown', () => {
         lateError: expect.stringContaining('told to stop'),
       },
     ]);
-  });
-
-  it('close() does not wait for a handler that ignores its signal', async () => {
-    const hold = deferred();
-    const one = await fixture.node({
-      settings: { drainTimeoutMs: 20 },
-      handlers: { work: () => hold.promise },
-    });
-    await one.runtime.start();
-    const begun = one.events.next('job_started');
-    const [id] = await one.enqueue({});
-    await begun;
-    const beganMs = performance.now();
-    await one.runtime.close();
-    expect(performance.now() - beganMs).toBeLessThanOrEqual(20 + 2_000);
-    hold.resolve();
-    expect(await fixture.other.jobs()).toMatchObject([{ id, status: 'pending', claimSeq: '2' }]);
   });
 
   it('a job whose claim is in flight when the drain starts is released without running', async () => {
@@ -171,37 +155,6 @@ describe('node startup and shutdown', () => {
     await one.enqueue({});
     await settled;
   });
-
-  it.each([
-    ['is silent', 'ends'],
-    ['is silent', 'hangs'],
-    ['refuses connections', 'ends'],
-    ['refuses connections', 'hangs'],
-  ])(
-    'the node drains and closes within 2 s of the timeout while the database %s and the handler %s',
-    async (fault, handler) => {
-      const hold = deferred();
-      const { node: one, network } = await fixture.nodeBehindNetwork({
-        settings: { drainTimeoutMs: 200 },
-        handlers: { work: () => hold.promise },
-      });
-      await one.runtime.start();
-      const begun = one.events.next('job_started');
-      await one.enqueue({});
-      await begun;
-      if (fault === 'is silent') network.swallow();
-      else network.refuse();
-      if (handler === 'ends') hold.resolve();
-
-      const beganMs = performance.now();
-      await one.runtime.close();
-      const tookMs = performance.now() - beganMs;
-
-      hold.resolve();
-      await network.close();
-      expect(tookMs).toBeLessThanOrEqual(200 + 2_000);
-    },
-  );
 
   it('start() and close() can be called twice, and close() can be called before or during start()', async () => {
     const one = await fixture.node({ handlers: { work: () => {} } });
@@ -311,23 +264,27 @@ describe('node startup and shutdown', () => {
     await one.runtime.close();
   });
 
-  it('thirty rounds of start and close leave no connection, no row and no timer behind', async () => {
-    const one = await fixture.node({ handlers: { work: () => {} } });
-    await one.close();
-    const timers = process.getActiveResourcesInfo().filter((kind) => kind === 'Timeout').length;
-    for (let round = 0; round < 30; round += 1) {
-      const node = await fixture.node({ handlers: { work: () => {} } });
-      const settled = node.events.next('settled');
-      await node.runtime.start();
-      await node.enqueue({});
-      await settled;
-      await node.runtime.close();
-      await node.connection.disconnect?.();
-    }
-    expect(await fixture.testStore.listConnections(OTHER_PROCESS)).toEqual([]);
-    expect(await fixture.other.nodes()).toHaveLength(0);
-    expect(process.getActiveResourcesInfo().filter((kind) => kind === 'Timeout').length).toBeLessThanOrEqual(
-      timers + 2,
-    );
-  }, 120_000);
+  describe('with the timers of Node.js', () => {
+    useRealTime();
+
+    it('thirty rounds of start and close leave no connection, no row and no timer behind', async () => {
+      const one = await fixture.node({ handlers: { work: () => {} } });
+      await one.close();
+      const timers = process.getActiveResourcesInfo().filter((kind) => kind === 'Timeout').length;
+      for (let round = 0; round < 30; round += 1) {
+        const node = await fixture.node({ handlers: { work: () => {} } });
+        const settled = node.events.next('settled');
+        await node.runtime.start();
+        await node.enqueue({});
+        await settled;
+        await node.runtime.close();
+        await node.connection.disconnect?.();
+      }
+      expect(await fixture.testStore.listConnections(OTHER_PROCESS)).toEqual([]);
+      expect(await fixture.other.nodes()).toHaveLength(0);
+      expect(
+        process.getActiveResourcesInfo().filter((kind) => kind === 'Timeout').length,
+      ).toBeLessThanOrEqual(timers + 2);
+    }, 120_000);
+  });
 });

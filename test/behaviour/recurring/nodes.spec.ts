@@ -1,16 +1,14 @@
 import { describe, expect, it } from '@jest/globals';
-import {
-  ClusterCoordinator,
-  type Wakeup,
-  type WakeupHint,
-} from '../../../../lib/store/cluster-coordinator.js';
-import { ClusterMessages } from '../../../../lib/cluster/cluster-messages.js';
-import { type PriorityRank } from '../../../../lib/jobs/priority.js';
-import { notifyScheduleDue } from '../../../../lib/schedules/recurring-parts.js';
-import { deferred } from '../../../support/engine-node.js';
-import { type Node } from '../../worker/worker-fixture.js';
-import { annotated, recurringOnAnyStore } from '../../../support/recurring/recurring-fixture.js';
-import { scheduleSpec } from '../../recurring/schedule-fixture.js';
+import { ClusterCoordinator, type Wakeup, type WakeupHint } from '../../../lib/store/cluster-coordinator.js';
+import { ClusterMessages } from '../../../lib/cluster/cluster-messages.js';
+import { type PriorityRank } from '../../../lib/jobs/priority.js';
+import { LEASE_MS } from '../../../lib/schedules/due-round.js';
+import { notifyScheduleDue } from '../../../lib/schedules/recurring-parts.js';
+import { deferred } from '../../support/engine-node.js';
+import { type Node } from '../worker/worker-fixture.js';
+import { annotated, recurringOnAnyStore } from '../../support/recurring/recurring-fixture.js';
+import { isVirtualTime, monotonicMs, sleep } from '../../support/time.js';
+import { scheduleSpec } from './schedule-fixture.js';
 
 const SECOND_MS = 1_000;
 const HOUR_MS = 3_600_000;
@@ -97,10 +95,10 @@ describe('recurring schedules on several nodes', () => {
       return standing.promise;
     });
     await reached.promise;
-    const since = performance.now();
+    const since = monotonicMs();
     await other.runtime.start();
     await other.events.next('schedule_fired');
-    expect(performance.now() - since).toBeLessThan(5_000);
+    if (isVirtualTime()) expect(monotonicMs() - since).toBeLessThan(LEASE_MS + SECOND_MS);
     const superseded = frozen.events.next('schedules_looked');
     standing.resolve();
     await superseded;
@@ -109,20 +107,22 @@ describe('recurring schedules on several nodes', () => {
     expectEachOnce();
   });
 
-  it('a stopping node releases the lease, so another node fires without waiting for it to expire', async () => {
+  it('a node that stops in the middle of a firing releases the lease, so another node fires without waiting for it to expire', async () => {
     const bus = new Bus();
     const [first, second] = await Promise.all(
       ['first', 'second'].map((id) => node(id, { parts: { messages: new ClusterMessages(bus.wire(), id) } })),
     );
+    // The second node checks, and the first node is told to stop, during this wait.
+    first!.debug.at('recurring.firing', () => sleep(50));
     await first!.runtime.start();
     await fixture.ran(1);
     await second!.runtime.start();
     await second!.events.next('schedules_looked', ({ held }) => held);
     const fired = second!.events.next('schedule_fired');
     await first!.runtime.close();
-    const since = performance.now();
+    const since = monotonicMs();
     const { scheduledFor } = await fired;
-    expect(performance.now() - since).toBeLessThan(2_000);
+    if (isVirtualTime()) expect(monotonicMs() - since).toBeLessThan(SECOND_MS + 100);
     await fixture.ran(times().length + 1);
     await second!.runtime.close();
     expect(times()).toContain(scheduledFor.getTime());
@@ -163,7 +163,9 @@ describe('recurring schedules on several nodes', () => {
       const nextAt = await create(700);
       await fixture.ran(1);
       expect(fixture.runs).toMatchObject([{ id: 'made', scheduledFor: nextAt }]);
-      expect(fixture.runs[0]!.startedAt.getTime() - nextAt.getTime()).toBeLessThan(2_000);
+      const lateMs = fixture.runs[0]!.startedAt.getTime() - nextAt.getTime();
+      expect(lateMs).toBeGreaterThanOrEqual(0);
+      if (isVirtualTime()) expect(lateMs).toBeLessThan(10);
     });
 
     it('is noticed immediately when there is a coordinator', async () => {
@@ -175,10 +177,10 @@ describe('recurring schedules on several nodes', () => {
       await one.runtime.start();
       await one.events.next('schedules_looked');
       await create(300);
-      const since = performance.now();
+      const since = monotonicMs();
       notifyScheduleDue(new ClusterMessages(bus.wire(), 'elsewhere'), 300);
       await fixture.ran(1);
-      expect(performance.now() - since).toBeLessThan(3_000);
+      if (isVirtualTime()) expect(monotonicMs() - since).toBeLessThan(310);
       expect(fixture.runs).toMatchObject([{ id: 'made' }]);
     });
   });

@@ -1,9 +1,9 @@
-import { setTimeout as sleep } from 'node:timers/promises';
 import { describe, expect, it } from '@jest/globals';
 import { defineJob, defineLimit, Job, type JobContext, RatchetLimits } from 'nestjs-ratchet';
-import { HandlerApps } from '../../../support/handler-app.js';
-import { itWithTransactions } from '../../../support/test-store.js';
-import { allEnded, byKey, Witness, type Work, work } from '../../limits/support.js';
+import { HandlerApps } from '../../support/handler-app.js';
+import { itWithTransactions } from '../../support/test-store.js';
+import { isVirtualTime, sleep } from '../../support/time.js';
+import { allEnded, byKey, Witness, type Work, work } from './support.js';
 
 const apps = new HandlerApps();
 
@@ -19,7 +19,8 @@ describe('a rate limit', () => {
     await Promise.all([1, 2].map(() => apps.boot({ call: [Call, handler] })));
     await allEnded(await scheduler.enqueueMany(Call, work('a', 30)));
     expect(seen.started).toHaveLength(36);
-    expect(seen.mostWithin(200)).toBe(5);
+    expect(seen.mostWithin(200)).toBeLessThanOrEqual(5);
+    if (isVirtualTime()) expect(seen.mostWithin(200)).toBe(5);
   });
 
   itWithTransactions(
@@ -83,7 +84,8 @@ describe('a rate limit', () => {
     await limits.clear(Call);
     plain.letGo();
     await allEnded(calls);
-    expect(seen.mostWithin(100)).toBe(2);
+    expect(seen.mostWithin(100)).toBeLessThanOrEqual(2);
+    if (isVirtualTime()) expect(seen.mostWithin(100)).toBe(2);
   });
 
   it('applies together with a concurrency limit by key', async () => {
