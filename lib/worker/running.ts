@@ -53,8 +53,8 @@ export interface RunningListener {
   /** Called when an outcome or a progress report was queued for writing to the database. */
   readonly onReport: () => void;
   /**
-   * Called when the handler of a transactional job with limits is called. This happens only after the job's transaction
-   * has opened.
+   * Called when a job with limits no longer waits for its handler to be called. A handler is called late if it first
+   * needs a transaction, its recorded steps or a validated payload.
    */
   readonly onLateStart: () => void;
   readonly onSlotFree: (tookMs: number, nowMs: number) => void;
@@ -97,10 +97,9 @@ export class RunningJobs implements ExecutionListener {
     return false;
   }
 
-  /** True if some job with limits still waits for a transaction, so the handler has not been called yet. */
+  /** True if the handler of some job with limits has not been called yet. */
   get awaitsStart(): boolean {
-    for (const { job, awaitsTransaction } of this.#claims.keys())
-      if (job.turns && awaitsTransaction) return true;
+    for (const execution of this.#claims.keys()) if (execution.job.turns && execution.awaitsCall) return true;
     return false;
   }
 

@@ -19,6 +19,7 @@ import { HASHED_KEYS_MARK, MAX_STEPS_VERSION, payloadVersion } from '../../jobs/
 import type { ExecutionTrace } from '../../events/instrumentation.js';
 import type { ClaimedJob, Settlement } from '../../store/exchange.js';
 import type { LateOutcome } from '../../store/job-queue.js';
+import { UNCONFIRMED_MS } from '../../store/rules/admission.js';
 import { Alarm, inOwnContext } from '../../support/timing/clock.js';
 import type { BreakerWatch } from '../breakers.js';
 import { ExecutionEndedError } from '../steps/errors.js';
@@ -156,6 +157,8 @@ export class Execution {
   #state: 'open' | 'settled' | 'cut' = 'open';
   /** The state of the handler. `waiting` means that the handler still waits for its transaction to start. */
   #handlerState: 'waiting' | 'running' | 'ended' = 'waiting';
+  /** `late` means that `run` has returned, and the handler still waits for its transaction, its steps or its payload. */
+  #callState: 'due' | 'late' | 'over' = 'due';
   /** How long the job waited on this node before the execution was created. */
   #bufferedMs = 0;
   /** The reason that the handler passed to `ctx.cancel`. Once set, the cancel is the only possible outcome. */
@@ -240,13 +243,27 @@ export class Execution {
   }
 
   /**
+   * True if the handler has yet to be called. A rate limit must not count the job as started before that call. A replay
+   * can wait long for memory, so it holds back other jobs only for as long as a rate allows for a late start.
+   */
+  get awaitsCall(): boolean {
+    if (this.#callState !== 'late') return false;
+    return this.awaitsTransaction || this.parts.clock.monotonicMs() - this.beganMs < UNCONFIRMED_MS;
+  }
+
+  /**
    * Starts the execution. The listener is notified of the end asynchronously, in the async context of this call.
    *
    * @param bufferedMs - How long the job has waited on this node since it was claimed.
    */
   run(bufferedMs = 0): void {
-    const transactional = this.#transactional;
     this.#bufferedMs = bufferedMs;
+    this.#start();
+    if (this.#callState === 'due') this.#callState = 'late';
+  }
+
+  #start(): void {
+    const transactional = this.#transactional;
     const context = this.#context;
     this.#trace = this.parts.events.tracer?.execute(this.job);
     context.traceId = this.#trace?.traceId;
@@ -451,7 +468,15 @@ export class Execution {
     } catch (error) {
       // eslint-disable-next-line @typescript-eslint/prefer-promise-reject-errors -- whatever the handler threw
       return Promise.reject(error);
+    } finally {
+      this.#endWaitForCall();
     }
+  }
+
+  #endWaitForCall(): void {
+    const wasLate = this.#callState === 'late';
+    this.#callState = 'over';
+    if (wasLate) this.listener.began?.(this);
   }
 
   #settleHandlerEnd(end: HandlerEnd): LateOutcome | undefined {
@@ -467,9 +492,7 @@ export class Execution {
       ranMs: () => this.parts.clock.monotonicMs() - this.beganMs,
       startHandler: () => {
         this.#markHandlerStarted();
-        const invoked = this.#invoke();
-        this.listener.began?.(this);
-        return invoked;
+        return this.#invoke();
       },
       markHandlerEnded: () => this.#markHandlerEnded(),
       settlementOf: (end) => this.#settlementOf(end),
@@ -511,6 +534,7 @@ export class Execution {
   /** Notes that the handler has ended, or will never be called. */
   #markHandlerEnded(): void {
     this.#handlerState = 'ended';
+    this.#endWaitForCall();
     this.#keptLog?.end();
     this.#unwatch?.();
   }

@@ -41,7 +41,7 @@ export interface ExecutorParts {
 export interface ListenerOf<Execution> {
   /** Reports the job's progress, at most once a second. The last value is also stored with the job's outcome. */
   progressed(report: ProgressReport): void;
-  /** Called when a transactional handler has received its transaction and has been invoked. */
+  /** Called when a handler that could not be called at once has been called, or will never be called. */
   began?(execution: Execution): void;
   /**
    * Delivers the outcome to record (the settlement) as soon as the handler ends or times out. Never called if the

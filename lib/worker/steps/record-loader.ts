@@ -5,7 +5,7 @@
  */
 import { getHeapStatistics } from 'node:v8';
 import { isDecryptionFailure, isKeyUnavailable } from '../../errors/encryption-error.js';
-import type { ClaimedJob } from '../../store/exchange.js';
+import type { ClaimedJob, ClaimRef } from '../../store/exchange.js';
 import type { StepRecord, StepStore } from '../../store/step-store.js';
 import { isOutage } from '../../store/store-fault.js';
 import { inOwnContext, realTime, Waiters, within } from '../../support/timing/clock.js';
@@ -103,8 +103,8 @@ export class RecordLoader {
    * @throws Halt if the claim is lost or the execution has ended.
    */
   async load(): Promise<readonly StepRecord[]> {
-    const { job, node } = this.parts;
-    const small = await node.journal.load(job, this.replay.isOver);
+    const { node } = this.parts;
+    const small = await node.journal.load(this.#claim, this.replay.isOver);
     if (small === LOST) return this.replay.lose();
     if (small !== 'large') return small;
     const records = await this.#loadPages();
@@ -150,12 +150,18 @@ export class RecordLoader {
     this.#returnShare = undefined;
   }
 
+  /** The job itself holds the decrypted payload, which no store may see. */
+  get #claim(): ClaimRef {
+    const { id, claimSeq } = this.parts.job;
+    return { id, claimSeq };
+  }
+
   async #loadPages(): Promise<StepRecord[]> {
-    const { job, node } = this.parts;
+    const { node } = this.parts;
     const records: StepRecord[] = [];
     let after: string | undefined;
     do {
-      const page = await this.#read(() => node.store.loadPage(job, after));
+      const page = await this.#read(() => node.store.loadPage(this.#claim, after));
       records.push(...page.records);
       after = page.next;
     } while (after !== undefined);
@@ -163,7 +169,7 @@ export class RecordLoader {
   }
 
   async #fetchPiece(first: string, firstBytes: number): Promise<void> {
-    const { job, node } = this.parts;
+    const { node } = this.parts;
     this.#requireFreeHeap();
     const names = [first];
     let bytes = firstBytes;
@@ -174,7 +180,7 @@ export class RecordLoader {
       bytes += size;
       this.#unfetched.delete(name);
     }
-    const results = await this.#read(() => node.store.loadResults(job, names));
+    const results = await this.#read(() => node.store.loadResults(this.#claim, names));
     for (const name of names) this.#fetched.set(name, results.get(name));
     this.#fetchedBytes += bytes;
   }
