@@ -1,0 +1,172 @@
+/**
+ * Checks circuit breakers. The events of a breaker can be lost or late when a node is disturbed, so these rules judge only the
+ * time before the first fault.
+ */
+import { type Call, type Span } from '../history.js';
+import { type LimitPlan } from '../workload/workload.js';
+import { type Facts, type Job, problem, REACTION_MS, type Rules } from './facts.js';
+import { pairsOf } from './keys.js';
+
+interface Breaker extends NonNullable<LimitPlan['breaker']> {
+  readonly name: string;
+  readonly calls: readonly [Call, Job][];
+  /** Each span begins when the breaker opens or a trial fails, and ends with the next such event or when the breaker closes. */
+  readonly openSpans: readonly (Span & { readonly closedBy: string | undefined })[];
+}
+
+export const BREAKER_RULES: Rules = {
+  *'a breaker opens when its failures are reached, and not before'(facts) {
+    for (const { name, calls, openSpans, failures, windowMs } of breakersOf(facts)) {
+      const failed = calls
+        .flatMap(([call, job]) =>
+          call.works
+            .filter(
+              ({ end, at }) =>
+                (end === 'error' || end === 'outage') &&
+                !at.startsWith('undo') &&
+                !facts.mayBeUnrecorded(call),
+            )
+            .slice(0, 1)
+            .map(({ toMs }) => ({ call, job, toMs })),
+        )
+        .sort((a, b) => a.toMs - b.toMs);
+      for (let index = failures; index <= failed.length; index++) {
+        const counted = failed.slice(index - failures, index);
+        const fromMs = Math.min(...counted.map(({ call }) => facts.claimedAfterMs(call))) - REACTION_MS;
+        const toMs = Math.max(...counted.map(({ call }) => slotEndMs(facts, call))) + REACTION_MS;
+        if (
+          toMs - counted[0]!.toMs < windowMs &&
+          toMs < calmUntilMs(facts) &&
+          !openSpans.some((open) => open.fromMs <= toMs && open.toMs >= fromMs)
+        )
+          yield problem(`The breaker of ${name} stayed closed.`, ...counted.map(({ job }) => job));
+      }
+      for (const [index, { fromMs }] of openSpans.entries()) {
+        if (index > 0 && !openSpans[index - 1]!.closedBy) continue;
+        const recent = calls.filter(
+          ([call]) => call.fromMs <= fromMs && slotEndMs(facts, call) >= fromMs - windowMs - REACTION_MS,
+        );
+        const count = recent.reduce((sum, [call]) => sum + countFailures(call), 0);
+        if (count < failures)
+          yield problem(
+            `The breaker of ${name} opened at ${fromMs} after ${count} failures.`,
+            ...recent.map(([, job]) => job),
+          );
+      }
+    }
+  },
+
+  *'an open breaker holds its jobs, and then runs one trial at a time'(facts) {
+    for (const { name, calls, openSpans, holdMs } of breakersOf(facts))
+      for (const open of openSpans) {
+        const trials = calls.filter(([call]) =>
+          facts.wasClaimedIn(call, { ...open, toMs: open.toMs - REACTION_MS / 4 }),
+        );
+        for (const [call, job] of trials)
+          if (call.fromMs < open.fromMs + holdMs - REACTION_MS / 4)
+            yield problem(`The job started while ${name} was on hold.`, job);
+        for (const [[first, a], [second, b]] of pairsOf(trials))
+          if (second.fromMs < first.toMs && !facts.mayBeUnrecorded(first))
+            yield problem(`${name} ran two trials at once.`, a, b);
+      }
+  },
+
+  *'a breaker closes when its trial succeeds'(facts) {
+    for (const { name, call, job, open } of trialsOf(facts))
+      if (
+        facts.executionOf(call)?.outcome === 'succeeded' &&
+        call.works.length > 0 &&
+        countFailures(call) === 0 &&
+        open.toMs > call.toMs + REACTION_MS
+      )
+        yield problem(`The breaker of ${name} stayed open.`, job);
+  },
+
+  *'a breaker closes when its trial runs a step and is then suspended'(facts) {
+    for (const { name, call, job, open } of trialsOf(facts))
+      if (
+        facts.executionOf(call)?.outcome === 'waited' &&
+        call.works.length > 0 &&
+        countFailures(call) === 0 &&
+        open.toMs > call.toMs + REACTION_MS
+      )
+        yield problem(`The breaker of ${name} stayed open.`, job);
+  },
+
+  *'a breaker is not closed by a trial that has failed'(facts) {
+    for (const { name, call, job, open } of trialsOf(facts))
+      if (
+        open.closedBy === job.id &&
+        Math.abs(open.toMs - call.toMs) < REACTION_MS / 4 &&
+        call.end !== 'returned' &&
+        call === job.calls.findLast(({ fromMs }) => fromMs < open.toMs) &&
+        countFailures(call) > 0
+      )
+        yield problem(`The breaker of ${name} closed.`, job);
+  },
+
+  *'a breaker is not closed by a replay that ran nothing'(facts) {
+    for (const { name, call, job, open } of trialsOf(facts))
+      if (open.closedBy === job.id && call.end === 'returned' && call.works.length === 0)
+        yield problem(`The breaker of ${name} closed.`, job);
+  },
+
+  *'a failed trial uses no retry'(facts) {
+    for (const { name, call, job } of trialsOf(facts))
+      if (facts.executionOf(call)?.outcome === 'retried' && call.works.at(-1)?.end === 'outage')
+        yield problem(`The trial of ${name} used a retry.`, job);
+  },
+};
+
+function breakersOf(facts: Facts): Breaker[] {
+  if (!facts.isVirtual) return [];
+  const untilMs = calmUntilMs(facts);
+  return facts.workload.limits.flatMap(({ name, breaker }) => {
+    // Resuming a limit closes its breaker without an event.
+    if (!breaker || facts.requests('pauseLimit').some(({ action }) => action.limit === name)) return [];
+    const events = facts.history.breakerEvents.filter(({ limit, atMs }) => limit === name && atMs < untilMs);
+    const openSpans = events.flatMap(({ kind, atMs }, index) => {
+      const next = events[index + 1];
+      const closedBy = next?.kind === 'closed' ? next.jobId : undefined;
+      return kind === 'opened' ? { fromMs: atMs, toMs: next?.atMs ?? untilMs, closedBy } : [];
+    });
+    const calls = facts.calls.filter(
+      ([call, job]) => job.definition.limits.includes(name) && call.fromMs < untilMs,
+    );
+    return { name, ...breaker, calls, openSpans };
+  });
+}
+
+function trialsOf(facts: Facts) {
+  return breakersOf(facts).flatMap(({ name, calls, openSpans }) =>
+    openSpans.flatMap((open) =>
+      calls
+        .filter(([call]) => facts.wasClaimedIn(call, open))
+        .map(([call, job]) => ({ name, call, job, open })),
+    ),
+  );
+}
+
+function calmUntilMs(facts: Facts): number {
+  return Math.min(...facts.faults(0, Infinity).map(({ fromMs }) => fromMs - REACTION_MS));
+}
+
+/** Returns how many failures a call can have reported at most. */
+function countFailures({ works, abort, end, error }: Call): number {
+  const failedWorks = works.filter((work) =>
+    ['error', 'outage', 'retryAfter'].includes(work.end ?? ''),
+  ).length;
+  return (
+    failedWorks +
+    Number(abort?.cause === 'timeout') +
+    Number(end === 'threw' && failedWorks === 0 && error?.code === 'STORE_FAULT')
+  );
+}
+
+/** The outcomes of a chunk are recorded when its last job has ended. */
+export function slotEndMs({ history }: Facts, { slot }: Call): number {
+  let endMs = -Infinity;
+  for (let index = slot; history.calls[index]?.slot === slot; index++)
+    endMs = Math.max(endMs, history.calls[index]!.toMs);
+  return endMs;
+}

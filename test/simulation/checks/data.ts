@@ -1,0 +1,135 @@
+/** Checks what happens to the app's values: payloads, contexts, encryption, transactions and retention. */
+import { RETENTION_MS } from '../cluster/cluster.js';
+import { type Result } from '../cluster/handlers.js';
+import { type Call } from '../history.js';
+import { stepsOf } from '../workload/workload.js';
+import { duplicatesIn } from './claims.js';
+import { type Facts, problem, type Rules } from './facts.js';
+
+/** The errors that a handler of the simulation can meet. */
+const EXPECTED_ERRORS =
+  /^(ServiceError|UnrecoverableError|AbortError|StepFailedError|BatchFailedError|EXECUTION_ENDED|CLAIM_LOST|STORE_FAULT|ENQUEUE_IN_DOUBT)$/;
+/** A log line with one of these shows a bug, although the engine went on. */
+const BUGS =
+  /TypeError|RangeError|ReferenceError|Cannot read prop|is not a function|is not iterable|[Uu]nhandled/;
+
+export const DATA_RULES: Rules = {
+  *'a handler gets the payload that was enqueued'(facts) {
+    for (const [call, job] of facts.calls)
+      if (!call.isPayloadIntact || call.label !== job.calls[0]!.label)
+        yield problem(`Claim ${call.claimSeq} got another payload.`, job);
+  },
+
+  *'a job runs as the tenant that enqueued it'(facts) {
+    if (!facts.workload.settings.hasTenants) return;
+    for (const [call, job] of facts.calls.filter(([each]) => !isInMixedChunk(facts, each))) {
+      const wrong = [call, ...call.works].find(({ tenant }) => tenant !== job.plan.tenant);
+      if (wrong && !wasRenamed(facts, call))
+        yield problem(`Claim ${call.claimSeq} ran as ${wrong.tenant}, not as ${job.plan.tenant}.`, job);
+    }
+  },
+
+  *'a change of a schedule without a new payload keeps its context'(facts) {
+    for (const [call, job] of facts.calls)
+      if (
+        facts.workload.settings.hasTenants &&
+        wasRenamed(facts, call) &&
+        !isInMixedChunk(facts, call) &&
+        call.tenant !== job.plan.tenant
+      )
+        yield problem(`The job ran as ${call.tenant}.`, job);
+  },
+
+  *'a chunk with the jobs of several tenants runs as none of them'(facts) {
+    for (const [call, job] of facts.calls)
+      if (
+        isInMixedChunk(facts, call) &&
+        call.tenant !== undefined &&
+        call.tenant !== 'nobody' &&
+        facts.history.calls.every((each) => each.slot !== call.slot || !wasRenamed(facts, each))
+      )
+        yield problem(`The chunk ran as ${call.tenant}.`, job);
+  },
+
+  *'a chunk never runs in a context that no caller had'(facts) {
+    for (const [call, job] of facts.calls)
+      if (call.tenant === 'nobody') yield problem('The context has a tenant without an id.', job);
+  },
+
+  *'with encryption, the store gets no readable value'({ history }) {
+    for (const request of history.plaintextRequests)
+      yield problem(`The request ${request} had a readable secret.`);
+  },
+
+  *'the writes of a transactional handler or step commit once, with its record'(facts) {
+    const { committed } = facts.history;
+    for (const job of committed ? facts.jobs : []) {
+      const written = job.calls
+        .flatMap(({ works }) => works)
+        .filter(({ id }) => committed!.includes(String(id)));
+      const steps = stepsOf(job.definition).filter(({ isTransactional }) => isTransactional);
+      const ending = facts.wasDropped(job) ? undefined : job.endings.at(-1);
+      const recorded = [
+        ...(job.definition.isTransactional && ending?.status === 'succeeded' ? [ending.result] : []),
+        ...job.calls
+          .flatMap(({ marks }) => marks)
+          .filter(({ kind, part }) => kind === 'passed' && steps.some(({ name }) => name === part))
+          .map(({ value }) => value),
+      ] as Result[];
+      if (recorded.some(({ workId }) => !committed!.includes(String(workId))))
+        yield problem('A recorded write is missing.', job);
+      const snoozes = job.calls.filter(({ end }) => end === 'snoozed').flatMap(({ works }) => works);
+      const final = written.filter((work) => !snoozes.includes(work));
+      if (duplicatesIn(final.map(({ idempotencyKey }) => idempotencyKey)).length > 0)
+        yield problem('A write was committed twice.', job);
+      if (job.definition.isTransactional && ending && ending.status !== 'succeeded' && final.length > 0)
+        yield problem(`The job has ${ending.status}, but its write was committed.`, job);
+    }
+  },
+
+  *'retention deletes the jobs that have expired, and no others'(facts) {
+    const { retentionMs = -Infinity, remainingIds, archivedIds } = facts.history;
+    for (const job of facts.jobs) {
+      const ending = job.endings.at(-1);
+      const remains = remainingIds.has(job.id);
+      if (facts.wasDropped(job) && remains && facts.endOf(job).toMs < Infinity)
+        yield problem('The job did not drop its history.', job);
+      if (!ending || facts.wasDropped(job)) continue;
+      const isExpired = ending.status !== 'failed' && ending.atMs < retentionMs - RETENTION_MS - 60_000;
+      if (!remains && !isExpired) yield problem('The job was deleted too early.', job);
+      if (remains && isExpired && facts.workload.settings.retention === 'delete')
+        yield problem('The job was not deleted.', job);
+      if (
+        facts.workload.settings.retention === 'archive' &&
+        (isExpired || !remains) !== archivedIds.has(job.id)
+      )
+        yield problem(isExpired ? 'The job was not archived.' : 'The job was archived too early.', job);
+    }
+  },
+
+  *'nothing unexpected is thrown or logged'(facts) {
+    for (const surprise of facts.history.surprises) yield problem(surprise);
+    for (const { line } of facts.history.logs) if (BUGS.test(line)) yield problem(line);
+    for (const [{ error }, job] of facts.calls)
+      if (
+        error &&
+        !EXPECTED_ERRORS.test(error.name) &&
+        !EXPECTED_ERRORS.test(error.code ?? '') &&
+        facts.isVirtual
+      )
+        yield problem(error.message, job);
+  },
+};
+
+function isInMixedChunk({ history }: Facts, { slot, label }: Call): boolean {
+  const tenantOf = (each: string) => history.plans.get(each)!.tenant;
+  for (let index = slot; history.calls[index]?.slot === slot; index++)
+    if (tenantOf(history.calls[index]!.label) !== tenantOf(label)) return true;
+  return false;
+}
+
+function wasRenamed(facts: Facts, { label }: Call): boolean {
+  return facts
+    .requests('schedule')
+    .some(({ action }) => action.isRenamed && label.split('.')[0] === action.job.label);
+}

@@ -1,0 +1,51 @@
+/** Judges the history of a run by all rules. */
+import { type History } from '../history.js';
+import { type Workload } from '../workload/workload.js';
+import { ACTION_RULES } from './actions.js';
+import { BREAKER_RULES } from './breakers.js';
+import { DATA_RULES } from './data.js';
+import { Facts, type Problem, type Rules } from './facts.js';
+import { JOB_RULES } from './jobs.js';
+import { KEY_RULES } from './keys.js';
+import { LIMIT_RULES } from './limits.js';
+import { LIVENESS_RULES } from './liveness.js';
+import { NODE_RULES } from './nodes.js';
+import { SCHEDULE_RULES } from './schedules.js';
+import { STEP_RULES } from './steps.js';
+
+const RULES: Rules = {
+  ...DATA_RULES,
+  ...JOB_RULES,
+  ...KEY_RULES,
+  ...ACTION_RULES,
+  ...NODE_RULES,
+  ...LIMIT_RULES,
+  ...BREAKER_RULES,
+  ...STEP_RULES,
+  ...SCHEDULE_RULES,
+  ...LIVENESS_RULES,
+};
+
+/** Ratchet does not keep these rules yet. A spec fails when one of them is no longer violated, so that it leaves this list. */
+export const EXPECTED_FAILURES: readonly string[] = [
+  'a failed trial uses no retry',
+  'a breaker closes when its trial runs a step and is then suspended',
+  'a breaker is not closed by a replay that ran nothing',
+  'a chunk that cannot grow starts at once',
+  'a chunk never runs in a context that no caller had',
+  'a redrive by filter does not bring back an old debounced payload',
+  'a change of a schedule without a new payload keeps its context',
+];
+
+export interface Finding extends Problem {
+  readonly rule: string;
+}
+
+/** Returns the first violation of each rule. */
+export function check(workload: Workload, history: History, isVirtual: boolean): Finding[] {
+  const facts = new Facts(workload, history, isVirtual);
+  return Object.entries(RULES).flatMap(([rule, find]) => {
+    const [first] = find(facts);
+    return first ? { rule, ...first } : [];
+  });
+}

@@ -1,0 +1,186 @@
+/** Checks idempotency keys, business keys and debouncing. */
+import { type Request } from '../history.js';
+import { type EnqueueEvent } from '../workload/workload.js';
+import { type Facts, type Job, problem, type Problem, type Rules } from './facts.js';
+import { busySpanOf } from './limits.js';
+
+type Enqueue = Request<EnqueueEvent>;
+
+export const KEY_RULES: Rules = {
+  *'all calls with one idempotency key get the same job'(facts) {
+    for (const [first, second] of pairsOf(facts.requests('enqueue'))) {
+      const key = first.action.idempotencyKey;
+      if (key === undefined || key !== second.action.idempotencyKey) continue;
+      // A call that returns the holder of its business key stores no idempotency key.
+      if (
+        first.outcome === 'yes' &&
+        second.jobId &&
+        second.jobId !== first.jobId &&
+        second.fromMs > first.toMs
+      )
+        yield problem(`The key ${key} has two jobs.`, ...jobsOf(facts, first, second));
+    }
+  },
+
+  *'a child with an idempotency key is created once'(facts) {
+    for (const parent of facts.jobs.filter(({ definition }) => definition.child)) {
+      const children = facts.jobs.filter(({ parentId }) => parentId === parent.id);
+      const isChildDropped = facts.workload.definitions.find(
+        ({ name }) => name === parent.definition.child,
+      )?.dropsHistory;
+      const hasSucceeded = parent.endings.at(-1)?.status === 'succeeded';
+      if (children.length > 1 || (hasSucceeded && children.length === 0 && !isChildDropped))
+        yield problem(`The job has ${children.length} children.`, parent, ...children);
+    }
+  },
+
+  *'at most one live job has a business key'(facts) {
+    const holders = facts.jobs.flatMap((job) => {
+      const enqueue = facts.enqueueOf(job);
+      return enqueue?.action.businessKey ? [{ job, enqueue, key: enqueue.action.businessKey.key }] : [];
+    });
+    for (const [a, b] of pairsOf(holders).filter(([a, b]) => a.key === b.key)) {
+      const firstEndMs = ({ job }: typeof a): number => job.endings[0]?.atMs ?? facts.endOf(job).fromMs;
+      const wereBothLive =
+        Math.max(a.enqueue.toMs, b.enqueue.toMs) <
+          Math.min(firstEndMs(a), firstEndMs(b)) - facts.toleranceMs ||
+        facts.history.samples.some(({ jobs }) => facts.isVirtual && jobs.has(a.job.id) && jobs.has(b.job.id));
+      if (wereBothLive) yield problem(`Two jobs held the key ${a.key}.`, a.job, b.job);
+    }
+    for (const { action, outcome, errorCode, fromMs, toMs, jobId } of facts.requests('enqueue')) {
+      const wasRefused =
+        errorCode === 'BUSINESS_KEY_HELD' || (outcome === 'no' && jobId && !action.idempotencyKey);
+      const mayBeHeld = holders.some(
+        ({ key, enqueue, job }) =>
+          key === action.businessKey?.key &&
+          enqueue.fromMs <= toMs &&
+          facts.endOf(job).toMs >= fromMs - (facts.isVirtual ? 0 : 2_000),
+      );
+      if (action.businessKey && wasRefused && !mayBeHeld)
+        yield problem(`Job ${action.job.label} was refused for a free key.`);
+    }
+  },
+
+  *'a running job is not replaced'(facts) {
+    for (const job of facts.jobs)
+      if (
+        job.endings.at(-1)?.error?.startsWith('superseded') &&
+        facts.executionsOf(job).at(-1)?.outcome === 'canceled'
+      )
+        yield problem('The job was replaced while it ran.', job);
+  },
+
+  *'the jobs of a debounce key never overlap'(facts) {
+    const calls = facts.calls.filter(([, job]) => job.definition.debounce);
+    for (const [[first, a], [second, b]] of pairsOf(calls)) {
+      if (a.name !== b.name || a.plan.key !== b.plan.key) continue;
+      const [one, other] = [busySpanOf(facts, first), busySpanOf(facts, second)];
+      if (one && other && other.fromMs < one.toMs) yield problem(`Both ran at ${other.fromMs}.`, a, b);
+    }
+  },
+
+  *'the last payload of a debounce key runs, and runs last'(facts) {
+    yield* findStalePayloads(facts, (job) => facts.requestsOn(job, 'redrive').length === 0);
+    for (const calls of debouncedCallsOf(facts)) {
+      const last = calls.at(-1)!;
+      const job = facts.job(last.jobId);
+      const isCertainlyLast = calls.every((each) => each === last || each.toMs < last.fromMs);
+      if (
+        job &&
+        isCertainlyLast &&
+        !mayBeRepeated(facts, last) &&
+        job.calls.some(({ label }) => label !== last.action.job.label)
+      )
+        yield problem(`The job did not run with the payload of ${last.action.job.label}.`, job);
+    }
+  },
+
+  'a redrive by filter does not bring back an old debounced payload': (facts) =>
+    findStalePayloads(facts, (job) =>
+      facts.requestsOn(job, 'redrive').some(({ action }) => 'isByFilter' in action && action.isByFilter),
+    ),
+
+  *'debounced calls are merged, and the job is due after its period or its maxWait'(facts) {
+    for (const calls of debouncedCallsOf(facts))
+      for (const [index, call] of calls.entries()) {
+        const job = facts.job(call.jobId);
+        if (
+          !job ||
+          mayBeRepeated(facts, call) ||
+          facts.requestsOn(job, 'reschedule', 'pause', 'cancel').length > 0
+        )
+          continue;
+        const { periodMs, maxWaitMs } = job.definition.debounce!;
+        const firstMs = Math.min(
+          ...calls
+            .filter(({ jobId, outcome }) => jobId === job.id || outcome === 'unknown')
+            .map(({ fromMs }) => fromMs),
+        );
+        const earliestMs = Math.min(call.fromMs + periodMs, firstMs + maxWaitMs) - facts.toleranceMs;
+        const hasSchedule = facts.requests('schedule').some(({ action }) => action.definition === job.name);
+        if (hasSchedule) continue;
+        if (job.calls.some(({ fromMs }) => fromMs < earliestMs))
+          yield problem('The job started before its period was over.', job);
+        if (!facts.isVirtual) continue;
+        const next = calls[index + 1];
+        if (next?.outcome === 'yes' && next.fromMs > call.toMs && next.toMs < earliestMs)
+          yield problem(`The call ${next.action.job.label} was not merged.`, job);
+        const latestMs = (job.createdMs ?? Infinity) + maxWaitMs + facts.toleranceMs;
+        if (
+          facts.history.samples.some(
+            ({ jobs }) => jobs.get(job.id)?.claimSeq === 0 && jobs.get(job.id)!.dueMs > latestMs,
+          )
+        )
+          yield problem('The job was postponed beyond its maxWait.', job);
+      }
+  },
+};
+
+/** Finds the calls of a handler that got an older payload than an earlier call for the same key. */
+function* findStalePayloads(facts: Facts, appliesTo: (job: Job) => boolean): Iterable<Problem> {
+  for (const calls of debouncedCallsOf(facts))
+    for (const [older, newer] of pairsOf(calls).filter(([a, b]) => a.toMs < b.fromMs)) {
+      const runsOf = ({ action }: Enqueue) =>
+        facts.calls.filter(([call]) => call.label === action.job.label && busySpanOf(facts, call));
+      const [newerRun, newerJob] = runsOf(newer)[0] ?? [];
+      const [olderRun, olderJob] = runsOf(older).at(-1) ?? [];
+      // The manual says that a paused job can run with an old payload when it is resumed.
+      if (!newerRun || !olderRun || !appliesTo(olderJob!) || facts.requestsOn(olderJob!, 'pause').length > 0)
+        continue;
+      if (olderRun.fromMs > newerRun.fromMs)
+        yield problem(`${olderRun.label} ran after ${newerRun.label}.`, olderJob!, newerJob!);
+    }
+}
+
+/** Lists the calls of `enqueue` that may have had an effect, for each debounce key, in the order in which they began. */
+function debouncedCallsOf(facts: Facts): Enqueue[][] {
+  const groups = new Map<string, Enqueue[]>();
+  for (const request of facts.requests('enqueue')) {
+    const { definition, job } = request.action;
+    if (!facts.workload.definitions.find(({ name }) => name === definition)?.debounce) continue;
+    const key = `${definition} ${job.key}`;
+    if (request.jobId ?? request.outcome === 'unknown')
+      groups.set(key, [...(groups.get(key) ?? []), request]);
+  }
+  return [...groups.values()];
+}
+
+/** True if an idempotency key may have made the call a repetition, which changes nothing. */
+function mayBeRepeated(facts: Facts, call: Enqueue): boolean {
+  const key = call.action.idempotencyKey;
+  return (
+    key !== undefined &&
+    facts
+      .requests('enqueue')
+      .some((other) => other !== call && other.action.idempotencyKey === key && other.fromMs <= call.toMs)
+  );
+}
+
+function jobsOf(facts: Facts, ...requests: Request[]): Job[] {
+  return requests.flatMap(({ jobId }) => facts.job(jobId) ?? []);
+}
+
+/** Returns each pair once, with the earlier item first. */
+export function pairsOf<T>(items: readonly T[]): [T, T][] {
+  return items.flatMap((first, index) => items.slice(index + 1).map((second): [T, T] => [first, second]));
+}

@@ -1,0 +1,83 @@
+/** Checks what a node runs: its slots and lanes, its chunks, and the order of its claims. */
+import { priorityRank } from '../workload/workload.js';
+import { type JobSnapshot } from '../history.js';
+import { slotEndMs } from './breakers.js';
+import { type Job, problem, type Rules } from './facts.js';
+import { countLimitUses } from './limit-use.js';
+
+export const NODE_RULES: Rules = {
+  *'a node runs only the jobs of its lanes, and no more than it has slots'(facts) {
+    const planOf = (node: string) => facts.workload.nodes.find(({ id }) => id === node)!;
+    for (const [call, job] of facts.calls)
+      if (planOf(call.node).serveLanes?.includes(job.definition.lane) === false)
+        yield problem(`${call.node} ran the job.`, job);
+    const uses = facts.calls
+      .filter(([call], index) => call.slot === index)
+      .map(([call, start]) => ({
+        start,
+        group: call.process,
+        fromMs: call.fromMs,
+        untilMs: start.definition.parts
+          ? Math.max(...call.works.map(({ toMs }) => toMs))
+          : slotEndMs(facts, call),
+        allowed: planOf(call.node).concurrency,
+      }));
+    for (const [{ group, allowed, fromMs }, counted] of countLimitUses(uses))
+      if (counted.length > allowed)
+        yield problem(
+          `At ${fromMs}, ${group} ran ${counted.length} handlers.`,
+          ...counted.map(({ start }) => start),
+        );
+  },
+
+  *'a chunk has one key, and no more jobs than its size'(facts) {
+    const { calls } = facts;
+    for (const [index, [call, job]] of calls.entries()) {
+      const [, first] = calls[call.slot]!;
+      const { size = 1, hasKey } = job.definition.chunk ?? {};
+      if (index - call.slot >= size || (hasKey && first.plan.key !== job.plan.key))
+        yield problem('The job is in the wrong chunk.', first, job);
+    }
+  },
+
+  *'the most urgent job is claimed first'(facts) {
+    if (!facts.isVirtual) return;
+    const { samples } = facts.history;
+    // Limits and chunks have orders of their own, and so has a job that was in two crashes.
+    const jobs = facts.jobs.filter(
+      ({ limits, definition, priority }) =>
+        limits.length === 0 && !definition.chunk && !definition.debounce && priority,
+    );
+    const levelOf = (job: Job, { dueMs }: JobSnapshot, atMs: number): number =>
+      priorityRank(job.priority!) + Math.floor((atMs - dueMs) / facts.workload.settings.priorityBoostMs);
+    for (const [index, after] of samples.entries()) {
+      const before = samples[index - 1];
+      if (!before) continue;
+      const due = jobs.flatMap((job) => {
+        const [seen, next] = [before.jobs.get(job.id), after.jobs.get(job.id)];
+        const isDue = seen?.status === 'pending' && seen.dueMs < before.fromMs && seen.crashes < 2;
+        return isDue && facts.requestsOn(job, 'pause', 'reschedule', 'cancel').length === 0
+          ? { job, seen, stayed: next?.claimSeq === seen.claimSeq }
+          : [];
+      });
+      for (const taken of due.filter(
+        ({ job, seen, stayed }) =>
+          !stayed &&
+          job.calls.some(({ claimSeq, fromMs }) => claimSeq === seen.claimSeq + 1 && fromMs <= after.fromMs),
+      ))
+        for (const left of due.filter(
+          ({ job, stayed }) => stayed && job.definition.lane === taken.job.definition.lane,
+        )) {
+          const lead =
+            levelOf(left.job, left.seen, before.fromMs) - levelOf(taken.job, taken.seen, after.toMs);
+          const isOlder = left.job.priority === taken.job.priority && left.seen.dueMs < taken.seen.dueMs;
+          if (lead > 0 || isOlder)
+            yield problem(
+              `${taken.job.label} was claimed before ${left.job.label}, at about ${after.fromMs}.`,
+              left.job,
+              taken.job,
+            );
+        }
+    }
+  },
+};

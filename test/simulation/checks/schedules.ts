@@ -1,0 +1,96 @@
+/** Checks that each due time of a schedule is decided once, as the schedule's policies say. */
+import { type RecurringOccurrence } from '../../../lib/index.js';
+import { type ScheduleEvent } from '../workload/workload.js';
+import { type Facts, type Job, problem, type Rules } from './facts.js';
+import { pairsOf } from './keys.js';
+
+/** An occurrence is missed if no node fires it for this long. */
+const MISFIRE_MS = 10_000;
+
+interface Schedule extends ScheduleEvent {
+  readonly dueTimesMs: readonly number[];
+  readonly occurrences: readonly RecurringOccurrence[];
+  readonly jobs: readonly Job[];
+}
+
+export const SCHEDULE_RULES: Rules = {
+  *'each due time of a schedule becomes one job, or is recorded as skipped or missed'(facts) {
+    const msOf = (date: Date): number => facts.history.msOf(date);
+    for (const { job, dueTimesMs, occurrences, jobs } of schedulesOf(facts)) {
+      if (jobs.length > dueTimesMs.length + 1 && facts.isCalm(0, 5_000))
+        yield problem(`${job.label} has ${jobs.length} jobs.`, ...jobs);
+      // Retention deletes old occurrences.
+      if (facts.workload.settings.retention) continue;
+      for (const dueMs of dueTimesMs) {
+        const found = occurrences.filter(
+          ({ scheduledFor, through }) => msOf(scheduledFor) <= dueMs && dueMs <= msOf(through),
+        );
+        if (found.length !== 1 || found[0]!.outcome === 'waiting')
+          yield problem(
+            `${job.label} has the outcomes [${found.map(({ outcome }) => outcome).join()}] for ${dueMs}.`,
+            ...jobs,
+          );
+      }
+      const jobIds = occurrences.flatMap(({ jobId }) => jobId ?? []);
+      if (jobs.some(({ id }) => !jobIds.includes(id)) || jobIds.some((id) => !facts.job(id)))
+        yield problem(`${job.label} has ${jobs.length} jobs for ${jobIds.length} occurrences.`, ...jobs);
+    }
+  },
+
+  *'a schedule fires on time while a node is healthy'(facts) {
+    for (const { job, occurrences, overlap, jobs } of schedulesOf(facts))
+      for (const { scheduledFor, outcome, jobId } of occurrences) {
+        const dueMs = facts.history.msOf(scheduledFor);
+        const firedMs = facts.job(jobId)?.createdMs ?? dueMs;
+        if (firedMs < dueMs - facts.toleranceMs)
+          yield problem(`${job.label} fired early for ${dueMs}.`, ...jobs);
+        const isLate = outcome === 'missed' || (overlap === 'allow' && firedMs > dueMs + MISFIRE_MS / 2);
+        // A lost wakeup can hide a new schedule until the next heartbeat.
+        const isKnown = facts.isCalm(0, 5_000) || dueMs > facts.workload.settings.graceMs;
+        if (
+          isLate &&
+          isKnown &&
+          facts.workload.nodes.some(({ id }) => facts.isCalm(dueMs, dueMs + MISFIRE_MS, id))
+        )
+          yield problem(`${job.label} was late for ${dueMs}.`, ...jobs);
+      }
+  },
+
+  *'the jobs of a schedule overlap only if the schedule allows it'(facts) {
+    for (const { job, occurrences, overlap, jobs } of schedulesOf(facts)) {
+      for (const [first, second] of overlap === 'allow'
+        ? []
+        : pairsOf(jobs.filter(({ createdMs }) => createdMs !== undefined))) {
+        const firstEndMs = (each: Job): number => each.endings[0]?.atMs ?? facts.endOf(each).fromMs;
+        if (
+          Math.max(first.createdMs!, second.createdMs!) <
+          Math.min(firstEndMs(first), firstEndMs(second)) - facts.toleranceMs
+        )
+          yield problem(`Two jobs of ${job.label} were live at once.`, first, second);
+      }
+      for (const { decidedAt } of occurrences.filter(({ outcome }) => outcome === 'skipped')) {
+        const atMs = facts.history.msOf(decidedAt);
+        const wasBusy = jobs.some(
+          (each) =>
+            (each.createdMs ?? 0) <= atMs + facts.toleranceMs &&
+            facts.endOf(each).toMs >= atMs - (facts.isVirtual ? 0 : 2_000),
+        );
+        if (overlap !== 'skip' || !wasBusy) yield problem(`${job.label} skipped a run at ${atMs}.`, ...jobs);
+      }
+    }
+  },
+};
+
+function schedulesOf(facts: Facts): Schedule[] {
+  return [...facts.history.schedules].map(([id, { firstDueMs, occurrences }]) => {
+    const { action, toMs } = facts
+      .requests('schedule')
+      .findLast((each) => each.action.job.label === id && !each.isReversal)!;
+    const dueTimesMs = Array.from(
+      { length: action.count },
+      (_, index) => firstDueMs + index * action.everyMs,
+    );
+    const jobs = facts.jobs.filter(({ label }) => label === id);
+    return { ...action, occurrences, jobs, dueTimesMs: dueTimesMs.filter((dueMs) => dueMs > toMs) };
+  });
+}

@@ -1,0 +1,94 @@
+/** Turns the plans of a workload into Ratchet's definitions, with the public API only. */
+import { AsyncLocalStorage } from 'node:async_hooks';
+import { defineJob, defineLimit, defineSignal, type JobDefinition } from '../../../lib/index.js';
+import { type DefinitionPlan, type JobPlan, type LimitPlan, type Workload } from '../workload/workload.js';
+
+/** Every value that belongs to the app contains this text, so that a readable value can be found in a request. */
+export const SECRET = 'top-secret';
+
+export interface Payload {
+  readonly label: string;
+  readonly key: string;
+  readonly secret: string;
+}
+
+/** The app's context. The nested object shows whether Ratchet ever mixes the contexts of two jobs. */
+export interface Context {
+  readonly tenant?: { readonly id?: string; readonly plan: string };
+}
+
+export const contexts = new AsyncLocalStorage<Context | undefined>();
+export const Approved = defineSignal<{ id: string; label: string; secret: string }>('approved');
+
+export function payloadOf({ label, key }: JobPlan): Payload {
+  return { label, key, secret: `${SECRET} of ${label}` };
+}
+
+export function asTenant<T>(id: string, work: () => T): T {
+  return contexts.run({ tenant: { id, plan: SECRET } }, work);
+}
+
+/** Returns `nobody` for a context that has a tenant without an id, which no caller ever had. */
+export function currentTenant(): string | undefined {
+  const tenant = contexts.getStore()?.tenant;
+  return tenant && (tenant.id ?? 'nobody');
+}
+
+export function defineJobs({ limits, definitions }: Workload): Map<string, JobDefinition<Payload>> {
+  const isShared = ({ name }: LimitPlan): boolean => definitions.every((each) => each.name !== name);
+  const shared = limits.filter(isShared).map((limit) => defineLimit<Payload>(limit.name, settingsOf(limit)));
+  return new Map(
+    definitions.map((plan) => {
+      const own = limits.find(({ name }) => name === plan.name && plan.limits.includes(name));
+      const used = plan.limits.flatMap((name) => shared.filter((limit) => limit.name === name));
+      const policy = { ...policyOf(plan), ...(own && settingsOf(own)), limits: used };
+      return [plan.name, defineJob<Payload>(plan.name, policy)];
+    }),
+  );
+}
+
+export const keyOf = ({ key }: Payload): string => key;
+
+function settingsOf({ concurrency, rate, breaker }: LimitPlan) {
+  return {
+    ...(concurrency && {
+      concurrency: {
+        limit: concurrency.limit,
+        ...(concurrency.hasKey && { key: keyOf }),
+        ...(concurrency.limit === 1 && { ordered: concurrency.isOrdered }),
+        ...(concurrency.holdsOnFailure && { onFailure: 'hold' as const }),
+      },
+    }),
+    ...(rate && {
+      rateLimit: { max: rate.max, duration: rate.durationMs, ...(rate.hasKey && { key: keyOf }) },
+    }),
+    ...(breaker && {
+      breaker: {
+        failures: breaker.failures,
+        window: breaker.windowMs,
+        hold: breaker.holdMs,
+        scope: 'all' as const,
+      },
+    }),
+  };
+}
+
+function policyOf({
+  lane,
+  maxRetries,
+  backoffMs,
+  timeoutMs,
+  expiresInMs,
+  debounce,
+  dropsHistory,
+}: DefinitionPlan) {
+  return {
+    lane,
+    maxRetries,
+    backoff: { type: 'fixed' as const, delay: backoffMs, jitter: 0 },
+    ...(timeoutMs && { timeout: timeoutMs }),
+    ...(expiresInMs && { expiresIn: expiresInMs }),
+    ...(debounce && { debounce: { key: keyOf, period: debounce.periodMs, maxWait: debounce.maxWaitMs } }),
+    ...(dropsHistory && { history: 'drop' as const }),
+  };
+}

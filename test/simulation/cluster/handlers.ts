@@ -1,0 +1,226 @@
+/** The handlers of the simulated app. They do what the plans say, and note in the history whatever they see. */
+import { isDeepStrictEqual } from 'node:util';
+import { type Type } from '@nestjs/common';
+import {
+  type ChunkContext,
+  type ChunkItem,
+  Job,
+  type JobContext,
+  type JobDefinition,
+  type JobFailedError,
+  OnJobFailure,
+  type RatchetAbort,
+  type StepContext,
+} from '../../../lib/index.js';
+import type { AppData } from '../../support/stores/store-entry.js';
+import { type Call, type History, type Mark } from '../history.js';
+import { type DefinitionPlan, type JobPlan, type Part, type StepPart } from '../workload/workload.js';
+import { Approved, currentTenant, keyOf, type Payload, payloadOf, SECRET } from './definitions.js';
+import { type Service, ServiceError } from './service.js';
+import { type SimulatedProcess } from './simulated-process.js';
+
+/** What all processes of a run share. */
+export interface World {
+  readonly history: History;
+  readonly service: Service;
+  readonly definitions: ReadonlyMap<string, JobDefinition<Payload>>;
+  /** Only a store with transactions has this. */
+  readonly appData: AppData | undefined;
+}
+
+/** The result of a job or a step names the work that produced it. */
+export interface Result {
+  readonly workId: number;
+  readonly secret: string;
+}
+
+/** Returns a provider with one decorated method for each definition and failure handler. */
+export function handlersOf(world: World, process: SimulatedProcess, plans: readonly DefinitionPlan[]): Type {
+  class Jobs {}
+  const add = (name: string, decorator: unknown, value: (...given: never[]) => unknown): void => {
+    Object.defineProperty(Jobs.prototype, name, { value });
+    (decorator as MethodDecorator)(Jobs.prototype, name, { value });
+  };
+  for (const plan of plans) {
+    const definition = world.definitions.get(plan.name)!;
+    const handler = new Handler(world, process, plan);
+    const { chunk, isTransactional, hasFailureHandler } = plan;
+    if (chunk) {
+      const options = { size: chunk.size, wait: chunk.waitMs, ...(chunk.hasKey && { key: keyOf }) };
+      add(plan.name, Job(definition, { chunk: options }), handler.runChunk.bind(handler));
+    } else {
+      const decorator =
+        isTransactional && world.appData ? Job(definition, { transactional: true }) : Job(definition);
+      add(plan.name, decorator, handler.run.bind(handler));
+    }
+    if (hasFailureHandler)
+      add(`${plan.name} failed`, OnJobFailure(definition), handler.onFailure.bind(handler));
+  }
+  return Jobs;
+}
+
+class Handler {
+  constructor(
+    private readonly world: World,
+    private readonly process: SimulatedProcess,
+    private readonly plan: DefinitionPlan,
+  ) {}
+
+  async run(payload: Payload, ctx: JobContext): Promise<unknown> {
+    const call = this.#begin(payload, ctx, this.world.history.calls.length);
+    // A handler that is suspended never continues, so only a deferred function sees the end of its call.
+    if (this.plan.parts) ctx.defer(() => this.#end(call, 'suspended'));
+    return this.#runJob(call, ctx);
+  }
+
+  async runChunk(items: ChunkItem<Payload>[], _chunk: ChunkContext): Promise<unknown[]> {
+    const slot = this.world.history.calls.length;
+    const calls = items.map(({ payload, ctx }) => this.#begin(payload, ctx, slot));
+    return Promise.all(items.map(({ ctx, fail }, index) => this.#runJob(calls[index]!, ctx).catch(fail)));
+  }
+
+  onFailure({ label }: Payload, { jobId }: JobFailedError): void {
+    if (this.process.isKilled) return;
+    this.world.history.failureCalls.push({ failedJobId: jobId, label, tenant: currentTenant() });
+  }
+
+  #begin(payload: Payload, ctx: JobContext, slot: number): Call {
+    const { history } = this.world;
+    const { node, name: process, isKilled } = this.process;
+    if (isKilled) throw new ServiceError('The process was killed.');
+    const call: Call = {
+      ...history.begin(),
+      ...{ jobId: ctx.jobId, claimSeq: Number(ctx.claimSeq), label: payload.label, node, process, slot },
+      isPayloadIntact: isDeepStrictEqual({ ...payload }, payloadOf(history.plans.get(payload.label)!)),
+      tenant: currentTenant(),
+      works: [],
+      marks: [],
+    };
+    history.calls.push(call);
+    history.noteJob(ctx.jobId, this.plan.name, payload.label).calls.push(call);
+    const noteAbort = (): void => {
+      if (!this.process.isKilled)
+        call.abort = { cause: (ctx.signal.reason as RatchetAbort).reason, atMs: history.nowMs };
+    };
+    if (ctx.signal.aborted) noteAbort();
+    else ctx.signal.addEventListener('abort', noteAbort);
+    return call;
+  }
+
+  #end(call: Call, end: NonNullable<Call['end']>): void {
+    call.end ??= end;
+    call.toMs = Math.min(call.toMs, this.world.history.nowMs);
+  }
+
+  async #runJob(call: Call, ctx: JobContext): Promise<unknown> {
+    const { history, service, definitions, appData } = this.world;
+    const job = history.plans.get(call.label)!;
+    try {
+      for (const part of this.plan.parts ?? []) await this.#runPart(part, call, ctx);
+      const trouble = service.troubleOf(job, 'handler');
+      // A workflow calls the service only in its steps, except to get its trouble.
+      const request = { process: this.process, call, at: 'handler', signal: ctx.signal };
+      const workId = this.plan.parts && !trouble ? 0 : await service.request(request, trouble);
+      if (this.plan.isTransactional)
+        await appData?.write((ctx as { transaction?: unknown }).transaction, String(workId));
+      if (this.plan.child) {
+        const child = this.#planChild(job, `${job.label}.child`, false);
+        await ctx.enqueue(definitions.get(this.plan.child)!, child, { idempotencyKey: `child:${ctx.jobId}` });
+      }
+      if (trouble?.kind === 'snooze') {
+        this.#end(call, 'snoozed');
+        return ctx.snooze(trouble.forMs);
+      }
+      if (trouble?.kind === 'cancel') {
+        call.end ??= 'canceled';
+        ctx.cancel('The plan says so.');
+      }
+      this.#end(call, 'returned');
+      return { workId, secret: SECRET } satisfies Result;
+    } catch (thrown) {
+      const { name, code, message } = thrown as Error & { code?: string };
+      if (!call.end) call.error = { name, code, message };
+      this.#end(call, 'threw');
+      throw thrown;
+    }
+  }
+
+  async #runPart(part: Part, call: Call, ctx: JobContext): Promise<void> {
+    const { history } = this.world;
+    const mark = (kind: Mark['kind'], value?: unknown): void => {
+      if (!this.process.isKilled) call.marks.push({ kind, part: part.name, atMs: history.nowMs, value });
+    };
+    mark('reached');
+    try {
+      mark('passed', await this.#startPart(part, call, ctx));
+    } catch (error) {
+      if (['STEP_FAILED', 'BATCH_FAILED'].includes((error as { code: string }).code)) mark('failed');
+      throw error;
+    }
+  }
+
+  async #startPart(part: Part, call: Call, ctx: JobContext): Promise<unknown> {
+    const job = this.world.history.plans.get(call.label)!;
+    switch (part.kind) {
+      case 'step':
+        return this.#runStep(part, call, ctx);
+      case 'parallel': {
+        const order: string[] = [];
+        await Promise.all(
+          part.steps.map((step) => this.#runPart(step, call, ctx).then(() => order.push(step.name))),
+        );
+        return order;
+      }
+      case 'sleep':
+        return ctx.sleep(part.name, part.forMs);
+      case 'signal':
+        return part.timeoutMs === undefined
+          ? ctx.waitForSignal(part.name, Approved.for(job.label))
+          : ctx.waitForSignal(part.name, Approved.for(job.label), { timeout: part.timeoutMs });
+      case 'commit':
+        return ctx.commit(part.name);
+      case 'batch': {
+        const payloads = Array.from({ length: part.size }, (_, index) =>
+          this.#planChild(job, `${job.label}.${part.name}.${index}`, index === 0),
+        );
+        const definition = this.world.definitions.get(part.definition)!;
+        const batch = await ctx.all(part.name, definition, payloads, { onFailure: part.onFailure });
+        const { total, succeeded, failed, canceled } = batch;
+        return { total, succeeded, failed, canceled };
+      }
+    }
+  }
+
+  #runStep({ name, compensates, isTransactional }: StepPart, call: Call, ctx: JobContext): Promise<Result> {
+    const { history, service, appData } = this.world;
+    const transactional = isTransactional === true && appData !== undefined;
+    const work = async (
+      at: string,
+      step: StepContext & { transaction?: unknown },
+      undone?: Result,
+    ): Promise<Result> => {
+      const { idempotencyKey, signal } = step;
+      const request = {
+        process: this.process,
+        call,
+        at,
+        signal,
+        idempotencyKey,
+        ...(undone && { undoes: undone.workId }),
+      };
+      const workId = await service.request(request, service.troubleOf(history.plans.get(call.label)!, at));
+      if (transactional) await appData.write(step.transaction, String(workId));
+      return { workId, secret: SECRET };
+    };
+    const compensate = (result: Result, step: StepContext) => work(`undo ${name}`, step, result);
+    const options = { ...(transactional && { transactional }), ...(compensates && { compensate }) };
+    return ctx.step(name, (step) => work(name, step), options);
+  }
+
+  #planChild({ trouble, ...parent }: JobPlan, label: string, isFirst: boolean): Payload {
+    const inherited = isFirst && trouble?.at === 'child' && { trouble: { ...trouble, at: 'handler' } };
+    const child = { ...parent, label, ...inherited };
+    this.world.history.plans.set(label, child);
+    return payloadOf(child);
+  }
+}

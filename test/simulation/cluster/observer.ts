@@ -1,0 +1,107 @@
+/** Watches the jobs of a run through the public API, as a dashboard would, and writes what it sees into the history. */
+import { type INestApplicationContext } from '@nestjs/common';
+import { type JobInfo, JobScheduler, RecurringScheduler } from '../../../lib/index.js';
+import { type Ending, type History, type JobHistory, type JobSnapshot, type Sample } from '../history.js';
+import { type Payload } from './definitions.js';
+
+export const FAILURE_SUFFIX = '#failed';
+const LIVE = ['pending', 'waiting', 'running', 'paused'] as const;
+/** A real database can commit the end of a job a while after the time that it stores for that end. */
+const LATE_COMMIT_MS = 2_000;
+
+export class Observer {
+  readonly #scheduler: JobScheduler;
+  #lastCheck: Promise<unknown> = Promise.resolve();
+
+  constructor(
+    private readonly app: INestApplicationContext,
+    private readonly history: History,
+  ) {
+    this.#scheduler = app.get(JobScheduler);
+  }
+
+  /** Takes a sample of the live jobs, and notes the jobs that have ended. Checks never overlap, so the samples are in order. */
+  check(): Promise<Sample> {
+    const check = this.#lastCheck.then(() => this.#check());
+    this.#lastCheck = check;
+    return check;
+  }
+
+  /** Notes the final state of everything. */
+  async finish(): Promise<void> {
+    const { history } = this;
+    for (const info of await this.#find({})) {
+      history.remainingIds.add(info.id);
+      await this.#noteEnding(info);
+    }
+    for (const [id, schedule] of history.schedules)
+      schedule.occurrences = await this.app.get(RecurringScheduler).occurrences(id, { limit: 200 });
+  }
+
+  async #check(): Promise<Sample> {
+    const { history } = this;
+    const sinceMs = (history.samples.at(-1)?.fromMs ?? 0) - LATE_COMMIT_MS;
+    const { fromMs } = history.begin();
+    const live = await this.#find({ status: [...LIVE] });
+    const jobs = new Map(live.map((info) => [this.#jobOf(info).id, this.#snapshotOf(info)]));
+    const sample = { fromMs, toMs: history.nowMs, jobs };
+    history.samples.push(sample);
+    for (const info of await this.#find({ ended: { from: new Date(history.originMs + sinceMs) } }))
+      await this.#noteEnding(info);
+    return sample;
+  }
+
+  async #find(filter: Parameters<JobScheduler['find']>[0]): Promise<readonly JobInfo[]> {
+    const { jobs, cursor } = await this.#scheduler.find(filter, { limit: 1_000 });
+    if (cursor) throw new Error('The run has more than 1000 jobs, which no workload explains.');
+    return jobs;
+  }
+
+  #jobOf(info: JobInfo): JobHistory {
+    const isFailureJob = info.name.endsWith(FAILURE_SUFFIX);
+    const { label } = (
+      isFailureJob ? (info.payload as { payload: Payload }).payload : info.payload
+    ) as Payload;
+    const createdMs = this.history.msOf(info.createdAt);
+    const job = this.history.noteJob(info.id, info.name, label);
+    return Object.assign(job, { createdMs, priority: info.priority, parentId: info.parentId });
+  }
+
+  #snapshotOf(info: JobInfo): JobSnapshot {
+    const { status, failures, crashes, executions, node, waitingFor } = info;
+    return {
+      ...{ status, failures, crashes, executions, node },
+      claimSeq: Number(info.claimSeq),
+      dueMs: this.history.msOf(info.scheduledAt),
+      isUndoing: info.undoing === true,
+      waitsAt: waitingFor?.reason === 'step' ? waitingFor.waits[0]?.step : undefined,
+    };
+  }
+
+  async #noteEnding(info: JobInfo): Promise<void> {
+    const { history } = this;
+    const { endings } = this.#jobOf(info);
+    const { id, status, failures, crashes, result, error, endedAt } = info;
+    const claimSeq = Number(info.claimSeq);
+    if (!endedAt || endings.some((each) => each.claimSeq === claimSeq && each.status === status)) return;
+    const executions = (await this.#scheduler.executions(id)).map((each) => ({
+      claimSeq: Number(each.claimSeq),
+      outcome: each.outcome,
+      node: each.node,
+      endedMs: each.endedAt ? history.msOf(each.endedAt) : Infinity,
+    }));
+    const steps = await this.#scheduler.steps(id);
+    const ending: Ending = {
+      status,
+      failures,
+      crashes,
+      result,
+      error,
+      claimSeq,
+      executions,
+      steps,
+      atMs: history.msOf(endedAt),
+    };
+    endings.push(ending);
+  }
+}

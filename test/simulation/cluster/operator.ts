@@ -1,0 +1,265 @@
+/** Makes the calls of the app and of its operator, and notes each call with its answer in the history. */
+import { type INestApplicationContext } from '@nestjs/common';
+import {
+  type AnyTransaction,
+  JobScheduler,
+  RatchetBuckets,
+  RatchetLimits,
+  RecurringScheduler,
+} from '../../../lib/index.js';
+import { realTime, sleep } from '../../../lib/support/timing/clock.js';
+import { type History, type Request } from '../history.js';
+import { type Action, type EnqueueEvent, type ScheduleEvent, type Workload } from '../workload/workload.js';
+import { type Cluster } from './cluster.js';
+import { Approved, asTenant, payloadOf, SECRET } from './definitions.js';
+import { type Observer } from './observer.js';
+
+/** After these errors, nothing has changed. */
+const REJECTIONS = [
+  'BUSINESS_KEY_HELD',
+  'JOB_NOT_FAILED',
+  'JOB_NOT_FOUND',
+  'JOB_ROW_HELD',
+  'ENQUEUE_CONFLICT',
+];
+/** After these errors, the caller cannot know what has happened. */
+const FAULTS = ['STORE_FAULT', 'ENQUEUE_IN_DOUBT', 'BULK_INTERRUPTED'];
+
+/** Makes one call. `false` means that the call changed nothing. */
+type Send = (app: INestApplicationContext, request: Request) => Promise<unknown>;
+
+export class Operator {
+  #lastSignalNumber = 0;
+
+  constructor(
+    private readonly workload: Workload,
+    private readonly history: History,
+    private readonly cluster: Cluster,
+    private readonly observer: Observer,
+  ) {}
+
+  async act(action: Action): Promise<unknown> {
+    switch (action.kind) {
+      case 'enqueue':
+        return this.#enqueue(action);
+      case 'schedule':
+        return this.#schedule(action);
+      case 'redrive':
+        return this.#redrive(action);
+      case 'signal': {
+        const { label, id } = action;
+        const payload = { id, label, secret: SECRET };
+        return this.#send(action, (app) =>
+          app.get(JobScheduler).signal(Approved, payload, { key: label, id }),
+        );
+      }
+      case 'cancel':
+      case 'pause':
+      case 'reschedule':
+        return this.#controlJob(action);
+      case 'pauseLane':
+        await this.#send(action, (app) => app.get(RatchetBuckets).pauseLane(action.lane).then(toTrue));
+        return this.#reverse(action, (app) => app.get(RatchetBuckets).resumeLane(action.lane));
+      case 'pauseLimit':
+        await this.#send(action, (app) => app.get(RatchetLimits).pause(action.limit));
+        return this.#reverse(action, (app) => app.get(RatchetLimits).resume(action.limit));
+      case 'unblock':
+        return this.#send(action, (app) => app.get(RatchetLimits).unblock(action.limit, action.key));
+      case 'holdLimit':
+        return this.#send(action, (app) => app.get(RatchetLimits).hold(action.limit, action.forMs));
+      case 'setLimit': {
+        const { limit, concurrency, key } = action;
+        const scope = key === undefined ? undefined : { key };
+        await this.#send(action, (app) => app.get(RatchetLimits).set(limit, { concurrency }, scope));
+        return this.#reverse(action, (app) => app.get(RatchetLimits).clear(limit, scope));
+      }
+    }
+  }
+
+  /** Does what only a person can do for the remaining jobs: skips the failed jobs that block a key, and sends missing signals. */
+  async unblockJobs(): Promise<void> {
+    const { app } = this.cluster.appOf();
+    const { jobs } = await app.get(JobScheduler).find({ status: 'waiting' }, { limit: 1_000 });
+    for (const { id, waitingFor, scheduledAt } of jobs) {
+      if (waitingFor?.reason === 'limit' && waitingFor.cause === 'blocked') {
+        await this.act({ kind: 'unblock', limit: waitingFor.limit, key: waitingFor.key });
+      } else if (
+        waitingFor?.reason === 'step' &&
+        waitingFor.waits[0]?.signal &&
+        scheduledAt.getUTCFullYear() === 9999
+      ) {
+        const { label } = this.history.jobs.get(id) ?? {};
+        if (label) await this.act({ kind: 'signal', label, id: `late${++this.#lastSignalNumber}` });
+      }
+    }
+  }
+
+  async #enqueue(action: EnqueueEvent): Promise<void> {
+    const { job, priority, delayMs, idempotencyKey, businessKey } = action;
+    const { appData, definitions } = this.cluster.world;
+    const options = {
+      ...(priority && { priority }),
+      ...(delayMs && { delay: delayMs }),
+      ...(idempotencyKey && { idempotencyKey }),
+      ...(businessKey && { businessKey: businessKey.key, onConflict: businessKey.onConflict }),
+    };
+    const enqueue = async (
+      app: INestApplicationContext,
+      request: Request,
+      more?: { transaction: AnyTransaction },
+    ) => {
+      const definition = definitions.get(action.definition)!;
+      const { id, created } = await asTenant(job.tenant!, () =>
+        app.get(JobScheduler).enqueue(definition, payloadOf(job), { ...options, ...more }),
+      );
+      request.jobId = id;
+      return created;
+    };
+    this.history.plans.set(job.label, job);
+    const { transaction: plan } = action;
+    if (!plan || !appData) return void (await this.#send(action, enqueue, { node: action.node }));
+    await this.#send(action, async (app, request) => {
+      const transaction = await appData.begin();
+      let isCommitting = false;
+      try {
+        const created = await enqueue(app, request, { transaction: transaction.handle });
+        await sleep(realTime, plan.openMs);
+        isCommitting = plan.end === 'commit';
+        if (isCommitting) await transaction.commit();
+        return isCommitting && created;
+      } catch (error) {
+        // A conflict between two transactions has another error on each store.
+        if (isCommitting) throw error;
+        return false;
+      } finally {
+        if (!isCommitting) {
+          delete request.jobId;
+          await transaction.rollback();
+        }
+      }
+    });
+  }
+
+  async #schedule(action: ScheduleEvent): Promise<void> {
+    const { history } = this;
+    const { job, everyMs, count, overlap, misfire } = action;
+    const firstDueMs = history.nowMs + everyMs;
+    const schedule = {
+      ...{
+        id: job.label,
+        every: everyMs,
+        overlap,
+        misfire,
+        payload: payloadOf(job),
+        ifExists: 'keep' as const,
+      },
+      job: this.cluster.world.definitions.get(action.definition)!,
+      from: new Date(history.originMs + firstDueMs),
+      until: new Date(history.originMs + firstDueMs + (count - 1) * everyMs),
+    };
+    history.plans.set(job.label, job);
+    const create: Send = (app) => {
+      const send = () => app.get(RecurringScheduler).create(schedule);
+      return job.tenant === undefined ? send() : asTenant(job.tenant, send);
+    };
+    await this.#insist(action, create, false);
+    history.schedules.set(job.label, { firstDueMs, occurrences: [] });
+    if (!action.isRenamed) return;
+    const rename: Send = (app) =>
+      asTenant('admin', () => app.get(RecurringScheduler).update(job.label, { name: 'Renamed' }));
+    await this.#insist(action, rename, true);
+  }
+
+  async #controlJob(action: Extract<Action, { kind: 'cancel' | 'pause' | 'reschedule' }>): Promise<void> {
+    const { jobId } =
+      this.history.requests.find(
+        ({ action: asked, outcome }) =>
+          asked.kind === 'enqueue' && asked.job.label === action.label && outcome === 'yes',
+      ) ?? {};
+    if (!jobId) return;
+    const control: Send = (app) => {
+      const scheduler = app.get(JobScheduler);
+      return action.kind === 'reschedule'
+        ? scheduler.reschedule(jobId, { delay: action.delayMs })
+        : scheduler[action.kind](jobId);
+    };
+    await this.#send(action, control, { jobId });
+    if (action.kind === 'pause')
+      await this.#reverse(action, (app) => app.get(JobScheduler).resume(jobId), jobId);
+  }
+
+  /** Redrives only jobs whose failure the observer has noted, so that no ending is missing from the history. */
+  async #redrive(action: Extract<Action, { kind: 'redrive' }>): Promise<void> {
+    const { history } = this;
+    const { jobs: live } = await this.observer.check();
+    const isBusy = (id: string): boolean =>
+      live.has(id) ||
+      history.requests.some(
+        (each) =>
+          each.action.kind === 'redrive' && each.jobId === id && each.toMs >= history.samples.at(-1)!.fromMs,
+      );
+    const failed = [...history.jobs.values()].filter(
+      ({ id, endings }) => endings.at(-1)?.status === 'failed' && !isBusy(id),
+    );
+    await Promise.all(
+      failed.map(({ id }) => {
+        const redrive: Send = async (app) => {
+          const scheduler = app.get(JobScheduler);
+          return action.isByFilter ? (await scheduler.redrive({ id })).changed > 0 : scheduler.redrive(id);
+        };
+        return this.#send(action, redrive, { jobId: id });
+      }),
+    );
+  }
+
+  async #reverse(action: Action & { forMs: number }, send: Send, jobId?: string): Promise<void> {
+    await sleep(realTime, action.forMs);
+    await this.#insist(action, send, true, jobId);
+  }
+
+  /** Repeats a call until it is answered. */
+  async #insist(action: Action, send: Send, isReversal: boolean, jobId?: string): Promise<void> {
+    for (;;) {
+      const { errorCode } = await this.#send(action, send, { isReversal, jobId });
+      if (errorCode === undefined || ![...FAULTS, ...REJECTIONS].includes(errorCode)) return;
+      await sleep(realTime, this.workload.settings.graceMs / 20);
+    }
+  }
+
+  async #send(
+    action: Action,
+    send: Send,
+    {
+      node,
+      jobId,
+      isReversal = false,
+    }: { node?: string | undefined; jobId?: string | undefined; isReversal?: boolean } = {},
+  ): Promise<Request> {
+    const { history } = this;
+    const { app, process } = this.cluster.appOf(node);
+    const request: Request = {
+      ...history.begin(),
+      action,
+      isReversal,
+      outcome: 'unknown',
+      ...(jobId && { jobId }),
+    };
+    history.requests.push(request);
+    try {
+      request.outcome = (await send(app, request)) === false ? 'no' : 'yes';
+    } catch (error) {
+      const { code = 'none', stack } = error as Error & { code?: string };
+      request.errorCode = code;
+      // Only an enqueue promises that nothing was saved when it rejects with STORE_FAULT.
+      if (REJECTIONS.includes(code) || (action.kind === 'enqueue' && code === 'STORE_FAULT'))
+        request.outcome = 'no';
+      else if (!FAULTS.includes(code) && !process.isKilled)
+        history.surprises.push(`${action.kind}: ${stack}`);
+    }
+    if (process.isKilled) Object.assign(request, { outcome: 'unknown', errorCode: 'killed' });
+    request.toMs = history.nowMs;
+    return request;
+  }
+}
+
+const toTrue = (): true => true;

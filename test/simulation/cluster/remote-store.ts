@@ -1,0 +1,129 @@
+/**
+ * Puts a network between a process and any store. Requests and wakeups take time, and can be refused or lost. All of that comes
+ * from the seed. Nothing of a killed process gets through.
+ */
+import { StoreError } from '../../../lib/index.js';
+import { type ClusterCoordinator } from '../../../lib/store/cluster-coordinator.js';
+import { type Store, type StoreConnection } from '../../../lib/store/store.js';
+import { type SimulatedProcess } from './simulated-process.js';
+
+type Method = (...given: unknown[]) => unknown;
+/** Sees the arguments of each request. */
+type Inspect = (request: string, given: readonly unknown[]) => void;
+
+/** A new part of the store does not compile until it is listed here. */
+const SENDS_REQUESTS: Record<ObjectKeys<Required<StoreConnection>>, boolean> = {
+  jobs: true,
+  queue: true,
+  nodes: true,
+  locks: true,
+  buckets: true,
+  schedules: true,
+  limits: true,
+  steps: true,
+  waitGraph: true,
+  statistics: true,
+  tallies: true,
+  reasons: true,
+  actions: true,
+  dataKeys: true,
+  archive: true,
+  migrations: false,
+  transactions: false,
+  testing: false,
+};
+type ObjectKeys<T> = {
+  [Key in keyof T]: T[Key] extends string | ((...given: never[]) => unknown) ? never : Key;
+}[keyof T];
+
+/** These methods send no request, and return no promise. */
+const LOCAL_METHODS = [
+  'constructor',
+  'travel',
+  'watchFailovers',
+  'fencedLeases',
+  'noteCommitted',
+  'mayBeStrict',
+];
+const SENDING_METHODS = ['notifyNewWork', 'publish', 'announceAvailability'];
+
+export function remoteStore(store: Store, process: SimulatedProcess, inspect: Inspect): Store {
+  const remote = <Part extends object>(name: string, part: Part): Part =>
+    wrapMethods(part, (method, call) =>
+      LOCAL_METHODS.includes(method)
+        ? call
+        : (...given) => {
+            inspect(`${name}.${method}`, given);
+            return request(process, `${name}.${method}`, () => call(...given));
+          },
+    );
+  return {
+    async connect(context) {
+      const connection = await store.connect(context);
+      const { transactions } = connection;
+      // A thread would keep sending the heartbeats of a process that is killed or frozen.
+      const changed: Record<string, unknown> = { heartbeatThread: undefined };
+      for (const [name, part] of Object.entries(connection) as [keyof typeof SENDS_REQUESTS, object?][])
+        if (SENDS_REQUESTS[name] && part) changed[name] = remote(name, part);
+      if (transactions?.forHandlers) {
+        const forHandlers = remote('transactions', transactions.forHandlers);
+        changed['transactions'] = withMembers(transactions, { forHandlers });
+      }
+      changed['coordinator'] = () => remoteCoordinator(connection.coordinator!(), process);
+      return withMembers(connection, changed);
+    },
+  };
+}
+
+async function request(process: SimulatedProcess, name: string, send: () => unknown): Promise<unknown> {
+  const { network } = process;
+  await process.sleep(network.travelMs());
+  if (process.isKilled || network.strikes('refused'))
+    throw new StoreError('unavailable', `STORE_FAULT: The network refused ${name}.`, 'ECONNREFUSED');
+  const [reply] = await Promise.allSettled([send()]);
+  await process.sleep(network.travelMs());
+  // eslint-disable-next-line @typescript-eslint/no-unnecessary-condition -- a kill can come during the await
+  if (process.isKilled || network.strikes('lost'))
+    throw new StoreError('unknown', `STORE_FAULT: The reply to ${name} was lost.`, 'ECONNRESET');
+  if (reply.status === 'rejected') throw reply.reason;
+  return reply.value;
+}
+
+/** Messages keep their order, as they do on one connection. */
+function remoteCoordinator(coordinator: ClusterCoordinator, process: SimulatedProcess): ClusterCoordinator {
+  const { network } = process;
+  const getsThrough = (): boolean => !process.isKilled && !network.strikes('lost');
+  const delayed =
+    (listener: Method): Method =>
+    (message) =>
+      getsThrough() && process.timer(network.latencyMs, () => listener(message), true);
+  return wrapMethods(coordinator, (method, call) => {
+    if (SENDING_METHODS.includes(method)) return (...given) => void (getsThrough() && call(...given));
+    if (!method.startsWith('register')) return call;
+    return (given) => {
+      const listener = delayed(given as Method);
+      if (method === 'registerCatchUpListener') network.onReconnect.add(listener);
+      const unregister = call(listener) as () => void;
+      return () => {
+        network.onReconnect.delete(listener);
+        unregister();
+      };
+    };
+  });
+}
+
+function wrapMethods<Part extends object>(part: Part, wrap: (name: string, call: Method) => Method): Part {
+  return new Proxy(part, {
+    get(target, key): unknown {
+      const value: unknown = Reflect.get(target, key);
+      return typeof value === 'function' ? wrap(String(key), value.bind(target) as Method) : value;
+    },
+  });
+}
+
+function withMembers<Part extends object>(part: Part, members: Record<string | symbol, unknown>): Part {
+  const bound = wrapMethods(part, (_, call) => call);
+  return new Proxy(part, {
+    get: (_, key): unknown => (Object.hasOwn(members, key) ? members[key] : Reflect.get(bound, key)),
+  });
+}

@@ -1,0 +1,71 @@
+/** The service that all handlers call. It notes each request, and fails as the job's plan or an outage says. */
+import { UnrecoverableError } from '../../../lib/index.js';
+import { type Call, type History, type Work } from '../history.js';
+import { type JobPlan, type Trouble } from '../workload/workload.js';
+import { currentTenant, SECRET } from './definitions.js';
+import { type SimulatedProcess } from './simulated-process.js';
+
+/** An error that the workload has planned. */
+export class ServiceError extends Error {
+  override readonly name = 'ServiceError';
+}
+
+export interface ServiceRequest {
+  readonly process: SimulatedProcess;
+  readonly call: Call;
+  readonly at: string;
+  readonly signal: AbortSignal;
+  readonly idempotencyKey?: string;
+  readonly undoes?: number;
+}
+
+export class Service {
+  outages = 0;
+  #lastWorkId = 0;
+  readonly #attempts = new Map<string, number>();
+
+  constructor(
+    private readonly history: History,
+    private readonly kill: (process: SimulatedProcess) => void,
+  ) {}
+
+  /** Counts an attempt, and returns the trouble that the plan has for it. */
+  troubleOf({ label, trouble }: JobPlan, at: string): Trouble | undefined {
+    if (trouble?.at !== at) return undefined;
+    const attempt = (this.#attempts.get(label) ?? 0) + 1;
+    this.#attempts.set(label, attempt);
+    return attempt <= trouble.times ? trouble : undefined;
+  }
+
+  /** Returns the id of the work. */
+  async request(given: ServiceRequest, trouble: Trouble | undefined): Promise<number> {
+    const { process, call, at, signal, idempotencyKey, undoes } = given;
+    if (process.isFrozen) await process.sleep(0);
+    if (process.isKilled) throw new ServiceError('The process was killed.');
+    const { workMs, ignoresSignal } = this.history.plans.get(call.label)!;
+    const id = ++this.#lastWorkId;
+    const work: Work = { ...this.history.begin(), id, at, idempotencyKey, undoes, tenant: currentTenant() };
+    call.works.push(work);
+    if (trouble?.kind === 'crash') this.kill(process);
+    const heeded = ignoresSignal ? undefined : signal;
+    await process.sleep(trouble?.kind === 'slow' ? trouble.forMs : workMs, heeded);
+    // A kill has already ended the work.
+    work.end ??= this.#endOf(trouble, heeded);
+    work.toMs = Math.min(work.toMs, this.history.nowMs);
+    const message = `The request ended with ${work.end}, and the reply was ${SECRET}.`;
+    if (work.end === 'done') return id;
+    if (work.end === 'aborted') throw signal.reason;
+    if (work.end === 'unrecoverable') throw new UnrecoverableError(message);
+    throw Object.assign(
+      new ServiceError(message),
+      work.end === 'retryAfter' && { retryAfterMs: trouble!.forMs },
+    );
+  }
+
+  #endOf(trouble: Trouble | undefined, signal: AbortSignal | undefined): NonNullable<Work['end']> {
+    if (signal?.aborted) return 'aborted';
+    const kind = trouble?.kind;
+    if (kind === 'error' || kind === 'unrecoverable' || kind === 'retryAfter') return kind;
+    return this.outages > 0 ? 'outage' : 'done';
+  }
+}

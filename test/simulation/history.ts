@@ -1,0 +1,179 @@
+/**
+ * Holds everything that could be seen from outside in one run: what the app asked for, what its handlers did, which faults struck,
+ * and what the public API showed. `cluster/` writes the history, and `checks/` reads it. Nothing here comes from the engine's inside.
+ *
+ * All times are milliseconds since the start of the run. `Infinity` means that something has not ended.
+ */
+import { type JobInfo, type RecurringOccurrence, type StepInfo } from '../../lib/index.js';
+import { realTime } from '../../lib/support/timing/clock.js';
+import { type Action, type Fault, type JobPlan } from './workload/workload.js';
+
+export interface Span {
+  readonly fromMs: number;
+  toMs: number;
+}
+
+/** One call of a handler for one job. The jobs of a chunk each have their own call. */
+export interface Call extends Span {
+  readonly jobId: string;
+  readonly claimSeq: number;
+  readonly label: string;
+  readonly node: string;
+  /** Tells the restarts of a node apart. */
+  readonly process: string;
+  /** The calls of one chunk have the same number. Every other call has its own. */
+  readonly slot: number;
+  readonly isPayloadIntact: boolean;
+  readonly tenant: string | undefined;
+  end?: 'returned' | 'threw' | 'snoozed' | 'canceled' | 'suspended' | 'killed';
+  error?: { readonly name: string; readonly code: string | undefined; readonly message: string };
+  abort?: { readonly cause: string; readonly atMs: number };
+  readonly works: Work[];
+  readonly marks: Mark[];
+}
+
+/** One request to the called service, by a handler, a step or a compensation. */
+export interface Work extends Span {
+  readonly id: number;
+  /** `handler`, the name of a step, or `undo <step>`. */
+  readonly at: string;
+  readonly idempotencyKey: string | undefined;
+  readonly tenant: string | undefined;
+  /** For a compensation, the id of the work whose result it got. */
+  readonly undoes: number | undefined;
+  end?: 'done' | 'error' | 'outage' | 'unrecoverable' | 'retryAfter' | 'aborted' | 'killed';
+}
+
+/** A workflow has reached one of its parts, has passed it with a value, or has seen it fail permanently. */
+export interface Mark {
+  readonly kind: 'reached' | 'passed' | 'failed';
+  readonly part: string;
+  readonly atMs: number;
+  readonly value?: unknown;
+}
+
+/** One call of Ratchet's API by the app or the operator. */
+export interface Request<Asked extends Action = Action> extends Span {
+  readonly action: Asked;
+  /** True if the request takes the action back, as a resume does. */
+  readonly isReversal: boolean;
+  jobId?: string;
+  /** `no` means that the call changed nothing. After `unknown`, the change may have happened or not. */
+  outcome: 'yes' | 'no' | 'unknown';
+  errorCode?: string;
+}
+
+/** A time in which a process, or the called service, was not healthy. */
+export interface Disturbance extends Span {
+  readonly kind: Fault['kind'];
+  readonly node: string;
+}
+
+/** A job as `find` showed it. */
+export type JobSnapshot = Pick<JobInfo, 'status' | 'failures' | 'crashes' | 'executions' | 'node'> & {
+  readonly claimSeq: number;
+  readonly dueMs: number;
+  readonly isUndoing: boolean;
+  /** The part of the workflow at which the job is suspended. */
+  readonly waitsAt: string | undefined;
+};
+
+/** All live jobs, read at some moment of the span. */
+export interface Sample extends Span {
+  readonly jobs: ReadonlyMap<string, JobSnapshot>;
+}
+
+export interface RecordedExecution {
+  readonly claimSeq: number;
+  readonly outcome: string;
+  readonly node: string | undefined;
+  readonly endedMs: number;
+}
+
+/** A job as the API showed it after it had ended. A job that was redriven has several endings. */
+export interface Ending extends Pick<JobInfo, 'status' | 'failures' | 'crashes' | 'result' | 'error'> {
+  readonly atMs: number;
+  readonly claimSeq: number;
+  readonly executions: readonly RecordedExecution[];
+  readonly steps: readonly StepInfo[];
+}
+
+/** Everything that is known about one stored job. */
+export interface JobHistory {
+  readonly id: string;
+  readonly name: string;
+  /** The label in the last payload that was seen. Debouncing replaces the payload. */
+  label: string;
+  /** These three are unknown if the job dropped its history before it was seen. */
+  createdMs?: number;
+  priority?: JobInfo['priority'];
+  parentId?: string | undefined;
+  readonly calls: Call[];
+  readonly endings: Ending[];
+}
+
+export interface FailureCall {
+  readonly failedJobId: string;
+  readonly label: string;
+  readonly tenant: string | undefined;
+}
+
+export interface BreakerEvent {
+  readonly kind: 'opened' | 'closed';
+  readonly limit: string;
+  readonly jobId: string;
+  readonly atMs: number;
+}
+
+export class History {
+  readonly originMs = realTime.now().getTime();
+  /** The plans of all jobs by label, also of the children that handlers make up. */
+  readonly plans = new Map<string, JobPlan>();
+  readonly jobs = new Map<string, JobHistory>();
+  readonly calls: Call[] = [];
+  readonly failureCalls: FailureCall[] = [];
+  readonly requests: Request[] = [];
+  readonly disturbances: Disturbance[] = [];
+  /** From the call of `drain` to its end. */
+  readonly drains: (Span & { readonly process: string })[] = [];
+  readonly samples: Sample[] = [];
+  readonly breakerEvents: BreakerEvent[] = [];
+  readonly schedules = new Map<string, { firstDueMs: number; occurrences: readonly RecurringOccurrence[] }>();
+  readonly archivedIds = new Set<string>();
+  /** The jobs that still exist at the end of the run. */
+  readonly remainingIds = new Set<string>();
+  /** When the nodes came back after the long stop, so that retention ran. */
+  retentionMs: number | undefined;
+  /** What transactional handlers and steps have committed. It is undefined on a store without transactions. */
+  committed: readonly string[] | undefined;
+  /** The requests to the store in which a secret was readable. */
+  readonly plaintextRequests = new Set<string>();
+  /** Errors that nothing in the workload explains. */
+  readonly surprises: string[] = [];
+  readonly logs: { readonly atMs: number; readonly line: string }[] = [];
+
+  get nowMs(): number {
+    return this.msOf(realTime.now());
+  }
+
+  msOf(date: Date): number {
+    return date.getTime() - this.originMs;
+  }
+
+  /** Returns a span that begins now. */
+  begin(): Span {
+    return { fromMs: this.nowMs, toMs: Infinity };
+  }
+
+  noteJob(id: string, name: string, label: string): JobHistory {
+    const job = this.jobs.get(id) ?? { id, name, label, calls: [], endings: [] };
+    // On real time, a sample from before a merge can arrive after the handler was called.
+    if (job.calls.length === 0) job.label = label;
+    this.jobs.set(id, job);
+    return job;
+  }
+}
+
+export function overlaps(span: Span, fromMs: number, toMs: number): boolean {
+  return span.fromMs <= toMs && span.toMs >= fromMs;
+}

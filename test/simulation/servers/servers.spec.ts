@@ -1,0 +1,45 @@
+/**
+ * Runs the simulation's workloads on the store of `RATCHET_TEST_STORE`, on real time, so that they also meet SQL and transactions.
+ * A run does not repeat exactly, and no rule with an upper bound of time applies.
+ */
+import { describe, expect, it } from '@jest/globals';
+import { createTestStore, HAS_TRANSACTIONS, STORE_ENTRY } from '../../support/test-store.js';
+import { runWorkload } from '../cluster/run-workload.js';
+import { report } from '../report.js';
+import { judge } from '../simulate.js';
+import { generateWorkload } from '../workload/generate.js';
+import { scaleWorkload, type Workload } from '../workload/workload.js';
+
+const FIRST_SEED = Number(process.env['RATCHET_SIMULATION_FROM'] ?? 1);
+const COUNT = Number(process.env['RATCHET_SIMULATION_COUNT'] ?? 12);
+/** A minute of the workload takes six seconds. */
+const SCALE = 0.1;
+const PATIENCE_MS = 150_000;
+
+function shortWorkload(seed: number): Workload {
+  const workload = scaleWorkload(generateWorkload(seed), SCALE);
+  // Retention needs hours.
+  const { retention: _retention, ...settings } = workload.settings;
+  return { ...workload, settings };
+}
+
+describe(`a cluster on ${STORE_ENTRY.name}`, () => {
+  it.each(Array.from({ length: COUNT }, (_, index) => FIRST_SEED + index))(
+    'keeps every rule with the workload of seed %i',
+    async (seed) => {
+      const workload = shortWorkload(seed);
+      const testStore = await createTestStore();
+      try {
+        const appData = HAS_TRANSACTIONS ? { appData: await testStore.appData({ connections: 30 }) } : {};
+        const stage = { store: testStore.store, ...appData, sampleMs: 150, patienceMs: PATIENCE_MS };
+        const verdict = judge(workload, await runWorkload(workload, stage), false);
+        const repeat = `Try the seed again: RATCHET_SIMULATION_FROM=${seed} RATCHET_SIMULATION_COUNT=1, with this file and store.`;
+        if (verdict.findings.length > 0) throw new Error(`${report(verdict)}\n${repeat}`);
+        expect(verdict.history.calls.length).toBeGreaterThan(0);
+      } finally {
+        await testStore.drop();
+      }
+    },
+    3 * PATIENCE_MS,
+  );
+});

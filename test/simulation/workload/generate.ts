@@ -1,0 +1,115 @@
+/**
+ * Makes a workload from a seed. The seed first chooses a subset of all features, and then combines only those. If every run had
+ * every feature, frequent events such as cancels would hide the states that need a quiet while to arise.
+ */
+import { Random } from '../../support/random.js';
+import { generateDefinitions } from './generate-definitions.js';
+import { generateEvents } from './generate-events.js';
+import { type NodePlan, type Settings, type Workload } from './workload.js';
+
+/** The probability that a workload has each feature. Add a new feature of Ratchet here. */
+const FEATURES = {
+  errors: 0.75,
+  snoozes: 0.35,
+  timeouts: 0.4,
+  priorities: 0.45,
+  delays: 0.4,
+  lanes: 0.4,
+  keys: 0.35,
+  debounce: 0.3,
+  expiry: 0.25,
+  chunks: 0.3,
+  concurrency: 0.45,
+  orderedKeys: 0.45,
+  rates: 0.35,
+  breakers: 0.3,
+  steps: 0.6,
+  sleeps: 0.5,
+  signals: 0.5,
+  batches: 0.4,
+  undo: 0.6,
+  children: 0.25,
+  failureHandlers: 0.4,
+  schedules: 0.3,
+  tenants: 0.4,
+  encryption: 0.25,
+  retention: 0.15,
+  droppedHistory: 0.15,
+  transactions: 0.4,
+  bursts: 0.4,
+  cancels: 0.4,
+  pauses: 0.35,
+  redrives: 0.45,
+  reschedules: 0.2,
+  limitChanges: 0.35,
+  serviceOutages: 0.35,
+  badNetwork: 0.4,
+  cutOffs: 0.2,
+  kills: 0.3,
+  poisonJobs: 0.12,
+  freezes: 0.25,
+  drains: 0.3,
+} as const;
+
+export type Feature = keyof typeof FEATURES;
+export const ALL_FEATURES = Object.keys(FEATURES) as Feature[];
+
+/** The random choices of one workload. */
+export class Choices extends Random {
+  readonly #features = new Set(ALL_FEATURES.filter((feature) => this.chance(FEATURES[feature])));
+
+  has(feature: Feature): boolean {
+    return this.#features.has(feature);
+  }
+
+  /** True with the given probability if the workload has the feature, and otherwise false. */
+  uses(feature: Feature, probability: number): boolean {
+    return this.has(feature) && this.chance(probability);
+  }
+
+  /** Returns whole milliseconds. Each order of magnitude is equally likely. */
+  ms(lowMs: number, highMs: number): number {
+    return Math.round(Math.exp(this.between(Math.log(lowMs), Math.log(highMs))));
+  }
+
+  some<T>(low: number, high: number, make: (index: number) => T): T[] {
+    return Array.from({ length: this.integer(low, high) }, (_, index) => make(index));
+  }
+}
+
+export function generateWorkload(seed: number): Workload {
+  // Neighbouring seeds would otherwise begin with related numbers.
+  const choose = new Choices(Math.imul(seed, 0x9e3779b1));
+  const lanes = choose.has('lanes') ? ['default', 'mail'] : ['default'];
+  const app = {
+    seed,
+    durationMs: choose.one([20_000, 40_000, 60_000]),
+    settings: generateSettings(choose),
+    nodes: choose.some(1, 3, (index) => generateNode(choose, index, lanes)),
+    ...generateDefinitions(choose, lanes),
+  };
+  return { ...app, events: generateEvents(choose, app) };
+}
+
+function generateSettings(choose: Choices): Settings {
+  return {
+    graceMs: choose.one([10_000, 15_000, 30_000]),
+    drainTimeoutMs: choose.one([1_000, 5_000, 25_000]),
+    permitGraceMs: choose.one([3_000, 60_000]),
+    priorityBoostMs: choose.one([5_000, 900_000]),
+    maxCrashRedeliveries: choose.one([0, 1, 3, 3]),
+    latencyMs: choose.one([2, 8, 30]),
+    ...(choose.has('tenants') && { hasTenants: true }),
+    ...(choose.has('encryption') && { isEncrypted: true }),
+    ...(choose.has('retention') && { retention: choose.one(['delete', 'archive'] as const) }),
+  };
+}
+
+/** The first node serves every lane. */
+function generateNode(choose: Choices, index: number, lanes: readonly string[]): NodePlan {
+  return {
+    id: `n${index + 1}`,
+    concurrency: choose.one([1, 2, 4, 10]),
+    ...(index > 0 && choose.uses('lanes', 0.5) && { serveLanes: [choose.one(lanes)] }),
+  };
+}

@@ -1,0 +1,203 @@
+/**
+ * Describes one run of the simulation as plain JSON: the app's definitions, its nodes, and what happens when. `generate.ts` makes a
+ * workload from a seed, `cluster/` runs it, and `checks/` reads from it what the user has asked for.
+ *
+ * Every duration is in a field whose name ends in `Ms`, so that `scaleWorkload` finds it.
+ */
+import { type JobPriority } from '../../../lib/index.js';
+
+export interface Workload {
+  /** Also decides the delays of requests, and the engine's jitter and ids. */
+  readonly seed: number;
+  /** After this time no event begins, and an operator clears whatever still blocks a job. */
+  readonly durationMs: number;
+  readonly settings: Settings;
+  readonly nodes: readonly NodePlan[];
+  readonly limits: readonly LimitPlan[];
+  readonly definitions: readonly DefinitionPlan[];
+  readonly events: readonly Event[];
+}
+
+export interface Settings {
+  readonly graceMs: number;
+  readonly drainTimeoutMs: number;
+  readonly permitGraceMs: number;
+  readonly priorityBoostMs: number;
+  readonly maxCrashRedeliveries: number;
+  /** The longest time that a request or its reply usually travels. */
+  readonly latencyMs: number;
+  readonly hasTenants?: boolean;
+  readonly isEncrypted?: boolean;
+  /** After `durationMs`, all nodes stop for longer than jobs are kept, so that retention meets both ended and live jobs. */
+  readonly retention?: 'delete' | 'archive';
+}
+
+export interface NodePlan {
+  readonly id: string;
+  readonly concurrency: number;
+  readonly serveLanes?: readonly string[];
+}
+
+/** A limit with the name of a definition is that definition's own limit. Every key is the `key` of the payload. */
+export interface LimitPlan {
+  readonly name: string;
+  readonly concurrency?: {
+    readonly limit: number;
+    readonly hasKey: boolean;
+    readonly isOrdered: boolean;
+    readonly holdsOnFailure: boolean;
+  };
+  readonly rate?: { readonly max: number; readonly durationMs: number; readonly hasKey: boolean };
+  /** The breaker is shared by all keys. */
+  readonly breaker?: { readonly failures: number; readonly windowMs: number; readonly holdMs: number };
+}
+
+export interface DefinitionPlan {
+  readonly name: string;
+  readonly lane: string;
+  readonly maxRetries: number;
+  /** A fixed backoff without jitter. */
+  readonly backoffMs: number;
+  readonly limits: readonly string[];
+  readonly timeoutMs?: number;
+  readonly expiresInMs?: number;
+  readonly debounce?: { readonly periodMs: number; readonly maxWaitMs: number };
+  readonly chunk?: { readonly size: number; readonly waitMs: number; readonly hasKey: boolean };
+  readonly hasFailureHandler?: boolean;
+  readonly dropsHistory?: boolean;
+  /** The handler writes in its own transaction, on a store that has transactions. */
+  readonly isTransactional?: boolean;
+  /** The handler enqueues one job of this definition. */
+  readonly child?: string;
+  /** Makes the job a workflow. */
+  readonly parts?: readonly Part[];
+}
+
+export interface StepPart {
+  readonly kind: 'step';
+  readonly name: string;
+  readonly compensates: boolean;
+  readonly isTransactional?: boolean;
+}
+
+export type Part =
+  | StepPart
+  | { readonly kind: 'parallel'; readonly name: string; readonly steps: readonly StepPart[] }
+  | { readonly kind: 'sleep'; readonly name: string; readonly forMs: number }
+  | { readonly kind: 'signal'; readonly name: string; readonly timeoutMs?: number }
+  | { readonly kind: 'commit'; readonly name: string }
+  | {
+      readonly kind: 'batch';
+      readonly name: string;
+      readonly definition: string;
+      readonly size: number;
+      readonly onFailure: 'fail' | 'failFast' | 'continue';
+    };
+
+/** What one job does. The label tells the jobs of a run apart. */
+export interface JobPlan {
+  readonly label: string;
+  readonly key: string;
+  /** A schedule of the whole system has no tenant. */
+  readonly tenant: string | undefined;
+  /** How long each call of the service takes. */
+  readonly workMs: number;
+  readonly ignoresSignal?: boolean;
+  readonly trouble?: Trouble;
+}
+
+export interface Trouble {
+  /** `slow` takes `forMs` instead of the usual time, and `crash` kills the node. */
+  readonly kind: 'error' | 'unrecoverable' | 'retryAfter' | 'snooze' | 'slow' | 'crash' | 'cancel';
+  /** `handler`, the name of a step, `undo <step>`, or `child` for the first child of each batch. */
+  readonly at: string;
+  /** The trouble strikes the first attempts, this many times. */
+  readonly times: number;
+  readonly forMs: number;
+}
+
+export interface EnqueueEvent {
+  readonly kind: 'enqueue';
+  readonly definition: string;
+  readonly job: JobPlan;
+  /** The node that enqueues the job, if it is up. Otherwise a process without a worker does. */
+  readonly node?: string;
+  readonly priority?: JobPriority;
+  readonly delayMs?: number;
+  readonly idempotencyKey?: string;
+  readonly businessKey?: { readonly key: string; readonly onConflict: 'reject' | 'return' | 'replace' };
+  readonly transaction?: { readonly end: 'commit' | 'rollback'; readonly openMs: number };
+}
+
+export interface ScheduleEvent {
+  readonly kind: 'schedule';
+  readonly definition: string;
+  readonly job: JobPlan;
+  readonly everyMs: number;
+  /** The number of due times. The first is one interval after the event. */
+  readonly count: number;
+  readonly overlap: 'skip' | 'queue' | 'allow';
+  readonly misfire: 'once' | 'skip';
+  /** Another tenant's request then changes the schedule's name. */
+  readonly isRenamed?: boolean;
+}
+
+/** An event with `forMs` is taken back after that time. */
+export type Action =
+  | EnqueueEvent
+  | ScheduleEvent
+  | { readonly kind: 'signal'; readonly label: string; readonly id: string }
+  | { readonly kind: 'cancel'; readonly label: string }
+  | { readonly kind: 'pause'; readonly label: string; readonly forMs: number }
+  | { readonly kind: 'reschedule'; readonly label: string; readonly delayMs: number }
+  | { readonly kind: 'redrive'; readonly isByFilter: boolean }
+  | { readonly kind: 'unblock'; readonly limit: string; readonly key: string | undefined }
+  | { readonly kind: 'pauseLane'; readonly lane: string; readonly forMs: number }
+  | { readonly kind: 'pauseLimit' | 'holdLimit'; readonly limit: string; readonly forMs: number }
+  | {
+      readonly kind: 'setLimit';
+      readonly limit: string;
+      readonly concurrency: number;
+      readonly key?: string;
+      readonly forMs: number;
+    };
+
+/** `node` can also be `web`, the process without a worker, or `all`. A node that was killed or drained starts again after `forMs`. */
+export type Fault =
+  | { readonly kind: 'serviceOutage'; readonly forMs: number }
+  | { readonly kind: 'kill' | 'drain' | 'freeze' | 'cutOff'; readonly node: string; readonly forMs: number }
+  | {
+      readonly kind: 'badNetwork';
+      readonly node: string;
+      readonly forMs: number;
+      /** The shares of the requests that are refused, whose reply is lost, and that take up to `delayMs` longer. */
+      readonly refused: number;
+      readonly lost: number;
+      readonly delayed: number;
+      readonly delayMs: number;
+    };
+
+export type Event = (Action | Fault) & { readonly atMs: number };
+
+/** Returns the limits of a definition. */
+export function limitsOf(workload: Workload, definition: DefinitionPlan): LimitPlan[] {
+  return definition.limits.flatMap((name) => workload.limits.filter((limit) => limit.name === name));
+}
+
+export function stepsOf({ parts = [] }: DefinitionPlan): StepPart[] {
+  return parts.flatMap((part) => (part.kind === 'parallel' ? part.steps : part.kind === 'step' ? part : []));
+}
+
+/** Multiplies every duration, for a run on real time. A duration stays above the minimum that Ratchet accepts. */
+export function scaleWorkload(workload: Workload, factor: number): Workload {
+  const minimumsMs: Record<string, number> = { graceMs: 2_000, everyMs: 1_000, priorityBoostMs: 1_000 };
+  return JSON.parse(JSON.stringify(workload), (name, value: unknown) =>
+    name.endsWith('Ms') && typeof value === 'number' && value > 0
+      ? Math.max(minimumsMs[name] ?? 1, Math.round(value * factor))
+      : value,
+  ) as Workload;
+}
+
+export function priorityRank(priority: JobPriority): number {
+  return ['lowest', 'low', 'normal', 'high', 'critical'].indexOf(priority);
+}
