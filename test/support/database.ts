@@ -24,9 +24,15 @@ export function serverUrl(): string {
   return url;
 }
 
-/** Works on a connection to the server, outside of any test's database. */
-export async function admin<T>(work: (client: pg.Client) => Promise<T>): Promise<T> {
-  const client = new pg.Client({ connectionString: serverUrl() });
+function urlOf(database: string): string {
+  const url = new URL(serverUrl());
+  url.pathname = `/${database}`;
+  return url.href;
+}
+
+/** Works on a connection to the server. By default, that connection is outside of any test's database. */
+export async function admin<T>(work: (client: pg.Client) => Promise<T>, database?: string): Promise<T> {
+  const client = new pg.Client({ connectionString: database ? urlOf(database) : serverUrl() });
   await client.connect();
   try {
     return await work(client);
@@ -35,23 +41,28 @@ export async function admin<T>(work: (client: pg.Client) => Promise<T>): Promise
   }
 }
 
-/** An empty one. */
-export function createTestDatabase(encoding?: string): Promise<TestDatabase> {
-  return create(encoding === undefined ? '' : `encoding '${encoding}' locale 'C' template template0`);
-}
-
-export function copyTestDatabase(template: string): Promise<TestDatabase> {
-  return create(`template ${template}`);
-}
-
-async function create(how: string): Promise<TestDatabase> {
-  const name = `t_${randomBytes(6).toString('hex')}`;
+/** Creates an empty database. */
+export async function createTestDatabase(encoding?: string): Promise<TestDatabase> {
+  const name = newDatabaseName();
+  const how = encoding === undefined ? '' : `encoding '${encoding}' locale 'C' template template0`;
   await admin((client) => client.query(`create database ${name} ${how}`));
-  const url = new URL(serverUrl());
-  url.pathname = `/${name}`;
+  return openTestDatabase(name, () => admin((client) => dropDatabase(client, name)));
+}
+
+export function newDatabaseName(): string {
+  return `t_${randomBytes(6).toString('hex')}`;
+}
+
+export async function dropDatabase(client: pg.Client, name: string): Promise<void> {
+  await client.query(`drop database if exists ${name} with (force)`);
+}
+
+/** `drop` calls `remove` after it has closed the test's own connections. */
+export function openTestDatabase(name: string, remove: () => Promise<void>): TestDatabase {
+  const url = urlOf(name);
   // A server with JIT would compile the tests' queries of views for seconds. The library's own connections are not changed.
   const pool = new pg.Pool({
-    connectionString: url.href,
+    connectionString: url,
     max: 2,
     application_name: 'ratchet-test',
     options: '-c jit=off',
@@ -60,12 +71,12 @@ async function create(how: string): Promise<TestDatabase> {
   const clients: pg.Client[] = [];
   return {
     name,
-    url: url.href,
+    url,
     async query<Row extends object>(text: string, parameters: unknown[] = []) {
       return (await pool.query<Row>(text, parameters)).rows;
     },
     async connect() {
-      const client = new pg.Client({ connectionString: url.href, application_name: 'ratchet-test' });
+      const client = new pg.Client({ connectionString: url, application_name: 'ratchet-test' });
       client.on('error', () => {});
       await client.connect();
       clients.push(client);
@@ -88,7 +99,7 @@ async function create(how: string): Promise<TestDatabase> {
     async drop() {
       await Promise.all(clients.map((client) => client.end().catch(() => {})));
       await pool.end();
-      await admin((client) => client.query(`drop database if exists ${name} with (force)`));
+      await remove();
     },
   };
 }

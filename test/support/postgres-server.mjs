@@ -3,13 +3,13 @@
  * containers of `RATCHET_TEST_IMAGE`, else the library's own embedded server, which also starts in a folder that only root can enter.
  */
 import { randomBytes } from 'node:crypto';
-import { existsSync, rmSync } from 'node:fs';
+import { existsSync } from 'node:fs';
 import { chmod, mkdtemp, readdir, rm, statfs } from 'node:fs/promises';
 import { freemem, tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import { fileURLToPath, pathToFileURL } from 'node:url';
+import { build } from 'esbuild';
 import pg from 'pg';
-import { compileFolder, forgetOldCompilations } from './compile.mjs';
 
 const ROOT = join(dirname(fileURLToPath(import.meta.url)), '..', '..');
 /** Fast and forgetful: these data live as long as the run. */
@@ -65,23 +65,30 @@ async function makeDataFolder() {
   return mkdtemp(join(MEMORY, `ratchet-test-${process.pid}-`));
 }
 
-/** That of migrated-database.ts, from a server that outlives the run. */
+/** Drops the template and the spare databases of migrated-database.ts from a server that outlives the run. */
 async function dropTemplate(url) {
   const client = new pg.Client({ connectionString: url });
   await client.connect();
-  await client.query(`drop database if exists ${process.env.RATCHET_TEST_TEMPLATE}`);
+  const { rows } = await client.query('select datname from pg_database where starts_with(datname, $1)', [
+    process.env.RATCHET_TEST_TEMPLATE,
+  ]);
+  for (const { datname } of rows) await client.query(`drop database ${datname}`);
   await client.end();
 }
 
 let embedded;
 
-function loadEmbedded() {
-  forgetOldCompilations();
-  // Another run may be going on, so the folder belongs to this process.
-  const library = join(ROOT, '.ratchet', `test-library-${process.pid}`);
-  process.on('exit', () => rmSync(library, { recursive: true, force: true }));
-  compileFolder(join(ROOT, 'lib'), library);
-  return import(pathToFileURL(join(library, 'stores', 'postgres', 'embedded', 'index.js')).href);
+/** Bundles only the files that start the server, because this process cannot import TypeScript. */
+async function loadEmbedded() {
+  // Another run may be going on, so the file belongs to this process.
+  const outfile = join(ROOT, '.ratchet', `embedded-${process.pid}.mjs`);
+  const entryPoints = [join(ROOT, 'lib/stores/postgres/embedded/index.ts')];
+  await build({ entryPoints, outfile, bundle: true, format: 'esm', platform: 'node', packages: 'external' });
+  try {
+    return await import(pathToFileURL(outfile).href);
+  } finally {
+    await rm(outfile);
+  }
 }
 
 async function startEmbedded() {

@@ -3,15 +3,22 @@ import 'reflect-metadata';
 import { expect, jest } from '@jest/globals';
 import { ConsoleLogger, Logger } from '@nestjs/common';
 import fc from 'fast-check';
+import { leaveOutHeartbeatThread } from './heartbeat-thread.js';
 import { needsOf } from './jest/suites.mjs';
 
 // A file gets only the server that its folder promises. A misplaced file then fails in every run, and not only when it runs alone.
-const { store, timeoutMs, hasVirtualTime } = needsOf(expect.getState().testPath!);
+const specPath = expect.getState().testPath!;
+const { store, timeoutMs, hasCheapSetUp, hasVirtualTime } = needsOf(specPath);
 const servers = JSON.parse(process.env['RATCHET_TEST_SERVER_URLS'] ?? '[]') as string[];
 process.env['RATCHET_TEST_STORE'] = store;
 if (store === 'postgres')
   process.env['RATCHET_TEST_DATABASE_URL'] = servers[Number(process.env['JEST_WORKER_ID']) % servers.length];
 else delete process.env['RATCHET_TEST_DATABASE_URL'];
+if (store === 'postgres' && hasCheapSetUp) {
+  process.env['RATCHET_TEST_SPARE'] =
+    `${process.env['RATCHET_TEST_TEMPLATE']}_${process.env['JEST_WORKER_ID']}`;
+  leaveOutHeartbeatThread(specPath);
+}
 if (timeoutMs) jest.setTimeout(timeoutMs);
 if (hasVirtualTime) (await import('./time.js')).useVirtualTime();
 

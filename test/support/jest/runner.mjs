@@ -3,6 +3,7 @@
  * server starts none. The files that run alone come last.
  */
 import JestRunner from 'jest-runner';
+import { forgetOldCompilations } from '../compile.mjs';
 import { packPeers } from '../packed-peers.mjs';
 import { needsOf } from './suites.mjs';
 
@@ -13,6 +14,7 @@ const WORKERS_ON_MONGODB = 3;
 
 export default class GroupRunner extends JestRunner {
   async runTests(tests, watcher, options) {
+    forgetOldCompilations();
     packPeers();
     await import('../../../tools/build-page.mjs');
     const where = (isWanted) => tests.filter(({ path }) => isWanted(needsOf(path)));

@@ -17,11 +17,11 @@ const POSTGRES = { store: 'postgres' };
 const FOLDERS = {
   'test/unit': NO_SERVER,
   'test/compatibility': NO_SERVER,
-  'test/behaviour': { ...NO_SERVER, takesAnyStore: true },
+  'test/behaviour': { ...NO_SERVER, takesAnyStore: true, hasCheapSetUp: true },
   'test/simulation/servers': { ...POSTGRES, takesAnyStore: true },
   'test/simulation': NO_SERVER,
   'test/smoke': POSTGRES,
-  'test/postgres': POSTGRES,
+  'test/postgres': { ...POSTGRES, hasCheapSetUp: true },
   'test/plans': { ...POSTGRES, hasOwnServer: true },
   'test/upgrade': POSTGRES,
   'test/chaos': POSTGRES,
@@ -89,6 +89,7 @@ export function needsOf(path, env = process.env) {
     store,
     hasOwnServer,
     hasVirtualTime: spec.folder === 'test/behaviour' && store === 'memory',
+    hasCheapSetUp: folder.hasCheapSetUp ?? false,
     runsAlone: runsAlone || spec.subfolder === 'real-time',
     // MongoDB's driver and server need much more CPU time for a job than PostgreSQL does.
     timeoutMs: folder.timeoutMs ?? (store === 'mongodb' ? 90_000 : undefined),

@@ -1,4 +1,4 @@
-/** The entry for PostgreSQL: a new database for each store. */
+/** The entry for PostgreSQL: an empty database for each store. */
 import { fromPg } from 'nestjs-ratchet';
 import { postgresStore } from 'nestjs-ratchet/postgres';
 import pg from 'pg';
