@@ -3,7 +3,7 @@ import { afterEach, expect, it } from '@jest/globals';
 import { type DeclaredLimit } from '../../../../lib/store/limit-store.js';
 import { registrationOf } from '../../../../lib/testing/contract/store/scene.js';
 import { createTestStore, type TestStore } from '../../../support/test-store.js';
-import { MINUTE_MS, Play } from '../../../postgres/store/rules/both-stores.js';
+import { MINUTE_MS, Play } from './both-stores.js';
 
 const limits: DeclaredLimit[] = [
   {
