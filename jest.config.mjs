@@ -45,4 +45,9 @@ export default {
   // Node does not free the ES modules of a sandbox.
   workerIdleMemoryLimit: '700MB',
   testTimeout: 30000,
+  // `.ci/run` sets this variable. Without forceExit, a failed test that leaves a socket open would keep a serial run from ending.
+  ...(process.env.RATCHET_TEST_RESULTS && {
+    reporters: ['default', '<rootDir>/test/support/jest/results-reporter.mjs'],
+    forceExit: true,
+  }),
 };

@@ -14,10 +14,30 @@ concurrency:
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 jobs:
-  all-checks:
-    name: All checks
+  part:
+    name: ${{ matrix.part }}
     runs-on: ubuntu-latest
-    timeout-minutes: 75
+    timeout-minutes: 45
+    strategy:
+      fail-fast: false
+      matrix:
+        part:
+          - lint
+          - types
+          - package
+          - quick
+          - slow
+          - postgres
+          - mongodb
+          - real-time
+          - chaos
+          - mongodb-chaos
+          - postgres-15
+          - mongodb-7
+          - browser
+          - promtool
+          - pgbouncer
+          - brokers
     # .ci/run installs PostgreSQL 15, PgBouncer, the brokers and Chromium from Debian 12, so it runs in that image.
     container:
       image: node:20-bookworm
@@ -35,12 +55,22 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
-      - run: .ci/run
+      - run: .ci/run ${{ matrix.part }}
+
+  # A branch protection rule can require this one job instead of every part.
+  all-checks:
+    name: All checks
+    needs: part
+    if: always()
+    runs-on: ubuntu-latest
+    timeout-minutes: 5
+    steps:
+      - run: test '${{ needs.part.result }}' = success
 
   newer-node:
     name: Tests on Node ${{ matrix.node }}
     runs-on: ubuntu-latest
-    timeout-minutes: 30
+    timeout-minutes: 45
     strategy:
       fail-fast: false
       matrix:
@@ -55,3 +85,4 @@ jobs:
           cache: npm
       - run: npm ci
       - run: npm test
+      - run: npm run test:postgres

@@ -1,0 +1,50 @@
+name: Nightly
+
+on:
+  schedule:
+    - cron: '23 2 * * *'
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  simulation:
+    name: New seeds of the simulation
+    runs-on: ubuntu-latest
+    timeout-minutes: 180
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: actions/setup-node@v4
+        with:
+          node-version: 20
+          cache: npm
+      - run: npm ci
+      # The first seed is made of the year and the day of the year, so each night has its own seeds.
+      - run: npm run simulate -- --from "$(date -u +%y%j)0000" --count 2000
+
+  newest-peers:
+    name: ${{ matrix.part }} with the newest peers
+    runs-on: ubuntu-latest
+    timeout-minutes: 45
+    strategy:
+      fail-fast: false
+      matrix:
+        # Together, these parts load every peer dependency.
+        part: [quick, postgres, mongodb, brokers]
+    container:
+      # The newest peers may no longer run on the oldest Node that Ratchet supports.
+      image: node:24-bookworm
+      options: --init --shm-size=1g
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0
+          persist-credentials: false
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
+      - run: .ci/run --newest-peers ${{ matrix.part }}
