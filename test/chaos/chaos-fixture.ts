@@ -167,7 +167,7 @@ export class ChaosFixture {
     return true;
   }
 
-  /** A job that never ends breaks a guarantee. As a bare timeout of the test, it would be repeated by `.ci/run`. */
+  /** A job that never ends breaks a guarantee. A bare timeout of the test would not say which job it is. */
   async #describeOpenWaits(): Promise<string | undefined> {
     const waits = [...this.#openWaits];
     this.#openWaits.clear();

@@ -7,9 +7,10 @@ import { relative } from 'node:path';
 import JestSequencer from '@jest/test-sequencer';
 
 /** Files whose size says nothing of their time: they start processes, fill tables, compile, or run a suite written elsewhere. */
-const LONG = /chaos|sample\.|embedded|contract|property|plan\.|types|snippets|quick-start/;
+const LONG =
+  /chaos|sample\.|embedded|contract|property|plans\/|slow\/|smoke\/|refused-outcomes|cli\/cluster|fleet-/;
 /** These take minutes. By their size they would start late, and then run alone at the end. */
-const LONGEST = /(postgres-|clients\/|mongodb\/)contract|failover-mix|snippets|sample\./;
+const LONGEST = /(postgres-|clients\/|every-version\/)contract|failover-mix|snippets|sample\./;
 const OTHERS_BETWEEN = 2;
 
 export default class Sequencer extends JestSequencer {

@@ -1,6 +1,7 @@
 /**
  * Lends empty, migrated databases on the run's MongoDB server. To create the collections takes about a second, so each
  * Jest worker keeps its databases and empties them. The end of the run drops them.
+ * A database whose collections, indexes or migrations a test has changed is created again, so that the change reaches no other test.
  */
 import { type Db, MongoClient } from 'mongodb';
 import { mongoStore } from 'nestjs-ratchet/mongodb';
@@ -19,8 +20,10 @@ export interface MongoTestDatabase {
 
 const URL_PARTS =
   /^(?<start>mongodb(?:\+srv)?:\/\/(?:[^@/]*@)?)(?<hosts>[^/?]*)\/?(?<path>[^?]*)\??(?<query>.*)$/;
+/** This collection has one document, with the result of `describeSchema` for the new database. */
+const SCHEMA = 'test.schema';
 /** A coordinator ignores the wakeups that are older than its start. */
-const KEPT_DATA = ['ratchet.migration', 'ratchet.wakeup'];
+const KEPT_DATA = ['ratchet.migration', 'ratchet.wakeup', SCHEMA];
 const lent = new Set<number>();
 
 export function serverUrl(): string {
@@ -60,7 +63,13 @@ export async function borrowDatabase(): Promise<MongoTestDatabase> {
     if (await db.collection('ratchet.migration').findOne()) return;
     await (await mongoStore({ client }).connect(standaloneContext())).migrations?.migrate();
   };
-  await empty();
+  await emptyDatabase(db);
+  const stored = await db.collection<{ text: string }>(SCHEMA).findOne();
+  if (stored?.text !== (await describeSchema(db))) {
+    await db.dropDatabase();
+    await empty();
+    await db.collection(SCHEMA).insertOne({ text: await describeSchema(db) });
+  }
   const release = async (): Promise<void> => {
     await client.close();
     lent.delete(number);
@@ -71,11 +80,36 @@ export async function borrowDatabase(): Promise<MongoTestDatabase> {
 /** Most collections stay empty in a test, so one query first finds the others. */
 async function emptyDatabase(db: Db): Promise<void> {
   const names = (await db.listCollections({}, { nameOnly: true }).toArray()).map(({ name }) => name);
-  const kept = names.filter((name) => /^(ratchet|app)\./.test(name));
+  const kept = names.filter((name) => /^(ratchet|app)\./.test(name) || name === SCHEMA);
   for (const name of names) if (!kept.includes(name)) await db.dropCollection(name);
   const stages = kept
     .filter((name) => !KEPT_DATA.includes(name))
     .map((coll) => ({ $unionWith: { coll, pipeline: [{ $limit: 1 }, { $replaceWith: { coll } }] } }));
   const filled = await db.collection('none').aggregate<{ coll: string }>(stages).toArray();
   for (const { coll } of filled) await db.collection(coll).deleteMany({});
+}
+
+/** Describes what emptying cannot restore. A collection of the app only counts if it has options or a further index. */
+async function describeSchema(db: Db): Promise<string> {
+  const collections = await db.listCollections({ name: /^(ratchet|app)\./ }, { nameOnly: false }).toArray();
+  const indexes = collections.map(({ name: coll }) => ({
+    $unionWith: {
+      coll,
+      pipeline: [
+        { $indexStats: {} },
+        { $match: { name: { $ne: '_id_' } } },
+        { $replaceWith: { coll, spec: '$spec' } },
+      ],
+    },
+  }));
+  const parts = [
+    ...(await db.collection('ratchet.migration').aggregate(indexes).toArray()),
+    ...collections
+      .filter(({ name, options = {} }) => name.startsWith('ratchet.') || Object.keys(options).length > 0)
+      .map(({ name, options }) => ({ name, options })),
+  ];
+  return parts
+    .map((part) => JSON.stringify(part))
+    .sort()
+    .join();
 }
