@@ -35,7 +35,7 @@ export async function providePostgresServers(count) {
   return () => Promise.all(servers.map((server) => server.stop()));
 }
 
-/** Another version in a container, where a Docker engine runs: `RATCHET_TEST_IMAGE=postgres:16 npm test`. */
+/** Another version in a container, where a Docker engine runs: `RATCHET_TEST_IMAGE=postgres:16 npm run test:postgres`. */
 async function startContainer(image) {
   const { GenericContainer, Wait } = await import('testcontainers');
   const settings = Object.entries(SETTINGS).flatMap(([name, value]) => ['-c', `${name}=${value}`]);
