@@ -6,6 +6,7 @@ import { setForStep } from '../../../lib/stores/postgres/session.js';
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';
 import { createSchema, SCHEMA } from '../../postgres/exchange-fixture.js';
 import { type Plan, prepare, rowsOf } from '../schedules/explain.js';
+import { itNoticesMissingIndexes } from '../missing-index.js';
 
 const BUCKETS = 50;
 const RUNNING = 100_000;
@@ -63,16 +64,33 @@ describe('query plans for listing buckets and lanes, and for moving a lane', () 
   const byIndex = ({ nodes }: { nodes: Plan[] }): boolean =>
     nodes.length > 0 && nodes.every(({ 'Node Type': type }) => /^Index/.test(type));
 
+  async function expectCheapBucketList(): Promise<void> {
+    const found = await plan('buckets(0)');
+    expect(byIndex(found)).toBe(true);
+    expect(found.rows).toBeGreaterThanOrEqual(RUNNING);
+    // And the rows that a start mark names.
+    expect(found.rows).toBeLessThan(RUNNING * 1.1);
+  }
+
+  async function expectCheapLaneList(): Promise<void> {
+    const found = await plan('lanes');
+    expect(byIndex(found)).toBe(true);
+    expect(found.blocks).toBeLessThan(1_000);
+  }
+
+  async function expectCheapMove(lane: string): Promise<void> {
+    const found = await plan(`move('${lane}', 'lane-x', '{0,1,2,3,4}')`);
+    expect(byIndex(found)).toBe(true);
+    expect(found.rows).toBeLessThan(3_000);
+    expect(found.blocks).toBeLessThan(60_000);
+  }
+
   it.each(['before', 'after'])(
     'the bucket list reads each running job once, by index, %s an ANALYZE',
     async (when) => {
       if (when === 'after')
         await database.query('vacuum analyze ratchet.job, ratchet.bucket, ratchet.start_mark');
-      const found = await plan('buckets(0)');
-      expect(byIndex(found)).toBe(true);
-      expect(found.rows).toBeGreaterThanOrEqual(RUNNING);
-      // And the rows that a start mark names.
-      expect(found.rows).toBeLessThan(RUNNING * 1.1);
+      await expectCheapBucketList();
       const { rows } = await client.query<{ row: string }>('execute buckets(0)');
       const shown = rows.map(({ row }) => JSON.parse(row) as { begun: number; buffered: number });
       expect(shown.length).toBe(BUCKETS);
@@ -81,19 +99,22 @@ describe('query plans for listing buckets and lanes, and for moving a lane', () 
     },
   );
 
-  it('the lane list skips through an index and reads few blocks', async () => {
-    const found = await plan('lanes');
-    expect(byIndex(found)).toBe(true);
-    expect(found.blocks).toBeLessThan(1_000);
+  it('the lane list skips through an index and reads few blocks', expectCheapLaneList);
+
+  // These controls run before any move, because a move that is rolled back leaves dead index entries.
+  itNoticesMissingIndexes(() => database, {
+    job_suspect: expectCheapLaneList,
+    job_paused: expectCheapLaneList,
   });
 
   it.each(['lane-1', 'limited'])(
     'one step of a move from the lane %s reads a bounded number of rows, by index',
-    async (lane) => {
-      const found = await plan(`move('${lane}', 'lane-x', '{0,1,2,3,4}')`);
-      expect(byIndex(found)).toBe(true);
-      expect(found.rows).toBeLessThan(3_000);
-      expect(found.blocks).toBeLessThan(60_000);
-    },
+    expectCheapMove,
   );
+
+  itNoticesMissingIndexes(() => database, {
+    job_bucket: expectCheapBucketList,
+    job_claim: () => expectCheapMove('lane-1'),
+    job_waiting: () => expectCheapMove('limited'),
+  });
 });

@@ -3,6 +3,7 @@ import type pg from 'pg';
 import { selectNeed, starvingStreams } from '../../../lib/stores/postgres/cluster/fallback.js';
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';
 import { createSchema, engineClient, SCHEMA } from '../../postgres/exchange-fixture.js';
+import { itNoticesMissingIndexes } from '../missing-index.js';
 
 interface Plan {
   'Node Type': string;
@@ -73,6 +74,11 @@ describe('the queries that look for starving lanes', () => {
 
   const byIndex = ['Index Scan', 'Index Only Scan'];
 
+  async function expectFewBlocks(): Promise<void> {
+    const { blocks } = await explain(`starving ${STARVING}`);
+    expect(blocks).toBeLessThan(200);
+  }
+
   it.each(['before', 'after'])(
     'read jobs only by index and find the starving lanes, %s an ANALYZE',
     async (when) => {
@@ -110,8 +116,13 @@ describe('the queries that look for starving lanes', () => {
       select gen_random_uuid(), 'a', 1, lane, 'active', now(), now()
         from unnest(array['lane-9', 'lost', 'only suspects', 'only waiting', 'paused']) lane`);
     await database.query('analyze ratchet.job');
-    const { blocks } = await explain(`starving ${STARVING}`);
-    expect(blocks).toBeLessThan(200);
+    await expectFewBlocks();
     expect((await client.query(`execute starving ${STARVING}`)).rows).toEqual([]);
+  });
+
+  itNoticesMissingIndexes(() => database, {
+    job_claim: expectFewBlocks,
+    job_suspect: expectFewBlocks,
+    job_waiting: expectFewBlocks,
   });
 });

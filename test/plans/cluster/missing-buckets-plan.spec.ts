@@ -3,6 +3,7 @@ import type pg from 'pg';
 import { selectMissingBuckets } from '../../../lib/stores/postgres/cluster/rescue.js';
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';
 import { createSchema, engineClient, SCHEMA } from '../../postgres/exchange-fixture.js';
+import { itNoticesMissingIndexes } from '../missing-index.js';
 
 interface Plan {
   'Node Type': string;
@@ -40,8 +41,7 @@ describe('the query for missing buckets', () => {
     await database.drop();
   });
 
-  it.each(['before', 'after'])('reads a few index pages for each bucket, %s an ANALYZE', async (when) => {
-    if (when === 'after') await database.query('vacuum analyze ratchet.job, ratchet.bucket');
+  async function expectFewPages(): Promise<void> {
     const run = `execute "${selectMissingBuckets(SCHEMA).name!}"`;
     const { rows } = await client.query<{ 'QUERY PLAN': { Plan: Plan }[] }>(
       `explain (analyze, buffers, format json) ${run}`,
@@ -60,5 +60,12 @@ describe('the query for missing buckets', () => {
     // A few pages for each bucket.
     expect((top['Shared Hit Blocks'] ?? 0) + (top['Shared Read Blocks'] ?? 0)).toBeLessThan(BUCKETS * 10);
     expect((await client.query(run)).rows).toEqual([{ id: '00000000-0000-0000-0000-000000000007' }]);
+  }
+
+  it.each(['before', 'after'])('reads a few index pages for each bucket, %s an ANALYZE', async (when) => {
+    if (when === 'after') await database.query('vacuum analyze ratchet.job, ratchet.bucket');
+    await expectFewPages();
   });
+
+  itNoticesMissingIndexes(() => database, { job_bucket: expectFewPages, bucket_pkey: expectFewPages });
 });

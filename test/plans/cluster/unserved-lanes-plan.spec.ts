@@ -3,6 +3,7 @@ import type pg from 'pg';
 import { unservedLanes } from '../../../lib/stores/postgres/cluster/lanes.js';
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';
 import { createSchema, engineClient, SCHEMA } from '../../postgres/exchange-fixture.js';
+import { itNoticesMissingIndexes } from '../missing-index.js';
 
 interface Plan {
   'Node Type': string;
@@ -57,16 +58,20 @@ describe('the query for unserved lanes', () => {
     return { nodes, blocks: (top['Shared Hit Blocks'] ?? 0) + (top['Shared Read Blocks'] ?? 0) };
   }
 
+  async function expectCheapPlan(): Promise<void> {
+    const { nodes, blocks } = await explain();
+    const onJobs = nodes.filter((node) => node['Relation Name'] === 'job').map((node) => node['Node Type']);
+    expect(onJobs.length).toBeGreaterThan(0);
+    expect(onJobs.every((type) => type === 'Index Scan' || type === 'Index Only Scan')).toBe(true);
+    // A thousand rows of the one lane, a few pages for each of the others.
+    expect(blocks).toBeLessThan(2_500);
+  }
+
   it.each(['before', 'after'])(
     'reads jobs only by index and reads few blocks, %s an ANALYZE',
     async (when) => {
       if (when === 'after') await database.query('vacuum analyze ratchet.job');
-      const { nodes, blocks } = await explain();
-      const onJobs = nodes.filter((node) => node['Relation Name'] === 'job').map((node) => node['Node Type']);
-      expect(onJobs.length).toBeGreaterThan(0);
-      expect(onJobs.every((type) => type === 'Index Scan' || type === 'Index Only Scan')).toBe(true);
-      // A thousand rows of the one lane, a few pages for each of the others.
-      expect(blocks).toBeLessThan(2_500);
+      await expectCheapPlan();
       const { rows } = await client.query(`execute "${unservedLanes(SCHEMA).name!}"(0)`);
       expect(rows).toMatchObject([
         { lane: 'lost', due: 1_000, names: ['job'] },
@@ -75,4 +80,10 @@ describe('the query for unserved lanes', () => {
       ]);
     },
   );
+
+  itNoticesMissingIndexes(() => database, {
+    job_claim: expectCheapPlan,
+    job_suspect: expectCheapPlan,
+    job_waiting: expectCheapPlan,
+  });
 });

@@ -11,6 +11,7 @@ import { setForStep } from '../../../lib/stores/postgres/session.js';
 import { type ControlAction, type JobQuery } from '../../../lib/store/job-control.js';
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';
 import { createSchema, SCHEMA } from '../../postgres/exchange-fixture.js';
+import { itNoticesMissingIndexes } from '../missing-index.js';
 
 /**
  * These queries run on the application's connections, which have default planner settings. A page of results and one
@@ -207,3 +208,18 @@ describe.each(['without statistics', 'with statistics'])(
     });
   },
 );
+
+describe('query plans of find', () => {
+  const expectBoundedFind = (query: JobQuery, rows: number) => async () =>
+    expectBounded(await explainFind(query), rows);
+  const byKey = expectBoundedFind({ businessKeys: ['key 70001'] }, 51 * (DAYS + 2));
+  const firstPage = expectBoundedFind({}, 200);
+  itNoticesMissingIndexes(() => database, {
+    job_pkey: firstPage,
+    job_history_id: firstPage,
+    dead_letter_pkey: firstPage,
+    job_business_key: byKey,
+    job_history_key: byKey,
+    dead_letter_key: byKey,
+  });
+});

@@ -25,6 +25,7 @@ import {
   uuid,
   wholeRequest,
 } from '../../postgres/exchange-fixture.js';
+import { itNoticesMissingIndexes } from '../missing-index.js';
 
 /**
  * The worker's statements must keep their plans from an empty table to a large one, whatever the statistics say. Each
@@ -199,6 +200,10 @@ async function expectCheap(cases: readonly Case[], on = client): Promise<void> {
   expect(faults).toEqual([]);
 }
 
+async function expectFewBlocks({ call, mostBlocks }: Case): Promise<void> {
+  expect((await explain(client, call)).blocks).toBeLessThan(mostBlocks);
+}
+
 async function expectCheapWhenPreparedNow(cases: readonly Case[]): Promise<void> {
   const fresh = await engineClient(database);
   try {
@@ -258,6 +263,13 @@ describe("the worker's statements keep cheap query plans", () => {
     await deadEntriesDiscarded();
     await expectCheap([...claims(), ...aboutClaims(claimed.slice(0, 1000))]);
   }, 120_000);
+
+  // The names of the indexes in a plan would differ in a table of any size, so these controls only check the blocks.
+  itNoticesMissingIndexes(() => database, {
+    job_claim: () => expectFewBlocks(claim({ want: 24, wantAhead: 476 })),
+    job_suspect: () => expectFewBlocks(claim({ want: 24 })),
+    job_pkey: () => expectFewBlocks(aboutClaims(LOST.slice(0, 10))[0]!),
+  });
 
   it('when one priority is full of jobs that this node has no handler for', async () => {
     await database.query(`update ratchet.job set name = 'foreign' where status = 0 and priority = 4`);

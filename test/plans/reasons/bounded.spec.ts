@@ -6,6 +6,7 @@ import { realTime } from '../../../lib/support/timing/clock.js';
 import { type TestDatabase } from '../../support/database.js';
 import { createMigratedDatabase } from '../../support/migrated-database.js';
 import { createStore, transactionOf } from '../../support/store.js';
+import { expectFailureWithout } from '../missing-index.js';
 
 /** Counting jobs would read a whole backlog, so only the spare of a spool may do it. */
 const NO_COUNTS = { count: () => Promise.reject(new Error('diagnose has counted jobs.')) };
@@ -38,8 +39,7 @@ it('explain and diagnose read a bounded number of job rows, with and without pla
       insert into ratchet.job (id, name, version, lane, priority, scheduled_at, created_at)
       select md5(n::text)::uuid, 'work', 1, 'l' || n % 2, n % 5, now() - n * interval '1 ms', now() from generate_series(1, 15000) n`);
     const [last] = await database.query<{ id: string }>(`select md5('5')::uuid as id`);
-    for (const before of ['begin', 'analyze ratchet.job']) {
-      await inside.query(before, []);
+    const expectBoundedReads = async (): Promise<void> => {
       const start = await readSoFar();
       expect(await explain(store, last!.id)).toMatchObject({ reason: 'no_node' });
       const explained = await readSoFar();
@@ -47,7 +47,15 @@ it('explain and diagnose read a bounded number of job rows, with and without pla
       expect(explained - start).toBeLessThan(1_100);
       expect((await diagnose(store, NO_COUNTS))[0]).toMatchObject({ code: 'no_node', severity: 'critical' });
       expect((await readSoFar()) - explained).toBeLessThan(5_100);
+    };
+    for (const before of ['begin', 'analyze ratchet.job']) {
+      await inside.query(before, []);
+      await expectBoundedReads();
     }
+    // The negative control changes the rows of the catalog that ANALYZE has locked.
+    await inside.query('commit', []);
+    await inside.query('begin', []);
+    await expectFailureWithout(database, 'job_claim', expectBoundedReads);
   } finally {
     await database.drop();
   }
@@ -73,8 +81,7 @@ it('explain and diagnose find a cycle through two large batches by reading a bou
       select (stem || lpad(to_hex(n), 8, '0'))::uuid, 'book', 1, 'default', 2, 3, 1, md5(other)::uuid, array[E'book\\t' || other], now(), now(), 0, null
         from side, generate_series(1, 10000) n`);
     const [first] = await database.query<{ parent: string }>('select parent from side');
-    for (const before of ['begin', 'analyze ratchet.job']) {
-      await inside.query(before, []);
+    const expectBoundedReads = async (): Promise<void> => {
       const start = await readSoFar();
       expect(await explain(store, first!.parent)).toMatchObject({ cycle: { length: 4 } });
       const explained = await readSoFar();
@@ -83,7 +90,15 @@ it('explain and diagnose find a cycle through two large batches by reading a bou
         1,
       );
       expect((await readSoFar()) - explained).toBeLessThan(6_000);
+    };
+    for (const before of ['begin', 'analyze ratchet.job']) {
+      await inside.query(before, []);
+      await expectBoundedReads();
     }
+    // The negative control changes the rows of the catalog that ANALYZE has locked.
+    await inside.query('commit', []);
+    await inside.query('begin', []);
+    await expectFailureWithout(database, 'job_line', expectBoundedReads);
   } finally {
     await database.drop();
   }

@@ -16,6 +16,7 @@ import { createTestDatabase, type TestDatabase } from '../../support/database.js
 import { vacuumDeadRows } from '../../support/vacuum.js';
 import { createSchema, engineClient, SCHEMA, uuid } from '../../postgres/exchange-fixture.js';
 import { explain, type Explained, prepare, reads, rowsOf } from './explain.js';
+import { itNoticesMissingIndexes } from '../missing-index.js';
 
 /**
  * The cost of the schedule queries must depend on the due schedules and not on all stored schedules, whatever the
@@ -72,6 +73,28 @@ async function expectIdleCosts(): Promise<void> {
   }
 }
 
+async function expectCheapSweep(): Promise<void> {
+  expectBounded(await sweep(), 1);
+}
+
+async function expectCheapDeletion(): Promise<void> {
+  const unpinned = await database.connect();
+  await unpinned.query('begin');
+  await unpinned.query(setForStep(SCHEMA).text, ['2s']);
+  const asked: Explained[] = [];
+  for (const [name, { text }, types, parameters] of [
+    ['lock', lockSchedules(SCHEMA), 'text[]', [['distant 0000010']]],
+    ['cancel', cancelJobsOf(SCHEMA), 'bigint, text[]', [0, ['distant 0000010']]],
+    ['occurrences', deleteOccurrencesOf(SCHEMA), 'text[]', [['distant 0000010']]],
+  ] as const) {
+    await prepare(unpinned, { name, text }, types);
+    asked.push(await explain(unpinned, name, [...parameters], 'savepoint mine', 'rollback to mine'));
+  }
+  await unpinned.query('rollback');
+  await unpinned.end();
+  for (const explained of asked) expectBounded(explained, 3);
+}
+
 const insertSchedules = (prefix: string, count: number, seconds: number, origin = 'api'): Promise<unknown> =>
   database.query(
     `insert into ratchet.schedule (id, revision, name, expression, time_zone, origin, job_name, job_version, lane, priority, payload,
@@ -108,9 +131,7 @@ describe.each(['on empty tables', `beside ${STORED} schedules`, 'after ANALYZE']
       expectIdleCosts,
     );
 
-    it('a sweep does not read schedules that were created through the API', async () => {
-      expectBounded(await sweep(), 1);
-    });
+    it('a sweep does not read schedules that were created through the API', expectCheapSweep);
 
     it('a poll and a firing read only the due schedules', async () => {
       await insertSchedules('due ', 2 * DUE, -7_200);
@@ -128,23 +149,10 @@ describe.each(['on empty tables', `beside ${STORED} schedules`, 'after ANALYZE']
       await database.query(`delete from ratchet.schedule where id like 'due %'`);
     }, 30_000);
 
-    it('a deletion reads only the jobs and occurrences of its schedule, on a connection with default planner settings', async () => {
-      const unpinned = await database.connect();
-      await unpinned.query('begin');
-      await unpinned.query(setForStep(SCHEMA).text, ['2s']);
-      const asked: Explained[] = [];
-      for (const [name, { text }, types, parameters] of [
-        ['lock', lockSchedules(SCHEMA), 'text[]', [['distant 0000010']]],
-        ['cancel', cancelJobsOf(SCHEMA), 'bigint, text[]', [0, ['distant 0000010']]],
-        ['occurrences', deleteOccurrencesOf(SCHEMA), 'text[]', [['distant 0000010']]],
-      ] as const) {
-        await prepare(unpinned, { name, text }, types);
-        asked.push(await explain(unpinned, name, [...parameters], 'savepoint mine', 'rollback to mine'));
-      }
-      await unpinned.query('rollback');
-      await unpinned.end();
-      for (const explained of asked) expectBounded(explained, 3);
-    });
+    it(
+      'a deletion reads only the jobs and occurrences of its schedule, on a connection with default planner settings',
+      expectCheapDeletion,
+    );
 
     it('a promotion and a heartbeat read about one waiting occurrence for each schedule', async () => {
       await insertSchedules('queue ', DUE, 86_400);
@@ -163,6 +171,19 @@ describe.each(['on empty tables', `beside ${STORED} schedules`, 'after ANALYZE']
     }, 30_000);
   },
 );
+
+describe(`query plans for ${STORED} schedules`, () => {
+  beforeAll(() => vacuumDeadRows(database, 'ratchet.schedule', 'ratchet.occurrence'), 120_000);
+
+  itNoticesMissingIndexes(() => database, {
+    schedule_due: expectIdleCosts,
+    occurrence_waiting: expectIdleCosts,
+    schedule_annotated: expectCheapSweep,
+    schedule_removed: expectCheapSweep,
+    job_recurring: expectCheapDeletion,
+    occurrence_pkey: expectCheapDeletion,
+  });
+});
 
 function firingOf(
   { id, revision, nextAt }: DueSchedule,

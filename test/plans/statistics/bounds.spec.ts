@@ -10,6 +10,7 @@ import { FakeClock } from '../../support/fake-clock.js';
 import { createMigratedDatabase } from '../../support/migrated-database.js';
 import { createStore } from '../../support/store.js';
 import { vacuumDeadRows } from '../../support/vacuum.js';
+import { itNoticesMissingIndexes } from '../missing-index.js';
 
 const START_MS = Date.UTC(2020, 0, 1);
 const COLUMNS =
@@ -139,6 +140,17 @@ describe('statistics of 60 000 live, 60 000 finished and 20 000 failed jobs', ()
         estimated: true,
       });
     });
+  });
+
+  const searchReads = (filter: JobFilter, mostRows: number) => () =>
+    reading(mostRows, () => statistics.search(filter));
+  itNoticesMissingIndexes(() => database, {
+    job_claim: searchReads({ status: 'pending', lane: 'small' }, 200),
+    job_bucket: searchReads({ status: 'running' }, 50),
+    job_paused: searchReads({ status: 'paused' }, 50),
+    job_history_id: searchReads({}, 500),
+    job_history_key: searchReads({ businessKey: ['key', 'other'] }, 50),
+    dead_letter_pkey: searchReads({}, 500),
   });
 
   describe('with 60 000 more jobs that have a limit', () => {
