@@ -157,7 +157,7 @@ describe('the engine agrees with the released migrations', () => {
   });
 
   it("on the limit by which MongoDB's index finds reserved jobs", () => {
-    const index = FIRST_COLLECTIONS.job.indexes.find(({ name }) => name === 'reserved');
+    const index = FIRST_COLLECTIONS.job.indexes?.find(({ name }) => name === 'reserved');
     expect(index?.partialFilterExpression).toEqual({ 'limits.turns.limit': FEATURE_LIMIT });
   });
 });

@@ -96,7 +96,7 @@ describe('the boot on a replica set', () => {
     await Promise.all(Array.from({ length: 20 }, open));
     expect(lines.filter((line) => line.includes('applied migration'))).toHaveLength(1);
     expect(await db.collections()).toHaveLength(Object.keys(COLLECTIONS).length);
-    expect(await db.collection('ratchet.job').indexes()).toHaveLength(COLLECTIONS.job.indexes.length + 1);
+    expect(await db.collection('ratchet.job').indexes()).toHaveLength(COLLECTIONS.job.indexes!.length + 1);
     expect(await db.collection('ratchet.wakeup').isCapped()).toBe(true);
   }, 120_000);
 

@@ -17,5 +17,5 @@ export function defineFeatures(
     Ratchet.JobDefinition<object>
   >;
   /** The module options of the instance, without its store. */
-  readonly options: Ratchet.RatchetModuleOptions;
+  readonly options: Pick<Ratchet.RatchetModuleOptions, 'name' | 'schema' | 'encryption' | 'context'>;
 };

@@ -15,7 +15,10 @@ function where(name: string, key: IndexDescription['key'], unique = false): Inde
   return { name, key, partialFilterExpression: { [name]: { $exists: true } }, ...(unique && { unique }) };
 }
 
-export const FIRST_COLLECTIONS = {
+/** Gives every plan the same type, and keeps the names of the collections in the type. */
+const plans = <Name extends string>(byName: Record<Name, CollectionPlan>) => byName;
+
+export const FIRST_COLLECTIONS = plans({
   job: {
     indexes: [
       // The last fields let a claim choose its jobs without reading their documents.
@@ -160,4 +163,4 @@ export const FIRST_COLLECTIONS = {
       { name: 'expiry', key: { at: 1 }, expireAfterSeconds: 90 * 86_400 },
     ],
   },
-} satisfies Record<string, CollectionPlan>;
+});
