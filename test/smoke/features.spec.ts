@@ -312,6 +312,6 @@ describe('on PostgreSQL, an app', () => {
     const response = await fetch(`${await app.getUrl()}/jobs/api/jobs`, { headers });
     expect(await response.text()).toContain(job.id);
     expect((await cli(apps.database.url, `explain ${job.id}`)).out).toContain('succeeded');
-    expect(await app.get(RatchetHealthIndicator).isReady()).toMatchObject({ ratchet: { status: 'up' } });
+    expect(app.get(RatchetHealthIndicator).isReady()).toMatchObject({ ratchet: { status: 'up' } });
   });
 });
