@@ -53,10 +53,12 @@ export class OrphanedClaims {
       bucket.reconcileReason = undefined;
 
       const jobs = strays.map(({ job }) => job);
-      bucket.accept(jobs.filter(({ turns }) => !turns));
-      // Release jobs with limits instead of running them, because their permits were granted a while ago. By now, the
-      // jobs may no longer count against a rate limit, or a limit may have been paused.
-      bucket.releaseUnstarted(jobs.filter(({ turns }) => turns));
+      for (const job of jobs) {
+        // The claim was made a while ago. By now another job may have its slot, the job may no longer count against a
+        // rate limit, or a limit may have been paused.
+        if (job.turns || (job.begun && bucket.slots.free === 0)) bucket.releaseUnstarted([job]);
+        else bucket.accept([job]);
+      }
       // The adopted jobs may have been paused while the node did not know about them.
       bucket.buffer.requireCheck();
       events.emit('reconciled', { cause, buckets: 1, strays: jobs.length, recorded: 0, lost: 0 });
