@@ -101,6 +101,11 @@ export interface AdmissionRequest {
    * that should run earlier.
    */
   readonly alone?: boolean;
+  /**
+   * True if the handlers for the bucket's earlier admissions have not all been called yet, so that this call must not
+   * confirm their starts. A later call confirms them together with the starts of this call.
+   */
+  readonly confirmsNothing?: boolean;
   /** This field and the following ones mean the same as in {@link ExchangeRequest}. */
   readonly floors: Partial<Record<PriorityRank, StreamPlace>>;
   readonly suspect: boolean;

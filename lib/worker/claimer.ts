@@ -327,7 +327,10 @@ export class Claimer extends Loop {
     asked: Partial<ExchangeRequest>,
     acceptFill?: (jobs: readonly ClaimedJob[]) => void,
   ): Promise<AdmissionAnswer | undefined> {
-    const admit = (request: ExchangeRequest) => this.parts.limits.admit(request, bucket.leftSlotsUnused);
+    // A chunk that counts against a rate limit is filled before its handler is called.
+    const confirmsNothing = !bucket.mayAdmit;
+    const options = { alone: bucket.leftSlotsUnused, confirmsNothing };
+    const admit = (request: ExchangeRequest) => this.parts.limits.admit(request, options);
     const sentMs = this.parts.clock.monotonicMs();
     const changes = this.#limitChanges;
     if (!acceptFill) bucket.admissionDueAtMs = Infinity;
@@ -336,7 +339,7 @@ export class Claimer extends Loop {
       const isStale = ({ begun }: ClaimedJob): boolean =>
         begun ? counted && nowMs - sentMs > MAX_ADMISSION_AGE_MS : changes !== this.#limitChanges;
       const fresh = claimed.filter((job) => !isStale(job));
-      bucket.hasUnconfirmedStarts = counted;
+      bucket.hasUnconfirmedStarts = counted || confirmsNothing;
       if (fresh.length < claimed.length) bucket.releaseUnstarted(claimed.filter(isStale));
       if (acceptFill) return acceptFill(fresh);
       bucket.accept(fresh);

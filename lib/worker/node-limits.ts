@@ -19,6 +19,7 @@ import { Throttle } from '../support/logging/throttle.js';
 import type { ClaimedJob, ClaimRef, ExchangeAnswer, ExchangeRequest, Settlement } from '../store/exchange.js';
 import {
   type AdmissionAnswer,
+  type AdmissionRequest,
   type DeclaredLimit,
   declaredLimits,
   LIMITS_LANE,
@@ -168,10 +169,11 @@ export class NodeLimits {
 
   /**
    * Claims jobs with limits. A job is claimed only if it can get all of its permits.
-   *
-   * @param alone - If true, the claim leaves no slots free for jobs without limits.
    */
-  async admit(request: ExchangeRequest, alone: boolean): Promise<AdmissionAnswer & ExchangeAnswer> {
+  async admit(
+    request: ExchangeRequest,
+    options: Pick<AdmissionRequest, 'alone' | 'confirmsNothing'>,
+  ): Promise<AdmissionAnswer & ExchangeAnswer> {
     const { store, logger } = this.parts;
     if (!store) throw new LimitsUnsupportedError('admission');
     const mayRetake = this.#freed.size > 0;
@@ -179,7 +181,7 @@ export class NodeLimits {
       ...request,
       wantAhead: request.wantAhead ?? 0,
       limits: this.#declared,
-      alone,
+      ...options,
     });
     if (this.#freed.size > 0) for (const { turns } of answer.claimed) this.#count(turns, -1);
     if (mayRetake) this.#offerFreed();

@@ -55,7 +55,7 @@ export interface Contender {
    * When the bucket's most recently claimed jobs started, for the purposes of rate limits. The time is provisional
    * until the bucket confirms that it has called the handlers, which it does in its next claim of jobs with limits.
    */
-  start?: { atMs: number; isConfirmed: boolean };
+  readonly starts: { atMs: number; isConfirmed: boolean }[];
 }
 
 export class ClusterTable {

@@ -275,9 +275,8 @@ export class BucketChunks {
   }
 
   /**
-   * An admission reports to the database that the jobs of the previous admission have started. For a chunk that counts
-   * against a rate limit, one fill is allowed to say so a round trip too early. Otherwise such a chunk could never
-   * have more jobs than there are free slots.
+   * A chunk that counts against a rate limit must start soon, but gets one fill first. Otherwise such a chunk could
+   * never have more jobs than there are free slots.
    */
   #mayAdmit(): boolean {
     const { hasUnconfirmedStarts, running } = this.bucket;

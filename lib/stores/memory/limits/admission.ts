@@ -65,9 +65,9 @@ export function admit(data: MemoryData, request: AdmissionRequest, now: Date): A
   const nowMs = now.getTime();
   // The jobs of this bucket's previous claim have started by now, so confirm their start time for the rate limits. The
   // current time is a safe value, because the real start cannot have been later.
-  const last = bucket?.contender?.start;
-  if (last && !last.isConfirmed)
-    Object.assign(last, { atMs: Math.min(nowMs, last.atMs + UNCONFIRMED_MS), isConfirmed: true });
+  const confirmed = request.confirmsNothing ? [] : (bucket?.contender?.starts.splice(0) ?? []);
+  for (const start of confirmed)
+    Object.assign(start, { atMs: Math.min(nowMs, start.atMs + UNCONFIRMED_MS), isConfirmed: true });
   if (!bucket || !mayClaim) return { ...emptyReply, nextDueInMs: undefined, pendingInMs: undefined };
   const unlimited = claimableStreams(data.jobs, ref);
   let pendingMs = Math.min(...unlimited.map(({ jobs }) => jobs.first?.scheduledAt.getTime() ?? Infinity));
@@ -85,6 +85,7 @@ export function admit(data: MemoryData, request: AdmissionRequest, now: Date): A
       priorityBoostMs,
     ]),
     slots: 0,
+    starts: [],
   });
   const { breakers } = data.limits;
   breakers.noteEndedTrials(({ id, claimSeq }) => {
@@ -101,7 +102,8 @@ export function admit(data: MemoryData, request: AdmissionRequest, now: Date): A
     choice = search.choose(() => rivalsOf(data, own, now));
   const { chosen, cutOff, hadPermits } = choice;
 
-  const start = (own.start = { atMs: nowMs, isConfirmed: false });
+  const start = { atMs: nowMs, isConfirmed: false };
+  own.starts.push(start);
   const served = { atMs: nowMs, id: newId() };
   let counted = false;
   const claimed = chosen.map(({ job: { job }, begun }) => {

@@ -79,7 +79,7 @@ export class Admitter {
   #node: { readonly features: readonly string[]; readonly graceMs: number | undefined } | undefined;
   /** Undefined for a node of the test kit, which does not poll, and so cannot take an offer. */
   #contender: Omit<Contender, 'slots'> | undefined;
-  #unconfirmed: Reservation | undefined;
+  #unconfirmed: Reservation[] = [];
   #reservedUntilMs = 0;
   /** The queue after which the next refresh reads flags. One long queue then cannot hide the flags of the others. */
   #flagCursor = '';
@@ -115,9 +115,10 @@ export class Admitter {
     if (wantsJobs && !this.#node) await this.#readNode(request);
     await this.#markQueues();
     const { ownership, mayClaim, now, survey } = await this.#survey(request, wantsJobs);
-    // The handlers of the previous admission have been called by now.
-    await this.#unconfirmed?.confirm(now);
-    this.#unconfirmed = undefined;
+    if (!request.confirmsNothing) {
+      for (const reservation of this.#unconfirmed) await reservation.confirm(now);
+      this.#unconfirmed = [];
+    }
     const empty = { ...ownership, claimed: [], cutOff: false, counted: false, busy: false };
     if (!mayClaim) return { ...empty, nextDueInMs: undefined, pendingInMs: undefined };
     const inMs = (ms: number): number | undefined => (ms === Infinity ? undefined : ms - now.getTime());
@@ -337,7 +338,7 @@ export class Admitter {
     const held = won.isCut && jobs.find(({ _id }) => !rows.has(_id));
     if (held) this.#passedOver.set(held._id, realTime.monotonicMs() + PASS_OVER_MS);
     await reservation.keepOnly(new Set(rows.keys()));
-    if (reservation.hasStarts) this.#unconfirmed = reservation;
+    if (reservation.hasStarts) this.#unconfirmed.push(reservation);
     const claimed = jobs
       .flatMap(({ _id }) => rows.get(_id) ?? [])
       .map((job) => ({ ...toClaimedJob(job, now), ...(reservation.isTrial(job._id) && { isTrial: true }) }));

@@ -60,7 +60,9 @@ export async function admit(session: PostgresSession, request: AdmissionRequest)
     want,
     handlers.map(({ name }) => name),
     handlers.map(({ version }) => version),
-    limitsText(request.limits),
+    request.confirmsNothing
+      ? jsonText({ ...limitsJson(request.limits), confirms_nothing: true })
+      : limitsText(request.limits),
     priorityBoostMs,
     request.suspect,
     request.alone ?? false,
@@ -97,28 +99,30 @@ export async function admit(session: PostgresSession, request: AdmissionRequest)
 const texts = new WeakMap<readonly DeclaredLimit[], string>();
 
 function limitsText(limits: readonly DeclaredLimit[]): string {
-  const text =
-    texts.get(limits) ??
-    jsonText({
-      rules: limits.map(({ name, concurrency, rateLimit }) => ({
-        name,
-        concurrency,
-        max: rateLimit?.max,
-        ms: rateLimit?.durationMs,
-      })),
-      uses: limits.flatMap(({ jobs }, index) =>
-        jobs.map(({ name, shared }) => ({
-          job: name,
-          no: index + 1,
-          shared: shared.key,
-          shared_rate: shared.rateKey,
-        })),
-      ),
-      hashed_keys: true,
-      breakers: scopesOf(limits),
-    });
+  const text = texts.get(limits) ?? jsonText(limitsJson(limits));
   texts.set(limits, text);
   return text;
+}
+
+function limitsJson(limits: readonly DeclaredLimit[]): object {
+  return {
+    rules: limits.map(({ name, concurrency, rateLimit }) => ({
+      name,
+      concurrency,
+      max: rateLimit?.max,
+      ms: rateLimit?.durationMs,
+    })),
+    uses: limits.flatMap(({ jobs }, index) =>
+      jobs.map(({ name, shared }) => ({
+        job: name,
+        no: index + 1,
+        shared: shared.key,
+        shared_rate: shared.rateKey,
+      })),
+    ),
+    hashed_keys: true,
+    breakers: scopesOf(limits),
+  };
 }
 
 /** Returns the scope of each breaker by the name of its limit, or undefined if there is no breaker. */

@@ -1,7 +1,8 @@
 /**
  * Migration 20 replaces the SQL function `admit`, and rewrites no rows. An admission that is restricted to certain jobs
- * (`among`), as those of `manualRatchet` are, now starts them in the same order as any other admission. Only the CTEs
- * `open_lines`, `startable` and `candidates` differ from migration 18.
+ * (`among`), as those of `manualRatchet` are, now starts them in the same order as any other admission. And an
+ * admission that fills a chunk can leave earlier starts unconfirmed. Only that condition, and the CTEs `open_lines`,
+ * `startable` and `candidates`, differ from migration 18.
  *
  * The function is written out whole, so that no other file can change it. The files of migration 14 explain its terms,
  * parts and numbers. The SQL must not change once it is released.
@@ -21,6 +22,7 @@ const ADMIT = String.raw`
 --   {"rules": [{name, concurrency, max, ms}], "uses": [{job, no, shared, shared_rate}], "hashed_keys": true,
 --    "breakers": {name: scope}}
 -- Nodes of schema 10 and 11 leave out "hashed_keys". Nodes without a breaker leave out "breakers".
+-- "confirms_nothing" is present while the bucket has yet to call the handlers for an earlier admission.
 create or replace function $schema$.admit(
   offset_ms float8, bucket_id uuid, bucket_epoch integer, priorities smallint[], floors timestamptz[], want integer, free integer,
   handlers text[], versions integer[], limits jsonb, boost_ms float8, suspect boolean, alone boolean, among uuid[],
@@ -90,10 +92,12 @@ begin
 
   -- The node has called the handlers for the previous admission of this bucket by now. Those starts count against their
   -- rates from this moment, which is never earlier than the real start.
-  update limit_start s
-     set bucket = null, at = least(clock, s.at + interval '5 seconds'),
-         keep_until = s.keep_until - interval '5 seconds' + least(clock - s.at, interval '5 seconds')
-   where s.ctid = any (array(select u.ctid from limit_start u where u.bucket = bucket_id for update skip locked));
+  if not limits ? 'confirms_nothing' then
+    update limit_start s
+       set bucket = null, at = least(clock, s.at + interval '5 seconds'),
+           keep_until = s.keep_until - interval '5 seconds' + least(clock - s.at, interval '5 seconds')
+     where s.ctid = any (array(select u.ctid from limit_start u where u.bucket = bucket_id for update skip locked));
+  end if;
   if bucket_status is distinct from 'active' then return; end if;
 
 
