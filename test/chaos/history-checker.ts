@@ -1,3 +1,4 @@
+import { CLAIM_RULES, type ClaimHistory } from '../simulation/checks/claims.js';
 import { type TestDatabase } from '../support/database.js';
 
 /** The tables, outside the product, that the workers write each execution's begin and end to, and hear the parent from. */
@@ -68,28 +69,26 @@ const SINCE_LAST_STEP = `not exists (
   select from ratchet.step t where t.job_id = e.job_id and t.ended_at >= e.ended_at and (t.state = 'succeeded' or t.kind = 'batch')
      and t.kind <> 'changed' and (t.name not like '@%' or t.name = '@undo' or t.name like '@undo %'))`;
 
+/** Reads each job in the form that the simulation's rules about claims take. */
+const CLAIM_HISTORIES = `
+  with calls as (
+    select s.job as id, json_agg(json_build_object(
+             'claimSeq', s.seq, 'hasReturned', s.ended is not null, 'needsRecord', ${NEEDS_RECORD},
+             'hasStoredResult', (j.result->>'seq' <> s.seq::text or j.result->>'pid' <> s.pid::text) is not true) order by s.seq) as calls
+      from known cross join side s left join ratchet.jobs j on j.id = s.job group by s.job),
+  records as (select job_id as id, json_agg(claim_seq) as seqs from ratchet.executions group by job_id)
+  select id, j.status, coalesce(j.status in ('succeeded', 'failed', 'canceled'), true) as "isEnded",
+         case when j.status = 'succeeded' then j.claim_seq::float8 end as "succeededClaimSeq",
+         coalesce(r.seqs, '[]') as "recordedClaimSeqs", coalesce(c.calls, '[]') as calls
+    from ratchet.jobs j full join calls c using (id) full join records r using (id)`;
+
 /** The table `known` has one row, of {@link Known}; every row that a rule selects is a finding. */
 const RULES: Readonly<Record<string, string>> = {
   'an acknowledged job stands in exactly one place': `
     select w.id, count(j.id) as places from known, unnest(known.ids) w (id) left join ratchet.jobs j on j.id = w.id
      group by w.id having count(j.id) <> 1`,
-  'every job ends': `
-    select id, status from ratchet.jobs where status not in ('succeeded', 'failed', 'canceled')`,
   'nothing of a rolled-back transaction is there': `
     select j.id, j.payload from ratchet.jobs j, known where (j.payload->>'n')::int = any (known.rolled_back)`,
-  'a claim is executed by one process': `
-    select job, seq from side group by job, seq having count(*) > 1`,
-  'a recorded success finished its body': `
-    select j.id, j.claim_seq from ratchet.jobs j where j.status = 'succeeded' and not exists
-      (select from side s where s.job = j.id and s.seq = j.claim_seq and s.ended is not null)`,
-  'a recorded result is that of the recorded claim': `
-    select j.id, j.claim_seq, j.result, s.pid from ratchet.jobs j join side s on s.job = j.id and s.seq = j.claim_seq
-     where j.status = 'succeeded' and (j.result->>'seq' <> j.claim_seq::text or j.result->>'pid' <> s.pid::text)`,
-  'every execution has a record': `
-    select s.job, s.seq from known, side s where ${NEEDS_RECORD} and not exists
-      (select from ratchet.executions e where e.job_id = s.job and e.claim_seq = s.seq)`,
-  'no execution is recorded twice': `
-    select job_id, claim_seq from ratchet.executions group by job_id, claim_seq having count(*) > 1`,
   'a claim is taken back from a node that was silent for the grace, or replaced': `
     select e.job_id, e.claim_seq, e.node, e.began_at, e.ended_at
       from known cross join ratchet.executions e left join side s on s.job = e.job_id and s.seq = e.claim_seq
@@ -146,16 +145,26 @@ export async function judge(database: TestDatabase, known: Known): Promise<Findi
     known.rescuedBySchema6 ?? [],
     known.doomed ?? [],
   ];
-  const findings: Finding[] = [];
-  for (const [rule, select] of Object.entries(RULES)) {
-    const rows = await database.query(
+  const read = <Row extends Record<string, unknown>>(select: string): Promise<Row[]> =>
+    database.query<Row>(
       `with known as (select $1::uuid[] as ids, $2::int[] as rolled_back, $3::int[] as killed, $4::float8 as grace_ms, $5::int as budget, $6::int as slots,
                              $7::int[] as rescued_by_schema_6, $8::uuid[] as doomed)
-       ${select}`,
+       select * from (${select}) found`,
       parameters,
     );
-    findings.push(...rows.map((detail) => ({ rule, detail })));
-  }
+  const jobs = await read<Omit<ClaimHistory, 'succeededClaimSeq'> & { succeededClaimSeq: number | null }>(
+    CLAIM_HISTORIES,
+  );
+  const findings: Finding[] = Object.entries(CLAIM_RULES).flatMap(([rule, findClaims]) =>
+    jobs.flatMap((job) =>
+      findClaims({ ...job, succeededClaimSeq: job.succeededClaimSeq ?? undefined }).map((claimSeq) => ({
+        rule,
+        detail: { claimSeq, ...job },
+      })),
+    ),
+  );
+  for (const [rule, select] of Object.entries(RULES))
+    findings.push(...(await read(select)).map((detail) => ({ rule, detail })));
   return findings;
 }
 

@@ -1,6 +1,7 @@
 /** Judges limits by what the handlers saw. It reads the numbers and keys from the definitions, and nothing from the engine. */
 import { readFileSync } from 'node:fs';
 import { type JobDefinition } from 'nestjs-ratchet';
+import { countLimitUses, type LimitUse } from '../simulation/checks/limit-use.js';
 import { type Finding } from './history-checker.js';
 import { type LimitedPayload } from './limited-jobs.mjs';
 
@@ -53,34 +54,34 @@ export function judgeLimits(
   jobs: ReadonlyMap<number, Enqueued>,
 ): { findings: Finding[]; peaks: Record<string, { most: number; of: number }> } {
   const findings: Finding[] = [];
-  const peaks: Record<string, { most: number; of: number }> = {};
-  /** By rule, limit and key: the executions that count when the next one starts. */
-  const counting = new Map<string, Seen[]>();
+  const uses: (LimitUse<Seen> & { rule: string; limit: string })[] = [];
   const lastInLine = new Map<string, Seen>();
 
   for (const one of seen.toSorted((a, b) => a.began - b.began)) {
     const { definition, payload } = jobs.get(one.n)!;
-    for (const { name, concurrency, rateLimit } of definition.limits ?? []) {
-      const count = (rule: string, key: unknown, of: number, counts: (other: Seen) => boolean): void => {
-        const place = JSON.stringify([rule, name, key]);
-        const all = [...(counting.get(place) ?? []).filter(counts), one];
-        counting.set(place, all);
-        peaks[name] = { most: Math.max(peaks[name]?.most ?? 0, all.length), of };
-        if (all.length > of) findings.push({ rule, detail: { limit: name, key, all } });
+    for (const { name: limit, concurrency, rateLimit } of definition.limits ?? []) {
+      const use = (rule: string, key: unknown, allowed: number, untilMs: number): void => {
+        const group = JSON.stringify([rule, limit, key]);
+        uses.push({ rule, limit, group, allowed, start: one, fromMs: one.began, untilMs });
       };
-      if (rateLimit) {
-        const from = one.began - rateLimit.durationMs;
-        count(RULES.rate, rateLimit.key?.(payload), rateLimit.max, ({ began }) => began > from);
-      }
+      if (rateLimit)
+        use(RULES.rate, rateLimit.key?.(payload), rateLimit.max, one.began + rateLimit.durationMs);
       if (!concurrency) continue;
       const key = concurrency.key?.(payload);
-      count(RULES.concurrency, key, concurrency.limit, ({ ended }) => ended > one.began);
+      use(RULES.concurrency, key, concurrency.limit, one.ended);
       if (concurrency.order === 'none') continue;
-      const line = JSON.stringify([name, key]);
+      const line = JSON.stringify([limit, key]);
       const before = lastInLine.get(line);
       if (before && before.n > one.n) findings.push({ rule: RULES.order, detail: { line, before, one } });
       lastInLine.set(line, one);
     }
+  }
+
+  const peaks: Record<string, { most: number; of: number }> = {};
+  for (const [{ rule, limit, group, allowed }, counted] of countLimitUses(uses)) {
+    peaks[limit] = { most: Math.max(peaks[limit]?.most ?? 0, counted.length), of: allowed };
+    if (counted.length > allowed)
+      findings.push({ rule, detail: { limit, group, all: counted.map(({ start }) => start) } });
   }
   return { findings, peaks };
 }

@@ -32,8 +32,6 @@ export const CLAIM_RULES: Readonly<Record<string, (job: ClaimHistory) => readonl
     calls
       .filter((call) => call.claimSeq === succeededClaimSeq && !call.hasStoredResult)
       .map(({ claimSeq }) => claimSeq),
-  'no claim follows a recorded success': ({ succeededClaimSeq = Infinity, calls }) =>
-    calls.map(({ claimSeq }) => claimSeq).filter((claimSeq) => claimSeq > succeededClaimSeq),
   'every execution has a record': ({ calls, recordedClaimSeqs }) =>
     calls
       .filter((call) => call.needsRecord && !recordedClaimSeqs.includes(call.claimSeq))

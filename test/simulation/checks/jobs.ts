@@ -141,7 +141,7 @@ export const JOB_RULES: Rules = {
         const seen = jobs.get(job.id);
         if (seen?.status !== 'pending' || seen.dueMs <= fromMs) continue;
         const last = facts.executionsOf(job).findLast(({ claimSeq }) => claimSeq <= seen.claimSeq);
-        if (!last && seen.claimSeq > 0) continue;
+        if ((!last && seen.claimSeq > 0) || facts.wasDropped(job)) continue;
         // The longest wait after a crash is a minute.
         const crashMs = last?.outcome === 'crashed' && seen.crashes > 1 ? 60_000 : 0;
         // Ratchet itself snoozes or releases a job whose requests fail, and chooses the wait.

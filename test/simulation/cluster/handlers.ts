@@ -68,8 +68,12 @@ class Handler {
 
   async run(payload: Payload, ctx: JobContext): Promise<unknown> {
     const call = this.#begin(payload, ctx, this.world.history.calls.length);
-    // A handler that is suspended never continues, so only a deferred function sees the end of its call.
-    if (this.plan.parts) ctx.defer(() => this.#end(call, 'suspended'));
+    // A suspended handler never continues, and an undo goes on after the handler. Only a deferred function sees the end.
+    if (this.plan.parts)
+      ctx.defer(() => {
+        call.end ??= 'suspended';
+        call.toMs = Math.min(call.toMs, this.world.history.nowMs);
+      });
     return this.#runJob(call, ctx);
   }
 
@@ -109,7 +113,7 @@ class Handler {
 
   #end(call: Call, end: NonNullable<Call['end']>): void {
     call.end ??= end;
-    call.toMs = Math.min(call.toMs, this.world.history.nowMs);
+    if (!this.plan.parts) call.toMs = Math.min(call.toMs, this.world.history.nowMs);
   }
 
   async #runJob(call: Call, ctx: JobContext): Promise<unknown> {
