@@ -22,7 +22,7 @@ export default class GroupRunner extends JestRunner {
     const alone = where(({ hasOwnServer, runsAlone }) => !hasOwnServer && runsAlone);
     const withOwnServer = where(({ hasOwnServer }) => hasOwnServer);
     const { maxWorkers } = this._globalConfig;
-    const run = (group, workers) => this.#runGroup(group, watcher, options.serial ? 1 : workers);
+    const run = (group, workers) => this.#runGroup(group, watcher, options, workers);
 
     // A server that the user has given cannot be multiplied, so the files then take turns.
     const servers = process.env.RATCHET_TEST_DATABASE_URL || options.serial ? 1 : WORKERS_WITH_OWN_SERVER;
@@ -34,13 +34,13 @@ export default class GroupRunner extends JestRunner {
     });
   }
 
-  async #runGroup(tests, watcher, maxWorkers) {
+  async #runGroup(tests, watcher, options, maxWorkers) {
     if (tests.length === 0) return;
     const config = this._globalConfig;
     // Jest's runner reads the number of workers from this field.
     this._globalConfig = { ...config, maxWorkers };
     try {
-      await super.runTests(tests, watcher, { serial: maxWorkers === 1 });
+      await super.runTests(tests, watcher, options);
     } finally {
       this._globalConfig = config;
     }
