@@ -1,5 +1,4 @@
 import type pg from 'pg';
-import { uuidv7 } from 'uuidv7';
 import { clientConfigOf } from '../../lib/stores/postgres/connections/connection-config.js';
 import { PoolSqlClient } from '../../lib/stores/postgres/connections/pool-sql-client.js';
 import {
@@ -11,6 +10,7 @@ import { type ExchangeRequest } from '../../lib/store/exchange.js';
 import { type JobStore } from '../../lib/store/job-store.js';
 import { type NewJob } from '../../lib/store/new-job.js';
 import { type StoreTransaction } from '../../lib/store/sql-transaction.js';
+import { newId } from '../../lib/support/randomness.js';
 
 /** A PostgreSQL job store on a test database, as the module would build one. Not opened. */
 export function createStore(url: string, options: Partial<PostgresJobStoreOptions> = {}): PostgresJobStore {
@@ -38,7 +38,7 @@ export async function registerTestNode(
 
 export function newJob(overrides: Partial<NewJob> = {}): NewJob {
   return {
-    id: uuidv7(),
+    id: newId(),
     name: 'test.job',
     version: 1,
     lane: 'default',

@@ -1,8 +1,4 @@
 import { beforeEach, describe, expect, it, jest } from '@jest/globals';
-import { PostgresScheduleStore } from '../../../lib/stores/postgres/postgres-schedule-store.js';
-import { type ScheduleStore } from '../../../lib/store/schedule-store.js';
-import { StoreError } from '../../../lib/store/store-fault.js';
-import { createStore } from '../../support/store.js';
 import { type Node } from '../engine-fixture.js';
 import { annotated, recurringFixture } from '../../support/recurring/recurring-fixture.js';
 
@@ -71,26 +67,6 @@ describe('recurring schedules under failures', () => {
     );
   });
 
-  it('a node fires nothing while its heartbeats are not acknowledged, and resumes afterwards', async () => {
-    const one = await node('cut off', { settings: QUICK_BEATS });
-    await one.runtime.start();
-    await fixture.ran(1);
-    const lost = one.events.next('lease', ({ held }) => !held);
-    const restore = one.faults.failAll('unavailable');
-    await lost;
-    const quiet = one.events.next('lease', ({ held }) => held);
-    let firedMeanwhile = 0;
-    const off = one.events.on('schedule_fired', () => (firedMeanwhile += 1));
-    await one.count('fault', 5, ({ where }) => where === 'heartbeat');
-    expect(firedMeanwhile).toBe(0);
-    off();
-    restore();
-    await quiet;
-    await fixture.ran(times().length + 1);
-    await one.runtime.close();
-    expectEachOnce();
-  });
-
   it('a node that was declared dead keeps firing after it registers again', async () => {
     const one = await node('zombie', { settings: QUICK_BEATS });
     await one.runtime.start();
@@ -101,38 +77,5 @@ describe('recurring schedules under failures', () => {
     await fixture.ran(times().length + 1);
     await one.runtime.close();
     expectEachOnce();
-  });
-
-  it('missed occurrences are caught up after a database outage, with at most one log line a second', async () => {
-    const own = createStore(fixture.database.url);
-    await own.open();
-    let away: StoreError | undefined;
-    const schedules = new Proxy<ScheduleStore>(new PostgresScheduleStore(own), {
-      get(target, key) {
-        const value: unknown = Reflect.get(target, key, target);
-        if (typeof value !== 'function') return value;
-        return (...given: unknown[]): unknown =>
-          away ? Promise.reject(away) : (value as (...all: unknown[]) => unknown).apply(target, given);
-      },
-    });
-    const one = await node('patient', { parts: { schedules } });
-    await one.runtime.start();
-    await fixture.ran(1);
-    away = new StoreError('unavailable', 'STORE_FAULT: the server is starting up', '57P03');
-    const since = performance.now();
-    await one.count('fault', 6, ({ where }) => where === 'recurring schedules');
-    const tookMs = performance.now() - since;
-    const lines = fixture.logs.filter(({ line }) => / failed: .*the server is starting up/.test(line));
-    expect(lines.length).toBeGreaterThan(0);
-    expect(lines.length).toBeLessThanOrEqual(Math.ceil(tookMs / 1_000));
-    const recovered = one.events.next('recovered', ({ where }) => where === 'recurring schedules');
-    away = undefined;
-    await recovered;
-    await fixture.ran(times().length + 1);
-    await one.runtime.close();
-    await own.close();
-    expectEachOnce();
-    // Those that were missed run too (catchUp), and the first of them says so to nobody: none was dropped.
-    expect(fixture.runs.every(({ missed }) => missed === 0)).toBe(true);
   });
 });

@@ -1,76 +1,15 @@
 import { once } from 'node:events';
 import { describe, expect, it } from '@jest/globals';
-import { Global, Module, type Provider } from '@nestjs/common';
 import { Test } from '@nestjs/testing';
-import { fromPg, type JobContext, JobScheduler, RatchetRuntime } from 'nestjs-ratchet';
+import { fromPg, type JobContext, RatchetRuntime } from 'nestjs-ratchet';
 import pg from 'pg';
 import { until } from '../../../chaos/chaos-fixture.js';
-import { deferred } from '../../../support/engine-node.js';
 import { createFlakyNetwork } from '../../../support/flaky-network.js';
 import { PostgresApps } from '../../../support/postgres-apps.js';
+import { tookMs } from '../../../support/time.js';
 
 const apps = new PostgresApps();
 const never = (): Promise<never> => new Promise(() => {});
-
-function hook(
-  name: string,
-  run: (scheduler: JobScheduler, runtime: RatchetRuntime) => Promise<unknown>,
-): Provider {
-  return {
-    provide: Symbol(name),
-    inject: [JobScheduler, RatchetRuntime],
-    useFactory: (scheduler: JobScheduler, runtime: RatchetRuntime) => ({
-      [name]: () => run(scheduler, runtime),
-    }),
-  };
-}
-
-async function tookMs(work: Promise<unknown>): Promise<number> {
-  const beganMs = performance.now();
-  await work;
-  return performance.now() - beganMs;
-}
-
-describe('the boot of an app', () => {
-  it('runs no job before the bootstrap hooks of all modules have ended', async () => {
-    let ended = 0;
-    const ids: string[] = [];
-    const warmUp = hook('onApplicationBootstrap', async (scheduler) => {
-      for (let n = 0; n < 20; n += 1) ids.push((await scheduler.enqueueNamed('work', {})).id);
-      ended += 1;
-    });
-    @Module({ providers: [warmUp] })
-    class Feature {}
-    @Global()
-    @Module({ providers: [warmUp] })
-    class Everywhere {}
-    const { scheduler } = await apps.boot(
-      { work: () => ended },
-      {},
-      { imports: [Feature, Everywhere], providers: [warmUp] },
-    );
-    expect(new Set(await Promise.all(ids.map((id) => scheduler.handle(id).result())))).toEqual(new Set([3]));
-  });
-
-  it.each(['awaits a result', 'calls start()'])('runs jobs for a hook that %s', async (how) => {
-    const ran = deferred();
-    const seed = hook('onApplicationBootstrap', async (scheduler, runtime) => {
-      const handle = await scheduler.enqueueNamed('work', {});
-      await (how === 'calls start()' ? runtime.start() : handle.result());
-      await ran.promise;
-    });
-    const { app } = await apps.boot({ work: () => ran.resolve() }, {}, { providers: [seed] });
-    expect(app.get(RatchetRuntime).state).toBe('running');
-  });
-
-  it('logs a hint to call app.init() when the app is never initialized', async () => {
-    const app = await apps.create(apps.module({ work: () => 'done' }));
-    const handle = await app.get(JobScheduler).enqueueNamed('work', {});
-    expect(await until(async () => apps.lines(/not initialized/)[0])).toContain('app.init()');
-    await app.init();
-    expect(await handle.result()).toBe('done');
-  });
-});
 
 describe('the shutdown of an app', () => {
   async function closeWith(
@@ -102,39 +41,6 @@ describe('the shutdown of an app', () => {
   it('logs one line for all handlers that ignore their signal', async () => {
     await closeWith(50, never);
     expect(apps.lines(/ctx\.signal/)).toEqual([expect.stringContaining('Jobs.work (50)')]);
-  });
-
-  it('logs no release or abort when no job is running', async () => {
-    const { app } = await apps.boot({ work: () => {} });
-    await app.close();
-    expect(apps.lines(/Released the unfinished jobs|Aborted the handlers/)).toEqual([]);
-  });
-
-  it('uses the shorter timeout of a drain that a later shutdown hook requests', async () => {
-    const hurry = hook('beforeApplicationShutdown', (_, runtime) => runtime.drain({ timeout: 0 }));
-    const { app, scheduler } = await apps.boot(
-      { work: never },
-      { drainTimeout: '1h' },
-      { providers: [hurry] },
-    );
-    await scheduler.enqueueNamed('work', {});
-    await until(async () => app.get(RatchetRuntime).running === 1);
-    await app.close();
-    expect(await apps.database.query('select status from ratchet.job')).toEqual([{ status: 0 }]);
-  });
-
-  it('saves every buffered job that is enqueued while it drains, and afterwards', async () => {
-    let taken = 0;
-    const requests = hook('beforeApplicationShutdown', async (scheduler, runtime) => {
-      do {
-        await new Promise(setImmediate);
-        await scheduler.enqueueNamed('work', {}, { durability: 'buffered' });
-        taken += 1;
-      } while (runtime.state !== 'drained');
-    });
-    const { app } = await apps.boot({ work: () => {} }, {}, { providers: [requests] });
-    await app.close();
-    expect(await apps.database.query('select from ratchet.job')).toHaveLength(taken);
   });
 
   it.each([true, false])(

@@ -3,8 +3,8 @@ import { Injectable } from '@nestjs/common';
 import { Test } from '@nestjs/testing';
 import { Job, RatchetModule } from 'nestjs-ratchet';
 import { z } from 'zod';
-import { engineFixture, type Node } from '../engine-fixture.js';
 import { deferred, laneOf, type TestHandler } from '../../support/engine-node.js';
+import { type Node, WorkerFixture } from '../worker/worker-fixture.js';
 
 /** What a `work` job of this version does; retries come at once. */
 const work = (policy: object, run: TestHandler) => ({
@@ -18,7 +18,7 @@ async function settled(node: Node, work: () => Promise<unknown>): Promise<void> 
 }
 
 describe('when a job definition changes', () => {
-  const fixture = engineFixture();
+  const fixture = new WorkerFixture();
 
   const untouched = { status: 'pending', executions: 0, claimSeq: '0' };
 
@@ -31,7 +31,7 @@ describe('when a job definition changes', () => {
     await old.runtime.start();
     await settled(old, () => old.enqueue({ payload: '"o1"' }));
     expect(await passed).toMatchObject({ names: ['work'] });
-    expect(await old.store.get(newer!)).toMatchObject(untouched);
+    expect(await old.jobs.get(newer!)).toMatchObject(untouched);
     expect(fixture.logs.filter(({ line }) => /older version.*work/.test(line))).toHaveLength(1);
 
     const next = await fixture.node({
@@ -40,7 +40,7 @@ describe('when a job definition changes', () => {
       ),
     });
     await settled(next, () => next.runtime.start());
-    expect(await old.store.get(newer!)).toMatchObject({ status: 'succeeded', executions: 1 });
+    expect(await old.jobs.get(newer!)).toMatchObject({ status: 'succeeded', executions: 1 });
     await old.runtime.close();
     await settled(next, () => next.enqueue({ payload: '"o3"' }));
     expect(ranOld).toEqual(['o1']);
@@ -56,16 +56,16 @@ describe('when a job definition changes', () => {
     await next.runtime.start();
     await settled(next, () => next.enqueue({ version: 2 }));
     await next.runtime.close();
-    const [dead] = await fixture.database.query<{ id: string }>('select id from ratchet.dead_letter');
+    const [dead] = await fixture.other.jobs({ statuses: ['failed'] });
 
     const old = await fixture.node({ handlers: work({}, () => {}) });
     await old.runtime.start();
     const passed = old.events.next('passed_over');
-    expect(await old.store.redrive(dead!.id)).toMatchObject({ outcome: 'redriven' });
+    expect(await old.jobs.redrive(dead!.id)).toMatchObject({ outcome: 'redriven' });
     old.messages.newWork('default', 2, { behind: true });
     await settled(old, () => old.enqueue({}));
     await passed;
-    expect(await old.store.get(dead!.id)).toMatchObject({ status: 'pending', version: 2, executions: 1 });
+    expect(await old.jobs.get(dead!.id)).toMatchObject({ status: 'pending', version: 2, executions: 1 });
   });
 
   it('the retry of an older job runs with the current definition and its upcast', async () => {
@@ -78,7 +78,10 @@ describe('when a job definition changes', () => {
     await old.runtime.start();
     await settled(old, async () => old.enqueue({ payload: '"o1"' }));
     await old.runtime.close();
-    await fixture.database.query('update ratchet.job set scheduled_at = now()');
+    await fixture.other.connection.jobs.control(
+      { kind: 'reschedule', delayMs: 0 },
+      { statuses: ['pending'] },
+    );
     const next = await fixture.node({
       handlers: work(
         { version: 3, upcast: async (stored: unknown, from: number) => Promise.resolve([stored, from]) },
@@ -109,7 +112,7 @@ describe('when a job definition changes', () => {
     const [id] = await node.enqueue({ version: 2, payload: '{"a":1}' });
     await failed;
     expect(calls).toBe(2);
-    const job = await node.store.get(id!);
+    const job = await node.jobs.get(id!);
     expect(job).toMatchObject({
       status: 'failed',
       executions: 2,
@@ -128,7 +131,7 @@ describe('when a job definition changes', () => {
     });
     await node.runtime.start();
     await settled(node, () => node.enqueue({ payload: '{"id":"o1"}' }));
-    const [row] = await fixture.database.query<{ error: string }>('select error from ratchet.dead_letter');
+    const [row] = await fixture.other.jobs({ statuses: ['failed'] });
     expect(row?.error).toMatch(
       /payload\.orderId: .*\(The payload was stored with version 1, and the current version is 2\. The definition has no upcast function\.\)/,
     );
@@ -155,7 +158,7 @@ describe('when a job definition changes', () => {
     const late = node.events.next('late');
     const [id] = await node.enqueue({});
     expect(await done).toMatchObject({ outcome: 'failed' });
-    expect(await node.store.get(id!)).toMatchObject({
+    expect(await node.jobs.get(id!)).toMatchObject({
       status: 'failed',
       error: expect.stringContaining('JOB_TIMEOUT'),
     });
@@ -179,8 +182,8 @@ describe('when a job definition changes', () => {
     const both = node.count('settled', 2, ({ outcome }) => outcome === 'failed');
     await node.runtime.start();
     await both;
-    expect(await node.store.get(plain!)).toMatchObject({ lane: 'before', priority: 4, executions: 2 });
-    expect(await node.store.get(own!)).toMatchObject({ lane: 'before', executions: 1 });
+    expect(await node.jobs.get(plain!)).toMatchObject({ lane: 'before', priority: 4, executions: 2 });
+    expect(await node.jobs.get(own!)).toMatchObject({ lane: 'before', executions: 1 });
   });
 
   it('two handlers with different versions of the job are rejected at boot', async () => {
@@ -194,9 +197,8 @@ describe('when a job definition changes', () => {
       @Job('same', { version: 2 })
       run(): void {}
     }
-    const { database } = fixture;
     const app = await Test.createTestingModule({
-      imports: [RatchetModule.forRoot({ connection: { url: database.url } })],
+      imports: [RatchetModule.forRoot({ store: fixture.testStore.store })],
       providers: [OneJobs, OtherJobs],
     }).compile();
     await expect(app.init()).rejects.toMatchObject({

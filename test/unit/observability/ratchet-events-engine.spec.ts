@@ -4,7 +4,10 @@ import { BRIDGES, RatchetEvents } from '../../../lib/events/ratchet-events.js';
 import { currentJob } from '../../../lib/jobs/current-job.js';
 import { deferred } from '../../support/engine-node.js';
 import { pollEvery } from '../../support/poll.js';
-import { engineFixture, type Node } from '../engine-fixture.js';
+import { useVirtualTime } from '../../support/time.js';
+import { type Node, WorkerFixture } from '../../behaviour/worker/worker-fixture.js';
+
+useVirtualTime();
 
 const ENDS = [
   'job.succeeded',
@@ -40,7 +43,7 @@ function record(one: Node): { told: Told[]; events: RatchetEvents; of: (jobId: s
 }
 
 describe('the job events of a running node', () => {
-  const fixture = engineFixture();
+  const fixture = new WorkerFixture();
   const settings = { ...pollEvery(100) };
   const fast = { backoff: { type: 'fixed', delay: '1ms', jitter: 0 }, maxRetries: 1 };
 
@@ -138,7 +141,7 @@ describe('the job events of a running node', () => {
     const one = await fixture.node({ settings, handlers: { work: () => 'done' } });
     const { events } = record(one);
     const status = deferred<string | undefined>();
-    events.on('job.succeeded', async ({ jobId }) => status.resolve((await one.real.get(jobId))?.status));
+    events.on('job.succeeded', async ({ jobId }) => status.resolve((await one.jobs.get(jobId))?.status));
     await one.runtime.start();
     await one.enqueue({});
     expect(await status.promise).toBe('succeeded');
@@ -174,7 +177,7 @@ describe('the job events of a running node', () => {
     const late = one.events.next('late');
     const [id = ''] = await one.enqueue({});
     await begun;
-    await one.real.cancel(id);
+    await fixture.other.connection.jobs.cancel(id);
     await late;
     expect(of(id)).toMatchObject([
       { name: 'job.started' },
@@ -195,7 +198,7 @@ describe('the job events of a running node', () => {
     await one.enqueue({}, {}, {});
     await begun;
     const lost = one.count('lost', 3);
-    await fixture.database.query(`update ratchet.bucket set epoch = epoch + 1, status = 'lost'`);
+    await fixture.loseBuckets();
     one.messages.newWork('default', 2);
     await lost;
     expect(told.filter(({ name }) => name === 'job.lost')).toHaveLength(3);

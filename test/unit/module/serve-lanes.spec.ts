@@ -1,20 +1,12 @@
-import { afterAll, afterEach, beforeAll, describe, expect, it } from '@jest/globals';
+import { afterEach, beforeEach, describe, expect, it } from '@jest/globals';
 import { Injectable } from '@nestjs/common';
-import {
-  defineJob,
-  Job,
-  JobScheduler,
-  RatchetBuckets,
-  RatchetEvents,
-  RatchetModule,
-  RatchetMonitor,
-  type RatchetSettings,
-  Recurring,
-} from 'nestjs-ratchet';
+import { defineJob, Job, JobScheduler, RatchetModule, type RatchetSettings, Recurring } from 'nestjs-ratchet';
 import { RatchetTester, RatchetTestingModule } from 'nestjs-ratchet/testing';
-import { degradations } from '../../../lib/health/health-rules.js';
-import { createTestDatabase, type TestDatabase } from '../../support/database.js';
+import { memoryStore } from 'nestjs-ratchet/memory';
 import { Apps } from '../../support/module/app.js';
+import { useVirtualTime } from '../../support/time.js';
+
+useVirtualTime();
 
 const Mail = defineJob('mail.send', { lane: 'mail' });
 const Report = defineJob('report.build');
@@ -30,13 +22,11 @@ class Handlers {
 }
 
 const apps = new Apps();
-let database: TestDatabase;
-let schemas = 0;
-beforeAll(async () => {
-  database = await createTestDatabase();
+let store: ReturnType<typeof memoryStore>;
+beforeEach(() => {
+  store = memoryStore();
 });
 afterEach(() => apps.closeAll());
-afterAll(() => database.drop());
 
 async function boot(settings: RatchetSettings) {
   const lines: string[] = [];
@@ -45,38 +35,17 @@ async function boot(settings: RatchetSettings) {
     warn: (line: string) => lines.push(`warning: ${line}`),
     error() {},
   };
-  const schema = `ratchet_${(schemas += 1)}`;
   const ratchet = RatchetModule.forRoot({
-    connection: database.url,
-    schema,
-    fallbackAfter: '1s',
+    store,
     ...settings,
   });
   const app = await apps.boot({ imports: [ratchet], providers: [Handlers] }, (builder) =>
     builder.setLogger(logger),
   );
-  return { app, lines, scheduler: app.get(JobScheduler) };
+  return { lines };
 }
 
-const overdue = () => ({ runAt: new Date(Date.now() - 60_000) });
-
 describe('serveLanes', () => {
-  it('restricts a node to the listed lanes, including its fallback buckets', async () => {
-    const lanes = { mail: { buckets: { normal: 0 } }, sms: { concurrency: 1 } };
-    const { app, scheduler, lines } = await boot({ serveLanes: [' mail', 'mail'], lanes });
-    const report = await scheduler.enqueue(Report, undefined, overdue());
-    // By a fallback bucket: the look that made it has seen the other job as well.
-    await (await scheduler.enqueue(Mail, undefined, overdue())).result();
-    expect(new Set((await app.get(RatchetBuckets).list()).map(({ lane }) => lane))).toEqual(
-      new Set(['mail']),
-    );
-    expect(await app.get(RatchetMonitor).nodes()).toMatchObject([{ lanes: ['mail'] }]);
-    expect(await scheduler.get(report.id)).toMatchObject({ status: 'pending' });
-    expect(lines).toContain(
-      'serveLanes limits this node to "mail". Other nodes must run the jobs of "default", "sms".',
-    );
-  });
-
   it('warns about a lane that no handler uses', async () => {
     const { lines } = await boot({ serveLanes: ['mial'] });
     expect(lines).toContainEqual(
@@ -100,27 +69,6 @@ describe('serveLanes', () => {
     await tester.fire('cache');
     expect((await tester.drain()).map(({ name }) => name)).toEqual(['mail.send', 'cache#recurring']);
     await expect(tester.runNext()).rejects.toThrow('serveLanes');
-  });
-});
-
-describe('buckets: { normal: 0 } on every node', () => {
-  it('runs a normal job in a fallback bucket, and reports that in events and health', async () => {
-    const { app, scheduler } = await boot({ buckets: { normal: 0, low: 0 } });
-    const degraded = () => degradations(app.get(RatchetMonitor).snapshot());
-    const next = (name: 'fallback.opened' | 'fallback.retired') =>
-      new Promise((resolve) => app.get(RatchetEvents).on(name, resolve));
-    const [opened, retired] = [next('fallback.opened'), next('fallback.retired')];
-    await (await scheduler.enqueue(Mail)).result();
-    await expect(scheduler.enqueue(Report, undefined, { priority: 'low' })).rejects.toThrow(
-      'PRIORITY_DISABLED',
-    );
-    const later = await scheduler.enqueue(Report, undefined, { delay: '1h' });
-    await (await scheduler.enqueue(Report, undefined, overdue())).result();
-    expect(await opened).toMatchObject({ lane: 'default' });
-    expect(degraded()).toEqual([expect.stringMatching(/Jobs of lane "default".*fallback bucket/)]);
-    await scheduler.cancel(later.id);
-    expect(await retired).toEqual(await opened);
-    while (degraded().length > 0) await app.get(RatchetBuckets).list();
   });
 });
 

@@ -1,14 +1,14 @@
-import { beforeEach, describe, expect, it } from '@jest/globals';
+import { describe, expect, it } from '@jest/globals';
 import { RatchetEvents } from '../../../lib/events/ratchet-events.js';
 import { notifyScheduleDue } from '../../../lib/schedules/recurring-parts.js';
-import { annotated, recurringFixture } from '../../support/recurring/recurring-fixture.js';
+import { annotated, recurringOnAnyStore } from '../../support/recurring/recurring-fixture.js';
 import { deferred } from '../../support/engine-node.js';
+import { useVirtualTime } from '../../support/time.js';
+
+useVirtualTime();
 
 describe('events of recurring schedules', () => {
-  const fixture = recurringFixture();
-  beforeEach(() => {
-    fixture.runs.length = 0;
-  });
+  const fixture = recurringOnAnyStore();
 
   it('report fired, missed and skipped occurrences, with the schedule and the scheduled time', async () => {
     const gate = deferred();
@@ -28,7 +28,7 @@ describe('events of recurring schedules', () => {
     notifyScheduleDue(one.messages);
     await fixture.ran(1);
     const skipped = one.events.next('schedule_skipped');
-    one.real.travel(3_600_000);
+    one.jobs.travel(3_600_000);
     notifyScheduleDue(one.messages);
     await skipped;
     gate.resolve();

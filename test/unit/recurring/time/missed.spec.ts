@@ -1,6 +1,6 @@
 import { describe, expect, it } from '@jest/globals';
-import { occurrencesUntil } from '../../../../../lib/schedules/time/occurrences.js';
-import { parseRule, type RuleSource } from '../../../../../lib/schedules/time/recurrence-rule.js';
+import { occurrencesUntil } from '../../../../lib/schedules/time/occurrences.js';
+import { parseRule, type RuleSource } from '../../../../lib/schedules/time/recurrence-rule.js';
 
 const at = (text: string) => new Date(`2026-${text}Z`);
 const rule = (source: RuleSource, zone = 'UTC') => parseRule(source, zone, { hashSeed: 'test' });
@@ -47,8 +47,8 @@ describe('occurrencesUntil', () => {
     }
   });
 
-  it('counts decades of a one-second interval in under a second', async () => {
-    const started = performance.now();
+  it('counts decades of a one-second interval in under a second of CPU', async () => {
+    const cpu = process.cpuUsage();
     const [first, until] = [new Date('1990-01-01T00:00:01Z'), new Date('2026-01-01T00:00:00.500Z')];
     const missed = await occurrencesUntil(
       rule({ every: '1s' }),
@@ -62,7 +62,8 @@ describe('occurrencesUntil', () => {
       newest: [new Date('2025-12-31T23:59:59Z'), new Date('2026-01-01T00:00:00Z')],
       next: new Date('2026-01-01T00:00:01Z'),
     });
-    expect(performance.now() - started).toBeLessThan(1_000);
+    const { user, system } = process.cpuUsage(cpu);
+    expect((user + system) / 1_000).toBeLessThan(1_000);
   });
 
   it("continues on the interval's grid after a first occurrence that is off the grid", async () => {

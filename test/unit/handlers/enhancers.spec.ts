@@ -1,4 +1,4 @@
-import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from '@jest/globals';
+import { afterEach, beforeEach, describe, expect, it } from '@jest/globals';
 import {
   type CallHandler,
   type CanActivate,
@@ -36,9 +36,12 @@ import {
 } from 'nestjs-ratchet';
 import { RatchetTester, RatchetTestingModule } from 'nestjs-ratchet/testing';
 import { map, type Observable } from 'rxjs';
+import { memoryStore } from 'nestjs-ratchet/memory';
 import { EngineEvents } from '../../../lib/events/engine-events.js';
 import { Apps, ended } from '../../support/module/app.js';
-import { createTestDatabase, type TestDatabase } from '../../support/database.js';
+import { useVirtualTime } from '../../support/time.js';
+
+useVirtualTime();
 
 const calls: string[] = [];
 
@@ -92,19 +95,18 @@ class Jobs {
 }
 
 const apps = new Apps();
-let database: TestDatabase;
+let store: ReturnType<typeof memoryStore>;
 
-beforeAll(async () => {
+beforeEach(() => {
   Logger.overrideLogger(false);
-  database = await createTestDatabase();
+  store = memoryStore();
 });
 afterEach(() => apps.closeAll());
-afterAll(() => database.drop());
 
 describe('a guard, a pipe, an interceptor and a catch-all filter of the app', () => {
   it('do not run for jobs by default', async () => {
     const app = await apps.boot({
-      imports: [RatchetModule.forRoot({ connection: database.url })],
+      imports: [RatchetModule.forRoot({ store })],
       providers: [
         Jobs,
         { provide: APP_GUARD, useClass: JwtGuard },
@@ -231,7 +233,7 @@ describe('with the option enhancers', () => {
   ): Promise<TestingModule> {
     return apps.boot({
       ...metadata,
-      imports: [RatchetModule.forRoot({ connection: database.url, enhancers })],
+      imports: [RatchetModule.forRoot({ store, enhancers })],
       providers: [Config, ...providers],
     });
   }

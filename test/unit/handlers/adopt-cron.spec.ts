@@ -1,4 +1,4 @@
-import { afterAll, afterEach, beforeAll, describe, expect, it } from '@jest/globals';
+import { afterEach, beforeEach, describe, expect, it } from '@jest/globals';
 import {
   Controller,
   Inject,
@@ -13,14 +13,17 @@ import { REQUEST } from '@nestjs/core';
 import { Cron, Interval, ScheduleModule } from '@nestjs/schedule';
 import { type TestingModule } from '@nestjs/testing';
 import { RatchetModule, Recurring, RecurringScheduler } from 'nestjs-ratchet';
+import { memoryStore } from 'nestjs-ratchet/memory';
 import { HandlerRegistry } from '../../../lib/jobs/handler-registry.js';
 import { type JobContext } from '../../../lib/jobs/job-definition.js';
 import { type ScheduleSpec } from '../../../lib/jobs/recurrence.js';
 import { Apps, ended } from '../../support/module/app.js';
-import { createTestDatabase, type TestDatabase } from '../../support/database.js';
+import { useVirtualTime } from '../../support/time.js';
+
+useVirtualTime();
 
 const apps = new Apps();
-let database: TestDatabase;
+let store: ReturnType<typeof memoryStore>;
 let lines: string[] = [];
 
 const collector: LoggerService = {
@@ -29,11 +32,10 @@ const collector: LoggerService = {
   warn: (message: unknown) => void lines.push(`warning: ${String(message)}`),
 };
 
-beforeAll(async () => {
-  database = await createTestDatabase();
+beforeEach(() => {
+  store = memoryStore();
 });
 afterEach(() => apps.closeAll());
-afterAll(() => database.drop());
 
 async function boot(
   metadata: ModuleMetadata | Type[],
@@ -41,7 +43,7 @@ async function boot(
 ): Promise<TestingModule> {
   lines = [];
   const { imports = [], ...rest } = Array.isArray(metadata) ? { providers: metadata } : metadata;
-  const ratchet = RatchetModule.forRoot({ connection: database.url, worker: false, ...options });
+  const ratchet = RatchetModule.forRoot({ store, worker: false, ...options });
   return apps.boot({ imports: [ratchet, ...imports], ...rest }, (builder) => builder.setLogger(collector));
 }
 

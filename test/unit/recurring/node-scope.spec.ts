@@ -1,17 +1,17 @@
-import { beforeEach, describe, expect, it } from '@jest/globals';
+import { describe, expect, it } from '@jest/globals';
 import { makeDefinition } from '../../../lib/jobs/define-job.js';
 import { type JobContext } from '../../../lib/jobs/job-definition.js';
-import { annotated, recurringFixture } from '../../support/recurring/recurring-fixture.js';
+import { annotated, recurringOnAnyStore } from '../../support/recurring/recurring-fixture.js';
+import { monotonicMs, tookMs, useVirtualTime } from '../../support/time.js';
+
+useVirtualTime();
 
 describe('a schedule of scope node, in a node', () => {
-  const fixture = recurringFixture();
+  const fixture = recurringOnAnyStore();
   const cache = annotated(
     { id: 'cache', expression: '@every 1s', scope: 'node' },
     { name: 'refresh', payload: '{"a":1}' },
   );
-  beforeEach(() => {
-    fixture.runs.length = 0;
-  });
 
   it('runs on each node that has the method without creating jobs, and rejects enqueue and snooze', async () => {
     const refused: unknown[] = [];
@@ -37,7 +37,7 @@ describe('a schedule of scope node, in a node', () => {
     expect(seen[0]).toEqual([{ a: 1 }, fixture.runs[0]!.scheduledFor, 'cache']);
     // It serves no lane for it: no job will ever come.
     expect(nodes[0]!.runtime.snapshot().lanes.map(({ running }) => running)).not.toContain(1);
-    expect(await fixture.database.query('select from ratchet.jobs')).toEqual([]);
+    expect(await fixture.other.jobs()).toEqual([]);
     expect(await fixture.occurrences('cache')).toEqual([]);
     expect(await fixture.row('cache')).toMatchObject({ nextAt: undefined, served: true });
   });
@@ -65,9 +65,9 @@ describe('a schedule of scope node, in a node', () => {
     await running;
     expect(one.runtime.running).toBe(1);
     const waited = one.events.next('drain', ({ step }) => step === 'wait');
-    const closing = one.runtime.close();
+    const closing = tookMs(one.runtime.close());
     expect(await waited).toMatchObject({ running: 1 });
-    await closing;
+    expect(await closing).toBeCloseTo(300, 0);
     expect(reasons).toMatchObject([{ code: 'JOB_ABORTED', reason: 'shutdown' }]);
     expect(one.runtime.running).toBe(0);
   });
@@ -89,11 +89,11 @@ describe('a schedule of scope node, in a node', () => {
     await one.runtime.start();
     await running;
     const timers = one.events.next('drain', ({ step }) => step === 'timers');
-    const since = performance.now();
+    const since = monotonicMs();
     const closing = one.runtime.close();
     await timers;
     end();
     await closing;
-    expect(performance.now() - since).toBeLessThan(10_000);
+    expect(monotonicMs() - since).toBeLessThan(10);
   });
 });

@@ -1,11 +1,15 @@
+/**
+ * These tests run alone. The MongoDB store dates an enqueue by an estimate of the server's clock. On a busy machine that estimate is too
+ * far behind to tell the enqueue from a signal that was sent just before.
+ */
 import { afterEach, describe, expect, it, jest } from '@jest/globals';
 import { defineJob, type JobHandle } from 'nestjs-ratchet';
-import { StoreError } from '../../../lib/store/store-fault.js';
-import { deferred } from '../../support/engine-node.js';
-import { connectionOf, HandlerApps } from '../../support/handler-app.js';
-import { itWithTransactions } from '../../support/test-store.js';
-import { sleep, useRealTime } from '../../support/time.js';
-import { listen, Listen, send } from './listen.js';
+import { StoreError } from '../../../../lib/store/store-fault.js';
+import { deferred } from '../../../support/engine-node.js';
+import { connectionOf, HandlerApps } from '../../../support/handler-app.js';
+import { itWithTransactions } from '../../../support/test-store.js';
+import { sleep, useRealTime } from '../../../support/time.js';
+import { listen, Listen, send } from '../../steps/listen.js';
 
 const apps = new HandlerApps();
 const buffered = { durability: 'buffered' } as const;

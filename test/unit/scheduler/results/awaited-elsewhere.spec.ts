@@ -2,22 +2,25 @@ import { afterEach, describe, expect, it } from '@jest/globals';
 import { type ClusterSignal } from '../../../../lib/store/cluster-coordinator.js';
 import { ClusterMessages } from '../../../../lib/cluster/cluster-messages.js';
 import { EngineEvents } from '../../../../lib/events/engine-events.js';
-import { type JobStore } from '../../../../lib/store/job-store.js';
-import { MemoryCoordinator, MemoryHub } from '../../../unit/cluster/coordinators/memory-coordinator.js';
+import { type JobRecords } from '../../../../lib/store/job-records.js';
+import { MemoryCoordinator, MemoryHub } from '../../cluster/coordinators/memory-coordinator.js';
 import { deferred } from '../../../support/engine-node.js';
 import { FakeClock, settled } from '../../../support/fake-clock.js';
 import { pollEvery } from '../../../support/poll.js';
 import { resultWaiter } from '../../../support/results.js';
-import { engineFixture } from '../../engine-fixture.js';
+import { useVirtualTime } from '../../../support/time.js';
+import { WorkerFixture } from '../../../behaviour/worker/worker-fixture.js';
+
+useVirtualTime();
 
 /** A process that awaits results, whose time passes only when the test says so: its rounds never come by themselves. */
-function awaiting(store: JobStore, coordinator: MemoryCoordinator) {
+function awaiting(store: JobRecords, coordinator: MemoryCoordinator) {
   const clock = new FakeClock();
   const messages = new ClusterMessages(coordinator, 'web');
   const events = new EngineEvents();
   let answered: Promise<unknown> = Promise.resolve();
   const asked = {
-    ended: (...args: Parameters<JobStore['ended']>) => {
+    ended: (...args: Parameters<JobRecords['ended']>) => {
       const answer = store.ended(...args);
       answered = answer.catch(() => undefined);
       return answer;
@@ -37,7 +40,7 @@ function awaiting(store: JobStore, coordinator: MemoryCoordinator) {
 }
 
 describe('a job that is awaited in another process', () => {
-  const fixture = engineFixture();
+  const fixture = new WorkerFixture();
   const coordinators: MemoryCoordinator[] = [];
 
   afterEach(async () => {
@@ -58,7 +61,7 @@ describe('a job that is awaited in another process', () => {
       handlers: { work: { policy: { maxRetries: 0 }, run } },
       parts: { coordinator, messages: new ClusterMessages(coordinator, 'worker') },
     });
-    const web = awaiting(node.store, coordinatorOf(hub));
+    const web = awaiting(node.jobs, coordinatorOf(hub));
     await node.runtime.start();
     const witness = coordinatorOf(hub);
     const next = (kind: ClusterSignal['kind']): Promise<ClusterSignal> =>
@@ -134,7 +137,7 @@ describe('a job that is awaited in another process', () => {
     const result = web.results.result({ id: id as string }, undefined).catch((error: unknown) => error);
     for (let n = 0; n < 40; n += 1) await web.pass(100);
     await web.pass(60);
-    await node.store.cancel(id as string);
+    await node.jobs.cancel(id as string);
     web.events.emit('job_canceled', { jobId: id as string, running: false });
     await web.pass(50);
     expect(await Promise.race([result, settled()])).toMatchObject({ code: 'JOB_CANCELED' });

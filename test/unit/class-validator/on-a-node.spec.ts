@@ -6,7 +6,10 @@ import { classSchema } from 'nestjs-ratchet/class-validator';
 import { defineJob } from '../../../lib/jobs/define-job.js';
 import { type JobDefinition } from '../../../lib/jobs/job-definition.js';
 import { encodePayload } from '../../../lib/jobs/payload-codec.js';
-import { engineFixture } from '../engine-fixture.js';
+import { WorkerFixture } from '../../behaviour/worker/worker-fixture.js';
+import { useVirtualTime } from '../../support/time.js';
+
+useVirtualTime();
 
 class Price {
   @IsInt() @Transform(({ value }) => Number(value) * 100) cents!: number;
@@ -18,7 +21,7 @@ class Price {
 }
 
 describe('a class as the schema of a job', () => {
-  const fixture = engineFixture();
+  const fixture = new WorkerFixture();
 
   it('gives each execution a new instance that is built from the stored payload', async () => {
     const policy = {
@@ -46,7 +49,7 @@ describe('a class as the schema of a job', () => {
     await node.runtime.start();
     await done;
     expect(texts.toSorted()).toEqual(['300 from 2030', '300 from 2030', '400 from 2031', '400 from 2031']);
-    expect(await node.store.get(id!)).toMatchObject({
+    expect(await node.jobs.get(id!)).toMatchObject({
       payload: { cents: '3', from: '2030-06-01T00:00:00.000Z' },
     });
   });
