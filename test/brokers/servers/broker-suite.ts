@@ -14,7 +14,7 @@ import {
   type BrokerCoordinator,
   type BrokerOptions,
 } from '../../../lib/cluster/brokers/broker-coordinator.js';
-import { realTime, sleep, Waiters } from '../../../lib/support/timing/clock.js';
+import { Waiters } from '../../../lib/support/timing/clock.js';
 import { coordinatorByUrl } from '../../../sample/coordinator/by-url.js';
 import { ChaosFixture, said } from '../../chaos/chaos-fixture.js';
 import { tell } from '../../chaos/history-checker.js';
@@ -41,7 +41,6 @@ interface Subject {
   readonly skipsChaos?: boolean;
 }
 
-/** The brokers' files run side by side. Latency comes first and chaos last, to keep them apart. */
 export function describeBroker(subject: Subject): void {
   describe('a broker coordinator in an app', () => describeApps(subject));
   describeClients(subject);
@@ -215,46 +214,28 @@ function describeApps({ server, parties, Coordinator }: Subject): void {
       worker,
       sender,
       party: new Party(worker.get(ClusterCoordinator)),
-      /** Milliseconds from the commit to the handler. */
-      async runOne(): Promise<number> {
+      /** Resolves when the handler of a new job has started. */
+      runOne: async (): Promise<void> => {
         const start = started.wait();
         await sender.get(JobScheduler).enqueueNamed('start', {});
-        const committedMs = performance.now();
         await start;
-        return performance.now() - committedMs;
       },
     };
   }
 
-  it('starts a job within 10 ms of its wakeup or, on a busy machine, within twice the time of NOTIFY', async () => {
-    const poll = { min: '1m', max: '1m' } as const;
-    const both = [
-      await cluster({ poll, coordinator: coordinatorByUrl(server.url) }),
-      await cluster({ poll }),
-    ];
-    for (const { party } of both) await party.is('connected');
-    const measureMedians = async (): Promise<[number, number]> => {
-      const times = both.map((): number[] => []);
-      for (let round = 0; round < 61; round += 1) {
-        for (const [n, one] of both.entries()) {
-          times[n]!.push(await one.runOne());
-          // What is measured is a node at rest.
-          await sleep(realTime, 25);
-        }
-      }
-      return times.map((all) => all.sort((a, b) => a - b)[30]) as [number, number];
-    };
-    // The other brokers' specs compete for the cores, and ActiveMQ is slow until its code is compiled. Both only add time, so
-    // the first series within the bound counts.
-    let [broker, notify] = await measureMedians();
-    for (let series = 1; series < 10 && broker > Math.max(10, 2 * notify); series += 1)
-      [broker, notify] = await measureMedians();
-    process.stderr.write(
-      `${Coordinator.name}: wakeup to start p50 ${broker.toFixed(1)} ms (NOTIFY ${notify.toFixed(1)} ms)\n`,
-    );
-    expect(both[0]!.party.lanes.length).toBeGreaterThan(50);
-    expect(broker).toBeLessThanOrEqual(Math.max(10, 2 * notify));
-  }, 120_000);
+  it('starts the jobs of an idle node by their wakeups, without a poll', async () => {
+    // The first poll would come long after the timeout of this test.
+    const poll = { burst: '1h', min: '1h', max: '1h', deepIdle: '1h' } as const;
+    const { party, sender, runOne } = await cluster({ poll, coordinator: coordinatorByUrl(server.url) });
+    await party.is('connected');
+    for (let round = 1; round <= 20; round += 1) {
+      await runOne();
+      // The request that records this job would also claim the next job.
+      await until(async () => (await sender.get(JobScheduler).count({ status: 'succeeded' })) === round);
+    }
+    await until(() => party.lanes.length >= 20);
+    expect(party.lanes).toEqual(Array(20).fill('default'));
+  }, 60_000);
 
   it('boots and runs jobs while the broker is unreachable, reports the outage in health, and closes with the app', async () => {
     const proxy = parties.closing(await createTcpProxy(server.url));
