@@ -5,9 +5,9 @@
 import { readFileSync } from 'node:fs';
 import { afterAll, beforeAll } from '@jest/globals';
 
-/** A spec file with such a text keeps the thread: it is about heartbeats or a blocked event loop, or it counts connections. */
+/** A spec file with such a text keeps the thread: it is about heartbeats or a blocked event loop, or it counts or cuts connections. */
 const NEEDS_THREAD =
-  /heartbeat|\bbeat|thread|event loop|Atomics\.wait|pg_stat_activity|listConnections|connections\(\)/i;
+  /heartbeat|\bbeat|thread|event loop|Atomics\.wait|pg_stat_activity|listConnections|connections\(\)|TcpProxy|(create|Flaky)Network/i;
 
 export function leaveOutHeartbeatThread(specPath: string): void {
   if (NEEDS_THREAD.test(readFileSync(specPath, 'utf8'))) return;

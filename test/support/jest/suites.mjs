@@ -89,7 +89,8 @@ export function needsOf(path, env = process.env) {
     store,
     hasOwnServer,
     hasVirtualTime: spec.folder === 'test/behaviour' && store === 'memory',
-    hasCheapSetUp: folder.hasCheapSetUp ?? false,
+    // A bound of real time must hold for the node that users get.
+    hasCheapSetUp: Boolean(folder.hasCheapSetUp) && spec.subfolder !== 'real-time',
     runsAlone: runsAlone || spec.subfolder === 'real-time',
     // MongoDB's driver and server need much more CPU time for a job than PostgreSQL does.
     timeoutMs: folder.timeoutMs ?? (store === 'mongodb' ? 90_000 : undefined),
