@@ -31,7 +31,8 @@ class Invoices {
 function storeWith(change: (connection: StoreConnection) => Partial<StoreConnection>): Store {
   return {
     async connect(context) {
-      const connection = await apps.testStore.store.connect(context);
+      // The MongoDB store would reject this option itself, before the module could.
+      const connection = await apps.testStore.store.connect({ ...context, handlerTransactions: undefined });
       const changed = { ...change(connection), name: 'Example' };
       return new Proxy(connection, {
         get: (_, key): unknown => Reflect.get(key in changed ? changed : connection, key),
