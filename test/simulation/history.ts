@@ -118,6 +118,13 @@ export interface FailureCall {
   readonly tenant: string | undefined;
 }
 
+/** One call of `result()`. */
+export interface AwaitedResult extends Span {
+  readonly jobId: string;
+  value?: unknown;
+  errorCode?: string;
+}
+
 export interface BreakerEvent {
   readonly kind: 'opened' | 'closed';
   readonly limit: string;
@@ -137,6 +144,8 @@ export class History {
   /** From the call of `drain` to its end. */
   readonly drains: (Span & { readonly process: string })[] = [];
   readonly samples: Sample[] = [];
+  readonly endEvents: { readonly jobId: string; readonly status: 'succeeded' | 'failed' }[] = [];
+  readonly awaitedResults: AwaitedResult[] = [];
   readonly breakerEvents: BreakerEvent[] = [];
   readonly schedules = new Map<string, { firstDueMs: number; occurrences: readonly RecurringOccurrence[] }>();
   readonly archivedIds = new Set<string>();

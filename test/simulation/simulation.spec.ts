@@ -1,12 +1,20 @@
+import { readFileSync } from 'node:fs';
 import { describe, expect, it } from '@jest/globals';
+import { EXPECTED_FAILURES } from './checks/index.js';
 import { explainFailure } from './explain-failure.js';
+import { traceOf } from './report.js';
 import { simulate } from './simulate.js';
 import { generateWorkload } from './workload/generate.js';
+import { type Workload } from './workload/workload.js';
 
 const SEEDS = Array.from({ length: 40 }, (_, index) => index + 1);
 /** A failing seed is shrunk, which takes this many further runs. */
 const SHRINK_RUNS = 30;
 const TIMEOUT_MS = 120_000;
+/** A small workload for each rule that Ratchet does not keep yet. */
+const COUNTEREXAMPLES = JSON.parse(
+  readFileSync(new URL('counterexamples.json', import.meta.url), 'utf8'),
+) as Record<string, Workload>;
 
 describe('a simulated cluster', () => {
   it.each(SEEDS)(
@@ -15,6 +23,27 @@ describe('a simulated cluster', () => {
       const verdict = await simulate(generateWorkload(seed));
       if (verdict.findings.length > 0) throw new Error(await explainFailure(verdict, SHRINK_RUNS));
       expect(verdict.history.calls.length).toBeGreaterThan(0);
+    },
+    TIMEOUT_MS,
+  );
+
+  it.each(EXPECTED_FAILURES)('is expected to break the rule "%s"', async (rule) => {
+    const { findings, expectedFailures } = await simulate(COUNTEREXAMPLES[rule]!);
+    expect(findings).toEqual([]);
+    expect(expectedFailures).toContain(rule);
+  });
+
+  it(
+    'repeats a run exactly, also with kills, freezes and lost replies',
+    async () => {
+      const has = ({ events }: Workload, kind: string): boolean =>
+        events.some((event) => event.kind === kind);
+      let seed = 1;
+      while (!['kill', 'freeze', 'badNetwork'].every((kind) => has(generateWorkload(seed), kind))) seed++;
+      const traceWith = async (workload: Workload) => traceOf((await simulate(workload)).history);
+      const first = await traceWith(generateWorkload(seed));
+      expect(await traceWith({ ...generateWorkload(seed), seed: seed + 2 })).not.toBe(first);
+      expect(await traceWith(generateWorkload(seed))).toBe(first);
     },
     TIMEOUT_MS,
   );

@@ -26,7 +26,7 @@ describe('a rate limit counts a job from the call of its handler', () => {
     const steps = connectionOf(app).steps!;
     const load = steps.load.bind(steps);
     jest.spyOn(steps, 'load').mockImplementationOnce((claims) => sleep(DELAY_MS).then(() => load(claims)));
-    const jobs = await scheduler.enqueueMany(Flow, [{ payload: {} }, { payload: {} }]);
+    const jobs = await scheduler.enqueueMany(Flow, [{ payload: undefined }, { payload: undefined }]);
     await Promise.all(jobs.map((job) => job.result()));
     expect(startsMs.length).toBeGreaterThanOrEqual(3);
     expect(shortestGapMs(startsMs)).toBeGreaterThan(WINDOW_MS - ROUNDING_MS);
@@ -52,7 +52,7 @@ describe('a rate limit counts a job from the call of its handler', () => {
       if (isFirstFill) await sleep(DELAY_MS);
       return answer;
     });
-    const jobs = await app.get(JobScheduler).enqueueMany(Row, [{ payload: {} }, { payload: {} }]);
+    const jobs = await app.get(JobScheduler).enqueueMany(Row, [{ payload: undefined }, { payload: undefined }]);
     await Promise.all(jobs.map((job) => job.result()));
     expect(startsMs).toHaveLength(2);
     expect(shortestGapMs(startsMs)).toBeGreaterThan(WINDOW_MS - ROUNDING_MS);

@@ -36,9 +36,9 @@ describe('a claim whose reply was lost', () => {
     });
 
     // A job with a key is never claimed by its own insert.
-    const report = await scheduler.enqueue(Report, {}, { businessKey: 'report' });
+    const report = await scheduler.enqueue(Report, undefined, { businessKey: 'report' });
     await isLost.promise;
-    await scheduler.enqueue(Mail, {});
+    await scheduler.enqueue(Mail);
     await isFound.promise;
     mailMayEnd.resolve();
     await report.result();

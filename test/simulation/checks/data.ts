@@ -24,7 +24,7 @@ export const DATA_RULES: Rules = {
     if (!facts.workload.settings.hasTenants) return;
     for (const [call, job] of facts.calls.filter(([each]) => !isInMixedChunk(facts, each))) {
       const wrong = [call, ...call.works].find(({ tenant }) => tenant !== job.plan.tenant);
-      if (wrong && !wasRenamed(facts, call))
+      if (wrong && !facts.wasRenamed(call))
         yield problem(`Claim ${call.claimSeq} ran as ${wrong.tenant}, not as ${job.plan.tenant}.`, job);
     }
   },
@@ -33,7 +33,7 @@ export const DATA_RULES: Rules = {
     for (const [call, job] of facts.calls)
       if (
         facts.workload.settings.hasTenants &&
-        wasRenamed(facts, call) &&
+        facts.wasRenamed(call) &&
         !isInMixedChunk(facts, call) &&
         call.tenant !== job.plan.tenant
       )
@@ -46,7 +46,7 @@ export const DATA_RULES: Rules = {
         isInMixedChunk(facts, call) &&
         call.tenant !== undefined &&
         call.tenant !== 'nobody' &&
-        facts.history.calls.every((each) => each.slot !== call.slot || !wasRenamed(facts, each))
+        facts.history.calls.every((each) => each.slot !== call.slot || !facts.wasRenamed(each))
       )
         yield problem(`The chunk ran as ${call.tenant}.`, job);
   },
@@ -126,10 +126,4 @@ function isInMixedChunk({ history }: Facts, { slot, label }: Call): boolean {
   for (let index = slot; history.calls[index]?.slot === slot; index++)
     if (tenantOf(history.calls[index]!.label) !== tenantOf(label)) return true;
   return false;
-}
-
-function wasRenamed(facts: Facts, { label }: Call): boolean {
-  return facts
-    .requests('schedule')
-    .some(({ action }) => action.isRenamed && label.split('.')[0] === action.job.label);
 }

@@ -53,7 +53,7 @@ export class Facts {
   /** A time that two sources report can differ by this much. */
   readonly toleranceMs: number;
   readonly #jobsById: ReadonlyMap<string, Job>;
-  readonly #claimedAfterMs = new Map<Call, number>();
+  readonly #claimedAfterMs = new Map<object, number>();
 
   /** @param isVirtual - On real time a busy machine can delay anything, so rules with an upper bound of time do not apply. */
   constructor(
@@ -99,6 +99,13 @@ export class Facts {
     return this.requests('enqueue').find(({ action }) => action.job.label === label);
   }
 
+  /** True if the job or its parent comes from a schedule that another tenant has changed. */
+  wasRenamed({ label }: { readonly label: string }): boolean {
+    return this.requests('schedule').some(
+      ({ action }) => action.isRenamed && label.split('.')[0] === action.job.label,
+    );
+  }
+
   /** Returns the time in which an action certainly applied: from its answer until the first attempt to take it back. */
   certainSpanOf(request: Request): Span {
     const reversal = this.history.requests.find(
@@ -132,7 +139,7 @@ export class Facts {
   }
 
   /** Returns a time at which the call's claim had certainly not been made yet. */
-  claimedAfterMs(call: Call): number {
+  claimedAfterMs(call: Pick<Call, 'jobId' | 'claimSeq'>): number {
     let afterMs = this.#claimedAfterMs.get(call);
     if (afterMs !== undefined) return afterMs;
     const job = this.job(call.jobId)!;

@@ -10,12 +10,14 @@ import { KEY_RULES } from './keys.js';
 import { LIMIT_RULES } from './limits.js';
 import { LIVENESS_RULES } from './liveness.js';
 import { NODE_RULES } from './nodes.js';
+import { REPORT_RULES } from './reports.js';
 import { SCHEDULE_RULES } from './schedules.js';
 import { STEP_RULES } from './steps.js';
 
 const RULES: Rules = {
   ...DATA_RULES,
   ...JOB_RULES,
+  ...REPORT_RULES,
   ...KEY_RULES,
   ...ACTION_RULES,
   ...NODE_RULES,

@@ -260,7 +260,8 @@ export const JOB_RULES: Rules = {
     }
   },
 
-  *'a failure handler runs for each permanent failure, and for nothing else'({ jobs, history, workload }) {
+  *'a failure handler runs for each permanent failure, and for nothing else'(facts) {
+    const { jobs, history, workload } = facts;
     for (const job of jobs) {
       const failures = job.definition.hasFailureHandler
         ? job.endings.filter(({ status }) => status === 'failed').length
@@ -276,7 +277,8 @@ export const JOB_RULES: Rules = {
       if (
         calls.some(
           ({ label, tenant }) =>
-            label !== job.label || (workload.settings.hasTenants && tenant !== job.plan.tenant),
+            label !== job.label ||
+            (workload.settings.hasTenants && !facts.wasRenamed(job) && tenant !== job.plan.tenant),
         )
       )
         yield problem('The failure handler got the wrong payload or context.', job);
@@ -334,7 +336,13 @@ function plannedWaitMs(facts: Facts, job: Job, last: RecordedExecution | undefin
   const call = job.calls.find(({ claimSeq }) => claimSeq === last.claimSeq);
   if (last.outcome === 'snoozed' && (call?.end === 'snoozed' || lastWorkOf(call) === 'retryAfter'))
     return job.plan.trouble!.forMs;
-  return last.outcome === 'retried' ? job.definition.backoffMs : 0;
+  if (last.outcome !== 'retried') return 0;
+  const [, executions = []] =
+    livesOf(job).find(([, life]) => life.some(({ claimSeq }) => claimSeq === last.claimSeq)) ?? [];
+  const earlier = executions.filter(
+    ({ outcome, claimSeq }) => outcome === 'retried' && claimSeq < last.claimSeq,
+  );
+  return job.definition.backoffMs * (job.definition.doublesBackoff ? 2 ** earlier.length : 1);
 }
 
 const lastWorkOf = (call: Call | undefined): string | undefined => call?.works.at(-1)?.end;

@@ -69,15 +69,19 @@ export const LIMIT_RULES: Rules = {
   },
 
   *'no job is claimed while its limit is paused or on hold'(facts) {
-    for (const request of facts
-      .requests('pauseLimit', 'holdLimit')
-      .filter(({ outcome, isReversal }) => outcome === 'yes' && !isReversal))
+    for (const request of facts.requests('pauseLimit', 'holdLimit')) {
+      const { limit } = request.action;
+      if (request.outcome !== 'yes' || request.isReversal) continue;
+      // Resuming a limit also ends its holds.
+      const resumes = facts
+        .requests('pauseLimit')
+        .filter((each) => each.isReversal && each.action.limit === limit && each.toMs >= request.fromMs);
+      const span = facts.certainSpanOf(request);
+      const toMs = Math.min(span.toMs, ...resumes.map(({ fromMs }) => fromMs));
       for (const [call, job] of facts.calls)
-        if (
-          job.definition.limits.includes(request.action.limit) &&
-          facts.wasClaimedIn(call, facts.certainSpanOf(request))
-        )
-          yield problem(`Claim ${call.claimSeq} started under ${request.action.limit}.`, job);
+        if (job.definition.limits.includes(limit) && facts.wasClaimedIn(call, { ...span, toMs }))
+          yield problem(`Claim ${call.claimSeq} started under ${limit}.`, job);
+    }
   },
 };
 

@@ -3,7 +3,7 @@
  * limit. The reasons are computed from the workload and from what the handlers did, and never taken from the engine's `explain`.
  */
 import { MAX_POLL_MS } from '../cluster/cluster.js';
-import { type JobSnapshot, overlaps, type Sample, type Span } from '../history.js';
+import { type Disturbance, type JobSnapshot, overlaps, type Sample, type Span } from '../history.js';
 import { type LimitPlan, type NodePlan } from '../workload/workload.js';
 import { slotEndMs } from './breakers.js';
 import { type Facts, type Job, problem, type Rules } from './facts.js';
@@ -57,9 +57,8 @@ export const LIVENESS_RULES: Rules = {
       const node = facts.workload.nodes.find(({ id }) => id === seen.node?.split('.')[0])!;
       const call = job.calls.find(({ claimSeq }) => claimSeq === seen.claimSeq);
       const isInHandler = call && call.fromMs <= toMs && slotEndMs(facts, call) >= fromMs;
-      const mayBeDead = facts
-        .faults(fromMs - rescueMs(facts), toMs, node.id)
-        .some(({ kind }) => kind === 'kill' || kind === 'drain');
+      const claimedAfterMs = facts.claimedAfterMs({ jobId: job.id, claimSeq: seen.claimSeq });
+      const mayBeDead = stopsOf(facts, stay).some((stop) => stop.toMs >= claimedAfterMs);
       if (isInHandler || mayBeDead || !facts.isCalm(fromMs, toMs, node.id)) continue;
       if ((call && call.fromMs < fromMs) || hasFreeSlot(facts, node, stay))
         yield problem(`The job stayed claimed from ${fromMs} to ${toMs}.`, job);
@@ -67,10 +66,18 @@ export const LIVENESS_RULES: Rules = {
   },
 
   *'the jobs of a dead node are rescued soon after the grace'(facts) {
-    for (const { job, seen, fromMs, toMs } of staysOf(facts, () => rescueMs(facts))) {
+    for (const stay of staysOf(facts, () => rescueMs(facts))) {
+      const { job, seen, fromMs, toMs } = stay;
       const call = job.calls.find(({ claimSeq }) => claimSeq === seen.claimSeq);
+      const claimedByMs = Math.min(
+        call?.fromMs ?? Infinity,
+        facts.history.samples.find(({ jobs }) => jobs.get(job.id)?.claimSeq === seen.claimSeq)!.toMs,
+      );
+      const isDead = stopsOf(facts, stay).some(
+        (stop) => stop.fromMs >= claimedByMs && (stop.kind === 'kill' ? stop.fromMs : stop.toMs) <= fromMs,
+      );
       const rescuer = facts.workload.nodes.find(({ id }) => facts.isCalm(fromMs, toMs, id));
-      if (seen.status === 'running' && call?.end === 'killed' && call.toMs <= fromMs && rescuer)
+      if (seen.status === 'running' && isDead && rescuer)
         yield problem(`${rescuer.id} had not rescued the job by ${toMs}.`, job);
     }
   },
@@ -101,6 +108,12 @@ export const LIVENESS_RULES: Rules = {
     }
   },
 };
+
+/** Lists the kills and drains of the node that holds the job's claim, up to the end of the stay. */
+function stopsOf(facts: Facts, { seen, toMs }: Stay): Disturbance[] {
+  const faults = seen.node === undefined ? [] : facts.faults(0, toMs, seen.node.split('.')[0]);
+  return faults.filter(({ kind }) => kind === 'kill' || kind === 'drain');
+}
 
 /** The manual says 40 s for a grace of 30 s. A node that has just started or reconnected first waits for half of the grace. */
 function rescueMs({ workload }: Facts): number {
@@ -152,7 +165,7 @@ function isReady(facts: Facts, { job, seen, fromMs, samples }: Stay): boolean {
 
 function hasFreeSlot(
   facts: Facts,
-  { id, concurrency, serveLanes }: NodePlan,
+  { id, concurrency, serveLanes, mailSlots = Infinity }: NodePlan,
   { job, fromMs, toMs }: Stay,
 ): boolean {
   if (serveLanes?.includes(job.definition.lane) === false || !facts.isCalm(fromMs, toMs, id)) return false;
@@ -162,7 +175,9 @@ function hasFreeSlot(
       call.fromMs <= toMs &&
       Math.max(slotEndMs(facts, call), ...call.works.map((work) => work.toMs)) >= fromMs,
   );
-  return new Set(calls.map(({ slot }) => slot)).size < concurrency;
+  const slotsOf = (some: typeof calls): number => new Set(some.map(({ slot }) => slot)).size;
+  const mails = calls.filter(({ jobId }) => facts.job(jobId)!.definition.lane === 'mail');
+  return slotsOf(calls) < concurrency && (job.definition.lane !== 'mail' || slotsOf(mails) < mailSlots);
 }
 
 function isHeldBack(facts: Facts, stay: Stay): boolean {

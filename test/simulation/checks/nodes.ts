@@ -13,15 +13,15 @@ export const NODE_RULES: Rules = {
         yield problem(`${call.node} ran the job.`, job);
     const uses = facts.calls
       .filter(([call], index) => call.slot === index)
-      .map(([call, start]) => ({
-        start,
-        group: call.process,
-        fromMs: call.fromMs,
-        untilMs: start.definition.parts
-          ? Math.max(...call.works.map(({ toMs }) => toMs))
-          : slotEndMs(facts, call),
-        allowed: planOf(call.node).concurrency,
-      }));
+      .flatMap(([call, start]) => {
+        const { concurrency, mailSlots } = planOf(call.node);
+        const use = { start, fromMs: call.fromMs, untilMs: slotEndMs(facts, call) };
+        const ofLane =
+          start.definition.lane === 'mail' && mailSlots
+            ? { ...use, group: `the lane mail of ${call.process}`, allowed: mailSlots }
+            : [];
+        return [{ ...use, group: call.process, allowed: concurrency }, ofLane].flat();
+      });
     for (const [{ group, allowed, fromMs }, counted] of countLimitUses(uses))
       if (counted.length > allowed)
         yield problem(

@@ -1,7 +1,7 @@
 /** Checks that each due time of a schedule is decided once, as the schedule's policies say. */
 import { type RecurringOccurrence } from '../../../lib/index.js';
 import { type ScheduleEvent } from '../workload/workload.js';
-import { type Facts, type Job, problem, type Rules } from './facts.js';
+import { type Facts, type Job, problem, REACTION_MS, type Rules } from './facts.js';
 import { pairsOf } from './keys.js';
 
 /** An occurrence is missed if no node fires it for this long. */
@@ -54,6 +54,32 @@ export const SCHEDULE_RULES: Rules = {
         )
           yield problem(`${job.label} was late for ${dueMs}.`, ...jobs);
       }
+  },
+
+  *'after an outage, a schedule runs the missed times that its misfire policy says'(facts) {
+    for (const { job, occurrences, misfire, overlap, jobs, dueTimesMs } of schedulesOf(facts)) {
+      const lateMs = ({ decidedAt, scheduledFor }: RecurringOccurrence): number =>
+        decidedAt.getTime() - scheduledFor.getTime();
+      const runs = typeof misfire === 'object' ? misfire.catchUp : Number(misfire === 'once');
+      const late = occurrences.filter(
+        (each) => each.outcome !== 'missed' && lateMs(each) > MISFIRE_MS + REACTION_MS * 4,
+      );
+      // A queued occurrence is decided again when its job is created.
+      if (
+        facts.isVirtual &&
+        late.some(({ outcome }) => outcome === 'enqueued') &&
+        runs === 0 &&
+        overlap === 'allow'
+      )
+        yield problem(`${job.label} ran a time that it should have skipped.`, ...jobs);
+      const mustRun = runs === 0 ? [] : dueTimesMs.slice(-1);
+      if (
+        occurrences.some(
+          ({ outcome, through }) => outcome === 'missed' && mustRun.includes(facts.history.msOf(through)),
+        )
+      )
+        yield problem(`${job.label} has missed its last due time.`, ...jobs);
+    }
   },
 
   *'the jobs of a schedule overlap only if the schedule allows it'(facts) {

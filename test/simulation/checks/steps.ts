@@ -4,7 +4,7 @@ import { type Result } from '../cluster/handlers.js';
 import { type Call, type Mark, type Work } from '../history.js';
 import { type Part, stepsOf } from '../workload/workload.js';
 import { duplicatesIn } from './claims.js';
-import { type Facts, type Job, problem, type Rules } from './facts.js';
+import { type Facts, type Job, problem, REACTION_MS, type Rules } from './facts.js';
 import { isUndoFailure } from './jobs.js';
 import { pairsOf } from './keys.js';
 
@@ -232,6 +232,22 @@ export const STEP_RULES: Rules = {
             children.every(({ endings }) => (endings[0]?.status ?? 'succeeded') === 'succeeded'))
         )
           yield problem(`${part.name} failed without a reason.`, job, ...children);
+      }
+  },
+
+  *'with failFast, a failed child cancels the rest of its batch'(facts) {
+    for (const job of facts.jobs.filter((each) => facts.requestsOn(each, 'redrive').length === 0))
+      for (const part of job.definition.parts ?? []) {
+        if (part.kind !== 'batch' || part.onFailure !== 'failFast') continue;
+        const children = childrenOf(facts, job, part.name);
+        const failedMs = Math.min(
+          ...children.flatMap(({ endings }) => (endings[0]?.status === 'failed' ? endings[0].atMs : [])),
+        );
+        const isLate = ({ endings }: Job): boolean =>
+          endings[0]?.status === 'succeeded' && endings[0].atMs > failedMs + 3 * REACTION_MS;
+        const wasRedriven = children.some((child) => facts.requestsOn(child, 'redrive').length > 0);
+        if (children.some(isLate) && !wasRedriven && facts.isCalm(failedMs, failedMs + 3 * REACTION_MS))
+          yield problem(`${part.name} went on after a child had failed.`, job, ...children);
       }
   },
 

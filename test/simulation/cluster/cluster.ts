@@ -207,11 +207,15 @@ export class Cluster {
       app.get(RatchetEvents).on(`breaker.${kind}`, ({ limit, jobId }) => {
         history.breakerEvents.push({ kind, limit, jobId, atMs: history.nowMs });
       });
+    for (const status of ['succeeded', 'failed'] as const)
+      app.get(RatchetEvents).on(`job.${status}`, ({ jobId }) => {
+        if (!process.isKilled) history.endEvents.push({ jobId, status });
+      });
     machine.up = { app, process };
     await app.get(RatchetRuntime).start();
   }
 
-  #workerOptions({ concurrency, serveLanes }: NodePlan): Partial<RatchetModuleOptions> {
+  #workerOptions({ concurrency, serveLanes, mailSlots }: NodePlan): Partial<RatchetModuleOptions> {
     const { settings } = this.workload;
     const archive = (jobs: readonly { id: string }[]): void => {
       for (const { id } of jobs) this.history.archivedIds.add(id);
@@ -220,6 +224,7 @@ export class Cluster {
     return {
       concurrency,
       ...(serveLanes && { serveLanes }),
+      ...(mailSlots && { lanes: { mail: { concurrency: mailSlots } } }),
       ...(handlerTransactions && { handlerTransactions }),
       heartbeat: { grace: settings.graceMs },
       drainTimeout: settings.drainTimeoutMs,

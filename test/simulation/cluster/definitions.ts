@@ -77,6 +77,7 @@ function policyOf({
   lane,
   maxRetries,
   backoffMs,
+  doublesBackoff,
   timeoutMs,
   expiresInMs,
   debounce,
@@ -85,7 +86,11 @@ function policyOf({
   return {
     lane,
     maxRetries,
-    backoff: { type: 'fixed' as const, delay: backoffMs, jitter: 0 },
+    backoff: {
+      type: doublesBackoff ? ('exponential' as const) : ('fixed' as const),
+      delay: backoffMs,
+      jitter: 0,
+    },
     ...(timeoutMs && { timeout: timeoutMs }),
     ...(expiresInMs && { expiresIn: expiresInMs }),
     ...(debounce && { debounce: { key: keyOf, period: debounce.periodMs, maxWait: debounce.maxWaitMs } }),

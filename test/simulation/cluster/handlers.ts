@@ -13,7 +13,7 @@ import {
   type StepContext,
 } from '../../../lib/index.js';
 import type { AppData } from '../../support/stores/store-entry.js';
-import { type Call, type History, type Mark } from '../history.js';
+import { type Call, type History, type Mark, type Request } from '../history.js';
 import { type DefinitionPlan, type JobPlan, type Part, type StepPart } from '../workload/workload.js';
 import { Approved, currentTenant, keyOf, type Payload, payloadOf, SECRET } from './definitions.js';
 import { type Service, ServiceError } from './service.js';
@@ -124,6 +124,7 @@ class Handler {
       const trouble = service.troubleOf(job, 'handler');
       // A workflow calls the service only in its steps, except to get its trouble.
       const request = { process: this.process, call, at: 'handler', signal: ctx.signal };
+      if (trouble?.holdsLimit) await this.#holdLimit(ctx, trouble.forMs);
       const workId = this.plan.parts && !trouble ? 0 : await service.request(request, trouble);
       if (this.plan.isTransactional)
         await appData?.write((ctx as { transaction?: unknown }).transaction, String(workId));
@@ -146,6 +147,21 @@ class Handler {
       if (!call.end) call.error = { name, code, message };
       this.#end(call, 'threw');
       throw thrown;
+    }
+  }
+
+  async #holdLimit(ctx: JobContext, forMs: number): Promise<void> {
+    const { history } = this.world;
+    const [limit] = this.plan.limits;
+    if (!limit) return;
+    const action = { kind: 'holdLimit', limit, forMs } as const;
+    const request: Request = { ...history.begin(), action, isReversal: false, outcome: 'unknown' };
+    history.requests.push(request);
+    try {
+      await ctx.limit(limit).hold(forMs, { scope: 'all' });
+      request.outcome = 'yes';
+    } finally {
+      request.toMs = history.nowMs;
     }
   }
 

@@ -8,7 +8,7 @@ import {
   RecurringScheduler,
 } from '../../../lib/index.js';
 import { realTime, sleep } from '../../../lib/support/timing/clock.js';
-import { type History, type Request } from '../history.js';
+import { type AwaitedResult, type History, type Request } from '../history.js';
 import { type Action, type EnqueueEvent, type ScheduleEvent, type Workload } from '../workload/workload.js';
 import { type Cluster } from './cluster.js';
 import { Approved, asTenant, payloadOf, SECRET } from './definitions.js';
@@ -117,7 +117,11 @@ export class Operator {
     };
     this.history.plans.set(job.label, job);
     const { transaction: plan } = action;
-    if (!plan || !appData) return void (await this.#send(action, enqueue, { node: action.node }));
+    if (!plan || !appData) {
+      const { jobId } = await this.#send(action, enqueue, { node: action.node });
+      if (jobId && action.isAwaited) void this.#awaitResult(jobId);
+      return;
+    }
     await this.#send(action, async (app, request) => {
       const transaction = await appData.begin();
       let isCommitting = false;
@@ -138,6 +142,19 @@ export class Operator {
         }
       }
     });
+  }
+
+  /** The run does not wait for this call, because the job may need the operator of the calm time. */
+  async #awaitResult(jobId: string): Promise<void> {
+    const { history } = this;
+    const awaited: AwaitedResult = { ...history.begin(), jobId };
+    history.awaitedResults.push(awaited);
+    try {
+      awaited.value = await this.cluster.appOf().app.get(JobScheduler).handle(jobId).result();
+    } catch (error) {
+      awaited.errorCode = (error as { code: string }).code;
+    }
+    awaited.toMs = history.nowMs;
   }
 
   async #schedule(action: ScheduleEvent): Promise<void> {

@@ -70,6 +70,7 @@ function generateDefinition(
     lane: choose.one(lanes),
     maxRetries: choose.one([0, 1, 2, 3]),
     backoffMs: choose.ms(50, 6_000),
+    ...(!isWorkflow && choose.chance(0.4) && { doublesBackoff: true }),
     ...(choose.uses('timeouts', 0.7) && { timeoutMs: choose.ms(1_000, 10_000) }),
     ...(choose.uses('expiry', 0.6) && { expiresInMs: choose.ms(1_000, 20_000) }),
     ...(!isChild &&

@@ -39,14 +39,14 @@ function generateEnqueues(choose: Choices, app: App): Enqueue[] {
     definition: choose.one(definitions),
     workMs: choose.ms(2, 3_000),
   }));
-  // A burst of short jobs builds a backlog, from which the nodes claim ahead.
+  // A burst builds a backlog, in which the order of claims shows. From a backlog of short jobs, the nodes claim ahead.
   const bursts = choose.some(1, choose.has('bursts') ? 2 : 1, () => {
-    const [atMs, spreadMs, maxWorkMs] = [pickTime(), choose.ms(1, 6_000), choose.one([10, 40, 1_500])];
+    const [atMs, spreadMs, maxWorkMs] = [pickTime(), choose.ms(1, 15_000), choose.one([10, 40, 2_000])];
     const definition = choose.one(definitions);
     return choose.some(0, choose.has('bursts') ? 25 : 5, () => ({
       atMs: atMs + choose.integer(0, spreadMs),
       definition,
-      workMs: choose.ms(2, maxWorkMs),
+      workMs: choose.integer(2, maxWorkMs),
     }));
   });
   return [...singles, ...bursts.flat()]
@@ -69,6 +69,7 @@ function generateEnqueues(choose: Choices, app: App): Enqueue[] {
             onConflict: choose.one(['reject', 'return', 'replace'] as const),
           },
         }),
+      ...(choose.uses('results', 0.2) && { isAwaited: true }),
       ...(choose.uses('transactions', 0.2) && {
         transaction: { end: choose.chance(0.6) ? 'commit' : 'rollback', openMs: choose.ms(1, 2_000) },
       }),
@@ -95,6 +96,8 @@ function generateTrouble(choose: Choices, definition: DefinitionPlan): Trouble |
     ['snooze', 'snoozes', 0.12],
     ['slow', 'timeouts', 0.12],
     ['slow', 'kills', 0.08],
+    ['slow', 'freezes', 0.15],
+    ['slow', 'cutOffs', 0.1],
     ['slow', 'cancels', 0.08],
     ['slow', 'drains', 0.08],
     ['cancel', 'cancels', 0.06],
@@ -114,6 +117,7 @@ function generateTrouble(choose: Choices, definition: DefinitionPlan): Trouble |
     kind,
     at: isInHandler ? 'handler' : choose.one(places),
     times: choose.one(kind === 'slow' ? [1, 1, 2] : [1, 1, 2, 3, 5]),
+    ...(kind === 'retryAfter' && choose.chance(0.5) && { holdsLimit: true }),
     forMs: kind === 'slow' ? choose.ms(2_000, 45_000) : choose.ms(100, 8_000),
   };
 }
@@ -134,7 +138,7 @@ function generateSchedules(choose: Choices, app: App): Event[] {
           everyMs,
           count: Math.min(choose.integer(3, 14), Math.floor((app.durationMs - 3_000) / everyMs)),
           overlap: choose.one(['skip', 'queue', 'allow'] as const),
-          misfire: choose.one(['once', 'skip'] as const),
+          misfire: choose.one(['once', 'skip', { catchUp: 2 }] as const),
           ...(choose.uses('tenants', 0.3) && { isRenamed: true }),
         },
       ];

@@ -36,6 +36,7 @@ const FEATURES = {
   retention: 0.15,
   droppedHistory: 0.15,
   transactions: 0.4,
+  results: 0.25,
   bursts: 0.4,
   cancels: 0.4,
   pauses: 0.35,
@@ -52,7 +53,7 @@ const FEATURES = {
 } as const;
 
 export type Feature = keyof typeof FEATURES;
-export const ALL_FEATURES = Object.keys(FEATURES) as Feature[];
+const ALL_FEATURES = Object.keys(FEATURES) as Feature[];
 
 /** The random choices of one workload. */
 export class Choices extends Random {
@@ -96,7 +97,7 @@ function generateSettings(choose: Choices): Settings {
     graceMs: choose.one([10_000, 15_000, 30_000]),
     drainTimeoutMs: choose.one([1_000, 5_000, 25_000]),
     permitGraceMs: choose.one([3_000, 60_000]),
-    priorityBoostMs: choose.one([5_000, 900_000]),
+    priorityBoostMs: choose.one([1_000, 5_000, 900_000]),
     maxCrashRedeliveries: choose.one([0, 1, 3, 3]),
     latencyMs: choose.one([2, 8, 30]),
     ...(choose.has('tenants') && { hasTenants: true }),
@@ -107,9 +108,11 @@ function generateSettings(choose: Choices): Settings {
 
 /** The first node serves every lane. */
 function generateNode(choose: Choices, index: number, lanes: readonly string[]): NodePlan {
+  const concurrency = choose.one([1, 2, 4, 10]);
   return {
     id: `n${index + 1}`,
-    concurrency: choose.one([1, 2, 4, 10]),
+    concurrency,
     ...(index > 0 && choose.uses('lanes', 0.5) && { serveLanes: [choose.one(lanes)] }),
+    ...(concurrency > 1 && choose.uses('lanes', 0.4) && { mailSlots: concurrency / 2 }),
   };
 }

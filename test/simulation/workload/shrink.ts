@@ -25,7 +25,17 @@ const OPTIONAL_FIELDS = [
     'ignoresSignal',
     'trouble',
   ],
-  ...['priority', 'idempotencyKey', 'businessKey', 'transaction', 'isRenamed'],
+  ...[
+    'priority',
+    'idempotencyKey',
+    'businessKey',
+    'transaction',
+    'isRenamed',
+    'isAwaited',
+    'holdsLimit',
+    'mailSlots',
+    'doublesBackoff',
+  ],
 ];
 
 /** @param maxRuns - Bounds the time. The result is the smallest failing workload that was found by then. */

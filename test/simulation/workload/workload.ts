@@ -36,6 +36,8 @@ export interface NodePlan {
   readonly id: string;
   readonly concurrency: number;
   readonly serveLanes?: readonly string[];
+  /** The most slots that the lane `mail` may use. */
+  readonly mailSlots?: number;
 }
 
 /** A limit with the name of a definition is that definition's own limit. Every key is the `key` of the payload. */
@@ -56,8 +58,10 @@ export interface DefinitionPlan {
   readonly name: string;
   readonly lane: string;
   readonly maxRetries: number;
-  /** A fixed backoff without jitter. */
+  /** The first backoff. It has no jitter. */
   readonly backoffMs: number;
+  /** Each backoff is twice as long as the one before. Only a job without steps has this. */
+  readonly doublesBackoff?: boolean;
   readonly limits: readonly string[];
   readonly timeoutMs?: number;
   readonly expiresInMs?: number;
@@ -113,6 +117,8 @@ export interface Trouble {
   readonly at: string;
   /** The trouble strikes the first attempts, this many times. */
   readonly times: number;
+  /** With `retryAfter`, the handler also puts the job's first limit on hold. */
+  readonly holdsLimit?: boolean;
   readonly forMs: number;
 }
 
@@ -125,6 +131,8 @@ export interface EnqueueEvent {
   readonly priority?: JobPriority;
   readonly delayMs?: number;
   readonly idempotencyKey?: string;
+  /** The caller waits for the job's result. */
+  readonly isAwaited?: boolean;
   readonly businessKey?: { readonly key: string; readonly onConflict: 'reject' | 'return' | 'replace' };
   readonly transaction?: { readonly end: 'commit' | 'rollback'; readonly openMs: number };
 }
@@ -137,7 +145,7 @@ export interface ScheduleEvent {
   /** The number of due times. The first is one interval after the event. */
   readonly count: number;
   readonly overlap: 'skip' | 'queue' | 'allow';
-  readonly misfire: 'once' | 'skip';
+  readonly misfire: 'once' | 'skip' | { readonly catchUp: number };
   /** Another tenant's request then changes the schedule's name. */
   readonly isRenamed?: boolean;
 }
