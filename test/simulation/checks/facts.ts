@@ -2,6 +2,7 @@
  * Answers the questions that several rules ask about a run. Where the history allows more than one answer, each method returns
  * the answer that accuses Ratchet least, so that a finding is never a guess.
  */
+import { isDeepStrictEqual } from 'node:util';
 import { FAILURE_SUFFIX } from '../cluster/observer.js';
 import {
   type Call,
@@ -198,4 +199,10 @@ export class Facts {
   isCalm(fromMs: number, toMs: number, node?: string): boolean {
     return this.isVirtual && this.faults(fromMs - 5_000, toMs, node).length === 0;
   }
+}
+
+/** Compares two values whatever realm they come from, because Jest has several. */
+export function isSameJson(one: unknown, other: unknown): boolean {
+  const [first, second] = JSON.parse(JSON.stringify([one, other])) as unknown[];
+  return isDeepStrictEqual(first, second);
 }

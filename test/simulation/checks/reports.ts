@@ -1,7 +1,6 @@
 /** Checks how the app learns of a job's end: by `result()` and by events. */
-import { isDeepStrictEqual } from 'node:util';
 import { type Ending } from '../history.js';
-import { problem, REACTION_MS, type Rules } from './facts.js';
+import { isSameJson, problem, REACTION_MS, type Rules } from './facts.js';
 
 const CODES: Partial<Record<Ending['status'], string>> = { failed: 'JOB_FAILED', canceled: 'JOB_CANCELED' };
 /** `result()` polls once a second at least. */
@@ -15,7 +14,7 @@ export const REPORT_RULES: Rules = {
       const isThis = ({ status, result, atMs }: Ending): boolean =>
         atMs <= toMs + facts.toleranceMs &&
         errorCode === CODES[status] &&
-        (errorCode !== undefined || isDeepStrictEqual(value, result));
+        (errorCode !== undefined || isSameJson(value, result));
       // On real time, the run can close the app before the last poll.
       const wasClosed = !facts.isVirtual && errorCode?.startsWith('RESULT_');
       if (!job.endings.some(isThis) && !wasClosed)

@@ -1,10 +1,9 @@
 /** Checks workflows: steps, sleeps, signals, batches and undo. */
-import { isDeepStrictEqual } from 'node:util';
 import { type Result } from '../cluster/handlers.js';
 import { type Call, type Mark, type Work } from '../history.js';
 import { type Part, stepsOf } from '../workload/workload.js';
 import { duplicatesIn } from './claims.js';
-import { type Facts, type Job, problem, REACTION_MS, type Rules } from './facts.js';
+import { type Facts, type Job, isSameJson, problem, REACTION_MS, type Rules } from './facts.js';
 import { isUndoFailure } from './jobs.js';
 import { pairsOf } from './keys.js';
 
@@ -45,7 +44,7 @@ export const STEP_RULES: Rules = {
   *'every replay gets the same results in the same order'(facts) {
     for (const { job, marks } of roundsOf(facts))
       for (const [first, second] of pairsOf(marks.filter(({ kind }) => kind === 'passed')))
-        if (first.part === second.part && !isDeepStrictEqual(first.value, second.value))
+        if (first.part === second.part && !isSameJson(first.value, second.value))
           yield problem(
             `${first.part} gave ${JSON.stringify(first.value)}, and then ${JSON.stringify(second.value)}.`,
             job,
