@@ -1,4 +1,3 @@
-import { hostname } from 'node:os';
 import { Logger, type LoggerService } from '@nestjs/common';
 import { NoCoordinator } from '../../lib/store/cluster-coordinator.js';
 import { ClusterMessages } from '../../lib/cluster/cluster-messages.js';
@@ -151,9 +150,7 @@ export function createEngineNode(store: StoreConnection, options: EngineNodeOpti
   const clock = options.parts?.clock ?? new SystemClock();
   const events = new EngineEvents();
   const debug = new DebugPoints();
-  const identity = new DefaultNodeIdentity(
-    options.nodeId ?? `${hostname()}-${random().toString(16).slice(2, 10)}`,
-  );
+  const identity = new DefaultNodeIdentity(options.nodeId ?? `test-${random().toString(16).slice(2, 10)}`);
   const coordinator = new NoCoordinator();
   const messages = options.parts?.messages ?? new ClusterMessages(coordinator, identity.nodeId());
   const parts = assembleWorker({

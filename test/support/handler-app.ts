@@ -11,8 +11,10 @@ import {
 } from 'nestjs-ratchet';
 import { OPEN_STORE } from '../../lib/nest/ports.js';
 import { type StoreConnection } from '../../lib/store/store.js';
+import { random } from '../../lib/support/randomness.js';
 import { captureLogs } from './engine-node.js';
 import { createTestStore, type TestStore } from './test-store.js';
+import { isVirtualTime } from './time.js';
 
 type Handler = (payload: never, context: JobContext) => unknown;
 /** By the name of the job, which is defined in place unless a definition is given. */
@@ -56,7 +58,9 @@ export class HandlerApps {
       Object.defineProperty(Jobs.prototype, name, { value });
       ((definition ? Job(definition) : Job(name)) as MethodDecorator)(Jobs.prototype, name, { value });
     }
-    const all = { ...this.storeOption(), ...options } as RatchetModuleOptions;
+    // The default id is random, and the ids decide which node a wakeup chooses. A run on virtual time must repeat exactly.
+    const nodeId = isVirtualTime() ? { nodeId: `test-${random().toString(16).slice(2, 10)}` } : {};
+    const all = { ...this.storeOption(), ...nodeId, ...options } as RatchetModuleOptions;
     @Module({
       imports: [RatchetModule.forRoot(all), ...(more.imports ?? [])],
       providers: [Jobs, ...(more.providers ?? [])],

@@ -39,9 +39,7 @@ async function boot(settings: RatchetSettings) {
     store,
     ...settings,
   });
-  const app = await apps.boot({ imports: [ratchet], providers: [Handlers] }, (builder) =>
-    builder.setLogger(logger),
-  );
+  await apps.boot({ imports: [ratchet], providers: [Handlers] }, (builder) => builder.setLogger(logger));
   return { lines };
 }
 
