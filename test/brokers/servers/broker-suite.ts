@@ -189,7 +189,7 @@ function describeClients(subject: Subject): void {
   });
 }
 
-function describeApps({ server, parties, Coordinator }: Subject): void {
+function describeApps({ server, parties }: Subject): void {
   const started = new Waiters();
   class Jobs {
     @Job('start')
