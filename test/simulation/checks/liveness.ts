@@ -12,6 +12,8 @@ import { childrenOf, signalsFor } from './steps.js';
 
 /** The longest that a job may wait beside a free slot in a healthy cluster. The manual allows 1.25 s for a permit that is reserved. */
 const MAX_WAIT_MS = 3_000;
+/** Where no permit can be reserved, a job must start sooner than a poll would find it. So a missing wakeup shows. */
+const MAX_WAKEUP_MS = 400;
 /** After a fault a wakeup may be lost, so that only a poll finds the job. */
 const MAX_WAIT_AFTER_FAULT_MS = 2 * MAX_POLL_MS;
 /** A rate counts an unconfirmed start for this much longer, and a trial without a report blocks the next trial for as long. */
@@ -27,7 +29,7 @@ interface Stay extends Span {
 export const LIVENESS_RULES: Rules = {
   *'a job that could run does not wait beside a free slot'(facts) {
     const stays = [
-      ...staysOf(facts, () => MAX_WAIT_MS).filter(({ fromMs, toMs }) =>
+      ...[...staysOf(facts, () => MAX_WAIT_MS), ...staysBeforeStartsOf(facts)].filter(({ fromMs, toMs }) =>
         facts.isCalm(fromMs - MAX_WAIT_AFTER_FAULT_MS, toMs),
       ),
       ...staysOf(facts, () => MAX_WAIT_AFTER_FAULT_MS),
@@ -142,6 +144,35 @@ function staysOf(facts: Facts, lengthMs: (job: Job) => number): Stay[] {
         });
     }
     return stays;
+  });
+}
+
+/** Lists the last moments before each claim, for the jobs that a sample has shown as waiting for that claim. */
+function staysBeforeStartsOf(facts: Facts): Stay[] {
+  const { definitions, settings } = facts.workload;
+  // A chunk takes slots and permits before any handler can note that.
+  if (!facts.isVirtual || definitions.some(({ chunk }) => chunk)) return [];
+  const mayReserve = new Set(definitions.map(({ lane }) => lane)).size > 1;
+  return facts.calls.flatMap(([call, job]) => {
+    // The claim and the load of a replay each take a round trip, and may have to wait for an earlier request.
+    const toMs = call.fromMs - 10 * settings.latencyMs;
+    const fromMs = toMs - MAX_WAKEUP_MS;
+    const sample = facts.history.samples.findLast((each) => each.toMs <= fromMs);
+    const seen = sample?.jobs.get(job.id);
+    if (
+      !sample ||
+      seen?.claimSeq !== call.claimSeq - 1 ||
+      (mayReserve && job.limits.length > 0) ||
+      job.definition.debounce
+    )
+      return [];
+    return {
+      job,
+      seen,
+      fromMs,
+      toMs,
+      samples: facts.history.samples.filter((each) => overlaps(each, sample.fromMs, toMs)),
+    };
   });
 }
 

@@ -5,6 +5,9 @@ import { slotEndMs } from './breakers.js';
 import { type Job, problem, type Rules } from './facts.js';
 import { countLimitUses } from './limit-use.js';
 
+/** The manual lets a waiting job rise by this many levels. */
+const MAX_BOOSTS = 20;
+
 export const NODE_RULES: Rules = {
   *'a node runs only the jobs of its lanes, and no more than it has slots'(facts) {
     const planOf = (node: string) => facts.workload.nodes.find(({ id }) => id === node)!;
@@ -49,7 +52,8 @@ export const NODE_RULES: Rules = {
         limits.length === 0 && !definition.chunk && !definition.debounce && priority,
     );
     const levelOf = (job: Job, { dueMs }: JobSnapshot, atMs: number): number =>
-      priorityRank(job.priority!) + Math.floor((atMs - dueMs) / facts.workload.settings.priorityBoostMs);
+      priorityRank(job.priority!) +
+      Math.min(MAX_BOOSTS, Math.floor((atMs - dueMs) / facts.workload.settings.priorityBoostMs));
     for (const [index, after] of samples.entries()) {
       const before = samples[index - 1];
       if (!before) continue;
