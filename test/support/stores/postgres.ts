@@ -27,12 +27,19 @@ export const postgresEntry: StoreEntry = {
   create: createPostgresStore,
 };
 
-/** These have few rows after a test. To delete those is much quicker than `truncate`, which creates new files for each partition and index. */
-const TABLES_TO_EMPTY = [
-  ...['job_payload', 'job_history', 'dead_letter', 'execution', 'idempotency_key'],
-  ...['bucket', 'node', 'notice', 'failure_handler', 'lease', 'lane', 'archive'],
-  ...['occurrence', 'schedule', 'limit_rule', 'limit_key', 'limit_breaker', 'line', 'line_change'],
-];
+/**
+ * Empties a database that still has open connections. Most tables have few rows after a test, and to delete those is much quicker than
+ * `truncate`. The migrations fill the three tables that are kept. The replica role switches off the triggers, which would write new rows.
+ */
+const CLEAR = `do $$ begin
+  set local session_replication_role = replica;
+  drop table if exists app_data, entry;
+  truncate ratchet.job;
+  execute coalesce((
+    select string_agg('delete from ' || oid::regclass::text, '; ') from pg_class
+     where relkind = 'r' and relnamespace = 'ratchet'::regnamespace and pg_relation_size(oid) > 0
+       and relname not in ('migration', 'generation', 'live_generation')), '');
+end $$`;
 
 export async function createPostgresStore(): Promise<CreatedStore & { readonly database: TestDatabase }> {
   const database = await createMigratedDatabase();
@@ -90,8 +97,7 @@ export async function createPostgresStore(): Promise<CreatedStore & { readonly d
     },
     async clear() {
       await endClients();
-      const deletes = TABLES_TO_EMPTY.map((table) => `delete from ratchet.${table};`).join(' ');
-      await database.query(`drop table if exists app_data, entry; truncate ratchet.job; ${deletes}`);
+      await database.query(CLEAR);
     },
     async drop() {
       await endClients();
