@@ -9,7 +9,7 @@ import { createMongoStore } from '../../support/stores/mongodb-store.js';
 class Jobs {
   @Job('work', { concurrency: 1, keepLogs: true })
   work(_: unknown, ctx: JobContext): Promise<void> {
-    return ctx.step('log', () => void ctx.logger.debug('working'));
+    return ctx.step('log', () => void ctx.logger.log('working'));
   }
 }
 
@@ -37,7 +37,10 @@ describe('a borrowed MongoDB database', () => {
 
   it.each<[string, (db: Db) => Promise<unknown>]>([
     ['dropped an index', (db) => db.collection('ratchet.job').dropIndex('heldKey')],
-    ['added an index', (db) => db.collection('app.entry').createIndexes([{ key: { what: 1 }, unique: true }])],
+    [
+      'added an index',
+      (db) => db.collection('app.entry').createIndexes([{ key: { what: 1 }, unique: true }]),
+    ],
     ['added a validator', (db) => db.command({ collMod: 'ratchet.node', validator: { host: 'one' } })],
     ['dropped a collection', (db) => db.dropCollection('ratchet.bucket')],
     ['changed the migrations', (db) => db.collection('ratchet.migration').insertOne({})],
