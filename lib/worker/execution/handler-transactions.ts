@@ -137,7 +137,7 @@ export class HandlerTransactions implements OnModuleInit {
     await permits.take(signal);
     try {
       const transaction = await this.#beginOnPrimary(source, signal, {
-        claim: job,
+        claim: { id: job.id, claimSeq: job.claimSeq },
         owner,
         isolation: transactional?.isolation,
       });

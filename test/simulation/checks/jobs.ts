@@ -112,7 +112,10 @@ export const JOB_RULES: Rules = {
         const isContinuedUndo = job.endings.some(
           (earlier) => earlier.claimSeq < ending.claimSeq && isUndoFailure(earlier),
         );
-        const hasFailed = call?.end === 'threw' || call?.abort?.cause === 'timeout';
+        // The time limit can pass while a replay still loads its steps.
+        const hasFailed = call
+          ? call.end === 'threw' || call.abort?.cause === 'timeout'
+          : /JOB_TIMEOUT/.test(ending.error ?? '');
         if (!isContinuedUndo && !isFinal(call) && (retries.length < maxRetries || !hasFailed))
           yield problem(
             `The job failed after ${retries.length} of ${maxRetries} retries: ${ending.error}`,

@@ -1,13 +1,17 @@
 /** Watches the jobs of a run through the public API, as a dashboard would, and writes what it sees into the history. */
 import { type INestApplicationContext } from '@nestjs/common';
-import { type JobInfo, JobScheduler, RecurringScheduler } from '../../../lib/index.js';
+import { type JobInfo, JobScheduler, RecurringScheduler, type StoreError } from '../../../lib/index.js';
+import { realTime } from '../../../lib/support/timing/clock.js';
+import { retry } from '../../../lib/support/timing/retry.js';
 import { type Ending, type History, type JobHistory, type JobSnapshot, type Sample } from '../history.js';
+import { type Workload } from '../workload/workload.js';
 import { type Payload } from './definitions.js';
 
 export const FAILURE_SUFFIX = '#failed';
 const LIVE = ['pending', 'waiting', 'running', 'paused'] as const;
 /** A real database can commit the end of a job a while after the time that it stores for that end. */
 const LATE_COMMIT_MS = 2_000;
+const SNAPSHOT_TOO_OLD = 'MongoDB 239';
 
 export class Observer {
   readonly #scheduler: JobScheduler;
@@ -16,6 +20,7 @@ export class Observer {
   constructor(
     private readonly app: INestApplicationContext,
     private readonly history: History,
+    private readonly workload: Workload,
   ) {
     this.#scheduler = app.get(JobScheduler);
   }
@@ -52,7 +57,12 @@ export class Observer {
   }
 
   async #find(filter: Parameters<JobScheduler['find']>[0]): Promise<readonly JobInfo[]> {
-    const { jobs, cursor } = await this.#scheduler.find(filter, { limit: 1_000 });
+    // The MongoDB of the tests keeps a snapshot for only 5 s, which a busy machine can exceed.
+    const { jobs, cursor } = await retry(() => this.#scheduler.find(filter, { limit: 1_000 }), {
+      clock: realTime,
+      delayMs: (error, failures) =>
+        failures < 3 && (error as StoreError).sourceCode === SNAPSHOT_TOO_OLD ? 0 : undefined,
+    });
     if (cursor) throw new Error('The run has more than 1000 jobs, which no workload explains.');
     return jobs;
   }
@@ -83,6 +93,11 @@ export class Observer {
     const { endings } = this.#jobOf(info);
     const { id, status, failures, crashes, result, error, endedAt } = info;
     const claimSeq = Number(info.claimSeq);
+    // MongoDB shows the remains of a dropped job for a moment.
+    const isDropped = this.workload.definitions.some(
+      ({ name, dropsHistory }) => dropsHistory && name === info.name,
+    );
+    if (isDropped && status === 'succeeded') return;
     if (!endedAt || endings.some((each) => each.claimSeq === claimSeq && each.status === status)) return;
     const executions = (await this.#scheduler.executions(id)).map((each) => ({
       claimSeq: Number(each.claimSeq),

@@ -35,7 +35,7 @@ export async function runWorkload(workload: Workload, stage: Stage): Promise<His
   const history = new History();
   const cluster = new Cluster(workload, history, stage.store, stage.appData);
   try {
-    const observer = new Observer(await cluster.start(), history);
+    const observer = new Observer(await cluster.start(), history, workload);
     const operator = new Operator(workload, history, cluster, observer);
     const watchUntil = async (isOver: (liveJobs: number) => boolean, isCalm = false): Promise<void> => {
       const giveUpMs = history.nowMs + workload.durationMs + stage.patienceMs;

@@ -35,7 +35,7 @@ describe(`a cluster on ${STORE_ENTRY.name}`, () => {
         const verdict = judge(workload, await runWorkload(workload, stage), false);
         const repeat = `Try the seed again: RATCHET_SIMULATION_FROM=${seed} RATCHET_SIMULATION_COUNT=1, with this file and store.`;
         if (verdict.findings.length > 0) throw new Error(`${report(verdict)}\n${repeat}`);
-        expect(verdict.history.calls.length).toBeGreaterThan(0);
+        expect(verdict.history.jobs.size).toBeGreaterThan(0);
       } finally {
         await testStore.drop();
       }

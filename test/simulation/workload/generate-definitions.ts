@@ -103,12 +103,12 @@ function generatePart(choose: Choices, number: number, isChild: boolean): Part {
       name: `wait${number}`,
       ...(choose.chance(0.65) && { timeoutMs: choose.ms(500, 30_000) }),
     };
-  if (!isChild && choose.uses('batches', 0.25))
+  if (!isChild && choose.uses('batches', 0.3))
     return {
       kind: 'batch',
       name: `batch${number}`,
       definition: CHILD,
-      size: choose.integer(0, 3),
+      size: choose.one([0, 1, 2, 3, 3, 5]),
       onFailure: choose.one(['fail', 'failFast', 'continue'] as const),
     };
   if (number > 1 && choose.uses('undo', 0.15)) return { kind: 'commit', name: `commit${number}` };

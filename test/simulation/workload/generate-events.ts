@@ -92,6 +92,7 @@ function generateTrouble(choose: Choices, definition: DefinitionPlan): Trouble |
   const odds: [Trouble['kind'], Feature, number][] = [
     ['error', 'errors', 0.28],
     ['unrecoverable', 'errors', 0.08],
+    ['unrecoverable', 'redrives', 0.1],
     ['retryAfter', 'snoozes', 0.12],
     ['snooze', 'snoozes', 0.12],
     ['slow', 'timeouts', 0.12],
@@ -166,7 +167,7 @@ function generateOperations(choose: Choices, app: App): Event[] {
   const actions: Action[] = [];
   const forMs = (): number => choose.ms(1_500, 15_000);
   if (choose.has('redrives'))
-    actions.push(...choose.some(1, 5, (): Action => ({ kind: 'redrive', isByFilter: choose.chance(0.4) })));
+    actions.push(...choose.some(1, 9, (): Action => ({ kind: 'redrive', isByFilter: choose.chance(0.4) })));
   if (choose.uses('pauses', 0.6))
     actions.push({ kind: 'pauseLane', lane: choose.one(app.definitions).lane, forMs: forMs() });
   // A limit gets one change at most, because resuming a limit also ends its holds and closes its breaker.

@@ -26,7 +26,7 @@ const FEATURES = {
   steps: 0.6,
   sleeps: 0.5,
   signals: 0.5,
-  batches: 0.4,
+  batches: 0.5,
   undo: 0.6,
   children: 0.25,
   failureHandlers: 0.4,
