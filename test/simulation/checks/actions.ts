@@ -1,7 +1,7 @@
 /** Checks what an operator's cancels and pauses do, and how a node drains. */
 import { overlaps } from '../history.js';
+import { isUndoFailure } from './endings.js';
 import { problem, REACTION_MS, type Rules } from './facts.js';
-import { isUndoFailure } from './jobs.js';
 
 export const ACTION_RULES: Rules = {
   *'a canceled job ends as canceled, and starts no new work'(facts) {

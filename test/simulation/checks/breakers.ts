@@ -5,7 +5,7 @@
 import { type Call, type Span } from '../history.js';
 import { type LimitPlan } from '../workload/workload.js';
 import { type Facts, type Job, problem, REACTION_MS, type Rules } from './facts.js';
-import { pairsOf } from './keys.js';
+import { pairsOf } from './lists.js';
 
 interface Breaker extends NonNullable<LimitPlan['breaker']> {
   readonly name: string;
@@ -33,7 +33,7 @@ export const BREAKER_RULES: Rules = {
       for (let index = failures; index <= failed.length; index++) {
         const counted = failed.slice(index - failures, index);
         const fromMs = Math.min(...counted.map(({ call }) => facts.claimedAfterMs(call))) - REACTION_MS;
-        const toMs = Math.max(...counted.map(({ call }) => slotEndMs(facts, call))) + REACTION_MS;
+        const toMs = Math.max(...counted.map(({ call }) => facts.slotEndMs(call))) + REACTION_MS;
         if (
           toMs - counted[0]!.toMs < windowMs &&
           toMs < calmUntilMs(facts) &&
@@ -44,7 +44,7 @@ export const BREAKER_RULES: Rules = {
       for (const [index, { fromMs }] of openSpans.entries()) {
         if (index > 0 && !openSpans[index - 1]!.closedBy) continue;
         const recent = calls.filter(
-          ([call]) => call.fromMs <= fromMs && slotEndMs(facts, call) >= fromMs - windowMs - REACTION_MS,
+          ([call]) => call.fromMs <= fromMs && facts.slotEndMs(call) >= fromMs - windowMs - REACTION_MS,
         );
         const count = recent.reduce((sum, [call]) => sum + countFailures(call), 0);
         if (count < failures)
@@ -161,12 +161,4 @@ function countFailures({ works, abort, end, error }: Call): number {
     Number(abort?.cause === 'timeout') +
     Number(end === 'threw' && failedWorks === 0 && error?.code === 'STORE_FAULT')
   );
-}
-
-/** The outcomes of a chunk are recorded when its last job has ended. */
-export function slotEndMs({ history }: Facts, { slot }: Call): number {
-  let endMs = -Infinity;
-  for (let index = slot; history.calls[index]?.slot === slot; index++)
-    endMs = Math.max(endMs, history.calls[index]!.toMs);
-  return endMs;
 }

@@ -2,6 +2,7 @@
  * Checks that jobs end, and that each has one outcome, which comes from its latest claim. These rules need so little of a history
  * that the chaos tests use them too.
  */
+import { duplicatesIn } from './lists.js';
 
 /** What was recorded about a job, and what its handlers noted. */
 export interface ClaimHistory {
@@ -38,7 +39,3 @@ export const CLAIM_RULES: Readonly<Record<string, (job: ClaimHistory) => readonl
       .map(({ claimSeq }) => claimSeq),
   'no execution is recorded twice': ({ recordedClaimSeqs }) => duplicatesIn(recordedClaimSeqs),
 };
-
-export function duplicatesIn<T>(values: readonly T[]): T[] {
-  return values.filter((value, index) => values.indexOf(value) !== index);
-}

@@ -3,8 +3,8 @@ import { RETENTION_MS } from '../cluster/cluster.js';
 import { type Result } from '../cluster/handlers.js';
 import { type Call } from '../history.js';
 import { stepsOf } from '../workload/workload.js';
-import { duplicatesIn } from './claims.js';
 import { type Facts, problem, type Rules } from './facts.js';
+import { duplicatesIn } from './lists.js';
 
 /** The errors that a handler of the simulation can meet. */
 const EXPECTED_ERRORS =

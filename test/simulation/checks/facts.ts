@@ -178,6 +178,19 @@ export class Facts {
     return { fromMs, toMs: next?.toMs ?? Infinity };
   }
 
+  /** Returns a time until which the job had certainly not ended yet. */
+  firstEndMs(job: Job): number {
+    return job.endings[0]?.atMs ?? this.endOf(job).fromMs;
+  }
+
+  /** Returns when the call's slot became free. A chunk keeps its slot until its last job has ended. */
+  slotEndMs({ slot }: Call): number {
+    const { calls } = this.history;
+    let endMs = -Infinity;
+    for (let index = slot; calls[index]?.slot === slot; index++) endMs = Math.max(endMs, calls[index]!.toMs);
+    return endMs;
+  }
+
   /** True if the job has succeeded and was deleted at once. */
   wasDropped({ definition, calls, endings }: Job): boolean {
     const lastClaimSeq = endings.at(-1)?.claimSeq ?? 0;

@@ -2,9 +2,11 @@
 import { type History } from '../history.js';
 import { type Workload } from '../workload/workload.js';
 import { ACTION_RULES } from './actions.js';
+import { BATCH_RULES } from './batches.js';
 import { BREAKER_RULES } from './breakers.js';
 import { DATA_RULES } from './data.js';
 import { Facts, type Problem, type Rules } from './facts.js';
+import { FAILURE_RULES } from './failures.js';
 import { JOB_RULES } from './jobs.js';
 import { KEY_RULES } from './keys.js';
 import { LIMIT_RULES } from './limits.js';
@@ -13,10 +15,15 @@ import { NODE_RULES } from './nodes.js';
 import { REPORT_RULES } from './reports.js';
 import { SCHEDULE_RULES } from './schedules.js';
 import { STEP_RULES } from './steps.js';
+import { TIME_RULES } from './times.js';
+import { UNDO_RULES } from './undo.js';
+import { WAIT_RULES } from './waits.js';
 
 const RULES: Rules = {
   ...DATA_RULES,
   ...JOB_RULES,
+  ...FAILURE_RULES,
+  ...TIME_RULES,
   ...REPORT_RULES,
   ...KEY_RULES,
   ...ACTION_RULES,
@@ -24,6 +31,9 @@ const RULES: Rules = {
   ...LIMIT_RULES,
   ...BREAKER_RULES,
   ...STEP_RULES,
+  ...WAIT_RULES,
+  ...BATCH_RULES,
+  ...UNDO_RULES,
   ...SCHEDULE_RULES,
   ...LIVENESS_RULES,
 };

@@ -2,7 +2,8 @@
 import { type Request } from '../history.js';
 import { type EnqueueEvent } from '../workload/workload.js';
 import { type Facts, type Job, problem, type Problem, type Rules } from './facts.js';
-import { busySpanOf } from './limits.js';
+import { pairsOf } from './lists.js';
+import { busySpanOf } from './permits.js';
 
 type Enqueue = Request<EnqueueEvent>;
 
@@ -40,10 +41,9 @@ export const KEY_RULES: Rules = {
       return enqueue?.action.businessKey ? [{ job, enqueue, key: enqueue.action.businessKey.key }] : [];
     });
     for (const [a, b] of pairsOf(holders).filter(([a, b]) => a.key === b.key)) {
-      const firstEndMs = ({ job }: typeof a): number => job.endings[0]?.atMs ?? facts.endOf(job).fromMs;
       const wereBothLive =
         Math.max(a.enqueue.toMs, b.enqueue.toMs) <
-          Math.min(firstEndMs(a), firstEndMs(b)) - facts.toleranceMs ||
+          Math.min(facts.firstEndMs(a.job), facts.firstEndMs(b.job)) - facts.toleranceMs ||
         facts.history.samples.some(({ jobs }) => facts.isVirtual && jobs.has(a.job.id) && jobs.has(b.job.id));
       if (wereBothLive) yield problem(`Two jobs held the key ${a.key}.`, a.job, b.job);
     }
@@ -178,9 +178,4 @@ function mayBeRepeated(facts: Facts, call: Enqueue): boolean {
 
 function jobsOf(facts: Facts, ...requests: Request[]): Job[] {
   return requests.flatMap(({ jobId }) => facts.job(jobId) ?? []);
-}
-
-/** Returns each pair once, with the earlier item first. */
-export function pairsOf<T>(items: readonly T[]): [T, T][] {
-  return items.flatMap((first, index) => items.slice(index + 1).map((second): [T, T] => [first, second]));
 }

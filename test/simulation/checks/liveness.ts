@@ -1,14 +1,10 @@
-/**
- * Checks that jobs make progress. A job that stays in one state for a while needs a reason that a user would accept, such as a full
- * limit. The reasons are computed from the workload and from what the handlers did, and never taken from the engine's `explain`.
- */
+/** Checks that jobs make progress. A job that stays in one state for a while needs one of the reasons in `excuses.ts`. */
 import { MAX_POLL_MS } from '../cluster/cluster.js';
-import { type Disturbance, type JobSnapshot, overlaps, type Sample, type Span } from '../history.js';
-import { type LimitPlan, type NodePlan } from '../workload/workload.js';
-import { slotEndMs } from './breakers.js';
+import { type Disturbance, overlaps } from '../history.js';
+import { type NodePlan } from '../workload/workload.js';
+import { isHeldBack, type Stay } from './excuses.js';
 import { type Facts, type Job, problem, type Rules } from './facts.js';
-import { concurrenciesOf, concurrencyKeyOf, orderingLimitOf, queueOf, rateKeyOf } from './limits.js';
-import { childrenOf, signalsFor } from './steps.js';
+import { childrenOf, signalsFor } from './workflows.js';
 
 /** The longest that a job may wait beside a free slot in a healthy cluster. The manual allows 1.25 s for a permit that is reserved. */
 const MAX_WAIT_MS = 3_000;
@@ -16,15 +12,6 @@ const MAX_WAIT_MS = 3_000;
 const MAX_WAKEUP_MS = 400;
 /** After a fault a wakeup may be lost, so that only a poll finds the job. */
 const MAX_WAIT_AFTER_FAULT_MS = 2 * MAX_POLL_MS;
-/** A rate counts an unconfirmed start for this much longer, and a trial without a report blocks the next trial for as long. */
-const UNCONFIRMED_MS = 5_000;
-
-/** A time in which a job stayed in one state. */
-interface Stay extends Span {
-  readonly job: Job;
-  readonly seen: JobSnapshot;
-  readonly samples: readonly Sample[];
-}
 
 export const LIVENESS_RULES: Rules = {
   *'a job that could run does not wait beside a free slot'(facts) {
@@ -58,7 +45,7 @@ export const LIVENESS_RULES: Rules = {
       const { job, seen, fromMs, toMs } = stay;
       const node = facts.workload.nodes.find(({ id }) => id === seen.node?.split('.')[0])!;
       const call = job.calls.find(({ claimSeq }) => claimSeq === seen.claimSeq);
-      const isInHandler = call && call.fromMs <= toMs && slotEndMs(facts, call) >= fromMs;
+      const isInHandler = call && call.fromMs <= toMs && facts.slotEndMs(call) >= fromMs;
       const claimedAfterMs = facts.claimedAfterMs({ jobId: job.id, claimSeq: seen.claimSeq });
       const mayBeDead = stopsOf(facts, stay).some((stop) => stop.toMs >= claimedAfterMs);
       if (isInHandler || mayBeDead || !facts.isCalm(fromMs, toMs, node.id)) continue;
@@ -204,146 +191,9 @@ function hasFreeSlot(
     (call) =>
       call.node === id &&
       call.fromMs <= toMs &&
-      Math.max(slotEndMs(facts, call), ...call.works.map((work) => work.toMs)) >= fromMs,
+      Math.max(facts.slotEndMs(call), ...call.works.map((work) => work.toMs)) >= fromMs,
   );
   const slotsOf = (some: typeof calls): number => new Set(some.map(({ slot }) => slot)).size;
   const mails = calls.filter(({ jobId }) => facts.job(jobId)!.definition.lane === 'mail');
   return slotsOf(calls) < concurrency && (job.definition.lane !== 'mail' || slotsOf(mails) < mailSlots);
-}
-
-function isHeldBack(facts: Facts, stay: Stay): boolean {
-  const { job, seen, fromMs, toMs, samples } = stay;
-  const isPaused = facts
-    .requests('pause', 'reschedule', 'pauseLane', 'pauseLimit', 'holdLimit')
-    .filter(({ isReversal }) => !isReversal)
-    .some(
-      (request) =>
-        overlaps(facts.possibleSpanOf(request), fromMs, toMs) &&
-        (request.jobId === job.id ||
-          ('lane' in request.action && request.action.lane === job.definition.lane) ||
-          ('limit' in request.action && job.definition.limits.includes(request.action.limit))),
-    );
-  // A node runs one job at a time that was in two crashes.
-  const isSuspect =
-    seen.crashes >= 2 &&
-    samples.some(({ jobs }) =>
-      [...jobs.values()].some(({ status, crashes }) => status === 'running' && crashes >= 2),
-    );
-  return (
-    isPaused ||
-    isSuspect ||
-    isBehindInQueue(facts, stay) ||
-    job.limits.some((limit) => mayLackPermit(facts, limit, stay))
-  );
-}
-
-function isBehindInQueue(facts: Facts, stay: Stay): boolean {
-  const { job, seen, fromMs, toMs, samples } = stay;
-  const queue = queueOf(job);
-  if (!queue) return false;
-  const holds = orderingLimitOf(job)?.concurrency?.holdsOnFailure;
-  const positionOf = ({ createdMs = 0 }: Job, { executions, dueMs }: JobSnapshot): number =>
-    executions > 0 ? createdMs : Math.max(createdMs, dueMs);
-  return facts.jobs.some((other) => {
-    if (queueOf(other) !== queue) return false;
-    if (wasActive(other, stay)) return true;
-    const isAhead = (its: JobSnapshot | undefined): boolean =>
-      its !== undefined &&
-      (its.status === 'paused'
-        ? holds === true
-        : job.definition.debounce
-          ? other.createdMs! <= job.createdMs! || positionOf(other, its) <= positionOf(job, seen)
-          : positionOf(other, its) <= positionOf(job, seen));
-    if (other !== job && samples.some(({ jobs }) => isAhead(jobs.get(other.id)))) return true;
-    const failure = other.endings.findLast(({ atMs }) => atMs <= toMs);
-    const isCleared = [
-      ...facts.requestsOn(other, 'redrive'),
-      ...facts.requests('unblock').filter(({ action }) => `${action.limit} ${action.key ?? ''}` === queue),
-    ].some(
-      (request) => request.outcome === 'yes' && request.fromMs > failure?.atMs! && request.toMs < fromMs,
-    );
-    return holds && failure?.status === 'failed' && !isCleared;
-  });
-}
-
-function mayLackPermit(facts: Facts, limit: LimitPlan, stay: Stay): boolean {
-  const { job, fromMs, toMs } = stay;
-  const { concurrency, rate, breaker } = limit;
-  const jobs = facts.jobs.filter(({ limits }) => limits.includes(limit));
-  if (concurrency) {
-    const key = concurrencyKeyOf(job, limit);
-    const running = jobs
-      .filter((other) => concurrencyKeyOf(other, limit) === key)
-      .reduce((sum, other) => sum + countPermits(facts, other, stay), 0);
-    if (running >= Math.min(...concurrenciesOf(facts, limit, key, fromMs, toMs))) return true;
-  }
-  if (rate) {
-    const sinceMs =
-      fromMs - rate.durationMs - (facts.isCalm(fromMs - rate.durationMs, toMs) ? 0 : UNCONFIRMED_MS);
-    const starts = jobs
-      .filter((other) => rateKeyOf(other, limit) === rateKeyOf(job, limit))
-      .reduce((sum, other) => sum + countClaims(facts, other, sinceMs, toMs), 0);
-    if (starts >= rate.max) return true;
-  }
-  if (!breaker) return false;
-  const lastEvent = facts.history.breakerEvents.findLast(
-    (event) => event.limit === limit.name && event.atMs <= toMs,
-  );
-  const mayBeOpen =
-    !facts.isCalm(0, toMs) || (lastEvent && (lastEvent.kind === 'opened' || lastEvent.atMs >= fromMs));
-  const sinceMs = fromMs - Math.max(breaker.holdMs, UNCONFIRMED_MS) - 1_000;
-  const since = {
-    ...stay,
-    fromMs: sinceMs,
-    samples: facts.history.samples.filter((sample) => overlaps(sample, sinceMs - 1_000, toMs)),
-  };
-  return (
-    mayBeOpen === true &&
-    jobs.some((other) => wasActive(other, since) || countClaims(facts, other, sinceMs, toMs) > 0)
-  );
-}
-
-function wasActive({ id, calls }: Job, { fromMs, toMs, samples }: Stay): boolean {
-  return (
-    samples.some(({ jobs }) => jobs.get(id)?.status === 'running') ||
-    calls.some((call) => [call, ...call.works].some((span) => overlaps(span, fromMs, toMs)))
-  );
-}
-
-/** Returns how many permits a job may have held. A handler that outlives its claim keeps a permit of its own. */
-function countPermits(facts: Facts, job: Job, { fromMs, toMs, samples }: Stay): number {
-  const { permitGraceMs } = facts.workload.settings;
-  const claims = job.calls
-    .filter((call) => {
-      const endMs = Math.max(slotEndMs(facts, call), ...call.works.map((work) => work.toMs));
-      const mayBeKept =
-        (call.abort ?? call.end === 'killed') && !facts.isCalm(call.fromMs, endMs + 1_000, call.node);
-      return call.fromMs <= toMs && (mayBeKept ? endMs + permitGraceMs : endMs) >= fromMs;
-    })
-    .map(({ claimSeq }) => claimSeq);
-  for (const { jobs } of samples)
-    if (jobs.get(job.id)?.status === 'running') claims.push(jobs.get(job.id)!.claimSeq);
-  return new Set(claims).size;
-}
-
-/** Returns how often the job may have been claimed in the given time. A claim counts against a rate even if no handler runs. */
-function countClaims(facts: Facts, job: Job, fromMs: number, toMs: number): number {
-  const { samples } = facts.history;
-  const before = samples.findLast((sample) => sample.toMs < fromMs)?.jobs.get(job.id);
-  const endedBefore = job.endings.findLast(({ atMs }) => atMs < fromMs);
-  const seen = [
-    ...samples
-      .filter((sample) => overlaps(sample, fromMs, toMs))
-      .flatMap(({ jobs }) => jobs.get(job.id) ?? []),
-    ...job.calls.filter((call) => call.fromMs >= fromMs && call.fromMs <= toMs),
-    ...job.endings.filter(({ atMs }) => atMs >= fromMs && atMs <= toMs),
-  ];
-  const known = before
-    ? before.claimSeq -
-      Number(
-        before.status === 'running' &&
-          !job.calls.some((call) => call.claimSeq === before.claimSeq && call.fromMs < fromMs),
-      )
-    : (endedBefore?.claimSeq ?? 0);
-  return Math.max(0, ...seen.map(({ claimSeq }) => claimSeq - known));
 }

@@ -1,7 +1,6 @@
 /** Checks what a node runs: its slots and lanes, its chunks, and the order of its claims. */
 import { priorityRank } from '../workload/workload.js';
 import { type JobSnapshot } from '../history.js';
-import { slotEndMs } from './breakers.js';
 import { type Job, problem, type Rules } from './facts.js';
 import { countLimitUses } from './limit-use.js';
 
@@ -18,7 +17,7 @@ export const NODE_RULES: Rules = {
       .filter(([call], index) => call.slot === index)
       .flatMap(([call, start]) => {
         const { concurrency, mailSlots } = planOf(call.node);
-        const use = { start, fromMs: call.fromMs, untilMs: slotEndMs(facts, call) };
+        const use = { start, fromMs: call.fromMs, untilMs: facts.slotEndMs(call) };
         const ofLane =
           start.definition.lane === 'mail' && mailSlots
             ? { ...use, group: `the lane mail of ${call.process}`, allowed: mailSlots }

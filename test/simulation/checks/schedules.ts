@@ -2,7 +2,7 @@
 import { type RecurringOccurrence } from '../../../lib/index.js';
 import { type ScheduleEvent } from '../workload/workload.js';
 import { type Facts, type Job, problem, REACTION_MS, type Rules } from './facts.js';
-import { pairsOf } from './keys.js';
+import { pairsOf } from './lists.js';
 
 /** An occurrence is missed if no node fires it for this long. */
 const MISFIRE_MS = 10_000;
@@ -87,10 +87,9 @@ export const SCHEDULE_RULES: Rules = {
       for (const [first, second] of overlap === 'allow'
         ? []
         : pairsOf(jobs.filter(({ createdMs }) => createdMs !== undefined))) {
-        const firstEndMs = (each: Job): number => each.endings[0]?.atMs ?? facts.endOf(each).fromMs;
         if (
           Math.max(first.createdMs!, second.createdMs!) <
-          Math.min(firstEndMs(first), firstEndMs(second)) - facts.toleranceMs
+          Math.min(facts.firstEndMs(first), facts.firstEndMs(second)) - facts.toleranceMs
         )
           yield problem(`Two jobs of ${job.label} were live at once.`, first, second);
       }

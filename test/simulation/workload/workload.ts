@@ -192,7 +192,7 @@ export function limitsOf(workload: Workload, definition: DefinitionPlan): LimitP
   return definition.limits.flatMap((name) => workload.limits.filter((limit) => limit.name === name));
 }
 
-export function stepsOf({ parts = [] }: DefinitionPlan): StepPart[] {
+export function stepsOf({ parts = [] }: Pick<DefinitionPlan, 'parts'>): StepPart[] {
   return parts.flatMap((part) => (part.kind === 'parallel' ? part.steps : part.kind === 'step' ? part : []));
 }
 

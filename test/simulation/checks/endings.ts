@@ -1,0 +1,18 @@
+/** Tells why a job has ended. The API shows the cause only in the job's error. */
+import { type Ending, type JobHistory, type RecordedExecution } from '../history.js';
+
+const failedWith = (cause: RegExp) => (ending: Ending) =>
+  ending.status === 'failed' && cause.test(ending.error ?? '');
+
+export const isCrashEnding = failedWith(/crash \d+, the budget/);
+export const isExpiry = failedWith(/JOB_EXPIRED/);
+export const isTimeout = failedWith(/JOB_TIMEOUT/);
+export const isUndoFailure = failedWith(/undo failed|UNDO_FAILED/);
+
+/** Returns each ending with the executions since the previous ending. A redrive begins a new life. */
+export function livesOf({ endings }: JobHistory): [Ending, RecordedExecution[]][] {
+  return endings.map((ending, index) => [
+    ending,
+    ending.executions.filter(({ claimSeq }) => claimSeq > (endings[index - 1]?.claimSeq ?? 0)),
+  ]);
+}

@@ -1,0 +1,113 @@
+/** Checks how errors and crashes are counted, when they end a job, and that its failure handler then runs. */
+import { FAILURE_SUFFIX } from '../cluster/observer.js';
+import { type Call } from '../history.js';
+import { isCrashEnding, isExpiry, isTimeout, isUndoFailure, livesOf } from './endings.js';
+import { problem, type Rules } from './facts.js';
+
+export const FAILURE_RULES: Rules = {
+  *'a job fails permanently exactly when its retries are used up'(facts) {
+    for (const job of facts.jobs)
+      for (const [ending, executions] of livesOf(job)) {
+        const { maxRetries, parts } = job.definition;
+        const retries = executions.filter(({ outcome }) => outcome === 'retried');
+        const failure = executions.find(
+          ({ outcome }) => outcome === 'failed' || (outcome === 'crashed' && isCrashEnding(ending)),
+        );
+        const call = job.calls.find(({ claimSeq }) => claimSeq === failure?.claimSeq);
+        const isFinal = (each: Call | undefined): boolean =>
+          !each?.abort &&
+          ['UnrecoverableError', 'StepFailedError', 'BatchFailedError'].includes(each?.error?.name ?? '');
+        if (!parts && retries.length > maxRetries)
+          yield problem(`The job was retried ${retries.length} times.`, job);
+        if (retries.some(({ claimSeq }) => isFinal(job.calls.find((each) => each.claimSeq === claimSeq))))
+          yield problem('The job was retried after an unrecoverable error.', job);
+        if (!parts && ending.failures !== retries.length + Number(failure?.outcome === 'failed'))
+          yield problem(`The job counts ${ending.failures} failures, but its executions do not.`, job);
+        if (ending.status !== 'failed' || isCrashEnding(ending) || isUndoFailure(ending) || isExpiry(ending))
+          continue;
+        const isContinuedUndo = job.endings.some(
+          (earlier) => earlier.claimSeq < ending.claimSeq && isUndoFailure(earlier),
+        );
+        // The time limit can pass while a replay still loads its steps.
+        const hasFailed = call ? call.end === 'threw' || call.abort?.cause === 'timeout' : isTimeout(ending);
+        if (!isContinuedUndo && !isFinal(call) && (retries.length < maxRetries || !hasFailed))
+          yield problem(
+            `The job failed after ${retries.length} of ${maxRetries} retries: ${ending.error}`,
+            job,
+          );
+      }
+  },
+
+  *'a job is taken from a node only if that node has stopped or was silent'(facts) {
+    if (!facts.isVirtual) return;
+    for (const job of facts.jobs)
+      for (const { outcome, claimSeq, node = '', endedMs } of facts.executionsOf(job)) {
+        const call = job.calls.find((each) => each.claimSeq === claimSeq);
+        if (outcome !== 'crashed' && (outcome !== 'released' || !call)) continue;
+        const sinceMs = call ? facts.claimedAfterMs(call) : 0;
+        const faults = facts.faults(sinceMs - facts.workload.settings.graceMs, endedMs, node.split('.')[0]);
+        const silentMs = faults
+          .filter(({ kind }) => kind !== 'drain')
+          .reduce(
+            (sum, { kind, fromMs, toMs }) =>
+              sum + (kind === 'kill' ? Infinity : Math.min(toMs, endedMs) - fromMs),
+            0,
+          );
+        const wasDrainDisturbed = silentMs > 0 && faults.some(({ kind }) => kind === 'drain');
+        const isJustified =
+          outcome === 'released'
+            ? faults.length > 0
+            : wasDrainDisturbed || silentMs >= facts.workload.settings.graceMs / 3;
+        if (!isJustified)
+          yield problem(`Claim ${claimSeq} is recorded as ${outcome}, although ${node} was healthy.`, job);
+      }
+  },
+
+  *'crashes are counted apart from failures, and end a job only beyond their budget'(facts) {
+    const budget = facts.workload.settings.maxCrashRedeliveries;
+    for (const job of facts.jobs)
+      for (const [ending, executions] of livesOf(job)) {
+        const crashes = executions.filter(({ outcome }) => outcome === 'crashed').length;
+        if (isCrashEnding(ending) && crashes <= budget && !job.endings.some(isUndoFailure))
+          yield problem(`The job failed after only ${crashes} crashes.`, job);
+        // A workflow's counts start again with each step that it records.
+        if (job.definition.parts) continue;
+        if (ending.crashes !== crashes)
+          yield problem(`The job counts ${ending.crashes} of its ${crashes} crashes.`, job);
+        if (crashes > budget + Number(ending.status === 'failed'))
+          yield problem(`The job survived ${crashes} crashes.`, job);
+        const kills = job.calls.filter(
+          ({ end, claimSeq }) =>
+            end === 'killed' &&
+            executions.some((each) => each.claimSeq === claimSeq && each.outcome === 'released'),
+        );
+        if (kills.length > 1 && facts.faults(0, Infinity).every(({ kind }) => kind === 'kill'))
+          yield problem('More than one crash of the job was not counted.', job);
+      }
+  },
+
+  *'a failure handler runs for each permanent failure, and for nothing else'(facts) {
+    const { jobs, history, workload } = facts;
+    for (const job of jobs) {
+      const failures = job.definition.hasFailureHandler
+        ? job.endings.filter(({ status }) => status === 'failed').length
+        : 0;
+      const failureJobs = [...history.jobs.values()].filter(
+        ({ name, parentId }) => name.endsWith(FAILURE_SUFFIX) && parentId === job.id,
+      );
+      if (failureJobs.length !== failures)
+        yield problem(`${failures} failures have ${failureJobs.length} failure jobs.`, job);
+      const calls = history.failureCalls.filter(({ failedJobId }) => failedJobId === job.id);
+      if (calls.length < failureJobs.filter(({ endings }) => !endings.some(isCrashEnding)).length)
+        yield problem('The failure handler was not called.', job, ...failureJobs);
+      if (
+        calls.some(
+          ({ label, tenant }) =>
+            label !== job.label ||
+            (workload.settings.hasTenants && !facts.wasRenamed(job) && tenant !== job.plan.tenant),
+        )
+      )
+        yield problem('The failure handler got the wrong payload or context.', job);
+    }
+  },
+};

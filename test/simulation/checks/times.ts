@@ -1,0 +1,122 @@
+/** Checks the times of a job: its delay, its backoff, its timeout and its expiry. */
+import { type RecordedExecution } from '../history.js';
+import { isExpiry, livesOf } from './endings.js';
+import { type Facts, type Job, problem, REACTION_MS, type Rules } from './facts.js';
+
+export const TIME_RULES: Rules = {
+  *'a job does not start before its delay, backoff or snooze is over'(facts) {
+    for (const job of facts.jobs) {
+      // A cancel makes a job due at once, so that the job can undo its steps.
+      const mayBeCanceled = job.definition.parts && (job.parentId ?? facts.requestsOn(job, 'cancel')[0]);
+      if (facts.requestsOn(job, 'reschedule').length > 0 || mayBeCanceled) continue;
+      for (const call of job.calls) {
+        const dueMs = earliestDueMs(facts, job, call.claimSeq);
+        if (call.fromMs < dueMs - facts.toleranceMs)
+          yield problem(`Claim ${call.claimSeq} started ${dueMs - call.fromMs} ms early.`, job);
+      }
+    }
+  },
+
+  *'a job is due when its delay, backoff, snooze or new time says'(facts) {
+    if (!facts.isVirtual) return;
+    for (const job of facts.jobs.filter(({ definition }) => !definition.debounce))
+      for (const { jobs, fromMs } of facts.history.samples) {
+        const seen = jobs.get(job.id);
+        if (seen?.status !== 'pending' || seen.dueMs <= fromMs) continue;
+        const last = facts.executionsOf(job).findLast(({ claimSeq }) => claimSeq <= seen.claimSeq);
+        if ((!last && seen.claimSeq > 0) || facts.wasDropped(job)) continue;
+        // The longest wait after a crash is a minute.
+        const crashMs = last?.outcome === 'crashed' && seen.crashes > 1 ? 60_000 : 0;
+        // Ratchet itself snoozes or releases a job whose requests fail, and chooses the wait.
+        if (['snoozed', 'released'].includes(last?.outcome ?? '') && !facts.isCalm(0, fromMs)) continue;
+        const waitMs = crashMs + plannedWaitMs(facts, job, last);
+        const latestMs = Math.max(
+          (last?.endedMs ?? job.createdMs ?? Infinity) + waitMs,
+          ...facts
+            .requestsOn(job, 'reschedule')
+            .map(({ toMs, action }) => toMs + (action as { delayMs: number }).delayMs),
+        );
+        if (seen.dueMs > latestMs + facts.toleranceMs) {
+          yield problem(`The job is due at ${seen.dueMs}, but should be due by ${latestMs}.`, job);
+          break;
+        }
+      }
+  },
+
+  *'a handler is aborted at its timeout, and not before'(facts) {
+    for (const [call, job] of facts.calls) {
+      const { timeoutMs = Infinity, parts, isTransactional } = job.definition;
+      const ranMs = Math.min(call.abort?.atMs ?? Infinity, call.toMs) - call.fromMs;
+      // The time limit begins before a replay loads its steps, or a transaction is begun.
+      const timedOutAfterMs = call.abort?.cause === 'timeout' ? call.abort.atMs - call.fromMs : Infinity;
+      if (!parts && !isTransactional && facts.isVirtual && timedOutAfterMs < timeoutMs - facts.toleranceMs)
+        yield problem(`Claim ${call.claimSeq} timed out after only ${timedOutAfterMs} ms.`, job);
+      if (ranMs > timeoutMs + REACTION_MS && facts.isCalm(call.fromMs, call.fromMs + ranMs, call.node))
+        yield problem(`Claim ${call.claimSeq} ran for ${ranMs} ms.`, job);
+    }
+  },
+
+  *'a job expires when it is too old, and not before'(facts) {
+    for (const job of facts.jobs) {
+      const { expiresInMs = Infinity, debounce, parts } = job.definition;
+      const createdMs = job.createdMs ?? facts.enqueueOf(job)?.toMs;
+      if (createdMs === undefined || facts.requestsOn(job, 'reschedule').length > 0) continue;
+      const delayMs = facts.enqueueOf(job)?.action.delayMs ?? 0;
+      const [first] = job.endings;
+      if (
+        first &&
+        isExpiry(first) &&
+        !facts.history.schedules.has(job.label) &&
+        first.atMs < createdMs + delayMs + expiresInMs - facts.toleranceMs
+      )
+        yield problem('The job expired too early.', job);
+      for (const ending of job.endings.filter(isExpiry)) {
+        const redrive = facts
+          .requestsOn(job, 'redrive')
+          .findLast(({ toMs, outcome }) => toMs < ending.atMs && outcome === 'yes');
+        if (redrive && ending.atMs < redrive.fromMs + expiresInMs - facts.toleranceMs)
+          yield problem('A redrive did not restart the time.', job);
+        if (
+          job.calls.some(
+            ({ claimSeq, marks }) =>
+              claimSeq < ending.claimSeq && marks.some(({ kind }) => kind === 'passed'),
+          ) &&
+          !redrive
+        )
+          yield problem('The job expired although it had recorded a step.', job);
+      }
+      const tooLateMs =
+        createdMs + delayMs + (debounce?.maxWaitMs ?? 0) + expiresInMs + (facts.isVirtual ? 0 : 1_000);
+      const attempts = job.calls
+        .slice(0, parts ? 1 : undefined)
+        .filter(({ claimSeq }) => claimSeq <= (first?.claimSeq ?? Infinity));
+      if (attempts.some((call) => facts.wasClaimedIn(call, { fromMs: tooLateMs, toMs: Infinity })))
+        yield problem('The job started although it had expired.', job);
+    }
+  },
+};
+
+/** Returns the earliest time at which the job can be due for a claim, by what happened before that claim. */
+function earliestDueMs(facts: Facts, job: Job, claimSeq: number): number {
+  const last = facts.executionsOf(job).findLast((execution) => execution.claimSeq < claimSeq);
+  const call = job.calls.find((each) => each.claimSeq === last?.claimSeq);
+  const sinceMs = last
+    ? Math.min(last.endedMs, call?.toMs ?? -Infinity, call?.abort?.atMs ?? Infinity)
+    : facts.enqueueOf(job)?.fromMs;
+  return (sinceMs ?? -Infinity) + plannedWaitMs(facts, job, last);
+}
+
+/** Returns how long the job must wait after an execution, or after its enqueue. */
+function plannedWaitMs(facts: Facts, job: Job, last: RecordedExecution | undefined): number {
+  if (!last) return facts.enqueueOf(job)?.action.delayMs ?? 0;
+  const call = job.calls.find(({ claimSeq }) => claimSeq === last.claimSeq);
+  if (last.outcome === 'snoozed' && (call?.end === 'snoozed' || call?.works.at(-1)?.end === 'retryAfter'))
+    return job.plan.trouble!.forMs;
+  if (last.outcome !== 'retried') return 0;
+  const [, executions = []] =
+    livesOf(job).find(([, life]) => life.some(({ claimSeq }) => claimSeq === last.claimSeq)) ?? [];
+  const earlier = executions.filter(
+    ({ outcome, claimSeq }) => outcome === 'retried' && claimSeq < last.claimSeq,
+  );
+  return job.definition.backoffMs * (job.definition.doublesBackoff ? 2 ** earlier.length : 1);
+}
