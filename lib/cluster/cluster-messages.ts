@@ -7,7 +7,7 @@ import type { PriorityRank } from '../jobs/priority.js';
 import { defined } from '../support/collections/defined.js';
 import { loggerOf } from '../support/logging/line-logger.js';
 import { redactedMessage } from '../support/logging/redact-error.js';
-import { random } from '../support/randomness.js';
+import { chance } from '../support/randomness.js';
 import { inOwnContext } from '../support/timing/clock.js';
 import type {
   Availability,
@@ -190,7 +190,7 @@ export class ClusterMessages {
 
 /** Returns the hint for a wakeup that announces only a few jobs, so that only one node claims immediately. */
 export function forOneNode(): WakeupHint {
-  return { ticket: Math.floor(random() * MAX_TICKET) };
+  return { ticket: Math.floor(chance.random() * MAX_TICKET) };
 }
 
 function isThenable(value: unknown): value is PromiseLike<unknown> {

@@ -4,7 +4,7 @@
  */
 import { accept, type Input, type InputRule, type RulesFor } from '../support/input/reader.js';
 import { type Duration, parseDecimal } from '../support/input/values.js';
-import { random as defaultRandom } from '../support/randomness.js';
+import { chance } from '../support/randomness.js';
 
 /**
  * How long a failed job waits before it is retried. An omitted field gets the default that is documented here, not the
@@ -98,7 +98,7 @@ function numberIn(min: number, max: number): InputRule<number> {
  * @param failures - The number of failures so far, including this failure. At least 1.
  * @param random - A random number that is at least 0 and less than 1.
  */
-export function nextBackoffMs(backoff: ResolvedBackoff, failures: number, random = defaultRandom()): number {
+export function nextBackoffMs(backoff: ResolvedBackoff, failures: number, random = chance.random()): number {
   if (backoff.type === 'none') return 0;
   const factor = backoff.type === 'fixed' ? 1 : (backoff.factor ?? DEFAULT_FACTOR);
   // Cap the growth, because 2 ** 1024 is Infinity, and a delay of 0 times Infinity would be NaN.

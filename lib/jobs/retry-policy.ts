@@ -3,7 +3,7 @@
  * each failure.
  */
 import { describeError } from '../errors/describe-error.js';
-import { random as defaultRandom } from '../support/randomness.js';
+import { chance } from '../support/randomness.js';
 import { nextBackoffMs, type ResolvedBackoff } from './backoff.js';
 
 /** The details of a failure that a retry policy receives. */
@@ -26,7 +26,7 @@ export abstract class RetryPolicy {
 
 /** Retries a job with its backoff until `maxRetries` is used up. An `UnrecoverableError` is never retried. */
 export class DefaultRetryPolicy extends RetryPolicy {
-  constructor(private readonly random: () => number = defaultRandom) {
+  constructor(private readonly random: () => number = () => chance.random()) {
     super();
   }
 

@@ -103,7 +103,8 @@ export interface AdmissionRequest {
   readonly alone?: boolean;
   /**
    * True if the handlers for the bucket's earlier admissions have not all been called yet, so that this call must not
-   * confirm their starts. A later call confirms them together with the starts of this call.
+   * confirm their starts. A later call confirms them together with the starts of this call. A store that ignores this
+   * field counts such a job from a moment before its handler is called.
    */
   readonly confirmsNothing?: boolean;
   /** This field and the following ones mean the same as in {@link ExchangeRequest}. */
@@ -126,8 +127,8 @@ export interface AdmissionAnswer {
   readonly cutOff: boolean;
   /**
    * True if the claimed jobs were counted against a rate limit. Their handlers have not started yet, so the bucket's
-   * next `admit` call confirms the start. The rate window for these jobs begins at that call. Without a confirmation,
-   * the jobs count for a few seconds longer than the window.
+   * next `admit` call without `confirmsNothing` confirms the start. The rate window for these jobs begins at that call.
+   * Without a confirmation, the jobs count for a few seconds longer than the window.
    */
   readonly counted: boolean;
   /** True if this `admit` call did nothing, because it waited for another `admit` call that did not finish in time. */

@@ -5,20 +5,16 @@
  */
 import { uuidv7 } from 'uuidv7';
 
-export interface RandomSource {
-  readonly random: () => number;
-  readonly newId: () => string;
-}
+type Chance = Pick<Math, 'random'>;
 
-const SYSTEM: RandomSource = { random: () => Math.random(), newId: uuidv7 };
-
-/** Returns a number from 0 up to, but not including, 1. */
-export let random = SYSTEM.random;
+/** `chance.random()` returns a number from 0 up to, but not including, 1. */
+export let chance: Chance = Math;
 
 /** Returns a UUID of version 7. An id sorts after all ids that this process has created before. */
-export let newId = SYSTEM.newId;
+export let newId: () => string = uuidv7;
 
 /** Only Ratchet's own tests call this function. `undefined` restores the system's source. */
-export function replaceRandomSource(source: RandomSource | undefined): void {
-  ({ random, newId } = source ?? SYSTEM);
+export function replaceRandomSource(source: (Chance & { readonly newId: () => string }) | undefined): void {
+  chance = source ?? Math;
+  newId = source?.newId ?? uuidv7;
 }

@@ -317,11 +317,16 @@ export class WorkerBucket {
   }
 
   /**
-   * True if the bucket may claim more jobs with limits. That request also confirms that the previously claimed jobs
-   * with limits have started. So the bucket must wait until their handlers have really been called.
+   * True if the bucket may claim more jobs with limits. That is not the case while jobs that count against a rate wait
+   * for a transaction or for their chunk, because further jobs would only wait too.
    */
   get mayAdmit(): boolean {
     return !(this.hasUnconfirmedStarts && (this.running.awaitsStart || this.chunks?.awaitsStart));
+  }
+
+  /** True if the next admission may confirm the earlier starts, because all their handlers have been called. */
+  get mayConfirm(): boolean {
+    return this.mayAdmit && !(this.hasUnconfirmedStarts && this.running.awaitsCall);
   }
 
   /** Takes newly claimed jobs. Jobs claimed for a free slot start at once, and jobs claimed ahead go to the buffer. */

@@ -220,7 +220,7 @@ export class Claimer extends Loop {
       const fits = buffer.size + want + wantAhead <= outbox.capacity;
       if (fits && want + wantAhead > 0) return this.#claim(bucket, want, wantAhead);
     }
-    if (bucket.hasUnconfirmedStarts && bucket.mayAdmit) return this.#confirmStarts(bucket);
+    if (bucket.hasUnconfirmedStarts && bucket.mayConfirm) return this.#confirmStarts(bucket);
     // After a failed request, query the database even if no slot is free. Otherwise the node would not learn that the
     // database works again.
     return claimFailures.count > 0 ? this.#check(bucket) : bucket.rest(nowMs);
@@ -327,8 +327,7 @@ export class Claimer extends Loop {
     asked: Partial<ExchangeRequest>,
     acceptFill?: (jobs: readonly ClaimedJob[]) => void,
   ): Promise<AdmissionAnswer | undefined> {
-    // A chunk that counts against a rate limit is filled before its handler is called.
-    const confirmsNothing = !bucket.mayAdmit;
+    const confirmsNothing = !bucket.mayConfirm;
     const options = { alone: bucket.leftSlotsUnused, confirmsNothing };
     const admit = (request: ExchangeRequest) => this.parts.limits.admit(request, options);
     const sentMs = this.parts.clock.monotonicMs();

@@ -4,7 +4,7 @@
  */
 import type { PollSettings } from '../settings/worker-settings.js';
 import { FEW_JOBS } from '../store/exchange.js';
-import { random as defaultRandom } from '../support/randomness.js';
+import { chance } from '../support/randomness.js';
 
 /**
  * How often a bucket polls for jobs.
@@ -77,7 +77,7 @@ export class PollPace {
   /** @param random - Returns a number from 0 to 1. */
   constructor(
     private readonly settings: PollSettings,
-    private readonly random: () => number = defaultRandom,
+    private readonly random: () => number = () => chance.random(),
   ) {}
 
   /** Notes that there may be work, which starts a new burst of polls. */

@@ -97,8 +97,15 @@ export class RunningJobs implements ExecutionListener {
     return false;
   }
 
-  /** True if the handler of some job with limits has not been called yet. */
+  /** True if some job with limits still waits for a transaction, so the handler has not been called yet. */
   get awaitsStart(): boolean {
+    for (const { job, awaitsTransaction } of this.#claims.keys())
+      if (job.turns && awaitsTransaction) return true;
+    return false;
+  }
+
+  /** True if the handler of some job with limits has not been called yet, for whatever reason. */
+  get awaitsCall(): boolean {
     for (const execution of this.#claims.keys()) if (execution.job.turns && execution.awaitsCall) return true;
     return false;
   }

@@ -24,7 +24,7 @@ import { type JobStore } from '../../lib/store/job-store.js';
 import { type NewJob } from '../../lib/store/new-job.js';
 import { type StoreConnection } from '../../lib/store/store.js';
 import { workerSupportOf } from '../../lib/stores/postgres/postgres-store.js';
-import { random } from '../../lib/support/randomness.js';
+import { chance } from '../../lib/support/randomness.js';
 import { SystemClock } from '../../lib/support/timing/clock.js';
 import { Executor } from '../../lib/worker/execution/execution.js';
 import { assembleWorker, type WorkerInput } from '../../lib/worker/assemble-worker.js';
@@ -150,7 +150,9 @@ export function createEngineNode(store: StoreConnection, options: EngineNodeOpti
   const clock = options.parts?.clock ?? new SystemClock();
   const events = new EngineEvents();
   const debug = new DebugPoints();
-  const identity = new DefaultNodeIdentity(options.nodeId ?? `test-${random().toString(16).slice(2, 10)}`);
+  const identity = new DefaultNodeIdentity(
+    options.nodeId ?? `test-${chance.random().toString(16).slice(2, 10)}`,
+  );
   const coordinator = new NoCoordinator();
   const messages = options.parts?.messages ?? new ClusterMessages(coordinator, identity.nodeId());
   const parts = assembleWorker({

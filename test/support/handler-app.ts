@@ -11,7 +11,7 @@ import {
 } from 'nestjs-ratchet';
 import { OPEN_STORE } from '../../lib/nest/ports.js';
 import { type StoreConnection } from '../../lib/store/store.js';
-import { random } from '../../lib/support/randomness.js';
+import { chance } from '../../lib/support/randomness.js';
 import { captureLogs } from './engine-node.js';
 import { createTestStore, type TestStore } from './test-store.js';
 import { isVirtualTime } from './time.js';
@@ -59,7 +59,7 @@ export class HandlerApps {
       ((definition ? Job(definition) : Job(name)) as MethodDecorator)(Jobs.prototype, name, { value });
     }
     // The default id is random, and the ids decide which node a wakeup chooses. A run on virtual time must repeat exactly.
-    const nodeId = isVirtualTime() ? { nodeId: `test-${random().toString(16).slice(2, 10)}` } : {};
+    const nodeId = isVirtualTime() ? { nodeId: `test-${chance.random().toString(16).slice(2, 10)}` } : {};
     const all = { ...this.storeOption(), ...nodeId, ...options } as RatchetModuleOptions;
     @Module({
       imports: [RatchetModule.forRoot(all), ...(more.imports ?? [])],

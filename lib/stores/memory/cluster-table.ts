@@ -52,8 +52,8 @@ export interface Contender {
   /** Until this time, the bucket keeps its free slots for jobs with limits, and claims no other jobs. */
   reservedUntilMs?: number | undefined;
   /**
-   * When the bucket's most recently claimed jobs started, for the purposes of rate limits. The time is provisional
-   * until the bucket confirms that it has called the handlers, which it does in its next claim of jobs with limits.
+   * The starts that count against rate limits, and that the bucket has not confirmed yet. Their times are provisional
+   * until a later admission of the bucket says that the handlers have been called.
    */
   readonly starts: { atMs: number; isConfirmed: boolean }[];
 }

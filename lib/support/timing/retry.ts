@@ -2,7 +2,7 @@
  * Retry loops and backoff delays for Ratchet's own operations, such as database statements and reconnects. The backoff
  * of failed jobs is in jobs/backoff.ts.
  */
-import { random as defaultRandom } from '../randomness.js';
+import { chance } from '../randomness.js';
 import { type Clock, sleep } from './clock.js';
 
 /**
@@ -27,7 +27,7 @@ const AFTER_FAULTS: RetryPace = { firstMs: 100, maxMs: 3_500, jitter: 0.5 };
 export function retryDelayMs(
   { firstMs, maxMs: mostMs, jitter }: RetryPace,
   failures: number,
-  random: () => number = defaultRandom,
+  random: () => number = () => chance.random(),
 ): number {
   return Math.min(mostMs, firstMs * 2 ** Math.min(failures - 1, 30)) * (1 - jitter * (1 - random()));
 }
@@ -44,7 +44,7 @@ export function faultDelayMs(failures: number, random?: () => number): number {
 export function listedDelayMs(
   delaysMs: readonly number[],
   failures: number,
-  random: () => number = defaultRandom,
+  random: () => number = () => chance.random(),
 ): number | undefined {
   const ms = delaysMs[failures - 1];
   return ms === undefined ? undefined : ms * (0.5 + random() / 2);
@@ -54,7 +54,7 @@ export function listedDelayMs(
  * Randomly changes `ms` by up to the fraction `part` in either direction, so that nodes do not all act at the same
  * time.
  */
-export function spread(ms: number, part: number, random: () => number = defaultRandom): number {
+export function spread(ms: number, part: number, random: () => number = () => chance.random()): number {
   return ms * (1 + part * (2 * random() - 1));
 }
 

@@ -243,12 +243,11 @@ export class Execution {
   }
 
   /**
-   * True if the handler has yet to be called. A rate limit must not count the job as started before that call. A replay
-   * can wait long for memory, so it holds back other jobs only for as long as a rate allows for a late start.
+   * True if the handler has yet to be called. A rate limit must not count the job as started before that call. The
+   * store allows only a few seconds for a late start, so there is no point in waiting longer.
    */
   get awaitsCall(): boolean {
-    if (this.#callState !== 'late') return false;
-    return this.awaitsTransaction || this.parts.clock.monotonicMs() - this.beganMs < UNCONFIRMED_MS;
+    return this.#callState === 'late' && this.parts.clock.monotonicMs() - this.beganMs < UNCONFIRMED_MS;
   }
 
   /**

@@ -1,7 +1,8 @@
 import { describe, expect, it, jest } from '@jest/globals';
 import { defineJob, Job, type JobContext, JobScheduler } from 'nestjs-ratchet';
+import { deferred } from '../../support/engine-node.js';
 import { connectionOf, HandlerApps } from '../../support/handler-app.js';
-import { monotonicMs, sleep } from '../../support/time.js';
+import { isVirtualTime, monotonicMs, sleep, tookMs } from '../../support/time.js';
 
 const WINDOW_MS = 600;
 const DELAY_MS = 300;
@@ -32,6 +33,30 @@ describe('a rate limit counts a job from the call of its handler', () => {
     expect(shortestGapMs(startsMs)).toBeGreaterThan(WINDOW_MS - ROUNDING_MS);
   });
 
+  it('when the context takes long to restore, and starts other jobs with limits meanwhile', async () => {
+    const Call = defineJob('call', { rateLimit });
+    const Export = defineJob('export', { concurrency: 2 });
+    const startsMs: number[] = [];
+    const [isRestoring, hasExported] = [deferred(), deferred()];
+    const run = async (_saved: unknown, { name }: JobContext, next: () => unknown): Promise<unknown> => {
+      if (name === 'call' && startsMs.length === 0) {
+        isRestoring.resolve();
+        await Promise.all([hasExported.promise, sleep(DELAY_MS)]);
+      }
+      return next();
+    };
+    const { scheduler } = await apps.boot(
+      { call: [Call, () => startsMs.push(monotonicMs())], export: [Export, hasExported.resolve] },
+      { context: { capture: () => undefined, run } },
+    );
+    const jobs = await scheduler.enqueueMany(Call, [{ payload: undefined }, { payload: undefined }]);
+    await isRestoring.promise;
+    const exportMs = await tookMs((await scheduler.enqueue(Export)).result());
+    await Promise.all(jobs.map((job) => job.result()));
+    expect(shortestGapMs(startsMs)).toBeGreaterThan(WINDOW_MS - ROUNDING_MS);
+    if (isVirtualTime()) expect(exportMs).toBeLessThan(DELAY_MS);
+  });
+
   it('when the claim that fills a chunk is answered late', async () => {
     const Row = defineJob('row', { rateLimit });
     const startsMs: number[] = [];
@@ -52,7 +77,9 @@ describe('a rate limit counts a job from the call of its handler', () => {
       if (isFirstFill) await sleep(DELAY_MS);
       return answer;
     });
-    const jobs = await app.get(JobScheduler).enqueueMany(Row, [{ payload: undefined }, { payload: undefined }]);
+    const jobs = await app
+      .get(JobScheduler)
+      .enqueueMany(Row, [{ payload: undefined }, { payload: undefined }]);
     await Promise.all(jobs.map((job) => job.result()));
     expect(startsMs).toHaveLength(2);
     expect(shortestGapMs(startsMs)).toBeGreaterThan(WINDOW_MS - ROUNDING_MS);

@@ -139,7 +139,9 @@ function staysBeforeStartsOf(facts: Facts): Stay[] {
   const { definitions, settings } = facts.workload;
   // A chunk takes slots and permits before any handler can note that.
   if (!facts.isVirtual || definitions.some(({ chunk }) => chunk)) return [];
-  const mayReserve = new Set(definitions.map(({ lane }) => lane)).size > 1;
+  // A permit can be reserved for another lane. And while an ordered limit is raised, a retry can wait for the next poll.
+  const mayNeedPoll =
+    new Set(definitions.map(({ lane }) => lane)).size > 1 || facts.requests('setLimit').length > 0;
   return facts.calls.flatMap(([call, job]) => {
     // The claim and the load of a replay each take a round trip, and may have to wait for an earlier request.
     const toMs = call.fromMs - 10 * settings.latencyMs;
@@ -149,7 +151,7 @@ function staysBeforeStartsOf(facts: Facts): Stay[] {
     if (
       !sample ||
       seen?.claimSeq !== call.claimSeq - 1 ||
-      (mayReserve && job.limits.length > 0) ||
+      (mayNeedPoll && job.limits.length > 0) ||
       job.definition.debounce
     )
       return [];

@@ -31,6 +31,10 @@ if (faults.length === 0)
   throw new Error(`--only must match the name of a fault, but it is "${values.only}".`);
 const { folder, command } = buildSimulation();
 
+// Without this control, a seed that fails anyway would find every fault.
+const unplanted = runSeeds();
+if (unplanted) throw new Error(`The simulation fails without a planted fault. ${unplanted}`);
+
 let found = 0;
 for (const { fault, file, from, to } of faults) {
   const source = readFileSync(join(ROOT, file), 'utf8');

@@ -14,7 +14,7 @@ import type {
   StarvingStream,
   UnservedLane,
 } from '../../../store/upkeep.js';
-import { random } from '../../../support/randomness.js';
+import { chance } from '../../../support/randomness.js';
 import type { Database } from '../database.js';
 import type { BucketDocument, JobDocument, NodeDocument, QueueKind } from '../documents.js';
 import { PENDING_QUEUES } from '../jobs/job-filter.js';
@@ -71,7 +71,7 @@ export async function findStarving(database: Database, request: StarvingRequest)
   const lanes = (await lanesWithJobs(database, PENDING_QUEUES, dueAt)).filter(
     (lane) => !excluded.has(lane) && !PRIORITY_RANKS.every((priority) => isServed(serving, lane, priority)),
   );
-  const start = Math.floor(random() * lanes.length);
+  const start = Math.floor(chance.random() * lanes.length);
   const streams: StarvingStream[] = [];
   for (const lane of [...lanes.slice(start), ...lanes.slice(0, start)].slice(0, MAX_SEARCHED).sort()) {
     for (const priority of (await prioritiesWithJobs(database, PENDING_QUEUES, lane, dueAt)).reverse()) {

@@ -11,7 +11,7 @@ import type { Occurrence, Run } from '../../../store/rules/firings.js';
 import { defined } from '../../../support/collections/defined.js';
 import { pick } from '../../../support/collections/pick.js';
 import { at } from '../../../support/input/shapes.js';
-import { random } from '../../../support/randomness.js';
+import { chance } from '../../../support/randomness.js';
 import type { Database } from '../database.js';
 
 export interface ScheduleDocument extends Omit<ScheduleSpec, 'id'> {
@@ -92,7 +92,7 @@ export function scheduleUpdate(fields: Partial<ScheduleDocument>): UpdateFilter<
 
 /** The number starts from the time, so that it also differs from the revisions of a deleted schedule with the same id. */
 export function nextRevision(schedule: Pick<ScheduleDocument, 'revision'> | undefined, now: Date): string {
-  const fromTime = now.getTime() * 1_000 + Math.floor(random() * 1_000);
+  const fromTime = now.getTime() * 1_000 + Math.floor(chance.random() * 1_000);
   return String(Math.max(fromTime, (Number(schedule?.revision) || 0) + 1));
 }
 

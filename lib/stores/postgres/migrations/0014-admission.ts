@@ -1,6 +1,6 @@
 /**
  * Defines the SQL function `admit` of migration 14, which runs an admission: a claim among the jobs that wait for
- * limits. limits/admit.ts calls the function, and so do nodes of older releases. The SQL must not change once it is
+ * limits. Migration 20 replaces the function, and keeps its terms and parts. The SQL must not change once it is
  * released. See "Limits" in docs/architecture.md for the rules, and 0014-candidates.ts for the terms in the SQL.
  */
 import { placeOf, standsInLine } from './0010-limits.js';
