@@ -1,51 +1,13 @@
 import { describe, expect, it, jest } from '@jest/globals';
-import { type INestApplicationContext as App, Injectable } from '@nestjs/common';
-import { ClusterCoordinator, defineJob, Job, type JobContext, JobScheduler } from 'nestjs-ratchet';
-import { DebugPoints, EngineEvents } from '../../../lib/events/engine-events.js';
+import { type INestApplicationContext as App } from '@nestjs/common';
+import { JobScheduler } from 'nestjs-ratchet';
+import { DebugPoints } from '../../../lib/events/engine-events.js';
 import { ClusterMessages } from '../../../lib/cluster/cluster-messages.js';
 import { holdAt } from '../../support/engine-node.js';
-import { pollOption } from '../../support/poll.js';
-import { HandlerApps } from '../../support/handler-app.js';
 import { isVirtualTime, monotonicMs } from '../../support/time.js';
+import { Endless, ENQUEUES, eventsOf, Mail, MailJobs, mailNodes } from './mail-nodes.js';
 
-const Mail = defineJob<{ readonly n: number }>('mail.send', { lane: 'mail' });
-const Endless = defineJob('endless', { lane: 'mail' });
-const ENQUEUES = 60;
-
-@Injectable()
-class MailJobs {
-  onMail: (n: number) => void = () => {};
-  onEndless: () => void = () => {};
-
-  @Job(Mail)
-  send({ n }: { n: number }): void {
-    this.onMail(n);
-  }
-
-  @Job(Endless)
-  async wait(_payload: unknown, context: JobContext): Promise<void> {
-    this.onEndless();
-    await new Promise((resolve) => context.signal.addEventListener('abort', resolve));
-    context.signal.throwIfAborted();
-  }
-}
-
-const apps = new HandlerApps();
-
-const eventsOf = (app: App): EngineEvents => app.get(EngineEvents, { strict: false });
-
-/** Nothing is found by polling while a test runs. */
-async function boot(options: object, providers: (typeof MailJobs)[] = []): Promise<App> {
-  return (await apps.boot({}, { poll: pollOption('1h'), ...options }, { providers })).app;
-}
-
-/** A node with the handlers, that listens. */
-async function listeningNode(options = {}): Promise<App> {
-  const app = await boot(options, [MailJobs]);
-  const up = eventsOf(app).next('coordinator', ({ state }) => state === 'up');
-  if (app.get(ClusterCoordinator).health().state !== 'connected') await up;
-  return app;
-}
+const { boot, listeningNode, cluster } = mailNodes();
 
 describe('a job that is enqueued on one node and run by another', () => {
   it.each([
@@ -122,28 +84,6 @@ describe('a job that is enqueued on one node and run by another', () => {
 });
 
 describe('a steady stream of jobs from another process to three nodes', () => {
-  /** Starts the nodes, and runs jobs until each node has announced its free slots to the others. */
-  async function cluster(options = {}) {
-    const nodes = [await listeningNode(options), await listeningNode(options), await listeningNode(options)];
-    const scheduler = (await boot({ worker: false })).get(JobScheduler);
-    const pairs = new Set<string>();
-    nodes.forEach((node, index) =>
-      node
-        .get(ClusterMessages, { strict: false })
-        .onAvailability(({ source }) => pairs.add(`${index}${source}`)),
-    );
-    /** Enqueues a job, and resolves to the node that runs it. */
-    const run = async (): Promise<App> => {
-      const started = new Promise<App>((resolve) => {
-        for (const node of nodes) node.get(MailJobs).onMail = () => resolve(node);
-      });
-      await scheduler.enqueue(Mail, { n: 1 });
-      return started;
-    };
-    while (pairs.size < 6) await run();
-    return { nodes, scheduler, run };
-  }
-
   it('costs about one claim for each job, and reaches every node', async () => {
     const { nodes, run } = await cluster();
     let claims = 0;
@@ -152,6 +92,7 @@ describe('a steady stream of jobs from another process to three nodes', () => {
     for (let n = 0; n < ENQUEUES; n += 1) runners.add(await run());
     expect(runners.size).toBe(3);
     // On a busy machine, a job can take so long that a second node steps in.
+    // `test/postgres/real-time/cluster/claims-per-job.spec.ts` therefore counts the claims on PostgreSQL.
     if (isVirtualTime()) expect(claims / ENQUEUES).toBeLessThan(2);
   });
 

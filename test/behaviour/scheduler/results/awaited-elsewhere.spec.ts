@@ -3,15 +3,12 @@ import { type ClusterSignal } from '../../../../lib/store/cluster-coordinator.js
 import { ClusterMessages } from '../../../../lib/cluster/cluster-messages.js';
 import { EngineEvents } from '../../../../lib/events/engine-events.js';
 import { type JobRecords } from '../../../../lib/store/job-records.js';
-import { MemoryCoordinator, MemoryHub } from '../../cluster/coordinators/memory-coordinator.js';
+import { MemoryCoordinator, MemoryHub } from '../../../unit/cluster/coordinators/memory-coordinator.js';
 import { deferred } from '../../../support/engine-node.js';
 import { FakeClock, settled } from '../../../support/fake-clock.js';
 import { pollEvery } from '../../../support/poll.js';
 import { resultWaiter } from '../../../support/results.js';
-import { useVirtualTime } from '../../../support/time.js';
-import { WorkerFixture } from '../../../behaviour/worker/worker-fixture.js';
-
-useVirtualTime();
+import { WorkerFixture } from '../../worker/worker-fixture.js';
 
 /** A process that awaits results, whose time passes only when the test says so: its rounds never come by themselves. */
 function awaiting(store: JobRecords, coordinator: MemoryCoordinator) {

@@ -3,9 +3,6 @@ import { RatchetEvents } from '../../../lib/events/ratchet-events.js';
 import { notifyScheduleDue } from '../../../lib/schedules/recurring-parts.js';
 import { annotated, recurringOnAnyStore } from '../../support/recurring/recurring-fixture.js';
 import { deferred } from '../../support/engine-node.js';
-import { useVirtualTime } from '../../support/time.js';
-
-useVirtualTime();
 
 describe('events of recurring schedules', () => {
   const fixture = recurringOnAnyStore();

@@ -2,9 +2,7 @@ import { describe, expect, it } from '@jest/globals';
 import { makeDefinition } from '../../../lib/jobs/define-job.js';
 import { type JobContext } from '../../../lib/jobs/job-definition.js';
 import { annotated, recurringOnAnyStore } from '../../support/recurring/recurring-fixture.js';
-import { monotonicMs, tookMs, useVirtualTime } from '../../support/time.js';
-
-useVirtualTime();
+import { isVirtualTime, monotonicMs, tookMs } from '../../support/time.js';
 
 describe('a schedule of scope node, in a node', () => {
   const fixture = recurringOnAnyStore();
@@ -67,7 +65,9 @@ describe('a schedule of scope node, in a node', () => {
     const waited = one.events.next('drain', ({ step }) => step === 'wait');
     const closing = tookMs(one.runtime.close());
     expect(await waited).toMatchObject({ running: 1 });
-    expect(await closing).toBeCloseTo(300, 0);
+    const closeMs = await closing;
+    expect(closeMs).toBeGreaterThanOrEqual(299);
+    if (isVirtualTime()) expect(closeMs).toBeCloseTo(300, 0);
     expect(reasons).toMatchObject([{ code: 'JOB_ABORTED', reason: 'shutdown' }]);
     expect(one.runtime.running).toBe(0);
   });
@@ -94,6 +94,6 @@ describe('a schedule of scope node, in a node', () => {
     await timers;
     end();
     await closing;
-    expect(monotonicMs() - since).toBeLessThan(10);
+    expect(monotonicMs() - since).toBeLessThan(isVirtualTime() ? 10 : 10_000);
   });
 });

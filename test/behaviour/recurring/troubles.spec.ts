@@ -1,33 +1,13 @@
 import { describe, expect, it } from '@jest/globals';
 import { StoreError } from '../../../lib/store/store-fault.js';
-import { annotated, recurringOnAnyStore } from '../../support/recurring/recurring-fixture.js';
-import { monotonicMs, useVirtualTime } from '../../support/time.js';
-import { type Node } from '../../behaviour/worker/worker-fixture.js';
-
-useVirtualTime();
-
-const SECOND_MS = 1_000;
+import { monotonicMs } from '../../support/time.js';
+import { QUICK_BEATS, tickingNodes } from './ticking-nodes.js';
 
 describe('recurring schedules under failures', () => {
-  const fixture = recurringOnAnyStore();
-  const tick = annotated({
-    id: 'tick',
-    expression: '@every 1s',
-    misfire: { catchUp: 1_000 },
-    overlap: 'allow',
-  });
-
-  const times = (): number[] => fixture.runs.map(({ scheduledFor }) => scheduledFor.getTime());
-  /** Each second once, from the first to the last. */
-  function expectEachOnce(): void {
-    const sorted = times().sort((a, b) => a - b);
-    expect(sorted).toEqual(sorted.map((_, index) => sorted[0]! + index * SECOND_MS));
-  }
-  const node = (nodeId: string, options: Parameters<typeof fixture.node>[0] = {}): Promise<Node> =>
-    fixture.node({ nodeId, handlers: { work: fixture.method() }, schedules: [tick], ...options });
+  const { fixture, node, times, expectEachOnce } = tickingNodes();
 
   it('a node fires nothing while its heartbeats are not acknowledged, and resumes afterwards', async () => {
-    const one = await node('cut off');
+    const one = await node('cut off', { settings: QUICK_BEATS });
     await one.runtime.start();
     await fixture.ran(1);
     const lost = one.events.next('lease', ({ held }) => !held);
@@ -44,7 +24,7 @@ describe('recurring schedules under failures', () => {
     await fixture.ran(times().length + 1);
     await one.runtime.close();
     expectEachOnce();
-  }, 120_000);
+  });
 
   it('missed occurrences are caught up after a database outage, with at most one log line a second', async () => {
     let away: StoreError | undefined;

@@ -4,10 +4,7 @@ import { BRIDGES, RatchetEvents } from '../../../lib/events/ratchet-events.js';
 import { currentJob } from '../../../lib/jobs/current-job.js';
 import { deferred } from '../../support/engine-node.js';
 import { pollEvery } from '../../support/poll.js';
-import { useVirtualTime } from '../../support/time.js';
-import { type Node, WorkerFixture } from '../../behaviour/worker/worker-fixture.js';
-
-useVirtualTime();
+import { type Node, WorkerFixture } from '../worker/worker-fixture.js';
 
 const ENDS = [
   'job.succeeded',
