@@ -19,14 +19,19 @@ const STAND_INS = [
   'runuser',
   'chown',
 ];
-/** A call that contains `$FAILING` fails. A run of Jest reports 12 files with one test each, unless it has `$CRASHES`. */
+/**
+ * A call that contains `$FAILING` fails. A run of Jest reports 12 files with one test each, unless it has `$CRASHES`.
+ * A run that contains `$SKIPPING` skips those tests.
+ */
 const STAND_IN = `#!/bin/sh
-call="$(basename "$0") $*"
+call="$(basename "$0") $*\${RATCHET_TEST_THOROUGH:+ (thorough)}"
 echo "$call" >>"$CALLS"
 failed=0
 case $call in *"$FAILING"*) failed=1 ;; esac
+passed=$((1 - failed))
+case $call in *"$SKIPPING"*) passed=0 ;; esac
 if [ -n "$RATCHET_TEST_RESULTS" ] && [ "$failed$CRASHES" != 1yes ]; then
-  for n in $(seq 12); do printf '%s.5\\t%s\\t%s\\tfile-%s\\n' $n $((1 - failed)) $failed $n; done >>"$RATCHET_TEST_RESULTS"
+  for n in $(seq 12); do printf '%s.5\\t%s\\t%s\\tfile-%s\\n' $n $passed $failed $n; done >>"$RATCHET_TEST_RESULTS"
 fi
 exit $failed
 `;
@@ -52,6 +57,7 @@ exit $failed
         POSTGRES_15_BIN: folder,
         CALLS: calls,
         FAILING: 'nothing',
+        SKIPPING: 'nothing',
         ...env,
       },
     });
@@ -130,6 +136,18 @@ exit $failed
       status: 1,
       last: '0 passed, 1 failed',
     });
+  });
+
+  it('fails a step in which no test passed, although other steps have passed tests', () => {
+    const { status, lines, last } = run(['quick', 'slow'], { SKIPPING: '--suite=slow' });
+    expect({ status, last }).toEqual({ status: 1, last: '12 passed, 1 failed' });
+    expect(lines.filter((line) => line.startsWith('failed step: '))).toEqual([
+      'failed step: slow: tests (slow)',
+    ]);
+  });
+
+  it('passes RATCHET_TEST_THOROUGH on to the tests', () => {
+    expect(run(['quick'], { RATCHET_TEST_THOROUGH: '1' }).calls).toContain('npm test (thorough)');
   });
 
   it('runs no part if the installation of the packages fails', () => {
