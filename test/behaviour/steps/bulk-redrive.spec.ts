@@ -1,6 +1,6 @@
 /**
  * Tests the parts of a bulk redrive that need a real store: several pages of jobs, and parents that are no longer stored.
- * The rules of a redrive are tested in test/postgres/testing/workflows.spec.ts.
+ * The rules of a redrive are tested in test/behaviour/testing/workflows.spec.ts.
  */
 import { afterEach, describe, expect, it, jest } from '@jest/globals';
 import { defineJob, type JobContext, type JobPolicy, UnrecoverableError } from 'nestjs-ratchet';

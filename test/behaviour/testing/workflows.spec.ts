@@ -1,10 +1,11 @@
 /** Parents and their batches, in the in-memory test kit and on PostgreSQL. */
-import { setTimeout } from 'node:timers/promises';
 import { afterAll, afterEach, beforeAll, describe, expect, it } from '@jest/globals';
 import { Injectable } from '@nestjs/common';
 import { defineJob, defineSignal, Job, type JobContext, UnrecoverableError } from 'nestjs-ratchet';
 import { deferred } from '../../support/engine-node.js';
-import { DatabaseKit, type Kit, ListKit } from '../../support/testing/app.js';
+import { StoreKit } from '../../support/store-kit.js';
+import { type Kit, ListKit } from '../../support/testing/app.js';
+import { sleep } from '../../support/time.js';
 
 const Parent = defineJob('parent', { maxRetries: 0 });
 const Child = defineJob<number, string>('child', { maxRetries: 0 });
@@ -66,7 +67,7 @@ const chargeAndShip: Body = async (ctx, work) => {
 
 const sendGrandchild: Body = async (ctx) => (await ctx.all('grandchildren', Grandchild, [1])).total;
 
-describe.each([new ListKit(), new DatabaseKit()])('workflows in $name', (kit) => {
+describe.each([new ListKit(), new StoreKit()])('workflows in $name', (kit) => {
   beforeAll(() => kit.open());
   afterEach(() => kit.clear());
   afterAll(() => kit.close());
@@ -248,7 +249,7 @@ describe.each([new ListKit(), new DatabaseKit()])('workflows in $name', (kit) =>
   describe('a job receives signals from the moment of the call', () => {
     const listen: Body = (ctx) => ctx.waitForSignal('go', Go, { timeout: '1m' });
     // An enqueue that awaits its insert knows the time of its call only to within that insert's trip to the server.
-    const outlastTrip = () => setTimeout(200);
+    const outlastTrip = () => sleep(200);
 
     it('to enqueue, even while its payload is still being validated', async () => {
       const { scheduler, tester } = await boot(kit, () => undefined, listen);

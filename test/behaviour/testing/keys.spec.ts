@@ -1,9 +1,10 @@
 import { afterAll, afterEach, beforeAll, describe, expect, it } from '@jest/globals';
 import { RatchetEvents } from 'nestjs-ratchet';
-import { DatabaseKit, ListKit } from '../../support/testing/app.js';
+import { StoreKit } from '../../support/store-kit.js';
+import { ListKit } from '../../support/testing/app.js';
 import { Greet, Jobs, Script } from '../../support/testing/jobs.js';
 
-describe.each([new ListKit(), new DatabaseKit()])('keys, with $name', (kit) => {
+describe.each([new ListKit(), new StoreKit()])('keys, with $name', (kit) => {
   const payload = { name: 'Ana' };
 
   beforeAll(() => kit.open());

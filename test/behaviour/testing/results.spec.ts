@@ -1,8 +1,9 @@
 import { afterAll, afterEach, beforeAll, describe, expect, it } from '@jest/globals';
-import { DatabaseKit, ListKit } from '../../support/testing/app.js';
+import { StoreKit } from '../../support/store-kit.js';
+import { ListKit } from '../../support/testing/app.js';
 import { Forgotten, Greet, Jobs, Script } from '../../support/testing/jobs.js';
 
-describe.each([new ListKit(), new DatabaseKit()])('handle.result() under $name', (kit) => {
+describe.each([new ListKit(), new StoreKit()])('handle.result() under $name', (kit) => {
   beforeAll(() => kit.open());
   afterEach(() => kit.clear());
   afterAll(() => kit.close());

@@ -13,7 +13,8 @@ import {
   RecurringContext,
 } from 'nestjs-ratchet';
 import { lastValueFrom, map, toArray } from 'rxjs';
-import { DatabaseKit, ListKit, type Settings } from '../../support/testing/app.js';
+import { StoreKit } from '../../support/store-kit.js';
+import { ListKit, type Settings } from '../../support/testing/app.js';
 
 const Kept = defineJob('kept', { keepLogs: true, maxRetries: 2 });
 const Plain = defineJob('plain');
@@ -49,7 +50,7 @@ class Schedules {
   }
 }
 
-describe.each([new ListKit(), new DatabaseKit()])('watching and job logs with $name', (kit) => {
+describe.each([new ListKit(), new StoreKit()])('watching and job logs with $name', (kit) => {
   beforeAll(() => kit.open());
   afterEach(() => kit.clear());
   afterAll(() => kit.close());

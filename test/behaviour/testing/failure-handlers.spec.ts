@@ -1,9 +1,10 @@
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from '@jest/globals';
 import { UnrecoverableError } from 'nestjs-ratchet';
-import { type AppUnderTest, DatabaseKit, ListKit } from '../../support/testing/app.js';
+import { StoreKit } from '../../support/store-kit.js';
+import { type AppUnderTest, ListKit } from '../../support/testing/app.js';
 import { Failures, Greet, Jobs, Script } from '../../support/testing/jobs.js';
 
-describe.each([[new ListKit()], [new DatabaseKit()]])('failure handlers under $name', (kit) => {
+describe.each([[new ListKit()], [new StoreKit()]])('failure handlers under $name', (kit) => {
   let script: Script;
   let under: AppUnderTest;
 

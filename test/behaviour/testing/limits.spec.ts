@@ -11,9 +11,10 @@ import {
   UnrecoverableError,
 } from 'nestjs-ratchet';
 import { manualRatchet, RatchetTester } from 'nestjs-ratchet/testing';
-import { byKey, type Work } from '../../behaviour/limits/support.js';
+import { byKey, type Work } from '../limits/support.js';
 import { deferred } from '../../support/engine-node.js';
-import { DatabaseKit, type Kit, ListKit, MemoryKit } from '../../support/testing/app.js';
+import { StoreKit } from '../../support/store-kit.js';
+import { type Kit, ListKit, MemoryKit } from '../../support/testing/app.js';
 import { fail, serviceDown, Stage } from '../../support/testing/limited-jobs.js';
 
 const backoff = { type: 'fixed', delay: '1m', jitter: 0 } as const;
@@ -53,7 +54,7 @@ async function boot(kit: Kit, definitions: readonly JobDefinition<Work>[] = ALL)
   return { app, tester, scheduler, stage, enqueue, drain, limits: app.get(RatchetLimits) };
 }
 
-describe.each([new ListKit(), new MemoryKit(), new DatabaseKit()])('limits with $name', (kit) => {
+describe.each([new ListKit(), new MemoryKit(), new StoreKit()])('limits with $name', (kit) => {
   beforeAll(() => kit.open());
   afterEach(() => kit.clear());
   afterAll(() => kit.close());
@@ -323,7 +324,7 @@ describe.each([new ListKit(), new MemoryKit(), new DatabaseKit()])('limits with 
 });
 
 describe('limits of tests that share a database', () => {
-  const kit = new DatabaseKit();
+  const kit = new StoreKit();
   beforeAll(() => kit.open());
   afterEach(() => kit.clear());
   afterAll(() => kit.close());
@@ -359,7 +360,7 @@ describe('limits of tests that share a database', () => {
     const other = await boot(kit);
     await other.enqueue(Hourly, 'a0 b0 c0 a1 b1 c1 d0');
     const stage = new Stage();
-    const ratchet = RatchetModule.forRoot({ connection: kit.database.url });
+    const ratchet = RatchetModule.forRoot({ store: kit.testStore.store });
     const builder = Test.createTestingModule({ imports: [ratchet], providers: stage.providers(ALL) });
     const app = await (await manualRatchet(builder, { jobs: 'all' }).compile()).init();
     try {

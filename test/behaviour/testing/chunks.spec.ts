@@ -22,15 +22,10 @@ import {
 } from 'nestjs-ratchet';
 import { of } from 'rxjs';
 import { z } from 'zod';
-import {
-  chunkHandler,
-  type ChunkWork,
-  type Row,
-  rows,
-  sizesOf,
-} from '../../behaviour/handlers/chunk-handler.js';
+import { chunkHandler, type ChunkWork, type Row, rows, sizesOf } from '../handlers/chunk-handler.js';
 import { captureLogs, deferred } from '../../support/engine-node.js';
-import { DatabaseKit, ListKit, type Settings } from '../../support/testing/app.js';
+import { StoreKit } from '../../support/store-kit.js';
+import { ListKit, type Settings } from '../../support/testing/app.js';
 
 const Save = defineJob<Row>('row.save', { maxRetries: 1, timeout: '10s' });
 const Other = defineJob<Row>('row.other');
@@ -46,7 +41,7 @@ async function boot(chunk: ChunkOptions<Row>, work?: ChunkWork, settings?: Setti
 
 const outcomesOf = (ran: readonly { outcome: string }[]) => ran.map(({ outcome }) => outcome);
 
-describe.each([new ListKit(), new DatabaseKit()])('chunks in $name', (eachKit) => {
+describe.each([new ListKit(), new StoreKit()])('chunks in $name', (eachKit) => {
   beforeAll(() => eachKit.open());
   afterAll(() => eachKit.close());
 

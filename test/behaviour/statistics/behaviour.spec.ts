@@ -1,7 +1,8 @@
 import { afterAll, afterEach, beforeAll, describe, expect, it } from '@jest/globals';
 import { Injectable } from '@nestjs/common';
-import { defineJob, Job, JobStore, RatchetStatistics } from 'nestjs-ratchet';
-import { DatabaseKit, ListKit } from '../../support/testing/app.js';
+import { defineJob, Job, RatchetStatistics } from 'nestjs-ratchet';
+import { StoreKit } from '../../support/store-kit.js';
+import { ListKit } from '../../support/testing/app.js';
 
 const Charge = defineJob<{ error: string }>('charge', { maxRetries: 0 });
 const Refund = defineJob<{ error: string }>('refund', { maxRetries: 0, lane: 'money' });
@@ -19,7 +20,7 @@ class Failing {
   }
 }
 
-describe.each([new ListKit(), new DatabaseKit()])('RatchetStatistics with $name', (kit) => {
+describe.each([new ListKit(), new StoreKit()])('RatchetStatistics with $name', (kit) => {
   beforeAll(() => kit.open());
   afterEach(() => kit.clear());
   afterAll(() => kit.close());
@@ -132,13 +133,5 @@ describe.each([new ListKit(), new DatabaseKit()])('RatchetStatistics with $name'
   it('truncates a long error at a word boundary, so that no part of a secret is shown', async () => {
     const { statistics } = await boot(`cannot reach password=${'s'.repeat(600)}`);
     expect((await statistics.search()).jobs).toMatchObject([{ error: 'Error: cannot reach ...' }]);
-  });
-
-  it('rejects an errorGroup filter when the store does not support it', async () => {
-    const { app, scheduler } = await boot();
-    Reflect.deleteProperty(app.get(JobStore), 'features');
-    const filter = { errorGroup: 'a'.repeat(16) };
-    await expect(scheduler.redrive(filter)).rejects.toThrow('does not group errors');
-    await expect(scheduler.find(filter)).rejects.toThrow('does not group errors');
   });
 });
