@@ -48,3 +48,6 @@ jobs:
         with:
           init-shell: none
       - run: .ci/run --newest-peers ${{ matrix.part }}
+        env:
+          # Every node gets its heartbeat thread, and all released contract cases run on PostgreSQL.
+          RATCHET_TEST_THOROUGH: '1'

@@ -1,3 +1,4 @@
+// @heartbeat-thread: Some of these tests depend on heartbeats.
 import { describe, expect, it } from '@jest/globals';
 import { SCHEMA_VERSION } from '../../lib/stores/postgres/migrations/index.js';
 import { stepSql } from '../../lib/stores/postgres/migrations/migration-sql.js';

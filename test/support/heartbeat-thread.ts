@@ -4,13 +4,13 @@
  */
 import { readFileSync } from 'node:fs';
 import { afterAll, beforeAll } from '@jest/globals';
+import { IS_THOROUGH } from './thorough.js';
 
-/** A spec file with such a text keeps the thread: it is about heartbeats or a blocked event loop, or it counts or cuts connections. */
-const NEEDS_THREAD =
-  /heartbeat|\bbeat|thread|event loop|Atomics\.wait|pg_stat_activity|listConnections|connections\(\)|TcpProxy|(create|Flaky)Network/i;
+/** A spec file with this marker keeps the thread: it is about heartbeats or a blocked event loop, or it counts or cuts connections. */
+const MARKER = '@heartbeat-thread';
 
 export function leaveOutHeartbeatThread(specPath: string): void {
-  if (NEEDS_THREAD.test(readFileSync(specPath, 'utf8'))) return;
+  if (IS_THOROUGH || readFileSync(specPath, 'utf8').includes(MARKER)) return;
   let restore = (): void => {};
   // The import waits until the spec file has been loaded, because that file may mock the driver.
   beforeAll(async () => {

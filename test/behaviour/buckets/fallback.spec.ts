@@ -1,3 +1,4 @@
+// @heartbeat-thread: Some of these tests depend on heartbeats.
 import { describe, expect, it } from '@jest/globals';
 import { type EngineEventMap } from '../../../lib/events/engine-events.js';
 import { type LaneSettings } from '../../../lib/settings/worker-settings.js';

@@ -1,4 +1,5 @@
 /** Puts a marked string into every kind of value, runs the app, and searches the database for the marks. */
+// @heartbeat-thread: Some of these tests depend on heartbeats.
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { randomBytes } from 'node:crypto';
 import { once } from 'node:events';

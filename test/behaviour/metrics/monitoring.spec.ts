@@ -1,3 +1,4 @@
+// @heartbeat-thread: Some of these tests depend on heartbeats.
 import { readFileSync } from 'node:fs';
 import { HandlerApps } from '../../support/handler-app.js';
 import { useRealTime } from '../../support/time.js';

@@ -1,3 +1,4 @@
+// @heartbeat-thread: Some of these tests depend on heartbeats.
 import { getMaxListeners, once } from 'node:events';
 import { describe, expect, it } from '@jest/globals';
 import { type INestApplicationContext } from '@nestjs/common';

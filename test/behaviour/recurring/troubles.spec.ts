@@ -1,3 +1,4 @@
+// @heartbeat-thread: Some of these tests depend on heartbeats.
 import { describe, expect, it } from '@jest/globals';
 import { StoreError } from '../../../lib/store/store-fault.js';
 import { monotonicMs } from '../../support/time.js';

@@ -1,3 +1,4 @@
+// @heartbeat-thread: Some of these tests keep the event loop busy.
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { setImmediate } from 'node:timers/promises';
 import { describe, expect, it } from '@jest/globals';

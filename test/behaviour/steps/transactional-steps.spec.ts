@@ -1,3 +1,4 @@
+// @heartbeat-thread: Some of these tests count or cut the server's connections.
 import { expect, it } from '@jest/globals';
 import { UnrecoverableError } from 'nestjs-ratchet';
 import { HandlerApps } from '../../support/handler-app.js';

@@ -1,3 +1,4 @@
+// @heartbeat-thread: Some of these tests depend on heartbeats.
 import { describe, expect, it } from '@jest/globals';
 import { pollEvery } from '../../support/poll.js';
 import { WorkerFixture } from './worker-fixture.js';

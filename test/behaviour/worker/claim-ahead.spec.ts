@@ -1,3 +1,4 @@
+// @heartbeat-thread: Some of these tests keep the event loop busy.
 import { describe, expect, it, jest } from '@jest/globals';
 import { EXTRAS_KEY } from '../../../lib/jobs/job-extras.js';
 import { type PriorityRank } from '../../../lib/jobs/priority.js';

@@ -1,3 +1,4 @@
+// @heartbeat-thread: Some of these tests depend on heartbeats.
 import { describe, expect, it } from '@jest/globals';
 import { type Beater, type BeatListener } from '../../../lib/worker/heartbeat/beater.js';
 import { monotonicMs } from '../../support/time.js';

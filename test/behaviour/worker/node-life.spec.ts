@@ -1,3 +1,4 @@
+// @heartbeat-thread: Some of these tests depend on heartbeats.
 import { describe, expect, it } from '@jest/globals';
 import { SystemClock } from '../../../lib/support/timing/clock.js';
 import { type BucketView } from '../../../lib/store/bucket-store.js';

@@ -1,3 +1,4 @@
+// @heartbeat-thread: Some of these tests depend on heartbeats.
 import { describe, expect, it } from '@jest/globals';
 import { type JobContext } from '../../../lib/jobs/job-definition.js';
 import { deferred } from '../../support/engine-node.js';

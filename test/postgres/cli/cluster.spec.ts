@@ -1,3 +1,4 @@
+// @heartbeat-thread: Some of these tests depend on heartbeats.
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';

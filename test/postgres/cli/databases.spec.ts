@@ -1,3 +1,4 @@
+// @heartbeat-thread: Some of these tests count or cut the server's connections.
 import { afterAll, beforeAll, describe, expect, it } from '@jest/globals';
 import { defineJob, JobScheduler, RatchetModule, RatchetStatistics } from 'nestjs-ratchet';
 import { MIGRATIONS, SCHEMA_VERSION } from '../../../lib/stores/postgres/migrations/index.js';

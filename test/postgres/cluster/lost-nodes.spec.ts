@@ -1,3 +1,4 @@
+// @heartbeat-thread: Some of these tests depend on heartbeats.
 import { afterAll, afterEach, beforeAll, describe, expect, it } from '@jest/globals';
 import { type PostgresJobStore } from '../../../lib/stores/postgres/postgres-job-store.js';
 import { BUCKET_TRANSITIONS } from '../../../lib/store/bucket-transitions.js';

@@ -1,3 +1,4 @@
+// @heartbeat-thread: Some of these tests count or cut the server's connections.
 import { afterAll, describe, expect, it } from '@jest/globals';
 import { type JobScheduler, type RatchetModuleOptions } from 'nestjs-ratchet';
 import { clientConfigOf } from '../../../lib/stores/postgres/connections/connection-config.js';

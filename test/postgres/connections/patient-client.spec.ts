@@ -1,3 +1,4 @@
+// @heartbeat-thread: Some of these tests count or cut the server's connections.
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from '@jest/globals';
 import { clientConfigOf } from '../../../lib/stores/postgres/connections/connection-config.js';
 import { PatientClient } from '../../../lib/stores/postgres/connections/patient-client.js';

@@ -1,4 +1,5 @@
 /** Runs the example of docs/writing-a-coordinator.md, which uses only public exports, through the contract. */
+// @heartbeat-thread: Some of these tests count or cut the server's connections.
 import { pathToFileURL } from 'node:url';
 import type { BrokerCoordinator, BrokerOptions } from 'nestjs-ratchet';
 import { describeCoordinatorContract } from 'nestjs-ratchet/testing';

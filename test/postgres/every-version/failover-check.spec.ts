@@ -3,6 +3,7 @@
  * cannot be made to do. The test removes the rows and ends the generation (the period between two restarts or
  * failovers) in one transaction, as a promotion would. test/chaos/failover.spec.ts uses real standbys.
  */
+// @heartbeat-thread: Some of these tests depend on heartbeats.
 import { describe, expect, it } from '@jest/globals';
 import { defineJob, fromPg, type JobContext, type JobScheduler, type RatchetAbort } from 'nestjs-ratchet';
 import pg from 'pg';

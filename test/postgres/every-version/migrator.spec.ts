@@ -1,3 +1,4 @@
+// @heartbeat-thread: Some of these tests depend on heartbeats.
 import { afterEach, beforeEach, describe, expect, it } from '@jest/globals';
 import { clientConfigOf } from '../../../lib/stores/postgres/connections/connection-config.js';
 import { PoolSqlClient } from '../../../lib/stores/postgres/connections/pool-sql-client.js';

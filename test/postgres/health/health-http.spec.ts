@@ -1,3 +1,4 @@
+// @heartbeat-thread: Some of these tests depend on heartbeats.
 import { describe, expect, it } from '@jest/globals';
 import { JobScheduler, RatchetMonitor, RatchetRuntime, SystemClock } from 'nestjs-ratchet';
 import { createTcpProxy, type TcpProxy } from '../../support/tcp-proxy.js';

@@ -1,4 +1,5 @@
 /** The boot, the outages and the shutdown of named instances, and their use in tests. */
+// @heartbeat-thread: Some of these tests count or cut the server's connections.
 import { setImmediate } from 'node:timers/promises';
 import { afterAll, afterEach, beforeAll, describe, expect, it } from '@jest/globals';
 import { Inject, Injectable, Module, type ModuleMetadata } from '@nestjs/common';

@@ -1,4 +1,5 @@
 /** Named instances under a real SIGTERM, and with databases that accept connections and never reply. */
+// @heartbeat-thread: Some of these tests count or cut the server's connections.
 import { afterAll, beforeAll, describe, expect, it } from '@jest/globals';
 import { RatchetHealthIndicator } from 'nestjs-ratchet/health';
 import { compileLibrary, WorkerProcess } from '../../chaos/worker-process.js';

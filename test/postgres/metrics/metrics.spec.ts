@@ -1,3 +1,4 @@
+// @heartbeat-thread: Some of these tests depend on heartbeats.
 import { readFileSync } from 'node:fs';
 import { NestFactory } from '@nestjs/core';
 import { ExpressAdapter } from '@nestjs/platform-express';

@@ -1,3 +1,4 @@
+// @heartbeat-thread: The nodes report their state with their heartbeats.
 import { defineJob, RecurringScheduler } from 'nestjs-ratchet';
 import { Scene } from '../reasons/scene.js';
 import { measured, reaches } from '../../behaviour/metrics/scrape.js';

@@ -1,3 +1,4 @@
+// @heartbeat-thread: Some of these tests count or cut the server's connections.
 import { afterAll, afterEach, beforeAll, describe, expect, it } from '@jest/globals';
 import { Inject, Injectable, Logger, Module, type OnModuleInit } from '@nestjs/common';
 import { TypeOrmModule } from '@nestjs/typeorm';

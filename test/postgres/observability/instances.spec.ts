@@ -1,3 +1,4 @@
+// @heartbeat-thread: Some of these tests count or cut the server's connections.
 import { afterAll, beforeAll, describe, expect, it } from '@jest/globals';
 import { context, metrics, propagation, trace } from '@opentelemetry/api';
 import { MeterProvider, MetricReader } from '@opentelemetry/sdk-metrics';

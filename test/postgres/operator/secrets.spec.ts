@@ -1,4 +1,5 @@
 /** Tests that secrets in the errors and data of real jobs are hidden in the store, in logs and from operators. */
+// @heartbeat-thread: Some of these tests keep the event loop busy.
 import { describe, expect, it } from '@jest/globals';
 import { Logger } from '@nestjs/common';
 import {

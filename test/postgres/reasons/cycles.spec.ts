@@ -1,3 +1,4 @@
+// @heartbeat-thread: The nodes report their state with their heartbeats.
 import { beforeEach, describe, expect, it } from '@jest/globals';
 import { defineJob, type JobContext } from 'nestjs-ratchet';
 import { Answered, hasLeft } from '../../behaviour/steps/support.js';

@@ -1,3 +1,4 @@
+// @heartbeat-thread: The nodes report their state with their heartbeats.
 import { describe, expect, it } from '@jest/globals';
 import { begun, ChaosFixture, SOON } from '../../chaos/chaos-fixture.js';
 import { Asker, saying } from './scene.js';

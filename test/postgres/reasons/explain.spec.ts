@@ -1,3 +1,4 @@
+// @heartbeat-thread: The nodes report their state with their heartbeats.
 import { execFileSync } from 'node:child_process';
 import { randomUUID } from 'node:crypto';
 import { beforeEach, describe, expect, it } from '@jest/globals';

@@ -1,3 +1,4 @@
+// @heartbeat-thread: The nodes report their state with their heartbeats.
 import { beforeEach, describe, expect, it } from '@jest/globals';
 import { defineJob, defineLimit, RatchetLimits } from 'nestjs-ratchet';
 import { byKey, type Work, work } from '../../behaviour/limits/support.js';

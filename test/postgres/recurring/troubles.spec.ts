@@ -1,3 +1,4 @@
+// @heartbeat-thread: Some of these tests depend on heartbeats.
 import { beforeEach, describe, expect, it, jest } from '@jest/globals';
 import { type Node } from '../engine-fixture.js';
 import { annotated, recurringFixture } from '../../support/recurring/recurring-fixture.js';

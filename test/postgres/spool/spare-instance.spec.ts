@@ -1,3 +1,4 @@
+// @heartbeat-thread: Some of these tests count or cut the server's connections.
 import { createHash } from 'node:crypto';
 import { afterEach, expect, it, jest } from '@jest/globals';
 import { defineJob, RatchetEvents, RatchetInstances, RatchetModule, RatchetMonitor } from 'nestjs-ratchet';

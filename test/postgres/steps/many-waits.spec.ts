@@ -1,3 +1,4 @@
+// @heartbeat-thread: Some of these tests count or cut the server's connections.
 import { describe, expect, it } from '@jest/globals';
 import { type JobContext, type JobScheduler } from 'nestjs-ratchet';
 import { bootFlow, hasLeft } from '../../behaviour/steps/support.js';

@@ -17,6 +17,8 @@ import { clientConfigOf } from '../../../lib/stores/postgres/connections/connect
 import { PoolSqlClient } from '../../../lib/stores/postgres/connections/pool-sql-client.js';
 import { createMigratedDatabase } from '../../support/migrated-database.js';
 import { createStore } from '../../support/store.js';
+import { createTestStore } from '../../support/test-store.js';
+import { IS_THOROUGH } from '../../support/thorough.js';
 import { collectCases, registerOnly } from '../../unit/store/collect-cases.js';
 import { MEMORY_LACKS } from '../../unit/store/memory-lacks.js';
 
@@ -64,10 +66,10 @@ async function subjectOnPostgres(): Promise<JobStoreSubject> {
   };
 }
 
-async function openInMemory(store = memoryStore()) {
+async function openInMemory(store: ReturnType<typeof memoryStore>) {
   const connection = await store.connect(standaloneContext());
   await connection.open();
-  return { connection, jobs: delegateTo(jobStoreOf(connection)), close: () => connection.close() };
+  return { jobs: delegateTo(jobStoreOf(connection)), close: () => connection.close() };
 }
 
 async function subjectInMemory(): Promise<JobStoreSubject> {
@@ -84,26 +86,35 @@ const sharedCases = collectCases(() => describeStoreContract('', unused, { lacks
 /**
  * `postgres-contract.spec.ts` already runs the cases that `describeStoreContract` shares. Here they only have to pass without
  * the newer methods, which the memory store shows too. The cases of the group "upkeep" assert more under the released suite.
+ * Two cases with one title can still differ in their bodies, so a thorough run has every case on PostgreSQL.
  */
 const needsPostgres = (title: string): boolean =>
-  !sharedCases.has(`jobs, queue and nodes > ${title}`) || title.startsWith('upkeep > ');
+  IS_THOROUGH || !sharedCases.has(`jobs, queue and nodes > ${title}`) || title.startsWith('upkeep > ');
 
 registerOnly(needsPostgres, () =>
   describeJobStoreContract('A JobStore of the release on PostgreSQL', subjectOnPostgres),
 );
-registerOnly(
-  (title) => !needsPostgres(title),
-  () => describeJobStoreContract('A JobStore of the release in memory', subjectInMemory),
-);
+if (!IS_THOROUGH) {
+  registerOnly(
+    (title) => !needsPostgres(title),
+    () => describeJobStoreContract('A JobStore of the release in memory', subjectInMemory),
+  );
+}
 
-// The other suites need no SQL. `postgres-contract.spec.ts` runs their cases on PostgreSQL.
+/** The other suites need no SQL, and `postgres-contract.spec.ts` has their cases. Only a thorough run repeats them on PostgreSQL. */
+async function openForOtherSuites() {
+  const testStore = await createTestStore(IS_THOROUGH ? 'postgres' : 'memory');
+  const connection = await testStore.open();
+  return { connection, jobs: delegateTo(jobStoreOf(connection)), close: () => testStore.drop() };
+}
+
 describeBucketStoreContract('A BucketStore beside a JobStore of the release', async () => {
-  const { connection, jobs, close } = await openInMemory();
+  const { connection, jobs, close } = await openForOtherSuites();
   return { buckets: connection.buckets!, jobs, close };
 });
 
 describeScheduleStoreContract('A ScheduleStore beside a JobStore of the release', async () => {
-  const { connection, jobs, close } = await openInMemory();
+  const { connection, jobs, close } = await openForOtherSuites();
   return { schedules: connection.schedules!, jobs, close };
 });
 
@@ -112,7 +123,7 @@ describeLockStoreContract('A LockStore without fenced leases', async () => {
     connection: { locks },
     jobs,
     close,
-  } = await openInMemory();
+  } = await openForOtherSuites();
   let passedMs = 0;
   return {
     locks: {

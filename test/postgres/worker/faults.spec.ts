@@ -1,3 +1,4 @@
+// @heartbeat-thread: Some of these tests count or cut the server's connections.
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from '@jest/globals';
 import { createFlakyNetwork, type FlakyNetwork } from '../../support/flaky-network.js';
 import { engineFixture } from '../engine-fixture.js';

@@ -1,3 +1,4 @@
+// @heartbeat-thread: Some of these tests depend on heartbeats.
 import { afterEach, describe, expect, it, jest } from '@jest/globals';
 import { type CoordinatorHealth, NoCoordinator } from '../../../lib/store/cluster-coordinator.js';
 import { ClusterMessages } from '../../../lib/cluster/cluster-messages.js';

@@ -23,7 +23,7 @@ export interface SeenRun {
   readonly startedAt: Date;
 }
 
-interface ScheduleTools {
+export interface ScheduleTools {
   readonly runs: SeenRun[];
   /** A method that notes its runs. What `body` does comes after that. */
   method(body?: TestHandler): TestHandler;

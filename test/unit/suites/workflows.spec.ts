@@ -22,4 +22,10 @@ describe('the parts of .ci/run', () => {
     const [matrix = ''] = all(readPage('.github/workflows/nightly.yml'), /part: \[(.+)\]/g);
     expect(parts).toEqual(expect.arrayContaining(matrix.split(', ')));
   });
+
+  it('run thoroughly on PostgreSQL in the nightly workflow', () => {
+    expect(readPage('.github/workflows/nightly.yml')).toMatch(
+      /part: \[.*\bpostgres,[^]*RATCHET_TEST_THOROUGH: '1'/,
+    );
+  });
 });

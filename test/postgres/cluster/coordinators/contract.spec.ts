@@ -1,3 +1,4 @@
+// @heartbeat-thread: Some of these tests count or cut the server's connections.
 import { NoCoordinator } from '../../../../lib/store/cluster-coordinator.js';
 import { describeCoordinatorContract } from '../../../../lib/testing/contract/coordinator-contract.js';
 import { MemoryCoordinator, MemoryHub } from '../../../unit/cluster/coordinators/memory-coordinator.js';
