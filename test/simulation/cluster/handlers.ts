@@ -2,7 +2,6 @@
 import { isDeepStrictEqual } from 'node:util';
 import { type Type } from '@nestjs/common';
 import {
-  type ChunkContext,
   type ChunkItem,
   Job,
   type JobContext,
@@ -77,7 +76,7 @@ class Handler {
     return this.#runJob(call, ctx);
   }
 
-  async runChunk(items: ChunkItem<Payload>[], _chunk: ChunkContext): Promise<unknown[]> {
+  async runChunk(items: ChunkItem<Payload>[]): Promise<unknown[]> {
     const slot = this.world.history.calls.length;
     const calls = items.map(({ payload, ctx }) => this.#begin(payload, ctx, slot));
     return Promise.all(items.map(({ ctx, fail }, index) => this.#runJob(calls[index]!, ctx).catch(fail)));

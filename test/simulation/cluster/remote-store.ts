@@ -98,7 +98,7 @@ function remoteCoordinator(coordinator: ClusterCoordinator, process: SimulatedPr
     (message) =>
       getsThrough() && process.timer(network.latencyMs, () => listener(message), true);
   return wrapMethods(coordinator, (method, call) => {
-    if (SENDING_METHODS.includes(method)) return (...given) => void (getsThrough() && call(...given));
+    if (SENDING_METHODS.includes(method)) return (...given) => (getsThrough() ? call(...given) : undefined);
     if (!method.startsWith('register')) return call;
     return (given) => {
       const listener = delayed(given as Method);

@@ -19,8 +19,7 @@ const PATIENCE_MS = 150_000;
 function shortWorkload(seed: number): Workload {
   const workload = scaleWorkload(generateWorkload(seed), SCALE);
   // Retention needs hours.
-  const { retention: _retention, ...settings } = workload.settings;
-  return { ...workload, settings };
+  return { ...workload, settings: { ...workload.settings, retention: undefined } };
 }
 
 describe(`a cluster on ${STORE_ENTRY.name}`, () => {

@@ -74,9 +74,10 @@ function simplificationsOf(value: unknown, name = ''): unknown[] {
   if (Array.isArray(value)) {
     const canShorten =
       (name === 'parts' && value.length > 1) || (name === 'limits' && typeof value[0] === 'string');
-    return value.flatMap((item, index) => [
-      ...(canShorten ? [value.toSpliced(index, 1)] : []),
-      ...simplificationsOf(item).map((simpler) => value.with(index, simpler)),
+    const items: readonly unknown[] = value;
+    return items.flatMap((item, index) => [
+      ...(canShorten ? [items.toSpliced(index, 1)] : []),
+      ...simplificationsOf(item).map((simpler) => items.with(index, simpler)),
     ]);
   }
   if (typeof value !== 'object' || value === null) return [];

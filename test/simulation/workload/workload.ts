@@ -29,7 +29,7 @@ export interface Settings {
   readonly hasTenants?: boolean;
   readonly isEncrypted?: boolean;
   /** After `durationMs`, all nodes stop for longer than jobs are kept, so that retention meets both ended and live jobs. */
-  readonly retention?: 'delete' | 'archive';
+  readonly retention?: 'delete' | 'archive' | undefined;
 }
 
 export interface NodePlan {
