@@ -4,6 +4,7 @@ import pg from 'pg';
 import { admin, type TestDatabase } from '../../../support/database.js';
 import { createMigratedDatabase } from '../../../support/migrated-database.js';
 import { createStore, newJob, registerTestNode } from '../../../support/store.js';
+import { until } from '../../../support/until.js';
 
 /** Lets `work` use a database, and returns its result with the database's identity, which a rename does not change. */
 async function borrow<T>(work: (database: TestDatabase) => Promise<T>): Promise<{ oid: number; result: T }> {
@@ -30,19 +31,25 @@ async function readEverything(database: TestDatabase): Promise<Record<string, un
 
 describe('a migrated test database', () => {
   it('is used again, with the rows and sequences of the template and without the tables of the app', async () => {
-    await borrow((database) => database.query('create schema forces_a_new_copy'));
-    const first = await borrow(async (database) => {
-      const before = await readEverything(database);
-      const store = createStore(database.url);
-      await store.open();
-      await registerTestNode(store);
-      await store.insert([newJob()]);
-      await store.close();
-      await database.query('delete from ratchet.migration; create table app_data (no serial, what text)');
-      expect(await readEverything(database)).not.toEqual(before);
-      return before;
-    });
-    expect(await borrow(readEverything)).toEqual(first);
+    const useAndBorrowAgain = async (): Promise<boolean> => {
+      await borrow((database) => database.query('create schema forces_a_new_copy'));
+      const first = await borrow(async (database) => {
+        const before = await readEverything(database);
+        const store = createStore(database.url);
+        await store.open();
+        await registerTestNode(store);
+        await store.insert([newJob()]);
+        await store.close();
+        await database.query('delete from ratchet.migration; create table app_data (no serial, what text)');
+        expect(await readEverything(database)).not.toEqual(before);
+        return before;
+      });
+      const second = await borrow(readEverything);
+      expect(second.result).toEqual(first.result);
+      return second.oid === first.oid;
+    };
+    // Autovacuum can visit the database at any moment. Its statistics are a change too, after which the database is rightly dropped.
+    await until(useAndBorrowAgain);
   });
 
   it('cannot be reached by the clients of the test before', async () => {
