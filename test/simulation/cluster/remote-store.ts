@@ -5,6 +5,7 @@
 import { StoreError } from '../../../lib/index.js';
 import { type ClusterCoordinator } from '../../../lib/store/cluster-coordinator.js';
 import { type Store, type StoreConnection } from '../../../lib/store/store.js';
+import { type AppTransaction } from '../../../lib/store/transactions.js';
 import { type SimulatedProcess } from './simulated-process.js';
 
 type Method = (...given: unknown[]) => unknown;
@@ -36,7 +37,7 @@ type ObjectKeys<T> = {
   [Key in keyof T]: T[Key] extends string | ((...given: never[]) => unknown) ? never : Key;
 }[keyof T];
 
-/** These methods send no request, and return no promise. */
+/** These methods return no promise, or promise never to reject. */
 const LOCAL_METHODS = [
   'constructor',
   'travel',
@@ -44,6 +45,7 @@ const LOCAL_METHODS = [
   'fencedLeases',
   'noteCommitted',
   'mayBeStrict',
+  'hasLostServer',
 ];
 const SENDING_METHODS = ['notifyNewWork', 'publish', 'announceAvailability'];
 
@@ -83,8 +85,12 @@ async function request(process: SimulatedProcess, name: string, send: () => unkn
   const [reply] = await Promise.allSettled([send()]);
   await process.sleep(network.travelMs());
   // eslint-disable-next-line @typescript-eslint/no-unnecessary-condition -- a kill can come during the await
-  if (process.isKilled || network.strikes('lost'))
+  if (process.isKilled || network.strikes('lost')) {
+    // A real connection would break, and its transaction would end with it.
+    if (name === 'transactions.begin' && reply.status === 'fulfilled')
+      await (reply.value as AppTransaction | undefined)?.end();
     throw new StoreError('unknown', `STORE_FAULT: The reply to ${name} was lost.`, 'ECONNRESET');
+  }
   if (reply.status === 'rejected') throw reply.reason;
   return reply.value;
 }

@@ -10,7 +10,8 @@ import JestSequencer from '@jest/test-sequencer';
 const LONG =
   /chaos|sample\.|embedded|contract|property|plans\/|slow\/|smoke\/|refused-outcomes|cli\/cluster|fleet-/;
 /** These take minutes. By their size they would start late, and then run alone at the end. */
-const LONGEST = /(postgres-|clients\/|every-version\/)contract|failover-mix|snippets|sample\./;
+const LONGEST =
+  /(postgres-|clients\/|every-version\/)contract|failover-mix|snippets|sample\.|simulation\/servers/;
 const OTHERS_BETWEEN = 2;
 
 export default class Sequencer extends JestSequencer {
