@@ -1,8 +1,9 @@
 /**
- * Migration 20 replaces the SQL function `admit`, and rewrites no rows. An admission that is restricted to certain jobs
- * (`among`), as those of `manualRatchet` are, now starts them in the same order as any other admission. And an
- * admission that fills a chunk can leave earlier starts unconfirmed. Only that condition, and the CTEs `open_lines`,
- * `startable` and `candidates`, differ from migration 18.
+ * Migration 20 replaces the SQL function `admit`, and rewrites no rows. The function differs from migration 18 in two ways:
+ *
+ * - `manualRatchet` restricts an admission to certain jobs (`among`). Such an admission starts those jobs in the usual
+ *   order. The change is in the CTEs `open_lines`, `startable` and `candidates`.
+ * - With `confirms_nothing`, an admission leaves earlier starts unconfirmed, because their handlers are not called yet.
  *
  * The function is written out whole, so that no other file can change it. The files of migration 14 explain its terms,
  * parts and numbers. The SQL must not change once it is released.
