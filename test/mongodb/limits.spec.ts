@@ -63,6 +63,23 @@ describe('an admission that has read a free permit', () => {
     expect([await limited.admitIds(), taken]).toEqual([[], other]);
   });
 
+  it('keeps its slot from jobs without limits if it has missed an offer, and then loses the seat too', async () => {
+    const { scene, peer } = await begin();
+    // Only a node with a grace polls, and so takes offers.
+    const limited = await Limited.declare(await scene.peer({ graceMs: HOUR_MS }), { concurrency: 1 });
+    await limited.admit();
+    await limited.insert(1);
+    await limited.insert(1, '', { name: 'other' });
+    await scene.jobs.insert([scene.node.job()]);
+    const contenders = database.db.collection('ratchet.contender');
+    const { matchedCount } = await contenders.updateMany({}, { $set: { offeredAtMs: 1 } });
+    beforeWrite('job', () => limited.on(peer).admitIds(OTHER));
+    const { claimed, pendingInMs } = await limited.admit({ want: 1 });
+
+    expect([matchedCount, claimed]).toEqual([1, []]);
+    expect(pendingInMs).toBeGreaterThan(0);
+  });
+
   it('does not exceed a lowered concurrency while a job holds a higher seat', async () => {
     const { scene, peer } = await begin();
     const limited = await Limited.declare(scene, { concurrency: 3 });

@@ -368,7 +368,7 @@ export class Admitter {
     { bucket, want, wantAhead }: AdmissionRequest,
     contenders: readonly Contender[],
     search: CandidateSearch,
-    { hadPermits }: Choice,
+    { hadPermits, chosen }: Choice,
     claimed: AdmissionAnswer['claimed'],
     now: Date,
   ): Promise<void> {
@@ -376,8 +376,10 @@ export class Admitter {
     const nowMs = now.getTime();
     const stored = contenders.find(({ _id }) => _id === bucket.id);
     const missedOffer = nowMs - (stored?.offeredAtMs ?? nowMs) >= OFFER_MS;
+    // Admissions take no lock, so a rival can take the permits between this bucket's search and its claim.
+    const lostRace = chosen.length > 0 && claimed.length === 0;
     // A bucket that was too busy to take an offer reserves its slots. Otherwise less urgent jobs would fill them again.
-    if (hadPermits || !search.hasDueQueues) this.#reservedUntilMs = 0;
+    if ((hadPermits && !lostRace) || !search.hasDueQueues) this.#reservedUntilMs = 0;
     else if (missedOffer) this.#reservedUntilMs = nowMs + RESERVE_MS;
     // A bucket that fills its buffer has fast handlers, so it will soon have a free slot.
     const hasBufferCapacity = want + wantAhead > Math.max(want, claimed.length);
