@@ -27,6 +27,7 @@ interface Recipe {
 }
 
 const NO_SUCH_DATABASE = '3D000';
+const FIRST_USER_OID = 16_384;
 const TABLES = `pg_class where relkind = 'r' and relnamespace = 'ratchet'::regnamespace`;
 const APP_TABLES = `pg_class where relkind = 'r' and relnamespace = 'public'::regnamespace`;
 /** `truncate` creates new files for a table and its indexes, so it skips the tables that have never had a row. */
@@ -143,9 +144,11 @@ async function writeRecipe(client: pg.Client): Promise<Recipe> {
     const rows = json && `json_populate_recordset(null::${table}, ${pg.escapeLiteral(json)})`;
     if (rows) statements.push(`insert into ${table} overriding system value select * from ${rows}`);
   }
-  // A row's `xmin` names the transaction that wrote it, so a sum of them shows every update.
+  // A row's `xmin` names the transaction that wrote it, so a sum of them shows every update. The statistics of the catalogs are
+  // left out, because autovacuum also writes those in the template, after which no copy would match.
   const catalogs = await list(
-    `select format('(select (count(*), sum(xmin::text::bigint)) from %I)', relname) as text from pg_class
+    `select format('(select (count(*), sum(xmin::text::bigint)) from %I %s)', relname,
+                   case relname when 'pg_statistic' then 'where starelid >= ${FIRST_USER_OID}' end) as text from pg_class
       where relnamespace = 'pg_catalog'::regnamespace and relkind = 'r' and not relisshared and relname <> 'pg_class'`,
   );
   const fingerprintQuery = `select concat_ws(' ', ${[CLASS_FINGERPRINT, ...catalogs].join(', ')}) as text`;
