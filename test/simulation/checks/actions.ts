@@ -97,7 +97,9 @@ export const ACTION_RULES: Rules = {
         !['canceled', 'undone', 'crashed', 'released', undefined].includes(
           facts.executionOf(call)?.outcome,
         ) &&
-        !job.endings.some(isUndoFailure)
+        !job.endings.some(isUndoFailure) &&
+        // An undo replays the call of `ctx.cancel`, and can then wait for the retry of a compensation.
+        !(facts.executionOf(call)?.outcome === 'waited' && call.works.at(-1)?.at !== 'handler')
       )
         yield problem(`Claim ${call.claimSeq} is recorded as ${facts.executionOf(call)?.outcome}.`, job);
   },

@@ -38,6 +38,25 @@ export const FAILURE_RULES: Rules = {
       }
   },
 
+  *'a failed job shows the error that its handler threw'(facts) {
+    for (const job of facts.jobs)
+      for (const [ending, executions] of livesOf(job)) {
+        const failure = executions.find(({ outcome }) => outcome === 'failed');
+        const call = job.calls.find(({ claimSeq }) => claimSeq === failure?.claimSeq);
+        // An undo that is continued after a redrive ends with the error of an earlier life.
+        if (
+          ending.status !== 'failed' ||
+          !call?.error ||
+          call.abort ||
+          isCrashEnding(ending) ||
+          job.endings.some(isUndoFailure)
+        )
+          continue;
+        if (!ending.error?.includes(call.error.message.split('\n', 1).join()))
+          yield problem(`The job shows "${ending.error}" instead of "${call.error.message}".`, job);
+      }
+  },
+
   *'a job is taken from a node only if that node has stopped or was silent'(facts) {
     if (!facts.isVirtual) return;
     for (const job of facts.jobs)

@@ -1,5 +1,6 @@
 /** Checks that no job is lost or made up, and that its record agrees with what its handler did. */
 import { type Result } from '../cluster/handlers.js';
+import { type RecordedExecution } from '../history.js';
 import { CLAIM_RULES, type ClaimHistory } from './claims.js';
 import { type Facts, type Job, problem, type Rules } from './facts.js';
 
@@ -57,7 +58,8 @@ export const JOB_RULES: Rules = {
 
   *'the recorded outcome of an execution is what its handler did'(facts) {
     for (const job of facts.jobs)
-      for (const { outcome, claimSeq } of facts.executionsOf(job)) {
+      for (const execution of facts.executionsOf(job)) {
+        const { outcome, claimSeq } = execution;
         const call = job.calls.find((each) => each.claimSeq === claimSeq);
         const hasFailed = call?.end === 'threw' || call?.abort?.cause === 'timeout';
         const isRight = {
@@ -67,6 +69,7 @@ export const JOB_RULES: Rules = {
             call?.end === 'snoozed' ||
             call?.works.at(-1)?.end === 'retryAfter' ||
             job.definition.parts !== undefined ||
+            (!call && mayHaveLackedKey(facts, execution)) ||
             !facts.isVirtual,
           waited: job.definition.parts !== undefined,
         }[outcome];
@@ -104,6 +107,11 @@ function claimHistoryOf(facts: Facts, job: Job): ClaimHistory {
         !(call === job.calls[0] && wasCanceled(facts, job)),
     })),
   };
+}
+
+/** A node that cannot load a job's data key snoozes the job without calling its handler. */
+function mayHaveLackedKey(facts: Facts, { endedMs, node = '' }: RecordedExecution): boolean {
+  return facts.workload.settings.isEncrypted === true && !facts.isCalm(endedMs, endedMs, node.split('.')[0]);
 }
 
 function wasCanceled(facts: Facts, job: Job): boolean {

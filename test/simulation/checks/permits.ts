@@ -13,7 +13,9 @@ export function busySpanOf(facts: Facts, call: Call): Span | undefined {
   const job = facts.job(call.jobId)!;
   const cancel = facts.requestsOn(job, 'cancel').find(({ toMs }) => toMs >= facts.claimedAfterMs(call));
   const stoppedMs = Math.min(abort?.atMs ?? Infinity, execution?.endedMs ?? cancel?.fromMs ?? Infinity);
-  const workedUntilMs = Math.max(fromMs + 1, ...works.map(({ toMs }) => toMs));
+  // The code between steps must have no effects, so an undo does not wait for a replay that calls the service there.
+  const effects = call.end === 'suspended' ? works.filter(({ at }) => at !== 'handler') : works;
+  const workedUntilMs = Math.max(fromMs + 1, ...effects.map(({ toMs }) => toMs));
   const isRecorded = execution !== undefined && !['crashed', 'released'].includes(execution.outcome);
   // A handler that outlives its claim keeps its permits for the grace, but only on a node that stays in the cluster.
   const leftMs = Math.min(

@@ -157,8 +157,11 @@ class Handler {
     const request: Request = { ...history.begin(), action, isReversal: false, outcome: 'unknown' };
     history.requests.push(request);
     try {
+      const seenLogs = history.logs.length;
       await ctx.limit(limit).hold(forMs, { scope: 'all' });
-      request.outcome = 'yes';
+      // A hold that cannot be saved logs a warning instead of failing the job.
+      if (!history.logs.slice(seenLogs).some(({ line }) => line.includes('could not be saved')))
+        request.outcome = 'yes';
     } finally {
       request.toMs = history.nowMs;
     }

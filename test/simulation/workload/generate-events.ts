@@ -156,7 +156,10 @@ function generateJobActions(choose: Choices, app: App, { atMs, job, definition }
   const actions: Action[] = waits?.length
     ? choose.some(0, waits.length + 1, () => ({ kind: 'signal', label, id: `e${choose.integer(1, 4)}` }))
     : [];
-  if (choose.uses('cancels', 0.22)) actions.push({ kind: 'cancel', label });
+  // A slow handler is likely to be running when the cancel arrives, and one that ignores its signal then outlives its job.
+  const cancelProbability =
+    job.trouble?.kind === 'slow' || (job.ignoresSignal && job.workMs > 500) ? 0.7 : 0.2;
+  if (choose.uses('cancels', cancelProbability)) actions.push({ kind: 'cancel', label });
   if (choose.uses('pauses', 0.15)) actions.push({ kind: 'pause', label, forMs: choose.ms(200, 15_000) });
   if (choose.uses('reschedules', 0.15))
     actions.push({ kind: 'reschedule', label, delayMs: choose.ms(1, 10_000) });
