@@ -105,10 +105,10 @@ export class WorkerBucket {
   /** True if the bucket's lane is paused, according to the latest reply from the database. */
   paused = false;
   /**
-   * True if this bucket's last claim took jobs that count against a rate limit. The bucket must confirm that those jobs
-   * have started when it next claims jobs with limits.
+   * The ids of the jobs from admissions that have counted jobs against a rate limit. The bucket must confirm that those
+   * jobs have started, which it does with its next admission after the call of their handlers.
    */
-  hasUnconfirmedStarts = false;
+  unconfirmedIds: ReadonlySet<string> = new Set();
   /**
    * A bucket claims jobs with limits first, and leaves some slots for jobs without limits. This flag is true if those
    * slots stayed empty last time. The next claim of jobs with limits may then use all slots.
@@ -324,9 +324,22 @@ export class WorkerBucket {
     return !(this.hasUnconfirmedStarts && (this.running.awaitsStart || this.chunks?.awaitsStart));
   }
 
-  /** True if the next admission may confirm the earlier starts, because all their handlers have been called. */
+  get hasUnconfirmedStarts(): boolean {
+    return this.unconfirmedIds.size > 0;
+  }
+
+  /** True if an admission would confirm some start, because that job's handler has been called. */
   get mayConfirm(): boolean {
-    return this.mayAdmit && !(this.hasUnconfirmedStarts && this.running.awaitsCall);
+    return this.hasUnconfirmedStarts && this.mayAdmit && this.uncalledIds().length < this.unconfirmedIds.size;
+  }
+
+  /** Returns the ids of the unconfirmed jobs whose handlers have not been called yet. */
+  uncalledIds(): string[] {
+    if (!this.hasUnconfirmedStarts) return [];
+    const uncalled = new Set(
+      [...this.running.uncalledJobs(), ...(this.chunks?.jobs() ?? [])].map(({ id }) => id),
+    );
+    return [...this.unconfirmedIds].filter((id) => uncalled.has(id));
   }
 
   /** Takes newly claimed jobs. Jobs claimed for a free slot start at once, and jobs claimed ahead go to the buffer. */

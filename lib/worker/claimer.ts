@@ -220,7 +220,7 @@ export class Claimer extends Loop {
       const fits = buffer.size + want + wantAhead <= outbox.capacity;
       if (fits && want + wantAhead > 0) return this.#claim(bucket, want, wantAhead);
     }
-    if (bucket.hasUnconfirmedStarts && bucket.mayConfirm) return this.#confirmStarts(bucket);
+    if (bucket.mayConfirm) return this.#confirmStarts(bucket);
     // After a failed request, query the database even if no slot is free. Otherwise the node would not learn that the
     // database works again.
     return claimFailures.count > 0 ? this.#check(bucket) : bucket.rest(nowMs);
@@ -327,8 +327,8 @@ export class Claimer extends Loop {
     asked: Partial<ExchangeRequest>,
     acceptFill?: (jobs: readonly ClaimedJob[]) => void,
   ): Promise<AdmissionAnswer | undefined> {
-    const confirmsNothing = !bucket.mayConfirm;
-    const options = { alone: bucket.leftSlotsUnused, confirmsNothing };
+    const uncalledIds = bucket.uncalledIds();
+    const options = { alone: bucket.leftSlotsUnused, uncalledIds };
     const admit = (request: ExchangeRequest) => this.parts.limits.admit(request, options);
     const sentMs = this.parts.clock.monotonicMs();
     const changes = this.#limitChanges;
@@ -338,7 +338,8 @@ export class Claimer extends Loop {
       const isStale = ({ begun }: ClaimedJob): boolean =>
         begun ? counted && nowMs - sentMs > MAX_ADMISSION_AGE_MS : changes !== this.#limitChanges;
       const fresh = claimed.filter((job) => !isStale(job));
-      bucket.hasUnconfirmedStarts = counted || confirmsNothing;
+      const countedIds = counted ? claimed.flatMap(({ id, begun }) => (begun ? id : [])) : [];
+      bucket.unconfirmedIds = new Set([...uncalledIds, ...countedIds]);
       if (fresh.length < claimed.length) bucket.releaseUnstarted(claimed.filter(isStale));
       if (acceptFill) return acceptFill(fresh);
       bucket.accept(fresh);
@@ -346,7 +347,7 @@ export class Claimer extends Loop {
     });
   }
 
-  /** Tells the database that the most recently claimed jobs with limits have actually started. Claims no new jobs. */
+  /** Tells the database which of the jobs that count against a rate have actually started. Claims no new jobs. */
   async #confirmStarts(bucket: WorkerBucket): Promise<void> {
     bucket.beginRequest(0, false);
     await this.#admit(bucket, {});

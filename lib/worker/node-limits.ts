@@ -172,7 +172,7 @@ export class NodeLimits {
    */
   async admit(
     request: ExchangeRequest,
-    options: Pick<AdmissionRequest, 'alone' | 'confirmsNothing'>,
+    options: Pick<AdmissionRequest, 'alone' | 'uncalledIds'>,
   ): Promise<AdmissionAnswer & ExchangeAnswer> {
     const { store, logger } = this.parts;
     if (!store) throw new LimitsUnsupportedError('admission');

@@ -77,6 +77,8 @@ export class RunningJobs implements ExecutionListener {
   readonly #claims = new RenewedMap<Execution, ClaimState>();
   /** For each execution that is part of a chunk, the executions of that chunk that have not ended. */
   readonly #chunks = new Map<Execution, Set<Execution>>();
+  /** The executions of each chunk whose handler still waits for `context.run`. */
+  readonly #uncalledChunks = new Set<readonly Execution[]>();
   readonly #emptyWaiters = new Waiters();
 
   constructor(
@@ -104,10 +106,10 @@ export class RunningJobs implements ExecutionListener {
     return false;
   }
 
-  /** True if the handler of some job with limits has not been called yet, for whatever reason. */
-  get awaitsCall(): boolean {
-    for (const execution of this.#claims.keys()) if (execution.job.turns && execution.awaitsCall) return true;
-    return false;
+  /** Returns the jobs whose handlers have not been called yet, for whatever reason. */
+  uncalledJobs(): ClaimedJob[] {
+    const executions = [...this.#claims.keys()].filter((execution) => execution.awaitsCall);
+    return [...executions, ...[...this.#uncalledChunks].flat()].map(({ job }) => job);
   }
 
   /** Returns one holder for each taken slot. A chunk is represented by its first job. */
@@ -167,7 +169,13 @@ export class RunningJobs implements ExecutionListener {
       return { execution, gatheredMs: nowMs - sinceMs };
     });
     for (const { execution, gatheredMs } of prepared) execution.run(gatheredMs);
-    call.start(hooks);
+    const members = prepared.map(({ execution }) => execution);
+    let isLate = false;
+    this.#uncalledChunks.add(members);
+    call.start(hooks, () => {
+      if (this.#uncalledChunks.delete(members) && isLate) this.listener.onLateStart();
+    });
+    isLate = true;
   }
 
   /** Aborts the running jobs that `which` selects. Returns true if at least one job was aborted. */

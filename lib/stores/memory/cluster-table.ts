@@ -55,7 +55,7 @@ export interface Contender {
    * The starts that count against rate limits, and that the bucket has not confirmed yet. Their times are provisional
    * until a later admission of the bucket says that the handlers have been called.
    */
-  readonly starts: { atMs: number; isConfirmed: boolean }[];
+  starts: { readonly jobId: string; atMs: number; isConfirmed: boolean }[];
 }
 
 export class ClusterTable {

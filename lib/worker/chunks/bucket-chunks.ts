@@ -43,7 +43,7 @@ interface ChunksOwner {
   readonly buffer: Pick<JobBuffer, 'size' | 'hasNext' | 'takeNamed'>;
   readonly outbox: { readonly capacity: number };
   readonly running: Pick<RunningJobs, 'startChunk' | 'awaitsStart'>;
-  readonly hasUnconfirmedStarts: boolean;
+  readonly unconfirmedIds: ReadonlySet<string>;
   releaseUnstarted(jobs: readonly ClaimedJob[]): void;
   wake(): void;
   changed(): void;
@@ -132,7 +132,7 @@ export class BucketChunks {
     const handler = this.parts.chunkHandlers.get(job.name);
     if (!handler || this.mustRunAlone(job)) return false;
     const hasPermits = job.turns !== undefined;
-    const countsAgainstRate = hasPermits && job.begun && this.bucket.hasUnconfirmedStarts;
+    const countsAgainstRate = this.bucket.unconfirmedIds.has(job.id);
     const add = (keyed: Keyed | undefined): void => {
       const chunk = this.#gathering.add(handler, job, keyed, sinceMs);
       if (!countsAgainstRate || chunk.countsAgainstRate) return;
@@ -279,9 +279,9 @@ export class BucketChunks {
    * never have more jobs than there are free slots.
    */
   #mayAdmit(): boolean {
-    const { hasUnconfirmedStarts, running } = this.bucket;
+    const { unconfirmedIds, running } = this.bucket;
     if (!this.parts.limits.mayAdmit) return false;
-    if (!hasUnconfirmedStarts) return true;
+    if (unconfirmedIds.size === 0) return true;
     const { due } = this.#gathering;
     return !running.awaitsStart && !due.some((chunk) => chunk.countsAgainstRate && chunk.isComplete);
   }

@@ -72,16 +72,26 @@ export class ChunkCall {
   /**
    * Calls the handler for the jobs that have joined, in a new async context. `context.run` restores only what was
    * saved with all of them, so that no job runs as another job's tenant.
+   *
+   * @param onCalled - Is told at least once that the handler has been called, or will never be called.
    */
-  start(hooks: JobContextHooks | undefined): void {
-    if (this.#participants.length === 0) return;
+  start(hooks: JobContextHooks | undefined, onCalled = (): void => undefined): void {
+    if (this.#participants.length === 0) return onCalled();
     const context = this.#newContext();
     const saved = hooks && sharedPart(this.#saved);
     // If no job has a saved context, `run` is called with `undefined`, as it is for a single job.
     const isRestored = hooks && (saved !== undefined || this.#saved.every((one) => one === undefined));
-    void runInJob(context, () =>
-      this.#run(context, (call) => (isRestored ? runInSavedContext(hooks, saved, context, call) : call())),
-    );
+    const around = (call: () => unknown): unknown => {
+      const callAndTell = (): unknown => {
+        try {
+          return call();
+        } finally {
+          onCalled();
+        }
+      };
+      return isRestored ? runInSavedContext(hooks, saved, context, callAndTell) : callAndTell();
+    };
+    void runInJob(context, () => this.#run(context, around).then(onCalled));
   }
 
   /** Calls the handler in the current async context, which the execution of the only job has set up. */

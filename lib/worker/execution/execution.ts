@@ -19,7 +19,6 @@ import { HASHED_KEYS_MARK, MAX_STEPS_VERSION, payloadVersion } from '../../jobs/
 import type { ExecutionTrace } from '../../events/instrumentation.js';
 import type { ClaimedJob, Settlement } from '../../store/exchange.js';
 import type { LateOutcome } from '../../store/job-queue.js';
-import { UNCONFIRMED_MS } from '../../store/rules/admission.js';
 import { Alarm, inOwnContext } from '../../support/timing/clock.js';
 import type { BreakerWatch } from '../breakers.js';
 import { ExecutionEndedError } from '../steps/errors.js';
@@ -242,12 +241,9 @@ export class Execution {
     return this.#handlerState === 'waiting';
   }
 
-  /**
-   * True if the handler has yet to be called. A rate limit must not count the job as started before that call. The
-   * store allows only a few seconds for a late start, so there is no point in waiting longer.
-   */
+  /** True if the handler has yet to be called. A rate limit must not count the job as started before that call. */
   get awaitsCall(): boolean {
-    return this.#callState === 'late' && this.parts.clock.monotonicMs() - this.beganMs < UNCONFIRMED_MS;
+    return this.#callState === 'late';
   }
 
   /**

@@ -1,5 +1,5 @@
 import { describe, expect, it, jest } from '@jest/globals';
-import { defineJob, Job, type JobContext, JobScheduler } from 'nestjs-ratchet';
+import { defineJob, Job, type JobContext, JobScheduler, RatchetBuckets } from 'nestjs-ratchet';
 import { deferred } from '../../support/engine-node.js';
 import { connectionOf, HandlerApps } from '../../support/handler-app.js';
 import { isVirtualTime, monotonicMs, sleep, tookMs } from '../../support/time.js';
@@ -57,6 +57,30 @@ describe('a rate limit counts a job from the call of its handler', () => {
     if (isVirtualTime()) expect(exportMs).toBeLessThan(DELAY_MS);
   });
 
+  it('when the context of a chunk takes long to restore', async () => {
+    const Row = defineJob('row', { rateLimit });
+    const startsMs: number[] = [];
+    class Rows {
+      @Job(Row, { chunk: { size: 5 } })
+      insert(): void {
+        startsMs.push(monotonicMs());
+      }
+    }
+    const run = async (_saved: unknown, _ctx: JobContext, next: () => unknown): Promise<unknown> => {
+      if (startsMs.length === 0) await sleep(DELAY_MS);
+      return next();
+    };
+    const { scheduler } = await apps.boot(
+      {},
+      { context: { capture: () => undefined, run } },
+      { providers: [Rows] },
+    );
+    const jobs = await scheduler.enqueueMany(Row, [{ payload: undefined }, { payload: undefined }]);
+    await Promise.all(jobs.map((job) => job.result()));
+    expect(startsMs).toHaveLength(2);
+    expect(shortestGapMs(startsMs)).toBeGreaterThan(WINDOW_MS - ROUNDING_MS);
+  });
+
   it('when the claim that fills a chunk is answered late', async () => {
     const Row = defineJob('row', { rateLimit });
     const startsMs: number[] = [];
@@ -83,5 +107,41 @@ describe('a rate limit counts a job from the call of its handler', () => {
     await Promise.all(jobs.map((job) => job.result()));
     expect(startsMs).toHaveLength(2);
     expect(shortestGapMs(startsMs)).toBeGreaterThan(WINDOW_MS - ROUNDING_MS);
+  });
+});
+
+describe('a rate limit keeps its speed while the handler of another job waits for its call', () => {
+  const apps = new HandlerApps();
+  /** A start that is never confirmed counts for this much longer than the window. */
+  const UNCONFIRMED_MS = 5_000;
+  const keyedRate = { ...rateLimit, key: (key: string) => key };
+
+  it.each([
+    ['with only a concurrency', defineJob<string>('slow', { concurrency: 5 })],
+    ['under another rate', defineJob<string>('slow', { rateLimit })],
+    ['under another key of the same rate', undefined],
+  ])('%s', async (_, Slow) => {
+    const Mail = defineJob<string>('mail', { rateLimit: keyedRate });
+    const startsMs: number[] = [];
+    const mayCall = deferred();
+    const run = async (_saved: unknown, { metadata }: JobContext, next: () => unknown): Promise<unknown> => {
+      if (metadata) await mayCall.promise;
+      return next();
+    };
+    const { app, scheduler } = await apps.boot(
+      { mail: [Mail, () => startsMs.push(monotonicMs())], ...(Slow && { slow: [Slow, () => undefined] }) },
+      { context: { capture: () => undefined, run } },
+    );
+    // The pause makes one admission claim both the slow job and the first mail.
+    await app.get(RatchetBuckets).pauseLane('default');
+    await scheduler.enqueue(Slow ?? Mail, 'slow', { metadata: { isSlow: true } });
+    const mails = await scheduler.enqueueMany(Mail, [{ payload: 'a' }, { payload: 'a' }, { payload: 'a' }]);
+    await app.get(RatchetBuckets).resumeLane('default');
+    await Promise.all(mails.map((job) => job.result()));
+    const spanMs = startsMs[2]! - startsMs[0]!;
+    mayCall.resolve();
+
+    expect(spanMs).toBeGreaterThan(2 * (WINDOW_MS - ROUNDING_MS));
+    expect(spanMs).toBeLessThan(2 * WINDOW_MS + (isVirtualTime() ? 50 : UNCONFIRMED_MS - WINDOW_MS));
   });
 });

@@ -63,11 +63,7 @@ export function admit(data: MemoryData, request: AdmissionRequest, now: Date): A
   const emptyReply = { ...ownership, claimed: [], cutOff: false, counted: false, busy: false };
   const bucket = data.cluster.bucket(ref);
   const nowMs = now.getTime();
-  // The jobs of this bucket's previous claim have started by now, so confirm their start time for the rate limits. The
-  // current time is a safe value, because the real start cannot have been later.
-  const confirmed = request.confirmsNothing ? [] : (bucket?.contender?.starts.splice(0) ?? []);
-  for (const start of confirmed)
-    Object.assign(start, { atMs: Math.min(nowMs, start.atMs + UNCONFIRMED_MS), isConfirmed: true });
+  if (bucket?.contender) confirmStarts(bucket.contender, new Set(request.uncalledIds), nowMs);
   if (!bucket || !mayClaim) return { ...emptyReply, nextDueInMs: undefined, pendingInMs: undefined };
   const unlimited = claimableStreams(data.jobs, ref);
   let pendingMs = Math.min(...unlimited.map(({ jobs }) => jobs.first?.scheduledAt.getTime() ?? Infinity));
@@ -102,14 +98,14 @@ export function admit(data: MemoryData, request: AdmissionRequest, now: Date): A
     choice = search.choose(() => rivalsOf(data, own, now));
   const { chosen, cutOff, hadPermits } = choice;
 
-  const start = { atMs: nowMs, isConfirmed: false };
-  own.starts.push(start);
   const served = { atMs: nowMs, id: newId() };
   let counted = false;
   const claimed = chosen.map(({ job: { job }, begun }) => {
     const { wokenInARow, queues } = data.limits;
     const queue = queues.of(job);
     const turns = job.state.limits?.turns ?? [];
+    const start = { jobId: job.id, atMs: nowMs, isConfirmed: false };
+    own.starts.push(start);
     for (const turn of turns) {
       counted = data.limits.countStart(turn, search.declared(turn.limit), start) || counted;
       wokenInARow.set(turn.limit, isResumed(job) ? (wokenInARow.get(turn.limit) ?? 0) + 1 : 0);
@@ -137,6 +133,17 @@ export function admit(data: MemoryData, request: AdmissionRequest, now: Date): A
 
   const nextMs = hadPermits ? nowMs : Math.min(search.nextMs, hasLeftPermits ? nowMs + RECHECK_MS : Infinity);
   return { ...emptyReply, claimed, cutOff, counted, nextDueInMs: inMs(nextMs), pendingInMs: inMs(pendingMs) };
+}
+
+/**
+ * Confirms the start times of the jobs whose handlers the bucket has called by now. The current time is a safe value,
+ * because the real start cannot have been later.
+ */
+function confirmStarts(contender: Contender, uncalledIds: ReadonlySet<string>, nowMs: number): void {
+  for (const start of contender.starts)
+    if (!uncalledIds.has(start.jobId))
+      Object.assign(start, { atMs: Math.min(nowMs, start.atMs + UNCONFIRMED_MS), isConfirmed: true });
+  contender.starts = contender.starts.filter(({ isConfirmed }) => !isConfirmed);
 }
 
 /**

@@ -115,10 +115,9 @@ export class Admitter {
     if (wantsJobs && !this.#node) await this.#readNode(request);
     await this.#markQueues();
     const { ownership, mayClaim, now, survey } = await this.#survey(request, wantsJobs);
-    if (!request.confirmsNothing) {
-      for (const reservation of this.#unconfirmed) await reservation.confirm(now);
-      this.#unconfirmed = [];
-    }
+    const uncalledIds = new Set(request.uncalledIds);
+    for (const reservation of this.#unconfirmed) await reservation.confirm(now, uncalledIds);
+    this.#unconfirmed = this.#unconfirmed.filter(({ hasStarts }) => hasStarts);
     const empty = { ...ownership, claimed: [], cutOff: false, counted: false, busy: false };
     if (!mayClaim) return { ...empty, nextDueInMs: undefined, pendingInMs: undefined };
     const inMs = (ms: number): number | undefined => (ms === Infinity ? undefined : ms - now.getTime());

@@ -105,9 +105,16 @@ export class Reservation {
     if (operations.length > 0) await limitKeysOf(this.database).bulkWrite(operations, { ordered: false });
   }
 
-  /** Lets the window of the starts begin at `now`, which must not be earlier than the calls of their handlers. */
-  async confirm(now: Date): Promise<void> {
-    const ids = [...this.#needs].flatMap(([{ _id }, { starting }]) => (starting.length > 0 ? _id : []));
+  /**
+   * Lets the window of the starts begin at `now`, which must not be earlier than the calls of their handlers. The
+   * reservation keeps only the starts of the keys that have an uncalled job.
+   */
+  async confirm(now: Date, uncalledIds: ReadonlySet<string>): Promise<void> {
+    const called = [...this.#needs].filter(
+      ([, { starting }]) => starting.length > 0 && !starting.some((id) => uncalledIds.has(id)),
+    );
+    if (called.length === 0) return;
+    const ids = called.map(([{ _id }]) => _id);
     const atMs = Math.min(now.getTime(), this.atMs + UNCONFIRMED_MS);
     await limitKeysOf(this.database).updateMany(
       { _id: { $in: ids }, 'starts.token': this.#token },
@@ -116,6 +123,7 @@ export class Reservation {
         $unset: { 'starts.$.token': true },
       },
     );
+    for (const [document] of called) this.#needs.delete(document);
   }
 
   #changeOf({ starts = [], breaker }: LimitKeyDocument, { starting, keepMs, trial }: Need): KeyChange {

@@ -60,8 +60,8 @@ export async function admit(session: PostgresSession, request: AdmissionRequest)
     want,
     handlers.map(({ name }) => name),
     handlers.map(({ version }) => version),
-    request.confirmsNothing
-      ? jsonText({ ...limitsJson(request.limits), confirms_nothing: true })
+    request.uncalledIds?.length
+      ? jsonText({ ...limitsJson(request.limits), uncalled: request.uncalledIds })
       : limitsText(request.limits),
     priorityBoostMs,
     request.suspect,

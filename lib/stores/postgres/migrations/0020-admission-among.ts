@@ -3,7 +3,7 @@
  *
  * - `manualRatchet` restricts an admission to certain jobs (`among`). Such an admission starts those jobs in the usual
  *   order. The change is in the CTEs `open_lines`, `startable` and `candidates`.
- * - With `confirms_nothing`, an admission leaves earlier starts unconfirmed, because their handlers are not called yet.
+ * - An admission leaves the starts of the jobs in `uncalled` unconfirmed, because their handlers are not called yet.
  *
  * The function is written out whole, so that no other file can change it. The files of migration 14 explain its terms,
  * parts and numbers. The SQL must not change once it is released.
@@ -23,7 +23,7 @@ const ADMIT = String.raw`
 --   {"rules": [{name, concurrency, max, ms}], "uses": [{job, no, shared, shared_rate}], "hashed_keys": true,
 --    "breakers": {name: scope}}
 -- Nodes of schema 10 and 11 leave out "hashed_keys". Nodes without a breaker leave out "breakers".
--- "confirms_nothing" is present while the bucket has yet to call the handlers for an earlier admission.
+-- "uncalled" lists the ids of the jobs from earlier admissions whose handlers the bucket has yet to call, if there are any.
 create or replace function $schema$.admit(
   offset_ms float8, bucket_id uuid, bucket_epoch integer, priorities smallint[], floors timestamptz[], want integer, free integer,
   handlers text[], versions integer[], limits jsonb, boost_ms float8, suspect boolean, alone boolean, among uuid[],
@@ -83,6 +83,8 @@ declare
   left_turns jsonb;
   left_rates jsonb;
   has_left boolean := false;
+  -- The rows of limit_start that count the uncalled jobs, each as the text of its key and time.
+  uncalled_starts text[] := '{}';
 begin
   clock := clock_timestamp() + offset_ms * interval '1 millisecond';
   -- Share-lock the bucket like every other claim, so that a node that takes the bucket away waits for this admission.
@@ -91,14 +93,19 @@ begin
     into lane_name, bucket_status, features
     from bucket b where b.id = bucket_id and b.epoch = bucket_epoch and b.status in ('active', 'completing') for share of b;
 
-  -- The node has called the handlers for the previous admission of this bucket by now. Those starts count against their
-  -- rates from this moment, which is never earlier than the real start.
-  if not limits ? 'confirms_nothing' then
-    update limit_start s
-       set bucket = null, at = least(clock, s.at + interval '5 seconds'),
-           keep_until = s.keep_until - interval '5 seconds' + least(clock - s.at, interval '5 seconds')
-     where s.ctid = any (array(select u.ctid from limit_start u where u.bucket = bucket_id for update skip locked));
+  if limits ? 'uncalled' then
+    uncalled_starts := array(
+      select (t.turn, j.begun_at)::text from jsonb_array_elements_text(limits -> 'uncalled') as o (id)
+       cross join lateral (select j.begun_at, coalesce(j.rate_turns, j.turns) as rate_turns from job j where j.id = o.id::uuid limit 1) j
+       cross join unnest(j.rate_turns) as t (turn));
   end if;
+  -- The node has called the other handlers for the earlier admissions of this bucket by now. Those starts count against
+  -- their rates from this moment, which is never earlier than the real start.
+  update limit_start s
+     set bucket = null, at = least(clock, s.at + interval '5 seconds'),
+         keep_until = s.keep_until - interval '5 seconds' + least(clock - s.at, interval '5 seconds')
+   where s.ctid = any (array(
+     select u.ctid from limit_start u where u.bucket = bucket_id and (u.turn, u.at)::text <> all (uncalled_starts) for update skip locked));
   if bucket_status is distinct from 'active' then return; end if;
 
 
