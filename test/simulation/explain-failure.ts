@@ -23,7 +23,7 @@ export async function explainFailure(verdict: Verdict, maxRuns: number): Promise
   mkdirSync(FOLDER, { recursive: true });
   writeFileSync(file, JSON.stringify(smallest.workload, undefined, 2));
   return [
-    `Seed ${seed} has failed. The timeline shows ${smallest.workload.events.length} of its ${events.length} events.`,
+    `Seed ${seed} has failed. Its workload was shrunk from ${events.length} events to ${smallest.workload.events.length}.`,
     report(smallest),
     `Repeat the seed:           npm run simulate -- --seed ${seed}`,
     `Repeat the smaller run:    npm run simulate -- --workload ${file} --full`,

@@ -1,8 +1,11 @@
-import { readFileSync } from 'node:fs';
-import { afterEach, describe, expect, it, jest } from '@jest/globals';
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { afterAll, afterEach, describe, expect, it, jest } from '@jest/globals';
 import { DefaultRetryPolicy } from '../../lib/jobs/retry-policy.js';
 import { explainFailure } from './explain-failure.js';
 import { simulate } from './simulate.js';
+import { readOptions } from './tools/options.js';
 import { generateWorkload } from './workload/generate.js';
 import { type Workload } from './workload/workload.js';
 
@@ -27,6 +30,39 @@ describe('a seed that fails', () => {
     expect(smaller.events.filter((event) => 'job' in event)).toHaveLength(1);
     expect((await simulate(smaller)).findings.map(({ rule }) => rule)).toContain(verdict.findings[0]!.rule);
   }, 120_000);
+});
+
+describe('the command of the simulation', () => {
+  const folder = mkdtempSync(join(tmpdir(), 'ratchet-workloads-'));
+  afterAll(() => rmSync(folder, { recursive: true }));
+  const save = (name: string, changes: object): string => {
+    const file = join(folder, name);
+    writeFileSync(file, JSON.stringify({ ...generateWorkload(7), ...changes }));
+    return file;
+  };
+
+  it('runs a saved workload once, under the seed that it was made from', () => {
+    expect(readOptions(['--workload', save('whole.json', {})])).toMatchObject({ first: 7, count: 1 });
+    expect(readOptions(['--from', '9', '--count', '5'])).toMatchObject({ first: 9, count: 5 });
+  });
+
+  it.each([
+    ['one seed and a count', () => ['--seed', '3', '--count', '5'], '--seed cannot be combined with --count'],
+    ['a count of 0', () => ['--count', '0'], '--count must be a whole number above 0, but it is "0"'],
+    ['a missing file', () => ['--workload', ''], '"" cannot be read'],
+    [
+      'a workload without jobs',
+      () => ['--workload', save('empty.json', { events: [] })],
+      'would check nothing',
+    ],
+    [
+      'a misspelt event',
+      () => ['--workload', save('typo.json', { events: [{ kind: 'kil' }] })],
+      'it is "kil"',
+    ],
+  ])('refuses %s', (_, args, message) => {
+    expect(() => readOptions(args())).toThrow(message);
+  });
 });
 
 describe('the planted faults', () => {

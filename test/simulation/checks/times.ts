@@ -45,11 +45,18 @@ export const TIME_RULES: Rules = {
 
   *'a handler is aborted at its timeout, and not before'(facts) {
     for (const [call, job] of facts.calls) {
-      const { timeoutMs = Infinity, parts, isTransactional } = job.definition;
+      const { timeoutMs = Infinity, restoreMs = 0, parts, isTransactional } = job.definition;
       const ranMs = Math.min(call.abort?.atMs ?? Infinity, call.toMs) - call.fromMs;
-      // The time limit begins before a replay loads its steps, or a transaction is begun.
+      // The time limit begins before a replay loads its steps, a transaction is begun, or the context is restored.
       const timedOutAfterMs = call.abort?.cause === 'timeout' ? call.abort.atMs - call.fromMs : Infinity;
-      if (!parts && !isTransactional && facts.isVirtual && timedOutAfterMs < timeoutMs - facts.toleranceMs)
+      const hasKnownStart =
+        restoreMs === 0 ? facts.isVirtual : facts.isCalm(call.fromMs, call.fromMs, call.node);
+      if (
+        !parts &&
+        !isTransactional &&
+        hasKnownStart &&
+        timedOutAfterMs < timeoutMs - restoreMs - facts.toleranceMs
+      )
         yield problem(`Claim ${call.claimSeq} timed out after only ${timedOutAfterMs} ms.`, job);
       if (ranMs > timeoutMs + REACTION_MS && facts.isCalm(call.fromMs, call.fromMs + ranMs, call.node))
         yield problem(`Claim ${call.claimSeq} ran for ${ranMs} ms.`, job);

@@ -2,6 +2,7 @@
 import { type INestApplicationContext, type LoggerService, Module } from '@nestjs/common';
 import { NestFactory } from '@nestjs/core';
 import {
+  type JobContext,
   RatchetEvents,
   RatchetModule,
   type RatchetModuleOptions,
@@ -202,6 +203,7 @@ export class Cluster {
     const app = await this.#createApp(
       { ...options, ...(plan && this.#workerOptions(plan)) },
       plan && handlersOf(world, process, workload.definitions),
+      process,
     );
     for (const kind of ['opened', 'closed'] as const)
       app.get(RatchetEvents).on(`breaker.${kind}`, ({ limit, jobId }) => {
@@ -240,7 +242,11 @@ export class Cluster {
     };
   }
 
-  async #createApp(own: Partial<RatchetModuleOptions>, handlers?: ReturnType<typeof handlersOf>) {
+  async #createApp(
+    own: Partial<RatchetModuleOptions>,
+    handlers?: ReturnType<typeof handlersOf>,
+    process?: SimulatedProcess,
+  ) {
     const { hasTenants, isEncrypted } = this.workload.settings;
     const options = {
       ...own,
@@ -249,7 +255,11 @@ export class Cluster {
       ...(hasTenants && {
         context: {
           capture: () => contexts.getStore(),
-          run: (saved: Context | undefined, _ctx: unknown, next: () => unknown) => contexts.run(saved, next),
+          run: (saved: Context | undefined, ctx: JobContext, next: () => unknown) => {
+            const { restoreMs } = this.workload.definitions.find(({ name }) => name === ctx.name) ?? {};
+            const run = (): unknown => contexts.run(saved, next);
+            return restoreMs && process ? process.sleep(restoreMs).then(run) : run();
+          },
         },
       }),
     } as RatchetModuleOptions;

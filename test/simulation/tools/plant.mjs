@@ -24,6 +24,9 @@ const { values } = parseArgs({
     count: { type: 'string', default: '300' },
   },
 });
+for (const name of ['from', 'count'])
+  if (!/^[1-9]\d*$/.test(values[name]))
+    throw new Error(`--${name} must be a whole number above 0, but it is "${values[name]}".`);
 const faults = JSON.parse(readFileSync(values.faults, 'utf8')).filter(({ fault }) =>
   new RegExp(values.only).test(fault),
 );

@@ -71,6 +71,7 @@ function generateDefinition(
     maxRetries: choose.one([0, 1, 2, 3]),
     backoffMs: choose.ms(50, 6_000),
     ...(!isWorkflow && choose.chance(0.4) && { doublesBackoff: true }),
+    ...(choose.uses('tenants', 0.35) && { restoreMs: choose.ms(5, 120) }),
     ...(choose.uses('timeouts', 0.7) && { timeoutMs: choose.ms(1_000, 10_000) }),
     ...(choose.uses('expiry', 0.6) && { expiresInMs: choose.ms(1_000, 20_000) }),
     ...(!isChild &&

@@ -63,6 +63,8 @@ export interface DefinitionPlan {
   /** Each backoff is twice as long as the one before. Only a job without steps has this. */
   readonly doublesBackoff?: boolean;
   readonly limits: readonly string[];
+  /** `context.run` takes this long before it calls the handler. Only a workload with tenants has this. */
+  readonly restoreMs?: number;
   readonly timeoutMs?: number;
   readonly expiresInMs?: number;
   readonly debounce?: { readonly periodMs: number; readonly maxWaitMs: number };
