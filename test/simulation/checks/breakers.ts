@@ -24,6 +24,7 @@ export const BREAKER_RULES: Rules = {
               ({ end, at }) =>
                 (end === 'error' || end === 'outage') &&
                 !at.startsWith('undo') &&
+                !(at === 'handler' && isUndo(facts, call, job)) &&
                 !facts.mayBeUnrecorded(call),
             )
             .slice(0, 1)
@@ -144,6 +145,17 @@ function trialsOf(facts: Facts) {
         .filter(([call]) => facts.wasClaimedIn(call, open))
         .map(([call, job]) => ({ name, call, job, open })),
     ),
+  );
+}
+
+/** An undo replays the handler only to find the compensations, and ignores what the handler throws afterwards. */
+function isUndo(facts: Facts, call: Call, job: Job): boolean {
+  const executions = facts.executionsOf(job);
+  const index = executions.findIndex(({ claimSeq }) => claimSeq === call.claimSeq);
+  return (
+    call.works.some(({ undoes }) => undoes !== undefined) ||
+    executions[index]?.outcome === 'undone' ||
+    (job.definition.parts !== undefined && executions[index - 1]?.outcome === 'failed')
   );
 }
 

@@ -5,7 +5,7 @@
 import { Random } from '../../support/random.js';
 import { generateDefinitions } from './generate-definitions.js';
 import { generateEvents } from './generate-events.js';
-import { type NodePlan, type Settings, type Workload } from './workload.js';
+import { type NodePlan, type Settings, stepsOf, type Workload } from './workload.js';
 
 /** The probability that a workload has each feature. Add a new feature of Ratchet here. */
 const FEATURES = {
@@ -52,6 +52,9 @@ const FEATURES = {
   drains: 0.3,
 } as const;
 
+/** Under a concurrency of 1, all work happens in turn. It must fit well into the time in which every job has to end. */
+const MAX_WORK_MS = 10 * 60_000;
+
 export type Feature = keyof typeof FEATURES;
 const ALL_FEATURES = Object.keys(FEATURES) as Feature[];
 
@@ -89,7 +92,32 @@ export function generateWorkload(seed: number): Workload {
     nodes: choose.some(1, 3, (index) => generateNode(choose, index, lanes)),
     ...generateDefinitions(choose, lanes),
   };
-  return { ...app, events: generateEvents(choose, app) };
+  return withBoundedWork({ ...app, events: generateEvents(choose, app) });
+}
+
+/** Speeds up the service if all jobs together would need more than `MAX_WORK_MS`, as the children of many batches can. */
+function withBoundedWork(workload: Workload): Workload {
+  const requestsOf = (name: string): number => {
+    const definition = workload.definitions.find((each) => each.name === name)!;
+    const ofBatches = (definition.parts ?? []).map((part) =>
+      part.kind === 'batch' ? part.size * requestsOf(part.definition) : 0,
+    );
+    const own =
+      Math.max(1, stepsOf(definition).length) + (definition.child ? requestsOf(definition.child) : 0);
+    return ofBatches.reduce((sum, count) => sum + count, own);
+  };
+  let workMs = 0;
+  for (const event of workload.events)
+    if ('job' in event)
+      workMs +=
+        event.job.workMs * requestsOf(event.definition) * (event.kind === 'schedule' ? event.count : 1);
+  if (workMs <= MAX_WORK_MS) return workload;
+  const events = workload.events.map((event) =>
+    'job' in event
+      ? { ...event, job: { ...event.job, workMs: Math.ceil((event.job.workMs * MAX_WORK_MS) / workMs) } }
+      : event,
+  );
+  return { ...workload, events };
 }
 
 function generateSettings(choose: Choices): Settings {
