@@ -103,8 +103,8 @@ export interface AdmissionRequest {
   readonly alone?: boolean;
   /**
    * The ids of the jobs from the bucket's earlier admissions whose handlers have not been called yet. This call must not
-   * confirm their starts, but should confirm the starts under other rates, and those of other admissions. A store that
-   * ignores this field counts such a job from a moment before its handler is called.
+   * confirm their starts. It confirms the other starts, but may leave out those that share both an admission and a rate
+   * key with such a job. A store that ignores this field counts such a job from a moment before its handler is called.
    */
   readonly uncalledIds?: readonly string[];
   /** This field and the following ones mean the same as in {@link ExchangeRequest}. */
@@ -127,8 +127,8 @@ export interface AdmissionAnswer {
   readonly cutOff: boolean;
   /**
    * True if the claimed jobs were counted against a rate limit. Their handlers have not started yet, so the bucket's
-   * next `admit` call confirms the start of each job that is not in its `uncalledIds`. The rate window for the job begins
-   * at that call. Without a confirmation, the job counts for a few seconds longer than the window.
+   * next `admit` call confirms the start, unless its `uncalledIds` forbid that. The rate window for these jobs begins at
+   * that call. Without a confirmation, the jobs count for a few seconds longer than the window.
    */
   readonly counted: boolean;
   /** True if this `admit` call did nothing, because it waited for another `admit` call that did not finish in time. */

@@ -14,6 +14,7 @@ import type { ExecutionEvent } from '../events/ratchet-event-map.js';
 import type { BucketRef } from '../store/membership.js';
 import type { ClaimedJob, ClaimRef, ProgressReport, Settlement } from '../store/exchange.js';
 import type { LateOutcome } from '../store/job-queue.js';
+import { UNCONFIRMED_MS } from '../store/rules/admission.js';
 import { Waiters } from '../support/timing/clock.js';
 import { ChunkCall } from './chunks/chunk-call.js';
 import type { Chunk } from './chunks/gathering.js';
@@ -106,10 +107,16 @@ export class RunningJobs implements ExecutionListener {
     return false;
   }
 
-  /** Returns the jobs whose handlers have not been called yet, for whatever reason. */
+  /**
+   * Returns the jobs whose handlers have not been called yet, for whatever reason. The store allows only a few seconds
+   * for a late start, so the jobs that have waited longer are left out.
+   */
   uncalledJobs(): ClaimedJob[] {
+    const sinceMs = this.parts.clock.monotonicMs() - UNCONFIRMED_MS;
     const executions = [...this.#claims.keys()].filter((execution) => execution.awaitsCall);
-    return [...executions, ...[...this.#uncalledChunks].flat()].map(({ job }) => job);
+    return [...executions, ...[...this.#uncalledChunks].flat()]
+      .filter(({ beganMs }) => beganMs > sinceMs)
+      .map(({ job }) => job);
   }
 
   /** Returns one holder for each taken slot. A chunk is represented by its first job. */
@@ -173,7 +180,8 @@ export class RunningJobs implements ExecutionListener {
     let isLate = false;
     this.#uncalledChunks.add(members);
     call.start(hooks, () => {
-      if (this.#uncalledChunks.delete(members) && isLate) this.listener.onLateStart();
+      const hasLimits = members.some(({ job }) => job.turns);
+      if (this.#uncalledChunks.delete(members) && isLate && hasLimits) this.listener.onLateStart();
     });
     isLate = true;
   }

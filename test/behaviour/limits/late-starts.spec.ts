@@ -57,9 +57,14 @@ describe('a rate limit counts a job from the call of its handler', () => {
     if (isVirtualTime()) expect(exportMs).toBeLessThan(DELAY_MS);
   });
 
-  it('when the context of a chunk takes long to restore', async () => {
+  it.each([
+    ['', false],
+    [', and its job is canceled meanwhile', true],
+  ])('when the context of a chunk takes long to restore%s', async (_, isCanceled) => {
     const Row = defineJob('row', { rateLimit });
     const startsMs: number[] = [];
+    const isRestoring = deferred();
+    const mayCall = deferred();
     class Rows {
       @Job(Row, { chunk: { size: 5 } })
       insert(): void {
@@ -67,16 +72,20 @@ describe('a rate limit counts a job from the call of its handler', () => {
       }
     }
     const run = async (_saved: unknown, _ctx: JobContext, next: () => unknown): Promise<unknown> => {
-      if (startsMs.length === 0) await sleep(DELAY_MS);
+      isRestoring.resolve();
+      await mayCall.promise;
       return next();
     };
-    const { scheduler } = await apps.boot(
-      {},
-      { context: { capture: () => undefined, run } },
-      { providers: [Rows] },
-    );
-    const jobs = await scheduler.enqueueMany(Row, [{ payload: undefined }, { payload: undefined }]);
-    await Promise.all(jobs.map((job) => job.result()));
+    const options = { context: { capture: () => undefined, run } };
+    const { scheduler } = await apps.boot({}, options, { providers: [Rows] });
+    const first = await scheduler.enqueue(Row);
+    await isRestoring.promise;
+    if (isCanceled) await scheduler.cancel(first.id);
+    // This job wakes the node, so an admission follows before the first call.
+    const second = await scheduler.enqueue(Row);
+    await sleep(DELAY_MS);
+    mayCall.resolve();
+    await second.result();
     expect(startsMs).toHaveLength(2);
     expect(shortestGapMs(startsMs)).toBeGreaterThan(WINDOW_MS - ROUNDING_MS);
   });

@@ -94,10 +94,14 @@ begin
     from bucket b where b.id = bucket_id and b.epoch = bucket_epoch and b.status in ('active', 'completing') for share of b;
 
   if limits ? 'uncalled' then
+    -- A job that was canceled can still be called, but no longer shows its start. Its entry is null, so nothing is confirmed.
     uncalled_starts := array(
-      select (t.turn, j.begun_at)::text from jsonb_array_elements_text(limits -> 'uncalled') as o (id)
-       cross join lateral (select j.begun_at, coalesce(j.rate_turns, j.turns) as rate_turns from job j where j.id = o.id::uuid limit 1) j
-       cross join unnest(j.rate_turns) as t (turn));
+      select case when j.begun_at is not null then (t.turn, j.begun_at)::text end
+        from jsonb_array_elements_text(limits -> 'uncalled') as o (id)
+        left join lateral (select j.begun_at, coalesce(j.rate_turns, j.turns) as rate_turns from job j where j.id = o.id::uuid limit 1) j on true
+        left join unnest(j.rate_turns) as t (turn) on true);
+    -- The rest of "limits" tells which buckets are of the same kind.
+    limits := limits - 'uncalled';
   end if;
   -- The node has called the other handlers for the earlier admissions of this bucket by now. Those starts count against
   -- their rates from this moment, which is never earlier than the real start.
