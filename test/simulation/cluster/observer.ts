@@ -32,6 +32,13 @@ export class Observer {
     return check;
   }
 
+  /** True if some schedule has an occurrence that it has yet to fire. */
+  async hasOpenSchedule(): Promise<boolean> {
+    const recurring = this.app.get(RecurringScheduler);
+    const schedules = await Promise.all([...this.history.schedules.keys()].map((id) => recurring.get(id)));
+    return schedules.some((each) => each && (each.nextOccurrence !== undefined || each.waiting > 0));
+  }
+
   /** Notes the final state of everything. */
   async finish(): Promise<void> {
     const { history } = this;

@@ -18,6 +18,8 @@ export interface Stage {
   readonly sampleMs: number;
   /** After the last event, the run waits this long for all jobs to end. */
   readonly patienceMs: number;
+  /** The run also waits for its schedules to end. A killed node's lease for firing can outlast a few short samples. */
+  readonly waitsForSchedules?: boolean;
 }
 
 const FAULT_KINDS: readonly Event['kind'][] = [
@@ -37,9 +39,16 @@ export async function runWorkload(workload: Workload, stage: Stage): Promise<His
   try {
     const observer = new Observer(await cluster.start(), history, workload);
     const operator = new Operator(workload, history, cluster, observer);
-    const watchUntil = async (isOver: (liveJobs: number) => boolean, isCalm = false): Promise<void> => {
+    const watchUntil = async (
+      isOver: (liveJobs: number) => boolean | Promise<boolean>,
+      isCalm = false,
+    ): Promise<void> => {
       const giveUpMs = history.nowMs + workload.durationMs + stage.patienceMs;
-      for (let count = 1; !isOver((await observer.check()).jobs.size) && history.nowMs < giveUpMs; count++) {
+      for (
+        let count = 1;
+        !(await isOver((await observer.check()).jobs.size)) && history.nowMs < giveUpMs;
+        count++
+      ) {
         if (isCalm && count % SAMPLES_BETWEEN_UNBLOCKS === 0) await operator.unblockJobs();
         await sleep(realTime, stage.sampleMs);
       }
@@ -72,8 +81,10 @@ export async function runWorkload(workload: Workload, stage: Stage): Promise<His
         event.kind === 'schedule' ? startMs + event.atMs + (event.count + 1) * event.everyMs : 0,
       ),
     );
-    await watchUntil((liveJobs) => {
-      emptySamples = liveJobs === 0 && cluster.isSettled && history.nowMs > lastDueMs ? emptySamples + 1 : 0;
+    await watchUntil(async (liveJobs) => {
+      const isEmpty = liveJobs === 0 && cluster.isSettled && history.nowMs > lastDueMs;
+      emptySamples =
+        isEmpty && !(stage.waitsForSchedules && (await observer.hasOpenSchedule())) ? emptySamples + 1 : 0;
       return emptySamples > 5;
     }, true);
     await cluster.settle();

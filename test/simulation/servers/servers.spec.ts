@@ -30,7 +30,13 @@ describe(`a cluster on ${STORE_ENTRY.name}`, () => {
       const testStore = await createTestStore();
       try {
         const appData = HAS_TRANSACTIONS ? { appData: await testStore.appData({ connections: 30 }) } : {};
-        const stage = { store: testStore.store, ...appData, sampleMs: 150, patienceMs: PATIENCE_MS };
+        const stage = {
+          store: testStore.store,
+          ...appData,
+          sampleMs: 150,
+          patienceMs: PATIENCE_MS,
+          waitsForSchedules: true,
+        };
         const verdict = judge(workload, await runWorkload(workload, stage), false);
         const repeat = `Try the seed again: RATCHET_SIMULATION_FROM=${seed} RATCHET_SIMULATION_COUNT=1, with this file and store.`;
         if (verdict.findings.length > 0) throw new Error(`${report(verdict)}\n${repeat}`);
