@@ -109,7 +109,9 @@ export async function createAppOrm(
       client.once('commandFailed', () => void database.client.db('admin').command({ killSessions }));
     },
     async openTransactions() {
-      return (await listOperations(database.client, { appName, transaction: { $exists: true } })).length;
+      // A retryable write, such as a heartbeat on the shared client, also has a field `transaction`, but no `autocommit`.
+      const isTransaction = { 'transaction.parameters.autocommit': false };
+      return (await listOperations(database.client, { appName, ...isTransaction })).length;
     },
   };
 }
