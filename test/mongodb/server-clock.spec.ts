@@ -4,6 +4,8 @@ import { MongoClient } from 'mongodb';
 import { standaloneContext } from '../../lib/store/standalone-context.js';
 import { linkClient } from '../../lib/stores/mongodb/client.js';
 import { Database } from '../../lib/stores/mongodb/database.js';
+import { ServerClock } from '../../lib/stores/mongodb/server-clock.js';
+import { realTime } from '../../lib/support/timing/clock.js';
 import { serverUrl } from '../support/mongodb/database.js';
 
 const STALL_MS = 2_000;
@@ -22,4 +24,10 @@ it("the store's time is not behind when the process stalls during its first read
   });
 
   expect(behindMs).toBeLessThan(STALL_MS / 2);
+});
+
+it("the server's clock is read again after a reply that took 10 ms", () => {
+  const clock = new ServerClock();
+  clock.observe(new Date(), realTime.monotonicMs() - 10);
+  expect(clock.isStale).toBe(true);
 });

@@ -7,10 +7,13 @@ import { realTime } from '../../support/timing/clock.js';
 
 /** After this long without a reading, the clock is read again. Clocks drift by far less than a millisecond in this time. */
 const MAX_AGE_MS = 10_000;
-/** A slower reply may have waited for a busy process, as during its boot. The estimate would then be behind by that wait. */
-const QUICK_REPLY_MS = 50;
+/**
+ * A slower reply may have waited for a busy process, as during its boot. The estimate would then be behind by that wait, and a
+ * job could receive a signal from before its enqueue.
+ */
+const QUICK_REPLY_MS = 2;
 /** A distant server never replies quickly, so the best of this many readings is accepted. */
-export const MAX_READINGS = 3;
+export const MAX_READINGS = 5;
 
 export class ServerClock {
   /** The offset that tests add with `travel`. */
