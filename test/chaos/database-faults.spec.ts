@@ -122,20 +122,10 @@ describe('a network that silently drops packets', () => {
     const network = await chaos.network();
     const node = chaos.start(SOON, 'a', { url: network.url });
     await node.until(said('coordinator', { state: 'up' }));
-    // On a busy machine, the heartbeat thread can need longer to start than this short grace. So the fault follows its first beats.
-    const seen = new Set<string>();
-    await until(async () => {
-      const rows = await chaos.database.query<{ at: string }>(
-        'select heartbeat_at::text as at from ratchet.node',
-      );
-      for (const { at } of rows) seen.add(at);
-      return seen.size >= 3;
-    });
-    const eventsBefore = node.events.length;
     network.swallow('listener');
     const ids = await chaos.enqueue('chaos.work', {}, 20);
     await chaos.ended(ids);
     expect(await chaos.judge(ids)).toEqual([]);
-    expect(node.events.slice(eventsBefore).filter(said('lease'))).toEqual([]);
+    expect(node.events.filter(said('lease'))).toEqual([]);
   }, 60_000);
 });
