@@ -105,6 +105,31 @@ describe('an admission that has read a free permit', () => {
     expect(await limited.admitIds()).toEqual(other);
   });
 
+  it.each<[string, (peer: Scene) => Promise<unknown>, boolean]>([
+    ['pauses the limit', ({ limits }) => limits.change(LIMIT, { kind: 'pause' }), false],
+    ['puts the limit on hold', ({ limits }) => limits.hold(LIMIT, '', HOUR_MS), false],
+    ['puts its key on hold', ({ limits }) => limits.hold(LIMIT, 'a', HOUR_MS), true],
+  ])('releases its job if another process %s before the claim', async (_, stop, sparesOtherKey) => {
+    const { scene } = await begin();
+    const operator = await Scene.begin({ opened, connections: [], offsetMs: 0 }, await opened.connect(), {
+      id: 'operator',
+    });
+    const limited = await Limited.declare(scene, {
+      isKeyed: true,
+      concurrency: 1,
+      rateLimit: { max: 1, durationMs: HOUR_MS },
+    });
+    const [id] = await limited.insert(1, 'a');
+    const other = await limited.insert(1, 'b');
+    await refresh(limited);
+    beforeWrite('job', () => stop(operator));
+    expect(await limited.admitIds()).toEqual(sparesOtherKey ? other : []);
+
+    // The released job has used neither its key's seat nor its key's only start.
+    await operator.limits.change(LIMIT, { kind: 'resume' });
+    expect((await limited.admitAll()).find((job) => job.id === id)).toMatchObject({ executions: 1 });
+  });
+
   it('does not let the second job of an ordered key pass the retry of the first job', async () => {
     const { scene, peer } = await begin();
     const limited = await Limited.declare(scene, ORDERED);

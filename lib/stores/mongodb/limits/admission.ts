@@ -37,6 +37,7 @@ import {
 } from './key-queues.js';
 import { changeKeys, hintsOf, type LimitDocument, type QueueHint } from './limit-documents.js';
 import { LimitStates } from './limit-states.js';
+import { vetoOfNewStops } from './new-stops.js';
 import { Reservation } from './reservations.js';
 import {
   type Contender,
@@ -332,6 +333,7 @@ export class Admitter {
     const won = await attempt.write(
       jobs.map(({ _id }) => _id),
       send,
+      vetoOfNewStops(states, jobs),
     );
     const rows = new Map(won.rows.map((job) => [job._id, job]));
     const held = won.isCut && jobs.find(({ _id }) => !rows.has(_id));

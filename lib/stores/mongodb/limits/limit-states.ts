@@ -107,6 +107,13 @@ export class LimitStates {
     return !numbers || numbers.concurrency === 1;
   }
 
+  /** True if the permit's limit is paused, or if a hold applies to the permit. */
+  isStopped(turn: Turn): boolean {
+    const isOnHold = (key: string): boolean =>
+      (this.key(turn.limit, key).heldUntilMs ?? 0) > this.now.getTime();
+    return this.limits.get(turn.limit)?.pausedAt !== undefined || isOnHold('') || isOnHold(holdKeyOf(turn));
+  }
+
   /** Returns the permit's circuit breaker with its key, if that breaker is open. */
   openBreaker(turn: Turn, declared: DeclaredLimit | undefined): (Breaker & { key: string }) | undefined {
     if (!declared?.breaker) return undefined;

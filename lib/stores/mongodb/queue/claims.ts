@@ -13,10 +13,17 @@ import type { JobDocument, JobHead } from '../documents.js';
 import { CODE, codeOf, writeErrorsOf } from '../faults.js';
 import { changeJobs } from '../jobs/change-jobs.js';
 import { HEAD, newRevision } from '../jobs/job-document.js';
-import { type BucketRead, readWithBucket } from './ownership.js';
+import { type BucketRead, type Pipeline, readWithBucket } from './ownership.js';
 
 /** For this long after a claim has failed, its write may still arrive. Linux stops resending TCP data after about 15 minutes. */
 const LATE_WRITE_MS = 20 * 60_000;
+
+/** Finds the jobs that must not start after all, because of a change between the caller's read and its write. */
+export interface Veto {
+  /** The pipelines are read after the write. They must return documents that have only an id. */
+  readonly pipelines: readonly Pipeline[];
+  applies(job: JobDocument, foundIds: ReadonlySet<string>): boolean;
+}
 
 /** One request that may claim jobs. */
 export interface ClaimAttempt {
@@ -29,6 +36,7 @@ export interface ClaimAttempt {
   write(
     ids: readonly string[],
     send: () => Promise<unknown>,
+    veto?: Veto,
   ): Promise<BucketRead<JobDocument> & { isCut: boolean }>;
 }
 
@@ -65,7 +73,7 @@ export class ClaimWriter {
         $inc: { claimSeq: 1, ...(begunAt && { executions: 1 }) },
         $unset: { queue: true },
       }),
-      write: (ids, send) => {
+      write: (ids, send, veto) => {
         if (state.hasFailed)
           throw new StoreError(
             'unknown',
@@ -73,7 +81,7 @@ export class ClaimWriter {
             undefined,
           );
         state.hasWritten = true;
-        return this.#write(bucket, token, ids, send);
+        return this.#write(bucket, token, ids, send, veto);
       },
     };
     const reply = this.database
@@ -109,7 +117,13 @@ export class ClaimWriter {
     }
   }
 
-  async #write(bucket: BucketRef, claimToken: string, ids: readonly string[], send: () => Promise<unknown>) {
+  async #write(
+    bucket: BucketRef,
+    claimToken: string,
+    ids: readonly string[],
+    send: () => Promise<unknown>,
+    veto: Veto | undefined,
+  ) {
     let isCut = false;
     try {
       await send();
@@ -123,16 +137,18 @@ export class ClaimWriter {
       { $match: { _id: { $in: ids }, claimToken } },
       { $project: { closed: 0, stepLog: 0, branches: 0 } },
     ];
-    const read = await readWithBucket<JobDocument>(this.database, bucket, [won]);
-    if (read.mayClaim) return { ...read, isCut };
+    const read = await readWithBucket<JobDocument>(this.database, bucket, [won, ...(veto?.pipelines ?? [])]);
+    const jobs = read.rows.filter((row) => row.claimToken);
+    const foundIds = new Set(read.rows.filter((row) => !row.claimToken).map(({ _id }) => _id));
+    const refused = new Set(jobs.filter((job) => !read.mayClaim || veto?.applies(job, foundIds)));
     // The failure makes the worker look for the jobs, and later claims try the release again.
-    if (!(await this.#release(read.rows)))
+    if (refused.size > 0 && !(await this.#release([...refused])))
       throw new StoreError(
         'unknown',
         'A claim could not be released, because an open transaction holds its job.',
         undefined,
       );
-    return { ...read, rows: [], isCut };
+    return { ...read, rows: jobs.filter((job) => !refused.has(job)), isCut };
   }
 
   async #releaseLateClaims({ id: bucketId }: BucketRef): Promise<void> {

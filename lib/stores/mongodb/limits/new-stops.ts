@@ -1,0 +1,39 @@
+/**
+ * Finds the pauses and holds that began after an admission had read its limits. An admission takes no lock, so without
+ * this check it could claim a job after `pause` or `hold` has returned.
+ */
+import { FEATURE_LIMIT } from '../../../jobs/job-rules.js';
+import { holdKeyOf, type Turn } from '../../../jobs/turns.js';
+import type { JobDocument } from '../documents.js';
+import type { Veto } from '../queue/claims.js';
+import { limitKeyId } from './job-fields.js';
+import type { LimitStates } from './limit-states.js';
+
+type LimitedJob = Pick<JobDocument, 'limits'>;
+
+export function vetoOfNewStops(states: LimitStates, jobs: readonly LimitedJob[]): Veto {
+  // An admission ignores the pause and the holds of a limit that it does not know, so only changes count here.
+  const turns = jobs.flatMap(turnsOf).filter((turn) => !states.isStopped(turn));
+  const limits = [...new Set(turns.map(({ limit }) => limit))];
+  const keyIds = [...new Set(turns.flatMap(holdIdsOf))];
+  const paused = { _id: { $in: limits }, pausedAt: { $exists: true } };
+  const held = { _id: { $in: keyIds }, heldUntilMs: { $gt: states.now.getTime() } };
+  const onlyId = { $project: { _id: 1 } };
+  return {
+    pipelines: [
+      { from: 'limit', stages: [{ $match: paused }, onlyId] },
+      { from: 'limit_key', stages: [{ $match: held }, onlyId] },
+    ],
+    applies: (job, foundIds) =>
+      turnsOf(job).some((turn) => [turn.limit, ...holdIdsOf(turn)].some((id) => foundIds.has(id))),
+  };
+}
+
+function turnsOf({ limits }: LimitedJob): Turn[] {
+  return limits?.turns.filter(({ limit }) => limit !== FEATURE_LIMIT) ?? [];
+}
+
+/** Returns the ids of the documents whose hold applies to a job. */
+function holdIdsOf(turn: Turn): string[] {
+  return ['', holdKeyOf(turn)].map((key) => limitKeyId({ limit: turn.limit, key }));
+}
