@@ -58,6 +58,11 @@ const STOP_MS = 1_500;
 const RESTART_MS = 1_000;
 /** A thread that is still not running this long after its start is terminated. */
 const START_MS = 10_000;
+/**
+ * Loading the driver can take seconds on a busy machine. Until the thread runs, the main thread sends a heartbeat each
+ * time this fraction of the grace period has passed without one.
+ */
+const COVER_FRACTION = 1 / 3;
 /** After this many failed thread starts in a row, the main thread takes over permanently. */
 const MAX_FAILED_STARTS = 3;
 /**
@@ -120,6 +125,7 @@ export class WorkerThreadBeater implements Beater {
   /** A timer with two uses: it checks that a new thread has started running, or it restarts a thread that has ended. */
   readonly #alarm: Alarm;
   #starts = 0;
+  #startedAtMs = 0;
   #failedStarts = 0;
   /**
    * Counts how often the node has registered again with a new epoch. The worker thread stores this number with each
@@ -179,6 +185,7 @@ export class WorkerThreadBeater implements Beater {
     if (this.#fallenBack) this.options.fallback.update(state);
     else if (!before) this.#start(state);
     else if (renamed) this.#post({ type: 'node', node: state.node, naming: this.#naming });
+    else if (!this.#isLive()) this.#coverStart(state);
   }
 
   beatNow(): void {
@@ -198,11 +205,17 @@ export class WorkerThreadBeater implements Beater {
 
   #start(state: BeatState): void {
     this.#starts += 1;
+    this.#startedAtMs = this.options.clock.monotonicMs();
     try {
       this.#spawn(state);
     } catch (error) {
       this.#ended(describeError(error));
     }
+  }
+
+  #coverStart({ graceMs }: BeatState): void {
+    const silentMs = this.options.clock.monotonicMs() - (this.acknowledgedAtMs ?? this.#startedAtMs);
+    if (silentMs >= graceMs * COVER_FRACTION) void this.#standIn('it has not started yet');
   }
 
   #spawn(state: BeatState): void {

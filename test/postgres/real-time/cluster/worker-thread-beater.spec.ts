@@ -329,6 +329,19 @@ describe('a heartbeat thread that does not start', () => {
     await subject.beater.stop();
   });
 
+  it('is covered by the main thread while it loads, so that the node keeps its lease', async () => {
+    const subject = await Subject.create({ script: url('setInterval(() => {}, 1000)') });
+    const state = subject.state({ graceMs: 3_000 });
+    const beganMs = performance.now();
+    subject.beater.update(state);
+    const ticks = setInterval(() => subject.beater.update(state), state.graceMs / 10);
+    await subject.next(answered);
+    const { acknowledgedAtMs } = subject.beater;
+    clearInterval(ticks);
+    await subject.beater.stop();
+    expect(acknowledgedAtMs! - beganMs).toBeLessThan(state.graceMs);
+  });
+
   it('is reported once, with the consequence and the fix', async () => {
     const subject = await Subject.create({
       script: new URL('http://localhost/worker.mjs'),
