@@ -117,6 +117,8 @@ describe('a backlog for a handler with chunk', () => {
     await until(() => calls.length > 0);
     expect(await scheduler.count({ status: 'running' })).toBeLessThan(2_010);
     goOn.resolve();
+    // Counting 2 400 jobs again and again would slow the store down.
+    await until(() => calls.length >= 500);
     await sees('succeeded', 500);
   });
 

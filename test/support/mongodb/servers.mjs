@@ -182,6 +182,8 @@ class Member {
     const log = join(this.#folder, 'log');
     this.#process = spawn(this.#program, [...this.#arguments, '--logpath', log, '--logappend'], {
       stdio: 'ignore',
+      // Linux shares the CPU between sessions. In the session of busy tests, `mongod` writes several times more slowly.
+      detached: true,
     });
     this.#process.once('exit', () => {
       this.#process = undefined;
