@@ -87,6 +87,7 @@ describe('the coordinator of the MongoDB store', () => {
     await delivers(first, second, 'flushed');
     const late = open(url);
     await delivers(first, late, 'late');
+    await Promise.all([reaches(first, 'connected'), reaches(second, 'connected')]);
     expect([late.hasReceived('early'), first.catchUps, second.catchUps]).toEqual([false, 1, 1]);
   });
 
@@ -139,6 +140,8 @@ describe('the coordinator of the MongoDB store', () => {
     const url = await createDatabase(servers.url);
     const [sender, listener] = [open(url), open(url)];
     await delivers(sender, listener, 'before');
+    // A wakeup can arrive before the first catch-up, which must not pass for the catch-up after the election.
+    await reaches(listener, 'connected');
     const { catchUps } = listener;
     await (await servers.primary()).kill();
     await delivers(sender, listener, 'after');
