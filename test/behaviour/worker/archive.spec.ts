@@ -197,7 +197,8 @@ describe('the option retention.archive', () => {
     await testing?.prepare?.();
     await writer.scheduler.cancel(id);
     jobs.travel(0);
-    expect(JSON.stringify(await jobs.get(id))).not.toContain('yyy');
+    // A ciphertext of this size often contains a shorter text by chance.
+    expect(JSON.stringify(await jobs.get(id))).not.toContain(LARGE.text.slice(0, 8));
 
     const archived: ArchivedJob[] = [];
     const failureWith = async (
