@@ -45,7 +45,8 @@ async function connectPostgres() {
 async function connectMongo() {
   const { MongoClient } = await import('mongodb');
   const { mongoStore } = await import(new URL('stores/mongodb/index.js', library).href);
-  const client = await MongoClient.connect(url);
+  // Ratchet connects the client, because its boot tries again if the primary is killed during the handshake.
+  const client = new MongoClient(url);
   return {
     storeOptions: { store: mongoStore({ client, url }) },
     writeEffect: (session, effect) => client.db().collection('app.effect').insertOne(effect, { session }),
