@@ -11,8 +11,10 @@ import type { LimitStates } from './limit-states.js';
 
 type LimitedJob = Pick<JobDocument, 'limits'>;
 
+/** Returns the check that releases a claimed job if one of its limits has been paused or put on hold meanwhile. */
 export function vetoOfNewStops(states: LimitStates, jobs: readonly LimitedJob[]): Veto {
-  // An admission ignores the pause and the holds of a limit that it does not know, so only changes count here.
+  // Skip the pauses and holds that the admission has already seen. It chose the job despite them, so a veto would make
+  // it claim and release that job again and again.
   const turns = jobs.flatMap(turnsOf).filter((turn) => !states.isStopped(turn));
   const limits = [...new Set(turns.map(({ limit }) => limit))];
   const keyIds = [...new Set(turns.flatMap(holdIdsOf))];
