@@ -7,7 +7,9 @@ import { simulate } from './simulate.js';
 import { generateWorkload } from './workload/generate.js';
 import { type Workload } from './workload/workload.js';
 
-const SEEDS = Array.from({ length: 40 }, (_, index) => index + 1);
+/** In this seed, a debounced job starts between a merge whose reply is lost and the repeated call. */
+const LOST_MERGE_SEED = 20_548;
+const SEEDS = [...Array.from({ length: 40 }, (_, index) => index + 1), LOST_MERGE_SEED];
 /** A failing seed is shrunk, which takes this many further runs. */
 const SHRINK_RUNS = 30;
 const TIMEOUT_MS = 120_000;

@@ -124,10 +124,12 @@ export class InsertRetry {
     const missing = await this.#findMissing(jobs, clash);
     if (missing.length === 0) return jobs.map(({ id }) => ({ outcome: 'created', id }));
     // A job can look missing although the earlier attempt, whose reply was lost, did commit. Inserting it again is
-    // acceptable in both possible cases:
+    // acceptable in each possible case:
     // - The job repeats an idempotency key, and so has no row of its own. The key prevents a duplicate.
     // - The job has `history: 'drop'`, and has already run and been deleted. At-least-once delivery allows a second
     //   run.
+    // - The job was merged into a debounced job, and so has no row of its own. It is merged again, or runs a second
+    //   time if that job has started. Not sending the job again could lose the last payload.
     const answers = await this.store.insert(missing);
     const inserted = new Map(missing.map(({ id }, index) => [id, recognizeOwnJob(id, answers[index])]));
     // The store skips a job (`left_out`) when another job of the same insert is rejected. In a retry, the rejection may
