@@ -53,8 +53,8 @@ export interface UnlimitedRetry {
 
 /**
  * Inserts jobs outside a transaction, and retries after temporary errors. An insert that was rolled back or never
- * reached the database is sent again. After a lost reply, a lookup of the job ids shows what was committed. An enqueue
- * is therefore not duplicated, and a confirmed enqueue is not lost.
+ * reached the database is sent again. After a lost reply, a lookup of the job ids shows what was committed. So a
+ * confirmed enqueue is not lost, and an enqueue is repeated only in the cases that `#insertMissing` lists.
  *
  * This class never splits a group of jobs (`InsertBatcher` does that), and never retries inside the app's transaction.
  */
@@ -128,8 +128,9 @@ export class InsertRetry {
     // - The job repeats an idempotency key, and so has no row of its own. The key prevents a duplicate.
     // - The job has `history: 'drop'`, and has already run and been deleted. At-least-once delivery allows a second
     //   run.
-    // - The job was merged into a debounced job, and so has no row of its own. It is merged again, or runs a second
-    //   time if that job has started. Not sending the job again could lose the last payload.
+    // - The job is debounced and was merged into a waiting job, which leaves no trace of the call. The retry merges
+    //   again. If the waiting job has started, the retry creates the next job, and the payload runs twice. Without the
+    //   retry, the last payload could be lost.
     const answers = await this.store.insert(missing);
     const inserted = new Map(missing.map(({ id }, index) => [id, recognizeOwnJob(id, answers[index])]));
     // The store skips a job (`left_out`) when another job of the same insert is rejected. In a retry, the rejection may
