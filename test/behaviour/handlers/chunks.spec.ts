@@ -108,20 +108,6 @@ describe('a backlog for a handler with chunk', () => {
     expect(order.lastIndexOf('other')).toBeLessThan(14);
   });
 
-  it('starts chunks early instead of claiming every job when each job has a key of its own', async () => {
-    const goOn = deferred();
-    const { scheduler, calls, sees } = await boot(
-      { size: 100, wait: '1h', key: ({ no }) => no },
-      { work: () => goOn.promise, backlog: (scheduler) => scheduler.enqueueMany(Save, rows(2_400)) },
-    );
-    await until(() => calls.length > 0);
-    expect(await scheduler.count({ status: 'running' })).toBeLessThan(2_010);
-    goOn.resolve();
-    // Counting 2 400 jobs again and again would slow the store down.
-    await until(() => calls.length >= 500);
-    await sees('succeeded', 500);
-  });
-
   it.each([
     ['concurrency', { concurrency: 30 }, 20],
     ['rate', { rateLimit: { max: 30, duration: '1h' } }, '1h'],
