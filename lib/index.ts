@@ -239,7 +239,7 @@ export type {
   LimitKeyInfo,
   LimitNumbers,
   LimitUse,
-} from './store/limit-store.js';
+} from './store/limits/limit-store.js';
 export { currentJob } from './jobs/current-job.js';
 export { type DrainOptions, RatchetRuntime, type RuntimeState } from './worker/runtime.js';
 
@@ -301,7 +301,7 @@ export {
   type Wakeup,
   type WakeupHint,
   type Availability,
-} from './store/cluster-coordinator.js';
+} from './store/nodes/cluster-coordinator.js';
 export { BroadcastCoordinator, type BroadcastOptions } from './cluster/coordinators/broadcast-coordinator.js';
 export { BrokerCoordinator, type BrokerOptions } from './cluster/brokers/broker-coordinator.js';
 export type { Broker, BrokerLink, BrokerSend } from './cluster/brokers/broker.js';
@@ -309,20 +309,20 @@ export { DefaultNodeIdentity, NodeIdentityProvider } from './cluster/node-identi
 export { type LockAcquisition, type LocksRegistry, RatchetLocks } from './cluster/ratchet-locks.js';
 export { StartupCoordinator } from './cluster/startup-coordinator.js';
 export { DefaultRetryPolicy, type FailedExecution, RetryPolicy } from './jobs/retry-policy.js';
-export { LockStore } from './store/lock-store.js';
-export { BucketStore } from './store/bucket-store.js';
+export { LockStore } from './store/locks/lock-store.js';
+export { BucketStore } from './store/buckets/bucket-store.js';
 export type {
   ExecutionView,
   StepWait,
   WaitingAtStep,
   WaitingFor,
   WaitingForLimit,
-} from './store/job-control.js';
-export type { JobLogLevel, JobLogLine } from './store/job-logs.js';
+} from './store/jobs/job-control.js';
+export type { JobLogLevel, JobLogLine } from './store/jobs/job-logs.js';
 export { JobStore } from './store/job-store.js';
-export type { BucketKind, BucketStatus } from './store/membership.js';
-export { ScheduleStore } from './store/schedule-store.js';
-export { StoreError, type StoreFaultKind } from './store/store-fault.js';
+export type { BucketKind, BucketStatus } from './store/nodes/membership.js';
+export { ScheduleStore } from './store/schedules/schedule-store.js';
+export { StoreError, type StoreFaultKind } from './store/faults/store-fault.js';
 export { migrationSql } from './stores/postgres/migrations/migration-sql.js';
 
 // Error classes. To identify an error, compare its `code`.
@@ -480,7 +480,12 @@ export {
   type Series,
   type SeriesOptions,
 } from './admin/statistics/ratchet-statistics.js';
-export type { DeadLetterGroup, DeadLetterSummary, JobCount, SeriesPoint } from './store/statistics-store.js';
+export type {
+  DeadLetterGroup,
+  DeadLetterSummary,
+  JobCount,
+  SeriesPoint,
+} from './store/operations/statistics-store.js';
 
 // Deprecated exports, kept so that existing imports still work. Store authors import from `nestjs-ratchet/store`.
 export {
@@ -503,7 +508,7 @@ export {
   /** @deprecated Import it from `nestjs-ratchet/store`. */ type LaneView,
   /** @deprecated Import it from `nestjs-ratchet/store`. */ type MoveStep,
   /** @deprecated Import it from `nestjs-ratchet/store`. */ type SwitchedOff,
-} from './store/bucket-store.js';
+} from './store/buckets/bucket-store.js';
 export {
   /** @deprecated Import it from `nestjs-ratchet/store`. */ type ClaimedJob,
   /** @deprecated Import it from `nestjs-ratchet/store`. */ type ClaimRef,
@@ -519,7 +524,7 @@ export {
   /** @deprecated Import it from `nestjs-ratchet/store`. */ type ReconcileRequest,
   /** @deprecated Import it from `nestjs-ratchet/store`. */ type Settlement,
   /** @deprecated Import it from `nestjs-ratchet/store`. */ type StreamPlace,
-} from './store/exchange.js';
+} from './store/queue/exchange.js';
 export {
   /** @deprecated Import it from `nestjs-ratchet/store`. */ type Canceled,
   /** @deprecated Import it from `nestjs-ratchet/store`. */ type ControlAction,
@@ -534,23 +539,23 @@ export {
   /** @deprecated Import it from `nestjs-ratchet/store`. */ type PageRequest,
   /** @deprecated Import it from `nestjs-ratchet/store`. */ type Redriven,
   /** @deprecated Import it from `nestjs-ratchet/store`. */ type TimeRange,
-} from './store/job-control.js';
+} from './store/jobs/job-control.js';
 export {
   /** @deprecated Import it from `nestjs-ratchet/store`. */ type LogLimits,
   /** @deprecated Import it from `nestjs-ratchet/store`. */ type StoredLogLine,
-} from './store/job-logs.js';
+} from './store/jobs/job-logs.js';
 export {
   /** @deprecated Import it from `nestjs-ratchet/store`. */ type Failover,
   /** @deprecated Import it from `nestjs-ratchet/store`. */ type FailoverWatcher,
   /** @deprecated Import it from `nestjs-ratchet/store`. */ type LateOutcome,
-} from './store/job-queue.js';
+} from './store/queue/job-queue.js';
 export {
   /** @deprecated Import it from `nestjs-ratchet/store`. */ type EndedTransaction,
   /** @deprecated Import it from `nestjs-ratchet/store`. */ type JobStoreFeatures,
 } from './store/job-store.js';
 export {
   /** @deprecated Import it from `nestjs-ratchet/store`. */ type FencedLeases,
-} from './store/lock-store.js';
+} from './store/locks/lock-store.js';
 export {
   /** @deprecated Import it from `nestjs-ratchet/store`. */ type BeatAnswer,
   /** @deprecated Import it from `nestjs-ratchet/store`. */ type BeatRequest,
@@ -567,12 +572,12 @@ export {
   /** @deprecated Import it from `nestjs-ratchet/store`. */ type Notice,
   /** @deprecated Import it from `nestjs-ratchet/store`. */ type RescueReport,
   /** @deprecated Import it from `nestjs-ratchet/store`. */ type RescueRequest,
-} from './store/membership.js';
+} from './store/nodes/membership.js';
 export {
   /** @deprecated Import it from `nestjs-ratchet/store`. */ allOrNothing,
   /** @deprecated Import it from `nestjs-ratchet/store`. */ type Inserted,
   /** @deprecated Import it from `nestjs-ratchet/store`. */ type NewJob,
-} from './store/new-job.js';
+} from './store/jobs/new-job.js';
 export {
   /** @deprecated Import it from `nestjs-ratchet/store`. */ type BrokenSchedule,
   /** @deprecated Import it from `nestjs-ratchet/store`. */ type DeletedSchedule,
@@ -598,10 +603,10 @@ export {
   /** @deprecated Import it from `nestjs-ratchet/store`. */ type ScheduleWrite,
   /** @deprecated Import it from `nestjs-ratchet/store`. */ type TriggerRequest,
   /** @deprecated Import it from `nestjs-ratchet/store`. */ type WriteOutcome,
-} from './store/schedule-store.js';
+} from './store/schedules/schedule-store.js';
 export {
   /** @deprecated Import it from `nestjs-ratchet/store`. */ type StoreTransaction,
-} from './store/sql-transaction.js';
+} from './store/transactions/sql-transaction.js';
 export {
   /** @deprecated Import it from `nestjs-ratchet/store`. */ type FallbackNeed,
   /** @deprecated Import it from `nestjs-ratchet/store`. */ type FallbackNeedRequest,
@@ -612,10 +617,10 @@ export {
   /** @deprecated Import it from `nestjs-ratchet/store`. */ type StarvingRequest,
   /** @deprecated Import it from `nestjs-ratchet/store`. */ type StarvingStream,
   /** @deprecated Import it from `nestjs-ratchet/store`. */ type UnservedLane,
-} from './store/upkeep.js';
+} from './store/upkeep/upkeep.js';
 export {
   /** @deprecated Import it from `nestjs-ratchet/store`. */ type LiveJob,
   /** @deprecated Import it from `nestjs-ratchet/store`. */ type WatchedAnswer,
   /** @deprecated Import it from `nestjs-ratchet/store`. */ type WatchMarks,
-} from './store/watched-jobs.js';
+} from './store/jobs/watched-jobs.js';
 export type { SpoolStatus } from './events/ratchet-monitor.js';

@@ -12,7 +12,7 @@ import { instanceField } from '../jobs/instance-route.js';
 import { type RatchetInstance, RatchetInstances } from '../nest/instances/ratchet-instances.js';
 import { accept } from '../support/input/reader.js';
 import { isMongoUrl, migrationsAt, namesDatabase, optionsFor } from '../nest/store-by-url.js';
-import type { Login, Migrations } from '../store/migrations.js';
+import type { Login, Migrations } from '../store/upkeep/migrations.js';
 import { RatchetModule } from '../nest/ratchet.module.js';
 import { DEFAULTS } from '../settings/defaults.js';
 import type { RatchetOptions } from '../nest/options.js';

@@ -6,7 +6,7 @@ import { counted, showValue } from '../errors/wording.js';
 import { countsText, MAX_LISTED_WAITS, remarkOn, shownState, stepOf } from '../admin/operator/step-words.js';
 import type { Timeline, TimelineEntry } from '../admin/operator/timeline.js';
 import { msBetween, roundedDuration } from '../store/findings/words.js';
-import type { StepWait } from '../store/job-control.js';
+import type { StepWait } from '../store/jobs/job-control.js';
 import { headline, jsonCell, table, textOf } from './text.js';
 
 export function timelineLines({ steps: entries, earlierSteps }: Timeline): string[] {

@@ -10,7 +10,7 @@ import type { ChildEnqueueOptions, JobHandle } from '../jobs/enqueue-options.js'
 import { ChildIntake, type ParentClaim } from '../jobs/handler-registry.js';
 import type { JobDefinition } from '../jobs/job-definition.js';
 import type { EngineEvents } from '../events/engine-events.js';
-import type { NewJob } from '../store/new-job.js';
+import type { NewJob } from '../store/jobs/new-job.js';
 import { handleOf } from './job-handle.js';
 import { type JobMaker, requireSaved, submitOneTraced, transactionOf } from './job-maker.js';
 import { andThen } from '../support/timing/maybe-promise.js';

@@ -7,8 +7,8 @@
 import { InvalidStepError } from '../errors/step-errors.js';
 import { batchIdOf } from '../jobs/batches.js';
 import type { BatchParent } from '../jobs/handler-registry.js';
-import type { NewJob } from '../store/new-job.js';
-import type { WaitGraph } from '../store/wait-graph.js';
+import type { NewJob } from '../store/jobs/new-job.js';
+import type { WaitGraph } from '../store/steps/wait-graph.js';
 
 /**
  * Throws if a child job and one of its ancestors have the same key for an ordered limit, because the two jobs would

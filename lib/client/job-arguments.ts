@@ -29,8 +29,8 @@ import { type JobAction, LIVE_STATUSES, statusesFor, TERMINAL_STATUSES } from '.
 import { LIMIT_RULES, readLimitKey } from '../jobs/limits.js';
 import { rankOf } from '../jobs/priority.js';
 import { RECURRING_SUFFIX } from '../jobs/recurrence.js';
-import type { JobQuery, PageRequest, TimeRange } from '../store/job-control.js';
-import type { JobRecords } from '../store/job-records.js';
+import type { JobQuery, PageRequest, TimeRange } from '../store/jobs/job-control.js';
+import type { JobRecords } from '../store/jobs/job-records.js';
 import type { KnownJob } from './results/lane-waits.js';
 
 const STATUSES = [...LIVE_STATUSES, ...TERMINAL_STATUSES] as const;

@@ -16,7 +16,7 @@ import { type AllTags, combineTags, derivedTags } from '../jobs/job-tags.js';
 import { jsonText } from '../jobs/json-writer.js';
 import { decodePayloadNow, encodeOptionValue } from '../jobs/payload-codec.js';
 import { needsPayloadForTurns, takesLimitKey, turnsOf } from '../jobs/turns.js';
-import type { NewJob } from '../store/new-job.js';
+import type { NewJob } from '../store/jobs/new-job.js';
 import { andThen, type MaybePromise } from '../support/timing/maybe-promise.js';
 
 export interface JobCompleterOptions {

@@ -4,7 +4,7 @@
  * Events and wakeups are sent only after the change is committed.
  */
 import { setImmediate } from 'node:timers';
-import type { WakeupHint } from '../store/cluster-coordinator.js';
+import type { WakeupHint } from '../store/nodes/cluster-coordinator.js';
 import type { ClusterMessages } from '../cluster/cluster-messages.js';
 import {
   BulkInterruptedError,
@@ -27,10 +27,10 @@ import type {
   ControlStep,
   JobQuery,
   JobView,
-} from '../store/job-control.js';
-import type { JobRecords } from '../store/job-records.js';
-import { LIMITS_LANE } from '../store/limit-store.js';
-import { isLockTimeout } from '../store/store-fault.js';
+} from '../store/jobs/job-control.js';
+import type { JobRecords } from '../store/jobs/job-records.js';
+import { LIMITS_LANE } from '../store/limits/limit-store.js';
+import { isLockTimeout } from '../store/faults/store-fault.js';
 import { requireSupported, readActionFilter, readBulkOptions } from './job-arguments.js';
 import type { Results } from './results/result-waiter.js';
 

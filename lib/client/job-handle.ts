@@ -6,9 +6,9 @@ import { BusinessKeyHeldError } from '../errors/enqueue-errors.js';
 import { ClaimLostError } from '../errors/execution-errors.js';
 import type { Submitted } from './intake/intake.js';
 import type { Buffered } from './intake/save-buffer.js';
-import type { JobArrival } from '../store/transaction-end.js';
+import type { JobArrival } from '../store/transactions/transaction-end.js';
 import type { JobHandle, ResultOptions } from '../jobs/enqueue-options.js';
-import type { NewJob } from '../store/new-job.js';
+import type { NewJob } from '../store/jobs/new-job.js';
 import type { KnownJob } from './results/lane-waits.js';
 import type { AwaitedJob, Results } from './results/result-waiter.js';
 

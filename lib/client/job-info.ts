@@ -4,7 +4,7 @@ import { FAILURE_SUFFIX } from '../jobs/define-job.js';
 import { extrasOf, ownMetadata } from '../jobs/job-extras.js';
 import type { StoredFailure } from '../jobs/job-failure.js';
 import { type JobPriority, priorityOf } from '../jobs/priority.js';
-import type { JobView } from '../store/job-control.js';
+import type { JobView } from '../store/jobs/job-control.js';
 import { defined } from '../support/collections/defined.js';
 
 /** The current state of a job. The job may be live, in the history, or in the dead letter. */

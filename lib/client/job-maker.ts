@@ -33,7 +33,7 @@ import { RECURRING_SUFFIX } from '../jobs/recurrence.js';
 import { readRetry } from '../jobs/retry-option.js';
 import { readLimitKey } from '../jobs/limits.js';
 import type { EngineEvents } from '../events/engine-events.js';
-import type { NewJob } from '../store/new-job.js';
+import type { NewJob } from '../store/jobs/new-job.js';
 import {
   type DraftJob,
   extrasText,

@@ -1,8 +1,8 @@
 /** Helps `JobScheduler` to read jobs: pages through the matches of `findAll`, and completes the records of `steps`. */
 import type { StepInfo } from '../jobs/steps.js';
-import type { JobQuery } from '../store/job-control.js';
-import type { JobRecords } from '../store/job-records.js';
-import { NOTES } from '../store/step-store.js';
+import type { JobQuery } from '../store/jobs/job-control.js';
+import type { JobRecords } from '../store/jobs/job-records.js';
+import { NOTES } from '../store/steps/step-store.js';
 import { defined } from '../support/collections/defined.js';
 import { type JobInfo, jobInfo } from './job-info.js';
 

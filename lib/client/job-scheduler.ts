@@ -38,11 +38,11 @@ import type { EngineEvents } from '../events/engine-events.js';
 import type { EncryptionSource } from '../events/encryption-status.js';
 import { diagnose, explain } from './reasons/examiner.js';
 import type { Explanation, Finding } from './reasons/explanation.js';
-import type { ExecutionView, JobQuery } from '../store/job-control.js';
-import type { JobLogLine } from '../store/job-logs.js';
-import type { NewJob } from '../store/new-job.js';
-import type { JobRecords } from '../store/job-records.js';
-import type { ReasonStore } from '../store/reason-store.js';
+import type { ExecutionView, JobQuery } from '../store/jobs/job-control.js';
+import type { JobLogLine } from '../store/jobs/job-logs.js';
+import type { NewJob } from '../store/jobs/new-job.js';
+import type { JobRecords } from '../store/jobs/job-records.js';
+import type { ReasonStore } from '../store/operations/reason-store.js';
 import {
   cursorAfter,
   readHandleTarget,

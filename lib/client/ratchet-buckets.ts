@@ -20,7 +20,7 @@ import { JOB_RULES } from '../jobs/job-rules.js';
 import { JOB_PRIORITIES, type JobPriority, priorityOf, type PriorityRank, rankOf } from '../jobs/priority.js';
 import { loggerOf } from '../support/logging/line-logger.js';
 import type { EngineEvents } from '../events/engine-events.js';
-import type { BucketStore, BucketView, DrainedByHand, LaneView } from '../store/bucket-store.js';
+import type { BucketStore, BucketView, DrainedByHand, LaneView } from '../store/buckets/bucket-store.js';
 
 /** The state of a bucket in the database, as returned by {@link RatchetBuckets.list}. */
 export interface BucketInfo extends Omit<BucketView, 'priority'> {

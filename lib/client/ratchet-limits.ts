@@ -26,7 +26,7 @@ import {
   type LimitNumbers,
   LIMITS_LANE,
   type LimitStore,
-} from '../store/limit-store.js';
+} from '../store/limits/limit-store.js';
 
 /** Identifies a limit: its name, the result of `defineLimit`, or the definition of a job that has its own limit. */
 export type LimitName = string | { readonly name: string };

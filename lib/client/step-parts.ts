@@ -3,7 +3,7 @@
  * use this class.
  */
 import type { Intake } from './intake/intake.js';
-import type { StepStore } from '../store/step-store.js';
+import type { StepStore } from '../store/steps/step-store.js';
 import type { ClusterMessages } from '../cluster/cluster-messages.js';
 import { Batches, type BatchesParts } from './batches.js';
 import { JobControl } from './job-control.js';

@@ -8,7 +8,7 @@ import { batchIdOf } from '../jobs/batches.js';
 import { loggerOf } from '../support/logging/line-logger.js';
 import { redactedMessage } from '../support/logging/redact-error.js';
 import { Throttle } from '../support/logging/throttle.js';
-import type { CheckedBatches, StepStore } from '../store/step-store.js';
+import type { CheckedBatches, StepStore } from '../store/steps/step-store.js';
 import { realTime, Waiters, within } from '../support/timing/clock.js';
 import { Loop } from '../support/timing/loop.js';
 import { PeriodicTask } from '../support/timing/periodic-task.js';

@@ -16,7 +16,7 @@ import type {
   JobSignal,
   Wakeup,
   WakeupHint,
-} from '../store/cluster-coordinator.js';
+} from '../store/nodes/cluster-coordinator.js';
 
 export const MAX_TICKET = 2 ** 31 - 1;
 

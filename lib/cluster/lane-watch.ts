@@ -10,8 +10,8 @@ import { guardedLogger, type LineLogger } from '../support/logging/line-logger.j
 import { Throttle } from '../support/logging/throttle.js';
 import { lanesOfNode } from '../settings/lanes.js';
 import type { WorkerSettings } from '../settings/worker-settings.js';
-import type { StarvingAnswer, StarvingStream } from '../store/upkeep.js';
-import type { NodeRegistry } from '../store/node-registry.js';
+import type { StarvingAnswer, StarvingStream } from '../store/upkeep/upkeep.js';
+import type { NodeRegistry } from '../store/nodes/node-registry.js';
 import type { Clock } from '../support/timing/clock.js';
 
 /** How long the list of live nodes is cached before it is read again. */

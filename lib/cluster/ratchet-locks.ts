@@ -5,7 +5,7 @@
 import type { FactoryProvider, Type } from '@nestjs/common';
 import { FencingUnsupportedError, InvalidLockArgumentError } from '../errors/lock-errors.js';
 import { accept, type InputRefusal, type InputRule, readInput } from '../support/input/reader.js';
-import { type FencedLeases, LockStore } from '../store/lock-store.js';
+import { type FencedLeases, LockStore } from '../store/locks/lock-store.js';
 import { requirePart } from '../store/missing-part.js';
 
 /** The result of {@link RatchetLocks.acquire}: whether the lock was acquired and, if so, its fencing token. */

@@ -6,8 +6,8 @@ import { randomInt } from 'node:crypto';
 import { InvalidStartupActionError } from '../errors/boot-errors.js';
 import { accept, type InputRefusal, type InputRule, readInput } from '../support/input/reader.js';
 import type { Duration } from '../support/input/values.js';
-import type { NodeRef } from '../store/membership.js';
-import type { LockStore } from '../store/lock-store.js';
+import type { NodeRef } from '../store/nodes/membership.js';
+import type { LockStore } from '../store/locks/lock-store.js';
 
 /**
  * Lets a single replica run a startup task that would be wasteful, or cause too much load, if every replica ran it. You

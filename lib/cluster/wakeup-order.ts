@@ -6,7 +6,7 @@
  * or outdated order costs only latency.
  */
 import { createHash } from 'node:crypto';
-import type { Availability, Wakeup } from '../store/cluster-coordinator.js';
+import type { Availability, Wakeup } from '../store/nodes/cluster-coordinator.js';
 import type { Clock } from '../support/timing/clock.js';
 import type { ClusterMessages } from './cluster-messages.js';
 

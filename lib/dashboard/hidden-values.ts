@@ -5,7 +5,7 @@
  */
 import { USER_DATA_KEYS } from '../admin/operator/redaction.js';
 import type { Explanation, Finding } from '../client/reasons/explanation.js';
-import type { DeadLetterGroup } from '../store/statistics-store.js';
+import type { DeadLetterGroup } from '../store/operations/statistics-store.js';
 import { isDate, isPlainObject } from '../support/input/reader.js';
 import type { Api, ReadAnswers } from './api.js';
 import type { Gate } from './guard.js';

@@ -4,7 +4,12 @@
  * schedule's jobs, so firing needs no key.
  */
 import { type JobTemplate, needsDataKey } from '../jobs/recurrence.js';
-import type { ScheduleRow, ScheduleSpec, ScheduleStore, SchedulesWithin } from '../store/schedule-store.js';
+import type {
+  ScheduleRow,
+  ScheduleSpec,
+  ScheduleStore,
+  SchedulesWithin,
+} from '../store/schedules/schedule-store.js';
 import type { Cipher, EncryptedStoreParts } from './cipher.js';
 import { ENVELOPE_PREFIX } from './data-key.js';
 import { override } from './override.js';

@@ -5,14 +5,14 @@
  * A process that has neither the option `encryption` nor a worker gets the wrappers for reading too, so that it never
  * shows an envelope.
  */
-import type { ArchiveStore } from '../store/archive-store.js';
-import type { JobRecords } from '../store/job-records.js';
+import type { ArchiveStore } from '../store/upkeep/archive-store.js';
+import type { JobRecords } from '../store/jobs/job-records.js';
 import { unlessMissing } from '../store/missing-part.js';
-import type { ReasonStore } from '../store/reason-store.js';
-import type { StatisticsStore } from '../store/statistics-store.js';
-import type { StepStore } from '../store/step-store.js';
+import type { ReasonStore } from '../store/operations/reason-store.js';
+import type { StatisticsStore } from '../store/operations/statistics-store.js';
+import type { StepStore } from '../store/steps/step-store.js';
 import type { StoreConnection } from '../store/store.js';
-import type { Transactions } from '../store/transactions.js';
+import type { Transactions } from '../store/transactions/transactions.js';
 import type { Cipher, EncryptedStoreParts } from './cipher.js';
 import { ENVELOPE_OVERHEAD } from './data-key.js';
 import { override } from './override.js';

@@ -8,7 +8,7 @@
 import { createSecretKey } from 'node:crypto';
 import { types } from 'node:util';
 import { KeyUnavailableError } from '../errors/encryption-error.js';
-import type { StoredDataKey } from '../store/data-key-store.js';
+import type { StoredDataKey } from '../store/data-keys/data-key-store.js';
 import { redactedMessage } from '../support/logging/redact-error.js';
 import { inTime, realTime } from '../support/timing/clock.js';
 import { decrypt, encrypt, KEY_BYTES } from './aes-gcm.js';

@@ -7,8 +7,8 @@
  */
 import type { OnApplicationBootstrap } from '@nestjs/common';
 import { InvalidOptionError } from '../errors/boot-errors.js';
-import type { ScheduleStore, SchedulesWithin } from '../store/schedule-store.js';
-import { isOutage } from '../store/store-fault.js';
+import type { ScheduleStore, SchedulesWithin } from '../store/schedules/schedule-store.js';
+import { isOutage } from '../store/faults/store-fault.js';
 import type { StoreConnection } from '../store/store.js';
 import { realTime, within } from '../support/timing/clock.js';
 import type { KeyRing } from './key-ring.js';

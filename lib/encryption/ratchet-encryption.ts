@@ -5,7 +5,7 @@
 import { describeError } from '../errors/describe-error.js';
 import { KeyRotationError } from '../errors/encryption-error.js';
 import type { EncryptionStatus } from '../events/encryption-status.js';
-import type { DataKeyStore, StoredDataKey } from '../store/data-key-store.js';
+import type { DataKeyStore, StoredDataKey } from '../store/data-keys/data-key-store.js';
 import { OptionSection } from '../support/input/option-section.js';
 import { DataKey } from './data-key.js';
 import type { EncryptionSettings } from './encryption-options.js';

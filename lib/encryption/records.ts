@@ -7,12 +7,12 @@ import type { StoredFailure } from '../jobs/job-failure.js';
 import { KEY_FAULT } from '../jobs/outage.js';
 import type { JobTemplate } from '../jobs/recurrence.js';
 import type { StepInfo } from '../jobs/steps.js';
-import type { ClaimedJob, Settlement } from '../store/exchange.js';
-import type { EndedAnswer, ExecutionView, JobView } from '../store/job-control.js';
-import type { NewJob } from '../store/new-job.js';
-import type { JobFacts } from '../store/reason-store.js';
-import { NOTES, type StepRecord } from '../store/step-store.js';
-import type { LiveJob } from '../store/watched-jobs.js';
+import type { ClaimedJob, Settlement } from '../store/queue/exchange.js';
+import type { EndedAnswer, ExecutionView, JobView } from '../store/jobs/job-control.js';
+import type { NewJob } from '../store/jobs/new-job.js';
+import type { JobFacts } from '../store/operations/reason-store.js';
+import { NOTES, type StepRecord } from '../store/steps/step-store.js';
+import type { LiveJob } from '../store/jobs/watched-jobs.js';
 import { isPlainObject } from '../support/input/reader.js';
 import { payloadLabel, PLAIN_WRITER, type ValueReader, type ValueWriter } from './values.js';
 

@@ -5,13 +5,13 @@
  * One request serves many jobs, so a value that cannot be decrypted must never make the request fail. A claimed job gets
  * the field `unreadable` instead, and `Execution` does not call its handler.
  */
-import type { ClaimedJob, ExchangeRequest } from '../store/exchange.js';
-import type { JobQueue } from '../store/job-queue.js';
-import type { JobRecords } from '../store/job-records.js';
-import type { LimitStore } from '../store/limit-store.js';
-import type { StepRecord, StepStore, StepWrite } from '../store/step-store.js';
+import type { ClaimedJob, ExchangeRequest } from '../store/queue/exchange.js';
+import type { JobQueue } from '../store/queue/job-queue.js';
+import type { JobRecords } from '../store/jobs/job-records.js';
+import type { LimitStore } from '../store/limits/limit-store.js';
+import type { StepRecord, StepStore, StepWrite } from '../store/steps/step-store.js';
 import type { StoreConnection } from '../store/store.js';
-import type { Transactions } from '../store/transactions.js';
+import type { Transactions } from '../store/transactions/transactions.js';
 import { realTime, sleep } from '../support/timing/clock.js';
 import type { MaybePromise } from '../support/timing/maybe-promise.js';
 import type { Cipher, EncryptedStoreParts } from './cipher.js';

@@ -11,9 +11,9 @@ import { redactedMessage } from '../support/logging/redact-error.js';
 import { Throttle } from '../support/logging/throttle.js';
 import type { RatchetStatistics } from '../admin/statistics/ratchet-statistics.js';
 import { QueryCache } from '../admin/statistics/query-cache.js';
-import type { NodeRef } from '../store/membership.js';
-import type { LimitInfo, LimitStore } from '../store/limit-store.js';
-import type { LockStore } from '../store/lock-store.js';
+import type { NodeRef } from '../store/nodes/membership.js';
+import type { LimitInfo, LimitStore } from '../store/limits/limit-store.js';
+import type { LockStore } from '../store/locks/lock-store.js';
 import { inOwnContext, realTime, within } from '../support/timing/clock.js';
 
 const LEASE = 'metrics.backlog';

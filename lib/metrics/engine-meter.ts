@@ -12,8 +12,8 @@ import type { EngineEvent, EngineEventMap, EngineEvents } from '../events/engine
 import type { JobMeter, MeasuredJob } from '../events/instrumentation.js';
 import type { RatchetSnapshot } from '../events/ratchet-monitor.js';
 import type { StoreConnection } from '../store/store.js';
-import type { LimitInfo } from '../store/limit-store.js';
-import { faultKindOf, type StoreFaultKind } from '../store/store-fault.js';
+import type { LimitInfo } from '../store/limits/limit-store.js';
+import { faultKindOf, type StoreFaultKind } from '../store/faults/store-fault.js';
 import { realTime } from '../support/timing/clock.js';
 import type { Backlog } from './backlog-reporter.js';
 import { makeInstruments } from './instruments.js';

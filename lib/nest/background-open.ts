@@ -8,7 +8,7 @@ import { override } from '../encryption/override.js';
 import { describeError } from '../errors/describe-error.js';
 import { StoreClosedError } from '../errors/store-errors.js';
 import { unlessMissing } from '../store/missing-part.js';
-import { isOutage, StoreError } from '../store/store-fault.js';
+import { isOutage, StoreError } from '../store/faults/store-fault.js';
 import type { StoreConnection } from '../store/store.js';
 import { loggerOf } from '../support/logging/line-logger.js';
 import { redactedMessage } from '../support/logging/redact-error.js';

@@ -5,12 +5,12 @@
  */
 import { InvalidOptionError } from '../errors/boot-errors.js';
 import { StoreCapabilityError } from '../errors/store-capability-error.js';
-import { BucketStore } from '../store/bucket-store.js';
+import { BucketStore } from '../store/buckets/bucket-store.js';
 import { JobStore } from '../store/job-store.js';
-import { LockStore } from '../store/lock-store.js';
+import { LockStore } from '../store/locks/lock-store.js';
 import { missingPart } from '../store/missing-part.js';
-import { ScheduleStore } from '../store/schedule-store.js';
-import { StatisticsStore } from '../store/statistics-store.js';
+import { ScheduleStore } from '../store/schedules/schedule-store.js';
+import { StatisticsStore } from '../store/operations/statistics-store.js';
 import type { StoreConnection, StoreContext } from '../store/store.js';
 import { loadPostgresStore } from '../stores/postgres/lazy-store.js';
 import type { PostgresConnection } from '../stores/postgres/postgres-store.js';

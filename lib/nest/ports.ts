@@ -13,16 +13,16 @@ import type {
   Type,
   ValueProvider,
 } from '@nestjs/common';
-import { ClusterCoordinator } from '../store/cluster-coordinator.js';
+import { ClusterCoordinator } from '../store/nodes/cluster-coordinator.js';
 import { NodeIdentityProvider } from '../cluster/node-identity.js';
 import { StartupCoordinator } from '../cluster/startup-coordinator.js';
 import { OptionSection } from '../support/input/option-section.js';
 import { accept, isPlainObject } from '../support/input/reader.js';
 import { RetryPolicy } from '../jobs/retry-policy.js';
-import { BucketStore } from '../store/bucket-store.js';
+import { BucketStore } from '../store/buckets/bucket-store.js';
 import { JobStore } from '../store/job-store.js';
-import { LockStore } from '../store/lock-store.js';
-import { ScheduleStore } from '../store/schedule-store.js';
+import { LockStore } from '../store/locks/lock-store.js';
+import { ScheduleStore } from '../store/schedules/schedule-store.js';
 import { Clock } from '../support/timing/clock.js';
 import { DEFAULT_INSTANCE, type InstanceIdentity, readInstanceName } from '../jobs/instance-route.js';
 

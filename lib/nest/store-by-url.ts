@@ -2,7 +2,7 @@
  * Gives the command line access to a store, because the command line has only a URL and no module options. The URL's
  * scheme chooses between MongoDB and PostgreSQL. To support another store, add its scheme here.
  */
-import type { Migrations } from '../store/migrations.js';
+import type { Migrations } from '../store/upkeep/migrations.js';
 import { standaloneContext } from '../store/standalone-context.js';
 import type { Store } from '../store/store.js';
 import { mongoStore } from '../stores/mongodb/index.js';

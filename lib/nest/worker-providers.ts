@@ -10,7 +10,7 @@ import { createBeater } from '../worker/heartbeat/worker-thread-beater.js';
 import { type NodeInfo, RatchetMonitor } from '../events/ratchet-monitor.js';
 import type { ResolvedOptions } from './resolve-options.js';
 import { NodeCounters } from '../worker/node/node-counters.js';
-import type { NodeView } from '../store/membership.js';
+import type { NodeView } from '../store/nodes/membership.js';
 import type { StoreConnection } from '../store/store.js';
 import { defined } from '../support/collections/defined.js';
 import { loggerOf } from '../support/logging/line-logger.js';

@@ -7,15 +7,15 @@ import { setImmediate as nextTurn } from 'node:timers/promises';
 import { describeError } from '../errors/describe-error.js';
 import { showValue } from '../errors/wording.js';
 import type { JobTemplate } from '../jobs/recurrence.js';
-import type { NodeRef } from '../store/membership.js';
+import type { NodeRef } from '../store/nodes/membership.js';
 import type {
   BrokenSchedule,
   DueAnswer,
   DueSchedule,
   Firing,
   FiringOutcome,
-} from '../store/schedule-store.js';
-import { faultKindOf, mayBeOneRow } from '../store/store-fault.js';
+} from '../store/schedules/schedule-store.js';
+import { faultKindOf, mayBeOneRow } from '../store/faults/store-fault.js';
 import { LongCounts } from './long-counts.js';
 import type { FiringPlanner } from './occurrence-planner.js';
 import type { RecurringParts } from './recurring-parts.js';

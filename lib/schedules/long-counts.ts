@@ -6,7 +6,7 @@
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { showValue } from '../errors/wording.js';
 import type { LineLogger } from '../support/logging/line-logger.js';
-import type { DueAnswer, DueSchedule } from '../store/schedule-store.js';
+import type { DueAnswer, DueSchedule } from '../store/schedules/schedule-store.js';
 import { type Clock, within } from '../support/timing/clock.js';
 import type { DueTimes, FiringPlanner } from './occurrence-planner.js';
 

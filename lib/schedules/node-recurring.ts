@@ -3,9 +3,9 @@
  * schedules of this node.
  */
 import type { AnnotatedSchedule } from '../jobs/recurrence.js';
-import type { ClaimedJob } from '../store/exchange.js';
-import type { NodeRef } from '../store/membership.js';
-import type { NodeRegistry } from '../store/node-registry.js';
+import type { ClaimedJob } from '../store/queue/exchange.js';
+import type { NodeRef } from '../store/nodes/membership.js';
+import type { NodeRegistry } from '../store/nodes/node-registry.js';
 import { LEASE_MS } from './due-round.js';
 import type { NodeRun } from './node-schedule.js';
 import { NodeScopeRunner } from './node-scope-runner.js';

@@ -8,8 +8,8 @@ import { type AnnotatedSchedule, type Recurrence, recurrenceMetadata } from '../
 import type { LineLogger } from '../support/logging/line-logger.js';
 import { redactErrorText } from '../support/logging/redact-error.js';
 import type { EngineEvents } from '../events/engine-events.js';
-import type { ClaimedJob, Settlement } from '../store/exchange.js';
-import { MOST_WAITING } from '../store/schedule-store.js';
+import type { ClaimedJob, Settlement } from '../store/queue/exchange.js';
+import { MOST_WAITING } from '../store/schedules/schedule-store.js';
 import { newId } from '../support/randomness.js';
 
 /**

@@ -4,7 +4,7 @@
  */
 import { showValue } from '../errors/wording.js';
 import type { AnnotatedSchedule } from '../jobs/recurrence.js';
-import type { ClaimedJob } from '../store/exchange.js';
+import type { ClaimedJob } from '../store/queue/exchange.js';
 import { Waiters, within } from '../support/timing/clock.js';
 import { faultDelayMs } from '../support/timing/retry.js';
 import { type NodeRun, NodeSchedule } from './node-schedule.js';

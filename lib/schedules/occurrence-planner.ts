@@ -5,7 +5,7 @@
  */
 
 import type { Misfire, Overlap, ScheduleSpec } from '../jobs/recurrence.js';
-import type { DueSchedule, Firing, MissedRange, PlannedRun } from '../store/schedule-store.js';
+import type { DueSchedule, Firing, MissedRange, PlannedRun } from '../store/schedules/schedule-store.js';
 import { newId } from '../support/randomness.js';
 import { occurrencesUntil } from './time/occurrences.js';
 import type { RuleCache } from './time/recurrence-rule.js';

@@ -3,8 +3,8 @@
  * unavailable. `NodeRecurring` owns this class. Until the key is back, the stored schedules stay as they are.
  */
 import type { AnnotatedSchedule } from '../jobs/recurrence.js';
-import type { NodeRef } from '../store/membership.js';
-import type { NodeRegistry } from '../store/node-registry.js';
+import type { NodeRef } from '../store/nodes/membership.js';
+import type { NodeRegistry } from '../store/nodes/node-registry.js';
 import { redactedMessage } from '../support/logging/redact-error.js';
 import { Alarm, inOwnContext, realTime } from '../support/timing/clock.js';
 import { ScheduleRegistration, type ScheduleRegistrationParts, shownIds } from './schedule-registration.js';

@@ -8,9 +8,9 @@ import type { FeatureGate } from '../jobs/features.js';
 import { rankOf } from '../jobs/priority.js';
 import type { LineLogger } from '../support/logging/line-logger.js';
 import type { DebugPoints, EngineEvents } from '../events/engine-events.js';
-import type { FaultLog } from '../store/fault-log.js';
-import type { LockStore } from '../store/lock-store.js';
-import type { ScheduleStore } from '../store/schedule-store.js';
+import type { FaultLog } from '../store/faults/fault-log.js';
+import type { LockStore } from '../store/locks/lock-store.js';
+import type { ScheduleStore } from '../store/schedules/schedule-store.js';
 import { Alarm, type Clock } from '../support/timing/clock.js';
 
 /** The dependencies of the classes that fire recurring schedules. */

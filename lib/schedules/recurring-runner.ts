@@ -4,8 +4,8 @@
  * `OccurrencePromoter` then creates its job.
  */
 
-import type { NodeRef } from '../store/membership.js';
-import { RECURRING_LEASE } from '../store/schedule-store.js';
+import type { NodeRef } from '../store/nodes/membership.js';
+import { RECURRING_LEASE } from '../store/schedules/schedule-store.js';
 import { faultDelayMs } from '../support/timing/retry.js';
 import { DueRound, LEASE_MS, type RoundResult } from './due-round.js';
 import { FiringPlanner } from './occurrence-planner.js';

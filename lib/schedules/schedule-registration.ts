@@ -12,7 +12,7 @@ import type { FeatureGate } from '../jobs/features.js';
 import { type AnnotatedSchedule, needsDataKey, type ScheduleSpec } from '../jobs/recurrence.js';
 import type { LineLogger } from '../support/logging/line-logger.js';
 import type { EngineEvents } from '../events/engine-events.js';
-import type { ScheduleRow, ScheduleStore, ScheduleWrite } from '../store/schedule-store.js';
+import type { ScheduleRow, ScheduleStore, ScheduleWrite } from '../store/schedules/schedule-store.js';
 import { activateFeatures, parseExtras, requireSupport } from './template-extras.js';
 import { anchorFor, type RuleCache } from './time/recurrence-rule.js';
 

@@ -15,7 +15,7 @@ import type {
   Firing,
   FiringOutcome,
   HeldOccurrence,
-} from '../store/schedule-store.js';
+} from '../store/schedules/schedule-store.js';
 import type { Clock } from '../support/timing/clock.js';
 import type { RecurringParts } from './recurring-parts.js';
 

@@ -11,7 +11,7 @@ import type { JobExtras } from '../jobs/job-extras.js';
 import type { AllTags } from '../jobs/job-tags.js';
 import { jsonText } from '../jobs/json-writer.js';
 import type { JobTemplate, ScheduleSpec } from '../jobs/recurrence.js';
-import type { ScheduleStore } from '../store/schedule-store.js';
+import type { ScheduleStore } from '../store/schedules/schedule-store.js';
 
 export interface TemplateAdditions extends AllTags {
   readonly context: unknown;

@@ -14,7 +14,7 @@ export type { JobAttributes } from '../jobs/job-attributes.js';
 export type { WorkflowCounts } from '../jobs/job-filter.js';
 export type { JobTemplate, ScheduleDates, ScheduleSpec } from '../jobs/recurrence.js';
 export type { LineLogger } from '../support/logging/line-logger.js';
-export type { ActionLog, LoggedAction } from './action-log.js';
+export type { ActionLog, LoggedAction } from './operations/action-log.js';
 export {
   BucketStore,
   type BucketView,
@@ -25,7 +25,7 @@ export {
   type LaneView,
   type MoveStep,
   type SwitchedOff,
-} from './bucket-store.js';
+} from './buckets/bucket-store.js';
 export {
   ClusterCoordinator,
   type ClusterSignal,
@@ -34,7 +34,7 @@ export {
   type Wakeup,
   type WakeupHint,
   type Availability,
-} from './cluster-coordinator.js';
+} from './nodes/cluster-coordinator.js';
 export type {
   ClaimedJob,
   ClaimRef,
@@ -50,9 +50,9 @@ export type {
   ReconcileRequest,
   Settlement,
   StreamPlace,
-} from './exchange.js';
+} from './queue/exchange.js';
 export { type Finding, FINDING_CODES, type FindingCode, type FindingDraft } from './findings/finding.js';
-export type { HeartbeatThread, NoHeartbeatThread } from './heartbeat-thread.js';
+export type { HeartbeatThread, NoHeartbeatThread } from './nodes/heartbeat-thread.js';
 export type {
   Canceled,
   ControlAction,
@@ -73,7 +73,7 @@ export type {
   WaitingAtStep,
   WaitingFor,
   WaitingForLimit,
-} from './job-control.js';
+} from './jobs/job-control.js';
 export {
   type ArchiveFailure,
   type ArchivePage,
@@ -85,11 +85,11 @@ export {
   type ArchiveStore,
   deletableBeforeMs,
   NOTHING_ARCHIVED,
-} from './archive-store.js';
-export type { DataKeyStore, StoredDataKey } from './data-key-store.js';
-export type { JobLogLevel, JobLogLine, LogLimits, StoredLogLine } from './job-logs.js';
-export type { Failover, FailoverWatcher, JobQueue, LateOutcome, QueueFeatures } from './job-queue.js';
-export type { JobRecords } from './job-records.js';
+} from './upkeep/archive-store.js';
+export type { DataKeyStore, StoredDataKey } from './data-keys/data-key-store.js';
+export type { JobLogLevel, JobLogLine, LogLimits, StoredLogLine } from './jobs/job-logs.js';
+export type { Failover, FailoverWatcher, JobQueue, LateOutcome, QueueFeatures } from './queue/job-queue.js';
+export type { JobRecords } from './jobs/job-records.js';
 export type { EndedTransaction, JobStoreFeatures } from './job-store.js';
 export {
   type AdmissionAnswer,
@@ -104,8 +104,8 @@ export {
   type LimitNumbers,
   LimitStore,
   type LimitUse,
-} from './limit-store.js';
-export { type FencedLeases, LockStore } from './lock-store.js';
+} from './limits/limit-store.js';
+export { type FencedLeases, LockStore } from './locks/lock-store.js';
 export type {
   BeatAnswer,
   BeatRequest,
@@ -126,11 +126,11 @@ export type {
   RescueReport,
   RescueRequest,
   Reservations,
-} from './membership.js';
-export type { Login, Migrations } from './migrations.js';
-export { allOrNothing, type Inserted, type NewJob } from './new-job.js';
-export type { NodeRegistry } from './node-registry.js';
-export type { NodeVitals, PoolLoad } from './node-vitals.js';
+} from './nodes/membership.js';
+export type { Login, Migrations } from './upkeep/migrations.js';
+export { allOrNothing, type Inserted, type NewJob } from './jobs/new-job.js';
+export type { NodeRegistry } from './nodes/node-registry.js';
+export type { NodeVitals, PoolLoad } from './nodes/node-vitals.js';
 export {
   type BucketFacts,
   type ClusterFacts,
@@ -144,7 +144,7 @@ export {
   type StepFacts,
   type WaitingJobs,
   type Work,
-} from './reason-store.js';
+} from './operations/reason-store.js';
 export {
   type BrokenSchedule,
   type DeletedSchedule,
@@ -171,8 +171,8 @@ export {
   type ScheduleWrite,
   type TriggerRequest,
   type WriteOutcome,
-} from './schedule-store.js';
-export type { StoreTransaction } from './sql-transaction.js';
+} from './schedules/schedule-store.js';
+export type { StoreTransaction } from './transactions/sql-transaction.js';
 export { standaloneContext } from './standalone-context.js';
 export {
   type BacklogView,
@@ -186,7 +186,7 @@ export {
   type SeriesRequest,
   StatisticsStore,
   type TallyStore,
-} from './statistics-store.js';
+} from './operations/statistics-store.js';
 export {
   type BatchState,
   type CheckedBatches,
@@ -207,11 +207,11 @@ export {
   type WaitEnding,
   type WaitEndings,
   type Woken,
-} from './step-store.js';
-export { StoreError, type StoreFaultKind } from './store-fault.js';
-export type { Repair, StoreUpkeep, UpkeepTask } from './store-upkeep.js';
-export type { SignalRef, TestSupport, TestTraces } from './test-support.js';
-export { type JobArrival, TransactionEnd, type TransactionView } from './transaction-end.js';
+} from './steps/step-store.js';
+export { StoreError, type StoreFaultKind } from './faults/store-fault.js';
+export type { Repair, StoreUpkeep, UpkeepTask } from './upkeep/store-upkeep.js';
+export type { SignalRef, TestSupport, TestTraces } from './upkeep/test-support.js';
+export { type JobArrival, TransactionEnd, type TransactionView } from './transactions/transaction-end.js';
 export type {
   AppTransaction,
   AppTransactionRequest,
@@ -223,7 +223,7 @@ export type {
   TransactionFault,
   TransactionPool,
   Transactions,
-} from './transactions.js';
+} from './transactions/transactions.js';
 export type {
   FallbackNeed,
   FallbackNeedRequest,
@@ -235,7 +235,7 @@ export type {
   StarvingRequest,
   StarvingStream,
   UnservedLane,
-} from './upkeep.js';
-export type { HeldQueue, WaitCycle, WaitGraph, WaitLink } from './wait-graph.js';
-export type { LiveJob, WatchedAnswer, WatchMarks } from './watched-jobs.js';
-export type { SpooledJob } from './spooled-job.js';
+} from './upkeep/upkeep.js';
+export type { HeldQueue, WaitCycle, WaitGraph, WaitLink } from './steps/wait-graph.js';
+export type { LiveJob, WatchedAnswer, WatchMarks } from './jobs/watched-jobs.js';
+export type { SpooledJob } from './jobs/spooled-job.js';

@@ -19,7 +19,7 @@ import type {
   ReconcileAnswer,
   ReconcileRequest,
   Settlement,
-} from './exchange.js';
+} from './queue/exchange.js';
 import type {
   Canceled,
   ControlAction,
@@ -33,8 +33,8 @@ import type {
   JobView,
   PageRequest,
   Redriven,
-} from './job-control.js';
-import type { LogLimits, StoredLogLine } from './job-logs.js';
+} from './jobs/job-control.js';
+import type { LogLimits, StoredLogLine } from './jobs/job-logs.js';
 import type {
   BeatAnswer,
   BeatRequest,
@@ -46,7 +46,7 @@ import type {
   NodeView,
   RescueReport,
   RescueRequest,
-} from './membership.js';
+} from './nodes/membership.js';
 import type {
   FallbackNeed,
   FallbackNeedRequest,
@@ -56,13 +56,13 @@ import type {
   StarvingAnswer,
   StarvingRequest,
   UnservedLane,
-} from './upkeep.js';
-import type { FailoverWatcher, JobQueue, LateOutcome } from './job-queue.js';
-import type { JobRecords } from './job-records.js';
-import type { Inserted, NewJob } from './new-job.js';
-import type { NodeRegistry } from './node-registry.js';
-import type { StoreTransaction } from './sql-transaction.js';
-import { type WatchedAnswer, type WatchMarks, withFoundStates } from './watched-jobs.js';
+} from './upkeep/upkeep.js';
+import type { FailoverWatcher, JobQueue, LateOutcome } from './queue/job-queue.js';
+import type { JobRecords } from './jobs/job-records.js';
+import type { Inserted, NewJob } from './jobs/new-job.js';
+import type { NodeRegistry } from './nodes/node-registry.js';
+import type { StoreTransaction } from './transactions/sql-transaction.js';
+import { type WatchedAnswer, type WatchMarks, withFoundStates } from './jobs/watched-jobs.js';
 
 /**
  * Combines {@link JobRecords}, {@link JobQueue} and {@link NodeRegistry} in one class, and adds methods for SQL

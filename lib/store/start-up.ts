@@ -5,7 +5,7 @@ import { loggerOf } from '../support/logging/line-logger.js';
 import { redactSecrets } from '../support/logging/redact-secrets.js';
 import { realTime } from '../support/timing/clock.js';
 import { retry, retryDelayMs, type RetryPace } from '../support/timing/retry.js';
-import { isOutage } from './store-fault.js';
+import { isOutage } from './faults/store-fault.js';
 
 export interface StartUpOptions {
   /** Whether to wait or to fail immediately if the database is unavailable at startup. */

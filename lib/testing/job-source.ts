@@ -23,11 +23,11 @@ import type {
   HandlerFilter,
   ProgressReport,
   Settlement,
-} from '../store/exchange.js';
-import type { JobQuery, JobView } from '../store/job-control.js';
-import { type AdmissionAnswer, type DeclaredLimit, declaredLimits } from '../store/limit-store.js';
-import type { NodeRef } from '../store/membership.js';
-import type { ScheduleStore } from '../store/schedule-store.js';
+} from '../store/queue/exchange.js';
+import type { JobQuery, JobView } from '../store/jobs/job-control.js';
+import { type AdmissionAnswer, type DeclaredLimit, declaredLimits } from '../store/limits/limit-store.js';
+import type { NodeRef } from '../store/nodes/membership.js';
+import type { ScheduleStore } from '../store/schedules/schedule-store.js';
 import type { StoreConnection } from '../store/store.js';
 import { OwnedBucket } from '../worker/buckets/owned-bucket.js';
 import type { SharedStore } from './shared-store.js';

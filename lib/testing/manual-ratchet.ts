@@ -8,7 +8,7 @@ import { StepParts } from '../client/step-parts.js';
 import { INTAKE_SERVICES, intakeOptions, STEP_SERVICES, stepParts } from '../nest/providers.js';
 import { providerWithServices } from '../nest/services.js';
 import { missingLimits } from '../nest/store-providers.js';
-import { LimitStore } from '../store/limit-store.js';
+import { LimitStore } from '../store/limits/limit-store.js';
 import { optionRefusal, readOption } from '../support/input/option-section.js';
 import { accept, readInput } from '../support/input/reader.js';
 import { wallClockMs } from '../support/timing/clock.js';

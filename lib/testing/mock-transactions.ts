@@ -7,15 +7,15 @@ import { types } from 'node:util';
 import { TransactionOverError } from '../errors/execution-errors.js';
 import { jobStorage } from '../jobs/current-job.js';
 import type { EntityManager } from '../jobs/transaction-types.js';
-import type { Settlement } from '../store/exchange.js';
-import { TransactionEnd } from '../store/transaction-end.js';
-import type { NewJob } from '../store/new-job.js';
+import type { Settlement } from '../store/queue/exchange.js';
+import { TransactionEnd } from '../store/transactions/transaction-end.js';
+import type { NewJob } from '../store/jobs/new-job.js';
 import type {
   AppTransaction,
   AppTransactionRequest,
   AppTransactions,
   CommitEnd,
-} from '../store/transactions.js';
+} from '../store/transactions/transactions.js';
 import { accept } from '../support/input/reader.js';
 import { loggerOf } from '../support/logging/line-logger.js';
 import { redactedMessage } from '../support/logging/redact-error.js';

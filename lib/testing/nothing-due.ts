@@ -4,7 +4,7 @@ import { showValue } from '../errors/wording.js';
 import { TIME_UNITS } from '../support/input/values.js';
 import type { HandlerRegistry } from '../jobs/handler-registry.js';
 import { LIVE_STATUSES } from '../jobs/job-status.js';
-import type { JobView, StepWait, WaitingForLimit } from '../store/job-control.js';
+import type { JobView, StepWait, WaitingForLimit } from '../store/jobs/job-control.js';
 import type { Others } from './shared-store.js';
 import { NothingDueError } from './testing-errors.js';
 

@@ -10,11 +10,11 @@ import { emitEnqueued, Intake, type IntakeOptions, type Submitted } from '../cli
 import type { Buffered } from '../client/intake/save-buffer.js';
 import type { EngineEvents } from '../events/engine-events.js';
 import type { HandlerRegistry } from '../jobs/handler-registry.js';
-import { declaredLimits } from '../store/limit-store.js';
-import type { Inserted, NewJob } from '../store/new-job.js';
+import { declaredLimits } from '../store/limits/limit-store.js';
+import type { Inserted, NewJob } from '../store/jobs/new-job.js';
 import type { MaybePromise } from '../support/timing/maybe-promise.js';
-import type { ScheduleRow, ScheduleStore } from '../store/schedule-store.js';
-import type { StepStore, StepWrite } from '../store/step-store.js';
+import type { ScheduleRow, ScheduleStore } from '../store/schedules/schedule-store.js';
+import type { StepStore, StepWrite } from '../store/steps/step-store.js';
 import type { StoreConnection } from '../store/store.js';
 import type { Clock } from '../support/timing/clock.js';
 import type { MemoryJobRecords } from '../stores/memory/memory-job-records.js';

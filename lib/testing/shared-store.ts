@@ -5,8 +5,8 @@
  */
 import { showValue } from '../errors/wording.js';
 import { RuleCache } from '../schedules/time/recurrence-rule.js';
-import type { JobView } from '../store/job-control.js';
-import type { NodeRef } from '../store/membership.js';
+import type { JobView } from '../store/jobs/job-control.js';
+import type { NodeRef } from '../store/nodes/membership.js';
 import { loggerOf } from '../support/logging/line-logger.js';
 import type { Traces } from './traces.js';
 import type { Services } from '../nest/services.js';

@@ -4,7 +4,7 @@
  */
 import { hasChunk, type Chunk, Gathering, keyedOf } from '../worker/chunks/gathering.js';
 import type { HandlerRegistry } from '../jobs/handler-registry.js';
-import type { ClaimedJob } from '../store/exchange.js';
+import type { ClaimedJob } from '../store/queue/exchange.js';
 import type { Clock } from '../support/timing/clock.js';
 import { Suspects } from '../worker/slots.js';
 import type { JobSource } from './job-source.js';

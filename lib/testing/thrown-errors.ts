@@ -7,7 +7,7 @@ import { errorText } from '../errors/describe-error.js';
 import { cleanText } from '../errors/wording.js';
 import type { HandlerRegistry, RegisteredHandler } from '../jobs/handler-registry.js';
 import type { RetryPolicy } from '../jobs/retry-policy.js';
-import type { Settlement } from '../store/exchange.js';
+import type { Settlement } from '../store/queue/exchange.js';
 
 export class ThrownErrors {
   /** The app's retry policy, wrapped to capture the error that is passed to it. */

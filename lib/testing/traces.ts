@@ -5,11 +5,11 @@
  */
 import { Intake, type Submitted } from '../client/intake/intake.js';
 import type { Buffered } from '../client/intake/save-buffer.js';
-import type { LimitStore } from '../store/limit-store.js';
-import type { NewJob } from '../store/new-job.js';
+import type { LimitStore } from '../store/limits/limit-store.js';
+import type { NewJob } from '../store/jobs/new-job.js';
 import type { MaybePromise } from '../support/timing/maybe-promise.js';
-import type { StepStore } from '../store/step-store.js';
-import type { SignalRef, TestTraces } from '../store/test-support.js';
+import type { StepStore } from '../store/steps/step-store.js';
+import type { SignalRef, TestTraces } from '../store/upkeep/test-support.js';
 
 export class Traces {
   readonly signals: SignalRef[] = [];

@@ -9,14 +9,14 @@ import { counted, showValue } from '../errors/wording.js';
 import type { EngineEvents } from '../events/engine-events.js';
 import type { JobDefinition } from '../jobs/job-definition.js';
 import { isUnrecoverable } from '../jobs/retry-policy.js';
-import type { ClaimedJob, Settlement } from '../store/exchange.js';
+import type { ClaimedJob, Settlement } from '../store/queue/exchange.js';
 import { roundedDuration } from '../store/findings/words.js';
 import {
   type BreakerChange,
   type BreakerReport,
   declaredBreaker,
   type LimitStore,
-} from '../store/limit-store.js';
+} from '../store/limits/limit-store.js';
 import { breakerKeyOf } from '../store/rules/breaker.js';
 import { loggerOf } from '../support/logging/line-logger.js';
 import { redactedMessage } from '../support/logging/redact-error.js';

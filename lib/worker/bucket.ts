@@ -16,15 +16,15 @@ import type {
   ExchangeAnswer,
   ExchangeRequest,
   HandlerFilter,
-} from '../store/exchange.js';
-import type { JobQueue } from '../store/job-queue.js';
+} from '../store/queue/exchange.js';
+import type { JobQueue } from '../store/queue/job-queue.js';
 import type { OwnedBucket } from './buckets/owned-bucket.js';
-import type { WakeupHint } from '../store/cluster-coordinator.js';
+import type { WakeupHint } from '../store/nodes/cluster-coordinator.js';
 import { errorText } from '../errors/describe-error.js';
 import { cleanText } from '../errors/wording.js';
 import { rankOf } from '../jobs/priority.js';
-import { FailureStreak } from '../store/fault-log.js';
-import type { BucketRef } from '../store/membership.js';
+import { FailureStreak } from '../store/faults/fault-log.js';
+import type { BucketRef } from '../store/nodes/membership.js';
 import { inOwnContext, Waiters } from '../support/timing/clock.js';
 import type { Loop } from '../support/timing/loop.js';
 import { JobBuffer } from './buffer.js';

@@ -9,14 +9,19 @@ import { setImmediate } from 'node:timers';
 import type { WakeupOrder } from '../cluster/wakeup-order.js';
 import { FEATURE_LIMIT } from '../jobs/job-rules.js';
 import type { HandlerRegistry } from '../jobs/handler-registry.js';
-import type { Availability, Wakeup, WakeupHint } from '../store/cluster-coordinator.js';
-import type { JobQueue } from '../store/job-queue.js';
+import type { Availability, Wakeup, WakeupHint } from '../store/nodes/cluster-coordinator.js';
+import type { JobQueue } from '../store/queue/job-queue.js';
 import { redactedMessage } from '../support/logging/redact-error.js';
 import { Throttle } from '../support/logging/throttle.js';
-import { type ClaimedJob, type ExchangeAnswer, type ExchangeRequest, FEW_JOBS } from '../store/exchange.js';
-import type { NewJob } from '../store/new-job.js';
-import { type AdmissionAnswer, LIMITS_LANE } from '../store/limit-store.js';
-import { faultKindOf, mayBeOneRow } from '../store/store-fault.js';
+import {
+  type ClaimedJob,
+  type ExchangeAnswer,
+  type ExchangeRequest,
+  FEW_JOBS,
+} from '../store/queue/exchange.js';
+import type { NewJob } from '../store/jobs/new-job.js';
+import { type AdmissionAnswer, LIMITS_LANE } from '../store/limits/limit-store.js';
+import { faultKindOf, mayBeOneRow } from '../store/faults/store-fault.js';
 import { inOwnContext } from '../support/timing/clock.js';
 import { Loop } from '../support/timing/loop.js';
 import type { WorkerBucket } from './bucket.js';

@@ -7,7 +7,7 @@ import { CONTEXT_OPTION, hasRealLimit, reservedFor, reserveFor } from '../jobs/f
 import type { JobDefinition } from '../jobs/job-definition.js';
 import { extrasOf } from '../jobs/job-extras.js';
 import type { LimitOrder } from '../jobs/limits.js';
-import type { ClaimedJob, Settlement } from '../store/exchange.js';
+import type { ClaimedJob, Settlement } from '../store/queue/exchange.js';
 import { Throttle } from '../support/logging/throttle.js';
 import { ExecutionLog } from './execution/outcome.js';
 

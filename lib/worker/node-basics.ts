@@ -4,7 +4,7 @@
  */
 import type { ClusterMessages } from '../cluster/cluster-messages.js';
 import type { DebugPoints, EngineEvents } from '../events/engine-events.js';
-import type { FaultLog } from '../store/fault-log.js';
+import type { FaultLog } from '../store/faults/fault-log.js';
 import type { LineLogger } from '../support/logging/line-logger.js';
 import type { Clock } from '../support/timing/clock.js';
 

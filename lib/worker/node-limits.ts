@@ -16,7 +16,13 @@ import { coversLimits, type JobTurns, type Turn, turnsOfStored } from '../jobs/t
 import { payloadVersion } from '../jobs/steps.js';
 import type { WorkerSettings } from '../settings/worker-settings.js';
 import { Throttle } from '../support/logging/throttle.js';
-import type { ClaimedJob, ClaimRef, ExchangeAnswer, ExchangeRequest, Settlement } from '../store/exchange.js';
+import type {
+  ClaimedJob,
+  ClaimRef,
+  ExchangeAnswer,
+  ExchangeRequest,
+  Settlement,
+} from '../store/queue/exchange.js';
 import {
   type AdmissionAnswer,
   type AdmissionRequest,
@@ -24,8 +30,8 @@ import {
   declaredLimits,
   LIMITS_LANE,
   type LimitStore,
-} from '../store/limit-store.js';
-import type { NodeRegistry } from '../store/node-registry.js';
+} from '../store/limits/limit-store.js';
+import type { NodeRegistry } from '../store/nodes/node-registry.js';
 import { Alarm, inOwnContext } from '../support/timing/clock.js';
 import { PeriodicTask } from '../support/timing/periodic-task.js';
 import { faultDelayMs, retry } from '../support/timing/retry.js';

@@ -5,8 +5,8 @@
  */
 
 import { counted } from '../errors/wording.js';
-import type { JobQueue } from '../store/job-queue.js';
-import type { ReconcileAnswer, ReconcileRequest } from '../store/exchange.js';
+import type { JobQueue } from '../store/queue/job-queue.js';
+import type { ReconcileAnswer, ReconcileRequest } from '../store/queue/exchange.js';
 import { PeriodicTask } from '../support/timing/periodic-task.js';
 import type { WorkerBucket } from './bucket.js';
 import type { NodeBasics } from './node-basics.js';

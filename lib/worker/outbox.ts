@@ -5,8 +5,8 @@
  * uses no clock and no database.
  */
 
-import type { ClaimedJob, ClaimRef, ProgressReport, Settlement } from '../store/exchange.js';
-import type { LateOutcome } from '../store/job-queue.js';
+import type { ClaimedJob, ClaimRef, ProgressReport, Settlement } from '../store/queue/exchange.js';
+import type { LateOutcome } from '../store/queue/job-queue.js';
 import { faultDelayMs, retryDelayMs, type RetryPace } from '../support/timing/retry.js';
 import { Suspects } from './slots.js';
 

@@ -3,7 +3,7 @@
  * claimer reads and updates. This file reads no clock and sets no timer: callers pass monotonic milliseconds.
  */
 import type { PollSettings } from '../settings/worker-settings.js';
-import { FEW_JOBS } from '../store/exchange.js';
+import { FEW_JOBS } from '../store/queue/exchange.js';
 import { chance } from '../support/randomness.js';
 
 /**

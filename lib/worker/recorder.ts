@@ -6,13 +6,13 @@
  * No outcome may be dropped before the database has replied, and a rejected outcome must not hold up the others.
  */
 import type { WorkerSettings } from '../settings/worker-settings.js';
-import type { JobQueue } from '../store/job-queue.js';
+import type { JobQueue } from '../store/queue/job-queue.js';
 import type { StoreConnection } from '../store/store.js';
 import { defined } from '../support/collections/defined.js';
 import { describeError } from '../errors/describe-error.js';
-import type { ExchangeAnswer, Settlement } from '../store/exchange.js';
-import { faultKindOf, isServerFault, mayBeOneRow } from '../store/store-fault.js';
-import type { Repair } from '../store/store-upkeep.js';
+import type { ExchangeAnswer, Settlement } from '../store/queue/exchange.js';
+import { faultKindOf, isServerFault, mayBeOneRow } from '../store/faults/store-fault.js';
+import type { Repair } from '../store/upkeep/store-upkeep.js';
 import { Alarm, type Clock, realTime } from '../support/timing/clock.js';
 import { Loop } from '../support/timing/loop.js';
 import type { WorkerBucket } from './bucket.js';

@@ -14,7 +14,7 @@ import { describeError } from '../errors/describe-error.js';
 import { counted, showValue } from '../errors/wording.js';
 import type { HandlerRegistry } from '../jobs/handler-registry.js';
 import type { WorkerSettings } from '../settings/worker-settings.js';
-import type { ClusterCoordinator } from '../store/cluster-coordinator.js';
+import type { ClusterCoordinator } from '../store/nodes/cluster-coordinator.js';
 import { type Duration, durationMs } from '../support/input/values.js';
 import { type LineLogger, loggerOf, withInstanceLoggers } from '../support/logging/line-logger.js';
 import { redactedMessage } from '../support/logging/redact-error.js';

@@ -4,8 +4,8 @@
  * stops.
  */
 import { setMaxListeners } from 'node:events';
-import type { FaultLog } from '../store/fault-log.js';
-import { isOutage } from '../store/store-fault.js';
+import type { FaultLog } from '../store/faults/fault-log.js';
+import { isOutage } from '../store/faults/store-fault.js';
 import { type Clock, sleep, Waiters } from '../support/timing/clock.js';
 import { faultDelayMs, retry } from '../support/timing/retry.js';
 

@@ -16,9 +16,9 @@ import type {
   HandlerFilter,
   ProbeAnswer,
   StreamPlace,
-} from '../store/exchange.js';
-import type { JobQueue } from '../store/job-queue.js';
-import type { BucketRef } from '../store/membership.js';
+} from '../store/queue/exchange.js';
+import type { JobQueue } from '../store/queue/job-queue.js';
+import type { BucketRef } from '../store/nodes/membership.js';
 import type { Throttle } from '../support/logging/throttle.js';
 import { Alarm } from '../support/timing/clock.js';
 import { Suspects } from './slots.js';

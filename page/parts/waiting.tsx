@@ -1,7 +1,12 @@
 /** Shows what a job is waiting for, with a link to the limit or batch. The job list and the job view use it. */
 import { CAUSE_LABELS, KEPT_PERMIT_LABEL } from '../../lib/admin/operator/limit-words.js';
 import { MAX_LISTED_WAITS, stepOf } from '../../lib/admin/operator/step-words.js';
-import type { StepWait, WaitingAtStep, WaitingFor, WaitingForLimit } from '../../lib/store/job-control.js';
+import type {
+  StepWait,
+  WaitingAtStep,
+  WaitingFor,
+  WaitingForLimit,
+} from '../../lib/store/jobs/job-control.js';
 import type { Json } from '../api.js';
 import { linkTo } from '../route.js';
 import { Name, Time } from './values.js';

@@ -3,7 +3,7 @@
  * never look like an exact number, and a number must not contradict the jobs that are listed below it.
  */
 import { type JobStatus, LIVE_STATUSES, TERMINAL_STATUSES } from '../../lib/jobs/job-status.js';
-import type { JobCount } from '../../lib/store/statistics-store.js';
+import type { JobCount } from '../../lib/store/operations/statistics-store.js';
 import { type Answer, useAnswer } from '../api.js';
 import { matches, sum } from '../format.js';
 import { Choice } from '../parts/layout.js';

@@ -3,8 +3,8 @@ import { afterAll, afterEach, beforeAll, describe, expect, it } from '@jest/glob
 import { MongoClient } from 'mongodb';
 import { mongoStore } from 'nestjs-ratchet/mongodb';
 import { FAILURE_SUFFIX } from '../../lib/jobs/define-job.js';
-import type { ClaimedJob } from '../../lib/store/exchange.js';
-import type { AppTransaction, AppTransactions } from '../../lib/store/transactions.js';
+import type { ClaimedJob } from '../../lib/store/queue/exchange.js';
+import type { AppTransaction, AppTransactions } from '../../lib/store/transactions/transactions.js';
 import { Limited } from '../../lib/testing/contract/store/limits/helpers.js';
 import { HOUR_MS, idsOf, JOB_NAME, Scene } from '../../lib/testing/contract/store/scene.js';
 import { OpenedSubject } from '../../lib/testing/contract/store/subject.js';

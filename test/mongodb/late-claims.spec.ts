@@ -4,7 +4,7 @@
  */
 import { afterEach, beforeEach, describe, expect, it } from '@jest/globals';
 import { mongoStore } from 'nestjs-ratchet/mongodb';
-import type { ClaimedJob } from '../../lib/store/exchange.js';
+import type { ClaimedJob } from '../../lib/store/queue/exchange.js';
 import { Limited } from '../../lib/testing/contract/store/limits/helpers.js';
 import { Scene } from '../../lib/testing/contract/store/scene.js';
 import { OpenedSubject } from '../../lib/testing/contract/store/subject.js';

@@ -2,7 +2,7 @@
 import { afterAll, beforeAll, describe, expect, it } from '@jest/globals';
 import { type Db, type Document } from 'mongodb';
 import { uuidv7 } from 'uuidv7';
-import { type JobQuery } from '../../lib/store/job-control.js';
+import { type JobQuery } from '../../lib/store/jobs/job-control.js';
 import { type StoreConnection } from '../../lib/store/store.js';
 import { DAY_MS, endedJobs } from '../support/ended-jobs.js';
 import { newJob } from '../support/store.js';

@@ -1,7 +1,7 @@
 import { afterEach, beforeEach, expect } from '@jest/globals';
 import { type PostgresJobStore } from '../../lib/stores/postgres/postgres-job-store.js';
-import { type BucketRef } from '../../lib/store/membership.js';
-import { type ClaimedJob, type ExchangeAnswer } from '../../lib/store/exchange.js';
+import { type BucketRef } from '../../lib/store/nodes/membership.js';
+import { type ClaimedJob, type ExchangeAnswer } from '../../lib/store/queue/exchange.js';
 import { type TestDatabase } from '../support/database.js';
 import { createMigratedDatabase } from '../support/migrated-database.js';
 import { createStore, newJob, registerTestNode, turn } from '../support/store.js';

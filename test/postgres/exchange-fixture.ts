@@ -9,8 +9,8 @@ import {
   shapeOf,
 } from '../../lib/stores/postgres/exchange/exchange.js';
 import { MIGRATIONS } from '../../lib/stores/postgres/migrations/index.js';
-import { type BucketRef } from '../../lib/store/membership.js';
-import { type ExchangeAnswer, type ExchangeRequest } from '../../lib/store/exchange.js';
+import { type BucketRef } from '../../lib/store/nodes/membership.js';
+import { type ExchangeAnswer, type ExchangeRequest } from '../../lib/store/queue/exchange.js';
 import { type TestDatabase } from '../support/database.js';
 
 export const SCHEMA = '"ratchet"';

@@ -3,7 +3,7 @@ import fc from 'fast-check';
 import { uuidv7 } from 'uuidv7';
 import { DEFAULT_BACKOFF } from '../../lib/jobs/backoff.js';
 import { type PostgresJobStore } from '../../lib/stores/postgres/postgres-job-store.js';
-import { type NewJob } from '../../lib/store/new-job.js';
+import { type NewJob } from '../../lib/store/jobs/new-job.js';
 import { createTestDatabase, type TestDatabase } from '../support/database.js';
 import { createStore, newJob, registerTestNode, transactionOf, turn } from '../support/store.js';
 import { openBucket } from './exchange-fixture.js';

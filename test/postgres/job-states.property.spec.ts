@@ -3,9 +3,9 @@ import fc from 'fast-check';
 import { type JobTransition, statusAfter, TRANSITIONS } from '../support/job-transitions.js';
 import { type JobStatus, LIVE_STATUSES, TERMINAL_STATUSES } from '../../lib/jobs/job-status.js';
 import { type PostgresJobStore } from '../../lib/stores/postgres/postgres-job-store.js';
-import { type BucketRef } from '../../lib/store/membership.js';
-import { type ControlAction, type JobQuery } from '../../lib/store/job-control.js';
-import { type Settlement } from '../../lib/store/exchange.js';
+import { type BucketRef } from '../../lib/store/nodes/membership.js';
+import { type ControlAction, type JobQuery } from '../../lib/store/jobs/job-control.js';
+import { type Settlement } from '../../lib/store/queue/exchange.js';
 import { createTestDatabase, type TestDatabase } from '../support/database.js';
 import { createStore, newJob, turn } from '../support/store.js';
 

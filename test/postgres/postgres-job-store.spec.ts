@@ -1,6 +1,6 @@
 import { afterAll, beforeAll, describe, expect, it } from '@jest/globals';
 import { type PostgresJobStore } from '../../lib/stores/postgres/postgres-job-store.js';
-import { type BucketRef } from '../../lib/store/membership.js';
+import { type BucketRef } from '../../lib/store/nodes/membership.js';
 import { createTestDatabase, type TestDatabase } from '../support/database.js';
 import { createStore, newJob, registerTestNode, transactionOf } from '../support/store.js';
 

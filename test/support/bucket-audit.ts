@@ -1,4 +1,4 @@
-import { BUCKET_DELETIONS, BUCKET_TRANSITIONS } from '../../lib/store/bucket-transitions.js';
+import { BUCKET_DELETIONS, BUCKET_TRANSITIONS } from '../../lib/store/buckets/bucket-transitions.js';
 import { type TestDatabase } from './database.js';
 
 /** A change of a bucket's row that must not be. */

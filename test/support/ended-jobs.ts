@@ -1,5 +1,5 @@
 /** Fills a store with jobs that ended some days ago, without running a node. */
-import { type NewJob } from '../../lib/store/new-job.js';
+import { type NewJob } from '../../lib/store/jobs/new-job.js';
 import { type StoreConnection } from '../../lib/store/store.js';
 import { jobPartsOf } from '../../lib/testing/contract/job-store/job-parts.js';
 import { ContractNode } from '../../lib/testing/contract/job-store/subject.js';

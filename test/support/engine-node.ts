@@ -1,5 +1,5 @@
 import { Logger, type LoggerService } from '@nestjs/common';
-import { NoCoordinator } from '../../lib/store/cluster-coordinator.js';
+import { NoCoordinator } from '../../lib/store/nodes/cluster-coordinator.js';
 import { ClusterMessages } from '../../lib/cluster/cluster-messages.js';
 import { MainThreadBeater } from '../../lib/worker/heartbeat/beater.js';
 import { DefaultNodeIdentity } from '../../lib/cluster/node-identity.js';
@@ -21,7 +21,7 @@ import { type PostgresJobStore } from '../../lib/stores/postgres/postgres-job-st
 import { PostgresLockStore } from '../../lib/stores/postgres/postgres-lock-store.js';
 import { PostgresScheduleStore } from '../../lib/stores/postgres/postgres-schedule-store.js';
 import { type JobStore } from '../../lib/store/job-store.js';
-import { type NewJob } from '../../lib/store/new-job.js';
+import { type NewJob } from '../../lib/store/jobs/new-job.js';
 import { type StoreConnection } from '../../lib/store/store.js';
 import { workerSupportOf } from '../../lib/stores/postgres/postgres-store.js';
 import { chance } from '../../lib/support/randomness.js';

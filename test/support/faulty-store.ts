@@ -1,10 +1,10 @@
 /** Wraps a real connection, so that the methods of `jobs`, `queue` and `nodes` fail when a test says so. */
-import { type ExchangeRequest, type Settlement } from '../../lib/store/exchange.js';
-import { type JobQueue } from '../../lib/store/job-queue.js';
-import { type JobRecords } from '../../lib/store/job-records.js';
+import { type ExchangeRequest, type Settlement } from '../../lib/store/queue/exchange.js';
+import { type JobQueue } from '../../lib/store/queue/job-queue.js';
+import { type JobRecords } from '../../lib/store/jobs/job-records.js';
 import { type JobStore } from '../../lib/store/job-store.js';
-import { type NodeRegistry } from '../../lib/store/node-registry.js';
-import { StoreError, type StoreFaultKind } from '../../lib/store/store-fault.js';
+import { type NodeRegistry } from '../../lib/store/nodes/node-registry.js';
+import { StoreError, type StoreFaultKind } from '../../lib/store/faults/store-fault.js';
 import { type StoreConnection } from '../../lib/store/store.js';
 
 type Method = Exclude<keyof JobRecords | keyof JobQueue | keyof NodeRegistry | keyof JobStore, 'features'>;

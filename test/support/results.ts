@@ -8,7 +8,7 @@ import {
 import { type JobStore } from '../../lib/store/job-store.js';
 import { testSettings } from './engine-node.js';
 import { missingPart } from '../../lib/store/missing-part.js';
-import { ReasonStore } from '../../lib/store/reason-store.js';
+import { ReasonStore } from '../../lib/store/operations/reason-store.js';
 
 /** As the module would make it, on a clock that passes. Where nobody watches, the store needs `ended` only. */
 export function resultWaiter(

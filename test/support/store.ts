@@ -5,11 +5,11 @@ import {
   PostgresJobStore,
   type PostgresJobStoreOptions,
 } from '../../lib/stores/postgres/postgres-job-store.js';
-import { type BucketRef, type NodeRef } from '../../lib/store/membership.js';
-import { type ExchangeRequest } from '../../lib/store/exchange.js';
+import { type BucketRef, type NodeRef } from '../../lib/store/nodes/membership.js';
+import { type ExchangeRequest } from '../../lib/store/queue/exchange.js';
 import { type JobStore } from '../../lib/store/job-store.js';
-import { type NewJob } from '../../lib/store/new-job.js';
-import { type StoreTransaction } from '../../lib/store/sql-transaction.js';
+import { type NewJob } from '../../lib/store/jobs/new-job.js';
+import { type StoreTransaction } from '../../lib/store/transactions/sql-transaction.js';
 import { newId } from '../../lib/support/randomness.js';
 
 /** A PostgreSQL job store on a test database, as the module would build one. Not opened. */

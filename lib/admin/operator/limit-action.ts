@@ -5,7 +5,7 @@
 import type { Input } from '../../support/input/reader.js';
 import { durationMs } from '../../support/input/values.js';
 import { LIMIT_RULES, readLimitKey } from '../../jobs/limits.js';
-import type { LimitNumbers } from '../../store/limit-store.js';
+import type { LimitNumbers } from '../../store/limits/limit-store.js';
 
 export const LIMIT_KINDS = [
   'pause_limit',

@@ -2,8 +2,8 @@
  * Labels and formatting for limits, shared by the command line and the dashboard page.
  * The page bundles this file for the browser, so only `import type` is allowed here.
  */
-import type { WaitingForLimit } from '../../store/job-control.js';
-import type { BreakerInfo, BreakerState, LimitNumbers } from '../../store/limit-store.js';
+import type { WaitingForLimit } from '../../store/jobs/job-control.js';
+import type { BreakerInfo, BreakerState, LimitNumbers } from '../../store/limits/limit-store.js';
 
 const UNITS = [
   ['d', 86_400_000],

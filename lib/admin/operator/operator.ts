@@ -21,8 +21,8 @@ import type { Redact } from '../../support/logging/redact-secrets.js';
 import type { EncryptionStatus } from '../../events/encryption-status.js';
 import type { NodeInfo } from '../../events/ratchet-monitor.js';
 import { ARCHIVE_OPTION } from '../../jobs/features.js';
-import type { ArchiveStore } from '../../store/archive-store.js';
-import type { Examination } from '../../store/reason-store.js';
+import type { ArchiveStore } from '../../store/upkeep/archive-store.js';
+import type { Examination } from '../../store/operations/reason-store.js';
 import type { EngineEvents } from '../../events/engine-events.js';
 import type { OperatorActedEvent } from '../../events/ratchet-event-map.js';
 import type { Explanation, Finding } from '../../client/reasons/explanation.js';
@@ -38,11 +38,11 @@ import type { ListSchedulesOptions, OccurrencesOptions } from '../../client/sche
 import { explainHeldJob } from '../../client/spool/spool-reasons.js';
 import { newId } from '../../support/randomness.js';
 import type { SearchPage } from '../statistics/ratchet-statistics.js';
-import type { ActionLog, LoggedAction } from '../../store/action-log.js';
-import type { JobLogLine } from '../../store/job-logs.js';
-import type { ExecutionView } from '../../store/job-control.js';
-import type { LimitInfo, LimitKeyInfo } from '../../store/limit-store.js';
-import type { DeadLetterSummary } from '../../store/statistics-store.js';
+import type { ActionLog, LoggedAction } from '../../store/operations/action-log.js';
+import type { JobLogLine } from '../../store/jobs/job-logs.js';
+import type { ExecutionView } from '../../store/jobs/job-control.js';
+import type { LimitInfo, LimitKeyInfo } from '../../store/limits/limit-store.js';
+import type { DeadLetterSummary } from '../../store/operations/statistics-store.js';
 import { mapInSlices } from '../../support/timing/slices.js';
 import type { Action, ActionOutcome, Actor } from './action.js';
 import {

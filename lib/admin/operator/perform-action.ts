@@ -21,9 +21,9 @@ import type { RatchetBuckets } from '../../client/ratchet-buckets.js';
 import type { RatchetLimits } from '../../client/ratchet-limits.js';
 import type { RecurringScheduler } from '../../client/schedules/recurring-scheduler.js';
 import type { RatchetStatistics } from '../statistics/ratchet-statistics.js';
-import type { JobRecords } from '../../store/job-records.js';
-import type { JobCount } from '../../store/statistics-store.js';
-import type { StepStore } from '../../store/step-store.js';
+import type { JobRecords } from '../../store/jobs/job-records.js';
+import type { JobCount } from '../../store/operations/statistics-store.js';
+import type { StepStore } from '../../store/steps/step-store.js';
 import {
   type Action,
   type ActionOutcome,

@@ -5,8 +5,8 @@
 import type { BatchCounts, BatchProgress } from '../../jobs/batches.js';
 import type { StepInfo, StepKind } from '../../jobs/steps.js';
 import type { JobInfo } from '../../client/job-info.js';
-import type { StepWait } from '../../store/job-control.js';
-import { NOTES, type WaitBranch } from '../../store/step-store.js';
+import type { StepWait } from '../../store/jobs/job-control.js';
+import { NOTES, type WaitBranch } from '../../store/steps/step-store.js';
 import { mapInSlices } from '../../support/timing/slices.js';
 import type { Redaction } from './redaction.js';
 import { stepOf } from './step-words.js';

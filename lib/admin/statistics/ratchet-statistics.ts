@@ -27,7 +27,7 @@ import {
   type StatisticsStore,
   TALLY_SLOTS,
   TALLY_STEPS_MS,
-} from '../../store/statistics-store.js';
+} from '../../store/operations/statistics-store.js';
 import type { Clock } from '../../support/timing/clock.js';
 import { QueryCache } from './query-cache.js';
 

@@ -3,7 +3,7 @@
  * separately, so that a small status stays exact while a huge one is estimated. All viewers share the results.
  */
 import { type JobStatus, LIVE_STATUSES, TERMINAL_STATUSES } from '../../jobs/job-status.js';
-import type { JobCount } from '../../store/statistics-store.js';
+import type { JobCount } from '../../store/operations/statistics-store.js';
 import type { Clock } from '../../support/timing/clock.js';
 import { readFilterText } from '../operator/filter-text.js';
 import { QueryCache } from './query-cache.js';

@@ -8,7 +8,7 @@ import type { LimitActionText } from '../../admin/operator/limit-action.js';
 import { breakerText, numbersText, rateText, statesOf } from '../../admin/operator/limit-words.js';
 import { Operator } from '../../admin/operator/operator.js';
 import { asPositional } from '../../store/findings/fixes.js';
-import type { LimitInfo, LimitKeyInfo, LimitUse } from '../../store/limit-store.js';
+import type { LimitInfo, LimitKeyInfo, LimitUse } from '../../store/limits/limit-store.js';
 import type { CommandResult, CommandContext, Command } from '../command.js';
 import { type Cell, facts, findLooseMatch, paragraphs, section, table } from '../text.js';
 import { act, ACTION_APP_OPTIONS } from './actions.js';

@@ -9,8 +9,8 @@ import { PriorityDisabledError } from '../../errors/control-errors.js';
 import { isKeyUnavailable } from '../../errors/encryption-error.js';
 import { IntakeFullError } from '../../errors/enqueue-errors.js';
 import { priorityOf } from '../../jobs/priority.js';
-import type { Inserted, NewJob } from '../../store/new-job.js';
-import { faultKindOf, mayBeOneRow } from '../../store/store-fault.js';
+import type { Inserted, NewJob } from '../../store/jobs/new-job.js';
+import { faultKindOf, mayBeOneRow } from '../../store/faults/store-fault.js';
 import { inOwnContext } from '../../support/timing/clock.js';
 import type { InsertRetry } from './insert-retry.js';
 

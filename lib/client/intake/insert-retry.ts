@@ -6,9 +6,14 @@
  */
 import { isKeyUnavailable } from '../../errors/encryption-error.js';
 import { EnqueueConflictError, EnqueueInDoubtError } from '../../errors/enqueue-errors.js';
-import type { Inserted, NewJob } from '../../store/new-job.js';
-import type { JobRecords } from '../../store/job-records.js';
-import { faultKindOf, isLockTimeout, isStatementMissing, StoreError } from '../../store/store-fault.js';
+import type { Inserted, NewJob } from '../../store/jobs/new-job.js';
+import type { JobRecords } from '../../store/jobs/job-records.js';
+import {
+  faultKindOf,
+  isLockTimeout,
+  isStatementMissing,
+  StoreError,
+} from '../../store/faults/store-fault.js';
 import { inTime, realTime, sleep } from '../../support/timing/clock.js';
 import { spread } from '../../support/timing/retry.js';
 

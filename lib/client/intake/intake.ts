@@ -11,12 +11,18 @@ import { priorityOf, rankOf } from '../../jobs/priority.js';
 import type { LineLogger } from '../../support/logging/line-logger.js';
 import type { EngineEvents } from '../../events/engine-events.js';
 import type { JobEnqueuedEvent } from '../../events/ratchet-event-map.js';
-import { FEW_JOBS } from '../../store/exchange.js';
-import { LIMITS_LANE } from '../../store/limit-store.js';
-import { allOrNothing, debounceKeyOf, type Inserted, isDueAtOnce, type NewJob } from '../../store/new-job.js';
+import { FEW_JOBS } from '../../store/queue/exchange.js';
+import { LIMITS_LANE } from '../../store/limits/limit-store.js';
+import {
+  allOrNothing,
+  debounceKeyOf,
+  type Inserted,
+  isDueAtOnce,
+  type NewJob,
+} from '../../store/jobs/new-job.js';
 import { realTime, wallClockMs, within } from '../../support/timing/clock.js';
 import type { MaybePromise } from '../../support/timing/maybe-promise.js';
-import type { JobRecords } from '../../store/job-records.js';
+import type { JobRecords } from '../../store/jobs/job-records.js';
 import { explainNotSpooled, type Spool } from '../spool/spool.js';
 import {
   requireAccepted,
@@ -27,9 +33,9 @@ import {
   KeyedInsertQueue,
 } from './insert-batcher.js';
 import { enqueueError, InsertRetry } from './insert-retry.js';
-import type { JoinedCall, Transactions } from '../../store/transactions.js';
+import type { JoinedCall, Transactions } from '../../store/transactions/transactions.js';
 import { type Buffered, SaveBuffer, UnsavedReport } from './save-buffer.js';
-import type { TransactionEnd } from '../../store/transaction-end.js';
+import type { TransactionEnd } from '../../store/transactions/transaction-end.js';
 
 /**
  * The insert result of a job. `within` is set if the job was written in the caller's transaction. Such a job exists

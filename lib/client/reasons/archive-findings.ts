@@ -5,7 +5,7 @@
 import { ARCHIVE_OPTION } from '../../jobs/features.js';
 import { command } from '../../store/findings/fixes.js';
 import { msBetween, quoted, roundedDuration } from '../../store/findings/words.js';
-import type { NodesFacts } from '../../store/reason-store.js';
+import type { NodesFacts } from '../../store/operations/reason-store.js';
 import type { FindingDraft } from './explanation.js';
 
 const HOUR_MS = 3_600_000;

@@ -4,8 +4,8 @@
  * Instead, the field `cycle` is added to the reasons `batch` and `limit`, and to the finding `line_blocked`.
  */
 import { counted } from '../../errors/wording.js';
-import type { JobFacts, JobsFacts } from '../../store/reason-store.js';
-import type { WaitCycle, WaitLink } from '../../store/wait-graph.js';
+import type { JobFacts, JobsFacts } from '../../store/operations/reason-store.js';
+import type { WaitCycle, WaitLink } from '../../store/steps/wait-graph.js';
 import type { Because, FindingDraft } from './explanation.js';
 import { limitNamed } from './limit-reasons.js';
 import { command } from '../../store/findings/fixes.js';

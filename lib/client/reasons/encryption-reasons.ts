@@ -6,7 +6,7 @@ import type { EncryptionStatus } from '../../events/encryption-status.js';
 import { ENCRYPTION_FEATURE } from '../../jobs/features.js';
 import { command } from '../../store/findings/fixes.js';
 import { nodesNamed } from '../../store/findings/words.js';
-import type { NodesFacts } from '../../store/reason-store.js';
+import type { NodesFacts } from '../../store/operations/reason-store.js';
 import type { FindingDraft } from './explanation.js';
 import { idsOf } from './nodes.js';
 

@@ -5,9 +5,9 @@
 import { counted } from '../../errors/wording.js';
 import { LIVE_STATUSES } from '../../jobs/job-status.js';
 import { quoted } from '../../store/findings/words.js';
-import type { JobRecords } from '../../store/job-records.js';
-import type { ClusterFacts, JobFacts } from '../../store/reason-store.js';
-import { ENTRY_JOB_PREFIX } from '../../store/spooled-job.js';
+import type { JobRecords } from '../../store/jobs/job-records.js';
+import type { ClusterFacts, JobFacts } from '../../store/operations/reason-store.js';
+import { ENTRY_JOB_PREFIX } from '../../store/jobs/spooled-job.js';
 import type { Because, FindingDraft, Reason } from './explanation.js';
 
 const USUAL_REASONS: readonly Reason[] = ['running', 'snoozed', 'queued', 'slots_full'];

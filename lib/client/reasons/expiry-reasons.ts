@@ -2,7 +2,7 @@
 import { FAILURE_SUFFIX } from '../../jobs/define-job.js';
 import { isoText } from '../../jobs/json-writer.js';
 import { msBetween, roundedDuration } from '../../store/findings/words.js';
-import type { JobFacts } from '../../store/reason-store.js';
+import type { JobFacts } from '../../store/operations/reason-store.js';
 import type { Because } from './explanation.js';
 
 export function withExpiry(because: Because, facts: JobFacts): Because & { readonly expiresAt?: Date } {

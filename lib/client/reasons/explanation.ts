@@ -5,8 +5,8 @@
 import type { RowHolder } from '../../errors/control-errors.js';
 import type { JobStatus } from '../../jobs/job-status.js';
 import type { JobPriority } from '../../jobs/priority.js';
-import type { StepWait, WaitingForLimit } from '../../store/job-control.js';
-import type { WaitCycle } from '../../store/wait-graph.js';
+import type { StepWait, WaitingForLimit } from '../../store/jobs/job-control.js';
+import type { WaitCycle } from '../../store/steps/wait-graph.js';
 
 /**
  * The last node that had the job's handler. Both fields are absent if no node has had the handler in the last 30 days.

@@ -3,7 +3,7 @@
  */
 import { CONTEXT_OPTION, ENCRYPTION_FEATURE } from '../../jobs/features.js';
 import { listed, nodesNamed, quoted } from '../../store/findings/words.js';
-import type { NodesFacts, Work } from '../../store/reason-store.js';
+import type { NodesFacts, Work } from '../../store/operations/reason-store.js';
 import type { Because, FindingDraft } from './explanation.js';
 import { type Candidates, idsOf, lackedFeatures, versionOn } from './nodes.js';
 

@@ -3,8 +3,13 @@
  * Waiting jobs are checked with the same rules that `explain` uses for a single job, so the two always agree.
  */
 import { counted } from '../../errors/wording.js';
-import { type ClusterFacts, type JobsFacts, NO_SLOT_MS, type WaitingJobs } from '../../store/reason-store.js';
-import type { BacklogView } from '../../store/statistics-store.js';
+import {
+  type ClusterFacts,
+  type JobsFacts,
+  NO_SLOT_MS,
+  type WaitingJobs,
+} from '../../store/operations/reason-store.js';
+import type { BacklogView } from '../../store/operations/statistics-store.js';
 import { cycleFindings } from './cycle-reasons.js';
 import { mainInstanceOf } from './entry-reasons.js';
 import type { FindingDraft } from './explanation.js';

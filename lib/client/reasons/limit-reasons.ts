@@ -6,8 +6,8 @@
 import { counted } from '../../errors/wording.js';
 import { isoText } from '../../jobs/json-writer.js';
 import { DEBOUNCE_SUFFIX } from '../../jobs/job-rules.js';
-import type { WaitingForLimit } from '../../store/job-control.js';
-import type { JobFacts, JobsFacts } from '../../store/reason-store.js';
+import type { WaitingForLimit } from '../../store/jobs/job-control.js';
+import type { JobFacts, JobsFacts } from '../../store/operations/reason-store.js';
 import type { Because, FindingDraft } from './explanation.js';
 import { command, commandOn } from '../../store/findings/fixes.js';
 import { msBetween, quoted, roundedDuration } from '../../store/findings/words.js';

@@ -3,8 +3,8 @@
  * The checks use only each node's record in the store and the stats (`vitals`) that it sent with its last heartbeat.
  */
 import { counted } from '../../errors/wording.js';
-import type { NodeVitals } from '../../store/node-vitals.js';
-import type { NodeFacts, NodesFacts } from '../../store/reason-store.js';
+import type { NodeVitals } from '../../store/nodes/node-vitals.js';
+import type { NodeFacts, NodesFacts } from '../../store/operations/reason-store.js';
 import { clockSkew } from '../../store/findings/finding.js';
 import type { FindingDraft } from './explanation.js';
 import {

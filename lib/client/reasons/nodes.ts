@@ -5,7 +5,7 @@
  * node.
  */
 import { payloadVersion } from '../../jobs/steps.js';
-import type { ClusterFacts, NodeFacts, Work } from '../../store/reason-store.js';
+import type { ClusterFacts, NodeFacts, Work } from '../../store/operations/reason-store.js';
 import { msBetween, roundedDuration } from '../../store/findings/words.js';
 
 /** A node counts as stalled when its event loop has been blocked for this long. */

@@ -4,11 +4,16 @@
  * some node can run is always reported as `queued`.
  */
 import type { HandlerRegistry } from '../../jobs/handler-registry.js';
-import type { BucketStore } from '../../store/bucket-store.js';
-import type { JobRecords } from '../../store/job-records.js';
-import type { NodeRegistry } from '../../store/node-registry.js';
-import { type JobFacts, type NodeFacts, ReasonStore, type Work } from '../../store/reason-store.js';
-import { findCycleOf, type WaitGraph } from '../../store/wait-graph.js';
+import type { BucketStore } from '../../store/buckets/bucket-store.js';
+import type { JobRecords } from '../../store/jobs/job-records.js';
+import type { NodeRegistry } from '../../store/nodes/node-registry.js';
+import {
+  type JobFacts,
+  type NodeFacts,
+  ReasonStore,
+  type Work,
+} from '../../store/operations/reason-store.js';
+import { findCycleOf, type WaitGraph } from '../../store/steps/wait-graph.js';
 import { defined } from '../../support/collections/defined.js';
 
 type Nodes = (work: Work, now: Date) => Promise<readonly NodeFacts[]>;

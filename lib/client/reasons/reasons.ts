@@ -12,7 +12,7 @@ import { isoText } from '../../jobs/json-writer.js';
 import { DATABASE_FAULT, KEY_FAULT, MAX_OUTAGE_MS } from '../../jobs/outage.js';
 import { priorityOf } from '../../jobs/priority.js';
 import { redactSecrets } from '../../support/logging/redact-secrets.js';
-import type { ClusterFacts, JobFacts, Work } from '../../store/reason-store.js';
+import type { ClusterFacts, JobFacts, Work } from '../../store/operations/reason-store.js';
 import { withCycle } from './cycle-reasons.js';
 import { decryptionFix, RESTORE_KEY } from './encryption-reasons.js';
 import type { Because, ObstacleData, ReasonData } from './explanation.js';

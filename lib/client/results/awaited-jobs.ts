@@ -11,10 +11,10 @@ import {
   ResultNotKeptError,
   ResultOfOtherJobError,
 } from '../../errors/result-errors.js';
-import type { JobArrival } from '../../store/transaction-end.js';
+import type { JobArrival } from '../../store/transactions/transaction-end.js';
 import { cancelReasonOf } from '../../jobs/cancel-reason.js';
 import { whyNotKept } from '../../jobs/payload-codec.js';
-import type { EndedJob } from '../../store/job-control.js';
+import type { EndedJob } from '../../store/jobs/job-control.js';
 import { Alarm, type Clock } from '../../support/timing/clock.js';
 
 /**

@@ -10,8 +10,8 @@ import type { HandlerRegistry } from '../../jobs/handler-registry.js';
 import type { JobStatus } from '../../jobs/job-status.js';
 import { keptResult } from '../../jobs/payload-codec.js';
 import { GuardedObservable } from '../../events/guarded-observable.js';
-import type { EndedJob } from '../../store/job-control.js';
-import { ERROR_HEAD_LENGTH, type LiveJob } from '../../store/watched-jobs.js';
+import type { EndedJob } from '../../store/jobs/job-control.js';
+import { ERROR_HEAD_LENGTH, type LiveJob } from '../../store/jobs/watched-jobs.js';
 import { Waiters } from '../../support/timing/clock.js';
 import type { Awaiter } from './awaited-jobs.js';
 

@@ -26,7 +26,7 @@ import {
   isUuid,
   MAX_DURATION_MS,
 } from '../../support/input/values.js';
-import type { JobArrival } from '../../store/transaction-end.js';
+import type { JobArrival } from '../../store/transactions/transaction-end.js';
 import type { ResultOptions } from '../../jobs/enqueue-options.js';
 import type { HandlerRegistry } from '../../jobs/handler-registry.js';
 import type { JobContext, TransactionalJobContext } from '../../jobs/job-definition.js';
@@ -35,10 +35,10 @@ import { redactedMessage } from '../../support/logging/redact-error.js';
 import { Throttle } from '../../support/logging/throttle.js';
 import type { EngineEvents } from '../../events/engine-events.js';
 import type { WorkerSettings } from '../../settings/worker-settings.js';
-import { FaultLog } from '../../store/fault-log.js';
-import type { EndedAnswer } from '../../store/job-control.js';
-import type { WatchedAnswer } from '../../store/watched-jobs.js';
-import type { JobRecords } from '../../store/job-records.js';
+import { FaultLog } from '../../store/faults/fault-log.js';
+import type { EndedAnswer } from '../../store/jobs/job-control.js';
+import type { WatchedAnswer } from '../../store/jobs/watched-jobs.js';
+import type { JobRecords } from '../../store/jobs/job-records.js';
 import { Alarm, type Clock, inOwnContext, within } from '../../support/timing/clock.js';
 import { faultDelayMs } from '../../support/timing/retry.js';
 import { currentJob } from '../../jobs/current-job.js';

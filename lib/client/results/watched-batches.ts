@@ -4,8 +4,8 @@
  * batch, this file sends no query.
  */
 import type { BatchProgress } from '../../jobs/batches.js';
-import type { JobRecords } from '../../store/job-records.js';
-import type { LiveJob } from '../../store/watched-jobs.js';
+import type { JobRecords } from '../../store/jobs/job-records.js';
+import type { LiveJob } from '../../store/jobs/watched-jobs.js';
 import type { Clock } from '../../support/timing/clock.js';
 import type { WatchedBatch } from './job-watch.js';
 

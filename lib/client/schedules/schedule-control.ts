@@ -14,7 +14,7 @@ import {
   ScheduleKeyHeldError,
 } from '../../errors/recurring-errors.js';
 import { counted, nearest, showValue } from '../../errors/wording.js';
-import type { Transactions } from '../../store/transactions.js';
+import type { Transactions } from '../../store/transactions/transactions.js';
 import { makeDefinition } from '../../jobs/define-job.js';
 import type { FeatureGate } from '../../jobs/features.js';
 import type { HandlerRegistry } from '../../jobs/handler-registry.js';
@@ -52,7 +52,7 @@ import type {
   ScheduleStore,
   SchedulesWithin,
   TriggerRequest,
-} from '../../store/schedule-store.js';
+} from '../../store/schedules/schedule-store.js';
 import { newId } from '../../support/randomness.js';
 import { realTime } from '../../support/timing/clock.js';
 import type { JobMaker } from '../job-maker.js';

@@ -3,7 +3,7 @@ import type { ResolvedBackoff } from '../../jobs/backoff.js';
 import { type JobPriority, priorityOf } from '../../jobs/priority.js';
 import type { Misfire, Overlap, RecurringScope } from '../../jobs/recurrence.js';
 import type { RuleCache } from '../../schedules/time/recurrence-rule.js';
-import type { OccurrenceRow, ScheduleRow } from '../../store/schedule-store.js';
+import type { OccurrenceRow, ScheduleRow } from '../../store/schedules/schedule-store.js';
 
 /** One occurrence of a schedule, with its outcome. */
 export type RecurringOccurrence = OccurrenceRow;

@@ -3,7 +3,7 @@
  * this class. With one `put` for each of thousands of calls, a healthy spool would run into `spool.timeout`.
  */
 import { setImmediate } from 'node:timers/promises';
-import type { NewJob } from '../../store/new-job.js';
+import type { NewJob } from '../../store/jobs/new-job.js';
 
 const MAX_PARALLEL_PUTS = 4;
 const MAX_ENTRY_JOBS = 250;

@@ -8,7 +8,7 @@ import { makeDefinition } from '../../jobs/define-job.js';
 import type { RegisteredHandler } from '../../jobs/handler-registry.js';
 import type { JobContext, JobDefinition } from '../../jobs/job-definition.js';
 import { DEFAULTS } from '../../settings/defaults.js';
-import { ENTRY_JOB_PREFIX } from '../../store/spooled-job.js';
+import { ENTRY_JOB_PREFIX } from '../../store/jobs/spooled-job.js';
 import { realTime, sleep, within } from '../../support/timing/clock.js';
 
 /** A restore that takes longer is tried again later, so that a silent database does not hold the spare's drain. */

@@ -3,7 +3,7 @@
  * the outcome of its inserts. A probe only reads the database's clock, so a reply does not prove that writes work.
  */
 import { clockSkew } from '../../store/findings/finding.js';
-import type { JobRecords } from '../../store/job-records.js';
+import type { JobRecords } from '../../store/jobs/job-records.js';
 import type { LineLogger } from '../../support/logging/line-logger.js';
 import { Alarm, inOwnContext, inTime, realTime, within } from '../../support/timing/clock.js';
 import { guessOrigin, measureOrigin, type ProcessOrigin, refineOrigin, skewMsOf } from './process-origin.js';

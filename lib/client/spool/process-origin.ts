@@ -3,7 +3,7 @@
  * whatever the process's wall clock says. `OutageWatch` measures while the database is there, and `Restorer` at the move.
  */
 import { randomUUID } from 'node:crypto';
-import type { JobRecords } from '../../store/job-records.js';
+import type { JobRecords } from '../../store/jobs/job-records.js';
 import { realTime, wallClockMs } from '../../support/timing/clock.js';
 
 /**

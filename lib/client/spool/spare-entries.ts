@@ -5,8 +5,8 @@
 import type { JobDefinition } from '../../jobs/job-definition.js';
 import { LIVE_STATUSES } from '../../jobs/job-status.js';
 import { rankOf } from '../../jobs/priority.js';
-import type { FoundJobs, JobView } from '../../store/job-control.js';
-import type { JobRecords } from '../../store/job-records.js';
+import type { FoundJobs, JobView } from '../../store/jobs/job-control.js';
+import type { JobRecords } from '../../store/jobs/job-records.js';
 import { defined } from '../../support/collections/defined.js';
 import { newId } from '../../support/randomness.js';
 import { realTime } from '../../support/timing/clock.js';

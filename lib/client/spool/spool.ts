@@ -9,10 +9,10 @@ import { NotSpooledError, SpoolUnavailableError } from '../../errors/spool-error
 import type { EngineEvents } from '../../events/engine-events.js';
 import type { SpoolStatus } from '../../events/ratchet-monitor.js';
 import { currentJob } from '../../jobs/current-job.js';
-import type { JobRecords } from '../../store/job-records.js';
-import type { Inserted, NewJob } from '../../store/new-job.js';
-import { leavesTrace } from '../../store/spooled-job.js';
-import { faultKindOf, isLockTimeout, isUnanswered } from '../../store/store-fault.js';
+import type { JobRecords } from '../../store/jobs/job-records.js';
+import type { Inserted, NewJob } from '../../store/jobs/new-job.js';
+import { leavesTrace } from '../../store/jobs/spooled-job.js';
+import { faultKindOf, isLockTimeout, isUnanswered } from '../../store/faults/store-fault.js';
 import { defined } from '../../support/collections/defined.js';
 import type { LineLogger } from '../../support/logging/line-logger.js';
 import { redactedMessage } from '../../support/logging/redact-error.js';

@@ -5,8 +5,8 @@
 import { describeError } from '../../errors/describe-error.js';
 import { ResultTimeoutError } from '../../errors/result-errors.js';
 import type { ResultOptions } from '../../jobs/enqueue-options.js';
-import type { JobRecords } from '../../store/job-records.js';
-import type { JobArrival } from '../../store/transaction-end.js';
+import type { JobRecords } from '../../store/jobs/job-records.js';
+import type { JobArrival } from '../../store/transactions/transaction-end.js';
 import { durationMs } from '../../support/input/values.js';
 import { Alarm, realTime } from '../../support/timing/clock.js';
 import type { AwaitedJob, Results } from '../results/result-waiter.js';

@@ -5,7 +5,7 @@
  */
 import { InvalidOptionError } from '../../errors/boot-errors.js';
 import { asSentence, wrongValue } from '../../errors/wording.js';
-import type { CoordinatorHealth } from '../../store/cluster-coordinator.js';
+import type { CoordinatorHealth } from '../../store/nodes/cluster-coordinator.js';
 import { BroadcastCoordinator, type BroadcastOptions } from '../coordinators/broadcast-coordinator.js';
 import {
   ConnectionHealth,

@@ -17,7 +17,7 @@ import {
   type CoordinatorHealth,
   type Wakeup,
   type WakeupHint,
-} from '../../store/cluster-coordinator.js';
+} from '../../store/nodes/cluster-coordinator.js';
 import { Listeners } from '../cluster-messages.js';
 import { type CoordinatorMessage, decode, encode, readMessage } from './coordinator-message.js';
 import { Publisher } from './publisher.js';

@@ -8,7 +8,7 @@ import { neverThrowing } from '../../support/logging/line-logger.js';
 import type { EngineEvents } from '../../events/engine-events.js';
 import { realTime } from '../../support/timing/clock.js';
 import { retryDelayMs } from '../../support/timing/retry.js';
-import type { CoordinatorHealth } from '../../store/cluster-coordinator.js';
+import type { CoordinatorHealth } from '../../store/nodes/cluster-coordinator.js';
 import { TransportLog } from './broadcast-coordinator.js';
 
 /** The intervals and timeouts of a coordinator's connection, in milliseconds. */

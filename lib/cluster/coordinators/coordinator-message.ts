@@ -10,7 +10,7 @@ import type {
   JobSignal,
   Wakeup,
   WakeupHint,
-} from '../../store/cluster-coordinator.js';
+} from '../../store/nodes/cluster-coordinator.js';
 import { splitBySize } from '../../support/collections/split-by-size.js';
 import { MAX_TICKET } from '../cluster-messages.js';
 

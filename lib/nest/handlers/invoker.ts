@@ -11,7 +11,7 @@ import { type JobFailure, readFailure } from '../../jobs/job-failure.js';
 import { type LazySource, runLazy } from '../../jobs/lazy-values.js';
 import type { AnnotatedSchedule } from '../../jobs/recurrence.js';
 import { redactSecrets } from '../../support/logging/redact-secrets.js';
-import { declaredLimits } from '../../store/limit-store.js';
+import { declaredLimits } from '../../store/limits/limit-store.js';
 
 /** The handlers and schedules that discovery found in the app. */
 export interface Discovered {

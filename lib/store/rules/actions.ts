@@ -3,7 +3,7 @@
  * PostgreSQL has the same rules as SQL in `control/one-job.ts` and `control/many-jobs.ts`, so change both together.
  */
 import { ACTS_ON } from '../../jobs/job-status.js';
-import type { ControlAction } from '../job-control.js';
+import type { ControlAction } from '../jobs/job-control.js';
 import {
   dueAt,
   ended,

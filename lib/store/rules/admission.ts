@@ -7,7 +7,7 @@
  */
 import { claimOrder, type PriorityRank } from '../../jobs/priority.js';
 import { holdKeyOf, LOOP_EXECUTIONS, type Turn } from '../../jobs/turns.js';
-import type { AdmissionRequest, LimitNumbers } from '../limit-store.js';
+import type { AdmissionRequest, LimitNumbers } from '../limits/limit-store.js';
 
 /**
  * A claimed job counts against a rate limit for the length of the limit's window. This extra time is added as long as

@@ -6,8 +6,8 @@
  * as a trial. Only the report of that trial changes an open breaker.
  */
 import type { Turn } from '../../jobs/turns.js';
-import type { ClaimRef } from '../exchange.js';
-import type { BreakerChange, BreakerReport, BreakerState, DeclaredBreaker } from '../limit-store.js';
+import type { ClaimRef } from '../queue/exchange.js';
+import type { BreakerChange, BreakerReport, BreakerState, DeclaredBreaker } from '../limits/limit-store.js';
 
 /**
  * A trial's outcome can be recorded just before its report arrives. So the next trial waits for the report, but only

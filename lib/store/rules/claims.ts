@@ -4,8 +4,8 @@
  */
 import { PLAIN_ATTRIBUTES, type PlainAttributes, type ShownAttributes } from '../../jobs/job-attributes.js';
 import { claimOrder, type PriorityRank } from '../../jobs/priority.js';
-import type { ClaimedJob, ExchangeRequest, HandlerFilter } from '../exchange.js';
-import type { BucketRef } from '../membership.js';
+import type { ClaimedJob, ExchangeRequest, HandlerFilter } from '../queue/exchange.js';
+import type { BucketRef } from '../nodes/membership.js';
 import { type EnqueuedJob, type JobState, started } from './job-state.js';
 
 export interface QueuedJob {

@@ -2,7 +2,7 @@
  * Decides what happens to a running job whose node has stopped. The memory and MongoDB stores call this rule during a rescue.
  * PostgreSQL has the same rule as SQL in `cluster/rescue.ts`, and the error texts here must match that SQL exactly.
  */
-import type { BuriedJob, RescueReport } from '../membership.js';
+import type { BuriedJob, RescueReport } from '../nodes/membership.js';
 import { ended, executionOf, type JobChange, type JobState, released, undoing } from './job-state.js';
 import { postponed } from './outcomes.js';
 

@@ -4,8 +4,8 @@ import { extrasOf } from '../../jobs/job-extras.js';
 import { DEBOUNCE_SUFFIX } from '../../jobs/job-rules.js';
 import { HASHED_KEYS_MARK } from '../../jobs/steps.js';
 import { defined } from '../../support/collections/defined.js';
-import type { JobView } from '../job-control.js';
-import type { JobFacts, Work } from '../reason-store.js';
+import type { JobView } from '../jobs/job-control.js';
+import type { JobFacts, Work } from '../operations/reason-store.js';
 import { isLive, type JobState } from './job-state.js';
 
 /** Crashes and failures are reported for this long. */

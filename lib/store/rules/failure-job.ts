@@ -7,7 +7,7 @@ import { extrasOf } from '../../jobs/job-extras.js';
 import type { StoredFailure } from '../../jobs/job-failure.js';
 import { isoText, jsonText } from '../../jobs/json-writer.js';
 import { RECURRENCE_KEYS } from '../../jobs/recurrence.js';
-import type { NewJob } from '../new-job.js';
+import type { NewJob } from '../jobs/new-job.js';
 import { parsed } from './claims.js';
 import type { EnqueuedJob, JobState } from './job-state.js';
 

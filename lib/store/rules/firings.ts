@@ -4,7 +4,7 @@
  * must write all parts of a `FiringPlan` atomically.
  */
 import { recurrenceMetadata, type ScheduleDates, type ScheduleSpec } from '../../jobs/recurrence.js';
-import type { NewJob } from '../new-job.js';
+import type { NewJob } from '../jobs/new-job.js';
 import type {
   FiredJob,
   FiringOutcome,
@@ -13,7 +13,7 @@ import type {
   OccurrenceRow,
   PlannedRun,
   TriggerRequest,
-} from '../schedule-store.js';
+} from '../schedules/schedule-store.js';
 import { IF_BUSY, jobKeyOf, type OccurrenceDecision, type ScheduleState } from './occurrences.js';
 
 export interface Run extends PlannedRun {

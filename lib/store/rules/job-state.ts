@@ -6,8 +6,8 @@
 import { FEATURE_LIMIT } from '../../jobs/job-rules.js';
 import type { JobStatus, TerminalJobStatus } from '../../jobs/job-status.js';
 import type { JobTurns } from '../../jobs/turns.js';
-import type { ExecutionView } from '../job-control.js';
-import type { NewJob } from '../new-job.js';
+import type { ExecutionView } from '../jobs/job-control.js';
+import type { NewJob } from '../jobs/new-job.js';
 
 export interface JobState {
   /** `waiting` is not stored, because a job can enter that status just by becoming due. `statusAt` derives it. */

@@ -2,7 +2,7 @@
  * Decides how idempotency keys, business keys and `debounce` keys affect the insert of new jobs. The memory store calls these rules, and
  * PostgreSQL has the same rules in SQL.
  */
-import { debounceKeyOf, type Inserted, type NewJob } from '../new-job.js';
+import { debounceKeyOf, type Inserted, type NewJob } from '../jobs/new-job.js';
 import { ended, type JobState } from './job-state.js';
 
 /** Looks up the keys that are already stored before the insert. */

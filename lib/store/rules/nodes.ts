@@ -1,6 +1,6 @@
 /** Contains the rules about nodes that the memory store and the MongoDB store share. */
-import type { NodeRef, NodeRegistration } from '../membership.js';
-import { StoreError } from '../store-fault.js';
+import type { NodeRef, NodeRegistration } from '../nodes/membership.js';
+import { StoreError } from '../faults/store-fault.js';
 
 /** Reserved jobs count as likely for this long after an attempt to activate a feature. */
 export const RESERVING_MS = 60_000;

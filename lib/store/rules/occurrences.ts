@@ -4,7 +4,7 @@
  * rules as SQL in `fire.ts`, `promote.ts` and `trigger.ts`.
  */
 import type { ScheduleSpec } from '../../jobs/recurrence.js';
-import { MOST_WAITING, type PlannedRun } from '../schedule-store.js';
+import { MOST_WAITING, type PlannedRun } from '../schedules/schedule-store.js';
 
 export interface ScheduleState {
   readonly hasLiveJob: boolean;

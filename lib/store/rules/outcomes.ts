@@ -2,7 +2,7 @@
  * Decides how the outcome of an execution changes a job. The memory store calls these rules. PostgreSQL has the same
  * rules as SQL in `exchange/settle.ts` and `exchange/settle-within.ts`, so change both together.
  */
-import type { Settlement } from '../exchange.js';
+import type { Settlement } from '../queue/exchange.js';
 import {
   dueAt,
   ended,

@@ -6,7 +6,7 @@
  * leaves a note of its period, which is a further key that lasts as long as a receipt.
  */
 import { createHash } from 'node:crypto';
-import { RECEIPT_MS, RECEIPT_PREFIX, type SpooledJob } from '../spooled-job.js';
+import { RECEIPT_MS, RECEIPT_PREFIX, type SpooledJob } from '../jobs/spooled-job.js';
 
 export interface KeyRow {
   readonly id: string;

@@ -1,5 +1,5 @@
 /** Turns stored job counters into the points of a time series. The memory store and the MongoDB store call these functions. */
-import type { LaneTally, SeriesPoint } from '../statistics-store.js';
+import type { LaneTally, SeriesPoint } from '../operations/statistics-store.js';
 
 export type Counters = Omit<LaneTally, 'lane'>;
 

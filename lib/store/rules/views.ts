@@ -2,7 +2,7 @@
  * Builds the answers that describe a job: its view, its executions, and the results of actions. The memory store and the
  * MongoDB store call these functions with the job that they have read.
  */
-import type { Canceled, ControlledJob, EndedJob, ExecutionView, JobView } from '../job-control.js';
+import type { Canceled, ControlledJob, EndedJob, ExecutionView, JobView } from '../jobs/job-control.js';
 import { parsed, shownAttributesOf } from './claims.js';
 import { type EnqueuedJob, type Execution, type JobChange, type JobState, statusAt } from './job-state.js';
 

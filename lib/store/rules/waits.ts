@@ -12,7 +12,7 @@ import type {
   SourceSignals,
   StepRecord,
   WaitBranch,
-} from '../step-store.js';
+} from '../steps/step-store.js';
 
 /**
  * A batch counts as abandoned after it has received no new job for this long. This applies only while the batch still

@@ -3,7 +3,7 @@
  * MongoDB store call these rules. They must match `stores/postgres/control/workflows.ts`, and must predict what
  * `Records.takeRedrive` does.
  */
-import { NOTES, type StepRecord } from '../step-store.js';
+import { NOTES, type StepRecord } from '../steps/step-store.js';
 import type { JobState } from './job-state.js';
 
 type Records = readonly StepRecord[];

@@ -3,7 +3,7 @@
  * table through `MemoryData`. A cluster has few nodes and buckets, so lookups simply scan them.
  */
 import { type PriorityRank, rankOf } from '../../jobs/priority.js';
-import type { AdmissionRequest } from '../../store/limit-store.js';
+import type { AdmissionRequest } from '../../store/limits/limit-store.js';
 import type {
   BeatRequest,
   BucketRef,
@@ -11,8 +11,8 @@ import type {
   NodeRef,
   NodeRegistration,
   Notice,
-} from '../../store/membership.js';
-import { type Departure, MAX_COUNTED } from '../../store/reason-store.js';
+} from '../../store/nodes/membership.js';
+import { type Departure, MAX_COUNTED } from '../../store/operations/reason-store.js';
 import { ageMs, isSameNode } from '../../store/rules/nodes.js';
 
 export interface MemoryNode extends NodeRef {

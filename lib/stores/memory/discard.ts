@@ -4,7 +4,7 @@
  */
 import { FAILURE_SUFFIX } from '../../jobs/define-job.js';
 import type { TerminalJobStatus } from '../../jobs/job-status.js';
-import type { DiscardStep, JobQuery } from '../../store/job-control.js';
+import type { DiscardStep, JobQuery } from '../../store/jobs/job-control.js';
 import { isStillNeeded } from '../../store/rules/discard.js';
 import { matchingJobs } from './job-queries.js';
 import type { MemoryJob } from './memory-job.js';

@@ -4,14 +4,14 @@
  * request.
  */
 import { dueAfterMerge } from '../../jobs/debounce.js';
-import type { ControlAction, ControlledJob } from '../../store/job-control.js';
-import { allOrNothing, type Inserted, type NewJob } from '../../store/new-job.js';
+import type { ControlAction, ControlledJob } from '../../store/jobs/job-control.js';
+import { allOrNothing, type Inserted, type NewJob } from '../../store/jobs/new-job.js';
 import { afterAction } from '../../store/rules/actions.js';
 import { afterReplacement, checkKeys, refuseDisabled } from '../../store/rules/keys.js';
 import { planKeys } from '../../store/rules/spooled-keys.js';
 import { controlledJobOf } from '../../store/rules/views.js';
-import { RECEIPT_MS, RECEIPT_PREFIX, type SpooledJob } from '../../store/spooled-job.js';
-import { StoreError } from '../../store/store-fault.js';
+import { RECEIPT_MS, RECEIPT_PREFIX, type SpooledJob } from '../../store/jobs/spooled-job.js';
+import { StoreError } from '../../store/faults/store-fault.js';
 import { realTime } from '../../support/timing/clock.js';
 import type { MemoryJob } from './memory-job.js';
 import type { MemoryData } from './memory-session.js';

@@ -4,7 +4,7 @@
  */
 import { batchIdOf, childId, MAX_BATCH_JOBS } from '../../jobs/batches.js';
 import { type JobStatus, LIVE_STATUSES } from '../../jobs/job-status.js';
-import type { JobQuery, TimeRange } from '../../store/job-control.js';
+import type { JobQuery, TimeRange } from '../../store/jobs/job-control.js';
 import { compareIds, parentIdOf } from '../../store/rules/claims.js';
 import { errorGroupOf } from '../../store/rules/error-groups.js';
 import type { JobTable } from './job-table.js';

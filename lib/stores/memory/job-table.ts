@@ -6,13 +6,13 @@
  * running in two or more crashes (`suspect`) have separate streams.
  */
 import type { PriorityRank } from '../../jobs/priority.js';
-import type { ClaimedJob, ClaimRef } from '../../store/exchange.js';
-import type { BucketRef } from '../../store/membership.js';
-import { debounceKeyOf, type NewJob } from '../../store/new-job.js';
+import type { ClaimedJob, ClaimRef } from '../../store/queue/exchange.js';
+import type { BucketRef } from '../../store/nodes/membership.js';
+import { debounceKeyOf, type NewJob } from '../../store/jobs/new-job.js';
 import { afterClaim, claimedJobOf, compareDue, compareIds, isSuspect } from '../../store/rules/claims.js';
 import { failureJobOf } from '../../store/rules/failure-job.js';
 import { isHeld, type JobChange, type JobState } from '../../store/rules/job-state.js';
-import type { UnservedLane } from '../../store/upkeep.js';
+import type { UnservedLane } from '../../store/upkeep/upkeep.js';
 import { SortedList } from '../../support/collections/sorted-list.js';
 import { newId } from '../../support/randomness.js';
 import { deepCopy } from './copy.js';

@@ -3,7 +3,7 @@
  * dashboard.
  */
 import type { OperatorActedEvent } from '../../events/ratchet-event-map.js';
-import type { ActionLog, LoggedAction } from '../../store/action-log.js';
+import type { ActionLog, LoggedAction } from '../../store/operations/action-log.js';
 import type { MemorySession } from './memory-session.js';
 
 export class MemoryActionLog implements ActionLog {

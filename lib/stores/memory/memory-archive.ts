@@ -7,8 +7,8 @@ import {
   type ArchiveState,
   type ArchiveStore,
   NOTHING_ARCHIVED,
-} from '../../store/archive-store.js';
-import type { RetentionRequest } from '../../store/upkeep.js';
+} from '../../store/upkeep/archive-store.js';
+import type { RetentionRequest } from '../../store/upkeep/upkeep.js';
 import { deepCopy } from './copy.js';
 import type { MemoryJob } from './memory-job.js';
 import type { MemorySession } from './memory-session.js';

@@ -12,8 +12,8 @@ import {
   type LaneView,
   type MoveStep,
   type SwitchedOff,
-} from '../../store/bucket-store.js';
-import type { BucketRef } from '../../store/membership.js';
+} from '../../store/buckets/bucket-store.js';
+import type { BucketRef } from '../../store/nodes/membership.js';
 import { defined } from '../../support/collections/defined.js';
 import { ageMs, type ClusterTable, isSameNode } from './cluster-table.js';
 import type { JobTable } from './job-table.js';

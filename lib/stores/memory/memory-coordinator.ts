@@ -3,7 +3,7 @@
  * listener of each app directly.
  */
 import { BroadcastCoordinator } from '../../cluster/coordinators/broadcast-coordinator.js';
-import type { CoordinatorHealth } from '../../store/cluster-coordinator.js';
+import type { CoordinatorHealth } from '../../store/nodes/cluster-coordinator.js';
 
 export class MemoryCoordinator extends BroadcastCoordinator {
   readonly #listener = (text: string): void => this.receive(text);

@@ -1,5 +1,5 @@
 /** Implements `DataKeyStore` for the memory store. */
-import type { DataKeyStore, StoredDataKey } from '../../store/data-key-store.js';
+import type { DataKeyStore, StoredDataKey } from '../../store/data-keys/data-key-store.js';
 import type { MemorySession } from './memory-session.js';
 
 export class MemoryDataKeys implements DataKeyStore {

@@ -19,15 +19,15 @@ import type {
   JobView,
   PageRequest,
   Redriven,
-} from '../../store/job-control.js';
-import type { LogLimits, StoredLogLine } from '../../store/job-logs.js';
-import type { JobRecords } from '../../store/job-records.js';
-import type { Inserted, NewJob } from '../../store/new-job.js';
+} from '../../store/jobs/job-control.js';
+import type { LogLimits, StoredLogLine } from '../../store/jobs/job-logs.js';
+import type { JobRecords } from '../../store/jobs/job-records.js';
+import type { Inserted, NewJob } from '../../store/jobs/new-job.js';
 import { isControllable } from '../../store/rules/actions.js';
 import { canceledOf, endedJobOf } from '../../store/rules/views.js';
-import { RECEIPT_PREFIX, type SpooledJob } from '../../store/spooled-job.js';
-import type { RetentionRequest, RetentionResult } from '../../store/upkeep.js';
-import { type WatchedAnswer, type WatchMarks, withFoundStates } from '../../store/watched-jobs.js';
+import { RECEIPT_PREFIX, type SpooledJob } from '../../store/jobs/spooled-job.js';
+import type { RetentionRequest, RetentionResult } from '../../store/upkeep/upkeep.js';
+import { type WatchedAnswer, type WatchMarks, withFoundStates } from '../../store/jobs/watched-jobs.js';
 import { discardJobs } from './discard.js';
 import { actOn, insertJobs, restoreJobs } from './job-actions.js';
 import { matches, matchingJobs } from './job-queries.js';

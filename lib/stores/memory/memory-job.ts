@@ -5,9 +5,9 @@
 import type { JobStatus } from '../../jobs/job-status.js';
 import { LogTail } from '../../jobs/log-tail.js';
 import type { PriorityRank } from '../../jobs/priority.js';
-import type { ExecutionView, JobView } from '../../store/job-control.js';
-import type { LogLimits, StoredLogLine } from '../../store/job-logs.js';
-import type { NewJob } from '../../store/new-job.js';
+import type { ExecutionView, JobView } from '../../store/jobs/job-control.js';
+import type { LogLimits, StoredLogLine } from '../../store/jobs/job-logs.js';
+import type { NewJob } from '../../store/jobs/new-job.js';
 import { plainAttributesOf } from '../../store/rules/claims.js';
 import {
   type EnqueuedJob,

@@ -2,8 +2,8 @@
  * Implements `LockStore` for the memory store. Nodes use it for Ratchet's own leases, and `fencedLeases` provides the
  * app's locks.
  */
-import { type FencedLeases, LockStore } from '../../store/lock-store.js';
-import type { NodeRef } from '../../store/membership.js';
+import { type FencedLeases, LockStore } from '../../store/locks/lock-store.js';
+import type { NodeRef } from '../../store/nodes/membership.js';
 import type { MemorySession } from './memory-session.js';
 
 export class MemoryLocks extends LockStore {

@@ -21,8 +21,8 @@ import type {
   RescueReport,
   RescueRequest,
   Reservations,
-} from '../../store/membership.js';
-import type { NodeRegistry } from '../../store/node-registry.js';
+} from '../../store/nodes/membership.js';
+import type { NodeRegistry } from '../../store/nodes/node-registry.js';
 import { canRun } from '../../store/rules/claims.js';
 import { checkFeatures, isSameNode, isStale, RESERVING_MS } from '../../store/rules/nodes.js';
 import { afterCrash, summarizeRescue } from '../../store/rules/crashes.js';
@@ -33,7 +33,7 @@ import type {
   StarvingAnswer,
   StarvingRequest,
   UnservedLane,
-} from '../../store/upkeep.js';
+} from '../../store/upkeep/upkeep.js';
 import { defined } from '../../support/collections/defined.js';
 import { newId } from '../../support/randomness.js';
 import { ageMs, type ClusterTable, type MemoryBucket, type MemoryNode } from './cluster-table.js';

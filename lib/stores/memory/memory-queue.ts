@@ -13,10 +13,10 @@ import type {
   ForeignStream,
   ReconcileAnswer,
   ReconcileRequest,
-} from '../../store/exchange.js';
-import type { JobQueue, LateOutcome } from '../../store/job-queue.js';
-import type { BucketRef } from '../../store/membership.js';
-import type { NewJob } from '../../store/new-job.js';
+} from '../../store/queue/exchange.js';
+import type { JobQueue, LateOutcome } from '../../store/queue/job-queue.js';
+import type { BucketRef } from '../../store/nodes/membership.js';
+import type { NewJob } from '../../store/jobs/new-job.js';
 import {
   byClaimOrder,
   canRun,
@@ -26,7 +26,7 @@ import {
   parentIdOf,
 } from '../../store/rules/claims.js';
 import { acceptsLateOutcome, afterOutcome, wasSettled } from '../../store/rules/outcomes.js';
-import { RECEIPT_PREFIX } from '../../store/spooled-job.js';
+import { RECEIPT_PREFIX } from '../../store/jobs/spooled-job.js';
 import { backlogOf, type JobTable, type Stream } from './job-table.js';
 import type { MemoryJob } from './memory-job.js';
 import type { MemorySession } from './memory-session.js';

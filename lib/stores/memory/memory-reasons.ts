@@ -2,9 +2,9 @@
  * Reads the state of jobs, nodes and limits from the memory store, for `explain` and `diagnose`. This store has no
  * database schema and no server, so the checks for those never report anything.
  */
-import type { JobView } from '../../store/job-control.js';
-import type { LimitStore } from '../../store/limit-store.js';
-import type { NodeVitals } from '../../store/node-vitals.js';
+import type { JobView } from '../../store/jobs/job-control.js';
+import type { LimitStore } from '../../store/limits/limit-store.js';
+import type { NodeVitals } from '../../store/nodes/node-vitals.js';
 import {
   type ClusterFacts,
   type Examination,
@@ -17,12 +17,12 @@ import {
   ReasonStore,
   type StepFacts,
   type WaitingJobs,
-} from '../../store/reason-store.js';
+} from '../../store/operations/reason-store.js';
 import { compareDue, isSuspect, parsed } from '../../store/rules/claims.js';
 import { LOST_FOR_MS, ownFactsOf, RECENTLY_MS, workOf } from '../../store/rules/facts.js';
 import { isAtWait } from '../../store/rules/job-state.js';
-import { NOTES } from '../../store/step-store.js';
-import { findCycleOf, findCycles, type WaitGraph } from '../../store/wait-graph.js';
+import { NOTES } from '../../store/steps/step-store.js';
+import { findCycleOf, findCycles, type WaitGraph } from '../../store/steps/wait-graph.js';
 import { defined } from '../../support/collections/defined.js';
 import { realTime } from '../../support/timing/clock.js';
 import { ageMs, isSameNode, type MemoryNode } from './cluster-table.js';

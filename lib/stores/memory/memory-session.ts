@@ -5,14 +5,14 @@
  */
 import { setImmediate } from 'node:timers/promises';
 import { StoreClosedError } from '../../errors/store-errors.js';
-import type { LoggedAction } from '../../store/action-log.js';
-import type { ArchiveState } from '../../store/archive-store.js';
-import type { StoredDataKey } from '../../store/data-key-store.js';
-import type { JobView } from '../../store/job-control.js';
+import type { LoggedAction } from '../../store/operations/action-log.js';
+import type { ArchiveState } from '../../store/upkeep/archive-store.js';
+import type { StoredDataKey } from '../../store/data-keys/data-key-store.js';
+import type { JobView } from '../../store/jobs/job-control.js';
 import { isAtWait } from '../../store/rules/job-state.js';
-import type { LaneTally } from '../../store/statistics-store.js';
+import type { LaneTally } from '../../store/operations/statistics-store.js';
 import type { StoreContext } from '../../store/store.js';
-import { waitingAtStep } from '../../store/waiting-for.js';
+import { waitingAtStep } from '../../store/jobs/waiting-for.js';
 import type { Clock } from '../../support/timing/clock.js';
 import { ClusterTable } from './cluster-table.js';
 import { deepCopy } from './copy.js';

@@ -3,9 +3,9 @@
  * `RatchetStatistics` reads the backlog, time series and dead-letter summary. All numbers are exact.
  */
 import type { JobAction } from '../../jobs/job-status.js';
-import type { JobQuery, PageRequest } from '../../store/job-control.js';
-import type { JobRecords } from '../../store/job-records.js';
-import type { DeclaredLimit } from '../../store/limit-store.js';
+import type { JobQuery, PageRequest } from '../../store/jobs/job-control.js';
+import type { JobRecords } from '../../store/jobs/job-records.js';
+import type { DeclaredLimit } from '../../store/limits/limit-store.js';
 import { errorGroupOf, headlineOf } from '../../store/rules/error-groups.js';
 import { isAtWait } from '../../store/rules/job-state.js';
 import { seriesPointOf, sumOfCounters } from '../../store/rules/tallies.js';
@@ -25,7 +25,7 @@ import {
   TALLY_SLOTS,
   TALLY_STEPS_MS,
   type TallyStore,
-} from '../../store/statistics-store.js';
+} from '../../store/operations/statistics-store.js';
 import { defined } from '../../support/collections/defined.js';
 import { ageMs } from './cluster-table.js';
 import { matchingJobs } from './job-queries.js';

@@ -4,7 +4,7 @@
  * data from after such a move by its future timestamp.
  */
 import { parentIdOf } from '../../store/rules/claims.js';
-import type { TestSupport, TestTraces } from '../../store/test-support.js';
+import type { TestSupport, TestTraces } from '../../store/upkeep/test-support.js';
 import { ageMs, type MemoryNode } from './cluster-table.js';
 import { limitKeyId } from './limits/key-queues.js';
 import type { MemoryData, MemorySession } from './memory-session.js';

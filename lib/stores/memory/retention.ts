@@ -2,9 +2,9 @@
  * Deletes expired data from the memory store: jobs, executions, signals, batches, idempotency keys and locks.
  * `MemoryJobRecords.retain` calls this.
  */
-import { type ArchiveSource, deletableBeforeMs } from '../../store/archive-store.js';
-import type { RetentionRequest, RetentionResult } from '../../store/upkeep.js';
-import { DISCARD_NOTE_MS } from '../../store/watched-jobs.js';
+import { type ArchiveSource, deletableBeforeMs } from '../../store/upkeep/archive-store.js';
+import type { RetentionRequest, RetentionResult } from '../../store/upkeep/upkeep.js';
+import { DISCARD_NOTE_MS } from '../../store/jobs/watched-jobs.js';
 import { ageMs } from './cluster-table.js';
 import type { MemoryJob } from './memory-job.js';
 import type { MemoryData } from './memory-session.js';

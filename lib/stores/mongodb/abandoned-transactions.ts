@@ -6,7 +6,7 @@
  */
 import { createHash } from 'node:crypto';
 import type { ClientSession, Db, Document, MongoClient, Timestamp } from 'mongodb';
-import type { ClaimRef } from '../../store/exchange.js';
+import type { ClaimRef } from '../../store/queue/exchange.js';
 import { at } from '../../support/input/shapes.js';
 import { inOwnContext, realTime, sleep } from '../../support/timing/clock.js';
 

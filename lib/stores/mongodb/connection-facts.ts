@@ -1,6 +1,6 @@
 /** Implements `location`, `countConnections` and `load` of the MongoDB store. `mongo-store.ts` calls this file. */
 import type { MongoClient } from 'mongodb';
-import type { PoolLoad } from '../../store/node-vitals.js';
+import type { PoolLoad } from '../../store/nodes/node-vitals.js';
 import type { ConnectionCounts } from '../../store/store.js';
 import { at } from '../../support/input/shapes.js';
 import type { Database } from './database.js';

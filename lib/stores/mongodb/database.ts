@@ -6,8 +6,8 @@
 import type { ClientSession, Collection, Db, DbOptions, Document, MongoClient, ObjectId } from 'mongodb';
 import { describeError } from '../../errors/describe-error.js';
 import { SchemaNameError, StoreClosedError } from '../../errors/store-errors.js';
-import type { ClaimRef } from '../../store/exchange.js';
-import { StoreError } from '../../store/store-fault.js';
+import type { ClaimRef } from '../../store/queue/exchange.js';
+import { StoreError } from '../../store/faults/store-fault.js';
 import type { RequestUse, StoreContext } from '../../store/store.js';
 import { at } from '../../support/input/shapes.js';
 import { inTime, realTime, within } from '../../support/timing/clock.js';

@@ -10,7 +10,7 @@ import type {
   BucketStatus,
   NodeRef,
   NodeRegistration,
-} from '../../store/membership.js';
+} from '../../store/nodes/membership.js';
 import type { EnqueuedJob, Execution, JobState } from '../../store/rules/job-state.js';
 import type { LimitFields } from './limits/job-fields.js';
 import type { StepFields } from './steps/step-fields.js';

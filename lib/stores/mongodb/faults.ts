@@ -6,7 +6,7 @@
 import type { BulkWriteResult } from 'mongodb';
 import { describeError } from '../../errors/describe-error.js';
 import { command } from '../../store/findings/fixes.js';
-import { StoreError, type StoreFaultKind, type StoreFaultReason } from '../../store/store-fault.js';
+import { StoreError, type StoreFaultKind, type StoreFaultReason } from '../../store/faults/store-fault.js';
 import { at } from '../../support/input/shapes.js';
 import { redactSecrets } from '../../support/logging/redact-secrets.js';
 

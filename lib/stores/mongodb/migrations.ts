@@ -13,8 +13,8 @@ import {
 } from '../../errors/store-errors.js';
 import { withFullStop } from '../../errors/wording.js';
 import { command } from '../../store/findings/fixes.js';
-import type { Login, Migrations } from '../../store/migrations.js';
-import { StoreError } from '../../store/store-fault.js';
+import type { Login, Migrations } from '../../store/upkeep/migrations.js';
+import { StoreError } from '../../store/faults/store-fault.js';
 import { at } from '../../support/input/shapes.js';
 import { loggerOf } from '../../support/logging/line-logger.js';
 import { realTime, within } from '../../support/timing/clock.js';

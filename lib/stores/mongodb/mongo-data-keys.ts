@@ -1,6 +1,6 @@
 /** Implements `DataKeyStore` for MongoDB. A unique index decides which of two concurrent keys gets a generation. */
 import type { Collection } from 'mongodb';
-import type { DataKeyStore, StoredDataKey } from '../../store/data-key-store.js';
+import type { DataKeyStore, StoredDataKey } from '../../store/data-keys/data-key-store.js';
 import type { Database } from './database.js';
 import { CODE, codeOf } from './faults.js';
 

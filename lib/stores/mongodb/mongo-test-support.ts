@@ -4,7 +4,7 @@
  */
 import type { ClientSession, Filter } from 'mongodb';
 import { ageMs } from '../../store/rules/nodes.js';
-import type { TestSupport, TestTraces } from '../../store/test-support.js';
+import type { TestSupport, TestTraces } from '../../store/upkeep/test-support.js';
 import { filterOfNode } from './cluster/node-documents.js';
 import type { CollectionName } from './collections.js';
 import type { Database } from './database.js';

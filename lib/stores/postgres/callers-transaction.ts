@@ -7,9 +7,9 @@
  */
 import { TransactionNotActiveError } from '../../errors/enqueue-errors.js';
 import type { EndedTransaction } from '../../store/job-store.js';
-import type { StoreTransaction } from '../../store/sql-transaction.js';
+import type { StoreTransaction } from '../../store/transactions/sql-transaction.js';
 import { NOTE_ROLE, READ_ROLE } from './handler-role.js';
-import { StoreError } from '../../store/store-fault.js';
+import { StoreError } from '../../store/faults/store-fault.js';
 import { readOnlyFault } from './connections/classify-fault.js';
 import type { PostgresSession } from './session.js';
 import {

@@ -9,7 +9,7 @@
  */
 import { randomUUID } from 'node:crypto';
 import { TransactionNotActiveError } from '../../errors/enqueue-errors.js';
-import type { StoreTransaction } from '../../store/sql-transaction.js';
+import type { StoreTransaction } from '../../store/transactions/sql-transaction.js';
 import { asTextStatement } from './connections/client-statements.js';
 import { quoteLiteral, type Row } from './sql.js';
 

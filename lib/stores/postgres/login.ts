@@ -2,7 +2,7 @@
  * Finds out which role and database a connection uses, and which schemas contain Ratchet's tables. The command line
  * runs this query first, so the query must work without Ratchet's schema and without any privileges.
  */
-import type { Login } from '../../store/migrations.js';
+import type { Login } from '../../store/upkeep/migrations.js';
 import { toStoreError } from './connections/classify-fault.js';
 import type { SqlClient } from './sql.js';
 

@@ -4,7 +4,7 @@
  * task.
  */
 import type { OperatorActedEvent } from '../../events/ratchet-event-map.js';
-import type { ActionLog, LoggedAction } from '../../store/action-log.js';
+import type { ActionLog, LoggedAction } from '../../store/operations/action-log.js';
 import type { PostgresSession } from './session.js';
 import { type MakeStatement, storeClock } from './sql.js';
 

@@ -12,7 +12,7 @@ import {
   type LaneView,
   type MoveStep,
   type SwitchedOff,
-} from '../../store/bucket-store.js';
+} from '../../store/buckets/bucket-store.js';
 import {
   cordonNode,
   decodeBucket,

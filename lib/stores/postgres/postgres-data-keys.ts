@@ -1,5 +1,5 @@
 /** Keeps the data keys of the module option `encryption` in the table `data_key`. postgres-store.ts creates this class. */
-import type { DataKeyStore, StoredDataKey } from '../../store/data-key-store.js';
+import type { DataKeyStore, StoredDataKey } from '../../store/data-keys/data-key-store.js';
 import { ownTransaction, type PostgresSession } from './session.js';
 import type { MakeStatement } from './sql.js';
 

@@ -2,7 +2,7 @@
  * Implements `JobStore` for PostgreSQL. postgres-store.ts creates this class. Most methods only forward to the file
  * that holds the SQL, so start here to find the code behind a store method.
  */
-import type { HeartbeatThread } from '../../store/heartbeat-thread.js';
+import type { HeartbeatThread } from '../../store/nodes/heartbeat-thread.js';
 import type { RowHolder } from '../../errors/control-errors.js';
 import { TravelRefusedError } from '../../errors/store-errors.js';
 import type { BatchProgress } from '../../jobs/batches.js';
@@ -21,7 +21,7 @@ import type {
   RescueReport,
   RescueRequest,
   Reservations,
-} from '../../store/membership.js';
+} from '../../store/nodes/membership.js';
 import type {
   Canceled,
   ControlAction,
@@ -35,7 +35,7 @@ import type {
   JobView,
   PageRequest,
   Redriven,
-} from '../../store/job-control.js';
+} from '../../store/jobs/job-control.js';
 import type {
   ClaimedJob,
   ClaimRef,
@@ -48,9 +48,9 @@ import type {
   ReconcileAnswer,
   ReconcileRequest,
   Settlement,
-} from '../../store/exchange.js';
+} from '../../store/queue/exchange.js';
 import { type EndedTransaction, JobStore } from '../../store/job-store.js';
-import type { FailoverWatcher, LateOutcome } from '../../store/job-queue.js';
+import type { FailoverWatcher, LateOutcome } from '../../store/queue/job-queue.js';
 import type {
   FallbackNeed,
   FallbackNeedRequest,
@@ -60,12 +60,12 @@ import type {
   StarvingAnswer,
   StarvingRequest,
   UnservedLane,
-} from '../../store/upkeep.js';
-import type { Inserted, NewJob } from '../../store/new-job.js';
-import type { LogLimits, StoredLogLine } from '../../store/job-logs.js';
-import type { SpooledJob } from '../../store/spooled-job.js';
-import type { StoreTransaction } from '../../store/sql-transaction.js';
-import type { WatchedAnswer, WatchMarks } from '../../store/watched-jobs.js';
+} from '../../store/upkeep/upkeep.js';
+import type { Inserted, NewJob } from '../../store/jobs/new-job.js';
+import type { LogLimits, StoredLogLine } from '../../store/jobs/job-logs.js';
+import type { SpooledJob } from '../../store/jobs/spooled-job.js';
+import type { StoreTransaction } from '../../store/transactions/sql-transaction.js';
+import type { WatchedAnswer, WatchMarks } from '../../store/jobs/watched-jobs.js';
 import { enlist, reachedBy, transactionEnds, writerOf } from './callers-transaction.js';
 import { BucketMoves, openBucket } from './cluster/buckets.js';
 import { fallbackNeeded, openFallback, starving } from './cluster/fallback.js';

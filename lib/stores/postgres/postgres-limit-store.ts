@@ -1,7 +1,7 @@
 /**
  * Implements `LimitStore` for PostgreSQL by forwarding to the functions in limits/. postgres-store.ts calls this file.
  */
-import type { LimitStore } from '../../store/limit-store.js';
+import type { LimitStore } from '../../store/limits/limit-store.js';
 import { admit } from './limits/admit.js';
 import {
   changeKey,

@@ -1,7 +1,7 @@
 /** Implements `LockStore` for PostgreSQL. postgres-store.ts creates this class. The SQL is in cluster/leases.ts. */
-import { withLeaseRetries } from '../../store/leases.js';
-import type { NodeRef } from '../../store/membership.js';
-import { type FencedLeases, LockStore } from '../../store/lock-store.js';
+import { withLeaseRetries } from '../../store/locks/leases.js';
+import type { NodeRef } from '../../store/nodes/membership.js';
+import { type FencedLeases, LockStore } from '../../store/locks/lock-store.js';
 import { PostgresFencedLeases } from './cluster/fenced-leases.js';
 import { releaseLease, renewLease, takeLease } from './cluster/leases.js';
 import type { PostgresJobStore } from './postgres-job-store.js';

@@ -2,7 +2,7 @@
  * Implements `ScheduleStore` for PostgreSQL by forwarding to the code in schedules/. postgres-store.ts creates this
  * class.
  */
-import type { StoreTransaction } from '../../store/sql-transaction.js';
+import type { StoreTransaction } from '../../store/transactions/sql-transaction.js';
 import {
   type DeletedSchedule,
   type DueAnswer,
@@ -22,7 +22,7 @@ import {
   type ScheduleWrite,
   type TriggerRequest,
   type WriteOutcome,
-} from '../../store/schedule-store.js';
+} from '../../store/schedules/schedule-store.js';
 import { withCommitGuard } from './callers-transaction.js';
 import type { PostgresJobStore } from './postgres-job-store.js';
 import { dueSchedules } from './schedules/due.js';

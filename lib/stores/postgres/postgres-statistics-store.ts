@@ -4,8 +4,8 @@
  */
 import type { JobAction } from '../../jobs/job-status.js';
 import { jsonText } from '../../jobs/json-writer.js';
-import type { JobQuery, PageRequest } from '../../store/job-control.js';
-import type { DeclaredLimit } from '../../store/limit-store.js';
+import type { JobQuery, PageRequest } from '../../store/jobs/job-control.js';
+import type { DeclaredLimit } from '../../store/limits/limit-store.js';
 import {
   type BacklogView,
   type DeadLetterSummary,
@@ -17,7 +17,7 @@ import {
   type SeriesRequest,
   StatisticsStore,
   type TallyStore,
-} from '../../store/statistics-store.js';
+} from '../../store/operations/statistics-store.js';
 import { type RunQuery, isStalePlan, type PostgresSession } from './session.js';
 import {
   KEY_LOCK_TIMEOUT,

@@ -1,8 +1,8 @@
 /**
  * Implements `StepStore` for PostgreSQL by forwarding to the functions in steps/. postgres-store.ts calls this file.
  */
-import type { StoreTransaction } from '../../store/sql-transaction.js';
-import type { StepStore } from '../../store/step-store.js';
+import type { StoreTransaction } from '../../store/transactions/sql-transaction.js';
+import type { StepStore } from '../../store/steps/step-store.js';
 import type { PostgresSession } from './session.js';
 import { batchProgress, batchState, checkBatches, closeBatch, openBatch } from './steps/batches.js';
 import { loadPage, loadRecords, loadResults } from './steps/load-records.js';

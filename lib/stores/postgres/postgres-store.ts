@@ -1,6 +1,6 @@
 /** Connects to PostgreSQL, and creates all parts of the store. lazy-store.ts loads this file on demand. */
 import type { JobStore } from '../../store/job-store.js';
-import type { StoreTransaction } from '../../store/sql-transaction.js';
+import type { StoreTransaction } from '../../store/transactions/sql-transaction.js';
 import type { StoreConnection, StoreContext } from '../../store/store.js';
 import { toStoreError } from './connections/classify-fault.js';
 import type { DatabaseChoice } from './database-choice.js';

@@ -5,7 +5,7 @@
  */
 import { jsonText } from '../../jobs/json-writer.js';
 import { RECURRENCE_KEYS } from '../../jobs/recurrence.js';
-import type { TestSupport } from '../../store/test-support.js';
+import type { TestSupport } from '../../store/upkeep/test-support.js';
 import { turnText } from './limits/stored-turns.js';
 import type { PostgresJobStore } from './postgres-job-store.js';
 import { type MakeStatement, storeClock } from './sql.js';

@@ -3,7 +3,7 @@
  * cli/failure.ts prints the result.
  */
 import { describeError } from '../../errors/describe-error.js';
-import { StoreError } from '../../store/store-fault.js';
+import { StoreError } from '../../store/faults/store-fault.js';
 
 /** The explanation for each SQLSTATE code. */
 const REFUSALS = new Map([

@@ -5,8 +5,8 @@
 import { SchemaNameError } from '../../errors/store-errors.js';
 import { JOB_PRIORITIES, type PriorityRank } from '../../jobs/priority.js';
 import { HASHED_KEYS_MARK, MAX_STEPS_VERSION, STEPS_MARK } from '../../jobs/steps.js';
-import type { StoreTransaction } from '../../store/sql-transaction.js';
-import type { PoolLoad } from '../../store/node-vitals.js';
+import type { StoreTransaction } from '../../store/transactions/sql-transaction.js';
+import type { PoolLoad } from '../../store/nodes/node-vitals.js';
 import { isInHashedRange } from './version-marks.js';
 
 /**

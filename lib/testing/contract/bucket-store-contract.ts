@@ -4,7 +4,7 @@
  */
 
 import { uuidv7 } from 'uuidv7';
-import type { BucketStore } from '../../store/bucket-store.js';
+import type { BucketStore } from '../../store/buckets/bucket-store.js';
 import type { JobStore } from '../../store/job-store.js';
 import { BucketBench, type BucketParts } from './bucket-store/bench.js';
 import { contractRunner, type ContractRunner } from './contract-runner.js';

@@ -3,7 +3,7 @@
  * reuses its tests. The suite is part of the public API, so its tests must not become stricter.
  */
 
-import type { ClusterCoordinator, ClusterSignal, WakeupHint } from '../../store/cluster-coordinator.js';
+import type { ClusterCoordinator, ClusterSignal, WakeupHint } from '../../store/nodes/cluster-coordinator.js';
 import type { PriorityRank } from '../../jobs/priority.js';
 import { contractRunner } from './contract-runner.js';
 import { ContractParty, CoordinatorBench, type CoordinatorSubject } from './coordinator/subject.js';

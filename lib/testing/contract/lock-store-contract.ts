@@ -2,8 +2,8 @@
  * The contract suite for a `LockStore`. Authors of custom stores call it, and `describeStoreContract` reuses its cases.
  * The suite is released, so its cases must not become stricter.
  */
-import type { NodeRef } from '../../store/membership.js';
-import type { LockStore } from '../../store/lock-store.js';
+import type { NodeRef } from '../../store/nodes/membership.js';
+import type { LockStore } from '../../store/locks/lock-store.js';
 import { contractRunner, type ContractRunner } from './contract-runner.js';
 
 /** The {@link LockStore} to test. */

@@ -4,7 +4,7 @@ import type { ChunkContext, ChunkItem } from '../../jobs/chunks.js';
 import type { ChildEnqueueOptions } from '../../jobs/enqueue-options.js';
 import type { JobDefinition, RecurringContext } from '../../jobs/job-definition.js';
 import type { SignalDefinition } from '../../jobs/steps.js';
-import type { JobLogLevel } from '../../store/job-logs.js';
+import type { JobLogLevel } from '../../store/jobs/job-logs.js';
 
 /** The fields of a context that a test can set. */
 export type ContextFields<Payload = unknown> = Pick<

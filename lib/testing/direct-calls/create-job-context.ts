@@ -24,7 +24,7 @@ import type { JobPriority } from '../../jobs/priority.js';
 import type { Recurrence } from '../../jobs/recurrence.js';
 import type { TimerWait } from '../../jobs/steps.js';
 import { DEFAULTS } from '../../settings/defaults.js';
-import type { JobLogLevel } from '../../store/job-logs.js';
+import type { JobLogLevel } from '../../store/jobs/job-logs.js';
 import {
   accept,
   type InputRefusal,

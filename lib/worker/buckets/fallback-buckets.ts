@@ -3,10 +3,10 @@
  * periodic check. The store allows only one fallback bucket for each lane in the whole cluster.
  */
 import type { LineLogger } from '../../support/logging/line-logger.js';
-import type { HandlerFilter } from '../../store/exchange.js';
-import type { NodeRef } from '../../store/membership.js';
-import type { StarvingAnswer } from '../../store/upkeep.js';
-import type { NodeRegistry } from '../../store/node-registry.js';
+import type { HandlerFilter } from '../../store/queue/exchange.js';
+import type { NodeRef } from '../../store/nodes/membership.js';
+import type { StarvingAnswer } from '../../store/upkeep/upkeep.js';
+import type { NodeRegistry } from '../../store/nodes/node-registry.js';
 import { PeriodicTask } from '../../support/timing/periodic-task.js';
 import { spread } from '../../support/timing/retry.js';
 import type { LaneWatch } from '../../cluster/lane-watch.js';

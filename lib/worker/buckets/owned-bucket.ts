@@ -1,12 +1,12 @@
 /**
  * Changes the stored status of a bucket that this node owns. `NodeBuckets`, `FallbackBuckets` and the test kit create
- * these objects. Every status change must be allowed by `store/bucket-transitions.ts`, is a compare-and-set in the
+ * these objects. Every status change must be allowed by `store/buckets/bucket-transitions.ts`, is a compare-and-set in the
  * database, and emits a `bucket` event.
  */
 import type { EngineEvents } from '../../events/engine-events.js';
-import { mayMove, OWNER_REMOVAL_STATUSES } from '../../store/bucket-transitions.js';
-import type { BucketRef, BucketStatus } from '../../store/membership.js';
-import type { NodeRegistry } from '../../store/node-registry.js';
+import { mayMove, OWNER_REMOVAL_STATUSES } from '../../store/buckets/bucket-transitions.js';
+import type { BucketRef, BucketStatus } from '../../store/nodes/membership.js';
+import type { NodeRegistry } from '../../store/nodes/node-registry.js';
 
 /** A bucket that this node owns, with the database key and the last status that this node has set. */
 export class OwnedBucket {

@@ -7,8 +7,8 @@ import { counted } from '../../errors/wording.js';
 import type { LineLogger } from '../../support/logging/line-logger.js';
 import { Throttle } from '../../support/logging/throttle.js';
 import type { EngineEvents } from '../../events/engine-events.js';
-import type { DrainedBucket, LostReport, NodeRef, RescueReport } from '../../store/membership.js';
-import type { NodeRegistry } from '../../store/node-registry.js';
+import type { DrainedBucket, LostReport, NodeRef, RescueReport } from '../../store/nodes/membership.js';
+import type { NodeRegistry } from '../../store/nodes/node-registry.js';
 import type { NodeBasics } from '../node-basics.js';
 
 export interface RescuerParts extends Pick<NodeBasics, 'clock' | 'events'> {

@@ -6,8 +6,8 @@
  */
 import { types } from 'node:util';
 import type { WorkerSettings } from '../../settings/worker-settings.js';
-import type { ClaimedJob, ClaimRef } from '../../store/exchange.js';
-import type { JobQueue } from '../../store/job-queue.js';
+import type { ClaimedJob, ClaimRef } from '../../store/queue/exchange.js';
+import type { JobQueue } from '../../store/queue/job-queue.js';
 import { Alarm, type Clock, inOwnContext } from '../../support/timing/clock.js';
 import type { JobBuffer } from '../buffer.js';
 import type { NodeLimits } from '../node-limits.js';

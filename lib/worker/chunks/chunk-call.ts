@@ -9,7 +9,7 @@ import type { ChunkHandler, RegisteredHandler } from '../../jobs/handler-registr
 import type { JobContext } from '../../jobs/job-definition.js';
 import { extrasOf } from '../../jobs/job-extras.js';
 import type { JobContextHooks } from '../../jobs/job-hooks.js';
-import type { ClaimedJob } from '../../store/exchange.js';
+import type { ClaimedJob } from '../../store/queue/exchange.js';
 import { Throttle } from '../../support/logging/throttle.js';
 import { runInJob } from '../execution/context.js';
 import { runInSavedContext } from '../execution/hooks.js';

@@ -7,7 +7,7 @@ import { describeError } from '../../errors/describe-error.js';
 import type { ChunkSettings } from '../../jobs/chunks.js';
 import type { ChunkHandler, RegisteredHandler } from '../../jobs/handler-registry.js';
 import { decodePayload, decodePayloadNow } from '../../jobs/payload-codec.js';
-import type { ClaimedJob } from '../../store/exchange.js';
+import type { ClaimedJob } from '../../store/queue/exchange.js';
 import { Alarm, type Clock, inTime, realTime } from '../../support/timing/clock.js';
 import { timeToExpiryMs } from '../execution/stored-extras.js';
 import { InvalidChunkKeyError } from './errors.js';

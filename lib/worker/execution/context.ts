@@ -7,7 +7,7 @@ import { AsyncResource } from 'node:async_hooks';
 import { setMaxListeners } from 'node:events';
 import { setImmediate } from 'node:timers';
 import type { LoggerService } from '@nestjs/common';
-import type { AppTransaction, TransactionContext } from '../../store/transactions.js';
+import type { AppTransaction, TransactionContext } from '../../store/transactions/transactions.js';
 import type { AnyTransaction, DeclaredTransaction, EntityManager } from '../../jobs/transaction-types.js';
 import { describeError } from '../../errors/describe-error.js';
 import {
@@ -39,7 +39,7 @@ import type { TimerWait } from '../../jobs/steps.js';
 import { redactedHeadline, redactedMessage } from '../../support/logging/redact-error.js';
 import { redactSecrets } from '../../support/logging/redact-secrets.js';
 import type { ContextAttribute } from '../../jobs/job-attributes.js';
-import type { ClaimedJob } from '../../store/exchange.js';
+import type { ClaimedJob } from '../../store/queue/exchange.js';
 import { Alarm, type Clock, inOwnContext } from '../../support/timing/clock.js';
 import type { JobSteps, WaitResult } from '../steps/job-steps.js';
 import type { StepsContext, StepScope } from '../steps/step.js';

@@ -2,8 +2,8 @@
 import type { EngineEvents } from '../../events/engine-events.js';
 import type { ChildIntake, HandlerRegistry } from '../../jobs/handler-registry.js';
 import type { RetryPolicy } from '../../jobs/retry-policy.js';
-import type { ProgressReport, Settlement } from '../../store/exchange.js';
-import type { LateOutcome } from '../../store/job-queue.js';
+import type { ProgressReport, Settlement } from '../../store/queue/exchange.js';
+import type { LateOutcome } from '../../store/queue/job-queue.js';
 import type { Clock } from '../../support/timing/clock.js';
 import type { NodeSteps } from '../steps/node-steps.js';
 import type { Breakers } from '../breakers.js';

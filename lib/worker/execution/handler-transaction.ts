@@ -10,8 +10,8 @@ import {
   TransactionEndedByHandlerError,
 } from '../../errors/execution-errors.js';
 import type { DebugPoints } from '../../events/engine-events.js';
-import type { ClaimedJob, Settlement } from '../../store/exchange.js';
-import { faultKindOf, faultReasonOf, type StoreFaultKind } from '../../store/store-fault.js';
+import type { ClaimedJob, Settlement } from '../../store/queue/exchange.js';
+import { faultKindOf, faultReasonOf, type StoreFaultKind } from '../../store/faults/store-fault.js';
 import type { StoreConnection } from '../../store/store.js';
 import type {
   AppTransaction,
@@ -19,7 +19,7 @@ import type {
   CommitEnd,
   SettlementWithin,
   TransactionFault,
-} from '../../store/transactions.js';
+} from '../../store/transactions/transactions.js';
 import { realTime, sleep } from '../../support/timing/clock.js';
 import { retryDelayMs, type RetryPace } from '../../support/timing/retry.js';
 import type { StoreRetries } from '../store-retries.js';

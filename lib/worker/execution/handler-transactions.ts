@@ -16,11 +16,11 @@ import type {
   AppTransactions,
   TransactionContext,
   TransactionPool,
-} from '../../store/transactions.js';
-import { FaultLog } from '../../store/fault-log.js';
-import type { ClaimedJob } from '../../store/exchange.js';
-import type { PoolLoad } from '../../store/node-vitals.js';
-import { isReadOnlyFault } from '../../store/store-fault.js';
+} from '../../store/transactions/transactions.js';
+import { FaultLog } from '../../store/faults/fault-log.js';
+import type { ClaimedJob } from '../../store/queue/exchange.js';
+import type { PoolLoad } from '../../store/nodes/node-vitals.js';
+import { isReadOnlyFault } from '../../store/faults/store-fault.js';
 import type { StoreConnection } from '../../store/store.js';
 import type { Clock } from '../../support/timing/clock.js';
 import { NodeStopping, StoreRetries } from '../store-retries.js';

@@ -6,7 +6,7 @@ import { inspect, types } from 'node:util';
 import { Logger } from '@nestjs/common';
 import { errorText } from '../../errors/describe-error.js';
 import type { JobContext } from '../../jobs/job-definition.js';
-import type { JobLogLevel } from '../../store/job-logs.js';
+import type { JobLogLevel } from '../../store/jobs/job-logs.js';
 import type { KeptLog } from './log-keeper.js';
 import { logAbout, type LoggedJob } from './outcome.js';
 import { DEFAULT_INSTANCE } from '../../jobs/instance-route.js';

@@ -12,11 +12,11 @@ import { loggerOf } from '../../support/logging/line-logger.js';
 import { redactedMessage } from '../../support/logging/redact-error.js';
 import { Throttle } from '../../support/logging/throttle.js';
 import type { EngineEvents } from '../../events/engine-events.js';
-import { FaultLog } from '../../store/fault-log.js';
-import type { ClaimedJob } from '../../store/exchange.js';
-import type { JobLogLevel, JobLogLine, LogLimits, StoredLogLine } from '../../store/job-logs.js';
-import type { JobRecords } from '../../store/job-records.js';
-import { isOutage } from '../../store/store-fault.js';
+import { FaultLog } from '../../store/faults/fault-log.js';
+import type { ClaimedJob } from '../../store/queue/exchange.js';
+import type { JobLogLevel, JobLogLine, LogLimits, StoredLogLine } from '../../store/jobs/job-logs.js';
+import type { JobRecords } from '../../store/jobs/job-records.js';
+import { isOutage } from '../../store/faults/store-fault.js';
 import { Alarm, type Clock, inOwnContext, realTime, within } from '../../support/timing/clock.js';
 import { faultDelayMs, retry } from '../../support/timing/retry.js';
 

@@ -23,7 +23,7 @@ import { withLogFields } from '../../support/logging/log-fields.js';
 import { redactedHeadline, redactErrorText } from '../../support/logging/redact-error.js';
 import { redactSecrets } from '../../support/logging/redact-secrets.js';
 import type { WorkerSettings } from '../../settings/worker-settings.js';
-import type { ClaimedJob, Settlement } from '../../store/exchange.js';
+import type { ClaimedJob, Settlement } from '../../store/queue/exchange.js';
 import { wallClockMs } from '../../support/timing/clock.js';
 import type { ReplayEnd } from '../steps/replay.js';
 import type { Step } from '../steps/step.js';

@@ -8,7 +8,7 @@ import { isKeyUnavailable } from '../../errors/encryption-error.js';
 import { DATABASE_FAULT, KEY_FAULT, MAX_OUTAGE_MS } from '../../jobs/outage.js';
 import { redactSecrets } from '../../support/logging/redact-secrets.js';
 import { Throttle } from '../../support/logging/throttle.js';
-import type { ClaimedJob, Settlement } from '../../store/exchange.js';
+import type { ClaimedJob, Settlement } from '../../store/queue/exchange.js';
 import type { Clock } from '../../support/timing/clock.js';
 import { retryDelayMs } from '../../support/timing/retry.js';
 import type { ExecutionLog, SettlementMaker } from './outcome.js';

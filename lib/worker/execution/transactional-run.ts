@@ -11,10 +11,10 @@
  */
 import { ClaimLostError } from '../../errors/execution-errors.js';
 import type { RegisteredHandler } from '../../jobs/handler-registry.js';
-import type { Settlement } from '../../store/exchange.js';
-import type { LateOutcome } from '../../store/job-queue.js';
-import { isOutage } from '../../store/store-fault.js';
-import type { SettlementWithin } from '../../store/transactions.js';
+import type { Settlement } from '../../store/queue/exchange.js';
+import type { LateOutcome } from '../../store/queue/job-queue.js';
+import { isOutage } from '../../store/faults/store-fault.js';
+import type { SettlementWithin } from '../../store/transactions/transactions.js';
 import { redactedMessage } from '../../support/logging/redact-error.js';
 import type { HandlerEnd } from '../steps/replay.js';
 import { NodeStopping } from '../store-retries.js';

@@ -5,7 +5,7 @@
 import { isKeyUnavailable } from '../../errors/encryption-error.js';
 import { makeDefinition } from '../../jobs/define-job.js';
 import type { RegisteredHandler } from '../../jobs/handler-registry.js';
-import type { ClaimedJob } from '../../store/exchange.js';
+import type { ClaimedJob } from '../../store/queue/exchange.js';
 import type { ReplayEnd } from '../steps/replay.js';
 import { ExecutionLog } from './outcome.js';
 

@@ -3,7 +3,7 @@
  * a beater the data to send, and interprets the replies.
  */
 
-import type { BeatAnswer, BeatRequest } from '../../store/membership.js';
+import type { BeatAnswer, BeatRequest } from '../../store/nodes/membership.js';
 import { Alarm, type Clock, inOwnContext } from '../../support/timing/clock.js';
 
 /**

@@ -6,7 +6,7 @@
 
 import { Throttle } from '../../support/logging/throttle.js';
 import type { EventLoopSnapshot, HeartbeatSnapshot } from '../../events/ratchet-monitor.js';
-import type { BeatAnswer, BeatVitals, NodeRef, Notice } from '../../store/membership.js';
+import type { BeatAnswer, BeatVitals, NodeRef, Notice } from '../../store/nodes/membership.js';
 import { Alarm, type Clock } from '../../support/timing/clock.js';
 import type { Beater } from './beater.js';
 import { DynamicHeartbeatCalculator, type HeartbeatLimits } from './dynamic-heartbeat-calculator.js';

@@ -9,8 +9,8 @@ import { Worker } from 'node:worker_threads';
 import { describeError, type ErrorDescription } from '../../errors/describe-error.js';
 import { loggerOf } from '../../support/logging/line-logger.js';
 import { redactSecrets } from '../../support/logging/redact-secrets.js';
-import type { HeartbeatThread } from '../../store/heartbeat-thread.js';
-import type { NodeRef } from '../../store/membership.js';
+import type { HeartbeatThread } from '../../store/nodes/heartbeat-thread.js';
+import type { NodeRef } from '../../store/nodes/membership.js';
 import type { StoreConnection } from '../../store/store.js';
 import { Alarm, type Clock, inOwnContext, within } from '../../support/timing/clock.js';
 import {

@@ -14,11 +14,11 @@ import {
   type ArchiveSpan,
   type ArchiveStore,
   trustedPosition,
-} from '../../store/archive-store.js';
+} from '../../store/upkeep/archive-store.js';
 import { firstLine, roundedDuration } from '../../store/findings/words.js';
-import type { JobView } from '../../store/job-control.js';
-import type { JobRecords } from '../../store/job-records.js';
-import type { RetentionRequest } from '../../store/upkeep.js';
+import type { JobView } from '../../store/jobs/job-control.js';
+import type { JobRecords } from '../../store/jobs/job-records.js';
+import type { RetentionRequest } from '../../store/upkeep/upkeep.js';
 import { redactedMessage } from '../../support/logging/redact-error.js';
 import { inTime } from '../../support/timing/clock.js';
 import type { NodeBasics } from '../node-basics.js';

@@ -4,9 +4,9 @@
  * correct even if two nodes run it at the same time.
  */
 import type { EngineEvents } from '../../events/engine-events.js';
-import type { NodeRef } from '../../store/membership.js';
-import type { LockStore } from '../../store/lock-store.js';
-import type { UpkeepTask } from '../../store/store-upkeep.js';
+import type { NodeRef } from '../../store/nodes/membership.js';
+import type { LockStore } from '../../store/locks/lock-store.js';
+import type { UpkeepTask } from '../../store/upkeep/store-upkeep.js';
 import type { Clock } from '../../support/timing/clock.js';
 import { PeriodicTask } from '../../support/timing/periodic-task.js';
 

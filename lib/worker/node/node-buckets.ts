@@ -3,14 +3,14 @@
  * buckets for `FallbackBuckets`. At shutdown it also stops the claimer and the recorder, the two loops that claim jobs
  * and record outcomes for all buckets.
  */
-import type { NodeRegistry } from '../../store/node-registry.js';
+import type { NodeRegistry } from '../../store/nodes/node-registry.js';
 import { newId } from '../../support/randomness.js';
 import type { FallbackHost } from '../buckets/fallback-buckets.js';
 import { OwnedBucket } from '../buckets/owned-bucket.js';
 import { describeError } from '../../errors/describe-error.js';
 import { Throttle } from '../../support/logging/throttle.js';
 import type { PlannedBucket, ServedLane } from '../../settings/lanes.js';
-import type { BucketRef, NodeRef } from '../../store/membership.js';
+import type { BucketRef, NodeRef } from '../../store/nodes/membership.js';
 import { Alarm, Waiters } from '../../support/timing/clock.js';
 import type { BucketOptions, WorkerBucket } from '../bucket.js';
 import type { Claimer } from '../claimer.js';

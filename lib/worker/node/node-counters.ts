@@ -7,8 +7,8 @@ import { loggerOf } from '../../support/logging/line-logger.js';
 import { redactedMessage } from '../../support/logging/redact-error.js';
 import { Throttle } from '../../support/logging/throttle.js';
 import type { EngineEvents } from '../../events/engine-events.js';
-import { type LaneTally, TALLY_STEPS_MS, type TallyStore } from '../../store/statistics-store.js';
-import { isLockTimeout, isUnanswered } from '../../store/store-fault.js';
+import { type LaneTally, TALLY_STEPS_MS, type TallyStore } from '../../store/operations/statistics-store.js';
+import { isLockTimeout, isUnanswered } from '../../store/faults/store-fault.js';
 import { Alarm, type Clock, within } from '../../support/timing/clock.js';
 
 const [STEP_MS] = TALLY_STEPS_MS;

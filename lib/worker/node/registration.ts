@@ -12,8 +12,8 @@ import type { AnnotatedSchedule } from '../../jobs/recurrence.js';
 import { disabledPriorities, type ServedLane } from '../../settings/lanes.js';
 import type { WorkerSettings } from '../../settings/worker-settings.js';
 import { NODE_ID_LENGTH } from '../../support/input/values.js';
-import type { NodeRef, NodeRegistration } from '../../store/membership.js';
-import type { NodeRegistry } from '../../store/node-registry.js';
+import type { NodeRef, NodeRegistration } from '../../store/nodes/membership.js';
+import type { NodeRegistry } from '../../store/nodes/node-registry.js';
 import type { StoreRetries } from '../store-retries.js';
 import type { NodeBasics } from '../node-basics.js';
 

@@ -8,7 +8,7 @@ import { describeError } from '../../errors/describe-error.js';
 import { priorityOf } from '../../jobs/priority.js';
 import type { BucketSnapshot, LaneSnapshot, RatchetSnapshot } from '../../events/ratchet-monitor.js';
 import type { ServedLane } from '../../settings/lanes.js';
-import type { ClusterCoordinator } from '../../store/cluster-coordinator.js';
+import type { ClusterCoordinator } from '../../store/nodes/cluster-coordinator.js';
 import type { WorkerBucket } from '../bucket.js';
 import { instanceField } from '../../jobs/instance-route.js';
 

@@ -5,8 +5,8 @@
 import type { AwaitedEnds } from '../../cluster/awaited-ends.js';
 import type { NodeRecurring } from '../../schedules/node-recurring.js';
 import type { WorkerSettings } from '../../settings/worker-settings.js';
-import type { NodeRegistry } from '../../store/node-registry.js';
-import type { StoreUpkeep } from '../../store/store-upkeep.js';
+import type { NodeRegistry } from '../../store/nodes/node-registry.js';
+import type { StoreUpkeep } from '../../store/upkeep/store-upkeep.js';
 import type { PeriodicTask } from '../../support/timing/periodic-task.js';
 import type { FallbackBuckets } from '../buckets/fallback-buckets.js';
 import {
@@ -22,8 +22,8 @@ import type { HandlerTransactions } from '../execution/handler-transactions.js';
 import type { Beater } from '../heartbeat/beater.js';
 import { Heartbeat } from '../heartbeat/heartbeat.js';
 import type { ServedLane } from '../../settings/lanes.js';
-import type { Failover } from '../../store/job-queue.js';
-import type { NodeRef } from '../../store/membership.js';
+import type { Failover } from '../../store/queue/job-queue.js';
+import type { NodeRef } from '../../store/nodes/membership.js';
 import type { WorkerBucket } from '../bucket.js';
 import type { LateOutcomes } from '../late-outcomes.js';
 import type { Maintenance } from '../maintenance/maintenance.js';

@@ -10,7 +10,7 @@ import { cleanText } from '../../errors/wording.js';
 import { runLazy } from '../../jobs/lazy-values.js';
 import type { StepContext } from '../../jobs/steps.js';
 import { redactedMessage } from '../../support/logging/redact-error.js';
-import type { StepRecord } from '../../store/step-store.js';
+import type { StepRecord } from '../../store/steps/step-store.js';
 import { realTime, sleep } from '../../support/timing/clock.js';
 import type { ExecutionHooks } from '../execution/hooks.js';
 import type { SettlementMaker } from '../execution/outcome.js';

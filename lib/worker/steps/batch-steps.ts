@@ -6,7 +6,7 @@ import { BatchFailedError } from '../../errors/step-errors.js';
 import { type BatchCounts, type BatchResult, newBatchId } from '../../jobs/batches.js';
 import type { ChildBatches } from '../../jobs/handler-registry.js';
 import { extrasOf } from '../../jobs/job-extras.js';
-import { BATCH_END, type StepRecord } from '../../store/step-store.js';
+import { BATCH_END, type StepRecord } from '../../store/steps/step-store.js';
 import type { AttemptParts } from './attempts.js';
 import type { OpenWaits } from './open-waits.js';
 import { endOf } from './records.js';

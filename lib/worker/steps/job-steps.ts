@@ -10,7 +10,7 @@ import { InvalidStepError } from '../../errors/step-errors.js';
 import type { BatchResult } from '../../jobs/batches.js';
 import type { JobDefinition } from '../../jobs/job-definition.js';
 import { readStepInput, readStepName, type StepKind } from '../../jobs/steps.js';
-import type { StepRecord } from '../../store/step-store.js';
+import type { StepRecord } from '../../store/steps/step-store.js';
 import { type AttemptParts, Attempts, resultOf } from './attempts.js';
 import { BatchSteps } from './batch-steps.js';
 import { ExecutionEndedError, WaitInTransactionError } from './errors.js';

@@ -10,7 +10,7 @@ import { RatchetError } from '../../errors/ratchet-error.js';
 import { loggerOf } from '../../support/logging/line-logger.js';
 import { redactedMessage } from '../../support/logging/redact-error.js';
 import { Throttle } from '../../support/logging/throttle.js';
-import type { ClaimRef } from '../../store/exchange.js';
+import type { ClaimRef } from '../../store/queue/exchange.js';
 import type {
   OpenWaitsState,
   StepRecord,
@@ -19,8 +19,8 @@ import type {
   Unserved,
   WaitCheck,
   WaitEndings,
-} from '../../store/step-store.js';
-import { isOutage, isServerFault, StoreError } from '../../store/store-fault.js';
+} from '../../store/steps/step-store.js';
+import { isOutage, isServerFault, StoreError } from '../../store/faults/store-fault.js';
 import { type Clock, realTime } from '../../support/timing/clock.js';
 import { Loop } from '../../support/timing/loop.js';
 import { faultDelayMs } from '../../support/timing/retry.js';

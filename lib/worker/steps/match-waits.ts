@@ -4,7 +4,7 @@
  * that timer. If a job waits for the same signal in several places, the signal goes only to the wait that started
  * first.
  */
-import type { Moment, OpenBranch, SentSignal, SourceSignals } from '../../store/step-store.js';
+import type { Moment, OpenBranch, SentSignal, SourceSignals } from '../../store/steps/step-store.js';
 
 export interface Match {
   readonly branch: OpenBranch;

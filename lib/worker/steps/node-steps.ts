@@ -4,7 +4,7 @@
  */
 import { RenewedMap } from '../../support/collections/renewed-map.js';
 import type { ChildBatches } from '../../jobs/handler-registry.js';
-import type { StepStore } from '../../store/step-store.js';
+import type { StepStore } from '../../store/steps/step-store.js';
 import { realTime } from '../../support/timing/clock.js';
 import { Journal } from './journal.js';
 import { LargeReplays } from './record-loader.js';

@@ -7,7 +7,7 @@
  * Before the job is suspended, it must save all of its waits and then check for signals once more. If that check misses
  * a signal, the signal's sender finds the saved wait in the database and wakes the job.
  */
-import type { OpenBranch, OpenWaitsState, StepRecord, StepWrite } from '../../store/step-store.js';
+import type { OpenBranch, OpenWaitsState, StepRecord, StepWrite } from '../../store/steps/step-store.js';
 import { Alarm, realTime } from '../../support/timing/clock.js';
 import { LOST } from './journal.js';
 import { completeUntil, type Match, matchWaits } from './match-waits.js';

@@ -5,9 +5,9 @@
  */
 import { getHeapStatistics } from 'node:v8';
 import { isDecryptionFailure, isKeyUnavailable } from '../../errors/encryption-error.js';
-import type { ClaimedJob, ClaimRef } from '../../store/exchange.js';
-import type { StepRecord, StepStore } from '../../store/step-store.js';
-import { isOutage } from '../../store/store-fault.js';
+import type { ClaimedJob, ClaimRef } from '../../store/queue/exchange.js';
+import type { StepRecord, StepStore } from '../../store/steps/step-store.js';
+import { isOutage } from '../../store/faults/store-fault.js';
 import { inOwnContext, realTime, Waiters, within } from '../../support/timing/clock.js';
 import { faultDelayMs, retry } from '../../support/timing/retry.js';
 import { KeyedMutex } from '../../support/timing/keyed-mutex.js';

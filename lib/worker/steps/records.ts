@@ -4,7 +4,7 @@
  * instance. This file does no I/O: its methods return the changes, and the caller must save them.
  */
 import type { StepKind } from '../../jobs/steps.js';
-import { NOTES, RETRY_WAIT, type StepRecord, type StepWrite } from '../../store/step-store.js';
+import { NOTES, RETRY_WAIT, type StepRecord, type StepWrite } from '../../store/steps/step-store.js';
 import type { RecordedAnswer } from './answers.js';
 
 /** Returns the record name for a step's compensation. */

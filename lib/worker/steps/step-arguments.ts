@@ -18,7 +18,7 @@ import {
   type WaitForSignalOptions,
 } from '../../jobs/steps.js';
 import { readTransactional } from '../../jobs/transactional.js';
-import type { WaitBranch } from '../../store/step-store.js';
+import type { WaitBranch } from '../../store/steps/step-store.js';
 import type { Step } from './step.js';
 import type { InstanceRoute } from '../../jobs/instance-route.js';
 

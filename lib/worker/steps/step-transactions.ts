@@ -6,8 +6,8 @@
 import { describeError } from '../../errors/describe-error.js';
 import type { TransactionSettings } from '../../jobs/transactional.js';
 import { redactedMessage } from '../../support/logging/redact-error.js';
-import type { ClaimedJob } from '../../store/exchange.js';
-import type { StepRecord, StepStore } from '../../store/step-store.js';
+import type { ClaimedJob } from '../../store/queue/exchange.js';
+import type { StepRecord, StepStore } from '../../store/steps/step-store.js';
 import { realTime, sleep } from '../../support/timing/clock.js';
 import { listedDelayMs } from '../../support/timing/retry.js';
 import { HandlerChildren } from '../execution/handler-children.js';

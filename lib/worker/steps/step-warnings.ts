@@ -2,7 +2,7 @@
  * Logs warnings about handler code that is allowed, but is probably a mistake. `JobSteps` creates one instance for each
  * execution. The warnings never change how the job runs.
  */
-import { RETRY_WAIT } from '../../store/step-store.js';
+import { RETRY_WAIT } from '../../store/steps/step-store.js';
 import type { AttemptParts } from './attempts.js';
 import { isFirstWarning } from './node-steps.js';
 import { megabytes } from './record-loader.js';

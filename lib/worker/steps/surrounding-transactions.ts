@@ -7,10 +7,10 @@ import { AsyncLocalStorage } from 'node:async_hooks';
 import { types } from 'node:util';
 import { describeError } from '../../errors/describe-error.js';
 import { isObjectLiteral } from '../../jobs/lazy-values.js';
-import type { ClaimRef } from '../../store/exchange.js';
-import { type StepStore, STOPPED } from '../../store/step-store.js';
-import { isReadOnlyFault } from '../../store/store-fault.js';
-import type { Transactions } from '../../store/transactions.js';
+import type { ClaimRef } from '../../store/queue/exchange.js';
+import { type StepStore, STOPPED } from '../../store/steps/step-store.js';
+import { isReadOnlyFault } from '../../store/faults/store-fault.js';
+import type { Transactions } from '../../store/transactions/transactions.js';
 import { realTime, within } from '../../support/timing/clock.js';
 
 /**

@@ -9,7 +9,7 @@
 import { setImmediate } from 'node:timers';
 import { slowBranchMend, UndoFailedError } from '../../errors/step-errors.js';
 import { runLazy } from '../../jobs/lazy-values.js';
-import { NOTES, type StepRecord } from '../../store/step-store.js';
+import { NOTES, type StepRecord } from '../../store/steps/step-store.js';
 import { realTime, within } from '../../support/timing/clock.js';
 import type { AttemptParts, Attempts } from './attempts.js';
 import type { BatchSteps } from './batch-steps.js';

@@ -2,7 +2,7 @@
 import { describe, expect, it } from '@jest/globals';
 import { type EngineEventMap } from '../../../lib/events/engine-events.js';
 import { type LaneSettings } from '../../../lib/settings/worker-settings.js';
-import { type NewJob } from '../../../lib/store/new-job.js';
+import { type NewJob } from '../../../lib/store/jobs/new-job.js';
 import { deferred, type EngineNodeOptions, laneOf } from '../../support/engine-node.js';
 import { newJob, turn } from '../../support/store.js';
 import { nowMs } from '../../support/time.js';

@@ -21,7 +21,7 @@ import {
   UnrecoverableError,
 } from 'nestjs-ratchet';
 import { featuresOf } from '../../../lib/jobs/features.js';
-import type { JobQueue } from '../../../lib/store/job-queue.js';
+import type { JobQueue } from '../../../lib/store/queue/job-queue.js';
 import { connectionOf, HandlerApps, type Options } from '../../support/handler-app.js';
 import { pollOption } from '../../support/poll.js';
 import type { AppData } from '../../support/stores/store-entry.js';

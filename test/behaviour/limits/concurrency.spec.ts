@@ -1,7 +1,7 @@
 import { describe, expect, it, jest } from '@jest/globals';
 import { defineJob, defineLimit, RatchetBuckets, RatchetLimits, UnrecoverableError } from 'nestjs-ratchet';
 import { ClusterMessages } from '../../../lib/cluster/cluster-messages.js';
-import { LIMITS_LANE } from '../../../lib/store/limit-store.js';
+import { LIMITS_LANE } from '../../../lib/store/limits/limit-store.js';
 import { HandlerApps } from '../../support/handler-app.js';
 import { itWithTransactions } from '../../support/test-store.js';
 import { nowMs } from '../../support/time.js';

@@ -3,8 +3,8 @@ import { describe, expect, it } from '@jest/globals';
 import { Injectable } from '@nestjs/common';
 import { defineJob, defineSignal, Job, RecurringScheduler } from 'nestjs-ratchet';
 import { type Store, type StoreConnection } from '../../../lib/store/store.js';
-import { TransactionEnd } from '../../../lib/store/transaction-end.js';
-import { type Transactions } from '../../../lib/store/transactions.js';
+import { TransactionEnd } from '../../../lib/store/transactions/transaction-end.js';
+import { type Transactions } from '../../../lib/store/transactions/transactions.js';
 import { HandlerApps } from '../../support/handler-app.js';
 
 /** The handle of a driver that Ratchet does not know. It is used again for each attempt of a transaction. */

@@ -1,7 +1,7 @@
 import { describe, expect, it } from '@jest/globals';
 import { type Misfire, type Overlap, type ScheduleSpec } from '../../../lib/jobs/recurrence.js';
 import { notifyScheduleDue } from '../../../lib/schedules/recurring-parts.js';
-import { StoreError } from '../../../lib/store/store-fault.js';
+import { StoreError } from '../../../lib/store/faults/store-fault.js';
 import { deferred, type EngineNode } from '../../support/engine-node.js';
 import { annotated, recurringOnAnyStore } from '../../support/recurring/recurring-fixture.js';
 import { TEST_STORE } from '../../support/test-store.js';

@@ -16,7 +16,7 @@ import { memoryStore } from 'nestjs-ratchet/memory';
 import { planFiring, FiringPlanner } from '../../../lib/schedules/occurrence-planner.js';
 import { annotatedWrite } from '../../../lib/schedules/schedule-registration.js';
 import { RuleCache } from '../../../lib/schedules/time/recurrence-rule.js';
-import { ScheduleStore } from '../../../lib/store/schedule-store.js';
+import { ScheduleStore } from '../../../lib/store/schedules/schedule-store.js';
 import { Apps } from '../../support/module/app.js';
 import { until } from '../../support/until.js';
 import { StoreKit } from '../../support/store-kit.js';

@@ -1,6 +1,6 @@
 // @heartbeat-thread: Some of these tests depend on heartbeats.
 import { describe, expect, it } from '@jest/globals';
-import { StoreError } from '../../../lib/store/store-fault.js';
+import { StoreError } from '../../../lib/store/faults/store-fault.js';
 import { monotonicMs } from '../../support/time.js';
 import { QUICK_BEATS, tickingNodes } from './ticking-nodes.js';
 

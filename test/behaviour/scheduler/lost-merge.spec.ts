@@ -1,6 +1,6 @@
 import { describe, expect, it, jest } from '@jest/globals';
 import { defineJob, type EnqueueOptions, type JobHandle } from 'nestjs-ratchet';
-import { StoreError } from '../../../lib/store/store-fault.js';
+import { StoreError } from '../../../lib/store/faults/store-fault.js';
 import { connectionOf, HandlerApps } from '../../support/handler-app.js';
 
 const Index = defineJob<number>('index', { debounce: { period: '1h' } });

@@ -1,6 +1,6 @@
 import { describe, expect, it } from '@jest/globals';
 import { type JobContext, UnrecoverableError } from 'nestjs-ratchet';
-import { type StepRecord, type StepStore } from '../../../lib/store/step-store.js';
+import { type StepRecord, type StepStore } from '../../../lib/store/steps/step-store.js';
 import { captureLogs } from '../../support/engine-node.js';
 import { connectionOf } from '../../support/handler-app.js';
 import { StoreKit } from '../../support/store-kit.js';

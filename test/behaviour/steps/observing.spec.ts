@@ -8,7 +8,7 @@ import {
   UnrecoverableError,
 } from 'nestjs-ratchet';
 import { DebugPoints } from '../../../lib/events/engine-events.js';
-import { StoreError } from '../../../lib/store/store-fault.js';
+import { StoreError } from '../../../lib/store/faults/store-fault.js';
 import { measured, scrape, valuesOf } from '../metrics/scrape.js';
 import { HandlerApps } from '../../support/handler-app.js';
 import { useRealTime } from '../../support/time.js';

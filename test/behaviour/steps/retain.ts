@@ -1,6 +1,6 @@
 import { expect } from '@jest/globals';
 import { type StoreConnection } from '../../../lib/store/store.js';
-import { type RetentionRequest } from '../../../lib/store/upkeep.js';
+import { type RetentionRequest } from '../../../lib/store/upkeep/upkeep.js';
 
 export const DAY_MS = 86_400_000;
 

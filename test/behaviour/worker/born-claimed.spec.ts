@@ -15,8 +15,8 @@ import {
   RatchetRuntime,
 } from 'nestjs-ratchet';
 import { DebugPoints, EngineEvents } from '../../../lib/events/engine-events.js';
-import { type JobQueue } from '../../../lib/store/job-queue.js';
-import { StoreError } from '../../../lib/store/store-fault.js';
+import { type JobQueue } from '../../../lib/store/queue/job-queue.js';
+import { StoreError } from '../../../lib/store/faults/store-fault.js';
 import { deferred, holdAt } from '../../support/engine-node.js';
 import { connectionOf, HandlerApps } from '../../support/handler-app.js';
 import { pollOption } from '../../support/poll.js';

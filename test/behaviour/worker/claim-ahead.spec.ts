@@ -2,8 +2,8 @@
 import { describe, expect, it, jest } from '@jest/globals';
 import { EXTRAS_KEY } from '../../../lib/jobs/job-extras.js';
 import { type PriorityRank } from '../../../lib/jobs/priority.js';
-import { StoreError } from '../../../lib/store/store-fault.js';
-import type { ClaimedJob } from '../../../lib/store/exchange.js';
+import { StoreError } from '../../../lib/store/faults/store-fault.js';
+import type { ClaimedJob } from '../../../lib/store/queue/exchange.js';
 import { JobBuffer } from '../../../lib/worker/buffer.js';
 import { deferred, holdAt, type TestHandler } from '../../support/engine-node.js';
 import { FakeClock, settled } from '../../support/fake-clock.js';

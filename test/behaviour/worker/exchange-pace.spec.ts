@@ -1,9 +1,9 @@
 import { describe, expect, it } from '@jest/globals';
 import fc from 'fast-check';
 import { EngineEvents } from '../../../lib/events/engine-events.js';
-import { FailureStreak, FaultLog } from '../../../lib/store/fault-log.js';
-import { type ExchangeRequest } from '../../../lib/store/exchange.js';
-import { StoreError, type StoreFaultKind } from '../../../lib/store/store-fault.js';
+import { FailureStreak, FaultLog } from '../../../lib/store/faults/fault-log.js';
+import { type ExchangeRequest } from '../../../lib/store/queue/exchange.js';
+import { StoreError, type StoreFaultKind } from '../../../lib/store/faults/store-fault.js';
 import { faultDelayMs } from '../../../lib/support/timing/retry.js';
 import { FakeClock } from '../../support/fake-clock.js';
 import { claimingAhead, many } from './pace-fixture.js';

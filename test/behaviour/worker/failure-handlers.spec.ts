@@ -17,7 +17,7 @@ import {
 import { z } from 'zod';
 import { DebugPoints, EngineEvents } from '../../../lib/events/engine-events.js';
 import { type JobStatus } from '../../../lib/jobs/job-status.js';
-import { type JobQuery, type JobView } from '../../../lib/store/job-control.js';
+import { type JobQuery, type JobView } from '../../../lib/store/jobs/job-control.js';
 import { Apps, ended } from '../../support/module/app.js';
 import { captureLogs, deferred } from '../../support/engine-node.js';
 import { pollOption } from '../../support/poll.js';

@@ -1,5 +1,5 @@
 import { describe, expect, it } from '@jest/globals';
-import { NoCoordinator, type WakeupHint } from '../../../lib/store/cluster-coordinator.js';
+import { NoCoordinator, type WakeupHint } from '../../../lib/store/nodes/cluster-coordinator.js';
 import { ClusterMessages } from '../../../lib/cluster/cluster-messages.js';
 import { WorkerFixture } from './worker-fixture.js';
 

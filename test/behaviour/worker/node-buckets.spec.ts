@@ -2,7 +2,7 @@
 import { describe, expect, it } from '@jest/globals';
 import { type JobPriority } from '../../../lib/jobs/priority.js';
 import { type LaneSettings } from '../../../lib/settings/worker-settings.js';
-import { type BucketStore } from '../../../lib/store/bucket-store.js';
+import { type BucketStore } from '../../../lib/store/buckets/bucket-store.js';
 import { deferred, laneOf } from '../../support/engine-node.js';
 import { pollEvery } from '../../support/poll.js';
 import { newJob } from '../../support/store.js';

@@ -1,9 +1,9 @@
 // @heartbeat-thread: Some of these tests depend on heartbeats.
 import { describe, expect, it } from '@jest/globals';
 import { SystemClock } from '../../../lib/support/timing/clock.js';
-import { type BucketView } from '../../../lib/store/bucket-store.js';
-import { type NodeRef } from '../../../lib/store/membership.js';
-import { type StoreFaultKind } from '../../../lib/store/store-fault.js';
+import { type BucketView } from '../../../lib/store/buckets/bucket-store.js';
+import { type NodeRef } from '../../../lib/store/nodes/membership.js';
+import { type StoreFaultKind } from '../../../lib/store/faults/store-fault.js';
 import { deferred } from '../../support/engine-node.js';
 import { newJob, registerTestNode, turn } from '../../support/store.js';
 import { pollEvery } from '../../support/poll.js';

@@ -1,6 +1,6 @@
 import { describe, expect, it } from '@jest/globals';
 import { SystemClock } from '../../../lib/support/timing/clock.js';
-import { type ClaimedJob } from '../../../lib/store/exchange.js';
+import { type ClaimedJob } from '../../../lib/store/queue/exchange.js';
 import { deferred } from '../../support/engine-node.js';
 import { pollEvery } from '../../support/poll.js';
 import { WorkerFixture } from './worker-fixture.js';

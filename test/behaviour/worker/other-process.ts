@@ -1,8 +1,13 @@
 /** Lets a spec read the store, and change it as another node or an operator would. It uses nothing but the interface of a store. */
-import { type BucketView } from '../../../lib/store/bucket-store.js';
-import { type ClaimedJob, type Settlement } from '../../../lib/store/exchange.js';
-import { type JobQuery, type JobView } from '../../../lib/store/job-control.js';
-import { type BucketRef, type NodeRef, type NodeView, type Notice } from '../../../lib/store/membership.js';
+import { type BucketView } from '../../../lib/store/buckets/bucket-store.js';
+import { type ClaimedJob, type Settlement } from '../../../lib/store/queue/exchange.js';
+import { type JobQuery, type JobView } from '../../../lib/store/jobs/job-control.js';
+import {
+  type BucketRef,
+  type NodeRef,
+  type NodeView,
+  type Notice,
+} from '../../../lib/store/nodes/membership.js';
 import { type StoreConnection } from '../../../lib/store/store.js';
 import { registerTestNode, turn } from '../../support/store.js';
 

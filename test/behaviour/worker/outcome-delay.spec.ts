@@ -1,5 +1,5 @@
 import { describe, expect, it, jest } from '@jest/globals';
-import { type Settlement } from '../../../lib/store/exchange.js';
+import { type Settlement } from '../../../lib/store/queue/exchange.js';
 import { type JobFacts, Outbox } from '../../../lib/worker/outbox.js';
 import { OutcomeDelay } from '../../../lib/worker/recorder.js';
 import { FakeClock } from '../../support/fake-clock.js';

@@ -1,5 +1,5 @@
 import { type LaneSettings, type WorkerSettings } from '../../../lib/settings/worker-settings.js';
-import { type NewJob } from '../../../lib/store/new-job.js';
+import { type NewJob } from '../../../lib/store/jobs/new-job.js';
 import { SystemClock } from '../../../lib/support/timing/clock.js';
 import { laneOf } from '../../support/engine-node.js';
 

@@ -1,5 +1,5 @@
 import { describe, expect, it } from '@jest/globals';
-import { type CoordinatorHealth, NoCoordinator } from '../../../lib/store/cluster-coordinator.js';
+import { type CoordinatorHealth, NoCoordinator } from '../../../lib/store/nodes/cluster-coordinator.js';
 import { ClusterMessages } from '../../../lib/cluster/cluster-messages.js';
 import { deferred } from '../../support/engine-node.js';
 import { pollEvery } from '../../support/poll.js';

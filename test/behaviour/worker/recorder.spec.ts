@@ -1,5 +1,5 @@
 import { describe, expect, it } from '@jest/globals';
-import { StoreError } from '../../../lib/store/store-fault.js';
+import { StoreError } from '../../../lib/store/faults/store-fault.js';
 import { deferred, holdAt } from '../../support/engine-node.js';
 import { newJob } from '../../support/store.js';
 import { claimingAhead, many } from './pace-fixture.js';

@@ -1,6 +1,6 @@
 /** The store of a spec file. It is empty at the start of each test. */
 import { afterAll, afterEach, beforeEach } from '@jest/globals';
-import { type BucketView } from '../../../lib/store/bucket-store.js';
+import { type BucketView } from '../../../lib/store/buckets/bucket-store.js';
 import { createTestStore, type TestStore } from '../../support/test-store.js';
 import { OtherProcess } from './other-process.js';
 

@@ -1,5 +1,5 @@
 import { describe, expect, it, jest } from '@jest/globals';
-import { type ProbeAnswer, type StreamPlace } from '../../../lib/store/exchange.js';
+import { type ProbeAnswer, type StreamPlace } from '../../../lib/store/queue/exchange.js';
 import { pollEvery } from '../../support/poll.js';
 import { newJob, registerTestNode, turn } from '../../support/store.js';
 import { STORE_ENTRY } from '../../support/test-store.js';

@@ -1,6 +1,6 @@
 /** Nodes without Nest, on the store of a spec file. */
 import { beforeEach } from '@jest/globals';
-import { type BucketRef } from '../../../lib/store/membership.js';
+import { type BucketRef } from '../../../lib/store/nodes/membership.js';
 import { type Store, type StoreConnection } from '../../../lib/store/store.js';
 import { standaloneContext } from '../../../lib/store/standalone-context.js';
 import {

@@ -1,6 +1,6 @@
 /** Runs two schedules that are due each second through faults of their nodes and two elections. `mix.spec.ts` calls this file. */
 import { expect } from '@jest/globals';
-import { RECURRING_LEASE } from '../../../lib/store/schedule-store.js';
+import { RECURRING_LEASE } from '../../../lib/store/schedules/schedule-store.js';
 import { standaloneContext } from '../../../lib/store/standalone-context.js';
 import { type StoreConnection } from '../../../lib/store/store.js';
 import { type ChaosFixture, SOON } from '../../chaos/chaos-fixture.js';

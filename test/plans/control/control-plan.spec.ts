@@ -8,7 +8,7 @@ import {
 } from '../../../lib/stores/postgres/control/many-jobs.js';
 import { type ComposedQuery, findJobs } from '../../../lib/stores/postgres/query/find-jobs.js';
 import { setForStep } from '../../../lib/stores/postgres/session.js';
-import { type ControlAction, type JobQuery } from '../../../lib/store/job-control.js';
+import { type ControlAction, type JobQuery } from '../../../lib/store/jobs/job-control.js';
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';
 import { createSchema, SCHEMA } from '../../postgres/exchange-fixture.js';
 import { itNoticesMissingIndexes } from '../missing-index.js';

@@ -3,8 +3,8 @@ import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from
 import { clientConfigOf } from '../../../lib/stores/postgres/connections/connection-config.js';
 import { PoolSqlClient } from '../../../lib/stores/postgres/connections/pool-sql-client.js';
 import { type PostgresJobStore } from '../../../lib/stores/postgres/postgres-job-store.js';
-import { type BucketRef } from '../../../lib/store/membership.js';
-import { type RetentionReport } from '../../../lib/store/upkeep.js';
+import { type BucketRef } from '../../../lib/store/nodes/membership.js';
+import { type RetentionReport } from '../../../lib/store/upkeep/upkeep.js';
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';
 import { createStore, newJob, registerTestNode, turn } from '../../support/store.js';
 

@@ -11,7 +11,7 @@ import {
   sweepSchedules,
 } from '../../../lib/stores/postgres/schedules/remove.js';
 import { setForStep } from '../../../lib/stores/postgres/session.js';
-import { type DueSchedule } from '../../../lib/store/schedule-store.js';
+import { type DueSchedule } from '../../../lib/store/schedules/schedule-store.js';
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';
 import { vacuumDeadRows } from '../../support/vacuum.js';
 import { createSchema, engineClient, SCHEMA, uuid } from '../../postgres/exchange-fixture.js';

@@ -1,5 +1,5 @@
 import { describe, expect, it } from '@jest/globals';
-import { type NewJob } from '../../../lib/store/new-job.js';
+import { type NewJob } from '../../../lib/store/jobs/new-job.js';
 import { createStore, newJob } from '../../support/store.js';
 import { engineFixture } from '../engine-fixture.js';
 

@@ -1,5 +1,5 @@
 import { type PriorityRank } from '../../../lib/jobs/priority.js';
-import { type BucketRef, type BucketStatus, type NodeRef } from '../../../lib/store/membership.js';
+import { type BucketRef, type BucketStatus, type NodeRef } from '../../../lib/store/nodes/membership.js';
 
 /**
  * The expected state of the fleet. Each command of the property test updates this model, which is then compared with

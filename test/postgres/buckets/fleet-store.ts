@@ -1,7 +1,7 @@
 import { PostgresBucketStore } from '../../../lib/stores/postgres/postgres-bucket-store.js';
 import { type PostgresJobStore } from '../../../lib/stores/postgres/postgres-job-store.js';
 import { type Statement } from '../../../lib/stores/postgres/sql.js';
-import { StoreError } from '../../../lib/store/store-fault.js';
+import { StoreError } from '../../../lib/store/faults/store-fault.js';
 import { createStore } from '../../support/store.js';
 
 /** A change of the SQL that breaks the store on purpose. */

@@ -1,5 +1,9 @@
 import { expect } from '@jest/globals';
-import { type ExchangeAnswer, type ExchangeRequest, type Settlement } from '../../../lib/store/exchange.js';
+import {
+  type ExchangeAnswer,
+  type ExchangeRequest,
+  type Settlement,
+} from '../../../lib/store/queue/exchange.js';
 import { newJob, turn } from '../../support/store.js';
 import { type Turn } from './fleet-commands.js';
 import { type ModelBucket, type ModelClaim, ModelJob, type Outcome } from './fleet-model.js';

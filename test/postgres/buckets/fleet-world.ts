@@ -1,12 +1,12 @@
 import { expect } from '@jest/globals';
 import { describeError } from '../../../lib/errors/describe-error.js';
-import { OWNER_REMOVAL_STATUSES } from '../../../lib/store/bucket-transitions.js';
+import { OWNER_REMOVAL_STATUSES } from '../../../lib/store/buckets/bucket-transitions.js';
 import {
   type BucketStatus,
   type LostReport,
   type NodeRegistration,
   type RescueReport,
-} from '../../../lib/store/membership.js';
+} from '../../../lib/store/nodes/membership.js';
 import { newJob } from '../../support/store.js';
 import { type TestDatabase } from '../../support/database.js';
 import { type Command, type NewBucket } from './fleet-commands.js';

@@ -3,8 +3,8 @@ import fc from 'fast-check';
 import { OwnedBucket } from '../../../lib/worker/buckets/owned-bucket.js';
 import { EngineEvents } from '../../../lib/events/engine-events.js';
 import { type PostgresJobStore } from '../../../lib/stores/postgres/postgres-job-store.js';
-import { BUCKET_TRANSITIONS, mayMove } from '../../../lib/store/bucket-transitions.js';
-import { type BucketStatus } from '../../../lib/store/membership.js';
+import { BUCKET_TRANSITIONS, mayMove } from '../../../lib/store/buckets/bucket-transitions.js';
+import { type BucketStatus } from '../../../lib/store/nodes/membership.js';
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';
 import { createStore, newJob, registerTestNode } from '../../support/store.js';
 

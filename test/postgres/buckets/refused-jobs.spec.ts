@@ -2,8 +2,8 @@ import { afterAll, beforeAll, beforeEach, describe, expect, it } from '@jest/glo
 import { uuidv7 } from 'uuidv7';
 import { insertJobs, insertRows } from '../../../lib/stores/postgres/insert/insert-jobs.js';
 import { type PostgresJobStore } from '../../../lib/stores/postgres/postgres-job-store.js';
-import { type NewJob } from '../../../lib/store/new-job.js';
-import { type NodeRef } from '../../../lib/store/membership.js';
+import { type NewJob } from '../../../lib/store/jobs/new-job.js';
+import { type NodeRef } from '../../../lib/store/nodes/membership.js';
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';
 import { createStore, newJob, transactionOf, turn } from '../../support/store.js';
 import { SCHEMA } from '../exchange-fixture.js';

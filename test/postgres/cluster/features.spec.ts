@@ -7,7 +7,7 @@ import { defineJob, Job, JobScheduler, RatchetModule } from 'nestjs-ratchet';
 import { memoryStore } from 'nestjs-ratchet/memory';
 import { manualRatchet, RatchetTester } from 'nestjs-ratchet/testing';
 import { FeatureActivator } from '../../../lib/client/feature-activator.js';
-import type { FeatureState, Reservations } from '../../../lib/store/membership.js';
+import type { FeatureState, Reservations } from '../../../lib/store/nodes/membership.js';
 import { ReservedJobs, type ReservedJobsParts } from '../../../lib/worker/reserved-jobs.js';
 import { Apps } from '../../support/module/app.js';
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';

@@ -1,9 +1,9 @@
 // @heartbeat-thread: Some of these tests depend on heartbeats.
 import { afterAll, afterEach, beforeAll, describe, expect, it } from '@jest/globals';
 import { type PostgresJobStore } from '../../../lib/stores/postgres/postgres-job-store.js';
-import { BUCKET_TRANSITIONS } from '../../../lib/store/bucket-transitions.js';
-import { type BucketRef, type NodeRef } from '../../../lib/store/membership.js';
-import { StoreError, type StoreFaultKind } from '../../../lib/store/store-fault.js';
+import { BUCKET_TRANSITIONS } from '../../../lib/store/buckets/bucket-transitions.js';
+import { type BucketRef, type NodeRef } from '../../../lib/store/nodes/membership.js';
+import { StoreError, type StoreFaultKind } from '../../../lib/store/faults/store-fault.js';
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';
 import { createStore, newJob, registerTestNode, turn } from '../../support/store.js';
 

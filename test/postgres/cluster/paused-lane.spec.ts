@@ -1,7 +1,7 @@
 import { afterAll, beforeAll, describe, expect, it } from '@jest/globals';
 import { PostgresBucketStore } from '../../../lib/stores/postgres/postgres-bucket-store.js';
 import { type PostgresJobStore } from '../../../lib/stores/postgres/postgres-job-store.js';
-import { type ClaimedJob } from '../../../lib/store/exchange.js';
+import { type ClaimedJob } from '../../../lib/store/queue/exchange.js';
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';
 import { createStore, newJob, registerTestNode, turn } from '../../support/store.js';
 

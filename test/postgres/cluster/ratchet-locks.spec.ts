@@ -3,7 +3,7 @@ import { type Provider } from '@nestjs/common';
 import { type TestingModule } from '@nestjs/testing';
 import { JobStore, LockStore, RatchetLocks, RatchetModule } from 'nestjs-ratchet';
 import { type PostgresJobStore } from '../../../lib/stores/postgres/postgres-job-store.js';
-import { StoreError } from '../../../lib/store/store-fault.js';
+import { StoreError } from '../../../lib/store/faults/store-fault.js';
 import { Apps } from '../../support/module/app.js';
 import { type TestDatabase } from '../../support/database.js';
 import { createMigratedDatabase } from '../../support/migrated-database.js';

@@ -2,10 +2,10 @@ import { afterAll, afterEach, beforeAll, describe, expect, it } from '@jest/glob
 import type pg from 'pg';
 import { deleteDeadLetters } from '../../../lib/stores/postgres/history/retention.js';
 import { type PostgresJobStore } from '../../../lib/stores/postgres/postgres-job-store.js';
-import { type BucketRef } from '../../../lib/store/membership.js';
-import { type ClaimedJob, type Settlement } from '../../../lib/store/exchange.js';
-import { type ControlStep } from '../../../lib/store/job-control.js';
-import { type NewJob } from '../../../lib/store/new-job.js';
+import { type BucketRef } from '../../../lib/store/nodes/membership.js';
+import { type ClaimedJob, type Settlement } from '../../../lib/store/queue/exchange.js';
+import { type ControlStep } from '../../../lib/store/jobs/job-control.js';
+import { type NewJob } from '../../../lib/store/jobs/new-job.js';
 import { noticesOf } from '../../../lib/testing/contract/job-store/subject.js';
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';
 import { createStore, newJob, registerTestNode, transactionOf, turn } from '../../support/store.js';

@@ -1,7 +1,7 @@
 import { afterAll, beforeAll, expect, it } from '@jest/globals';
 import { type PostgresJobStore } from '../../../lib/stores/postgres/postgres-job-store.js';
-import { type ControlAction, type ControlPlace, type JobQuery } from '../../../lib/store/job-control.js';
-import { type Settlement } from '../../../lib/store/exchange.js';
+import { type ControlAction, type ControlPlace, type JobQuery } from '../../../lib/store/jobs/job-control.js';
+import { type Settlement } from '../../../lib/store/queue/exchange.js';
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';
 import { createStore, newJob, registerTestNode, turn } from '../../support/store.js';
 

@@ -1,7 +1,7 @@
 import { afterAll, beforeAll, describe, expect, it } from '@jest/globals';
 import { type PostgresJobStore } from '../../../lib/stores/postgres/postgres-job-store.js';
-import { type BucketRef, type NodeRef } from '../../../lib/store/membership.js';
-import { type ClaimedJob, type Settlement } from '../../../lib/store/exchange.js';
+import { type BucketRef, type NodeRef } from '../../../lib/store/nodes/membership.js';
+import { type ClaimedJob, type Settlement } from '../../../lib/store/queue/exchange.js';
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';
 import { createStore, newJob, registerTestNode, turn } from '../../support/store.js';
 

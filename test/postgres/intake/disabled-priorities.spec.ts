@@ -2,7 +2,7 @@ import { afterAll, beforeAll, beforeEach, describe, expect, it } from '@jest/glo
 import { uuidv7 } from 'uuidv7';
 import { type PriorityDisabledError } from '../../../lib/errors/control-errors.js';
 import { defineJob } from '../../../lib/jobs/define-job.js';
-import { type NodeRef } from '../../../lib/store/membership.js';
+import { type NodeRef } from '../../../lib/store/nodes/membership.js';
 import { createRatchetDatabase, type RatchetDatabase } from './ratchet-database.js';
 
 const Mail = defineJob<{ n: number }>('mail.send', { lane: 'mail' });

@@ -3,10 +3,10 @@ import { type DataSource } from 'typeorm';
 import { CallersTransactions } from '../../../lib/stores/postgres/transactions/callers-transactions.js';
 import { Enlistment } from '../../../lib/stores/postgres/transactions/enlistment.js';
 import { JoinedTransaction } from '../../../lib/stores/postgres/transactions/joined-transactions.js';
-import { TransactionEnd } from '../../../lib/store/transaction-end.js';
+import { TransactionEnd } from '../../../lib/store/transactions/transaction-end.js';
 import { type QueryRunnerShape } from '../../../lib/stores/postgres/clients/typeorm.js';
 import { type JobStore } from '../../../lib/store/job-store.js';
-import { type StoreTransaction } from '../../../lib/store/sql-transaction.js';
+import { type StoreTransaction } from '../../../lib/store/transactions/sql-transaction.js';
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';
 import { TYPEORM_VERSIONS } from './typeorm-versions.js';
 

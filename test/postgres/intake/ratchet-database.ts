@@ -1,5 +1,5 @@
 import { type DataSource } from 'typeorm';
-import { NoCoordinator, type Wakeup } from '../../../lib/store/cluster-coordinator.js';
+import { NoCoordinator, type Wakeup } from '../../../lib/store/nodes/cluster-coordinator.js';
 import { ClusterMessages } from '../../../lib/cluster/cluster-messages.js';
 import { EngineEvents } from '../../../lib/events/engine-events.js';
 import { connectionConfigOf } from '../../../lib/stores/postgres/connections/connection-config.js';

@@ -3,7 +3,7 @@ import { Maintenance } from '../../../lib/worker/maintenance/maintenance.js';
 import { EngineEvents } from '../../../lib/events/engine-events.js';
 import { type PostgresJobStore } from '../../../lib/stores/postgres/postgres-job-store.js';
 import { PostgresLockStore } from '../../../lib/stores/postgres/postgres-lock-store.js';
-import { type NodeRef } from '../../../lib/store/membership.js';
+import { type NodeRef } from '../../../lib/store/nodes/membership.js';
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';
 import { FakeClock } from '../../support/fake-clock.js';
 import { createStore } from '../../support/store.js';

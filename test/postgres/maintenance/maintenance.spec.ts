@@ -5,7 +5,7 @@ import { PartitionUpkeep } from '../../../lib/stores/postgres/history/partition-
 import { EngineEvents } from '../../../lib/events/engine-events.js';
 import { type PostgresJobStore } from '../../../lib/stores/postgres/postgres-job-store.js';
 import { PostgresLockStore } from '../../../lib/stores/postgres/postgres-lock-store.js';
-import { type NodeRef } from '../../../lib/store/membership.js';
+import { type NodeRef } from '../../../lib/store/nodes/membership.js';
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';
 import { FakeClock } from '../../support/fake-clock.js';
 import { laneWatch } from '../../support/lane-watch.js';

@@ -5,7 +5,7 @@ import { type PostgresJobStore } from '../../../lib/stores/postgres/postgres-job
 import { PostgresScheduleStore } from '../../../lib/stores/postgres/postgres-schedule-store.js';
 import { ScheduleRegistration } from '../../../lib/schedules/schedule-registration.js';
 import { RuleCache } from '../../../lib/schedules/time/recurrence-rule.js';
-import { type ScheduleRow, type ScheduleStore } from '../../../lib/store/schedule-store.js';
+import { type ScheduleRow, type ScheduleStore } from '../../../lib/store/schedules/schedule-store.js';
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';
 import { createStore } from '../../support/store.js';
 import { jobTemplate, scheduleSpec } from '../../behaviour/recurring/schedule-fixture.js';

@@ -5,9 +5,9 @@ import { EngineEvents } from '../../../lib/events/engine-events.js';
 import { PostgresBucketStore } from '../../../lib/stores/postgres/postgres-bucket-store.js';
 import { type PostgresJobStore } from '../../../lib/stores/postgres/postgres-job-store.js';
 import { RatchetBuckets } from '../../../lib/client/ratchet-buckets.js';
-import { type BucketStore } from '../../../lib/store/bucket-store.js';
-import { type NodeRef } from '../../../lib/store/membership.js';
-import { StoreError } from '../../../lib/store/store-fault.js';
+import { type BucketStore } from '../../../lib/store/buckets/bucket-store.js';
+import { type NodeRef } from '../../../lib/store/nodes/membership.js';
+import { StoreError } from '../../../lib/store/faults/store-fault.js';
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';
 import { createStore, newJob } from '../../support/store.js';
 

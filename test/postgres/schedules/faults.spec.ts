@@ -1,7 +1,7 @@
 import { afterAll, afterEach, beforeAll, describe, expect, it } from '@jest/globals';
 import { Logger } from '@nestjs/common';
 import { RECURRENCE_KEYS } from '../../../lib/jobs/recurrence.js';
-import { StoreError, type StoreFaultKind } from '../../../lib/store/store-fault.js';
+import { StoreError, type StoreFaultKind } from '../../../lib/store/faults/store-fault.js';
 import { ScheduleFixture } from './schedule-fixture.js';
 
 /** One broken schedule, or a short database outage, must not affect the other schedules. */

@@ -6,8 +6,8 @@ import {
   type Firing,
   type ScheduleRow,
   type ScheduleSpec,
-} from '../../../lib/store/schedule-store.js';
-import { StoreError, type StoreFaultKind } from '../../../lib/store/store-fault.js';
+} from '../../../lib/store/schedules/schedule-store.js';
+import { StoreError, type StoreFaultKind } from '../../../lib/store/faults/store-fault.js';
 import { type TestDatabase } from '../../support/database.js';
 import { createMigratedDatabase } from '../../support/migrated-database.js';
 import { createStore } from '../../support/store.js';

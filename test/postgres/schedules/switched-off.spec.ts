@@ -1,13 +1,13 @@
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from '@jest/globals';
 import { uuidv7 } from 'uuidv7';
-import { NoCoordinator } from '../../../lib/store/cluster-coordinator.js';
+import { NoCoordinator } from '../../../lib/store/nodes/cluster-coordinator.js';
 import { ClusterMessages } from '../../../lib/cluster/cluster-messages.js';
 import { type Overlap } from '../../../lib/jobs/recurrence.js';
 import { EngineEvents } from '../../../lib/events/engine-events.js';
 import { OccurrenceReport, createRefusedCounter } from '../../../lib/schedules/schedule-reports.js';
 import { RuleCache } from '../../../lib/schedules/time/recurrence-rule.js';
 import { scheduleInfo } from '../../../lib/client/schedules/schedule-info.js';
-import { type NodeRef } from '../../../lib/store/membership.js';
+import { type NodeRef } from '../../../lib/store/nodes/membership.js';
 import { FakeClock } from '../../support/fake-clock.js';
 import { ScheduleFixture, specOf } from './schedule-fixture.js';
 

@@ -8,7 +8,7 @@ import { REDACTED } from '../../../lib/errors/credentials.js';
 import { whyNotReady } from '../../../lib/health/health-rules.js';
 import { THIS_PROCESS } from '../../../lib/client/spool/process-origin.js';
 import { SpareEntries } from '../../../lib/client/spool/spare-entries.js';
-import { StoreError } from '../../../lib/store/store-fault.js';
+import { StoreError } from '../../../lib/store/faults/store-fault.js';
 import { deferred } from '../../support/engine-node.js';
 import { connectionOf, type Options } from '../../support/handler-app.js';
 import { PostgresApps } from '../../support/postgres-apps.js';

@@ -13,7 +13,7 @@ import { memoryStore } from 'nestjs-ratchet/memory';
 import { postgresStore } from 'nestjs-ratchet/postgres';
 import pg from 'pg';
 import { degradations, whyNotReady } from '../../../lib/health/health-rules.js';
-import { StoreError } from '../../../lib/store/store-fault.js';
+import { StoreError } from '../../../lib/store/faults/store-fault.js';
 import { connectionOf, type Options } from '../../support/handler-app.js';
 import { PostgresApps } from '../../support/postgres-apps.js';
 import { createTcpProxy, type TcpProxy } from '../../support/tcp-proxy.js';

@@ -1,6 +1,6 @@
 // @heartbeat-thread: Some of these tests depend on heartbeats.
 import { afterEach, describe, expect, it, jest } from '@jest/globals';
-import { type CoordinatorHealth, NoCoordinator } from '../../../lib/store/cluster-coordinator.js';
+import { type CoordinatorHealth, NoCoordinator } from '../../../lib/store/nodes/cluster-coordinator.js';
 import { ClusterMessages } from '../../../lib/cluster/cluster-messages.js';
 import { type AnnotatedSchedule } from '../../../lib/jobs/recurrence.js';
 import { EngineConnection } from '../../../lib/stores/postgres/connections/engine-connections.js';

@@ -3,9 +3,9 @@
  * from the seed. Nothing of a killed process gets through.
  */
 import { StoreError } from '../../../lib/index.js';
-import { type ClusterCoordinator } from '../../../lib/store/cluster-coordinator.js';
+import { type ClusterCoordinator } from '../../../lib/store/nodes/cluster-coordinator.js';
 import { type Store, type StoreConnection } from '../../../lib/store/store.js';
-import { type AppTransaction } from '../../../lib/store/transactions.js';
+import { type AppTransaction } from '../../../lib/store/transactions/transactions.js';
 import { type SimulatedProcess } from './simulated-process.js';
 
 type Method = (...given: unknown[]) => unknown;

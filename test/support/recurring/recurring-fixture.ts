@@ -6,7 +6,7 @@ import {
   type OccurrenceRow,
   type ScheduleRow,
   type ScheduleStore,
-} from '../../../lib/store/schedule-store.js';
+} from '../../../lib/store/schedules/schedule-store.js';
 import { type EngineNodeOptions, type TestHandler } from '../engine-node.js';
 import { engineFixture, type EngineFixture, type Node } from '../../postgres/engine-fixture.js';
 import { WorkerFixture } from '../../behaviour/worker/worker-fixture.js';

@@ -2,7 +2,7 @@ import { beforeEach, describe, expect, it } from '@jest/globals';
 import { FallbackBuckets, type FallbackHost } from '../../../lib/worker/buckets/fallback-buckets.js';
 import { type OwnedBucket } from '../../../lib/worker/buckets/owned-bucket.js';
 import { EngineEvents } from '../../../lib/events/engine-events.js';
-import { type FallbackNeed, type StarvingStream } from '../../../lib/store/upkeep.js';
+import { type FallbackNeed, type StarvingStream } from '../../../lib/store/upkeep/upkeep.js';
 import { FakeClock } from '../../support/fake-clock.js';
 import { laneWatch } from '../../support/lane-watch.js';
 

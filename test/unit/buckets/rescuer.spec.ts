@@ -1,7 +1,7 @@
 import { describe, expect, it } from '@jest/globals';
 import { Rescuer } from '../../../lib/worker/buckets/rescuer.js';
 import { EngineEvents } from '../../../lib/events/engine-events.js';
-import { type DrainedBucket, type LostReport, type NodeRef } from '../../../lib/store/membership.js';
+import { type DrainedBucket, type LostReport, type NodeRef } from '../../../lib/store/nodes/membership.js';
 import { FakeClock, settled } from '../../support/fake-clock.js';
 
 const NODE: NodeRef = { id: 'n', epoch: '1' };

@@ -1,5 +1,5 @@
 import { describe, expect, it } from '@jest/globals';
-import { ClusterCoordinator, type ClusterSignal } from '../../../lib/store/cluster-coordinator.js';
+import { ClusterCoordinator, type ClusterSignal } from '../../../lib/store/nodes/cluster-coordinator.js';
 import { ClusterMessages } from '../../../lib/cluster/cluster-messages.js';
 import { AwaitedEnds } from '../../../lib/cluster/awaited-ends.js';
 import { EngineEvents } from '../../../lib/events/engine-events.js';

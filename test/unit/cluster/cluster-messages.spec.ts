@@ -1,7 +1,7 @@
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { afterEach, beforeEach, describe, expect, it, jest } from '@jest/globals';
 import { Logger } from '@nestjs/common';
-import { NoCoordinator } from '../../../lib/store/cluster-coordinator.js';
+import { NoCoordinator } from '../../../lib/store/nodes/cluster-coordinator.js';
 import { ClusterMessages } from '../../../lib/cluster/cluster-messages.js';
 
 const METHODS = ['notifyNewWork', 'publish', 'registerWakeupListener', 'registerSignalListener'] as const;

@@ -4,7 +4,7 @@ import { MainThreadBeater } from '../../../lib/worker/heartbeat/beater.js';
 import { DynamicHeartbeatCalculator } from '../../../lib/worker/heartbeat/dynamic-heartbeat-calculator.js';
 import { Heartbeat } from '../../../lib/worker/heartbeat/heartbeat.js';
 import { EngineEvents } from '../../../lib/events/engine-events.js';
-import { type BeatAnswer, type BeatRequest, type NodeRef } from '../../../lib/store/membership.js';
+import { type BeatAnswer, type BeatRequest, type NodeRef } from '../../../lib/store/nodes/membership.js';
 import { FakeClock, settled } from '../../support/fake-clock.js';
 
 const GRACE_MS = 30_000;

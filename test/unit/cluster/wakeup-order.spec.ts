@@ -1,7 +1,7 @@
 import { describe, expect, it } from '@jest/globals';
 import fc from 'fast-check';
 import { ANNOUNCEMENT_LIFETIME_MS, STEP_IN_MS, WakeupOrder } from '../../../lib/cluster/wakeup-order.js';
-import { type Availability, type Wakeup } from '../../../lib/store/cluster-coordinator.js';
+import { type Availability, type Wakeup } from '../../../lib/store/nodes/cluster-coordinator.js';
 import { FakeClock } from '../../support/fake-clock.js';
 
 /** Nodes that serve one lane, and whose announcements arrive at once unless `isLost` says otherwise. */

@@ -1,5 +1,5 @@
 import { describe, expect, it } from '@jest/globals';
-import { BUCKET_DELETIONS, BUCKET_TRANSITIONS } from '../../../lib/store/bucket-transitions.js';
+import { BUCKET_DELETIONS, BUCKET_TRANSITIONS } from '../../../lib/store/buckets/bucket-transitions.js';
 import { readPage } from './markdown.js';
 
 const PAGE = 'docs/buckets.md';

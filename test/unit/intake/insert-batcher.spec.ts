@@ -2,7 +2,7 @@ import { AsyncLocalStorage } from 'node:async_hooks';
 import { beforeEach, describe, expect, it } from '@jest/globals';
 import { Backlog, InsertBatcher } from '../../../lib/client/intake/insert-batcher.js';
 import { InsertRetry } from '../../../lib/client/intake/insert-retry.js';
-import { type NewJob } from '../../../lib/store/new-job.js';
+import { type NewJob } from '../../../lib/store/jobs/new-job.js';
 import { fault, HeldStore, newJob } from './support.js';
 
 describe('InsertBatcher', () => {

@@ -1,6 +1,6 @@
 import { beforeEach, describe, expect, it } from '@jest/globals';
 import { InsertRetry } from '../../../lib/client/intake/insert-retry.js';
-import { type Inserted } from '../../../lib/store/new-job.js';
+import { type Inserted } from '../../../lib/store/jobs/new-job.js';
 import { fault, HeldStore, newJob } from './support.js';
 
 describe('InsertRetry', () => {

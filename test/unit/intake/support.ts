@@ -1,8 +1,8 @@
 import { uuidv7 } from 'uuidv7';
-import { type Inserted, type NewJob } from '../../../lib/store/new-job.js';
+import { type Inserted, type NewJob } from '../../../lib/store/jobs/new-job.js';
 import { type JobStore } from '../../../lib/store/job-store.js';
-import { type JobView } from '../../../lib/store/job-control.js';
-import { StoreError, type StoreFaultKind } from '../../../lib/store/store-fault.js';
+import { type JobView } from '../../../lib/store/jobs/job-control.js';
+import { StoreError, type StoreFaultKind } from '../../../lib/store/faults/store-fault.js';
 
 /** An error of a store. */
 export function fault(kind: StoreFaultKind): StoreError {

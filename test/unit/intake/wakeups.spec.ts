@@ -1,8 +1,8 @@
 import { describe, expect, it } from '@jest/globals';
-import { NoCoordinator, type Wakeup } from '../../../lib/store/cluster-coordinator.js';
+import { NoCoordinator, type Wakeup } from '../../../lib/store/nodes/cluster-coordinator.js';
 import { ClusterMessages } from '../../../lib/cluster/cluster-messages.js';
 import { wakeLanes } from '../../../lib/client/intake/intake.js';
-import { type NewJob } from '../../../lib/store/new-job.js';
+import { type NewJob } from '../../../lib/store/jobs/new-job.js';
 import { newJob } from './support.js';
 
 const HOUR = 3_600_000;

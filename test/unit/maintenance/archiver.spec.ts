@@ -5,8 +5,8 @@ import { archiveFindings } from '../../../lib/client/reasons/archive-findings.js
 import { EngineEvents } from '../../../lib/events/engine-events.js';
 import { EngineMeter } from '../../../lib/metrics/engine-meter.js';
 import { resolveOptions } from '../../../lib/nest/resolve-options.js';
-import { NOTHING_ARCHIVED } from '../../../lib/store/archive-store.js';
-import { type NodesFacts } from '../../../lib/store/reason-store.js';
+import { NOTHING_ARCHIVED } from '../../../lib/store/upkeep/archive-store.js';
+import { type NodesFacts } from '../../../lib/store/operations/reason-store.js';
 import { Archiver } from '../../../lib/worker/maintenance/archiver.js';
 import { DAY_MS, endedJobs } from '../../support/ended-jobs.js';
 import { FakeClock } from '../../support/fake-clock.js';

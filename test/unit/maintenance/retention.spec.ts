@@ -3,8 +3,8 @@ import { Maintenance } from '../../../lib/worker/maintenance/maintenance.js';
 import { PartitionUpkeep } from '../../../lib/stores/postgres/history/partition-upkeep.js';
 import { EngineEvents } from '../../../lib/events/engine-events.js';
 import { type JobStore } from '../../../lib/store/job-store.js';
-import { type RetentionReport, type RetentionRequest } from '../../../lib/store/upkeep.js';
-import { type LockStore } from '../../../lib/store/lock-store.js';
+import { type RetentionReport, type RetentionRequest } from '../../../lib/store/upkeep/upkeep.js';
+import { type LockStore } from '../../../lib/store/locks/lock-store.js';
 import { FakeClock } from '../../support/fake-clock.js';
 
 const RETENTION: RetentionRequest = {

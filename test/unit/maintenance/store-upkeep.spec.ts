@@ -3,7 +3,7 @@ import { afterEach, beforeEach, describe, expect, it, jest } from '@jest/globals
 import { withJobStore } from '../../../lib/nest/job-store-adapter.js';
 import { degradations } from '../../../lib/health/health-rules.js';
 import { type JobStore } from '../../../lib/store/job-store.js';
-import { StoreError } from '../../../lib/store/store-fault.js';
+import { StoreError } from '../../../lib/store/faults/store-fault.js';
 import { type StoreConnection } from '../../../lib/store/store.js';
 import { SystemClock } from '../../../lib/support/timing/clock.js';
 import { standaloneContext } from '../../../lib/store/standalone-context.js';

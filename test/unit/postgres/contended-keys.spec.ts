@@ -2,7 +2,7 @@ import { describe, expect, it } from '@jest/globals';
 import { enqueueError } from '../../../lib/client/intake/insert-retry.js';
 import { JobInserter } from '../../../lib/stores/postgres/insert/job-inserter.js';
 import { type PostgresSession } from '../../../lib/stores/postgres/session.js';
-import { type NewJob } from '../../../lib/store/new-job.js';
+import { type NewJob } from '../../../lib/store/jobs/new-job.js';
 import { newJob } from '../../support/store.js';
 
 /** A database in which a key is taken at every try, and free whenever one looks who has it. */

@@ -1,7 +1,7 @@
 import { describe, expect, it } from '@jest/globals';
 import { EngineEvents } from '../../../lib/events/engine-events.js';
-import { FaultLog } from '../../../lib/store/fault-log.js';
-import { StoreError, type StoreFaultKind } from '../../../lib/store/store-fault.js';
+import { FaultLog } from '../../../lib/store/faults/fault-log.js';
+import { StoreError, type StoreFaultKind } from '../../../lib/store/faults/store-fault.js';
 import { FakeClock } from '../../support/fake-clock.js';
 
 describe('the log line of a failed statement', () => {

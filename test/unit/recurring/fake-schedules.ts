@@ -1,4 +1,4 @@
-import { NoCoordinator } from '../../../lib/store/cluster-coordinator.js';
+import { NoCoordinator } from '../../../lib/store/nodes/cluster-coordinator.js';
 import { ClusterMessages } from '../../../lib/cluster/cluster-messages.js';
 import { DebugPoints, EngineEvents } from '../../../lib/events/engine-events.js';
 import { type RecurringParts } from '../../../lib/schedules/recurring-parts.js';
@@ -11,8 +11,8 @@ import {
   type FiringOutcome,
   type ScheduleMark,
   type ScheduleStore,
-} from '../../../lib/store/schedule-store.js';
-import { faultKindOf } from '../../../lib/store/store-fault.js';
+} from '../../../lib/store/schedules/schedule-store.js';
+import { faultKindOf } from '../../../lib/store/faults/store-fault.js';
 import { FakeClock } from '../../support/fake-clock.js';
 import { scheduleSpec } from '../../behaviour/recurring/schedule-fixture.js';
 

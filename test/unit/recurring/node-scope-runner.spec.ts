@@ -1,8 +1,8 @@
 import { afterEach, describe, expect, it } from '@jest/globals';
 import { type AnnotatedSchedule, type Recurrence, recurrenceOf } from '../../../lib/jobs/recurrence.js';
 import { NodeScopeRunner } from '../../../lib/schedules/node-scope-runner.js';
-import { type ClaimedJob, type Settlement } from '../../../lib/store/exchange.js';
-import { type ScheduleRow, type ScheduleStore } from '../../../lib/store/schedule-store.js';
+import { type ClaimedJob, type Settlement } from '../../../lib/store/queue/exchange.js';
+import { type ScheduleRow, type ScheduleStore } from '../../../lib/store/schedules/schedule-store.js';
 import { deferred } from '../../support/engine-node.js';
 import { settled } from '../../support/fake-clock.js';
 import { NOW, scriptedParts } from './fake-schedules.js';

@@ -8,7 +8,7 @@ import {
   occurrencesToKeep,
   planFiring,
 } from '../../../lib/schedules/occurrence-planner.js';
-import { type DueSchedule, type Firing } from '../../../lib/store/schedule-store.js';
+import { type DueSchedule, type Firing } from '../../../lib/store/schedules/schedule-store.js';
 import { scheduleSpec } from '../../behaviour/recurring/schedule-fixture.js';
 
 const HOUR_MS = 3_600_000;

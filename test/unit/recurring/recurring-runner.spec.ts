@@ -2,7 +2,7 @@ import { afterEach, describe, expect, it } from '@jest/globals';
 import { notifyScheduleDue } from '../../../lib/schedules/recurring-parts.js';
 import { RecurringRunner } from '../../../lib/schedules/recurring-runner.js';
 import { type RecurrenceRule, RuleCache } from '../../../lib/schedules/time/recurrence-rule.js';
-import { StoreError } from '../../../lib/store/store-fault.js';
+import { StoreError } from '../../../lib/store/faults/store-fault.js';
 import { SystemClock } from '../../../lib/support/timing/clock.js';
 import { settled } from '../../support/fake-clock.js';
 import { dueAnswer, dueSchedule, fired, firedJob, NOW, scriptedParts } from './fake-schedules.js';

@@ -4,7 +4,7 @@ import { uuidv7 } from 'uuidv7';
 import { defineJob } from '../../../lib/jobs/define-job.js';
 import { type FindOptions, type JobFilter } from '../../../lib/jobs/job-filter.js';
 import { ACTS_ON, type JobAction } from '../../../lib/jobs/job-status.js';
-import { type JobQuery, type PageRequest } from '../../../lib/store/job-control.js';
+import { type JobQuery, type PageRequest } from '../../../lib/store/jobs/job-control.js';
 import { listScheduler } from './support.js';
 
 const Note = defineJob<{ text: string }>('note');

@@ -7,8 +7,8 @@ import {
   type ControlStep,
   type JobQuery,
   type JobView,
-} from '../../../lib/store/job-control.js';
-import { StoreError } from '../../../lib/store/store-fault.js';
+} from '../../../lib/store/jobs/job-control.js';
+import { StoreError } from '../../../lib/store/faults/store-fault.js';
 import { listScheduler } from './support.js';
 
 const job = (overrides: Partial<ControlledJob> = {}): ControlledJob => ({

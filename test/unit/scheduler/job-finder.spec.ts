@@ -2,7 +2,7 @@ import { describe, expect, it } from '@jest/globals';
 import fc from 'fast-check';
 import { uuidv7 } from 'uuidv7';
 import { cursorAfter, idOfCursor } from '../../../lib/client/job-arguments.js';
-import { type JobView } from '../../../lib/store/job-control.js';
+import { type JobView } from '../../../lib/store/jobs/job-control.js';
 import { listScheduler } from './support.js';
 
 /** A store of so many jobs, newest first, of which it gives at most so many at a time. */

@@ -2,7 +2,7 @@ import { describe, expect, it } from '@jest/globals';
 import { z } from 'zod';
 import { defineJob } from '../../../lib/jobs/define-job.js';
 import { type JobDefinition } from '../../../lib/jobs/job-definition.js';
-import { type Canceled, type JobView, type Redriven } from '../../../lib/store/job-control.js';
+import { type Canceled, type JobView, type Redriven } from '../../../lib/store/jobs/job-control.js';
 import { listScheduler } from './support.js';
 
 const SendInvoice = defineJob<{ orderId: string }>('invoice.send', {

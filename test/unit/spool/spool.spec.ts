@@ -12,7 +12,7 @@ import {
 import { memoryStore } from 'nestjs-ratchet/memory';
 import { defer, throwError } from 'rxjs';
 import { degradations, whyNotReady } from '../../../lib/health/health-rules.js';
-import { StoreError } from '../../../lib/store/store-fault.js';
+import { StoreError } from '../../../lib/store/faults/store-fault.js';
 import { realTime } from '../../../lib/support/timing/clock.js';
 import { connectionOf, HandlerApps } from '../../support/handler-app.js';
 import { sleep, useRealTime, useVirtualTime } from '../../support/time.js';

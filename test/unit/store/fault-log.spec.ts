@@ -1,7 +1,7 @@
 import { describe, expect, it } from '@jest/globals';
-import { FaultLog } from '../../../lib/store/fault-log.js';
+import { FaultLog } from '../../../lib/store/faults/fault-log.js';
 import { EngineEvents } from '../../../lib/events/engine-events.js';
-import { faultReasonOf, isServerFault, StoreError } from '../../../lib/store/store-fault.js';
+import { faultReasonOf, isServerFault, StoreError } from '../../../lib/store/faults/store-fault.js';
 import { FakeClock } from '../../support/fake-clock.js';
 
 const AWAY = new StoreError('unavailable', 'no route', undefined);

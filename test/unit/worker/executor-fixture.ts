@@ -9,7 +9,7 @@ import {
 } from '../../../lib/jobs/handler-registry.js';
 import { type JobContext, type JobDefinition } from '../../../lib/jobs/job-definition.js';
 import { DefaultRetryPolicy } from '../../../lib/jobs/retry-policy.js';
-import { type ClaimedJob, type ProgressReport } from '../../../lib/store/exchange.js';
+import { type ClaimedJob, type ProgressReport } from '../../../lib/store/queue/exchange.js';
 import {
   Executor,
   type ExecutorParts,

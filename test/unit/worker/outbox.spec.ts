@@ -1,6 +1,6 @@
 import { describe, expect, it } from '@jest/globals';
 import fc from 'fast-check';
-import { type Settlement } from '../../../lib/store/exchange.js';
+import { type Settlement } from '../../../lib/store/queue/exchange.js';
 import {
   type Batch,
   MAX_BATCH_BYTES,

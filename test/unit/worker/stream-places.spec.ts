@@ -9,7 +9,7 @@ import {
   StreamCursors,
   type StreamCursorsParts,
 } from '../../../lib/worker/stream-cursors.js';
-import type { BucketRef } from '../../../lib/store/membership.js';
+import type { BucketRef } from '../../../lib/store/nodes/membership.js';
 import { FakeClock } from '../../support/fake-clock.js';
 import fc from 'fast-check';
 

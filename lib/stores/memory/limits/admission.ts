@@ -9,7 +9,7 @@
 import { isDeepStrictEqual } from 'node:util';
 import { FEATURE_LIMIT } from '../../../jobs/job-rules.js';
 import { FAIR_ROUND_EVERY } from '../../../jobs/turns.js';
-import type { AdmissionAnswer, AdmissionRequest, DeclaredLimit } from '../../../store/limit-store.js';
+import type { AdmissionAnswer, AdmissionRequest, DeclaredLimit } from '../../../store/limits/limit-store.js';
 import {
   type Admissions,
   type Candidate,

@@ -3,10 +3,10 @@
  * `store/rules/breaker.ts` has the rules.
  */
 import type { Turn } from '../../../jobs/turns.js';
-import type { ClaimRef } from '../../../store/exchange.js';
-import type { BreakerChange, BreakerReport, DeclaredBreaker } from '../../../store/limit-store.js';
+import type { ClaimRef } from '../../../store/queue/exchange.js';
+import type { BreakerChange, BreakerReport, DeclaredBreaker } from '../../../store/limits/limit-store.js';
 import { activeTrialOf, applyReport, type Breaker, breakerKeyOf } from '../../../store/rules/breaker.js';
-import type { TurnFacts } from '../../../store/waiting-for.js';
+import type { TurnFacts } from '../../../store/jobs/waiting-for.js';
 import { limitKeyId } from './key-queues.js';
 
 export class BreakerTable {

@@ -5,14 +5,14 @@
  */
 import { DEBOUNCE_SUFFIX } from '../../../jobs/job-rules.js';
 import { holdKeyOf, type Turn } from '../../../jobs/turns.js';
-import type { ClaimRef } from '../../../store/exchange.js';
-import type { WaitingForLimit } from '../../../store/job-control.js';
-import type { DeclaredLimit, LimitNumbers, LimitUse } from '../../../store/limit-store.js';
+import type { ClaimRef } from '../../../store/queue/exchange.js';
+import type { WaitingForLimit } from '../../../store/jobs/job-control.js';
+import type { DeclaredLimit, LimitNumbers, LimitUse } from '../../../store/limits/limit-store.js';
 import { type Permit, permitsOf, type Start, UNCONFIRMED_MS } from '../../../store/rules/admission.js';
 import { breakerKeyOf } from '../../../store/rules/breaker.js';
 import { NEVER_DUE } from '../../../store/rules/outcomes.js';
-import { startableJobs } from '../../../store/startable-jobs.js';
-import { MAX_BEHIND, waitingForOf } from '../../../store/waiting-for.js';
+import { startableJobs } from '../../../store/limits/startable-jobs.js';
+import { MAX_BEHIND, waitingForOf } from '../../../store/jobs/waiting-for.js';
 import { ageMs, type ClusterTable } from '../cluster-table.js';
 import type { JobTable } from '../job-table.js';
 import type { MemoryJob } from '../memory-job.js';

@@ -5,7 +5,7 @@
 import { isDeepStrictEqual } from 'node:util';
 import { isInternalLimit } from '../../../jobs/limits.js';
 import type { Turn } from '../../../jobs/turns.js';
-import type { ClaimRef } from '../../../store/exchange.js';
+import type { ClaimRef } from '../../../store/queue/exchange.js';
 import {
   type AdmissionAnswer,
   type AdmissionRequest,
@@ -18,7 +18,7 @@ import {
   type LimitKeyInfo,
   type LimitNumbers,
   LimitStore,
-} from '../../../store/limit-store.js';
+} from '../../../store/limits/limit-store.js';
 import { breakerState } from '../../../store/rules/breaker.js';
 import { ageMs } from '../cluster-table.js';
 import { deepCopy } from '../copy.js';

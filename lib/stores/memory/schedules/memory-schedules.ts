@@ -43,7 +43,7 @@ import {
   type ScheduleWrite,
   type TriggerRequest,
   type WriteOutcome,
-} from '../../../store/schedule-store.js';
+} from '../../../store/schedules/schedule-store.js';
 import { ageMs } from '../cluster-table.js';
 import { actOn } from '../job-actions.js';
 import { ownerOf } from '../memory-locks.js';

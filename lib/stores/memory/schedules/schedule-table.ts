@@ -7,7 +7,7 @@ import { parsed } from '../../../store/rules/claims.js';
 import type { FiringState, Occurrence, Run } from '../../../store/rules/firings.js';
 import { isLive } from '../../../store/rules/job-state.js';
 import { decidePromotion, jobKeyOf } from '../../../store/rules/occurrences.js';
-import type { ScheduleSpec } from '../../../store/schedule-store.js';
+import type { ScheduleSpec } from '../../../store/schedules/schedule-store.js';
 import type { ClusterTable } from '../cluster-table.js';
 import type { JobTable } from '../job-table.js';
 import type { MemoryJob } from '../memory-job.js';

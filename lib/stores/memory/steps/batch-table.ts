@@ -3,7 +3,7 @@
  * whenever a job of the batch changes, so checking a batch does not need to read any job.
  */
 import { batchIdOf, type BatchProgress } from '../../../jobs/batches.js';
-import type { NewJob } from '../../../store/new-job.js';
+import type { NewJob } from '../../../store/jobs/new-job.js';
 import { isLive, type JobState } from '../../../store/rules/job-state.js';
 import { batchAfterRedrive, batchProgressOf, type StoredBatch } from '../../../store/rules/waits.js';
 import { ageMs } from '../cluster-table.js';

@@ -5,7 +5,7 @@
  */
 import { compareBranches, replacesRecord } from '../../../store/rules/waits.js';
 import { noteRecord } from '../../../store/rules/workflows.js';
-import type { StepRecord, WaitBranch } from '../../../store/step-store.js';
+import type { StepRecord, WaitBranch } from '../../../store/steps/step-store.js';
 import { realTime } from '../../../support/timing/clock.js';
 
 export interface StoredRecord {

@@ -5,7 +5,7 @@
  */
 import type { BatchProgress } from '../../../jobs/batches.js';
 import { HASHED_KEYS_MARK, type StepInfo, STEPS_MARK } from '../../../jobs/steps.js';
-import type { ClaimRef } from '../../../store/exchange.js';
+import type { ClaimRef } from '../../../store/queue/exchange.js';
 import { parsed } from '../../../store/rules/claims.js';
 import { isAtWait } from '../../../store/rules/job-state.js';
 import { batchAfterCheck, batchAfterClose, batchStateOf, signalsToTake } from '../../../store/rules/waits.js';
@@ -25,7 +25,7 @@ import {
   type WaitCheck,
   type WaitEndings,
   type Woken,
-} from '../../../store/step-store.js';
+} from '../../../store/steps/step-store.js';
 import type { MemoryJob } from '../memory-job.js';
 import type { MemoryData, MemorySession } from '../memory-session.js';
 import { JobSteps, type StoredBranch } from './job-steps.js';

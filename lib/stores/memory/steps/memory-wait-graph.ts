@@ -4,8 +4,8 @@
  */
 import { isAtWait } from '../../../store/rules/job-state.js';
 import { openBatchesOf } from '../../../store/rules/workflows.js';
-import { BATCH_END } from '../../../store/step-store.js';
-import type { HeldQueue, WaitGraph, WaitLink } from '../../../store/wait-graph.js';
+import { BATCH_END } from '../../../store/steps/step-store.js';
+import type { HeldQueue, WaitGraph, WaitLink } from '../../../store/steps/wait-graph.js';
 import type { MemoryJob } from '../memory-job.js';
 import type { MemorySession } from '../memory-session.js';
 import { recordsOf } from './workflows.js';

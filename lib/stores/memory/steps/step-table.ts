@@ -4,10 +4,10 @@
  * rescheduled or redriven.
  */
 import { SIGNAL_RETENTION_MS } from '../../../jobs/steps.js';
-import type { ControlAction } from '../../../store/job-control.js';
+import type { ControlAction } from '../../../store/jobs/job-control.js';
 import type { StoredSignal } from '../../../store/rules/waits.js';
 import { undoAfterRedrive } from '../../../store/rules/workflows.js';
-import { type NewSignal, NOTES, RETRY_WAIT, type WaitBranch } from '../../../store/step-store.js';
+import { type NewSignal, NOTES, RETRY_WAIT, type WaitBranch } from '../../../store/steps/step-store.js';
 import { realTime } from '../../../support/timing/clock.js';
 import type { JobTable } from '../job-table.js';
 import type { MemoryJob } from '../memory-job.js';

@@ -11,7 +11,7 @@ import {
   openBatchesOf,
   startsOver,
 } from '../../../store/rules/workflows.js';
-import type { StepRecord } from '../../../store/step-store.js';
+import type { StepRecord } from '../../../store/steps/step-store.js';
 import { defined } from '../../../support/collections/defined.js';
 import type { MemoryJob } from '../memory-job.js';
 import type { MemoryData } from '../memory-session.js';

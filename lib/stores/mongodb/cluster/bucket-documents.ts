@@ -6,10 +6,10 @@
 import type { Filter } from 'mongodb';
 import { NodeCordonedError } from '../../../errors/control-errors.js';
 import { NodeDeposedError } from '../../../errors/store-errors.js';
-import type { DrainedByHand } from '../../../store/bucket-store.js';
-import type { BucketRef, BucketStatus, NodeRef } from '../../../store/membership.js';
+import type { DrainedByHand } from '../../../store/buckets/bucket-store.js';
+import type { BucketRef, BucketStatus, NodeRef } from '../../../store/nodes/membership.js';
 import { ageMs, isSameNode } from '../../../store/rules/nodes.js';
-import type { FallbackRequest } from '../../../store/upkeep.js';
+import type { FallbackRequest } from '../../../store/upkeep/upkeep.js';
 import { defined } from '../../../support/collections/defined.js';
 import { newId } from '../../../support/randomness.js';
 import { tolerate } from '../commands.js';

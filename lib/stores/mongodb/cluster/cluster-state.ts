@@ -5,7 +5,7 @@
  */
 import type { Collection } from 'mongodb';
 import { FEATURE_LIMIT } from '../../../jobs/job-rules.js';
-import type { FeatureState, Reservations } from '../../../store/membership.js';
+import type { FeatureState, Reservations } from '../../../store/nodes/membership.js';
 import { ageMs, RESERVING_MS } from '../../../store/rules/nodes.js';
 import type { Database } from '../database.js';
 

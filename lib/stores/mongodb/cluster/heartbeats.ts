@@ -4,10 +4,10 @@
  */
 import { dirname, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
-import type { HeartbeatThread, NoHeartbeatThread } from '../../../store/heartbeat-thread.js';
-import type { BeatAnswer, BeatRequest } from '../../../store/membership.js';
+import type { HeartbeatThread, NoHeartbeatThread } from '../../../store/nodes/heartbeat-thread.js';
+import type { BeatAnswer, BeatRequest } from '../../../store/nodes/membership.js';
 import { isStale } from '../../../store/rules/nodes.js';
-import { StoreError } from '../../../store/store-fault.js';
+import { StoreError } from '../../../store/faults/store-fault.js';
 import { redactSecrets } from '../../../support/logging/redact-secrets.js';
 import { realTime } from '../../../support/timing/clock.js';
 import { withUrlDefault } from '../options.js';

@@ -13,7 +13,7 @@ import type {
   StarvingRequest,
   StarvingStream,
   UnservedLane,
-} from '../../../store/upkeep.js';
+} from '../../../store/upkeep/upkeep.js';
 import { chance } from '../../../support/randomness.js';
 import type { Database } from '../database.js';
 import type { BucketDocument, JobDocument, NodeDocument, QueueKind } from '../documents.js';

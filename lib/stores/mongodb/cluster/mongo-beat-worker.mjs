@@ -12,7 +12,7 @@ import {
   limitMs,
   runHeartbeatLoop,
   within,
-} from '../../../store/heartbeat-loop.js';
+} from '../../../store/nodes/heartbeat-loop.js';
 import { sendBeat } from './send-beat.js';
 
 const { plan, databaseName, dbOptions } = workerData;

@@ -12,7 +12,7 @@ import {
   type LaneView,
   type MoveStep,
   type SwitchedOff,
-} from '../../../store/bucket-store.js';
+} from '../../../store/buckets/bucket-store.js';
 import { ageMs } from '../../../store/rules/nodes.js';
 import { defined } from '../../../support/collections/defined.js';
 import type { Database } from '../database.js';

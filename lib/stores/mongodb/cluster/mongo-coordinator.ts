@@ -14,7 +14,7 @@ import {
   reasonOf,
   reconnectPace,
 } from '../../../cluster/coordinators/connection-health.js';
-import type { CoordinatorHealth } from '../../../store/cluster-coordinator.js';
+import type { CoordinatorHealth } from '../../../store/nodes/cluster-coordinator.js';
 import { at } from '../../../support/input/shapes.js';
 import { redactSecrets } from '../../../support/logging/redact-secrets.js';
 import { newId } from '../../../support/randomness.js';

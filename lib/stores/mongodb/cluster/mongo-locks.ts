@@ -4,9 +4,9 @@
  */
 import { randomUUID } from 'node:crypto';
 import type { Collection, Filter } from 'mongodb';
-import { toStoredName, withLeaseRetries } from '../../../store/leases.js';
-import { type FencedLeases, LockStore } from '../../../store/lock-store.js';
-import type { NodeRef } from '../../../store/membership.js';
+import { toStoredName, withLeaseRetries } from '../../../store/locks/leases.js';
+import { type FencedLeases, LockStore } from '../../../store/locks/lock-store.js';
+import type { NodeRef } from '../../../store/nodes/membership.js';
 import { Throttle } from '../../../support/logging/throttle.js';
 import { realTime } from '../../../support/timing/clock.js';
 import type { Database } from '../database.js';

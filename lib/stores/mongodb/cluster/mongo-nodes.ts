@@ -16,8 +16,8 @@ import type {
   RescueReport,
   RescueRequest,
   Reservations,
-} from '../../../store/membership.js';
-import type { NodeRegistry } from '../../../store/node-registry.js';
+} from '../../../store/nodes/membership.js';
+import type { NodeRegistry } from '../../../store/nodes/node-registry.js';
 import type {
   FallbackNeed,
   FallbackNeedRequest,
@@ -25,7 +25,7 @@ import type {
   StarvingAnswer,
   StarvingRequest,
   UnservedLane,
-} from '../../../store/upkeep.js';
+} from '../../../store/upkeep/upkeep.js';
 import { defined } from '../../../support/collections/defined.js';
 import { newId } from '../../../support/randomness.js';
 import type { Database } from '../database.js';

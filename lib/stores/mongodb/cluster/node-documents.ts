@@ -5,8 +5,8 @@
 import type { Filter } from 'mongodb';
 import { FAILURE_SUFFIX } from '../../../jobs/define-job.js';
 import { ENCRYPTION_FEATURE } from '../../../jobs/features.js';
-import type { NodeRef, NodeRegistration, NodeView } from '../../../store/membership.js';
-import { type Departure, MAX_COUNTED } from '../../../store/reason-store.js';
+import type { NodeRef, NodeRegistration, NodeView } from '../../../store/nodes/membership.js';
+import { type Departure, MAX_COUNTED } from '../../../store/operations/reason-store.js';
 import { ageMs, checkFeatures } from '../../../store/rules/nodes.js';
 import { pick } from '../../../support/collections/pick.js';
 import { tolerate } from '../commands.js';

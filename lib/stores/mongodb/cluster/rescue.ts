@@ -12,10 +12,10 @@ import type {
   NodeRef,
   RescueReport,
   RescueRequest,
-} from '../../../store/membership.js';
+} from '../../../store/nodes/membership.js';
 import { afterCrash, type RescuedJob, summarizeRescue } from '../../../store/rules/crashes.js';
 import { ageMs, isStale } from '../../../store/rules/nodes.js';
-import { isUnanswered, mayBeOneRow } from '../../../store/store-fault.js';
+import { isUnanswered, mayBeOneRow } from '../../../store/faults/store-fault.js';
 import { realTime } from '../../../support/timing/clock.js';
 import type { Database } from '../database.js';
 import type { BucketDocument, JobHead } from '../documents.js';

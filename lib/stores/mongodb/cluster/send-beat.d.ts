@@ -1,6 +1,6 @@
 /** Declares the types of `send-beat.js`. */
 import type { Db, Document } from 'mongodb';
-import type { BeatRequest } from '../../../store/membership.js';
+import type { BeatRequest } from '../../../store/nodes/membership.js';
 
 /** The parts of a heartbeat that do not change. The plan must contain no functions, because the thread gets a copy. */
 export interface BeatPlan {

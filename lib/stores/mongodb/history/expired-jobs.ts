@@ -3,8 +3,8 @@
  * reads them first, so both must use this file.
  */
 import type { Document } from 'mongodb';
-import type { ArchiveSource, ArchiveSpan } from '../../../store/archive-store.js';
-import type { RetentionRequest } from '../../../store/upkeep.js';
+import type { ArchiveSource, ArchiveSpan } from '../../../store/upkeep/archive-store.js';
+import type { RetentionRequest } from '../../../store/upkeep/upkeep.js';
 import type { Database } from '../database.js';
 import { allOf, type JobFilter } from '../jobs/job-filter.js';
 

@@ -3,7 +3,7 @@
  * logging never writes the job, and never conflicts with a handler's transaction.
  */
 import type { ClientSession, Collection } from 'mongodb';
-import type { LogLimits, StoredLogLine } from '../../../store/job-logs.js';
+import type { LogLimits, StoredLogLine } from '../../../store/jobs/job-logs.js';
 import { duplicatesOf } from '../commands.js';
 import type { Database } from '../database.js';
 import { missingAmong } from '../jobs/delete-jobs.js';

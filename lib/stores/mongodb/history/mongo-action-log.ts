@@ -1,7 +1,7 @@
 /** Implements `ActionLog` for MongoDB. A TTL index deletes an action after 90 days. */
 import type { Collection } from 'mongodb';
 import type { OperatorActedEvent } from '../../../events/ratchet-event-map.js';
-import type { ActionLog, LoggedAction } from '../../../store/action-log.js';
+import type { ActionLog, LoggedAction } from '../../../store/operations/action-log.js';
 import type { Database } from '../database.js';
 
 export class MongoActionLog implements ActionLog {

@@ -11,8 +11,8 @@ import {
   type ArchiveState,
   type ArchiveStore,
   NOTHING_ARCHIVED,
-} from '../../../store/archive-store.js';
-import type { RetentionRequest } from '../../../store/upkeep.js';
+} from '../../../store/upkeep/archive-store.js';
+import type { RetentionRequest } from '../../../store/upkeep/upkeep.js';
 import type { Database } from '../database.js';
 import { VIEW } from '../jobs/job-document.js';
 import { allOf } from '../jobs/job-filter.js';

@@ -6,9 +6,9 @@
 import type { Document, Filter } from 'mongodb';
 import { counted } from '../../../errors/wording.js';
 import { SIGNAL_RETENTION_MS } from '../../../jobs/steps.js';
-import { type ArchiveSource, deletableBeforeMs } from '../../../store/archive-store.js';
-import type { StoreUpkeep } from '../../../store/store-upkeep.js';
-import type { RetentionRequest, RetentionResult } from '../../../store/upkeep.js';
+import { type ArchiveSource, deletableBeforeMs } from '../../../store/upkeep/archive-store.js';
+import type { StoreUpkeep } from '../../../store/upkeep/store-upkeep.js';
+import type { RetentionRequest, RetentionResult } from '../../../store/upkeep/upkeep.js';
 import type { LineLogger } from '../../../support/logging/line-logger.js';
 import type { CollectionName } from '../collections.js';
 import type { Database } from '../database.js';

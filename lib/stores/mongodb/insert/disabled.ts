@@ -1,6 +1,6 @@
 /** Finds the jobs of an insert whose priority is disabled. The priority `normal` costs no request. */
 import { rankOf } from '../../../jobs/priority.js';
-import type { NewJob } from '../../../store/new-job.js';
+import type { NewJob } from '../../../store/jobs/new-job.js';
 import { disabledBy, readLaneNodes } from '../cluster/lanes.js';
 import type { Database } from '../database.js';
 

@@ -4,10 +4,10 @@
  * duplicate key would abort the transaction. A concurrent write of the same key then causes a write conflict.
  */
 import type { ClientSession } from 'mongodb';
-import { allOrNothing, type Inserted, type NewJob } from '../../../store/new-job.js';
+import { allOrNothing, type Inserted, type NewJob } from '../../../store/jobs/new-job.js';
 import { checkKeys, refuseDisabled } from '../../../store/rules/keys.js';
-import { RECEIPT_PREFIX } from '../../../store/spooled-job.js';
-import { isLockTimeout, StoreError } from '../../../store/store-fault.js';
+import { RECEIPT_PREFIX } from '../../../store/jobs/spooled-job.js';
+import { isLockTimeout, StoreError } from '../../../store/faults/store-fault.js';
 import { at } from '../../../support/input/shapes.js';
 import type { Database } from '../database.js';
 import { CODE, codeOf } from '../faults.js';

@@ -1,7 +1,7 @@
 /** Refuses a job that would not fit into a document later, when the job also has a result and errors. */
 import { showValue } from '../../../errors/wording.js';
-import type { NewJob } from '../../../store/new-job.js';
-import { StoreError } from '../../../store/store-fault.js';
+import type { NewJob } from '../../../store/jobs/new-job.js';
+import { StoreError } from '../../../store/faults/store-fault.js';
 
 /** A document may have 16.7 MB. The open waits take up to 6 MB, the result 1 MB, and the errors 0.4 MB by default. */
 const MAX_INPUT_BYTES = 9_000_000;

@@ -3,9 +3,9 @@
  * file. The receipts, the keys and the jobs are written in one transaction, and a rejected entry writes nothing.
  */
 import type { ClientSession } from 'mongodb';
-import type { Inserted } from '../../../store/new-job.js';
+import type { Inserted } from '../../../store/jobs/new-job.js';
 import { type KeyRow, notesToRead, planKeys } from '../../../store/rules/spooled-keys.js';
-import { RECEIPT_MS, RECEIPT_PREFIX, type SpooledJob } from '../../../store/spooled-job.js';
+import { RECEIPT_MS, RECEIPT_PREFIX, type SpooledJob } from '../../../store/jobs/spooled-job.js';
 import type { Database } from '../database.js';
 import { insertWithin } from './insert-jobs.js';
 import { requireFittingJobs } from './job-size.js';

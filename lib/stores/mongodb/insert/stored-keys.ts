@@ -3,10 +3,10 @@
  * the last job of each `debounce` key. The inserts call this file inside their transaction, before they write.
  */
 import type { AbstractCursor, ClientSession, Collection } from 'mongodb';
-import { debounceKeyOf, type NewJob } from '../../../store/new-job.js';
+import { debounceKeyOf, type NewJob } from '../../../store/jobs/new-job.js';
 import { isLive } from '../../../store/rules/job-state.js';
 import type { KnownKeys } from '../../../store/rules/keys.js';
-import { RECEIPT_PREFIX } from '../../../store/spooled-job.js';
+import { RECEIPT_PREFIX } from '../../../store/jobs/spooled-job.js';
 import type { Database } from '../database.js';
 import type { JobHead, KeyDocument } from '../documents.js';
 import { HEAD, newRevision } from '../jobs/job-document.js';

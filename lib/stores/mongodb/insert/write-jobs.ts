@@ -5,10 +5,10 @@
 import type { AnyBulkWriteOperation, ClientSession } from 'mongodb';
 import { counted } from '../../../errors/wording.js';
 import { dueAfterMerge } from '../../../jobs/debounce.js';
-import { debounceKeyOf, type Inserted, type NewJob } from '../../../store/new-job.js';
+import { debounceKeyOf, type Inserted, type NewJob } from '../../../store/jobs/new-job.js';
 import { afterReplacement } from '../../../store/rules/keys.js';
-import type { SpooledJob } from '../../../store/spooled-job.js';
-import { StoreError } from '../../../store/store-fault.js';
+import type { SpooledJob } from '../../../store/jobs/spooled-job.js';
+import { StoreError } from '../../../store/faults/store-fault.js';
 import { realTime } from '../../../support/timing/clock.js';
 import type { Database } from '../database.js';
 import type { JobDocument, JobHead, KeyDocument } from '../documents.js';

@@ -6,7 +6,7 @@
 import type { AnyBulkWriteOperation, ClientSession, Collection } from 'mongodb';
 import { failureJobOf } from '../../../store/rules/failure-job.js';
 import { isLive } from '../../../store/rules/job-state.js';
-import { isLockTimeout } from '../../../store/store-fault.js';
+import { isLockTimeout } from '../../../store/faults/store-fault.js';
 import { newId } from '../../../support/randomness.js';
 import { fewAtATime, findByIds } from '../commands.js';
 import type { Database } from '../database.js';

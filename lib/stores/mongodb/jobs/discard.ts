@@ -5,11 +5,11 @@
 import type { ClientSession } from 'mongodb';
 import { FAILURE_SUFFIX } from '../../../jobs/define-job.js';
 import { TERMINAL_STATUSES, type TerminalJobStatus } from '../../../jobs/job-status.js';
-import type { ControlPlace, DiscardStep, JobQuery } from '../../../store/job-control.js';
+import type { ControlPlace, DiscardStep, JobQuery } from '../../../store/jobs/job-control.js';
 import { isStillNeeded } from '../../../store/rules/discard.js';
 import { isLive } from '../../../store/rules/job-state.js';
-import { isLockTimeout } from '../../../store/store-fault.js';
-import { DISCARD_NOTE_MS } from '../../../store/watched-jobs.js';
+import { isLockTimeout } from '../../../store/faults/store-fault.js';
+import { DISCARD_NOTE_MS } from '../../../store/jobs/watched-jobs.js';
 import type { Database } from '../database.js';
 import type { JobHead } from '../documents.js';
 import { toStoreError } from '../faults.js';

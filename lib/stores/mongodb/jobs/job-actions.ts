@@ -11,11 +11,11 @@ import type {
   ControlStep,
   JobQuery,
   Redriven,
-} from '../../../store/job-control.js';
+} from '../../../store/jobs/job-control.js';
 import { afterAction } from '../../../store/rules/actions.js';
 import { statusAt } from '../../../store/rules/job-state.js';
 import { canceledOf, controlledJobOf } from '../../../store/rules/views.js';
-import { StoreError } from '../../../store/store-fault.js';
+import { StoreError } from '../../../store/faults/store-fault.js';
 import { realTime } from '../../../support/timing/clock.js';
 import type { Database } from '../database.js';
 import type { JobHead } from '../documents.js';

@@ -5,8 +5,8 @@
 import { randomBytes } from 'node:crypto';
 import type { Filter, UpdateFilter } from 'mongodb';
 import { RECURRENCE_KEYS, recurrenceOf } from '../../../jobs/recurrence.js';
-import type { ClaimedJob, ClaimRef } from '../../../store/exchange.js';
-import type { NewJob } from '../../../store/new-job.js';
+import type { ClaimedJob, ClaimRef } from '../../../store/queue/exchange.js';
+import type { NewJob } from '../../../store/jobs/new-job.js';
 import { claimedJobOf, isSuspect, parsed, plainAttributesOf } from '../../../store/rules/claims.js';
 import { errorGroupOf } from '../../../store/rules/error-groups.js';
 import {
@@ -16,7 +16,7 @@ import {
   type JobState,
   newJobState,
 } from '../../../store/rules/job-state.js';
-import { MAX_WAITS } from '../../../store/waiting-for.js';
+import { MAX_WAITS } from '../../../store/jobs/waiting-for.js';
 import type { DerivedFields, JobDocument, JobHead, LargeField, QueueKind } from '../documents.js';
 import { limitFields } from '../limits/job-fields.js';
 import { endedWaits, noteOf } from '../steps/job-changes.js';

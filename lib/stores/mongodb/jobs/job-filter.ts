@@ -12,7 +12,7 @@ import {
   LIVE_STATUSES,
   TERMINAL_STATUSES,
 } from '../../../jobs/job-status.js';
-import type { JobQuery, TimeRange } from '../../../store/job-control.js';
+import type { JobQuery, TimeRange } from '../../../store/jobs/job-control.js';
 import type { JobDocument, QueueKind } from '../documents.js';
 
 export type JobFilter = Filter<JobDocument>;

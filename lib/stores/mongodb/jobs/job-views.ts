@@ -3,12 +3,12 @@
  * the archive call this file. A reply has a bounded size, however large the jobs are.
  */
 import type { FindCursor } from 'mongodb';
-import type { EndedJob, ExecutionView, JobView } from '../../../store/job-control.js';
+import type { EndedJob, ExecutionView, JobView } from '../../../store/jobs/job-control.js';
 import { parsed } from '../../../store/rules/claims.js';
 import { executionOf, isAtWait, isLive, statusAt } from '../../../store/rules/job-state.js';
 import { endedJobOf, executionViewOf, jobViewOf } from '../../../store/rules/views.js';
-import { waitingAtStep } from '../../../store/waiting-for.js';
-import type { LiveJob, WatchedAnswer, WatchMarks } from '../../../store/watched-jobs.js';
+import { waitingAtStep } from '../../../store/jobs/waiting-for.js';
+import type { LiveJob, WatchedAnswer, WatchMarks } from '../../../store/jobs/watched-jobs.js';
 import type { Database } from '../database.js';
 import type { ClosedExecution, ExecutionDocument, JobDocument } from '../documents.js';
 import { readWaitingFor } from '../limits/read-limits.js';

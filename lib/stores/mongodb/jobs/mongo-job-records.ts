@@ -18,13 +18,13 @@ import type {
   JobView,
   PageRequest,
   Redriven,
-} from '../../../store/job-control.js';
-import type { LogLimits, StoredLogLine } from '../../../store/job-logs.js';
-import type { JobRecords } from '../../../store/job-records.js';
-import type { Inserted, NewJob } from '../../../store/new-job.js';
-import type { SpooledJob } from '../../../store/spooled-job.js';
-import type { RetentionRequest, RetentionResult } from '../../../store/upkeep.js';
-import type { WatchedAnswer, WatchMarks } from '../../../store/watched-jobs.js';
+} from '../../../store/jobs/job-control.js';
+import type { LogLimits, StoredLogLine } from '../../../store/jobs/job-logs.js';
+import type { JobRecords } from '../../../store/jobs/job-records.js';
+import type { Inserted, NewJob } from '../../../store/jobs/new-job.js';
+import type { SpooledJob } from '../../../store/jobs/spooled-job.js';
+import type { RetentionRequest, RetentionResult } from '../../../store/upkeep/upkeep.js';
+import type { WatchedAnswer, WatchMarks } from '../../../store/jobs/watched-jobs.js';
 import type { Database, MongoTransaction } from '../database.js';
 import { appendLogs, deleteLogs, readLogs } from '../history/job-logs.js';
 import { Retention } from '../history/retention.js';

@@ -5,7 +5,7 @@
  */
 import type { Document } from 'mongodb';
 import { type JobStatus, LIVE_STATUSES, TERMINAL_STATUSES } from '../../../jobs/job-status.js';
-import type { JobQuery } from '../../../store/job-control.js';
+import type { JobQuery } from '../../../store/jobs/job-control.js';
 import type { Database } from '../database.js';
 import { allOf, filterOf, idsOfBatch, type JobFilter, QUEUED, RUNNING, statusesOf } from './job-filter.js';
 

@@ -7,7 +7,7 @@ import { createHash } from 'node:crypto';
 import type { AnyBulkWriteOperation, Document } from 'mongodb';
 import { FEATURE_LIMIT } from '../../../jobs/job-rules.js';
 import { FAIR_ROUND_EVERY, type Turn } from '../../../jobs/turns.js';
-import type { AdmissionAnswer, AdmissionRequest } from '../../../store/limit-store.js';
+import type { AdmissionAnswer, AdmissionRequest } from '../../../store/limits/limit-store.js';
 import { type Admissions, chooseAdmissions } from '../../../store/rules/admission.js';
 import { newId } from '../../../support/randomness.js';
 import { realTime } from '../../../support/timing/clock.js';

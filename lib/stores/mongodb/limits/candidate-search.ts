@@ -7,7 +7,7 @@ import { isDeepStrictEqual } from 'node:util';
 import type { Document } from 'mongodb';
 import { reservedFor } from '../../../jobs/features.js';
 import type { Turn } from '../../../jobs/turns.js';
-import type { AdmissionRequest, DeclaredLimit } from '../../../store/limit-store.js';
+import type { AdmissionRequest, DeclaredLimit } from '../../../store/limits/limit-store.js';
 import {
   byPosition,
   type Candidate,

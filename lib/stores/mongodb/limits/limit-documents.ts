@@ -2,7 +2,7 @@
 import type { Collection, UpdateFilter } from 'mongodb';
 import type { PriorityRank } from '../../../jobs/priority.js';
 import type { Turn } from '../../../jobs/turns.js';
-import type { DeclaredLimit, LimitNumbers } from '../../../store/limit-store.js';
+import type { DeclaredLimit, LimitNumbers } from '../../../store/limits/limit-store.js';
 import type { Start } from '../../../store/rules/admission.js';
 import type { Breaker } from '../../../store/rules/breaker.js';
 import { duplicatesOf } from '../commands.js';

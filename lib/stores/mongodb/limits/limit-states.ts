@@ -5,7 +5,7 @@
  */
 import { DEBOUNCE_SUFFIX, FEATURE_LIMIT } from '../../../jobs/job-rules.js';
 import { holdKeyOf, type Turn } from '../../../jobs/turns.js';
-import type { DeclaredLimit, LimitNumbers, LimitUse } from '../../../store/limit-store.js';
+import type { DeclaredLimit, LimitNumbers, LimitUse } from '../../../store/limits/limit-store.js';
 import { type Permit, permitsOf, type Start } from '../../../store/rules/admission.js';
 import { activeTrialOf, type Breaker, breakerKeyOf } from '../../../store/rules/breaker.js';
 import { isHeld } from '../../../store/rules/job-state.js';

@@ -4,7 +4,7 @@
  */
 import type { Filter, UpdateFilter } from 'mongodb';
 import { isInternalLimit } from '../../../jobs/limits.js';
-import type { ClaimRef } from '../../../store/exchange.js';
+import type { ClaimRef } from '../../../store/queue/exchange.js';
 import {
   type AdmissionAnswer,
   type AdmissionRequest,
@@ -16,9 +16,9 @@ import {
   type LimitKeyInfo,
   type LimitNumbers,
   LimitStore,
-} from '../../../store/limit-store.js';
+} from '../../../store/limits/limit-store.js';
 import { applyReport } from '../../../store/rules/breaker.js';
-import { StoreError } from '../../../store/store-fault.js';
+import { StoreError } from '../../../store/faults/store-fault.js';
 import { ONE_BATCH } from '../commands.js';
 import type { Database } from '../database.js';
 import { changeJobs } from '../jobs/change-jobs.js';

@@ -4,12 +4,12 @@
  */
 import type { PriorityRank } from '../../../jobs/priority.js';
 import type { JobTurns, Turn } from '../../../jobs/turns.js';
-import type { WaitingForLimit } from '../../../store/job-control.js';
-import type { DeclaredLimit, LimitInfo, LimitKeyInfo, LimitUse } from '../../../store/limit-store.js';
+import type { WaitingForLimit } from '../../../store/jobs/job-control.js';
+import type { DeclaredLimit, LimitInfo, LimitKeyInfo, LimitUse } from '../../../store/limits/limit-store.js';
 import { activeTrialOf, breakerState } from '../../../store/rules/breaker.js';
 import { NEVER_DUE } from '../../../store/rules/outcomes.js';
-import { type ReadyJobs, startableJobs } from '../../../store/startable-jobs.js';
-import { MAX_BEHIND, type TurnFacts, waitingForOf } from '../../../store/waiting-for.js';
+import { type ReadyJobs, startableJobs } from '../../../store/limits/startable-jobs.js';
+import { MAX_BEHIND, type TurnFacts, waitingForOf } from '../../../store/jobs/waiting-for.js';
 import { groupBy } from '../../../support/collections/group-by.js';
 import { ONE_BATCH, readAll } from '../commands.js';
 import type { Database } from '../database.js';

@@ -3,7 +3,7 @@
  * reservation only succeeds if nobody has written the key's document since the admission has read it. If the process dies
  * after the reservation, the starts count although no job has started, which never exceeds a rate.
  */
-import type { DeclaredLimit } from '../../../store/limit-store.js';
+import type { DeclaredLimit } from '../../../store/limits/limit-store.js';
 import { UNCONFIRMED_MS } from '../../../store/rules/admission.js';
 import type { Database } from '../database.js';
 import { newRevision } from '../jobs/job-document.js';

@@ -4,7 +4,7 @@
  * start first, which is called an offer. Nothing here is needed to keep a limit, so none of its writes is conditional.
  */
 import type { Collection, Document } from 'mongodb';
-import type { AdmissionRequest } from '../../../store/limit-store.js';
+import type { AdmissionRequest } from '../../../store/limits/limit-store.js';
 import { chooseAdmissions, type DueJob } from '../../../store/rules/admission.js';
 import type { Database } from '../database.js';
 import { headPipelines, type HeadsRequest, type QueueEntry } from '../queue/heads.js';

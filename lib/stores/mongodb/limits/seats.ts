@@ -2,7 +2,7 @@
  * Reads, chooses and frees the seats with which running jobs count against a concurrency. A seat is stored in its job, so
  * the write that ends a claim also frees its seats. Only the seats of a handler that is still running are kept longer.
  */
-import type { ClaimRef } from '../../../store/exchange.js';
+import type { ClaimRef } from '../../../store/queue/exchange.js';
 import { ONE_BATCH } from '../commands.js';
 import type { Database } from '../database.js';
 import { changeJobs, readHeads } from '../jobs/change-jobs.js';

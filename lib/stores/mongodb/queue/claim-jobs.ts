@@ -5,8 +5,8 @@
  */
 import type { AnyBulkWriteOperation, BulkWriteOptions } from 'mongodb';
 import type { PriorityRank } from '../../../jobs/priority.js';
-import type { ClaimedJob, ExchangeAnswer, ExchangeRequest } from '../../../store/exchange.js';
-import type { BucketRef } from '../../../store/membership.js';
+import type { ClaimedJob, ExchangeAnswer, ExchangeRequest } from '../../../store/queue/exchange.js';
+import type { BucketRef } from '../../../store/nodes/membership.js';
 import { byClaimOrder, claimable, compareDue } from '../../../store/rules/claims.js';
 import { realTime } from '../../../support/timing/clock.js';
 import type { Database } from '../database.js';

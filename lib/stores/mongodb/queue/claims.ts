@@ -4,9 +4,9 @@
  * token, and reads the bucket again after the write. Jobs that the worker will never learn about are released.
  */
 import type { UpdateFilter } from 'mongodb';
-import type { BucketRef } from '../../../store/membership.js';
+import type { BucketRef } from '../../../store/nodes/membership.js';
 import { released } from '../../../store/rules/job-state.js';
-import { isOutage, StoreError } from '../../../store/store-fault.js';
+import { isOutage, StoreError } from '../../../store/faults/store-fault.js';
 import { realTime } from '../../../support/timing/clock.js';
 import type { Database } from '../database.js';
 import type { JobDocument, JobHead } from '../documents.js';

@@ -4,7 +4,12 @@
  */
 import type { Document } from 'mongodb';
 import type { PriorityRank } from '../../../jobs/priority.js';
-import type { ForeignRequest, ForeignStream, ProbeAnswer, ProbeRequest } from '../../../store/exchange.js';
+import type {
+  ForeignRequest,
+  ForeignStream,
+  ProbeAnswer,
+  ProbeRequest,
+} from '../../../store/queue/exchange.js';
 import { canRun } from '../../../store/rules/claims.js';
 import type { Database } from '../database.js';
 import { IN_DUE_ORDER, prioritiesOf, runnableBy } from './heads.js';

@@ -4,8 +4,8 @@
  */
 import type { Document } from 'mongodb';
 import { PRIORITY_RANKS, type PriorityRank } from '../../../jobs/priority.js';
-import type { ExchangeRequest, HandlerFilter } from '../../../store/exchange.js';
-import type { BucketRef } from '../../../store/membership.js';
+import type { ExchangeRequest, HandlerFilter } from '../../../store/queue/exchange.js';
+import type { BucketRef } from '../../../store/nodes/membership.js';
 import type { JobDocument } from '../documents.js';
 
 /** The fields by which a claim chooses a job. `bytes` is `null` for a small job. */

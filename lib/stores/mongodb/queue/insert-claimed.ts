@@ -2,10 +2,10 @@
  * Inserts jobs as already claimed, for `MongoQueue`. As for any claim, the bucket is read before and after the write. If
  * the bucket was lost in between, the jobs stay as pending jobs, and the caller learns that the result is unknown.
  */
-import type { ClaimedJob } from '../../../store/exchange.js';
-import type { BucketRef } from '../../../store/membership.js';
-import type { NewJob } from '../../../store/new-job.js';
-import { StoreError } from '../../../store/store-fault.js';
+import type { ClaimedJob } from '../../../store/queue/exchange.js';
+import type { BucketRef } from '../../../store/nodes/membership.js';
+import type { NewJob } from '../../../store/jobs/new-job.js';
+import { StoreError } from '../../../store/faults/store-fault.js';
 import type { Database } from '../database.js';
 import { insertJobs } from '../insert/insert-jobs.js';
 import type { ClaimedNewJob } from '../insert/write-jobs.js';

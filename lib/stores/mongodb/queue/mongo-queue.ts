@@ -13,10 +13,10 @@ import type {
   ProbeRequest,
   ReconcileAnswer,
   ReconcileRequest,
-} from '../../../store/exchange.js';
-import type { JobQueue, LateOutcome } from '../../../store/job-queue.js';
-import type { BucketRef } from '../../../store/membership.js';
-import type { NewJob } from '../../../store/new-job.js';
+} from '../../../store/queue/exchange.js';
+import type { JobQueue, LateOutcome } from '../../../store/queue/job-queue.js';
+import type { BucketRef } from '../../../store/nodes/membership.js';
+import type { NewJob } from '../../../store/jobs/new-job.js';
 import { isHeld } from '../../../store/rules/job-state.js';
 import { acceptsLateOutcome, wasSettled } from '../../../store/rules/outcomes.js';
 import type { Database } from '../database.js';

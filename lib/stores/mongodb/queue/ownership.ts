@@ -3,8 +3,8 @@
  * and admissions use this to need only one round trip for each of their reads.
  */
 import type { Document } from 'mongodb';
-import type { ExchangeAnswer } from '../../../store/exchange.js';
-import type { BucketRef, BucketStatus } from '../../../store/membership.js';
+import type { ExchangeAnswer } from '../../../store/queue/exchange.js';
+import type { BucketRef, BucketStatus } from '../../../store/nodes/membership.js';
 import { realTime } from '../../../support/timing/clock.js';
 import type { CollectionName } from '../collections.js';
 import type { Database } from '../database.js';

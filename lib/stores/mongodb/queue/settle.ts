@@ -3,7 +3,7 @@
  * successes of simple jobs are written without reading the jobs. Everything else goes through the shared rules.
  */
 import type { AnyBulkWriteOperation } from 'mongodb';
-import type { ExchangeAnswer, ExchangeRequest, Settlement } from '../../../store/exchange.js';
+import type { ExchangeAnswer, ExchangeRequest, Settlement } from '../../../store/queue/exchange.js';
 import { isHeld } from '../../../store/rules/job-state.js';
 import { afterOutcome } from '../../../store/rules/outcomes.js';
 import type { Database } from '../database.js';

@@ -1,13 +1,13 @@
 /** Reads the nodes, their buckets and the nodes that have left, for `MongoReasons`. */
-import type { NodeProfile } from '../../../store/membership.js';
-import type { NodeVitals } from '../../../store/node-vitals.js';
+import type { NodeProfile } from '../../../store/nodes/membership.js';
+import type { NodeVitals } from '../../../store/nodes/node-vitals.js';
 import {
   type ClusterFacts,
   FEATURE_WANTED_MS,
   MAX_COUNTED,
   type NodeFacts,
   type NodesFacts,
-} from '../../../store/reason-store.js';
+} from '../../../store/operations/reason-store.js';
 import { isSuspect, parsed } from '../../../store/rules/claims.js';
 import { LOST_FOR_MS, RECENTLY_MS } from '../../../store/rules/facts.js';
 import { ageMs } from '../../../store/rules/nodes.js';

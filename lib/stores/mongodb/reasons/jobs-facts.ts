@@ -2,7 +2,7 @@
  * Reads what `diagnose` needs to know about jobs, for `MongoReasons`. It takes a sample from the front of each lane and
  * priority, so its cost does not grow with the number of jobs.
  */
-import { type JobsFacts, MAX_COUNTED, type WaitingJobs } from '../../../store/reason-store.js';
+import { type JobsFacts, MAX_COUNTED, type WaitingJobs } from '../../../store/operations/reason-store.js';
 import { RECENTLY_MS, workOf } from '../../../store/rules/facts.js';
 import { isAtWait } from '../../../store/rules/job-state.js';
 import { defined } from '../../../support/collections/defined.js';

@@ -3,7 +3,7 @@
  * from the start of an index up to a limit. No read waits for a transaction, and the reads do not share a snapshot.
  */
 import type { FindingDraft } from '../../../store/findings/finding.js';
-import type { JobView } from '../../../store/job-control.js';
+import type { JobView } from '../../../store/jobs/job-control.js';
 import {
   type Examination,
   type JobFacts,
@@ -12,12 +12,12 @@ import {
   type NodesFacts,
   ReasonStore,
   type StepFacts,
-} from '../../../store/reason-store.js';
+} from '../../../store/operations/reason-store.js';
 import { parsed } from '../../../store/rules/claims.js';
 import { ownFactsOf } from '../../../store/rules/facts.js';
 import { isLive } from '../../../store/rules/job-state.js';
-import { NOTES } from '../../../store/step-store.js';
-import { findCycleOf, findCycles, type WaitGraph } from '../../../store/wait-graph.js';
+import { NOTES } from '../../../store/steps/step-store.js';
+import { findCycleOf, findCycles, type WaitGraph } from '../../../store/steps/wait-graph.js';
 import { defined } from '../../../support/collections/defined.js';
 import { filterOfNode } from '../cluster/node-documents.js';
 import type { Database } from '../database.js';

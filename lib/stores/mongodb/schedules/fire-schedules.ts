@@ -30,8 +30,8 @@ import type {
   OccurrenceOutcome,
   OnHeld,
   TriggerRequest,
-} from '../../../store/schedule-store.js';
-import { faultKindOf, isLockTimeout, StoreError } from '../../../store/store-fault.js';
+} from '../../../store/schedules/schedule-store.js';
+import { faultKindOf, isLockTimeout, StoreError } from '../../../store/faults/store-fault.js';
 import { loggerOf } from '../../../support/logging/line-logger.js';
 import { redactSecrets } from '../../../support/logging/redact-secrets.js';
 import type { Database } from '../database.js';

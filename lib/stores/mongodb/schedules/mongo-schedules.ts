@@ -25,9 +25,9 @@ import {
   type ScheduleWrite,
   type TriggerRequest,
   type WriteOutcome,
-} from '../../../store/schedule-store.js';
+} from '../../../store/schedules/schedule-store.js';
 import { ageMs } from '../../../store/rules/nodes.js';
-import { isLockTimeout } from '../../../store/store-fault.js';
+import { isLockTimeout } from '../../../store/faults/store-fault.js';
 import { leases, ownerOf, takeLease } from '../cluster/mongo-locks.js';
 import type { Database, MongoTransaction } from '../database.js';
 import { LOCK_WAIT_MS } from '../jobs/change-jobs.js';

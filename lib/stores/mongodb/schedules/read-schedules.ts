@@ -8,7 +8,7 @@ import type {
   OccurrenceRow,
   OccurrencesRequest,
   ScheduleRow,
-} from '../../../store/schedule-store.js';
+} from '../../../store/schedules/schedule-store.js';
 import { pick } from '../../../support/collections/pick.js';
 import type { Database } from '../database.js';
 import { readDisabled } from '../insert/disabled.js';

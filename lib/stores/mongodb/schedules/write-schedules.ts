@@ -10,7 +10,7 @@ import type {
   ScheduleMark,
   ScheduleWrite,
   WriteOutcome,
-} from '../../../store/schedule-store.js';
+} from '../../../store/schedules/schedule-store.js';
 import { tolerate } from '../commands.js';
 import type { Database } from '../database.js';
 import { CODE } from '../faults.js';

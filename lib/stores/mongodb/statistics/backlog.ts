@@ -5,8 +5,8 @@
  */
 import type { Document } from 'mongodb';
 import type { PriorityRank } from '../../../jobs/priority.js';
-import type { DeclaredLimit } from '../../../store/limit-store.js';
-import type { BacklogView } from '../../../store/statistics-store.js';
+import type { DeclaredLimit } from '../../../store/limits/limit-store.js';
+import type { BacklogView } from '../../../store/operations/statistics-store.js';
 import { readAll } from '../commands.js';
 import type { Database } from '../database.js';
 import type { QueueKind } from '../documents.js';

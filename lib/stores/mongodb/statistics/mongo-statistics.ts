@@ -3,7 +3,7 @@
  * numbers, and workers add their counters. The work of each call is bounded, however long the history is.
  */
 import { ACTS_ON, type JobAction } from '../../../jobs/job-status.js';
-import type { JobQuery, PageRequest } from '../../../store/job-control.js';
+import type { JobQuery, PageRequest } from '../../../store/jobs/job-control.js';
 import { headlineOf } from '../../../store/rules/error-groups.js';
 import {
   type BacklogView,
@@ -16,7 +16,7 @@ import {
   type SeriesRequest,
   StatisticsStore,
   type TallyStore,
-} from '../../../store/statistics-store.js';
+} from '../../../store/operations/statistics-store.js';
 import type { Database } from '../database.js';
 import { HEAD, VIEW } from '../jobs/job-document.js';
 import {

@@ -2,13 +2,13 @@
  * Chooses a bounded number of jobs that represent all jobs of a query, for the counts of `MongoStatistics`. Small sets are
  * read whole. Larger sets are sampled from an index, and the largest from the whole collection.
  */
-import type { JobQuery } from '../../../store/job-control.js';
+import type { JobQuery } from '../../../store/jobs/job-control.js';
 import {
   type DeadLetterGroup,
   type DeadLetterSummary,
   type JobCount,
   MAX_ERROR_GROUPS,
-} from '../../../store/statistics-store.js';
+} from '../../../store/operations/statistics-store.js';
 import { headlineOf } from '../../../store/rules/error-groups.js';
 import type { Database } from '../database.js';
 import type { JobDocument } from '../documents.js';

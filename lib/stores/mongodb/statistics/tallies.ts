@@ -12,7 +12,7 @@ import {
   type SeriesRequest,
   TALLY_SLOTS,
   TALLY_STEPS_MS,
-} from '../../../store/statistics-store.js';
+} from '../../../store/operations/statistics-store.js';
 import type { Database } from '../database.js';
 
 /** The lane name under which the total of all lanes is stored. No real lane can have an empty name. */

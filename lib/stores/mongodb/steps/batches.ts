@@ -5,7 +5,7 @@
  */
 import type { ClientSession, Document, Filter, UpdateFilter } from 'mongodb';
 import type { BatchProgress } from '../../../jobs/batches.js';
-import type { NewJob } from '../../../store/new-job.js';
+import type { NewJob } from '../../../store/jobs/new-job.js';
 import {
   batchAfterCheck,
   type BatchJobs,
@@ -19,7 +19,7 @@ import {
   type CheckedBatches,
   type NewBatch,
   type StepStore,
-} from '../../../store/step-store.js';
+} from '../../../store/steps/step-store.js';
 import { newId } from '../../../support/randomness.js';
 import { tolerate } from '../commands.js';
 import type { Database } from '../database.js';

@@ -8,9 +8,9 @@
  */
 import type { ClientSession } from 'mongodb';
 import { ClaimLostError } from '../../../errors/execution-errors.js';
-import type { ClaimRef } from '../../../store/exchange.js';
-import { STOPPED } from '../../../store/step-store.js';
-import { StoreError } from '../../../store/store-fault.js';
+import type { ClaimRef } from '../../../store/queue/exchange.js';
+import { STOPPED } from '../../../store/steps/step-store.js';
+import { StoreError } from '../../../store/faults/store-fault.js';
 import { findByIds } from '../commands.js';
 import type { Database } from '../database.js';
 import { CODE, codeOf } from '../faults.js';

@@ -4,7 +4,7 @@
  */
 import { isLive, type JobChange } from '../../../store/rules/job-state.js';
 import { noteRecord } from '../../../store/rules/workflows.js';
-import { NOTES } from '../../../store/step-store.js';
+import { NOTES } from '../../../store/steps/step-store.js';
 import type { JobHead } from '../documents.js';
 import type { LogEntry, StepFields, StoredBranch } from './step-documents.js';
 

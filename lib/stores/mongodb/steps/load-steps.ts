@@ -4,9 +4,9 @@
  * deleted, and would run all of its steps again.
  */
 import type { StepInfo } from '../../../jobs/steps.js';
-import type { ClaimRef } from '../../../store/exchange.js';
+import type { ClaimRef } from '../../../store/queue/exchange.js';
 import { parsed } from '../../../store/rules/claims.js';
-import type { RecordPage, StepRecord, StepStore } from '../../../store/step-store.js';
+import type { RecordPage, StepRecord, StepStore } from '../../../store/steps/step-store.js';
 import { pick } from '../../../support/collections/pick.js';
 import { mapInSlices } from '../../../support/timing/slices.js';
 import { findByIds } from '../commands.js';

@@ -4,7 +4,7 @@
  */
 import type { BatchProgress } from '../../../jobs/batches.js';
 import type { StepInfo } from '../../../jobs/steps.js';
-import type { ClaimRef } from '../../../store/exchange.js';
+import type { ClaimRef } from '../../../store/queue/exchange.js';
 import {
   type BatchState,
   type CheckedBatches,
@@ -16,8 +16,8 @@ import {
   type WaitCheck,
   type WaitEndings,
   type Woken,
-} from '../../../store/step-store.js';
-import { StoreError } from '../../../store/store-fault.js';
+} from '../../../store/steps/step-store.js';
+import { StoreError } from '../../../store/faults/store-fault.js';
 import type { Database, MongoTransaction } from '../database.js';
 import { newRevision } from '../jobs/job-document.js';
 import { batchState, checkBatches, closeBatch, openBatch, progressOfBatches } from './batches.js';

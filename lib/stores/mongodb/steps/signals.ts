@@ -4,7 +4,7 @@
  */
 import type { AnyBulkWriteOperation, ClientSession } from 'mongodb';
 import { isAtWait } from '../../../store/rules/job-state.js';
-import type { NewSignal, Woken } from '../../../store/step-store.js';
+import type { NewSignal, Woken } from '../../../store/steps/step-store.js';
 import { newId } from '../../../support/randomness.js';
 import { realTime, sleep } from '../../../support/timing/clock.js';
 import type { Database } from '../database.js';

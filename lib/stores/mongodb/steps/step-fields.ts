@@ -1,5 +1,5 @@
 /** Declares what a job's own document holds of its steps and waits. `step-documents.ts` explains why they are there. */
-import type { StepRecord, WaitBranch } from '../../../store/step-store.js';
+import type { StepRecord, WaitBranch } from '../../../store/steps/step-store.js';
 
 /** The fields of a job that has steps. */
 export interface StepFields {

@@ -4,8 +4,8 @@
  */
 import type { Filter } from 'mongodb';
 import { openBatchesOf } from '../../../store/rules/workflows.js';
-import { BATCH_END } from '../../../store/step-store.js';
-import type { HeldQueue, WaitGraph, WaitLink } from '../../../store/wait-graph.js';
+import { BATCH_END } from '../../../store/steps/step-store.js';
+import type { HeldQueue, WaitGraph, WaitLink } from '../../../store/steps/wait-graph.js';
 import type { Database } from '../database.js';
 import type { JobDocument } from '../documents.js';
 import { QUEUED_PROJECTION, type QueuedJob, readFirstJobs } from '../limits/key-queues.js';

@@ -12,7 +12,7 @@ import {
   type StepStore,
   type WaitCheck,
   type WaitEndings,
-} from '../../../store/step-store.js';
+} from '../../../store/steps/step-store.js';
 import { groupBy } from '../../../support/collections/group-by.js';
 import { findByIds } from '../commands.js';
 import type { Database } from '../database.js';

@@ -5,7 +5,7 @@
 import type { ClientSession } from 'mongodb';
 import { batchIdOf } from '../../../jobs/batches.js';
 import type { WorkflowCounts } from '../../../jobs/job-filter.js';
-import type { ControlAction } from '../../../store/job-control.js';
+import type { ControlAction } from '../../../store/jobs/job-control.js';
 import { batchAfterRedrive } from '../../../store/rules/waits.js';
 import {
   batchesToSendAgain,
@@ -15,8 +15,8 @@ import {
   startsOver,
   undoAfterRedrive,
 } from '../../../store/rules/workflows.js';
-import { RETRY_WAIT, type StepRecord } from '../../../store/step-store.js';
-import { isLockTimeout, StoreError } from '../../../store/store-fault.js';
+import { RETRY_WAIT, type StepRecord } from '../../../store/steps/step-store.js';
+import { isLockTimeout, StoreError } from '../../../store/faults/store-fault.js';
 import { defined } from '../../../support/collections/defined.js';
 import { realTime } from '../../../support/timing/clock.js';
 import { findByIds } from '../commands.js';

@@ -5,11 +5,11 @@
  */
 import type { AnyBulkWriteOperation, Document } from 'mongodb';
 import { HASHED_KEYS_MARK, STEPS_MARK } from '../../../jobs/steps.js';
-import type { ClaimRef } from '../../../store/exchange.js';
+import type { ClaimRef } from '../../../store/queue/exchange.js';
 import { isHeld } from '../../../store/rules/job-state.js';
 import { compareBranches } from '../../../store/rules/waits.js';
-import type { StepWrite, Unserved, WaitBranch } from '../../../store/step-store.js';
-import { isLockTimeout, StoreError } from '../../../store/store-fault.js';
+import type { StepWrite, Unserved, WaitBranch } from '../../../store/steps/step-store.js';
+import { isLockTimeout, StoreError } from '../../../store/faults/store-fault.js';
 import { groupBy } from '../../../support/collections/group-by.js';
 import { fewAtATime, findByIds, tolerate } from '../commands.js';
 import type { Database } from '../database.js';

@@ -6,7 +6,7 @@
 import type { AsyncLocalStorage } from 'node:async_hooks';
 import type { ClientSession, MongoClient } from 'mongodb';
 import { jobStorage } from '../../../jobs/current-job.js';
-import type { TransactionContext } from '../../../store/transactions.js';
+import type { TransactionContext } from '../../../store/transactions/transactions.js';
 import { at, hasMethods } from '../../../support/input/shapes.js';
 
 type SessionStorage = AsyncLocalStorage<{ readonly session: unknown } | undefined>;

@@ -9,8 +9,8 @@ import {
   TransactionEndedByHandlerError,
   TransactionOverError,
 } from '../../../errors/execution-errors.js';
-import { StoreError } from '../../../store/store-fault.js';
-import type { AppTransaction, CommitEnd } from '../../../store/transactions.js';
+import { StoreError } from '../../../store/faults/store-fault.js';
+import type { AppTransaction, CommitEnd } from '../../../store/transactions/transactions.js';
 import { at } from '../../../support/input/shapes.js';
 import { inTime, realTime, within } from '../../../support/timing/clock.js';
 import { type MongoTransaction, UNCONFIRMED_COMMIT } from '../database.js';

@@ -5,8 +5,8 @@
  */
 import type { ClientSession, WriteConcernSettings } from 'mongodb';
 import { TransactionNotActiveError } from '../../../errors/enqueue-errors.js';
-import { TransactionEnd } from '../../../store/transaction-end.js';
-import type { JoinedCall } from '../../../store/transactions.js';
+import { TransactionEnd } from '../../../store/transactions/transaction-end.js';
+import type { JoinedCall } from '../../../store/transactions/transactions.js';
 import { at } from '../../../support/input/shapes.js';
 import { realTime } from '../../../support/timing/clock.js';
 import type { MongoTransaction } from '../database.js';

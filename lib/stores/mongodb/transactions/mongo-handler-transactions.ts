@@ -4,15 +4,15 @@
  * Each transaction carries the tag of its claim, by which a rescue finds and aborts it.
  */
 import type { Document } from 'mongodb';
-import type { ClaimRef } from '../../../store/exchange.js';
+import type { ClaimRef } from '../../../store/queue/exchange.js';
 import { isHeld } from '../../../store/rules/job-state.js';
-import { faultReasonOf, isUnanswered } from '../../../store/store-fault.js';
+import { faultReasonOf, isUnanswered } from '../../../store/faults/store-fault.js';
 import type {
   AppTransactionRequest,
   AppTransactions,
   SettlementWithin,
   TransactionPool,
-} from '../../../store/transactions.js';
+} from '../../../store/transactions/transactions.js';
 import { realTime, within } from '../../../support/timing/clock.js';
 import { type Database, type MongoTransaction, TRANSACTION_OPTIONS } from '../database.js';
 import { CODE, codeOf, driverErrorOf, hasLabel, isConflict, toStoreError } from '../faults.js';

@@ -6,7 +6,11 @@ import type { ClientSession } from 'mongodb';
 import { InvalidOptionError } from '../../../errors/boot-errors.js';
 import { ForeignTransactionError, TransactionNotActiveError } from '../../../errors/enqueue-errors.js';
 import { TransactionalNeedsDataSourceError } from '../../../errors/execution-errors.js';
-import type { TransactionContext, TransactionFault, Transactions } from '../../../store/transactions.js';
+import type {
+  TransactionContext,
+  TransactionFault,
+  Transactions,
+} from '../../../store/transactions/transactions.js';
 import { isPlainObject } from '../../../support/input/reader.js';
 import { at, hasMethods } from '../../../support/input/shapes.js';
 import type { Database, MongoTransaction } from '../database.js';

@@ -12,7 +12,7 @@ import {
   limitMs,
   runHeartbeatLoop,
   within,
-} from '../../../store/heartbeat-loop.js';
+} from '../../../store/nodes/heartbeat-loop.js';
 import { meetSession, refusesOptions } from '../connections/server-session.js';
 
 const { statement, pinned, offsetMs, applicationName } = workerData;

@@ -5,14 +5,14 @@
  * it.
  */
 import type { PriorityRank } from '../../../jobs/priority.js';
-import type { BucketRef } from '../../../store/membership.js';
+import type { BucketRef } from '../../../store/nodes/membership.js';
 import type {
   FallbackNeed,
   FallbackNeedRequest,
   FallbackRequest,
   StarvingAnswer,
   StarvingRequest,
-} from '../../../store/upkeep.js';
+} from '../../../store/upkeep/upkeep.js';
 import { newId } from '../../../support/randomness.js';
 import type { PostgresSession } from '../session.js';
 import { type MakeStatement, runnable, storeClock } from '../sql.js';

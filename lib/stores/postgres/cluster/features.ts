@@ -3,7 +3,7 @@
  * active feature is in migrations/0018-features.ts. An activation and that trigger take the same advisory lock, so one
  * of the two always sees the other's commit.
  */
-import type { FeatureState, Reservations } from '../../../store/membership.js';
+import type { FeatureState, Reservations } from '../../../store/nodes/membership.js';
 import { STATUS } from '../job-codes.js';
 import { standsInLine } from '../migrations/0010-limits.js';
 import { featureLockKey, RESERVED_PREFIX } from '../migrations/0018-features.js';

@@ -5,8 +5,8 @@
  */
 import { randomBytes } from 'node:crypto';
 import { Throttle } from '../../../support/logging/throttle.js';
-import { toStoredName, withLeaseRetries } from '../../../store/leases.js';
-import type { FencedLeases } from '../../../store/lock-store.js';
+import { toStoredName, withLeaseRetries } from '../../../store/locks/leases.js';
+import type { FencedLeases } from '../../../store/locks/lock-store.js';
 import { realTime } from '../../../support/timing/clock.js';
 import type { PostgresSession } from '../session.js';
 import { type MakeStatement, quoteLiteral, type Row, storeClock } from '../sql.js';

@@ -5,8 +5,8 @@
 import { dirname, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import pg, { type ClientConfig } from 'pg';
-import type { HeartbeatThread } from '../../../store/heartbeat-thread.js';
-import type { BeatAnswer, BeatRequest, Notice } from '../../../store/membership.js';
+import type { HeartbeatThread } from '../../../store/nodes/heartbeat-thread.js';
+import type { BeatAnswer, BeatRequest, Notice } from '../../../store/nodes/membership.js';
 import { realTime } from '../../../support/timing/clock.js';
 import { type DriverError, toConnectError, toStoreError } from '../connections/classify-fault.js';
 import { PINNED, pinnedOptions } from '../connections/driver.js';

@@ -3,8 +3,8 @@
  * lanes that no node serves. The main callers are `PostgresBucketStore` and `PostgresJobStore`. Some queries read a
  * lane's pending jobs separately for each priority, in due order, and the code calls each such list a stream.
  */
-import type { LaneView } from '../../../store/bucket-store.js';
-import type { UnservedLane } from '../../../store/upkeep.js';
+import type { LaneView } from '../../../store/buckets/bucket-store.js';
+import type { UnservedLane } from '../../../store/upkeep/upkeep.js';
 import type { PostgresSession } from '../session.js';
 import { type MakeStatement, type Row, storeClock } from '../sql.js';
 import { STATUS } from '../job-codes.js';

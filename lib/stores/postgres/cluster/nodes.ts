@@ -3,7 +3,7 @@
  * its id and an epoch. Epochs come from a sequence, and must never repeat.
  */
 import { jsonText } from '../../../jobs/json-writer.js';
-import type { NodeRef, NodeRegistration, NodeView } from '../../../store/membership.js';
+import type { NodeRef, NodeRegistration, NodeView } from '../../../store/nodes/membership.js';
 import type { PostgresSession } from '../session.js';
 import { type MakeStatement, type Row, storeClock } from '../sql.js';
 import { deleteEmptyBucketsOf, loseBucketsOf } from './buckets.js';

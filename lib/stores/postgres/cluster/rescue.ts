@@ -12,8 +12,8 @@ import type {
   NodeRef,
   RescueReport,
   RescueRequest,
-} from '../../../store/membership.js';
-import { faultKindOf, isLockTimeout, mayBeOneRow } from '../../../store/store-fault.js';
+} from '../../../store/nodes/membership.js';
+import { faultKindOf, isLockTimeout, mayBeOneRow } from '../../../store/faults/store-fault.js';
 import { failureJobs } from '../exchange/failure-jobs.js';
 import { marksOf, orphanedMarks } from '../exchange/start-marks.js';
 import { ensurePartitions } from '../history/partitions.js';

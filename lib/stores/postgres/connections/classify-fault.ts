@@ -3,7 +3,7 @@
  * statement may have taken effect, and whether a retry can help. The whole PostgreSQL store classifies its errors here.
  */
 import { asSentence, withFullStop } from '../../../errors/wording.js';
-import { StoreError, type StoreFaultKind } from '../../../store/store-fault.js';
+import { StoreError, type StoreFaultKind } from '../../../store/faults/store-fault.js';
 import { UNCHECKED_GENERATION } from '../failover/generation.js';
 import { tlsFixOf } from './tls-faults.js';
 

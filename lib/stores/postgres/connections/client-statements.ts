@@ -7,7 +7,7 @@ import type { ClientTransaction, FirstInsertOptions } from '../clients/client.js
 import { at } from '../../../support/input/shapes.js';
 import { describeError } from '../../../errors/describe-error.js';
 import { TransactionNotActiveError } from '../../../errors/enqueue-errors.js';
-import type { TransactionFault } from '../../../store/transactions.js';
+import type { TransactionFault } from '../../../store/transactions/transactions.js';
 import type { Row } from '../sql.js';
 import { lacksResources } from './classify-fault.js';
 

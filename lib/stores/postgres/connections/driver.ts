@@ -5,7 +5,7 @@
  */
 import { connect, type Socket } from 'node:net';
 import pg, { type Client } from 'pg';
-import { StoreError } from '../../../store/store-fault.js';
+import { StoreError } from '../../../store/faults/store-fault.js';
 import { inTime, realTime, within } from '../../../support/timing/clock.js';
 import type { Row } from '../sql.js';
 

@@ -11,7 +11,7 @@ import { StoreClosedError } from '../../../errors/store-errors.js';
 import { type LineLogger, loggerOf } from '../../../support/logging/line-logger.js';
 import { redactedMessage } from '../../../support/logging/redact-error.js';
 import { Throttle } from '../../../support/logging/throttle.js';
-import { StoreError } from '../../../store/store-fault.js';
+import { StoreError } from '../../../store/faults/store-fault.js';
 import { Alarm, realTime, Waiters, within } from '../../../support/timing/clock.js';
 import type { Row, Statement } from '../sql.js';
 import { toConnectError, toStoreError } from './classify-fault.js';

@@ -5,9 +5,9 @@
  */
 import pg from 'pg';
 import { StoreClosedError } from '../../../errors/store-errors.js';
-import type { StoreTransaction } from '../../../store/sql-transaction.js';
-import type { PoolLoad } from '../../../store/node-vitals.js';
-import { isReadOnlyFault } from '../../../store/store-fault.js';
+import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
+import type { PoolLoad } from '../../../store/nodes/node-vitals.js';
+import { isReadOnlyFault } from '../../../store/faults/store-fault.js';
 import { realTime, within } from '../../../support/timing/clock.js';
 import type { Row, SqlClient, Statement, TransactionOptions } from '../sql.js';
 import { readOnlyFault, toConnectError, toStoreError } from './classify-fault.js';

@@ -13,9 +13,9 @@ import type {
   ControlPlace,
   ControlStep,
   JobQuery,
-} from '../../../store/job-control.js';
-import { RETRY_WAIT } from '../../../store/step-store.js';
-import { faultKindOf, isLockTimeout } from '../../../store/store-fault.js';
+} from '../../../store/jobs/job-control.js';
+import { RETRY_WAIT } from '../../../store/steps/step-store.js';
+import { faultKindOf, isLockTimeout } from '../../../store/faults/store-fault.js';
 import { realTime } from '../../../support/timing/clock.js';
 import {
   ALIASES,

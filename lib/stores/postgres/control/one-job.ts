@@ -6,7 +6,7 @@ import type { RowHolder } from '../../../errors/control-errors.js';
 import { isUuid } from '../../../support/input/values.js';
 import type { PriorityRank } from '../../../jobs/priority.js';
 import { HASHED_KEYS_MARK } from '../../../jobs/steps.js';
-import type { Canceled, Redriven } from '../../../store/job-control.js';
+import type { Canceled, Redriven } from '../../../store/jobs/job-control.js';
 import { startTimeOf } from '../exchange/start-marks.js';
 import { notedLines } from '../insert/insert-jobs.js';
 import { selectHolders } from '../insert/keys.js';

@@ -7,8 +7,8 @@
 import { defined } from '../../../support/collections/defined.js';
 import type { WorkflowCounts } from '../../../jobs/job-filter.js';
 import { HASHED_KEYS_MARK } from '../../../jobs/steps.js';
-import type { JobQuery } from '../../../store/job-control.js';
-import { NOTES } from '../../../store/step-store.js';
+import type { JobQuery } from '../../../store/jobs/job-control.js';
+import { NOTES } from '../../../store/steps/step-store.js';
 import { batchOf } from '../migrations/0011-steps.js';
 import { conditionOn, Parameters, placesOf } from '../query/find-jobs.js';
 import { type PostgresSession, setForStep } from '../session.js';

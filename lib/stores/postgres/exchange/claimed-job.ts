@@ -6,7 +6,7 @@
  */
 
 import { claimOrder, type PriorityRank } from '../../../jobs/priority.js';
-import type { ClaimedJob } from '../../../store/exchange.js';
+import type { ClaimedJob } from '../../../store/queue/exchange.js';
 import { ATTRIBUTE_COLUMNS } from '../job-columns.js';
 import { decodeTurns } from '../limits/stored-turns.js';
 

@@ -6,15 +6,15 @@
  * (claim.ts), or records outcomes (settle.ts). Other callers may combine these parts in one statement.
  * docs/architecture.md lists the rules that the SQL must keep.
  */
-import type { BucketRef } from '../../../store/membership.js';
+import type { BucketRef } from '../../../store/nodes/membership.js';
 import type {
   ClaimedJob,
   ClaimRef,
   ExchangeAnswer,
   ExchangeRequest,
   Settlement,
-} from '../../../store/exchange.js';
-import type { NewJob } from '../../../store/new-job.js';
+} from '../../../store/queue/exchange.js';
+import type { NewJob } from '../../../store/jobs/new-job.js';
 import { realTime } from '../../../support/timing/clock.js';
 import type { Call } from '../connections/engine-connections.js';
 import { requireGeneration } from '../failover/generation.js';

@@ -5,7 +5,12 @@
  * through `PostgresJobStore`.
  */
 import type { PriorityRank } from '../../../jobs/priority.js';
-import type { ForeignRequest, ForeignStream, ProbeAnswer, ProbeRequest } from '../../../store/exchange.js';
+import type {
+  ForeignRequest,
+  ForeignStream,
+  ProbeAnswer,
+  ProbeRequest,
+} from '../../../store/queue/exchange.js';
 import type { PostgresSession } from '../session.js';
 import { ALL_RANKS, type MakeStatement, runnable } from '../sql.js';
 import { READ_AHEAD } from './claim.js';

@@ -3,9 +3,9 @@
  * outcomes were committed while replies were lost. `recordLate` stores the outcome of a handler that finished after its
  * execution had already been closed.
  */
-import type { LateOutcome } from '../../../store/job-queue.js';
-import type { ReconcileAnswer, ReconcileRequest } from '../../../store/exchange.js';
-import { NOTES } from '../../../store/step-store.js';
+import type { LateOutcome } from '../../../store/queue/job-queue.js';
+import type { ReconcileAnswer, ReconcileRequest } from '../../../store/queue/exchange.js';
+import { NOTES } from '../../../store/steps/step-store.js';
 import { requireGeneration } from '../failover/generation.js';
 import { findById } from '../query/by-id.js';
 import type { PostgresSession } from '../session.js';

@@ -3,8 +3,8 @@
  * writes. Also finds out whether such a transaction committed when the reply to its COMMIT was lost. `PostgresJobStore`
  * calls these functions.
  */
-import type { ClaimRef, Settlement } from '../../../store/exchange.js';
-import type { StoreTransaction } from '../../../store/sql-transaction.js';
+import type { ClaimRef, Settlement } from '../../../store/queue/exchange.js';
+import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 import { isInside } from '../callers-transaction.js';
 import { requireGeneration } from '../failover/generation.js';
 import { selectParentClaimsHeld } from '../insert/keys.js';

@@ -12,7 +12,7 @@
  *   counted or stored.
  */
 
-import type { Settlement } from '../../../store/exchange.js';
+import type { Settlement } from '../../../store/queue/exchange.js';
 import { KEPT, KEPT_FOR_REDRIVE } from '../job-columns.js';
 import { TURN_COLUMNS_TYPED } from '../limits/stored-turns.js';
 import { columnsOf } from '../sql.js';

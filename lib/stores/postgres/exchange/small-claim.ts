@@ -6,7 +6,7 @@
  * running in repeated crashes) and the next due time. Suspects and delayed jobs are announced by wakeups without a
  * ticket, which lead to a full claim.
  */
-import { type ExchangeRequest, FEW_JOBS } from '../../../store/exchange.js';
+import { type ExchangeRequest, FEW_JOBS } from '../../../store/queue/exchange.js';
 import { CHECKED_GENERATION, nextClaimSeq, requireGeneration } from '../failover/generation.js';
 import { STATUS } from '../job-codes.js';
 import { runnable } from '../sql.js';

@@ -3,8 +3,8 @@
  * of this process still exist. The second releases the jobs that may depend on lost writes.
  */
 import { jsonText } from '../../../jobs/json-writer.js';
-import type { ClaimRef } from '../../../store/exchange.js';
-import type { NodeRef } from '../../../store/membership.js';
+import type { ClaimRef } from '../../../store/queue/exchange.js';
+import type { NodeRef } from '../../../store/nodes/membership.js';
 import { discardedKey } from '../migrations/0018-discard.js';
 import type { PostgresSession } from '../session.js';
 import { type MakeStatement, storeClock } from '../sql.js';

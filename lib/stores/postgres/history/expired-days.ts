@@ -2,7 +2,7 @@
  * Decides which daily partitions have expired, by age or by size. Retention drops these partitions, and the archive
  * reads them first, so both must use this file.
  */
-import type { RetentionRequest } from '../../../store/upkeep.js';
+import type { RetentionRequest } from '../../../store/upkeep/upkeep.js';
 import type { PostgresSession } from '../session.js';
 import { type MakeStatement, storeClock } from '../sql.js';
 import { selectPartitions } from './partitions.js';

@@ -3,7 +3,7 @@
  * node's connection for background work (`service`). So the writes are not part of a handler's transaction, do not
  * delay claims, and can be saved even while handlers use every connection of the app's pool.
  */
-import type { LogLimits, StoredLogLine } from '../../../store/job-logs.js';
+import type { LogLimits, StoredLogLine } from '../../../store/jobs/job-logs.js';
 import type { PostgresSession } from '../session.js';
 import type { MakeStatement } from '../sql.js';
 import { LOG_ROWS } from './job-rows.js';

@@ -5,9 +5,9 @@
  */
 import { counted } from '../../../errors/wording.js';
 import type { JobStore } from '../../../store/job-store.js';
-import type { RetentionReport, RetentionRequest } from '../../../store/upkeep.js';
-import { faultKindOf } from '../../../store/store-fault.js';
-import type { Repair, StoreUpkeep } from '../../../store/store-upkeep.js';
+import type { RetentionReport, RetentionRequest } from '../../../store/upkeep/upkeep.js';
+import { faultKindOf } from '../../../store/faults/store-fault.js';
+import type { Repair, StoreUpkeep } from '../../../store/upkeep/store-upkeep.js';
 import type { LineLogger } from '../../../support/logging/line-logger.js';
 import { Throttle } from '../../../support/logging/throttle.js';
 import type { Clock } from '../../../support/timing/clock.js';

@@ -10,9 +10,9 @@ import {
   type ArchiveState,
   type ArchiveStore,
   NOTHING_ARCHIVED,
-} from '../../../store/archive-store.js';
-import { StoreError } from '../../../store/store-fault.js';
-import type { RetentionRequest } from '../../../store/upkeep.js';
+} from '../../../store/upkeep/archive-store.js';
+import { StoreError } from '../../../store/faults/store-fault.js';
+import type { RetentionRequest } from '../../../store/upkeep/upkeep.js';
 import { KEPT, SHOWN } from '../job-columns.js';
 import { decodeJob } from '../query/by-id.js';
 import { ownTransaction, type PostgresSession, type RunQuery } from '../session.js';

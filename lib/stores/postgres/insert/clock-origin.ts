@@ -4,8 +4,8 @@
  * insert. The time must be precise, because a job is compared with signals that may be sent microseconds later. An
  * estimate from the insert's own round trip would be too rough.
  */
-import type { NewJob } from '../../../store/new-job.js';
-import { faultKindOf, StoreError } from '../../../store/store-fault.js';
+import type { NewJob } from '../../../store/jobs/new-job.js';
+import { faultKindOf, StoreError } from '../../../store/faults/store-fault.js';
 import { realTime } from '../../../support/timing/clock.js';
 import type { PostgresSession } from '../session.js';
 import type { MakeStatement } from '../sql.js';

@@ -3,8 +3,8 @@
  * 18. `JobInserter` calls this file. A job that was not merged must be inserted in the same transaction, because that
  * transaction holds the lock on the job's key.
  */
-import { debounceKeyOf, type Inserted, type NewJob } from '../../../store/new-job.js';
-import type { StoreTransaction } from '../../../store/sql-transaction.js';
+import { debounceKeyOf, type Inserted, type NewJob } from '../../../store/jobs/new-job.js';
+import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 import { splitBySize } from '../../../support/collections/split-by-size.js';
 import { markable } from '../callers-transaction.js';
 import type { PostgresSession } from '../session.js';

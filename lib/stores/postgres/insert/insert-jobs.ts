@@ -3,8 +3,8 @@
  * `JobInserter` chooses and sends the variant. The handling of keys must match store/rules/keys.ts.
  */
 import { isoText, jsonText } from '../../../jobs/json-writer.js';
-import type { NewJob } from '../../../store/new-job.js';
-import type { StoreTransaction } from '../../../store/sql-transaction.js';
+import type { NewJob } from '../../../store/jobs/new-job.js';
+import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 import { realTime } from '../../../support/timing/clock.js';
 import { isInside } from '../callers-transaction.js';
 import { requireGeneration } from '../failover/generation.js';

@@ -6,8 +6,8 @@
  * result here is `undefined`. The caller must then use the general statements of insert-jobs.ts.
  */
 import { TransactionNotActiveError } from '../../../errors/enqueue-errors.js';
-import type { Inserted, NewJob } from '../../../store/new-job.js';
-import type { StoreTransaction } from '../../../store/sql-transaction.js';
+import type { Inserted, NewJob } from '../../../store/jobs/new-job.js';
+import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 import { realTime } from '../../../support/timing/clock.js';
 import { isInside } from '../callers-transaction.js';
 import { PLAIN_ATTRIBUTES } from '../../../jobs/job-attributes.js';

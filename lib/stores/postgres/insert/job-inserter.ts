@@ -3,9 +3,9 @@
  * which uses `KeyedGroup` for several jobs with keys. A call inserts either all of its jobs or none.
  */
 import { showValue } from '../../../errors/wording.js';
-import { allOrNothing, type Inserted, type NewJob } from '../../../store/new-job.js';
-import type { StoreTransaction } from '../../../store/sql-transaction.js';
-import { StoreError } from '../../../store/store-fault.js';
+import { allOrNothing, type Inserted, type NewJob } from '../../../store/jobs/new-job.js';
+import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
+import { StoreError } from '../../../store/faults/store-fault.js';
 import { splitBySize } from '../../../support/collections/split-by-size.js';
 import { realTime } from '../../../support/timing/clock.js';
 import { withCommitGuard } from '../callers-transaction.js';

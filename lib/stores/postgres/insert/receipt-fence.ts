@@ -2,8 +2,8 @@
  * Makes an insert fail if its job has been restored from the spool. A statement can sit in a socket through an outage,
  * and reach the server after the restored job has ended. Only apps with a spool send these variants.
  */
-import type { NewJob } from '../../../store/new-job.js';
-import { RECEIPT_PREFIX } from '../../../store/spooled-job.js';
+import type { NewJob } from '../../../store/jobs/new-job.js';
+import { RECEIPT_PREFIX } from '../../../store/jobs/spooled-job.js';
 import type { MakeStatement } from '../sql.js';
 
 const variants = new WeakMap<MakeStatement, MakeStatement>();

@@ -2,11 +2,11 @@
  * Inserts jobs from the spool together with their receipts, for `PostgresJobStore`. The primary key of `job` covers only
  * live jobs, so the receipts are what keeps a job that has ended from being inserted again.
  */
-import type { Inserted } from '../../../store/new-job.js';
+import type { Inserted } from '../../../store/jobs/new-job.js';
 import { type KeyPlan, type KeyRow, notesToRead, planKeys } from '../../../store/rules/spooled-keys.js';
-import { RECEIPT_MS, RECEIPT_PREFIX, type SpooledJob } from '../../../store/spooled-job.js';
-import type { StoreTransaction } from '../../../store/sql-transaction.js';
-import { StoreError } from '../../../store/store-fault.js';
+import { RECEIPT_MS, RECEIPT_PREFIX, type SpooledJob } from '../../../store/jobs/spooled-job.js';
+import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
+import { StoreError } from '../../../store/faults/store-fault.js';
 import { discardedKey } from '../migrations/0018-discard.js';
 import { ownTransaction, type PostgresSession } from '../session.js';
 import { type MakeStatement, storeClock } from '../sql.js';

@@ -3,7 +3,7 @@
  * calls this. The logic is in the SQL function `admit`, in migrations/0020-admission-among.ts.
  */
 import { jsonText } from '../../../jobs/json-writer.js';
-import type { AdmissionAnswer, AdmissionRequest, DeclaredLimit } from '../../../store/limit-store.js';
+import type { AdmissionAnswer, AdmissionRequest, DeclaredLimit } from '../../../store/limits/limit-store.js';
 import { claimedJob, claimedJobs, decodeClaimedJobs } from '../exchange/claimed-job.js';
 import { requireGeneration } from '../failover/generation.js';
 import type { PostgresSession } from '../session.js';

@@ -7,14 +7,14 @@
  */
 import { isoText, jsonText } from '../../../jobs/json-writer.js';
 import { isInternalLimit } from '../../../jobs/limits.js';
-import type { ClaimRef } from '../../../store/exchange.js';
+import type { ClaimRef } from '../../../store/queue/exchange.js';
 import type {
   BreakerChange,
   BreakerReport,
   DeclaredLimit,
   LimitChange,
   LimitNumbers,
-} from '../../../store/limit-store.js';
+} from '../../../store/limits/limit-store.js';
 import { holdsLine } from '../migrations/0010-limits.js';
 import { isOfLimit } from '../migrations/0014-breakers.js';
 import type { PostgresSession } from '../session.js';

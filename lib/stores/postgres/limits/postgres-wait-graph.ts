@@ -3,8 +3,8 @@
  * `diagnose` can detect jobs that wait for each other in a cycle. Every read must use an index and have a LIMIT,
  * because millions of jobs can belong to one batch or wait for one limit.
  */
-import { BATCH_END } from '../../../store/step-store.js';
-import type { HeldQueue, WaitGraph, WaitLink } from '../../../store/wait-graph.js';
+import { BATCH_END } from '../../../store/steps/step-store.js';
+import type { HeldQueue, WaitGraph, WaitLink } from '../../../store/steps/wait-graph.js';
 import { batchOf } from '../migrations/0011-steps.js';
 import { askedAt } from '../query/live-status.js';
 import { type RunQuery, ownTransaction, type PostgresSession } from '../session.js';

@@ -3,7 +3,7 @@
  * There are no stored counters and no index on limits or keys, because either would slow down every job. Instead, jobs
  * are counted on request, and each count reads a bounded number of rows.
  */
-import type { LimitInfo, LimitKeyInfo, LimitNumbers, LimitUse } from '../../../store/limit-store.js';
+import type { LimitInfo, LimitKeyInfo, LimitNumbers, LimitUse } from '../../../store/limits/limit-store.js';
 import { breakerState } from '../../../store/rules/breaker.js';
 import { holdsLine, placeOf, standsInLine } from '../migrations/0010-limits.js';
 import { isOfLimit } from '../migrations/0014-breakers.js';

@@ -5,7 +5,7 @@
 import { hash } from 'node:crypto';
 import type { LimitOrder } from '../../../jobs/limits.js';
 import type { JobTurns, Turn } from '../../../jobs/turns.js';
-import type { NewJob } from '../../../store/new-job.js';
+import type { NewJob } from '../../../store/jobs/new-job.js';
 
 /**
  * The ways in which jobs that wait for a limit can be ordered. The index of each entry is its value in the column

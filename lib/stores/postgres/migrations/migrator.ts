@@ -10,8 +10,8 @@ import {
   SchemaPrivilegeError,
 } from '../../../errors/store-errors.js';
 import { loggerOf } from '../../../support/logging/line-logger.js';
-import type { StoreTransaction } from '../../../store/sql-transaction.js';
-import { faultKindOf, isLockTimeout } from '../../../store/store-fault.js';
+import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
+import { faultKindOf, isLockTimeout } from '../../../store/faults/store-fault.js';
 import { realTime, sleep } from '../../../support/timing/clock.js';
 import { toStoreError } from '../connections/classify-fault.js';
 import { quoteSchema, type SqlClient } from '../sql.js';

@@ -7,13 +7,13 @@ import { isUuid } from '../../../support/input/values.js';
 import type { ExecutionOutcome, JobStatus, TerminalJobStatus } from '../../../jobs/job-status.js';
 import { isoText } from '../../../jobs/json-writer.js';
 import type { PriorityRank } from '../../../jobs/priority.js';
-import type { EndedAnswer, EndedJob, ExecutionView, JobView } from '../../../store/job-control.js';
+import type { EndedAnswer, EndedJob, ExecutionView, JobView } from '../../../store/jobs/job-control.js';
 import {
   ERROR_HEAD_LENGTH,
   type LiveJob,
   type WatchedAnswer,
   type WatchMarks,
-} from '../../../store/watched-jobs.js';
+} from '../../../store/jobs/watched-jobs.js';
 import type { ShownAttributes } from '../../../jobs/job-attributes.js';
 import { wallClockMs } from '../../../support/timing/clock.js';
 import { ATTRIBUTE_COLUMNS, SHOWN } from '../job-columns.js';

@@ -7,7 +7,7 @@ import { isUuid } from '../../../support/input/values.js';
 import { LIVE_STATUSES, type LiveJobStatus } from '../../../jobs/job-status.js';
 import { childId, MAX_BATCH_JOBS } from '../../../jobs/batches.js';
 import { isoText } from '../../../jobs/json-writer.js';
-import type { FoundJobs, JobQuery, PageRequest, TimeRange } from '../../../store/job-control.js';
+import type { FoundJobs, JobQuery, PageRequest, TimeRange } from '../../../store/jobs/job-control.js';
 import { PENDING, SUSPECT, WAITING } from '../cluster/lanes.js';
 import { SHOWN } from '../job-columns.js';
 import { turnText } from '../limits/stored-turns.js';

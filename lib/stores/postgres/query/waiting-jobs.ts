@@ -3,8 +3,8 @@
  * `explain`. The cost depends on the number of requested jobs and running jobs. The cost must not grow with the number
  * of jobs that wait.
  */
-import type { JobView, WaitingFor } from '../../../store/job-control.js';
-import type { WaitBranch } from '../../../store/step-store.js';
+import type { JobView, WaitingFor } from '../../../store/jobs/job-control.js';
+import type { WaitBranch } from '../../../store/steps/step-store.js';
 import {
   MAX_BEHIND,
   MAX_WAITS,
@@ -12,7 +12,7 @@ import {
   waitingAtStep,
   type WaitingFacts,
   waitingForOf,
-} from '../../../store/waiting-for.js';
+} from '../../../store/jobs/waiting-for.js';
 import { NEVER_DUE } from '../exchange/settle.js';
 import {
   blockerOf,

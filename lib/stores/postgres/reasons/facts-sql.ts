@@ -4,8 +4,8 @@
  * never with the number of jobs. So jobs are read only by id, or from the start of an index up to a limit.
  */
 import { EXTRAS_KEY } from '../../../jobs/job-extras.js';
-import { FEATURE_WANTED_MS, MAX_COUNTED } from '../../../store/reason-store.js';
-import { NOTES } from '../../../store/step-store.js';
+import { FEATURE_WANTED_MS, MAX_COUNTED } from '../../../store/operations/reason-store.js';
+import { NOTES } from '../../../store/steps/step-store.js';
 import { PENDING, pendingLanes, WAITING } from '../cluster/lanes.js';
 import { frontOf, limitOfTurn } from '../limits/limit-facts.js';
 import { holdsLine } from '../migrations/0010-limits.js';

@@ -3,7 +3,7 @@
  * app's connections, one connection at a time. Queries about jobs and nodes wait at most two seconds for a lock.
  */
 import { SchemaOlderError } from '../../../errors/store-errors.js';
-import type { StoreTransaction } from '../../../store/sql-transaction.js';
+import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 import {
   type ClusterFacts,
   type Examination,
@@ -14,8 +14,8 @@ import {
   ReasonStore,
   type StepFacts,
   type WaitingJobs,
-} from '../../../store/reason-store.js';
-import { findCycleOf, findCycles } from '../../../store/wait-graph.js';
+} from '../../../store/operations/reason-store.js';
+import { findCycleOf, findCycles } from '../../../store/steps/wait-graph.js';
 import { type FindingDraft, skewMsOf } from '../../../store/findings/finding.js';
 import {
   endSessionAdvice,

@@ -9,7 +9,7 @@ import {
   type DueRequest,
   type DueSchedule,
   RECURRING_LEASE as LEASE,
-} from '../../../store/schedule-store.js';
+} from '../../../store/schedules/schedule-store.js';
 import { onLeaseConflict } from '../cluster/leases.js';
 import { type PostgresSession, retryOnRollback } from '../session.js';
 import { type MakeStatement, type Row, storeClock } from '../sql.js';

@@ -9,8 +9,8 @@ import {
   type FiringOutcome,
   type HeldOccurrence,
   MOST_WAITING,
-} from '../../../store/schedule-store.js';
-import { mayBeOneRow } from '../../../store/store-fault.js';
+} from '../../../store/schedules/schedule-store.js';
+import { mayBeOneRow } from '../../../store/faults/store-fault.js';
 import { splitBySize } from '../../../support/collections/split-by-size.js';
 import { type PostgresSession, retryOnRollback } from '../session.js';
 import { type MakeStatement, type Row, storeClock } from '../sql.js';

@@ -5,8 +5,8 @@
 import { EXTRAS_KEY } from '../../../jobs/job-extras.js';
 import type { PriorityRank } from '../../../jobs/priority.js';
 import { RECURRENCE_KEYS, recurrenceOf } from '../../../jobs/recurrence.js';
-import type { FiredJob, HeldOccurrence } from '../../../store/schedule-store.js';
-import { isLockTimeout, type StoreError } from '../../../store/store-fault.js';
+import type { FiredJob, HeldOccurrence } from '../../../store/schedules/schedule-store.js';
+import { isLockTimeout, type StoreError } from '../../../store/faults/store-fault.js';
 import { INLINE_PAYLOAD_BYTES, type Row } from '../sql.js';
 
 /** Formats a time in SQL like `Date.toISOString`, which is the format that `recurrenceOf` parses. */

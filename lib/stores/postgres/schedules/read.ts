@@ -8,13 +8,13 @@ import { MAX_LIVE_COUNTED } from '../../../jobs/job-status.js';
 import { isoText } from '../../../jobs/json-writer.js';
 import type { PriorityRank } from '../../../jobs/priority.js';
 import { type JobTemplate, type Misfire, RECURRENCE_KEYS } from '../../../jobs/recurrence.js';
-import type { StoreTransaction } from '../../../store/sql-transaction.js';
+import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 import type {
   ListSchedules,
   OccurrenceRow,
   OccurrencesRequest,
   ScheduleRow,
-} from '../../../store/schedule-store.js';
+} from '../../../store/schedules/schedule-store.js';
 import { defined } from '../../../support/collections/defined.js';
 import { askedAt, viewStatus } from '../query/live-status.js';
 import type { PostgresSession } from '../session.js';

@@ -4,8 +4,8 @@
  * for long.
  */
 import { RECURRENCE_KEYS } from '../../../jobs/recurrence.js';
-import type { StoreTransaction } from '../../../store/sql-transaction.js';
-import type { DeletedSchedule } from '../../../store/schedule-store.js';
+import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
+import type { DeletedSchedule } from '../../../store/schedules/schedule-store.js';
 import { writeInside } from '../callers-transaction.js';
 import { canceling } from '../control/one-job.js';
 import { RETENTION_CHUNK } from '../history/retention.js';

@@ -3,8 +3,12 @@
  * for `RecurringScheduler.trigger`.
  */
 import type { PriorityRank } from '../../../jobs/priority.js';
-import { MOST_WAITING, type OccurrenceOutcome, type TriggerRequest } from '../../../store/schedule-store.js';
-import { isLockTimeout, StoreError } from '../../../store/store-fault.js';
+import {
+  MOST_WAITING,
+  type OccurrenceOutcome,
+  type TriggerRequest,
+} from '../../../store/schedules/schedule-store.js';
+import { isLockTimeout, StoreError } from '../../../store/faults/store-fault.js';
 import { nodesThatDisable } from '../cluster/lanes.js';
 import { ownTransaction, type PostgresSession } from '../session.js';
 import { type MakeStatement, type Row, storeClock } from '../sql.js';

@@ -3,9 +3,9 @@
  * file. Every change is a compare-and-set on the schedule's revision, so a concurrent change is never overwritten.
  */
 import { isoText, jsonText } from '../../../jobs/json-writer.js';
-import type { StoreTransaction } from '../../../store/sql-transaction.js';
-import type { ScheduleMark, ScheduleWrite, WriteOutcome } from '../../../store/schedule-store.js';
-import { faultKindOf } from '../../../store/store-fault.js';
+import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
+import type { ScheduleMark, ScheduleWrite, WriteOutcome } from '../../../store/schedules/schedule-store.js';
+import { faultKindOf } from '../../../store/faults/store-fault.js';
 import { realTime } from '../../../support/timing/clock.js';
 import { retry } from '../../../support/timing/retry.js';
 import { writeInside } from '../callers-transaction.js';

@@ -3,8 +3,8 @@
  * maximum, and only counts that reach the maximum are replaced with an estimate from a sample. So the count of a small
  * lane stays exact even if another lane is huge. limited-backlog.ts decides which jobs with limits count as due.
  */
-import type { DeclaredLimit } from '../../../store/limit-store.js';
-import type { BacklogView } from '../../../store/statistics-store.js';
+import type { DeclaredLimit } from '../../../store/limits/limit-store.js';
+import type { BacklogView } from '../../../store/operations/statistics-store.js';
 import { lanesWithJobs, PAUSED, PENDING, SUSPECT, WAITING } from '../cluster/lanes.js';
 import type { RunQuery, PostgresSession } from '../session.js';
 import { ALL_RANKS, type MakeStatement, parseRows, storeClock } from '../sql.js';

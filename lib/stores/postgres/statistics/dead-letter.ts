@@ -2,7 +2,7 @@
  * Summarizes the failed jobs by job name and error, for the PostgreSQL statistics store. A large dead letter is
  * sampled, so the cost stays bounded.
  */
-import { type DeadLetterSummary, MAX_ERROR_GROUPS } from '../../../store/statistics-store.js';
+import { type DeadLetterSummary, MAX_ERROR_GROUPS } from '../../../store/operations/statistics-store.js';
 import { errorGroup, groupedLine, headline } from '../query/error-text.js';
 import type { MakeStatement } from '../sql.js';
 import { ERROR_READ_BUDGET, IS_ESTIMATED, survey } from './sample.js';

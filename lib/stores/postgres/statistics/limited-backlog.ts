@@ -8,8 +8,8 @@
  */
 import { jsonText } from '../../../jobs/json-writer.js';
 import type { PriorityRank } from '../../../jobs/priority.js';
-import type { DeclaredLimit } from '../../../store/limit-store.js';
-import { type ReadyJobs, startableJobs } from '../../../store/startable-jobs.js';
+import type { DeclaredLimit } from '../../../store/limits/limit-store.js';
+import { type ReadyJobs, startableJobs } from '../../../store/limits/startable-jobs.js';
 import { WAITING } from '../cluster/lanes.js';
 import {
   blockerOf,

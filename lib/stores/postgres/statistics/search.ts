@@ -5,8 +5,8 @@
  */
 import { defined } from '../../../support/collections/defined.js';
 import { ACTS_ON, type JobAction, type JobStatus } from '../../../jobs/job-status.js';
-import type { JobQuery, PageRequest } from '../../../store/job-control.js';
-import type { JobCount, SearchedJobs } from '../../../store/statistics-store.js';
+import type { JobQuery, PageRequest } from '../../../store/jobs/job-control.js';
+import type { JobCount, SearchedJobs } from '../../../store/operations/statistics-store.js';
 import { PAUSED, PENDING, SUSPECT, WAITING } from '../cluster/lanes.js';
 import { actedOn } from '../control/many-jobs.js';
 import { decodeJob } from '../query/by-id.js';

@@ -5,7 +5,11 @@
  * Counters are kept at several time resolutions. For each resolution, the table has one ring buffer per lane, and one
  * for the total of all lanes. Each count is added at every resolution, so a chart reads at most two ring buffers.
  */
-import { BACKLOG_SAMPLE_MS, TALLY_SLOTS, TALLY_STEPS_MS } from '../../../store/statistics-store.js';
+import {
+  BACKLOG_SAMPLE_MS,
+  TALLY_SLOTS,
+  TALLY_STEPS_MS,
+} from '../../../store/operations/statistics-store.js';
 import { type MakeStatement, storeClock } from '../sql.js';
 
 /** The lane name under which the total of all lanes is stored. No real lane can have an empty name. */

@@ -5,15 +5,15 @@
  */
 import { isUuid } from '../../../support/input/values.js';
 import type { BatchProgress } from '../../../jobs/batches.js';
-import type { NewJob } from '../../../store/new-job.js';
-import type { StoreTransaction } from '../../../store/sql-transaction.js';
+import type { NewJob } from '../../../store/jobs/new-job.js';
+import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 import {
   BATCH_END,
   type BatchState,
   type CheckedBatches,
   type NewBatch,
   type StepStore,
-} from '../../../store/step-store.js';
+} from '../../../store/steps/step-store.js';
 import { markable } from '../callers-transaction.js';
 import { batchOf, withTail } from '../migrations/0011-steps.js';
 import type { PostgresSession } from '../session.js';

@@ -6,8 +6,8 @@
  * Every statement checks the job's claim. Otherwise a node that was frozen could find no records for a job that has
  * since ended, and would run all of its steps again.
  */
-import type { ClaimRef } from '../../../store/exchange.js';
-import type { StepRecord, StepStore } from '../../../store/step-store.js';
+import type { ClaimRef } from '../../../store/queue/exchange.js';
+import type { StepRecord, StepStore } from '../../../store/steps/step-store.js';
 import type { PostgresSession } from '../session.js';
 import type { MakeStatement, Row } from '../sql.js';
 import { claimParameters, isHeld, isRolledBack, send } from './records.js';

@@ -6,9 +6,9 @@
 import { isUuid } from '../../../support/input/values.js';
 import { isoText, jsonText } from '../../../jobs/json-writer.js';
 import { HASHED_KEYS_MARK, type StepInfo, STEPS_MARK } from '../../../jobs/steps.js';
-import type { ClaimRef } from '../../../store/exchange.js';
-import type { StoreTransaction } from '../../../store/sql-transaction.js';
-import { NOTES, type StepRecord, type StepWrite, type Unserved } from '../../../store/step-store.js';
+import type { ClaimRef } from '../../../store/queue/exchange.js';
+import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
+import { NOTES, type StepRecord, type StepWrite, type Unserved } from '../../../store/steps/step-store.js';
 import { mapInSlices } from '../../../support/timing/slices.js';
 import { isInside, markable } from '../callers-transaction.js';
 import { IDLE_TRANSACTION_TIMEOUT_MS } from '../exchange/settle-within.js';

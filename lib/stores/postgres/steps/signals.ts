@@ -4,8 +4,8 @@
  * meantime.
  */
 import type { PriorityRank } from '../../../jobs/priority.js';
-import type { StoreTransaction } from '../../../store/sql-transaction.js';
-import type { NewSignal, Woken } from '../../../store/step-store.js';
+import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
+import type { NewSignal, Woken } from '../../../store/steps/step-store.js';
 import { isInside } from '../callers-transaction.js';
 import type { PostgresSession } from '../session.js';
 import { FIRST_ID, type MakeStatement, type MarkableStatement, storeClock } from '../sql.js';

@@ -11,7 +11,7 @@ import {
   type StepStore,
   type WaitCheck,
   type WaitEndings,
-} from '../../../store/step-store.js';
+} from '../../../store/steps/step-store.js';
 import type { PostgresSession } from '../session.js';
 import { type MakeStatement, type Row, storeClock } from '../sql.js';
 import { claimParameters, isHeld, send, unserved, unservedOf } from './records.js';

@@ -16,14 +16,14 @@ import { STATEMENT_GUARD_MS } from '../connections/driver.js';
 import { ReadOnlyConnections } from '../connections/read-only-connections.js';
 import type { UncheckedTransaction } from '../callers-transaction.js';
 import type { FirstInsertResult, InsertFirst } from '../insert/insert-one.js';
-import type { NewJob } from '../../../store/new-job.js';
+import type { NewJob } from '../../../store/jobs/new-job.js';
 import type { JobStore } from '../../../store/job-store.js';
-import type { StoreTransaction } from '../../../store/sql-transaction.js';
+import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 import { inTime, realTime, within } from '../../../support/timing/clock.js';
 import type { CommitWatch } from './commit-watch.js';
 import { KeyedMutex } from '../../../support/timing/keyed-mutex.js';
-import type { JoinedCall } from '../../../store/transactions.js';
-import { TransactionEnd } from '../../../store/transaction-end.js';
+import type { JoinedCall } from '../../../store/transactions/transactions.js';
+import { TransactionEnd } from '../../../store/transactions/transaction-end.js';
 
 /** How long to wait for a reply before suspecting that the client has dropped the statement. */
 const REPLY_WAIT_MS = 1_000;

@@ -18,7 +18,7 @@ import {
 import { Outstanding } from '../../../support/collections/renewed-map.js';
 import { type LineLogger, loggerOf } from '../../../support/logging/line-logger.js';
 import { redactedMessage } from '../../../support/logging/redact-error.js';
-import type { CommitEnd } from '../../../store/transactions.js';
+import type { CommitEnd } from '../../../store/transactions/transactions.js';
 import { realTime, within } from '../../../support/timing/clock.js';
 import { READ_ONLY_COLUMN, type Row } from '../sql.js';
 import { isRefusal, readOnlyFault, toStoreError } from '../connections/classify-fault.js';

@@ -8,8 +8,8 @@ import {
   TransactionNotActiveError,
   TransactionReleasedError,
 } from '../../../errors/enqueue-errors.js';
-import type { NewJob } from '../../../store/new-job.js';
-import type { StoreTransaction } from '../../../store/sql-transaction.js';
+import type { NewJob } from '../../../store/jobs/new-job.js';
+import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 import type { JoinedTransaction } from './joined-transactions.js';
 import {
   dataSourceOf,

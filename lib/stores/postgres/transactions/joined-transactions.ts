@@ -7,13 +7,13 @@
 import { randomUUID } from 'node:crypto';
 import { discardOnRelease, isInTransaction, pg, type PgClient } from '../clients/pg.js';
 import type { InsertFirst } from '../insert/insert-one.js';
-import type { Inserted, NewJob } from '../../../store/new-job.js';
+import type { Inserted, NewJob } from '../../../store/jobs/new-job.js';
 import { type QueryRunnerShape, runnerOf } from '../clients/typeorm.js';
 import { TransactionNotActiveError } from '../../../errors/enqueue-errors.js';
-import type { StoreTransaction } from '../../../store/sql-transaction.js';
+import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 import type { TransactionBoundaries } from './after-commit.js';
 import { KeyedMutex } from '../../../support/timing/keyed-mutex.js';
-import { TransactionEnd } from '../../../store/transaction-end.js';
+import { TransactionEnd } from '../../../store/transactions/transaction-end.js';
 
 /** Matches raw SQL that may begin or end a transaction or savepoint. A false match only costs one extra statement. */
 const BOUNDARY = /\b(?:savepoint|rollback|abort|commit)\b|(?:^|;)\s*(?:begin|start|end)\b/i;

@@ -17,9 +17,9 @@ import {
 import { withFullStop } from '../../../errors/wording.js';
 import { type LineLogger, loggerOf } from '../../../support/logging/line-logger.js';
 import { redactedMessage } from '../../../support/logging/redact-error.js';
-import type { CommitEnd } from '../../../store/transactions.js';
+import type { CommitEnd } from '../../../store/transactions/transactions.js';
 import type { JobStore } from '../../../store/job-store.js';
-import { StoreError } from '../../../store/store-fault.js';
+import { StoreError } from '../../../store/faults/store-fault.js';
 import { inTime, realTime, within } from '../../../support/timing/clock.js';
 import { READ_ONLY_COLUMN, type Row, type SqlClient } from '../sql.js';
 import { isRefusal, readOnlyFault, toConnectError, toStoreError } from '../connections/classify-fault.js';

@@ -8,9 +8,9 @@ import type {
   AppTransactionRequest,
   AppTransactions,
   TransactionPool,
-} from '../../../store/transactions.js';
+} from '../../../store/transactions/transactions.js';
 import type { JobStore } from '../../../store/job-store.js';
-import type { StoreTransaction } from '../../../store/sql-transaction.js';
+import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 
 export interface TransactionSource extends TransactionPool {
   begin(request: SourceRequest): Promise<BegunTransaction | undefined>;

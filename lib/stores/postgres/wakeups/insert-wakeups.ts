@@ -6,8 +6,8 @@
  * each database, only one insert notifies at a time: the insert that gets an advisory lock. No insert waits for that
  * lock. The other inserts commit in parallel, and their wakeups are sent afterwards.
  */
-import { isDueAtOnce, type NewJob } from '../../../store/new-job.js';
-import { StoreError } from '../../../store/store-fault.js';
+import { isDueAtOnce, type NewJob } from '../../../store/jobs/new-job.js';
+import { StoreError } from '../../../store/faults/store-fault.js';
 import { withReceiptFence } from '../insert/receipt-fence.js';
 import type { PostgresSession } from '../session.js';
 import type { MakeStatement, Row } from '../sql.js';

@@ -10,7 +10,7 @@ import type { PostgresJobStore } from '../postgres-job-store.js';
 import type { PostgresSession } from '../session.js';
 import type { MakeStatement } from '../sql.js';
 import { realTime } from '../../../support/timing/clock.js';
-import type { CoordinatorHealth } from '../../../store/cluster-coordinator.js';
+import type { CoordinatorHealth } from '../../../store/nodes/cluster-coordinator.js';
 import { forOneNode } from '../../../cluster/cluster-messages.js';
 import { BroadcastCoordinator } from '../../../cluster/coordinators/broadcast-coordinator.js';
 import {

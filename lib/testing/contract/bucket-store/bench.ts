@@ -1,9 +1,9 @@
 /** Helpers for the cases in bucket-store-contract.ts. */
 import { uuidv7 } from 'uuidv7';
-import type { BucketStore, BucketView, LaneView } from '../../../store/bucket-store.js';
-import type { ExchangeAnswer, ExchangeRequest } from '../../../store/exchange.js';
-import type { BucketRef, NodeRef, NodeRegistration } from '../../../store/membership.js';
-import type { NewJob } from '../../../store/new-job.js';
+import type { BucketStore, BucketView, LaneView } from '../../../store/buckets/bucket-store.js';
+import type { ExchangeAnswer, ExchangeRequest } from '../../../store/queue/exchange.js';
+import type { BucketRef, NodeRef, NodeRegistration } from '../../../store/nodes/membership.js';
+import type { NewJob } from '../../../store/jobs/new-job.js';
 import type { ContractExpectation, ContractRunner } from '../contract-runner.js';
 import type { JobParts } from '../job-store/job-parts.js';
 

@@ -2,7 +2,7 @@
  * Defines the coordinator under test (`CoordinatorSubject`), and the helpers for the cases in coordinator-contract.ts.
  */
 import { performance } from 'node:perf_hooks';
-import type { ClusterCoordinator, ClusterSignal, Wakeup } from '../../../store/cluster-coordinator.js';
+import type { ClusterCoordinator, ClusterSignal, Wakeup } from '../../../store/nodes/cluster-coordinator.js';
 import { inTime, realTime, sleep } from '../../../support/timing/clock.js';
 import type { ContractRunner } from '../contract-runner.js';
 

@@ -3,8 +3,13 @@
  * them.
  */
 import { uuidv7 } from 'uuidv7';
-import type { ControlAction, ControlledJob, ControlPlace, JobQuery } from '../../../store/job-control.js';
-import type { NewJob } from '../../../store/new-job.js';
+import type {
+  ControlAction,
+  ControlledJob,
+  ControlPlace,
+  JobQuery,
+} from '../../../store/jobs/job-control.js';
+import type { NewJob } from '../../../store/jobs/new-job.js';
 import type { JobParts } from './job-parts.js';
 import { type ContractBench, type ContractNode, noticesOf } from './subject.js';
 

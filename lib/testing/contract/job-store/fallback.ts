@@ -3,8 +3,8 @@
  * `describeJobCases` registers them.
  */
 import { uuidv7 } from 'uuidv7';
-import type { NodeRef } from '../../../store/membership.js';
-import type { StarvingStream } from '../../../store/upkeep.js';
+import type { NodeRef } from '../../../store/nodes/membership.js';
+import type { StarvingStream } from '../../../store/upkeep/upkeep.js';
 import type { ContractBench } from './subject.js';
 
 const AFTER_MS = 150_000;

@@ -1,6 +1,6 @@
 /** Contract cases for the optional features that speed up claiming. `describeJobCases` registers them. */
-import type { ClaimedJob } from '../../../store/exchange.js';
-import type { NewJob } from '../../../store/new-job.js';
+import type { ClaimedJob } from '../../../store/queue/exchange.js';
+import type { NewJob } from '../../../store/jobs/new-job.js';
 import { type ContractBench, type ContractNode, keyOf } from './subject.js';
 
 /**

@@ -2,10 +2,10 @@
  * Combines the `jobs`, `queue` and `nodes` parts of a `StoreConnection` into one object that is shaped like a
  * `JobStore`. This lets `describeStoreContract` run the same cases as `describeJobStoreContract`.
  */
-import type { JobQueue } from '../../../store/job-queue.js';
-import type { JobRecords } from '../../../store/job-records.js';
+import type { JobQueue } from '../../../store/queue/job-queue.js';
+import type { JobRecords } from '../../../store/jobs/job-records.js';
 import type { JobStoreFeatures } from '../../../store/job-store.js';
-import type { NodeRegistry } from '../../../store/node-registry.js';
+import type { NodeRegistry } from '../../../store/nodes/node-registry.js';
 import type { StoreConnection } from '../../../store/store.js';
 
 export interface JobParts extends Omit<JobRecords, 'features'>, Omit<JobQueue, 'features'>, NodeRegistry {

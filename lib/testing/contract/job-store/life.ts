@@ -1,7 +1,7 @@
 /** Contract cases for the life cycle of a job, from its insert to its end. `describeJobCases` registers them. */
 import { uuidv7 } from 'uuidv7';
-import type { ClaimedJob } from '../../../store/exchange.js';
-import type { EndedJob } from '../../../store/job-control.js';
+import type { ClaimedJob } from '../../../store/queue/exchange.js';
+import type { EndedJob } from '../../../store/jobs/job-control.js';
 import type { ContractBench, ContractNode } from './subject.js';
 
 const DAY_MS = 86_400_000;

@@ -3,7 +3,7 @@
  * `describeJobCases` registers them.
  */
 import { uuidv7 } from 'uuidv7';
-import type { BucketRef, BucketStatus } from '../../../store/membership.js';
+import type { BucketRef, BucketStatus } from '../../../store/nodes/membership.js';
 import { type ContractBench, noticesOf } from './subject.js';
 
 export function describeOwnership(bench: ContractBench): void {

@@ -3,9 +3,9 @@
  * registers again. `describeJobCases` registers them.
  */
 import { uuidv7 } from 'uuidv7';
-import type { ClaimedJob } from '../../../store/exchange.js';
-import type { ControlPlace } from '../../../store/job-control.js';
-import type { LostReport, NodeRef, NodeRegistration } from '../../../store/membership.js';
+import type { ClaimedJob } from '../../../store/queue/exchange.js';
+import type { ControlPlace } from '../../../store/jobs/job-control.js';
+import type { LostReport, NodeRef, NodeRegistration } from '../../../store/nodes/membership.js';
 import { realTime, sleep } from '../../../support/timing/clock.js';
 import type { JobParts } from './job-parts.js';
 import { type ContractBench, ContractNode } from './subject.js';

@@ -3,11 +3,11 @@
  * jobs and claims. `describeStoreContract` uses the same helpers.
  */
 import { uuidv7 } from 'uuidv7';
-import type { BucketRef, NodeRef, Notice } from '../../../store/membership.js';
-import type { ClaimedJob, ClaimRef, ExchangeRequest, Settlement } from '../../../store/exchange.js';
+import type { BucketRef, NodeRef, Notice } from '../../../store/nodes/membership.js';
+import type { ClaimedJob, ClaimRef, ExchangeRequest, Settlement } from '../../../store/queue/exchange.js';
 import type { JobStore } from '../../../store/job-store.js';
-import type { NewJob } from '../../../store/new-job.js';
-import type { StoreTransaction } from '../../../store/sql-transaction.js';
+import type { NewJob } from '../../../store/jobs/new-job.js';
+import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 import type { ContractRunner } from '../contract-runner.js';
 import type { JobParts } from './job-parts.js';
 

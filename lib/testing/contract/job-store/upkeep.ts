@@ -2,7 +2,7 @@
  * Contract cases for the store's maintenance methods: queries about due jobs that are not being claimed, the clock,
  * partitions and retention. `describeJobCases` registers them.
  */
-import type { RetentionReport, UnservedLane } from '../../../store/upkeep.js';
+import type { RetentionReport, UnservedLane } from '../../../store/upkeep/upkeep.js';
 import type { ContractBench } from './subject.js';
 
 const DAY_MS = 86_400_000;

@@ -1,8 +1,8 @@
 /** Contract cases for watching the state of a job and for storing its log lines. `describeJobCases` registers them. */
 import { uuidv7 } from 'uuidv7';
 import { InvalidOptionError } from '../../../errors/boot-errors.js';
-import type { StoredLogLine } from '../../../store/job-logs.js';
-import type { WatchedAnswer } from '../../../store/watched-jobs.js';
+import type { StoredLogLine } from '../../../store/jobs/job-logs.js';
+import type { WatchedAnswer } from '../../../store/jobs/watched-jobs.js';
 import { type ContractBench, keyOf } from './subject.js';
 
 export function describeWatched(bench: ContractBench): void {

@@ -1,7 +1,7 @@
 /** Cases for schedule-store-contract.ts: when a schedule is due, and that each occurrence becomes exactly one job. */
 import { uuidv7 } from 'uuidv7';
 import { recurrenceOf } from '../../../jobs/recurrence.js';
-import type { ScheduleRow } from '../../../store/schedule-store.js';
+import type { ScheduleRow } from '../../../store/schedules/schedule-store.js';
 import { HOLDER, LEASE_MS, type ScheduleBench } from './subject.js';
 
 export function describeFiring(bench: ScheduleBench): void {

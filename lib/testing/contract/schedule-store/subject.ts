@@ -2,8 +2,8 @@
  * Defines the store under test (`ScheduleStoreSubject`), and the helpers for the cases in schedule-store-contract.ts.
  */
 import { uuidv7 } from 'uuidv7';
-import type { BucketRef, NodeRef } from '../../../store/membership.js';
-import type { ClaimedJob } from '../../../store/exchange.js';
+import type { BucketRef, NodeRef } from '../../../store/nodes/membership.js';
+import type { ClaimedJob } from '../../../store/queue/exchange.js';
 import type { JobStore } from '../../../store/job-store.js';
 import type {
   DueSchedule,
@@ -15,7 +15,7 @@ import type {
   ScheduleRow,
   ScheduleSpec,
   ScheduleStore,
-} from '../../../store/schedule-store.js';
+} from '../../../store/schedules/schedule-store.js';
 import type { ContractExpectation, ContractRunner } from '../contract-runner.js';
 import type { JobParts } from '../job-store/job-parts.js';
 

@@ -1,6 +1,6 @@
 /** Cases for schedule-store-contract.ts: writing, changing, reading and listing schedules. */
 import { uuidv7 } from 'uuidv7';
-import type { ScheduleWrite } from '../../../store/schedule-store.js';
+import type { ScheduleWrite } from '../../../store/schedules/schedule-store.js';
 import type { ScheduleBench } from './subject.js';
 
 export function describeWriting(bench: ScheduleBench): void {

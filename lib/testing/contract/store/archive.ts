@@ -5,8 +5,8 @@ import {
   type ArchiveSpan,
   type ArchiveStore,
   NOTHING_ARCHIVED,
-} from '../../../store/archive-store.js';
-import type { NewJob } from '../../../store/new-job.js';
+} from '../../../store/upkeep/archive-store.js';
+import type { NewJob } from '../../../store/jobs/new-job.js';
 import { type Cases, DAY_MS, idsOf, type Scene } from './scene.js';
 import { required } from './subject.js';
 

@@ -2,8 +2,8 @@
  * Cases of `describeStoreContract` for the connection itself: its life cycle, its migrations, and the optional methods
  * that a worker uses.
  */
-import type { HeartbeatThread } from '../../../store/heartbeat-thread.js';
-import type { BeatAnswer } from '../../../store/membership.js';
+import type { HeartbeatThread } from '../../../store/nodes/heartbeat-thread.js';
+import type { BeatAnswer } from '../../../store/nodes/membership.js';
 import type { RequestUse } from '../../../store/store.js';
 import { realTime } from '../../../support/timing/clock.js';
 import { MainThreadBeater } from '../../../worker/heartbeat/beater.js';

@@ -1,6 +1,6 @@
 /** The contract cases for the data keys of the module option `encryption`. */
 import { ENCRYPTION_FEATURE } from '../../../jobs/features.js';
-import type { DataKeyStore, StoredDataKey } from '../../../store/data-key-store.js';
+import type { DataKeyStore, StoredDataKey } from '../../../store/data-keys/data-key-store.js';
 import { type Cases, errorOf, registrationOf, type Scene } from './scene.js';
 import { required } from './subject.js';
 

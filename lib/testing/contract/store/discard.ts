@@ -1,6 +1,6 @@
 /** Cases of `describeStoreContract` for `JobRecords.discard`: what it deletes, and which jobs it must keep. */
 import { FAILURE_SUFFIX } from '../../../jobs/define-job.js';
-import type { ControlPlace, JobQuery } from '../../../store/job-control.js';
+import type { ControlPlace, JobQuery } from '../../../store/jobs/job-control.js';
 import { noticesOf } from '../job-store/subject.js';
 import { type Cases, JOB_NAME, LANE, type Scene } from './scene.js';
 import { awaitChildren, batchJobs, newBatch, step, write } from './steps/helpers.js';

@@ -1,7 +1,7 @@
 /** Cases of `describeStoreContract` for the `reasons` part, which supplies the data for `explain` and `diagnose`. */
 import { performance } from 'node:perf_hooks';
 import { uuidv7 } from 'uuidv7';
-import type { Examination, JobFacts } from '../../../store/reason-store.js';
+import type { Examination, JobFacts } from '../../../store/operations/reason-store.js';
 import { LIMIT, Limited } from './limits/helpers.js';
 import { type Cases, DAY_MS, HOUR_MS, JOB_NAME, LANE, registrationOf, type Scene } from './scene.js';
 import { awaitChildren, jobAtWait, PAID, step, write } from './steps/helpers.js';

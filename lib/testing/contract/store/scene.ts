@@ -2,11 +2,11 @@
  * Sets up the cases of `describeStoreContract`. A case starts with a scene: one connection to an empty store, and one
  * node with a bucket in `LANE`.
  */
-import type { ClaimedJob } from '../../../store/exchange.js';
-import type { JobView } from '../../../store/job-control.js';
-import type { NodeRegistration } from '../../../store/membership.js';
-import type { NewJob } from '../../../store/new-job.js';
-import type { ScheduleRow } from '../../../store/schedule-store.js';
+import type { ClaimedJob } from '../../../store/queue/exchange.js';
+import type { JobView } from '../../../store/jobs/job-control.js';
+import type { NodeRegistration } from '../../../store/nodes/membership.js';
+import type { NewJob } from '../../../store/jobs/new-job.js';
+import type { ScheduleRow } from '../../../store/schedules/schedule-store.js';
 import type { StoreConnection } from '../../../store/store.js';
 import type { ContractRunner } from '../contract-runner.js';
 import { jobPartsOf } from '../job-store/job-parts.js';

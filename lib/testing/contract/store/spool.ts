@@ -1,7 +1,7 @@
 /** The contract cases for the spool: receipts, and inserts that race with a restore. */
 import { uuidv7 } from 'uuidv7';
-import type { SpooledJob } from '../../../store/spooled-job.js';
-import { faultKindOf } from '../../../store/store-fault.js';
+import type { SpooledJob } from '../../../store/jobs/spooled-job.js';
+import { faultKindOf } from '../../../store/faults/store-fault.js';
 import { type Cases, errorOf, HOUR_MS, JOB_NAME, LANE, type Scene } from './scene.js';
 import { required } from './subject.js';
 

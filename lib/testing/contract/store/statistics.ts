@@ -8,7 +8,7 @@ import {
   type LaneTally,
   type SeriesPoint,
   TALLY_STEPS_MS,
-} from '../../../store/statistics-store.js';
+} from '../../../store/operations/statistics-store.js';
 import { Limited } from './limits/helpers.js';
 import {
   type Cases,

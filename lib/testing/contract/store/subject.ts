@@ -3,7 +3,7 @@
  * closes it afterwards.
  */
 import type { Store, StoreConnection, StoreContext } from '../../../store/store.js';
-import type { JoinedCall } from '../../../store/transactions.js';
+import type { JoinedCall } from '../../../store/transactions/transactions.js';
 import type { ContractRunner } from '../contract-runner.js';
 import { standaloneContext } from '../../../store/standalone-context.js';
 import type { StoreCapability } from './capabilities.js';

@@ -2,14 +2,14 @@
  * Cases of `describeStoreContract` for writes inside application transactions, and for the transactions that a store
  * begins for handlers and steps.
  */
-import type { ClaimRef } from '../../../store/exchange.js';
-import { STOPPED } from '../../../store/step-store.js';
+import type { ClaimRef } from '../../../store/queue/exchange.js';
+import { STOPPED } from '../../../store/steps/step-store.js';
 import type {
   AppTransaction,
   AppTransactions,
   JoinedCall,
   Transactions,
-} from '../../../store/transactions.js';
+} from '../../../store/transactions/transactions.js';
 import { keyOf } from '../job-store/subject.js';
 import { type Cases, errorOf, HOUR_MS, idsOf, type Scene } from './scene.js';
 import {

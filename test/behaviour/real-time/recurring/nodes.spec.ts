@@ -4,7 +4,7 @@ import {
   ClusterCoordinator,
   type Wakeup,
   type WakeupHint,
-} from '../../../../lib/store/cluster-coordinator.js';
+} from '../../../../lib/store/nodes/cluster-coordinator.js';
 import { ClusterMessages } from '../../../../lib/cluster/cluster-messages.js';
 import { type PriorityRank } from '../../../../lib/jobs/priority.js';
 import { LEASE_MS } from '../../../../lib/schedules/due-round.js';

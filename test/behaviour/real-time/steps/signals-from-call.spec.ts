@@ -4,7 +4,7 @@
  */
 import { afterEach, describe, expect, it, jest } from '@jest/globals';
 import { defineJob, type JobHandle } from 'nestjs-ratchet';
-import { StoreError } from '../../../../lib/store/store-fault.js';
+import { StoreError } from '../../../../lib/store/faults/store-fault.js';
 import { deferred } from '../../../support/engine-node.js';
 import { connectionOf, HandlerApps } from '../../../support/handler-app.js';
 import { itWithTransactions } from '../../../support/test-store.js';

@@ -1,8 +1,8 @@
 import { afterEach, describe, expect, it } from '@jest/globals';
-import { type ClusterSignal } from '../../../../lib/store/cluster-coordinator.js';
+import { type ClusterSignal } from '../../../../lib/store/nodes/cluster-coordinator.js';
 import { ClusterMessages } from '../../../../lib/cluster/cluster-messages.js';
 import { EngineEvents } from '../../../../lib/events/engine-events.js';
-import { type JobRecords } from '../../../../lib/store/job-records.js';
+import { type JobRecords } from '../../../../lib/store/jobs/job-records.js';
 import { MemoryCoordinator, MemoryHub } from '../../../unit/cluster/coordinators/memory-coordinator.js';
 import { deferred } from '../../../support/engine-node.js';
 import { FakeClock, settled } from '../../../support/fake-clock.js';

@@ -1,5 +1,5 @@
 // @heartbeat-thread: Some of these tests count or cut the server's connections.
-import { NoCoordinator } from '../../../../lib/store/cluster-coordinator.js';
+import { NoCoordinator } from '../../../../lib/store/nodes/cluster-coordinator.js';
 import { describeCoordinatorContract } from '../../../../lib/testing/contract/coordinator-contract.js';
 import { MemoryCoordinator, MemoryHub } from '../../../unit/cluster/coordinators/memory-coordinator.js';
 import { PostgresFixture } from './postgres-fixture.js';

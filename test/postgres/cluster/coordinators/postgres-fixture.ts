@@ -1,5 +1,5 @@
 import pg, { type Client } from 'pg';
-import { type CoordinatorHealth } from '../../../../lib/store/cluster-coordinator.js';
+import { type CoordinatorHealth } from '../../../../lib/store/nodes/cluster-coordinator.js';
 import {
   PostgresCoordinator,
   type PostgresCoordinatorOptions,

@@ -1,7 +1,7 @@
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from '@jest/globals';
 import fc from 'fast-check';
 import type pg from 'pg';
-import { type BucketRef } from '../../../../lib/store/membership.js';
+import { type BucketRef } from '../../../../lib/store/nodes/membership.js';
 import { createTestDatabase, type TestDatabase } from '../../../support/database.js';
 import {
   createSchema,

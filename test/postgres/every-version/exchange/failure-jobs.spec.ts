@@ -1,9 +1,9 @@
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from '@jest/globals';
 import { type PostgresJobStore } from '../../../../lib/stores/postgres/postgres-job-store.js';
-import { type BucketRef } from '../../../../lib/store/membership.js';
-import { type ClaimedJob, type Settlement } from '../../../../lib/store/exchange.js';
-import { type JobView } from '../../../../lib/store/job-control.js';
-import { type NewJob } from '../../../../lib/store/new-job.js';
+import { type BucketRef } from '../../../../lib/store/nodes/membership.js';
+import { type ClaimedJob, type Settlement } from '../../../../lib/store/queue/exchange.js';
+import { type JobView } from '../../../../lib/store/jobs/job-control.js';
+import { type NewJob } from '../../../../lib/store/jobs/new-job.js';
 import { createTestDatabase, type TestDatabase } from '../../../support/database.js';
 import { createStore, newJob, registerTestNode, turn } from '../../../support/store.js';
 import { engineClient, exchangeCall } from '../../exchange-fixture.js';

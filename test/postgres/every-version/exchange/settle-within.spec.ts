@@ -2,9 +2,9 @@ import { randomUUID } from 'node:crypto';
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from '@jest/globals';
 import type pg from 'pg';
 import { type PostgresJobStore } from '../../../../lib/stores/postgres/postgres-job-store.js';
-import { type BucketRef } from '../../../../lib/store/membership.js';
-import { type ClaimedJob } from '../../../../lib/store/exchange.js';
-import { type StoreTransaction } from '../../../../lib/store/sql-transaction.js';
+import { type BucketRef } from '../../../../lib/store/nodes/membership.js';
+import { type ClaimedJob } from '../../../../lib/store/queue/exchange.js';
+import { type StoreTransaction } from '../../../../lib/store/transactions/sql-transaction.js';
 import { createTestDatabase, type TestDatabase } from '../../../support/database.js';
 import { createStore, newJob, registerTestNode, transactionOf, turn } from '../../../support/store.js';
 

@@ -1,6 +1,6 @@
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it, jest } from '@jest/globals';
-import { type ExchangeAnswer, type ExchangeRequest, FEW_JOBS } from '../../../../lib/store/exchange.js';
-import { type BucketRef } from '../../../../lib/store/membership.js';
+import { type ExchangeAnswer, type ExchangeRequest, FEW_JOBS } from '../../../../lib/store/queue/exchange.js';
+import { type BucketRef } from '../../../../lib/store/nodes/membership.js';
 import { type PostgresJobStore } from '../../../../lib/stores/postgres/postgres-job-store.js';
 import { createTestDatabase, type TestDatabase } from '../../../support/database.js';
 import { createStore, newJob } from '../../../support/store.js';

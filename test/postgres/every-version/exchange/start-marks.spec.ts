@@ -7,7 +7,7 @@ import {
   type ClaimedJob,
   type ExchangeAnswer,
   type ExchangeRequest,
-} from '../../../../lib/store/exchange.js';
+} from '../../../../lib/store/queue/exchange.js';
 import { ContractNode, keyOf } from '../../../../lib/testing/contract/job-store/subject.js';
 import { createTestDatabase, type TestDatabase } from '../../../support/database.js';
 import { createStore, registerTestNode } from '../../../support/store.js';

@@ -2,8 +2,8 @@ import { afterAll, beforeAll, describe, expect, it } from '@jest/globals';
 import { uuidv7 } from 'uuidv7';
 import { type PostgresJobStore } from '../../../../lib/stores/postgres/postgres-job-store.js';
 import { selectEnded } from '../../../../lib/stores/postgres/query/by-id.js';
-import { type EndedAnswer } from '../../../../lib/store/job-control.js';
-import { type Settlement } from '../../../../lib/store/exchange.js';
+import { type EndedAnswer } from '../../../../lib/store/jobs/job-control.js';
+import { type Settlement } from '../../../../lib/store/queue/exchange.js';
 import { createTestDatabase, type TestDatabase } from '../../../support/database.js';
 import { createStore, newJob, registerTestNode, turn } from '../../../support/store.js';
 

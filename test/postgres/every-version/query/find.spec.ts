@@ -2,7 +2,7 @@ import { randomBytes } from 'node:crypto';
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from '@jest/globals';
 import { uuidv7 } from 'uuidv7';
 import { type PostgresJobStore } from '../../../../lib/stores/postgres/postgres-job-store.js';
-import { type FoundJobs } from '../../../../lib/store/job-control.js';
+import { type FoundJobs } from '../../../../lib/store/jobs/job-control.js';
 import { createTestDatabase, type TestDatabase } from '../../../support/database.js';
 import { createStore, newJob } from '../../../support/store.js';
 

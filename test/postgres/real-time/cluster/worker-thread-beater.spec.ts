@@ -1,10 +1,10 @@
 import { afterAll, afterEach, beforeAll, describe, expect, it } from '@jest/globals';
 import { type BeatState, MainThreadBeater } from '../../../../lib/worker/heartbeat/beater.js';
 import { WorkerThreadBeater } from '../../../../lib/worker/heartbeat/worker-thread-beater.js';
-import { type HeartbeatThread } from '../../../../lib/store/heartbeat-thread.js';
+import { type HeartbeatThread } from '../../../../lib/store/nodes/heartbeat-thread.js';
 import { clientConfigOf } from '../../../../lib/stores/postgres/connections/connection-config.js';
 import { type PostgresJobStore } from '../../../../lib/stores/postgres/postgres-job-store.js';
-import { type BeatAnswer, type NodeRef } from '../../../../lib/store/membership.js';
+import { type BeatAnswer, type NodeRef } from '../../../../lib/store/nodes/membership.js';
 import { SystemClock } from '../../../../lib/support/timing/clock.js';
 import { createTestDatabase, type TestDatabase } from '../../../support/database.js';
 import { createStore, registerTestNode } from '../../../support/store.js';

@@ -1,7 +1,7 @@
 import { afterAll, afterEach, beforeAll, describe, expect, it } from '@jest/globals';
 import { type TestingModule } from '@nestjs/testing';
 import { defineJob, RatchetModule, RecurringScheduler, ScheduleStore } from 'nestjs-ratchet';
-import { type Wakeup } from '../../../../lib/store/cluster-coordinator.js';
+import { type Wakeup } from '../../../../lib/store/nodes/cluster-coordinator.js';
 import { ClusterMessages } from '../../../../lib/cluster/cluster-messages.js';
 import { RECURRING_LANE } from '../../../../lib/schedules/recurring-parts.js';
 import { Apps } from '../../../support/module/app.js';

@@ -4,8 +4,8 @@
  */
 import fc from 'fast-check';
 import { type Turn } from '../../../../lib/jobs/turns.js';
-import { type ClaimedJob } from '../../../../lib/store/exchange.js';
-import { type DeclaredLimit } from '../../../../lib/store/limit-store.js';
+import { type ClaimedJob } from '../../../../lib/store/queue/exchange.js';
+import { type DeclaredLimit } from '../../../../lib/store/limits/limit-store.js';
 import { itAgreesWithPostgres, MINUTE_MS, takeOne } from './both-stores.js';
 
 const step = fc.record({

@@ -1,6 +1,6 @@
 /** Examples of admissions on which `admission.property.spec.ts` once found the two stores to disagree. */
 import { afterEach, expect, it } from '@jest/globals';
-import { type DeclaredLimit } from '../../../../lib/store/limit-store.js';
+import { type DeclaredLimit } from '../../../../lib/store/limits/limit-store.js';
 import { registrationOf } from '../../../../lib/testing/contract/store/scene.js';
 import { createTestStore, type TestStore } from '../../../support/test-store.js';
 import { MINUTE_MS, Play } from './both-stores.js';

@@ -5,9 +5,13 @@
 import { afterAll, beforeAll, expect, it } from '@jest/globals';
 import fc from 'fast-check';
 import { uuidv7 } from 'uuidv7';
-import { type ClaimRef, type ExchangeRequest, type Settlement } from '../../../../lib/store/exchange.js';
-import { type BucketRef } from '../../../../lib/store/membership.js';
-import { type NewJob } from '../../../../lib/store/new-job.js';
+import {
+  type ClaimRef,
+  type ExchangeRequest,
+  type Settlement,
+} from '../../../../lib/store/queue/exchange.js';
+import { type BucketRef } from '../../../../lib/store/nodes/membership.js';
+import { type NewJob } from '../../../../lib/store/jobs/new-job.js';
 import { type StoreConnection } from '../../../../lib/store/store.js';
 import { createTestStore, type TestStore } from '../../../support/test-store.js';
 

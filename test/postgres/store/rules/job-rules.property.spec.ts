@@ -8,10 +8,10 @@ import { uuidv7 } from 'uuidv7';
 import { PRIORITY_RANKS } from '../../../../lib/jobs/priority.js';
 import { RECURRENCE_KEYS } from '../../../../lib/jobs/recurrence.js';
 import { STEPS_MARK } from '../../../../lib/jobs/steps.js';
-import { type Settlement } from '../../../../lib/store/exchange.js';
-import { type ControlAction } from '../../../../lib/store/job-control.js';
-import { type BucketRef } from '../../../../lib/store/membership.js';
-import { type NewJob } from '../../../../lib/store/new-job.js';
+import { type Settlement } from '../../../../lib/store/queue/exchange.js';
+import { type ControlAction } from '../../../../lib/store/jobs/job-control.js';
+import { type BucketRef } from '../../../../lib/store/nodes/membership.js';
+import { type NewJob } from '../../../../lib/store/jobs/new-job.js';
 import { afterAction } from '../../../../lib/store/rules/actions.js';
 import {
   afterClaim,
@@ -34,7 +34,7 @@ import {
 } from '../../../../lib/store/rules/job-state.js';
 import { afterReplacement, checkKeys } from '../../../../lib/store/rules/keys.js';
 import { afterOutcome } from '../../../../lib/store/rules/outcomes.js';
-import { NOTES } from '../../../../lib/store/step-store.js';
+import { NOTES } from '../../../../lib/store/steps/step-store.js';
 import { type StoreConnection } from '../../../../lib/store/store.js';
 import { UNDO } from '../../../../lib/stores/postgres/job-codes.js';
 import { newJob, turn } from '../../../support/store.js';

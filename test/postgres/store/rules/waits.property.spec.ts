@@ -1,6 +1,6 @@
 import fc from 'fast-check';
 import { childId, newBatchId } from '../../../../lib/jobs/batches.js';
-import { type ClaimRef } from '../../../../lib/store/exchange.js';
+import { type ClaimRef } from '../../../../lib/store/queue/exchange.js';
 import { completeUntil, matchWaits } from '../../../../lib/worker/steps/match-waits.js';
 import { itAgreesWithPostgres, MINUTE_MS, takeOne } from './both-stores.js';
 

@@ -1,6 +1,6 @@
 import { describe, expect, it } from '@jest/globals';
 import { uuidv7 } from 'uuidv7';
-import { NoCoordinator } from '../../../../lib/store/cluster-coordinator.js';
+import { NoCoordinator } from '../../../../lib/store/nodes/cluster-coordinator.js';
 import { ClusterMessages } from '../../../../lib/cluster/cluster-messages.js';
 import { encodeResult } from '../../../../lib/jobs/payload-codec.js';
 import { EngineEvents } from '../../../../lib/events/engine-events.js';

@@ -2,8 +2,8 @@
  * Cases of `describeStoreContract` for `admit`, which claims jobs that have limits. They check which jobs start and
  * which wait under a concurrency limit, a limit by key, an ordered key or a rate limit.
  */
-import type { ClaimedJob } from '../../../../store/exchange.js';
-import type { NewJob } from '../../../../store/new-job.js';
+import type { ClaimedJob } from '../../../../store/queue/exchange.js';
+import type { NewJob } from '../../../../store/jobs/new-job.js';
 import { keyOf } from '../../job-store/subject.js';
 import { type Cases, HOUR_MS, idsOf, isAbout, JOB_NAME, LANE, MINUTE_MS } from '../scene.js';
 import { suspendAtWait, openWait, PAID, paid } from '../steps/helpers.js';

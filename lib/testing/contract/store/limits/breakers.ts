@@ -1,6 +1,6 @@
 /** Cases of `describeStoreContract` for the circuit breakers of limits. */
-import type { ClaimedJob } from '../../../../store/exchange.js';
-import type { BreakerReport, DeclaredBreaker } from '../../../../store/limit-store.js';
+import type { ClaimedJob } from '../../../../store/queue/exchange.js';
+import type { BreakerReport, DeclaredBreaker } from '../../../../store/limits/limit-store.js';
 import { TRIAL_REPORT_MS } from '../../../../store/rules/breaker.js';
 import { type Cases, HOUR_MS, MINUTE_MS, type Scene } from '../scene.js';
 import { required } from '../subject.js';

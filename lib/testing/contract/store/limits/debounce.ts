@@ -1,6 +1,6 @@
 /** Cases of `describeStoreContract` for merging a debounced job into the job that waits for its key. */
 import { DEBOUNCE_SUFFIX } from '../../../../jobs/job-rules.js';
-import type { NewJob } from '../../../../store/new-job.js';
+import type { NewJob } from '../../../../store/jobs/new-job.js';
 import { type Cases, HOUR_MS, JOB_NAME, MINUTE_MS, type Scene } from '../scene.js';
 import { Limited } from './helpers.js';
 

@@ -1,15 +1,15 @@
 /** Helpers for the contract cases about limits. They declare limits, and claim jobs with `admit`, as a worker does. */
 import type { LimitOrder } from '../../../../jobs/limits.js';
 import type { JobTurns } from '../../../../jobs/turns.js';
-import type { ClaimedJob } from '../../../../store/exchange.js';
+import type { ClaimedJob } from '../../../../store/queue/exchange.js';
 import type {
   AdmissionAnswer,
   AdmissionRequest,
   DeclaredBreaker,
   DeclaredLimit,
   LimitNumbers,
-} from '../../../../store/limit-store.js';
-import type { NewJob } from '../../../../store/new-job.js';
+} from '../../../../store/limits/limit-store.js';
+import type { NewJob } from '../../../../store/jobs/new-job.js';
 import { JOB_NAME, type Scene } from '../scene.js';
 import { required } from '../subject.js';
 

@@ -1,5 +1,5 @@
 /** Cases of `describeStoreContract` for the concurrency and rate that are set for one key of a limit. */
-import type { LimitNumbers } from '../../../../store/limit-store.js';
+import type { LimitNumbers } from '../../../../store/limits/limit-store.js';
 import { type Cases, DAY_MS, HOUR_MS, MINUTE_MS, type Scene } from '../scene.js';
 import { required } from '../subject.js';
 import { LIMIT, Limited } from './helpers.js';

@@ -2,7 +2,7 @@
  * Cases of `describeStoreContract` for batches: inserting their jobs in order, counting the jobs, and ending a batch.
  */
 import { newBatchId } from '../../../../jobs/batches.js';
-import type { NewBatch } from '../../../../store/step-store.js';
+import type { NewBatch } from '../../../../store/steps/step-store.js';
 import { type Cases, HOUR_MS, idsOf, type Scene } from '../scene.js';
 import { awaitChildren, batchJobs, newBatch, waitsOf } from './helpers.js';
 

@@ -4,8 +4,8 @@
  */
 import { uuidv7 } from 'uuidv7';
 import { childId, newBatchId } from '../../../../jobs/batches.js';
-import type { ClaimedJob, ClaimRef } from '../../../../store/exchange.js';
-import type { NewJob } from '../../../../store/new-job.js';
+import type { ClaimedJob, ClaimRef } from '../../../../store/queue/exchange.js';
+import type { NewJob } from '../../../../store/jobs/new-job.js';
 import {
   BATCH_END,
   type NewBatch,
@@ -16,7 +16,7 @@ import {
   type StepWrite,
   type Unserved,
   type WaitBranch,
-} from '../../../../store/step-store.js';
+} from '../../../../store/steps/step-store.js';
 import { keyOf } from '../../job-store/subject.js';
 import { JOB_NAME, type Scene } from '../scene.js';
 import { required } from '../subject.js';

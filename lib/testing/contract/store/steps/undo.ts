@@ -2,8 +2,8 @@
  * Cases of `describeStoreContract` for jobs that have compensations to run (`undo: 'owed'`). After a failure, a cancel
  * or too many crashes, such a job stays live until a worker has run its undo.
  */
-import type { ClaimedJob } from '../../../../store/exchange.js';
-import { NOTES } from '../../../../store/step-store.js';
+import type { ClaimedJob } from '../../../../store/queue/exchange.js';
+import { NOTES } from '../../../../store/steps/step-store.js';
 import { keyOf } from '../../job-store/subject.js';
 import { type Cases, idsOf, registrationOf, type Scene } from '../scene.js';
 import { awaitChildren, suspendAtWait, openWait, PAID, parsed, recordsOf, step, write } from './helpers.js';

@@ -3,7 +3,7 @@
  * for something that has already happened.
  */
 import { SIGNAL_RETENTION_MS } from '../../../../jobs/steps.js';
-import type { SentSignal, Unserved } from '../../../../store/step-store.js';
+import type { SentSignal, Unserved } from '../../../../store/steps/step-store.js';
 import { keyOf } from '../../job-store/subject.js';
 import { type Cases, DAY_MS, HOUR_MS, idsOf, isAbout, LANE, MINUTE_MS, type Scene } from '../scene.js';
 import {

@@ -1,7 +1,7 @@
 import { randomUUID } from 'node:crypto';
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from '@jest/globals';
 import { Logger } from '@nestjs/common';
-import { type Wakeup } from '../../../../../lib/store/cluster-coordinator.js';
+import { type Wakeup } from '../../../../../lib/store/nodes/cluster-coordinator.js';
 import { channelOf } from '../../../../../lib/stores/postgres/wakeups/postgres-coordinator.js';
 import { captureLogs } from '../../../../support/engine-node.js';
 import { createFakePooler } from '../../../../support/fake-pooler.js';

@@ -1,0 +1,348 @@
+/**
+ * Declares the queries, actions and results of `JobRecords`, which `client/` uses to read and change jobs. `JobStore`
+ * uses the same types.
+ */
+import type { ShownAttributes } from '../../jobs/job-attributes.js';
+import type { ExecutionOutcome, JobStatus, TerminalJobStatus } from '../../jobs/job-status.js';
+import type { PriorityRank } from '../../jobs/priority.js';
+
+/** A job as the store returns it. The job may be live, in the history or in the dead letter. */
+export interface JobView extends ShownAttributes {
+  readonly id: string;
+  readonly name: string;
+  readonly version: number;
+  readonly status: JobStatus;
+  readonly lane: string;
+  readonly priority: PriorityRank;
+  readonly payload: unknown;
+  readonly result: unknown;
+  readonly error: string | undefined;
+  readonly progress: unknown;
+  readonly scheduledAt: Date;
+  readonly createdAt: Date;
+  /**
+   * When the execution started. If a node prefetched the job, the store does not learn when it starts. This field then
+   * stays undefined, and `executions` stays 0, until the outcome is saved.
+   */
+  readonly begunAt: Date | undefined;
+  readonly endedAt: Date | undefined;
+  /** The node that is running the job, or that ran it last. */
+  readonly node: string | undefined;
+  readonly executions: number;
+  readonly failures: number;
+  readonly crashes: number;
+  readonly claimSeq: string;
+  /**
+   * True if a pause was requested while the job is running. The job is paused after the current execution, unless that
+   * execution ends the job.
+   */
+  readonly pauseRequested: boolean;
+  /** Why the job is waiting. Set for the status `waiting`, unless the job ended while it was being read. */
+  readonly waitingFor?: WaitingFor | undefined;
+  /**
+   * Set if the job was canceled or has failed permanently, but must still run the compensations of its steps before it
+   * ends.
+   */
+  readonly undoing?: true;
+  /** Says why some values are only placeholders. Ratchet's encryption sets this field, and stores never do. */
+  readonly unreadable?: Error;
+}
+
+/** The reason why a job is `waiting`. Check `reason` first, because later releases may add more reasons. */
+export type WaitingFor = WaitingForLimit | WaitingAtStep;
+
+/**
+ * The job's handler is suspended, for example in a sleep or until a signal arrives. It continues as soon as one entry
+ * of `waits` ends. The fields of {@link WaitingForLimit} are `undefined` here.
+ */
+export interface WaitingAtStep extends Partial<Record<Exclude<keyof WaitingForLimit, 'reason'>, undefined>> {
+  readonly reason: 'step';
+  /**
+   * Up to 100 things that the job is waiting for, oldest first. A call that can end in several ways, such as by a
+   * signal or by a timeout, has one entry for each way.
+   */
+  readonly waits: readonly StepWait[];
+}
+
+/** One thing that a job waits for: a signal, a time, or the end of a batch. */
+export interface StepWait {
+  /**
+   * The name that the handler gave to the wait, step or batch. For the retry of a compensation, the name is
+   * `@undo <step>`.
+   */
+  readonly step: string;
+  readonly signal?: string;
+  /** The key of the signal, if it has one. */
+  readonly key?: string;
+  readonly until?: Date;
+  readonly batchId?: string;
+  /** Set if the step has failed and waits for a retry. `until` is the time of the next attempt. */
+  readonly retry?: true;
+}
+
+/** Describes which limit keeps a job from starting, and which jobs are ahead of it. */
+export interface WaitingForLimit {
+  readonly reason: 'limit';
+  /**
+   * The name of the limit that holds the job back. If several limits do, this is the one that is expected to hold it
+   * longest.
+   */
+  readonly limit: string;
+  /** The job's key under this limit, or `undefined` if the limit has no keys. */
+  readonly key: string | undefined;
+  /**
+   * Why the limit holds the job back:
+   * - `paused`: the limit is paused until someone resumes it.
+   * - `hold`: the limit or the key is on hold until the time in `until`.
+   * - `breaker`: the circuit breaker is open. A trial job may start at `until`, or is running and listed in `behind`.
+   * - `blocked`: a failed or paused job blocks the jobs of this key, because of `onFailure: 'hold'`.
+   * - `rate`: the rate limit allows no more starts before `until`.
+   * - `order`: earlier jobs of the same key are waiting too. If the first of them is not due yet, `until` is its due
+   *   time.
+   * - `concurrency`: all permits are taken. With `keptBy`, the first of those permits becomes free at `until` at the
+   *   latest.
+   * - `claim`: the limits allow the job to start, but no node has claimed it yet.
+   */
+  readonly cause: 'paused' | 'hold' | 'breaker' | 'blocked' | 'rate' | 'order' | 'concurrency' | 'claim';
+  /**
+   * The ids of up to five jobs that this job waits for. They are either using the limit's capacity, or are queued ahead
+   * of this job under the same key.
+   */
+  readonly behind: readonly string[];
+  /**
+   * The ids of up to five jobs that timed out or were canceled, but keep a permit because their handlers are still
+   * running.
+   */
+  readonly keptBy?: readonly string[] | undefined;
+  /** When the cause is expected to end, if that is known. See `cause`. */
+  readonly until: Date | undefined;
+}
+
+/** One execution of a job, either running or finished. */
+export interface ExecutionView {
+  readonly jobId: string;
+  readonly claimSeq: string;
+  readonly number: number;
+  readonly node: string | undefined;
+  readonly outcome: ExecutionOutcome | 'running';
+  readonly error: string | undefined;
+  /**
+   * When the execution started. Undefined if the node died while the job was claimed ahead (buffered), so that the job
+   * may or may not have started.
+   */
+  readonly beganAt: Date | undefined;
+  readonly endedAt: Date | undefined;
+  /** The outcome that the worker reported after this execution had already been closed, for example by a timeout. */
+  readonly lateOutcome: string | undefined;
+  readonly lateError: string | undefined;
+  readonly lateAt: Date | undefined;
+  /** Set if an error cannot be decrypted, and is the placeholder `"[encrypted]"`. See `JobInfo.unreadable`. */
+  readonly unreadable?: Error;
+}
+
+/** The result of canceling one job. */
+export type Canceled =
+  /** The job was not running. `limited` is set if the job had limits, so another job may be able to start now. */
+  | {
+      readonly outcome: 'canceled';
+      readonly lane: string;
+      readonly name: string;
+      readonly limited?: true;
+      /** Set if the job must first run the compensations of its steps. It then ends as canceled. */
+      readonly undoing?: true;
+    }
+  /**
+   * The job was running, so its node must be notified. The store also reports the cancel in the reply to that node's
+   * next heartbeat. `claimSeq` identifies the canceled claim.
+   */
+  | {
+      readonly outcome: 'canceled_running';
+      readonly lane: string;
+      readonly name: string;
+      readonly claimSeq: string;
+      readonly node: string | undefined;
+      readonly limited?: true;
+      /** Set if the job must first run the compensations of its steps. It then ends as canceled. */
+      readonly undoing?: true;
+    }
+  | { readonly outcome: 'ended'; readonly status: JobStatus }
+  | { readonly outcome: 'not_found' };
+
+/** The result of redriving one job. `held` means that a live job (`holder`) has the same business key. */
+export type Redriven =
+  | { readonly outcome: 'redriven'; readonly lane: string; readonly priority: PriorityRank }
+  | { readonly outcome: 'not_failed'; readonly status: JobStatus }
+  | { readonly outcome: 'held'; readonly holder: string | undefined; readonly businessKey: string }
+  | { readonly outcome: 'not_found' };
+
+/**
+ * A filter for jobs. A job must match all conditions, and an empty query matches every job. A list matches if any of
+ * its values matches, except for `tags`: a job must have all of the tags.
+ */
+export interface JobQuery {
+  readonly ids?: readonly string[];
+  readonly statuses?: readonly JobStatus[];
+  readonly names?: readonly string[];
+  readonly lanes?: readonly string[];
+  readonly priorities?: readonly PriorityRank[];
+  readonly tags?: readonly string[];
+  readonly businessKeys?: readonly string[];
+  readonly parentId?: string;
+  /** Matches the jobs of this batch. Only sent to stores with the feature `steps`. */
+  readonly batchId?: string;
+  /** Matches failed jobs in these error groups. Only sent to stores with the feature `errorGroups`. */
+  readonly errorGroups?: readonly string[];
+  /**
+   * Matches live and failed jobs that are under the limit with this name. Jobs in the history never match, because
+   * their limits are not stored. Only sent to stores with the feature `limits`.
+   */
+  readonly limit?: string;
+  /** Matches jobs with this concurrency key or rate key. Only used together with `limit`. */
+  readonly limitKey?: string;
+  /** The time ranges include `from` and exclude `until`. A live job never matches `ended`. */
+  readonly created?: TimeRange;
+  readonly scheduled?: TimeRange;
+  readonly ended?: TimeRange;
+}
+
+export interface TimeRange {
+  readonly from?: Date;
+  readonly until?: Date;
+}
+
+/** Selects one page of {@link JobStore.find}, which returns the newest ids first. */
+export interface PageRequest {
+  /** The maximum number of jobs to return. */
+  readonly limit: number;
+  /** The last id of the previous page. */
+  readonly before?: string;
+}
+
+/**
+ * One page of jobs. If the jobs are large, the page may be shorter than requested, but it has at least one job if any
+ * is left.
+ */
+export interface FoundJobs {
+  readonly jobs: readonly JobView[];
+  /** True if more matching jobs follow this page. */
+  readonly more: boolean;
+}
+
+/**
+ * An action that can be applied to many jobs at once. Each action applies only to certain statuses, which `ACTS_ON`
+ * lists.
+ */
+export type ControlAction =
+  /**
+   * With `abandon`, the jobs end immediately. The compensations of their steps are skipped, or stopped if they have
+   * already started.
+   */
+  | { readonly kind: 'cancel'; readonly abandon?: boolean }
+  /** A running job is not interrupted. It is paused after its current execution, unless that execution ends the job. */
+  | { readonly kind: 'pause' }
+  /** Resumes paused jobs, and withdraws the pause request of running jobs. */
+  | { readonly kind: 'resume' }
+  | { readonly kind: 'redrive' }
+  /** Changes the due time of pending and paused jobs. `runAt` takes precedence over `delayMs`. */
+  | { readonly kind: 'reschedule'; readonly delayMs: number; readonly runAt?: Date };
+
+/** The cursor of a bulk action. The engine passes it from one call of {@link JobStore.control} to the next. */
+export interface ControlPlace {
+  /** The id of the last job that was scanned. */
+  readonly after: string;
+  /**
+   * The time at which the bulk action began, in the database's own text format. The action ignores jobs that were
+   * created after this time, so that it always finishes. A `redrive` ignores jobs that failed after this time. Jobs
+   * that the query names by id are never ignored.
+   */
+  readonly asOf: string;
+  /**
+   * For `redrive`, the parent jobs that are postponed until their children have been redriven. `depth` orders them: a
+   * child has a greater depth than its parent.
+   */
+  readonly deferred?: readonly { readonly id: string; readonly depth: number }[];
+  /** True if the scan is complete, and only the `deferred` jobs are left. */
+  readonly isScanned?: boolean;
+}
+
+/** A job that a bulk action has changed. */
+export interface ControlledJob {
+  readonly id: string;
+  readonly name: string;
+  readonly lane: string;
+  readonly priority: PriorityRank;
+  /**
+   * Set if the job was running. It identifies the claim that was canceled, or whose pause request was set or withdrawn.
+   */
+  readonly claimSeq?: string;
+  /** Set if the job has limits, so the change may affect when other jobs can start. */
+  readonly limited?: true;
+  /** Set if the job must first run the compensations of its steps. It then ends as canceled. */
+  readonly undoing?: true;
+}
+
+/** The result of one call of {@link JobStore.control}. */
+export interface ControlStep {
+  /** The number of jobs in this call that matched the query and had a status to which the action applies. */
+  readonly matched: number;
+  /**
+   * The jobs that were changed. A matched job is missing here if its status changed in the meantime, or if another
+   * session kept it locked for too long. For `redrive`, a job is also missing if a live job holds its business key.
+   */
+  readonly changed: readonly ControlledJob[];
+  /**
+   * For `redrive`, the number of matched child jobs that were skipped, because their parent job's steps have already
+   * been reversed by compensations.
+   */
+  readonly leftOut?: number;
+  /** The cursor for the next call, or `undefined` if the bulk action is complete. */
+  readonly next: ControlPlace | undefined;
+  /**
+   * Set if the call failed after it may have changed some jobs. `changed` then lists the jobs that certainly changed. A
+   * call that fails before it changes anything rejects instead.
+   */
+  readonly failure?: { readonly cause: unknown };
+}
+
+/** The result of one call of `JobRecords.discard`. */
+export interface DiscardStep extends Pick<ControlStep, 'next' | 'failure'> {
+  /** The number of ended jobs in this call that matched the query. */
+  readonly matched: number;
+  /** The number of matched jobs that were deleted. A failure job counts only if it matches the query itself. */
+  readonly deleted: number;
+  /** The number of matched jobs that were kept, because a batch, a parent job or a failure handler needs them. */
+  readonly leftOut: number;
+  /** Set if a deleted job may have blocked an ordered queue, so that other jobs can start now. */
+  readonly limited?: true;
+}
+
+/** Describes how a job ended, for callers that await its result. */
+export interface EndedJob {
+  readonly id: string;
+  readonly name: string;
+  readonly status: TerminalJobStatus;
+  /** The last progress value. Only set for a job that is being watched. */
+  readonly progress?: unknown;
+  /** The result, parsed from JSON. Only set if the job succeeded. */
+  readonly result: unknown;
+  readonly error: string | undefined;
+  readonly executions: number;
+  readonly failures: number;
+  readonly crashes: number;
+  /** Says why some values are only placeholders. Ratchet's encryption sets this field, and stores never do. */
+  readonly unreadable?: Error;
+}
+
+export interface EndedAnswer {
+  readonly ended: readonly EndedJob[];
+  /**
+   * The ids of ended jobs whose results did not fit into this reply. The engine asks for them again. Must be empty if
+   * `ended` is empty.
+   */
+  readonly postponed: readonly string[];
+  /**
+   * The ids that are not live, not in the history and not in the dead letter. Such a job was never committed, kept no
+   * history, or has been deleted.
+   */
+  readonly absent: readonly string[];
+}

@@ -1,0 +1,138 @@
+/**
+ * Declares the part of a store that inserts, reads, changes and deletes jobs. `client/` calls it for `JobScheduler`,
+ * and the worker calls it for job logs and retention.
+ */
+import type { RowHolder } from '../../errors/control-errors.js';
+import type { BatchProgress } from '../../jobs/batches.js';
+import type { WorkflowCounts } from '../../jobs/job-filter.js';
+import type {
+  Canceled,
+  ControlAction,
+  ControlPlace,
+  ControlStep,
+  DiscardStep,
+  EndedAnswer,
+  ExecutionView,
+  FoundJobs,
+  JobQuery,
+  JobView,
+  PageRequest,
+  Redriven,
+} from './job-control.js';
+import type { LogLimits, StoredLogLine } from './job-logs.js';
+import type { Inserted, NewJob } from './new-job.js';
+import type { SpooledJob } from './spooled-job.js';
+import type { RetentionRequest, RetentionResult } from '../upkeep/upkeep.js';
+import type { WatchedAnswer, WatchMarks } from './watched-jobs.js';
+
+/**
+ * Inserts, reads, changes and deletes jobs, and keeps their logs. `Tx` is the store's own type for a transaction of the
+ * app.
+ */
+export interface JobRecords<Tx = unknown> {
+  /**
+   * Says which optional filters of a `JobQuery` the store supports. The flag `errorGroups` enables the filter
+   * `errorGroups`, `limits` enables the filter `limit`, and `steps` enables the filter `batchId`. The engine rejects a
+   * query with an unsupported filter.
+   */
+  readonly features?: { readonly errorGroups?: boolean; readonly limits?: boolean; readonly steps?: boolean };
+
+  /**
+   * Inserts all of the jobs or none, and returns one result for each job. If any result is `held`, `fenced` or
+   * `disabled`, nothing is inserted.
+   *
+   * With `transaction`, the insert runs inside that transaction, which must stay usable when a job is rejected. An
+   * error that is not a `StoreError` reaches the app unchanged. This lets a driver recognize its own errors and retry
+   * the transaction.
+   */
+  insert(jobs: readonly NewJob[], transaction?: Tx): Promise<readonly Inserted[]>;
+
+  /**
+   * Inserts jobs from the spool like `insert`, and commits a receipt for each job with them, which lasts 30 days. A job
+   * that has a receipt, or was saved earlier, is not inserted and is reported as `existing`. An idempotency key
+   * counts from `acceptedAt`, whatever the order of the restores. Needed for the spool.
+   */
+  restore?(jobs: readonly SpooledJob[]): Promise<readonly Inserted[]>;
+  /** Maps each id that has a receipt to its job, which is an earlier job if the idempotency key was taken. */
+  restoredIds?(ids: readonly string[]): Promise<ReadonlyMap<string, string>>;
+
+  /** Returns a live or ended job, or `undefined` if the job does not exist. */
+  get(id: string): Promise<JobView | undefined>;
+  /**
+   * Lists the executions of a job, oldest first. With `last`, the store may return only that many of the newest
+   * executions.
+   */
+  executions(id: string, last?: number): Promise<readonly ExecutionView[]>;
+  /** Returns one page of matching jobs, newest ids first. */
+  find(query: JobQuery, page: PageRequest): Promise<FoundJobs>;
+  /** Returns the exact number of matching jobs. */
+  count(query: JobQuery): Promise<number>;
+  /**
+   * Reports which of the jobs have ended or do not exist. The list can have a few thousand ids, and the call must be
+   * cheap while most of the jobs are live.
+   *
+   * Each id is a UUIDv7, which contains a timestamp. Unless `everywhere` is true, the store may search only the history
+   * near that time. A job that is reported as `absent` may then still exist.
+   */
+  ended(ids: readonly string[], everywhere?: boolean): Promise<EndedAnswer>;
+  /**
+   * Works like {@link JobRecords.ended}, and also returns the status and progress of the jobs that are being watched.
+   * Their ids are the keys of `marks`.
+   */
+  watched(ids: readonly string[], everywhere: boolean, marks: WatchMarks): Promise<WatchedAnswer>;
+  /**
+   * Returns the progress of those of the batches that exist. A store needs this method if `watched` reports
+   * `openBatchIds`.
+   */
+  progressOfBatches?(ids: readonly string[]): Promise<readonly BatchProgress[]>;
+
+  /** Cancels one live job. */
+  cancel(id: string): Promise<Canceled>;
+  /** Moves one failed job out of the dead letter, so that it runs again. */
+  redrive(id: string): Promise<Redriven>;
+  /**
+   * Applies an action, such as cancel, to the next few hundred matching jobs. The result has a cursor, `next`. The
+   * engine passes that cursor to the following call, until `next` is `undefined`. The store must wait only briefly for
+   * a locked job.
+   */
+  control(action: ControlAction, query: JobQuery, place?: ControlPlace): Promise<ControlStep>;
+  /** Counts the jobs that {@link JobRecords.control} would change now. */
+  countControllable(action: ControlAction['kind'], query: JobQuery): Promise<number>;
+  /** Counts how the action would affect the matching jobs that have steps. */
+  countWorkflows?(action: 'cancel' | 'redrive', query: JobQuery): Promise<WorkflowCounts>;
+  /**
+   * Deletes the next few hundred ended jobs that match, each with its payload, executions, steps, logs and failure jobs.
+   * The cursor works as in {@link JobRecords.control}. `isStillNeeded` in store/rules/discard.ts says which jobs must
+   * be kept. Without this method, `JobScheduler.discard` rejects.
+   */
+  discard?(query: JobQuery, place?: ControlPlace): Promise<DiscardStep>;
+  /** Returns the database session that holds a lock on the job, for error messages. */
+  holderOf?(id: string): Promise<RowHolder | undefined>;
+
+  /**
+   * Stores log lines, and skips lines that are already stored. The lines are kept for as long as their job exists. If a
+   * job's log exceeds `limits`, the store deletes its oldest lines. The number of deleted lines is added to the `gap`
+   * field of the first remaining line.
+   */
+  appendLogs(lines: readonly StoredLogLine[], limits: LogLimits): Promise<void>;
+  /** Lists the log lines of a job, oldest first. */
+  logs(id: string): Promise<readonly StoredLogLine[]>;
+  /** Deletes the log lines of jobs that have succeeded with `history: 'drop'`. */
+  deleteLogs(ids: readonly string[]): Promise<void>;
+  /** Deletes the step records of jobs that have succeeded with `history: 'drop'`. */
+  deleteSteps(ids: readonly string[]): Promise<void>;
+
+  /**
+   * Deletes data that is older than its retention period. When `signal` aborts, the method stops soon, and the next
+   * call deletes the rest. A store with the part `archive` must keep the jobs that are not archived yet.
+   */
+  retain(request: RetentionRequest, signal?: AbortSignal): Promise<RetentionResult>;
+
+  /** Returns the current time of the store's clock. */
+  now(): Promise<Date>;
+  /**
+   * Sets an offset that this connection adds to the store's clock. Only for tests: it throws under
+   * `NODE_ENV=production`.
+   */
+  travel(offsetMs: number): void;
+}

@@ -1,0 +1,133 @@
+/** Declares the input and the result of `JobRecords.insert`. `client/` builds a `NewJob` for each enqueue. */
+import type { ResolvedBackoff } from '../../jobs/backoff.js';
+import type { DebounceTimes } from '../../jobs/debounce.js';
+import type { PlainAttributes } from '../../jobs/job-attributes.js';
+import type { PriorityRank } from '../../jobs/priority.js';
+import type { JobTurns } from '../../jobs/turns.js';
+
+/** A validated job that is ready to be inserted. */
+export interface NewJob extends Readonly<PlainAttributes> {
+  /** The job's id, a UUIDv7. */
+  readonly id: string;
+  readonly name: string;
+  readonly version: number;
+  readonly lane: string;
+  readonly priority: PriorityRank;
+  /** The payload as JSON text. It has already been validated. */
+  readonly payload: string;
+  /**
+   * The job is due this long after the insert, by the database's clock. 0 means immediately. Ignored if `runAt` is set.
+   */
+  readonly delayMs: number;
+  /** An absolute due time, which takes precedence over `delayMs`. */
+  readonly runAt?: Date;
+  readonly maxRetries?: number;
+  readonly backoff?: ResolvedBackoff;
+  readonly timeoutMs?: number;
+  readonly businessKey?: string;
+  /** Decides what happens if a live job already holds the business key. The default is `reject`. */
+  readonly onConflict?: 'reject' | 'return' | 'replace';
+  readonly idempotencyKey?: { readonly key: string; readonly expiresInMs: number };
+  readonly tags: readonly string[];
+  /** The metadata as JSON text. */
+  readonly metadata?: string;
+  /**
+   * The trace context of the enqueue, in ASCII. The store must return it with each claim, or the execution is not
+   * linked to the trace of the enqueue.
+   */
+  readonly trace?: string;
+  /**
+   * The permits that the job needs. Such a job is inserted as `waiting`, and only `LimitStore.admit` claims it. Only
+   * sent to stores with the feature `limits`.
+   */
+  readonly limits?: JobTurns;
+  /**
+   * The `limitKey` that the caller passed. It is stored because a node may have to compute the job's permits later.
+   * Only sent to stores with the feature `limits`.
+   */
+  readonly limitKey?: string;
+  /**
+   * Set if the job is debounced. Its key is the first permit in `limits`. If the last job in the queue of that permit has
+   * never started, the store merges this job into that job instead of inserting it: the stored job keeps its id, creation
+   * time and parent, takes over everything else, and is due as `dueAfterMerge` says. Only sent to stores with the feature
+   * `limits`.
+   */
+  readonly debounce?: DebounceTimes;
+  /**
+   * The job's batch, and its position in that batch. All jobs of one insert are consecutive jobs of the same batch. The
+   * insert is rejected with the outcome `fenced` if these positions are taken, or if the batch accepts no more jobs.
+   * Only sent to stores with the feature `steps`.
+   */
+  readonly batch?: { readonly id: string; readonly index: number };
+  /**
+   * The value of `performance.now()` when the enqueue was called. A store with the feature `steps` uses that moment as
+   * the job's creation time, so that the job receives all signals that were sent after the call.
+   */
+  readonly calledAtMs?: number;
+  /** Set if the enqueue returned before the job was saved, so the caller may already have sent a signal. */
+  readonly isBuffered?: true;
+  /** Set if the job may also be in the spool. The insert must fail with the kind `bad_row` if the job has a receipt. */
+  readonly mayBeSpooled?: true;
+  /**
+   * Set if the job's definition has `history: 'drop'` or is unknown. The job may then leave no row after it succeeds.
+   */
+  readonly mayDropHistory?: true;
+  /** Set if the job's definition has `encrypted: false`. A store ignores this field. */
+  readonly isPlain?: true;
+  /**
+   * The claim of the job that enqueues this one. The store inserts the job only while that claim is still held, and
+   * records the parent's id.
+   */
+  readonly parent?: { readonly id: string; readonly claimSeq: string };
+}
+
+/**
+ * True if the job can start as soon as it is committed, so that one woken node is enough. All nodes must learn about a
+ * job that starts later, because it is not known which node will have a free slot then.
+ */
+export function isDueAtOnce({ delayMs, runAt, limits }: NewJob): boolean {
+  return delayMs === 0 && !runAt && !limits;
+}
+
+/** Returns the string that all jobs of one `debounce` key share, or undefined if the job is not debounced. */
+export function debounceKeyOf({ debounce, limits }: Pick<NewJob, 'debounce' | 'limits'>): string | undefined {
+  const permit = debounce && limits?.turns[0];
+  return permit && `${permit.limit}\t${permit.key}`;
+}
+
+/** The result of inserting one {@link NewJob}. */
+export type Inserted =
+  /** `announced` is set if the store has already sent the job's wakeup to the other nodes. */
+  | {
+      readonly outcome: 'created';
+      readonly id: string;
+      readonly replaced?: string;
+      /** Set if the replaced job had limits, so another job may be able to start now. */
+      readonly replacedLimited?: true;
+      readonly announced?: true;
+    }
+  /**
+   * An existing job is returned instead, because of the same idempotency key, `onConflict: 'return'` or `debounce`.
+   * `mergedDueInMs` is set if a debounced job was merged into the existing job, and says when that job is now due.
+   */
+  | { readonly outcome: 'existing'; readonly id: string; readonly mergedDueInMs?: number }
+  /** A live job holds the business key. If `running` is true, even `onConflict: 'replace'` cannot replace that job. */
+  | { readonly outcome: 'held'; readonly holder?: string; readonly running: boolean }
+  /** The parent's claim is no longer held. */
+  | { readonly outcome: 'fenced' }
+  /** All live nodes of the lane have disabled the job's priority. `nodes` lists their ids. */
+  | { readonly outcome: 'disabled'; readonly nodes: readonly string[] }
+  /** The job is valid, but was not inserted because another job of the same call is `held` or `disabled`. */
+  | { readonly outcome: 'left_out' };
+
+/**
+ * Takes the result that each job would have had if it were inserted alone, and applies the all-or-nothing rule. If a
+ * job's business key is taken (`held`), the jobs that would have been created become `left_out`.
+ */
+export function allOrNothing(answers: readonly Inserted[]): readonly Inserted[] {
+  if (!answers.some(({ outcome }) => outcome === 'held')) return answers;
+  const createdIds = new Set(answers.flatMap((answer) => (answer.outcome === 'created' ? [answer.id] : [])));
+  return answers.map((answer) =>
+    'id' in answer && createdIds.has(answer.id) ? { outcome: 'left_out' } : answer,
+  );
+}

@@ -1,0 +1,333 @@
+/**
+ * Declares the optional part of a store for cluster-wide limits. The worker uses it for admissions, which are claims of
+ * jobs that need a permit from a limit. `RatchetLimits` uses it to list and change limits.
+ */
+import { DuplicateLimitError } from '../../errors/limit-errors.js';
+import type { RegisteredHandler } from '../../jobs/handler-registry.js';
+import type { JobDefinition } from '../../jobs/job-definition.js';
+import { areSameLimit, type BreakerNumbers, type LimitDefinition } from '../../jobs/limits.js';
+import type { PriorityRank } from '../../jobs/priority.js';
+import { sharedKeysOf } from '../../jobs/turns.js';
+import type { ClaimedJob, ClaimRef, HandlerFilter, StreamPlace } from '../queue/exchange.js';
+import type { BucketRef } from '../nodes/membership.js';
+
+/** The concurrency and the rate of a limit. */
+export interface LimitNumbers {
+  /** The maximum number of jobs that run at the same time. If the limit has keys, the maximum applies to each key. */
+  readonly concurrency?: number | undefined;
+  /**
+   * Allows at most `max` starts within any period of `durationMs`. If the limit has keys, the maximum applies to each
+   * key.
+   */
+  readonly rateLimit?: { readonly max: number; readonly durationMs: number } | undefined;
+}
+
+/** A limit as the code of one node declares it. */
+export interface DeclaredLimit extends LimitNumbers {
+  readonly name: string;
+  /** Whether the concurrency and the rate are counted per key, using a key function. */
+  readonly keyed: { readonly concurrency: boolean; readonly rateLimit: boolean };
+  /**
+   * The jobs that use the limit, by name. `shared.key` is true if jobs with that name never have a concurrency key, so
+   * they are all counted together. `shared.rateKey` is true if they never have a key for the rate limit.
+   */
+  readonly jobs: readonly {
+    readonly name: string;
+    readonly shared: { readonly key: boolean; readonly rateKey: boolean };
+  }[];
+  readonly breaker?: DeclaredBreaker | undefined;
+}
+
+export interface DeclaredBreaker extends BreakerNumbers {
+  /** Whether all jobs share one breaker, or there is one for each concurrency key, or one for each rate key. */
+  readonly scope: 'all' | 'key' | 'rateKey';
+}
+
+/** Reports the outcome of one execution to one breaker. */
+export interface BreakerReport {
+  readonly limit: string;
+  /** The key of the breaker, which is empty if all jobs share the breaker. */
+  readonly key: string;
+  readonly breaker: BreakerNumbers;
+  readonly claim: ClaimRef;
+  readonly claimedAt: Date;
+  /** `none` means that a trial ended without showing whether the service works, for example with a snooze. */
+  readonly verdict: 'failed' | 'succeeded' | 'none';
+}
+
+/** The effect of a report on its breaker. `freed` means that the breaker stays open, and the next trial may start. */
+export interface BreakerChange {
+  readonly report: BreakerReport;
+  readonly change: 'opened' | 'reopened' | 'closed' | 'freed';
+}
+
+/** The state of one circuit breaker. */
+export interface BreakerState {
+  /**
+   * - `closed`: jobs start as usual.
+   * - `open`: no job starts before `heldUntil`.
+   * - `half-open`: the hold is over, and one trial job is running or may start.
+   */
+  readonly state: 'closed' | 'open' | 'half-open';
+  /** When the breaker opened. Undefined while it is closed. */
+  readonly openedAt: Date | undefined;
+}
+
+/** The settings of a limit's circuit breaker. `state` describes the breaker that holds all jobs of the limit. */
+export interface BreakerInfo extends BreakerNumbers, BreakerState {
+  /** The number of keys whose own breaker is open or half-open. */
+  readonly openKeys: number;
+}
+
+/** A request to claim jobs that are waiting for a concurrency or rate limit. */
+export interface AdmissionRequest {
+  readonly bucket: BucketRef;
+  /**
+   * `want` and `wantAhead` mean the same as in {@link ExchangeRequest}, and both may be 0. `wantAhead` claims jobs for
+   * the node's buffer. A job may be buffered only if each of its limits is a per-key concurrency limit without a rate
+   * limit or a breaker.
+   */
+  readonly want: number;
+  readonly wantAhead: number;
+  readonly handlers: readonly HandlerFilter[];
+  /**
+   * The limits that the handlers declare. A limit that is not in this list does not hold any job back, with two
+   * exceptions. A limit whose name ends in `#debounce` always has a concurrency of 1. And a permit of the limit
+   * `#feature` goes only to a node that has registered with the permit's key among its features.
+   */
+  readonly limits: readonly DeclaredLimit[];
+  /**
+   * True if jobs with limits may fill all free slots. Otherwise the store leaves slots free for jobs without limits
+   * that should run earlier.
+   */
+  readonly alone?: boolean;
+  /**
+   * The ids of the jobs from the bucket's earlier admissions whose handlers have not been called yet. This call must not
+   * confirm their starts. It confirms the other starts, but may leave out those that share both an admission and a rate
+   * key with such a job. A store that ignores this field counts such a job from a moment before its handler is called.
+   */
+  readonly uncalledIds?: readonly string[];
+  /** This field and the following ones mean the same as in {@link ExchangeRequest}. */
+  readonly floors: Partial<Record<PriorityRank, StreamPlace>>;
+  readonly suspect: boolean;
+  readonly priorityBoostMs: number;
+  readonly only?: readonly string[];
+}
+
+export interface AdmissionAnswer {
+  /** `owned`, `completing`, `paused` and `claimed` mean the same as in {@link ExchangeAnswer}. */
+  readonly owned: boolean;
+  readonly completing: boolean;
+  readonly paused: boolean;
+  readonly claimed: readonly ClaimedJob[];
+  /**
+   * True if the store stopped claiming early, because the next job may not wait in the node's buffer or would make the
+   * reply too large.
+   */
+  readonly cutOff: boolean;
+  /**
+   * True if the claimed jobs were counted against a rate limit. Their handlers have not started yet, so the bucket's
+   * next `admit` call confirms the start, unless its `uncalledIds` forbid that. The rate window for these jobs begins at
+   * that call. Without a confirmation, the jobs count for a few seconds longer than the window.
+   */
+  readonly counted: boolean;
+  /** True if this `admit` call did nothing, because it waited for another `admit` call that did not finish in time. */
+  readonly busy: boolean;
+  /**
+   * The milliseconds until the worker should ask again. 0 means that more jobs may be ready now, and `undefined` means
+   * that no job is waiting.
+   */
+  readonly nextDueInMs: number | undefined;
+  /**
+   * The milliseconds until the first job without limits is due. 0 or less means that it is due now, and `undefined`
+   * means that there is no such job.
+   */
+  readonly pendingInMs: number | undefined;
+}
+
+/** The current usage of a limit, or of one of its keys. */
+export interface LimitUse {
+  /**
+   * The number of jobs that hold a permit. This includes handlers that keep running after a timeout or cancel, for up
+   * to `permitGrace`.
+   */
+  readonly running: number;
+  /** The number of jobs that are due, but have no permit yet. */
+  readonly waiting: number;
+  /** True if there were too many jobs to count, so `waiting` is a lower bound or an estimate. */
+  readonly approximate: boolean;
+  /** The time until which no job starts, because the limit or the key is on hold. Undefined if there is no hold. */
+  readonly heldUntil: Date | undefined;
+  /** When the rate limit and any hold allow the next start. Undefined if a job may start now. */
+  readonly nextFreeAt: Date | undefined;
+}
+
+/** The current state of a limit. `concurrency` and `rateLimit` are the values that apply now. */
+export interface LimitInfo extends LimitNumbers, LimitUse {
+  readonly name: string;
+  /** The names of the jobs that use the limit. */
+  readonly jobs: readonly string[];
+  readonly keyed: DeclaredLimit['keyed'];
+  /** The values that are declared in the code. */
+  readonly declared: LimitNumbers;
+  /** The values that were set at run time. They override `declared`. */
+  readonly changed: LimitNumbers | undefined;
+  /** The number of keys that have their own values. Undefined if there are none. */
+  readonly changedKeys?: number | undefined;
+  readonly pausedAt: Date | undefined;
+  /** Undefined if the limit has no circuit breaker. */
+  readonly breaker?: BreakerInfo | undefined;
+}
+
+/** The current state of one key of a limit. */
+export interface LimitKeyInfo extends LimitUse {
+  readonly key: string;
+  /** The id of the failed or paused job that blocks the other jobs of this key, because of `onFailure: 'hold'`. */
+  readonly heldBy: string | undefined;
+  /** The values that were set for this key. They override the values of the whole limit. */
+  readonly changed?: LimitNumbers | undefined;
+  /** The state of the key's own circuit breaker. Undefined unless that breaker is open or half-open. */
+  readonly breaker?: BreakerState | undefined;
+}
+
+/** A change to a limit at run time. */
+export type LimitChange =
+  | { readonly kind: 'pause' }
+  /** Resumes the limit, ends its holds and closes its breakers. With `key`, it only affects that key. */
+  | { readonly kind: 'resume'; readonly key?: string | undefined }
+  /** Overrides the concurrency, the rate or both. A value that is left out stays unchanged. */
+  | { readonly kind: 'set'; readonly numbers: LimitNumbers }
+  | { readonly kind: 'clear' }
+  /** Stops the failed jobs of this key from blocking the key's other jobs. */
+  | { readonly kind: 'unblock'; readonly key: string };
+
+/**
+ * Enforces cluster-wide limits, and lists and changes them. Every method may reject with a `StoreError`. All times use
+ * the database's clock, plus the offset set by `JobStore.travel`.
+ */
+export abstract class LimitStore {
+  /**
+   * Claims jobs for the requesting bucket. A job is claimed only if every one of its limits allows it to start. Must
+   * apply the whole request or nothing.
+   */
+  abstract admit(request: AdmissionRequest): Promise<AdmissionAnswer>;
+  /**
+   * A handler that runs on after a timeout or cancel keeps counting against its limits. This method frees the permits
+   * of such handlers. Returns `true` if any permit was freed.
+   */
+  abstract releasePermits(claims: readonly ClaimRef[]): Promise<boolean>;
+  /**
+   * Stores the limits that a node's code declares, and deletes limits that no node has declared for a long time. The
+   * stored limits are only for display, because each `admit` call uses the limits in its own request. The
+   * hidden limits of debounced jobs are not stored.
+   */
+  abstract declare(limits: readonly DeclaredLimit[]): Promise<void>;
+  /** Returns the job names from `names` for which at least one job is waiting for a limit. */
+  abstract waitingNames(names: readonly string[]): Promise<readonly string[]>;
+  /**
+   * Stops the jobs with the given key from starting for `forMs`. `key` is compared with a job's rate limit key, or with
+   * its concurrency key if it has no rate limit key. An empty `key` stops all jobs of the limit. This method never
+   * shortens an existing hold.
+   */
+  abstract hold(name: string, key: string, forMs: number): Promise<void>;
+
+  /** Returns the names of all declared limits. */
+  abstract names(): Promise<readonly string[]>;
+  /**
+   * Lists all limits sorted by name, or only the named limit. Must finish in bounded time, however many jobs are
+   * waiting.
+   */
+  abstract list(name?: string): Promise<readonly LimitInfo[]>;
+  /** Lists up to `most` of the busiest keys of a limit. With `key`, returns only that key, even if it has no jobs. */
+  abstract keys(
+    name: string,
+    which: { readonly most: number; readonly key?: string },
+  ): Promise<readonly LimitKeyInfo[]>;
+  /**
+   * Returns the names of the jobs in a lane that are only waiting for a free slot, because their limits would let them
+   * start. Must finish in bounded time, however many jobs are waiting.
+   */
+  // eslint-disable-next-line @typescript-eslint/no-unused-vars -- named for those who override it
+  startableNames(_lane: string): Promise<readonly string[]> {
+    return Promise.resolve([]);
+  }
+  /** Applies a change to a declared limit. Returns `false` if the limit was already in that state. */
+  abstract change(name: string, change: LimitChange): Promise<boolean>;
+  /**
+   * Overrides the concurrency, the rate or both for one key of a declared limit. A value that is left out stays
+   * unchanged. Without `numbers`, the key's values are removed. Returns `false` if nothing changed.
+   */
+  changeKey?(name: string, key: string, numbers: LimitNumbers | undefined): Promise<boolean>;
+  /**
+   * Applies the reports in order, by the rules in `rules/breaker.ts`, and returns those that changed a breaker. A
+   * breaker that opens also puts its key on hold. After that hold, `admit` must claim only one job of the breaker at a
+   * time, and mark that job with `isTrial`.
+   */
+  reportToBreakers?(reports: readonly BreakerReport[]): Promise<readonly BreakerChange[]>;
+}
+
+/**
+ * The lane name that is used in wakeup messages about limits. No job is ever in this lane. Such a wakeup normally means
+ * that a limit has room for another job. With the flag `behind`, it means that a limit was changed, for example by an
+ * override, a pause or a hold.
+ */
+export const LIMITS_LANE = '#limits';
+
+/**
+ * Collects the limits that the handlers use, with one entry for each limit name.
+ *
+ * @throws DuplicateLimitError if two different limits have the same name.
+ */
+export function declaredLimits(
+  handlers: readonly Pick<RegisteredHandler, 'definition' | 'owner'>[],
+): DeclaredLimit[] {
+  const found = new Map<
+    string,
+    {
+      limit: LimitDefinition;
+      owner: string;
+      breaker: DeclaredBreaker | undefined;
+      jobs: DeclaredLimit['jobs'][number][];
+    }
+  >();
+  for (const { definition, owner } of handlers) {
+    for (const limit of definition.limits ?? []) {
+      const first = found.get(limit.name) ?? {
+        limit,
+        owner,
+        breaker: declaredBreaker(definition, limit),
+        jobs: [],
+      };
+      if (!areSameLimit(first.limit, limit)) throw new DuplicateLimitError(limit.name, first.owner, owner);
+      first.jobs.push({ name: definition.name, shared: sharedKeysOf(definition, limit) });
+      found.set(limit.name, first);
+    }
+  }
+  return [...found.values()].map(({ limit, breaker, jobs }) => {
+    const { name, concurrency, rateLimit } = limit;
+    return {
+      name,
+      concurrency: concurrency?.limit,
+      rateLimit: rateLimit && { max: rateLimit.max, durationMs: rateLimit.durationMs },
+      keyed: {
+        concurrency: !!(concurrency ?? rateLimit ?? limit.breaker)?.key,
+        rateLimit: !!(rateLimit ?? concurrency ?? limit.breaker)?.key,
+      },
+      jobs,
+      ...(breaker && { breaker }),
+    };
+  });
+}
+
+/** Returns the breaker of a job's limit. By default, a breaker stops the same jobs as `ctx.limit().hold()`. */
+export function declaredBreaker(
+  definition: JobDefinition,
+  limit: LimitDefinition,
+): DeclaredBreaker | undefined {
+  if (!limit.breaker) return undefined;
+  const { failures, windowMs, holdMs, scope } = limit.breaker;
+  const shared = sharedKeysOf(definition, limit);
+  const numbers = { failures, windowMs, holdMs };
+  if (scope !== 'all' && !shared.rateKey) return { ...numbers, scope: 'rateKey' };
+  return { ...numbers, scope: scope === 'key' && !shared.key ? 'key' : 'all' };
+}

@@ -1,0 +1,240 @@
+/**
+ * Declares the optional part of a store that reads the state of jobs and nodes for `explain` and `diagnose`.
+ * `client/reasons/` turns that data into explanations and findings.
+ */
+import type { RowHolder } from '../../errors/control-errors.js';
+import type { BatchProgress } from '../../jobs/batches.js';
+import type { PriorityRank } from '../../jobs/priority.js';
+import type { ArchiveState } from '../upkeep/archive-store.js';
+import type { ExecutionView, JobView, WaitingForLimit } from '../jobs/job-control.js';
+import type { FindingDraft } from '../findings/finding.js';
+import type { BacklogView } from './statistics-store.js';
+import type { BucketKind, BucketStatus, NodeProfile } from '../nodes/membership.js';
+import type { NodeVitals } from '../nodes/node-vitals.js';
+import type { WaitCycle } from '../steps/wait-graph.js';
+
+export { MAX_COUNTED } from '../findings/words.js';
+
+/**
+ * Reads the state of jobs and nodes for `explain` and `diagnose`. Every read must do a bounded amount of work and
+ * change nothing, and any read may reject. All times use the store's clock.
+ */
+export abstract class ReasonStore {
+  /** Returns the data that `explain` needs about one job, or `undefined` if the job does not exist. */
+  abstract job(id: string): Promise<JobFacts | undefined>;
+  /** The checks for `diagnose`, or `undefined` if this store does not support them. */
+  abstract readonly examination: Examination | undefined;
+}
+
+/**
+ * The queries that `diagnose` runs. Each subject, such as the schema or the server, has its own method, so that one
+ * failed query does not prevent the others.
+ */
+export interface Examination {
+  /**
+   * Checks whether the tables are up to date. If this method returns any finding, `diagnose` does not check nodes and
+   * jobs.
+   */
+  schema(): Promise<readonly FindingDraft[]>;
+  /** Checks the database server. Must work without Ratchet's tables. */
+  server(): Promise<readonly FindingDraft[]>;
+  nodes(): Promise<NodesFacts>;
+  jobs(): Promise<JobsFacts>;
+}
+
+/** The attributes of a job that decide which nodes can run it. */
+export type Work = Pick<JobView, 'name' | 'version' | 'lane' | 'priority'> & {
+  /**
+   * True if the job has recorded steps. Nodes with an older Ratchet version that does not support steps will not claim
+   * such a job.
+   */
+  readonly hasSteps?: boolean;
+  /**
+   * The job's version as it is stored. If the job's steps use hashed idempotency keys, the number `HASHED_KEYS_MARK`
+   * has been added to the stored version. This field is only set if that may be the case.
+   */
+  readonly hashedVersion?: number;
+  /** The features that the job is reserved for. Only nodes with all of these features claim the job. */
+  readonly features?: readonly string[];
+};
+
+/** The facts that `explain` needs about one job. */
+export interface JobFacts {
+  readonly now: Date;
+  readonly job: Work &
+    Pick<JobView, 'id' | 'status' | 'error' | 'node' | 'claimSeq' | 'pauseRequested'> &
+    Pick<JobView, 'scheduledAt' | 'begunAt' | 'endedAt' | 'executions' | 'failures' | 'crashes'> &
+    Pick<JobView, 'waitingFor' | 'undoing'>;
+  /** The key of a live job whose definition has `debounce`. The key is empty if all calls share one job. */
+  readonly debounceKey?: string | undefined;
+  /** True if the job has finished undoing its steps. */
+  readonly isUndone?: boolean | undefined;
+  /**
+   * Details of the job's steps. Only set if the job is suspended, as in `ctx.sleep`, or if its steps are being undone.
+   */
+  readonly steps?: StepFacts | undefined;
+  /** A cycle of jobs that wait for each other. The job is part of the cycle, or waits for a job in it. */
+  readonly cycle?: WaitCycle | undefined;
+  /** The last execution of a pending job. A `snoozed` execution has an error only if a service was down. */
+  readonly lastExecution?:
+    (Pick<ExecutionView, 'outcome' | 'node'> & { readonly error?: string | undefined }) | undefined;
+  /** When the job was first snoozed because of the current outage of a service. */
+  readonly outageAt?: Date;
+  /** When the job was first due, if a retry, a snooze or a crash has moved its due time since. */
+  readonly firstDueAt?: Date;
+  /** The `expiresIn` of the enqueue call. */
+  readonly expiresInMs?: number;
+  /** True if the job is `running`, but the process that claimed it is no longer registered or has lost the bucket. */
+  readonly orphaned?: boolean;
+  /** The database session that keeps the row of this due job locked. */
+  readonly holder?: RowHolder | undefined;
+  /** Advice on how to make the session `holder` release its lock, for this kind of database. */
+  readonly holderAdvice?: string | undefined;
+  /**
+   * The number of due jobs that are ahead of this job in its lane, by priority and then by age. Jobs with limits are
+   * not counted. Counting stops at 1,000.
+   */
+  readonly ahead?: number;
+  readonly cluster: ClusterFacts;
+}
+
+export interface StepFacts {
+  /** The stored records of the steps that are listed in the job's `waitingFor` field. */
+  readonly records: readonly {
+    readonly name: string;
+    readonly beganAt: Date;
+    readonly error?: string | undefined;
+    readonly failures: number;
+    /** For a wait for signals, the time from which a signal counts. Signals that were sent earlier are ignored. */
+    readonly countsFromAt?: Date;
+  }[];
+  /** Set while the job's steps are being undone. `error` is absent if the job was canceled rather than failed. */
+  readonly undo?: { readonly beganAt: Date; readonly error?: string };
+  /** The first batch of child jobs that the job is waiting for. All counts except `total` stop at 1,000. */
+  readonly batch?: Pick<BatchProgress, 'id' | 'name' | 'total' | 'live' | 'failed' | 'canceled'> & {
+    /** The id of the batch's first live job. */
+    readonly exampleId?: string;
+  };
+}
+
+export interface ClusterFacts {
+  readonly nodes: readonly NodeFacts[];
+  readonly pausedLanes: readonly { readonly lane: string; readonly pausedAt: Date }[];
+  /** For each job name being examined, the last node that had a handler for it and has since left the cluster. */
+  readonly lastHandlers: readonly (Departure & { readonly name: string })[];
+}
+
+/** A node that has left the cluster, and when it was last seen. */
+export interface Departure {
+  readonly node: string;
+  readonly seenAt: Date;
+}
+
+export interface NodeFacts {
+  readonly id: string;
+  readonly state: 'running' | 'draining';
+  readonly drainedAt?: Date | undefined;
+  readonly heartbeatAt: Date;
+  /** True if the node's last heartbeat is older than the grace period. */
+  readonly silent: boolean;
+  readonly lanes: readonly string[];
+  readonly handlers: readonly string[];
+  readonly disabled?: Readonly<Record<string, readonly PriorityRank[]>>;
+  readonly buckets: readonly BucketFacts[];
+  /** The features that the node has registered with. */
+  readonly features?: readonly string[];
+  /** `profile`, `vitals` and `vitalsAt` are absent for nodes of earlier releases. */
+  readonly profile?: NodeProfile;
+  readonly vitals?: NodeVitals | undefined;
+  /** When the node collected its stats (`vitals`). */
+  readonly vitalsAt?: Date;
+  /** Advice on what the store needs in order to deliver wakeups between nodes. */
+  readonly coordinatorAdvice?: string;
+}
+
+export interface BucketFacts {
+  readonly lane: string;
+  readonly priority?: PriorityRank;
+  readonly kind: BucketKind;
+  readonly status: BucketStatus;
+  /**
+   * The number of jobs that the bucket has claimed, without the jobs of the handlers in the node's `profile.chunked`.
+   * Counting stops at the node's number of slots. A store only needs to set this if one of the jobs being examined is due
+   * in the bucket's lane.
+   */
+  readonly claimed?: number;
+  /** The number of claimed jobs that were running in two or more crashes. */
+  readonly suspects?: number;
+}
+
+/** A feature counts as in use for this long after a process has last tried to activate it. */
+export const FEATURE_WANTED_MS = 5 * 60_000;
+
+/** The facts that `diagnose` needs about nodes. */
+export interface NodesFacts {
+  readonly now: Date;
+  readonly cluster: ClusterFacts;
+  /** The nodes that stopped within the last hour without finishing a drain, most recent first. */
+  readonly crashed: readonly (Departure & { readonly draining: boolean })[];
+  /** When a node last found that the database had lost commits, if that was within the last hour. */
+  readonly lostCommitsAt?: Date;
+  /** The features that are in use but not active, sorted by name. */
+  readonly wantedFeatures?: readonly string[];
+  /** The result of `ArchiveStore.state`. */
+  readonly archive?: ArchiveState | undefined;
+  readonly lostBuckets: readonly { readonly id: string; readonly lane: string; readonly node: string }[];
+}
+
+/**
+ * `diagnose` reports a lane whose due jobs have had no free slot for this long. Busy and hung handlers look the same at
+ * first, and both are worth reporting.
+ */
+export const NO_SLOT_MS = 10_000;
+
+/** The facts that `diagnose` needs about jobs. */
+export interface JobsFacts {
+  readonly now: Date;
+  readonly cluster: ClusterFacts;
+  /**
+   * The jobs at the front of each lane and priority, grouped by name and version. Jobs that no node can run pile up at
+   * the front, so they appear here.
+   */
+  readonly waiting: readonly WaitingJobs[];
+  /** The backlog of each lane. Only needed if jobs with limits are due, and some job has been due for 10 seconds. */
+  readonly backlog?: readonly BacklogView[] | undefined;
+  /** The paused limits that have waiting jobs. `count` is the number of those jobs. */
+  readonly pausedLimits?: readonly {
+    readonly limit: string;
+    readonly pausedAt: Date;
+    readonly count: number;
+    readonly approximate: boolean;
+  }[];
+  /** The keys of limits whose jobs are blocked by a failed job, because of `onFailure: 'hold'`. */
+  readonly blockedLines?: readonly (Pick<WaitingForLimit, 'limit' | 'key'> & {
+    readonly jobId: string;
+    readonly failedAt: Date;
+  })[];
+  /**
+   * The groups of jobs that are deadlocked. An ordered limit runs the jobs of one key in sequence, and a parent job
+   * keeps its place in that sequence while it waits for its children. So jobs can wait for each other in a cycle.
+   */
+  readonly cycles?: readonly WaitCycle[];
+  /** Set if the result is incomplete. Lanes whose names sort after this lane were left out. */
+  readonly cutAfterLane?: string;
+  /** The number of jobs, by name, that moved to the dead letter within the last hour. Counting stops at 1,000. */
+  readonly failed: readonly { readonly name: string; readonly count: number }[];
+  readonly brokenSchedules: readonly { readonly id: string; readonly fault: string }[];
+  /** Problems that the store has found in its own storage of jobs. */
+  readonly findings?: readonly FindingDraft[];
+}
+
+/** A group of pending or waiting jobs that have the same name, version, lane and priority. */
+export interface WaitingJobs extends Work {
+  readonly count: number;
+  /** The id of the job that is due first. `dueAt` is its due time. */
+  readonly exampleId: string;
+  readonly dueAt: Date;
+  /** True if the jobs have limits. If the first job is due, `cause` says what it waits for. */
+  readonly limited?: boolean;
+  readonly cause?: WaitingForLimit['cause'] | undefined;
+}

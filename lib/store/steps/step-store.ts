@@ -1,0 +1,392 @@
+/**
+ * Declares the optional part of a store that saves step results, signals, batches of child jobs, and what each job is
+ * waiting for. The code in `worker/steps/` saves the steps, and `client/` sends signals and batches. A worker's write
+ * takes effect only while the worker still holds its claim on the job.
+ */
+import type { BatchCounts, BatchProgress } from '../../jobs/batches.js';
+import type { PriorityRank } from '../../jobs/priority.js';
+import type { StepInfo, StepKind, StepState } from '../../jobs/steps.js';
+import type { ClaimRef } from '../queue/exchange.js';
+
+/** The names of internal entries that are saved among a job's steps. A store writes or reads these entries itself. */
+export const NOTES = {
+  /**
+   * Notes that the job has started to run its compensations. The value gives the cause: `{ canceled: true }` or
+   * `{ error }`. The store saves this entry in the same write that starts the compensations.
+   */
+  undo: '@undo',
+  /** Notes that all compensations of the job have run. */
+  undone: '@undone',
+  /**
+   * Records that the job was redriven from the dead letter. The redrive writes this record, and the next execution
+   * deletes it.
+   */
+  redriven: '@redriven',
+} as const;
+
+/** Passing this step name to {@link StepStore.noteWithin} makes the commit of the app's transaction fail. */
+export const STOPPED = '@stopped';
+
+/**
+ * When a failed step waits for its next attempt, that delay is stored as a wait. The name of such a wait starts with
+ * this prefix.
+ */
+export const RETRY_WAIT = '@retry ';
+
+/** The name of the internal signal for the end of a batch. The signal's key is the batch id. */
+export const BATCH_END = '@batch';
+
+/**
+ * The stored state of one step or wait of a job. Once `state` is no longer `open`, only a write with a higher `tries`
+ * changes the record.
+ */
+export interface StepRecord {
+  readonly name: string;
+  /**
+   * A sequence number that gives the order in which the job's steps and waits began. A step gets a new number when it
+   * fails permanently. Internal entries that the store writes itself have the number 0.
+   */
+  readonly no: number;
+  readonly kind: StepKind;
+  readonly state: StepState;
+  /** The result as JSON text. */
+  readonly value?: string | undefined;
+  readonly error?: string | undefined;
+  /**
+   * The number of attempts of this step that did not succeed. The field `failures` is the same count without the
+   * attempts that failed because a service was down.
+   */
+  readonly tries: number;
+  readonly failures: number;
+  /** True if the step has a compensation. */
+  readonly compensates: boolean;
+  /**
+   * Numbers the results and errors of a job's steps, in the order in which the handler received them. Absent if an
+   * older release saved the step.
+   */
+  readonly answerNo?: number | undefined;
+  /**
+   * True if the step ran inside a transaction of the app. The record then counts only if that transaction was
+   * committed, together with the write of {@link StepStore.noteWithin}.
+   */
+  readonly needsCommit?: boolean | undefined;
+  /** True if the step may have changed rows in the app's transaction. */
+  readonly wroteRows?: boolean | undefined;
+  /**
+   * When the record ended, in a time unit that the store chooses. The store sets this field when it loads the record.
+   */
+  readonly endedAt?: number | undefined;
+  /**
+   * True if the record has `needsCommit`, but the commit has not happened. The store sets this field when it loads the
+   * record.
+   */
+  readonly isRolledBack?: boolean | undefined;
+  /**
+   * The size of a large result that was left out of `value`. The engine fetches such a result with
+   * {@link StepStore.loadResults}.
+   */
+  readonly unloadedBytes?: number | undefined;
+  /** How long the step ran. The engine sets this field when it writes the record. */
+  readonly tookMs?: number | undefined;
+}
+
+/** One page of a job's records, sorted by name. */
+export interface RecordPage {
+  readonly records: readonly StepRecord[];
+  /** The value to pass as `after` for the next page. Undefined on the last page. */
+  readonly next: string | undefined;
+}
+
+/**
+ * One event that a suspended job is waiting for: a signal with a key, a point in time, or the end of a batch of child
+ * jobs.
+ */
+export interface WaitBranch {
+  readonly step: string;
+  readonly branch: string;
+  readonly signal?: string;
+  readonly key?: string;
+  /** Signals also count if they were sent up to this many milliseconds before the job was enqueued. */
+  readonly sinceMs?: number;
+  /** The length of the timer, counted from the first time that the timer is written to the store. */
+  readonly delayMs?: number;
+  readonly until?: Date;
+}
+
+/**
+ * One atomic change to the saved steps and waits of a job. It applies only while the node still holds its claim, and is
+ * safe to repeat. It also adds `STEPS_MARK` to the job's stored version, so that nodes without support for steps do not
+ * claim the job.
+ */
+export interface StepWrite extends ClaimRef {
+  readonly records: readonly StepRecord[];
+  readonly waits?: readonly WaitBranch[];
+  /**
+   * The names of the step and wait records to delete, together with the signals and timers that they wait for. None of
+   * these names appears in `records`.
+   */
+  readonly forget?: readonly string[];
+  /**
+   * The names of the waits whose signals and timers must no longer wake the job. The waits stay stored, so that they
+   * can still be displayed.
+   */
+  readonly unawait?: readonly string[];
+  /**
+   * Sets whether the job must run its compensations if it is canceled or fails permanently. If absent, the setting
+   * stays unchanged. This field never stops compensations that have already started.
+   */
+  readonly undo?: 'owed' | 'none' | undefined;
+  /** True if the job has made progress, so the store resets its counts of failures and crashes. */
+  readonly advances?: boolean;
+  /** The names of steps that were saved without a compensation, but for which the handler now provides one. */
+  readonly compensable?: readonly string[];
+  /**
+   * If true, the store permanently marks the job's version with `HASHED_KEYS_MARK` instead of `STEPS_MARK`. Nodes
+   * without support for hashed idempotency keys then do not claim the job.
+   */
+  readonly hashesKeys?: boolean;
+}
+
+/** Asks whether any signal, timer or batch that one job is waiting for is ready. */
+export interface WaitCheck extends ClaimRef {
+  /**
+   * The number of extra signals to read for each signal name and key. The store first reads one signal for each
+   * {@link WaitBranch} that needs one, and then this many more. If `undefined`, no signals are read at all.
+   */
+  readonly signalsAhead: number | undefined;
+}
+
+/** A point in time by the store's clock. `rank` orders events that have the same time. */
+export interface Moment {
+  readonly at: number;
+  readonly rank: number;
+}
+
+/**
+ * The state of one branch of an open wait. A branch is one event that can end the wait: a signal, a timer or the end of
+ * a batch.
+ */
+export interface OpenBranch {
+  readonly step: string;
+  readonly branch: string;
+  /** When the branch's timer expired or its batch ended. Absent if neither has happened. */
+  readonly came?: Moment | undefined;
+  /** The milliseconds until the branch's timer expires. Only set while the timer is running. */
+  readonly dueInMs?: number | undefined;
+  /**
+   * Identifies the signals that this branch waits for, if any. Branches that wait for the same signals have the same
+   * value.
+   */
+  readonly source?: string | undefined;
+}
+
+export interface SentSignal extends Moment {
+  /** A reference by which {@link StepStore.endWaits} finds the signal. */
+  readonly ref: string;
+  /** Repeats of the same signal have the same identity, and a job receives only one of them. */
+  readonly identity: string;
+}
+
+/** The signals with one name and key that the job has not received yet, earliest first. */
+export interface SourceSignals {
+  readonly signals: readonly SentSignal[];
+  /** True if there may be later signals with this name and key that were not read. */
+  readonly isCut: boolean;
+}
+
+export interface OpenWaitsState {
+  readonly branches: readonly OpenBranch[];
+  /** The available signals, keyed by {@link OpenBranch.source}. A source without signals is left out. */
+  readonly sources: ReadonlyMap<string, SourceSignals>;
+}
+
+/**
+ * Tells the store to mark the wait named `step` as finished. `branch` says what the job received: which signal, timer
+ * or batch.
+ */
+export interface WaitEnding {
+  readonly step: string;
+  readonly branch: string;
+  readonly signalRef?: string | undefined;
+  readonly answerNo?: number | undefined;
+}
+
+export interface WaitEndings extends ClaimRef {
+  readonly endings: readonly WaitEnding[];
+}
+
+/** The jobs for which a request was not carried out. The request succeeded for every job that is in neither list. */
+export interface Unserved {
+  /** The ids of the jobs whose claim is no longer held. */
+  readonly lost: readonly string[];
+  /** The ids of the jobs that another session had locked. The engine sends the request for these jobs again. */
+  readonly skipped: readonly string[];
+}
+
+export interface NewSignal {
+  readonly name: string;
+  readonly key: string;
+  readonly id: string;
+  /** The payload as JSON text. */
+  readonly payload: string;
+}
+
+/** The result of {@link StepStore.wake}. */
+export interface Woken {
+  /**
+   * The lanes and priorities in which jobs became due. `behind` is true if the woken jobs have an earlier position in
+   * the queue than jobs that were already due.
+   */
+  readonly streams: readonly {
+    readonly lane: string;
+    readonly priority: PriorityRank;
+    readonly behind: boolean;
+  }[];
+  /**
+   * When to call `wake` again. `now` means that one call could not wake all jobs, and `soon` means that another session
+   * had locked a job.
+   */
+  readonly again: 'now' | 'soon' | undefined;
+}
+
+export interface NewBatch {
+  readonly id: string;
+  readonly name: string;
+  readonly parentId: string | undefined;
+  /** The number of jobs that may fail or be canceled before the batch fails. Undefined allows any number. */
+  readonly maxFailures: number | undefined;
+  /** If true, the remaining jobs are canceled as soon as `maxFailures` is exceeded. */
+  readonly failsFast: boolean;
+}
+
+export interface BatchState extends Omit<BatchProgress, keyof BatchCounts | 'live'> {
+  /** The number of jobs that have been enqueued in the batch. */
+  readonly sent: number;
+  /** The final counts. Undefined until the batch has ended. */
+  readonly counts: BatchCounts | undefined;
+}
+
+export interface CheckedBatches {
+  /**
+   * The ids of the batches that this `checkBatches` call marked as ended. The jobs that wait for these batches must be
+   * woken.
+   */
+  readonly ended: readonly string[];
+  /** The ids of the batches whose live jobs must be canceled. */
+  readonly stopping: readonly string[];
+  /** The id of the last batch that was checked, if more batches may follow. */
+  readonly next: string | undefined;
+}
+
+/**
+ * Stores step results, signals, batches of child jobs, and what each job is waiting for.
+ *
+ * A job must never keep waiting for something that has already happened, so the order of calls matters. The worker
+ * first saves what the job waits for, then checks whether that has happened, and only then suspends the job. The sender
+ * of a signal commits the signal, and then calls `wake`. If the job is still running at that moment, `wake` sets a flag
+ * on it. A job with that flag becomes due again as soon as it is suspended.
+ */
+export abstract class StepStore<Tx = unknown> {
+  /**
+   * Returns the saved steps and waits of each job, keyed by job id. Jobs whose claim was lost are left out. The read
+   * must be a separate statement that runs after the claim. If a job has too much data, the store returns `'large'` for
+   * it, and the engine calls {@link StepStore.loadPage} instead.
+   */
+  abstract load(claims: readonly ClaimRef[]): Promise<ReadonlyMap<string, readonly StepRecord[] | 'large'>>;
+  /**
+   * Returns one page of a job's saved steps and waits, and leaves out large results. Returns `undefined` if the claim
+   * is lost. This query must not delay recording the outcomes of other jobs.
+   */
+  abstract loadPage(claim: ClaimRef, after: string | undefined): Promise<RecordPage | undefined>;
+  /**
+   * Returns the results of the named steps, if they have succeeded. Returns `undefined` if the claim is lost. This
+   * query must not delay recording the outcomes of other jobs.
+   */
+  abstract loadResults(
+    claim: ClaimRef,
+    names: readonly string[],
+  ): Promise<ReadonlyMap<string, string | undefined> | undefined>;
+  /** Rejects if the store cannot store this step name. */
+  abstract requireStorable(jobName: string, step: string): Promise<void>;
+  /**
+   * Saves the steps and waits of several jobs. Each job appears at most once in `writes`. The store must preserve the
+   * JSON values exactly.
+   */
+  abstract write(writes: readonly StepWrite[]): Promise<Unserved>;
+  /**
+   * Writes records as the last statement of a transaction of the app. Returns `false` if the claim is no longer held.
+   */
+  abstract writeWithin(transaction: Tx, write: StepWrite): Promise<boolean>;
+  /**
+   * Called after the transaction of a {@link StepStore.writeWithin} has committed, so that the store can check after a
+   * failover that the records still exist.
+   */
+  noteCommitted?(write: StepWrite): void;
+  /**
+   * Checks whether a transaction of the app may write. Rejects if an earlier statement of the transaction has failed.
+   */
+  abstract isWritable(transaction: Tx): Promise<boolean>;
+  /**
+   * Notes that a step runs in the app's transaction, by writing inside that transaction. The call may be repeated, and
+   * must not lock anything that other sessions need. Returns a counter of the transaction's writes, including this
+   * write. Returns `undefined` if the store cannot count writes.
+   */
+  abstract noteWithin(transaction: Tx, claim: ClaimRef, step: string): Promise<number | undefined>;
+  /**
+   * For each job, returns the awaited signals that have arrived and the timers that have expired, keyed by job id. Jobs
+   * whose claims are lost are left out. This method changes nothing.
+   */
+  abstract checkWaits(checks: readonly WaitCheck[]): Promise<ReadonlyMap<string, OpenWaitsState>>;
+  /**
+   * Marks the given waits as finished, and saves `{ key, value }` as the result of each. Returns those results, keyed
+   * by job id and wait name. If a signal no longer exists, the job keeps waiting. Each job appears at most once in
+   * `jobs`, and the call may be repeated.
+   */
+  abstract endWaits(
+    jobs: readonly WaitEndings[],
+  ): Promise<Unserved & { readonly values: ReadonlyMap<string, ReadonlyMap<string, string>> }>;
+  /**
+   * Lists the steps of a live or ended job for display, in the order in which they began. If `results` is 10, for
+   * example, only the last 10 steps need to include their result.
+   */
+  abstract steps(jobId: string, results?: number): Promise<readonly StepInfo[]>;
+
+  /**
+   * Inserts a signal without waking any job. The engine calls {@link StepStore.wake} after the commit, or else in a
+   * periodic sweep.
+   */
+  abstract signal(signal: NewSignal, transaction?: Tx): Promise<void>;
+  /**
+   * Wakes the waiting jobs whose signal has arrived or whose batch has ended, by making them due. This considers only
+   * committed signals and batches that no earlier call has handled. Must not wait for locks.
+   */
+  abstract wake(): Promise<Woken>;
+  /** Returns `true` if a job is currently waiting for this signal. */
+  abstract isAwaited(signal: Pick<NewSignal, 'name' | 'key'>): Promise<boolean>;
+  /**
+   * Returns `true` if any job is waiting for a signal or has yet to be woken, or if any batch of child jobs is
+   * unfinished. A job that only waits for a timer does not count.
+   */
+  abstract isInUse(): Promise<boolean>;
+
+  /**
+   * Creates the batch unless it exists, and returns its state. The batch's jobs are inserted separately, by
+   * `JobRecords.insert` with `NewJob.batch`.
+   */
+  abstract openBatch(batch: NewBatch, transaction?: Tx): Promise<BatchState>;
+  /**
+   * Closes a batch to new jobs. With `stopped`, the batch also fails, and its live jobs must be canceled. Does nothing
+   * if the batch has ended.
+   */
+  abstract closeBatch(id: string, how: 'sent' | 'stopped', transaction?: Tx): Promise<void>;
+  /**
+   * Checks batches of child jobs. A batch is marked as ended if it accepts no more jobs and all of its jobs have ended.
+   * A batch with too many failures is stopped. One call checks either the batches in `ids`, or one page of all
+   * unfinished batches.
+   */
+  abstract checkBatches(
+    which: { readonly ids: readonly string[] } | { readonly after: string | undefined },
+  ): Promise<CheckedBatches>;
+  abstract batch(id: string): Promise<BatchState | undefined>;
+  abstract batchProgress(id: string): Promise<BatchProgress | undefined>;
+}
