@@ -13,7 +13,7 @@ export async function drainBare({ url, name, slots }) {
     'stores/postgres/exchange/exchange',
   );
   const { pinnedOptions } = await load('stores/postgres/connections/driver');
-  const { MAX_JOBS_PER_CLAIM } = await load('worker/claimer');
+  const { MAX_JOBS_PER_CLAIM } = await load('worker/claiming/claimer');
 
   const connection = () => new pg.Client({ connectionString: url, options: pinnedOptions(), pipeline: true });
   const [claims, outcomes] = [connection(), connection()];

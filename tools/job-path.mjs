@@ -68,7 +68,7 @@ async function pathOf(scheduler, { name, by, options }) {
     await takeCalls();
     await runJob();
     const calls = await takeCalls();
-    if (calls.get('worker/claimer')?.includes(by)) paths.push([...calls.keys()]);
+    if (calls.get('worker/claiming/claimer')?.includes(by)) paths.push([...calls.keys()]);
   }
   const isUsual = (file) => paths.filter((path) => path.includes(file)).length > paths.length / 2;
   return [...new Set(paths.flat())].filter(isUsual).sort();

@@ -6,7 +6,7 @@ import { hasChunk, type Chunk, Gathering, keyedOf } from '../worker/chunks/gathe
 import type { HandlerRegistry } from '../jobs/handler-registry.js';
 import type { ClaimedJob } from '../store/queue/exchange.js';
 import type { Clock } from '../support/timing/clock.js';
-import { Suspects } from '../worker/slots.js';
+import { Suspects } from '../worker/buckets/slots.js';
 import type { JobSource } from './job-source.js';
 import { isWaitingToRun } from './nothing-due.js';
 

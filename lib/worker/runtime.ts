@@ -27,7 +27,7 @@ import type { AppBoot } from './node/app-boot.js';
 import { DrainDeadline, DrainSignals, onUnhandledSignal, type StepLimit } from './node/shutdown.js';
 import { snapshotOf } from './node/snapshot.js';
 import type { WorkerIntake, WorkerNode } from './node/worker-node.js';
-import { NodeStopping } from './store-retries.js';
+import { NodeStopping } from './node/store-retries.js';
 
 /**
  * The state of a {@link RatchetRuntime}. It becomes `draining` as soon as a drain begins, and never returns to an

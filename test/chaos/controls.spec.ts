@@ -43,7 +43,7 @@ const GREEDY: Edit = {
 /** A node that does not hear of its death: so nothing but the fence stands between it and the job of its heir. */
 const DEAF: readonly Mutation[] = [
   { file: 'node/worker-node.ts', from: '(dead) => this.#declaredDead(dead)', to: '() => {}' },
-  { file: 'worker/bucket.ts', from: /if \(!answer\.owned\)/g, to: 'if (false)' },
+  { file: 'worker/buckets/bucket.ts', from: /if \(!answer\.owned\)/g, to: 'if (false)' },
 ];
 
 const rules = (findings: readonly Finding[]): string[] => [...new Set(findings.map(({ rule }) => rule))];

@@ -9,10 +9,10 @@ import type { WorkerSettings } from '../../settings/worker-settings.js';
 import type { ClaimedJob, ClaimRef } from '../../store/queue/exchange.js';
 import type { JobQueue } from '../../store/queue/job-queue.js';
 import { Alarm, type Clock, inOwnContext } from '../../support/timing/clock.js';
-import type { JobBuffer } from '../buffer.js';
-import type { NodeLimits } from '../node-limits.js';
-import type { RunningJobs } from '../running.js';
-import { type BucketSlots, Suspects } from '../slots.js';
+import type { JobBuffer } from '../claiming/buffer.js';
+import type { NodeLimits } from '../limits/node-limits.js';
+import type { RunningJobs } from '../buckets/running.js';
+import { type BucketSlots, Suspects } from '../buckets/slots.js';
 import { type Chunk, Gathering, type HandlerWithChunk, type Keyed, keyedOf } from './gathering.js';
 
 /**

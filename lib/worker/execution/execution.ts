@@ -20,7 +20,7 @@ import type { ExecutionTrace } from '../../events/instrumentation.js';
 import type { ClaimedJob, Settlement } from '../../store/queue/exchange.js';
 import type { LateOutcome } from '../../store/queue/job-queue.js';
 import { Alarm, inOwnContext } from '../../support/timing/clock.js';
-import type { BreakerWatch } from '../breakers.js';
+import type { BreakerWatch } from '../limits/breakers.js';
 import { ExecutionEndedError } from '../steps/errors.js';
 import { JobSteps } from '../steps/job-steps.js';
 import type { HandlerEnd, ReplayEnd } from '../steps/replay.js';

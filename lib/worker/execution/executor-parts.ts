@@ -6,7 +6,7 @@ import type { ProgressReport, Settlement } from '../../store/queue/exchange.js';
 import type { LateOutcome } from '../../store/queue/job-queue.js';
 import type { Clock } from '../../support/timing/clock.js';
 import type { NodeSteps } from '../steps/node-steps.js';
-import type { Breakers } from '../breakers.js';
+import type { Breakers } from '../limits/breakers.js';
 import type { HoldLimit } from './context.js';
 import type { StepTransactionSource } from './handler-transactions.js';
 import type { LogKeeper } from './log-keeper.js';

@@ -22,7 +22,7 @@ import type {
 } from '../../store/transactions/transactions.js';
 import { realTime, sleep } from '../../support/timing/clock.js';
 import { retryDelayMs, type RetryPace } from '../../support/timing/retry.js';
-import type { StoreRetries } from '../store-retries.js';
+import type { StoreRetries } from '../node/store-retries.js';
 import type { TransactionTrouble } from './transaction-trouble.js';
 
 /**

@@ -23,7 +23,7 @@ import type { PoolLoad } from '../../store/nodes/node-vitals.js';
 import { isReadOnlyFault } from '../../store/faults/store-fault.js';
 import type { StoreConnection } from '../../store/store.js';
 import type { Clock } from '../../support/timing/clock.js';
-import { NodeStopping, StoreRetries } from '../store-retries.js';
+import { NodeStopping, StoreRetries } from '../node/store-retries.js';
 import { HandlerTransaction, ExcusedTries } from './handler-transaction.js';
 import { TransactionTrouble } from './transaction-trouble.js';
 

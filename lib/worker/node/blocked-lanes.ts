@@ -10,10 +10,10 @@ import type { BucketStore } from '../../store/buckets/bucket-store.js';
 import type { JobRecords } from '../../store/jobs/job-records.js';
 import type { LimitStore } from '../../store/limits/limit-store.js';
 import { PeriodicTask } from '../../support/timing/periodic-task.js';
-import type { WorkerBucket } from '../bucket.js';
-import type { NodeLimits } from '../node-limits.js';
-import type { SlotHolder } from '../running.js';
-import type { LaneSlots } from '../slots.js';
+import type { WorkerBucket } from '../buckets/bucket.js';
+import type { NodeLimits } from '../limits/node-limits.js';
+import type { SlotHolder } from '../buckets/running.js';
+import type { LaneSlots } from '../buckets/slots.js';
 import type { NodeBasics } from '../node-basics.js';
 
 /** A lane counts as blocked if jobs are due and none of its slots has become free for this long. */

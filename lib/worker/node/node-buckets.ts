@@ -12,10 +12,10 @@ import { Throttle } from '../../support/logging/throttle.js';
 import type { PlannedBucket, ServedLane } from '../../settings/lanes.js';
 import type { BucketRef, NodeRef } from '../../store/nodes/membership.js';
 import { Alarm, Waiters } from '../../support/timing/clock.js';
-import type { BucketOptions, WorkerBucket } from '../bucket.js';
-import type { Claimer } from '../claimer.js';
-import type { Recorder } from '../recorder.js';
-import type { StoreRetries } from '../store-retries.js';
+import type { BucketOptions, WorkerBucket } from '../buckets/bucket.js';
+import type { Claimer } from '../claiming/claimer.js';
+import type { Recorder } from '../recording/recorder.js';
+import type { StoreRetries } from './store-retries.js';
 import type { OtherProcess, Registration } from './registration.js';
 import type { NodeBasics } from '../node-basics.js';
 

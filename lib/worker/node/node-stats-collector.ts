@@ -15,7 +15,7 @@ import { type Clock, realTime } from '../../support/timing/clock.js';
 import type { Executor } from '../execution/execution.js';
 import type { HandlerWithChunk } from '../chunks/gathering.js';
 import type { HandlerTransactions } from '../execution/handler-transactions.js';
-import type { SlotHolder } from '../running.js';
+import type { SlotHolder } from '../buckets/running.js';
 import { appListensFor } from './shutdown.js';
 import { coordinatorHealth, type NodeReport } from './snapshot.js';
 

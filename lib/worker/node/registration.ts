@@ -14,7 +14,7 @@ import type { WorkerSettings } from '../../settings/worker-settings.js';
 import { NODE_ID_LENGTH } from '../../support/input/values.js';
 import type { NodeRef, NodeRegistration } from '../../store/nodes/membership.js';
 import type { NodeRegistry } from '../../store/nodes/node-registry.js';
-import type { StoreRetries } from '../store-retries.js';
+import type { StoreRetries } from './store-retries.js';
 import type { NodeBasics } from '../node-basics.js';
 
 /** The process that has taken this node's id. Undefined if the database does not know such a process. */

@@ -9,7 +9,7 @@ import { priorityOf } from '../../jobs/priority.js';
 import type { BucketSnapshot, LaneSnapshot, RatchetSnapshot } from '../../events/ratchet-monitor.js';
 import type { ServedLane } from '../../settings/lanes.js';
 import type { ClusterCoordinator } from '../../store/nodes/cluster-coordinator.js';
-import type { WorkerBucket } from '../bucket.js';
+import type { WorkerBucket } from '../buckets/bucket.js';
 import { instanceField } from '../../jobs/instance-route.js';
 
 /** The fields of a snapshot that `WorkerNode` supplies. */

@@ -16,7 +16,7 @@ import {
   countRescued,
   emitRescued,
 } from '../buckets/rescuer.js';
-import type { Claimer } from '../claimer.js';
+import type { Claimer } from '../claiming/claimer.js';
 import type { Executor } from '../execution/execution.js';
 import type { HandlerTransactions } from '../execution/handler-transactions.js';
 import type { Beater } from '../heartbeat/beater.js';
@@ -24,11 +24,11 @@ import { Heartbeat } from '../heartbeat/heartbeat.js';
 import type { ServedLane } from '../../settings/lanes.js';
 import type { Failover } from '../../store/queue/job-queue.js';
 import type { NodeRef } from '../../store/nodes/membership.js';
-import type { WorkerBucket } from '../bucket.js';
-import type { LateOutcomes } from '../late-outcomes.js';
+import type { WorkerBucket } from '../buckets/bucket.js';
+import type { LateOutcomes } from '../recording/late-outcomes.js';
 import type { Maintenance } from '../maintenance/maintenance.js';
-import type { NodeLimits } from '../node-limits.js';
-import { NodeStopping, type StoreRetries } from '../store-retries.js';
+import type { NodeLimits } from '../limits/node-limits.js';
+import { NodeStopping, type StoreRetries } from './store-retries.js';
 import type { BlockedLanes } from './blocked-lanes.js';
 import type { NodeBuckets } from './node-buckets.js';
 import type { Registration } from './registration.js';

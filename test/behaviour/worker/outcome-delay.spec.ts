@@ -1,7 +1,7 @@
 import { describe, expect, it, jest } from '@jest/globals';
 import { type Settlement } from '../../../lib/store/queue/exchange.js';
-import { type JobFacts, Outbox } from '../../../lib/worker/outbox.js';
-import { OutcomeDelay } from '../../../lib/worker/recorder.js';
+import { type JobFacts, Outbox } from '../../../lib/worker/recording/outbox.js';
+import { OutcomeDelay } from '../../../lib/worker/recording/recorder.js';
 import { FakeClock } from '../../support/fake-clock.js';
 import { many } from './pace-fixture.js';
 import { WorkerFixture } from './worker-fixture.js';

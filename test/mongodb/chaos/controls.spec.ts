@@ -12,7 +12,7 @@ import { MongoChaosStore } from './mongo-chaos-store.js';
 /** The node does not learn that it was declared dead, so only the fence protects the job of its successor. */
 const IGNORES_DEATH: readonly Mutation[] = [
   { file: 'node/worker-node.ts', from: '(dead) => this.#declaredDead(dead)', to: '() => {}' },
-  { file: 'worker/bucket.ts', from: /if \(!answer\.owned\)/g, to: 'if (false)' },
+  { file: 'worker/buckets/bucket.ts', from: /if \(!answer\.owned\)/g, to: 'if (false)' },
 ];
 /** A success is recorded for whichever claim of the job is held. */
 const NO_FENCE: Mutation = {

@@ -8,7 +8,7 @@ import { memoryStore } from 'nestjs-ratchet/memory';
 import { manualRatchet, RatchetTester } from 'nestjs-ratchet/testing';
 import { FeatureActivator } from '../../../lib/client/feature-activator.js';
 import type { FeatureState, Reservations } from '../../../lib/store/nodes/membership.js';
-import { ReservedJobs, type ReservedJobsParts } from '../../../lib/worker/reserved-jobs.js';
+import { ReservedJobs, type ReservedJobsParts } from '../../../lib/worker/limits/reserved-jobs.js';
 import { Apps } from '../../support/module/app.js';
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';
 import { FakeClock, settled } from '../../support/fake-clock.js';

@@ -62,16 +62,16 @@ describe('docs/architecture.md', () => {
     const wrong = [...imports].flatMap(([file, all]) =>
       all.filter((to) => !mayImport(file, to)).map((to) => `${file} → ${to}`),
     );
-    expect(imports.get('worker/claimer.ts')).toContain('support/timing/loop.ts');
+    expect(imports.get('worker/claiming/claimer.ts')).toContain('support/timing/loop.ts');
     expect(mayImport('admin/operator/operator.ts', 'stores/postgres/sql.ts')).toBe(false);
     expect(wrong).toEqual([]);
   });
 
   it('is right that no file imports its importer', () => {
     expect(circlesIn(imports)).toEqual([]);
-    expect(circlesIn(new Map([...imports, ['support/timing/loop.ts', ['worker/claimer.ts']]]))).not.toEqual(
-      [],
-    );
+    expect(
+      circlesIn(new Map([...imports, ['support/timing/loop.ts', ['worker/claiming/claimer.ts']]])),
+    ).not.toEqual([]);
   });
 
   it('names files that exist, and in its tables what they contain', () => {

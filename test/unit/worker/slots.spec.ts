@@ -1,5 +1,5 @@
 import { describe, expect, it } from '@jest/globals';
-import { type LaneSlots, NodeSlots, type BucketSlots, Suspects } from '../../../lib/worker/slots.js';
+import { type LaneSlots, NodeSlots, type BucketSlots, Suspects } from '../../../lib/worker/buckets/slots.js';
 import fc from 'fast-check';
 
 /** A bucket's loop, as far as slots go: it claims what it finds, an exchange may be on its way, and it rests by saying what it wants. */

@@ -2,9 +2,9 @@
  * Decides when a bucket polls for jobs without having received a wakeup. Each `WorkerBucket` has one `Poll`, which the
  * claimer reads and updates. This file reads no clock and sets no timer: callers pass monotonic milliseconds.
  */
-import type { PollSettings } from '../settings/worker-settings.js';
-import { FEW_JOBS } from '../store/queue/exchange.js';
-import { chance } from '../support/randomness.js';
+import type { PollSettings } from '../../settings/worker-settings.js';
+import { FEW_JOBS } from '../../store/queue/exchange.js';
+import { chance } from '../../support/randomness.js';
 
 /**
  * How often a bucket polls for jobs.

@@ -4,10 +4,10 @@
  * stops.
  */
 import { setMaxListeners } from 'node:events';
-import type { FaultLog } from '../store/faults/fault-log.js';
-import { isOutage } from '../store/faults/store-fault.js';
-import { type Clock, sleep, Waiters } from '../support/timing/clock.js';
-import { faultDelayMs, retry } from '../support/timing/retry.js';
+import type { FaultLog } from '../../store/faults/fault-log.js';
+import { isOutage } from '../../store/faults/store-fault.js';
+import { type Clock, sleep, Waiters } from '../../support/timing/clock.js';
+import { faultDelayMs, retry } from '../../support/timing/retry.js';
 
 /** Thrown instead of another retry when the node is stopping. */
 export class NodeStopping extends Error {

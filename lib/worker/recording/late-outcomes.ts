@@ -3,15 +3,15 @@
  * claim was closed, for example by a timeout or a cancellation. A late outcome is only a note on the execution, and
  * must never change the job.
  */
-import { withFullStop } from '../errors/wording.js';
-import { defined } from '../support/collections/defined.js';
-import { loggerOf } from '../support/logging/line-logger.js';
-import { redactedMessage } from '../support/logging/redact-error.js';
-import { Throttle } from '../support/logging/throttle.js';
-import type { EngineEvents } from '../events/engine-events.js';
-import type { JobQueue, LateOutcome } from '../store/queue/job-queue.js';
-import type { Settlement } from '../store/queue/exchange.js';
-import { faultKindOf } from '../store/faults/store-fault.js';
+import { withFullStop } from '../../errors/wording.js';
+import { defined } from '../../support/collections/defined.js';
+import { loggerOf } from '../../support/logging/line-logger.js';
+import { redactedMessage } from '../../support/logging/redact-error.js';
+import { Throttle } from '../../support/logging/throttle.js';
+import type { EngineEvents } from '../../events/engine-events.js';
+import type { JobQueue, LateOutcome } from '../../store/queue/job-queue.js';
+import type { Settlement } from '../../store/queue/exchange.js';
+import { faultKindOf } from '../../store/faults/store-fault.js';
 
 /**
  * Why a handler's result came too late to be recorded: the job was canceled, or its claim was lost. No cause is given

@@ -2,7 +2,7 @@
  * Decides how many jobs may run at once on a node, in a lane and in a bucket. Buckets reserve and take their slots from
  * `NodeSlots`. `Suspects` lets a node run only one suspect at a time: a job that was running in two or more crashes.
  */
-import type { ClaimedJob } from '../store/queue/exchange.js';
+import type { ClaimedJob } from '../../store/queue/exchange.js';
 
 /**
  * A bucket's view of the node's slots. A slot is free again as soon as the handler ends. A claim in flight reserves the

@@ -6,30 +6,30 @@
  * jobs in the lost reply would stay claimed and never run.
  */
 import { setImmediate } from 'node:timers';
-import type { WakeupOrder } from '../cluster/wakeup-order.js';
-import { FEATURE_LIMIT } from '../jobs/job-rules.js';
-import type { HandlerRegistry } from '../jobs/handler-registry.js';
-import type { Availability, Wakeup, WakeupHint } from '../store/nodes/cluster-coordinator.js';
-import type { JobQueue } from '../store/queue/job-queue.js';
-import { redactedMessage } from '../support/logging/redact-error.js';
-import { Throttle } from '../support/logging/throttle.js';
+import type { WakeupOrder } from '../../cluster/wakeup-order.js';
+import { FEATURE_LIMIT } from '../../jobs/job-rules.js';
+import type { HandlerRegistry } from '../../jobs/handler-registry.js';
+import type { Availability, Wakeup, WakeupHint } from '../../store/nodes/cluster-coordinator.js';
+import type { JobQueue } from '../../store/queue/job-queue.js';
+import { redactedMessage } from '../../support/logging/redact-error.js';
+import { Throttle } from '../../support/logging/throttle.js';
 import {
   type ClaimedJob,
   type ExchangeAnswer,
   type ExchangeRequest,
   FEW_JOBS,
-} from '../store/queue/exchange.js';
-import type { NewJob } from '../store/jobs/new-job.js';
-import { type AdmissionAnswer, LIMITS_LANE } from '../store/limits/limit-store.js';
-import { faultKindOf, mayBeOneRow } from '../store/faults/store-fault.js';
-import { inOwnContext } from '../support/timing/clock.js';
-import { Loop } from '../support/timing/loop.js';
-import type { WorkerBucket } from './bucket.js';
-import type { FillRequest } from './chunks/bucket-chunks.js';
-import type { NodeLimits } from './node-limits.js';
-import { Suspects } from './slots.js';
+} from '../../store/queue/exchange.js';
+import type { NewJob } from '../../store/jobs/new-job.js';
+import { type AdmissionAnswer, LIMITS_LANE } from '../../store/limits/limit-store.js';
+import { faultKindOf, mayBeOneRow } from '../../store/faults/store-fault.js';
+import { inOwnContext } from '../../support/timing/clock.js';
+import { Loop } from '../../support/timing/loop.js';
+import type { WorkerBucket } from '../buckets/bucket.js';
+import type { FillRequest } from '../chunks/bucket-chunks.js';
+import type { NodeLimits } from '../limits/node-limits.js';
+import { Suspects } from '../buckets/slots.js';
 import type { OrphanedClaims } from './orphaned-claims.js';
-import type { NodeBasics } from './node-basics.js';
+import type { NodeBasics } from '../node-basics.js';
 
 /**
  * A claim takes at most this many jobs, however many slots are free, so that the reply arrives in time. The next claim

@@ -8,7 +8,7 @@
  */
 
 import { isDeepStrictEqual } from 'node:util';
-import type { PriorityRank } from '../jobs/priority.js';
+import type { PriorityRank } from '../../jobs/priority.js';
 import type {
   ClaimedJob,
   ExchangeRequest,
@@ -16,13 +16,13 @@ import type {
   HandlerFilter,
   ProbeAnswer,
   StreamPlace,
-} from '../store/queue/exchange.js';
-import type { JobQueue } from '../store/queue/job-queue.js';
-import type { BucketRef } from '../store/nodes/membership.js';
-import type { Throttle } from '../support/logging/throttle.js';
-import { Alarm } from '../support/timing/clock.js';
-import { Suspects } from './slots.js';
-import type { NodeBasics } from './node-basics.js';
+} from '../../store/queue/exchange.js';
+import type { JobQueue } from '../../store/queue/job-queue.js';
+import type { BucketRef } from '../../store/nodes/membership.js';
+import type { Throttle } from '../../support/logging/throttle.js';
+import { Alarm } from '../../support/timing/clock.js';
+import { Suspects } from '../buckets/slots.js';
+import type { NodeBasics } from '../node-basics.js';
 
 /**
  * A probe (the query for the oldest runnable job) that is faster than this did not have to read past many dead index

@@ -9,34 +9,34 @@
  */
 
 import { setImmediate } from 'node:timers';
-import type { WorkerSettings } from '../settings/worker-settings.js';
+import type { WorkerSettings } from '../../settings/worker-settings.js';
 import type {
   ClaimedJob,
   ClaimRef,
   ExchangeAnswer,
   ExchangeRequest,
   HandlerFilter,
-} from '../store/queue/exchange.js';
-import type { JobQueue } from '../store/queue/job-queue.js';
-import type { OwnedBucket } from './buckets/owned-bucket.js';
-import type { WakeupHint } from '../store/nodes/cluster-coordinator.js';
-import { errorText } from '../errors/describe-error.js';
-import { cleanText } from '../errors/wording.js';
-import { rankOf } from '../jobs/priority.js';
-import { FailureStreak } from '../store/faults/fault-log.js';
-import type { BucketRef } from '../store/nodes/membership.js';
-import { inOwnContext, Waiters } from '../support/timing/clock.js';
-import type { Loop } from '../support/timing/loop.js';
-import { JobBuffer } from './buffer.js';
-import { BucketChunks } from './chunks/bucket-chunks.js';
-import type { HandlerWithChunk } from './chunks/gathering.js';
-import type { NodeLimits } from './node-limits.js';
-import { Outbox } from './outbox.js';
-import { Poll, type PollSituation } from './poll.js';
+} from '../../store/queue/exchange.js';
+import type { JobQueue } from '../../store/queue/job-queue.js';
+import type { OwnedBucket } from './owned-bucket.js';
+import type { WakeupHint } from '../../store/nodes/cluster-coordinator.js';
+import { errorText } from '../../errors/describe-error.js';
+import { cleanText } from '../../errors/wording.js';
+import { rankOf } from '../../jobs/priority.js';
+import { FailureStreak } from '../../store/faults/fault-log.js';
+import type { BucketRef } from '../../store/nodes/membership.js';
+import { inOwnContext, Waiters } from '../../support/timing/clock.js';
+import type { Loop } from '../../support/timing/loop.js';
+import { JobBuffer } from '../claiming/buffer.js';
+import { BucketChunks } from '../chunks/bucket-chunks.js';
+import type { HandlerWithChunk } from '../chunks/gathering.js';
+import type { NodeLimits } from '../limits/node-limits.js';
+import { Outbox } from '../recording/outbox.js';
+import { Poll, type PollSituation } from '../claiming/poll.js';
 import { releaseOf, RunningJobs, type RunningParts } from './running.js';
 import type { BucketSlots, NodeSlots } from './slots.js';
-import { StreamCursors, type StreamCursorsParts } from './stream-cursors.js';
-import type { NodeBasics } from './node-basics.js';
+import { StreamCursors, type StreamCursorsParts } from '../claiming/stream-cursors.js';
+import type { NodeBasics } from '../node-basics.js';
 
 /**
  * The state of a bucket in memory. The store has the status `active` for the first two, and `completing` or a later

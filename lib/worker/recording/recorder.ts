@@ -5,26 +5,26 @@
  *
  * No outcome may be dropped before the database has replied, and a rejected outcome must not hold up the others.
  */
-import type { WorkerSettings } from '../settings/worker-settings.js';
-import type { JobQueue } from '../store/queue/job-queue.js';
-import type { StoreConnection } from '../store/store.js';
-import { defined } from '../support/collections/defined.js';
-import { describeError } from '../errors/describe-error.js';
-import type { ExchangeAnswer, Settlement } from '../store/queue/exchange.js';
-import { faultKindOf, isServerFault, mayBeOneRow } from '../store/faults/store-fault.js';
-import type { Repair } from '../store/upkeep/store-upkeep.js';
-import { Alarm, type Clock, realTime } from '../support/timing/clock.js';
-import { Loop } from '../support/timing/loop.js';
-import type { WorkerBucket } from './bucket.js';
-import { outcomeOf } from './execution/outcome.js';
+import type { WorkerSettings } from '../../settings/worker-settings.js';
+import type { JobQueue } from '../../store/queue/job-queue.js';
+import type { StoreConnection } from '../../store/store.js';
+import { defined } from '../../support/collections/defined.js';
+import { describeError } from '../../errors/describe-error.js';
+import type { ExchangeAnswer, Settlement } from '../../store/queue/exchange.js';
+import { faultKindOf, isServerFault, mayBeOneRow } from '../../store/faults/store-fault.js';
+import type { Repair } from '../../store/upkeep/store-upkeep.js';
+import { Alarm, type Clock, realTime } from '../../support/timing/clock.js';
+import { Loop } from '../../support/timing/loop.js';
+import type { WorkerBucket } from '../buckets/bucket.js';
+import { outcomeOf } from '../execution/outcome.js';
 import { toLateOutcome, type LateOutcomes } from './late-outcomes.js';
-import type { NodeLimits } from './node-limits.js';
-import type { NodeCounters } from './node/node-counters.js';
+import type { NodeLimits } from '../limits/node-limits.js';
+import type { NodeCounters } from '../node/node-counters.js';
 import { type Batch, type Outcome, PARKED_MS } from './outbox.js';
-import { type ParentWaker, emitLost, emitSettled } from './running.js';
-import type { OrphanedClaims } from './orphaned-claims.js';
-import { Suspects } from './slots.js';
-import type { NodeBasics } from './node-basics.js';
+import { type ParentWaker, emitLost, emitSettled } from '../buckets/running.js';
+import type { OrphanedClaims } from '../claiming/orphaned-claims.js';
+import { Suspects } from '../buckets/slots.js';
+import type { NodeBasics } from '../node-basics.js';
 
 /**
  * After this many failed writes in a row, the recorder tests whether one of the job outcomes is causing the failures.

@@ -4,28 +4,28 @@
  *
  * Each claim must get at most one outcome, and a slot stays taken until the handler has ended.
  */
-import type { JobContextHooks } from '../jobs/job-hooks.js';
-import { defined } from '../support/collections/defined.js';
-import { RenewedMap } from '../support/collections/renewed-map.js';
-import { cancelReasonOf } from '../jobs/cancel-reason.js';
-import { recurrenceOf } from '../jobs/recurrence.js';
-import type { EngineEvents } from '../events/engine-events.js';
-import type { ExecutionEvent } from '../events/ratchet-event-map.js';
-import type { BucketRef } from '../store/nodes/membership.js';
-import type { ClaimedJob, ClaimRef, ProgressReport, Settlement } from '../store/queue/exchange.js';
-import type { LateOutcome } from '../store/queue/job-queue.js';
-import { UNCONFIRMED_MS } from '../store/rules/admission.js';
-import { Waiters } from '../support/timing/clock.js';
-import { ChunkCall } from './chunks/chunk-call.js';
-import type { Chunk } from './chunks/gathering.js';
-import type { Execution, ExecutionListener, Executor } from './execution/execution.js';
-import { logFailure, outcomeOf } from './execution/outcome.js';
-import { type LateCause, toLateOutcome, type LateOutcomes } from './late-outcomes.js';
-import type { NodeLimits } from './node-limits.js';
-import type { NodeCounters } from './node/node-counters.js';
-import type { JobFacts, Outbox, Outcome } from './outbox.js';
+import type { JobContextHooks } from '../../jobs/job-hooks.js';
+import { defined } from '../../support/collections/defined.js';
+import { RenewedMap } from '../../support/collections/renewed-map.js';
+import { cancelReasonOf } from '../../jobs/cancel-reason.js';
+import { recurrenceOf } from '../../jobs/recurrence.js';
+import type { EngineEvents } from '../../events/engine-events.js';
+import type { ExecutionEvent } from '../../events/ratchet-event-map.js';
+import type { BucketRef } from '../../store/nodes/membership.js';
+import type { ClaimedJob, ClaimRef, ProgressReport, Settlement } from '../../store/queue/exchange.js';
+import type { LateOutcome } from '../../store/queue/job-queue.js';
+import { UNCONFIRMED_MS } from '../../store/rules/admission.js';
+import { Waiters } from '../../support/timing/clock.js';
+import { ChunkCall } from '../chunks/chunk-call.js';
+import type { Chunk } from '../chunks/gathering.js';
+import type { Execution, ExecutionListener, Executor } from '../execution/execution.js';
+import { logFailure, outcomeOf } from '../execution/outcome.js';
+import { type LateCause, toLateOutcome, type LateOutcomes } from '../recording/late-outcomes.js';
+import type { NodeLimits } from '../limits/node-limits.js';
+import type { NodeCounters } from '../node/node-counters.js';
+import type { JobFacts, Outbox, Outcome } from '../recording/outbox.js';
 import { type BucketSlots, Suspects } from './slots.js';
-import type { NodeBasics } from './node-basics.js';
+import type { NodeBasics } from '../node-basics.js';
 
 /** An execution whose handler has not ended. */
 export interface SlotHolder {

@@ -3,10 +3,10 @@
  * Such jobs wait like jobs with limits, so a node without limits would never claim them. `NodeLimits` owns this class.
  * Looking for reserved jobs makes each claim a little slower, so a node does so only while such jobs are likely.
  */
-import type { NodeRegistry } from '../store/nodes/node-registry.js';
-import { Alarm } from '../support/timing/clock.js';
-import { PeriodicTask } from '../support/timing/periodic-task.js';
-import type { NodeBasics } from './node-basics.js';
+import type { NodeRegistry } from '../../store/nodes/node-registry.js';
+import { Alarm } from '../../support/timing/clock.js';
+import { PeriodicTask } from '../../support/timing/periodic-task.js';
+import type { NodeBasics } from '../node-basics.js';
 
 /** The interval of the check while wakeups arrive. The check then only makes up for a lost wakeup. */
 const CHECK_INTERVAL_MS = 30_000;

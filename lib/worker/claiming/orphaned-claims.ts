@@ -4,12 +4,12 @@
  * once a minute. No other node rescues these jobs, because this node is still alive.
  */
 
-import { counted } from '../errors/wording.js';
-import type { JobQueue } from '../store/queue/job-queue.js';
-import type { ReconcileAnswer, ReconcileRequest } from '../store/queue/exchange.js';
-import { PeriodicTask } from '../support/timing/periodic-task.js';
-import type { WorkerBucket } from './bucket.js';
-import type { NodeBasics } from './node-basics.js';
+import { counted } from '../../errors/wording.js';
+import type { JobQueue } from '../../store/queue/job-queue.js';
+import type { ReconcileAnswer, ReconcileRequest } from '../../store/queue/exchange.js';
+import { PeriodicTask } from '../../support/timing/periodic-task.js';
+import type { WorkerBucket } from '../buckets/bucket.js';
+import type { NodeBasics } from '../node-basics.js';
 
 const SCAN_INTERVAL_MS = 60_000;
 

@@ -3,24 +3,24 @@
  * calls this for jobs with limits. The store counts the failures of all nodes, and decides when a breaker opens or
  * closes. A job that succeeds sends nothing, unless it is a trial.
  */
-import { LimitsUnsupportedError } from '../errors/limit-errors.js';
-import { RatchetError } from '../errors/ratchet-error.js';
-import { counted, showValue } from '../errors/wording.js';
-import type { EngineEvents } from '../events/engine-events.js';
-import type { JobDefinition } from '../jobs/job-definition.js';
-import { isUnrecoverable } from '../jobs/retry-policy.js';
-import type { ClaimedJob, Settlement } from '../store/queue/exchange.js';
-import { roundedDuration } from '../store/findings/words.js';
+import { LimitsUnsupportedError } from '../../errors/limit-errors.js';
+import { RatchetError } from '../../errors/ratchet-error.js';
+import { counted, showValue } from '../../errors/wording.js';
+import type { EngineEvents } from '../../events/engine-events.js';
+import type { JobDefinition } from '../../jobs/job-definition.js';
+import { isUnrecoverable } from '../../jobs/retry-policy.js';
+import type { ClaimedJob, Settlement } from '../../store/queue/exchange.js';
+import { roundedDuration } from '../../store/findings/words.js';
 import {
   type BreakerChange,
   type BreakerReport,
   declaredBreaker,
   type LimitStore,
-} from '../store/limits/limit-store.js';
-import { breakerKeyOf } from '../store/rules/breaker.js';
-import { loggerOf } from '../support/logging/line-logger.js';
-import { redactedMessage } from '../support/logging/redact-error.js';
-import { inOwnContext } from '../support/timing/clock.js';
+} from '../../store/limits/limit-store.js';
+import { breakerKeyOf } from '../../store/rules/breaker.js';
+import { loggerOf } from '../../support/logging/line-logger.js';
+import { redactedMessage } from '../../support/logging/redact-error.js';
+import { inOwnContext } from '../../support/timing/clock.js';
 
 export interface BreakersParts {
   readonly store: Pick<LimitStore, 'reportToBreakers'>;

@@ -4,25 +4,25 @@
  * Whenever a permit becomes free, some node must be woken to use it. A node that has no jobs with limits sends no
  * admissions.
  */
-import { LimitsUnsupportedError } from '../errors/limit-errors.js';
-import { showValue } from '../errors/wording.js';
-import { reservedFor, reserveFor } from '../jobs/features.js';
-import type { RegisteredHandler } from '../jobs/handler-registry.js';
-import type { JobDefinition } from '../jobs/job-definition.js';
-import { FEATURE_LIMIT } from '../jobs/job-rules.js';
-import { rankOf } from '../jobs/priority.js';
-import { recurrenceOf } from '../jobs/recurrence.js';
-import { coversLimits, type JobTurns, type Turn, turnsOfStored } from '../jobs/turns.js';
-import { payloadVersion } from '../jobs/steps.js';
-import type { WorkerSettings } from '../settings/worker-settings.js';
-import { Throttle } from '../support/logging/throttle.js';
+import { LimitsUnsupportedError } from '../../errors/limit-errors.js';
+import { showValue } from '../../errors/wording.js';
+import { reservedFor, reserveFor } from '../../jobs/features.js';
+import type { RegisteredHandler } from '../../jobs/handler-registry.js';
+import type { JobDefinition } from '../../jobs/job-definition.js';
+import { FEATURE_LIMIT } from '../../jobs/job-rules.js';
+import { rankOf } from '../../jobs/priority.js';
+import { recurrenceOf } from '../../jobs/recurrence.js';
+import { coversLimits, type JobTurns, type Turn, turnsOfStored } from '../../jobs/turns.js';
+import { payloadVersion } from '../../jobs/steps.js';
+import type { WorkerSettings } from '../../settings/worker-settings.js';
+import { Throttle } from '../../support/logging/throttle.js';
 import type {
   ClaimedJob,
   ClaimRef,
   ExchangeAnswer,
   ExchangeRequest,
   Settlement,
-} from '../store/queue/exchange.js';
+} from '../../store/queue/exchange.js';
 import {
   type AdmissionAnswer,
   type AdmissionRequest,
@@ -30,14 +30,14 @@ import {
   declaredLimits,
   LIMITS_LANE,
   type LimitStore,
-} from '../store/limits/limit-store.js';
-import type { NodeRegistry } from '../store/nodes/node-registry.js';
-import { Alarm, inOwnContext } from '../support/timing/clock.js';
-import { PeriodicTask } from '../support/timing/periodic-task.js';
-import { faultDelayMs, retry } from '../support/timing/retry.js';
+} from '../../store/limits/limit-store.js';
+import type { NodeRegistry } from '../../store/nodes/node-registry.js';
+import { Alarm, inOwnContext } from '../../support/timing/clock.js';
+import { PeriodicTask } from '../../support/timing/periodic-task.js';
+import { faultDelayMs, retry } from '../../support/timing/retry.js';
 import { Breakers } from './breakers.js';
 import { MissingContext } from './missing-context.js';
-import type { NodeBasics } from './node-basics.js';
+import type { NodeBasics } from '../node-basics.js';
 import { ReservedJobs } from './reserved-jobs.js';
 
 /**

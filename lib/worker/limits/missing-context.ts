@@ -3,13 +3,13 @@
  * `NodeLimits` and the test kit ask this class about claimed jobs that have metadata. The job must neither run nor use
  * a retry, so it is reserved for the nodes that have the option. See "Rolling deploys" in docs/architecture.md.
  */
-import { CONTEXT_OPTION, hasRealLimit, reservedFor, reserveFor } from '../jobs/features.js';
-import type { JobDefinition } from '../jobs/job-definition.js';
-import { extrasOf } from '../jobs/job-extras.js';
-import type { LimitOrder } from '../jobs/limits.js';
-import type { ClaimedJob, Settlement } from '../store/queue/exchange.js';
-import { Throttle } from '../support/logging/throttle.js';
-import { ExecutionLog } from './execution/outcome.js';
+import { CONTEXT_OPTION, hasRealLimit, reservedFor, reserveFor } from '../../jobs/features.js';
+import type { JobDefinition } from '../../jobs/job-definition.js';
+import { extrasOf } from '../../jobs/job-extras.js';
+import type { LimitOrder } from '../../jobs/limits.js';
+import type { ClaimedJob, Settlement } from '../../store/queue/exchange.js';
+import { Throttle } from '../../support/logging/throttle.js';
+import { ExecutionLog } from '../execution/outcome.js';
 
 /** A job that cannot be reserved is snoozed for this long. Afterwards any node can claim the job. */
 const SNOOZE_MS = 5_000;

@@ -4,8 +4,8 @@
  * starts without any request to the database.
  */
 
-import type { ClaimedJob, ClaimRef } from '../store/queue/exchange.js';
-import { Alarm, type Clock } from '../support/timing/clock.js';
+import type { ClaimedJob, ClaimRef } from '../../store/queue/exchange.js';
+import { Alarm, type Clock } from '../../support/timing/clock.js';
 
 /** The buffer aims to hold as many jobs as were started and finished within the last period of this length. */
 const WINDOW_MS = 50;
