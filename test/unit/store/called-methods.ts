@@ -43,7 +43,7 @@ export class CalledMethods {
   missing(): string[] {
     const types = new Set(['Store', ...Object.values(PARTS)]);
     const folder = new URL('../../../lib/store/', import.meta.url);
-    const declarations = readdirSync(folder)
+    const declarations = readdirSync(folder, { recursive: true, encoding: 'utf8' })
       .filter((name) => name.endsWith('.ts'))
       .flatMap(
         (name) =>
