@@ -3,7 +3,7 @@
  *
  * Node needs about a millisecond for each module that it loads, so the files of `lib/` are joined into a few chunks. The entries share
  * these chunks, so that every class exists only once. Nothing is minified, every function keeps its name, and a comment above each part of a
- * chunk names its source file. The source maps contain the sources, because the package does not include `lib/`.
+ * chunk names its source file. The source maps name files and lines, but leave out the sources, which would add 6 MB to the package.
  */
 import { chmod, cp, mkdir, readFile, writeFile } from 'node:fs/promises';
 import { basename, dirname, join, relative } from 'node:path';
@@ -67,6 +67,7 @@ async function bundle(options) {
     assetNames: `${CHUNKS}/[name]`,
     chunkNames: `${CHUNKS}/[name]-[hash]`,
     sourcemap: true,
+    sourcesContent: false,
     plugins: [{ name: 'compiled', setup: ({ onLoad }) => onLoad({ filter: /\.ts$/ }, loadCompiled) }],
     write: false,
     ...options,

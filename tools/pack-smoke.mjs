@@ -4,7 +4,7 @@
  */
 import { fork } from 'node:child_process';
 import { existsSync } from 'node:fs';
-import { chmod, cp, mkdir, mkdtemp, readdir, readFile, rm, symlink, writeFile } from 'node:fs/promises';
+import { chmod, cp, mkdir, mkdtemp, readdir, readFile, rm, stat, symlink, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import { transform } from '@swc/core';
@@ -23,6 +23,7 @@ const OPTIONAL_OF = { './class-validator': ['class-transformer', 'class-validato
 const ABOUT_SOURCE = ['docs/architecture.md', 'docs/guarantees.md'];
 /** Node needs about a millisecond for each module. */
 const MAX_LOADED_FILES = 20;
+const MAX_UNPACKED_BYTES = 9_000_000;
 
 async function install() {
   await rm(home, { recursive: true, force: true });
@@ -72,6 +73,17 @@ async function contents() {
     const undeclared = needed.filter((module) => ![...known, ...own].includes(module));
     checks.equal('and nothing that is not declared', undeclared.join(), '');
   }
+}
+
+async function size() {
+  const names = await readdir(installed, { recursive: true });
+  const entries = await Promise.all(names.map((name) => stat(join(installed, name))));
+  const bytes = entries.filter((entry) => entry.isFile()).reduce((sum, { size }) => sum + size, 0);
+  checks.equal(
+    `the package has ${bytes} bytes unpacked, and at most ${MAX_UNPACKED_BYTES} are allowed`,
+    bytes <= MAX_UNPACKED_BYTES,
+    true,
+  );
 }
 
 async function manual() {
@@ -311,6 +323,7 @@ async function signals() {
 try {
   await resolutions(await install());
   await contents();
+  await size();
   await manual();
   await olderPeers();
   await loads();
