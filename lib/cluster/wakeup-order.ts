@@ -4,6 +4,10 @@
  *
  * The order may only delay a claim, and never cancel it. Every node still claims soon after every wakeup, so a wrong
  * or outdated order costs only latency.
+ *
+ * Every node receives every wakeup, and all nodes compute the same order from the wakeup's ticket and from the free slots
+ * that they have announced. The sender does not choose the node, because a process that only enqueues does not know the
+ * nodes. This also works with any transport.
  */
 import { createHash } from 'node:crypto';
 import type { Availability, Wakeup } from '../store/nodes/cluster-coordinator.js';

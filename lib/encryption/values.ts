@@ -19,7 +19,10 @@ import type { KeyRing } from './key-ring.js';
 /** The placeholder for a value that the process cannot decrypt. */
 export const UNREADABLE = '[encrypted]';
 
-/** Says what a value is. It is part of the authentication, so an envelope cannot be moved to another kind of value. */
+/**
+ * Says what a value is. It is part of the authentication, so an envelope cannot be moved to another kind of value. A
+ * payload is also bound to its job's name. No value is bound to its row, because stores copy values to other rows.
+ */
 export type Label =
   | `payload of ${string}`
   | 'metadata'

@@ -3,6 +3,7 @@
  *
  * Debouncing has two parts. An enqueue merges its call into the job of the same key that has not started yet. A hidden
  * ordered limit lets the jobs of a key run one at a time, so the job with the last payload always runs last.
+ * A job that has started never gets a new payload, because its handler may have used the job's id as an idempotency key.
  */
 import { accept, type Input, type RulesFor } from '../support/input/reader.js';
 import type { Duration } from '../support/input/values.js';

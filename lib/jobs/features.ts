@@ -9,7 +9,10 @@ import type { JobTurns, Turn } from './turns.js';
 /** Every node of this release registers with these features. The names are stored, so they must never change. */
 export const FEATURES = ['context', 'debounce', 'expiry', 'schedule-dates'] as const;
 
-/** Only a node with the module option `encryption` registers with this feature. Jobs are never reserved for it. */
+/**
+ * Only a node with the module option `encryption` registers with this feature. Jobs are never reserved for it, because an
+ * older node would still read results, signals and the jobs of failure handlers.
+ */
 export const ENCRYPTION_FEATURE = 'encryption';
 
 /** Every node of this release registers with this feature. Its retention deletes no job that is not archived yet. */

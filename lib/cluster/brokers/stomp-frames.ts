@@ -1,6 +1,9 @@
 /**
  * Writes and reads the frames of STOMP 1.2 for `StompConnection`. A frame is a command line, header lines, an empty
  * line, a body and a NUL byte. The reader must accept frames that are split at any byte, and must use bounded memory.
+ *
+ * The usual client, `@stomp/stompjs`, is made for WebSockets: its TCP wrapper has no TLS, and its parser has no limit
+ * on the size of a frame. So Ratchet does not use that client.
  */
 
 export interface Frame {

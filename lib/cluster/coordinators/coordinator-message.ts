@@ -1,6 +1,9 @@
 /**
  * Encodes and decodes the messages between nodes, and merges messages that are waiting to be sent.
  * `BroadcastCoordinator` uses this. Anyone can write to a channel, so every incoming field must be validated.
+ *
+ * The SQL function `enqueue` writes a wakeup in this format. That function is part of a released migration, so nodes must
+ * keep reading the format.
  */
 import { JOB_LIMITS } from '../../jobs/job-rules.js';
 import type { PriorityRank } from '../../jobs/priority.js';

@@ -1,6 +1,7 @@
 /**
  * Holds the advice that `explain` and `diagnose` share, and builds the shell commands that they and the command line
  * suggest. Users paste these commands into a shell, so every name must be quoted as a single argument.
+ * The dashboard turns the commands into buttons, so a new kind of command needs a case in admin/operator/fix-commands.ts.
  */
 import { shellWord } from '../../errors/wording.js';
 

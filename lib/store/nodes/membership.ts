@@ -5,7 +5,10 @@
 
 import type { PriorityRank } from '../../jobs/priority.js';
 
-/** Identifies one run of a node. The epoch increases with each registration, and is never reused. */
+/**
+ * Identifies one run of a node. The epoch increases with each registration, and is never reused. The id alone is not
+ * enough, because a pod that restarts under its old name is a different process.
+ */
 export interface NodeRef {
   readonly id: string;
   readonly epoch: string;

@@ -16,7 +16,7 @@ export const endOf = (step: string): string => `@end ${step}`;
 
 /** The name of the internal record that lists the failed steps whose errors the handler did not catch. */
 export const ESCAPED = '@escaped';
-/** The name of the internal record that stores a call of `ctx.cancel` (see `CancelNote`). */
+/** The name of the internal record that stores a call of `ctx.cancel`, so that the cancel survives a crash. */
 export const CANCEL = '@cancel';
 /** The name of the internal record that stores what a job must remember across redrives (see `Round`). */
 const ROUND = '@round';

@@ -2,6 +2,10 @@
  * Finds the jobs with limits that a bucket could claim, for `admission.ts`. It reads the first hints of each group, and
  * then the first jobs of the queues whose permits are free. A search only reads. It collects the queues that lack a
  * permit in `moves`, so that the admission can park them, and later searches need not look at them.
+ *
+ * A queue that waits for a rate or a hold sleeps until its time, or until the limit changes. A queue whose key is full
+ * waits behind a gate that every admission checks. So an admission costs more with each key that is both full and has
+ * waiting jobs, but not with the number of keys.
  */
 import { isDeepStrictEqual } from 'node:util';
 import type { Document } from 'mongodb';

@@ -4,7 +4,10 @@
  *
  * The worker does one thing in each request. It claims jobs (claim.ts), checks that its buffered jobs may still start
  * (claim.ts), or records outcomes (settle.ts). Other callers may combine these parts in one statement.
- * docs/architecture.md lists the rules that the SQL must keep.
+ *
+ * An outcome changes only claimed rows, and a claim changes only pending rows. No transaction may stay open while the
+ * worker waits for a reply. So a claim is a single statement where several statements cannot be sent together: behind a
+ * pooler, or with `pg` before 8.23.
  */
 import type { BucketRef } from '../../../store/nodes/membership.js';
 import type {

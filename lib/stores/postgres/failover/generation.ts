@@ -4,7 +4,12 @@
  * contain `requireGeneration`, so that it fails until this process has checked which writes survived
  * (failover-check.ts).
  *
- * Claim numbers start above the generation's number, so the number of a lost claim is never used again.
+ * The condition is inside the statement, because the app's pool or a pooler can reach the new primary before the engine
+ * reconnects. It reads the unlogged table `live_generation`, which PostgreSQL empties after a crash and at a promotion.
+ * PostgreSQL's timeline id would miss crashes and restores, and some hosts do not show it.
+ *
+ * Claim numbers start above the generation's number, which rises by at least a million, so the number of a lost claim is
+ * never used again. The sequence for node epochs and lock tokens jumps too.
  */
 import type { Statement } from '../sql.js';
 

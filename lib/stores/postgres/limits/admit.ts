@@ -1,6 +1,24 @@
 /**
  * Claims jobs that are waiting for a limit and can now get their permits. The limit store (postgres-limit-store.ts)
  * calls this. The logic is in the SQL function `admit`, in migrations/0020-admission-among.ts.
+ *
+ * The function keeps these rules:
+ *
+ * 1. It first takes an advisory lock, and then counts the permits in a separate statement. So an admission is never part
+ *    of the statement that records an outcome.
+ * 2. The permits in use are those of running jobs, and the rows of `kept_permit` for handlers that still run after a
+ *    cancel or timeout. The statement that ends such a claim inserts the row, and the node deletes it when the handler has
+ *    ended and the outcome is confirmed. The row stops counting when it expires, or when its bucket is no longer in use.
+ * 3. Only this function writes to the table `line`, which lists the key queues. Enqueues and triggers insert their changes
+ *    into `line_change` instead, so an open transaction blocks nothing.
+ * 4. A rate takes a job's start time from the bucket's next admission, which comes right after the handler starts. So the
+ *    rate is also correct when it is measured inside the handlers. While a handler has yet to be called, the bucket's
+ *    admissions name its job, and the start stays unconfirmed.
+ * 5. After a job starts, its key queue moves behind the other queues. A queue that has used up its rate is skipped until
+ *    the rate allows another start.
+ * 6. A job that continues after a wait starts before the other waiting jobs of its priority, but never starves them. If
+ *    its limit is not ordered, the job is put into a separate queue for this purpose.
+ * 7. The numbers of one key are a row of `limit_key`, which is read by primary key, and only if the limit has such rows.
  */
 import { jsonText } from '../../../jobs/json-writer.js';
 import type { AdmissionAnswer, AdmissionRequest, DeclaredLimit } from '../../../store/limits/limit-store.js';
