@@ -80,6 +80,8 @@ it('every released migration of MongoDB is the same as in its release', () => {
 describe('the files of migrations', () => {
   const isFrozen = (path: string): boolean =>
     /^stores\/(\w+\/(migrations\/)?\d{4}-[\w-]+|postgres\/migrations\/(frozen|migration))\.[jt]s$/.test(path);
+  /** Returns the number of the migration that a file belongs to, or 0. */
+  const numberOf = (path: string): number => Number(/\/(\d{4})-[\w-]+\.[jt]s$/.exec(path)?.[1] ?? 0);
   const files = readdirSync(LIB, { recursive: true, encoding: 'utf8' }).filter((file) =>
     file.endsWith('.ts'),
   );
@@ -112,6 +114,38 @@ describe('the files of migrations', () => {
       importsOf(file).includes('stores/postgres/migrations/frozen.js'),
     );
     expect(importers.filter((file) => !isFrozen(file))).toEqual([]);
+  });
+
+  it('reach the rest of the library only through the files that name the current versions', () => {
+    const importers = files.filter((file) => !isFrozen(file) && importsOf(file).some(numberOf));
+    expect(importers.sort()).toEqual([
+      'stores/mongodb/collections.ts',
+      'stores/mongodb/migrations.ts',
+      'stores/postgres/migrations/fragments.ts',
+      'stores/postgres/migrations/index.ts',
+    ]);
+  });
+
+  describe('of PostgreSQL, from migration 20 on,', () => {
+    const plainFiles = files.filter((file) => file.startsWith('stores/postgres/') && numberOf(file) >= 20);
+
+    it('import no value except from migration.ts, so that each file shows the SQL that it runs', () => {
+      expect(plainFiles).toContain('stores/postgres/migrations/0020-admission-among.ts');
+      const imports = plainFiles.flatMap((file) => importsOf(file).map((from) => `${file} imports ${from}`));
+      expect(imports.filter((line) => !line.endsWith('/migrations/migration.js'))).toEqual([]);
+    });
+
+    it('write each function whole, as plain SQL in String.raw, which keeps the backslashes', () => {
+      const assembled = MIGRATIONS.slice(19).flatMap(({ version, sql }) => {
+        const source = plainFiles
+          .filter((file) => numberOf(file) === version)
+          .map((file) => readFileSync(join(LIB, file), 'utf8'));
+        return [...sql.matchAll(/\bfunction \$schema\$\.(\w+)\([^;]*?\bas (\$\w*\$)[^]*?\2/gi)]
+          .filter(([text, name]) => name !== 'carry_grants' && !source.join().includes(text))
+          .map(([, name]) => `${name} of migration ${version}`);
+      });
+      expect(assembled).toEqual([]);
+    });
   });
 });
 

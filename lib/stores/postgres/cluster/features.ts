@@ -5,8 +5,7 @@
  */
 import type { FeatureState, Reservations } from '../../../store/nodes/membership.js';
 import { STATUS } from '../job-codes.js';
-import { standsInLine } from '../migrations/0010-limits.js';
-import { featureLockKey, RESERVED_PREFIX } from '../migrations/0018-features.js';
+import { featureLockKey, RESERVED_PREFIX, standsInLine } from '../migrations/fragments.js';
 import { ownTransaction, type PostgresSession } from '../session.js';
 import { type MakeStatement, storeClock } from '../sql.js';
 

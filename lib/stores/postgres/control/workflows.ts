@@ -9,7 +9,7 @@ import type { WorkflowCounts } from '../../../jobs/job-filter.js';
 import { HASHED_KEYS_MARK } from '../../../jobs/steps.js';
 import type { JobQuery } from '../../../store/jobs/job-control.js';
 import { NOTES } from '../../../store/steps/step-store.js';
-import { batchOf } from '../migrations/0011-steps.js';
+import { batchOf } from '../migrations/fragments.js';
 import { conditionOn, Parameters, placesOf } from '../query/find-jobs.js';
 import { type PostgresSession, setForStep } from '../session.js';
 import { isInBatch } from '../steps/batches.js';

@@ -12,7 +12,7 @@ import { realTime } from '../../../support/timing/clock.js';
 import { isInside } from '../callers-transaction.js';
 import { PLAIN_ATTRIBUTES } from '../../../jobs/job-attributes.js';
 import { columnOf } from '../job-columns.js';
-import { INSERTED_COLUMNS } from '../migrations/0016-insert-job.js';
+import { INSERTED_COLUMNS } from '../migrations/fragments.js';
 import type { PostgresSession } from '../session.js';
 import type { MakeStatement } from '../sql.js';
 import { insertWithWakeup, withWakeup } from '../wakeups/insert-wakeups.js';

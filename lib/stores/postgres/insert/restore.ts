@@ -7,7 +7,7 @@ import { type KeyPlan, type KeyRow, notesToRead, planKeys } from '../../../store
 import { RECEIPT_MS, RECEIPT_PREFIX, type SpooledJob } from '../../../store/jobs/spooled-job.js';
 import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 import { StoreError } from '../../../store/faults/store-fault.js';
-import { discardedKey } from '../migrations/0018-discard.js';
+import { discardedKey } from '../migrations/fragments.js';
 import { ownTransaction, type PostgresSession } from '../session.js';
 import { type MakeStatement, storeClock } from '../sql.js';
 import type { JobInserter } from './job-inserter.js';

@@ -15,8 +15,7 @@ import type {
   LimitChange,
   LimitNumbers,
 } from '../../../store/limits/limit-store.js';
-import { holdsLine } from '../migrations/0010-limits.js';
-import { isOfLimit } from '../migrations/0014-breakers.js';
+import { holdsLine, isOfLimit } from '../migrations/fragments.js';
 import type { PostgresSession } from '../session.js';
 import { type MakeStatement, storeClock } from '../sql.js';
 import { orderedLine, turnText } from './stored-turns.js';

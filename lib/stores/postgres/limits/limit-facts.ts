@@ -3,10 +3,15 @@
  * In the SQL, a `line` is the queue of jobs that wait for the same permits. A `turn` names a permit: the limit's name,
  * a tab, and a key.
  */
-import { holdsLine, placeOf, standsInLine } from '../migrations/0010-limits.js';
-import { breakerTurnOf, hasActiveTrial } from '../migrations/0014-breakers.js';
-import { keptPermits } from '../migrations/0014-candidates.js';
-import { isForDebounce } from '../migrations/0014-permit-rules.js';
+import {
+  breakerTurnOf,
+  hasActiveTrial,
+  holdsLine,
+  isForDebounce,
+  keptPermits,
+  placeOf,
+  standsInLine,
+} from '../migrations/fragments.js';
 import { STATUS } from '../job-codes.js';
 
 export const limitOfTurn = (turn: string): string => `split_part(${turn}, E'\\t', 1)`;

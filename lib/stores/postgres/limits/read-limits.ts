@@ -5,8 +5,7 @@
  */
 import type { LimitInfo, LimitKeyInfo, LimitNumbers, LimitUse } from '../../../store/limits/limit-store.js';
 import { breakerState } from '../../../store/rules/breaker.js';
-import { holdsLine, placeOf, standsInLine } from '../migrations/0010-limits.js';
-import { isOfLimit } from '../migrations/0014-breakers.js';
+import { holdsLine, isOfLimit, placeOf, standsInLine } from '../migrations/fragments.js';
 import { askedAt, isWaiting } from '../query/live-status.js';
 import { ownTransaction, type PostgresSession } from '../session.js';
 import type { MakeStatement } from '../sql.js';

@@ -17,7 +17,7 @@ import {
 import type { ShownAttributes } from '../../../jobs/job-attributes.js';
 import { wallClockMs } from '../../../support/timing/clock.js';
 import { ATTRIBUTE_COLUMNS, SHOWN } from '../job-columns.js';
-import { discardedKey } from '../migrations/0018-discard.js';
+import { discardedKey } from '../migrations/fragments.js';
 import type { PostgresSession } from '../session.js';
 import { type MakeStatement, type Row, estimatedBytes } from '../sql.js';
 import { askedAt, liveStatus, viewStatus } from './live-status.js';

@@ -26,8 +26,7 @@ import {
   turnHolders,
 } from '../limits/limit-facts.js';
 import { decodeTurns, LINE_ORDERS } from '../limits/stored-turns.js';
-import { placeOf } from '../migrations/0010-limits.js';
-import { isForDebounce } from '../migrations/0014-permit-rules.js';
+import { isForDebounce, placeOf } from '../migrations/fragments.js';
 import { type RunQuery, ownTransaction, type PostgresSession } from '../session.js';
 import { askedAt, isAtWait } from './live-status.js';
 import { LINE_ORDER } from '../job-codes.js';

@@ -8,9 +8,7 @@ import { FEATURE_WANTED_MS, MAX_COUNTED } from '../../../store/operations/reason
 import { NOTES } from '../../../store/steps/step-store.js';
 import { PENDING, pendingLanes, WAITING } from '../cluster/lanes.js';
 import { frontOf, limitOfTurn } from '../limits/limit-facts.js';
-import { holdsLine } from '../migrations/0010-limits.js';
-import { isForDebounce } from '../migrations/0014-permit-rules.js';
-import { RESERVED_PREFIX } from '../migrations/0018-features.js';
+import { holdsLine, isForDebounce, RESERVED_PREFIX } from '../migrations/fragments.js';
 import { isAtWait, viewStatus } from '../query/live-status.js';
 import { type MakeStatement, storeClock } from '../sql.js';
 import { isInBatch } from '../steps/batches.js';

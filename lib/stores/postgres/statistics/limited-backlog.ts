@@ -24,8 +24,7 @@ import {
   rateMsOf,
   turnHolders,
 } from '../limits/limit-facts.js';
-import { placeOf, standsInLine } from '../migrations/0010-limits.js';
-import { isForDebounce } from '../migrations/0014-permit-rules.js';
+import { isForDebounce, placeOf, standsInLine } from '../migrations/fragments.js';
 import { askedAt } from '../query/live-status.js';
 import type { RunQuery, PostgresSession } from '../session.js';
 import type { MakeStatement } from '../sql.js';
