@@ -147,10 +147,10 @@ export class RatchetRuntime
   constructor(parts: WorkerParts) {
     this.#parts = parts;
     if (parts.drainsFirst) {
-      parts.boot.beforeShutdown = () => {
+      parts.boot.drainFirst(() => {
         this.onModuleDestroy();
         return this.drained();
-      };
+      });
     }
   }
 

@@ -37,7 +37,7 @@ export class RatchetInstancesModule implements OnApplicationBootstrap, OnModuleD
   }
 
   async onModuleDestroy(): Promise<void> {
-    const drains = this.#boots().flatMap((boot) => boot.beforeShutdown?.() ?? []);
+    const drains = this.#boots().flatMap((boot) => boot.beforeShutdown() ?? []);
     if (drains.length > 0) drainTogether(this.directory);
     await Promise.all(drains);
   }

@@ -32,7 +32,7 @@ import { BucketChunks } from '../chunks/bucket-chunks.js';
 import type { HandlerWithChunk } from '../chunks/gathering.js';
 import type { NodeLimits } from '../limits/node-limits.js';
 import { Outbox } from '../recording/outbox.js';
-import { Poll, type PollSituation } from '../claiming/poll.js';
+import { Admissions, Poll, type PollSituation } from '../claiming/poll.js';
 import { releaseOf, RunningJobs, type RunningParts } from './running.js';
 import type { BucketSlots, NodeSlots } from './slots.js';
 import { StreamCursors, type StreamCursorsParts } from '../claiming/stream-cursors.js';
@@ -55,6 +55,9 @@ import type { NodeBasics } from '../node-basics.js';
  * database decides whether they still count.
  */
 export type BucketState = 'serving' | 'held' | 'finishing' | 'lost';
+
+/** `unknown_commit` means that a reply was lost, and `interval` that the periodic scan has found an orphaned claim. */
+type ReconcileReason = 'unknown_commit' | 'interval';
 
 /** A bucket starts buffered jobs back to back for at most this long. Then it yields to the event loop. */
 const TIME_SLICE_MS = 5;
@@ -88,6 +91,7 @@ export class WorkerBucket {
   readonly isFallback: boolean;
   readonly slots: BucketSlots;
   readonly poll: Poll;
+  readonly admissions: Admissions = new Admissions(this);
   readonly cursors: StreamCursors;
   readonly buffer: JobBuffer;
   /** Undefined if no handler of the node has the option `chunk`. */
@@ -97,34 +101,13 @@ export class WorkerBucket {
   readonly claimFailures: FailureStreak;
   readonly recordFailures: FailureStreak;
 
-  /**
-   * Set when the database may hold claims for this bucket that the node does not know about, and says why. The claimer
-   * looks for these orphaned claims before it claims again.
-   */
-  reconcileReason: 'unknown_commit' | 'interval' | undefined;
-  /** True if the bucket's lane is paused, according to the latest reply from the database. */
-  paused = false;
-  /**
-   * The ids of the jobs from admissions that have counted jobs against a rate limit. The bucket must confirm that those
-   * jobs have started, which it does with its next admission after the call of their handlers.
-   */
-  unconfirmedIds: ReadonlySet<string> = new Set();
-  /**
-   * A bucket claims jobs with limits first, and leaves some slots for jobs without limits. This flag is true if those
-   * slots stayed empty last time. The next claim of jobs with limits may then use all slots.
-   */
-  leftSlotsUnused = false;
-  /**
-   * The time from which a job with limits can probably start. Until then, the bucket sends no admission (a claim of
-   * jobs with limits) before its other claims. A wrong guess only costs a round trip, because those claims take nothing
-   * if an admission is needed.
-   */
-  admissionDueAtMs = -Infinity;
   /** Jobs that were claimed without the required permits. A job stays here while the node computes its limit keys. */
   readonly #lackingPermits = new Set<ClaimedJob>();
   readonly #idleWaiters = new Waiters();
   readonly #recordedWaiters = new Waiters();
   #state: BucketState = 'serving';
+  #reconcileReason: ReconcileReason | undefined;
+  #isPaused = false;
   #sliceEndsMs: number | undefined;
   #idleEmitted = false;
   /** True if a job of this bucket will be due again, for example for a retry, and no other node knows when. */
@@ -159,7 +142,7 @@ export class WorkerBucket {
     });
     this.running = new RunningJobs(parts.running, ref, this.slots, this.outbox, {
       onReport: parts.recorder.poke,
-      onLateStart: () => this.hasUnconfirmedStarts && this.wake(),
+      onLateStart: () => this.admissions.hasUnconfirmedStarts && this.wake(),
       onSlotFree: (tookMs, nowMs) => this.#slotFree(tookMs, nowMs),
       onDueIn: (delayMs) => this.dueAgain(delayMs),
     });
@@ -170,6 +153,19 @@ export class WorkerBucket {
 
   get state(): BucketState {
     return this.#state;
+  }
+
+  /** True if the bucket's lane is paused, according to the latest reply from the database. */
+  get isPaused(): boolean {
+    return this.#isPaused;
+  }
+
+  /**
+   * Set when the database may hold claims for this bucket that the node does not know about, and says why. The claimer
+   * looks for these orphaned claims before it claims again.
+   */
+  get reconcileReason(): ReconcileReason | undefined {
+    return this.#reconcileReason;
   }
 
   /** True while a request that may return claimed jobs is in flight. A bucket has at most one such request. */
@@ -190,7 +186,7 @@ export class WorkerBucket {
     return (
       this.outbox.size === this.outbox.parked &&
       !this.hasRequestInFlight &&
-      !this.reconcileReason &&
+      !this.#reconcileReason &&
       !this.running.committing
     );
   }
@@ -294,7 +290,7 @@ export class WorkerBucket {
    * reply, whether the request claimed jobs or recorded outcomes.
    */
   applyReply(request: ExchangeRequest, answer: ExchangeAnswer, tookMs: number): void {
-    this.paused = answer.paused;
+    this.#isPaused = answer.paused;
     const last = answer.claimed.at(-1);
     if (last) this.buffer.measure(tookMs, last);
     if (!answer.owned) this.lose();
@@ -316,30 +312,18 @@ export class WorkerBucket {
     });
   }
 
-  /**
-   * True if the bucket may claim more jobs with limits. That is not the case while jobs that count against a rate wait
-   * for a transaction or for their chunk, because further jobs would only wait too.
-   */
-  get mayAdmit(): boolean {
-    return !(this.hasUnconfirmedStarts && (this.running.awaitsStart || this.chunks?.awaitsStart));
+  /** Notes that a claim may have been committed although its reply did not arrive. This replaces any other reason. */
+  markReplyLost(): void {
+    this.#reconcileReason = 'unknown_commit';
   }
 
-  get hasUnconfirmedStarts(): boolean {
-    return this.unconfirmedIds.size > 0;
+  /** Makes the claimer look for orphaned claims. If a search is already required, its reason stays. */
+  requireReconcile(reason: ReconcileReason): void {
+    this.#reconcileReason ??= reason;
   }
 
-  /** True if an admission would confirm some start, because that job's handler has been called. */
-  get mayConfirm(): boolean {
-    return this.hasUnconfirmedStarts && this.mayAdmit && this.uncalledIds().length < this.unconfirmedIds.size;
-  }
-
-  /** Returns the ids of the unconfirmed jobs whose handlers have not been called yet. */
-  uncalledIds(): string[] {
-    if (!this.hasUnconfirmedStarts) return [];
-    const uncalled = new Set(
-      [...this.running.uncalledJobs(), ...(this.chunks?.jobs() ?? [])].map(({ id }) => id),
-    );
-    return [...this.unconfirmedIds].filter((id) => uncalled.has(id));
+  markReconciled(): void {
+    this.#reconcileReason = undefined;
   }
 
   /** Takes newly claimed jobs. Jobs claimed for a free slot start at once, and jobs claimed ahead go to the buffer. */
@@ -382,7 +366,7 @@ export class WorkerBucket {
   wake({ dueInMs = 0, behind, ticket }: WakeupHint = {}, stepInMs = 0): void {
     if (behind) this.cursors.behind();
     // A wakeup with a ticket never announces a job that waits for a permit, so no admission is needed.
-    if (dueInMs <= 0 && ticket === undefined) this.admissionDueAtMs = -Infinity;
+    if (dueInMs <= 0 && ticket === undefined) this.admissions.wake();
     const { clock, claimer } = this.parts;
     if (dueInMs > 0) this.poll.dueIn(clock.monotonicMs(), dueInMs);
     else if (stepInMs <= 0) this.poll.wake(ticket !== undefined);
@@ -427,7 +411,7 @@ export class WorkerBucket {
   afterFailover(isVoid: (claim: ClaimRef) => boolean): void {
     this.takeUnstarted(isVoid);
     this.running.abort('lost', isVoid);
-    this.reconcileReason ??= 'unknown_commit';
+    this.requireReconcile('unknown_commit');
     this.dueAgain(undefined);
   }
 

@@ -10,6 +10,7 @@ import type { ClaimedJob, ClaimRef } from '../../store/queue/exchange.js';
 import type { JobQueue } from '../../store/queue/job-queue.js';
 import { Alarm, type Clock, inOwnContext } from '../../support/timing/clock.js';
 import type { JobBuffer } from '../claiming/buffer.js';
+import type { Admissions } from '../claiming/poll.js';
 import type { NodeLimits } from '../limits/node-limits.js';
 import type { RunningJobs } from '../buckets/running.js';
 import { type BucketSlots, Suspects } from '../buckets/slots.js';
@@ -43,7 +44,7 @@ interface ChunksOwner {
   readonly buffer: Pick<JobBuffer, 'size' | 'hasNext' | 'takeNamed'>;
   readonly outbox: { readonly capacity: number };
   readonly running: Pick<RunningJobs, 'startChunk' | 'awaitsStart'>;
-  readonly unconfirmedIds: ReadonlySet<string>;
+  readonly admissions: Pick<Admissions, 'isUnconfirmed' | 'hasUnconfirmedStarts'>;
   releaseUnstarted(jobs: readonly ClaimedJob[]): void;
   wake(): void;
   changed(): void;
@@ -132,7 +133,7 @@ export class BucketChunks {
     const handler = this.parts.chunkHandlers.get(job.name);
     if (!handler || this.mustRunAlone(job)) return false;
     const hasPermits = job.turns !== undefined;
-    const countsAgainstRate = this.bucket.unconfirmedIds.has(job.id);
+    const countsAgainstRate = this.bucket.admissions.isUnconfirmed(job.id);
     const add = (keyed: Keyed | undefined): void => {
       const chunk = this.#gathering.add(handler, job, keyed, sinceMs);
       if (!countsAgainstRate || chunk.countsAgainstRate) return;
@@ -279,9 +280,9 @@ export class BucketChunks {
    * never have more jobs than there are free slots.
    */
   #mayAdmit(): boolean {
-    const { unconfirmedIds, running } = this.bucket;
+    const { admissions, running } = this.bucket;
     if (!this.parts.limits.mayAdmit) return false;
-    if (unconfirmedIds.size === 0) return true;
+    if (!admissions.hasUnconfirmedStarts) return true;
     const { due } = this.#gathering;
     return !running.awaitsStart && !due.some((chunk) => chunk.countsAgainstRate && chunk.isComplete);
   }

@@ -57,6 +57,19 @@ export interface ClaimerParts extends NodeBasics {
   readonly wakeupOrder: WakeupOrder;
 }
 
+/** The amounts that a request asks for. */
+type Wanted = Pick<ExchangeRequest, 'want' | 'suspect'> & { readonly wantAhead: number };
+
+/** One claim of a bucket, which consists of an admission, an exchange, or both. */
+interface Claim {
+  readonly bucket: WorkerBucket;
+  readonly asked: Wanted & Pick<ExchangeRequest, 'expectsFew' | 'floors'>;
+  /** The generation of the cursors from which the claim reads. */
+  readonly generation: number;
+  /** True if another node was expected to claim first, and this bucket has waited for it. */
+  readonly isSteppingIn: boolean;
+}
+
 /**
  * Each time this loop runs, every bucket that may have work and has capacity sends a claim, and these claims run
  * concurrently. A bucket without free slots does not poll. An idle bucket waits for a wakeup, the next due job or the
@@ -225,7 +238,7 @@ export class Claimer extends Loop {
       const fits = buffer.size + want + wantAhead <= outbox.capacity;
       if (fits && want + wantAhead > 0) return this.#claim(bucket, want, wantAhead);
     }
-    if (bucket.mayConfirm) return this.#confirmStarts(bucket);
+    if (bucket.admissions.mayConfirm) return this.#confirmStarts(bucket);
     // After a failed request, query the database even if no slot is free. Otherwise the node would not learn that the
     // database works again.
     return claimFailures.count > 0 ? this.#check(bucket) : bucket.rest(nowMs);
@@ -237,60 +250,99 @@ export class Claimer extends Loop {
    * without limits that should run earlier. The second request fills those slots.
    */
   async #claim(bucket: WorkerBucket, want: number, maxAhead: number): Promise<void> {
-    const { suspects, limits, clock, queue, events } = this.parts;
-    const { poll, cursors, buffer } = bucket;
-    const { generation, ...from } = cursors.inUse();
-    const isSteppingIn = poll.isSteppingIn(clock.monotonicMs());
-    const expectsFew = poll.beginPoll(clock.monotonicMs());
+    const claim = this.#beginClaim(bucket, want, maxAhead);
+    const { asked } = claim;
+    const plan = this.#planAdmission(bucket);
+    const admission = plan === 'send' ? await this.#admit(bucket, asked) : undefined;
+    const rest = plan === 'send' ? admission && remainingRequest(admission, asked) : asked;
+    if (rest && bucket.state === 'serving') {
+      const request = plan === 'check' ? { ...rest, checkAdmission: true } : rest;
+      await this.#send(bucket, request, this.#exchange, (answer, nowMs) => {
+        if (plan === 'check') bucket.admissions.scheduleNext(nowMs, answer.nextAdmissionInMs);
+        this.#applyExchange(claim, rest, answer, admission);
+      });
+    } else if (admission) this.#applyAdmissionAlone(claim, admission);
+    this.#endClaim(claim);
+  }
+
+  /** Decides what to ask for, and reserves the slots until `#endClaim`. */
+  #beginClaim(bucket: WorkerBucket, want: number, maxAhead: number): Claim {
+    const { suspects, clock } = this.parts;
+    const { generation, ...from } = bucket.cursors.inUse();
+    const isSteppingIn = bucket.poll.isSteppingIn(clock.monotonicMs());
+    const expectsFew = bucket.poll.beginPoll(clock.monotonicMs());
     // A few jobs fit into the free slots, and a claim for the buffer would start the buffer's timer needlessly.
     const wantAhead = expectsFew && want > FEW_JOBS ? 0 : maxAhead;
     bucket.beginRequest(want, wantAhead > 0);
     const suspect = ![...this.buckets].some(({ outbox }) => outbox.hasSuspect) && suspects.beginClaim();
     const asked = { want, wantAhead, suspect, expectsFew, ...from };
-    const noteResult = (count: number, isCutOff: boolean, nextDueInMs: number | undefined): void => {
-      const how = count === want + wantAhead ? 'full' : isCutOff ? 'cut_off' : 'short';
-      buffer.claimed(how, count);
-      if (isSteppingIn && count > 0) events.meter?.steppedIn?.();
-      poll.polled(clock.monotonicMs(), {
-        count,
-        more: how !== 'short' || nextDueInMs === 0,
-        nextDueInMs,
-      });
-    };
+    return { bucket, asked, generation, isSteppingIn };
+  }
 
-    const mayAdmit = limits.isActive && limits.mayAdmit && bucket.mayAdmit;
-    const isAdmissionDue = bucket.hasUnconfirmedStarts || bucket.admissionDueAtMs <= clock.monotonicMs();
-    const admits = mayAdmit && (isAdmissionDue || !queue.features?.admissionCheck);
-    const checkAdmission = mayAdmit && !admits;
-    const admission = admits ? await this.#admit(bucket, asked) : undefined;
-    const rest = admits ? admission && remainingRequest(admission, asked) : asked;
-    const admitted = admission?.claimed.length ?? 0;
-    if (rest && bucket.state === 'serving') {
-      const request = checkAdmission ? { ...rest, checkAdmission } : rest;
-      await this.#send(bucket, request, this.#exchange, (answer, nowMs) => {
-        const { claimed, nextDueInMs, nextAdmissionInMs, owned, paused } = answer;
-        if (checkAdmission) bucket.admissionDueAtMs = nowMs + (nextAdmissionInMs ?? Infinity);
-        // The store has claimed nothing. `poll.mayHaveWork` stays true, so the next round sends the admission.
-        if (nextAdmissionInMs === 0) return;
-        const isShort = claimed.length < rest.want + rest.wantAhead && nextDueInMs !== 0;
-        const isCutOff = nextDueInMs === 0 || admission?.cutOff === true;
-        noteResult(
-          admitted + claimed.length,
-          isCutOff,
-          sooner(nextDueInMs, admission?.nextDueInMs ?? nextAdmissionInMs),
-        );
-        bucket.leftSlotsUnused = isShort && admission?.nextDueInMs === 0;
-        bucket.accept(claimed);
-        // `cursors.claimed` schedules queries that cost more than a small claim, so only a full claim calls it.
-        if (owned && !paused && !expectsFew)
-          cursors.claimed({ floors: from.floors, generation }, claimed, isShort);
-      });
-    } else if (admission) {
-      bucket.leftSlotsUnused = false;
-      const { cutOff, nextDueInMs, pendingInMs } = admission;
-      noteResult(admitted, cutOff, sooner(nextDueInMs, pendingInMs && Math.max(0, pendingInMs)));
-    }
-    if (suspect) suspects.endClaim();
+  /**
+   * Decides how a claim treats jobs with limits. With `send`, an admission goes first. With `check`, the exchange asks
+   * the store whether an admission is needed. With `skip`, the claim ignores these jobs.
+   */
+  #planAdmission({ admissions }: WorkerBucket): 'send' | 'check' | 'skip' {
+    const { limits, clock, queue } = this.parts;
+    if (!limits.isActive || !limits.mayAdmit || !admissions.maySend) return 'skip';
+    return admissions.isDue(clock.monotonicMs()) || !queue.features?.admissionCheck ? 'send' : 'check';
+  }
+
+  /** Applies the reply to the exchange of a claim. `sent` is what the admission, if there was one, has left to ask for. */
+  #applyExchange(
+    claim: Claim,
+    sent: Wanted,
+    answer: ExchangeAnswer,
+    admission: AdmissionAnswer | undefined,
+  ): void {
+    const { bucket, asked, generation } = claim;
+    const { claimed, nextDueInMs, nextAdmissionInMs, owned, paused } = answer;
+    // The store has claimed nothing. `poll.mayHaveWork` stays true, so the next round sends the admission.
+    if (nextAdmissionInMs === 0) return;
+    const isShort = claimed.length < sent.want + sent.wantAhead && nextDueInMs !== 0;
+    const isCutOff = nextDueInMs === 0 || admission?.cutOff === true;
+    const count = (admission?.claimed.length ?? 0) + claimed.length;
+    this.#noteResult(
+      claim,
+      count,
+      isCutOff,
+      sooner(nextDueInMs, admission?.nextDueInMs ?? nextAdmissionInMs),
+    );
+    bucket.admissions.claimEnded(isShort && admission?.nextDueInMs === 0);
+    bucket.accept(claimed);
+    // `cursors.claimed` schedules queries that cost more than a small claim, so only a full claim calls it.
+    if (owned && !paused && !asked.expectsFew)
+      bucket.cursors.claimed({ floors: asked.floors, generation }, claimed, isShort);
+  }
+
+  /** Notes the result of a claim that sends no exchange. `#admit` has already passed the jobs to the bucket. */
+  #applyAdmissionAlone(claim: Claim, { claimed, cutOff, nextDueInMs, pendingInMs }: AdmissionAnswer): void {
+    claim.bucket.admissions.claimEnded(false);
+    this.#noteResult(
+      claim,
+      claimed.length,
+      cutOff,
+      sooner(nextDueInMs, pendingInMs && Math.max(0, pendingInMs)),
+    );
+  }
+
+  /** Reports the number of claimed jobs to the buffer and the poll, which size and time the next claim. */
+  #noteResult(claim: Claim, count: number, isCutOff: boolean, nextDueInMs: number | undefined): void {
+    const { clock, events } = this.parts;
+    const { bucket, asked, isSteppingIn } = claim;
+    const how = count === asked.want + asked.wantAhead ? 'full' : isCutOff ? 'cut_off' : 'short';
+    bucket.buffer.claimed(how, count);
+    if (isSteppingIn && count > 0) events.meter?.steppedIn?.();
+    bucket.poll.polled(clock.monotonicMs(), {
+      count,
+      more: how !== 'short' || nextDueInMs === 0,
+      nextDueInMs,
+    });
+  }
+
+  #endClaim({ bucket, asked }: Claim): void {
+    if (asked.suspect) this.parts.suspects.endClaim();
     bucket.chunks?.endTurnOfOthers();
     bucket.endRequest();
   }
@@ -332,19 +384,19 @@ export class Claimer extends Loop {
     asked: Partial<ExchangeRequest>,
     acceptFill?: (jobs: readonly ClaimedJob[]) => void,
   ): Promise<AdmissionAnswer | undefined> {
-    const uncalledIds = bucket.uncalledIds();
-    const options = { alone: bucket.leftSlotsUnused, uncalledIds };
+    const { admissions } = bucket;
+    const uncalledIds = admissions.uncalledIds();
+    const options = { alone: admissions.mayUseAllSlots, uncalledIds };
     const admit = (request: ExchangeRequest) => this.parts.limits.admit(request, options);
     const sentMs = this.parts.clock.monotonicMs();
     const changes = this.#limitChanges;
-    if (!acceptFill) bucket.admissionDueAtMs = Infinity;
+    if (!acceptFill) admissions.begin();
     return this.#send(bucket, asked, admit, ({ claimed, counted, nextDueInMs = Infinity }, nowMs) => {
-      bucket.admissionDueAtMs = Math.min(bucket.admissionDueAtMs, nowMs + nextDueInMs);
       const isStale = ({ begun }: ClaimedJob): boolean =>
         begun ? counted && nowMs - sentMs > MAX_ADMISSION_AGE_MS : changes !== this.#limitChanges;
       const fresh = claimed.filter((job) => !isStale(job));
       const countedIds = counted ? claimed.flatMap(({ id, begun }) => (begun ? id : [])) : [];
-      bucket.unconfirmedIds = new Set([...uncalledIds, ...countedIds]);
+      admissions.answered(nowMs + nextDueInMs, [...uncalledIds, ...countedIds]);
       if (fresh.length < claimed.length) bucket.releaseUnstarted(claimed.filter(isStale));
       if (acceptFill) return acceptFill(fresh);
       bucket.accept(fresh);
@@ -400,7 +452,7 @@ export class Claimer extends Loop {
       return answer;
     } catch (error) {
       // A reply that was only partly applied is treated like a lost reply: both can leave orphaned claims.
-      if (answer || faultKindOf(error) === 'unknown') bucket.reconcileReason = 'unknown_commit';
+      if (answer || faultKindOf(error) === 'unknown') bucket.markReplyLost();
       bucket.claimFailures.failed('exchange', error, clock.monotonicMs());
       return undefined;
     }
@@ -418,8 +470,8 @@ export class Claimer extends Loop {
     );
     if (
       laneBuckets.some(
-        ({ poll, paused, pollSituation }) =>
-          paused || poll.mayHaveWork || poll.nextInMs(nowMs, pollSituation) === 0,
+        ({ poll, isPaused, pollSituation }) =>
+          isPaused || poll.mayHaveWork || poll.nextInMs(nowMs, pollSituation) === 0,
       )
     )
       return undefined;
@@ -467,7 +519,7 @@ export class Claimer extends Loop {
       // Fall back to the normal insert. If the job itself is invalid, that insert fails too and reports the error to
       // the caller.
       if (kind !== 'unknown') return false;
-      bucket.reconcileReason = 'unknown_commit';
+      bucket.markReplyLost();
       bucket.claimFailures.failed('exchange', error, clock.monotonicMs());
       throw error;
     } finally {
@@ -480,8 +532,6 @@ export class Claimer extends Loop {
     }
   }
 }
-
-type Wanted = Pick<ExchangeRequest, 'want' | 'suspect'> & { readonly wantAhead: number };
 
 /**
  * After jobs with limits have been claimed, this builds a second request that fills the remaining capacity with jobs

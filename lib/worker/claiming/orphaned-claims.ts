@@ -50,7 +50,7 @@ export class OrphanedClaims {
     try {
       const { strays } = await this.reconcile([bucket], ref.id);
       bucket.claimFailures.worked('reconcile');
-      bucket.reconcileReason = undefined;
+      bucket.markReconciled();
 
       const jobs = strays.map(({ job }) => job);
       for (const job of jobs) {
@@ -125,7 +125,7 @@ export class OrphanedClaims {
     for (const bucket of buckets) {
       if (bucket.hasEnded && bucket.isIdle) continue;
       if (!strays.some(({ bucketId }) => bucketId === bucket.ref.id)) continue;
-      bucket.reconcileReason ??= 'interval';
+      bucket.requireReconcile('interval');
       bucket.changed();
     }
   }

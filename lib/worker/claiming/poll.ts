@@ -1,9 +1,10 @@
 /**
- * Decides when a bucket polls for jobs without having received a wakeup. Each `WorkerBucket` has one `Poll`, which the
- * claimer reads and updates. This file reads no clock and sets no timer: callers pass monotonic milliseconds.
+ * Decides when a bucket claims. `Poll` says when the bucket polls without having received a wakeup, and `Admissions` says
+ * when it also asks for jobs with limits. Each `WorkerBucket` has one of each, which the claimer reads and updates.
+ * This file reads no clock and sets no timer: callers pass monotonic milliseconds.
  */
 import type { PollSettings } from '../../settings/worker-settings.js';
-import { FEW_JOBS } from '../../store/queue/exchange.js';
+import { type ClaimedJob, FEW_JOBS } from '../../store/queue/exchange.js';
 import { chance } from '../../support/randomness.js';
 
 /**
@@ -272,5 +273,96 @@ export class Poll {
     const pace = this.#pace.now(situation);
     if (this.#lastPace?.state === pace.state && this.#lastPace.waitMs === pace.waitMs) return undefined;
     return (this.#lastPace = pace);
+  }
+}
+
+/** The members of `WorkerBucket` that hold claimed jobs whose handlers may not have been called yet. */
+interface UncalledJobs {
+  readonly running: { readonly awaitsStart: boolean; uncalledJobs(): ClaimedJob[] };
+  readonly chunks: { readonly awaitsStart: boolean; jobs(): ClaimedJob[] } | undefined;
+}
+
+/**
+ * Remembers what a bucket's admissions (its claims of jobs with limits) have returned, and decides when the next one is
+ * due. An admission also confirms that jobs have started, if an earlier admission counted them against a rate limit.
+ */
+export class Admissions {
+  /** The jobs that count against a rate limit. The first admission after the call of a job's handler confirms the job. */
+  #unconfirmedIds: ReadonlySet<string> = new Set();
+  #leftSlotsUnused = false;
+  /**
+   * The time from which a job with limits can probably start. Until then, the bucket sends no admission before its other
+   * claims. A wrong guess only costs a round trip, because those claims take nothing if an admission is needed.
+   */
+  #dueAtMs = -Infinity;
+
+  constructor(private readonly bucket: UncalledJobs) {}
+
+  get hasUnconfirmedStarts(): boolean {
+    return this.#unconfirmedIds.size > 0;
+  }
+
+  /**
+   * True if the bucket may claim more jobs with limits. That is not the case while jobs that count against a rate wait
+   * for a transaction or for their chunk, because further jobs would only wait too.
+   */
+  get maySend(): boolean {
+    const { running, chunks } = this.bucket;
+    return !(this.hasUnconfirmedStarts && (running.awaitsStart || chunks?.awaitsStart));
+  }
+
+  /** True if an admission would confirm some start, because that job's handler has been called. */
+  get mayConfirm(): boolean {
+    return this.hasUnconfirmedStarts && this.maySend && this.uncalledIds().length < this.#unconfirmedIds.size;
+  }
+
+  /**
+   * An admission leaves some slots for jobs without limits. If those slots stayed empty last time, the next admission
+   * may use all slots.
+   */
+  get mayUseAllSlots(): boolean {
+    return this.#leftSlotsUnused;
+  }
+
+  isDue(nowMs: number): boolean {
+    return this.hasUnconfirmedStarts || this.#dueAtMs <= nowMs;
+  }
+
+  isUnconfirmed(jobId: string): boolean {
+    return this.#unconfirmedIds.has(jobId);
+  }
+
+  /** Returns the ids of the unconfirmed jobs whose handlers have not been called yet. */
+  uncalledIds(): string[] {
+    if (!this.hasUnconfirmedStarts) return [];
+    const { running, chunks } = this.bucket;
+    const uncalled = new Set([...running.uncalledJobs(), ...(chunks?.jobs() ?? [])].map(({ id }) => id));
+    return [...this.#unconfirmedIds].filter((id) => uncalled.has(id));
+  }
+
+  /** Makes an admission due at once, because a job with limits may be able to start. */
+  wake(): void {
+    this.#dueAtMs = -Infinity;
+  }
+
+  /** Sets the due time from the reply to an exchange. `inMs` is undefined if no job with limits is waiting. */
+  scheduleNext(nowMs: number, inMs: number | undefined): void {
+    this.#dueAtMs = nowMs + (inMs ?? Infinity);
+  }
+
+  /** Forgets the due time, because an admission for all handlers is being sent and its reply brings a new one. */
+  begin(): void {
+    this.#dueAtMs = Infinity;
+  }
+
+  /** Applies the reply to an admission. An earlier due time stays, because a wakeup may have arrived in the meantime. */
+  answered(nextDueAtMs: number, unconfirmedIds: readonly string[]): void {
+    this.#dueAtMs = Math.min(this.#dueAtMs, nextDueAtMs);
+    this.#unconfirmedIds = new Set(unconfirmedIds);
+  }
+
+  /** Notes whether a claim has left slots empty although more jobs with limits could have started. */
+  claimEnded(leftSlotsUnused: boolean): void {
+    this.#leftSlotsUnused = leftSlotsUnused;
   }
 }

@@ -306,7 +306,7 @@ export class Execution {
       timeoutMs: this.#timeoutMs,
       timeLeftMs: () => this.beganMs + (this.#timeoutMs ?? Infinity) - clock.monotonicMs(),
       isDrainHalfOver,
-      onAdvance: () => (this.#outcome.hasAdvanced = true),
+      onAdvance: () => this.#outcome.markAdvanced(),
       onEnded: ({ name: step, state, error, tookMs = 0 }) => {
         const failed = state === 'failed';
         events.meter?.stepEnded(job, failed);

@@ -56,11 +56,7 @@ const FALLBACK_POLICY = new DefaultRetryPolicy();
  * returned or threw. A setting is taken from the job first, then from the job's definition, and then from the module.
  */
 export class SettlementMaker {
-  /**
-   * True once this execution has saved a step. The job has then made progress, so its earlier failures no longer count
-   * against its retries.
-   */
-  hasAdvanced = false;
+  #hasAdvanced = false;
   /** The last value that the handler passed to `hold` and that could not be read as a time. */
   #unreadable: { readonly retryAfter: unknown } | undefined;
 
@@ -75,6 +71,18 @@ export class SettlementMaker {
     /** Is notified of each failed attempt of the job or a step, if a limit of the job has a circuit breaker. */
     private readonly breakers?: { failed(error: unknown): void },
   ) {}
+
+  /**
+   * True once this execution has saved a step. The job has then made progress, so its earlier failures no longer count
+   * against its retries.
+   */
+  get hasAdvanced(): boolean {
+    return this.#hasAdvanced;
+  }
+
+  markAdvanced(): void {
+    this.#hasAdvanced = true;
+  }
 
   succeeded(value: unknown): Settlement {
     const drop = this.definition.history === 'drop';
@@ -120,7 +128,7 @@ export class SettlementMaker {
 
   failed(error: unknown): Settlement {
     const text = this.errorOf(error);
-    const delayMs = this.#nextDelayMs(error, this.hasAdvanced ? 0 : this.job.failures);
+    const delayMs = this.#nextDelayMs(error, this.#hasAdvanced ? 0 : this.job.failures);
     this.hooks?.jobFailed(error, delayMs !== undefined);
     this.breakers?.failed(error);
     return delayMs === undefined
@@ -245,7 +253,7 @@ export class SettlementMaker {
 
   #claim(): Pick<Settlement, 'id' | 'claimSeq' | 'advanced'> {
     const { id, claimSeq } = this.job;
-    return this.hasAdvanced ? { id, claimSeq, advanced: true } : { id, claimSeq };
+    return this.#hasAdvanced ? { id, claimSeq, advanced: true } : { id, claimSeq };
   }
 }
 

@@ -15,8 +15,7 @@ const LONG_HOOKS_MS = 10_000;
 
 /** Delays jobs until the app has booted, and logs a warning if the boot never starts or never ends. */
 export class AppBoot {
-  /** A callback that the core module awaits at shutdown, before the hooks of all other modules. */
-  beforeShutdown: (() => Promise<void>) | undefined;
+  #drain: (() => Promise<void>) | undefined;
   #over = false;
   #onOver: (() => void) | undefined;
   readonly #reminders: (() => void)[] = [];
@@ -77,6 +76,19 @@ export class AppBoot {
     if (!this.#onOver) return;
     this.forgetReminders();
     this.#onOver();
+  }
+
+  /** Makes the app's shutdown begin with `drain`. */
+  drainFirst(drain: () => Promise<void>): void {
+    this.#drain = drain;
+  }
+
+  /**
+   * Starts the drain that must come first, or returns undefined if there is none. The core module awaits the drain
+   * before the shutdown hooks of all other modules.
+   */
+  beforeShutdown(): Promise<void> | undefined {
+    return this.#drain?.();
   }
 
   forgetReminders(): void {

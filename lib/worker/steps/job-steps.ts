@@ -17,7 +17,7 @@ import { ExecutionEndedError, WaitInTransactionError } from './errors.js';
 import type { Call, CallKind } from './handler-calls.js';
 import { OpenWaits } from './open-waits.js';
 import { RecordLoader } from './record-loader.js';
-import { CANCEL, type CancelNote, ESCAPED, isInternal, needsRun, Records } from './records.js';
+import { CANCEL, type CancelNote, ESCAPED, isInternal, needsRun } from './records.js';
 import { RepeatedLines } from './repeated-lines.js';
 import { Halt, type HandlerEnd, Replay, type ReplayParts, type Write } from './replay.js';
 import { type Branch, readStep } from './step-arguments.js';
@@ -87,7 +87,7 @@ export class JobSteps {
   constructor(private readonly parts: JobStepsParts) {
     const replay = new Replay(parts);
     const waits = (): OpenWaits => this.#openWaits();
-    replay.handler = 'running';
+    replay.setHandlerAwaited(true);
     this.#replay = replay;
     this.#warnings = new StepWarnings(parts, replay);
     this.#batches = new BatchSteps(parts, replay, waits);
@@ -126,7 +126,7 @@ export class JobSteps {
    */
   resume(invokeHandler: () => void): void {
     const replay = this.#replay;
-    replay.handler = 'not awaited';
+    replay.setHandlerAwaited(false);
     this.#resume(invokeHandler).catch((error: unknown) => {
       if (error instanceof Halt) {
         if (!replay.isEnding) replay.end({ left: 'lost' });
@@ -297,7 +297,7 @@ export class JobSteps {
     const replay = this.#replay;
     const loader = this.#recordLoader();
     await replay.busy(async () => {
-      replay.records = new Records(await loader.load());
+      replay.loaded(await loader.load());
       const redrive = replay.records.takeRedrive();
       if (redrive) await replay.write(redrive);
     });
@@ -313,7 +313,7 @@ export class JobSteps {
       replay.end(await this.#undo.run(invokeHandler));
     } else if (cancelNote) this.endAsCanceled(cancelNote.reason);
     else {
-      replay.handler = 'running';
+      replay.setHandlerAwaited(true);
       invokeHandler();
     }
   }
@@ -561,7 +561,8 @@ export class JobSteps {
   #openWaits(): OpenWaits {
     if (this.#waits) return this.#waits;
     this.#waits = new OpenWaits(this.parts, this.#replay, (names) => this.#warnings.leftAt(names));
-    return (this.#replay.waits = this.#waits);
+    this.#replay.attachWaits(this.#waits);
+    return this.#waits;
   }
 }
 

@@ -114,7 +114,7 @@ export class OpenWaits {
   ended(name: string): Promise<StepRecord> {
     const record = this.replay.records.get(name);
     if (record && record.state !== 'open') return Promise.resolve(record);
-    this.replay.changes += 1;
+    this.replay.noteWaitStarted();
     this.#needsCheck = true;
     return new Promise((resolve) => {
       this.#waiting.set(name, resolve);

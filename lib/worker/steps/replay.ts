@@ -94,29 +94,29 @@ export interface ReplayParts {
   readonly onEnd: (end: ReplayEnd) => void;
 }
 
+/** The pending calls such as `ctx.sleep` and `ctx.waitForSignal` (see open-waits.ts). */
+interface PendingWaits {
+  readonly size: number;
+  advance(): void;
+  close(): void;
+}
+
 export class Replay {
-  records = new Records([]);
   readonly answers = new Answers(() => this.advance());
   readonly calls = new HandlerCalls(
     () => this.advance(),
     (transaction) => this.parts.node.surrounding.spoil(transaction, this.parts.job),
   );
   readonly heldUp = new HeldUpTime();
-  /**
-   * The pending calls such as `ctx.sleep` and `ctx.waitForSignal` (see open-waits.ts). Undefined until the first such
-   * call.
-   */
-  waits: { readonly size: number; advance(): void; close(): void } | undefined;
-  /**
-   * A counter that increases whenever the handler starts work or begins to wait. The code that checks whether the job
-   * can stop waiting reads the counter before and after, to detect that its result is stale.
-   */
-  changes = 0;
+  #records = new Records([]);
+  /** Undefined until the handler's first call that waits. */
+  #waits: PendingWaits | undefined;
+  #changes = 0;
   /**
    * While this is `running`, the execution may wait for the handler before it ends. When the job's steps are being
    * undone, this stays `not awaited`, because the class `Undo` does the waiting.
    */
-  handler: 'running' | 'not awaited' = 'not awaited';
+  #handler: 'running' | 'not awaited' = 'not awaited';
   #busyCount = 0;
   #rerunCount = 0;
   /** The number of new steps and other work that cannot start until the handler has replayed all recorded steps. */
@@ -140,6 +140,37 @@ export class Replay {
 
   constructor(private readonly parts: ReplayParts) {}
 
+  get records(): Records {
+    return this.#records;
+  }
+
+  /**
+   * A counter that increases whenever the handler starts work or begins to wait. The code that checks whether the job
+   * can stop waiting reads the counter before and after, to detect that its result is stale.
+   */
+  get changes(): number {
+    return this.#changes;
+  }
+
+  /** Takes the records that earlier executions have saved. */
+  loaded(records: readonly StepRecord[]): void {
+    this.#records = new Records(records);
+  }
+
+  /** Sets whether the execution may wait for the handler before it ends. */
+  setHandlerAwaited(isAwaited: boolean): void {
+    this.#handler = isAwaited ? 'running' : 'not awaited';
+  }
+
+  /** Lets the replay advance and close the handler's waits. */
+  attachWaits(waits: PendingWaits): void {
+    this.#waits = waits;
+  }
+
+  noteWaitStarted(): void {
+    this.#changes += 1;
+  }
+
   /** True once the execution has started to end or was aborted. No new steps start after that. */
   get isEnding(): boolean {
     return this.#end !== undefined || this.#isAborted;
@@ -150,7 +181,7 @@ export class Replay {
 
   /** True while the handler is still repeating what an earlier execution has done. */
   get isCatchingUp(): boolean {
-    return this.records.firstUnreached !== undefined || this.answers.hasRecorded;
+    return this.#records.firstUnreached !== undefined || this.answers.hasRecorded;
   }
 
   get busyCount(): number {
@@ -172,7 +203,7 @@ export class Replay {
    * result, so it is normally delayed until the handler has replayed all recorded steps.
    */
   get mayEndWaits(): boolean {
-    return this.records.firstUnreached === undefined || this.#rerunCount > 0 || this.records.isUndoing;
+    return this.#records.firstUnreached === undefined || this.#rerunCount > 0 || this.#records.isUndoing;
   }
 
   /**
@@ -192,7 +223,7 @@ export class Replay {
     const isLost = 'left' in end && end.left === 'lost';
     if (!this.isEnding) {
       const isWaiting = 'left' in end && end.left === 'waiting';
-      const rejected = isWaiting || this.records.isUndoing ? 'calls in a transaction' : 'all calls';
+      const rejected = isWaiting || this.#records.isUndoing ? 'calls in a transaction' : 'all calls';
       this.calls.stop(rejected, () => reason ?? reasonOf(end, this.parts.job));
     }
     // A lost claim overrides any earlier reason to end the execution, because no outcome can be recorded without the
@@ -257,8 +288,8 @@ export class Replay {
    * are missing, the execution does not end yet, because code that the handler did not await may still call them.
    */
   handlerEnded(end: HandlerEnd, isComplete: boolean): void {
-    this.handler = 'not awaited';
-    if (isComplete && !this.isEnding && this.records.firstUnreached !== undefined) this.#returned = end;
+    this.#handler = 'not awaited';
+    if (isComplete && !this.isEnding && this.#records.firstUnreached !== undefined) this.#returned = end;
     else if (!this.#end && !this.calls.hasRejected) this.#endByHandler(end);
     this.advance();
   }
@@ -283,7 +314,7 @@ export class Replay {
    * Notes that the handler has reached the step or wait with this name. Returns what was recorded for it, if anything.
    */
   markReached(name: string): StepRecord | undefined {
-    const record = this.records.markReached(name);
+    const record = this.#records.markReached(name);
     this.#progress?.notify();
     if (!record) return undefined;
     this.#stall?.clear();
@@ -298,7 +329,7 @@ export class Replay {
    */
   async catchesUp(isPatient: boolean): Promise<boolean> {
     if (!isPatient) await new Promise(setImmediate);
-    const hasCaughtUp = this.records.firstUnreached === undefined;
+    const hasCaughtUp = this.#records.firstUnreached === undefined;
     if (hasCaughtUp || !isPatient || this.isEnding) return hasCaughtUp;
     return new Promise((resolve) => {
       this.#pendingChangeChecks.push(resolve);
@@ -314,9 +345,9 @@ export class Replay {
     const { busy } = this.parts.node;
     this.#busyCount += 1;
     busy.set(this, true);
-    this.changes += 1;
+    this.#changes += 1;
     try {
-      if (kind === 'new' && this.records.firstUnreached !== undefined && !this.isEnding)
+      if (kind === 'new' && this.#records.firstUnreached !== undefined && !this.isEnding)
         await this.#catchUp();
       if (kind !== 'own' && this.isEnding) throw new Halt();
       return await work();
@@ -357,8 +388,8 @@ export class Replay {
 
   /** Updates the step records in memory, after the store has committed a write. */
   written({ records, forget = [], advances }: Write): void {
-    for (const name of forget) this.records.forget(name);
-    for (const record of records) this.records.putWritten(record);
+    for (const name of forget) this.#records.forget(name);
+    for (const record of records) this.#records.putWritten(record);
     if (advances) this.parts.onAdvance();
   }
 
@@ -401,7 +432,7 @@ export class Replay {
     if (this.#hasEnded) return;
     if (this.isEnding) return this.#finish();
     this.#watchForStall();
-    this.waits?.advance();
+    this.#waits?.advance();
   }
 
   async #catchUp(): Promise<void> {
@@ -412,7 +443,7 @@ export class Replay {
   }
 
   #afterRecordReached(): void {
-    if (this.records.firstUnreached === undefined && !this.isEnding) {
+    if (this.#records.firstUnreached === undefined && !this.isEnding) {
       if (this.#returned) this.#endByHandler(this.#returned);
       this.#caughtUp?.notify();
       for (const answer of this.#pendingChangeChecks.splice(0)) answer(true);
@@ -444,8 +475,9 @@ export class Replay {
 
   #watchForStall(): void {
     const holdsBack = this.#pendingChangeChecks.length > 0 || this.answers.isHolding;
-    const waitsForHandler = this.#waitingWorkCount > 0 || this.#returned || this.waits?.size;
-    const isBehind = waitsForHandler && this.records.firstUnreached !== undefined && !this.records.isUndoing;
+    const waitsForHandler = this.#waitingWorkCount > 0 || this.#returned || this.#waits?.size;
+    const isBehind =
+      waitsForHandler && this.#records.firstUnreached !== undefined && !this.#records.isUndoing;
     const isStalled = (holdsBack || isBehind) && this.#rerunCount === 0 && !this.answers.isFlowing;
     this.heldUp.set(holdsBack && isStalled === true);
     if (!isStalled) return this.#stall?.clear();
@@ -458,7 +490,7 @@ export class Replay {
    * of their recorded order. If neither applies, the job fails.
    */
   #stalled(): void {
-    const { firstUnreached: firstUnmet } = this.records;
+    const { firstUnreached: firstUnmet } = this.#records;
     const { node, log } = this.parts;
     if (this.#pendingChangeChecks.length > 0)
       for (const answer of this.#pendingChangeChecks.splice(0)) answer(false);
@@ -480,7 +512,7 @@ export class Replay {
     if (this.#busyCount > 0 || this.answers.isFlowing) return;
     if (this.#abortWhenIdle) this.parts.context.abort(this.#abortWhenIdle);
     this.answers.close();
-    this.waits?.close();
+    this.#waits?.close();
     this.calls.haltAll();
     if (this.#awaitsHandler()) return;
     this.#hasEnded = true;
@@ -496,12 +528,12 @@ export class Replay {
    */
   #awaitsHandler(): boolean {
     const { calls } = this;
-    if (this.handler !== 'running' || calls.isExhausted) return false;
+    if (this.#handler !== 'running' || calls.isExhausted) return false;
     if (!this.#end) return true;
     const hasCanceled = 'left' in this.#end && this.#end.left === 'canceling';
     if (!calls.hasRejected && !calls.isHalting && !hasCanceled) return false;
     (this.#cleanupTime ??= new Alarm(realTime)).setIfSooner(this.patienceMs, () => {
-      this.handler = 'not awaited';
+      this.#handler = 'not awaited';
       this.advance();
     });
     return true;
