@@ -127,6 +127,23 @@ export default ts.config(
   },
   ...layerRules,
   {
+    // A second setting of `no-restricted-imports` would replace the layer rules, so this uses the rule's twin.
+    files: ['lib/worker/steps/**/*.ts'],
+    rules: {
+      '@typescript-eslint/no-restricted-imports': [
+        'error',
+        {
+          patterns: [
+            {
+              regex: '/execution/',
+              message: 'Executions import steps. Declare what steps need from an execution in steps/step.ts.',
+            },
+          ],
+        },
+      ],
+    },
+  },
+  {
     // Entries of their own, with optional peers: they know of the library what users know.
     files: ['lib/class-validator/**/*.ts', 'lib/health/**/*.ts'],
     rules: {

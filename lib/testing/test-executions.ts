@@ -20,7 +20,7 @@ import { ChunkCall } from '../worker/chunks/chunk-call.js';
 import type { Chunk } from '../worker/chunks/gathering.js';
 import { Breakers } from '../worker/limits/breakers.js';
 import { Executor, type RunningExecution } from '../worker/execution/execution.js';
-import type { HandlerTransactions } from '../worker/execution/handler-transactions.js';
+import type { HandlerTransactions, TransactionSource } from '../worker/execution/handler-transactions.js';
 import { outcomeOf } from '../worker/execution/outcome.js';
 import { MissingContext } from '../worker/limits/missing-context.js';
 import { emitLost, emitSettled, emitStarted } from '../worker/buckets/running.js';
@@ -236,7 +236,9 @@ export class TestExecutions {
     let refusal: TestingNeedsDatabaseError | undefined;
     // Without a database, `begin` returns no transaction. A transactional step takes that to mean that the job's claim
     // is lost, and records nothing.
-    const noTransactions: Pick<HandlerTransactions, 'begin'> = {
+    const noTransactions: TransactionSource = {
+      context: undefined,
+      mayBeStrict: () => false,
       begin: (_, { owner }) => {
         refusal ??= new TestingNeedsDatabaseError(`${owner} is transactional`);
         return Promise.resolve(undefined);

@@ -1,9 +1,16 @@
 import { EngineEvents } from '../../lib/events/engine-events.js';
 import { type ExecutorParts } from '../../lib/worker/execution/execution.js';
 
-/** The parts of an executor for handlers that keep no log lines, hold no limit and begin no transaction. */
-export function plainExecutorParts(): Pick<ExecutorParts, 'events' | 'logs' | 'holdLimit' | 'transactions'> {
+/** The parts of an executor for handlers that have no steps, keep no log lines, hold no limit and begin no transaction. */
+export function plainExecutorParts(): Omit<
+  ExecutorParts,
+  'settings' | 'handlers' | 'retryPolicy' | 'clock' | 'children' | 'nodeId'
+> {
   return {
+    route: undefined,
+    outages: undefined,
+    steps: undefined,
+    breakers: undefined,
     events: new EngineEvents(),
     logs: {
       open: () => {
@@ -12,6 +19,10 @@ export function plainExecutorParts(): Pick<ExecutorParts, 'events' | 'logs' | 'h
       deleteAfterSuccess: () => {},
     },
     holdLimit: () => Promise.reject(new Error('these tests hold no limit')),
-    transactions: { begin: () => Promise.reject(new Error('these tests begin no transaction')) },
+    transactions: {
+      context: undefined,
+      mayBeStrict: () => false,
+      begin: () => Promise.reject(new Error('these tests begin no transaction')),
+    },
   };
 }

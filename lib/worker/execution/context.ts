@@ -52,7 +52,7 @@ import {
 } from '../steps/step-arguments.js';
 import { Cleanups } from './cleanups.js';
 import { guardListeners } from './guarded-signal.js';
-import { HandlerChildren } from './handler-children.js';
+import { HandlerChildren } from '../steps/handler-children.js';
 import { type HoldFallback, readHold } from './hold-arguments.js';
 import type { ExecutionHooks } from './hooks.js';
 import { JobLogger } from './job-logger.js';
@@ -70,9 +70,9 @@ export type HoldLimit = (name: string, key: string, forMs: number) => Promise<vo
 interface ContextParts {
   readonly children: ChildIntake;
   readonly nodeId: string;
-  readonly route?: InstanceRoute | undefined;
+  readonly route: InstanceRoute | undefined;
   readonly holdLimit: HoldLimit;
-  readonly transactions?: { readonly context?: TransactionContext | undefined };
+  readonly transactions: { readonly context: TransactionContext | undefined };
 }
 
 /** The members that a context needs from its `Execution`. */
@@ -403,7 +403,7 @@ export class ExecutionContext
 
   /** Returns a function that calls `work` while the app's database client sees `handle` as the current transaction. */
   #withTransaction(handle: unknown, work: () => unknown): () => unknown {
-    const context = this.#parts.transactions?.context;
+    const context = this.#parts.transactions.context;
     // A lazy query starts when it is awaited, so that must happen inside the context too.
     return context ? () => context.run(handle, async () => await work()) : work;
   }

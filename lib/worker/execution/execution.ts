@@ -23,7 +23,7 @@ import { Alarm, inOwnContext } from '../../support/timing/clock.js';
 import type { BreakerWatch } from '../limits/breakers.js';
 import { ExecutionEndedError } from '../steps/errors.js';
 import { JobSteps } from '../steps/job-steps.js';
-import type { HandlerEnd, ReplayEnd } from '../steps/replay.js';
+import { endOfUnreadable, type HandlerEnd, type ReplayEnd } from '../steps/replay.js';
 import {
   ExecutionContext,
   ExecutionProgress,
@@ -39,7 +39,7 @@ import { ExecutionLog, outcomeOf, SettlementMaker } from './outcome.js';
 import { type Affected, Setbacks } from './setbacks.js';
 import { expiryOf } from './stored-extras.js';
 import { TransactionalRun } from './transactional-run.js';
-import { endOfUnreadable, missingHandler, whyNoSteps } from './unrunnable.js';
+import { missingHandler, whyNoSteps } from './unrunnable.js';
 
 export type { ExecutorParts };
 export type ExecutionListener = ListenerOf<Execution>;

@@ -8,7 +8,7 @@ import type { Clock } from '../../support/timing/clock.js';
 import type { NodeSteps } from '../steps/node-steps.js';
 import type { Breakers } from '../limits/breakers.js';
 import type { HoldLimit } from './context.js';
-import type { StepTransactionSource } from './handler-transactions.js';
+import type { TransactionSource } from './handler-transactions.js';
 import type { LogKeeper } from './log-keeper.js';
 import type { ExecutionSettings } from './outcome.js';
 import type { InstanceRoute } from '../../jobs/instance-route.js';
@@ -20,21 +20,21 @@ export interface ExecutorParts {
   readonly clock: Clock;
   readonly children: ChildIntake;
   readonly nodeId: string;
-  readonly route?: InstanceRoute | undefined;
+  readonly route: InstanceRoute | undefined;
   readonly logs: Pick<LogKeeper, 'open' | 'deleteAfterSuccess'>;
   readonly events: EngineEvents;
   /**
    * True if the store can track how long a job has been waiting for an unavailable service. Only then may an error with
    * `retryAfter` snooze the job.
    */
-  readonly outages?: boolean;
+  readonly outages: boolean | undefined;
   /** Undefined if the store does not support steps. */
-  readonly steps?: NodeSteps | undefined;
+  readonly steps: NodeSteps | undefined;
   /** Implements `ctx.limit().hold()`. */
   readonly holdLimit: HoldLimit;
   /** Undefined if no limit has a circuit breaker. */
-  readonly breakers?: Pick<Breakers, 'watch'> | undefined;
-  readonly transactions: StepTransactionSource;
+  readonly breakers: Pick<Breakers, 'watch'> | undefined;
+  readonly transactions: TransactionSource;
 }
 
 /** The callbacks through which an execution reports to the code that started it. They must not throw. */

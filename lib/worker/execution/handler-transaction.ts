@@ -21,8 +21,9 @@ import type {
   TransactionFault,
 } from '../../store/transactions/transactions.js';
 import { realTime, sleep } from '../../support/timing/clock.js';
-import { retryDelayMs, type RetryPace } from '../../support/timing/retry.js';
 import type { StoreRetries } from '../node/store-retries.js';
+import type { StepTransaction } from '../steps/step.js';
+import { lockedDelayMs } from '../steps/step-transactions.js';
 import type { TransactionTrouble } from './transaction-trouble.js';
 
 /**
@@ -30,15 +31,6 @@ import type { TransactionTrouble } from './transaction-trouble.js';
  * another session holds, the handler is not to blame. No retry is used, up to `MAX_EXCUSED_TRIES` times in a row.
  */
 const EXCUSED: readonly StoreFaultKind[] = ['rolled_back', 'unavailable'];
-
-/** A handler or step that keeps finding its data locked is repeated at this pace, for more than two minutes. */
-const LOCKED_PACE: RetryPace = { firstMs: 10, maxMs: 1_000, jitter: 0.8 };
-const MAX_LOCKED_TRIES = 240;
-
-/** Returns the pause after the fault `locked` has occurred `tries` times in a row, or undefined if the fault now uses a retry. */
-export function lockedDelayMs(tries: number): number | undefined {
-  return tries > MAX_LOCKED_TRIES ? undefined : retryDelayMs(LOCKED_PACE, tries);
-}
 
 /** The result of a commit. `excused` holds an error that rolled the transaction back but uses no retry. */
 export type Completed = 'recorded' | 'lost' | { readonly excused: unknown };
@@ -62,7 +54,7 @@ export interface HandlerTransactionParts {
  * to wait for a handler. Only the last statement locks the row. That statement records the outcome if the claim is
  * still held, and the COMMIT follows immediately.
  */
-export class HandlerTransaction {
+export class HandlerTransaction implements StepTransaction {
   #hasEnded = false;
 
   constructor(private readonly parts: HandlerTransactionParts) {}

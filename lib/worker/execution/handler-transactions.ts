@@ -24,6 +24,7 @@ import { isReadOnlyFault } from '../../store/faults/store-fault.js';
 import type { StoreConnection } from '../../store/store.js';
 import type { Clock } from '../../support/timing/clock.js';
 import { NodeStopping, StoreRetries } from '../node/store-retries.js';
+import type { StepTransactionSource } from '../steps/step.js';
 import { HandlerTransaction, ExcusedTries } from './handler-transaction.js';
 import { TransactionTrouble } from './transaction-trouble.js';
 
@@ -36,12 +37,8 @@ const MIN_POOL_SIZE = RESERVED_CONNECTIONS + 1;
 /** The minimum time between two searches of the pool for a writable connection, while all connections are read-only. */
 const SEARCH_GAP_MS = 1_000;
 
-/**
- * The methods of `HandlerTransactions` that a running job needs. Without a database, the test kit provides only
- * `begin`.
- */
-export type StepTransactionSource = Pick<HandlerTransactions, 'begin'> &
-  Partial<Pick<HandlerTransactions, 'mayBeStrict' | 'context'>>;
+/** The members of `HandlerTransactions` that a running job needs. */
+export type TransactionSource = Pick<HandlerTransactions, 'begin' | 'mayBeStrict' | 'context'>;
 
 export interface HandlerTransactionsParts {
   readonly store: Pick<StoreConnection, 'name' | 'transactions' | 'repairFor'>;
@@ -58,7 +55,7 @@ export interface HandlerTransactionsParts {
  * Starts the transactions of transactional handlers, as many at a time as the app's pool allows. If a commit gets no
  * reply, this class also keeps asking the database whether that commit succeeded.
  */
-export class HandlerTransactions implements OnModuleInit {
+export class HandlerTransactions implements OnModuleInit, StepTransactionSource {
   readonly #source: AppTransactions | undefined;
   readonly #retries: StoreRetries;
   readonly #trouble: TransactionTrouble;

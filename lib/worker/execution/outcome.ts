@@ -26,7 +26,7 @@ import type { WorkerSettings } from '../../settings/worker-settings.js';
 import type { ClaimedJob, Settlement } from '../../store/queue/exchange.js';
 import { wallClockMs } from '../../support/timing/clock.js';
 import type { ReplayEnd } from '../steps/replay.js';
-import type { Step } from '../steps/step.js';
+import type { Step, StepsLog, StepsOutcome } from '../steps/step.js';
 
 export type ExecutionSettings = Pick<
   WorkerSettings,
@@ -55,7 +55,7 @@ const FALLBACK_POLICY = new DefaultRetryPolicy();
  * Builds the settlements of one execution. This class does no I/O and never throws, regardless of what the handler
  * returned or threw. A setting is taken from the job first, then from the job's definition, and then from the module.
  */
-export class SettlementMaker {
+export class SettlementMaker implements StepsOutcome {
   #hasAdvanced = false;
   /** The last value that the handler passed to `hold` and that could not be read as a time. */
   #unreadable: { readonly retryAfter: unknown } | undefined;
@@ -299,7 +299,7 @@ export const logAbout = neverThrowing(({ id, name, executions }: LoggedJob, writ
 );
 
 /** Logs the worker's own lines about one execution. Each line starts with the job's name and id. */
-export class ExecutionLog {
+export class ExecutionLog implements StepsLog {
   static readonly #logger = loggerOf('RatchetExecutor');
 
   /** @param instance - The name of the job's instance, or undefined for the default instance. */

@@ -20,7 +20,7 @@ import type { HandlerEnd } from '../steps/replay.js';
 import { NodeStopping } from '../node/store-retries.js';
 import type { TransactionalExecutionContext } from './context.js';
 import type { HandlerTransaction } from './handler-transaction.js';
-import type { StepTransactionSource } from './handler-transactions.js';
+import type { TransactionSource } from './handler-transactions.js';
 import type { Affected, Setbacks } from './setbacks.js';
 
 /** The members that a transactional run needs from its `Execution`. */
@@ -55,7 +55,7 @@ export class TransactionalRun {
   #transaction: HandlerTransaction | undefined;
 
   constructor(
-    private readonly parts: { readonly transactions: StepTransactionSource; readonly setbacks: Setbacks },
+    private readonly parts: { readonly transactions: TransactionSource; readonly setbacks: Setbacks },
     private readonly affected: Affected,
     private readonly handler: RegisteredHandler,
     private readonly context: TransactionalExecutionContext,

@@ -1,12 +1,7 @@
-/**
- * Handles what a node cannot run: a job without a handler, a job that cannot be decrypted, and steps in a handler that
- * cannot have them.
- */
-import { isKeyUnavailable } from '../../errors/encryption-error.js';
+/** Handles what a node cannot run: a job without a handler, and steps in a handler that cannot have them. */
 import { makeDefinition } from '../../jobs/define-job.js';
 import type { RegisteredHandler } from '../../jobs/handler-registry.js';
 import type { ClaimedJob } from '../../store/queue/exchange.js';
-import type { ReplayEnd } from '../steps/replay.js';
 import { ExecutionLog } from './outcome.js';
 
 /** The time for which a job is snoozed if this node has no handler for it. Afterwards any node can claim the job. */
@@ -26,15 +21,6 @@ export function missingHandler(job: ClaimedJob, instance: string | undefined): R
     owner: 'no handler',
     invoke: (_, context) => Promise.resolve(context.snooze(NO_HANDLER_DELAY_MS)),
   };
-}
-
-/**
- * Returns how an execution ends if a value of its job cannot be decrypted. A missing key delays the job. A changed value
- * sends the job to the dead letter without its compensations, which cannot be found without a replay.
- */
-export function endOfUnreadable(cause: Error): ReplayEnd {
-  if (isKeyUnavailable(cause)) return { left: 'outage', cause };
-  return { left: 'failed', text: `${cause.name}: ${cause.message}`, cause };
 }
 
 /** Returns why a handler cannot have steps, as the end of a sentence, or undefined if it can have them. */

@@ -12,8 +12,6 @@ import type { StepContext } from '../../jobs/steps.js';
 import { redactedMessage } from '../../support/logging/redact-error.js';
 import type { StepRecord } from '../../store/steps/step-store.js';
 import { realTime, sleep } from '../../support/timing/clock.js';
-import type { ExecutionHooks } from '../execution/hooks.js';
-import type { SettlementMaker } from '../execution/outcome.js';
 import { StepsTooLargeError } from './errors.js';
 import { IdempotencyKeys } from './idempotency-keys.js';
 import { isFirstWarning, type NodeSteps } from './node-steps.js';
@@ -21,15 +19,15 @@ import type { OpenWaits } from './open-waits.js';
 import type { RecordLoader } from './record-loader.js';
 import { type AttemptNote, attemptNoteOf, needsRun, retryOf, undoOf } from './records.js';
 import { Halt, type Replay, type WorkKind, type Write } from './replay.js';
-import type { Step, StepsContext, StepScope } from './step.js';
+import type { Step, StepsContext, StepScope, StepsHooks, StepsOutcome } from './step.js';
 import { type StepTransactionParts, StepTransactions } from './step-transactions.js';
 import { encodeStepValue } from './step-value.js';
 import type { EnteredStep } from './surrounding-transactions.js';
 
 export interface AttemptParts extends StepTransactionParts {
   readonly node: NodeSteps;
-  readonly outcome: Pick<SettlementMaker, 'errorOf' | 'stepDelay' | 'hasBreaker'>;
-  readonly hooks?: Pick<ExecutionHooks, 'stepFailed'> | undefined;
+  readonly outcome: StepsOutcome;
+  readonly hooks: StepsHooks | undefined;
   readonly resultBytes: number;
   readonly stepBytes: number | undefined;
   readonly timeoutMs: number | undefined;

@@ -11,10 +11,9 @@ import { isOutage } from '../../store/faults/store-fault.js';
 import { inOwnContext, realTime, Waiters, within } from '../../support/timing/clock.js';
 import { faultDelayMs, retry } from '../../support/timing/retry.js';
 import { KeyedMutex } from '../../support/timing/keyed-mutex.js';
-import { endOfUnreadable } from '../execution/unrunnable.js';
 import { StepsTooLargeError } from './errors.js';
 import { type Journal, LOST } from './journal.js';
-import { Halt, type Replay } from './replay.js';
+import { endOfUnreadable, Halt, type Replay } from './replay.js';
 
 const PIECE_BYTES = 2_000_000;
 /** The part of the heap limit that V8 reserves for the young generation. Long-lived results cannot use this space. */

@@ -12,6 +12,7 @@
 import { setImmediate } from 'node:timers';
 import type { RenewedMap } from '../../support/collections/renewed-map.js';
 import { describeError } from '../../errors/describe-error.js';
+import { isKeyUnavailable } from '../../errors/encryption-error.js';
 import { RatchetAbort } from '../../errors/execution-errors.js';
 import { StepsChangedError } from '../../errors/step-errors.js';
 import type { ClaimedJob, ClaimRef } from '../../store/queue/exchange.js';
@@ -54,6 +55,15 @@ export type ReplayEnd =
    * the hook has already received the error.
    */
   | { readonly left: 'failed'; readonly text: string; readonly cause?: unknown };
+
+/**
+ * Returns how an execution ends if a value of its job cannot be decrypted. A missing key delays the job. A changed value
+ * sends the job to the dead letter without its compensations, which cannot be found without a replay.
+ */
+export function endOfUnreadable(cause: Error): ReplayEnd {
+  if (isKeyUnavailable(cause)) return { left: 'outage', cause };
+  return { left: 'failed', text: `${cause.name}: ${cause.message}`, cause };
+}
 
 /** An internal error that stops the engine's work when the execution is ending. A handler never sees this error. */
 export class Halt extends Error {}

@@ -9,13 +9,17 @@ import { redactedMessage } from '../../support/logging/redact-error.js';
 import type { ClaimedJob } from '../../store/queue/exchange.js';
 import type { StepRecord, StepStore } from '../../store/steps/step-store.js';
 import { realTime, sleep } from '../../support/timing/clock.js';
-import { listedDelayMs } from '../../support/timing/retry.js';
-import { HandlerChildren } from '../execution/handler-children.js';
-import { type HandlerTransaction, lockedDelayMs } from '../execution/handler-transaction.js';
-import type { StepTransactionSource } from '../execution/handler-transactions.js';
-import type { ExecutionLog, SettlementMaker } from '../execution/outcome.js';
+import { listedDelayMs, retryDelayMs, type RetryPace } from '../../support/timing/retry.js';
+import { HandlerChildren } from './handler-children.js';
 import { Halt, type Replay, type Write } from './replay.js';
-import type { StepsContext, StepScope } from './step.js';
+import type {
+  StepsContext,
+  StepScope,
+  StepsLog,
+  StepsOutcome,
+  StepTransaction,
+  StepTransactionSource,
+} from './step.js';
 
 /**
  * If an attempt fails through no fault of the step, it is repeated after each of these delays, without counting against
@@ -23,13 +27,22 @@ import type { StepsContext, StepScope } from './step.js';
  */
 const FREE_RETRY_DELAYS_MS = [5, 10, 20, 50, 100, 200, 400, 800];
 
+/** A handler or step that keeps finding its data locked is repeated at this pace, for more than two minutes. */
+const LOCKED_PACE: RetryPace = { firstMs: 10, maxMs: 1_000, jitter: 0.8 };
+const MAX_LOCKED_TRIES = 240;
+
+/** Returns the pause after the fault `locked` has occurred `tries` times in a row, or undefined if the fault now uses a retry. */
+export function lockedDelayMs(tries: number): number | undefined {
+  return tries > MAX_LOCKED_TRIES ? undefined : retryDelayMs(LOCKED_PACE, tries);
+}
+
 export interface StepTransactionParts {
   readonly job: ClaimedJob;
   readonly owner: string;
   readonly node: { readonly store: Pick<StepStore, 'writeWithin' | 'noteCommitted' | 'loadResults'> };
   readonly transactions: StepTransactionSource;
-  readonly outcome: Pick<SettlementMaker, 'errorOf'>;
-  readonly log: ExecutionLog;
+  readonly outcome: Pick<StepsOutcome, 'errorOf'>;
+  readonly log: StepsLog;
   readonly context: StepsContext;
 }
 
@@ -69,7 +82,7 @@ export class StepTransactions {
    */
   async run(attempt: TransactionalAttempt): Promise<StepRecord> {
     const { transactions, context, job } = this.parts;
-    if (!transactions.mayBeStrict?.(attempt.settings)) return this.#runWithFreeRetries(attempt);
+    if (!transactions.mayBeStrict(attempt.settings)) return this.#runWithFreeRetries(attempt);
     // Above READ COMMITTED, the step's record cannot be written if another session changes the job's row during the
     // transaction. Under SERIALIZABLE, changing that row inside the transaction would conflict with other jobs. So
     // update the job's row only before and after the transaction, and delay progress reports until it has ended.
@@ -160,7 +173,7 @@ export class StepTransactions {
     }
   }
 
-  async #begin({ name, settings }: TransactionalAttempt): Promise<HandlerTransaction> {
+  async #begin({ name, settings }: TransactionalAttempt): Promise<StepTransaction> {
     const { replay } = this;
     const { transactions, job, context, outcome } = this.parts;
     const owner = `${this.parts.owner}, step "${name}"`;
@@ -182,7 +195,7 @@ export class StepTransactions {
   }
 
   async #commit(
-    transaction: HandlerTransaction,
+    transaction: StepTransaction,
     ended: StepRecord,
     rest: Omit<Write, 'records'>,
   ): Promise<StepRecord> {

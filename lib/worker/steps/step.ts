@@ -1,11 +1,13 @@
 /**
- * The types that the files of the step engine share: a step with its validated options, and the part of the job context
- * that the engine uses.
+ * The types that the files of the step engine share: a step with its validated options, and what the engine needs from
+ * the execution that runs it. `worker/execution/` implements these interfaces, and this folder imports nothing from there.
  */
 import type { ResolvedBackoff } from '../../jobs/backoff.js';
+import type { FailedAttempt } from '../../jobs/job-hooks.js';
 import type { StepContext } from '../../jobs/steps.js';
 import type { TransactionSettings } from '../../jobs/transactional.js';
-import type { HandlerChildren } from '../execution/handler-children.js';
+import type { ClaimedJob } from '../../store/queue/exchange.js';
+import type { HandlerChildren } from './handler-children.js';
 
 export type Compensate = (result: unknown, step: StepContext) => unknown;
 
@@ -38,4 +40,56 @@ export interface StepsContext {
   abort(reason: Error): void;
   /** Holds back `ctx.progress` reports until the returned function is called. */
   holdProgress(): () => void;
+}
+
+/** Logs lines about the execution. */
+export interface StepsLog {
+  warn(line: string): void;
+  debug(line: string): void;
+}
+
+/** Applies the job's rules for errors and retries to its steps. */
+export interface StepsOutcome {
+  /** True if a limit of the job has a circuit breaker. */
+  readonly hasBreaker: boolean;
+  /** Returns the string to store for an error. */
+  errorOf(error: unknown): string;
+  /** Decides how to retry a step that threw. `delayMs` is undefined if the step is not retried. */
+  stepDelay(
+    error: unknown,
+    step: Pick<Step, 'maxRetries' | 'backoff'> & { readonly failures: number; readonly outageMs: number },
+  ): { readonly delayMs: number | undefined; readonly isCharged: boolean; readonly isOutage: boolean };
+}
+
+/** Reports a failed attempt to the app's `onError`. */
+export interface StepsHooks {
+  stepFailed(error: unknown, attempt: FailedAttempt): void;
+}
+
+/** Starts the transactions of transactional steps. */
+export interface StepTransactionSource {
+  /** True if a transaction with these settings may read from a fixed snapshot. */
+  mayBeStrict(settings: TransactionSettings): boolean;
+  /** Resolves to undefined if this node has lost its claim on the job. */
+  begin(
+    job: ClaimedJob,
+    step: { readonly owner: string; readonly transactional: TransactionSettings },
+    signal: AbortSignal,
+  ): Promise<StepTransaction | undefined>;
+}
+
+/** The open transaction of one attempt of a step. */
+export interface StepTransaction {
+  readonly begun: { readonly handle: unknown };
+  /** Commits with `last` as the last statement. Resolves to false if `last` did, or if the result is unknown. */
+  commitWith(
+    last: (transaction: unknown) => Promise<boolean>,
+    isThere: () => Promise<boolean>,
+  ): Promise<boolean>;
+  rollBack(reason?: Error): Promise<void>;
+  /** Describes the problem of the database server that made the attempt fail, if there was one. */
+  serverFault(error: unknown): Promise<string | undefined>;
+  /** Resolves to true if the step did not cause the error, so that the attempt uses no retry. */
+  excusesStep(error: unknown, hasReturned: boolean): Promise<boolean>;
+  wasLocked(error: unknown): boolean;
 }

@@ -49,7 +49,7 @@ export class Undo {
   #hasEndedAtCancel = false;
 
   constructor(
-    private readonly parts: AttemptParts,
+    private readonly parts: Pick<AttemptParts, 'job' | 'owner' | 'node' | 'log'>,
     private readonly cause: UndoCause,
     private readonly replay: Replay,
     private readonly attempts: Attempts,

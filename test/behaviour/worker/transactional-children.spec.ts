@@ -7,7 +7,7 @@ import {
   type JobScheduler,
   TransactionalJobContext,
 } from 'nestjs-ratchet';
-import { HandlerChildren } from '../../../lib/worker/execution/handler-children.js';
+import { HandlerChildren } from '../../../lib/worker/steps/handler-children.js';
 import { deferred } from '../../support/engine-node.js';
 import { describeWithTransactions } from '../../support/test-store.js';
 import { TransactionalApps } from './transactional-apps.js';

@@ -400,7 +400,7 @@ describe('an execution that is waiting for its transaction to start', () => {
     });
     const fixture = new ExecutorFixture(() => undefined, {
       transactional: true,
-      transactions: { begin: () => begun as never },
+      transactions: { context: undefined, mayBeStrict: () => false, begin: () => begun as never },
     });
     return { fixture, begin, fail };
   }
