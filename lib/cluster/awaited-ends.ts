@@ -1,6 +1,6 @@
 /**
- * When a job ends on this node, notifies the other processes that are waiting for the job's result. `WorkerNode` starts
- * and stops this service. A waiting process also polls the database, so a lost notification only causes a delay.
+ * When a job ends on this node, notifies the other processes that are waiting for the job's result. `BackgroundTasks`
+ * starts and stops this service. A waiting process also polls the database, so a lost notification only causes a delay.
  */
 import type { EngineEvents } from '../events/engine-events.js';
 import { Alarm, type Clock } from '../support/timing/clock.js';

@@ -18,7 +18,7 @@ import { realTime } from '../support/timing/clock.js';
 import { Executor } from '../worker/execution/execution.js';
 import { HandlerTransactions } from '../worker/execution/handler-transactions.js';
 import { assembleWorker } from '../worker/assemble-worker.js';
-import { RatchetRuntime, type WorkerParts } from '../worker/runtime.js';
+import { type LateStore, RatchetRuntime, type WorkerParts } from '../worker/runtime.js';
 import { nodeSteps } from '../worker/steps/node-steps.js';
 import { PACKAGE_VERSION } from './boot-checks.js';
 import { BootReport } from './boot-report.js';
@@ -72,16 +72,30 @@ export function workerProviders(ports: RatchetPorts): Provider[] {
     providerWithServices(
       HandlerTransactions,
       ['options', 'store', 'handlers', 'events', 'debug'],
-      ({ options, ...rest }) =>
+      ({ options, store, handlers, events, debug }) =>
         // Transactions wait for a real database, so they use real time. The replaceable clock may be frozen in tests.
-        new HandlerTransactions({ ...rest, worker: options.engine.worker === true, clock: realTime }),
+        new HandlerTransactions({
+          store,
+          handlers,
+          events,
+          debug,
+          worker: options.engine.worker === true,
+          clock: realTime,
+        }),
     ),
     providerWithServices(
       BootReport,
       ['options', 'store', 'handlers', 'nodeId', 'coordinator', 'transactions'],
-      async ({ store, coordinator, ...rest }) => {
+      async ({ options, store, handlers, nodeId, coordinator, transactions }) => {
         const connections = await store.countConnections?.(coordinator);
-        return new BootReport({ ...rest, coordinator: coordinator.constructor.name, connections });
+        return new BootReport({
+          options,
+          handlers,
+          nodeId,
+          transactions,
+          coordinator: coordinator.constructor.name,
+          connections,
+        });
       },
     ),
     providerWithServices(WORKER_PARTS, WORKER_SERVICES, (injected) => workerParts(injected, ports)),
@@ -94,63 +108,89 @@ export function workerProviders(ports: RatchetPorts): Provider[] {
   ];
 }
 
-function workerParts(injected: Services<typeof WORKER_SERVICES>, ports: RatchetPorts): WorkerParts {
-  const {
-    options,
-    store: connection,
-    background,
-    features,
-    keys,
-    steps,
-    results,
-    retryPolicy,
-    children,
-    nodeId,
-    route,
-    ...services
-  } = injected;
-  const { clock, events, logs, transactions, intake, coordinator, handlers } = services;
+type WorkerServices = Services<typeof WORKER_SERVICES>;
+
+function workerParts(services: WorkerServices, ports: RatchetPorts): WorkerParts {
+  const { options, store, clock, events, handlers, coordinator, logs, transactions, intake, steps } =
+    services;
   const settings = options.engine;
+  const features = services.features ?? undefined;
   // The counters use real time instead of the replaceable clock, because the database uses real time too.
-  const tally = connection.tallies && new NodeCounters(connection.tallies, realTime, events);
+  const tally = store.tallies && new NodeCounters(store.tallies, realTime, events);
   const ownCoordinator = isCreatedByModule(ports.coordinator) ? coordinator : undefined;
-  const disconnect = { close: async () => connection.disconnect?.() };
+  const disconnect = { close: async () => store.disconnect?.() };
   // These services may still write to the store while closing, so the store is closed after them.
-  const writers = [features ?? undefined, logs, results, transactions, intake, steps?.waker, tally, keys];
-  const resources = [...writers, ownCoordinator, connection, disconnect];
-  const outages = connection.queue.features?.outages;
-  const execution = { settings, handlers, retryPolicy, clock, children, transactions, logs, events };
-  return assembleWorker({
-    ...services,
-    settings,
-    store: connection,
-    archive: options.archive,
+  const writers = [
+    features,
+    logs,
+    services.results,
+    transactions,
+    intake,
+    steps?.waker,
     tally,
-    features: features ?? undefined,
+    services.keys,
+  ];
+  const resources = [...writers, ownCoordinator, store, disconnect];
+  const outages = store.queue.features?.outages;
+  return assembleWorker({
+    settings,
+    store,
+    lateStore: lateStoreOf(services),
+    locks: services.locks,
+    schedules: services.schedules,
+    buckets: services.buckets,
+    limits: services.limits,
+    coordinator,
+    identity: services.identity,
+    messages: services.messages,
+    clock,
+    events,
+    debug: services.debug,
+    boot: services.boot,
+    handlers,
+    intake,
+    logs,
+    transactions,
+    tally,
+    features,
+    encryption: services.encryption,
+    archive: options.archive,
     waker: steps?.waker,
-    lateStore: background && {
-      waiting: () => background.waiting,
-      async whenReady() {
-        await background.whenOpen(settings.worker !== false);
-        // These hooks found no database at boot.
-        await Promise.all([keys.onApplicationBootstrap(), features?.onApplicationBootstrap()]);
-      },
-    },
     version: PACKAGE_VERSION,
     drainsFirst: options.handlerTransactions !== undefined,
     resources: resources.filter((resource) => resource !== undefined),
-    createBeater: () => createBeater(connection, clock, settings.heartbeat.stallMs),
+    createBeater: () => createBeater(store, clock, settings.heartbeat.stallMs),
     createExecutor: (holdLimit, breakers) =>
       new Executor({
-        ...execution,
-        nodeId,
-        route,
+        settings,
+        handlers,
+        retryPolicy: services.retryPolicy,
+        clock,
+        children: services.children,
+        nodeId: services.nodeId,
+        route: services.route,
+        transactions,
+        logs,
+        events,
         outages,
         holdLimit,
         breakers,
         steps: steps ? nodeSteps(steps) : undefined,
       }),
   });
+}
+
+function lateStoreOf({ background, options, keys, features }: WorkerServices): LateStore | null {
+  return (
+    background && {
+      waiting: () => background.waiting,
+      async whenReady() {
+        await background.whenOpen(options.engine.worker !== false);
+        // These hooks found no database at boot.
+        await Promise.all([keys.onApplicationBootstrap(), features?.onApplicationBootstrap()]);
+      },
+    }
+  );
 }
 
 function ratchetRuntime(parts: WorkerParts): RatchetRuntime {

@@ -1,6 +1,6 @@
 /**
  * Builds a worker from the app's store and services, for `nest/worker-providers.ts`. This is the only file that knows
- * all parts of a node and passes each part its dependencies.
+ * all parts of a node. Each part gets its dependencies by name, so that the compiler refuses any that it does not use.
  * Nothing may be started here: `RatchetRuntime` and `WorkerNode` start the parts, in the right order.
  */
 import { AwaitedEnds } from '../cluster/awaited-ends.js';
@@ -9,12 +9,15 @@ import { LaneWatch } from '../cluster/lane-watch.js';
 import { WakeupOrder } from '../cluster/wakeup-order.js';
 import type { FeatureGate } from '../jobs/features.js';
 import { failureHandlersOf } from '../jobs/job-failure.js';
+import type { RegisteredHandler } from '../jobs/handler-registry.js';
 import { rankOf } from '../jobs/priority.js';
+import type { AnnotatedSchedule } from '../jobs/recurrence.js';
 import { NodeRecurring } from '../schedules/node-recurring.js';
 import { ScheduleSweep } from '../schedules/schedule-registration.js';
-import { lanesOfNode } from '../settings/lanes.js';
+import { lanesOfNode, type ServedLane } from '../settings/lanes.js';
 import type { BucketStore } from '../store/buckets/bucket-store.js';
 import { FaultLog } from '../store/faults/fault-log.js';
+import type { HandlerFilter } from '../store/queue/exchange.js';
 import type { JobQueue } from '../store/queue/job-queue.js';
 import type { LimitStore } from '../store/limits/limit-store.js';
 import type { LockStore } from '../store/locks/lock-store.js';
@@ -23,15 +26,16 @@ import { unlessMissing } from '../store/missing-part.js';
 import type { ScheduleStore } from '../store/schedules/schedule-store.js';
 import { ENTRY_JOB_PREFIX } from '../store/jobs/spooled-job.js';
 import type { StoreConnection } from '../store/store.js';
+import type { StoreUpkeep } from '../store/upkeep/store-upkeep.js';
 import type { EncryptionSource } from '../events/encryption-status.js';
 import type { LineLogger } from '../support/logging/line-logger.js';
 import { Throttle } from '../support/logging/throttle.js';
 import type { PeriodicTask } from '../support/timing/periodic-task.js';
 import { KeyedMutex } from '../support/timing/keyed-mutex.js';
-import { type BucketOptions, WorkerBucket } from './buckets/bucket.js';
+import { type BucketParts, WorkerBucket } from './buckets/bucket.js';
 import { FallbackBuckets } from './buckets/fallback-buckets.js';
 import { Rescuer } from './buckets/rescuer.js';
-import { chunkHandlersOf } from './chunks/gathering.js';
+import { chunkHandlersOf, type HandlerWithChunk } from './chunks/gathering.js';
 import { Claimer } from './claiming/claimer.js';
 import type { Breakers } from './limits/breakers.js';
 import type { HoldLimit } from './execution/context.js';
@@ -42,6 +46,7 @@ import { LateOutcomes } from './recording/late-outcomes.js';
 import { Archiver, type ArchiverParts } from './maintenance/archiver.js';
 import { Maintenance } from './maintenance/maintenance.js';
 import { NodeLimits } from './limits/node-limits.js';
+import { BackgroundTasks } from './node/background-tasks.js';
 import { BlockedLanes } from './node/blocked-lanes.js';
 import { NodeBuckets } from './node/node-buckets.js';
 import type { NodeCounters } from './node/node-counters.js';
@@ -76,191 +81,111 @@ export interface WorkerInput extends Omit<WorkerParts, 'createNode'> {
   /** Counts outcomes for the statistics. It is `undefined` if the store keeps no such counters. */
   readonly tally: NodeCounters | undefined;
   /** Undefined if the store cannot have nodes of an older release. */
-  readonly features?: FeatureGate | undefined;
-  readonly encryption?: EncryptionSource | undefined;
+  readonly features: FeatureGate | undefined;
+  readonly encryption: EncryptionSource | undefined;
   /** Undefined without the option `retention.archive`. */
-  readonly archive?: Pick<ArchiverParts, 'write' | 'timeoutMs'> | undefined;
+  readonly archive: Pick<ArchiverParts, 'write' | 'timeoutMs'> | undefined;
   /** The version of this package. */
   readonly version: string;
   readonly createExecutor: (holdLimit: HoldLimit, breakers: Breakers | undefined) => Executor;
   readonly createBeater: () => Promise<Beater>;
 }
 
+/** What a node runs, and the log that all of its parts share. */
+interface NodePlan {
+  readonly ownHandlers: readonly RegisteredHandler[];
+  /** The names and versions of `ownHandlers`. */
+  readonly runnable: readonly HandlerFilter[];
+  readonly chunkHandlers: ReadonlyMap<string, HandlerWithChunk>;
+  readonly annotated: readonly AnnotatedSchedule[];
+  readonly lanes: readonly ServedLane[];
+  readonly logger: LineLogger;
+  readonly faults: FaultLog;
+}
+
+type Claiming = ReturnType<typeof assembleClaiming>;
+type Recording = ReturnType<typeof assembleRecording>;
+
 /**
  * Returns the parts for `RatchetRuntime`. The node itself is built only when the runtime starts, because the handlers
  * have not been discovered before that.
  */
 export function assembleWorker(input: WorkerInput): WorkerParts {
-  return { ...input, createNode: (logger) => assembleNode(input, logger) };
+  return {
+    lateStore: input.lateStore,
+    settings: input.settings,
+    handlers: input.handlers,
+    identity: input.identity,
+    coordinator: input.coordinator,
+    intake: input.intake,
+    logs: input.logs,
+    boot: input.boot,
+    drainsFirst: input.drainsFirst,
+    resources: input.resources,
+    clock: input.clock,
+    events: input.events,
+    debug: input.debug,
+    createNode: (logger) => assembleNode(input, planNode(input, logger)),
+  };
 }
 
-function assembleNode(input: WorkerInput, logger: LineLogger): WorkerNode {
-  const { store, locks, settings, handlers, messages, clock, events, debug, transactions, waker, tally } =
-    input;
-  const { jobs, queue, nodes } = store;
-  const { maxCrashRedeliveries } = settings;
-  const { graceMs } = settings.heartbeat;
-  const limitStore = unlessMissing(input.limits);
-  const bucketStore = unlessMissing(input.buckets);
+function planNode({ settings, handlers, clock, events }: WorkerInput, logger: LineLogger): NodePlan {
   // A node with `worker: 'drain'` only rescues the jobs of stopped nodes, so it announces no handlers.
   const runsJobs = settings.worker === true;
   const ownHandlers = runsJobs ? handlers.all() : [];
-  const annotated = runsJobs ? handlers.schedules() : [];
   // Entries of a spool wait in their slots during an outage, so they must leave slots for the other jobs of the spare.
   const movers = ownHandlers.filter(({ definition }) => definition.name.startsWith(ENTRY_JOB_PREFIX));
   const entryLane = movers.length < ownHandlers.length ? movers[0]?.definition.lane : undefined;
-  const lanes = lanesOfNode(settings, runsJobs ? handlers.lanes() : [], entryLane);
-  const runnable = ownHandlers.map(({ definition: { name, version } }) => ({ name, version }));
-  const faults = new FaultLog(clock, logger, events);
-  const retries = new StoreRetries(clock, faults);
-  const basics = { clock, events, debug, logger, faults, messages };
-
-  // The claimer is the loop that fills the buckets with jobs, and the recorder is the loop that writes their outcomes.
-  const wake = (): void => claimer.wake();
-  const limits = new NodeLimits({
-    ...basics,
-    nodes,
-    store: limitStore,
-    handlers: ownHandlers,
-    settings,
-    wake,
-  });
-  const executor = input.createExecutor((name, key, forMs) => limits.hold(name, key, forMs), limits.breakers);
-  const slots = new NodeSlots(settings.concurrency, lanes);
-  const suspects = new Suspects(wake);
-  const lateOutcomes = new LateOutcomes(queue, events);
-  const exchanger = exchangerOf(queue);
-  const workerBuckets = new Set<WorkerBucket>();
-  const orphanedClaims = new OrphanedClaims({ ...basics, queue }, workerBuckets);
-  const wakeupOrder = new WakeupOrder(messages, clock);
-  for (const { lane, buckets: served } of lanes)
-    wakeupOrder.serve(lane, [JSON.stringify(served), ...runnable.map((handler) => JSON.stringify(handler))]);
-  const claimer = new Claimer(
-    { ...basics, queue, exchanger, handlers, limits, suspects, orphanedClaims, wakeupOrder },
-    workerBuckets,
-  );
-  const outcomes = { limits, lateOutcomes, tally, waker };
-  const recorder = new Recorder(
-    { ...basics, ...outcomes, store, exchanger, orphanedClaims, settings },
-    workerBuckets,
-  );
-  const bucketParts = { ...basics, settings, queue, runnable, slots, limits, claimer, recorder };
-  const chunkHandlers = chunkHandlersOf(ownHandlers);
-  const running = { clock, events, ...outcomes, executor, suspects };
-  const cursors = { ...basics, queue, runnable, passedOver: new Throttle() };
-  const createBucket = (options: BucketOptions) =>
-    new WorkerBucket({ ...bucketParts, chunkHandlers, running, cursors }, options);
-
-  // These parts register the node in the cluster and manage its buckets.
-  const registration = new Registration({
-    ...basics,
-    store: nodes,
-    retries,
-    id: input.identity.nodeId(),
-    description: describeNode(input.version, settings, lanes, ownHandlers, annotated),
-    isDrainedByHand: (): boolean => buckets.isDrainedByHand,
-    onRenamed: (ref): void => node.renamed(ref),
-  });
-  const beatNow = (): void => node.beatNow();
-  const buckets = new NodeBuckets(
-    { ...basics, nodes, lanes, registration, retries, claimer, recorder, createBucket, beatNow },
-    workerBuckets,
-  );
-
-  // These are the node's background tasks.
-  const scheduleStore = unlessMissing(input.schedules);
-  // If the store does not support schedules, `input.schedules` is a placeholder that throws. A node that has
-  // `@Recurring` methods uses the placeholder on purpose, so that the user gets an error when they are registered.
-  const recurringStore = annotated.length > 0 ? input.schedules : scheduleStore;
-  const recurring =
-    runsJobs && recurringStore
-      ? new NodeRecurring({
-          ...basics,
-          store: recurringStore,
-          nodes,
-          locks,
-          graceMs,
-          annotated,
-          features: input.features,
-          run: (job) => executor.start(job),
-        })
-      : undefined;
-  const failureLanes = failureHandlersOf(handlers.all()).map(({ lane }) => lane);
-  // One wakeup for each lane is enough, because a wakeup reaches the jobs of all priorities in the lane.
-  const wakeLanes = (names: readonly string[]): void => {
-    for (const lane of new Set(names)) messages.newWork(lane, rankOf('normal'), { behind: true });
+  return {
+    ownHandlers,
+    runnable: ownHandlers.map(({ definition: { name, version } }) => ({ name, version })),
+    chunkHandlers: chunkHandlersOf(ownHandlers),
+    annotated: runsJobs ? handlers.schedules() : [],
+    lanes: lanesOfNode(settings, runsJobs ? handlers.lanes() : [], entryLane),
+    logger,
+    faults: new FaultLog(clock, logger, events),
   };
-  const rescuer = new Rescuer({
-    ...basics,
-    store: nodes,
-    graceMs,
-    maxCrashRedeliveries,
-    onWork: wakeLanes,
-    onFault: (error) => void faults.failed('rescue', error),
-  });
-  // When the jobs of a dead node are rescued, some may move to the dead letter. That can enqueue jobs for their failure
-  // handlers. The `rescued` event does not say in which lanes, so wake the lanes of all failure handlers.
-  events.on('rescued', ({ failed }) => {
-    if (failed > 0) wakeLanes(failureLanes);
-  });
-  const laneWatch = new LaneWatch({ store: nodes, settings, handlers, clock, logger });
-  const fallback = new FallbackBuckets({
-    ...basics,
-    store: nodes,
-    host: buckets,
-    handlers: runnable,
-    lanes: laneWatch,
-    afterMs: settings.fallbackAfterMs,
-    onFault: (error) => void faults.failed('check for unserved lanes', error),
-  });
-  const watched = { jobs, bucketStore, limitStore, settings, handlers, limits, lanes, buckets };
-  const upkeep = store.upkeep?.(clock, logger);
-  const { historyMs, historyBytes, executionsMs, deadLetterMs } = settings.retention;
-  const retention = { historyMs, historyBytes, executionMs: executionsMs, deadLetterMs };
-  const createArchiver = (nodeId: string): Archiver | undefined =>
-    input.archive &&
-    store.archive &&
-    new Archiver({
-      ...basics,
-      ...input.archive,
-      nodeId,
-      store: store.archive,
-      jobs,
-      retention,
-      isEncrypted: Boolean(settings.encryption),
-    });
-  const createMaintenance = (ref: NodeRef): Maintenance =>
-    new Maintenance({
-      ...basics,
-      node: ref,
-      jobs,
-      nodes,
-      locks,
-      upkeep,
-      buckets: bucketStore,
-      lanes: laneWatch,
-      schedules:
-        scheduleStore &&
-        new ScheduleSweep({ store: scheduleStore, ...settings.recurring, historyMs, logger }),
-      retention,
-      archiver: createArchiver(ref.id),
-      maxCrashRedeliveries,
-      onError: (task, error) => void faults.failed(task, error),
-    });
+}
 
-  const { intake, coordinator, createBeater } = input;
-  const membership = { nodes, settings, lanes, registration, retries, buckets, createBeater };
-  const work = { claimer, executor, limits, lateOutcomes, intake, transactions };
-  const background = { recurring, rescuer, upkeep, createMaintenance, sweep: waker?.sweep };
+function assembleNode(input: WorkerInput, plan: NodePlan): WorkerNode {
+  const { store, settings, messages, clock, events, debug, transactions, coordinator, encryption } = input;
+  const { lanes, chunkHandlers, logger, faults } = plan;
+  const claiming = assembleClaiming(input, plan);
+  const { claimer, limits } = claiming;
+  const executor = input.createExecutor((name, key, forMs) => limits.hold(name, key, forMs), limits.breakers);
+  const recording = assembleRecording(input, plan, claiming);
+  const { registration, retries, buckets } = assembleMembership(input, plan, {
+    members: claiming.members,
+    claimer,
+    recorder: recording.recorder,
+    bucketParts: bucketPartsOf(input, plan, claiming, recording, executor),
+    node: () => node,
+  });
+  const recurring = assembleRecurring(input, plan, executor);
+  const rescuer = assembleRescuer(input, plan);
   const node: WorkerNode = new WorkerNode({
-    ...basics,
-    ...membership,
-    ...work,
-    ...background,
-    orphanedClaimWatch: orphanedClaims.watch,
-    fallback: runnable.length > 0 ? fallback : undefined,
-    awaitedEnds: new AwaitedEnds(basics),
-    blocked: new BlockedLanes({ ...basics, ...watched }),
+    clock,
+    events,
+    debug,
+    logger,
+    faults,
+    messages,
+    nodes: store.nodes,
+    settings,
+    lanes,
+    registration,
+    retries,
+    buckets,
+    claimer,
+    executor,
+    limits,
+    lateOutcomes: recording.lateOutcomes,
+    recurring,
+    rescuer,
+    background: assembleBackground(input, plan, claiming, { buckets, recurring, rescuer }),
+    intake: input.intake,
+    transactions,
+    createBeater: input.createBeater,
     createStatsCollector: () =>
       new NodeStatsCollector({
         clock,
@@ -270,14 +195,322 @@ function assembleNode(input: WorkerInput, logger: LineLogger): WorkerNode {
         executor,
         chunkHandlers,
         transactions,
-        encryption: input.encryption,
+        encryption,
       }),
   });
-  queue.watchFailovers?.({
+  store.queue.watchFailovers?.({
     jobIdsInTransaction: () => transactions.openJobIds(),
     failedOver: (failover) => node.failedOver(failover),
   });
   return node;
+}
+
+/** Builds the claimer, which is the loop that fills the buckets with jobs, and the parts that it consults. */
+function assembleClaiming(input: WorkerInput, { ownHandlers, runnable, lanes, logger, faults }: NodePlan) {
+  const { settings, handlers, messages, clock, events, debug } = input;
+  const { queue, nodes } = input.store;
+  const wake = (): void => claimer.wake();
+  const limits = new NodeLimits({
+    clock,
+    events,
+    logger,
+    faults,
+    messages,
+    nodes,
+    store: unlessMissing(input.limits),
+    handlers: ownHandlers,
+    settings,
+    wake,
+  });
+  const suspects = new Suspects(wake);
+  const exchanger = exchangerOf(queue);
+  // `NodeBuckets` adds and removes the buckets, and the loops read this set.
+  const members = new Set<WorkerBucket>();
+  const orphanedClaims = new OrphanedClaims({ clock, events, debug, logger, faults, queue }, members);
+  const wakeupOrder = new WakeupOrder(messages, clock);
+  for (const { lane, buckets: served } of lanes)
+    wakeupOrder.serve(lane, [JSON.stringify(served), ...runnable.map((handler) => JSON.stringify(handler))]);
+  const claimer = new Claimer(
+    {
+      clock,
+      events,
+      debug,
+      logger,
+      faults,
+      messages,
+      queue,
+      exchanger,
+      handlers,
+      limits,
+      suspects,
+      orphanedClaims,
+      wakeupOrder,
+    },
+    members,
+  );
+  return { claimer, limits, suspects, exchanger, orphanedClaims, members };
+}
+
+/** Builds the recorder, which is the loop that writes the outcomes of jobs. */
+function assembleRecording(
+  { store, settings, messages, clock, events, debug, tally, waker }: WorkerInput,
+  { faults }: NodePlan,
+  { limits, exchanger, orphanedClaims, members }: Claiming,
+) {
+  const lateOutcomes = new LateOutcomes(store.queue, events);
+  const recorder = new Recorder(
+    {
+      clock,
+      events,
+      debug,
+      faults,
+      messages,
+      store,
+      exchanger,
+      settings,
+      limits,
+      lateOutcomes,
+      orphanedClaims,
+      tally,
+      waker,
+    },
+    members,
+  );
+  return { recorder, lateOutcomes };
+}
+
+/** Returns the parts that all buckets of the node share. */
+function bucketPartsOf(
+  { store: { queue }, settings, messages, clock, events, debug, tally, waker }: WorkerInput,
+  { runnable, chunkHandlers, lanes, logger, faults }: NodePlan,
+  { claimer, limits, suspects }: Claiming,
+  { recorder, lateOutcomes }: Recording,
+  executor: Executor,
+): BucketParts {
+  return {
+    clock,
+    events,
+    faults,
+    messages,
+    settings,
+    queue,
+    runnable,
+    slots: new NodeSlots(settings.concurrency, lanes),
+    limits,
+    claimer,
+    recorder,
+    running: { clock, events, executor, suspects, limits, lateOutcomes, tally, waker },
+    cursors: { clock, events, debug, logger, faults, queue, runnable, passedOver: new Throttle() },
+    chunks: chunkHandlers.size > 0 ? { clock, settings, queue, limits, chunkHandlers } : undefined,
+  };
+}
+
+/** Builds the parts that register the node in the cluster and keep its buckets open. */
+function assembleMembership(
+  { store: { nodes }, settings, identity, version, messages, clock, events }: WorkerInput,
+  { ownHandlers, annotated, lanes, logger, faults }: NodePlan,
+  {
+    members,
+    claimer,
+    recorder,
+    bucketParts,
+    node,
+  }: {
+    readonly members: Set<WorkerBucket>;
+    readonly claimer: Claimer;
+    readonly recorder: Recorder;
+    readonly bucketParts: BucketParts;
+    /** Returns the node, which is built after these parts. */
+    readonly node: () => WorkerNode;
+  },
+) {
+  const retries = new StoreRetries(clock, faults);
+  const registration = new Registration({
+    events,
+    logger,
+    store: nodes,
+    retries,
+    id: identity.nodeId(),
+    description: describeNode(version, settings, lanes, ownHandlers, annotated),
+    isDrainedByHand: (): boolean => buckets.isDrainedByHand,
+    onRenamed: (ref) => node().renamed(ref),
+  });
+  const buckets = new NodeBuckets(
+    {
+      clock,
+      events,
+      logger,
+      faults,
+      messages,
+      nodes,
+      lanes,
+      registration,
+      retries,
+      claimer,
+      recorder,
+      createBucket: (options) => new WorkerBucket(bucketParts, options),
+      beatNow: () => node().beatNow(),
+    },
+    members,
+  );
+  return { registration, retries, buckets };
+}
+
+/** Returns undefined if the node runs no jobs, or if the store does not support schedules. */
+function assembleRecurring(
+  { store: { nodes }, schedules, locks, settings, features, messages, clock, events, debug }: WorkerInput,
+  { annotated, logger, faults }: NodePlan,
+  executor: Executor,
+): NodeRecurring | undefined {
+  // If the store does not support schedules, `schedules` is a placeholder that throws. A node that has `@Recurring`
+  // methods uses the placeholder on purpose, so that the user gets an error when they are registered.
+  const store = annotated.length > 0 ? schedules : unlessMissing(schedules);
+  if (settings.worker !== true || !store) return undefined;
+  return new NodeRecurring({
+    clock,
+    events,
+    debug,
+    logger,
+    faults,
+    messages,
+    store,
+    nodes,
+    locks,
+    graceMs: settings.heartbeat.graceMs,
+    annotated,
+    features,
+    run: (job) => executor.start(job),
+  });
+}
+
+function assembleRescuer(
+  { store, settings, handlers, messages, clock, events }: WorkerInput,
+  { logger, faults }: NodePlan,
+): Rescuer {
+  const failureLanes = failureHandlersOf(handlers.all()).map(({ lane }) => lane);
+  // One wakeup for each lane is enough, because a wakeup reaches the jobs of all priorities in the lane.
+  const wakeLanes = (names: readonly string[]): void => {
+    for (const lane of new Set(names)) messages.newWork(lane, rankOf('normal'), { behind: true });
+  };
+  // When the jobs of a dead node are rescued, some may move to the dead letter. That can enqueue jobs for their failure
+  // handlers. The `rescued` event does not say in which lanes, so wake the lanes of all failure handlers.
+  events.on('rescued', ({ failed }) => {
+    if (failed > 0) wakeLanes(failureLanes);
+  });
+  return new Rescuer({
+    clock,
+    events,
+    logger,
+    store: store.nodes,
+    graceMs: settings.heartbeat.graceMs,
+    maxCrashRedeliveries: settings.maxCrashRedeliveries,
+    onWork: wakeLanes,
+    onFault: (error) => void faults.failed('rescue', error),
+  });
+}
+
+function assembleBackground(
+  input: WorkerInput,
+  plan: NodePlan,
+  { limits, orphanedClaims }: Claiming,
+  {
+    buckets,
+    recurring,
+    rescuer,
+  }: {
+    readonly buckets: NodeBuckets;
+    readonly recurring: NodeRecurring | undefined;
+    readonly rescuer: Rescuer;
+  },
+): BackgroundTasks {
+  const { store, settings, handlers, messages, clock, events } = input;
+  const { runnable, lanes, logger, faults } = plan;
+  const laneWatch = new LaneWatch({ store: store.nodes, settings, handlers, clock, logger });
+  const fallback = new FallbackBuckets({
+    clock,
+    events,
+    logger,
+    store: store.nodes,
+    host: buckets,
+    handlers: runnable,
+    lanes: laneWatch,
+    afterMs: settings.fallbackAfterMs,
+    onFault: (error) => void faults.failed('check for unserved lanes', error),
+  });
+  const blocked = new BlockedLanes({
+    clock,
+    events,
+    logger,
+    faults,
+    jobs: store.jobs,
+    bucketStore: unlessMissing(input.buckets),
+    limitStore: unlessMissing(input.limits),
+    settings,
+    handlers,
+    limits,
+    lanes,
+    buckets,
+  });
+  const upkeep = store.upkeep?.(clock, logger);
+  return new BackgroundTasks({
+    orphanedClaimWatch: orphanedClaims.watch,
+    createMaintenance: (node) => assembleMaintenance(input, plan, node, upkeep, laneWatch),
+    upkeep,
+    recurring,
+    fallback: runnable.length > 0 ? fallback : undefined,
+    awaitedEnds: new AwaitedEnds({ messages, events, clock }),
+    blocked,
+    limits,
+    sweep: input.waker?.sweep,
+    rescuer,
+  });
+}
+
+/** Builds the maintenance for one identity of the node, because the leases of its tasks name that identity. */
+function assembleMaintenance(
+  { store, locks, buckets, schedules, archive, settings, clock, events }: WorkerInput,
+  { logger, faults }: NodePlan,
+  node: NodeRef,
+  upkeep: StoreUpkeep | undefined,
+  lanes: LaneWatch,
+): Maintenance {
+  const { jobs, nodes } = store;
+  const { historyMs, historyBytes, executionsMs, deadLetterMs } = settings.retention;
+  const { convergenceMs } = settings.recurring;
+  const retention = { historyMs, historyBytes, executionMs: executionsMs, deadLetterMs };
+  const scheduleStore = unlessMissing(schedules);
+  const archiver =
+    archive &&
+    store.archive &&
+    new Archiver({
+      clock,
+      events,
+      logger,
+      write: archive.write,
+      timeoutMs: archive.timeoutMs,
+      nodeId: node.id,
+      store: store.archive,
+      jobs,
+      retention,
+      isEncrypted: Boolean(settings.encryption),
+    });
+  return new Maintenance({
+    clock,
+    events,
+    logger,
+    node,
+    jobs,
+    nodes,
+    locks,
+    upkeep,
+    buckets: unlessMissing(buckets),
+    lanes,
+    schedules: scheduleStore && new ScheduleSweep({ store: scheduleStore, convergenceMs, historyMs, logger }),
+    retention,
+    archiver,
+    maxCrashRedeliveries: settings.maxCrashRedeliveries,
+    onError: (task, error) => void faults.failed(task, error),
+  });
 }
 
 /**

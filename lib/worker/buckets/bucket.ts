@@ -28,8 +28,7 @@ import type { BucketRef } from '../../store/nodes/membership.js';
 import { inOwnContext, Waiters } from '../../support/timing/clock.js';
 import type { Loop } from '../../support/timing/loop.js';
 import { JobBuffer } from '../claiming/buffer.js';
-import { BucketChunks } from '../chunks/bucket-chunks.js';
-import type { HandlerWithChunk } from '../chunks/gathering.js';
+import { BucketChunks, type BucketChunksParts } from '../chunks/bucket-chunks.js';
 import type { NodeLimits } from '../limits/node-limits.js';
 import { Outbox } from '../recording/outbox.js';
 import { Admissions, Poll, type PollSituation } from '../claiming/poll.js';
@@ -66,14 +65,14 @@ export interface BucketParts extends Pick<NodeBasics, 'clock' | 'events' | 'faul
   readonly settings: WorkerSettings;
   readonly queue: Pick<JobQueue, 'features'>;
   readonly runnable: readonly HandlerFilter[];
-  /** The node's handlers that have the option `chunk`, by job name. */
-  readonly chunkHandlers: ReadonlyMap<string, HandlerWithChunk>;
   readonly slots: NodeSlots;
   readonly limits: NodeLimits;
   readonly claimer: Pick<Loop, 'poke' | 'pokeIn'>;
   readonly recorder: Pick<Loop, 'poke'>;
   readonly running: RunningParts;
   readonly cursors: StreamCursorsParts;
+  /** Undefined if no handler of the node has the option `chunk`. */
+  readonly chunks: BucketChunksParts | undefined;
 }
 
 export interface BucketOptions {
@@ -146,7 +145,7 @@ export class WorkerBucket {
       onSlotFree: (tookMs, nowMs) => this.#slotFree(tookMs, nowMs),
       onDueIn: (delayMs) => this.dueAgain(delayMs),
     });
-    if (parts.chunkHandlers.size > 0) this.chunks = new BucketChunks(parts, this);
+    if (parts.chunks) this.chunks = new BucketChunks(parts.chunks, this);
     this.claimFailures = new FailureStreak(parts.faults, `claims of ${ref.id}`);
     this.recordFailures = new FailureStreak(parts.faults, `outcomes of ${ref.id}`);
   }

@@ -1,5 +1,5 @@
 /**
- * Opens and closes fallback buckets, which run due jobs that no bucket of a live node serves. `WorkerNode` starts the
+ * Opens and closes fallback buckets, which run due jobs that no bucket of a live node serves. `BackgroundTasks` starts the
  * periodic check. The store allows only one fallback bucket for each lane in the whole cluster.
  */
 import type { LineLogger } from '../../support/logging/line-logger.js';

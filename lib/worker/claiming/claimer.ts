@@ -47,7 +47,10 @@ const MAX_ADMISSION_AGE_MS = 4_500;
 /** A claim that fills chunks reads past this many jobs of other handlers. */
 const FILL_READS_PAST = 2_000;
 
-export interface ClaimerParts extends NodeBasics {
+export interface ClaimerParts extends Pick<
+  NodeBasics,
+  'clock' | 'events' | 'debug' | 'logger' | 'faults' | 'messages'
+> {
   readonly queue: Pick<JobQueue, 'insertClaimed' | 'features'>;
   readonly exchanger: Pick<JobQueue, 'exchange'>;
   readonly handlers: HandlerRegistry;

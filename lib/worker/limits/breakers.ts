@@ -51,13 +51,16 @@ export class Breakers {
    */
   static for(
     handlers: readonly { readonly definition: JobDefinition; readonly owner: string }[],
-    parts: Omit<BreakersParts, 'store'> & { readonly store: BreakersParts['store'] | undefined },
+    {
+      store,
+      events,
+      onSent,
+    }: Omit<BreakersParts, 'store'> & { readonly store: BreakersParts['store'] | undefined },
   ): Breakers | undefined {
     const user = handlers.find(({ definition }) => definition.limits?.some(({ breaker }) => breaker));
     if (!user) return undefined;
-    const { store } = parts;
     if (!store?.reportToBreakers) throw new LimitsUnsupportedError(user.owner, 'circuit breakers');
-    return new Breakers({ ...parts, store });
+    return new Breakers({ store, events, onSent });
   }
 
   /**

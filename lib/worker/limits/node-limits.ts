@@ -110,18 +110,19 @@ export class NodeLimits {
    * @throws DuplicateLimitError if two different limits have the same name.
    */
   constructor(private readonly parts: NodeLimitsParts) {
-    const { handlers, store, clock, faults } = parts;
+    const { handlers, store, nodes, clock, events, faults, messages } = parts;
     for (const { definition, owner } of handlers) {
       if (definition.limits && !store) throw new LimitsUnsupportedError(owner);
       if (definition.limits) this.#limited.set(definition.name, definition);
     }
     this.#declared = declaredLimits(handlers);
     this.breakers = Breakers.for(handlers, {
-      ...parts,
+      store,
+      events,
       onSent: (changes) => {
         // `behind` makes nodes release their unstarted jobs. After a freed trial, that could release the next trial.
         const behind = changes.some((change) => change !== 'freed');
-        if (changes.length > 0) parts.messages.newWork(LIMITS_LANE, rankOf('normal'), { behind });
+        if (changes.length > 0) messages.newWork(LIMITS_LANE, rankOf('normal'), { behind });
         parts.wake();
       },
     });
@@ -129,14 +130,17 @@ export class NodeLimits {
     this.#hasLimits = this.#declared.length > 0;
     this.isActive = this.#hasLimits;
     this.reserved = new ReservedJobs({
-      ...parts,
+      clock,
+      faults,
+      messages,
+      nodes,
       names: store ? this.#unlimitedNames : [],
       onChange: () => this.#updateIsActive(),
     });
     if (!parts.settings.context)
       this.#missingContext = new MissingContext(
-        store !== undefined && parts.nodes.reservations !== undefined,
-        parts.events.instance,
+        store !== undefined && nodes.reservations !== undefined,
+        events.instance,
       );
     this.#reservationNews = new Throttle({ clock, gapMs: RESERVATION_NEWS_MS });
     this.#offer = new Alarm(clock);

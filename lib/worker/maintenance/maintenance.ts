@@ -1,5 +1,5 @@
 /**
- * Runs the periodic maintenance tasks, such as retention, that one node does for the whole cluster. `WorkerNode` starts
+ * Runs the periodic maintenance tasks, such as retention, that one node does for the whole cluster. `BackgroundTasks` starts
  * and stops the tasks, and each task runs under its own lease.
  */
 import type { LaneWatch } from '../../cluster/lane-watch.js';
@@ -34,15 +34,15 @@ export interface MaintenanceParts extends Pick<NodeBasics, 'clock' | 'events' | 
   readonly node: NodeRef;
   readonly jobs: Pick<JobRecords, 'retain'>;
   readonly nodes: Pick<NodeRegistry, 'forgetFailureHandlers' | 'rescueOrphans'>;
-  readonly upkeep?: StoreUpkeep | undefined;
+  readonly upkeep: StoreUpkeep | undefined;
   readonly locks: LockStore;
   readonly lanes: Pick<LaneWatch, 'sweep'>;
-  readonly buckets?: Pick<BucketStore, 'agreeOnPriorities'>;
+  readonly buckets: Pick<BucketStore, 'agreeOnPriorities'> | undefined;
   /** The maintenance of recurring schedules (see `ScheduleSweep`). */
-  readonly schedules?: { run(): Promise<void>; forget(signal: AbortSignal): Promise<void> };
+  readonly schedules: { run(): Promise<void>; forget(signal: AbortSignal): Promise<void> } | undefined;
   readonly retention: RetentionRequest;
   /** Undefined if this node lacks the option `retention.archive`. */
-  readonly archiver?: Archiver | undefined;
+  readonly archiver: Archiver | undefined;
   readonly maxCrashRedeliveries: number;
   readonly onError: (task: string, error: unknown) => void;
 }

@@ -1,6 +1,6 @@
 /**
  * Detects blocked lanes: lanes whose due jobs cannot start, because long-running handlers occupy every slot.
- * `WorkerNode` starts the periodic check, and includes the result in its snapshot.
+ * `BackgroundTasks` starts the periodic check, and includes the result in its snapshot.
  */
 import { listWithCounts } from '../../errors/wording.js';
 import type { LaneBlockedEvent } from '../../events/ratchet-event-map.js';

@@ -2,13 +2,9 @@
  * Coordinates the life of one node: registration, heartbeats, buckets, background tasks and shutdown.
  * assemble-worker.ts builds the node, and `RatchetRuntime` calls its methods in the order of startup and shutdown.
  */
-import type { AwaitedEnds } from '../../cluster/awaited-ends.js';
 import type { NodeRecurring } from '../../schedules/node-recurring.js';
 import type { WorkerSettings } from '../../settings/worker-settings.js';
 import type { NodeRegistry } from '../../store/nodes/node-registry.js';
-import type { StoreUpkeep } from '../../store/upkeep/store-upkeep.js';
-import type { PeriodicTask } from '../../support/timing/periodic-task.js';
-import type { FallbackBuckets } from '../buckets/fallback-buckets.js';
 import {
   NO_DRAIN_ADVICE,
   describeRescued,
@@ -26,10 +22,9 @@ import type { Failover } from '../../store/queue/job-queue.js';
 import type { NodeRef } from '../../store/nodes/membership.js';
 import type { WorkerBucket } from '../buckets/bucket.js';
 import type { LateOutcomes } from '../recording/late-outcomes.js';
-import type { Maintenance } from '../maintenance/maintenance.js';
 import type { NodeLimits } from '../limits/node-limits.js';
 import { NodeStopping, type StoreRetries } from './store-retries.js';
-import type { BlockedLanes } from './blocked-lanes.js';
+import type { BackgroundTasks } from './background-tasks.js';
 import type { NodeBuckets } from './node-buckets.js';
 import type { Registration } from './registration.js';
 import { bucketSnapshot, laneSnapshot, type NodeReport } from './snapshot.js';
@@ -49,7 +44,10 @@ export interface WorkerIntake {
   abandon(): void;
 }
 
-export interface WorkerNodeParts extends NodeBasics {
+export interface WorkerNodeParts extends Pick<
+  NodeBasics,
+  'clock' | 'events' | 'debug' | 'logger' | 'faults' | 'messages'
+> {
   readonly nodes: Pick<NodeRegistry, 'rescueOwn' | 'setNodeState' | 'removeNode'>;
   readonly settings: WorkerSettings;
   readonly lanes: readonly ServedLane[];
@@ -57,24 +55,13 @@ export interface WorkerNodeParts extends NodeBasics {
   readonly retries: StoreRetries;
   readonly buckets: NodeBuckets;
   readonly claimer: Claimer;
-  readonly orphanedClaimWatch: PeriodicTask;
   readonly executor: Executor;
   readonly limits: NodeLimits;
   readonly lateOutcomes: LateOutcomes;
   /** Undefined if the node runs no jobs, or if the store does not support schedules. */
   readonly recurring: NodeRecurring | undefined;
   readonly rescuer: Rescuer;
-  readonly awaitedEnds: AwaitedEnds;
-  readonly blocked: BlockedLanes;
-  /** Undefined if the node has no handlers. */
-  readonly fallback: FallbackBuckets | undefined;
-  readonly upkeep: StoreUpkeep | undefined;
-  /**
-   * A periodic task that wakes suspended jobs if they were not woken when their signal arrived or their child jobs
-   * finished. Undefined if the store does not support steps.
-   */
-  readonly sweep: PeriodicTask | undefined;
-  readonly createMaintenance: (node: NodeRef) => Maintenance;
+  readonly background: BackgroundTasks;
   readonly intake: WorkerIntake;
   readonly transactions: Pick<HandlerTransactions, 'fault' | 'abandonAll'>;
   readonly createBeater: () => Promise<Beater>;
@@ -90,7 +77,6 @@ export interface WorkerNodeParts extends NodeBasics {
  */
 export class WorkerNode {
   readonly lanes: readonly ServedLane[];
-  #maintenance: Maintenance | undefined;
   #beater: Beater | undefined;
   #heartbeat: Heartbeat | undefined;
   #unregister: (() => void) | undefined;
@@ -137,7 +123,6 @@ export class WorkerNode {
     const heartbeat = this.#heartbeat;
     const buckets = this.parts.buckets.all.map(bucketSnapshot);
     const hung = executor.hungHandlers.report();
-    const blocked = this.parts.blocked.report();
     const transactions = this.parts.transactions.fault;
     return {
       node: ref && { id: ref.id, epoch: ref.epoch },
@@ -150,8 +135,7 @@ export class WorkerNode {
         heartbeat: heartbeat.report(),
         eventLoop: { ...heartbeat.eventLoop(), stallLimitMs: settings.heartbeat.stallMs },
       }),
-      ...(blocked.length > 0 && { blocked }),
-      ...this.parts.upkeep?.report?.(),
+      ...this.parts.background.report(),
     };
   }
 
@@ -189,11 +173,10 @@ export class WorkerNode {
     const { intake, messages } = this.parts;
     this.#state = 'serving';
     this.parts.buckets.serve();
-    this.parts.orphanedClaimWatch.start();
     intake.offerTo(this.parts.claimer);
     // If cluster messages may have been missed, send a heartbeat immediately. Its reply delivers any missed cancels.
     this.#unregister = messages.onCatchUp(() => this.beatNow());
-    this.#startTimers(this.ref);
+    this.parts.background.startAs(this.ref);
   }
 
   /** Stops claiming jobs, synchronously. This also ends any wait inside `open`. */
@@ -221,18 +204,16 @@ export class WorkerNode {
    * Stops the background tasks. Heartbeats continue and cancels are still received, so that a canceled job does not
    * delay the drain.
    */
-  async stopTimers(): Promise<void> {
-    const { orphanedClaimWatch, recurring, fallback, blocked, limits, sweep, rescuer } = this.parts;
-    const tasks = [orphanedClaimWatch, this.#maintenance, recurring, fallback, blocked.task, sweep, rescuer];
-    await Promise.all([limits.stopChecks(), ...tasks.map(async (task) => task?.stop())]);
+  stopTimers(): Promise<void> {
+    return this.parts.background.stopTimers();
   }
 
   /**
    * Resolves when the leases for maintenance tasks and for firing schedules are released. Other nodes must wait for a
    * lease that is left behind.
    */
-  async whenLeasesReleased(): Promise<void> {
-    await Promise.all([this.#maintenance?.stop(), this.parts.recurring?.stop()]);
+  whenLeasesReleased(): Promise<void> {
+    return this.parts.background.whenLeasesReleased();
   }
 
   async whenIdle(): Promise<void> {
@@ -300,7 +281,7 @@ export class WorkerNode {
     this.parts.buckets.stop();
     this.parts.lateOutcomes.close();
     this.parts.limits.stop();
-    this.parts.awaitedEnds.stop();
+    this.parts.background.close();
     await Promise.all([this.parts.rescuer.stop(), this.#heartbeat?.stop()]);
   }
 
@@ -328,7 +309,7 @@ export class WorkerNode {
   /** Switches the heartbeat, background tasks and schedules to the node's new id or epoch. */
   renamed(node: NodeRef): void {
     this.#heartbeat?.rename(node);
-    if (this.#state === 'serving') this.#startTimers(node);
+    if (this.#state === 'serving') this.parts.background.startAs(node);
     else if (this.#state !== 'ready') return;
     this.#restoreSchedules();
     // Buckets that this node opened before it registered again (under its old epoch) no longer have an owner. The first
@@ -367,23 +348,6 @@ export class WorkerNode {
     retries.throwIfStopped();
     retries.moveToBackground();
     this.#state = 'ready';
-  }
-
-  /**
-   * Starts the node's background tasks. After the node has registered again, this switches the tasks to the new
-   * identity.
-   */
-  #startTimers(ref: NodeRef): void {
-    const { createMaintenance, recurring, fallback, awaitedEnds, blocked, limits, sweep } = this.parts;
-    void this.#maintenance?.stop();
-    this.#maintenance = createMaintenance(ref);
-    this.#maintenance.start();
-    recurring?.startAs(ref);
-    fallback?.startChecks(ref);
-    awaitedEnds.start();
-    blocked.task.start();
-    limits.startChecks();
-    sweep?.startNow();
   }
 
   async #startHeartbeat(node: NodeRef): Promise<void> {

@@ -41,6 +41,9 @@ describe('the maintenance sweep', () => {
       maxCrashRedeliveries: 3,
       logger: { log: () => undefined, warn: () => undefined, error: () => undefined },
       onError: (_task, error) => errors.push(error),
+      upkeep: undefined,
+      schedules: undefined,
+      archiver: undefined,
     });
     const swept = events.next('maintenance', ({ task }) => task === 'ratchet:sweeps');
     maintenance.start();

@@ -85,6 +85,10 @@ describe('failure handlers that no node has any more', () => {
       maxCrashRedeliveries: 3,
       logger: { log: () => undefined, warn: tell, error: tell },
       onError: (task, error) => lines.push(`${task}: ${String(error)}`),
+      upkeep: undefined,
+      buckets: undefined,
+      schedules: undefined,
+      archiver: undefined,
     });
     const done = events.next('maintenance', ({ task }) => task === 'ratchet:failure-handlers');
     maintenance.start();

@@ -184,6 +184,9 @@ describe('maintenance', () => {
       lanes: laneWatch({ store, logger: { warn: (line) => warnings.push(line) } }),
       logger: { log: () => {}, warn: (line) => warnings.push(line), error: () => {} },
       onError: (name, error) => warnings.push(`${name} ${String(error)}`),
+      buckets: undefined,
+      schedules: undefined,
+      archiver: undefined,
     });
     const looked = (): Promise<void> =>
       new Promise((resolve) => {
@@ -253,6 +256,9 @@ describe('maintenance', () => {
       maxCrashRedeliveries: 3,
       logger: { log: () => {}, warn: () => {}, error: () => {} },
       onError: (name, error) => outcomes.push(`${name} ${String(error)}`),
+      buckets: undefined,
+      schedules: undefined,
+      archiver: undefined,
     });
     maintenance.start();
     await all;

@@ -127,6 +127,9 @@ describe('the sweep of schedules whose @Recurring decorator is gone', () => {
       maxCrashRedeliveries: 3,
       logger: { log: () => undefined, warn: () => undefined, error: () => undefined },
       onError: (_task, error) => errors.push(error),
+      upkeep: undefined,
+      buckets: undefined,
+      archiver: undefined,
     });
     const round = async (task: string, ms: number): Promise<void> => {
       const done = events.next('maintenance', (each) => each.task === task && each.outcome === 'done');

@@ -59,6 +59,9 @@ function retaining(...reports: Partial<RetentionReport>[]) {
     maxCrashRedeliveries: 3,
     logger,
     onError: () => undefined,
+    buckets: undefined,
+    schedules: undefined,
+    archiver: undefined,
   });
   const round = (): Promise<void> =>
     new Promise((resolve) => {
