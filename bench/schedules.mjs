@@ -3,7 +3,7 @@
  * look at what is due beside 100 000 stored ones, and a heartbeat with and without them. Without handlers and without a planner.
  */
 import { uuidv7 } from 'uuidv7';
-import { PostgresScheduleStore } from '../build/stores/postgres/postgres-schedule-store.js';
+import { postgresScheduleStore } from '../build/stores/postgres/postgres-schedule-store.js';
 import { freshDatabase, startServer } from './server.mjs';
 import { openStore } from './turns.mjs';
 
@@ -88,7 +88,7 @@ const server = await startServer();
 try {
   const { url } = await freshDatabase(server.url, 'ratchet_bench_schedules');
   const { store, bucket } = await openStore(url);
-  const schedules = new PostgresScheduleStore(store);
+  const schedules = postgresScheduleStore(store.session);
   const { node } = bucket;
   const beat = () => store.beat({ node, graceMs: 30_000, running: 0, lagMs: 0 });
   const due = () => schedules.due({ node, leaseMs: 3_000, limit: BATCH });

@@ -3,12 +3,12 @@ import pg from 'pg';
 import { uuidv7 } from 'uuidv7';
 import { clientConfigOf } from '../build/stores/postgres/connections/connection-config.js';
 import { PoolSqlClient } from '../build/stores/postgres/connections/pool-sql-client.js';
-import { PostgresJobStore } from '../build/stores/postgres/postgres-job-store.js';
+import { postgresJobStore } from '../build/stores/postgres/postgres-job-store.js';
 
 /** A store with one registered node and one bucket. */
 export async function openStore(url) {
   const config = clientConfigOf(url);
-  const store = new PostgresJobStore({
+  const store = postgresJobStore({
     schema: 'ratchet',
     migrations: 'auto',
     engine: config,

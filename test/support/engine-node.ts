@@ -19,7 +19,7 @@ import {
 import { type LaneSettings, type WorkerSettings } from '../../lib/settings/worker-settings.js';
 import { type PostgresJobStore } from '../../lib/stores/postgres/postgres-job-store.js';
 import { PostgresLockStore } from '../../lib/stores/postgres/postgres-lock-store.js';
-import { PostgresScheduleStore } from '../../lib/stores/postgres/postgres-schedule-store.js';
+import { postgresScheduleStore } from '../../lib/stores/postgres/postgres-schedule-store.js';
 import { type JobStore } from '../../lib/store/job-store.js';
 import { type NewJob } from '../../lib/store/jobs/new-job.js';
 import { type StoreConnection } from '../../lib/store/store.js';
@@ -259,8 +259,8 @@ export async function createPostgresNode(
     jobs: real,
     queue: real,
     nodes: real,
-    locks: new PostgresLockStore(real),
-    schedules: new PostgresScheduleStore(real),
+    locks: new PostgresLockStore(real.session),
+    schedules: postgresScheduleStore(real.session),
     open: () => real.open(),
     close: () => real.close(),
   });

@@ -14,10 +14,8 @@ export function leaveOutHeartbeatThread(specPath: string): void {
   let restore = (): void => {};
   // The import waits until the spec file has been loaded, because that file may mock the driver.
   beforeAll(async () => {
-    const { prototype } = (await import('../../lib/stores/postgres/postgres-job-store.js')).PostgresJobStore;
-    const method = Object.getOwnPropertyDescriptor(prototype, 'beatProgram')!;
-    Reflect.deleteProperty(prototype, 'beatProgram');
-    restore = () => void Object.defineProperty(prototype, 'beatProgram', method);
+    const { patchJobStores } = await import('./patch-job-store.js');
+    restore = patchJobStores((store) => Reflect.set(store, 'beatProgram', undefined));
   });
   afterAll(() => restore());
 }

@@ -2,7 +2,8 @@ import type pg from 'pg';
 import { clientConfigOf } from '../../lib/stores/postgres/connections/connection-config.js';
 import { PoolSqlClient } from '../../lib/stores/postgres/connections/pool-sql-client.js';
 import {
-  PostgresJobStore,
+  type PostgresJobStore,
+  postgresJobStore,
   type PostgresJobStoreOptions,
 } from '../../lib/stores/postgres/postgres-job-store.js';
 import { type BucketRef, type NodeRef } from '../../lib/store/nodes/membership.js';
@@ -15,7 +16,7 @@ import { newId } from '../../lib/support/randomness.js';
 /** A PostgreSQL job store on a test database, as the module would build one. Not opened. */
 export function createStore(url: string, options: Partial<PostgresJobStoreOptions> = {}): PostgresJobStore {
   const engine = clientConfigOf(url);
-  return new PostgresJobStore({
+  return postgresJobStore({
     schema: 'ratchet',
     migrations: 'auto',
     engine,

@@ -1,6 +1,6 @@
 /**
  * Joins a transaction of the app: checks that the transaction reaches Ratchet's tables, marks it, and finds out how it
- * ended. `PostgresJobStore` calls this file, and so does all code that writes inside an app's transaction.
+ * ended. `postgresJobStore` calls this file, and so does all code that writes inside an app's transaction.
  *
  * To mark a transaction, Ratchet puts a unique string into a setting that disappears when the transaction ends. Every
  * write must check for that string, so that nothing is written after a commit or rollback.

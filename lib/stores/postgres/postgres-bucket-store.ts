@@ -32,7 +32,6 @@ import {
   selectLanes,
   selectMoveObstacles,
 } from './cluster/lanes.js';
-import type { PostgresJobStore } from './postgres-job-store.js';
 import { ownTransaction, type PostgresSession } from './session.js';
 import { ALL_RANKS, type MakeStatement, parseRows, type Row } from './sql.js';
 
@@ -44,9 +43,9 @@ import { ALL_RANKS, type MakeStatement, parseRows, type Row } from './sql.js';
 export class PostgresBucketStore extends BucketStore {
   readonly #session: PostgresSession;
 
-  constructor(store: PostgresJobStore) {
+  constructor(session: PostgresSession) {
     super();
-    this.#session = store.session;
+    this.#session = session;
   }
 
   override async buckets(): Promise<readonly BucketView[]> {

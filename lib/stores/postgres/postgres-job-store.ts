@@ -1,431 +1,101 @@
 /**
- * Implements `JobStore` for PostgreSQL. postgres-store.ts creates this class. Most methods only forward to the file
- * that holds the SQL, so start here to find the code behind a store method.
+ * Merges the parts `jobs`, `queue` and `nodes` and the SQL-only methods into one `JobStore`, for postgres-store.ts.
+ * Released apps patch the `JobStore` that they inject, and expect the engine to call the patched method. So the engine
+ * must use this same object as all three parts. A new method of a part needs no change in this file.
  */
+import { JobStore } from '../../store/job-store.js';
 import type { HeartbeatThread } from '../../store/nodes/heartbeat-thread.js';
-import type { RowHolder } from '../../errors/control-errors.js';
-import { TravelRefusedError } from '../../errors/store-errors.js';
-import type { BatchProgress } from '../../jobs/batches.js';
-import type { WorkflowCounts } from '../../jobs/job-filter.js';
-import type { PriorityRank } from '../../jobs/priority.js';
-import type {
-  BeatAnswer,
-  BeatRequest,
-  BucketRef,
-  BucketStatus,
-  FeatureState,
-  LostReport,
-  NodeRef,
-  NodeRegistration,
-  NodeView,
-  RescueReport,
-  RescueRequest,
-  Reservations,
-} from '../../store/nodes/membership.js';
-import type {
-  Canceled,
-  ControlAction,
-  ControlPlace,
-  ControlStep,
-  DiscardStep,
-  EndedAnswer,
-  ExecutionView,
-  FoundJobs,
-  JobQuery,
-  JobView,
-  PageRequest,
-  Redriven,
-} from '../../store/jobs/job-control.js';
-import type {
-  ClaimedJob,
-  ClaimRef,
-  ExchangeAnswer,
-  ExchangeRequest,
-  ForeignRequest,
-  ForeignStream,
-  ProbeAnswer,
-  ProbeRequest,
-  ReconcileAnswer,
-  ReconcileRequest,
-  Settlement,
-} from '../../store/queue/exchange.js';
-import { type EndedTransaction, JobStore } from '../../store/job-store.js';
-import type { FailoverWatcher, LateOutcome } from '../../store/queue/job-queue.js';
-import type {
-  FallbackNeed,
-  FallbackNeedRequest,
-  FallbackRequest,
-  RetentionReport,
-  RetentionRequest,
-  StarvingAnswer,
-  StarvingRequest,
-  UnservedLane,
-} from '../../store/upkeep/upkeep.js';
-import type { Inserted, NewJob } from '../../store/jobs/new-job.js';
-import type { LogLimits, StoredLogLine } from '../../store/jobs/job-logs.js';
-import type { SpooledJob } from '../../store/jobs/spooled-job.js';
-import type { StoreTransaction } from '../../store/transactions/sql-transaction.js';
-import type { WatchedAnswer, WatchMarks } from '../../store/jobs/watched-jobs.js';
+import { StartUp, type StartUpOptions } from '../../store/start-up.js';
 import { enlist, reachedBy, transactionEnds, writerOf } from './callers-transaction.js';
-import { BucketMoves, openBucket } from './cluster/buckets.js';
-import { fallbackNeeded, openFallback, starving } from './cluster/fallback.js';
-import { activateFeatures, reservations } from './cluster/features.js';
-import { beatProgram, sendBeat } from './cluster/heartbeat.js';
-import { findUnservedLanes } from './cluster/lanes.js';
-import { listNodes, registerNode, removeNode, returnNode, setNodeState } from './cluster/nodes.js';
-import { Rescue } from './cluster/rescue.js';
-import { discardStep } from './control/discard.js';
-import { BulkStep, countControllable } from './control/many-jobs.js';
-import { cancel, holderOf, redrive } from './control/one-job.js';
-import { countWorkflows } from './control/workflows.js';
-import { HotPath } from './exchange/exchange.js';
-import { forgetFailureHandlers } from './exchange/failure-jobs.js';
-import { foreign, probe } from './exchange/probe.js';
-import { reconcile, recordLate } from './exchange/reconcile.js';
-import { fateOf, settleWithin, isClaimHeld } from './exchange/settle-within.js';
+import { beatProgram } from './cluster/heartbeat.js';
+import { type PostgresNodes, postgresNodes } from './cluster/postgres-nodes.js';
+import { type PostgresQueue, postgresQueue } from './exchange/postgres-queue.js';
+import { fateOf, isClaimHeld, settleWithin } from './exchange/settle-within.js';
 import { FailoverCheck } from './failover/failover-check.js';
-import { appendLogs, logsOf } from './history/job-logs.js';
-import { LOG_ROWS, STEP_ROWS } from './history/job-rows.js';
 import { ensurePartitions } from './history/partitions.js';
 import { Retention } from './history/retention.js';
-import { requireStorable } from './insert/insert-jobs.js';
-import { type FirstInsert, type FirstInsertResult, insertFirst } from './insert/insert-one.js';
-import { JobInserter } from './insert/job-inserter.js';
-import { restoredIds, restoreJobs } from './insert/restore.js';
-import { StartUp, type StartUpOptions } from '../../store/start-up.js';
+import { type InsertFirst, insertFirst } from './insert/insert-one.js';
 import { type MigrationMode, Migrator } from './migrations/migrator.js';
-import { endedJobs, executionsOf, getJob, watchedJobs } from './query/by-id.js';
-import { countJobs, findPage } from './query/find-jobs.js';
+import { type PostgresJobRecords, postgresJobRecords } from './postgres-job-records.js';
 import { PostgresSession, type PostgresSessionOptions } from './session.js';
-import { progressOfBatches } from './steps/batches.js';
 
 export interface PostgresJobStoreOptions extends PostgresSessionOptions {
   readonly migrations: MigrationMode;
   readonly startup: StartUpOptions;
 }
 
-/**
- * The job store for PostgreSQL 15 and later. Claims and outcomes use dedicated connections. Background work that may
- * have to wait has its own connection, the service connection. Calls from the app use the app's DataSource or pool.
- */
-export class PostgresJobStore extends JobStore {
-  override readonly features = {
-    concurrentExchanges: true,
-    claimAhead: true,
-    admissionCheck: true,
-    errorGroups: true,
-    outages: true,
-    limits: true,
-    steps: true,
-  };
+type Parts = PostgresJobRecords & PostgresQueue & PostgresNodes;
+
+export interface PostgresJobStore extends Parts, Required<Omit<JobStore, keyof Parts>> {
   /** The session that all other parts of the PostgreSQL store share, such as the lock, bucket and schedule stores. */
   readonly session: PostgresSession;
-  readonly #inserter: JobInserter;
-  readonly #rescue: Rescue;
-  readonly #startUp: StartUp;
-  readonly #moves: BucketMoves;
-  readonly #retention: Retention;
-  readonly #hotPath: HotPath;
-  readonly #failovers: FailoverCheck;
-
-  constructor(options: PostgresJobStoreOptions) {
-    super();
-    this.session = new PostgresSession(options);
-    this.#failovers = new FailoverCheck(this.session);
-    this.#rescue = new Rescue(this.session);
-    this.#moves = new BucketMoves(this.session);
-    this.#retention = new Retention(this.session);
-    this.#inserter = new JobInserter(this.session);
-    this.#hotPath = new HotPath(this.session);
-    this.#startUp = new StartUp(
-      new Migrator(options.client, options.schema, options.migrations),
-      options.startup,
-    );
-  }
-
-  /**
-   * Waits for the database, and checks or migrates the schema.
-   *
-   * @throws DatabaseUnavailableError if the database stays unreachable. The errors of `Migrator.migrate` are passed on
-   * too.
-   */
-  override open(): Promise<void> {
-    return this.#startUp.run();
-  }
-
-  override async close(): Promise<void> {
-    this.#startUp.stop();
-    this.#retention.stop();
-    await this.session.close();
-  }
-
-  override registerNode(node: NodeRegistration): Promise<NodeRef> {
-    return this.#failovers.register(() => registerNode(this.session, node));
-  }
-
-  override returnNode(node: NodeRegistration): Promise<NodeRef | undefined> {
-    return this.#failovers.register(() => returnNode(this.session, node));
-  }
-
-  activateFeatures(names: readonly string[]): Promise<readonly FeatureState[]> {
-    return activateFeatures(this.session, names);
-  }
-
-  reservations(names: readonly string[]): Promise<Reservations> {
-    return reservations(this.session, names);
-  }
-
-  override watchFailovers(watcher: FailoverWatcher): void {
-    this.#failovers.watcher = watcher;
-  }
-
-  override hasLostServer(): Promise<boolean> {
-    return this.#failovers.hasLostServer();
-  }
-
-  override beat(request: BeatRequest): Promise<BeatAnswer> {
-    return sendBeat(this.session, request);
-  }
-
+  /** Works like `enlist`, and inserts a job with the same statement. */
+  readonly insertFirst: InsertFirst;
   /**
    * Returns the data that a worker thread needs to send heartbeats on its own connection. Returns `undefined` if the
    * connection settings cannot be passed to another thread.
    */
-  beatProgram(): Promise<HeartbeatThread | undefined> {
-    return beatProgram(this.session);
-  }
+  beatProgram(): Promise<HeartbeatThread | undefined>;
+}
 
-  override nodes(): Promise<readonly NodeView[]> {
-    return listNodes(this.session);
-  }
+const originals = new WeakSet<object>();
 
-  override setNodeState(node: NodeRef, state: 'running' | 'draining'): Promise<void> {
-    return setNodeState(this.session, node, state);
-  }
+/**
+ * Creates the job store for PostgreSQL 15 and later. Claims and outcomes use dedicated connections. Background work
+ * that may have to wait has its own connection, the service connection. Calls from the app use the app's DataSource or
+ * pool.
+ */
+export function postgresJobStore(options: PostgresJobStoreOptions): PostgresJobStore {
+  const session = new PostgresSession(options);
+  const failovers = new FailoverCheck(session);
+  const retention = new Retention(session);
+  const migrator = new Migrator(options.client, options.schema, options.migrations);
+  const startUp = new StartUp(migrator, options.startup);
+  const { features: jobFeatures, ...jobs } = postgresJobRecords(session, retention);
+  const { features: queueFeatures, ...queue } = postgresQueue(session, failovers);
+  const original: Omit<PostgresJobStore, 'features'> = {
+    ...jobs,
+    ...queue,
+    ...postgresNodes(session, failovers),
+    session,
 
-  override removeNode(node: NodeRef): Promise<void> {
-    return removeNode(this.session, node);
-  }
+    open: () => startUp.run(),
+    async close() {
+      startUp.stop();
+      retention.stop();
+      await session.close();
+    },
+    beatProgram: () => beatProgram(session),
+    async ensurePartitions(days) {
+      const [row] = await session.service(ensurePartitions, [days, session.offsetMs]);
+      return row?.['ahead'] as number;
+    },
 
-  override openBucket(node: NodeRef, lane: string, priority?: PriorityRank, id?: string): Promise<BucketRef> {
-    return openBucket(this.session, node, lane, priority, id);
-  }
+    enlist: (transaction) => enlist(session, transaction),
+    insertFirst: (request) => insertFirst(session, request),
+    transactionEnds: (ids) => transactionEnds(session, ids),
+    writerOf: (transaction, jobId) => writerOf(session, transaction, jobId),
+    reachedBy: (transaction) => reachedBy(session, transaction),
+    stands: (claim, connection) => isClaimHeld(session, claim, connection),
+    settleWithin: (transaction, settlement) =>
+      session.withPartitions(() => settleWithin(session, transaction, settlement), transaction),
+    noteCommitted: (settlement) =>
+      session.recentWrites.settled([settlement], { recorded: [settlement.id], skipped: [] }),
+    fateOf: (claim) => fateOf(session, claim),
+    hasLostServer: () => failovers.hasLostServer(),
+  };
+  // The store inherits its methods, as an instance of a class does. A patch then leaves `original` unchanged.
+  originals.add(Object.setPrototypeOf(original, JobStore.prototype) as object);
+  const features = { ...jobFeatures, ...queueFeatures };
+  return Object.assign(Object.create(original) as typeof original, { features });
+}
 
-  override starving(request: StarvingRequest): Promise<StarvingAnswer> {
-    return starving(this.session, request);
-  }
-
-  override openFallback(request: FallbackRequest): Promise<BucketRef | undefined> {
-    return openFallback(this.session, request);
-  }
-
-  override fallbackNeeded(request: FallbackNeedRequest): Promise<FallbackNeed> {
-    return fallbackNeeded(this.session, request);
-  }
-
-  override setBucketStatus(bucket: BucketRef, from: BucketStatus, to: BucketStatus): Promise<boolean> {
-    return this.#moves.move(bucket, from, to);
-  }
-
-  override async insert(
-    jobs: readonly NewJob[],
-    transaction?: StoreTransaction,
-  ): Promise<readonly Inserted[]> {
-    await requireStorable(this.session, jobs, transaction);
-    const insert = (): Promise<readonly Inserted[]> => this.#inserter.insert(jobs, transaction);
-    const answers = await this.session.withPartitions(insert, transaction);
-    this.session.recentWrites.inserted(jobs, answers, !transaction);
-    return answers;
-  }
-
-  async restore(jobs: readonly SpooledJob[]): Promise<readonly Inserted[]> {
-    await requireStorable(this.session, jobs);
-    const answers = await restoreJobs(this.session, this.#inserter, jobs);
-    this.session.recentWrites.inserted(jobs, answers, true);
-    return answers;
-  }
-
-  restoredIds(ids: readonly string[]): Promise<ReadonlyMap<string, string>> {
-    return restoredIds(this.session, ids);
-  }
-
-  override async insertClaimed(bucket: BucketRef, jobs: readonly NewJob[]): Promise<readonly ClaimedJob[]> {
-    await requireStorable(this.session, jobs);
-    return this.#hotPath.insertClaimed(bucket, jobs);
-  }
-
-  override enlist(
-    transaction: StoreTransaction,
-  ): Promise<{ readonly isolation: string; readonly id?: string }> {
-    return enlist(this.session, transaction);
-  }
-
-  /** Works like `enlist`, and inserts a job with the same statement. See `InsertFirst`. */
-  insertFirst(request: FirstInsert): Promise<FirstInsertResult> | undefined {
-    return insertFirst(this.session, request);
-  }
-
-  override transactionEnds(ids: readonly string[]): Promise<readonly EndedTransaction[]> {
-    return transactionEnds(this.session, ids);
-  }
-
-  override writerOf(transaction: StoreTransaction, jobId: string): Promise<string | undefined> {
-    return writerOf(this.session, transaction, jobId);
-  }
-
-  override reachedBy(transaction: StoreTransaction): Promise<boolean> {
-    return reachedBy(this.session, transaction);
-  }
-
-  override exchange(request: ExchangeRequest): Promise<ExchangeAnswer> {
-    return this.#hotPath.exchange(request);
-  }
-
-  override probe(request: ProbeRequest): Promise<ProbeAnswer> {
-    return probe(this.session, request);
-  }
-
-  override foreign(request: ForeignRequest): Promise<readonly ForeignStream[]> {
-    return foreign(this.session, request);
-  }
-
-  override reconcile(request: ReconcileRequest): Promise<ReconcileAnswer> {
-    return reconcile(this.session, request);
-  }
-
-  override rescueOwn(node: NodeRef, maxCrashRedeliveries: number): Promise<RescueReport> {
-    return this.#rescue.own(node, maxCrashRedeliveries);
-  }
-
-  override rescueOrphans(maxCrashRedeliveries: number, signal?: AbortSignal): Promise<RescueReport> {
-    return this.#rescue.orphans(maxCrashRedeliveries, signal);
-  }
-
-  override rescueLost(request: RescueRequest, signal?: AbortSignal): Promise<LostReport> {
-    return this.#rescue.lost(request, signal);
-  }
-
-  override recordLate(late: LateOutcome): Promise<boolean> {
-    return recordLate(this.session, late);
-  }
-
-  override get(id: string): Promise<JobView | undefined> {
-    return getJob(this.session, id);
-  }
-
-  override executions(id: string, last?: number): Promise<readonly ExecutionView[]> {
-    return executionsOf(this.session, id, last);
-  }
-
-  override cancel(id: string): Promise<Canceled> {
-    return this.session.withPartitions(() => cancel(this.session, id));
-  }
-
-  override redrive(id: string): Promise<Redriven> {
-    return redrive(this.session, id);
-  }
-
-  override holderOf(id: string): Promise<RowHolder | undefined> {
-    return holderOf(this.session, id);
-  }
-
-  override find(query: JobQuery, page: PageRequest): Promise<FoundJobs> {
-    return findPage(this.session, query, page);
-  }
-
-  override count(query: JobQuery): Promise<number> {
-    return countJobs(this.session, query);
-  }
-
-  override countControllable(action: ControlAction['kind'], query: JobQuery): Promise<number> {
-    return countControllable(this.session, action, query);
-  }
-
-  override countWorkflows(action: 'cancel' | 'redrive', query: JobQuery): Promise<WorkflowCounts> {
-    return countWorkflows(this.session, action, query);
-  }
-
-  override control(action: ControlAction, query: JobQuery, place?: ControlPlace): Promise<ControlStep> {
-    return this.session.withPartitions(() => new BulkStep(this.session, action, query, place).run());
-  }
-
-  override discard(query: JobQuery, place?: ControlPlace): Promise<DiscardStep> {
-    return discardStep(this.session, query, place);
-  }
-
-  override progressOfBatches(ids: readonly string[]): Promise<readonly BatchProgress[]> {
-    return progressOfBatches(this.session, ids);
-  }
-
-  override ended(ids: readonly string[], everywhere = false): Promise<EndedAnswer> {
-    return endedJobs(this.session, ids, everywhere);
-  }
-
-  override watched(ids: readonly string[], everywhere: boolean, marks: WatchMarks): Promise<WatchedAnswer> {
-    return watchedJobs(this.session, ids, everywhere, marks);
-  }
-
-  override appendLogs(lines: readonly StoredLogLine[], limits: LogLimits): Promise<void> {
-    return appendLogs(this.session, lines, limits);
-  }
-
-  override logs(id: string): Promise<readonly StoredLogLine[]> {
-    return logsOf(this.session, id);
-  }
-
-  override deleteLogs(ids: readonly string[]): Promise<void> {
-    return LOG_ROWS.delete(this.session, ids);
-  }
-
-  override deleteSteps(ids: readonly string[]): Promise<void> {
-    return STEP_ROWS.delete(this.session, ids);
-  }
-
-  override stands(claim: ClaimRef, connection: StoreTransaction): Promise<boolean> {
-    return isClaimHeld(this.session, claim, connection);
-  }
-
-  override settleWithin(
-    transaction: StoreTransaction,
-    settlement: Settlement & { readonly outcome: 'succeeded' | 'snoozed' },
-  ): Promise<boolean> {
-    return this.session.withPartitions(
-      () => settleWithin(this.session, transaction, settlement),
-      transaction,
-    );
-  }
-
-  override noteCommitted(settlement: Settlement): void {
-    this.session.recentWrites.settled([settlement], { recorded: [settlement.id], skipped: [] });
-  }
-
-  override fateOf(claim: { id: string; claimSeq: string; drop?: boolean }): ReturnType<JobStore['fateOf']> {
-    return fateOf(this.session, claim);
-  }
-
-  override unservedLanes(): Promise<readonly UnservedLane[]> {
-    return findUnservedLanes(this.session);
-  }
-
-  override forgetFailureHandlers(ageMs: number): Promise<readonly string[]> {
-    return forgetFailureHandlers(this.session, ageMs);
-  }
-
-  override async ensurePartitions(days: number): Promise<number> {
-    const [row] = await this.session.service(ensurePartitions, [days, this.session.offsetMs]);
-    return row?.['ahead'] as number;
-  }
-
-  override retain(request: RetentionRequest, signal?: AbortSignal): Promise<RetentionReport> {
-    return this.#retention.retain(request, signal);
-  }
-
-  override now(): Promise<Date> {
-    return this.session.now();
-  }
-
-  override travel(offsetMs: number): void {
-    if (process.env['NODE_ENV'] === 'production') throw new TravelRefusedError();
-    this.session.offsetMs = offsetMs;
-  }
+/**
+ * Returns the unpatched members of a PostgreSQL job store, or `undefined` for an app's own `JobStore`. Like
+ * `instanceof`, this function also recognizes a `Proxy` of the store, and an object that inherits from the store.
+ */
+export function originalOf(store: object): Omit<PostgresJobStore, 'features'> | undefined {
+  const prototype = Reflect.getPrototypeOf(store);
+  if (!prototype) return undefined;
+  return originals.has(prototype) ? (prototype as PostgresJobStore) : originalOf(prototype);
 }

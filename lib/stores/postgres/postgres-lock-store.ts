@@ -4,7 +4,6 @@ import type { NodeRef } from '../../store/nodes/membership.js';
 import { type FencedLeases, LockStore } from '../../store/locks/lock-store.js';
 import { PostgresFencedLeases } from './cluster/fenced-leases.js';
 import { releaseLease, renewLease, takeLease } from './cluster/leases.js';
-import type { PostgresJobStore } from './postgres-job-store.js';
 import type { PostgresSession } from './session.js';
 import type { MakeStatement } from './sql.js';
 
@@ -15,9 +14,9 @@ import type { MakeStatement } from './sql.js';
 export class PostgresLockStore extends LockStore {
   readonly #session: PostgresSession;
 
-  constructor(store: PostgresJobStore) {
+  constructor(session: PostgresSession) {
     super();
-    this.#session = store.session;
+    this.#session = session;
   }
 
   override tryLock(name: string, ttlMs: number, node: NodeRef): Promise<boolean> {

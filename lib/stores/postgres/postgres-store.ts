@@ -15,10 +15,10 @@ import { Migrator } from './migrations/migrator.js';
 import { PostgresActionLog } from './postgres-action-log.js';
 import { PostgresDataKeys } from './postgres-data-keys.js';
 import { PostgresBucketStore } from './postgres-bucket-store.js';
-import { PostgresJobStore } from './postgres-job-store.js';
+import { originalOf, type PostgresJobStore, postgresJobStore } from './postgres-job-store.js';
 import { postgresLimitStore } from './postgres-limit-store.js';
 import { PostgresLockStore } from './postgres-lock-store.js';
-import { PostgresScheduleStore } from './postgres-schedule-store.js';
+import { postgresScheduleStore } from './postgres-schedule-store.js';
 import { PostgresStatisticsStore } from './postgres-statistics-store.js';
 import { postgresStepStore } from './postgres-step-store.js';
 import { postgresTestSupport } from './postgres-test-support.js';
@@ -42,7 +42,7 @@ export interface PostgresConnection extends StoreConnection<StoreTransaction> {
 
 export async function connect(database: DatabaseChoice, context: StoreContext): Promise<PostgresConnection> {
   const link = await openDatabase(database, context);
-  const jobStore = new PostgresJobStore({
+  const jobStore = postgresJobStore({
     schema: context.schema,
     migrations: context.migrations,
     engine: link.engine,
@@ -64,7 +64,7 @@ export async function connect(database: DatabaseChoice, context: StoreContext): 
  * for any other `JobStore`. This is needed when an app reuses the `JobStore` of another app.
  */
 export function siblingsOf(jobStore: JobStore, context: StoreContext): StoreConnection | undefined {
-  return jobStore instanceof PostgresJobStore ? partsOf(jobStore, context) : undefined;
+  return originalOf(jobStore) ? partsOf(jobStore as PostgresJobStore, context) : undefined;
 }
 
 /**
@@ -93,9 +93,9 @@ function partsOf(jobStore: PostgresJobStore, context: StoreContext): StoreConnec
     jobs: jobStore,
     queue: jobStore,
     nodes: jobStore,
-    locks: new PostgresLockStore(jobStore),
-    buckets: new PostgresBucketStore(jobStore),
-    schedules: new PostgresScheduleStore(jobStore),
+    locks: new PostgresLockStore(session),
+    buckets: new PostgresBucketStore(session),
+    schedules: postgresScheduleStore(session),
     limits: postgresLimitStore(session),
     steps: postgresStepStore(session),
     waitGraph: new PostgresWaitGraph(session),
@@ -117,7 +117,7 @@ function partsOf(jobStore: PostgresJobStore, context: StoreContext): StoreConnec
     close: () => jobStore.close(),
     coordinator: () =>
       new PostgresCoordinator({
-        store: jobStore,
+        session,
         nodeId,
         worker: worker !== false,
         onHealth: healthToEvents(context.events),

@@ -26,7 +26,7 @@ export class FleetStore {
     this.#edits = edits;
     this.store = this.#broken(createStore(url));
     this.beside = this.#broken(createStore(url));
-    this.operator = new PostgresBucketStore(this.store);
+    this.operator = new PostgresBucketStore(this.store.session);
     const { service } = this.store.session.engine;
     const send = service.query.bind(service);
     service.query = (statement, parameters) => {

@@ -23,7 +23,7 @@ describe('a paused lane', () => {
 
   it('claims and starts no jobs until it is resumed, but still records outcomes', async () => {
     const lane = 'mail';
-    const lanes = new PostgresBucketStore(store);
+    const lanes = new PostgresBucketStore(store.session);
     const bucket = await store.openBucket(await registerTestNode(store), lane);
     const suspect = newJob({ lane });
     await store.insert([newJob({ lane }), newJob({ lane })]);
@@ -53,7 +53,7 @@ describe('a paused lane', () => {
 
   it('does not stop claims in other lanes', async () => {
     const bucket = await store.openBucket(await registerTestNode(store), 'other');
-    await new PostgresBucketStore(store).pauseLane('elsewhere');
+    await new PostgresBucketStore(store.session).pauseLane('elsewhere');
     await store.insert([newJob({ lane: 'other' })]);
     expect(await store.exchange(turn(bucket))).toMatchObject({ paused: false, claimed: [{ begun: true }] });
   });

@@ -20,7 +20,7 @@ describe('PostgresLockStore', () => {
     database = await createTestDatabase();
     store = createStore(database.url);
     await store.open();
-    locks = new PostgresLockStore(store);
+    locks = new PostgresLockStore(store.session);
   });
   afterEach(async () => {
     delete (store.session as { service?: unknown }).service;
@@ -80,7 +80,10 @@ describe('PostgresLockStore', () => {
       await Promise.all(stores.map((one) => one.open()));
       const won = await Promise.all(
         stores.map((one, index) =>
-          new PostgresLockStore(one).tryLock('race', TTL_MS, { id: 'same', epoch: String(index + 1) }),
+          new PostgresLockStore(one.session).tryLock('race', TTL_MS, {
+            id: 'same',
+            epoch: String(index + 1),
+          }),
         ),
       );
       expect(won.filter(Boolean)).toHaveLength(1);

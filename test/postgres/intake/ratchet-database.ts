@@ -4,7 +4,7 @@ import { ClusterMessages } from '../../../lib/cluster/cluster-messages.js';
 import { EngineEvents } from '../../../lib/events/engine-events.js';
 import { connectionConfigOf } from '../../../lib/stores/postgres/connections/connection-config.js';
 import { DataSourceSqlClient } from '../../../lib/stores/postgres/connections/data-source-sql-client.js';
-import { PostgresJobStore } from '../../../lib/stores/postgres/postgres-job-store.js';
+import { postgresJobStore } from '../../../lib/stores/postgres/postgres-job-store.js';
 import { SchedulerChildIntake } from '../../../lib/client/child-intake.js';
 import { JobMaker } from '../../../lib/client/job-maker.js';
 import { createMigratedDatabase } from '../../support/migrated-database.js';
@@ -20,7 +20,7 @@ export async function createRatchetDatabase(
   const database = await createMigratedDatabase();
   const source = (options.make ?? TYPEORM_VERSIONS[0].make)(database.url);
   await source.initialize();
-  const store = new PostgresJobStore({
+  const store = postgresJobStore({
     schema: 'ratchet',
     migrations: 'auto',
     engine: connectionConfigOf(source),

@@ -78,7 +78,7 @@ describe('failure handlers that no node has any more', () => {
       node,
       jobs: store,
       nodes: store,
-      locks: new PostgresLockStore(store),
+      locks: new PostgresLockStore(store.session),
       clock: new FakeClock(),
       events,
       retention: { historyMs: HOUR_MS, executionMs: HOUR_MS, deadLetterMs: HOUR_MS },

@@ -22,7 +22,7 @@ describe('maintenance', () => {
     database = await createTestDatabase();
     store = createStore(database.url);
     await store.open();
-    locks = new PostgresLockStore(store);
+    locks = new PostgresLockStore(store.session);
     one = await registerTestNode(store);
     two = await registerTestNode(store);
   });

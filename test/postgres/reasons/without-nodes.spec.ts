@@ -62,7 +62,10 @@ describe('explain through the public store interfaces', () => {
         },
       },
     ) as typeof inner;
-    const ports = { jobStore: { useValue: own }, lockStore: { useValue: new PostgresLockStore(inner) } };
+    const ports = {
+      jobStore: { useValue: own },
+      lockStore: { useValue: new PostgresLockStore(inner.session) },
+    };
     const app = await apps.boot({
       imports: [RatchetModule.forRoot({ connection: database.url, ...ports })],
       providers,

@@ -119,7 +119,7 @@ describe('the sweep of schedules whose @Recurring decorator is gone', () => {
       node,
       jobs: two.real,
       nodes: two.real,
-      locks: new PostgresLockStore(two.real),
+      locks: new PostgresLockStore(two.real.session),
       clock,
       events,
       schedules: sweep,

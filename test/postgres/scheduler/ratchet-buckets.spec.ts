@@ -23,7 +23,7 @@ beforeAll(async () => {
   database = await createTestDatabase();
   jobs = createStore(database.url);
   await jobs.open();
-  store = new PostgresBucketStore(jobs);
+  store = new PostgresBucketStore(jobs.session);
 });
 beforeEach(() => {
   lines = [];

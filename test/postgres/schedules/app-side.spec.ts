@@ -3,7 +3,7 @@ import pg from 'pg';
 import { DataSource } from 'typeorm';
 import { uuidv7 } from 'uuidv7';
 import { DataSourceSqlClient } from '../../../lib/stores/postgres/connections/data-source-sql-client.js';
-import { PostgresScheduleStore } from '../../../lib/stores/postgres/postgres-schedule-store.js';
+import { postgresScheduleStore } from '../../../lib/stores/postgres/postgres-schedule-store.js';
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';
 import { createStore } from '../../support/store.js';
 import { specOf } from './schedule-fixture.js';
@@ -41,7 +41,7 @@ describe("schedules in a process that has only the application's connections", (
       client: new DataSourceSqlClient(source),
       engine: () => Promise.reject(new Error('there is no engine here')),
     });
-    const schedules = new PostgresScheduleStore(store);
+    const schedules = postgresScheduleStore(store.session);
     try {
       await store.open();
       const now = await schedules.now();
@@ -94,7 +94,7 @@ describe("schedules in a process that has only the application's connections", (
 
   it('enqueue one job for concurrent triggers, even if transactions are serializable by default', async () => {
     const store = createStore(database.url, { client: new DataSourceSqlClient(source) });
-    const schedules = new PostgresScheduleStore(store);
+    const schedules = postgresScheduleStore(store.session);
     await schedules.write([
       { spec: specOf('c'), revision: undefined, anchor: new Date(), nextAt: undefined },
     ]);

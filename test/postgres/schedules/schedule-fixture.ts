@@ -1,7 +1,8 @@
 import { uuidv7 } from 'uuidv7';
 import { type PostgresJobStore } from '../../../lib/stores/postgres/postgres-job-store.js';
-import { PostgresScheduleStore } from '../../../lib/stores/postgres/postgres-schedule-store.js';
+import { postgresScheduleStore } from '../../../lib/stores/postgres/postgres-schedule-store.js';
 import {
+  type ScheduleStore,
   type DueAnswer,
   type Firing,
   type ScheduleRow,
@@ -20,7 +21,7 @@ export class ScheduleFixture {
   private constructor(
     readonly database: TestDatabase,
     readonly store: PostgresJobStore,
-    readonly schedules: PostgresScheduleStore,
+    readonly schedules: ScheduleStore,
   ) {
     const real = store.session.service.bind(store.session);
     store.session.service = async (...given) => {
@@ -36,7 +37,7 @@ export class ScheduleFixture {
     const database = await createMigratedDatabase();
     const store = createStore(database.url);
     await store.open();
-    return new ScheduleFixture(database, store, new PostgresScheduleStore(store));
+    return new ScheduleFixture(database, store, postgresScheduleStore(store.session));
   }
 
   /** Statements of the service connection fail in turn, before they are sent; `undefined` is one that does not. */

@@ -3,7 +3,8 @@ import type pg from 'pg';
 import { uuidv7 } from 'uuidv7';
 import { clientConfigOf } from '../../../lib/stores/postgres/connections/connection-config.js';
 import { type PostgresJobStore } from '../../../lib/stores/postgres/postgres-job-store.js';
-import { PostgresScheduleStore } from '../../../lib/stores/postgres/postgres-schedule-store.js';
+import { postgresScheduleStore } from '../../../lib/stores/postgres/postgres-schedule-store.js';
+import { type ScheduleStore } from '../../../lib/store/schedules/schedule-store.js';
 import { createStore } from '../../support/store.js';
 import { ScheduleFixture } from './schedule-fixture.js';
 
@@ -17,7 +18,7 @@ describe('a firing whose snapshot is older than its lock on the schedule', () =>
   let fixture: ScheduleFixture;
   let gate: pg.Client;
   let late: PostgresJobStore;
-  let schedules: PostgresScheduleStore;
+  let schedules: ScheduleStore;
 
   beforeAll(async () => {
     fixture = await ScheduleFixture.open();
@@ -35,7 +36,7 @@ describe('a firing whose snapshot is older than its lock on the schedule', () =>
         options: '-c search_path=held,pg_catalog',
       }),
     });
-    schedules = new PostgresScheduleStore(late);
+    schedules = postgresScheduleStore(late.session);
   });
   afterAll(async () => {
     await late.close();

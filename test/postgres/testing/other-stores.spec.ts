@@ -107,7 +107,10 @@ describe("manualRatchet on an app's own JobStore", () => {
         return typeof value === 'function' ? value.bind(inner) : value;
       },
     });
-    const ports = { jobStore: { useValue: own }, lockStore: { useValue: new PostgresLockStore(inner) } };
+    const ports = {
+      jobStore: { useValue: own },
+      lockStore: { useValue: new PostgresLockStore(inner.session) },
+    };
     const app = await apps.boot(
       { imports: [RatchetModule.forRoot({ connection: database.url, ...ports })], providers: [Jobs, Script] },
       manualRatchet,

@@ -1,8 +1,8 @@
 import { describe, expect, it, jest } from '@jest/globals';
 import { type JobContext, JobStore } from 'nestjs-ratchet';
 import { MAX_DELETED_ROWS } from '../../../lib/stores/postgres/history/job-rows.js';
-import { PostgresJobStore } from '../../../lib/stores/postgres/postgres-job-store.js';
 import { createTestDatabase } from '../../support/database.js';
+import { patchJobStores } from '../../support/patch-job-store.js';
 import { PostgresApps } from '../../support/postgres-apps.js';
 import { createStore } from '../../support/store.js';
 import { until } from '../../support/until.js';
@@ -21,8 +21,9 @@ describe('kept logs on a running node', () => {
   };
 
   it('wait in memory while their table is locked, and do not block the connection for wakeups and rescues', async () => {
-    const retain = jest.spyOn(PostgresJobStore.prototype, 'retain');
-    const { app, scheduler } = await apps.boot({ say }, { keepLogs: true });
+    let retain!: jest.Spied<JobStore['retain']>;
+    const stopPatching = patchJobStores((store) => (retain = jest.spyOn(store, 'retain')));
+    const { app, scheduler } = await apps.boot({ say }, { keepLogs: true }).finally(stopPatching);
     // Retention does wait for a locked table, once a round.
     await until(() => retain.mock.results.length > 0);
     await retain.mock.results[0]!.value;

@@ -2,8 +2,8 @@ import { afterAll, afterEach, beforeAll, describe, expect, it, jest } from '@jes
 import { Injectable } from '@nestjs/common';
 import { defineJob, Job, JobContext, StoreError, TransactionalJobContext } from 'nestjs-ratchet';
 import { type EntityManager } from 'typeorm';
-import { PostgresJobStore } from '../../../lib/stores/postgres/postgres-job-store.js';
 import { type JobStore } from '../../../lib/store/job-store.js';
+import { patchJobStores } from '../../support/patch-job-store.js';
 import { until } from '../../support/until.js';
 import { TransactionalFixture } from './transactional-fixture.js';
 
@@ -175,15 +175,11 @@ it('a step that writes after making its own transaction read-only eventually fai
 describe('a partition that is missing during a transactional job', () => {
   /** The hourly sweep must not bring it back before somebody needs it. */
   async function bootUnswept() {
-    const ensure = Object.getOwnPropertyDescriptor(PostgresJobStore.prototype, 'ensurePartitions')!
-      .value as JobStore['ensurePartitions'];
-    jest.spyOn(PostgresJobStore.prototype, 'ensurePartitions').mockImplementation(function (
-      this: JobStore,
-      days: number,
-    ) {
-      return days === 0 ? ensure.call(this, days) : Promise.resolve(days);
+    const stopPatching = patchJobStores((store) => {
+      const ensure = store.ensurePartitions.bind(store);
+      store.ensurePartitions = (days) => (days === 0 ? ensure(days) : Promise.resolve(days));
     });
-    return fixture.boot(Works);
+    return fixture.boot(Works).finally(stopPatching);
   }
   afterEach(() => void jest.restoreAllMocks());
 

@@ -1,7 +1,7 @@
 import { beforeEach } from '@jest/globals';
 import { type JobContext, type RecurringContext } from '../../../lib/jobs/job-definition.js';
 import { type AnnotatedSchedule, type ScheduleSpec } from '../../../lib/jobs/recurrence.js';
-import { PostgresScheduleStore } from '../../../lib/stores/postgres/postgres-schedule-store.js';
+import { postgresScheduleStore } from '../../../lib/stores/postgres/postgres-schedule-store.js';
 import {
   type OccurrenceRow,
   type ScheduleRow,
@@ -62,8 +62,8 @@ export function recurringOnAnyStore(): WorkerFixture & ScheduleTools {
 /** {@link engineFixture} for nodes with recurring schedules, in specs that need SQL. */
 export function recurringFixture(): RecurringFixture {
   const engine = engineFixture();
-  let reader: PostgresScheduleStore | undefined;
-  const store = (node: Node): PostgresScheduleStore => new PostgresScheduleStore(node.real);
+  let reader: ScheduleStore | undefined;
+  const store = (node: Node): ScheduleStore => postgresScheduleStore(node.real.session);
   const tools = scheduleTools(() => {
     if (!reader) throw new Error('no node was made yet');
     return reader;

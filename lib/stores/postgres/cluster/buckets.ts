@@ -1,6 +1,6 @@
 /**
  * Contains the SQL for the table `bucket`. A node opens its buckets, changes their status and deletes them through
- * `PostgresJobStore`. Operators drain and list buckets through `PostgresBucketStore`.
+ * `postgresNodes`. Operators drain and list buckets through `PostgresBucketStore`.
  * A claim share-locks the row of its bucket, so every status change waits for a claim that is in progress.
  */
 import { setImmediate } from 'node:timers';

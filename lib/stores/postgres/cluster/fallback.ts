@@ -1,6 +1,6 @@
 /**
  * Contains the SQL for fallback buckets, which a node opens for due jobs that no regular bucket serves. The statements
- * find such jobs, open the bucket, and check whether the bucket is still needed. `PostgresJobStore` calls this file.
+ * find such jobs, open the bucket, and check whether the bucket is still needed. `postgresNodes` calls this file.
  * The code calls the pending jobs of one lane and priority a stream, and calls a stream starving if no bucket serves
  * it.
  */

@@ -1,5 +1,5 @@
 /**
- * Activates features, and looks for reserved jobs, for `PostgresJobStore`. The trigger that rejects nodes without an
+ * Activates features, and looks for reserved jobs, for `postgresNodes`. The trigger that rejects nodes without an
  * active feature is in migrations/0018-features.ts. An activation and that trigger take the same advisory lock, so one
  * of the two always sees the other's commit.
  */

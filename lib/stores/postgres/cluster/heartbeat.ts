@@ -1,6 +1,6 @@
 /**
  * Contains the heartbeat's SQL, and prepares the data that the worker thread (beat-worker.mjs) needs to send
- * heartbeats. `PostgresJobStore` calls this file, and rescue.ts shares its conditions for buckets without an owner.
+ * heartbeats. `postgresNodes` calls this file, and rescue.ts shares its conditions for buckets without an owner.
  */
 import { dirname, join } from 'node:path';
 import { fileURLToPath } from 'node:url';

@@ -1,6 +1,6 @@
 /**
  * Contains the SQL for lanes: pausing and listing lanes, disabled priorities, moving jobs to another lane, and finding
- * lanes that no node serves. The main callers are `PostgresBucketStore` and `PostgresJobStore`. Some queries read a
+ * lanes that no node serves. The main callers are `PostgresBucketStore` and `postgresNodes`. Some queries read a
  * lane's pending jobs separately for each priority, in due order, and the code calls each such list a stream.
  */
 import type { LaneView } from '../../../store/buckets/bucket-store.js';

@@ -1,5 +1,5 @@
 /**
- * Registers, updates, removes and lists the rows of the table `node`, for `PostgresJobStore`. A node is identified by
+ * Registers, updates, removes and lists the rows of the table `node`, for `postgresNodes`. A node is identified by
  * its id and an epoch. Epochs come from a sequence, and must never repeat.
  */
 import { jsonText } from '../../../jobs/json-writer.js';

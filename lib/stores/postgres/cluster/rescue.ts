@@ -1,5 +1,5 @@
 /**
- * Rescues the jobs of nodes that have died, so that these jobs can run again. `PostgresJobStore` calls the class
+ * Rescues the jobs of nodes that have died, so that these jobs can run again. `postgresNodes` calls the class
  * `Rescue`, and the SQL follows below the class. Every statement must be safe to repeat, and safe to run on several
  * nodes at once.
  */

@@ -1,5 +1,5 @@
 /**
- * Deletes ended jobs with everything that is stored about them, one page at a time, for `PostgresJobStore.discard`.
+ * Deletes ended jobs with everything that is stored about them, one page at a time, for `JobRecords.discard`.
  * A job and its rows in other tables are deleted in one transaction, while the job's row is locked. So a redrive gets
  * either the whole job or none, and a crash leaves no data behind. No statement waits for the lock of a job.
  */

@@ -1,6 +1,6 @@
 /**
  * Cancels, pauses, resumes, reschedules or redrives all jobs that match a query, one chunk at a time.
- * `PostgresJobStore.control` runs one `BulkStep` for each chunk, and `controlStatement` builds its SQL. A step must not
+ * `JobRecords.control` runs one `BulkStep` for each chunk, and `controlStatement` builds its SQL. A step must not
  * wait for a locked row while it holds locks on other rows, because that could cause a deadlock.
  */
 import { isUuid } from '../../../support/input/values.js';

@@ -1,5 +1,5 @@
 /**
- * Cancels or redrives a single job for `PostgresJobStore`. The bulk actions in many-jobs.ts use the same CTEs, so an
+ * Cancels or redrives a single job for `postgresJobRecords`. The bulk actions in many-jobs.ts use the same CTEs, so an
  * action has the same effect on one job as on many.
  */
 import type { RowHolder } from '../../../errors/control-errors.js';

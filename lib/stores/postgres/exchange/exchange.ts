@@ -1,6 +1,6 @@
 /**
  * Builds and sends the SQL for an exchange: one request that records the outcomes of jobs, claims new jobs, or does
- * both. `PostgresJobStore` calls this for the worker.
+ * both. `postgresQueue` calls this for the worker.
  *
  * The worker does one thing in each request. It claims jobs (claim.ts), checks that its buffered jobs may still start
  * (claim.ts), or records outcomes (settle.ts). Other callers may combine these parts in one statement.

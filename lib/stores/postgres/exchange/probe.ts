@@ -2,7 +2,7 @@
  * Finds pending jobs that a claim does not reach. For each lane and priority, a claim starts to scan at a saved
  * position (a cursor), and the worker uses these queries to move that position. `probe` finds jobs that lie before the
  * position. `foreign` finds jobs behind a long run of jobs that this node has no handler for. The worker calls both
- * through `PostgresJobStore`.
+ * through `postgresQueue`.
  */
 import type { PriorityRank } from '../../../jobs/priority.js';
 import type {

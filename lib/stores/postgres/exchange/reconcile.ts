@@ -1,5 +1,5 @@
 /**
- * Resolves differences between a node and the database, for `PostgresJobStore`. `reconcile` finds out which claims and
+ * Resolves differences between a node and the database, for `postgresQueue`. `reconcile` finds out which claims and
  * outcomes were committed while replies were lost. `recordLate` stores the outcome of a handler that finished after its
  * execution had already been closed.
  */

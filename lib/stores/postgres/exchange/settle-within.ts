@@ -1,6 +1,6 @@
 /**
  * Records a job's outcome inside the handler's own transaction, so that the outcome commits together with the handler's
- * writes. Also finds out whether such a transaction committed when the reply to its COMMIT was lost. `PostgresJobStore`
+ * writes. Also finds out whether such a transaction committed when the reply to its COMMIT was lost. `postgresJobStore`
  * calls these functions.
  */
 import type { ClaimRef, Settlement } from '../../../store/queue/exchange.js';

@@ -1,6 +1,6 @@
 /**
  * Checks which writes of this process survived a failover or crash of the database, and releases the jobs that may
- * depend on lost writes. `PostgresJobStore` creates this class.
+ * depend on lost writes. `postgresJobStore` creates this class.
  *
  * The check starts in the background when a statement or heartbeat finds a new generation, which means that the server
  * may have lost commits (see generation.ts). Until the check is complete, statements that make or use a claim fail, and

@@ -1,6 +1,6 @@
 /**
- * Writes and reads the stored log lines of jobs (the table `job_log`) for `PostgresJobStore`. Lines are written on the
- * node's connection for background work (`service`). So the writes are not part of a handler's transaction, do not
+ * Writes and reads the stored log lines of jobs (the table `job_log`) for `postgresJobRecords`. Lines are written on
+ * the node's connection for background work (`service`). So the writes are not part of a handler's transaction, do not
  * delay claims, and can be saved even while handlers use every connection of the app's pool.
  */
 import type { LogLimits, StoredLogLine } from '../../../store/jobs/job-logs.js';

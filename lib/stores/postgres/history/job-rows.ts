@@ -1,5 +1,5 @@
 /**
- * Deletes the log lines and step records of jobs, for retention and `PostgresJobStore`. A job can have many rows in
+ * Deletes the log lines and step records of jobs, for retention and `postgresJobRecords`. A job can have many rows in
  * these tables, and no foreign key deletes the rows together with the job.
  */
 import type { PostgresSession } from '../session.js';

@@ -1,6 +1,6 @@
 /**
  * Deletes expired data: history, executions, dead letters, idempotency keys, signals and batches. The worker's
- * maintenance runs one round every hour, through `PostgresJobStore.retain`. Retention must not block running jobs, so
+ * maintenance runs one round every hour, through `JobRecords.retain`. Retention must not block running jobs, so
  * rows are deleted in small chunks. The class comes first in this file, and its SQL statements follow.
  */
 import { describeError } from '../../../errors/describe-error.js';

@@ -1,5 +1,5 @@
 /**
- * Decides which statements an enqueue needs, and sends them in order. `PostgresJobStore.insert` calls `JobInserter`,
+ * Decides which statements an enqueue needs, and sends them in order. `JobRecords.insert` calls `JobInserter`,
  * which uses `KeyedGroup` for several jobs with keys. A call inserts either all of its jobs or none.
  */
 import { showValue } from '../../../errors/wording.js';

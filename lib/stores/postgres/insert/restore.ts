@@ -1,6 +1,6 @@
 /**
- * Inserts jobs from the spool together with their receipts, for `PostgresJobStore`. The primary key of `job` covers only
- * live jobs, so the receipts are what keeps a job that has ended from being inserted again.
+ * Inserts jobs from the spool together with their receipts, for `postgresJobRecords`. The primary key of `job` covers
+ * only live jobs, so the receipts are what keeps a job that has ended from being inserted again.
  */
 import type { Inserted } from '../../../store/jobs/new-job.js';
 import { type KeyPlan, type KeyRow, notesToRead, planKeys } from '../../../store/rules/spooled-keys.js';

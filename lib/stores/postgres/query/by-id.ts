@@ -1,7 +1,7 @@
 /**
- * Reads jobs by id for `PostgresJobStore`: a whole job, its executions, its status, or how jobs ended. The queries run
- * on the app's connections. The queries return JSON strings, so that the app's own `pg` type parsers cannot change the
- * values.
+ * Reads jobs by id for `postgresJobRecords`: a whole job, its executions, its status, or how jobs ended. The queries
+ * run on the app's connections. The queries return JSON strings, so that the app's own `pg` type parsers cannot change
+ * the values.
  */
 import { isUuid } from '../../../support/input/values.js';
 import type { ExecutionOutcome, JobStatus, TerminalJobStatus } from '../../../jobs/job-status.js';

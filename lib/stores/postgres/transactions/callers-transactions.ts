@@ -14,7 +14,7 @@ import type { StoreTransaction } from '../../../store/transactions/sql-transacti
 import type { HandlerTransactionSource } from '../clients/client.js';
 import { runnerOf } from '../clients/typeorm.js';
 import type { InsertFirst } from '../insert/insert-one.js';
-import { PostgresJobStore } from '../postgres-job-store.js';
+import { originalOf } from '../postgres-job-store.js';
 import { faultIn } from '../connections/client-statements.js';
 import type { DatabaseLink } from '../database.js';
 import { DataSourceTransactions } from './data-source-transactions.js';
@@ -53,16 +53,15 @@ export class CallersTransactions implements Transactions<StoreTransaction> {
         ? new LentTransactions({ source, store, outsideClient: client, onEnd: this.watch.checkNow })
         : dataSource && new DataSourceTransactions(dataSource);
     this.forHandlers = transactionSource && sqlAppTransactions(store, transactionSource);
+    const original = originalOf(store);
     // An app's own `JobStore` must see every job in its method `insert`, even if it wraps a `PostgresJobStore`.
     const insertFirst: InsertFirst = (request) =>
-      store.insert === PostgresJobStore.prototype.insert
-        ? (store as PostgresJobStore).insertFirst(request)
-        : undefined;
-    const isPooled = (): boolean => store instanceof PostgresJobStore && store.session.isPooled;
+      store.insert === original?.insert ? original.insertFirst(request) : undefined;
+    const isPooled = (): boolean => original?.session.isPooled ?? false;
     this.#clients = new ClientCalls(store, this.watch, insertFirst, isPooled);
     this.#joined = new JoinedTransactions((transaction) => store.enlist(transaction), insertFirst);
     this.#afterCommit = new AfterCommit(this.#joined);
-    this.#canReadMarks = store.enlist === PostgresJobStore.prototype.enlist;
+    this.#canReadMarks = store.enlist === original?.enlist;
     this.#enlistment = new Enlistment({
       dataSource,
       reaches: (transaction) => store.reachedBy(transaction),

@@ -6,7 +6,6 @@
 import { createHash } from 'node:crypto';
 import type { Client, ClientConfig } from 'pg';
 import { redactSecrets } from '../../../support/logging/redact-secrets.js';
-import type { PostgresJobStore } from '../postgres-job-store.js';
 import type { PostgresSession } from '../session.js';
 import type { MakeStatement } from '../sql.js';
 import { realTime } from '../../../support/timing/clock.js';
@@ -21,7 +20,7 @@ import {
 import { ListenConnection, SHARED_SESSIONS } from './listen-connection.js';
 
 export interface PostgresCoordinatorOptions {
-  readonly store: PostgresJobStore;
+  readonly session: PostgresSession;
   /** The id of this node. Notifications are only sent if a node with a different id is registered. */
   readonly nodeId: string;
   /** True if this process runs a worker. A process without a worker sends wakeups, but never listens. */
@@ -45,7 +44,7 @@ export class PostgresCoordinator extends BroadcastCoordinator {
 
   constructor(options: PostgresCoordinatorOptions) {
     super({ maxBytes: PAYLOAD_BYTES });
-    const { session } = options.store;
+    const { session } = options;
     this.#session = session;
     this.#options = options;
     session.wakeupOf = this.#wakeupOf;

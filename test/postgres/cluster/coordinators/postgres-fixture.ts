@@ -18,6 +18,8 @@ export const LISTENERS = `select pid from pg_stat_activity where datname = curre
                       and (query ilike '%; listen "ratchet:%' or query ilike '%pg_listening_channels()%')`;
 
 /** A coordinator as a process of its own would have one, with what a test needs to know of it. */
+type Options = Partial<PostgresCoordinatorOptions> & { readonly store?: PostgresJobStore };
+
 export interface TestCoordinator {
   readonly coordinator: PostgresCoordinator;
   readonly store: PostgresJobStore;
@@ -56,7 +58,7 @@ export class PostgresFixture {
     return store;
   }
 
-  make(options: Partial<PostgresCoordinatorOptions> = {}): TestCoordinator {
+  make(options: Options = {}): TestCoordinator {
     const store = options.store ?? this.store();
     const clients: Client[] = [];
     const healths: CoordinatorHealth[] = [];
@@ -64,7 +66,7 @@ export class PostgresFixture {
     const waiting = new Set<(health: CoordinatorHealth) => void>();
     this.#count += 1;
     const coordinator = new PostgresCoordinator({
-      store,
+      session: store.session,
       nodeId: `node-${this.#count}`,
       worker: true,
       timing: QUICK,
@@ -106,7 +108,7 @@ export class PostgresFixture {
   }
 
   /** One that listens already. */
-  async listening(options: Partial<PostgresCoordinatorOptions> = {}): Promise<TestCoordinator> {
+  async listening(options: Options = {}): Promise<TestCoordinator> {
     const made = this.make(options);
     const up = made.next('connected');
     made.coordinator.registerWakeupListener(() => undefined);

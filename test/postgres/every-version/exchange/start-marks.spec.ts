@@ -178,7 +178,7 @@ describe('PostgresJobStore with start marks', () => {
   it('lists a marked job as started in its bucket only while the job runs', async () => {
     const node = await newNode();
     const shown = async () =>
-      (await new PostgresBucketStore(store).buckets()).find(({ id }) => id === node.bucket.id);
+      (await new PostgresBucketStore(store.session).buckets()).find(({ id }) => id === node.bucket.id);
     const jobs = await buffered(node, 4);
     await turn(node, { begin: jobs.slice(0, 2).map(keyOf), mark: 1 });
     expect(await shown()).toMatchObject({ begun: 2, buffered: 2 });

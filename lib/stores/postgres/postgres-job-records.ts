@@ -1,0 +1,75 @@
+/**
+ * Implements `JobRecords` for PostgreSQL with the code in insert/, query/, control/ and history/.
+ * postgres-job-store.ts calls this file.
+ */
+import { TravelRefusedError } from '../../errors/store-errors.js';
+import type { JobRecords } from '../../store/jobs/job-records.js';
+import type { StoreTransaction } from '../../store/transactions/sql-transaction.js';
+import { discardStep } from './control/discard.js';
+import { BulkStep, countControllable } from './control/many-jobs.js';
+import { cancel, holderOf, redrive } from './control/one-job.js';
+import { countWorkflows } from './control/workflows.js';
+import { appendLogs, logsOf } from './history/job-logs.js';
+import { LOG_ROWS, STEP_ROWS } from './history/job-rows.js';
+import type { Retention } from './history/retention.js';
+import { requireStorable } from './insert/insert-jobs.js';
+import { JobInserter } from './insert/job-inserter.js';
+import { restoredIds, restoreJobs } from './insert/restore.js';
+import { endedJobs, executionsOf, getJob, watchedJobs } from './query/by-id.js';
+import { countJobs, findPage } from './query/find-jobs.js';
+import type { PostgresSession } from './session.js';
+import { progressOfBatches } from './steps/batches.js';
+
+/** `retain` also reports the partitions that it has dropped, as `JobStore` requires. */
+export type PostgresJobRecords = Required<Omit<JobRecords<StoreTransaction>, 'retain'>> &
+  Pick<Retention, 'retain'>;
+
+export function postgresJobRecords(session: PostgresSession, retention: Retention): PostgresJobRecords {
+  const inserter = new JobInserter(session);
+  return {
+    features: { errorGroups: true, limits: true, steps: true },
+
+    async insert(jobs, transaction) {
+      await requireStorable(session, jobs, transaction);
+      const answers = await session.withPartitions(() => inserter.insert(jobs, transaction), transaction);
+      session.recentWrites.inserted(jobs, answers, !transaction);
+      return answers;
+    },
+    async restore(jobs) {
+      await requireStorable(session, jobs);
+      const answers = await restoreJobs(session, inserter, jobs);
+      session.recentWrites.inserted(jobs, answers, true);
+      return answers;
+    },
+    restoredIds: (ids) => restoredIds(session, ids),
+
+    get: (id) => getJob(session, id),
+    executions: (id, last) => executionsOf(session, id, last),
+    find: (query, page) => findPage(session, query, page),
+    count: (query) => countJobs(session, query),
+    ended: (ids, everywhere = false) => endedJobs(session, ids, everywhere),
+    watched: (ids, everywhere, marks) => watchedJobs(session, ids, everywhere, marks),
+    progressOfBatches: (ids) => progressOfBatches(session, ids),
+
+    cancel: (id) => session.withPartitions(() => cancel(session, id)),
+    redrive: (id) => redrive(session, id),
+    control: (action, query, place) =>
+      session.withPartitions(() => new BulkStep(session, action, query, place).run()),
+    countControllable: (action, query) => countControllable(session, action, query),
+    countWorkflows: (action, query) => countWorkflows(session, action, query),
+    discard: (query, place) => discardStep(session, query, place),
+    holderOf: (id) => holderOf(session, id),
+
+    appendLogs: (lines, limits) => appendLogs(session, lines, limits),
+    logs: (id) => logsOf(session, id),
+    deleteLogs: (ids) => LOG_ROWS.delete(session, ids),
+    deleteSteps: (ids) => STEP_ROWS.delete(session, ids),
+    retain: (request, signal) => retention.retain(request, signal),
+
+    now: () => session.now(),
+    travel(offsetMs) {
+      if (process.env['NODE_ENV'] === 'production') throw new TravelRefusedError();
+      session.offsetMs = offsetMs;
+    },
+  };
+}
