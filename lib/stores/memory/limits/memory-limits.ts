@@ -20,6 +20,7 @@ import {
   LimitStore,
 } from '../../../store/limits/limit-store.js';
 import { breakerState } from '../../../store/rules/breaker.js';
+import { rankLimitKeys } from '../../../store/rules/limit-keys.js';
 import { ageMs } from '../cluster-table.js';
 import { deepCopy } from '../copy.js';
 import type { MemorySession } from '../memory-session.js';
@@ -169,30 +170,21 @@ export class MemoryLimits extends LimitStore {
       const openedAt = declared?.breaker && this.#table.breakers.openedAt(limit);
       openedAt?.delete('');
       const needAttention = new Set([...stopped, ...(openedAt?.keys() ?? [])]);
-      const all = [...counts.keys(), ...needAttention, ...(changedKeys?.keys() ?? [])];
-      const rankOf = (key: string): number => Number(needAttention.has(key));
-      return [...new Set(which.key === undefined ? all : [which.key])]
-        .map((key) => ({ key, running: 0, waiting: 0, approximate: false, ...counts.get(key) }))
-        .sort(
-          (a, b) =>
-            b.running + b.waiting - a.running - a.waiting ||
-            (a.running + a.waiting === 0 ? rankOf(b.key) - rankOf(a.key) : 0) ||
-            (a.key < b.key ? -1 : 1),
-        )
-        .slice(0, which.most)
-        .map((use) => {
-          const { key } = use;
-          const queue = queues.ordered(limit, use.key);
-          const rateKey = keyed?.concurrency && !keyed.rateLimit ? '' : key;
-          const times = this.#table.timesOf({ limit, key, rateKey }, now);
-          return {
-            ...use,
-            ...times,
-            changed: deepCopy(changedKeys?.get(key)),
-            breaker: openedAt?.has(key) ? breakerState(openedAt.get(key), times.heldUntil) : undefined,
-            heldBy: queue && blockerOf(queue)?.id,
-          };
-        });
+      const others = [...counts.keys(), ...(changedKeys?.keys() ?? [])];
+      const countsOf = (key: string) => ({ running: 0, waiting: 0, approximate: false, ...counts.get(key) });
+      return rankLimitKeys({ needAttention, others }, which, countsOf).map((use) => {
+        const { key } = use;
+        const queue = queues.ordered(limit, use.key);
+        const rateKey = keyed?.concurrency && !keyed.rateLimit ? '' : key;
+        const times = this.#table.timesOf({ limit, key, rateKey }, now);
+        return {
+          ...use,
+          ...times,
+          changed: deepCopy(changedKeys?.get(key)),
+          breaker: openedAt?.has(key) ? breakerState(openedAt.get(key), times.heldUntil) : undefined,
+          heldBy: queue && blockerOf(queue)?.id,
+        };
+      });
     });
   }
 

@@ -7,6 +7,7 @@ import type { JobTurns, Turn } from '../../../jobs/turns.js';
 import type { WaitingForLimit } from '../../../store/jobs/job-control.js';
 import type { DeclaredLimit, LimitInfo, LimitKeyInfo, LimitUse } from '../../../store/limits/limit-store.js';
 import { activeTrialOf, breakerState } from '../../../store/rules/breaker.js';
+import { rankLimitKeys } from '../../../store/rules/limit-keys.js';
 import { NEVER_DUE } from '../../../store/rules/outcomes.js';
 import { type ReadyJobs, startableJobs } from '../../../store/limits/startable-jobs.js';
 import { MAX_BEHIND, type TurnFacts, waitingForOf } from '../../../store/jobs/waiting-for.js';
@@ -198,22 +199,13 @@ export async function listKeys(
     ...open,
     ...blocked.map((job) => job.keyQueue.slice(prefix.length)),
   ]);
-  const rankOf = (key: string): number => Number(needAttention.has(key));
   const isRateShared = declared?.keyed.concurrency && !declared.keyed.rateLimit;
-  const busiest = [
-    ...new Set(which.key === undefined ? [...seen, ...needAttention, ...changed] : [which.key]),
-  ]
-    .map((key) => ({ turn: { limit, key, rateKey: isRateShared ? '' : key }, key, ...countsOf(key) }))
-    .sort(
-      (a, b) =>
-        b.running + b.waiting - a.running - a.waiting ||
-        (a.running + a.waiting === 0 ? rankOf(b.key) - rankOf(a.key) : 0) ||
-        (a.key < b.key ? -1 : 1),
-    )
-    .slice(0, which.most);
-  const turns = busiest.map(({ turn }) => turn);
+  const turnOf = (key: string): Turn => ({ limit, key, rateKey: isRateShared ? '' : key });
+  const busiest = rankLimitKeys({ needAttention, others: [...seen, ...changed] }, which, countsOf);
+  const turns = busiest.map(({ key }) => turnOf(key));
   const [{ heads }] = await Promise.all([readFirstJobs(database, turns.map(limitKeyId)), states.load(turns)]);
-  return busiest.map(({ turn, ...use }) => {
+  return busiest.map((use) => {
+    const turn = turnOf(use.key);
     const times = states.timesOf(turn);
     const { breaker, changed } = states.key(limit, use.key);
     const isOpen = declared?.breaker && breaker?.isOpen && use.key !== '';
