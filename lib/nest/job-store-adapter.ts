@@ -9,6 +9,7 @@ import { BucketStore } from '../store/buckets/bucket-store.js';
 import { JobStore } from '../store/job-store.js';
 import { LockStore } from '../store/locks/lock-store.js';
 import { missingPart } from '../store/missing-part.js';
+import { OWNERS } from '../store/part-owners.js';
 import { ScheduleStore } from '../store/schedules/schedule-store.js';
 import { StatisticsStore } from '../store/operations/statistics-store.js';
 import type { StoreConnection, StoreContext } from '../store/store.js';
@@ -23,6 +24,21 @@ const ADAPTED = 'jobStore';
  * method.
  */
 const SQL_METHODS = ['enlist', 'reachedBy', 'stands', 'settleWithin', 'fateOf'];
+
+type PartMember = keyof (StoreConnection['jobs'] & StoreConnection['queue'] & StoreConnection['nodes']);
+
+/**
+ * The members of `jobs`, `queue` and `nodes` that `JobStore` does not declare. The engine uses them if the app's own
+ * `JobStore` has them, but a subclass that delegates the declared methods does not. So a new member must be optional,
+ * and does not compile until this table says what such an app loses.
+ */
+export const NEWER_MEMBERS: Record<Exclude<PartMember, keyof JobStore>, string> = {
+  restore: 'JobScheduler.restore rejects, so jobs cannot leave the spool',
+  restoredIds: 'Ratchet cannot tell whether a spooled job has reached the database',
+  activateFeatures: 'no jobs are reserved during a rolling upgrade',
+  reservations: 'nothing, because no jobs are reserved',
+  isInProcess: 'nothing, because no jobs are reserved',
+};
 
 const jobStores = new WeakMap<StoreConnection, JobStore>();
 
@@ -46,8 +62,10 @@ function forwardTo(connection: StoreConnection): JobStore {
   };
   return new Proxy(Object.assign(Object.create(JobStore.prototype) as JobStore, own), {
     get(target, key): unknown {
-      const part =
-        key in Object.prototype ? undefined : [jobs, queue, nodes].find((candidate) => key in candidate);
+      const owner = OWNERS.get(key);
+      // A store's own additions, such as the SQL methods, can be in any part.
+      const candidates = owner ? [connection[owner]] : [jobs, queue, nodes];
+      const part = key in Object.prototype ? undefined : candidates.find((candidate) => key in candidate);
       if (part && !Object.hasOwn(target, key)) {
         const member: unknown = Reflect.get(part, key);
         return typeof member === 'function' ? member.bind(part) : member;

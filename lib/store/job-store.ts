@@ -1,7 +1,7 @@
 /**
  * Declares `JobStore`, a public class that apps can inject or replace. It is older than the `Store` interface, and
- * `nest/job-store-adapter.ts` converts between the two. Apps extend this class, so a new method needs a default or must
- * be optional.
+ * `nest/job-store-adapter.ts` converts between the two. This class gets no more methods. Declare a new method as an
+ * optional member of its part's interface.
  */
 import { InvalidOptionError } from '../errors/boot-errors.js';
 import type { RowHolder } from '../errors/control-errors.js';

@@ -1,0 +1,44 @@
+/**
+ * Says which part of a store has which member, for the code that presents `jobs`, `queue` and `nodes` as one `JobStore`.
+ * Searching the parts for a name would be wrong, because a part may have an unrelated member with the same name.
+ */
+import type { JobRecords } from './jobs/job-records.js';
+import type { NodeRegistry } from './nodes/node-registry.js';
+import type { JobQueue } from './queue/job-queue.js';
+
+/** A name that two of the interfaces declare does not compile, because one object cannot have both members. */
+type Owners = Record<Exclude<keyof JobQueue, 'features'>, 'queue'> &
+  Record<keyof NodeRegistry, 'nodes'> &
+  Partial<Record<keyof JobRecords, never>>;
+
+/** The members of `queue` and `nodes`. All other names belong to `jobs`. */
+export const OWNERS: ReadonlyMap<PropertyKey, 'queue' | 'nodes'> = new Map(
+  Object.entries({
+    exchange: 'queue',
+    reconcile: 'queue',
+    recordLate: 'queue',
+    insertClaimed: 'queue',
+    probe: 'queue',
+    foreign: 'queue',
+    watchFailovers: 'queue',
+    registerNode: 'nodes',
+    returnNode: 'nodes',
+    beat: 'nodes',
+    nodes: 'nodes',
+    setNodeState: 'nodes',
+    removeNode: 'nodes',
+    forgetFailureHandlers: 'nodes',
+    activateFeatures: 'nodes',
+    reservations: 'nodes',
+    isInProcess: 'nodes',
+    openBucket: 'nodes',
+    setBucketStatus: 'nodes',
+    unservedLanes: 'nodes',
+    starving: 'nodes',
+    openFallback: 'nodes',
+    fallbackNeeded: 'nodes',
+    rescueOwn: 'nodes',
+    rescueLost: 'nodes',
+    rescueOrphans: 'nodes',
+  } satisfies Owners),
+);
