@@ -3,7 +3,7 @@
  * look at what is due beside 100 000 stored ones, and a heartbeat with and without them. Without handlers and without a planner.
  */
 import { uuidv7 } from 'uuidv7';
-import { postgresScheduleStore } from '../build/stores/postgres/postgres-schedule-store.js';
+import { postgresScheduleStore } from '../build/stores/postgres/schedules/postgres-schedule-store.js';
 import { freshDatabase, startServer } from './server.mjs';
 import { openStore } from './turns.mjs';
 

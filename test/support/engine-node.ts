@@ -18,8 +18,8 @@ import {
 } from '../../lib/events/engine-events.js';
 import { type LaneSettings, type WorkerSettings } from '../../lib/settings/worker-settings.js';
 import { type PostgresJobStore } from '../../lib/stores/postgres/postgres-job-store.js';
-import { PostgresLockStore } from '../../lib/stores/postgres/postgres-lock-store.js';
-import { postgresScheduleStore } from '../../lib/stores/postgres/postgres-schedule-store.js';
+import { PostgresLockStore } from '../../lib/stores/postgres/cluster/postgres-lock-store.js';
+import { postgresScheduleStore } from '../../lib/stores/postgres/schedules/postgres-schedule-store.js';
 import { type JobStore } from '../../lib/store/job-store.js';
 import { type NewJob } from '../../lib/store/jobs/new-job.js';
 import { type StoreConnection } from '../../lib/store/store.js';

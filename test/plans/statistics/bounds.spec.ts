@@ -2,7 +2,7 @@ import { randomUUID } from 'node:crypto';
 import { afterAll, beforeAll, describe, expect, it } from '@jest/globals';
 import { type JobFilter } from '../../../lib/jobs/job-filter.js';
 import { type PostgresJobStore } from '../../../lib/stores/postgres/postgres-job-store.js';
-import { PostgresStatisticsStore } from '../../../lib/stores/postgres/postgres-statistics-store.js';
+import { PostgresStatisticsStore } from '../../../lib/stores/postgres/statistics/postgres-statistics-store.js';
 import { RatchetStatistics } from '../../../lib/admin/statistics/ratchet-statistics.js';
 import { StatusCounts } from '../../../lib/admin/statistics/status-counts.js';
 import { type TestDatabase } from '../../support/database.js';

@@ -1,4 +1,4 @@
-import { PostgresBucketStore } from '../../../lib/stores/postgres/postgres-bucket-store.js';
+import { PostgresBucketStore } from '../../../lib/stores/postgres/cluster/postgres-bucket-store.js';
 import { type PostgresJobStore } from '../../../lib/stores/postgres/postgres-job-store.js';
 import { type Statement } from '../../../lib/stores/postgres/sql.js';
 import { StoreError } from '../../../lib/store/faults/store-fault.js';

@@ -1,5 +1,5 @@
 import { afterAll, beforeAll, describe, expect, it } from '@jest/globals';
-import { PostgresBucketStore } from '../../../lib/stores/postgres/postgres-bucket-store.js';
+import { PostgresBucketStore } from '../../../lib/stores/postgres/cluster/postgres-bucket-store.js';
 import { type PostgresJobStore } from '../../../lib/stores/postgres/postgres-job-store.js';
 import { type ClaimedJob } from '../../../lib/store/queue/exchange.js';
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';

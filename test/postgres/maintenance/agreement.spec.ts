@@ -1,9 +1,9 @@
 import { afterAll, beforeAll, describe, expect, it } from '@jest/globals';
 import { Maintenance } from '../../../lib/worker/maintenance/maintenance.js';
 import { EngineEvents } from '../../../lib/events/engine-events.js';
-import { PostgresBucketStore } from '../../../lib/stores/postgres/postgres-bucket-store.js';
+import { PostgresBucketStore } from '../../../lib/stores/postgres/cluster/postgres-bucket-store.js';
 import { type PostgresJobStore } from '../../../lib/stores/postgres/postgres-job-store.js';
-import { PostgresLockStore } from '../../../lib/stores/postgres/postgres-lock-store.js';
+import { PostgresLockStore } from '../../../lib/stores/postgres/cluster/postgres-lock-store.js';
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';
 import { FakeClock } from '../../support/fake-clock.js';
 import { createStore } from '../../support/store.js';

@@ -2,7 +2,7 @@ import { afterAll, afterEach, beforeAll, describe, expect, it } from '@jest/glob
 import { type AnnotatedSchedule, type ScheduleSpec } from '../../../lib/jobs/recurrence.js';
 import { type EngineEventMap, EngineEvents } from '../../../lib/events/engine-events.js';
 import { type PostgresJobStore } from '../../../lib/stores/postgres/postgres-job-store.js';
-import { postgresScheduleStore } from '../../../lib/stores/postgres/postgres-schedule-store.js';
+import { postgresScheduleStore } from '../../../lib/stores/postgres/schedules/postgres-schedule-store.js';
 import { ScheduleRegistration } from '../../../lib/schedules/schedule-registration.js';
 import { RuleCache } from '../../../lib/schedules/time/recurrence-rule.js';
 import { type ScheduleRow, type ScheduleStore } from '../../../lib/store/schedules/schedule-store.js';

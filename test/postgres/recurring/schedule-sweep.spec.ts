@@ -1,7 +1,7 @@
 import { beforeEach, describe, expect, it } from '@jest/globals';
 import { Maintenance } from '../../../lib/worker/maintenance/maintenance.js';
 import { EngineEvents } from '../../../lib/events/engine-events.js';
-import { PostgresLockStore } from '../../../lib/stores/postgres/postgres-lock-store.js';
+import { PostgresLockStore } from '../../../lib/stores/postgres/cluster/postgres-lock-store.js';
 import { notifyScheduleDue } from '../../../lib/schedules/recurring-parts.js';
 import { ScheduleSweep } from '../../../lib/schedules/schedule-registration.js';
 import { FakeClock, settled } from '../../support/fake-clock.js';

@@ -2,7 +2,7 @@ import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from
 import { Logger } from '@nestjs/common';
 import { uuidv7 } from 'uuidv7';
 import { EngineEvents } from '../../../lib/events/engine-events.js';
-import { PostgresBucketStore } from '../../../lib/stores/postgres/postgres-bucket-store.js';
+import { PostgresBucketStore } from '../../../lib/stores/postgres/cluster/postgres-bucket-store.js';
 import { type PostgresJobStore } from '../../../lib/stores/postgres/postgres-job-store.js';
 import { RatchetBuckets } from '../../../lib/client/ratchet-buckets.js';
 import { type BucketStore } from '../../../lib/store/buckets/bucket-store.js';

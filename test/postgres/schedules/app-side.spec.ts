@@ -3,7 +3,7 @@ import pg from 'pg';
 import { DataSource } from 'typeorm';
 import { uuidv7 } from 'uuidv7';
 import { DataSourceSqlClient } from '../../../lib/stores/postgres/connections/data-source-sql-client.js';
-import { postgresScheduleStore } from '../../../lib/stores/postgres/postgres-schedule-store.js';
+import { postgresScheduleStore } from '../../../lib/stores/postgres/schedules/postgres-schedule-store.js';
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';
 import { createStore } from '../../support/store.js';
 import { specOf } from './schedule-fixture.js';

@@ -1,6 +1,6 @@
 import { uuidv7 } from 'uuidv7';
 import { type PostgresJobStore } from '../../../lib/stores/postgres/postgres-job-store.js';
-import { postgresScheduleStore } from '../../../lib/stores/postgres/postgres-schedule-store.js';
+import { postgresScheduleStore } from '../../../lib/stores/postgres/schedules/postgres-schedule-store.js';
 import {
   type ScheduleStore,
   type DueAnswer,

@@ -3,7 +3,7 @@ import type pg from 'pg';
 import { uuidv7 } from 'uuidv7';
 import { clientConfigOf } from '../../../lib/stores/postgres/connections/connection-config.js';
 import { type PostgresJobStore } from '../../../lib/stores/postgres/postgres-job-store.js';
-import { postgresScheduleStore } from '../../../lib/stores/postgres/postgres-schedule-store.js';
+import { postgresScheduleStore } from '../../../lib/stores/postgres/schedules/postgres-schedule-store.js';
 import { type ScheduleStore } from '../../../lib/store/schedules/schedule-store.js';
 import { createStore } from '../../support/store.js';
 import { ScheduleFixture } from './schedule-fixture.js';

@@ -12,7 +12,7 @@ import {
   RecurringScheduler,
 } from 'nestjs-ratchet';
 import { manualRatchet, RatchetTester } from 'nestjs-ratchet/testing';
-import { PostgresLockStore } from '../../../lib/stores/postgres/postgres-lock-store.js';
+import { PostgresLockStore } from '../../../lib/stores/postgres/cluster/postgres-lock-store.js';
 import { Apps } from '../../support/module/app.js';
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';
 import { createStore } from '../../support/store.js';

@@ -1,7 +1,7 @@
 import { beforeEach } from '@jest/globals';
 import { type JobContext, type RecurringContext } from '../../../lib/jobs/job-definition.js';
 import { type AnnotatedSchedule, type ScheduleSpec } from '../../../lib/jobs/recurrence.js';
-import { postgresScheduleStore } from '../../../lib/stores/postgres/postgres-schedule-store.js';
+import { postgresScheduleStore } from '../../../lib/stores/postgres/schedules/postgres-schedule-store.js';
 import {
   type OccurrenceRow,
   type ScheduleRow,

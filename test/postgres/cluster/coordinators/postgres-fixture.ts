@@ -17,9 +17,9 @@ export const QUICK = { probeEveryMs: 100, replyMs: 300, firstRetryMs: 20, lastRe
 export const LISTENERS = `select pid from pg_stat_activity where datname = current_database() and pid <> pg_backend_pid()
                       and (query ilike '%; listen "ratchet:%' or query ilike '%pg_listening_channels()%')`;
 
-/** A coordinator as a process of its own would have one, with what a test needs to know of it. */
 type Options = Partial<PostgresCoordinatorOptions> & { readonly store?: PostgresJobStore };
 
+/** A coordinator as a process of its own would have one, with what a test needs to know of it. */
 export interface TestCoordinator {
   readonly coordinator: PostgresCoordinator;
   readonly store: PostgresJobStore;

@@ -1,7 +1,7 @@
 import { afterAll, beforeAll, describe, expect, it } from '@jest/globals';
 import { clientConfigOf } from '../../../../lib/stores/postgres/connections/connection-config.js';
 import { PoolSqlClient } from '../../../../lib/stores/postgres/connections/pool-sql-client.js';
-import { PostgresBucketStore } from '../../../../lib/stores/postgres/postgres-bucket-store.js';
+import { PostgresBucketStore } from '../../../../lib/stores/postgres/cluster/postgres-bucket-store.js';
 import { type PostgresJobStore } from '../../../../lib/stores/postgres/postgres-job-store.js';
 import {
   type ClaimedJob,

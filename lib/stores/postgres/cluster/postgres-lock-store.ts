@@ -1,11 +1,11 @@
-/** Implements `LockStore` for PostgreSQL. postgres-store.ts creates this class. The SQL is in cluster/leases.ts. */
-import { withLeaseRetries } from '../../store/locks/leases.js';
-import type { NodeRef } from '../../store/nodes/membership.js';
-import { type FencedLeases, LockStore } from '../../store/locks/lock-store.js';
-import { PostgresFencedLeases } from './cluster/fenced-leases.js';
-import { releaseLease, renewLease, takeLease } from './cluster/leases.js';
-import type { PostgresSession } from './session.js';
-import type { MakeStatement } from './sql.js';
+/** Implements `LockStore` for PostgreSQL. postgres-store.ts creates this class. The SQL is in leases.ts. */
+import { withLeaseRetries } from '../../../store/locks/leases.js';
+import type { NodeRef } from '../../../store/nodes/membership.js';
+import { type FencedLeases, LockStore } from '../../../store/locks/lock-store.js';
+import { PostgresFencedLeases } from './fenced-leases.js';
+import { releaseLease, renewLease, takeLease } from './leases.js';
+import type { PostgresSession } from '../session.js';
+import type { MakeStatement } from '../sql.js';
 
 /**
  * Stores leases (locks that expire) in the table `lease`. This class uses the job store's clock, and its connection for

@@ -1,8 +1,8 @@
 /**
- * Implements `LimitStore` for PostgreSQL by forwarding to the functions in limits/. postgres-store.ts calls this file.
+ * Implements `LimitStore` for PostgreSQL with the code in this folder. postgres-store.ts calls this file.
  */
-import type { LimitStore } from '../../store/limits/limit-store.js';
-import { admit } from './limits/admit.js';
+import type { LimitStore } from '../../../store/limits/limit-store.js';
+import { admit } from './admit.js';
 import {
   changeKey,
   changeLimit,
@@ -11,10 +11,10 @@ import {
   releasePermits,
   reportToBreakers,
   waitingNames,
-} from './limits/change-limits.js';
-import { limitKeys, limitNames, listLimits } from './limits/read-limits.js';
-import type { PostgresSession } from './session.js';
-import { readBacklog } from './statistics/backlog.js';
+} from './change-limits.js';
+import { limitKeys, limitNames, listLimits } from './read-limits.js';
+import type { PostgresSession } from '../session.js';
+import { readBacklog } from '../statistics/backlog.js';
 
 export function postgresLimitStore(session: PostgresSession): LimitStore {
   return {

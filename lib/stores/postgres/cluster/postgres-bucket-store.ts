@@ -1,8 +1,8 @@
 /**
  * Implements `BucketStore` for PostgreSQL, with which operators list, pause and drain buckets, lanes and nodes.
- * postgres-store.ts creates this class. The SQL is in cluster/buckets.ts and cluster/lanes.ts.
+ * postgres-store.ts creates this class. The SQL is in buckets.ts and lanes.ts.
  */
-import { isUuid } from '../../support/input/values.js';
+import { isUuid } from '../../../support/input/values.js';
 import {
   BucketStore,
   type BucketView,
@@ -12,7 +12,7 @@ import {
   type LaneView,
   type MoveStep,
   type SwitchedOff,
-} from '../../store/buckets/bucket-store.js';
+} from '../../../store/buckets/bucket-store.js';
 import {
   cordonNode,
   decodeBucket,
@@ -21,7 +21,7 @@ import {
   drainBucketsOfNode,
   selectBuckets,
   uncordonNode,
-} from './cluster/buckets.js';
+} from './buckets.js';
 import {
   agreeOnDisabled,
   decodeLane,
@@ -31,9 +31,9 @@ import {
   resumeLane,
   selectLanes,
   selectMoveObstacles,
-} from './cluster/lanes.js';
-import { ownTransaction, type PostgresSession } from './session.js';
-import { ALL_RANKS, type MakeStatement, parseRows, type Row } from './sql.js';
+} from './lanes.js';
+import { ownTransaction, type PostgresSession } from '../session.js';
+import { ALL_RANKS, type MakeStatement, parseRows, type Row } from '../sql.js';
 
 /**
  * Runs operator actions on the app's connections, so that they also work in a process without a worker. Each statement

@@ -1,11 +1,11 @@
 /**
  * Implements `StatisticsStore` and `TallyStore` for PostgreSQL. postgres-store.ts creates this class, and the SQL is in
- * statistics/. Queries use the app's connections, so they also work in a process without a worker.
+ * this folder. Queries use the app's connections, so they also work in a process without a worker.
  */
-import type { JobAction } from '../../jobs/job-status.js';
-import { jsonText } from '../../jobs/json-writer.js';
-import type { JobQuery, PageRequest } from '../../store/jobs/job-control.js';
-import type { DeclaredLimit } from '../../store/limits/limit-store.js';
+import type { JobAction } from '../../../jobs/job-status.js';
+import { jsonText } from '../../../jobs/json-writer.js';
+import type { JobQuery, PageRequest } from '../../../store/jobs/job-control.js';
+import type { DeclaredLimit } from '../../../store/limits/limit-store.js';
 import {
   type BacklogView,
   type DeadLetterSummary,
@@ -17,8 +17,8 @@ import {
   type SeriesRequest,
   StatisticsStore,
   type TallyStore,
-} from '../../store/operations/statistics-store.js';
-import { type RunQuery, isStalePlan, type PostgresSession } from './session.js';
+} from '../../../store/operations/statistics-store.js';
+import { type RunQuery, isStalePlan, type PostgresSession } from '../session.js';
 import {
   KEY_LOCK_TIMEOUT,
   type MakeStatement,
@@ -26,12 +26,12 @@ import {
   quoteLiteral,
   requireUnlocked,
   type Row,
-} from './sql.js';
-import { readBacklog } from './statistics/backlog.js';
-import { decodeDeadLetter, selectDeadLetter } from './statistics/dead-letter.js';
-import { selectJobNames, selectSmallPayloads } from './statistics/list-details.js';
-import { estimateCount, searchJobs } from './statistics/search.js';
-import { addTallies, forgetTallies, selectSeries } from './statistics/tallies.js';
+} from '../sql.js';
+import { readBacklog } from './backlog.js';
+import { decodeDeadLetter, selectDeadLetter } from './dead-letter.js';
+import { selectJobNames, selectSmallPayloads } from './list-details.js';
+import { estimateCount, searchJobs } from './search.js';
+import { addTallies, forgetTallies, selectSeries } from './tallies.js';
 
 /**
  * The PostgreSQL settings for statistics queries, which are only cheap if they use index scans and stop early. Even an

@@ -3,10 +3,10 @@
  * creates this class. Each insert also deletes some rows that are older than 90 days, so the table needs no cleanup
  * task.
  */
-import type { OperatorActedEvent } from '../../events/ratchet-event-map.js';
-import type { ActionLog, LoggedAction } from '../../store/operations/action-log.js';
-import type { PostgresSession } from './session.js';
-import { type MakeStatement, storeClock } from './sql.js';
+import type { OperatorActedEvent } from '../../../events/ratchet-event-map.js';
+import type { ActionLog, LoggedAction } from '../../../store/operations/action-log.js';
+import type { PostgresSession } from '../session.js';
+import { type MakeStatement, storeClock } from '../sql.js';
 
 const insertAction: MakeStatement = (schema) => ({
   text: `with expired as (

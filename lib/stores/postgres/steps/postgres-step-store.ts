@@ -1,14 +1,14 @@
 /**
- * Implements `StepStore` for PostgreSQL by forwarding to the functions in steps/. postgres-store.ts calls this file.
+ * Implements `StepStore` for PostgreSQL with the code in this folder. postgres-store.ts calls this file.
  */
-import type { StoreTransaction } from '../../store/transactions/sql-transaction.js';
-import type { StepStore } from '../../store/steps/step-store.js';
-import type { PostgresSession } from './session.js';
-import { batchProgress, batchState, checkBatches, closeBatch, openBatch } from './steps/batches.js';
-import { loadPage, loadRecords, loadResults } from './steps/load-records.js';
-import { isWritable, noteWithin, stepsOf, writeRecords, writeWithin } from './steps/records.js';
-import { isAwaited, isInUse, sendSignal, wake } from './steps/signals.js';
-import { checkWaits, endWaits } from './steps/waits.js';
+import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
+import type { StepStore } from '../../../store/steps/step-store.js';
+import type { PostgresSession } from '../session.js';
+import { batchProgress, batchState, checkBatches, closeBatch, openBatch } from './batches.js';
+import { loadPage, loadRecords, loadResults } from './load-records.js';
+import { isWritable, noteWithin, stepsOf, writeRecords, writeWithin } from './records.js';
+import { isAwaited, isInUse, sendSignal, wake } from './signals.js';
+import { checkWaits, endWaits } from './waits.js';
 
 export function postgresStepStore(session: PostgresSession): StepStore<StoreTransaction> {
   return {

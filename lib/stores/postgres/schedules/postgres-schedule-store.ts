@@ -1,19 +1,19 @@
 /**
- * Implements `ScheduleStore` for PostgreSQL with the code in schedules/. postgres-store.ts calls this file. Methods
+ * Implements `ScheduleStore` for PostgreSQL with the code in this folder. postgres-store.ts calls this file. Methods
  * that only a worker calls use the worker's connection for background work. All other methods use the app's
  * connections.
  */
-import { ScheduleStore, type SchedulesWithin } from '../../store/schedules/schedule-store.js';
-import type { StoreTransaction } from '../../store/transactions/sql-transaction.js';
-import { withCommitGuard } from './callers-transaction.js';
-import { dueSchedules } from './schedules/due.js';
-import { fireSchedules } from './schedules/fire.js';
-import { Promotion } from './schedules/promote.js';
-import { listOccurrences, listSchedules, schedulesByIds } from './schedules/read.js';
-import { ScheduleRemoval } from './schedules/remove.js';
-import { triggerOccurrence } from './schedules/trigger.js';
-import { writeMark, writeSchedules } from './schedules/write.js';
-import type { PostgresSession } from './session.js';
+import { ScheduleStore, type SchedulesWithin } from '../../../store/schedules/schedule-store.js';
+import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
+import { withCommitGuard } from '../callers-transaction.js';
+import { dueSchedules } from './due.js';
+import { fireSchedules } from './fire.js';
+import { Promotion } from './promote.js';
+import { listOccurrences, listSchedules, schedulesByIds } from './read.js';
+import { ScheduleRemoval } from './remove.js';
+import { triggerOccurrence } from './trigger.js';
+import { writeMark, writeSchedules } from './write.js';
+import type { PostgresSession } from '../session.js';
 
 export function postgresScheduleStore(session: PostgresSession): ScheduleStore {
   const promotion = new Promotion(session);
