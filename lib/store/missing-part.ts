@@ -1,7 +1,7 @@
 /**
  * Creates placeholders for the optional parts that a store lacks, because Nest needs a value for each token. `nest/` and the
  * test kit provide them. Every method of a placeholder rejects with an error that names the missing part, so an app that
- * never uses the part is not affected.
+ * never uses the part is not affected. That rule also covers a new method, so this file lists no methods.
  */
 const missingParts = new WeakMap<object, (method: string) => Error>();
 

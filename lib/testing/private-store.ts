@@ -17,16 +17,18 @@ import type { ScheduleRow, ScheduleStore } from '../store/schedules/schedule-sto
 import type { StepStore, StepWrite } from '../store/steps/step-store.js';
 import type { StoreConnection } from '../store/store.js';
 import type { Clock } from '../support/timing/clock.js';
+import { type Treatments, withMembers, withTreatments } from '../support/with-members.js';
 import type { MemoryJobRecords } from '../stores/memory/memory-job-records.js';
 import { registerSchedules } from './job-source.js';
 import type { MockTransaction, MockTransactions } from './mock-transactions.js';
 import { TestingNeedsDatabaseError } from './testing-errors.js';
-import { viewOf, withMethods } from './traces.js';
 
 /**
  * Wraps the connection to the memory store. No node starts in a unit test, so the limits and the `@Recurring` schedules
  * are written on the first call that needs them. The connection is never closed, so that a test can still read jobs
  * after `app.close()`.
+ *
+ * The memory store's own reply is right for a unit test, so a method needs no entry here unless it is an exception.
  */
 export function privateConnection(
   store: StoreConnection,
@@ -41,12 +43,12 @@ export function privateConnection(
     name,
     // Unlike the other methods, `insert` does not first save the handlers' limits to the store. A provider may enqueue
     // while Nest is still creating other providers, and not all handlers can be found at that time.
-    jobs: withMethods(after(declare, jobs), { insert: (given) => jobs.insert(given) }),
+    jobs: withMembers(after(declare, jobs), { insert: (given) => jobs.insert(given) }),
     queue,
     // The tester sends no heartbeats and counts no executions, so `nodes` and `series` would return misleading data.
-    nodes: withMethods(nodes, { nodes: refuse('JobStore.nodes') }),
+    nodes: withMembers(nodes, { nodes: refuse('JobStore.nodes') }),
     statistics:
-      statistics && withMethods(after(declare, statistics), { series: refuse('RatchetStatistics.series') }),
+      statistics && withMembers(after(declare, statistics), { series: refuse('RatchetStatistics.series') }),
     locks,
     limits: limits && after(declare, limits),
     schedules: schedules && after(register, servedHere(schedules, handlers)),
@@ -58,7 +60,22 @@ export function privateConnection(
     testing,
     open: () => store.open(),
     close: () => Promise.resolve(),
-  };
+    // A unit test has no database, no running node and no operator.
+    buckets: undefined,
+    tallies: undefined,
+    actions: undefined,
+    migrations: undefined,
+    transactions: undefined,
+    disconnect: undefined,
+    coordinator: undefined,
+    heartbeatThread: undefined,
+    upkeep: undefined,
+    repairFor: undefined,
+    location: undefined,
+    countConnections: undefined,
+    load: undefined,
+    watchRequests: undefined,
+  } satisfies Treatments<StoreConnection, never>;
 }
 
 function once(work: () => Promise<void>): () => Promise<void> {
@@ -66,15 +83,18 @@ function once(work: () => Promise<void>): () => Promise<void> {
   return () => (done ??= work());
 }
 
-/** Wraps a store part so that each of its methods waits for `setUp` before it runs. */
+/** Wraps a store part so that each of its methods waits for `setUp` before it runs. A test's spy does not change `part`. */
 function after<Part extends object>(setUp: () => Promise<void>, part: Part): Part {
-  return viewOf(part, (key) => {
-    const member: unknown = Reflect.get(part, key);
-    if (typeof member !== 'function' || key in Object.prototype) return member;
-    return async (...parameters: unknown[]): Promise<unknown> => {
-      await setUp();
-      return Reflect.apply(member, part, parameters);
-    };
+  return new Proxy(Object.create(Reflect.getPrototypeOf(part)) as Part, {
+    get(own, key): unknown {
+      if (Object.hasOwn(own, key)) return Reflect.get(own, key);
+      const member: unknown = Reflect.get(part, key);
+      if (typeof member !== 'function' || key in Object.prototype) return member;
+      return async (...parameters: unknown[]): Promise<unknown> => {
+        await setUp();
+        return Reflect.apply(member, part, parameters);
+      };
+    },
   });
 }
 
@@ -83,12 +103,29 @@ function privateSteps(store: StepStore): StepStore {
   const write: StepStore['write'] = (writes) => store.write(writes.map(withoutDurations));
   const writeIn = async (transaction: unknown, work: () => Promise<void>): Promise<void> =>
     transaction ? (transaction as MockTransaction).atCommit(work) : await work();
-  return withMethods(store, {
+  return withTreatments(store, {
     write,
     writeWithin: async (_, step) => (await write([step])).lost.length === 0,
     signal: (signal, transaction) => writeIn(transaction, () => store.signal(signal)),
     closeBatch: (id, how, transaction) => writeIn(transaction, () => store.closeBatch(id, how)),
-  });
+    openBatch: 'ignores its transaction',
+    isWritable: 'ignores its transaction',
+    noteWithin: 'ignores its transaction',
+    load: 'takes no transaction',
+    loadPage: 'takes no transaction',
+    loadResults: 'takes no transaction',
+    requireStorable: 'takes no transaction',
+    noteCommitted: 'takes no transaction',
+    checkWaits: 'takes no transaction',
+    endWaits: 'takes no transaction',
+    steps: 'takes no transaction',
+    wake: 'takes no transaction',
+    isAwaited: 'takes no transaction',
+    isInUse: 'takes no transaction',
+    checkBatches: 'takes no transaction',
+    batch: 'takes no transaction',
+    batchProgress: 'takes no transaction',
+  } satisfies Treatments<StepStore, 'ignores its transaction' | 'takes no transaction'>);
 }
 
 /**
@@ -106,13 +143,26 @@ function withoutDurations(write: StepWrite): StepWrite {
 function servedHere(store: ScheduleStore, handlers: HandlerRegistry): ScheduleStore {
   const marked = (rows: readonly ScheduleRow[]): ScheduleRow[] =>
     rows.map((row) => ({ ...row, served: handlers.find(row.template.name) !== undefined }));
-  return withMethods(store, {
+  return withTreatments(store, {
     list: async (request) => marked(await store.list(request)),
     async byIds(ids) {
       const found = await store.byIds(ids);
       return { ...found, schedules: marked(found.schedules) };
     },
-  });
+    supportsExtendedSchedules: 'returns no rows',
+    now: 'returns no rows',
+    write: 'returns no rows',
+    mark: 'returns no rows',
+    delete: 'returns no rows',
+    within: 'returns no rows',
+    due: 'returns no rows',
+    fire: 'returns no rows',
+    promote: 'returns no rows',
+    trigger: 'returns no rows',
+    occurrences: 'returns no rows',
+    sweep: 'returns no rows',
+    forget: 'returns no rows',
+  } satisfies Treatments<ScheduleStore, 'returns no rows'>);
 }
 
 export interface ImmediateIntakeParts extends IntakeOptions {

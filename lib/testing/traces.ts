@@ -8,8 +8,12 @@ import type { Buffered } from '../client/intake/save-buffer.js';
 import type { LimitStore } from '../store/limits/limit-store.js';
 import type { NewJob } from '../store/jobs/new-job.js';
 import type { MaybePromise } from '../support/timing/maybe-promise.js';
+import { type Treatments, withTreatments } from '../support/with-members.js';
 import type { StepStore } from '../store/steps/step-store.js';
 import type { SignalRef, TestTraces } from '../store/upkeep/test-support.js';
+
+/** The reasons why a method is not recorded. The data of a job is erased together with that job. */
+type Unrecorded = 'only reads' | 'belongs to a job' | 'is recorded earlier' | 'is a lasting setting';
 
 export class Traces {
   readonly signals: SignalRef[] = [];
@@ -68,7 +72,7 @@ export class Traces {
    * app, and ends far in the future if the clock was moved.
    */
   watchLimits(limits: LimitStore): LimitStore {
-    return withMethods(limits, {
+    return withTreatments(limits, {
       hold: (name, key, forMs) => {
         this.noteLimitKey(name, key);
         return limits.hold(name, key, forMs);
@@ -77,12 +81,22 @@ export class Traces {
         for (const { limit, key } of reports) this.noteLimitKey(limit, key);
         return (await limits.reportToBreakers?.(reports)) ?? [];
       },
-    });
+      admit: 'belongs to a job',
+      releasePermits: 'belongs to a job',
+      declare: 'is a lasting setting',
+      change: 'is a lasting setting',
+      changeKey: 'is a lasting setting',
+      waitingNames: 'only reads',
+      names: 'only reads',
+      list: 'only reads',
+      keys: 'only reads',
+      startableNames: 'only reads',
+    } satisfies Treatments<LimitStore, Unrecorded>);
   }
 
   /** Records signals and batches. They belong to no job, so erasing the jobs would not erase them. */
   watchSteps(steps: StepStore): StepStore {
-    return withMethods(steps, {
+    return withTreatments(steps, {
       signal: async (signal, transaction) => {
         await steps.signal(signal, transaction);
         this.signals.push({ name: signal.name, key: signal.key, id: signal.id });
@@ -91,7 +105,26 @@ export class Traces {
         this.batchIds.add(batch.id);
         return steps.openBatch(batch, transaction);
       },
-    });
+      closeBatch: 'is recorded earlier',
+      checkBatches: 'is recorded earlier',
+      write: 'belongs to a job',
+      writeWithin: 'belongs to a job',
+      noteCommitted: 'belongs to a job',
+      noteWithin: 'belongs to a job',
+      checkWaits: 'belongs to a job',
+      endWaits: 'belongs to a job',
+      wake: 'belongs to a job',
+      load: 'only reads',
+      loadPage: 'only reads',
+      loadResults: 'only reads',
+      requireStorable: 'only reads',
+      isWritable: 'only reads',
+      steps: 'only reads',
+      isAwaited: 'only reads',
+      isInUse: 'only reads',
+      batch: 'only reads',
+      batchProgress: 'only reads',
+    } satisfies Treatments<StepStore, Unrecorded>);
   }
 }
 
@@ -125,25 +158,4 @@ export class RecordingIntake extends Intake {
     );
     return buffered;
   }
-}
-
-/**
- * Returns a view of a store part with some methods replaced. All methods are bound to the original part, because they
- * may use its private fields.
- */
-export function withMethods<Part extends object>(part: Part, methods: Partial<Part>): Part {
-  return viewOf(part, (key) => {
-    const member: unknown = Reflect.get(Object.hasOwn(methods, key) ? methods : part, key);
-    return typeof member === 'function' && key !== 'constructor' ? member.bind(part) : member;
-  });
-}
-
-/**
- * Returns an object that has the class of `part`, but gets its members from `read`. A spy that a test sets on this
- * object does not change `part`.
- */
-export function viewOf<Part extends object>(part: Part, read: (key: string | symbol) => unknown): Part {
-  return new Proxy(Object.create(Reflect.getPrototypeOf(part)) as Part, {
-    get: (own, key): unknown => (Object.hasOwn(own, key) ? Reflect.get(own, key) : read(key)),
-  });
 }

@@ -1,12 +1,12 @@
 /**
  * Keeps two instances of one app from using the same tables. They would run each other's jobs and overwrite each other's
  * schedules. store-providers.ts wraps each connection with this file. The database itself is asked, because different
- * URLs can lead to the same database.
+ * URLs can lead to the same database. No other member needs a wrapper, because the engine sends no request before `open`.
  */
-import { override } from '../../encryption/override.js';
 import { InstanceConflictError } from '../../errors/instance-error.js';
 import { DEFAULT_INSTANCE } from '../../jobs/instance-route.js';
 import type { StoreConnection } from '../../store/store.js';
+import { withMembers } from '../../support/with-members.js';
 import type { ResolvedOptions } from '../resolve-options.js';
 import type { InstanceDirectory } from './instance-directory.js';
 
@@ -18,7 +18,7 @@ export function exclusiveStore(
 ): StoreConnection {
   if (directory.entries.length === 1 || !store.location) return store;
   const name = engine.instance ?? DEFAULT_INSTANCE;
-  return override(store, {
+  return withMembers(store, {
     async open() {
       await store.open();
       const owner = directory.claimLocation(`${store.name} ${await store.location?.()}`, name);

@@ -7,8 +7,8 @@
 import { InvalidOptionError } from '../../../errors/boot-errors.js';
 import { readOption } from '../../../support/input/option-section.js';
 import { accept, type ReadFields, type RulesFor } from '../../../support/input/reader.js';
-import { at } from '../../../support/input/shapes.js';
 import type { WithStrings } from '../../../support/input/with-strings.js';
+import { withMembers } from '../../../support/with-members.js';
 
 export type ClientRows = Record<string, unknown>[];
 
@@ -133,18 +133,9 @@ export interface HandlerTransactionOptions {
 /** The default pool size of pg, postgres.js and Knex. */
 export const DEFAULT_POOL_SIZE = 10;
 
-/**
- * Returns a proxy of `original` in which some methods are replaced. All other methods are bound to `original`, because
- * they may use private fields.
- */
+/** Returns a view of a client's object in which some methods are replaced. */
 export function withMethods<T extends object>(original: T, methods: Record<string, unknown>): T {
-  return new Proxy(original, {
-    get(_, key): unknown {
-      if (Object.hasOwn(methods, key)) return at(methods, key);
-      const value = at(original, key);
-      return typeof value === 'function' && key !== 'constructor' ? value.bind(original) : value;
-    },
-  });
+  return withMembers(original, methods as Partial<T>, { sharesState: true });
 }
 
 /**
