@@ -4,16 +4,19 @@
  * passed, so `guard` makes every earlier request fail as it would in an outage.
  */
 import { missingOptionError } from '../encryption/option-check.js';
-import { override } from '../encryption/override.js';
 import { describeError } from '../errors/describe-error.js';
 import { StoreClosedError } from '../errors/store-errors.js';
+import type { FencedLeases } from '../store/locks/lock-store.js';
 import { unlessMissing } from '../store/missing-part.js';
+import type { Examination } from '../store/operations/reason-store.js';
 import { isOutage, StoreError } from '../store/faults/store-fault.js';
 import type { StoreConnection } from '../store/store.js';
+import type { Transactions } from '../store/transactions/transactions.js';
 import { loggerOf } from '../support/logging/line-logger.js';
 import { redactedMessage } from '../support/logging/redact-error.js';
 import { Alarm, realTime, Waiters, within } from '../support/timing/clock.js';
 import { retryDelayMs, type RetryPace } from '../support/timing/retry.js';
+import { type Treatments, withTreatments } from '../support/with-members.js';
 import type { ResolvedOptions } from './resolve-options.js';
 
 /** The boot waits this long for the first reply of the database. */
@@ -23,26 +26,38 @@ const AFTER_OUTAGE: RetryPace = { firstMs: 100, maxMs: 2_000, jitter: 0.5 };
 const AFTER_FAULT: RetryPace = { firstMs: 500, maxMs: 15_000, jitter: 0.5 };
 const KEEP_ALIVE_MS = 60_000;
 
-/** The members of a `StoreConnection` whose methods send requests. */
-const PARTS = [
-  'jobs',
-  'queue',
-  'nodes',
-  'locks',
-  'buckets',
-  'schedules',
-  'limits',
-  'steps',
-  'waitGraph',
-  'statistics',
-  'tallies',
-  'reasons',
-  'actions',
-  'dataKeys',
-  'archive',
-] as const;
-/** The methods of those parts that must work before the store is open. All other methods return a promise. */
-const UNGUARDED = new Set<PropertyKey>(['open', 'close', 'watchFailovers', 'fencedLeases', 'noteCommitted']);
+/** The reasons why a member of the store needs no guard. */
+type Unguarded = 'sends no request' | 'opens or closes' | 'needs a running node' | 'is for tests';
+type Exception = Unguarded | 'is a part' | 'returns a part';
+
+type GuardedPart =
+  | StoreConnection[Exclude<keyof StoreConnection, 'name' | 'migrations' | 'transactions' | 'testing'>]
+  | Examination
+  | FencedLeases;
+type KeysWithoutPromise<Part> = Part extends object
+  ? {
+      [Key in keyof Part]-?: NonNullable<Part[Key]> extends (...parameters: never[]) => Promise<unknown>
+        ? never
+        : Key;
+    }[keyof Part]
+  : never;
+
+/**
+ * In a guarded part, every method that returns a promise rejects until the store is open. Any other member does not
+ * compile until it is listed here. `open` and `close` are listed because a part can be a whole `JobStore`.
+ */
+const EXCEPTIONS: Partial<Record<PropertyKey, Exception>> = {
+  open: 'opens or closes',
+  close: 'opens or closes',
+  features: 'sends no request',
+  isInProcess: 'sends no request',
+  supportsExtendedSchedules: 'sends no request',
+  travel: 'sends no request',
+  watchFailovers: 'sends no request',
+  noteCommitted: 'sends no request',
+  examination: 'is a part',
+  fencedLeases: 'returns a part',
+} satisfies Record<KeysWithoutPromise<GuardedPart> | 'open' | 'close', Exception>;
 
 export class BackgroundOpen {
   readonly #logger = loggerOf('RatchetStore');
@@ -76,18 +91,39 @@ export class BackgroundOpen {
   guard(store: StoreConnection): StoreConnection {
     if (this.#guarded.has(store)) return store;
     // Several parts can be one object, and `jobStoreOf` depends on that identity.
-    const parts = new Map(PARTS.map((name) => [store[name], this.#guardPart(store[name])]));
-    const { transactions } = store;
-    const guarded = override(store, {
-      ...Object.fromEntries(PARTS.map((name) => [name, parts.get(store[name])])),
-      transactions:
-        transactions &&
-        override(transactions, {
-          join: (handle, job) => {
-            if (this.#state !== 'open') throw this.#refusal();
-            return transactions.join(handle, job);
-          },
-        }),
+    const parts = new Map<unknown, unknown>();
+    const guard = <Part extends object | undefined>(part: Part): Part => {
+      if (!parts.has(part)) parts.set(part, this.#guardPart(part));
+      return parts.get(part) as Part;
+    };
+    const guarded = withTreatments(store, {
+      name: 'sends no request',
+      jobs: guard(store.jobs),
+      queue: guard(store.queue),
+      nodes: guard(store.nodes),
+      locks: guard(store.locks),
+      buckets: guard(store.buckets),
+      schedules: guard(store.schedules),
+      limits: guard(store.limits),
+      steps: guard(store.steps),
+      waitGraph: guard(store.waitGraph),
+      statistics: guard(store.statistics),
+      tallies: guard(store.tallies),
+      reasons: guard(store.reasons),
+      actions: guard(store.actions),
+      dataKeys: guard(store.dataKeys),
+      archive: guard(store.archive),
+      transactions: store.transactions && this.#guardTransactions(store.transactions),
+      migrations: 'opens or closes',
+      location: 'opens or closes',
+      disconnect: 'opens or closes',
+      testing: 'is for tests',
+      heartbeatThread: 'needs a running node',
+      upkeep: 'needs a running node',
+      coordinator: 'sends no request',
+      repairFor: 'sends no request',
+      load: 'sends no request',
+      watchRequests: 'sends no request',
       countConnections: async (coordinator) =>
         this.#state === 'open' ? await store.countConnections?.(coordinator) : undefined,
       open: () => this.#openAtBoot(store),
@@ -97,9 +133,27 @@ export class BackgroundOpen {
         this.#keepAlive.clear();
         return store.close();
       },
-    });
+    } satisfies Treatments<StoreConnection, Unguarded>);
     this.#guarded.add(guarded);
     return guarded;
+  }
+
+  #guardTransactions(transactions: Transactions): Transactions {
+    return withTreatments(transactions, {
+      join: (handle, job) => {
+        if (this.#state !== 'open') throw this.#refusal();
+        return transactions.join(handle, job);
+      },
+      forHandlers: 'needs a running node',
+      close: 'opens or closes',
+      isOpen: 'sends no request',
+      pin: 'sends no request',
+      context: 'sends no request',
+      openedByHandler: 'sends no request',
+      watchRollback: 'sends no request',
+      setUpError: 'sends no request',
+      faultIn: 'sends no request',
+    } satisfies Treatments<Transactions, Unguarded>);
   }
 
   #guardPart<Part extends object>(part: Part | undefined): Part | undefined {
@@ -107,12 +161,15 @@ export class BackgroundOpen {
     return new Proxy(part, {
       get: (_, key): unknown => {
         const member: unknown = Reflect.get(part, key);
-        if (key === 'examination') return this.#guardPart(member as object | undefined);
-        if (typeof member !== 'function' || key in Object.prototype) return member;
-        return (...parameters: unknown[]): unknown =>
-          this.#state === 'open' || UNGUARDED.has(key)
-            ? Reflect.apply(member, part, parameters)
-            : Promise.reject(this.#refusal());
+        if (key in Object.prototype) return member;
+        const exception = EXCEPTIONS[key];
+        if (exception === 'is a part') return this.#guardPart(member as object | undefined);
+        if (typeof member !== 'function') return member;
+        return (...parameters: unknown[]): unknown => {
+          if (this.#state !== 'open' && !exception) return Promise.reject(this.#refusal());
+          const result: unknown = Reflect.apply(member, part, parameters);
+          return exception === 'returns a part' ? this.#guardPart(result as object) : result;
+        };
       },
     });
   }
