@@ -5,54 +5,64 @@
  */
 import { type JobTemplate, needsDataKey } from '../jobs/recurrence.js';
 import type {
+  OccurrenceOutcome,
   ScheduleRow,
   ScheduleSpec,
   ScheduleStore,
   SchedulesWithin,
+  TriggerRequest,
 } from '../store/schedules/schedule-store.js';
+import { withMembers } from '../support/with-members.js';
 import type { Cipher, EncryptedStoreParts } from './cipher.js';
 import { ENVELOPE_PREFIX } from './data-key.js';
-import { override } from './override.js';
 import { readTemplate, storedTemplate } from './records.js';
 import { payloadLabel, PLAIN_WRITER, type ValueWriter } from './values.js';
+import type { ScheduleWrappers, WithinWrappers, Wrapped } from './wrap-store.js';
 
 export function encryptedSchedules(given: ScheduleStore, parts: EncryptedStoreParts): ScheduleStore {
   const { cipher, guardsWrites, optionCheck } = parts;
   const store = optionCheck?.guardSchedules(given) ?? given;
-  const wrapped = withValues(store, parts);
-  return override(wrapped, {
-    within: async (transaction) => withValues(await store.within(transaction), parts),
-    ...(guardsWrites && {
-      async trigger(request) {
-        const { id, payload, derived } = request;
-        const { schedules } = await store.byIds([id]);
-        await encryptOlder(store, schedules, parts);
-        const [row] = await readRows(cipher, schedules);
-        if (!row || payload === undefined) return store.trigger(request);
-        // The run would inherit the schedule's context, which must not be lost.
-        if (derived && row.template.unreadable) throw row.template.unreadable;
-        return cipher.write((forAll) => {
-          const writer = writerFor(row.template, forAll, parts);
-          return store.trigger({
-            ...request,
-            payload: writer.json(payloadLabel(row.template.name), payload),
-            ...(derived?.extras && { derived: { ...derived, extras: writer.extras(derived.extras) } }),
-          });
-        });
-      },
-    }),
-    ...(cipher.keys.isConfigured && {
-      async due(request) {
-        const answer = await store.due(request);
-        return (await encryptOlder(store, answer.due, parts)) ? store.due(request) : answer;
-      },
-    }),
+  return withMembers(store, {
+    ...valueWrappers(store, parts),
+    async within(transaction) {
+      const inside = await store.within(transaction);
+      return withMembers(inside, valueWrappers(inside, parts));
+    },
+    trigger: (request) => (guardsWrites ? trigger(store, request, parts) : store.trigger(request)),
+    async due(request) {
+      const answer = await store.due(request);
+      const hasChanged = cipher.keys.isConfigured && (await encryptOlder(store, answer.due, parts));
+      return hasChanged ? store.due(request) : answer;
+    },
+  } satisfies ScheduleWrappers<Wrapped>);
+}
+
+async function trigger(
+  store: ScheduleStore,
+  request: TriggerRequest,
+  parts: EncryptedStoreParts,
+): Promise<OccurrenceOutcome | undefined> {
+  const { cipher } = parts;
+  const { id, payload, derived } = request;
+  const { schedules } = await store.byIds([id]);
+  await encryptOlder(store, schedules, parts);
+  const [row] = await readRows(cipher, schedules);
+  if (!row || payload === undefined) return store.trigger(request);
+  // The run would inherit the schedule's context, which must not be lost.
+  if (derived && row.template.unreadable) throw row.template.unreadable;
+  return cipher.write((forAll) => {
+    const writer = writerFor(row.template, forAll, parts);
+    return store.trigger({
+      ...request,
+      payload: writer.json(payloadLabel(row.template.name), payload),
+      ...(derived?.extras && { derived: { ...derived, extras: writer.extras(derived.extras) } }),
+    });
   });
 }
 
-function withValues<Store extends SchedulesWithin>(store: Store, parts: EncryptedStoreParts): Store {
+function valueWrappers(store: SchedulesWithin, parts: EncryptedStoreParts): WithinWrappers<Wrapped> {
   const { cipher, guardsWrites } = parts;
-  const members: Partial<SchedulesWithin> = {
+  return {
     async byIds(ids) {
       const found = await store.byIds(ids);
       return { ...found, schedules: await readRows(cipher, found.schedules) };
@@ -72,7 +82,6 @@ function withValues<Store extends SchedulesWithin>(store: Store, parts: Encrypte
       return writes.some(({ spec }) => needsDataKey(spec.template)) ? cipher.write(send) : send(PLAIN_WRITER);
     },
   };
-  return override(store, members as Partial<Store>);
 }
 
 async function readRows(cipher: Cipher, rows: readonly ScheduleRow[]): Promise<readonly ScheduleRow[]> {

@@ -1,6 +1,7 @@
 /**
  * Wraps a store, so that the engine sees plain values and the store sees envelopes. `nest/encryption-providers.ts`
  * calls this. The wrappers here cover what clients read and write, and those in worker-store.ts cover running jobs.
+ * store-treatments.ts says which method belongs where.
  *
  * A process that has neither the option `encryption` nor a worker gets the wrappers for reading too, so that it never
  * shows an envelope.
@@ -12,10 +13,8 @@ import type { ReasonStore } from '../store/operations/reason-store.js';
 import type { StatisticsStore } from '../store/operations/statistics-store.js';
 import type { StepStore } from '../store/steps/step-store.js';
 import type { StoreConnection } from '../store/store.js';
-import type { Transactions } from '../store/transactions/transactions.js';
 import type { Cipher, EncryptedStoreParts } from './cipher.js';
 import { ENVELOPE_OVERHEAD } from './data-key.js';
-import { override } from './override.js';
 import {
   readEnded,
   readExecution,
@@ -29,6 +28,9 @@ import {
 } from './records.js';
 import { PLAIN_WRITER, RESERVED, type ValueWriter } from './values.js';
 import { forWorker } from './worker-store.js';
+import { type StoreWrappers, wrapStore } from './wrap-store.js';
+
+type Readers = StoreWrappers<'client reads'>;
 
 export function encryptedStore(store: StoreConnection, parts: EncryptedStoreParts): StoreConnection {
   const readable = forReading(store, parts.cipher);
@@ -40,17 +42,17 @@ export function encryptedStore(store: StoreConnection, parts: EncryptedStorePart
 function forReading(store: StoreConnection, cipher: Cipher): StoreConnection {
   const { jobs, steps, reasons, archive } = store;
   const statistics = unlessMissing(store.statistics);
-  return override(store, {
+  return wrapStore<'client reads'>(store, {
     jobs: readableJobs(jobs, cipher),
     steps: steps && readableSteps(steps, cipher),
     reasons: reasons && readableReasons(reasons, cipher),
     archive: archive && readableArchive(archive, cipher),
-    ...(statistics && { statistics: readableStatistics(statistics, cipher) }),
+    statistics: statistics && readableStatistics(statistics, cipher),
   });
 }
 
-function readableJobs(jobs: JobRecords, cipher: Cipher): JobRecords {
-  return override(jobs, {
+function readableJobs(jobs: JobRecords, cipher: Cipher): Readers['jobs'] {
+  return {
     async get(id) {
       const job = await jobs.get(id);
       return job && cipher.read((reader) => readJobView(reader, job));
@@ -80,38 +82,38 @@ function readableJobs(jobs: JobRecords, cipher: Cipher): JobRecords {
         lines.map((line) => withFault(reader, { ...line, message: reader.text('log line', line.message) })),
       );
     },
-  });
+  };
 }
 
-function readableArchive(archive: ArchiveStore, cipher: Cipher): ArchiveStore {
-  return override(archive, {
+function readableArchive(archive: ArchiveStore, cipher: Cipher): Readers['archive'] {
+  return {
     async page(...request) {
       const page = await archive.page(...request);
       return cipher.read((reader) => ({ ...page, jobs: page.jobs.map((job) => readJobView(reader, job)) }));
     },
-  });
+  };
 }
 
-function readableSteps(steps: StepStore, cipher: Cipher): StepStore {
-  return override(steps, {
+function readableSteps(steps: StepStore, cipher: Cipher): Readers['steps'] {
+  return {
     async steps(...request) {
       const listed = await steps.steps(...request);
       return cipher.read((reader) => listed.map((step) => readStepInfo(reader, step)));
     },
-  });
+  };
 }
 
-function readableReasons(reasons: ReasonStore, cipher: Cipher): ReasonStore {
-  return override(reasons, {
+function readableReasons(reasons: ReasonStore, cipher: Cipher): Readers['reasons'] {
+  return {
     async job(id) {
       const facts = await reasons.job(id);
       return facts && cipher.read((reader) => readFacts(reader, facts));
     },
-  });
+  };
 }
 
-function readableStatistics(statistics: StatisticsStore, cipher: Cipher): StatisticsStore {
-  return override(statistics, {
+function readableStatistics(statistics: StatisticsStore, cipher: Cipher): Readers['statistics'] {
+  return {
     async deadLetter() {
       const summary = await statistics.deadLetter();
       return cipher.read((reader) => ({
@@ -126,8 +128,9 @@ function readableStatistics(statistics: StatisticsStore, cipher: Cipher): Statis
         jobs: found.jobs.map((job) => ({ ...job, error: reader.headline(job.error) })),
       }));
     },
-    ...(statistics.payloads && {
-      async payloads(ids, maxBytes) {
+    payloads:
+      statistics.payloads &&
+      (async (ids, maxBytes) => {
         const maxStoredBytes = cipher.keys.isConfigured
           ? Math.ceil((maxBytes * 4) / 3) + ENVELOPE_OVERHEAD
           : maxBytes;
@@ -143,16 +146,15 @@ function readableStatistics(statistics: StatisticsStore, cipher: Cipher): Statis
               : { ...job, payload: readPayload(reader, names.get(job.id) ?? '', job.payload) },
           ),
         );
-      },
-    }),
-  });
+      }),
+  };
 }
 
 function forWriting(store: StoreConnection, cipher: Cipher): StoreConnection {
   const { jobs, steps, transactions } = store;
   const restore = jobs.restore?.bind(jobs);
-  return override(store, {
-    jobs: override(jobs, {
+  return wrapStore<'client writes'>(store, {
+    jobs: {
       insert(given, transaction) {
         const send = (writer: ValueWriter) => {
           const stored = given.map((job) => storedJob(writer, job));
@@ -161,29 +163,23 @@ function forWriting(store: StoreConnection, cipher: Cipher): StoreConnection {
         // Jobs that opt out do not wait for a slow KMS.
         return given.every(({ isPlain }) => isPlain) ? send(PLAIN_WRITER) : cipher.write(send);
       },
-      ...(restore && {
-        restore: (given) =>
-          cipher.write((writer) => restore(given.map((job) => ({ ...job, ...storedJob(writer, job) })))),
-      }),
-    }),
-    steps:
-      steps &&
-      override(steps, {
-        signal: (signal, transaction) =>
-          cipher.write((writer) =>
-            steps.signal({ ...signal, payload: writer.json('signal', signal.payload) }, transaction),
-          ),
-      }),
-    transactions: transactions && writableTransactions(transactions, cipher),
-  });
-}
-
-function writableTransactions(transactions: Transactions, cipher: Cipher): Transactions {
-  return override(transactions, {
-    join(handle, job) {
-      // Joining cannot wait for a key. Without the job, the engine inserts it afterwards, through `insert`.
-      const writer = job && cipher.writerNow();
-      return transactions.join(handle, writer && storedJob(writer, job));
+      restore:
+        restore &&
+        ((given) =>
+          cipher.write((writer) => restore(given.map((job) => ({ ...job, ...storedJob(writer, job) }))))),
+    },
+    steps: steps && {
+      signal: (signal, transaction) =>
+        cipher.write((writer) =>
+          steps.signal({ ...signal, payload: writer.json('signal', signal.payload) }, transaction),
+        ),
+    },
+    transactions: transactions && {
+      join(handle, job) {
+        // Joining cannot wait for a key. Without the job, the engine inserts it afterwards, through `insert`.
+        const writer = job && cipher.writerNow();
+        return transactions.join(handle, writer && storedJob(writer, job));
+      },
     },
   });
 }

@@ -11,8 +11,9 @@ import type { ScheduleStore, SchedulesWithin } from '../store/schedules/schedule
 import { isOutage } from '../store/faults/store-fault.js';
 import type { StoreConnection } from '../store/store.js';
 import { realTime, within } from '../support/timing/clock.js';
+import { withMembers } from '../support/with-members.js';
 import type { KeyRing } from './key-ring.js';
-import { override } from './override.js';
+import { type ScheduleWrappers, type WithinWrappers, wrapStore } from './wrap-store.js';
 
 /** The boot, and a write before the check has ended, wait at most this long for the check. */
 const MAX_WAIT_MS = 1_000;
@@ -37,37 +38,35 @@ export class EncryptionOptionCheck implements OnApplicationBootstrap {
   guardStore(store: StoreConnection): StoreConnection {
     const { jobs, steps, transactions } = store;
     const restore = jobs.restore?.bind(jobs);
-    return override(store, {
-      jobs: override(jobs, {
+    return wrapStore<'client writes'>(store, {
+      jobs: {
         insert: (given, transaction) => this.#before(transaction, () => jobs.insert(given, transaction)),
-        ...(restore && { restore: (given) => this.#before(undefined, () => restore(given)) }),
-      }),
-      steps:
-        steps &&
-        override(steps, {
-          signal: (signal, transaction) => this.#before(transaction, () => steps.signal(signal, transaction)),
-        }),
-      transactions:
-        transactions &&
-        override(transactions, {
-          join: (handle, job) => {
-            void this.#start();
-            // Without the job, the engine calls `insert` afterwards, which rejects.
-            return transactions.join(handle, this.#refusal ? undefined : job);
-          },
-        }),
+        restore: restore && ((given) => this.#before(undefined, () => restore(given))),
+      },
+      steps: steps && {
+        signal: (signal, transaction) => this.#before(transaction, () => steps.signal(signal, transaction)),
+      },
+      transactions: transactions && {
+        join: (handle, job) => {
+          void this.#start();
+          // Without the job, the engine calls `insert` afterwards, which rejects.
+          return transactions.join(handle, this.#refusal ? undefined : job);
+        },
+      },
     });
   }
 
   guardSchedules(store: ScheduleStore): ScheduleStore {
-    return override(store, {
+    return withMembers(store, {
       write: (writes) => this.#before(undefined, () => store.write(writes)),
       trigger: (request) => this.#before(undefined, () => store.trigger(request)),
       within: async (transaction): Promise<SchedulesWithin> => {
         const inside = await store.within(transaction);
-        return override(inside, { write: (writes) => this.#before(transaction, () => inside.write(writes)) });
+        return withMembers(inside, {
+          write: (writes) => this.#before(transaction, () => inside.write(writes)),
+        } satisfies WithinWrappers<'client writes'>);
       },
-    });
+    } satisfies ScheduleWrappers<'client writes'>);
   }
 
   /** A write in a transaction does not wait, because that transaction may hold the only connection of the pool. */

@@ -16,7 +16,6 @@ import { realTime, sleep } from '../support/timing/clock.js';
 import type { MaybePromise } from '../support/timing/maybe-promise.js';
 import type { Cipher, EncryptedStoreParts } from './cipher.js';
 import { ENVELOPE_OVERHEAD } from './data-key.js';
-import { override } from './override.js';
 import {
   readClaimedJob,
   readRecord,
@@ -27,6 +26,9 @@ import {
   storedSettlement,
 } from './records.js';
 import { PLAIN_WRITER, type ValueReader, type ValueWriter } from './values.js';
+import { type StoreWrappers, wrapStore } from './wrap-store.js';
+
+type Wrappers = StoreWrappers<'worker uses'>;
 
 /**
  * If a node has claimed only jobs that it cannot run without a key, it waits this long before its next claim. Otherwise
@@ -38,15 +40,25 @@ const MAX_ENDED_JOBS = 10_000;
 /** The end of a claim is not always seen here, for example after a cancel. The oldest claims are then forgotten. */
 const MAX_CLAIMED_JOBS = 100_000;
 
+/** Some methods take a whole record, but store none of its values. Removing the values costs less than encrypting them. */
+const NO_INPUT = { payload: null, metadata: undefined, lastError: undefined, trace: undefined };
+const NO_OUTPUT = { result: undefined, error: undefined, progress: undefined };
+const NO_STEP_OUTPUT = { value: undefined, error: undefined };
+
 export function forWorker(store: StoreConnection, parts: EncryptedStoreParts): StoreConnection {
-  const { queue, jobs, limits, steps, transactions } = store;
+  const { queue, jobs, limits, steps, transactions, testing } = store;
   const claims = new Claims(parts);
-  return override(store, {
+  return wrapStore<'worker uses'>(store, {
     queue: workerQueue(queue, claims, parts.cipher),
     jobs: workerLogs(jobs, claims),
     limits: limits && workerLimits(limits, claims),
     steps: steps && workerSteps(steps, claims, parts.cipher),
     transactions: transactions && workerTransactions(transactions, claims),
+    testing: testing && {
+      keepPermits:
+        testing.keepPermits &&
+        (async (job, ...rest) => testing.keepPermits?.({ ...job, ...NO_INPUT }, ...rest)),
+    },
   });
 }
 
@@ -100,8 +112,8 @@ function addBounded(ids: Set<string>, id: string, maxSize: number): void {
   ids.add(id);
 }
 
-function workerQueue(queue: JobQueue, claims: Claims, cipher: Cipher): JobQueue {
-  return override(queue, {
+function workerQueue(queue: JobQueue, claims: Claims, cipher: Cipher): Wrappers['queue'] {
+  return {
     async exchange(request) {
       const preparing = request.want > 0 && request.settle.length === 0 ? claims.prepare() : undefined;
       if (preparing) await preparing;
@@ -123,15 +135,15 @@ function workerQueue(queue: JobQueue, claims: Claims, cipher: Cipher): JobQueue 
       queue.recordLate(
         late.error ? { ...late, error: claims.writers()(late.jobId).error(late.error) } : late,
       ),
-    ...(queue.insertClaimed && {
-      async insertClaimed(bucket, jobs) {
+    insertClaimed:
+      queue.insertClaimed &&
+      (async (bucket, jobs) => {
         const writer = cipher.writerNow();
         if (!writer) return [];
         const stored = jobs.map((job) => storedJob(writer, job));
         return claims.read((await queue.insertClaimed?.(bucket, stored)) ?? []);
-      },
-    }),
-  });
+      }),
+  };
 }
 
 function withStoredOutput(
@@ -148,17 +160,17 @@ function withStoredOutput(
   };
 }
 
-function workerLimits(limits: LimitStore, claims: Claims): LimitStore {
-  return override(limits, {
+function workerLimits(limits: LimitStore, claims: Claims): Wrappers['limits'] {
+  return {
     async admit(request) {
       const answer = await limits.admit(request);
       return { ...answer, claimed: await claims.read(answer.claimed) };
     },
-  });
+  };
 }
 
-function workerLogs(jobs: JobRecords, claims: Claims): JobRecords {
-  return override(jobs, {
+function workerLogs(jobs: JobRecords, claims: Claims): Wrappers['jobs'] {
+  return {
     appendLogs(lines, limits) {
       const writerOf = claims.writers();
       const stored = lines.map((line) => ({
@@ -170,29 +182,28 @@ function workerLogs(jobs: JobRecords, claims: Claims): JobRecords {
       const logBytes = Math.ceil((limits.logBytes * 4) / 3) + limits.logLines * ENVELOPE_OVERHEAD;
       return jobs.appendLogs(stored, isEncrypted ? { ...limits, logBytes } : limits);
     },
-  });
+  };
 }
 
-function workerTransactions(transactions: Transactions, claims: Claims): Transactions {
+function workerTransactions(transactions: Transactions, claims: Claims): Wrappers['transactions'] {
   const { forHandlers } = transactions;
-  if (!forHandlers) return transactions;
-  return override(transactions, {
-    forHandlers: override(forHandlers, {
+  return {
+    forHandlers: forHandlers && {
       settle: (transaction, settlement) =>
         forHandlers.settle(transaction, storedSettlement(claims.writers()(settlement.id), settlement)),
       noteCommitted(settlement) {
         claims.noteEnded([settlement.id]);
-        forHandlers.noteCommitted?.(settlement);
+        forHandlers.noteCommitted?.({ ...settlement, ...NO_OUTPUT });
       },
-    }),
-  });
+    },
+  };
 }
 
 /**
  * If a job's records cannot be decrypted, a request for many jobs sends that job to `loadPage`, which serves only one job
  * and so can reject with the reason.
  */
-function workerSteps(steps: StepStore, claims: Claims, cipher: Cipher): StepStore {
+function workerSteps(steps: StepStore, claims: Claims, cipher: Cipher): Wrappers['steps'] {
   const stored = (write: StepWrite): StepWrite => {
     const writer = claims.writers()(write.id);
     return { ...write, records: write.records.map((record) => storedRecord(writer, record)) };
@@ -202,9 +213,16 @@ function workerSteps(steps: StepStore, claims: Claims, cipher: Cipher): StepStor
     if (fault) throw fault;
     return value;
   };
-  return override(steps, {
+  return {
     write: (writes) => steps.write(writes.map(stored)),
     writeWithin: (transaction, write) => steps.writeWithin(transaction, stored(write)),
+    noteCommitted:
+      steps.noteCommitted &&
+      ((write) =>
+        steps.noteCommitted?.({
+          ...write,
+          records: write.records.map((record) => ({ ...record, ...NO_STEP_OUTPUT })),
+        })),
     async load(wanted) {
       const loaded = await steps.load(wanted);
       const readAll = (reader: ValueReader, records: readonly StepRecord[] | 'large') => {
@@ -254,7 +272,7 @@ function workerSteps(steps: StepStore, claims: Claims, cipher: Cipher): StepStor
         return { ...answer, lost, values };
       });
     },
-  });
+  };
 }
 
 /** The store measures the envelope of a result that it leaves out, but `limits.stepBytes` counts the plain result. */
