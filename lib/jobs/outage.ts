@@ -15,7 +15,7 @@ export const MAX_OUTAGE_MS = 86_400_000;
 
 /**
  * When a job is snoozed because the database or the app's database client failed, the stored error starts with this
- * text. `explain` searches for it.
+ * text. `explain` searches for it, because no column holds the cause. The text is a stored encoding, and must not change.
  */
 export const DATABASE_FAULT = 'Database fault: ';
 
@@ -107,6 +107,7 @@ function countsInSeconds(error: unknown): boolean {
   const isSlack = code === 'slack_webapi_rate_limited_error';
   const isWorkOs = name === 'RateLimitExceededException' && propertyOf(error, 'requestID') !== undefined;
   const isClerk = propertyOf(error, 'clerkError') === true || name === 'ClerkAPIResponseError';
+  // The errors of Vercel's blob SDK have neither a code nor a name of their own.
   const isVercelBlob = message.startsWith('Vercel Blob: ');
   // Only the stack distinguishes the errors of Vercel's queue SDK from an app's own errors. A bundled app has no
   // package path in its stack, so the pattern also matches the name of the SDK's function.

@@ -148,7 +148,7 @@ export class TestExecutions {
     const handler = handlers.find(name);
     if (!handler?.transactional || transactions) return;
     await source.settle({ id, claimSeq, outcome: 'released' });
-    throw new TestingNeedsDatabaseError(`${handler.owner} is transactional`);
+    throw new TestingNeedsDatabaseError(`${handler.owner} is transactional`, true);
   }
 
   /**
@@ -240,7 +240,7 @@ export class TestExecutions {
       context: undefined,
       mayBeStrict: () => false,
       begin: (_, { owner }) => {
-        refusal ??= new TestingNeedsDatabaseError(`${owner} is transactional`);
+        refusal ??= new TestingNeedsDatabaseError(`${owner} is transactional`, true);
         return Promise.resolve(undefined);
       },
     };

@@ -7,9 +7,14 @@ import { counted, showValue, wrongValue } from '../errors/wording.js';
 export class TestingNeedsDatabaseError extends RatchetError {
   override readonly code = 'TESTING_NEEDS_DATABASE';
 
-  constructor(readonly what: string) {
-    // `what` names a method or an option, or says that a handler or step "is transactional".
-    const isTransactional = what.endsWith(' is transactional');
+  constructor(what: string);
+  /** @param isTransactional - True if `what` says that a handler or step is transactional, and does not name a method or an option. */
+  // eslint-disable-next-line @typescript-eslint/unified-signatures -- the released signature stays as it is
+  constructor(what: string, isTransactional: boolean);
+  constructor(
+    readonly what: string,
+    isTransactional = false,
+  ) {
     const subject = isTransactional ? `${what}, so it` : what;
     super(
       `TESTING_NEEDS_DATABASE: ${subject} needs a database, but RatchetTestingModule has none. ` +

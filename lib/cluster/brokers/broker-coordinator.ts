@@ -243,6 +243,7 @@ export abstract class BrokerCoordinator extends BroadcastCoordinator {
   }
 }
 
+/** Chooses the advice by the text of the error, because most brokers and client packages give no code for these causes. */
 function fixFor(reason: string): string {
   if (TLS_FAILED.test(reason))
     return "Check the broker's certificate, the CA that this process trusts, and that the port uses TLS.";

@@ -201,7 +201,10 @@ async function loadEnhancer(
   });
 }
 
-/** True if this is the error that Nest throws when a guard returns `false`. */
+/**
+ * True if this is the error that Nest throws when a guard returns `false`. Only the message distinguishes that error from
+ * a `ForbiddenException` of the app.
+ */
 function isRefusal(error: unknown): boolean {
   const { name, message } = describeError(error);
   return name === 'ForbiddenException' && message === 'Forbidden resource';

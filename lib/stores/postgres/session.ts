@@ -245,10 +245,8 @@ export class PostgresSession {
  * themselves.
  */
 export function isStalePlan(error: unknown): boolean {
-  const { sourceCode, message } = error as { sourceCode?: unknown; message?: unknown };
-  return (
-    sourceCode === '42P01' || (sourceCode === 'XX000' && /could not open relation/.test(message as string))
-  );
+  const { sourceCode, cause } = error as { sourceCode?: unknown; cause?: { routine?: unknown } };
+  return sourceCode === '42P01' || (sourceCode === 'XX000' && cause?.routine === 'relation_open');
 }
 
 /** The delays between attempts, before jitter is added. */

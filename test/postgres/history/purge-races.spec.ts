@@ -136,7 +136,10 @@ describe('a query whose plan includes a dropped partition', () => {
       },
     };
   };
-  const gone = Object.assign(new Error('could not open relation with OID 4711'), { code: 'XX000' });
+  const gone = Object.assign(new Error('could not open relation with OID 4711'), {
+    code: 'XX000',
+    routine: 'relation_open',
+  });
   const missing = Object.assign(new Error('relation "job_history_20260101" does not exist'), {
     code: '42P01',
   });

@@ -45,7 +45,7 @@ const SESSION_END_STATES = /^(08...|25P03|25P04|40003|57P0.|58...|XX...)$/;
 const POOLER_STATES = new Set(['08P01', 'XX000']);
 /**
  * Maps the message of a pooler to the SQLSTATE that PostgreSQL would use for the same problem. All of these messages
- * mean that the statement never reached a server.
+ * mean that the statement never reached a server. Only the message can tell, because a pooler uses one code for all.
  */
 const POOLER_MESSAGES: readonly (readonly [RegExp, string])[] = [
   [
@@ -57,10 +57,7 @@ const POOLER_MESSAGES: readonly (readonly [RegExp, string])[] = [
   [/query_wait_timeout|no more connections allowed|max client/i, '53300'],
   [/server login has been failing|cannot connect to server|client_login_timeout/i, '57P03'],
 ];
-/**
- * Maps SQLSTATEs to advice that is appended to the error message. The advice must not contain the word "options",
- * because `refusesOptions` would mistake the error for a rejection of the connection's startup options.
- */
+/** Maps SQLSTATEs to advice that is appended to the error message. */
 const FIXES: readonly (readonly [RegExp, string])[] = [
   [/^28...$/, 'Check the user name and password of the database role.'],
   [/^ECONNREFUSED$/, 'Check the host and the port, and that PostgreSQL is running.'],
@@ -192,7 +189,7 @@ function stateOf(fault: DriverError): string {
 }
 
 function byCode(fault: DriverError): StoreFaultKind {
-  const { message, constraint, syscall } = fault;
+  const { message, constraint, routine, syscall } = fault;
   const code = stateOf(fault);
   if (code === '') return byMessage(message);
   if (NOT_CONNECTED.has(code) || syscall === 'connect') return 'unavailable';
@@ -200,11 +197,12 @@ function byCode(fault: DriverError): StoreFaultKind {
   if (lacksResources(fault)) return 'unavailable';
   // A row that fits no partition is a check violation that names no constraint.
   if (code === '23514' && !constraint) return 'missing_partition';
-  if (code === '0A000' && /cached plan/.test(message)) return 'rolled_back';
+  // A prepared statement fails once if a migration has changed the type of its result.
+  if (code === '0A000' && routine === 'RevalidateCachedQuery') return 'rolled_back';
   return BY_STATE[code] ?? (/^[0-9A-Z]{5}$/.test(code) ? BY_CLASS[code.slice(0, 2)] : undefined) ?? 'fatal';
 }
 
-/** Classifies an error by its message, because pg and its pool report a lost connection without a code. */
+/** Classifies an error by its message, because pg, its pool and TypeORM report a lost connection without a code. */
 function byMessage(message: string): StoreFaultKind {
   if (
     /when trying to connect|connection timeout|timeout expired|not established|not connected/i.test(message)

@@ -18,7 +18,7 @@ const PARAMETER = /(\$\d+)(::\w+\[\])?/g;
 const SQLSTATE = /^(?!P[1-9])[0-9A-Z]{5}$/;
 /**
  * Matches the errors with which Prisma, Kysely, postgres.js and Ratchet report that a transaction has already ended.
- * The pattern is tested against the code, a space and the message.
+ * The pattern is tested against the code, a space and the message, because Kysely's errors have no code.
  */
 const TRANSACTION_ENDED =
   /^(P2028|UNSAFE_TRANSACTION|TRANSACTION_(NOT_ACTIVE|OVER|ROLLED_BACK)) |^ Transaction is already/;
@@ -116,7 +116,10 @@ export function faultIn(thrown: unknown): TransactionFault | undefined {
     const described = describeError(thrown);
     // A serialization failure at COMMIT comes straight from the client, and is not wrapped in a `StoreError`.
     if (described.code === '40001') return 'conflict';
-    return described.message.includes('transaction is aborted') ? 'aborted' : undefined;
+    // An app may rethrow only the message of an error, and then no code is left.
+    const isAborted =
+      code === undefined ? described.message.includes('transaction is aborted') : code === '25P02';
+    return isAborted ? 'aborted' : undefined;
   } catch {
     return undefined;
   }

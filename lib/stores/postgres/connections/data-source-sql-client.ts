@@ -200,7 +200,7 @@ async function connectedRunner(dataSource: DataSource, timeoutMs: number): Promi
 
 /**
  * Rethrows a connect error as a `StoreError`. The pool's own timeout gets a clearer message, because pg's wording
- * suggests that the server is unreachable.
+ * suggests that the server is unreachable. That timeout has no code, so it is recognized by its message.
  */
 function rethrowConnectError(error: unknown): never {
   const { message } = describeError(error);

@@ -7,6 +7,7 @@
 import type { RequestUse } from '../../../store/store.js';
 import type { Writable } from 'node:stream';
 import pg, { type ClientConfig } from 'pg';
+import { describeError } from '../../../errors/describe-error.js';
 import { StoreClosedError } from '../../../errors/store-errors.js';
 import { type LineLogger, loggerOf } from '../../../support/logging/line-logger.js';
 import { redactedMessage } from '../../../support/logging/redact-error.js';
@@ -315,8 +316,7 @@ export class EngineConnection {
       return link;
     } catch (error) {
       if (this.#closed) throw new StoreClosedError();
-      const fault = toConnectError(error);
-      if (!this.#startUpOptions || !refusesOptions(fault)) throw fault;
+      if (!this.#startUpOptions || !refusesOptions(describeError(error))) throw toConnectError(error);
       this.#startUpOptions = false;
       return this.#connect();
     }

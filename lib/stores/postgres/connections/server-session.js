@@ -71,6 +71,7 @@ async function directNeonPid(client) {
   return Object.values(rows[0] ?? {})[0];
 }
 
+/** Only the message can tell, because poolers and proxies have no code of their own for this refusal. */
 export function refusesOptions({ message }) {
   return /startup parameter|command.line option|options/i.test(message);
 }

@@ -6,7 +6,11 @@
 const CLIENT_CERTIFICATE =
   'as connection.ssl.cert and connection.ssl.key, or as sslcert=FILE and sslkey=FILE in the URL';
 
-/** Each pattern is matched against the error's code, a space and the error's message. The first match wins. */
+/**
+ * Each pattern is matched against the error's code, a space and the error's message. The first match wins. A pattern
+ * reads the message only if the error has no code, or shares its code and routine with other causes. A server in another
+ * language then gets the general advice for a failed login.
+ */
 const FIXES: readonly (readonly [RegExp, string])[] = [
   [
     /^(\w*SELF_SIGNED_CERT\w*|UNABLE_TO_(VERIFY_LEAF|GET_ISSUER)_\w+|CERT_(UNTRUSTED|SIGNATURE_FAILURE)|INVALID_CA) /,
@@ -50,10 +54,6 @@ const FIXES: readonly (readonly [RegExp, string])[] = [
     `The TLS client certificate or its key cannot be used. Pass a matching pair in PEM format ${CLIENT_CERTIFICATE}.`,
   ],
   [
-    /^E[A-Z]+ E[A-Z]+: .*, open '/,
-    'A TLS file cannot be read. Check the paths of sslrootcert, sslcert and sslkey in the URL.',
-  ],
-  [
     /^(ERR_SSL_\w*(VERSION|PROTOCOL|HANDSHAKE)\w*|EPROTO) |^ There was an error establishing an SSL/,
     'The TLS handshake failed. Check the port, the TLS versions that the server accepts, ' +
       'and whether the server requires a client certificate.',
@@ -61,6 +61,9 @@ const FIXES: readonly (readonly [RegExp, string])[] = [
 ];
 
 /** Returns sentences that explain a TLS error and its fix, or `undefined` if the error is not about TLS. */
-export function tlsFixOf({ code = '', message }: { code?: string; message: string }): string | undefined {
+export function tlsFixOf(error: { code?: string; message: string; syscall?: string }): string | undefined {
+  const { code = '', message, syscall } = error;
+  if (syscall === 'open')
+    return 'A TLS file cannot be read. Check the paths of sslrootcert, sslcert and sslkey in the URL.';
   return FIXES.find(([pattern]) => pattern.test(`${code} ${message}`))?.[1];
 }

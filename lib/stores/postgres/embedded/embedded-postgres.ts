@@ -101,7 +101,8 @@ async function start(
     const started = code === 0 ? await findPostmaster(folder.path) : undefined;
     if (started) return started;
     reason = [output.trim(), await folder.logTail()].filter(Boolean).join('\n');
-    // Try again only if another program took the chosen free port in the meantime.
+    // Try again only if another program took the chosen free port in the meantime. The exit code is the same for
+    // every failure, so only the log can tell. The server runs with the locale C, so the log is in English.
     if (fixedPort !== undefined || !/address already in use|could not bind/i.test(reason)) break;
   }
   throw new EmbeddedStartError(`The server for the folder "${folder.path}" did not start`, reason);

@@ -1,10 +1,17 @@
 import { afterAll, beforeAll, describe, expect, it } from '@jest/globals';
+import { Kysely, PostgresDialect } from 'kysely';
+import pg from 'pg';
+import { DataSource } from 'typeorm';
+import { kysely } from '../../../../lib/stores/postgres/clients/kysely.js';
 import {
   classifyFault,
   toConnectError,
   toStoreError,
 } from '../../../../lib/stores/postgres/connections/classify-fault.js';
 import { type PostgresJobStore } from '../../../../lib/stores/postgres/postgres-job-store.js';
+import { faultIn, sendThrough } from '../../../../lib/stores/postgres/connections/client-statements.js';
+import { isStalePlan } from '../../../../lib/stores/postgres/session.js';
+import { createFlakyNetwork } from '../../../support/flaky-network.js';
 import { createTestDatabase, type TestDatabase } from '../../../support/database.js';
 import { createStore } from '../../../support/store.js';
 
@@ -147,4 +154,112 @@ describe('classifyFault', () => {
     expect(toStoreError(first)).toBe(first);
     expect(first).toMatchObject({ kind: 'rolled_back', sourceCode: '40001', retryable: true });
   });
+});
+
+const failureOf = (work: Promise<unknown>): Promise<unknown> =>
+  work.then(
+    () => new Error('The work has succeeded.'),
+    (error: unknown) => error,
+  );
+
+async function withClient(
+  work: (client: pg.Client) => Promise<void>,
+  config?: pg.ClientConfig,
+): Promise<void> {
+  const client = new pg.Client({ connectionString: database.url, ...config }).on('error', () => undefined);
+  await client.connect();
+  await work(client).finally(() => client.end());
+}
+
+describe('on a server whose messages are in another language', () => {
+  const translatedFailureOf = async (work: Promise<unknown>): Promise<unknown> =>
+    Object.assign((await failureOf(work)) as object, { message: 'eine Meldung', severity: 'FEHLER' });
+
+  it('a prepared statement whose result type has changed counts as rolled back', () =>
+    withClient(async (client) => {
+      const statement = { name: 'all', text: 'select * from changing' };
+      await client.query('create temporary table changing (a int)');
+      await client.query(statement);
+      await client.query('alter table changing add b int');
+      expect(classifyFault(await translatedFailureOf(client.query(statement)))).toBe('rolled_back');
+      const unsupported = client.query('select count(*) from changing for update');
+      expect(toStoreError(await failureOf(unsupported))).toMatchObject({
+        sourceCode: '0A000',
+        kind: 'fatal',
+      });
+    }));
+
+  it('a statement in an aborted transaction is recognized, also as the cause of another error', () =>
+    withClient(async (client) => {
+      await client.query('begin');
+      expect(faultIn(await failureOf(client.query('select 1 / 0')))).toBeUndefined();
+      const cause = await translatedFailureOf(client.query('select 1'));
+      const forms = [cause, toStoreError(cause), new Error('Failed query', { cause })];
+      expect(forms.map(faultIn)).toEqual(['aborted', 'aborted', 'aborted']);
+    }));
+
+  it('a relation that has vanished under a statement is recognized', () =>
+    withClient(async (client) => {
+      const error = await translatedFailureOf(client.query('select nextval(1)'));
+      expect(isStalePlan(toStoreError(error))).toBe(true);
+    }));
+});
+
+describe('an error without a code is recognized by its message', () => {
+  it('when pg gets no reply, loses its connection, or was closed', async () => {
+    const errors: unknown[] = [];
+    await withClient(
+      async (client) => {
+        errors.push(await failureOf(client.query('select pg_sleep(5)')));
+        client.connection.stream.destroy();
+      },
+      { query_timeout: 20 },
+    );
+    await withClient(async (client) => {
+      const running = failureOf(client.query('select pg_sleep(5)'));
+      client.connection.stream.destroy();
+      errors.push(await running, await failureOf(client.query('select 1')));
+    });
+    await withClient(async (client) => {
+      await client.end();
+      errors.push(await failureOf(client.query('select 1')));
+    });
+    expect(errors.map(classifyFault)).toEqual(['unknown', 'unknown', 'unknown', 'unknown']);
+  });
+
+  it('when pg, its pool or TypeORM has no connection', async () => {
+    const network = await createFlakyNetwork(database.url);
+    network.swallow();
+    const config = { connectionString: network.url, connectionTimeoutMillis: 20, max: 1 };
+    const pool = new pg.Pool(config);
+    const source = new DataSource({ type: 'postgres', url: database.url });
+    const attempts = [
+      new pg.Client(config).connect(),
+      pool.connect(),
+      pool.connect(),
+      source.query('select 1'),
+    ];
+    const errors = await Promise.all(attempts.map(failureOf));
+    await network.close();
+    await pool.end();
+    expect(errors.map(classifyFault)).toEqual(attempts.map(() => 'unavailable'));
+  });
+
+  it.each(['commit', 'rollback'] as const)('when Kysely refuses a statement after a %s', async (end) => {
+    const pool = new pg.Pool({ connectionString: database.url });
+    const db = new Kysely<object>({ dialect: new PostgresDialect({ pool }) });
+    const trx = await db.startTransaction().execute();
+    const opened = kysely.open(trx)!;
+    await trx[end]().execute();
+    const error = await failureOf(sendThrough(opened, 'select 1', []));
+    await db.destroy();
+    expect(error).toMatchObject({ code: 'TRANSACTION_NOT_ACTIVE' });
+  });
+
+  it('when the app has rethrown only the message of an aborted transaction', () =>
+    withClient(async (client) => {
+      await failureOf(client.query('begin; select 1 / 0'));
+      const { message } = (await failureOf(client.query('select 1'))) as Error;
+      expect(faultIn(new Error(`Could not save: ${message}`))).toBe('aborted');
+    }));
 });
