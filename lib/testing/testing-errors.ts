@@ -9,7 +9,6 @@ export class TestingNeedsDatabaseError extends RatchetError {
 
   constructor(what: string);
   /** @param isTransactional - True if `what` says that a handler or step is transactional, and does not name a method or an option. */
-  // eslint-disable-next-line @typescript-eslint/unified-signatures -- the released signature stays as it is
   constructor(what: string, isTransactional: boolean);
   constructor(
     readonly what: string,

@@ -115,6 +115,15 @@ describe('the coordinator of the MongoDB store', () => {
     expect(listener.catchUps).toBeGreaterThan(catchUps);
   });
 
+  it("reports a lost connection as soon as the driver clears the pool of its cursor's server", async () => {
+    const listener = open(await createDatabase());
+    await reaches(listener, 'connected');
+    const { primary } = await listener.client.db().command({ hello: 1 });
+    const { catchUps } = listener;
+    listener.client.emit('connectionPoolCleared', { address: primary as string } as never);
+    await until(() => listener.catchUps > catchUps);
+  });
+
   it('keeps its cursor while it is idle for longer than the socketTimeoutMS of the client', async () => {
     const listener = open(await createDatabase(), { socketTimeoutMS: 2_000, monitorCommands: true });
     let waits = 0;

@@ -90,6 +90,17 @@ describe("Mongoose's transactionAsyncLocalStorage", () => {
     expect(await children()).toEqual(['separate']);
   });
 
+  it('rejects an enqueue and a step if the setting is on, but Mongoose keeps its storage elsewhere', async () => {
+    const { connection, scheduler, run } = await boot();
+    const error = /UNSUPPORTED_LIBRARY: .*transactionAsyncLocalStorage of Mongoose/;
+    const stepping = run((ctx) => {
+      Reflect.deleteProperty(connection.base, 'transactionAsyncLocalStorage');
+      return ctx.step('reserve', () => 1);
+    });
+    await expect(stepping).rejects.toThrow(error);
+    await expect(scheduler.enqueue(Child, 'rejected')).rejects.toThrow(error);
+  });
+
   it('rejects an enqueue in the transaction of another connection', async () => {
     const { connection, scheduler } = await boot();
     const { url } = (apps.testStore as unknown as { database: MongoTestDatabase }).database;

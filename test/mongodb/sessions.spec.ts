@@ -11,6 +11,7 @@ import {
   UnrecoverableError,
 } from 'nestjs-ratchet';
 import { mongoStore } from 'nestjs-ratchet/mongodb';
+import { proxySession } from '../../lib/stores/mongodb/transactions/session-view.js';
 import { realTime } from '../../lib/support/timing/clock.js';
 import { deferred } from '../support/engine-node.js';
 import { createFlakyNetwork } from '../support/flaky-network.js';
@@ -309,6 +310,30 @@ describe('the transaction of a handler', () => {
       ctx.step('write', () => 'ran', { transactional: { isolation: 'SERIALIZABLE' } });
     const { scheduler } = await boot({ handlers: { flow: [Flow, flow] } });
     await expect((await scheduler.enqueue(Flow)).result()).rejects.toThrow('isolation level SERIALIZABLE');
+  });
+});
+
+describe('a driver whose sessions have another shape', () => {
+  const reused = { state: 'STARTING_TRANSACTION', options: { writeConcern: { w: 'majority' } } };
+  it.each<[string, () => Record<string, unknown>]>([
+    ['transaction', () => ({ transaction: undefined })],
+    ['transaction', () => ({ transaction: reused })],
+    ['transaction.state', () => ({ transaction: { options: { writeConcern: { w: 'majority' } } } })],
+    ['transaction.options', () => ({ transaction: { state: 'STARTING_TRANSACTION' } })],
+    ['client', () => ({ client: undefined })],
+    ['sessionPool', () => ({ sessionPool: {} })],
+  ])('fails the boot with an error that names ClientSession.%s', async (member, changes) => {
+    const client = await MongoClient.connect(database().url);
+    toClose.push(client);
+    const startSession = client.startSession.bind(client);
+    client.startSession = (options) => {
+      const session = startSession(options);
+      const getters = Object.keys(changes()).map((key) => [key, () => changes()[key]] as const);
+      return proxySession(session, Object.fromEntries(getters));
+    };
+    await expect(apps.boot({}, { store: mongoStore({ client }), worker: false })).rejects.toThrow(
+      `UNSUPPORTED_LIBRARY: Ratchet needs ClientSession.${member} of the package mongodb`,
+    );
   });
 });
 

@@ -19,6 +19,7 @@ import type { BucketDocument, JobDocument, LaneDocument, NodeDocument } from './
 import { isConflict, isDriverError, toStoreError } from './faults.js';
 import { requireFitServer } from './server-check.js';
 import { MAX_READINGS, ServerClock } from './server-clock.js';
+import { requireSessionShape } from './transactions/session-view.js';
 
 const MAJORITY = {
   writeConcern: { w: 'majority' },
@@ -152,6 +153,7 @@ export class Database {
       if (!/^query/.test(String(at(cause, 'syscall')))) throw cause;
       throw new StoreError('unavailable', describeError(cause).message, undefined, { cause });
     });
+    await requireSessionShape(this.client);
     this.#hasConnected = true;
   }
 

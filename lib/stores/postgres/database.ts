@@ -128,7 +128,7 @@ function tokensOf(requested: InjectionToken, modules: ModulesContainer): Injecti
 function isDataSourceClass(token: InjectionToken): boolean {
   return (
     typeof token === 'function' &&
-    ['createQueryRunner', 'createEntityManager', 'buildMetadatas'].every((name) =>
+    ['createQueryRunner', 'createEntityManager', 'runMigrations'].every((name) =>
       Object.hasOwn(Object(token.prototype) as object, name),
     )
   );

@@ -6,6 +6,7 @@
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { types } from 'node:util';
 import { describeError } from '../../errors/describe-error.js';
+import { requireMember, UnsupportedLibraryError } from '../../errors/private-member.js';
 import { isObjectLiteral } from '../../jobs/lazy-values.js';
 import type { ClaimRef } from '../../store/queue/exchange.js';
 import { type StepStore, STOPPED } from '../../store/steps/step-store.js';
@@ -56,7 +57,9 @@ export class SurroundingTransactions {
   current(): unknown {
     try {
       return this.intake.ambientTransaction?.() ?? this.intake.transactions?.openedByHandler?.();
-    } catch {
+    } catch (error) {
+      // There may be a transaction that Ratchet cannot read, and a step must not count as done after its rollback.
+      if (error instanceof UnsupportedLibraryError) throw error;
       return undefined;
     }
   }
@@ -136,6 +139,9 @@ export class SurroundingTransactions {
 
 const isOver = (error: unknown): boolean => OVER.has(describeError(error).code ?? '');
 
+/** Shows whether the patch of `getStore` works. This storage never runs, so it does not slow down async calls. */
+const PROBE = new AsyncLocalStorage();
+
 /**
  * Returns the `AsyncLocalStorage` instances that `read` uses. Node.js cannot list the storages of a context, so this
  * patches `getStore` for the duration of the synchronous call.
@@ -151,6 +157,8 @@ function storagesReadBy(read: () => unknown): Set<AsyncLocalStorage<unknown>> {
     return getStore.call(this);
   };
   try {
+    PROBE.getStore();
+    requireMember('Node.js', 'AsyncLocalStorage.prototype.getStore', storages.delete(PROBE));
     read();
   } finally {
     prototype.getStore = getStore;

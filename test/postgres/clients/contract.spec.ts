@@ -561,6 +561,36 @@ describe("a caller's transaction", () => {
     await connection.query('rollback');
   });
 
+  const PRISMA_SCOPE = Symbol.for('prisma.client.transaction.scope_context');
+  it.each<[string, string, PropertyKey, unknown]>([
+    ['Drizzle on node-postgres', 'tx._ of Drizzle', '_', undefined],
+    ['Drizzle on node-postgres', 'tx.session of Drizzle', 'session', undefined],
+    ['Knex', 'trx.client.acquireConnection of Knex', 'client', { dialect: 'postgresql', config: {} }],
+    ['Knex', 'trx.client.config of Knex', 'client', { dialect: 'postgresql', acquireConnection: undo }],
+    ['Kysely', 'trx.getExecutor of Kysely', 'getExecutor', undefined],
+    ['Kysely', 'trx.getExecutor().adapter of Kysely', 'getExecutor', () => ({})],
+    ['Prisma', 'the scope of a transaction of Prisma', PRISMA_SCOPE, undefined],
+    ['Prisma', 'the scope of a transaction of Prisma', PRISMA_SCOPE, { scopeState: {} }],
+    ['Sequelize', 'transaction.connection of Sequelize', 'connection', undefined],
+    ['Sequelize', 'transaction.options of Sequelize', 'options', undefined],
+  ])('of %s is rejected if %s has another shape', async (name, member, key, value) => {
+    const subject = await SOURCES.find((source) => source.name === name)!.open(database.url);
+    const changed = (tx: AnyTransaction) =>
+      new Proxy(tx, { get: (_, asked): unknown => (asked === key ? value : Reflect.get(tx, asked)) });
+    const enqueue = subject.transaction((tx) => later(changed(tx), 1)).finally(() => subject.close());
+    await expect(enqueue).rejects.toThrow(`UNSUPPORTED_LIBRARY: Ratchet needs ${member}`);
+    expect(await waiting()).toEqual([]);
+  });
+
+  it('of Prisma is rejected if it names another provider than PostgreSQL', async () => {
+    const subject = await SOURCES.find(({ name }) => name === 'Prisma')!.open(database.url);
+    const enqueue = subject.transaction((tx) => {
+      expect(Reflect.get(tx, '_activeProvider')).toBe('postgresql');
+      return later(Object.create(tx, { _activeProvider: { value: 'mysql' } }) as AnyTransaction, 1);
+    });
+    await expect(enqueue.finally(() => subject.close())).rejects.toThrow(/FOREIGN_TRANSACTION.*mysql/);
+  });
+
   describe('of Drizzle, whose handle still sends statements after the transaction has ended', () => {
     beforeAll(
       async () =>

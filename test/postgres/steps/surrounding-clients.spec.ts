@@ -56,6 +56,7 @@ describe.each([
 ])('steps inside a transaction of %s', (_, appOf) => {
   async function boot(
     handler: (ctx: JobContext, app: App, did: (what: string) => string) => Promise<unknown>,
+    policy = {},
   ) {
     await apps.database.query('create table stock as select 10 as count');
     const pool = new pg.Pool({ connectionString: apps.database.url }).on('error', () => undefined);
@@ -63,6 +64,7 @@ describe.each([
     const app = appOf(pool);
     const flow = await bootFlow(apps, (ctx, did) => app.inTransaction(() => handler(ctx, app, did)), {
       options: { transaction: app.current as never },
+      policy,
     });
     const stock = async () => (await apps.database.query('select count from stock'))[0]?.count;
     return { ...flow, stock };
@@ -85,6 +87,30 @@ describe.each([
     });
     expect(await failureOf(scheduler, await start())).not.toContain('UNDO_FAILED');
     expect([done, await stock()]).toEqual([['charge', 'refund'], 10]);
+  });
+
+  it('fail their undo if getStore of AsyncLocalStorage cannot be patched', async () => {
+    const { start, scheduler, done } = await boot(
+      async (ctx, _app, did) => {
+        await ctx.step('charge', () => did('charge'), { compensate: () => did('refund') });
+        throw new UnrecoverableError('out of stock');
+      },
+      { maxRetries: 0 },
+    );
+    const { prototype } = AsyncLocalStorage;
+    const original = Object.getOwnPropertyDescriptor(prototype, 'getStore')!;
+    Object.defineProperty(prototype, 'getStore', {
+      get: () => original.value as unknown,
+      set: () => undefined,
+    });
+    try {
+      expect(await failureOf(scheduler, await start())).toMatch(
+        /UNSUPPORTED_LIBRARY: .*getStore of Node\.js/,
+      );
+    } finally {
+      Object.defineProperty(prototype, 'getStore', original);
+    }
+    expect(done).toEqual(['charge']);
   });
 
   it('are rolled back when the handler catches the error of a wait', async () => {

@@ -52,6 +52,31 @@ describe.each([
     expect(await fixture.notes()).toEqual([]);
   });
 
+  it.each(['transactionDepth', 'releasePostgresConnection'])(
+    'is not called if a QueryRunner lacks %s',
+    async (member) => {
+      const { scheduler, source, ended } = await fixture.boot(handlerOf(write), {
+        make,
+        options: { maxRetries: 0 },
+      });
+      const create = source.createQueryRunner.bind(source);
+      // The runner's own methods keep working, as they would after TypeORM has renamed the member.
+      source.createQueryRunner = () =>
+        new Proxy(create(), {
+          get(runner, key): unknown {
+            const value: unknown = key === member ? undefined : Reflect.get(runner, key);
+            return typeof value === 'function' ? value.bind(runner) : value;
+          },
+        });
+      const { id } = await scheduler.enqueue(Work, { text: 'one' });
+      expect(await ended(id)).toMatchObject({
+        status: 'failed',
+        error: expect.stringContaining(`UNSUPPORTED_LIBRARY: Ratchet needs QueryRunner.${member} of TypeORM`),
+      });
+      expect(await fixture.notes()).toEqual([]);
+    },
+  );
+
   it('succeeds if it catches the error of a nested transaction', async () => {
     const { scheduler, ended } = await fixture.boot(
       handlerOf(async (ctx) => {

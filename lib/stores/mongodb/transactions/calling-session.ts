@@ -6,10 +6,14 @@
 import type { AsyncLocalStorage } from 'node:async_hooks';
 import type { ClientSession, MongoClient } from 'mongodb';
 import { jobStorage } from '../../../jobs/current-job.js';
+import { requireMember } from '../../../errors/private-member.js';
 import type { TransactionContext } from '../../../store/transactions/transactions.js';
 import { at, hasMethods } from '../../../support/input/shapes.js';
 
 type SessionStorage = AsyncLocalStorage<{ readonly session: unknown } | undefined>;
+
+/** The name of Mongoose's public setting, and of the private member that holds the storage. */
+const STORAGE = 'transactionAsyncLocalStorage';
 
 const watchedClients = new WeakSet<MongoClient>();
 /** The keys are values of `jobStorage`. Each callback of `withTransaction` runs with a value of its own. */
@@ -18,7 +22,12 @@ const sessionsByScope = new WeakMap<object, Set<ClientSession>>();
 /** Follows Mongoose's setting `transactionAsyncLocalStorage`, which the app may turn on at any time. */
 export function mongooseContextOf(client: unknown): TransactionContext | undefined {
   if (!hasMethods(client, 'getClient')) return undefined;
-  const storage = () => at(client, 'base', 'transactionAsyncLocalStorage') as SessionStorage | undefined;
+  const storage = (): SessionStorage | undefined => {
+    const found = at(client, 'base', STORAGE);
+    if (found || isStorageOn(at(client, 'base')))
+      requireMember('Mongoose', `mongoose.${STORAGE}`, hasMethods(found, 'getStore', 'run'));
+    return found as SessionStorage | undefined;
+  };
   return {
     current: () => storage()?.getStore()?.session,
     run: (session, work) => {
@@ -26,6 +35,15 @@ export function mongooseContextOf(client: unknown): TransactionContext | undefin
       return current ? current.run({ session }, work) : work();
     },
   };
+}
+
+function isStorageOn(mongoose: unknown): boolean {
+  try {
+    return Boolean((mongoose as { get(setting: string): unknown } | undefined)?.get(STORAGE));
+  } catch {
+    // An older Mongoose throws for a setting that it does not have.
+    return false;
+  }
 }
 
 /** Notes each session that a handler starts outside its steps. The driver has no event for that. */

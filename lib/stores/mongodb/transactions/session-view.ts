@@ -1,8 +1,11 @@
 /**
  * Creates views of a `ClientSession`, which the driver accepts in place of the session. `JoinedTransaction` and
  * `HandlerTransaction` use a view to stop commands that come too late, because the driver has no hook for that.
+ * `Database` checks with this file that the driver's sessions have the private members that the store uses.
  */
-import type { ClientSession } from 'mongodb';
+import type { ClientSession, MongoClient } from 'mongodb';
+import { requireMember } from '../../../errors/private-member.js';
+import { at, hasMethods } from '../../../support/input/shapes.js';
 
 /** Returns a session that reads the given properties from their functions. Everything else goes to `session`. */
 export function proxySession(session: ClientSession, getters: Record<string, () => unknown>): ClientSession {
@@ -34,4 +37,28 @@ export function countCommands(session: ClientSession): number {
 /** Reads the property `serverSession` without counting a command. */
 export function serverSessionOf(session: ClientSession): unknown {
   return Reflect.get(Object.getPrototypeOf(session) as object, 'serverSession', session);
+}
+
+/**
+ * Examines a new session of the client, which stands for all of its sessions. Sends no command.
+ *
+ * @throws UnsupportedLibraryError
+ */
+export async function requireSessionShape(client: MongoClient): Promise<void> {
+  const session = client.startSession();
+  const check = (member: string, hasShape: unknown): void =>
+    requireMember('the package mongodb', `ClientSession.${member}`, hasShape);
+  try {
+    const before = at(session, 'transaction');
+    // The client's own write concern may be one that transactions do not allow.
+    session.startTransaction({ writeConcern: { w: 'majority' } });
+    const transaction = at(session, 'transaction');
+    check('transaction', transaction && transaction !== before);
+    check('transaction.state', at(transaction, 'state') === 'STARTING_TRANSACTION');
+    check('transaction.options', at(transaction, 'options', 'writeConcern', 'w') === 'majority');
+    check('client', at(session, 'client'));
+    check('sessionPool', hasMethods(at(session, 'sessionPool'), 'release'));
+  } finally {
+    await session.endSession();
+  }
 }

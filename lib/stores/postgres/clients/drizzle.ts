@@ -4,6 +4,7 @@
  * payloads.
  */
 import type { DrizzleHandle } from '../../../jobs/transaction-types.js';
+import { requireMember } from '../../../errors/private-member.js';
 import { ForeignTransactionError } from '../../../errors/enqueue-errors.js';
 import type { WithStrings } from '../../../support/input/with-strings.js';
 import {
@@ -32,11 +33,14 @@ export const drizzle: Client = {
   owns: (handle) => hasMethods(handle, 'transaction') && hasMethods(at(handle, 'dialect'), 'escapeParam'),
   open(tx: Drizzle) {
     if (!hasMethods(tx, 'rollback')) return undefined;
+    requireMember('Drizzle', 'tx.session', tx.session);
     const { client } = tx.session;
     if (tx.dialect.escapeParam(0) !== '$1' || !(isSql(client) || hasMethods(client, 'query')))
       throw new ForeignTransactionError(
         'database of a Drizzle driver other than node-postgres and postgres.js',
       );
+    // Without a scope, a late enqueue would join the connection's next transaction.
+    requireMember('Drizzle', 'tx._', tx._);
     const inner = isSql(client) ? sqlTransaction(client) : pgTransaction(client);
     return { ...inner, key: tx._, scope: tx._, database: tx.dialect };
   },

@@ -3,6 +3,7 @@
  * transaction's connection, because `raw()` would rewrite the SQL, and `postProcessResponse` would change the results.
  */
 import type { KnexHandle } from '../../../jobs/transaction-types.js';
+import { requireMember } from '../../../errors/private-member.js';
 import { ForeignTransactionError, TransactionNotActiveError } from '../../../errors/enqueue-errors.js';
 import type { WithStrings } from '../../../support/input/with-strings.js';
 import {
@@ -32,6 +33,8 @@ export const knex: Client = {
   open({ isTransaction, isCompleted, client }: Knex) {
     if (!isTransaction) return undefined;
     if (client.dialect !== 'postgresql') throw new ForeignTransactionError(`${client.dialect} database`);
+    requireMember('Knex', 'trx.client.acquireConnection', hasMethods(client, 'acquireConnection'));
+    requireMember('Knex', 'trx.client.config', client.config);
     let connection: PgClient | undefined;
     return {
       key: client,

@@ -4,6 +4,7 @@
  * in the results.
  */
 import type { KyselyHandle } from '../../../jobs/transaction-types.js';
+import { requireMember } from '../../../errors/private-member.js';
 import type { WithStrings } from '../../../support/input/with-strings.js';
 import {
   type Client,
@@ -41,7 +42,9 @@ export const kysely: Client = {
   owns: (handle) => hasMethods(handle, 'withoutPlugins', 'executeQuery'),
   open(trx: Kysely) {
     if (!trx.isTransaction) return undefined;
+    requireMember('Kysely', 'trx.getExecutor', hasMethods(trx, 'getExecutor'));
     const executor = trx.getExecutor();
+    requireMember('Kysely', 'trx.getExecutor().adapter', executor.adapter);
     const plain = trx.withoutPlugins();
     return {
       key: executor,

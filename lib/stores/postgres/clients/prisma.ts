@@ -3,6 +3,7 @@
  * client of an interactive transaction. Prisma does not report when a transaction ends, so this adapter has no `onEnd`.
  */
 import type { PrismaHandle } from '../../../jobs/transaction-types.js';
+import { requireMember } from '../../../errors/private-member.js';
 import { ForeignTransactionError, TransactionNotActiveError } from '../../../errors/enqueue-errors.js';
 import { accept } from '../../../support/input/reader.js';
 import type { Duration } from '../../../support/input/values.js';
@@ -80,6 +81,10 @@ export const prisma: Client = {
     if (!provider.startsWith('postgres')) throw new ForeignTransactionError(`${provider} database`);
     const scope = at(tx, SCOPE);
     const openScopes = at(scope, 'scopeState', 'stack');
+    // Only a client with savepoints has `$transaction` inside a transaction. A stand-in for a client has no version.
+    const hasSavepoints = tx._clientVersion !== undefined && hasMethods(tx, '$transaction') && !at(tx, ID);
+    if (hasSavepoints || scope)
+      requireMember('Prisma', 'the scope of a transaction', Array.isArray(openScopes));
     let mayRaceWithRollback = Array.isArray(openScopes) && openScopes.length > 1;
     return {
       key: scope ?? at(tx, ID) ?? Symbol(),

@@ -3,6 +3,7 @@
  * connection, because `sequelize.query()` would rewrite the `$` in the SQL, and its log would show job payloads.
  */
 import { ForeignTransactionError, TransactionNotActiveError } from '../../../errors/enqueue-errors.js';
+import { requireMember } from '../../../errors/private-member.js';
 import { TransactionEndedByHandlerError } from '../../../errors/execution-errors.js';
 import type { SequelizeInstance } from '../../../jobs/transaction-types.js';
 import { at, hasMethods } from '../../../support/input/shapes.js';
@@ -51,6 +52,8 @@ export const sequelize: Client = {
     const { connection, options, sequelize: database } = transaction;
     if (database.getDialect() !== 'postgres')
       throw new ForeignTransactionError(`${database.getDialect()} database`);
+    requireMember('Sequelize', 'transaction.connection', hasMethods(connection, 'query'));
+    requireMember('Sequelize', 'transaction.options', options);
     return {
       key: options,
       database,

@@ -116,9 +116,11 @@ export function faultIn(thrown: unknown): TransactionFault | undefined {
     const described = describeError(thrown);
     // A serialization failure at COMMIT comes straight from the client, and is not wrapped in a `StoreError`.
     if (described.code === '40001') return 'conflict';
-    // An app may rethrow only the message of an error, and then no code is left.
+    // An app may rethrow only the message of an error, and then no SQLSTATE is left.
     const isAborted =
-      code === undefined ? described.message.includes('transaction is aborted') : code === '25P02';
+      typeof code === 'string' && SQLSTATE.test(code)
+        ? code === '25P02'
+        : described.message.includes('transaction is aborted');
     return isAborted ? 'aborted' : undefined;
   } catch {
     return undefined;

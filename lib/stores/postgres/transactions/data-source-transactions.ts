@@ -6,6 +6,7 @@
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { randomUUID } from 'node:crypto';
 import type { DataSource, EntityManager, QueryRunner } from '../../../jobs/transaction-types.js';
+import { requireMember, UnsupportedLibraryError } from '../../../errors/private-member.js';
 import { DEFAULT_POOL_SIZE } from '../clients/client.js';
 import { describeError } from '../../../errors/describe-error.js';
 import {
@@ -68,6 +69,7 @@ export class DataSourceTransactions implements TransactionSource {
   async begin({ owner, isolation, wanted }: SourceRequest): Promise<BegunTransaction | undefined> {
     const { runner, client, session } = await borrowRunner(this.dataSource);
     try {
+      requireInternals(runner as Partial<Runner>);
       const guard = <T>(reply: Promise<T>): Promise<T> => guarded(client, this.guardMs, reply);
       const query = (text: string, parameters: readonly unknown[]): Promise<Row[]> =>
         guard(run(runner, text, parameters));
@@ -87,9 +89,18 @@ export class DataSourceTransactions implements TransactionSource {
       return new DataSourceTransaction(runner as unknown as Runner, owner, this.guardMs, this.#logger);
     } catch (error) {
       await discardRunner(runner, error);
-      throw toStoreError(error);
+      throw error instanceof UnsupportedLibraryError ? error : toStoreError(error);
     }
   }
+}
+
+/**
+ * Without `transactionDepth`, a handler could commit before its outcome is recorded. Without
+ * `releasePostgresConnection`, a connection whose rollback has failed would return to the pool.
+ */
+function requireInternals({ transactionDepth, releasePostgresConnection }: Partial<Runner>): void {
+  requireMember('TypeORM', 'QueryRunner.transactionDepth', typeof transactionDepth === 'number');
+  requireMember('TypeORM', 'QueryRunner.releasePostgresConnection', releasePostgresConnection);
 }
 
 type State = 'open' | 'closed' | 'settling' | 'refused' | 'sent' | 'committed' | 'over' | 'gone';

@@ -1,0 +1,23 @@
+/**
+ * Checks a private member of another library before Ratchet relies on that member to protect a transaction. A new
+ * version of the library may drop the member, and Ratchet must then fail instead of silently losing a guarantee.
+ * docs/architecture.md lists these members.
+ */
+import { RatchetError } from './ratchet-error.js';
+
+export class UnsupportedLibraryError extends RatchetError {
+  readonly code = 'UNSUPPORTED_LIBRARY';
+
+  constructor(library: string, member: string) {
+    super(
+      `UNSUPPORTED_LIBRARY: Ratchet needs ${member} of ${library} to keep transactions safe, but that member is ` +
+        `missing or has changed. Upgrade nestjs-ratchet, or go back to an earlier version of ${library}. ` +
+        'If you pass a wrapper or a mock, pass the original object instead.',
+    );
+  }
+}
+
+/** @throws UnsupportedLibraryError unless the member has the expected shape. */
+export function requireMember(library: string, member: string, hasShape: unknown): void {
+  if (!hasShape) throw new UnsupportedLibraryError(library, member);
+}
