@@ -1,6 +1,6 @@
 /**
  * Lists the migrations of the PostgreSQL schema, for `Migrator` and `migrationSql`. The SQL of a released migration
- * must never change, so add a new migration instead.
+ * must never change, so add a new migration instead. `docs/schema.sql` shows their result, and CONTRIBUTING.md has the steps.
  */
 import { oneNode } from './0001-one-node.js';
 import { jobControl } from './0002-job-control.js';

@@ -1,0 +1,3753 @@
+-- The PostgreSQL schema of Ratchet after migration 20. "npm run docs:schema" generates this file, so do not edit it.
+--
+-- This file is for reading, and most of what it shows may change in any release. To create or upgrade a schema, use
+-- "npx nestjs-ratchet migrate" or "npx nestjs-ratchet sql", which also take care of the privileges of roles.
+--
+-- Some stored names are older than the terms of the manual:
+--   turn, turns   A permit of a limit, and a list of permits. A permit is the limit's name, a tab, and a key.
+--   line          A key queue, which holds the jobs that wait for the same permits.
+--
+-- The function of a trigger stands before the first trigger that calls it. The other functions follow the views.
+
+begin;
+set local check_function_bodies = off;
+create schema "ratchet";
+
+-- =====================================================================================================================
+-- Jobs
+-- =====================================================================================================================
+
+-- The jobs that have not ended. The statement that ends a job moves its row to job_history or dead_letter, so this
+-- table is only as large as the backlog.
+create table "ratchet".job (
+  id uuid not null,
+  name text not null,
+  -- The version of the format of the payload. A job that has recorded steps has 2 050 000 000 or 2 100 000 000 added,
+  -- so that older nodes skip the job.
+  version integer not null,
+  lane text not null,
+  -- 0 lowest, 1 low, 2 normal, 3 high, 4 critical.
+  priority smallint not null,
+  -- 0 pending, 1 running, 2 paused, 3 waiting for a limit, or for a node that knows a feature. A job at a wait of its
+  -- steps has no status of its own: see "waits".
+  status smallint not null default 0,
+  scheduled_at timestamptz not null,
+  created_at timestamptz not null,
+  -- Null if the payload is in job_payload.
+  payload jsonb,
+  -- The number of the latest claim. An outcome is only recorded if it carries this number.
+  claim_seq bigint not null default 0,
+  -- The bucket that has claimed the running job.
+  bucket uuid,
+  -- When the running execution started. A job that was claimed ahead can be running without this time.
+  begun_at timestamptz,
+  executions integer not null default 0,
+  failures integer not null default 0,
+  crashes integer not null default 0,
+  max_retries integer,
+  backoff jsonb,
+  timeout_ms bigint,
+  business_key text,
+  tags text[],
+  metadata jsonb,
+  -- The parent job, or the batch.
+  parent_id uuid,
+  progress jsonb,
+  last_error text,
+  -- True if the job was paused while it was running. The pause applies when that execution releases the job.
+  pause_requested boolean not null default false,
+  -- A copy for the handler, because the row in the table idempotency_key may expire first.
+  idempotency_key text,
+  -- The trace context of the enqueue.
+  trace text,
+  -- The id of the key queue. Null for a job that needs no permit.
+  line uuid,
+  -- 0 unordered, 1 ordered by the first permit, 2 ordered, and a failed or paused job also blocks the key queue.
+  line_order smallint,
+  -- The permits that the job needs. A permit of the limit "#feature" reserves the job for nodes that know that feature.
+  turns text[],
+  -- The permits under which rates count the job. Null if they equal "turns".
+  rate_turns text[],
+  -- The limitKey that the enqueue has passed, from which a node can compute the permits later.
+  limit_key text,
+  -- When the job was first snoozed, in a series of snoozes for a service that is down.
+  outage_since timestamptz,
+  -- With true, a pending job is suspended at a wait until scheduled_at, which is its first timer. Null if the job has
+  -- never had a wait.
+  waits boolean,
+  -- True if a signal arrived while the job was running.
+  woken boolean,
+  -- 1 the job has steps to compensate if it fails or is canceled, 2 the compensations have started.
+  undo smallint,
+  -- When the job was first due. Null until a retry, a snooze or a crash has moved scheduled_at.
+  first_due_at timestamptz,
+  constraint job_pkey primary key (id),
+  constraint job_priority_check check (priority >= 0 and priority <= 4),
+  constraint job_running_has_bucket check ((status = 1) = (bucket is not null))
+) with (
+  fillfactor = 100,
+  autovacuum_vacuum_scale_factor = 0.02,
+  autovacuum_vacuum_threshold = 1000,
+  autovacuum_analyze_scale_factor = 0.05,
+  autovacuum_vacuum_cost_delay = 0,
+  vacuum_truncate = off
+);
+alter table "ratchet".job add constraint job_status_check check (status = any (array[0, 1, 2, 3])) not valid;
+-- Finds the jobs of a bucket. The index is partial, so that the statement that records an outcome cannot use it.
+create index job_bucket on "ratchet".job (bucket) where status = 1;
+create unique index job_business_key on "ratchet".job (business_key) where business_key is not null;
+-- A claim reads one range for each priority. Delayed jobs lie behind that range, and cost nothing.
+create index job_claim on "ratchet".job (lane, priority, scheduled_at, id) where status = 0 and crashes < 2;
+-- The jobs of each key queue, in their order.
+create index job_line on "ratchet".job (line, (
+case
+    when line_order = 0 then scheduled_at
+    when executions = 0 then greatest(scheduled_at, created_at)
+    else created_at
+end), id) where line is not null and (status = 3 or status = 2 and line_order = 2);
+create index job_paused on "ratchet".job (lane, id) where status = 2;
+create index job_paused_line on "ratchet".job (line) where status = 2 and line is not null;
+-- Finds the live jobs of a schedule.
+create index job_recurring on "ratchet".job ((metadata ->> 'ratchet:schedule'::text)) where (metadata ->> 'ratchet:schedule'::text) is not null;
+-- Jobs that were running in two or more crashes are claimed one at a time, so that they cannot harm other jobs.
+create index job_suspect on "ratchet".job (lane, scheduled_at, id) where status = 0 and crashes >= 2;
+-- The permits in use are counted from these rows and from kept_permit.
+create index job_turns on "ratchet".job (bucket) where status = 1 and line is not null;
+create index job_waiting on "ratchet".job (lane, priority, scheduled_at, id) where status = 3;
+
+-- Records in line_change that a job's key queue may have another first job. A trigger does this, because many
+-- statements release, pause, move and delete jobs.
+create or replace function "ratchet".note_line_change()
+returns trigger language plpgsql set search_path to "ratchet", pg_temp as $ratchet$
+declare
+  right_line uuid;
+begin
+  if tg_op = 'DELETE' then
+    insert into line_change (line, name) values (old.line, old.name);
+    return null;
+  end if;
+  right_line := new.line;
+  if new.line_order = 0 and new.version > 2050000000 then
+    right_line := left(encode(sha256(convert_to(
+      row(new.name, new.version, new.lane, new.priority, new.turns, new.rate_turns, (new.waits is not null or new.undo is not distinct from 2))::text, 'UTF8')), 'hex'), 32)::uuid;
+  end if;
+  if new.status <> 0 or right_line <> new.line then
+    insert into line_change (line, name) values (new.line, new.name);
+  end if;
+  if new.status = 0 or right_line <> new.line then
+    -- A job with limits must never be pending, because any claim could then take the job without a permit.
+    -- This update fires the trigger a second time.
+    update job set status = case when status = 0 then 3 else status end, line = right_line where id = new.id;
+  end if;
+  return null;
+end
+$ratchet$;
+
+create trigger line_changed after update of status, scheduled_at, lane, priority on "ratchet".job
+  for each row when (new.line is not null and new.status <> 1)
+  execute function "ratchet".note_line_change();
+
+create trigger line_left after delete on "ratchet".job
+  for each row when (old.line is not null and old.status <> 1)
+  execute function "ratchet".note_line_change();
+
+-- Deletes the open waits of a job that has left the table job.
+create or replace function "ratchet".forget_waits()
+returns trigger language plpgsql set search_path to "ratchet", pg_temp set enable_seqscan to 'off' as $ratchet$
+begin
+  delete from step_wait w where w.job_id = old.id;
+  return null;
+end
+$ratchet$;
+
+create trigger waits_over after delete on "ratchet".job
+  for each row when (old.waits is not null)
+  execute function "ratchet".forget_waits();
+
+-- The payloads above about 1 kB. Each is written once, and stays here when its job moves to another table.
+create table "ratchet".job_payload (
+  job_id uuid not null,
+  payload jsonb not null,
+  constraint job_payload_pkey primary key (job_id)
+);
+
+-- The jobs that have succeeded or were canceled. ensure_partitions creates a partition for each day (UTC), named
+-- job_history_YYYYMMDD, and retention drops whole partitions. The table job explains the columns.
+create table "ratchet".job_history (
+  id uuid not null,
+  name text not null,
+  version integer not null,
+  lane text not null,
+  priority smallint not null,
+  outcome text not null,
+  scheduled_at timestamptz not null,
+  created_at timestamptz not null,
+  payload jsonb,
+  claim_seq bigint not null,
+  node text,
+  begun_at timestamptz,
+  ended_at timestamptz not null,
+  executions integer not null,
+  failures integer not null,
+  crashes integer not null,
+  max_retries integer,
+  business_key text,
+  tags text[],
+  metadata jsonb,
+  parent_id uuid,
+  progress jsonb,
+  result jsonb,
+  error text
+) partition by range (ended_at);
+alter table "ratchet".job_history replica identity full;
+create index job_history_id on "ratchet".job_history (id);
+create index job_history_key on "ratchet".job_history (business_key, id) where business_key is not null;
+
+-- The jobs that have failed permanently. A row keeps all that a redrive needs. The table job explains most columns.
+create table "ratchet".dead_letter (
+  id uuid not null,
+  name text not null,
+  version integer not null,
+  lane text not null,
+  priority smallint not null,
+  scheduled_at timestamptz not null,
+  created_at timestamptz not null,
+  payload jsonb,
+  claim_seq bigint not null,
+  node text,
+  begun_at timestamptz,
+  ended_at timestamptz not null,
+  outcome text not null default 'failed'::text,
+  executions integer not null,
+  failures integer not null,
+  crashes integer not null,
+  max_retries integer,
+  backoff jsonb,
+  timeout_ms bigint,
+  business_key text,
+  tags text[],
+  metadata jsonb,
+  parent_id uuid,
+  progress jsonb,
+  error text,
+  -- How the last handler ended, if it ended after its claim, for example after a timeout.
+  late_outcome text,
+  late_error text,
+  late_at timestamptz,
+  idempotency_key text,
+  trace text,
+  line uuid,
+  line_order smallint,
+  turns text[],
+  rate_turns text[],
+  limit_key text,
+  -- True if an operator has let the key queue continue without this job.
+  unblocked boolean,
+  constraint dead_letter_pkey primary key (id)
+);
+create index dead_letter_ended on "ratchet".dead_letter (ended_at);
+create index dead_letter_holds on "ratchet".dead_letter (line) where line_order = 2 and unblocked is null;
+create index dead_letter_key on "ratchet".dead_letter (business_key, id) where business_key is not null;
+
+create trigger line_freed after delete on "ratchet".dead_letter
+  for each row when (old.line_order = 2)
+  execute function "ratchet".note_line_change();
+
+-- Updates the batch, the undo state and the key queue of a redriven job. A trigger does this, so that a redrive by an
+-- older release has the same effect. The trigger runs at the end of the statement, when the job is live again.
+create or replace function "ratchet".note_redrive()
+returns trigger language plpgsql set search_path to "ratchet", pg_temp set enable_seqscan to 'off' as $ratchet$
+begin
+  if not exists (select from job j where j.id = old.id) then return null; end if;
+  -- Reopen the batch that the job belongs to. A batch that had already ended stops failing fast, because its canceled
+  -- jobs would otherwise stop the batch again.
+  update batch b
+     set ended_at = null, failed = null, canceled = null, redrives = b.redrives + 1,
+         stopped = b.stopped and b.ended_at is null, fails_fast = b.fails_fast and b.ended_at is null
+   where old.parent_id is not null and b.id = (left(old.id::text, 28) || '00000000')::uuid and (b.whole or b.ended_at is null);
+  if (old.version > 2100000000 or (old.version between 2050000001 and 2097483647 and (select true from step mark where mark.job_id = old.id limit 1) is true)) then
+    insert into step (job_id, name, no, kind, state, began_at) values (old.id, '@redriven', 0, 'note', 'succeeded', clock_timestamp())
+    on conflict do nothing;
+    update job j set undo = (
+      select case when bool_or(s.name = '@undone') then null when bool_or(s.name = '@undo') then 2
+                  when bool_or(s.compensates or s.kind = 'batch') then 1 end
+        from step s where s.job_id = old.id)
+     where j.id = old.id;
+  end if;
+  -- This update changes nothing, but fires the trigger line_changed, which chooses the key queue of the job again.
+  update job j set status = j.status where j.id = old.id and j.line_order = 0 and j.version > 2050000000;
+  return null;
+end
+$ratchet$;
+
+create trigger redriven after delete on "ratchet".dead_letter
+  for each row when (old.version > 2050000000 or old.parent_id is not null)
+  execute function "ratchet".note_redrive();
+
+-- The job of a failure handler inherits the context of the failed job, so it must be reserved like that job. The trigger
+-- fires at the end of the statement, which has inserted the handler's job by then. That job is due at the time of the
+-- failure.
+create or replace function "ratchet".reserve_failure_job()
+returns trigger language plpgsql set search_path to "ratchet", pg_temp as $ratchet$
+begin
+  update job j
+     set status = 3, turns = array[E'#feature\tcontext'], line_order = 0,
+         line = left(encode(sha256(convert_to(concat_ws(E'\t', j.name, j.lane, j.priority, E'#feature\tcontext'), 'UTF8')), 'hex'), 32)::uuid
+   where j.status = 0 and j.crashes < 2 and j.lane = (select h.lane from failure_handler h where h.job_name = new.name)
+     and j.priority = new.priority and j.scheduled_at >= new.ended_at
+     and j.parent_id = new.id and j.name = new.name || '#failed';
+  return null;
+end
+$ratchet$;
+
+create trigger reserved_job_failed after insert on "ratchet".dead_letter
+  for each row when (E'#feature\tcontext'::text = any (new.turns))
+  execute function "ratchet".reserve_failure_job();
+
+-- The executions that have ended and that no row of a job describes, such as a failed attempt before a retry. The table
+-- has a partition for each day, like job_history.
+create table "ratchet".execution (
+  job_id uuid not null,
+  claim_seq bigint not null,
+  number integer not null,
+  node text,
+  outcome text not null,
+  error text,
+  began_at timestamptz,
+  ended_at timestamptz not null,
+  -- How the handler ended, if it ended after its claim, for example after a timeout.
+  late_outcome text,
+  late_error text,
+  late_at timestamptz
+) partition by range (ended_at);
+alter table "ratchet".execution replica identity full;
+create index execution_job on "ratchet".execution (job_id, claim_seq);
+
+-- The lines that handlers have written with ctx.logger. There is no foreign key, because a job moves from table to
+-- table.
+create table "ratchet".job_log (
+  job_id uuid not null,
+  claim_seq bigint not null,
+  number bigint not null,
+  -- The number of lines that were dropped right before this line.
+  gap bigint not null,
+  at timestamptz not null,
+  execution integer not null,
+  node text not null,
+  level text not null,
+  message text not null,
+  trace_id text,
+  constraint job_log_pkey primary key (job_id, claim_seq, number)
+);
+
+-- The job that each idempotency key refers to, until the key expires. The receipts of the spool are rows here too, so
+-- that a spooled job is restored only once.
+create table "ratchet".idempotency_key (
+  key text not null,
+  job_id uuid not null,
+  expires_at timestamptz not null,
+  constraint idempotency_key_pkey primary key (key)
+);
+create index idempotency_key_expiry on "ratchet".idempotency_key (expires_at);
+
+-- The names of the jobs that have an @OnJobFailure handler. The statement that dead-letters such a job also inserts the
+-- job "<name>#failed" into this lane.
+create table "ratchet".failure_handler (
+  job_name text not null,
+  lane text not null,
+  seen_at timestamptz not null,
+  constraint failure_handler_pkey primary key (job_name)
+);
+
+-- Notes that a job was discarded soon after its end. Without the note, a watcher would take the missing job for a
+-- success without history, and the check after a failover would take it for a lost commit.
+create table "ratchet".discarded_job (
+  -- A hash of the id, so that nothing of the job is kept.
+  key bigint not null,
+  at timestamptz not null,
+  constraint discarded_job_pkey primary key (key)
+);
+
+-- =====================================================================================================================
+-- Nodes, buckets and lanes
+-- =====================================================================================================================
+
+-- Numbers the registrations of nodes, and the fencing tokens of the app's locks.
+create sequence "ratchet".node_epoch;
+
+-- The registered worker processes, with what each can run and its last heartbeat. A node is identified by its id and
+-- its epoch.
+create table "ratchet".node (
+  id text not null,
+  epoch bigint not null,
+  host text not null,
+  pid integer not null,
+  version text not null,
+  lanes text[] not null,
+  handlers text[] not null,
+  state text not null,
+  started_at timestamptz not null default now(),
+  heartbeat_at timestamptz not null default now(),
+  running integer not null default 0,
+  lag_ms integer not null default 0,
+  process text,
+  schedules text[] not null default '{}'::text[],
+  -- The node's own heartbeat grace. A node with a shorter grace does not declare this node dead any sooner.
+  grace_ms float8 not null default 0,
+  -- The priorities that the node has disabled, as {"lane": [0, 1]}.
+  disabled jsonb not null default '{}'::jsonb,
+  -- True if the node may claim jobs ahead, so that other nodes may ask it for some.
+  buffers boolean not null default false,
+  -- When an operator drained the node.
+  cordoned_at timestamptz,
+  profile jsonb,
+  -- The measurements of the last heartbeat. They are text, so that no value can make a heartbeat fail.
+  vitals text,
+  vitals_at timestamptz,
+  -- The features that the node knows. Null for a node of an older release.
+  features text[],
+  -- The epoch of the registration that wrote "features". An older node that takes over the id changes only "epoch".
+  features_epoch bigint,
+  constraint node_pkey primary key (id),
+  constraint node_epoch_key unique (epoch),
+  constraint node_state_check check (state = any (array['running'::text, 'draining'::text]))
+);
+
+-- Rejects a node that cannot decrypt, once the database has a data key.
+create or replace function "ratchet".check_node_decrypts()
+returns trigger language plpgsql set search_path to "ratchet", pg_temp as $ratchet$
+begin
+  if ('encryption' = any (new.features)) is not true and exists (select from data_key) then
+    raise exception 'Node "%" (nestjs-ratchet %) may not start, because the jobs in this database are encrypted, and this node '
+      'cannot decrypt them. Deploy a build that sets the module option encryption. To stop using encryption, read '
+      '"Turning encryption off" in docs/security.md', new.id, new.version;
+  end if;
+  return new;
+end
+$ratchet$;
+
+create trigger decryption_checked before insert on "ratchet".node
+  for each row
+  execute function "ratchet".check_node_decrypts();
+
+-- Records a node in the table departure when the node leaves, is declared dead, or loses its id to a new process.
+create or replace function "ratchet".note_departure()
+returns trigger language plpgsql set search_path to "ratchet", pg_temp set lock_timeout to '100ms' as $ratchet$
+declare
+  unclean constant boolean := exists (select from bucket b where b.node_id = old.id and b.node_epoch = old.epoch);
+begin
+  delete from departure where node_epoch in (
+    select d.node_epoch from departure d
+     where d.seen_at < old.heartbeat_at - case when d.handlers <@ old.handlers then interval '1 hour' else interval '30 days' end
+       for update skip locked);
+  insert into departure (node_epoch, node_id, handlers, state, crashed, seen_at)
+  values (old.epoch, old.id, old.handlers, old.state, unclean,
+          case when old.state = 'draining' and not unclean then clock_timestamp() else old.heartbeat_at end)
+  on conflict do nothing;
+  return null;
+exception when insufficient_privilege or undefined_table or lock_not_available then
+  -- The note only serves explanations. Were it to fail the statement, no node could leave, and no dead node's jobs be rescued.
+  raise warning 'the departure of node % is not noted: %', old.id, sqlerrm;
+  return null;
+end
+$ratchet$;
+
+create trigger departure after delete or update of epoch on "ratchet".node
+  for each row
+  execute function "ratchet".note_departure();
+
+-- Rejects a node that lacks an active feature.
+create or replace function "ratchet".check_node_features()
+returns trigger language plpgsql set search_path to "ratchet", pg_temp as $ratchet$
+declare
+  lacking text;
+begin
+  if tg_op = 'UPDATE' then
+    if new.features_epoch is distinct from new.epoch then new.features := '{}'; end if;
+    return new;
+  end if;
+  perform pg_advisory_xact_lock_shared(hashtext('nestjs-ratchet features'), 'feature'::regclass::oid::integer);
+  select string_agg(f.name, ', ' order by f.name) into lacking
+    from feature f where f.activated_at is not null and (f.name = any (new.features)) is not true;
+  if lacking is not null then
+    raise exception 'Node "%" (nestjs-ratchet %) may not start, because the app uses features that this node lacks: %. '
+      'The node would handle some jobs wrongly. Deploy a build that has these features. To roll back on purpose, stop the newer '
+      'processes, run "delete from %.feature", and start this node again. First read "Rolling back" in docs/upgrading.md',
+      new.id, new.version, lacking, quote_ident(tg_table_schema);
+  end if;
+  new.features_epoch := new.epoch;
+  return new;
+end
+$ratchet$;
+
+create trigger features_checked before insert or update of epoch on "ratchet".node
+  for each row
+  execute function "ratchet".check_node_features();
+
+-- The nodes that have left or died, so that a diagnosis can say which node last had a handler.
+create table "ratchet".departure (
+  node_epoch bigint not null,
+  node_id text not null,
+  handlers text[] not null,
+  state text not null,
+  -- True if the node left buckets behind.
+  crashed boolean not null,
+  seen_at timestamptz not null,
+  constraint departure_pkey primary key (node_epoch)
+);
+
+-- A bucket owns the jobs that one node has claimed in one lane. A claim takes a shared lock on the row, so a node that
+-- takes the bucket away must wait for that claim.
+create table "ratchet".bucket (
+  id uuid not null,
+  node_id text not null,
+  node_epoch bigint not null,
+  lane text not null,
+  priority smallint,
+  kind text not null default 'standard'::text,
+  status text not null,
+  -- Increases when the bucket is taken from its owner.
+  epoch integer not null default 1,
+  created_at timestamptz not null default now(),
+  status_at timestamptz not null default now(),
+  -- The node that is rescuing the jobs of a lost bucket.
+  drainer_id text,
+  drainer_epoch bigint,
+  constraint bucket_pkey primary key (id),
+  constraint bucket_kind_check check (kind = any (array['standard'::text, 'fallback'::text])),
+  constraint bucket_priority_check check (priority >= 0 and priority <= 4),
+  constraint bucket_status_check check (status = any (array['active'::text, 'completing'::text, 'ready_to_drain'::text, 'lost'::text, 'draining'::text, 'ready_to_delete'::text]))
+);
+-- Each lane has at most one active fallback bucket.
+create unique index bucket_fallback on "ratchet".bucket (lane) where kind = 'fallback'::text and status = 'active'::text;
+create index bucket_node on "ratchet".bucket (node_id, node_epoch);
+
+-- Says which of the jobs that a bucket has claimed ahead have started. Only nodes of older releases write these rows.
+-- Rescues, cancels and the views still read them.
+create table "ratchet".start_mark (
+  bucket uuid not null,
+  no bigint not null,
+  ids uuid[] not null,
+  -- The claim number of each job in "ids".
+  seqs bigint[] not null,
+  begun_at timestamptz not null,
+  constraint start_mark_pkey primary key (bucket, no)
+) with (
+  autovacuum_vacuum_scale_factor = 0,
+  autovacuum_vacuum_threshold = 2000,
+  autovacuum_vacuum_cost_delay = 0
+);
+
+-- Notifies a node that one of its running jobs was canceled. The next heartbeat of that node fetches and deletes the
+-- row.
+create table "ratchet".notice (
+  node_id text not null,
+  node_epoch bigint not null,
+  job_id uuid not null,
+  claim_seq bigint not null,
+  reason text not null,
+  created_at timestamptz not null default now(),
+  constraint notice_pkey primary key (node_id, node_epoch, job_id, claim_seq)
+);
+
+-- The state of each lane that is paused or has disabled priorities. Other lanes need no row.
+create table "ratchet".lane (
+  name text not null,
+  paused_at timestamptz,
+  -- The priorities that every live node of the lane has disabled.
+  disabled smallint[] not null default '{}'::smallint[],
+  constraint lane_pkey primary key (name)
+);
+create index lane_disabled on "ratchet".lane (name) where disabled <> '{}'::smallint[];
+
+-- Locks that expire. Ratchet's own leases choose one node for work such as retention. The app's locks have names that
+-- begin with "lock:", and their owner is in node_id.
+create table "ratchet".lease (
+  name text not null,
+  node_id text not null,
+  node_epoch bigint not null,
+  expires_at timestamptz not null,
+  constraint lease_pkey primary key (name)
+);
+
+-- While archiving is on, denies the lease for retention to nodes of older releases, which would delete jobs that are
+-- not archived.
+create or replace function "ratchet".check_retention_lease()
+returns trigger language plpgsql set search_path to "ratchet", pg_temp as $ratchet$
+begin
+  if exists (select from archive)
+     and not exists (select from node n where n.id = new.node_id and 'archive' = any (n.features)) then
+    -- Without a row, the node concludes that another node holds the lease.
+    return null;
+  end if;
+  return new;
+end
+$ratchet$;
+
+create trigger retention_checked before insert or update on "ratchet".lease
+  for each row when (new.name = 'ratchet:retention'::text)
+  execute function "ratchet".check_retention_lease();
+
+-- The features that the app uses, and that nodes of older releases would handle wrongly. A node that lacks an active
+-- feature cannot register.
+create table "ratchet".feature (
+  name text not null,
+  -- When a process last tried to activate the feature.
+  wanted_at timestamptz not null,
+  -- Null while some node lacks the feature.
+  activated_at timestamptz,
+  constraint feature_pkey primary key (name)
+);
+
+-- =====================================================================================================================
+-- Schedules
+-- =====================================================================================================================
+
+-- Numbers the revisions of schedules.
+create sequence "ratchet".schedule_revision;
+
+-- The recurring schedules, each with the template of its jobs and the time at which it is next due.
+create table "ratchet".schedule (
+  id text not null,
+  revision bigint not null,
+  name text not null,
+  expression text not null,
+  time_zone text not null,
+  origin text not null,
+  owner text,
+  job_name text not null,
+  job_version integer not null,
+  lane text not null,
+  priority smallint not null,
+  payload jsonb,
+  max_retries integer,
+  backoff jsonb,
+  timeout_ms bigint,
+  tags text[] not null,
+  misfire text not null,
+  catch_up integer,
+  overlap text not null,
+  jitter_ms bigint not null,
+  scope text not null,
+  business_key text,
+  enabled boolean not null,
+  paused boolean not null default false,
+  fault text,
+  anchor_at timestamptz not null,
+  next_at timestamptz,
+  last_at timestamptz,
+  -- Increases with each job and each waiting occurrence. A node that has read the jobs of the schedule under a lower
+  -- number must read them again.
+  job_seq bigint not null default 0,
+  -- The number of missed occurrences that no run has reported yet.
+  untold bigint not null default 0,
+  created_at timestamptz not null,
+  updated_at timestamptz not null,
+  -- Since when no node declares the schedule.
+  orphaned_at timestamptz,
+  removed_at timestamptz,
+  from_at timestamptz,
+  until_at timestamptz,
+  -- What each job gets under the key ratchet:extras of its metadata.
+  extras jsonb,
+  -- The features that a node must know to run the jobs.
+  features text[],
+  constraint schedule_pkey primary key (id),
+  constraint schedule_finite check (isfinite(anchor_at) and isfinite(next_at)),
+  constraint schedule_misfire_check check (misfire = any (array['skip'::text, 'once'::text, 'catchUp'::text])),
+  constraint schedule_origin_check check (origin = any (array['annotation'::text, 'api'::text])),
+  constraint schedule_overlap_check check (overlap = any (array['skip'::text, 'queue'::text, 'allow'::text])),
+  constraint schedule_priority_check check (priority >= 0 and priority <= 4),
+  constraint schedule_scope_check check (scope = any (array['cluster'::text, 'node'::text]))
+) with (
+  autovacuum_vacuum_scale_factor = 0.02,
+  autovacuum_vacuum_threshold = 1000,
+  autovacuum_analyze_scale_factor = 0.05,
+  autovacuum_vacuum_cost_delay = 0
+);
+create index schedule_annotated on "ratchet".schedule (id) where origin = 'annotation'::text and removed_at is null;
+create unique index schedule_business_key on "ratchet".schedule (business_key) where business_key is not null;
+create index schedule_due on "ratchet".schedule (next_at, id) where next_at is not null;
+create index schedule_removed on "ratchet".schedule (removed_at) where removed_at is not null;
+
+-- Skips the waiting occurrences that lie outside the new dates of a schedule.
+create or replace function "ratchet".skip_waiting_out_of_range()
+returns trigger language plpgsql set search_path to "ratchet", pg_temp as $ratchet$
+begin
+  update occurrence set outcome = 'skipped', job_id = null, decided_at = new.updated_at
+   where schedule_id = new.id and outcome = 'waiting' and not triggered and (due_at < new.from_at or due_at > new.until_at);
+  return null;
+end
+$ratchet$;
+
+create trigger dates_changed after update of from_at, until_at on "ratchet".schedule
+  for each row when (new.from_at is distinct from old.from_at or new.until_at is distinct from old.until_at)
+  execute function "ratchet".skip_waiting_out_of_range();
+
+-- Moves a due time before the start of a schedule to that start, and removes a due time after its end. Older nodes
+-- write such times.
+create or replace function "ratchet".keep_due_time_in_range()
+returns trigger language plpgsql as $ratchet$
+begin
+  new.next_at := case when new.next_at < new.from_at then new.from_at end;
+  return new;
+end
+$ratchet$;
+
+create trigger due_time_out_of_range before update on "ratchet".schedule
+  for each row when (new.next_at < new.from_at or new.next_at > new.until_at)
+  execute function "ratchet".keep_due_time_in_range();
+
+-- What became of each due time of a schedule. The primary key ensures that a due time fires only once.
+create table "ratchet".occurrence (
+  schedule_id text not null,
+  due_at timestamptz not null,
+  -- One row can stand for a range of missed occurrences. This is the last of them, and "count" is their number.
+  through_at timestamptz not null,
+  count bigint not null default 1,
+  outcome text not null,
+  triggered boolean not null default false,
+  missed bigint not null default 0,
+  delay_ms bigint not null default 0,
+  job_id uuid,
+  -- Like "tags" and "extras", the value that a triggered occurrence has instead of that of its schedule.
+  payload jsonb,
+  decided_at timestamptz not null,
+  -- The job that held the business key.
+  held_by uuid,
+  tags text[],
+  extras jsonb,
+  -- False if the writer has left the schedule's dates, extras and features to the triggers, as older nodes do.
+  is_checked boolean not null default false,
+  constraint occurrence_pkey primary key (schedule_id, due_at),
+  constraint occurrence_outcome_check check (outcome = any (array['enqueued'::text, 'waiting'::text, 'skipped'::text, 'missed'::text]))
+) with (
+  autovacuum_vacuum_scale_factor = 0.02,
+  autovacuum_vacuum_threshold = 1000,
+  autovacuum_vacuum_cost_delay = 0
+);
+create index occurrence_decided on "ratchet".occurrence (decided_at);
+create index occurrence_waiting on "ratchet".occurrence (schedule_id, due_at) where outcome = 'waiting'::text;
+
+-- Adds the schedule's extras to a job that an older node has created, and reserves the job for the schedule's features.
+-- This runs at the end of the statement that has inserted the job, so no node can claim the job in between.
+create or replace function "ratchet".complete_occurrence_job()
+returns trigger language plpgsql set search_path to "ratchet", pg_temp as $ratchet$
+declare
+  job_extras jsonb;
+  permits text[];
+begin
+  select nullif(coalesce(new.extras, s.extras), '{}'),
+         array(select E'#feature\t' || f.name from unnest(s.features) as f (name)
+                -- A feature has no row if only tests have used it. Then only a registered older node is a reason to reserve.
+                where coalesce((select a.activated_at is null from feature a where a.name = f.name),
+                               exists (select from node n where (f.name = any (n.features)) is not true)))
+    into job_extras, permits from schedule s where s.id = new.schedule_id;
+  if job_extras is not null then
+    update job j set metadata = j.metadata || jsonb_build_object('ratchet:extras', job_extras)
+     where j.id = new.job_id and not j.metadata ? 'ratchet:extras';
+  end if;
+  if new.tags is not null then
+    update job j set tags = nullif(new.tags, '{}') where j.id = new.job_id and coalesce(j.tags, '{}') <> new.tags;
+  end if;
+  if permits <> '{}' then
+    update job j
+       set status = 3, line_order = 0, turns = permits,
+           line = left(encode(sha256(convert_to(j.name, 'UTF8') || decode('00', 'hex') || convert_to(j.version::text, 'UTF8') || decode('00', 'hex') || convert_to(j.lane, 'UTF8') || decode('00', 'hex') || convert_to(j.priority::text, 'UTF8') || decode('00', 'hex') || convert_to(to_json(permits)::text, 'UTF8') || decode('00', 'hex') || convert_to('null', 'UTF8')), 'hex'), 32)::uuid
+     where j.id = new.job_id and j.status = 0;
+  end if;
+  return null;
+end
+$ratchet$;
+
+create trigger occurrence_enqueued after insert or update of outcome on "ratchet".occurrence
+  for each row when (new.outcome = 'enqueued'::text and not new.is_checked)
+  execute function "ratchet".complete_occurrence_job();
+
+-- Drops an occurrence that an older node has planned after the end of its schedule. Without its row, an occurrence gets
+-- no job.
+create or replace function "ratchet".drop_occurrence_after_end()
+returns trigger language plpgsql set search_path to "ratchet", pg_temp as $ratchet$
+declare
+  s record;
+begin
+  select until_at, next_at, misfire into s from schedule where id = new.schedule_id and until_at < new.through_at;
+  if not found then
+    return new;
+  end if;
+  -- After a misfire, the older node has chosen the newest occurrences to run. Dropping those would lose the runs that the
+  -- misfire policy owes. The error leaves the schedule due, and does not affect the node's other schedules.
+  if s.misfire <> 'skip' and s.next_at < new.decided_at - interval '10 seconds' then
+    raise exception 'The schedule "%" has missed occurrences before its end. A node of a newer release of Ratchet will run them.',
+      new.schedule_id;
+  end if;
+  new.through_at := s.until_at;
+  return case when new.due_at <= s.until_at then new end;
+end
+$ratchet$;
+
+create trigger occurrence_unchecked before insert on "ratchet".occurrence
+  for each row when (not new.is_checked and not new.triggered)
+  execute function "ratchet".drop_occurrence_after_end();
+
+-- =====================================================================================================================
+-- Limits
+-- =====================================================================================================================
+
+-- Each limit as a node last declared it, with the numbers and the pause that were set at run time.
+create table "ratchet".limit_rule (
+  name text not null,
+  declared jsonb not null,
+  seen_at timestamptz not null,
+  concurrency integer,
+  rate_max integer,
+  rate_ms float8,
+  paused_at timestamptz,
+  -- True once a key of the limit has had its own numbers. Admissions read limit_key only for such limits.
+  has_key_numbers boolean not null default false,
+  constraint limit_rule_pkey primary key (name),
+  constraint limit_rule_concurrency_check check (concurrency > 0),
+  constraint limit_rule_rate_max_check check (rate_max > 0),
+  constraint limit_rule_rate_ms_check check (rate_ms > 0::float8),
+  constraint limit_rule_whole_rate check ((rate_max is null) = (rate_ms is null))
+);
+
+-- The numbers that were set for one key of a limit. Each takes precedence over the same number of the whole limit.
+create table "ratchet".limit_key (
+  turn text collate "C" not null,
+  concurrency integer,
+  rate_max integer,
+  rate_ms float8,
+  constraint limit_key_pkey primary key (turn),
+  constraint limit_key_concurrency_check check (concurrency > 0),
+  constraint limit_key_rate_max_check check (rate_max > 0),
+  constraint limit_key_rate_ms_check check (rate_ms > 0::float8),
+  constraint limit_key_whole_rate check ((rate_max is null) = (rate_ms is null))
+);
+create index limit_key_rate on "ratchet".limit_key (turn) where rate_max is not null;
+
+-- The keys of limits that may start no job until a certain time. A hold on the empty key applies to all keys.
+create table "ratchet".limit_hold (
+  turn text collate "C" not null,
+  until timestamptz not null,
+  constraint limit_hold_pkey primary key (turn)
+);
+
+-- The jobs that one admission has started under one rate. The starts of a key are numbered, so two rows give the number
+-- of starts in a window.
+create table "ratchet".limit_start (
+  turn text collate "C" not null,
+  last_no bigint not null,
+  starts integer not null,
+  at timestamptz not null,
+  keep_until timestamptz not null,
+  -- Set until that bucket has confirmed that the handlers were called.
+  bucket uuid,
+  constraint limit_start_pkey primary key (turn, last_no)
+) with (
+  autovacuum_vacuum_scale_factor = 0.02,
+  autovacuum_vacuum_threshold = 1000,
+  autovacuum_vacuum_cost_delay = 0
+);
+create index limit_start_kept on "ratchet".limit_start (keep_until);
+create index limit_start_unconfirmed on "ratchet".limit_start (bucket) where bucket is not null;
+
+-- The state of each circuit breaker that has had a failure.
+create table "ratchet".limit_breaker (
+  turn text collate "C" not null,
+  -- The times of the recent failures, while the breaker is closed.
+  failures timestamptz[] not null default '{}'::timestamptz[],
+  is_open boolean not null default false,
+  -- Failures of jobs that were claimed before this time do not count.
+  opened_at timestamptz,
+  -- With trial_seq, the claim of the current trial.
+  trial_job uuid,
+  trial_seq bigint,
+  trial_ended_at timestamptz,
+  keep_until timestamptz not null,
+  constraint limit_breaker_pkey primary key (turn)
+) with (
+  fillfactor = 70
+);
+create index limit_breaker_open on "ratchet".limit_breaker (turn) where is_open;
+create index limit_breaker_trial on "ratchet".limit_breaker (turn) where trial_job is not null;
+
+-- The key queues, each with its first job as an admission last saw that job. An admission (a claim of jobs with limits)
+-- reads this table instead of the backlog. Only admissions write here.
+create table "ratchet".line (
+  id uuid not null,
+  -- A hash of the name, the lane and the priority, which is cheaper to index than those columns.
+  stream bigint not null,
+  -- The id of the first job. head_row is the ctid of that job.
+  head uuid not null,
+  head_row tid not null,
+  name text collate "C" not null,
+  version integer not null,
+  lane text collate "C" not null,
+  priority smallint not null,
+  turns text[] not null,
+  rate_turns text[],
+  ordered boolean not null,
+  -- When the queue last started a job. The queue then moves to the back, so that one key cannot delay the others.
+  served_at timestamptz not null default '-infinity'::timestamptz,
+  -- Since when the first job has been waiting.
+  since timestamptz not null,
+  -- When an admission should next consider the queue.
+  due_at timestamptz not null,
+  -- The number of executions of the first job. Null unless that job has been at a wait or is being undone.
+  resumed_after integer,
+  constraint line_pkey primary key (id)
+) with (
+  autovacuum_vacuum_scale_factor = 0.02,
+  autovacuum_vacuum_threshold = 1000,
+  autovacuum_vacuum_cost_delay = 0
+);
+create index line_due on "ratchet".line (stream, due_at, head);
+
+-- The key queues whose first job may have changed. Enqueues and triggers insert here instead of updating the table
+-- line, so an open transaction blocks nothing. Admissions consume the rows.
+create table "ratchet".line_change (
+  at timestamptz not null default clock_timestamp(),
+  -- Null if a limit has changed.
+  line uuid,
+  name text
+) with (
+  autovacuum_vacuum_scale_factor = 0.02,
+  autovacuum_vacuum_threshold = 1000,
+  autovacuum_vacuum_cost_delay = 0
+);
+alter table "ratchet".line_change replica identity full;
+create index line_change_at on "ratchet".line_change (at);
+
+-- The permits of a job whose claim has ended, but whose handler may still be running. The node deletes the row when the
+-- handler ends.
+create table "ratchet".kept_permit (
+  job_id uuid not null,
+  claim_seq bigint not null,
+  bucket uuid not null,
+  turns text[] not null,
+  rate_turns text[],
+  until timestamptz not null,
+  constraint kept_permit_pkey primary key (job_id, claim_seq)
+);
+
+-- One row for each bucket whose jobs wait for limits. The row holds the arguments that the bucket passes to "admit", so
+-- that other buckets can compute which jobs this bucket would take, and leave permits for those jobs.
+create table "ratchet".contender (
+  bucket uuid not null,
+  -- A hash of the arguments. Buckets with the same hash would take the same jobs.
+  kind bigint not null,
+  lane text not null,
+  ranks smallint[] not null,
+  job_names text[] not null,
+  job_versions integer[] not null,
+  declared jsonb not null,
+  declared_names text[] not null,
+  aging_ms float8 not null,
+  -- The number of free slots that the bucket had after its last admission.
+  slots integer not null,
+  -- When another bucket left a permit for this bucket. Null if no such offer is open.
+  offered_at timestamptz,
+  -- Until this time, the bucket claims no jobs without limits, so that its slots stay free for an offered permit.
+  reserved_until timestamptz,
+  features text[],
+  constraint contender_pkey primary key (bucket)
+) with (
+  fillfactor = 50,
+  autovacuum_vacuum_scale_factor = 0,
+  autovacuum_vacuum_threshold = 1000,
+  autovacuum_vacuum_cost_delay = 0
+);
+
+-- =====================================================================================================================
+-- Steps, signals and batches
+-- =====================================================================================================================
+
+-- The records of steps and waits, which a later execution of the job replays.
+create table "ratchet".step (
+  job_id uuid not null,
+  name text collate "C" not null,
+  no integer not null,
+  kind text not null,
+  state text not null,
+  -- The type is json, because jsonb would change the order of keys.
+  value json,
+  error text,
+  tries integer not null default 0,
+  failures integer not null default 0,
+  compensates boolean not null default false,
+  -- The signal that ended the wait.
+  took text,
+  began_at timestamptz not null,
+  ended_at timestamptz,
+  -- The order in which the handler received results and failures.
+  answer_no integer,
+  -- The claim under which the step ran in a transaction of the app. Such a record is only valid if step_commit has a
+  -- matching row.
+  needs_commit bigint,
+  -- True if the step may have changed rows in that transaction.
+  wrote_rows boolean,
+  constraint step_pkey primary key (job_id, name)
+);
+
+-- Deletes the step_commit rows of a deleted step. A trigger does this, so that the rows are also deleted when a node
+-- of an older release runs the retention or a redrive.
+create or replace function "ratchet".forget_step_commit()
+returns trigger language plpgsql set search_path to "ratchet", pg_temp set enable_seqscan to 'off' as $ratchet$
+begin
+  delete from step_commit c where c.job_id = old.job_id and c.name = old.name;
+  return null;
+end
+$ratchet$;
+
+create trigger step_forgotten after delete on "ratchet".step
+  for each row when (old.needs_commit is not null)
+  execute function "ratchet".forget_step_commit();
+
+-- Proves that the app's transaction around a step has committed, because the row is inserted in that transaction.
+create table "ratchet".step_commit (
+  job_id uuid not null,
+  name text collate "C" not null,
+  claim_seq bigint not null,
+  constraint step_commit_pkey primary key (job_id, name, claim_seq)
+);
+
+-- Runs when the app commits the transaction around a step, and makes that commit fail in two cases:
+-- 1. Ratchet has stopped the handler.
+-- 2. A later execution did not see the commit and runs the step again. This check needs READ COMMITTED, because a
+--    transaction at a higher isolation level cannot see the later execution.
+create or replace function "ratchet".fence_step_commit()
+returns trigger language plpgsql set search_path to "ratchet", pg_temp set enable_seqscan to 'off' as $ratchet$
+declare
+  is_lost boolean := new.name = '@stopped';
+begin
+  if not is_lost and current_setting('transaction_isolation') = 'read committed' then
+    is_lost := exists (select from job j where j.id = new.job_id and j.claim_seq > new.claim_seq)
+      or exists (select from step s where s.job_id = new.job_id and s.name = new.name and s.state <> 'open'
+                    and s.needs_commit is distinct from new.claim_seq);
+  end if;
+  if is_lost then
+    raise exception 'CLAIM_LOST: This transaction was rolled back, because the execution of job % that opened it has ended.', new.job_id;
+  end if;
+  return null;
+end
+$ratchet$;
+
+create constraint trigger fenced after insert on "ratchet".step_commit deferrable initially deferred
+  for each row
+  execute function "ratchet".fence_step_commit();
+
+-- What the open waits of live jobs wait for: a signal, the end of a batch, or a time.
+create table "ratchet".step_wait (
+  job_id uuid not null,
+  step text collate "C" not null,
+  branch text collate "C" not null,
+  signal text collate "C",
+  key text collate "C",
+  since timestamptz,
+  until timestamptz,
+  constraint step_wait_pkey primary key (job_id, step, branch)
+) with (
+  autovacuum_vacuum_scale_factor = 0.02,
+  autovacuum_vacuum_threshold = 1000,
+  autovacuum_vacuum_cost_delay = 0
+);
+create index step_wait_signal on "ratchet".step_wait (signal, key, job_id) where signal is not null;
+
+-- The signals that were sent, so that a job also finds a signal that arrived before its wait began.
+create table "ratchet".signal (
+  no bigint not null generated always as identity,
+  name text collate "C" not null,
+  key text collate "C" not null,
+  -- Not unique, because a second sender would have to wait for the first sender's transaction. A job skips the repeats.
+  id text not null,
+  payload json not null,
+  at timestamptz not null,
+  constraint signal_pkey primary key (no)
+);
+create index signal_of_key on "ratchet".signal (name, key, at, no);
+create index signal_repeats on "ratchet".signal (name, key, id, at);
+
+-- The signals and the ends of batches whose waiting jobs have yet to be woken.
+create table "ratchet".signal_news (
+  at timestamptz not null default clock_timestamp(),
+  signal text collate "C" not null,
+  key text collate "C" not null,
+  -- The last job that was woken, if one statement could not wake all jobs.
+  after uuid
+) with (
+  autovacuum_vacuum_scale_factor = 0.02,
+  autovacuum_vacuum_threshold = 1000,
+  autovacuum_vacuum_cost_delay = 0
+);
+alter table "ratchet".signal_news replica identity full;
+create index signal_news_at on "ratchet".signal_news (at);
+
+-- The batches of jobs. The ids of a batch's jobs follow the id of the batch, so those jobs are counted as a range of
+-- each table.
+create table "ratchet".batch (
+  id uuid not null,
+  name text not null,
+  parent_id uuid,
+  max_failures integer,
+  fails_fast boolean not null,
+  sent integer not null default 0,
+  sent_at timestamptz not null,
+  closed boolean not null default false,
+  -- True if all payloads were sent. Otherwise the batch cannot succeed.
+  whole boolean not null default false,
+  stopped boolean not null default false,
+  -- Counts the redrives, so that a check that has missed a redrive cannot end the batch.
+  redrives integer not null default 0,
+  ended_at timestamptz,
+  failed integer,
+  canceled integer,
+  constraint batch_pkey primary key (id)
+);
+create index batch_of_parent on "ratchet".batch (parent_id) where ended_at is null and parent_id is not null;
+create index batch_open on "ratchet".batch (id) where ended_at is null;
+
+-- The canceled jobs of batches. job_history has no index that separates them from the jobs that have succeeded.
+create table "ratchet".batch_canceled (
+  job_id uuid not null,
+  constraint batch_canceled_pkey primary key (job_id)
+);
+
+-- =====================================================================================================================
+-- Operations
+-- =====================================================================================================================
+
+-- The migrations that were applied.
+create table "ratchet".migration (
+  version integer not null,
+  name text not null,
+  -- The schema version that a node must know to keep working after this migration.
+  oldest_node integer not null,
+  applied_at timestamptz not null default now(),
+  constraint migration_pkey primary key (version)
+);
+
+-- One row that describes the current generation of the database. A crash, a failover or a restore begins a new
+-- generation, whose claim numbers and epochs lie above all that may have been lost.
+create table "ratchet".generation (
+  is_only boolean not null default true,
+  number bigint not null,
+  began_at timestamptz not null default clock_timestamp(),
+  -- For each node, the last heartbeat that the database still had when this generation began.
+  heartbeats jsonb,
+  -- The WAL timeline of the server, or null if the host does not expose it.
+  timeline text,
+  -- When a generation last began on a different timeline.
+  promoted_at timestamptz,
+  -- When a node last found that commits were lost.
+  lost_commits_at timestamptz,
+  constraint generation_pkey primary key (is_only),
+  constraint generation_is_only_check check (is_only)
+);
+
+-- A generation lasts as long as its row here is valid. PostgreSQL empties an unlogged table after a crash and at a
+-- promotion. After a restore, the table has a new oid that no longer matches table_oid.
+create unlogged table "ratchet".live_generation (
+  number bigint not null,
+  table_oid oid not null,
+  constraint live_generation_pkey primary key (number)
+);
+
+-- The keys that encrypt the values of jobs, each wrapped by a key of the app. Without a row, the values that were
+-- encrypted with its key are lost.
+create table "ratchet".data_key (
+  id text not null,
+  -- Not unique, so that rows from a backup can be inserted beside a key that the app has created in the meantime.
+  generation integer not null,
+  -- The name of the app's key. Null if the app's KMS wraps this key.
+  wrapped_by text,
+  wrapped text not null,
+  created_at timestamptz not null default now(),
+  constraint data_key_pkey primary key (id)
+);
+
+-- Has one row with the progress of the archiver while archiving is on. Retention then deletes only the jobs that are
+-- archived.
+create table "ratchet".archive (
+  id boolean not null default true,
+  -- The run that may save its progress.
+  run_id text,
+  progress text not null,
+  saved_at timestamptz not null,
+  constraint archive_pkey primary key (id),
+  constraint archive_id_check check (id)
+);
+
+-- The counters behind the dashboard's charts, for each lane and interval. The table is a ring: a later interval takes
+-- over the slot of an old interval.
+create table "ratchet".tally (
+  -- The empty string stands for all lanes.
+  lane text not null,
+  -- The length of the interval that begins at "at".
+  step_ms integer not null,
+  slot integer not null,
+  at timestamptz not null,
+  succeeded bigint not null,
+  failed bigint not null,
+  retried bigint not null,
+  -- The number of waits in wait_ms.
+  started bigint not null,
+  -- The number of durations in duration_ms.
+  timed bigint not null,
+  wait_ms float8 not null,
+  max_wait_ms float8 not null,
+  duration_ms float8 not null,
+  -- The highest number of due jobs that was counted in the interval.
+  backlog bigint,
+  constraint tally_pkey primary key (lane, step_ms, slot)
+) with (
+  fillfactor = 70
+);
+
+-- The log of what operators have done from the command line or the dashboard.
+create table "ratchet".operator_action (
+  at timestamptz not null,
+  id uuid not null,
+  actor text not null,
+  via text not null,
+  kind text not null,
+  sentence text not null,
+  constraint operator_action_pkey primary key (at, id)
+);
+
+-- =====================================================================================================================
+-- Views
+-- =====================================================================================================================
+
+-- All jobs of job, job_history and dead_letter, with the status as a word, the version that was enqueued, and the
+-- payload from wherever it is stored.
+create or replace view "ratchet".jobs as
+ select j.id, j.name,
+        case
+            when j.version > 2100000000 then j.version - 2100000000
+            when j.version >= 2050000001 and j.version <= 2097483647 and (( select true
+               from "ratchet".step mark
+              where mark.job_id = j.id
+             limit 1)) is true then j.version - 2050000000
+            else j.version
+        end as version,
+        case
+            when j.status = 0 and j.waits and j.scheduled_at > statement_timestamp() then 'waiting'::text
+            else (array['pending'::text, 'running'::text, 'paused'::text, 'waiting'::text])[j.status + 1]
+        end as status,
+    j.lane, j.priority, coalesce(j.payload, p.payload) as payload, null::jsonb as result, j.last_error as error,
+    j.progress, j.scheduled_at, j.created_at,
+        case
+            when j.status = 1 then coalesce(j.begun_at, ( select m.begun_at
+               from "ratchet".start_mark m
+              where m.bucket = j.bucket and (exists ( select
+                       from unnest(m.ids, m.seqs) s(id, seq)
+                      where s.id = j.id and s.seq = j.claim_seq))
+              order by m.no desc
+             limit 1))
+            else null::timestamptz
+        end as begun_at,
+    null::timestamptz as ended_at, b.node_id as node, j.executions, j.failures, j.crashes, j.claim_seq,
+    j.max_retries, j.business_key, j.tags, j.metadata, j.parent_id, j.pause_requested,
+    not j.undo is distinct from 2 as undoing
+   from "ratchet".job j
+     left join "ratchet".job_payload p on j.payload is null and p.job_id = j.id
+     left join "ratchet".bucket b on b.id = j.bucket
+union all
+ select h.id, h.name,
+        case
+            when h.version > 2100000000 then h.version - 2100000000
+            when h.version >= 2050000001 and h.version <= 2097483647 and (( select true
+               from "ratchet".step mark
+              where mark.job_id = h.id
+             limit 1)) is true then h.version - 2050000000
+            else h.version
+        end as version,
+    h.outcome as status, h.lane, h.priority, coalesce(h.payload, p.payload) as payload, h.result, h.error, h.progress,
+    h.scheduled_at, h.created_at, h.begun_at, h.ended_at, h.node, h.executions, h.failures, h.crashes, h.claim_seq,
+    h.max_retries, h.business_key, h.tags, h.metadata, h.parent_id, false as pause_requested, false as undoing
+   from "ratchet".job_history h
+     left join "ratchet".job_payload p on h.payload is null and p.job_id = h.id
+union all
+ select d.id, d.name,
+        case
+            when d.version > 2100000000 then d.version - 2100000000
+            when d.version >= 2050000001 and d.version <= 2097483647 and (( select true
+               from "ratchet".step mark
+              where mark.job_id = d.id
+             limit 1)) is true then d.version - 2050000000
+            else d.version
+        end as version,
+    'failed'::text as status, d.lane, d.priority, coalesce(d.payload, p.payload) as payload, null::jsonb as result,
+    d.error, d.progress, d.scheduled_at, d.created_at, d.begun_at, d.ended_at, d.node, d.executions, d.failures,
+    d.crashes, d.claim_seq, d.max_retries, d.business_key, d.tags, d.metadata, d.parent_id, false as pause_requested,
+    false as undoing
+   from "ratchet".dead_letter d
+     left join "ratchet".job_payload p on d.payload is null and p.job_id = d.id;
+
+-- All executions: the rows of execution, and those that the rows of running and ended jobs describe.
+create or replace view "ratchet".executions as
+ select e.job_id, e.claim_seq, e.number, e.node, e.outcome, e.error, e.began_at, e.ended_at, e.late_outcome,
+    e.late_error, e.late_at
+   from "ratchet".execution e
+union all
+ select j.id as job_id, j.claim_seq, j.executions + (j.begun_at is null)::integer as number, b.node_id as node,
+    'running'::text as outcome, null::text as error, w.began as began_at, null::timestamptz as ended_at,
+    null::text as late_outcome, null::text as late_error, null::timestamptz as late_at
+   from "ratchet".job j
+     left join "ratchet".bucket b on b.id = j.bucket
+     cross join lateral ( select coalesce(j.begun_at, ( select m.begun_at
+                   from "ratchet".start_mark m
+                  where m.bucket = j.bucket and (exists ( select
+                           from unnest(m.ids, m.seqs) s(id, seq)
+                          where s.id = j.id and s.seq = j.claim_seq))
+                  order by m.no desc
+                 limit 1)) as began) w
+  where j.status = 1 and w.began is not null
+union all
+ select h.id as job_id, h.claim_seq, h.executions as number, h.node, h.outcome, h.error, h.begun_at as began_at,
+    h.ended_at, null::text as late_outcome, null::text as late_error, null::timestamptz as late_at
+   from "ratchet".job_history h
+  where h.outcome <> 'canceled'::text
+union all
+ select d.id as job_id, d.claim_seq, d.executions as number, d.node, d.outcome, d.error, d.begun_at as began_at,
+    d.ended_at, d.late_outcome, d.late_error, d.late_at
+   from "ratchet".dead_letter d
+  where d.outcome <> 'crashed'::text;
+
+-- =====================================================================================================================
+-- Functions
+-- =====================================================================================================================
+
+-- Claims jobs that wait for limits. This is a function for two reasons: permits must be counted in a snapshot that is
+-- taken after the lock, and the lock must not be held across a round trip.
+-- "limits" holds the limits that the node declares:
+--   {"rules": [{name, concurrency, max, ms}], "uses": [{job, no, shared, shared_rate}], "hashed_keys": true,
+--    "breakers": {name: scope}}
+-- Nodes of schema 10 and 11 leave out "hashed_keys". Nodes without a breaker leave out "breakers".
+-- "uncalled" lists the ids of the jobs from earlier admissions whose handlers the bucket has yet to call, if there are any.
+create or replace function "ratchet".admit(
+  offset_ms float8, bucket_id uuid, bucket_epoch integer, priorities smallint[], floors timestamptz[], want integer,
+  free integer, handlers text[], versions integer[], limits jsonb, boost_ms float8, suspect boolean, alone boolean,
+  among uuid[], out bucket_status text, out jobs "ratchet".job[], out large_payloads jsonb, out counted boolean,
+  out cut_off boolean, out busy boolean, out clock timestamptz, out next_at timestamptz, out pending_at timestamptz
+)
+returns record language plpgsql set search_path to "ratchet", pg_temp as $ratchet$
+declare
+
+  knows_hashed_keys constant boolean := limits ? 'hashed_keys';
+  streams constant integer[] := array(select p + woken from unnest(priorities) as p, unnest(array[0, 5]) as woken);
+  -- These arrays have one entry for each limit that the node declares. Overrides made at run time are already applied.
+  limit_names text[];
+  numbers integer[];
+  rates integer[];
+  spans float8[];
+  -- How long starts are kept. This also covers the window declared in code, which applies again when an override ends.
+  kept_spans float8[];
+  paused boolean[];
+  strict_limits text[];
+  has_rates boolean;
+  -- True if a key of one of these limits has its own numbers.
+  has_key_numbers boolean := false;
+  features text[];
+  breakers constant jsonb := limits -> 'breakers';
+  has_open_breakers boolean := false;
+  trial record;
+  -- Both are keyed by permit. "running" counts the holders where permits are still free, and "full_turns" lists the
+  -- permits that are used up.
+  running jsonb;
+  full_turns jsonb;
+  spent_rates jsonb := '{}';
+  open_names text[];
+  open_versions integer[];
+  open_most integer[];
+  -- Fair rounds are chosen at random, because a counter could fall into step with the admissions of another limit.
+  is_fair_round constant boolean := random() * 4 < 1;
+  -- Migration 15 adds enter_generation. The call is made here, so that nodes of older releases also get claim numbers
+  -- from the current generation of the database.
+  claim_base constant bigint := enter_generation(0);
+  lane_name text;
+  also_spent jsonb;
+  lines uuid[];
+  line_rows tid[];
+  rests timestamptz[];
+  limit_changed boolean;
+  more_changes boolean := false;
+  more boolean := false;
+  -- The limits that the shortcut for one job per key can handle, each followed by a tab.
+  simple_prefixes text[];
+  is_done boolean := false;
+  own contender;
+  has_due_lines boolean;
+  has_rivals boolean;
+  missed_offer boolean;
+  -- left_turns and left_rates: the permits that the last round left to other buckets.
+  -- has_left: true if any round left a permit to another bucket.
+  left_turns jsonb;
+  left_rates jsonb;
+  has_left boolean := false;
+  -- The rows of limit_start that count the uncalled jobs, each as the text of its key and time.
+  uncalled_starts text[] := '{}';
+begin
+  clock := clock_timestamp() + offset_ms * interval '1 millisecond';
+  -- Share-lock the bucket like every other claim, so that a node that takes the bucket away waits for this admission.
+  select b.lane, case when b.status = 'active' and exists (select from lane l where l.name = b.lane and l.paused_at is not null)
+                      then 'paused' else b.status end, (select n.features from node n where n.id = b.node_id and n.epoch = b.node_epoch)
+    into lane_name, bucket_status, features
+    from bucket b where b.id = bucket_id and b.epoch = bucket_epoch and b.status in ('active', 'completing') for share of b;
+
+  if limits ? 'uncalled' then
+    -- A job that was canceled can still be called, but no longer shows its start. Its entry is null, so nothing is confirmed.
+    uncalled_starts := array(
+      select case when j.begun_at is not null then (t.turn, j.begun_at)::text end
+        from jsonb_array_elements_text(limits -> 'uncalled') as o (id)
+        left join lateral (select j.begun_at, coalesce(j.rate_turns, j.turns) as rate_turns from job j where j.id = o.id::uuid limit 1) j on true
+        left join unnest(j.rate_turns) as t (turn) on true);
+    -- The rest of "limits" tells which buckets are of the same kind.
+    limits := limits - 'uncalled';
+  end if;
+  -- The node has called the other handlers for the earlier admissions of this bucket by now. Those starts count against
+  -- their rates from this moment, which is never earlier than the real start.
+  update limit_start s
+     set bucket = null, at = least(clock, s.at + interval '5 seconds'),
+         keep_until = s.keep_until - interval '5 seconds' + least(clock - s.at, interval '5 seconds')
+   where s.ctid = any (array(
+     select u.ctid from limit_start u where u.bucket = bucket_id and (u.turn, u.at)::text <> all (uncalled_starts) for update skip locked));
+  if bucket_status is distinct from 'active' then return; end if;
+
+
+  select min(j.scheduled_at) into pending_at from (
+    select j.scheduled_at from unnest(priorities, floors) as t (p, floor) cross join lateral (
+      select j.scheduled_at from job j
+       where j.status = 0 and j.crashes < 2 and j.lane = lane_name and j.priority = t.p and j.scheduled_at >= coalesce(t.floor, '-infinity')
+       order by j.lane, j.priority, j.scheduled_at, j.id limit 1) j
+    union all
+    (select j.scheduled_at from job j where j.status = 0 and j.crashes >= 2 and j.lane = lane_name order by j.lane, j.scheduled_at limit 1)
+  ) j;
+  if want = 0 then
+    next_at := clock;
+    return;
+  end if;
+
+  -- Read both tables in one snapshot, so that every change is visible either in "line_change" or in "line".
+  select case when (select true from line_change c order by c.at limit 1) then clock else min(l.due_at) end into next_at
+    from (
+    select h.name, h.version, min(l.due_at) as due_at
+      from unnest(handlers, versions) as h (name, version) cross join unnest(streams) as p
+     cross join lateral (
+       select l.due_at from line l
+        where l.stream = hashtextextended(h.name || E'\t' || lane_name collate "C", p) and l.name = h.name and l.lane = lane_name and l.priority = p % 5 and case when knows_hashed_keys and l.version between 2050000001 and 2097483647 and h.version <= 47483647
+        then l.version - 2050000000 else l.version % 2100000000 end <= h.version and (not starts_with(l.turns[cardinality(l.turns)], E'#feature\t') or has_features(features, l.turns)) and true
+        order by l.stream, l.due_at limit 1
+     ) l
+     group by h.name, h.version) l;
+  if next_at is null or next_at > clock then return; end if;
+
+  if not lock_admissions() then
+    busy := true;
+    next_at := clock + interval '1 second';
+    return;
+  end if;
+
+  with noted as (
+    delete from line_change c where c.ctid = any (array(select o.ctid from line_change o order by o.at limit 50000))
+    returning c.line
+  )
+  select array_agg(distinct n.line) filter (where n.line is not null), bool_or(n.line is null), count(*) = 50000
+    into lines, limit_changed, more_changes from noted n;
+  -- Read the clock again, so that jobs that were enqueued just before the changes were read count as due.
+  clock := clock_timestamp() + offset_ms * interval '1 millisecond';
+
+
+  select array_agg(n.name order by n.no), array_agg(n.concurrency order by n.no), array_agg(n.rate order by n.no),
+         array_agg(n.span order by n.no), array_agg(greatest(n.span, n.ms) order by n.no),
+         array_agg(n.is_paused order by n.no), array_agg(n.name) filter (where n.concurrency = 1),
+         count(n.rate) > 0 or exists (select from limit_hold h where h.until > clock), bool_or(n.has_key_numbers) is true
+    into limit_names, numbers, rates, spans, kept_spans, paused, strict_limits, has_rates, has_key_numbers
+    from (
+      select d.no, d.name, coalesce(r.concurrency, d.concurrency) as concurrency, coalesce(r.rate_max, d.max) as rate,
+             coalesce(r.rate_ms, d.ms) as span, d.ms, r.paused_at is not null as is_paused, r.has_key_numbers
+        from rows from (jsonb_to_recordset(limits -> 'rules') as (name text, concurrency int, max int, ms float8))
+             with ordinality as d (name, concurrency, max, ms, no)
+        left join limit_rule r on r.name = d.name
+    ) n;
+  strict_limits := coalesce(strict_limits, '{}');
+  if has_key_numbers then
+    select coalesce(bool_or((select true from limit_key k where k.turn > n.name || E'\t' and k.turn < n.name || E'\n' and true order by k.turn limit 1)), false), has_rates or bool_or((select true from limit_key k where k.turn > n.name || E'\t' and k.turn < n.name || E'\n' and k.rate_max is not null order by k.turn limit 1)) is true
+      into has_key_numbers, has_rates from unnest(limit_names) as n (name);
+  end if;
+  if limit_changed then
+    lines := array(select unnest(lines) union select l.id from line l where l.due_at > l.since or (l.ordered and l.since > clock));
+  end if;
+  if cardinality(lines) > 0 then perform look_at_lines(lines, null, null, strict_limits, clock); end if;
+
+  -- Count the permits before reading the first jobs of the key queues. A job that is released in between is then seen
+  -- as running, as first in its queue, or as both, but is never missed.
+
+  select coalesce(jsonb_object_agg(t.turn, t.jobs) filter (where t.jobs < t.most), '{}'),
+         coalesce(jsonb_object(array_agg(t.turn) filter (where t.jobs >= t.most), array_agg(''::text) filter (where t.jobs >= t.most)), '{}')
+    into running, full_turns
+    from (select turn, count(*) as jobs, coalesce(case when has_key_numbers then (key_numbers(turn)).concurrency end, numbers[array_position(limit_names, split_part(turn, E'\t', 1))], case when (split_part(turn, E'\t', 1) collate "C" like '%#debounce') then 1 end) as most
+            from (
+            (select unnest(j.turns) collate "C" as turn from job j where j.status = 1 and j.line is not null order by j.bucket)
+            union all
+            select unnest(k.turns) from (
+  select k.* from kept_permit k
+   where k.until > clock and (select b.status in ('active', 'completing') from bucket b where b.id = k.bucket)
+   order by k.job_id) k) j group by 1 offset 0) t;
+  if breakers is not null then
+    update limit_breaker b set trial_ended_at = clock where b.trial_job is not null and b.trial_ended_at is null
+       and (select j.status = 1 and j.claim_seq = b.trial_seq from job j where j.id = b.trial_job) is not true;
+  end if;
+  if breakers is not null then
+    has_open_breakers := exists (
+      select from jsonb_object_keys(breakers) as n (name)
+       where (select true from limit_breaker b where b.is_open and b.turn >= n.name || E'\t' and b.turn < n.name || E'\n' order by b.turn limit 1));
+  end if;
+  if has_open_breakers then
+    has_rates := true;
+    for trial in
+      select b.turn, breakers ->> split_part(b.turn, E'\t', 1) as scope from limit_breaker b where b.trial_job is not null and coalesce(b.trial_ended_at > clock - interval '5000 milliseconds', true) order by b.turn
+    loop
+      if trial.scope = 'key' then full_turns := full_turns || jsonb_build_object(trial.turn, true);
+      elsif trial.scope = 'rateKey' then spent_rates := spent_rates || jsonb_build_object(trial.turn, true);
+      elsif trial.scope = 'all' and right(trial.turn, 1) = E'\t' then paused[array_position(limit_names, split_part(trial.turn, E'\t', 1))] := true;
+      end if;
+    end loop;
+  end if;
+
+    with due as materialized (
+    select h.name, h.version, min(l.due_at) as due_at
+      from unnest(handlers, versions) as h (name, version) cross join unnest(streams) as p
+     cross join lateral (
+       select l.due_at from line l
+        where l.stream = hashtextextended(h.name || E'\t' || lane_name collate "C", p) and l.name = h.name and l.lane = lane_name and l.priority = p % 5 and case when knows_hashed_keys and l.version between 2050000001 and 2097483647 and h.version <= 47483647
+        then l.version - 2050000000 else l.version % 2100000000 end <= h.version and (not starts_with(l.turns[cardinality(l.turns)], E'#feature\t') or has_features(features, l.turns)) and l.due_at <= clock
+        order by l.stream, l.due_at limit 1
+     ) l
+     group by h.name, h.version
+    ),
+    uses as materialized (
+      select u.job, paused[u.no] as is_paused, rates[u.no] is not null or u.shared or (breakers ? limit_names[u.no]) is true as needs_slot, r.free_at,
+             least(r.room, case when u.shared and full_turns ? (limit_names[u.no] || E'\t') then 0
+                                when u.shared then numbers[u.no] - coalesce((running ->> (limit_names[u.no] || E'\t'))::int, 0) end) as room
+        from jsonb_to_recordset(limits -> 'uses') as u (job text, no int, shared boolean, shared_rate boolean)
+       cross join lateral rate_room(limit_names[u.no] || E'\t', case when u.shared_rate then rates[u.no] end, spans[u.no], clock) r
+       where u.job in (select name from due)
+    ),
+    names as materialized (
+      select d.name, d.version, max(u.free_at) as free_at,
+             case when bool_or(u.is_paused) then 0
+                  -- Take one job more than there are free slots, to find out whether another job is waiting for a slot.
+                  else least(want, min(u.room), case when bool_or(u.needs_slot) then free + 1 end) end as most
+        from due d left join uses u on u.job = d.name group by d.name, d.version
+    )
+    select array_agg(name) filter (where most > 0), array_agg(version) filter (where most > 0), array_agg(most) filter (where most > 0),
+           min(coalesce(free_at, clock + interval '1 second'))
+      into open_names, open_versions, open_most, next_at from names;
+  has_due_lines := next_at is not null;
+
+  if has_rates then
+    select full_turns || coalesce(jsonb_object_agg(h.turn, true), '{}'), least(next_at, min(h.until)) into full_turns, next_at
+      from (select distinct limit_names[u.no] collate "C" as name from jsonb_to_recordset(limits -> 'uses') as u (no int, shared boolean, shared_rate boolean)
+             where u.shared_rate and not u.shared) n
+     cross join lateral (
+       select h.turn, h.until from limit_hold h where h.turn > n.name || E'\t' and h.turn < n.name || E'\n' and h.until > clock offset 0) h;
+  end if;
+
+  select c.* into own from contender c where c.bucket = bucket_id;
+  if not found and has_due_lines and limit_names is not null
+     and (select n.grace_ms > 0 from bucket b join node n on n.id = b.node_id where b.id = bucket_id) then
+    delete from contender c where c.bucket = any (array(
+      select o.bucket from contender o where (select true from bucket b where b.id = o.bucket) is null order by o.bucket));
+    insert into contender as c (bucket, kind, lane, ranks, job_names, job_versions, declared, declared_names, features, aging_ms, slots)
+    values (bucket_id, hashtextextended(row(lane_name, priorities, handlers, versions, limits, features, boost_ms)::text, 0),
+            lane_name, priorities, handlers, versions, limits, limit_names, features, boost_ms, 0)
+    returning c.* into own;
+  end if;
+  has_rivals := own.bucket is not null and (select true from (
+          select c.* from contender c
+           where c.kind <> own.kind and c.declared_names && limit_names
+             and (select b.status = 'active' from bucket b where b.id = c.bucket)
+             and (select l.paused_at from lane l where l.name = c.lane) is null
+           order by c.bucket) c limit 1) is true;
+
+  if open_names is not null and strict_limits <> '{}' and among is null and not has_rivals and (pending_at <= clock) is not true then
+    -- Every job name that may start must have only limits of one job at a time, without a rate, a hold or a breaker.
+    select case when count(*) = count(distinct u.job) and bool_and(numbers[u.no] is not distinct from 1 and rates[u.no] is null
+                                                                    and (breakers ? limit_names[u.no]) is not true)
+                then array_agg(limit_names[u.no] || E'\t') end
+      into simple_prefixes
+      from jsonb_to_recordset(limits -> 'uses') as u (job text, no int)
+     where u.job = any (open_names) and not (has_rates and exists (select from limit_hold h where h.until > clock));
+    if simple_prefixes is not null then
+      with heads as materialized (
+        -- head_row is null if the first job of the queue is locked or has changed, or needs the general search.
+        select f.id as line, f.line_row, f.head, f.has_key, j.head_row, j.place, j.ran or not f.has_key as needs_slot,
+               row_number() over fair as slot, sum(j.bytes) over fair - j.bytes as bytes_before
+          from (
+            select l.* from unnest(open_names, open_versions, open_most) as n (name, version, most) cross join unnest(streams) as p
+             cross join lateral (
+               select l.id, l.ctid as line_row, l.head, l.head_row, l.turns, l.rate_turns, l.since,
+                      l.priority + case when boost_ms = 0 then 0 else least(floor(date_part('epoch', clock - l.since) * 1000 / boost_ms), 20)::int end as level, right(l.turns[1], 1) <> E'\t' as has_key,
+                      -- Unordered jobs of one key can wait in several queues, which would all need the same permit.
+                      l.ordered and cardinality(l.turns) = 1 and l.turns[1] ^@ any (simple_prefixes) and l.resumed_after is null
+                        and (not has_key_numbers or (coalesce(case when has_key_numbers then (key_numbers(l.turns[1])).concurrency end, numbers[array_position(limit_names, split_part(l.turns[1], E'\t', 1))], case when (split_part(l.turns[1], E'\t', 1) collate "C" like '%#debounce') then 1 end) = 1 and coalesce(case when has_key_numbers then (key_numbers(coalesce(l.rate_turns[1], l.turns[1]))).rate_max end, rates[array_position(limit_names, split_part(coalesce(l.rate_turns[1], l.turns[1]), E'\t', 1))]) is null)) as is_strict
+                 from line l where l.stream = hashtextextended(n.name || E'\t' || lane_name collate "C", p) and l.name = n.name and l.lane = lane_name and l.priority = p % 5 and l.due_at <= clock and case when knows_hashed_keys and l.version between 2050000001 and 2097483647 and n.version <= 47483647
+        then l.version - 2050000000 else l.version % 2100000000 end <= n.version and (not starts_with(l.turns[cardinality(l.turns)], E'#feature\t') or has_features(features, l.turns))
+              and not full_turns ?| l.turns and not (has_rates and spent_rates ?| coalesce(l.rate_turns, l.turns)) order by l.stream, l.due_at, l.head limit n.most
+             ) l
+             order by l.level desc, l.since, l.head limit want
+          ) f
+          left join lateral (
+            select case when j.crashes < 2 then j.ctid end as head_row, (case when j.line_order = 0 then j.scheduled_at when j.executions = 0 then greatest(j.scheduled_at, j.created_at) else j.created_at end) as place, j.scheduled_at, j.executions > 0 as ran,
+                   case when j.payload is null then coalesce((
+                 select pg_column_size(p.payload) * case when pg_column_compression(p.payload) is null then 1 else 20 end
+                   from job_payload p where p.job_id = j.id), 0) else 0 end as bytes
+              
+                from job j
+               where f.is_strict and j.status = 3 and j.scheduled_at <= clock and j.lane = lane_name and j.priority = any (priorities) and case when knows_hashed_keys and j.version between 2050000001 and 2097483647 and versions[array_position(handlers, j.name)] <= 47483647
+        then j.version - 2050000000 else j.version % 2100000000 end <= versions[array_position(handlers, j.name)]
+             and j.turns = f.turns and j.rate_turns is not distinct from f.rate_turns and not (j.line_order = 2 and exists (select from dead_letter d where d.line = j.line and d.line_order = 2 and d.unblocked is null)) and (j.id = f.head or among is not null) and j.ctid = case
+                       when among is null and not more_changes and f.id <> all (array(select c.line from line_change c where c.line is not null order by c.at))
+                       then f.head_row
+                       else (select h.ctid from job h where h.line = f.id and h.line is not null and (h.status = 3 or (h.status = 2 and h.line_order = 2)) and (among is null or h.id = any (among) or h.parent_id = any (among))
+                              order by h.line, (case when h.line_order = 0 then h.scheduled_at when h.executions = 0 then greatest(h.scheduled_at, h.created_at) else h.created_at end), h.id limit 1) end
+                 for update of j skip locked
+          ) j on true
+        window fair as (order by f.level desc, f.since, j.scheduled_at, f.head rows unbounded preceding)
+      ),
+      cut as materialized (
+        select count(head_row) = count(*) as is_simple,
+               min(slot) filter (where (needs_slot and slot > free) or bytes_before >= 8000000) as slot
+          from heads
+      ),
+      taken as not materialized (
+        select * from heads where slot < (select case when is_simple then coalesce(slot, want + 1) else 0 end from cut)
+      ),
+      beginning as materialized (select array(select head_row from heads where slot <= free) as places),
+      claimed as (
+        update job j
+           set status = 1, claim_seq = greatest(j.claim_seq + 1, case when j.claim_seq < claim_base::bigint + 999999 then claim_base::bigint + 1
+                                  else (date_part('epoch', now()) * 1000)::bigint end), bucket = bucket_id,
+               begun_at = case when j.ctid = any ((select places from beginning)::tid[]) then clock end,
+               executions = j.executions + (j.ctid = any ((select places from beginning)::tid[]))::int
+         where j.ctid = any (array(select head_row from taken))
+        returning j as job, case when j.payload is null then j.id end as large_id
+      ),
+      advanced as (
+        -- The next job of a key is usually like the claimed job, so the queue only moves to the back. The search for
+        -- the next job starts behind the claimed job, and so skips the index entries of all jobs that have ended.
+        update line l
+           set head = n.id, head_row = n.ctid, served_at = clock, since = greatest(n.scheduled_at, clock), due_at = greatest(n.scheduled_at, clock)
+          from taken t cross join lateral (
+            select n.id, n.ctid, n.scheduled_at, n.name, n.version, n.lane, n.priority, n.turns, n.rate_turns,
+                   n.status = 3 and not (n.waits is not null or n.undo is not distinct from 2) and not (n.line_order = 2 and exists (select from dead_letter d where d.line = n.line and d.line_order = 2 and d.unblocked is null)) as is_ordinary
+              from job n where n.line = t.line and n.line is not null and (n.status = 3 or (n.status = 2 and n.line_order = 2)) and ((case when n.line_order = 0 then n.scheduled_at when n.executions = 0 then greatest(n.scheduled_at, n.created_at) else n.created_at end), n.id) > (t.place, t.head)
+             order by n.line, (case when n.line_order = 0 then n.scheduled_at when n.executions = 0 then greatest(n.scheduled_at, n.created_at) else n.created_at end), n.id limit 1
+          ) n
+         where l.ctid = t.line_row and t.has_key and n.is_ordinary and (n.name, n.version, n.lane, n.priority, n.turns, n.rate_turns) is not distinct from (l.name, l.version, l.lane, l.priority, l.turns, l.rate_turns)
+        returning t.slot
+      )
+      select (select array_agg(c.job) from claimed c),
+             (select jsonb_object_agg(c.large_id, (select p.payload from job_payload p where p.job_id = c.large_id)) from claimed c where c.large_id is not null),
+             (select is_simple from cut), (select slot from cut) is not null,
+             array_agg(t.line), array_agg(t.line_row), array_agg(case when t.has_key then clock end)
+        into jobs, large_payloads, is_done, cut_off, lines, line_rows, rests
+        from taken t where t.slot not in (select slot from advanced);
+      if lines is not null then perform look_at_lines(lines, line_rows, rests, strict_limits, clock); end if;
+      more := is_done and (jobs is not null or cut_off);
+    end if;
+  end if;
+
+  for round in 1 .. case when open_names is null or is_done then 0 else 5 end loop
+    if has_rivals then
+    with 
+    open_lines as materialized (
+      -- The first key queues of each stream, without the queues that need a permit which is used up.
+      select l.* from unnest(open_names, open_versions, open_most) as n (name, version, most) cross join unnest(streams) as p
+       cross join lateral (
+         select l.id, l.ctid as line_row, l.head, l.head_row, l.turns, l.rate_turns, l.served_at, l.since, l.priority, l.stream, l.due_at,
+                l.ordered and coalesce(case when has_key_numbers then (key_numbers(l.turns[1])).concurrency end, numbers[array_position(limit_names, split_part(l.turns[1], E'\t', 1))], case when (split_part(l.turns[1], E'\t', 1) collate "C" like '%#debounce') then 1 end) is not distinct from 1 as is_strict, n.most, l.resumed_after is not null
+                  and not (is_fair_round and (l.resumed_after >= 10 or (not l.ordered and l.since = l.served_at))) as goes_first
+           from line l
+          where l.stream = hashtextextended(n.name || E'\t' || lane_name collate "C", p) and l.name = n.name and l.lane = lane_name and l.priority = p % 5 and l.due_at <= clock and case when knows_hashed_keys and l.version between 2050000001 and 2097483647 and n.version <= 47483647
+        then l.version - 2050000000 else l.version % 2100000000 end <= n.version and (not starts_with(l.turns[cardinality(l.turns)], E'#feature\t') or has_features(features, l.turns))
+              and not full_turns ?| l.turns and not (has_rates and spent_rates ?| coalesce(l.rate_turns, l.turns))
+          order by l.stream, l.due_at, l.head limit case when among is null then n.most end
+       ) l
+    ),
+    oldest as materialized (
+      -- A woken job counts as slightly older than the oldest job of its priority, whether or not that job has limits.
+      -- This CTE is only evaluated if there is a woken job.
+      select o.priority, least(o.since, (
+               select j.scheduled_at from job j
+                where j.status = 0 and j.crashes < 2 and j.lane = lane_name and j.priority = o.priority
+                  and j.scheduled_at >= coalesce(floors[array_position(priorities, o.priority)], '-infinity')
+                order by j.lane, j.priority, j.scheduled_at, j.id limit 1)) - interval '1 microsecond' as at
+        from (select priority, min(since) as since from open_lines group by priority) o
+    ),
+    fronts as materialized (
+      -- The key queues from open_lines that come first in claim order.
+      select f.*, row_number() over () as rank from (
+        select l.* from (
+          select l.*, case when l.goes_first then (select o.at from oldest o where o.priority = l.priority) end as first_at
+            from open_lines l offset 0
+        ) l
+         order by l.priority + case when boost_ms = 0 then 0 else least(floor(date_part('epoch', clock - coalesce(l.first_at, l.since)) * 1000 / boost_ms), 20)::int end desc, coalesce(l.first_at, l.since), l.since, l.head
+         limit case when among is null then want end
+      ) f
+    ),
+    kind as materialized (
+      -- is_simple marks the usual case, in which no permits need to be counted: every queue runs one job per key at a
+      -- time, and has no other limit.
+      select not has_rates and breakers is null and true <> all (paused) and bool_and(f.is_strict and cardinality(f.turns) = 1) as is_simple from fronts f
+    ),
+    rated as materialized (
+      select jsonb_object_agg(t.turn, r.room) as room, jsonb_object_agg(t.turn, r.free_at) as free_at
+        from (select distinct unnest(coalesce(f.rate_turns, f.turns)) as turn from fronts f where has_rates) t
+       cross join lateral rate_room(t.turn, coalesce(case when has_key_numbers then (key_numbers(t.turn)).rate_max end, rates[array_position(limit_names, split_part(t.turn, E'\t', 1))]), coalesce(case when has_key_numbers then (key_numbers(t.turn)).rate_ms end, spans[array_position(limit_names, split_part(t.turn, E'\t', 1))]), clock) r
+    ),
+    needs as materialized (
+      -- The permits that each key queue needs, and how many are free ("room", null if unlimited). A job cannot be
+      -- claimed ahead (needs_slot) if it has a rate limit, a breaker, or a concurrency limit without a key.
+      select t.rank, t.turn, t.rate_turn, ((select room from rated) ->> t.rate_turn)::int as rate_room,
+             ((select free_at from rated) ->> t.rate_turn)::timestamptz as free_at,
+             case when paused[t.no] then 0 else coalesce(case when has_key_numbers then (key_numbers(t.turn)).concurrency end, numbers[t.no], case when (split_part(t.turn, E'\t', 1) collate "C" like '%#debounce') then 1 end) - coalesce((running ->> t.turn)::int, 0) end as room,
+             coalesce(case when has_key_numbers then (key_numbers(t.rate_turn)).rate_max end, rates[t.no]) is not null or (numbers[t.no] is not null and right(t.turn, 1) = E'\t')
+               or (breakers ? limit_names[t.no]) is true as needs_slot
+        from (select t.*, array_position(limit_names, split_part(t.turn, E'\t', 1)) as no
+                from (select f.rank, unnest(f.turns) as turn, unnest(coalesce(f.rate_turns, f.turns)) as rate_turn from fronts f
+                       where not (select is_simple from kind)) t offset 0) t
+    ),
+    rooms as materialized (
+      select array_agg(room order by rank) as room, array_agg(free_at order by rank) as free_at, array_agg(needs_slot order by rank) as needs_slot
+        from (select rank, coalesce(min(least(room, rate_room)), want) as room, coalesce(max(free_at), '-infinity') as free_at,
+                     bool_or(needs_slot) as needs_slot from needs group by rank) n
+    ),
+    startable as materialized (
+        select c.*, f.rank, c.ran or coalesce(r.needs_slot[f.rank], right(f.turns[1], 1) = E'\t') as needs_slot,
+               greatest(c.scheduled_at, f.served_at) as since, coalesce(case when c.is_resumed then f.first_at end, greatest(c.scheduled_at, f.served_at)) as fair_at, c.priority + case when boost_ms = 0 then 0 else least(floor(date_part('epoch', clock - coalesce(case when c.is_resumed then f.first_at end, greatest(c.scheduled_at, f.served_at))) * 1000 / boost_ms), 20)::int end as fair_level,
+               least(c.scheduled_at, case when c.is_resumed then f.first_at end) as claim_at, case when c.is_resumed then f.first_at end is not null as goes_first
+          from rooms r cross join fronts f cross join lateral (
+            select * from (select j.ctid as place, j.id, j.priority, j.scheduled_at, j.executions > 0 as ran, j.crashes >= 2 as is_suspect,
+                j.payload is null as is_large, j.name, j.version, j.turns, j.rate_turns, (j.waits is not null or j.undo is not distinct from 2) as is_resumed 
+                from job j
+               where f.is_strict and j.status = 3 and j.scheduled_at <= clock and j.lane = lane_name and j.priority = any (priorities) and case when knows_hashed_keys and j.version between 2050000001 and 2097483647 and versions[array_position(handlers, j.name)] <= 47483647
+        then j.version - 2050000000 else j.version % 2100000000 end <= versions[array_position(handlers, j.name)]
+             and j.turns = f.turns and j.rate_turns is not distinct from f.rate_turns and not (j.line_order = 2 and exists (select from dead_letter d where d.line = j.line and d.line_order = 2 and d.unblocked is null)) and (j.id = f.head or among is not null) and j.ctid = case
+                       when among is null and not more_changes and f.id <> all (array(select c.line from line_change c where c.line is not null order by c.at))
+                       then f.head_row
+                       else (select h.ctid from job h where h.line = f.id and h.line is not null and (h.status = 3 or (h.status = 2 and h.line_order = 2)) and (among is null or h.id = any (among) or h.parent_id = any (among))
+                              order by h.line, (case when h.line_order = 0 then h.scheduled_at when h.executions = 0 then greatest(h.scheduled_at, h.created_at) else h.created_at end), h.id limit 1) end
+                 for update of j skip locked) head
+            union all
+            -- From other queues, take at most as many jobs as there are free permits. Later queues contribute fewer
+            -- jobs.
+            select * from (
+              select j.ctid as place, j.id, j.priority, j.scheduled_at, j.executions > 0 as ran, j.crashes >= 2 as is_suspect,
+                j.payload is null as is_large, j.name, j.version, j.turns, j.rate_turns, (j.waits is not null or j.undo is not distinct from 2) as is_resumed
+                from job j
+               where not f.is_strict and j.line = f.id and j.line is not null and (j.status = 3 or (j.status = 2 and j.line_order = 2)) and (case when j.line_order = 0 then j.scheduled_at when j.executions = 0 then greatest(j.scheduled_at, j.created_at) else j.created_at end) <= clock and j.status = 3 and j.scheduled_at <= clock and j.lane = lane_name and j.priority = any (priorities) and case when knows_hashed_keys and j.version between 2050000001 and 2097483647 and versions[array_position(handlers, j.name)] <= 47483647
+        then j.version - 2050000000 else j.version % 2100000000 end <= versions[array_position(handlers, j.name)]
+             and j.turns = f.turns and j.rate_turns is not distinct from f.rate_turns
+                 and (among is null or j.id = any (among) or j.parent_id = any (among)) and not (j.line_order = 2 and exists (select from dead_letter d where d.line = j.line and d.line_order = 2 and d.unblocked is null))
+               order by j.line, (case when j.line_order = 0 then j.scheduled_at when j.executions = 0 then greatest(j.scheduled_at, j.created_at) else j.created_at end), j.id limit least(greatest(r.room[f.rank], 0), f.most, 3 * want / f.rank + 1)
+                 for update of j skip locked) several
+          ) c
+         where coalesce(r.room[f.rank], 1) > 0
+    ),
+    candidates as materialized (
+      -- With "among", open_lines and fronts have no limit, because their first queues may have none of those jobs. So
+      -- both limits are applied here. Otherwise a job could take the position of a job in a later queue, and overtake
+      -- an older job without limits.
+      select s.* from startable s where among is null or s.rank = any (array(
+        select c.rank from (
+          select c.*, f.most, row_number() over (partition by f.stream order by f.due_at, f.head) as nth
+            from (select distinct on (c.rank) c.* from startable c order by c.rank, c.fair_level desc, c.fair_at, c.since, c.scheduled_at, c.id) c
+            join fronts f on f.rank = c.rank
+        ) c where c.nth <= c.most order by c.fair_level desc, c.fair_at, c.since, c.scheduled_at, c.id limit want))
+    ),
+    crowded as materialized (
+      -- The candidates that get no permit, because earlier candidates use up one of their limits. The first candidate
+      -- always gets its permits, so every admission makes progress.
+      select id from (
+        select c.id, t.room, row_number() over (partition by t.sort, t.turn collate "C" order by c.fair_level desc, c.fair_at, c.since, c.scheduled_at, c.id) as nth
+          from candidates c cross join lateral (
+            select 0 as sort, t as turn, coalesce(case when has_key_numbers then (key_numbers(t)).concurrency end, numbers[array_position(limit_names, split_part(t, E'\t', 1))], case when (split_part(t, E'\t', 1) collate "C" like '%#debounce') then 1 end) - coalesce((running ->> t)::int, 0) as room from unnest(c.turns) t
+            union all
+            select 1, t, ((select room from rated) ->> t)::int from unnest(coalesce(c.rate_turns, c.turns)) t where has_rates
+            union all
+            select 3, open_breakers(breakers, c.turns, c.rate_turns), 1 where has_open_breakers
+            union all
+            select 2, '', suspect::int where c.is_suspect
+          ) t
+         where t.room is not null and (c.is_suspect or not (select is_simple from kind))
+      ) t where nth > room
+    ),
+    rivals as materialized (
+      select r.kind, would_admit(c, least(r.slots, 1000)::int, clock, is_fair_round, more_changes) as jobs
+        from (select c.kind, (array_agg(c.bucket))[1] as bucket, sum(c.slots) as slots from (
+          select c.* from contender c
+           where c.kind <> own.kind and c.declared_names && limit_names
+             and (select b.status = 'active' from bucket b where b.id = c.bucket)
+             and (select l.paused_at from lane l where l.name = c.lane) is null
+           order by c.bucket) c
+               where c.slots > 0 and coalesce(c.offered_at > clock - interval '1250 milliseconds', true)
+                 and c.declared_names && array(select distinct split_part(unnest(c.turns), E'\t', 1) from candidates c)
+               group by c.kind) r
+        join contender c on c.bucket = r.bucket
+    ),
+    contest as materialized (
+      -- A woken job goes before all other jobs of its priority, including the jobs of other buckets.
+      select c.kind, c.id, c.turns, c.rate_turns, c.since, c.scheduled_at,
+             case when c.goes_first then max(c.fair_level) over same else c.fair_level end as fair_level,
+             case when c.goes_first then min(c.fair_at) over same - interval '1 microsecond' else c.fair_at end as fair_at
+        from (
+          select null::bigint as kind, c.id, c.priority, c.scheduled_at, c.since, c.fair_at, c.fair_level, c.goes_first, c.turns, c.rate_turns from candidates c where c.id not in (select id from crowded)
+          union all
+          (select distinct on (j.id) r.kind, j.id, j.priority, j.scheduled_at, j.since, j.fair_at, j.fair_level, j.goes_first, j.turns, j.rate_turns
+             from rivals r cross join lateral jsonb_to_recordset(r.jobs) as j (
+               id uuid, priority smallint, scheduled_at timestamptz, since timestamptz, fair_at timestamptz, fair_level int,
+               goes_first boolean, turns text[], rate_turns text[], name text, version int, lane text)
+            -- Ignore jobs that this bucket can run itself. There is no reason to leave a permit for such a job.
+            where (j.lane = lane_name and j.priority = any (priorities) and case when knows_hashed_keys and j.version between 2050000001 and 2097483647 and versions[array_position(handlers, j.name)] <= 47483647
+        then j.version - 2050000000 else j.version % 2100000000 end <= versions[array_position(handlers, j.name)] and (not starts_with(j.turns[cardinality(j.turns)], E'#feature\t') or has_features(features, j.turns))) is not true order by j.id, r.kind)
+        ) c window same as (partition by c.priority)
+    ),
+    ranks as materialized (
+      select c.kind, c.id, t.sort, t.turn, row_number() over (partition by t.sort, t.turn collate "C" order by c.fair_level desc, c.fair_at, c.since, c.scheduled_at, c.id) <= t.room as wins
+        from contest c cross join lateral (select 0 as sort, t as turn, coalesce(case when has_key_numbers then (key_numbers(t)).concurrency end, numbers[array_position(limit_names, split_part(t, E'\t', 1))], case when (split_part(t, E'\t', 1) collate "C" like '%#debounce') then 1 end) - coalesce((running ->> t)::int, 0) as room from unnest(c.turns) t
+            union all
+            select 1, t, ((select room from rated) ->> t)::int from unnest(coalesce(c.rate_turns, c.turns)) t where has_rates
+            union all
+            select 3, open_breakers(breakers, c.turns, c.rate_turns), 1 where has_open_breakers) t where t.room is not null
+    ),
+    outranked as materialized (select id, sort, turn from ranks where kind is null and not wins),
+    refused as materialized (select id from crowded union all select id from outranked),
+    offered as (
+      update contender c set offered_at = clock
+       where c.bucket = any (array(
+         select c.bucket from (
+          select c.* from contender c
+           where c.kind <> own.kind and c.declared_names && limit_names
+             and (select b.status = 'active' from bucket b where b.id = c.bucket)
+             and (select l.paused_at from lane l where l.name = c.lane) is null
+           order by c.bucket) c where c.slots > 0 and c.offered_at is null
+            and c.kind in (select r.kind from ranks r where r.wins and (r.sort, r.turn) in (select sort, turn from outranked))))
+    ),
+    retired as (
+      -- A bucket with no key queue does not compete for permits. The bucket registers again when it finds a due queue.
+      delete from contender c where c.bucket = any (array(
+        select c.bucket from (
+          select c.* from contender c
+           where c.kind <> own.kind and c.declared_names && limit_names
+             and (select b.status = 'active' from bucket b where b.id = c.bucket)
+             and (select l.paused_at from lane l where l.name = c.lane) is null
+           order by c.bucket) c where c.kind in (select kind from rivals r where r.jobs is null)))
+    ),
+    standing as materialized (
+      -- The positions of the candidates in claim order, for the comparison with jobs without limits. The candidates
+      -- then fill these positions in fair order. The arrays are null if no job without limits is due.
+      select array_agg(c.level order by c.level desc, c.scheduled_at, c.id) as levels, array_agg(c.scheduled_at order by c.level desc, c.scheduled_at, c.id) as times,
+             array_agg(c.id order by c.level desc, c.scheduled_at, c.id) as ids
+        from (select c.id, c.claim_at as scheduled_at, c.priority + case when boost_ms = 0 then 0 else least(floor(date_part('epoch', clock - c.claim_at) * 1000 / boost_ms), 20)::int end as level from candidates c
+               where pending_at <= clock and c.id not in (select id from refused)) c
+    ),
+    slots as materialized (
+      -- Jobs without limits take part in the numbering, so that their slots stay free for the normal claim that
+      -- follows.
+      select s.*, row_number() over first as slot, sum(s.bytes) over first - s.bytes as bytes_before from (
+        select c.place, c.nth, o.ids[c.nth] as id, o.levels[c.nth] as level, o.times[c.nth] as scheduled_at, c.needs_slot,
+               case when c.is_large then coalesce((
+                 select pg_column_size(p.payload) * case when pg_column_compression(p.payload) is null then 1 else 20 end
+                   from job_payload p where p.job_id = c.id), 0) else 0 end as bytes
+          from standing o cross join (
+            select c.id, c.place, c.needs_slot, c.is_large, row_number() over (order by c.fair_level desc, c.fair_at, c.since, c.scheduled_at, c.id) as nth
+              from candidates c where c.id not in (select id from refused)) c
+        union all
+        select null, null, j.id, j.priority + case when boost_ms = 0 then 0 else least(floor(date_part('epoch', clock - j.scheduled_at) * 1000 / boost_ms), 20)::int end, j.scheduled_at, j.executions > 0, 0
+          from unnest(priorities, floors) as t (p, floor) cross join lateral (
+            select * from (
+              select j.id, j.parent_id, j.name, j.version, j.priority, j.scheduled_at, j.executions from job j
+               where j.status = 0 and j.crashes < 2 and j.lane = lane_name and j.priority = t.p
+                 and j.scheduled_at between coalesce(t.floor, '-infinity') and clock
+               order by j.lane, j.priority, j.scheduled_at, j.id limit want + 300
+            ) j where case when knows_hashed_keys and j.version between 2050000001 and 2097483647 and versions[array_position(handlers, j.name)] <= 47483647
+        then j.version - 2050000000 else j.version % 2100000000 end <= versions[array_position(handlers, j.name)] and (among is null or j.id = any (among) or j.parent_id = any (among)) limit want
+          ) j
+         where not alone and pending_at <= clock and exists (select from candidates c where c.id not in (select id from refused))
+      ) s window first as (order by s.level desc, s.scheduled_at, s.id, s.nth rows unbounded preceding)
+    ),
+    cut as materialized (
+      select min(slot) as slot from slots where slot <= want and ((needs_slot and slot > free) or bytes_before >= 8000000)
+    ),
+    taken as materialized (
+      select array_agg(place) as places, array_agg(place) filter (where slot <= free) as beginning
+        from slots where place is not null and slot <= want and slot < coalesce((select slot from cut), want + 1)
+    ),
+    claimed as (
+      update job j
+         set status = 1, claim_seq = greatest(j.claim_seq + 1, case when j.claim_seq < claim_base::bigint + 999999 then claim_base::bigint + 1
+                                  else (date_part('epoch', now()) * 1000)::bigint end), bucket = bucket_id,
+             begun_at = case when j.ctid = any ((select beginning from taken)::tid[]) then clock end,
+             executions = j.executions + (j.ctid = any ((select beginning from taken)::tid[]) is true)::int
+       where j.ctid = any ((select places from taken)::tid[])
+      returning j as job, j.line, j.id, j.payload is null as is_large, coalesce(j.rate_turns, j.turns) as rate_turns
+    ),
+    started as (
+      insert into limit_start (turn, last_no, starts, at, keep_until, bucket)
+      select t.turn, t.starts + coalesce((select s.last_no from limit_start s where s.turn = t.turn order by s.turn desc, s.last_no desc limit 1), 0),
+             t.starts, clock, clock + greatest(case when has_key_numbers then (key_numbers(t.turn)).rate_ms end, kept_spans[array_position(limit_names, split_part(t.turn, E'\t', 1))]) * interval '1 millisecond' + interval '5 seconds', bucket_id
+        from (select turn, count(*) as starts from (select unnest(c.rate_turns) as turn from claimed c where has_rates) c group by turn) t
+       where coalesce(case when has_key_numbers then (key_numbers(t.turn)).rate_max end, rates[array_position(limit_names, split_part(t.turn, E'\t', 1))]) is not null
+      returning 1
+    ),
+    looks as materialized (
+      -- The key queues whose rows must be updated. A queue that started a job has a new first job. A queue that had no
+      -- startable job is skipped until its rate allows a start, or else for one second.
+      select f.id as line, f.line_row,
+             case when not f.has_yielded then case when r.free_at[f.rank] > clock then r.free_at[f.rank] else clock + interval '1 second' end
+                  when right(f.turns[1], 1) <> E'\t' or exists (select from unnest(f.turns || f.rate_turns) t where right(t, 1) <> E'\t')
+                  then clock end as not_before
+        from rooms r cross join (select f.id, f.line_row, f.rank, f.turns, f.rate_turns, f.id in (select c.line from claimed c) as has_yielded from fronts f offset 0) f
+       where f.has_yielded or (among is null and f.rank not in (select c.rank from candidates c where suspect or not c.is_suspect))
+    )
+    select (select array_agg(c.job) from claimed c),
+           (select jsonb_object_agg(c.id, (select p.payload from job_payload p where p.job_id = c.id)) from claimed c where c.is_large),
+           exists (select from started), (select slot from cut) is not null,
+           l.ids, l.places, l.not_before, exists (select from slots) or l.ids is not null,
+           least(next_at, (select min(free_at) from needs)), (select jsonb_object_agg(turn, true) from outranked where sort = 0), (select jsonb_object_agg(turn, true) from outranked where sort = 1)
+      into jobs, large_payloads, counted, cut_off, lines, line_rows, rests, more, next_at, left_turns, left_rates
+      from (select array_agg(k.line) as ids, array_agg(k.line_row) as places, array_agg(k.not_before) as not_before from looks k) l;
+    else
+    with 
+    open_lines as materialized (
+      -- The first key queues of each stream, without the queues that need a permit which is used up.
+      select l.* from unnest(open_names, open_versions, open_most) as n (name, version, most) cross join unnest(streams) as p
+       cross join lateral (
+         select l.id, l.ctid as line_row, l.head, l.head_row, l.turns, l.rate_turns, l.served_at, l.since, l.priority, l.stream, l.due_at,
+                l.ordered and coalesce(case when has_key_numbers then (key_numbers(l.turns[1])).concurrency end, numbers[array_position(limit_names, split_part(l.turns[1], E'\t', 1))], case when (split_part(l.turns[1], E'\t', 1) collate "C" like '%#debounce') then 1 end) is not distinct from 1 as is_strict, n.most, l.resumed_after is not null
+                  and not (is_fair_round and (l.resumed_after >= 10 or (not l.ordered and l.since = l.served_at))) as goes_first
+           from line l
+          where l.stream = hashtextextended(n.name || E'\t' || lane_name collate "C", p) and l.name = n.name and l.lane = lane_name and l.priority = p % 5 and l.due_at <= clock and case when knows_hashed_keys and l.version between 2050000001 and 2097483647 and n.version <= 47483647
+        then l.version - 2050000000 else l.version % 2100000000 end <= n.version and (not starts_with(l.turns[cardinality(l.turns)], E'#feature\t') or has_features(features, l.turns))
+              and not full_turns ?| l.turns and not (has_rates and spent_rates ?| coalesce(l.rate_turns, l.turns))
+          order by l.stream, l.due_at, l.head limit case when among is null then n.most end
+       ) l
+    ),
+    oldest as materialized (
+      -- A woken job counts as slightly older than the oldest job of its priority, whether or not that job has limits.
+      -- This CTE is only evaluated if there is a woken job.
+      select o.priority, least(o.since, (
+               select j.scheduled_at from job j
+                where j.status = 0 and j.crashes < 2 and j.lane = lane_name and j.priority = o.priority
+                  and j.scheduled_at >= coalesce(floors[array_position(priorities, o.priority)], '-infinity')
+                order by j.lane, j.priority, j.scheduled_at, j.id limit 1)) - interval '1 microsecond' as at
+        from (select priority, min(since) as since from open_lines group by priority) o
+    ),
+    fronts as materialized (
+      -- The key queues from open_lines that come first in claim order.
+      select f.*, row_number() over () as rank from (
+        select l.* from (
+          select l.*, case when l.goes_first then (select o.at from oldest o where o.priority = l.priority) end as first_at
+            from open_lines l offset 0
+        ) l
+         order by l.priority + case when boost_ms = 0 then 0 else least(floor(date_part('epoch', clock - coalesce(l.first_at, l.since)) * 1000 / boost_ms), 20)::int end desc, coalesce(l.first_at, l.since), l.since, l.head
+         limit case when among is null then want end
+      ) f
+    ),
+    kind as materialized (
+      -- is_simple marks the usual case, in which no permits need to be counted: every queue runs one job per key at a
+      -- time, and has no other limit.
+      select not has_rates and breakers is null and true <> all (paused) and bool_and(f.is_strict and cardinality(f.turns) = 1) as is_simple from fronts f
+    ),
+    rated as materialized (
+      select jsonb_object_agg(t.turn, r.room) as room, jsonb_object_agg(t.turn, r.free_at) as free_at
+        from (select distinct unnest(coalesce(f.rate_turns, f.turns)) as turn from fronts f where has_rates) t
+       cross join lateral rate_room(t.turn, coalesce(case when has_key_numbers then (key_numbers(t.turn)).rate_max end, rates[array_position(limit_names, split_part(t.turn, E'\t', 1))]), coalesce(case when has_key_numbers then (key_numbers(t.turn)).rate_ms end, spans[array_position(limit_names, split_part(t.turn, E'\t', 1))]), clock) r
+    ),
+    needs as materialized (
+      -- The permits that each key queue needs, and how many are free ("room", null if unlimited). A job cannot be
+      -- claimed ahead (needs_slot) if it has a rate limit, a breaker, or a concurrency limit without a key.
+      select t.rank, t.turn, t.rate_turn, ((select room from rated) ->> t.rate_turn)::int as rate_room,
+             ((select free_at from rated) ->> t.rate_turn)::timestamptz as free_at,
+             case when paused[t.no] then 0 else coalesce(case when has_key_numbers then (key_numbers(t.turn)).concurrency end, numbers[t.no], case when (split_part(t.turn, E'\t', 1) collate "C" like '%#debounce') then 1 end) - coalesce((running ->> t.turn)::int, 0) end as room,
+             coalesce(case when has_key_numbers then (key_numbers(t.rate_turn)).rate_max end, rates[t.no]) is not null or (numbers[t.no] is not null and right(t.turn, 1) = E'\t')
+               or (breakers ? limit_names[t.no]) is true as needs_slot
+        from (select t.*, array_position(limit_names, split_part(t.turn, E'\t', 1)) as no
+                from (select f.rank, unnest(f.turns) as turn, unnest(coalesce(f.rate_turns, f.turns)) as rate_turn from fronts f
+                       where not (select is_simple from kind)) t offset 0) t
+    ),
+    rooms as materialized (
+      select array_agg(room order by rank) as room, array_agg(free_at order by rank) as free_at, array_agg(needs_slot order by rank) as needs_slot
+        from (select rank, coalesce(min(least(room, rate_room)), want) as room, coalesce(max(free_at), '-infinity') as free_at,
+                     bool_or(needs_slot) as needs_slot from needs group by rank) n
+    ),
+    startable as materialized (
+        select c.*, f.rank, c.ran or coalesce(r.needs_slot[f.rank], right(f.turns[1], 1) = E'\t') as needs_slot,
+               greatest(c.scheduled_at, f.served_at) as since, coalesce(case when c.is_resumed then f.first_at end, greatest(c.scheduled_at, f.served_at)) as fair_at, c.priority + case when boost_ms = 0 then 0 else least(floor(date_part('epoch', clock - coalesce(case when c.is_resumed then f.first_at end, greatest(c.scheduled_at, f.served_at))) * 1000 / boost_ms), 20)::int end as fair_level,
+               least(c.scheduled_at, case when c.is_resumed then f.first_at end) as claim_at, case when c.is_resumed then f.first_at end is not null as goes_first
+          from rooms r cross join fronts f cross join lateral (
+            select * from (select j.ctid as place, j.id, j.priority, j.scheduled_at, j.executions > 0 as ran, j.crashes >= 2 as is_suspect,
+                j.payload is null as is_large, j.name, j.version, j.turns, j.rate_turns, (j.waits is not null or j.undo is not distinct from 2) as is_resumed 
+                from job j
+               where f.is_strict and j.status = 3 and j.scheduled_at <= clock and j.lane = lane_name and j.priority = any (priorities) and case when knows_hashed_keys and j.version between 2050000001 and 2097483647 and versions[array_position(handlers, j.name)] <= 47483647
+        then j.version - 2050000000 else j.version % 2100000000 end <= versions[array_position(handlers, j.name)]
+             and j.turns = f.turns and j.rate_turns is not distinct from f.rate_turns and not (j.line_order = 2 and exists (select from dead_letter d where d.line = j.line and d.line_order = 2 and d.unblocked is null)) and (j.id = f.head or among is not null) and j.ctid = case
+                       when among is null and not more_changes and f.id <> all (array(select c.line from line_change c where c.line is not null order by c.at))
+                       then f.head_row
+                       else (select h.ctid from job h where h.line = f.id and h.line is not null and (h.status = 3 or (h.status = 2 and h.line_order = 2)) and (among is null or h.id = any (among) or h.parent_id = any (among))
+                              order by h.line, (case when h.line_order = 0 then h.scheduled_at when h.executions = 0 then greatest(h.scheduled_at, h.created_at) else h.created_at end), h.id limit 1) end
+                 for update of j skip locked) head
+            union all
+            -- From other queues, take at most as many jobs as there are free permits. Later queues contribute fewer
+            -- jobs.
+            select * from (
+              select j.ctid as place, j.id, j.priority, j.scheduled_at, j.executions > 0 as ran, j.crashes >= 2 as is_suspect,
+                j.payload is null as is_large, j.name, j.version, j.turns, j.rate_turns, (j.waits is not null or j.undo is not distinct from 2) as is_resumed
+                from job j
+               where not f.is_strict and j.line = f.id and j.line is not null and (j.status = 3 or (j.status = 2 and j.line_order = 2)) and (case when j.line_order = 0 then j.scheduled_at when j.executions = 0 then greatest(j.scheduled_at, j.created_at) else j.created_at end) <= clock and j.status = 3 and j.scheduled_at <= clock and j.lane = lane_name and j.priority = any (priorities) and case when knows_hashed_keys and j.version between 2050000001 and 2097483647 and versions[array_position(handlers, j.name)] <= 47483647
+        then j.version - 2050000000 else j.version % 2100000000 end <= versions[array_position(handlers, j.name)]
+             and j.turns = f.turns and j.rate_turns is not distinct from f.rate_turns
+                 and (among is null or j.id = any (among) or j.parent_id = any (among)) and not (j.line_order = 2 and exists (select from dead_letter d where d.line = j.line and d.line_order = 2 and d.unblocked is null))
+               order by j.line, (case when j.line_order = 0 then j.scheduled_at when j.executions = 0 then greatest(j.scheduled_at, j.created_at) else j.created_at end), j.id limit least(greatest(r.room[f.rank], 0), f.most, 3 * want / f.rank + 1)
+                 for update of j skip locked) several
+          ) c
+         where coalesce(r.room[f.rank], 1) > 0
+    ),
+    candidates as materialized (
+      -- With "among", open_lines and fronts have no limit, because their first queues may have none of those jobs. So
+      -- both limits are applied here. Otherwise a job could take the position of a job in a later queue, and overtake
+      -- an older job without limits.
+      select s.* from startable s where among is null or s.rank = any (array(
+        select c.rank from (
+          select c.*, f.most, row_number() over (partition by f.stream order by f.due_at, f.head) as nth
+            from (select distinct on (c.rank) c.* from startable c order by c.rank, c.fair_level desc, c.fair_at, c.since, c.scheduled_at, c.id) c
+            join fronts f on f.rank = c.rank
+        ) c where c.nth <= c.most order by c.fair_level desc, c.fair_at, c.since, c.scheduled_at, c.id limit want))
+    ),
+    crowded as materialized (
+      -- The candidates that get no permit, because earlier candidates use up one of their limits. The first candidate
+      -- always gets its permits, so every admission makes progress.
+      select id from (
+        select c.id, t.room, row_number() over (partition by t.sort, t.turn collate "C" order by c.fair_level desc, c.fair_at, c.since, c.scheduled_at, c.id) as nth
+          from candidates c cross join lateral (
+            select 0 as sort, t as turn, coalesce(case when has_key_numbers then (key_numbers(t)).concurrency end, numbers[array_position(limit_names, split_part(t, E'\t', 1))], case when (split_part(t, E'\t', 1) collate "C" like '%#debounce') then 1 end) - coalesce((running ->> t)::int, 0) as room from unnest(c.turns) t
+            union all
+            select 1, t, ((select room from rated) ->> t)::int from unnest(coalesce(c.rate_turns, c.turns)) t where has_rates
+            union all
+            select 3, open_breakers(breakers, c.turns, c.rate_turns), 1 where has_open_breakers
+            union all
+            select 2, '', suspect::int where c.is_suspect
+          ) t
+         where t.room is not null and (c.is_suspect or not (select is_simple from kind))
+      ) t where nth > room
+    ),
+    refused as not materialized (select id from crowded),
+    standing as materialized (
+      -- The positions of the candidates in claim order, for the comparison with jobs without limits. The candidates
+      -- then fill these positions in fair order. The arrays are null if no job without limits is due.
+      select array_agg(c.level order by c.level desc, c.scheduled_at, c.id) as levels, array_agg(c.scheduled_at order by c.level desc, c.scheduled_at, c.id) as times,
+             array_agg(c.id order by c.level desc, c.scheduled_at, c.id) as ids
+        from (select c.id, c.claim_at as scheduled_at, c.priority + case when boost_ms = 0 then 0 else least(floor(date_part('epoch', clock - c.claim_at) * 1000 / boost_ms), 20)::int end as level from candidates c
+               where pending_at <= clock and c.id not in (select id from refused)) c
+    ),
+    slots as materialized (
+      -- Jobs without limits take part in the numbering, so that their slots stay free for the normal claim that
+      -- follows.
+      select s.*, row_number() over first as slot, sum(s.bytes) over first - s.bytes as bytes_before from (
+        select c.place, c.nth, o.ids[c.nth] as id, o.levels[c.nth] as level, o.times[c.nth] as scheduled_at, c.needs_slot,
+               case when c.is_large then coalesce((
+                 select pg_column_size(p.payload) * case when pg_column_compression(p.payload) is null then 1 else 20 end
+                   from job_payload p where p.job_id = c.id), 0) else 0 end as bytes
+          from standing o cross join (
+            select c.id, c.place, c.needs_slot, c.is_large, row_number() over (order by c.fair_level desc, c.fair_at, c.since, c.scheduled_at, c.id) as nth
+              from candidates c where c.id not in (select id from refused)) c
+        union all
+        select null, null, j.id, j.priority + case when boost_ms = 0 then 0 else least(floor(date_part('epoch', clock - j.scheduled_at) * 1000 / boost_ms), 20)::int end, j.scheduled_at, j.executions > 0, 0
+          from unnest(priorities, floors) as t (p, floor) cross join lateral (
+            select * from (
+              select j.id, j.parent_id, j.name, j.version, j.priority, j.scheduled_at, j.executions from job j
+               where j.status = 0 and j.crashes < 2 and j.lane = lane_name and j.priority = t.p
+                 and j.scheduled_at between coalesce(t.floor, '-infinity') and clock
+               order by j.lane, j.priority, j.scheduled_at, j.id limit want + 300
+            ) j where case when knows_hashed_keys and j.version between 2050000001 and 2097483647 and versions[array_position(handlers, j.name)] <= 47483647
+        then j.version - 2050000000 else j.version % 2100000000 end <= versions[array_position(handlers, j.name)] and (among is null or j.id = any (among) or j.parent_id = any (among)) limit want
+          ) j
+         where not alone and pending_at <= clock and exists (select from candidates c where c.id not in (select id from refused))
+      ) s window first as (order by s.level desc, s.scheduled_at, s.id, s.nth rows unbounded preceding)
+    ),
+    cut as materialized (
+      select min(slot) as slot from slots where slot <= want and ((needs_slot and slot > free) or bytes_before >= 8000000)
+    ),
+    taken as materialized (
+      select array_agg(place) as places, array_agg(place) filter (where slot <= free) as beginning
+        from slots where place is not null and slot <= want and slot < coalesce((select slot from cut), want + 1)
+    ),
+    claimed as (
+      update job j
+         set status = 1, claim_seq = greatest(j.claim_seq + 1, case when j.claim_seq < claim_base::bigint + 999999 then claim_base::bigint + 1
+                                  else (date_part('epoch', now()) * 1000)::bigint end), bucket = bucket_id,
+             begun_at = case when j.ctid = any ((select beginning from taken)::tid[]) then clock end,
+             executions = j.executions + (j.ctid = any ((select beginning from taken)::tid[]) is true)::int
+       where j.ctid = any ((select places from taken)::tid[])
+      returning j as job, j.line, j.id, j.payload is null as is_large, coalesce(j.rate_turns, j.turns) as rate_turns
+    ),
+    started as (
+      insert into limit_start (turn, last_no, starts, at, keep_until, bucket)
+      select t.turn, t.starts + coalesce((select s.last_no from limit_start s where s.turn = t.turn order by s.turn desc, s.last_no desc limit 1), 0),
+             t.starts, clock, clock + greatest(case when has_key_numbers then (key_numbers(t.turn)).rate_ms end, kept_spans[array_position(limit_names, split_part(t.turn, E'\t', 1))]) * interval '1 millisecond' + interval '5 seconds', bucket_id
+        from (select turn, count(*) as starts from (select unnest(c.rate_turns) as turn from claimed c where has_rates) c group by turn) t
+       where coalesce(case when has_key_numbers then (key_numbers(t.turn)).rate_max end, rates[array_position(limit_names, split_part(t.turn, E'\t', 1))]) is not null
+      returning 1
+    ),
+    looks as materialized (
+      -- The key queues whose rows must be updated. A queue that started a job has a new first job. A queue that had no
+      -- startable job is skipped until its rate allows a start, or else for one second.
+      select f.id as line, f.line_row,
+             case when not f.has_yielded then case when r.free_at[f.rank] > clock then r.free_at[f.rank] else clock + interval '1 second' end
+                  when right(f.turns[1], 1) <> E'\t' or exists (select from unnest(f.turns || f.rate_turns) t where right(t, 1) <> E'\t')
+                  then clock end as not_before
+        from rooms r cross join (select f.id, f.line_row, f.rank, f.turns, f.rate_turns, f.id in (select c.line from claimed c) as has_yielded from fronts f offset 0) f
+       where f.has_yielded or (among is null and f.rank not in (select c.rank from candidates c where suspect or not c.is_suspect))
+    )
+    select (select array_agg(c.job) from claimed c),
+           (select jsonb_object_agg(c.id, (select p.payload from job_payload p where p.job_id = c.id)) from claimed c where c.is_large),
+           exists (select from started), (select slot from cut) is not null,
+           l.ids, l.places, l.not_before, exists (select from slots) or l.ids is not null,
+           least(next_at, (select min(free_at) from needs)), null, null
+      into jobs, large_payloads, counted, cut_off, lines, line_rows, rests, more, next_at, left_turns, left_rates
+      from (select array_agg(k.line) as ids, array_agg(k.line_row) as places, array_agg(k.not_before) as not_before from looks k) l;
+    end if;
+    if lines is not null then perform look_at_lines(lines, line_rows, rests, strict_limits, clock); end if;
+    exit when jobs is not null;
+    if left_turns is not null or left_rates is not null then
+      -- Try another round, because queues of other keys may be behind the queues that must wait for another bucket.
+      has_left := true;
+      full_turns := full_turns || coalesce(left_turns, '{}');
+      spent_rates := spent_rates || coalesce(left_rates, '{}');
+      continue;
+    end if;
+    exit when lines is null or not has_rates;
+
+    select jsonb_object_agg(t.turn, true), least(next_at, min(r.free_at)) into also_spent, next_at from (
+      select turn from unnest(open_names, open_versions) as n (name, version) cross join unnest(streams) as p
+       cross join lateral (
+         select l.turns, l.rate_turns from line l where l.stream = hashtextextended(n.name || E'\t' || lane_name collate "C", p) and l.name = n.name and l.lane = lane_name and l.priority = p % 5 and l.due_at <= clock and case when knows_hashed_keys and l.version between 2050000001 and 2097483647 and n.version <= 47483647
+        then l.version - 2050000000 else l.version % 2100000000 end <= n.version and (not starts_with(l.turns[cardinality(l.turns)], E'#feature\t') or has_features(features, l.turns))
+              and not full_turns ?| l.turns and not (has_rates and spent_rates ?| coalesce(l.rate_turns, l.turns)) order by l.stream, l.due_at limit 2000
+       ) l cross join unnest(coalesce(l.rate_turns, l.turns)) as turn
+       group by turn having count(*) > 1
+    ) t cross join lateral rate_room(t.turn, coalesce(case when has_key_numbers then (key_numbers(t.turn)).rate_max end, rates[array_position(limit_names, split_part(t.turn, E'\t', 1))]), coalesce(case when has_key_numbers then (key_numbers(t.turn)).rate_ms end, spans[array_position(limit_names, split_part(t.turn, E'\t', 1))]), clock) r
+     where r.room = 0;
+    exit when also_spent is null;
+    spent_rates := spent_rates || also_spent;
+  end loop;
+  if counted then
+    delete from limit_start s where s.ctid = any (array(
+      select o.ctid from limit_start o where o.keep_until < least(clock, clock_timestamp()) order by o.keep_until limit 2 * want + 100 for update skip locked));
+  end if;
+
+  if has_rivals or own.slots = 0 or own.offered_at is not null then
+    missed_offer := coalesce(own.offered_at <= clock - interval '1250 milliseconds', false);
+    -- A bucket that claims ahead has fast handlers and will soon have a free slot, so it reports at least one slot.
+    own.slots := greatest(free - (select count(j.begun_at) from unnest(jobs) j), (want > greatest(free, cardinality(jobs)))::int);
+    -- An offer that the bucket does not take expires, even if the bucket keeps running admissions.
+    if jobs is not null or missed_offer or not (more or has_left) then own.offered_at := null; end if;
+    -- Reserve the slots after a missed offer. Otherwise a bucket that fills every slot with less urgent jobs would
+    -- never have a free slot and a permit at the same time.
+    if jobs is not null or more or not has_due_lines then own.reserved_until := null;
+    elsif missed_offer then own.reserved_until := clock + interval '1 second';
+    end if;
+    if pending_at <= clock and own.reserved_until > clock then pending_at := own.reserved_until; end if;
+    update contender c set slots = own.slots, offered_at = own.offered_at, reserved_until = own.reserved_until
+     where c.bucket = bucket_id and (c.slots, c.offered_at, c.reserved_until) is distinct from (own.slots, own.offered_at, own.reserved_until);
+  end if;
+
+  if has_left then next_at := least(next_at, clock + interval '100 milliseconds'); end if;
+  if more or more_changes then
+    next_at := clock;
+  else
+    select least(next_at, min(l.due_at)) into next_at from (
+    select h.name, h.version, min(l.due_at) as due_at
+      from unnest(handlers, versions) as h (name, version) cross join unnest(streams) as p
+     cross join lateral (
+       select l.due_at from line l
+        where l.stream = hashtextextended(h.name || E'\t' || lane_name collate "C", p) and l.name = h.name and l.lane = lane_name and l.priority = p % 5 and case when knows_hashed_keys and l.version between 2050000001 and 2097483647 and h.version <= 47483647
+        then l.version - 2050000000 else l.version % 2100000000 end <= h.version and (not starts_with(l.turns[cardinality(l.turns)], E'#feature\t') or has_features(features, l.turns)) and l.due_at > clock
+        order by l.stream, l.due_at limit 1
+     ) l
+     group by h.name, h.version) l;
+  end if;
+end
+$ratchet$;
+
+-- Stores in the table lane which priorities all live nodes of each lane have disabled. Call this after the arrival or
+-- departure of a node has committed.
+create or replace function "ratchet".agree_on_disabled()
+returns void language plpgsql set search_path to "ratchet", pg_temp as $ratchet$
+begin
+  if not exists (select from node where disabled <> '{}') and not exists (select from lane where disabled <> '{}') then
+    return;
+  end if;
+  lock table lane in share row exclusive mode;
+  with serving as (
+    select distinct n.id, l.name, coalesce(n.disabled -> l.name, '[]') as off
+      from node n cross join lateral unnest(n.lanes) as l (name) where n.state = 'running'
+  ),
+  agreed as (
+    select s.name, array(select p::smallint from unnest(array[0, 1, 3, 4]) p
+                          where not exists (select from serving o where o.name = s.name and not o.off @> to_jsonb(p))) as disabled
+      from (select distinct name from serving) s
+  ),
+  wanted as (
+    select name, disabled from agreed where disabled <> '{}' or name in (select name from lane)
+    union all
+    select l.name, '{}' from lane l where l.disabled <> '{}' and l.name not in (select name from agreed)
+  )
+  insert into lane as l (name, disabled) select name, disabled from wanted order by name
+  on conflict (name) do update set disabled = excluded.disabled where l.disabled <> excluded.disabled;
+end
+$ratchet$;
+
+-- Makes each of the jobs the trial of its open breakers, and returns the ids of those jobs as a JSON array. Call this in
+-- the transaction in which "admit" has claimed the jobs.
+create or replace function "ratchet".begin_trials(breakers jsonb, jobs "ratchet".job[])
+returns jsonb language plpgsql set search_path to "ratchet", pg_temp as $ratchet$
+declare
+  ids jsonb;
+begin
+  if (select true from limit_breaker b where b.is_open order by b.turn limit 1) is null then return null; end if;
+  with begun as (
+    update limit_breaker b set trial_job = t.id, trial_seq = t.claim_seq, trial_ended_at = null
+      from (select j.id, j.claim_seq, open_breakers(breakers, j.turns, j.rate_turns) as turn from unnest(jobs) j) t
+     where b.turn = t.turn collate "C" and b.is_open
+    returning b.trial_job
+  )
+  select jsonb_agg(trial_job) into ids from begun;
+  return ids;
+end
+$ratchet$;
+
+-- Enqueues a job from SQL, and returns its id. See enqueueing-from-sql.md.
+create or replace function "ratchet".enqueue(name text, payload json, options anycompatible default null::jsonb)
+returns uuid language plpgsql set search_path to "ratchet", pg_temp as $ratchet$
+declare
+  job_name constant text collate "default" := name;
+begin
+  return _enqueue_job(job_name, _enqueue_parse(job_name, 'payload', payload::text collate "default", 'PAYLOAD_NOT_JSON'),
+    case when options is not null then _enqueue_parse(job_name, 'options', options::text collate "default", 'INVALID_ENQUEUE_OPTION') end);
+end
+$ratchet$;
+
+-- Enqueues a job from SQL, and returns its id. See enqueueing-from-sql.md.
+create or replace function "ratchet".enqueue(
+  name text, payload jsonb default null::jsonb, options anycompatible default null::jsonb
+)
+returns uuid language plpgsql set search_path to "ratchet", pg_temp as $ratchet$
+declare
+  job_name constant text collate "default" := name;
+begin
+  return _enqueue_job(job_name, payload,
+    case when options is not null then _enqueue_parse(job_name, 'options', options::text collate "default", 'INVALID_ENQUEUE_OPTION') end);
+end
+$ratchet$;
+
+-- Enqueues a job from SQL, and returns its id. See enqueueing-from-sql.md.
+create or replace function "ratchet".enqueue(name text, payload text, options anycompatible default null::jsonb)
+returns uuid language plpgsql set search_path to "ratchet", pg_temp as $ratchet$
+declare
+  job_name constant text collate "default" := name;
+begin
+  return _enqueue_job(job_name, _enqueue_parse(job_name, 'payload', payload::text collate "default", 'PAYLOAD_NOT_JSON'),
+    case when options is not null then _enqueue_parse(job_name, 'options', options::text collate "default", 'INVALID_ENQUEUE_OPTION') end);
+end
+$ratchet$;
+
+-- Creates the partitions of job_history and execution, from the day before "first" (null: today) to "days" days after
+-- it. Returns the number of following days that have partitions. A role that does not own the tables may call this
+-- function.
+create or replace function "ratchet".ensure_partitions(days integer, first date default null::date)
+returns integer language plpgsql security definer set search_path to "ratchet", pg_temp as $ratchet$
+declare
+  today constant date := coalesce(first, (clock_timestamp() at time zone 'UTC')::date);
+  parent text;
+  day date;
+  part text;
+  ahead integer := 0;
+begin
+  if days not between 0 and 400 then
+    raise exception 'ensure_partitions: days must be between 0 and 400, not %', days using errcode = '22023';
+  end if;
+  foreach parent in array array['job_history', 'execution'] loop
+    for day in select generate_series(today - 1, today + days, interval '1 day')::date loop
+      part := parent || '_' || to_char(day, 'YYYYMMDD');
+      continue when exists (select from pg_inherits where inhrelid = to_regclass(part));
+      -- Another maker may be faster at either step; what it made is as good.
+      begin
+        execute format('create table %I (like %I including all)', part, parent);
+        execute format('alter table %I replica identity full', part);
+      exception when duplicate_table or unique_violation then
+      end;
+      begin
+        execute format('alter table %I attach partition %I for values from (%L) to (%L)', parent, part,
+                       day || ' 00:00:00+00', (day + 1) || ' 00:00:00+00');
+      exception when duplicate_table or invalid_object_definition or wrong_object_type then
+      end;
+    end loop;
+  end loop;
+  while exists (select from pg_inherits where inhrelid = to_regclass('job_history_' || to_char(today + ahead + 1, 'YYYYMMDD')))
+    and exists (select from pg_inherits where inhrelid = to_regclass('execution_' || to_char(today + ahead + 1, 'YYYYMMDD'))) loop
+    ahead := ahead + 1;
+  end loop;
+  return ahead;
+end
+$ratchet$;
+
+-- Returns the number of the current generation, which is at least "known". Starts a new generation if the previous one
+-- has ended. The new number includes the elapsed seconds. Otherwise it could repeat the number of a generation whose
+-- own start was lost in a crash.
+create or replace function "ratchet".enter_generation(known bigint)
+returns bigint language plpgsql set search_path to "ratchet", pg_temp as $ratchet$
+declare
+  entered bigint;
+  is_first boolean;
+  current_timeline text;
+begin
+  if pg_is_in_recovery() then
+    raise exception 'this server is a standby' using errcode = 'read_only_sql_transaction';
+  end if;
+  select l.number into entered from live_generation l where l.number >= known and l.table_oid = l.tableoid;
+  if found then return entered; end if;
+  insert into generation (number) values (known) on conflict do nothing;
+  is_first := found;
+  perform from generation g where g.is_only for update;
+  select l.number into entered from live_generation l where l.number >= known and l.table_oid = l.tableoid;
+  if found then return entered; end if;
+  begin
+    current_timeline := left(pg_walfile_name(pg_current_wal_lsn()), 8);
+  exception when others then
+    -- Ignore the error. A host that uses its own storage instead of a write-ahead log may reject these functions.
+  end;
+  entered := known;
+  if not is_first then
+    update generation g
+       set number = greatest(g.number, known) + 1000000 + greatest(0, date_part('epoch', clock_timestamp() - g.began_at))::bigint,
+           began_at = clock_timestamp(),
+           heartbeats = (select jsonb_object_agg(n.id, extract(epoch from n.heartbeat_at)) from node n)
+     where g.is_only
+    returning g.number into entered;
+    -- Advance the sequence of node epochs and lock tokens, so that lost numbers are never issued again. A role without
+    -- the UPDATE privilege cannot call setval, and must fetch the numbers one by one.
+    if has_sequence_privilege('node_epoch', 'update') then
+      perform setval('node_epoch', nextval('node_epoch') + 1000000);
+    else
+      perform count(nextval('node_epoch')) from generate_series(1, 1000000);
+    end if;
+  end if;
+  update generation g
+     set timeline = current_timeline, promoted_at = case when g.timeline <> current_timeline then g.began_at else g.promoted_at end
+   where g.is_only;
+  delete from live_generation l where l.number >= 0;
+  insert into live_generation values (entered, 'live_generation'::regclass);
+  return entered;
+end
+$ratchet$;
+
+-- True if "features" has every feature for which a job with these permits is reserved.
+create or replace function "ratchet".has_features(features text[], turns text[])
+returns boolean language plpgsql immutable as $ratchet$
+declare
+  turn text;
+begin
+  foreach turn in array turns loop
+    if starts_with(turn, E'#feature\t') and (split_part(turn, E'\t', 2) = any (features)) is not true then return false; end if;
+  end loop;
+  return true;
+end
+$ratchet$;
+
+-- Nothing calls this function. It shows that the schema has this migration, even if the table "migration" was emptied.
+create or replace function "ratchet".has_migration_20()
+returns boolean language sql immutable return true;
+
+-- Inserts one job. Returns one of these strings:
+--   created <id of the transaction or savepoint, as in xmin> [<id of the replaced job> [limited, if that job had limits]]
+--   existing <id of the job that has the key>
+--   held <id of the job that has the business key> <whether that job is running>
+-- In the rare cases that this function leaves to its caller, such as a disabled priority, it writes nothing and returns null.
+-- sent_at_ms: when the statement was sent, on the same clock as the field called_us.
+-- is_alone: true if the statement is a transaction of its own.
+-- Sequential scans are off, because a plan that was made for an empty table would otherwise stay in use as the table grows.
+create or replace function "ratchet".insert_job(given jsonb, offset_ms float8, sent_at_ms float8, is_alone boolean)
+returns text language plpgsql set search_path to "ratchet", pg_temp set enable_seqscan to 'off' as $ratchet$
+declare
+  new_job job := jsonb_populate_record(null::job, given || '{"status":0}');
+  inserted_at timestamptz := clock_timestamp() + offset_ms * interval '1 millisecond';
+  replaced job;
+  holder_id uuid;
+  is_running boolean;
+  writer xid;
+begin
+  if exists (select from lane l where l.name = new_job.lane and new_job.priority = any (l.disabled)) then return null; end if;
+  new_job.scheduled_at := coalesce((given ->> 'run_at')::timestamptz,
+                                   inserted_at + coalesce((given ->> 'delay_ms')::float8, 0) * interval '1 millisecond');
+  new_job.created_at := least(inserted_at, case when is_alone then now() else statement_timestamp() end
+                                + (offset_ms - sent_at_ms + (given ->> 'called_us')::float8 / 1000) * interval '1 millisecond');
+  -- Most jobs need nothing but the insert. Each expression that is skipped saves time, because PL/pgSQL sets up its
+  -- expressions again in each transaction.
+  if not given ?| '{parent_seq,key,business_key,line,large}' then
+    insert into job (id, name, version, lane, priority, status, scheduled_at, created_at, payload, max_retries, backoff,
+      timeout_ms, business_key, idempotency_key, tags, metadata, parent_id, trace, line, line_order, turns, rate_turns, limit_key)
+    values (new_job.id, new_job.name, new_job.version, new_job.lane, new_job.priority, new_job.status, new_job.scheduled_at, new_job.created_at, new_job.payload, new_job.max_retries, new_job.backoff,
+      new_job.timeout_ms, new_job.business_key, new_job.idempotency_key, new_job.tags, new_job.metadata, new_job.parent_id, new_job.trace, new_job.line, new_job.line_order, new_job.turns, new_job.rate_turns, new_job.limit_key) returning xmin into writer;
+    return 'created ' || writer::text;
+  end if;
+
+  if given ? 'parent_seq' then
+    perform require_generation((given ->> 'generation')::bigint);
+    perform from job j
+      where j.id = new_job.parent_id and j.claim_seq = (given ->> 'parent_seq')::bigint and j.status is not distinct from 1;
+    if not found then return null; end if;
+  end if;
+  if is_alone and given ?| '{key,business_key}' then perform set_config('lock_timeout', '2s', true); end if;
+
+  if given ? 'key' then
+    new_job.idempotency_key := given ->> 'key';
+    insert into idempotency_key as k (key, job_id, expires_at)
+    values (new_job.idempotency_key, new_job.id, inserted_at + (given ->> 'key_ms')::float8 * interval '1 millisecond')
+    on conflict (key) do update set job_id = excluded.job_id, expires_at = excluded.expires_at
+          where k.expires_at <= clock_timestamp() + offset_ms * interval '1 millisecond';
+    if not found then
+      return (select 'existing ' || k.job_id::text from idempotency_key k where k.key = new_job.idempotency_key);
+    end if;
+  end if;
+
+  if given ?| '{line,large}' then
+    if given ? 'line' then new_job.status := 3; end if;
+    if given ? 'large' then new_job.payload := null; end if;
+  end if;
+  if new_job.business_key is null then
+    insert into job (id, name, version, lane, priority, status, scheduled_at, created_at, payload, max_retries, backoff,
+      timeout_ms, business_key, idempotency_key, tags, metadata, parent_id, trace, line, line_order, turns, rate_turns, limit_key)
+    values (new_job.id, new_job.name, new_job.version, new_job.lane, new_job.priority, new_job.status, new_job.scheduled_at, new_job.created_at, new_job.payload, new_job.max_retries, new_job.backoff,
+      new_job.timeout_ms, new_job.business_key, new_job.idempotency_key, new_job.tags, new_job.metadata, new_job.parent_id, new_job.trace, new_job.line, new_job.line_order, new_job.turns, new_job.rate_turns, new_job.limit_key) returning xmin into writer;
+  else
+    if given ->> 'on_conflict' = 'replace' then
+      delete from job j where j.business_key = new_job.business_key and j.status <> 1 and j.undo is null
+      returning j.* into replaced;
+      if found then
+        insert into job_history (id, name, version, lane, priority, scheduled_at, created_at, payload, max_retries, business_key, tags, metadata,
+          parent_id, claim_seq, executions, failures, crashes, progress, outcome, ended_at, error)
+        values (replaced.id, replaced.name, replaced.version, replaced.lane, replaced.priority, replaced.scheduled_at, replaced.created_at, replaced.payload, replaced.max_retries, replaced.business_key, replaced.tags, replaced.metadata,
+          replaced.parent_id, replaced.claim_seq, replaced.executions, replaced.failures, replaced.crashes, replaced.progress, 'canceled', inserted_at, 'superseded by ' || new_job.id::text);
+      end if;
+    end if;
+    insert into job (id, name, version, lane, priority, status, scheduled_at, created_at, payload, max_retries, backoff,
+      timeout_ms, business_key, idempotency_key, tags, metadata, parent_id, trace, line, line_order, turns, rate_turns, limit_key)
+    values (new_job.id, new_job.name, new_job.version, new_job.lane, new_job.priority, new_job.status, new_job.scheduled_at, new_job.created_at, new_job.payload, new_job.max_retries, new_job.backoff,
+      new_job.timeout_ms, new_job.business_key, new_job.idempotency_key, new_job.tags, new_job.metadata, new_job.parent_id, new_job.trace, new_job.line, new_job.line_order, new_job.turns, new_job.rate_turns, new_job.limit_key) on conflict (business_key) where business_key is not null do nothing
+    returning xmin into writer;
+    if not found then
+      select j.id, j.status = 1 or j.undo is not null into holder_id, is_running
+        from job j where j.business_key = new_job.business_key;
+      if found and given ->> 'on_conflict' = 'return' then
+        -- A repeated call with the same idempotency key must return the existing job too.
+        if given ? 'key' then update idempotency_key k set job_id = holder_id where k.key = new_job.idempotency_key; end if;
+        return 'existing ' || holder_id::text;
+      end if;
+      if given ? 'key' then delete from idempotency_key k where k.key = new_job.idempotency_key; end if;
+      -- The caller must try again if the holder has ended since the insert, or is a new job that can be replaced.
+      if holder_id is null or (given ->> 'on_conflict' = 'replace' and not is_running) then return null; end if;
+      return 'held ' || holder_id::text || ' ' || is_running::text;
+    end if;
+  end if;
+  if given ?| '{line,large}' then
+    if given ? 'line' then insert into line_change (line, name) values (new_job.line, new_job.name); end if;
+    if given ? 'large' then insert into job_payload (job_id, payload) values (new_job.id, given -> 'payload'); end if;
+  end if;
+  return concat_ws(' ', 'created', writer, replaced.id, case when replaced.line is not null then 'limited' end);
+end
+$ratchet$;
+
+-- The numbers that were set for one key of a limit. A function, because a subquery would slow down the start of every
+-- statement that contains it, even where no key has its own numbers.
+create or replace function "ratchet".key_numbers(
+  of_turn text, out concurrency integer, out rate_max integer, out rate_ms float8
+)
+returns record language plpgsql stable as $ratchet$
+begin
+  select k.concurrency, k.rate_max, k.rate_ms into concurrency, rate_max, rate_ms from limit_key k where k.turn = of_turn collate "C";
+end
+$ratchet$;
+
+-- Lets one admission run at a time, until its commit. Returns false if the admission before did not end in time.
+create or replace function "ratchet".lock_admissions()
+returns boolean language plpgsql set lock_timeout to '500ms' as $ratchet$
+begin
+  perform pg_advisory_xact_lock(hashtext('nestjs-ratchet admissions'), 'line'::regclass::oid::integer);
+  return true;
+exception when lock_not_available then
+  return false;
+end
+$ratchet$;
+
+-- Stores the current first job of each given key queue in the table "line". The row of a queue is deleted if the queue
+-- is empty, or is blocked by a failed or paused job.
+-- line_rows: the ctids of the rows of the queues, if the caller knows them.
+-- not_before: for each queue, the time until which admissions skip it. The value "clock" moves the queue to the back.
+-- strict_limits: the limits whose concurrency is 1. In an ordered queue of any other limit, later jobs may overtake a
+--   first job that is not due yet. The concurrency of a single key takes precedence.
+create or replace function "ratchet".look_at_lines(
+  ids uuid[], line_rows tid[], not_before timestamptz[], strict_limits text[], clock timestamptz
+)
+returns void language plpgsql as $ratchet$
+begin
+  with heads as materialized (
+    select l.id as line, coalesce(l.line_row, (select o.ctid from line o where o.id = l.id)) as line_row,
+           hashtextextended(h.name || E'\t' || h.lane collate "C", h.priority + case when h.resumed_after is null then 0 else 5 end) as stream,
+           h.resumed_after, h.id, h.head_row, h.name, h.version, h.lane, h.priority, h.turns, h.rate_turns, h.line_order > 0 as ordered, h.scheduled_at,
+           case when l.not_before = clock then clock end as served_at,
+           greatest(l.not_before, case when h.line_order = 0 or h.scheduled_at <= h.place or (split_part(h.turns[1], E'\t', 1) collate "C" like '%#debounce')
+                                         or coalesce((key_numbers(h.turns[1])).concurrency = 1, split_part(h.turns[1], E'\t', 1) = any (strict_limits))
+                                       then h.scheduled_at else h.place end) as due_at
+      from unnest(ids, line_rows, not_before) as l (id, line_row, not_before)
+      left join lateral (
+        select * from (
+          select j.id, j.ctid as head_row, j.name, j.version % 2100000000 as version, j.lane, j.priority, j.turns, j.rate_turns, j.line, j.line_order, j.scheduled_at, j.status,
+                 (case when j.line_order = 0 then j.scheduled_at when j.executions = 0 then greatest(j.scheduled_at, j.created_at) else j.created_at end) as place, case when (j.waits is not null or j.undo is not distinct from 2) then j.executions end as resumed_after
+            from job j where j.line = l.id and j.line is not null and (j.status = 3 or (j.status = 2 and j.line_order = 2)) order by j.line, (case when j.line_order = 0 then j.scheduled_at when j.executions = 0 then greatest(j.scheduled_at, j.created_at) else j.created_at end), j.id limit 1
+        ) j where j.status = 3 and not (j.line_order = 2 and exists (select from dead_letter d where d.line = j.line and d.line_order = 2 and d.unblocked is null))
+      ) h on true
+  ),
+  gone as (delete from line l where l.ctid = any (array(select h.line_row from heads h where h.id is null and h.line_row is not null))),
+  moved as (
+    update line l
+       set (stream, resumed_after, head, head_row, name, version, lane, priority, turns, rate_turns, served_at, since, due_at)
+         = (h.stream, h.resumed_after, h.id, h.head_row, h.name, h.version, h.lane, h.priority, h.turns, h.rate_turns, coalesce(h.served_at, least(l.served_at, clock)),
+            greatest(h.scheduled_at, h.served_at, least(l.served_at, clock)), greatest(h.due_at, least(l.served_at, clock)))
+      from heads h
+     where l.ctid = h.line_row and h.id is not null
+       and (l.head, l.head_row, l.version, l.stream, l.due_at, l.turns, l.rate_turns)
+           is distinct from (h.id, h.head_row, h.version, h.stream, greatest(h.due_at, least(l.served_at, clock)), h.turns, h.rate_turns)
+  )
+  insert into line (id, stream, resumed_after, head, head_row, name, version, lane, priority, turns, rate_turns, ordered, since, due_at)
+  select h.line, h.stream, h.resumed_after, h.id, h.head_row, h.name, h.version, h.lane, h.priority, h.turns, h.rate_turns, h.ordered, h.scheduled_at, h.due_at
+    from heads h where h.id is not null and h.line_row is null;
+end
+$ratchet$;
+
+-- Adds a mark to the current transaction, and also inserts a job if that is certainly safe. Returns the id of the
+-- transaction, followed by the result of insert_job, if there is one.
+-- spent_from, spent_before: the range of old marks to remove.
+-- busy_marks: the marks of unfinished calls. The job must not overtake such a call in the same transaction.
+-- expected_id: the id that the transaction had at an earlier call, or null.
+-- is_open: whether the client knows that the caller's transaction is open, or null if it cannot tell. In that case, only
+-- an id that the transaction already has proves that this statement will not commit on its own.
+create or replace function "ratchet".mark_and_insert_job(
+  given jsonb, sent_at_ms float8, mark text, spent_from text, spent_before text, busy_marks text, expected_id text,
+  is_open boolean
+)
+returns text language plpgsql set search_path to "ratchet", pg_temp as $ratchet$
+declare
+  may_insert boolean := coalesce(is_open, pg_current_xact_id_if_assigned() is not null);
+  marks text := current_setting('ratchet.joined', true);
+begin
+  if marks <> '' then
+    may_insert := may_insert and not string_to_array(marks, ' ') && string_to_array(busy_marks, ' ');
+    select concat_ws(' ', string_agg(m, ' '), mark) into mark from string_to_table(marks, ' ') as m
+     where m collate "C" < spent_from or m collate "C" >= spent_before;
+  end if;
+  marks := set_config('ratchet.joined', mark, true);
+  return concat_ws(' ', pg_current_xact_id(),
+    case when may_insert and (expected_id is null or expected_id = pg_current_xact_id()::text)
+         then insert_job(given, 0, sent_at_ms, false) end);
+end
+$ratchet$;
+
+-- Merges the given job into the last job of its key queue, if that job has never started. Returns
+--   existing <id of that job> <milliseconds until it is due>
+-- or null if the caller must insert the job, which it has to do in the same transaction.
+create or replace function "ratchet".merge_job(given jsonb, offset_ms float8)
+returns text language plpgsql set search_path to "ratchet", pg_temp set enable_seqscan to 'off' as $ratchet$
+declare
+  new_job job := jsonb_populate_record(null::job, given);
+  key_locks integer := coalesce(nullif(current_setting('ratchet.debounce_locks', true), ''), '0');
+  has_key_lock boolean := false;
+  pause_s float8 := 0.001;
+  last_id uuid;
+  target job;
+  merged_at timestamptz;
+begin
+  -- The insert that follows reports a disabled priority.
+  if exists (select from lane l where l.name = new_job.lane and new_job.priority = any (l.disabled)) then return null; end if;
+  loop
+    select j.id into last_id from (
+      (select j.* from job j where j.line = new_job.line and j.status = 3
+        order by j.line desc, (case when j.line_order = 0 then j.scheduled_at when j.executions = 0 then greatest(j.scheduled_at, j.created_at) else j.created_at end) desc, j.id desc limit 1)
+      union all
+      (select j.* from job j where j.line = new_job.line and j.status = 2)
+      order by created_at desc, id desc limit 1
+    ) j where j.executions = 0 and j.metadata ->> 'ratchet:schedule' is null;
+
+    if last_id is null then
+      -- The advisory lock keeps two calls from both creating the first job. The call that gets the lock looks once more,
+      -- because the previous holder may just have committed a job.
+      if has_key_lock or key_locks >= 50 then return null; end if;
+      has_key_lock := pg_try_advisory_xact_lock(hashtextextended(new_job.line::text, 'job'::regclass::oid::bigint));
+      if has_key_lock then
+        perform set_config('ratchet.debounce_locks', (key_locks + 1)::text, true);
+        continue;
+      end if;
+    else
+      if current_setting('transaction_isolation') = 'read committed' then
+        select j.* into target from job j where j.id = last_id for update skip locked;
+      else
+        -- A stricter transaction cannot lock a row that has changed since its snapshot.
+        begin
+          select j.* into target from job j where j.id = last_id for update skip locked;
+        exception when serialization_failure then
+          return null;
+        end;
+      end if;
+      exit when target.status in (3, 2) and target.executions = 0;
+    end if;
+
+    if clock_timestamp() > statement_timestamp() + interval '2 seconds' then return null; end if;
+    perform pg_sleep(pause_s);
+    pause_s := least(pause_s * 2, 0.025);
+  end loop;
+
+  merged_at := clock_timestamp() + offset_ms * interval '1 millisecond';
+  new_job.idempotency_key := given ->> 'key';
+  new_job.scheduled_at := least(merged_at + (given ->> 'delay_ms')::float8 * interval '1 millisecond',
+                                target.created_at + (given ->> 'max_wait_ms')::float8 * interval '1 millisecond');
+  -- The trigger line_changed records this update for the next admission.
+  update job j
+     set (version, lane, priority, max_retries, backoff, timeout_ms, tags, metadata, trace,
+            idempotency_key, turns, rate_turns, limit_key)
+       = (new_job.version, new_job.lane, new_job.priority, new_job.max_retries, new_job.backoff, new_job.timeout_ms, new_job.tags, new_job.metadata, new_job.trace,
+            new_job.idempotency_key, new_job.turns, new_job.rate_turns, new_job.limit_key),
+         scheduled_at = new_job.scheduled_at, payload = case when not given ? 'large' then new_job.payload end
+   where j.id = target.id;
+  if target.payload is null then delete from job_payload p where p.job_id = target.id; end if;
+  if given ? 'large' then insert into job_payload (job_id, payload) values (target.id, given -> 'payload'); end if;
+  return concat_ws(' ', 'existing', target.id, greatest(0, ceil(extract(epoch from new_job.scheduled_at - merged_at) * 1000)));
+end
+$ratchet$;
+
+-- Returns the milliseconds until the bucket should call "admit": 0 for now, and null if none of its jobs waits for a
+-- limit. "free" is the number of free slots.
+create or replace function "ratchet".next_admission_in(
+  offset_ms float8, bucket_id uuid, lane_name text, priorities smallint[], handlers text[], versions integer[],
+  free integer
+)
+returns float8 language plpgsql stable set search_path to "ratchet", pg_temp as $ratchet$
+declare
+  clock constant timestamptz := clock_timestamp() + offset_ms * interval '1 millisecond';
+  knows_hashed_keys constant boolean := true;
+  last_stream bigint := -9223372036854775808;
+  queue record;
+  own contender;
+  limit_names text[];
+  features text[];
+  use jsonb;
+  rule jsonb;
+  override record;
+  limit_name text;
+  shared_turn text;
+  first_turn text;
+  most integer;
+  counted_limits text[] := '{}';
+  full_turns jsonb := '{}';
+  spent_rates jsonb := '{}';
+  scope text;
+  trials jsonb;
+  free_at timestamptz;
+  next_at timestamptz;
+begin
+  perform from line_change c order by c.at limit 1;
+  if found then return 0; end if;
+
+  -- The loop visits the first queue of each stream that exists, so its cost does not grow with the number of handlers.
+  <<streams>>
+  loop
+    select l.stream, l.name, l.lane, l.priority, l.due_at into queue from line l where l.stream > last_stream order by l.stream, l.due_at limit 1;
+    exit when not found;
+    last_stream := queue.stream;
+    continue when queue.lane <> lane_name or queue.priority <> all (priorities) or queue.name <> all (handlers);
+    -- A blocked queue is checked again after a second, because the wakeup for a free permit can be lost.
+    next_at := least(next_at, case when queue.due_at > clock then queue.due_at else clock + interval '1 second' end);
+    continue when queue.due_at > clock;
+
+    -- A bucket without this row has no known limits, so any due queue leads to the admission that inserts the row.
+    if own.bucket is null then
+      select c.* into own from contender c where c.bucket = bucket_id;
+      limit_names := own.declared_names;
+      features := own.features;
+      if own.bucket is null then select (select n.features from node n where n.id = b.node_id and n.epoch = b.node_epoch) into features from bucket b where b.id = bucket_id; end if;
+      -- Only an admission answers an offer, keeps slots reserved, and tells rivals the number of free slots.
+      if own.slots = 0 or own.offered_at is not null or own.reserved_until > clock then return 0; end if;
+      if own.slots <> greatest(free, 1) then
+        perform from (
+          select c.* from contender c
+           where c.kind <> own.kind and c.declared_names && limit_names
+             and (select b.status = 'active' from bucket b where b.id = c.bucket)
+             and (select l.paused_at from lane l where l.name = c.lane) is null
+           order by c.bucket) c limit 1;
+        if found then return 0; end if;
+      end if;
+    end if;
+
+    for nth in 0 .. coalesce(jsonb_array_length(own.declared -> 'uses'), 0) - 1 loop
+      use := own.declared -> 'uses' -> nth;
+      continue when use ->> 'job' <> queue.name;
+      rule := own.declared -> 'rules' -> ((use -> 'no')::int - 1);
+
+      limit_name := rule ->> 'name';
+      shared_turn := limit_name || E'\t';
+      select r.concurrency, r.rate_max, r.rate_ms, r.paused_at, r.has_key_numbers into override from limit_rule r where r.name = limit_name;
+      continue streams when override.paused_at is not null;
+
+      most := coalesce(override.concurrency, (rule ->> 'concurrency')::int);
+      if (most is not null or override.has_key_numbers) and limit_name <> all (counted_limits) then
+        counted_limits := counted_limits || limit_name;
+        select full_turns || coalesce(jsonb_object_agg(t.turn, true), '{}') into full_turns
+          from (select turn from (
+            (select unnest(j.turns) collate "C" as turn from job j where j.status = 1 and j.line is not null order by j.bucket)
+            union all
+            select unnest(k.turns) from (
+  select k.* from kept_permit k
+   where k.until > clock and (select b.status in ('active', 'completing') from bucket b where b.id = k.bucket)
+   order by k.job_id) k) p where starts_with(turn, shared_turn) group by turn
+                having count(*) >= coalesce(case when override.has_key_numbers then (key_numbers(turn)).concurrency end, most)) t;
+      end if;
+      continue streams when (use -> 'shared')::boolean and full_turns ? shared_turn;
+
+      most := case when (use -> 'shared_rate')::boolean then coalesce(override.rate_max, (rule ->> 'max')::int) end;
+      free_at := (rate_room(shared_turn, most, coalesce(override.rate_ms, (rule ->> 'ms')::float8), clock)).free_at;
+      next_at := least(next_at, free_at);
+      continue streams when free_at is not null;
+
+      scope := own.declared -> 'breakers' ->> limit_name;
+      if scope is not null then
+        select coalesce(jsonb_object_agg(b.turn, true), '{}') into trials from limit_breaker b
+         where b.turn >= limit_name || E'\t' and b.turn < limit_name || E'\n' and b.trial_job is not null and coalesce(b.trial_ended_at > clock - interval '5000 milliseconds', true) and not (b.trial_job is not null and b.trial_ended_at is null
+       and (select j.status = 1 and j.claim_seq = b.trial_seq from job j where j.id = b.trial_job) is not true);
+        continue streams when scope = 'all' and trials ? shared_turn;
+        if scope = 'key' then full_turns := full_turns || trials; end if;
+        if scope = 'rateKey' then spent_rates := spent_rates || trials; end if;
+      end if;
+
+      -- As in "admit", a key on hold counts as full if the limit has a concurrency per key but one shared rate.
+      if (use -> 'shared_rate')::boolean and not (use -> 'shared')::boolean then
+        select full_turns || coalesce(jsonb_object_agg(h.turn, true), '{}'), least(next_at, min(h.until)) into full_turns, next_at
+          from limit_hold h where h.turn > shared_turn and h.turn < limit_name || E'\n' and h.until > clock;
+      end if;
+    end loop;
+
+    loop
+      select l.due_at, l.turns[1] into free_at, first_turn from line l
+       where l.stream = last_stream and case when knows_hashed_keys and l.version between 2050000001 and 2097483647 and versions[array_position(handlers, l.name)] <= 47483647
+        then l.version - 2050000000 else l.version % 2100000000 end <= versions[array_position(handlers, l.name)] and (not starts_with(l.turns[cardinality(l.turns)], E'#feature\t') or has_features(features, l.turns))
+         and (l.due_at > clock or not (full_turns ?| l.turns or spent_rates ?| coalesce(l.rate_turns, l.turns)))
+       order by l.stream, l.due_at limit 1;
+      -- The limit of a debounced job applies even if the node does not declare it.
+      limit_name := split_part(first_turn, E'\t', 1);
+      exit when (free_at <= clock and (split_part(first_turn, E'\t', 1) collate "C" like '%#debounce') and limit_name <> all (counted_limits)) is not true;
+      counted_limits := counted_limits || limit_name;
+      select full_turns || coalesce(jsonb_object_agg(turn, true), '{}') into full_turns
+        from (
+            (select unnest(j.turns) collate "C" as turn from job j where j.status = 1 and j.line is not null order by j.bucket)
+            union all
+            select unnest(k.turns) from (
+  select k.* from kept_permit k
+   where k.until > clock and (select b.status in ('active', 'completing') from bucket b where b.id = k.bucket)
+   order by k.job_id) k) p where starts_with(turn, limit_name || E'\t');
+    end loop;
+    if free_at <= clock then return 0; end if;
+    next_at := least(next_at, free_at);
+  end loop;
+  return date_part('epoch', next_at - clock) * 1000;
+end
+$ratchet$;
+
+-- Returns the open breakers that apply to a job with these permits.
+create or replace function "ratchet".open_breakers(breakers jsonb, turns text[], rate_turns text[])
+returns setof text language plpgsql stable rows 1 as $ratchet$
+begin
+  return query
+    select b.turn collate "default" from limit_breaker b
+     where b.is_open and b.turn = any (array(
+       select case breakers ->> split_part(t.turn, E'\t', 1) when 'all' then split_part(t.turn, E'\t', 1) || E'\t' when 'key' then t.turn when 'rateKey' then coalesce(t.rate_turn, t.turn) end collate "C"
+         from unnest(turns, rate_turns) as t (turn, rate_turn)));
+end
+$ratchet$;
+
+-- Returns how many starts the holds on a permit, and a rate of "most" starts in "span_ms", allow at "clock". Null means
+-- any number. If no start is allowed, free_at says when the next start is.
+create or replace function "ratchet".rate_room(
+  of_turn text, most integer, span_ms float8, clock timestamptz, out room integer, out free_at timestamptz
+)
+returns record language plpgsql stable set search_path to "ratchet", pg_temp as $ratchet$
+declare
+  span constant interval := span_ms * interval '1 millisecond';
+  newest bigint;
+  oldest limit_start;
+begin
+  if most is not null then
+    select s.last_no into newest from limit_start s where s.turn = of_turn order by s.turn desc, s.last_no desc limit 1;
+    select s.* into oldest from limit_start s
+     where s.turn = of_turn and s.last_no > newest - most
+       and s.at > clock - span - case when s.bucket is null then interval '0' else interval '5 seconds' end
+     order by s.turn, s.last_no limit 1;
+    room := greatest(0, most - coalesce(newest - oldest.last_no + oldest.starts, 0));
+    if room = 0 then
+      free_at := greatest(oldest.at + span, case when oldest.bucket is not null then clock + interval '20 milliseconds' end);
+    end if;
+  end if;
+  select greatest(free_at, max(h.until)) into free_at from limit_hold h
+   where h.turn = any (array[of_turn, split_part(of_turn, E'\t', 1) || E'\t']) and h.until > clock;
+  if free_at is not null then room := 0; end if;
+end
+$ratchet$;
+
+-- Applies the reports in order. Returns the position of each report that changed its breaker, counted from 1.
+create or replace function "ratchet".report_to_breakers(
+  offset_ms float8, reports jsonb, out no integer, out change text
+)
+returns setof record language plpgsql set search_path to "ratchet", pg_temp as $ratchet$
+declare
+  ms constant interval := interval '1 millisecond';
+  clock timestamptz;
+  report record;
+  breaker limit_breaker;
+  kept_until timestamptz;
+begin
+  -- If a frozen node holds the lock, no other admission can run, so the reports are applied anyway.
+  perform lock_admissions();
+  clock := clock_timestamp() + offset_ms * ms;
+  for report in
+    select * from rows from (jsonb_to_recordset(reports) as (
+      turn text, job uuid, seq bigint, claimed_at timestamptz, verdict text, failures integer, window_ms float8, hold_ms float8
+    )) with ordinality as r order by r.ordinality
+  loop
+    no := report.ordinality;
+    change := null;
+    kept_until := clock + (greatest(report.window_ms, report.hold_ms) + 604800000) * ms;
+    if report.verdict = 'failed' then
+      insert into limit_breaker (turn, keep_until) values (report.turn, clock) on conflict do nothing;
+    end if;
+    select b.* into breaker from limit_breaker b where b.turn = report.turn collate "C" for update;
+    continue when not found;
+
+    if breaker.is_open then
+      continue when (breaker.trial_job, breaker.trial_seq) is distinct from (report.job, report.seq);
+      change := case report.verdict when 'succeeded' then 'closed' when 'failed' then 'reopened' else 'freed' end;
+    else
+      continue when report.verdict <> 'failed' or report.claimed_at < breaker.opened_at;
+      breaker.failures := array(select f from unnest(breaker.failures) f where f > clock - report.window_ms * ms) || clock;
+      if cardinality(breaker.failures) < report.failures then
+        update limit_breaker b set failures = breaker.failures, keep_until = greatest(b.keep_until, clock + report.window_ms * ms)
+         where b.turn = breaker.turn;
+        continue;
+      end if;
+      change := 'opened';
+      breaker.opened_at := clock;
+    end if;
+
+    update limit_breaker b
+       set failures = '{}', is_open = change <> 'closed', opened_at = breaker.opened_at, keep_until = kept_until,
+           trial_job = null, trial_seq = null, trial_ended_at = null
+     where b.turn = breaker.turn;
+    if change in ('opened', 'reopened') then
+      insert into limit_hold as h (turn, until) values (breaker.turn, clock + report.hold_ms * ms)
+      on conflict (turn) do update set until = excluded.until where h.until < excluded.until;
+    end if;
+    return next;
+  end loop;
+end
+$ratchet$;
+
+-- Raises an error if the generation that the caller has checked is no longer the current generation.
+create or replace function "ratchet".require_generation(checked bigint)
+returns boolean language plpgsql stable set search_path to "ratchet", pg_temp as $ratchet$
+begin
+  if pg_is_in_recovery() then
+    raise exception 'this server is a standby' using errcode = 'read_only_sql_transaction';
+  end if;
+  if exists (select from live_generation l where l.number = checked and l.table_oid = l.tableoid) then return true; end if;
+  -- Accept a missing row in the first generation, because test helpers often empty all tables.
+  if checked = 0 and not exists (select from generation g where g.is_only) then return true; end if;
+  if exists (select from live_generation l where l.number < checked and l.table_oid = l.tableoid) then
+    raise exception 'this server is no longer the primary' using errcode = 'read_only_sql_transaction';
+  end if;
+  raise exception 'the database has restarted or failed over, and this node must check for lost commits before it continues'
+    using errcode = 'RTG01';
+end
+$ratchet$;
+
+-- Returns those of the Unicode code points that the encoding of the database cannot store.
+create or replace function "ratchet".unstorable_points(points integer[])
+returns setof integer language plpgsql stable set search_path to pg_catalog, pg_temp as $ratchet$
+declare
+  code integer;
+begin
+  foreach code in array points loop
+    begin
+      perform unistr(chr(92) || '+' || lpad(to_hex(code), 6, '0'));
+    exception when data_exception or syntax_error then
+      return next code;
+    end;
+  end loop;
+end
+$ratchet$;
+
+-- Returns a UUIDv7 for a time, for the jobs that a statement creates.
+create or replace function "ratchet".uuid_at(at timestamptz)
+returns uuid language sql parallel safe set search_path to pg_catalog, pg_temp as $ratchet$
+  select encode(set_bit(set_bit(overlay(uuid_send(gen_random_uuid())
+                 placing substring(int8send((extract(epoch from at) * 1000)::bigint) from 3) from 1 for 6), 52, 1), 53, 1), 'hex')::uuid
+$ratchet$;
+
+-- Returns the jobs that the bucket "rival" would claim now with "want" free slots, under the limits that it declares.
+-- Returns null if that bucket has no key queue at all.
+create or replace function "ratchet".would_admit(
+  rival "ratchet".contender, want integer, clock timestamptz, is_fair_round boolean, more_changes boolean
+)
+returns jsonb language plpgsql stable as $ratchet$
+declare
+  lane_name constant text := rival.lane;
+  priorities constant smallint[] := rival.ranks;
+  handlers constant text[] := rival.job_names;
+  versions constant integer[] := rival.job_versions;
+  limits constant jsonb := rival.declared;
+  boost_ms constant float8 := rival.aging_ms;
+  free constant integer := want;
+  floors constant timestamptz[] := '{}';
+  suspect constant boolean := true;
+  alone constant boolean := false;
+  among constant uuid[] := null;
+  knows_hashed_keys constant boolean := limits ? 'hashed_keys';
+  streams constant integer[] := array(select p + woken from unnest(priorities) as p, unnest(array[0, 5]) as woken);
+  -- These arrays have one entry for each limit that the node declares. Overrides made at run time are already applied.
+  limit_names text[];
+  numbers integer[];
+  rates integer[];
+  spans float8[];
+  -- How long starts are kept. This also covers the window declared in code, which applies again when an override ends.
+  kept_spans float8[];
+  paused boolean[];
+  strict_limits text[];
+  has_rates boolean;
+  -- True if a key of one of these limits has its own numbers.
+  has_key_numbers boolean := false;
+  features text[];
+  breakers constant jsonb := limits -> 'breakers';
+  has_open_breakers boolean := false;
+  trial record;
+  -- Both are keyed by permit. "running" counts the holders where permits are still free, and "full_turns" lists the
+  -- permits that are used up.
+  running jsonb;
+  full_turns jsonb;
+  spent_rates jsonb := '{}';
+  open_names text[];
+  open_versions integer[];
+  open_most integer[];
+  next_at timestamptz;
+  pending_at timestamptz;
+begin
+  features := rival.features;
+  select min(l.due_at) into next_at from (
+    select h.name, h.version, min(l.due_at) as due_at
+      from unnest(handlers, versions) as h (name, version) cross join unnest(streams) as p
+     cross join lateral (
+       select l.due_at from line l
+        where l.stream = hashtextextended(h.name || E'\t' || lane_name collate "C", p) and l.name = h.name and l.lane = lane_name and l.priority = p % 5 and case when knows_hashed_keys and l.version between 2050000001 and 2097483647 and h.version <= 47483647
+        then l.version - 2050000000 else l.version % 2100000000 end <= h.version and (not starts_with(l.turns[cardinality(l.turns)], E'#feature\t') or has_features(features, l.turns)) and true
+        order by l.stream, l.due_at limit 1
+     ) l
+     group by h.name, h.version) l;
+  if next_at is null then return null; end if;
+  if next_at > clock then return '[]'; end if;
+
+  select array_agg(n.name order by n.no), array_agg(n.concurrency order by n.no), array_agg(n.rate order by n.no),
+         array_agg(n.span order by n.no), array_agg(greatest(n.span, n.ms) order by n.no),
+         array_agg(n.is_paused order by n.no), array_agg(n.name) filter (where n.concurrency = 1),
+         count(n.rate) > 0 or exists (select from limit_hold h where h.until > clock), bool_or(n.has_key_numbers) is true
+    into limit_names, numbers, rates, spans, kept_spans, paused, strict_limits, has_rates, has_key_numbers
+    from (
+      select d.no, d.name, coalesce(r.concurrency, d.concurrency) as concurrency, coalesce(r.rate_max, d.max) as rate,
+             coalesce(r.rate_ms, d.ms) as span, d.ms, r.paused_at is not null as is_paused, r.has_key_numbers
+        from rows from (jsonb_to_recordset(limits -> 'rules') as (name text, concurrency int, max int, ms float8))
+             with ordinality as d (name, concurrency, max, ms, no)
+        left join limit_rule r on r.name = d.name
+    ) n;
+  strict_limits := coalesce(strict_limits, '{}');
+  if has_key_numbers then
+    select coalesce(bool_or((select true from limit_key k where k.turn > n.name || E'\t' and k.turn < n.name || E'\n' and true order by k.turn limit 1)), false), has_rates or bool_or((select true from limit_key k where k.turn > n.name || E'\t' and k.turn < n.name || E'\n' and k.rate_max is not null order by k.turn limit 1)) is true
+      into has_key_numbers, has_rates from unnest(limit_names) as n (name);
+  end if;
+  select coalesce(jsonb_object_agg(t.turn, t.jobs) filter (where t.jobs < t.most), '{}'),
+         coalesce(jsonb_object(array_agg(t.turn) filter (where t.jobs >= t.most), array_agg(''::text) filter (where t.jobs >= t.most)), '{}')
+    into running, full_turns
+    from (select turn, count(*) as jobs, coalesce(case when has_key_numbers then (key_numbers(turn)).concurrency end, numbers[array_position(limit_names, split_part(turn, E'\t', 1))], case when (split_part(turn, E'\t', 1) collate "C" like '%#debounce') then 1 end) as most
+            from (
+            (select unnest(j.turns) collate "C" as turn from job j where j.status = 1 and j.line is not null order by j.bucket)
+            union all
+            select unnest(k.turns) from (
+  select k.* from kept_permit k
+   where k.until > clock and (select b.status in ('active', 'completing') from bucket b where b.id = k.bucket)
+   order by k.job_id) k) j group by 1 offset 0) t;
+  if breakers is not null then
+    has_open_breakers := exists (
+      select from jsonb_object_keys(breakers) as n (name)
+       where (select true from limit_breaker b where b.is_open and b.turn >= n.name || E'\t' and b.turn < n.name || E'\n' order by b.turn limit 1));
+  end if;
+  if has_open_breakers then
+    has_rates := true;
+    for trial in
+      select b.turn, breakers ->> split_part(b.turn, E'\t', 1) as scope from limit_breaker b where b.trial_job is not null and coalesce(b.trial_ended_at > clock - interval '5000 milliseconds', true) order by b.turn
+    loop
+      if trial.scope = 'key' then full_turns := full_turns || jsonb_build_object(trial.turn, true);
+      elsif trial.scope = 'rateKey' then spent_rates := spent_rates || jsonb_build_object(trial.turn, true);
+      elsif trial.scope = 'all' and right(trial.turn, 1) = E'\t' then paused[array_position(limit_names, split_part(trial.turn, E'\t', 1))] := true;
+      end if;
+    end loop;
+  end if;
+    with due as materialized (
+    select h.name, h.version, min(l.due_at) as due_at
+      from unnest(handlers, versions) as h (name, version) cross join unnest(streams) as p
+     cross join lateral (
+       select l.due_at from line l
+        where l.stream = hashtextextended(h.name || E'\t' || lane_name collate "C", p) and l.name = h.name and l.lane = lane_name and l.priority = p % 5 and case when knows_hashed_keys and l.version between 2050000001 and 2097483647 and h.version <= 47483647
+        then l.version - 2050000000 else l.version % 2100000000 end <= h.version and (not starts_with(l.turns[cardinality(l.turns)], E'#feature\t') or has_features(features, l.turns)) and l.due_at <= clock
+        order by l.stream, l.due_at limit 1
+     ) l
+     group by h.name, h.version
+    ),
+    uses as materialized (
+      select u.job, paused[u.no] as is_paused, rates[u.no] is not null or u.shared or (breakers ? limit_names[u.no]) is true as needs_slot, r.free_at,
+             least(r.room, case when u.shared and full_turns ? (limit_names[u.no] || E'\t') then 0
+                                when u.shared then numbers[u.no] - coalesce((running ->> (limit_names[u.no] || E'\t'))::int, 0) end) as room
+        from jsonb_to_recordset(limits -> 'uses') as u (job text, no int, shared boolean, shared_rate boolean)
+       cross join lateral rate_room(limit_names[u.no] || E'\t', case when u.shared_rate then rates[u.no] end, spans[u.no], clock) r
+       where u.job in (select name from due)
+    ),
+    names as materialized (
+      select d.name, d.version, max(u.free_at) as free_at,
+             case when bool_or(u.is_paused) then 0
+                  -- Take one job more than there are free slots, to find out whether another job is waiting for a slot.
+                  else least(want, min(u.room), case when bool_or(u.needs_slot) then free + 1 end) end as most
+        from due d left join uses u on u.job = d.name group by d.name, d.version
+    )
+    select array_agg(name) filter (where most > 0), array_agg(version) filter (where most > 0), array_agg(most) filter (where most > 0),
+           min(coalesce(free_at, clock + interval '1 second'))
+      into open_names, open_versions, open_most, next_at from names;
+  if open_names is null then return '[]'; end if;
+
+  if has_rates then
+    select full_turns || coalesce(jsonb_object_agg(h.turn, true), '{}'), least(next_at, min(h.until)) into full_turns, next_at
+      from (select distinct limit_names[u.no] collate "C" as name from jsonb_to_recordset(limits -> 'uses') as u (no int, shared boolean, shared_rate boolean)
+             where u.shared_rate and not u.shared) n
+     cross join lateral (
+       select h.turn, h.until from limit_hold h where h.turn > n.name || E'\t' and h.turn < n.name || E'\n' and h.until > clock offset 0) h;
+  end if;
+  select min(j.scheduled_at) into pending_at from (
+    select j.scheduled_at from unnest(priorities, floors) as t (p, floor) cross join lateral (
+      select j.scheduled_at from job j
+       where j.status = 0 and j.crashes < 2 and j.lane = lane_name and j.priority = t.p and j.scheduled_at >= coalesce(t.floor, '-infinity')
+       order by j.lane, j.priority, j.scheduled_at, j.id limit 1) j
+    union all
+    (select j.scheduled_at from job j where j.status = 0 and j.crashes >= 2 and j.lane = lane_name order by j.lane, j.scheduled_at limit 1)
+  ) j;
+  return (
+    with 
+    open_lines as materialized (
+      -- The first key queues of each stream, without the queues that need a permit which is used up.
+      select l.* from unnest(open_names, open_versions, open_most) as n (name, version, most) cross join unnest(streams) as p
+       cross join lateral (
+         select l.id, l.ctid as line_row, l.head, l.head_row, l.turns, l.rate_turns, l.served_at, l.since, l.priority,
+                l.ordered and coalesce(case when has_key_numbers then (key_numbers(l.turns[1])).concurrency end, numbers[array_position(limit_names, split_part(l.turns[1], E'\t', 1))], case when (split_part(l.turns[1], E'\t', 1) collate "C" like '%#debounce') then 1 end) is not distinct from 1 as is_strict, n.most, l.resumed_after is not null
+                  and not (is_fair_round and (l.resumed_after >= 10 or (not l.ordered and l.since = l.served_at))) as goes_first
+           from line l
+          where l.stream = hashtextextended(n.name || E'\t' || lane_name collate "C", p) and l.name = n.name and l.lane = lane_name and l.priority = p % 5 and l.due_at <= clock and case when knows_hashed_keys and l.version between 2050000001 and 2097483647 and n.version <= 47483647
+        then l.version - 2050000000 else l.version % 2100000000 end <= n.version and (not starts_with(l.turns[cardinality(l.turns)], E'#feature\t') or has_features(features, l.turns))
+              and not full_turns ?| l.turns and not (has_rates and spent_rates ?| coalesce(l.rate_turns, l.turns))
+          order by l.stream, l.due_at, l.head limit case when among is null then n.most end
+       ) l
+    ),
+    oldest as materialized (
+      -- A woken job counts as slightly older than the oldest job of its priority, whether or not that job has limits.
+      -- This CTE is only evaluated if there is a woken job.
+      select o.priority, least(o.since, (
+               select j.scheduled_at from job j
+                where j.status = 0 and j.crashes < 2 and j.lane = lane_name and j.priority = o.priority
+                  and j.scheduled_at >= coalesce(floors[array_position(priorities, o.priority)], '-infinity')
+                order by j.lane, j.priority, j.scheduled_at, j.id limit 1)) - interval '1 microsecond' as at
+        from (select priority, min(since) as since from open_lines group by priority) o
+    ),
+    fronts as materialized (
+      -- The key queues from open_lines that come first in claim order.
+      select f.*, row_number() over () as rank from (
+        select l.* from (
+          select l.*, case when l.goes_first then (select o.at from oldest o where o.priority = l.priority) end as first_at
+            from open_lines l offset 0
+        ) l
+         order by l.priority + case when boost_ms = 0 then 0 else least(floor(date_part('epoch', clock - coalesce(l.first_at, l.since)) * 1000 / boost_ms), 20)::int end desc, coalesce(l.first_at, l.since), l.since, l.head
+         limit case when among is null then want end
+      ) f
+    ),
+    kind as materialized (
+      -- is_simple marks the usual case, in which no permits need to be counted: every queue runs one job per key at a
+      -- time, and has no other limit.
+      select not has_rates and breakers is null and true <> all (paused) and bool_and(f.is_strict and cardinality(f.turns) = 1) as is_simple from fronts f
+    ),
+    rated as materialized (
+      select jsonb_object_agg(t.turn, r.room) as room, jsonb_object_agg(t.turn, r.free_at) as free_at
+        from (select distinct unnest(coalesce(f.rate_turns, f.turns)) as turn from fronts f where has_rates) t
+       cross join lateral rate_room(t.turn, coalesce(case when has_key_numbers then (key_numbers(t.turn)).rate_max end, rates[array_position(limit_names, split_part(t.turn, E'\t', 1))]), coalesce(case when has_key_numbers then (key_numbers(t.turn)).rate_ms end, spans[array_position(limit_names, split_part(t.turn, E'\t', 1))]), clock) r
+    ),
+    needs as materialized (
+      -- The permits that each key queue needs, and how many are free ("room", null if unlimited). A job cannot be
+      -- claimed ahead (needs_slot) if it has a rate limit, a breaker, or a concurrency limit without a key.
+      select t.rank, t.turn, t.rate_turn, ((select room from rated) ->> t.rate_turn)::int as rate_room,
+             ((select free_at from rated) ->> t.rate_turn)::timestamptz as free_at,
+             case when paused[t.no] then 0 else coalesce(case when has_key_numbers then (key_numbers(t.turn)).concurrency end, numbers[t.no], case when (split_part(t.turn, E'\t', 1) collate "C" like '%#debounce') then 1 end) - coalesce((running ->> t.turn)::int, 0) end as room,
+             coalesce(case when has_key_numbers then (key_numbers(t.rate_turn)).rate_max end, rates[t.no]) is not null or (numbers[t.no] is not null and right(t.turn, 1) = E'\t')
+               or (breakers ? limit_names[t.no]) is true as needs_slot
+        from (select t.*, array_position(limit_names, split_part(t.turn, E'\t', 1)) as no
+                from (select f.rank, unnest(f.turns) as turn, unnest(coalesce(f.rate_turns, f.turns)) as rate_turn from fronts f
+                       where not (select is_simple from kind)) t offset 0) t
+    ),
+    rooms as materialized (
+      select array_agg(room order by rank) as room, array_agg(free_at order by rank) as free_at, array_agg(needs_slot order by rank) as needs_slot
+        from (select rank, coalesce(min(least(room, rate_room)), want) as room, coalesce(max(free_at), '-infinity') as free_at,
+                     bool_or(needs_slot) as needs_slot from needs group by rank) n
+    ),
+    candidates as materialized (
+        select c.*, f.rank, c.ran or coalesce(r.needs_slot[f.rank], right(f.turns[1], 1) = E'\t') as needs_slot,
+               greatest(c.scheduled_at, f.served_at) as since, coalesce(case when c.is_resumed then f.first_at end, greatest(c.scheduled_at, f.served_at)) as fair_at, c.priority + case when boost_ms = 0 then 0 else least(floor(date_part('epoch', clock - coalesce(case when c.is_resumed then f.first_at end, greatest(c.scheduled_at, f.served_at))) * 1000 / boost_ms), 20)::int end as fair_level,
+               least(c.scheduled_at, case when c.is_resumed then f.first_at end) as claim_at, case when c.is_resumed then f.first_at end is not null as goes_first
+          from rooms r cross join fronts f cross join lateral (
+            select * from (select j.ctid as place, j.id, j.priority, j.scheduled_at, j.executions > 0 as ran, j.crashes >= 2 as is_suspect,
+                j.payload is null as is_large, j.name, j.version, j.turns, j.rate_turns, (j.waits is not null or j.undo is not distinct from 2) as is_resumed 
+                from job j
+               where f.is_strict and j.status = 3 and j.scheduled_at <= clock and j.lane = lane_name and j.priority = any (priorities) and case when knows_hashed_keys and j.version between 2050000001 and 2097483647 and versions[array_position(handlers, j.name)] <= 47483647
+        then j.version - 2050000000 else j.version % 2100000000 end <= versions[array_position(handlers, j.name)]
+             and j.turns = f.turns and j.rate_turns is not distinct from f.rate_turns and not (j.line_order = 2 and exists (select from dead_letter d where d.line = j.line and d.line_order = 2 and d.unblocked is null)) and (j.id = f.head or among is not null) and j.ctid = case
+                       when among is null and not more_changes and f.id <> all (array(select c.line from line_change c where c.line is not null order by c.at))
+                       then f.head_row
+                       else (select h.ctid from job h where h.line = f.id and h.line is not null and (h.status = 3 or (h.status = 2 and h.line_order = 2)) and (among is null or h.id = any (among) or h.parent_id = any (among))
+                              order by h.line, (case when h.line_order = 0 then h.scheduled_at when h.executions = 0 then greatest(h.scheduled_at, h.created_at) else h.created_at end), h.id limit 1) end
+                 ) head
+            union all
+            -- From other queues, take at most as many jobs as there are free permits. Later queues contribute fewer
+            -- jobs.
+            select * from (
+              select j.ctid as place, j.id, j.priority, j.scheduled_at, j.executions > 0 as ran, j.crashes >= 2 as is_suspect,
+                j.payload is null as is_large, j.name, j.version, j.turns, j.rate_turns, (j.waits is not null or j.undo is not distinct from 2) as is_resumed
+                from job j
+               where not f.is_strict and j.line = f.id and j.line is not null and (j.status = 3 or (j.status = 2 and j.line_order = 2)) and (case when j.line_order = 0 then j.scheduled_at when j.executions = 0 then greatest(j.scheduled_at, j.created_at) else j.created_at end) <= clock and j.status = 3 and j.scheduled_at <= clock and j.lane = lane_name and j.priority = any (priorities) and case when knows_hashed_keys and j.version between 2050000001 and 2097483647 and versions[array_position(handlers, j.name)] <= 47483647
+        then j.version - 2050000000 else j.version % 2100000000 end <= versions[array_position(handlers, j.name)]
+             and j.turns = f.turns and j.rate_turns is not distinct from f.rate_turns
+                 and (among is null or j.id = any (among) or j.parent_id = any (among)) and not (j.line_order = 2 and exists (select from dead_letter d where d.line = j.line and d.line_order = 2 and d.unblocked is null))
+               order by j.line, (case when j.line_order = 0 then j.scheduled_at when j.executions = 0 then greatest(j.scheduled_at, j.created_at) else j.created_at end), j.id limit least(greatest(r.room[f.rank], 0), f.most, 3 * want / f.rank + 1)
+                 ) several
+          ) c
+         where coalesce(r.room[f.rank], 1) > 0
+    ),
+    crowded as materialized (
+      -- The candidates that get no permit, because earlier candidates use up one of their limits. The first candidate
+      -- always gets its permits, so every admission makes progress.
+      select id from (
+        select c.id, t.room, row_number() over (partition by t.sort, t.turn collate "C" order by c.fair_level desc, c.fair_at, c.since, c.scheduled_at, c.id) as nth
+          from candidates c cross join lateral (
+            select 0 as sort, t as turn, coalesce(case when has_key_numbers then (key_numbers(t)).concurrency end, numbers[array_position(limit_names, split_part(t, E'\t', 1))], case when (split_part(t, E'\t', 1) collate "C" like '%#debounce') then 1 end) - coalesce((running ->> t)::int, 0) as room from unnest(c.turns) t
+            union all
+            select 1, t, ((select room from rated) ->> t)::int from unnest(coalesce(c.rate_turns, c.turns)) t where has_rates
+            union all
+            select 3, open_breakers(breakers, c.turns, c.rate_turns), 1 where has_open_breakers
+            union all
+            select 2, '', suspect::int where c.is_suspect
+          ) t
+         where t.room is not null and (c.is_suspect or not (select is_simple from kind))
+      ) t where nth > room
+    ),
+    refused as not materialized (select id from crowded),
+    standing as materialized (
+      -- The positions of the candidates in claim order, for the comparison with jobs without limits. The candidates
+      -- then fill these positions in fair order. The arrays are null if no job without limits is due.
+      select array_agg(c.level order by c.level desc, c.scheduled_at, c.id) as levels, array_agg(c.scheduled_at order by c.level desc, c.scheduled_at, c.id) as times,
+             array_agg(c.id order by c.level desc, c.scheduled_at, c.id) as ids
+        from (select c.id, c.claim_at as scheduled_at, c.priority + case when boost_ms = 0 then 0 else least(floor(date_part('epoch', clock - c.claim_at) * 1000 / boost_ms), 20)::int end as level from candidates c
+               where pending_at <= clock and c.id not in (select id from refused)) c
+    ),
+    slots as materialized (
+      -- Jobs without limits take part in the numbering, so that their slots stay free for the normal claim that
+      -- follows.
+      select s.*, row_number() over first as slot, sum(s.bytes) over first - s.bytes as bytes_before from (
+        select c.place, c.nth, o.ids[c.nth] as id, o.levels[c.nth] as level, o.times[c.nth] as scheduled_at, c.needs_slot,
+               case when c.is_large then coalesce((
+                 select pg_column_size(p.payload) * case when pg_column_compression(p.payload) is null then 1 else 20 end
+                   from job_payload p where p.job_id = c.id), 0) else 0 end as bytes
+          from standing o cross join (
+            select c.id, c.place, c.needs_slot, c.is_large, row_number() over (order by c.fair_level desc, c.fair_at, c.since, c.scheduled_at, c.id) as nth
+              from candidates c where c.id not in (select id from refused)) c
+        union all
+        select null, null, j.id, j.priority + case when boost_ms = 0 then 0 else least(floor(date_part('epoch', clock - j.scheduled_at) * 1000 / boost_ms), 20)::int end, j.scheduled_at, j.executions > 0, 0
+          from unnest(priorities, floors) as t (p, floor) cross join lateral (
+            select * from (
+              select j.id, j.parent_id, j.name, j.version, j.priority, j.scheduled_at, j.executions from job j
+               where j.status = 0 and j.crashes < 2 and j.lane = lane_name and j.priority = t.p
+                 and j.scheduled_at between coalesce(t.floor, '-infinity') and clock
+               order by j.lane, j.priority, j.scheduled_at, j.id limit want + 300
+            ) j where case when knows_hashed_keys and j.version between 2050000001 and 2097483647 and versions[array_position(handlers, j.name)] <= 47483647
+        then j.version - 2050000000 else j.version % 2100000000 end <= versions[array_position(handlers, j.name)] and (among is null or j.id = any (among) or j.parent_id = any (among)) limit want
+          ) j
+         where not alone and pending_at <= clock and exists (select from candidates c where c.id not in (select id from refused))
+      ) s window first as (order by s.level desc, s.scheduled_at, s.id, s.nth rows unbounded preceding)
+    ),
+    cut as materialized (
+      select min(slot) as slot from slots where slot <= want and ((needs_slot and slot > free) or bytes_before >= 8000000)
+    ),
+    taken as materialized (
+      select array_agg(place) as places, array_agg(place) filter (where slot <= free) as beginning
+        from slots where place is not null and slot <= want and slot < coalesce((select slot from cut), want + 1)
+    )
+    select coalesce(jsonb_agg(c), '[]') from (
+      select c.id, c.priority, c.scheduled_at, c.since, c.fair_at, c.fair_level, c.goes_first, c.turns, c.rate_turns, c.name, c.version, lane_name as lane from candidates c
+       where c.place = any ((select places from taken)::tid[])) c);
+end
+$ratchet$;
+
+-- Checks the backoff of "enqueue", and returns it as it is stored, with the defaults filled in.
+create or replace function "ratchet"._enqueue_backoff(job text, path text, given jsonb)
+returns jsonb language plpgsql stable strict set search_path to "ratchet", pg_temp as $ratchet$
+declare
+  backoff constant jsonb := _enqueue_object(job, path, given, '{type,delay,factor,maxDelay,jitter}');
+  kind constant text := _enqueue_choice(job, path || '.type', nullif(backoff -> 'type', 'null'), '{none,fixed,exponential}');
+  delay_ms constant bigint := coalesce(_enqueue_duration(job, path || '.delay', nullif(backoff -> 'delay', 'null')), 1000);
+  factor constant numeric := _enqueue_number(job, path || '.factor', nullif(backoff -> 'factor', 'null'), 1, 100, false);
+  max_delay_ms constant bigint := _enqueue_duration(job, path || '.maxDelay', nullif(backoff -> 'maxDelay', 'null'));
+  jitter constant numeric := _enqueue_number(job, path || '.jitter', nullif(backoff -> 'jitter', 'null'), 0, 1, false);
+begin
+  if max_delay_ms < delay_ms then
+    perform _enqueue_reject(job, path || '.maxDelay', backoff -> 'maxDelay', format('at least as long as %s.delay', path));
+  end if;
+  if factor is not null and kind <> 'exponential' then
+    perform _enqueue_fail(job, format('%s.factor cannot be combined with type "%s". Only type "exponential" uses a factor.', path, kind));
+  end if;
+  return jsonb_strip_nulls(jsonb_build_object('type', coalesce(kind, 'exponential'), 'delayMs', delay_ms,
+    'factor', nullif(factor, 2), 'maxDelayMs', coalesce(max_delay_ms, greatest(3600000, delay_ms)), 'jitter', coalesce(jitter, 0.2)));
+end
+$ratchet$;
+
+-- Checks that an option of "enqueue" is one of the words.
+create or replace function "ratchet"._enqueue_choice(job text, path text, given jsonb, words text[])
+returns text language plpgsql stable strict set search_path to "ratchet", pg_temp as $ratchet$
+begin
+  if given #>> '{}' = any (words) then return given #>> '{}'; end if;
+  perform _enqueue_reject(job, path, given, format('one of "%s"', array_to_string(words, '", "')),
+                          _enqueue_suggest(given #>> '{}', words));
+end
+$ratchet$;
+
+-- Checks a duration of "enqueue", and returns it in milliseconds.
+create or replace function "ratchet"._enqueue_duration(job text, path text, given jsonb, min_ms integer default 0)
+returns bigint language plpgsql stable strict set search_path to "ratchet", pg_temp as $ratchet$
+declare
+  string text collate "C";
+  part text[] collate "C";
+  ms numeric;
+  unit_ms integer;
+  previous_unit_ms integer;
+begin
+  if jsonb_typeof(given) = 'number' then
+    ms := given::numeric;
+  elsif jsonb_typeof(given) = 'string' then
+    string := btrim(regexp_replace((given #>> '{}') collate "C", E'[\\s\\u00a0\\u1680\\u2000-\\u200a\\u2028\\u2029\\u202f\\u205f\\u3000\\ufeff]+', ' ', 'g'));
+    if string = '0' then
+      ms := 0;
+    elsif string ~* ('[0-9]:[0-9]{2}:[0-9]{2}|^P.*[YMWDHS]$|[0-9] ?(mon|year)' || case current_setting('IntervalStyle')
+      when 'sql_standard' then '|^[0-9]+-[0-9]+$' when 'postgres_verbose' then '|^@ (0$|[0-9.]+ [a-z])' else '' end) then
+      begin
+        -- Months and years follow the calendar from today. The sum is taken in UTC, so that a day always has 24 hours.
+        ms := 1000 * extract(epoch from (now() at time zone 'UTC') + string::interval - (now() at time zone 'UTC'));
+      exception when data_exception then
+        ms := null;
+      end;
+    elsif string ~* '^([0-9]*[.]?[0-9]+) ?([a-z]+)((,? and |, ?| )?([0-9]*[.]?[0-9]+) ?([a-z]+))*$' then
+      ms := 0;
+      for part in select regexp_matches(string, '([0-9]*[.]?[0-9]+) ?([a-z]+)', 'gi') loop
+        unit_ms := case when part[2] = 'm' or part[2] ~* '^min(ute)?s?$' then 60000
+                        when part[2] ~* '^(s|secs?|seconds?)$' then 1000
+                        when part[2] ~* '^(h|hrs?|hours?)$' then 3600000
+                        when part[2] ~* '^(d|days?)$' then 86400000
+                        when part[2] ~* '^(w|wks?|weeks?)$' then 604800000
+                        when part[2] ~* '^(ms|msecs?|milliseconds?)$' then 1 end;
+        -- An unknown unit makes the sum null, and so does a unit that is not smaller than the previous unit.
+        ms := case when unit_ms >= previous_unit_ms then null else ms + part[1]::numeric * unit_ms end;
+        previous_unit_ms := unit_ms;
+      end loop;
+    end if;
+  end if;
+  if ms between 0 and 3153600000000 and round(ms) >= min_ms then return round(ms); end if;
+  perform _enqueue_reject(job, path, given,
+    format('a duration from %s ms to 100 years (a number of milliseconds, an interval, or a string such as "30s" or "1h30m")', min_ms),
+    case when ms is null and string ~ '^[0-9.]+$' then 'Add a unit to the string.'
+         when path = 'delay' and (ms < 0 or string ~ '^-') then 'For a time that may be in the past, use runAt.' end);
+end
+$ratchet$;
+
+-- Raises an error of "enqueue".
+create or replace function "ratchet"._enqueue_fail(
+  job text, problem text, code text default 'INVALID_ENQUEUE_OPTION'::text,
+  state text default 'invalid_parameter_value'::text
+)
+returns void language plpgsql stable set search_path to "ratchet", pg_temp as $ratchet$
+begin
+  raise exception '%: %: %', code, coalesce('Job ' || to_json(left(nullif(job, ''), 200)), 'enqueue()'), problem
+    using errcode = state;
+end
+$ratchet$;
+
+-- Does the work of every variant of "enqueue": checks the options, applies the keys, and inserts the job.
+create or replace function "ratchet"._enqueue_job(job_name text, job_payload jsonb, options jsonb)
+returns uuid language plpgsql set search_path to "ratchet", pg_temp set enable_seqscan to 'off' as $ratchet$
+declare
+  new_job job%rowtype;
+  given jsonb;
+  setting text collate "C";
+  delay_ms bigint;
+  expiry_ms bigint;
+  on_conflict text;
+  max_bytes integer := 1000000;
+  payload_bytes integer;
+  notifies boolean := true;
+  micros bigint;
+  existing_id uuid;
+  is_disabled boolean;
+  is_running boolean;
+  expires_in_ms bigint;
+begin
+  new_job.name := _enqueue_text('', 'name', coalesce(to_jsonb(job_name), 'null'), 200);
+  if job_name like '%#failed' or job_name like '%#recurring' then
+    perform _enqueue_fail(job_name, format('name cannot end in "#%s", because Ratchet reserves that suffix.', split_part(job_name, '#', -1)));
+  end if;
+  if options not in ('null', '{}') then
+    if nullif(options -> 'transaction', 'null') is not null or nullif(options -> 'durability', 'null') <> '"saved"' then
+      perform _enqueue_fail(job_name, format('%s cannot be used in SQL, where a job is always saved in the current transaction. Leave it out.',
+                                             case when nullif(options -> 'transaction', 'null') is null then 'durability' else 'transaction' end));
+    end if;
+    if jsonb_typeof(options) = 'object' then options := options - '{transaction,durability}'::text[]; end if;
+    options := _enqueue_object(job_name, 'options', options, '{delay,runAt,lane,priority,version,idempotencyKey,businessKey,onConflict,tags,metadata,limitKey,maxRetries,backoff,retry,timeout,expiresIn}');
+
+    new_job.version := _enqueue_number(job_name, 'version', nullif(options -> 'version', 'null'), 1, 2147483647);
+    new_job.lane := _enqueue_text(job_name, 'lane', nullif(options -> 'lane', 'null'), 100);
+    new_job.priority := array_position('{lowest,low,normal,high,critical}'::text[], _enqueue_choice(job_name, 'priority', nullif(options -> 'priority', 'null'), '{lowest,low,normal,high,critical}'::text[])) - 1;
+    new_job.tags := _enqueue_tags(job_name, nullif(options -> 'tags', 'null'));
+    new_job.timeout_ms := _enqueue_duration(job_name, 'timeout', nullif(options -> 'timeout', 'null'), 1);
+    new_job.limit_key := _enqueue_text(job_name, 'limitKey', case when (options -> 'limitKey') @? 'strict $ ? (@ == 0 || (@.abs() >= 0.000001 && @.abs() < 1e21))'
+      then to_jsonb(trim_scale((options -> 'limitKey')::numeric)::text) else nullif(options -> 'limitKey', 'null') end, 200);
+
+    delay_ms := _enqueue_duration(job_name, 'delay', nullif(options -> 'delay', 'null'));
+    new_job.scheduled_at := _enqueue_time(job_name, 'runAt', nullif(options -> 'runAt', 'null'));
+    if delay_ms is not null and new_job.scheduled_at is not null then
+      perform _enqueue_fail(job_name, 'runAt cannot be combined with delay. Pass only one of them.');
+    end if;
+
+    new_job.max_retries := _enqueue_number(job_name, 'maxRetries', nullif(options -> 'maxRetries', 'null'), 0, 1000000);
+    new_job.backoff := _enqueue_backoff(job_name, 'backoff', nullif(options -> 'backoff', 'null'));
+    given := nullif(options -> 'retry', 'null');
+    if given is not null then
+      if given = 'false' then
+        given := '{"attempts": 1}';
+      elsif jsonb_typeof(given) = 'number' then
+        given := jsonb_build_object('attempts', _enqueue_number(job_name, 'retry', given, 1, 1000001));
+      end if;
+      given := _enqueue_object(job_name, 'retry', given, '{attempts,backoff}',
+                               'a number of attempts, false, or an object with the keys attempts and backoff');
+      if nullif(given -> 'attempts', 'null') is not null and new_job.max_retries is not null then
+        perform _enqueue_fail(job_name, 'retry cannot be combined with maxRetries. Pass only one of them.');
+      elsif nullif(given -> 'backoff', 'null') is not null and new_job.backoff is not null then
+        perform _enqueue_fail(job_name, 'retry cannot be combined with backoff. Pass only one of them.');
+      end if;
+      new_job.max_retries := coalesce(new_job.max_retries,
+        _enqueue_number(job_name, 'retry.attempts', nullif(given -> 'attempts', 'null'), 1, 1000001) - 1);
+      new_job.backoff := coalesce(new_job.backoff, _enqueue_backoff(job_name, 'retry.backoff', nullif(given -> 'backoff', 'null')));
+    end if;
+
+    new_job.business_key := _enqueue_text(job_name, 'businessKey', nullif(options -> 'businessKey', 'null'), 200);
+    on_conflict := _enqueue_choice(job_name, 'onConflict', nullif(options -> 'onConflict', 'null'), '{reject,return,replace}');
+    if on_conflict is not null and new_job.business_key is null then
+      perform _enqueue_fail(job_name, 'onConflict needs a businessKey.');
+    end if;
+    given := nullif(options -> 'idempotencyKey', 'null');
+    if jsonb_typeof(given) = 'object' then
+      given := _enqueue_object(job_name, 'idempotencyKey', given, '{key,expiresIn}');
+      new_job.idempotency_key := _enqueue_text(job_name, 'idempotencyKey.key', coalesce(given -> 'key', 'null'), 200);
+      expiry_ms := _enqueue_duration(job_name, 'idempotencyKey.expiresIn', nullif(given -> 'expiresIn', 'null'), 1);
+    else
+      new_job.idempotency_key := _enqueue_text(job_name, 'idempotencyKey', given, 200);
+    end if;
+
+    new_job.metadata := nullif(options -> 'metadata', 'null');
+    if _enqueue_measure(job_name, 'metadata', new_job.metadata, 16000, 'INVALID_ENQUEUE_OPTION') > 16000 then
+      perform _enqueue_reject(job_name, 'metadata', new_job.metadata, 'JSON of at most 16000 bytes');
+    end if;
+    if jsonb_typeof(new_job.metadata) = 'object' and new_job.metadata ?| '{ratchet:schedule,ratchet:scheduledFor,ratchet:previous,ratchet:missed}'::text[] then
+      perform _enqueue_fail(job_name, format(
+        'metadata cannot have the key "%s", which is reserved for the jobs of recurring schedules. Remove the key.',
+        (select min(k) from unnest('{ratchet:schedule,ratchet:scheduledFor,ratchet:previous,ratchet:missed}'::text[]) k where new_job.metadata ? k)));
+    end if;
+    if jsonb_typeof(new_job.metadata) = 'object' and new_job.metadata ? 'ratchet:extras' then
+      perform _enqueue_fail(job_name, 'metadata cannot have the key "ratchet:extras", which Ratchet reserves. Choose another key.');
+    end if;
+    expires_in_ms := _enqueue_duration(job_name, 'expiresIn', nullif(options -> 'expiresIn', 'null'), 1);
+    if expires_in_ms is not null then
+      given := jsonb_build_object('expiresInMs', expires_in_ms);
+      if jsonb_typeof(new_job.metadata) = 'object' and new_job.metadata <> '{}' then
+        new_job.metadata := new_job.metadata || jsonb_build_object('ratchet:extras', given);
+      else
+        if new_job.metadata is not null then given := given || jsonb_build_object('metadata', new_job.metadata); end if;
+        new_job.metadata := jsonb_build_object('ratchet:extras', given);
+      end if;
+    end if;
+  end if;
+
+  setting := nullif(current_setting('ratchet.payload_bytes', true), '');
+  if setting is not null then
+    max_bytes := _enqueue_number(job_name, 'The setting ratchet.payload_bytes',
+      case when setting ~ '^[0-9]+$' then to_jsonb(setting::numeric) else to_jsonb(setting) end, 100, 100000000);
+  end if;
+  setting := lower(nullif(current_setting('ratchet.notify', true), ''));
+  if setting is not null then
+    notifies := _enqueue_choice(job_name, 'The setting ratchet.notify', to_jsonb(setting), '{on,off,true,false,1,0}') in ('on', 'true', '1');
+  end if;
+
+  payload_bytes := _enqueue_measure(job_name, 'payload', job_payload, max_bytes, 'PAYLOAD_NOT_JSON');
+  if payload_bytes > max_bytes then
+    perform _enqueue_fail(job_name, format(
+      'The payload has %s bytes, but at most %s are allowed. Store the data elsewhere and pass its id, or raise the setting ratchet.payload_bytes.',
+      payload_bytes, max_bytes), 'PAYLOAD_TOO_LARGE', 'program_limit_exceeded');
+  end if;
+  if payload_bytes <= 1000 then new_job.payload := nullif(job_payload, 'null'); end if;
+
+  new_job.version := coalesce(new_job.version, 1);
+  new_job.lane := coalesce(new_job.lane, 'default');
+  new_job.priority := coalesce(new_job.priority, 2);
+  new_job.created_at := clock_timestamp();
+  new_job.scheduled_at := coalesce(new_job.scheduled_at, new_job.created_at + coalesce(delay_ms, 0) * interval '1 millisecond');
+  -- The id is a UUIDv7. The 12 bits after the version hold the fraction of the millisecond, so that ids ascend.
+  micros := extract(epoch from new_job.created_at) * 1000000;
+  new_job.id := (lpad(to_hex(micros / 1000), 12, '0') || '7' || lpad(to_hex(micros % 1000 * 4096 / 1000), 3, '0')
+                 || right(gen_random_uuid()::text, 17))::uuid;
+
+  if new_job.idempotency_key is not null then
+    insert into idempotency_key as k (key, job_id, expires_at)
+    values (new_job.idempotency_key, new_job.id, new_job.created_at + coalesce(expiry_ms, 86400000) * interval '1 millisecond')
+        on conflict (key) do update set job_id = excluded.job_id, expires_at = excluded.expires_at
+     where k.expires_at <= clock_timestamp();
+    if not found then
+      -- The insert has locked the key's row, so the row still exists.
+      select k.job_id into strict existing_id from idempotency_key k where k.key = new_job.idempotency_key;
+      return existing_id;
+    end if;
+  end if;
+
+  is_disabled := exists (select from lane l where l.name = new_job.lane and new_job.priority = any (l.disabled));
+  -- A duplicate adds nothing to the lane, so only its business key decides what happens.
+  if is_disabled and new_job.business_key is not null and on_conflict is distinct from 'replace' then
+    is_disabled := not exists (select from job j where j.business_key = new_job.business_key);
+  end if;
+  if is_disabled then
+    perform _enqueue_fail(job_name, format(
+      'Priority "%s" of lane %s is turned off on every node that serves the lane, so the job would never run. '
+      || 'Use another priority or lane, or give this priority at least 1 bucket in the "buckets" option of the lane.',
+      ('{lowest,low,normal,high,critical}'::text[])[new_job.priority + 1], to_json(new_job.lane)), 'PRIORITY_DISABLED', 'object_not_in_prerequisite_state');
+  end if;
+  new_job.status := 0;
+  if expires_in_ms is not null then
+    if not exists (select from feature f where f.name = 'expiry' and f.activated_at is not null) then
+      new_job.status := 3;
+      new_job.turns := array[E'#feature\t' || 'expiry'];
+      new_job.line_order := 0;
+      new_job.line := left(encode(sha256(convert_to(new_job.name, 'UTF8') || decode('00', 'hex') || convert_to(new_job.version::text, 'UTF8') || decode('00', 'hex') || convert_to(new_job.lane, 'UTF8') || decode('00', 'hex') || convert_to(new_job.priority::text, 'UTF8') || decode('00', 'hex') || convert_to(to_json(new_job.turns)::text, 'UTF8') || decode('00', 'hex') || convert_to('null', 'UTF8')), 'hex'), 32)::uuid;
+    end if;
+  end if;
+
+  if new_job.business_key is null then
+    insert into job (id, name, version, lane, priority, scheduled_at, created_at, payload, max_retries, backoff, timeout_ms,
+             business_key, idempotency_key, tags, metadata, limit_key, status, line, line_order, turns)
+      values (new_job.id, new_job.name, new_job.version, new_job.lane, new_job.priority, new_job.scheduled_at, new_job.created_at, new_job.payload, new_job.max_retries, new_job.backoff, new_job.timeout_ms,
+             new_job.business_key, new_job.idempotency_key, new_job.tags, new_job.metadata, new_job.limit_key, new_job.status, new_job.line, new_job.line_order, new_job.turns);
+  else
+    for attempt in 1 .. 100 loop
+      if on_conflict = 'replace' then
+        with replaced as (
+          delete from job j where j.business_key = new_job.business_key and j.status <> 1 and j.undo is null returning j.*
+        )
+        insert into job_history (id, name, version, lane, priority, scheduled_at, created_at, payload, max_retries, business_key, tags, metadata,
+             parent_id, claim_seq, executions, failures, crashes, progress, outcome, ended_at, error)
+        select id, name, version, lane, priority, scheduled_at, created_at, payload, max_retries, business_key, tags, metadata,
+             parent_id, claim_seq, executions, failures, crashes, progress, 'canceled', new_job.created_at, 'superseded by ' || new_job.id from replaced;
+      end if;
+      insert into job (id, name, version, lane, priority, scheduled_at, created_at, payload, max_retries, backoff, timeout_ms,
+             business_key, idempotency_key, tags, metadata, limit_key, status, line, line_order, turns)
+      values (new_job.id, new_job.name, new_job.version, new_job.lane, new_job.priority, new_job.scheduled_at, new_job.created_at, new_job.payload, new_job.max_retries, new_job.backoff, new_job.timeout_ms,
+             new_job.business_key, new_job.idempotency_key, new_job.tags, new_job.metadata, new_job.limit_key, new_job.status, new_job.line, new_job.line_order, new_job.turns)
+          on conflict (business_key) where business_key is not null do nothing;
+      exit when found;
+      select j.id, j.status = 1 or j.undo is not null into existing_id, is_running
+        from job j where j.business_key = new_job.business_key;
+      if found and on_conflict = 'return' then
+        if new_job.idempotency_key is not null then
+          update idempotency_key k set job_id = existing_id where k.key = new_job.idempotency_key;
+        end if;
+        return existing_id;
+      elsif found and (is_running or on_conflict is distinct from 'replace') then
+        perform _enqueue_fail(job_name, format('businessKey %s is held by job %s. %s', to_json(new_job.business_key), existing_id,
+          case when on_conflict = 'replace' then 'That job is running or has steps to undo, so it cannot be replaced.'
+               else 'To get the id of that job instead, set onConflict to "return". To cancel that job, set it to "replace".' end),
+          'BUSINESS_KEY_HELD', 'unique_violation');
+      elsif attempt = 100 then
+        perform _enqueue_fail(job_name, format('Other jobs kept taking and freeing the businessKey %s. Run the transaction again.',
+          to_json(new_job.business_key)), 'ENQUEUE_CONFLICT', 'serialization_failure');
+      end if;
+    end loop;
+  end if;
+  if payload_bytes > 1000 then
+    insert into job_payload (job_id, payload) values (new_job.id, job_payload);
+  end if;
+  if new_job.line is not null then
+    insert into line_change (line, name) values (new_job.line, new_job.name);
+    if notifies then perform _enqueue_wake('#feature', 2::smallint, false); end if;
+  end if;
+  if notifies then perform _enqueue_wake(new_job.lane, new_job.priority, new_job.scheduled_at <= clock_timestamp()); end if;
+  return new_job.id;
+end
+$ratchet$;
+
+-- Checks that a handler can read the payload or the metadata, and returns its size in bytes. Above max_bytes, the size
+-- leaves out the spaces that PostgreSQL prints between values, so that the limit is the same as in JavaScript.
+-- The setting extra_float_digits makes PostgreSQL print a float8 as JavaScript does.
+create or replace function "ratchet"._enqueue_measure(job text, path text, given jsonb, max_bytes integer, code text)
+returns integer language plpgsql stable strict set search_path to "ratchet", pg_temp set extra_float_digits to '1' as $ratchet$
+declare
+  printed text collate "C" := given::text;
+  bytes integer := octet_length(printed);
+  number numeric;
+begin
+  if bytes > max_bytes and bytes <= 2 * max_bytes then
+    printed := regexp_replace(printed, E'"(?:[^"\\\\]|\\\\.)*"', '', 'g');
+    bytes := bytes - (length(printed) - length(replace(printed, ' ', '')));
+  end if;
+  if bytes > max_bytes then return bytes; end if;
+  if bytes > 2000 and given @? 'strict $.**{1000} ? (@.type() == "array" || @.type() == "object")' then
+    perform _enqueue_fail(job, path || ' is nested deeper than 1000 levels. Flatten it.', code, 'program_limit_exceeded');
+  end if;
+  if given @? 'strict $.** ? (@ > 9007199254740991 || @ < -9007199254740991)' then
+    for number in select jsonb_path_query(given, 'strict $.** ? (@ > 9007199254740991 || @ < -9007199254740991)')::numeric loop
+      continue when case when abs(number) <= 1.7976931348623157e308
+                         then number in (number::float8::numeric, number::float8::text::numeric) end;
+      perform _enqueue_fail(job, format('%s contains %s, which JavaScript would round. Pass it as a string, for example with id::text.',
+                                        path, _enqueue_show(to_jsonb(number))), code, 'numeric_value_out_of_range');
+    end loop;
+  end if;
+  return bytes;
+end
+$ratchet$;
+
+-- Checks that an option of "enqueue" is a number in a range.
+create or replace function "ratchet"._enqueue_number(
+  job text, path text, given jsonb, low integer, high integer, is_integer boolean default true
+)
+returns numeric language plpgsql stable strict set search_path to "ratchet", pg_temp as $ratchet$
+declare
+  number constant numeric := case when jsonb_typeof(given) = 'number' then trim_scale(given::numeric) end;
+begin
+  if number between low and high and (scale(number) = 0 or not is_integer) then return number; end if;
+  perform _enqueue_reject(job, path, given,
+                          format('%s from %s to %s', case when is_integer then 'an integer' else 'a number' end, low, high));
+end
+$ratchet$;
+
+-- Checks that an option of "enqueue" is an object with no unknown key.
+create or replace function "ratchet"._enqueue_object(
+  job text, path text, given jsonb, keys text[], allowed text default 'a JSON object'::text
+)
+returns jsonb language plpgsql stable strict set search_path to "ratchet", pg_temp as $ratchet$
+declare
+  unknown_key text;
+begin
+  if jsonb_typeof(given) <> 'object' then perform _enqueue_reject(job, path, given, allowed); end if;
+  if given - keys <> '{}' then
+    unknown_key := (select min(k) from jsonb_object_keys(given - keys) k);
+    perform _enqueue_fail(job, format('%s has the unknown key %s. %s', path, to_json(left(unknown_key, 100)),
+      coalesce(_enqueue_suggest(unknown_key, keys), format('The known keys are %s.', array_to_string(keys, ', ')))));
+  end if;
+  return given;
+end
+$ratchet$;
+
+-- Parses an argument of "enqueue" as JSON. This function is not strict, because it runs before the job's name is
+-- checked.
+create or replace function "ratchet"._enqueue_parse(job text, path text, given text, code text)
+returns jsonb language plpgsql stable set search_path to "ratchet", pg_temp as $ratchet$
+declare
+  reason text;
+begin
+  return given::jsonb;
+exception when data_exception then
+  get stacked diagnostics reason = pg_exception_detail;
+  perform _enqueue_fail(job, concat_ws(' ', path || ' is not valid JSON.', left(nullif(reason, ''), 200),
+    case when sqlstate = '22P05' then 'Remove that character, because the database cannot store it.'
+         else 'Build the value with jsonb_build_object() or to_jsonb().' end), code, sqlstate);
+when statement_too_complex then
+  perform _enqueue_fail(job, path || ' is nested deeper than 1000 levels. Flatten it.', code, 'program_limit_exceeded');
+end
+$ratchet$;
+
+-- Raises the error of "enqueue" for an option with a wrong value.
+create or replace function "ratchet"._enqueue_reject(
+  job text, path text, given jsonb, allowed text, fix text default null::text
+)
+returns void language plpgsql stable set search_path to "ratchet", pg_temp as $ratchet$
+begin
+  perform _enqueue_fail(job, concat_ws(' ', format('%s must be %s, but it is %s.', path, allowed, _enqueue_show(given)), fix));
+end
+$ratchet$;
+
+-- Shows a value and its type in an error message.
+create or replace function "ratchet"._enqueue_show(given jsonb)
+returns text language plpgsql stable set search_path to "ratchet", pg_temp as $ratchet$
+begin
+  return case when jsonb_typeof(given) in ('string', 'number') then 'the ' || jsonb_typeof(given) || ' ' else '' end
+      || left(coalesce(given::text, 'null'), 100) || case when length(given::text) > 100 then '...' else '' end;
+end
+$ratchet$;
+
+-- Suggests the word that starts like the given word, or that has nearly the same letters. Returns null if there is none.
+create or replace function "ratchet"._enqueue_suggest(given text, words text[])
+returns text language plpgsql stable strict set search_path to "ratchet", pg_temp as $ratchet$
+declare
+  typed constant text := translate(lower(left(given, 100) collate "C"), '_- ', '');
+begin
+  return (select format('Did you mean "%s"?', word)
+            from unnest(words) word, lower(word collate "C") known,
+                 length(translate(typed, known, '') || translate(known, typed, '')) letters,
+                 abs(length(typed) - length(known)) lengths
+           where length(typed) > 2 and (letters + lengths <= 2 or starts_with(known, typed) or starts_with(typed, known))
+           order by letters + lengths, word limit 1);
+end
+$ratchet$;
+
+-- Removes repeated tags, and returns null for an empty array.
+create or replace function "ratchet"._enqueue_tags(job text, given jsonb)
+returns text[] language plpgsql stable strict set search_path to "ratchet", pg_temp as $ratchet$
+declare
+  tags text[];
+  tag text;
+begin
+  if jsonb_typeof(given) <> 'array' or given -> 20 is not null then
+    perform _enqueue_reject(job, 'tags', given, 'an array of at most 20 strings');
+  end if;
+  for i in 0 .. jsonb_array_length(given) - 1 loop
+    tag := _enqueue_text(job, format('tags[%s]', i), given -> i, 100);
+    if array_position(tags, tag) is null then tags := tags || tag; end if;
+  end loop;
+  return tags;
+end
+$ratchet$;
+
+-- Checks a string of "enqueue". The length is measured as in JavaScript, where a character with four bytes in UTF-8
+-- counts twice.
+create or replace function "ratchet"._enqueue_text(job text, path text, given jsonb, max_length integer)
+returns text language plpgsql stable strict set search_path to "ratchet", pg_temp as $ratchet$
+declare
+  string constant text := case when jsonb_typeof(given) = 'string' then given #>> '{}' else '' end;
+  units integer := octet_length(string);
+begin
+  if units > max_length and units <= 4 * max_length then
+    units := (select sum(case when byte >= 240 then 2 when byte between 128 and 191 then 0 else 1 end)
+                from convert_to(string, 'UTF8') bytes, generate_series(0, length(bytes) - 1) i, get_byte(bytes, i) byte);
+  end if;
+  if units not between 1 and max_length then
+    perform _enqueue_reject(job, path, given, format('a string of 1 to %s characters', max_length),
+                            case when jsonb_typeof(given) = 'number' then 'Cast the number to text.' end);
+  end if;
+  return string;
+end
+$ratchet$;
+
+-- Checks a time of "enqueue". The time needs a time zone, because it would otherwise depend on the settings of the
+-- session.
+create or replace function "ratchet"._enqueue_time(job text, path text, given jsonb)
+returns timestamptz language plpgsql stable strict set search_path to "ratchet", pg_temp as $ratchet$
+declare
+  moment timestamptz;
+begin
+  if (given #>> '{}') collate "C" ~* '^[0-9]{4}-[0-9]{2}-[0-9]{2}[T ][0-9]{2}:[0-9]{2}(:[0-9]{2}([.][0-9]+)?)? ?(Z|[+-][0-9]{2}(:?[0-9]{2}){0,2})$' then
+    begin
+      moment := (given #>> '{}')::timestamptz;
+    exception when data_exception then
+      moment := null;
+    end;
+  end if;
+  if moment between 'epoch' and now() + 3153600000000 * interval '1 millisecond' then return moment; end if;
+  perform _enqueue_reject(job, path, given, 'a time with a time zone, between 1970 and 100 years from now',
+                          'Pass a timestamptz, or a string such as "2030-01-31T09:00:00Z".');
+end
+$ratchet$;
+
+-- Notifies the nodes of a job that "enqueue" has inserted.
+create or replace function "ratchet"._enqueue_wake(lane text, priority smallint, is_due boolean)
+returns void language plpgsql set search_path to "ratchet", pg_temp as $ratchet$
+declare
+  channel text := 'ratchet:' || current_schema();
+  bytes constant bytea := convert_to(channel, 'UTF8');
+  kept integer := 54;
+begin
+  if length(bytes) > 63 then
+    -- The name is cut at the start of a character.
+    while get_byte(bytes, kept) between 128 and 191 loop kept := kept - 1; end loop;
+    channel := convert_from(substr(bytes, 1, kept), 'UTF8') || '#'
+            || left(encode(sha256(convert_to(current_schema(), 'UTF8')), 'hex'), 8);
+  end if;
+  perform pg_notify(channel, format(
+    '{"v":1,"from":"sql","messages":[{"kind":"wakeup","lane":%s,"priority":%s,"source":"sql enqueue","behind":true%s}]}',
+    to_json(lane), priority, case when is_due then ',"ticket":' || (pg_current_xact_id()::text::bigint & 2147483647)::text end));
+end
+$ratchet$;
+
+-- =====================================================================================================================
+-- First rows and partitions
+-- =====================================================================================================================
+
+insert into "ratchet".migration (version, name, oldest_node) values
+  (1, 'one-node', 1),
+  (2, 'job-control', 1),
+  (3, 'many-nodes', 3),
+  (4, 'keys-of-ended-jobs', 3),
+  (5, 'recurring-schedules', 3),
+  (6, 'buckets', 3),
+  (7, 'identities', 3),
+  (8, 'held-occurrences', 3),
+  (9, 'operations', 3),
+  (10, 'limits', 3),
+  (11, 'steps', 3),
+  (12, 'replay', 3),
+  (13, 'woken jobs', 3),
+  (14, 'permits', 3),
+  (15, 'generations', 3),
+  (16, 'insert job', 3),
+  (17, 'sql enqueue', 3),
+  (18, 'job options', 3),
+  (19, 'data keys and archive', 3),
+  (20, 'admission among jobs', 3);
+
+select "ratchet".ensure_partitions(14);
+select "ratchet".enter_generation(0);
+commit;

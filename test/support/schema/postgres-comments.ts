@@ -1,0 +1,404 @@
+/** Has the comments of `docs/schema.sql`. Every table, view and sequence needs one. Run `npm run docs:schema` after a change. */
+import type { Sections } from './schema-file.js';
+
+export const SECTIONS: Sections = {
+  Jobs: {
+    job: {
+      about:
+        'The jobs that have not ended. The statement that ends a job moves its row to job_history or dead_letter, so this table is only as large as the backlog.',
+      parts: {
+        version:
+          'The version of the format of the payload. A job that has recorded steps has 2 050 000 000 or 2 100 000 000 added, so that older nodes skip the job.',
+        priority: '0 lowest, 1 low, 2 normal, 3 high, 4 critical.',
+        status:
+          '0 pending, 1 running, 2 paused, 3 waiting for a limit, or for a node that knows a feature. A job at a wait of its steps has no status of its own: see "waits".',
+        payload: 'Null if the payload is in job_payload.',
+        claim_seq: 'The number of the latest claim. An outcome is only recorded if it carries this number.',
+        bucket: 'The bucket that has claimed the running job.',
+        begun_at:
+          'When the running execution started. A job that was claimed ahead can be running without this time.',
+        parent_id: 'The parent job, or the batch.',
+        pause_requested:
+          'True if the job was paused while it was running. The pause applies when that execution releases the job.',
+        idempotency_key:
+          'A copy for the handler, because the row in the table idempotency_key may expire first.',
+        trace: 'The trace context of the enqueue.',
+        line: 'The id of the key queue. Null for a job that needs no permit.',
+        line_order:
+          '0 unordered, 1 ordered by the first permit, 2 ordered, and a failed or paused job also blocks the key queue.',
+        turns:
+          'The permits that the job needs. A permit of the limit "#feature" reserves the job for nodes that know that feature.',
+        rate_turns: 'The permits under which rates count the job. Null if they equal "turns".',
+        limit_key:
+          'The limitKey that the enqueue has passed, from which a node can compute the permits later.',
+        outage_since: 'When the job was first snoozed, in a series of snoozes for a service that is down.',
+        waits:
+          'With true, a pending job is suspended at a wait until scheduled_at, which is its first timer. Null if the job has never had a wait.',
+        woken: 'True if a signal arrived while the job was running.',
+        undo: '1 the job has steps to compensate if it fails or is canceled, 2 the compensations have started.',
+        first_due_at:
+          'When the job was first due. Null until a retry, a snooze or a crash has moved scheduled_at.',
+        job_bucket:
+          'Finds the jobs of a bucket. The index is partial, so that the statement that records an outcome cannot use it.',
+        job_claim:
+          'A claim reads one range for each priority. Delayed jobs lie behind that range, and cost nothing.',
+        job_line: 'The jobs of each key queue, in their order.',
+        job_recurring: 'Finds the live jobs of a schedule.',
+        job_suspect:
+          'Jobs that were running in two or more crashes are claimed one at a time, so that they cannot harm other jobs.',
+        job_turns: 'The permits in use are counted from these rows and from kept_permit.',
+      },
+    },
+    job_payload: {
+      about:
+        'The payloads above about 1 kB. Each is written once, and stays here when its job moves to another table.',
+    },
+    job_history: {
+      about:
+        'The jobs that have succeeded or were canceled. ensure_partitions creates a partition for each day (UTC), named job_history_YYYYMMDD, and retention drops whole partitions. The table job explains the columns.',
+    },
+    dead_letter: {
+      about:
+        'The jobs that have failed permanently. A row keeps all that a redrive needs. The table job explains most columns.',
+      parts: {
+        late_outcome: 'How the last handler ended, if it ended after its claim, for example after a timeout.',
+        unblocked: 'True if an operator has let the key queue continue without this job.',
+      },
+    },
+    execution: {
+      about:
+        'The executions that have ended and that no row of a job describes, such as a failed attempt before a retry. The table has a partition for each day, like job_history.',
+      parts: {
+        late_outcome: 'How the handler ended, if it ended after its claim, for example after a timeout.',
+      },
+    },
+    job_log: {
+      about:
+        'The lines that handlers have written with ctx.logger. There is no foreign key, because a job moves from table to table.',
+      parts: { gap: 'The number of lines that were dropped right before this line.' },
+    },
+    idempotency_key: {
+      about:
+        'The job that each idempotency key refers to, until the key expires. The receipts of the spool are rows here too, so that a spooled job is restored only once.',
+    },
+    failure_handler: {
+      about:
+        'The names of the jobs that have an @OnJobFailure handler. The statement that dead-letters such a job also inserts the job "<name>#failed" into this lane.',
+    },
+    discarded_job: {
+      about:
+        'Notes that a job was discarded soon after its end. Without the note, a watcher would take the missing job for a success without history, and the check after a failover would take it for a lost commit.',
+      parts: { key: 'A hash of the id, so that nothing of the job is kept.' },
+    },
+  },
+
+  'Nodes, buckets and lanes': {
+    node_epoch: { about: "Numbers the registrations of nodes, and the fencing tokens of the app's locks." },
+    node: {
+      about:
+        'The registered worker processes, with what each can run and its last heartbeat. A node is identified by its id and its epoch.',
+      parts: {
+        grace_ms:
+          "The node's own heartbeat grace. A node with a shorter grace does not declare this node dead any sooner.",
+        disabled: 'The priorities that the node has disabled, as {"lane": [0, 1]}.',
+        buffers: 'True if the node may claim jobs ahead, so that other nodes may ask it for some.',
+        cordoned_at: 'When an operator drained the node.',
+        vitals:
+          'The measurements of the last heartbeat. They are text, so that no value can make a heartbeat fail.',
+        features: 'The features that the node knows. Null for a node of an older release.',
+        features_epoch:
+          'The epoch of the registration that wrote "features". An older node that takes over the id changes only "epoch".',
+      },
+    },
+    departure: {
+      about: 'The nodes that have left or died, so that a diagnosis can say which node last had a handler.',
+      parts: { crashed: 'True if the node left buckets behind.' },
+    },
+    bucket: {
+      about:
+        'A bucket owns the jobs that one node has claimed in one lane. A claim takes a shared lock on the row, so a node that takes the bucket away must wait for that claim.',
+      parts: {
+        epoch: 'Increases when the bucket is taken from its owner.',
+        drainer_id: 'The node that is rescuing the jobs of a lost bucket.',
+        bucket_fallback: 'Each lane has at most one active fallback bucket.',
+      },
+    },
+    start_mark: {
+      about:
+        'Says which of the jobs that a bucket has claimed ahead have started. Only nodes of older releases write these rows. Rescues, cancels and the views still read them.',
+      parts: { seqs: 'The claim number of each job in "ids".' },
+    },
+    notice: {
+      about:
+        'Notifies a node that one of its running jobs was canceled. The next heartbeat of that node fetches and deletes the row.',
+    },
+    lane: {
+      about: 'The state of each lane that is paused or has disabled priorities. Other lanes need no row.',
+      parts: { disabled: 'The priorities that every live node of the lane has disabled.' },
+    },
+    lease: {
+      about:
+        'Locks that expire. Ratchet\'s own leases choose one node for work such as retention. The app\'s locks have names that begin with "lock:", and their owner is in node_id.',
+    },
+    feature: {
+      about:
+        'The features that the app uses, and that nodes of older releases would handle wrongly. A node that lacks an active feature cannot register.',
+      parts: {
+        wanted_at: 'When a process last tried to activate the feature.',
+        activated_at: 'Null while some node lacks the feature.',
+      },
+    },
+  },
+
+  Schedules: {
+    schedule_revision: { about: 'Numbers the revisions of schedules.' },
+    schedule: {
+      about:
+        'The recurring schedules, each with the template of its jobs and the time at which it is next due.',
+      parts: {
+        job_seq:
+          'Increases with each job and each waiting occurrence. A node that has read the jobs of the schedule under a lower number must read them again.',
+        untold: 'The number of missed occurrences that no run has reported yet.',
+        orphaned_at: 'Since when no node declares the schedule.',
+        extras: 'What each job gets under the key ratchet:extras of its metadata.',
+        features: 'The features that a node must know to run the jobs.',
+      },
+    },
+    occurrence: {
+      about:
+        'What became of each due time of a schedule. The primary key ensures that a due time fires only once.',
+      parts: {
+        through_at:
+          'One row can stand for a range of missed occurrences. This is the last of them, and "count" is their number.',
+        payload:
+          'Like "tags" and "extras", the value that a triggered occurrence has instead of that of its schedule.',
+        held_by: 'The job that held the business key.',
+        is_checked:
+          "False if the writer has left the schedule's dates, extras and features to the triggers, as older nodes do.",
+      },
+    },
+  },
+
+  Limits: {
+    limit_rule: {
+      about:
+        'Each limit as a node last declared it, with the numbers and the pause that were set at run time.',
+      parts: {
+        has_key_numbers:
+          'True once a key of the limit has had its own numbers. Admissions read limit_key only for such limits.',
+      },
+    },
+    limit_key: {
+      about:
+        'The numbers that were set for one key of a limit. Each takes precedence over the same number of the whole limit.',
+    },
+    limit_hold: {
+      about:
+        'The keys of limits that may start no job until a certain time. A hold on the empty key applies to all keys.',
+    },
+    limit_start: {
+      about:
+        'The jobs that one admission has started under one rate. The starts of a key are numbered, so two rows give the number of starts in a window.',
+      parts: { bucket: 'Set until that bucket has confirmed that the handlers were called.' },
+    },
+    limit_breaker: {
+      about: 'The state of each circuit breaker that has had a failure.',
+      parts: {
+        failures: 'The times of the recent failures, while the breaker is closed.',
+        opened_at: 'Failures of jobs that were claimed before this time do not count.',
+        trial_job: 'With trial_seq, the claim of the current trial.',
+      },
+    },
+    line: {
+      about:
+        'The key queues, each with its first job as an admission last saw that job. An admission (a claim of jobs with limits) reads this table instead of the backlog. Only admissions write here.',
+      parts: {
+        stream:
+          'A hash of the name, the lane and the priority, which is cheaper to index than those columns.',
+        head: 'The id of the first job. head_row is the ctid of that job.',
+        served_at:
+          'When the queue last started a job. The queue then moves to the back, so that one key cannot delay the others.',
+        since: 'Since when the first job has been waiting.',
+        due_at: 'When an admission should next consider the queue.',
+        resumed_after:
+          'The number of executions of the first job. Null unless that job has been at a wait or is being undone.',
+      },
+    },
+    line_change: {
+      about:
+        'The key queues whose first job may have changed. Enqueues and triggers insert here instead of updating the table line, so an open transaction blocks nothing. Admissions consume the rows.',
+      parts: { line: 'Null if a limit has changed.' },
+    },
+    kept_permit: {
+      about:
+        'The permits of a job whose claim has ended, but whose handler may still be running. The node deletes the row when the handler ends.',
+    },
+    contender: {
+      about:
+        'One row for each bucket whose jobs wait for limits. The row holds the arguments that the bucket passes to "admit", so that other buckets can compute which jobs this bucket would take, and leave permits for those jobs.',
+      parts: {
+        kind: 'A hash of the arguments. Buckets with the same hash would take the same jobs.',
+        slots: 'The number of free slots that the bucket had after its last admission.',
+        offered_at: 'When another bucket left a permit for this bucket. Null if no such offer is open.',
+        reserved_until:
+          'Until this time, the bucket claims no jobs without limits, so that its slots stay free for an offered permit.',
+      },
+    },
+  },
+
+  'Steps, signals and batches': {
+    step: {
+      about: 'The records of steps and waits, which a later execution of the job replays.',
+      parts: {
+        value: 'The type is json, because jsonb would change the order of keys.',
+        took: 'The signal that ended the wait.',
+        answer_no: 'The order in which the handler received results and failures.',
+        needs_commit:
+          'The claim under which the step ran in a transaction of the app. Such a record is only valid if step_commit has a matching row.',
+        wrote_rows: 'True if the step may have changed rows in that transaction.',
+      },
+    },
+    step_commit: {
+      about:
+        "Proves that the app's transaction around a step has committed, because the row is inserted in that transaction.",
+    },
+    step_wait: {
+      about: 'What the open waits of live jobs wait for: a signal, the end of a batch, or a time.',
+    },
+    signal: {
+      about:
+        'The signals that were sent, so that a job also finds a signal that arrived before its wait began.',
+      parts: {
+        id: "Not unique, because a second sender would have to wait for the first sender's transaction. A job skips the repeats.",
+      },
+    },
+    signal_news: {
+      about: 'The signals and the ends of batches whose waiting jobs have yet to be woken.',
+      parts: { after: 'The last job that was woken, if one statement could not wake all jobs.' },
+    },
+    batch: {
+      about:
+        "The batches of jobs. The ids of a batch's jobs follow the id of the batch, so those jobs are counted as a range of each table.",
+      parts: {
+        whole: 'True if all payloads were sent. Otherwise the batch cannot succeed.',
+        redrives: 'Counts the redrives, so that a check that has missed a redrive cannot end the batch.',
+      },
+    },
+    batch_canceled: {
+      about:
+        'The canceled jobs of batches. job_history has no index that separates them from the jobs that have succeeded.',
+    },
+  },
+
+  Operations: {
+    migration: {
+      about: 'The migrations that were applied.',
+      parts: {
+        oldest_node: 'The schema version that a node must know to keep working after this migration.',
+      },
+    },
+    generation: {
+      about:
+        'One row that describes the current generation of the database. A crash, a failover or a restore begins a new generation, whose claim numbers and epochs lie above all that may have been lost.',
+      parts: {
+        heartbeats:
+          'For each node, the last heartbeat that the database still had when this generation began.',
+        timeline: 'The WAL timeline of the server, or null if the host does not expose it.',
+        promoted_at: 'When a generation last began on a different timeline.',
+        lost_commits_at: 'When a node last found that commits were lost.',
+      },
+    },
+    live_generation: {
+      about:
+        'A generation lasts as long as its row here is valid. PostgreSQL empties an unlogged table after a crash and at a promotion. After a restore, the table has a new oid that no longer matches table_oid.',
+    },
+    data_key: {
+      about:
+        'The keys that encrypt the values of jobs, each wrapped by a key of the app. Without a row, the values that were encrypted with its key are lost.',
+      parts: {
+        generation:
+          'Not unique, so that rows from a backup can be inserted beside a key that the app has created in the meantime.',
+        wrapped_by: "The name of the app's key. Null if the app's KMS wraps this key.",
+      },
+    },
+    archive: {
+      about:
+        'Has one row with the progress of the archiver while archiving is on. Retention then deletes only the jobs that are archived.',
+      parts: { run_id: 'The run that may save its progress.' },
+    },
+    tally: {
+      about:
+        "The counters behind the dashboard's charts, for each lane and interval. The table is a ring: a later interval takes over the slot of an old interval.",
+      parts: {
+        lane: 'The empty string stands for all lanes.',
+        step_ms: 'The length of the interval that begins at "at".',
+        started: 'The number of waits in wait_ms.',
+        timed: 'The number of durations in duration_ms.',
+        backlog: 'The highest number of due jobs that was counted in the interval.',
+      },
+    },
+    operator_action: { about: 'The log of what operators have done from the command line or the dashboard.' },
+  },
+
+  Views: {
+    jobs: {
+      about:
+        'All jobs of job, job_history and dead_letter, with the status as a word, the version that was enqueued, and the payload from wherever it is stored.',
+    },
+    executions: {
+      about:
+        'All executions: the rows of execution, and those that the rows of running and ended jobs describe.',
+    },
+  },
+};
+
+/** A function gets the comment above its definition in a migration. These are for functions that have no helpful comment there. */
+export const FUNCTIONS: Readonly<Record<string, string>> = {
+  agree_on_disabled:
+    'Stores in the table lane which priorities all live nodes of each lane have disabled. Call this after the arrival or departure of a node has committed.',
+  check_node_decrypts: 'Rejects a node that cannot decrypt, once the database has a data key.',
+  check_node_features: 'Rejects a node that lacks an active feature.',
+  check_retention_lease:
+    'While archiving is on, denies the lease for retention to nodes of older releases, which would delete jobs that are not archived.',
+  complete_occurrence_job:
+    "Adds the schedule's extras to a job that an older node has created, and reserves the job for the schedule's features. This runs at the end of the statement that has inserted the job, so no node can claim the job in between.",
+  drop_occurrence_after_end:
+    'Drops an occurrence that an older node has planned after the end of its schedule. Without its row, an occurrence gets no job.',
+  enqueue: 'Enqueues a job from SQL, and returns its id. See enqueueing-from-sql.md.',
+  ensure_partitions:
+    'Creates the partitions of job_history and execution, from the day before "first" (null: today) to "days" days after it. Returns the number of following days that have partitions. A role that does not own the tables may call this function.',
+  forget_waits: 'Deletes the open waits of a job that has left the table job.',
+  keep_due_time_in_range:
+    'Moves a due time before the start of a schedule to that start, and removes a due time after its end. Older nodes write such times.',
+  lock_admissions:
+    'Lets one admission run at a time, until its commit. Returns false if the admission before did not end in time.',
+  note_departure:
+    'Records a node in the table departure when the node leaves, is declared dead, or loses its id to a new process.',
+  note_line_change:
+    "Records in line_change that a job's key queue may have another first job. A trigger does this, because many statements release, pause, move and delete jobs.",
+  rate_room:
+    'Returns how many starts the holds on a permit, and a rate of "most" starts in "span_ms", allow at "clock". Null means any number. If no start is allowed, free_at says when the next start is.',
+  require_generation:
+    'Raises an error if the generation that the caller has checked is no longer the current generation.',
+  skip_waiting_out_of_range: 'Skips the waiting occurrences that lie outside the new dates of a schedule.',
+  unstorable_points:
+    'Returns those of the Unicode code points that the encoding of the database cannot store.',
+  uuid_at: 'Returns a UUIDv7 for a time, for the jobs that a statement creates.',
+  _enqueue_choice: 'Checks that an option of "enqueue" is one of the words.',
+  _enqueue_backoff:
+    'Checks the backoff of "enqueue", and returns it as it is stored, with the defaults filled in.',
+  _enqueue_duration: 'Checks a duration of "enqueue", and returns it in milliseconds.',
+  _enqueue_fail: 'Raises an error of "enqueue".',
+  _enqueue_job:
+    'Does the work of every variant of "enqueue": checks the options, applies the keys, and inserts the job.',
+  _enqueue_number: 'Checks that an option of "enqueue" is a number in a range.',
+  _enqueue_object: 'Checks that an option of "enqueue" is an object with no unknown key.',
+  _enqueue_parse:
+    'Parses an argument of "enqueue" as JSON. This function is not strict, because it runs before the job\'s name is checked.',
+  _enqueue_reject: 'Raises the error of "enqueue" for an option with a wrong value.',
+  _enqueue_text:
+    'Checks a string of "enqueue". The length is measured as in JavaScript, where a character with four bytes in UTF-8 counts twice.',
+  _enqueue_time:
+    'Checks a time of "enqueue". The time needs a time zone, because it would otherwise depend on the settings of the session.',
+  _enqueue_wake: 'Notifies the nodes of a job that "enqueue" has inserted.',
+};
