@@ -6,6 +6,7 @@
 import { setImmediate } from 'node:timers';
 import { types } from 'node:util';
 import { defined } from '../support/collections/defined.js';
+import { pick } from '../support/collections/pick.js';
 import { InvalidEnqueueOptionError } from '../errors/enqueue-errors.js';
 import { InvalidJobDefinitionError } from '../errors/handler-errors.js';
 import {
@@ -23,6 +24,7 @@ import type { MaybePromise } from '../support/timing/maybe-promise.js';
 import { makeDefinition } from '../jobs/define-job.js';
 import type { EnqueueItemOptions, EnqueueManyItem } from '../jobs/enqueue-options.js';
 import type { HandlerRegistry } from '../jobs/handler-registry.js';
+import { PLAIN_ATTRIBUTES } from '../jobs/job-attributes.js';
 import type { JobDefinition } from '../jobs/job-definition.js';
 import type { JobExtras } from '../jobs/job-extras.js';
 import { JOB_RULES } from '../jobs/job-rules.js';
@@ -64,7 +66,7 @@ const ENQUEUE_RULES = {
   priority: (input) => rankOf(JOB_RULES.priority(input)),
   lane: JOB_RULES.lane,
   tags: JOB_RULES.tags,
-  maxRetries: JOB_RULES.maxRetries,
+  ...pick(JOB_RULES, PLAIN_ATTRIBUTES),
   backoff: JOB_RULES.backoff,
   retry: readRetry,
   timeout: JOB_RULES.timeout,

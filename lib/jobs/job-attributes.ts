@@ -7,7 +7,8 @@ import type { ResolvedBackoff } from './backoff.js';
 
 /**
  * The attributes that have the same name and value in the options of `enqueue`, in every store and in `find`. Add new
- * attributes here. An attribute must be JSON, and must be optional so that custom stores still compile.
+ * attributes here. An attribute must be JSON, and must be optional so that custom stores still compile. It must also be
+ * small and not secret, because it does not count towards the size of a job and is never encrypted.
  */
 export interface PlainAttributes {
   /**
@@ -42,6 +43,54 @@ export type ContextAttribute = Exclude<
   'maxRetries' | 'backoff' | 'timeoutMs' | 'parentId'
 >;
 
-export const PLAIN_ATTRIBUTES = Object.keys({
-  maxRetries: true,
-} satisfies Record<keyof PlainAttributes, true>) as readonly (keyof PlainAttributes)[];
+/**
+ * Says whether the jobs that do not pass through `enqueue` inherit an attribute. `derived` means that a store computes the
+ * value by a rule of its own, which a plain attribute cannot have.
+ */
+interface Inheritance<Value> {
+  /** Whether a schedule stores the attribute in its `JobTemplate`, and gives it to each of its jobs. */
+  readonly fromSchedule: Value;
+  /** Whether the job of an `@OnJobFailure` handler takes the attribute from the job that has failed. */
+  readonly fromFailedJob: Value;
+}
+
+type Declaration<Name> = Name extends keyof PlainAttributes
+  ? Inheritance<boolean> & { readonly isPlain: true }
+  : Inheritance<boolean | 'derived'> & { readonly isPlain: false };
+
+/** The stores copy the plain attributes as this table says. The store contract checks every row. */
+export const ATTRIBUTES = {
+  maxRetries: { isPlain: true, fromSchedule: true, fromFailedJob: false },
+  backoff: { isPlain: false, fromSchedule: true, fromFailedJob: false },
+  timeoutMs: { isPlain: false, fromSchedule: true, fromFailedJob: false },
+  businessKey: { isPlain: false, fromSchedule: 'derived', fromFailedJob: false },
+  idempotencyKey: { isPlain: false, fromSchedule: false, fromFailedJob: false },
+  tags: { isPlain: false, fromSchedule: true, fromFailedJob: 'derived' },
+  metadata: { isPlain: false, fromSchedule: 'derived', fromFailedJob: true },
+  parentId: { isPlain: false, fromSchedule: false, fromFailedJob: 'derived' },
+} as const satisfies { readonly [Name in keyof Required<JobAttributes>]: Declaration<Name> };
+
+type PlainName = keyof PlainAttributes;
+
+export type ScheduleAttribute = {
+  [Name in PlainName]: (typeof ATTRIBUTES)[Name]['fromSchedule'] extends true ? Name : never;
+}[PlainName];
+
+export const PLAIN_ATTRIBUTES = (Object.keys(ATTRIBUTES) as (keyof JobAttributes)[]).filter(
+  (name): name is PlainName => ATTRIBUTES[name].isPlain,
+);
+
+/** The plain attributes that the jobs of a schedule inherit. */
+export const SCHEDULE_ATTRIBUTES = PLAIN_ATTRIBUTES.filter(
+  (name): name is ScheduleAttribute => ATTRIBUTES[name].fromSchedule,
+);
+
+/** The plain attributes that the job of a failure handler inherits. */
+export const FAILURE_ATTRIBUTES = PLAIN_ATTRIBUTES.filter((name) => ATTRIBUTES[name].fromFailedJob);
+
+/** The plain attributes that every kind of `ctx` copies from its job. */
+export const CONTEXT_ATTRIBUTES = PLAIN_ATTRIBUTES.filter(
+  (name: string) => name !== 'maxRetries',
+) as PlainContextAttribute[];
+
+export type PlainContextAttribute = Extract<ContextAttribute, PlainName>;

@@ -3,6 +3,7 @@
  * `schedules/`, the client and the stores share these types. The PostgreSQL store writes the same metadata in SQL.
  */
 import type { ResolvedBackoff } from './backoff.js';
+import type { PlainAttributes } from './job-attributes.js';
 import { withExtras } from './job-extras.js';
 import { isoText, jsonText } from './json-writer.js';
 import type { PriorityRank } from './priority.js';
@@ -100,8 +101,8 @@ export function recurrenceMetadata(
   return extras === undefined ? metadata : withExtras(metadata, extras);
 }
 
-/** The job that a schedule creates for each occurrence. */
-export interface JobTemplate {
+/** The job that a schedule creates for each occurrence. A store must give that job every attribute that is set here. */
+export interface JobTemplate extends Readonly<PlainAttributes> {
   readonly name: string;
   readonly version: number;
   readonly lane: string;

@@ -4,6 +4,7 @@
  */
 import type { AbortKind } from '../errors/execution-errors.js';
 import { showValue } from '../errors/wording.js';
+import { SCHEDULE_ATTRIBUTES } from '../jobs/job-attributes.js';
 import { type AnnotatedSchedule, type Recurrence, recurrenceMetadata } from '../jobs/recurrence.js';
 import type { LineLogger } from '../support/logging/line-logger.js';
 import { redactErrorText } from '../support/logging/redact-error.js';
@@ -11,6 +12,7 @@ import type { EngineEvents } from '../events/engine-events.js';
 import type { ClaimedJob, Settlement } from '../store/queue/exchange.js';
 import { MOST_WAITING } from '../store/schedules/schedule-store.js';
 import { newId } from '../support/randomness.js';
+import { pick } from '../support/collections/pick.js';
 
 /**
  * One run of a schedule with the scope `node`. It is like the execution of a job, but nothing is stored in the
@@ -151,6 +153,7 @@ function nodeJob({ spec: { template }, jobName }: AnnotatedSchedule, recurrence:
     executions: 1,
     failures: 0,
     crashes: 0,
+    ...pick(template, SCHEDULE_ATTRIBUTES),
     maxRetries: 0,
     backoff: undefined,
     timeoutMs: template.timeoutMs,

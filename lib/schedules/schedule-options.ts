@@ -4,6 +4,7 @@
  */
 import { InvalidRecurringOptionError } from '../errors/recurring-errors.js';
 import { defined } from '../support/collections/defined.js';
+import { pick } from '../support/collections/pick.js';
 import {
   accept,
   type Input,
@@ -15,6 +16,7 @@ import {
 import type { Duration } from '../support/input/values.js';
 import type { Backoff } from '../jobs/backoff.js';
 import { reservedSuffixOf } from '../jobs/define-job.js';
+import { SCHEDULE_ATTRIBUTES } from '../jobs/job-attributes.js';
 import type { JobDefinition } from '../jobs/job-definition.js';
 import { JOB_RULES } from '../jobs/job-rules.js';
 import { type JobPriority, rankOf } from '../jobs/priority.js';
@@ -294,7 +296,7 @@ export function withOptions(spec: ScheduleSpec, options: ReadScheduleOptions): S
       ...template,
       lane: options.lane ?? template.lane,
       priority: priority === undefined ? template.priority : rankOf(priority),
-      maxRetries: options.maxRetries ?? template.maxRetries,
+      ...defined(pick(options, SCHEDULE_ATTRIBUTES)),
       backoff: options.backoff ?? template.backoff,
       timeoutMs: options.timeoutMs ?? template.timeoutMs,
       tags: options.tags ?? template.tags,

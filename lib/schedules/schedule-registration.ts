@@ -9,6 +9,7 @@ import { isKeyUnavailable } from '../errors/encryption-error.js';
 import { ScheduleIdTakenError, ScheduleRegistrationError } from '../errors/recurring-errors.js';
 import { counted, showValue } from '../errors/wording.js';
 import type { FeatureGate } from '../jobs/features.js';
+import { SCHEDULE_ATTRIBUTES } from '../jobs/job-attributes.js';
 import { type AnnotatedSchedule, needsDataKey, type ScheduleSpec } from '../jobs/recurrence.js';
 import type { LineLogger } from '../support/logging/line-logger.js';
 import type { EngineEvents } from '../events/engine-events.js';
@@ -215,23 +216,14 @@ function datesOf({ from, until }: ScheduleSpec): unknown {
  */
 function comparable(spec: ScheduleSpec): unknown {
   const { id, name, expression, timeZone, origin, owner, misfire, overlap, jitterMs, scope, enabled } = spec;
-  const {
-    name: jobName,
-    version,
-    lane,
-    priority,
-    payload,
-    maxRetries,
-    backoff,
-    timeoutMs,
-    tags,
-  } = spec.template;
+  const { name: jobName, version, lane, priority, payload, backoff, timeoutMs, tags } = spec.template;
   return {
     schedule: [id, name, expression, timeZone, origin, owner, misfire, overlap, jitterMs, scope, enabled],
     businessKey: spec.businessKey,
     dates: datesOf(spec),
     extras: [parseExtras(spec.template.extras), spec.template.features],
-    template: [jobName, version, lane, priority, JSON.parse(payload), maxRetries, backoff, timeoutMs, tags],
+    template: [jobName, version, lane, priority, JSON.parse(payload), backoff, timeoutMs, tags],
+    attributes: SCHEDULE_ATTRIBUTES.map((attribute) => spec.template[attribute]),
   };
 }
 

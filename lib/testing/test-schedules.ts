@@ -3,8 +3,10 @@
  * applications.
  */
 import { defined } from '../support/collections/defined.js';
+import { pick } from '../support/collections/pick.js';
 import { RecurringScheduleNotFoundError } from '../errors/recurring-errors.js';
 import { nearest } from '../errors/wording.js';
+import { SCHEDULE_ATTRIBUTES } from '../jobs/job-attributes.js';
 import { type Recurrence, recurrenceMetadata } from '../jobs/recurrence.js';
 import { jitterOf, maxJitterMs } from '../schedules/occurrence-planner.js';
 import { OccurrenceReport } from '../schedules/schedule-reports.js';
@@ -180,7 +182,7 @@ function occurrenceJob(
   { scheduledFor, previous, missed = 0 }: Partial<Omit<Recurrence, 'scheduleId'>>,
   now: Date,
 ): NewJob {
-  const { name, version, lane, priority, payload, maxRetries, backoff, timeoutMs, tags } = template;
+  const { name, version, lane, priority, payload, backoff, timeoutMs, tags } = template;
   return defined({
     id: newId(),
     name,
@@ -194,7 +196,7 @@ function occurrenceJob(
       { scheduleId, scheduledFor: scheduledFor ?? now, previous, missed },
       template.extras,
     ),
-    maxRetries,
+    ...pick(template, SCHEDULE_ATTRIBUTES),
     backoff,
     timeoutMs,
   });

@@ -4,6 +4,7 @@
  */
 import { counted, nearest, showValue } from '../../errors/wording.js';
 import { isUuid } from '../../support/input/values.js';
+import { CONTEXT_ATTRIBUTES } from '../../jobs/job-attributes.js';
 import type { FindOptions, JobFilter } from '../../jobs/job-filter.js';
 import { CAUSE_LABELS, durationText, KEPT_PERMIT_LABEL } from '../../admin/operator/limit-words.js';
 import { Operator } from '../../admin/operator/operator.js';
@@ -183,6 +184,7 @@ function jobFacts(job: JobInfo): string[] {
     ended: job.endedAt,
     'business key': job.businessKey,
     tags: job.tags.join(', ') || undefined,
+    ...Object.fromEntries(CONTEXT_ATTRIBUTES.map((name) => [name, jsonCell(job[name])])),
     parent: job.parentId,
     payload: jsonCell(job.payload),
     metadata: jsonCell(job.metadata),

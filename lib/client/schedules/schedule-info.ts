@@ -1,9 +1,11 @@
 /** The public view of a schedule, and the conversion from the store's row. Used by `RecurringScheduler`. */
 import type { ResolvedBackoff } from '../../jobs/backoff.js';
+import { SCHEDULE_ATTRIBUTES, type ScheduleAttribute } from '../../jobs/job-attributes.js';
 import { type JobPriority, priorityOf } from '../../jobs/priority.js';
 import type { Misfire, Overlap, RecurringScope } from '../../jobs/recurrence.js';
 import type { RuleCache } from '../../schedules/time/recurrence-rule.js';
 import type { OccurrenceRow, ScheduleRow } from '../../store/schedules/schedule-store.js';
+import { pick } from '../../support/collections/pick.js';
 
 /** One occurrence of a schedule, with its outcome. */
 export type RecurringOccurrence = OccurrenceRow;
@@ -118,7 +120,11 @@ export function scheduleInfo(row: ScheduleRow, rules: RuleCache, now?: Date): Re
   const nextOccurrence = nextOf(row, rules);
   const ended = row.until && now && !nextOccurrence && hasEnded(row, rules, now, row.until);
   const { template } = row;
-  const { name, version, lane, maxRetries, backoff, timeoutMs, tags } = template;
+  const { name, version, lane, backoff, timeoutMs, tags } = template;
+  const attributes: Pick<RecurringScheduleInfo['job'], ScheduleAttribute> = pick(
+    template,
+    SCHEDULE_ATTRIBUTES,
+  );
   return {
     id: row.id,
     name: row.name,
@@ -149,7 +155,7 @@ export function scheduleInfo(row: ScheduleRow, rules: RuleCache, now?: Date): Re
       lane,
       priority: priorityOf(template.priority),
       payload: payloadOf(template.payload),
-      maxRetries,
+      ...attributes,
       backoff,
       timeoutMs,
     },

@@ -3,6 +3,7 @@
  * in the same write that moves the failed job to the dead letter.
  */
 import { FAILURE_SUFFIX } from '../../jobs/define-job.js';
+import { FAILURE_ATTRIBUTES } from '../../jobs/job-attributes.js';
 import { extrasOf } from '../../jobs/job-extras.js';
 import type { StoredFailure } from '../../jobs/job-failure.js';
 import { isoText, jsonText } from '../../jobs/json-writer.js';
@@ -10,6 +11,7 @@ import { RECURRENCE_KEYS } from '../../jobs/recurrence.js';
 import type { NewJob } from '../jobs/new-job.js';
 import { parsed } from './claims.js';
 import type { EnqueuedJob, JobState } from './job-state.js';
+import { pick } from '../../support/collections/pick.js';
 
 /**
  * Returns the failure handler's job for a job that has failed permanently.
@@ -48,6 +50,7 @@ export function failureJobOf(job: EnqueuedJob, failed: JobState, id: string, lan
     priority: job.priority,
     payload: jsonText(failure),
     delayMs: 0,
+    ...pick(job, FAILURE_ATTRIBUTES),
     tags: extrasOf(metadata)?.inheritedTags ?? [],
     metadata: isOccurrence ? withoutOccurrence(metadata) : job.metadata,
     trace: job.trace,

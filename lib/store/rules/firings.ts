@@ -3,6 +3,7 @@
  * The memory store and the MongoDB store call these pure functions when they fire, promote or trigger a schedule. A store
  * must write all parts of a `FiringPlan` atomically.
  */
+import { SCHEDULE_ATTRIBUTES } from '../../jobs/job-attributes.js';
 import { recurrenceMetadata, type ScheduleDates, type ScheduleSpec } from '../../jobs/recurrence.js';
 import type { NewJob } from '../jobs/new-job.js';
 import type {
@@ -15,6 +16,7 @@ import type {
   TriggerRequest,
 } from '../schedules/schedule-store.js';
 import { IF_BUSY, jobKeyOf, type OccurrenceDecision, type ScheduleState } from './occurrences.js';
+import { pick } from '../../support/collections/pick.js';
 
 export interface Run extends PlannedRun {
   /** Set if the run was triggered manually. Its fields replace those of the schedule's job template. */
@@ -77,14 +79,14 @@ export function planFiring(
 
 function jobOf(spec: ScheduleSpec, run: Run, previous?: Date, businessKey?: string): NewJob {
   const { at, jobId, missed, trigger } = run;
-  const { name, version, lane, priority, maxRetries, backoff, timeoutMs } = spec.template;
+  const { name, version, lane, priority, backoff, timeoutMs } = spec.template;
   const { tags, extras } = trigger?.derived ?? spec.template;
   return {
     name,
     version,
     lane,
     priority,
-    maxRetries,
+    ...pick(spec.template, SCHEDULE_ATTRIBUTES),
     backoff,
     timeoutMs,
     tags,

@@ -3,6 +3,7 @@
  * keeps its name and meaning. A field whose value is `undefined` is absent, because partial indexes depend on that.
  * Users' text is only ever a value, and never the name of a field.
  */
+import type { PlainAttributes } from '../../jobs/job-attributes.js';
 import type { PriorityRank } from '../../jobs/priority.js';
 import type {
   BeatVitals,
@@ -52,7 +53,7 @@ interface JobInput extends Pick<
   | 'priority'
   | 'payload'
   | 'createdAt'
-  | 'maxRetries'
+  | keyof PlainAttributes
   | 'backoff'
   | 'timeoutMs'
   | 'businessKey'

@@ -1,10 +1,15 @@
 /**
  * Lists the columns that are copied when a job moves between the tables `job`, `job_history` and `dead_letter`.
  * Statements that insert, end, redrive or read jobs use these lists, and only name the columns that they compute
- * themselves. The statements that create jobs for schedules and failure handlers have their own lists.
+ * themselves.
  */
 
-import type { JobAttributes, ShownAttributes } from '../../jobs/job-attributes.js';
+import {
+  FAILURE_ATTRIBUTES,
+  type JobAttributes,
+  SCHEDULE_ATTRIBUTES,
+  type ShownAttributes,
+} from '../../jobs/job-attributes.js';
 
 interface AttributeColumn<Name> {
   readonly column: string;
@@ -18,7 +23,11 @@ interface AttributeColumn<Name> {
   readonly isKey?: true;
 }
 
-/** Maps each job attribute to its column. A new attribute also needs a migration. */
+/**
+ * Maps each job attribute to its column. A new attribute also needs a migration, which adds the column to the three
+ * tables, to the view `jobs`, and to the functions `insert_job`, `merge_job` and `_enqueue_job`. If the jobs of a
+ * schedule inherit the attribute, the table `schedule` needs the column too.
+ */
 const COLUMNS: { readonly [Name in keyof Required<JobAttributes>]: AttributeColumn<Name> } = {
   maxRetries: { column: 'max_retries', type: 'integer', isShown: true },
   backoff: { column: 'backoff', type: 'jsonb', isShown: false },
@@ -36,6 +45,17 @@ export const ATTRIBUTE_COLUMNS = (Object.keys(COLUMNS) as (keyof JobAttributes)[
 }));
 
 export const columnOf = (name: keyof JobAttributes): string => COLUMNS[name].column;
+
+/** The columns of the plain attributes that `schedule` has too, and that its jobs inherit. */
+export const FROM_SCHEDULE = SCHEDULE_ATTRIBUTES.map((name) => ({ name, ...COLUMNS[name] }));
+
+/** The columns of the plain attributes that the job of a failure handler inherits. */
+export const FROM_FAILED_JOB = FAILURE_ATTRIBUTES.map((name) => COLUMNS[name]);
+
+/** Returns SQL that continues a list with these columns. `prefix` is an alias with its dot. */
+export function andColumns(columns: readonly { readonly column: string }[], prefix = ''): string {
+  return columns.map(({ column }) => `, ${prefix}${column}`).join('');
+}
 
 function typesOf(isShown: boolean): Record<string, string> {
   const attributes = ATTRIBUTE_COLUMNS.filter(

@@ -14,6 +14,7 @@ import { wrongValue } from '../../errors/wording.js';
 import type { BatchResult } from '../../jobs/batches.js';
 import { jobStorage } from '../../jobs/current-job.js';
 import type { JobHandle } from '../../jobs/enqueue-options.js';
+import { CONTEXT_ATTRIBUTES } from '../../jobs/job-attributes.js';
 import { JobContext, type JobDefinition } from '../../jobs/job-definition.js';
 import { JOB_RULES } from '../../jobs/job-rules.js';
 import { combineTags, derivedTags } from '../../jobs/job-tags.js';
@@ -49,6 +50,7 @@ import type {
   TestSignal,
 } from './context-types.js';
 import { type CallLists, DirectSteps } from './direct-steps.js';
+import { pick } from '../../support/collections/pick.js';
 
 /**
  * Creates a context for calling a handler directly in a unit test. Steps run once, sleeps return immediately, and
@@ -133,6 +135,7 @@ const OPTION_RULES = {
   metadata: accept.anything,
   businessKey: readString,
   idempotencyKey: readString,
+  ...pick(JOB_RULES, CONTEXT_ATTRIBUTES),
   traceId: readString,
   scheduledFor: accept.date,
   deadline: accept.date,
@@ -227,6 +230,7 @@ class DirectContext extends JobContext implements TestJobContext {
     this.metadata = options.metadata;
     this.businessKey = options.businessKey;
     this.idempotencyKey = options.idempotencyKey;
+    Object.assign(this, pick(options, CONTEXT_ATTRIBUTES));
     this.traceId = options.traceId;
     this.scheduledFor = scheduledFor;
     this.scheduleId = scheduleId ?? '';

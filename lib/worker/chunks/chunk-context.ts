@@ -9,6 +9,7 @@ import { isDeepStrictEqual } from 'node:util';
 import type { LoggerService } from '@nestjs/common';
 import { StepsUnsupportedError } from '../../errors/step-errors.js';
 import type { ChunkContext } from '../../jobs/chunks.js';
+import { CONTEXT_ATTRIBUTES } from '../../jobs/job-attributes.js';
 import { JobContext } from '../../jobs/job-definition.js';
 import { isObjectLiteral } from '../../jobs/lazy-values.js';
 import type { JobPriority } from '../../jobs/priority.js';
@@ -56,6 +57,8 @@ export class WholeChunkContext extends JobContext implements ChunkContext {
     this.failures = first.failures;
     this.claimSeq = first.claimSeq;
     this.scheduledFor = first.scheduledFor;
+    for (const name of CONTEXT_ATTRIBUTES)
+      Object.assign(this, { [name]: sharedPart(jobs.map((job) => job[name])) });
   }
 
   override get payload(): unknown {

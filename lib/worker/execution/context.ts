@@ -38,7 +38,11 @@ import { type Recurrence, recurrenceOf } from '../../jobs/recurrence.js';
 import type { TimerWait } from '../../jobs/steps.js';
 import { redactedHeadline, redactedMessage } from '../../support/logging/redact-error.js';
 import { redactSecrets } from '../../support/logging/redact-secrets.js';
-import type { ContextAttribute } from '../../jobs/job-attributes.js';
+import {
+  CONTEXT_ATTRIBUTES,
+  type ContextAttribute,
+  type PlainContextAttribute,
+} from '../../jobs/job-attributes.js';
 import type { ClaimedJob } from '../../store/queue/exchange.js';
 import { Alarm, type Clock, inOwnContext } from '../../support/timing/clock.js';
 import type { JobSteps, WaitResult } from '../steps/job-steps.js';
@@ -111,8 +115,12 @@ export function runInJob<T>(context: JobContext, work: () => T): T {
   );
 }
 
-/** Makes the compiler check that both `JobContext` and `ExecutionContext` have a getter for every job attribute. */
-type AttributeGetters = Pick<JobContext, ContextAttribute> & Record<ContextAttribute, unknown>;
+/**
+ * Makes the compiler check that `JobContext` declares every job attribute, and that `ExecutionContext` has a getter for
+ * each one that the constructor does not copy.
+ */
+type AttributeGetters = Pick<JobContext, ContextAttribute> &
+  Record<Exclude<ContextAttribute, PlainContextAttribute>, unknown>;
 
 /**
  * The context of one execution. For a job that a schedule created, it also serves as the `RecurringContext`. The abort
@@ -166,6 +174,7 @@ export class ExecutionContext
     this.#log = log;
     this.#keptLog = kept;
     this.#owner = owner;
+    for (const name of CONTEXT_ATTRIBUTES) Object.assign(this, { [name]: job[name] });
     this.idempotencyKey = job.idempotencyKey;
     this.instance = parts.route?.name ?? DEFAULT_INSTANCE;
   }

@@ -5,6 +5,7 @@
 import type { AnyBulkWriteOperation, ClientSession } from 'mongodb';
 import { counted } from '../../../errors/wording.js';
 import { dueAfterMerge } from '../../../jobs/debounce.js';
+import { PLAIN_ATTRIBUTES } from '../../../jobs/job-attributes.js';
 import { debounceKeyOf, type Inserted, type NewJob } from '../../../store/jobs/new-job.js';
 import { afterReplacement } from '../../../store/rules/keys.js';
 import type { SpooledJob } from '../../../store/jobs/spooled-job.js';
@@ -30,7 +31,7 @@ const MERGED_FIELDS = [
   'payload',
   'metadata',
   'bytes',
-  'maxRetries',
+  ...PLAIN_ATTRIBUTES,
   'backoff',
   'timeoutMs',
   'idempotencyKey',

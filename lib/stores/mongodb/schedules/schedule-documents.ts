@@ -5,6 +5,7 @@
  */
 import type { Collection, Filter, UpdateFilter } from 'mongodb';
 import { showValue } from '../../../errors/wording.js';
+import { SCHEDULE_ATTRIBUTES } from '../../../jobs/job-attributes.js';
 import { PRIORITY_RANKS, rankOf } from '../../../jobs/priority.js';
 import type { JobTemplate, ScheduleSpec } from '../../../jobs/recurrence.js';
 import type { Occurrence, Run } from '../../../store/rules/firings.js';
@@ -104,7 +105,7 @@ export function settingsOf(spec: Omit<ScheduleSpec, 'id'>): Omit<ScheduleSpec, '
     ...pick(spec, ['expression', 'timeZone', 'misfire', 'overlap', 'jitterMs', 'from', 'until']),
     template: {
       ...pick(template, ['name', 'version', 'lane', 'priority', 'payload']),
-      ...pick(template, ['maxRetries', 'backoff', 'timeoutMs', 'tags']),
+      ...pick(template, [...SCHEDULE_ATTRIBUTES, 'backoff', 'timeoutMs', 'tags']),
       ...defined(pick(template, ['extras', 'features'])),
     },
   };

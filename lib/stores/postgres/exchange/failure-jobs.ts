@@ -5,6 +5,7 @@
 import { FAILURE_SUFFIX } from '../../../jobs/define-job.js';
 import { EXTRAS_KEY } from '../../../jobs/job-extras.js';
 import { RECURRENCE_KEYS } from '../../../jobs/recurrence.js';
+import { andColumns, FROM_FAILED_JOB } from '../job-columns.js';
 import type { PostgresSession } from '../session.js';
 import { INLINE_PAYLOAD_BYTES, type MakeStatement, storeClock } from '../sql.js';
 import { withoutMark } from '../version-marks.js';
@@ -35,7 +36,7 @@ const PASSED_ON_TAGS = `(select array_agg(t #>> '{}') from jsonb_path_query(i.me
 export function failureJobs(schema: string, source: string, now: string): string {
   return `
 failing as materialized (
-  select ${schema}.uuid_at(${now}) as id, f.lane as handler_lane, d.id as failed_id, d.name, d.priority, d.trace, ${METADATA} as metadata,
+  select ${schema}.uuid_at(${now}) as id, f.lane as handler_lane, d.id as failed_id, d.name, d.priority, d.trace${andColumns(FROM_FAILED_JOB, 'd.')}, ${METADATA} as metadata,
          jsonb_build_object(
            'payload', coalesce(d.payload, (select p.payload from ${schema}.job_payload p where p.job_id = d.id)),
            'error', d.error,
@@ -47,10 +48,10 @@ failing as materialized (
     from ${source} d join ${schema}.failure_handler f on f.job_name = d.name
 ),
 failure_jobs as (
-  insert into ${schema}.job (id, name, version, lane, priority, scheduled_at, created_at, payload, metadata, trace, parent_id, tags)
+  insert into ${schema}.job (id, name, version, lane, priority, scheduled_at, created_at, payload, metadata, trace, parent_id, tags${andColumns(FROM_FAILED_JOB)})
   select i.id, i.name || '#failed', 1, i.handler_lane, i.priority, ${now}, ${now},
          case when octet_length(i.payload::text) <= ${INLINE_PAYLOAD_BYTES} then i.payload end, i.metadata, i.trace, i.failed_id,
-         ${PASSED_ON_TAGS}
+         ${PASSED_ON_TAGS}${andColumns(FROM_FAILED_JOB, 'i.')}
     from failing i
   returning id, lane, name, priority
 ),

@@ -10,9 +10,6 @@ import type { Inserted, NewJob } from '../../../store/jobs/new-job.js';
 import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 import { realTime } from '../../../support/timing/clock.js';
 import { isInside } from '../callers-transaction.js';
-import { PLAIN_ATTRIBUTES } from '../../../jobs/job-attributes.js';
-import { columnOf } from '../job-columns.js';
-import { INSERTED_COLUMNS } from '../migrations/fragments.js';
 import type { PostgresSession } from '../session.js';
 import type { MakeStatement } from '../sql.js';
 import { insertWithWakeup, withWakeup } from '../wakeups/insert-wakeups.js';
@@ -49,18 +46,13 @@ const markAndInsert: MakeStatement = (schema) => ({
        pg_backend_pid()::text as pid`,
 });
 
-/** The attributes that were added after the SQL functions were released. */
-const LATER_ATTRIBUTES = PLAIN_ATTRIBUTES.filter(
-  (name) => !INSERTED_COLUMNS.split(/,\s+/).includes(columnOf(name)),
-);
-
 /**
  * True if the SQL functions can insert the job. Jobs of a batch and jobs with `durability: 'buffered'` need further
  * statements. So does a debounced job whose parent or idempotency key must be checked before the merge.
  */
 export function isInsertableAlone(job: NewJob): boolean {
   if (job.debounce && (job.parent ?? job.idempotencyKey)) return false;
-  return !job.batch && !job.isBuffered && LATER_ATTRIBUTES.every((name) => job[name] === undefined);
+  return !job.batch && !job.isBuffered;
 }
 
 /** @throws TransactionNotActiveError if the transaction has a `mark`, and has already ended. */

@@ -13,7 +13,7 @@ import type { Migration } from './migration.js';
  * The columns that `insert_job` fills. The function must name them, so that a column which is added later gets its
  * default. A job with a later attribute is inserted without this function.
  */
-export const INSERTED_COLUMNS = `id, name, version, lane, priority, status, scheduled_at, created_at, payload, max_retries, backoff,
+const INSERTED_COLUMNS = `id, name, version, lane, priority, status, scheduled_at, created_at, payload, max_retries, backoff,
       timeout_ms, business_key, idempotency_key, tags, metadata, parent_id, trace, line, line_order, turns, rate_turns, limit_key`;
 
 /** The columns that the history keeps for a replaced job. */

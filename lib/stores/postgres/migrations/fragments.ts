@@ -10,6 +10,5 @@ export { batchOf, withTail } from './0011-steps.js';
 export { breakerTurnOf, hasActiveTrial, isOfLimit } from './0014-breakers.js';
 export { keptPermits } from './0014-candidates.js';
 export { isForDebounce, isForFeature } from './0014-permit-rules.js';
-export { INSERTED_COLUMNS } from './0016-insert-job.js';
 export { discardedKey } from './0018-discard.js';
 export { featureLockKey, RESERVED_PREFIX } from './0018-features.js';

@@ -7,6 +7,7 @@ import type { PriorityRank } from '../../../jobs/priority.js';
 import { RECURRENCE_KEYS, recurrenceOf } from '../../../jobs/recurrence.js';
 import type { FiredJob, HeldOccurrence } from '../../../store/schedules/schedule-store.js';
 import { isLockTimeout, type StoreError } from '../../../store/faults/store-fault.js';
+import { andColumns, FROM_SCHEDULE } from '../job-columns.js';
 import { INLINE_PAYLOAD_BYTES, type Row } from '../sql.js';
 
 /** Formats a time in SQL like `Date.toISOString`, which is the format that `recurrenceOf` parses. */
@@ -28,7 +29,7 @@ const isoText = (time: string): string =>
 export function occurrenceJobs(schema: string, source: string, { waitsForKey = false } = {}): string {
   return `
 templated as materialized (
-  select o.job_id, s.job_name, s.job_version, s.lane, s.priority, s.max_retries, s.backoff, s.timeout_ms,
+  select o.job_id, s.job_name, s.job_version, s.lane, s.priority${andColumns(FROM_SCHEDULE, 's.')}, s.backoff, s.timeout_ms,
          nullif(coalesce(o.tags, s.tags), '{}'::text[]) as tags, coalesce(o.payload, s.payload) as payload,
          octet_length(coalesce(o.payload, s.payload)::text) > ${String(INLINE_PAYLOAD_BYTES)} as large,
          o.due_at + o.delay_ms * interval '1 millisecond' as scheduled_at,
@@ -42,10 +43,10 @@ templated as materialized (
     from (${source}) o cross join lateral (select * from ${schema}.schedule where id = o.schedule_id limit 1) s
 ),
 jobs as (
-  insert into ${schema}.job (id, name, version, lane, priority, scheduled_at, created_at, payload, max_retries, backoff,
+  insert into ${schema}.job (id, name, version, lane, priority, scheduled_at, created_at, payload${andColumns(FROM_SCHEDULE)}, backoff,
          timeout_ms, business_key, tags, metadata)
   select t.job_id, t.job_name, t.job_version, t.lane, t.priority, t.scheduled_at, c.now, case when t.large then null else t.payload end,
-         t.max_retries, t.backoff, t.timeout_ms, t.business_key, t.tags, t.metadata
+         ${FROM_SCHEDULE.map(({ column }) => `t.${column}`).join(', ')}, t.backoff, t.timeout_ms, t.business_key, t.tags, t.metadata
     from templated t cross join clock c where ${waitsForKey ? 'true' : shortLockTimeoutFor('t.business_key')}
   returning id, lane, name, priority, scheduled_at, metadata
 ),

@@ -16,6 +16,7 @@ import type {
   ScheduleRow,
 } from '../../../store/schedules/schedule-store.js';
 import { defined } from '../../../support/collections/defined.js';
+import { andColumns, FROM_SCHEDULE } from '../job-columns.js';
 import { askedAt, viewStatus } from '../query/live-status.js';
 import type { PostgresSession } from '../session.js';
 import { type MakeStatement, type Row, storeClock } from '../sql.js';
@@ -29,7 +30,7 @@ export const epochMs = (time: string): string => `(extract(epoch from ${time}) *
 /** The columns of the schedule `s` that `readSchedule` expects in its JSON object. */
 export const SCHEDULE_COLUMNS = `
        s.id, s.revision::text as revision, s.name, s.expression, s.time_zone, s.origin, s.owner, s.job_name, s.job_version, s.lane,
-       s.priority, coalesce(s.payload::text, 'null') as payload, s.max_retries, s.backoff, s.timeout_ms, s.tags, s.misfire,
+       s.priority, coalesce(s.payload::text, 'null') as payload${andColumns(FROM_SCHEDULE, 's.')}, s.backoff, s.timeout_ms, s.tags, s.misfire,
        s.catch_up, s.overlap, s.jitter_ms, s.scope, s.business_key, s.enabled, s.paused, s.fault, s.untold,
        s.extras::text as extras, s.features, ${epochMs('s.from_at')} as from_at, ${epochMs('s.until_at')} as until_at,
        ${epochMs('s.anchor_at')} as anchor_at, ${epochMs('s.next_at')} as next_at, ${epochMs('s.last_at')} as last_at,
@@ -238,6 +239,9 @@ function templateOf(columns: Columns): JobTemplate {
     lane: columns.text('lane'),
     priority: columns.count('priority') as PriorityRank,
     payload: columns.text('payload'),
+    ...Object.fromEntries(
+      FROM_SCHEDULE.map(({ name, column }) => [name, columns.optional(column, (value) => value)]),
+    ),
     maxRetries: columns.optional('max_retries', () => columns.count('max_retries')),
     backoff: columns.optional('backoff', (value) => backoffOf(columns, value)),
     timeoutMs: columns.optional('timeout_ms', () => columns.count('timeout_ms')),

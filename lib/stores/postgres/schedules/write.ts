@@ -9,6 +9,7 @@ import { faultKindOf } from '../../../store/faults/store-fault.js';
 import { realTime } from '../../../support/timing/clock.js';
 import { retry } from '../../../support/timing/retry.js';
 import { writeInside } from '../callers-transaction.js';
+import { FROM_SCHEDULE } from '../job-columns.js';
 import { type PostgresSession, retryOnRollback } from '../session.js';
 import { type MakeStatement, quoteLiteral, type Row, storeClock } from '../sql.js';
 
@@ -28,7 +29,7 @@ const COLUMNS = [
   'lane',
   'priority',
   'payload',
-  'max_retries',
+  ...FROM_SCHEDULE.map(({ column }) => column),
   'backoff',
   'timeout_ms',
   'tags',
@@ -61,7 +62,7 @@ input as materialized (
   select i.*, c.now
     from clock c cross join json_to_recordset($2::json) as i (id text, revision bigint, name text, expression text, time_zone text,
          origin text, owner text, job_name text, job_version integer, lane text, priority smallint, payload jsonb,
-         max_retries integer, backoff jsonb, timeout_ms bigint, tags text[], misfire text, catch_up integer, overlap text,
+         ${FROM_SCHEDULE.map(({ column, type }) => `${column} ${type}`).join(', ')}, backoff jsonb, timeout_ms bigint, tags text[], misfire text, catch_up integer, overlap text,
          jitter_ms bigint, scope text, business_key text, enabled boolean, anchor_at timestamptz, next_at timestamptz,
          keeps_next boolean, from_at timestamptz, until_at timestamptz, extras jsonb, features text[])
 ),
@@ -109,7 +110,7 @@ function writeRow({ spec, revision, anchor, nextAt }: ScheduleWrite): string {
     job_version: template.version,
     lane: template.lane,
     priority: template.priority,
-    max_retries: template.maxRetries,
+    ...Object.fromEntries(FROM_SCHEDULE.map(({ name, column }) => [column, template[name]])),
     backoff: template.backoff,
     timeout_ms: template.timeoutMs,
     tags: template.tags,
@@ -170,6 +171,7 @@ export async function writeSchedules(
         payload: template.payload,
         tags: template.tags.join(),
         context: template.extras,
+        ...Object.fromEntries(FROM_SCHEDULE.map((one) => [one.name, jsonText(template[one.name] ?? null)])),
       },
     ],
     session.byApp(transaction),
