@@ -3,6 +3,8 @@ import fc from 'fast-check';
 import { uuidv7 } from 'uuidv7';
 import { DEFAULT_BACKOFF } from '../../lib/jobs/backoff.js';
 import { type PostgresJobStore } from '../../lib/stores/postgres/postgres-job-store.js';
+import { PLAIN_ATTRIBUTES, type PlainAttributes } from '../../lib/jobs/job-attributes.js';
+import { EXAMPLES } from '../../lib/testing/contract/store/attribute-examples.js';
 import { type NewJob } from '../../lib/store/jobs/new-job.js';
 import { createTestDatabase, type TestDatabase } from '../support/database.js';
 import { createStore, newJob, registerTestNode, transactionOf, turn } from '../support/store.js';
@@ -65,6 +67,7 @@ describe('PostgresJobStore.insert', () => {
           | 'calledAtMs'
           | 'isBuffered'
           | 'mayBeSpooled'
+          | keyof PlainAttributes
         >
       ]: NewJob[F][];
     } = {
@@ -74,7 +77,7 @@ describe('PostgresJobStore.insert', () => {
       priority: [0, 4],
       delayMs: [0, 1_500],
       runAt: [undefined, new Date(1_000), new Date(2_000)],
-      maxRetries: [undefined, 0, 7],
+      ...Object.fromEntries(PLAIN_ATTRIBUTES.map((name) => [name, [undefined, ...EXAMPLES[name]]])),
       backoff: [undefined, DEFAULT_BACKOFF],
       timeoutMs: [undefined, 1, 2],
       tags: [[], ['a'], ['{b,"c"}']],

@@ -4,6 +4,7 @@
  */
 import { contractRunner } from './contract-runner.js';
 import { describeArchive } from './store/archive.js';
+import { describeAttributes } from './store/attributes.js';
 import { lackedBy, type StoreCapability } from './store/capabilities.js';
 import { describeLifeCycle, describeWorkerSupport } from './store/connection.js';
 import { describeDataKeys } from './store/data-keys.js';
@@ -69,6 +70,7 @@ export function describeStoreContract(
     describeCases(suite, 'life cycle', [], describeLifeCycle);
     describeReleasedCases(suite);
     describeCases(suite, 'jobs and nodes: further cases', [], describeJobs);
+    describeCases(suite, 'attributes', [], describeAttributes);
     describeCases(suite, 'discard', ['discard'], describeDiscard);
     describeCases(suite, 'spool', ['restore'], describeSpool);
     describeCases(suite, 'fenced leases', ['fencedLeases'], describeFencedLeases);

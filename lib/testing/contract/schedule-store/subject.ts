@@ -73,7 +73,7 @@ export class ScheduleCase {
   readonly #ids: string[] = [];
 
   private constructor(
-    private readonly runner: ContractRunner,
+    private readonly runner: Pick<ContractRunner, 'expect'>,
     private readonly subject: ScheduleParts,
     readonly node: NodeRef,
     private readonly bucket: BucketRef,
@@ -81,7 +81,7 @@ export class ScheduleCase {
     readonly now: Date,
   ) {}
 
-  static async begin(runner: ContractRunner, subject: ScheduleParts): Promise<ScheduleCase> {
+  static async begin(runner: Pick<ContractRunner, 'expect'>, subject: ScheduleParts): Promise<ScheduleCase> {
     const lane = `lane-${uuidv7()}`;
     const node = await subject.jobs.registerNode({
       id: `node-${uuidv7()}`,

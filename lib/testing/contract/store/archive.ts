@@ -33,7 +33,7 @@ async function endJobs(
 }
 
 /** Returns the first span that has jobs. A store may return empty spans before it. */
-async function firstSpan(
+export async function firstSpan(
   scene: Scene,
   source: ArchiveSource,
   request: Parameters<ArchiveStore['nextSpan']>[2] = AGES,

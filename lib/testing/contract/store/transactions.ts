@@ -271,12 +271,12 @@ export function describeJoining({ it, itWith, expect }: Cases): void {
   );
 }
 
-function sourceOf(scene: Scene): AppTransactions {
+export function sourceOf(scene: Scene): AppTransactions {
   return required(transactionsOf(scene).forHandlers, 'transactions for handlers');
 }
 
 /** Begins a handler's transaction, and inserts one job into the lane `written` within that transaction. */
-async function beginAndWrite(scene: Scene, claim: ClaimRef): Promise<AppTransaction> {
+export async function beginAndWrite(scene: Scene, claim: ClaimRef): Promise<AppTransaction> {
   const request = { claim: keyOf(claim), owner: 'Contract.handle', isolation: undefined };
   const transaction = required(await sourceOf(scene).begin(request), 'a transaction');
   scene.opened.defer(() => transaction.end());
