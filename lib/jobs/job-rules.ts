@@ -6,6 +6,7 @@ import { accept, type Input } from '../support/input/reader.js';
 import { MAX_DURATION_MS } from '../support/input/values.js';
 import { wallClockMs } from '../support/timing/clock.js';
 import { readBackoff } from './backoff.js';
+import type { PlainAttributes } from './job-attributes.js';
 import { JOB_PRIORITIES } from './priority.js';
 
 /**
@@ -46,7 +47,7 @@ export const JOB_RULES = {
   tag: accept.text(JOB_LIMITS.tagLength),
   tags: readTags,
   runAt: readRunAt,
-};
+} satisfies Record<keyof PlainAttributes, unknown> & Record<string, unknown>;
 
 function readTags(input: Input): readonly string[] {
   const { value } = input;
