@@ -80,13 +80,15 @@ export const PLAIN_ATTRIBUTES = (Object.keys(ATTRIBUTES) as (keyof JobAttributes
   (name): name is PlainName => ATTRIBUTES[name].isPlain,
 );
 
+const isInherited = (name: PlainName, from: keyof Inheritance<boolean>): boolean => ATTRIBUTES[name][from];
+
 /** The plain attributes that the jobs of a schedule inherit. */
-export const SCHEDULE_ATTRIBUTES = PLAIN_ATTRIBUTES.filter(
-  (name): name is ScheduleAttribute => ATTRIBUTES[name].fromSchedule,
+export const SCHEDULE_ATTRIBUTES = PLAIN_ATTRIBUTES.filter((name): name is ScheduleAttribute =>
+  isInherited(name, 'fromSchedule'),
 );
 
 /** The plain attributes that the job of a failure handler inherits. */
-export const FAILURE_ATTRIBUTES = PLAIN_ATTRIBUTES.filter((name) => ATTRIBUTES[name].fromFailedJob);
+export const FAILURE_ATTRIBUTES = PLAIN_ATTRIBUTES.filter((name) => isInherited(name, 'fromFailedJob'));
 
 /** The plain attributes that every kind of `ctx` copies from its job. */
 export const CONTEXT_ATTRIBUTES = PLAIN_ATTRIBUTES.filter(

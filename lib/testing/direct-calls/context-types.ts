@@ -2,7 +2,7 @@
 import type { AbortKind } from '../../errors/execution-errors.js';
 import type { ChunkContext, ChunkItem } from '../../jobs/chunks.js';
 import type { ChildEnqueueOptions } from '../../jobs/enqueue-options.js';
-import type { PlainContextAttribute } from '../../jobs/job-attributes.js';
+import type { ContextAttribute } from '../../jobs/job-attributes.js';
 import type { JobDefinition, RecurringContext } from '../../jobs/job-definition.js';
 import type { SignalDefinition } from '../../jobs/steps.js';
 import type { JobLogLevel } from '../../store/jobs/job-logs.js';
@@ -22,7 +22,7 @@ export type ContextFields<Payload = unknown> = Pick<
   | 'metadata'
   | 'businessKey'
   | 'idempotencyKey'
-  | PlainContextAttribute
+  | ContextAttribute
   | 'traceId'
   | 'scheduledFor'
   | 'deadline'

@@ -135,7 +135,7 @@ describe.each([new ListKit(), new StoreKit()])('the attributes of a job under $n
 
   it.each(PLAIN_ATTRIBUTES)('cannot have a large %s, whose bytes would not be counted', async (name) => {
     const { scheduler } = await boot();
-    await expect(scheduler.enqueue(Plain, {}, { [name]: 'x'.repeat(2_000) })).rejects.toThrow(name);
+    await expect(scheduler.enqueue(Plain, {}, { [name as string]: 'x'.repeat(2_000) })).rejects.toThrow(name);
   });
 });
 
