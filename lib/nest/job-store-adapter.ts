@@ -52,7 +52,7 @@ export function jobStoreOf(connection: StoreConnection): JobStore {
 }
 
 function forwardTo(connection: StoreConnection): JobStore {
-  const { name, jobs, queue, nodes } = connection;
+  const { name, jobs, queue } = connection;
   const own = {
     features: { ...jobs.features, ...queue.features },
     open: () => connection.open(),
@@ -62,10 +62,7 @@ function forwardTo(connection: StoreConnection): JobStore {
   };
   return new Proxy(Object.assign(Object.create(JobStore.prototype) as JobStore, own), {
     get(target, key): unknown {
-      const owner = OWNERS.get(key);
-      // A store's own additions, such as the SQL methods, can be in any part.
-      const candidates = owner ? [connection[owner]] : [jobs, queue, nodes];
-      const part = key in Object.prototype ? undefined : candidates.find((candidate) => key in candidate);
+      const part = partWith(key, connection);
       if (part && !Object.hasOwn(target, key)) {
         const member: unknown = Reflect.get(part, key);
         return typeof member === 'function' ? member.bind(part) : member;
@@ -75,6 +72,17 @@ function forwardTo(connection: StoreConnection): JobStore {
       return Reflect.get(target, key);
     },
   });
+}
+
+/** Returns the part that has the member `key`, if there is one. */
+function partWith(key: PropertyKey, connection: StoreConnection): object | undefined {
+  if (key in Object.prototype) return undefined;
+  const owner = OWNERS.get(key) ?? (key in NEWER_MEMBERS ? 'jobs' : undefined);
+  // A store's own additions, such as the SQL methods, can be in any part.
+  if (!owner) return [connection.jobs, connection.queue, connection.nodes].find((part) => key in part);
+  // A part can be a `Proxy` with only a `get` trap, whose members `in` does not find.
+  const part = connection[owner];
+  return key in part || Reflect.get(part, key) !== undefined ? part : undefined;
 }
 
 /**

@@ -11,7 +11,9 @@ describe('the JobStore of a store with separate parts', () => {
   it.each(Object.keys(NEWER_MEMBERS))('passes %s on to the engine when an app wraps it', async (name) => {
     const connection = await memoryStore().connect(context);
     const part = OWNERS.get(name) ?? 'jobs';
-    Reflect.set(connection[part], name, `${part}.${name}`);
+    // This wrapper has no `has` trap, so the operator `in` does not find its members.
+    const get = (_: object, key: PropertyKey) => (key === name ? `${part}.${name}` : undefined);
+    Reflect.set(connection, part, new Proxy({}, { get }));
     const adapted = await withJobStore(connection, new Proxy(jobStoreOf(connection), {}), context);
     expect(Reflect.get(adapted[part], name)).toBe(`${part}.${name}`);
   });
