@@ -22,20 +22,20 @@ const WOKEN_HEAD_START_MS = 0.001;
 const CONFIRMATION_MS = 20;
 
 /**
- * One condition that a limit sets for starting a job. For example, the concurrency or the rate must allow another job,
- * or a pause or hold must be over.
+ * One condition that a limit sets for giving out a permit. For example, the concurrency or the rate must allow another
+ * job, or a pause or hold must be over.
  */
-export interface Permit {
+export interface Quota {
   readonly kind: 'pause' | 'hold' | 'rate' | 'concurrency' | 'breaker' | 'suspect';
-  /** All jobs that compete for this permit use the same id. */
+  /** All jobs that compete for this quota use the same id. */
   readonly id: string;
-  /** The number of jobs that can get this permit now. */
+  /** The number of jobs that this quota lets start now. */
   readonly capacity: number;
-  /** When the permit becomes available again, if that depends only on time. */
+  /** When the quota lets a job start again, if that depends only on time. */
   readonly freeAtMs?: number | undefined;
-  /** True if a job that takes this permit must start immediately, and so may not wait in the node's buffer. */
+  /** True if a job that counts against this quota must start immediately, and so may not wait in the node's buffer. */
   readonly needsSlot?: boolean;
-  /** True if the permit has no key, so all jobs under the limit need it. */
+  /** True if the quota has no key, so all jobs under the limit count against it. */
   readonly isShared?: boolean;
 }
 
@@ -63,13 +63,13 @@ export interface LimitKeyState extends LimitNumbers {
   readonly breaker?: { readonly key: string; readonly capacity: number } | undefined;
 }
 
-/** Lists the permits that a job needs from one limit. */
-export function permitsOf(turn: Turn, state: LimitKeyState, nowMs: number): Permit[] {
+/** Lists the quotas that must all have capacity before a job gets this permit. */
+export function quotasOf(turn: Turn, state: LimitKeyState, nowMs: number): Quota[] {
   const { limit, key, rateKey } = turn;
   const { concurrency, rateLimit, running, starts, allHeldUntilMs, keyHeldUntilMs, breaker } = state;
-  const permits: Permit[] = [];
-  const add = (kind: Permit['kind'], permitKey: string, fields: Omit<Permit, 'kind' | 'id'>): void =>
-    void permits.push({ kind, id: `${kind} ${limit}\t${permitKey}`, isShared: permitKey === '', ...fields });
+  const quotas: Quota[] = [];
+  const add = (kind: Quota['kind'], quotaKey: string, fields: Omit<Quota, 'kind' | 'id'>): void =>
+    void quotas.push({ kind, id: `${kind} ${limit}\t${quotaKey}`, isShared: quotaKey === '', ...fields });
   if (state.isPaused) add('pause', '', { capacity: 0 });
   if (allHeldUntilMs > nowMs) add('hold', '', { capacity: 0, freeAtMs: allHeldUntilMs });
   if (keyHeldUntilMs > nowMs) add('hold', holdKeyOf(turn), { capacity: 0, freeAtMs: keyHeldUntilMs });
@@ -78,7 +78,7 @@ export function permitsOf(turn: Turn, state: LimitKeyState, nowMs: number): Perm
     add('concurrency', key, { capacity: Math.max(0, concurrency - running), needsSlot: key === '' });
   // A job in a node's buffer would still start after the breaker has opened.
   if (breaker) add('breaker', breaker.key, { capacity: breaker.capacity, needsSlot: true });
-  return permits;
+  return quotas;
 }
 
 /** Returns how many starts a rate allows now. If it allows none, the result also says when to try again. */
@@ -86,7 +86,7 @@ export function rateCapacity(
   starts: readonly Start[],
   { max, durationMs }: NonNullable<LimitNumbers['rateLimit']>,
   nowMs: number,
-): Pick<Permit, 'capacity' | 'freeAtMs'> {
+): Pick<Quota, 'capacity' | 'freeAtMs'> {
   for (let index = Math.max(0, starts.length - max); index < starts.length; index += 1) {
     const { atMs, isConfirmed } = starts[index] as Start;
     if (atMs + durationMs + (isConfirmed ? 0 : UNCONFIRMED_MS) <= nowMs) continue;
@@ -124,7 +124,7 @@ export interface Candidate extends DueJob {
   readonly goesFirst: boolean;
   /** True if the job was running during two or more node crashes. */
   readonly isSuspect: boolean;
-  readonly permits: readonly Permit[];
+  readonly quotas: readonly Quota[];
 }
 
 /**
@@ -203,14 +203,14 @@ export function chooseAdmissions<Job extends Candidate>(
 
   const firstHeads = new Set(inFairOrder(heads).slice(0, max));
   const candidates = inFairOrder(queues.filter(([head]) => head && firstHeads.has(head)).flat());
-  const suspects: Permit[] = [{ kind: 'suspect', id: 'suspect', capacity: Number(request.suspect) }];
+  const suspects: Quota[] = [{ kind: 'suspect', id: 'suspect', capacity: Number(request.suspect) }];
   const crowded = findLosers(candidates, (job) =>
-    job.isSuspect ? [...job.permits, ...suspects] : job.permits,
+    job.isSuspect ? [...job.quotas, ...suspects] : job.quotas,
   );
   const own = candidates.filter((job) => !crowded.has(job));
   const outranked = findLosers(
     rivals.length > 0 ? inFairOrder([...own, ...rivals]) : [],
-    (job) => job.permits,
+    (job) => job.quotas,
   );
   const leftPermits = new Set(own.flatMap((job) => outranked.get(job) ?? []));
   const winners = own.filter((job) => !outranked.has(job));
@@ -231,7 +231,7 @@ export function chooseAdmissions<Job extends Candidate>(
   const cut = slots.findIndex(
     ({ place: position, job }, index) =>
       index >= request.want &&
-      ((job ?? position).executions > 0 || job?.permits.some(({ needsSlot }) => needsSlot)),
+      ((job ?? position).executions > 0 || job?.quotas.some(({ needsSlot }) => needsSlot)),
   );
   return {
     chosen: slots
@@ -240,15 +240,15 @@ export function chooseAdmissions<Job extends Candidate>(
     cutOff: cut >= 0,
     hadPermits: winners.length > 0,
     leftPermits,
-    leftTo: rivals.filter((job) => !outranked.has(job) && job.permits.some(({ id }) => leftPermits.has(id))),
+    leftTo: rivals.filter((job) => !outranked.has(job) && job.quotas.some(({ id }) => leftPermits.has(id))),
   };
 }
 
 /**
- * Hands out permits in the order of `jobs`. Returns the jobs that did not get all of their permits, each with the ids
- * of the missing permits.
+ * Hands out the capacity of the quotas in the order of `jobs`. Returns the jobs for which a quota was used up, each with
+ * the ids of those quotas.
  */
-function findLosers<Job>(jobs: readonly Job[], needs: (job: Job) => readonly Permit[]): Map<Job, string[]> {
+function findLosers<Job>(jobs: readonly Job[], needs: (job: Job) => readonly Quota[]): Map<Job, string[]> {
   const demand = new Map<string, number>();
   const losers = new Map<Job, string[]>();
   for (const job of jobs) {

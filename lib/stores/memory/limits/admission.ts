@@ -16,7 +16,7 @@ import {
   chooseAdmissions,
   type DueJob,
   goesFirst,
-  type Permit,
+  type Quota,
   UNCONFIRMED_MS,
 } from '../../../store/rules/admission.js';
 import { canRun, isSuspect } from '../../../store/rules/claims.js';
@@ -220,7 +220,7 @@ class CandidateSearch {
     for (;;) {
       const hasUnparked = this.#unpark(stream);
       const found: QueuedCandidate[][] = [];
-      const toPark: [ListedQueue, Permit][] = [];
+      const toPark: [ListedQueue, Quota][] = [];
       let maxQueues = this.#max;
       let hasSkipped = false;
       for (const listed of stream.ready) {
@@ -231,21 +231,21 @@ class CandidateSearch {
         if (listed.atMs > nowMs) this.nextMs = Math.min(this.nextMs, listed.atMs);
         if (listed.atMs > nowMs || found.length >= maxQueues) break;
         this.hasDueQueues = true;
-        const permits = this.#permitsOf(listed.head);
-        const lacking = permits.find(({ capacity }) => capacity === 0);
+        const quotas = this.#quotasOf(listed.head);
+        const lacking = quotas.find(({ capacity }) => capacity === 0);
         if (lacking) toPark.push([listed, lacking]);
-        const jobs = lacking ? [] : this.#firstJobs(listed, permits, found.length + 1);
+        const jobs = lacking ? [] : this.#firstJobs(listed, quotas, found.length + 1);
         if (jobs.length > 0) found.push(jobs);
         if (!lacking) this.nextMs = Math.min(this.nextMs, nowMs + POLL_MS);
         // A limit without a key is shared by all its queues, so read no more queues than that limit has free permits.
         if (jobs.length > 0)
           maxQueues = Math.min(
             maxQueues,
-            this.#maxJobs(permits),
-            ...permits.map(({ capacity, isShared }) => (isShared ? capacity : Infinity)),
+            this.#maxJobs(quotas),
+            ...quotas.map(({ capacity, isShared }) => (isShared ? capacity : Infinity)),
           );
       }
-      for (const [listed, permit] of toPark) stream.put(listed, permit);
+      for (const [listed, quota] of toPark) stream.put(listed, quota);
       // A queue that was woken because one limit has room may be blocked by another limit, or reserved for other
       // nodes. Search again, so that the next waiting queue can use the first limit's free permit.
       if (hasUnparked && (toPark.length > 0 || (hasSkipped && found.length === 0))) continue;
@@ -273,10 +273,10 @@ class CandidateSearch {
     let hasUnparked = false;
     for (const gate of gates) {
       const head = gate.queues.first?.head;
-      const permit = head && this.#permitsOf(head).find(({ id }) => id === gate.id);
-      if (permit && (permit.freeAtMs ?? 0) !== gate.atMs) stream.updateGateTime(gate, permit);
+      const quota = head && this.#quotasOf(head).find(({ id }) => id === gate.id);
+      if (quota && (quota.freeAtMs ?? 0) !== gate.atMs) stream.updateGateTime(gate, quota);
       for (
-        let capacity = Math.min(permit?.capacity ?? Infinity, this.#max);
+        let capacity = Math.min(quota?.capacity ?? Infinity, this.#max);
         capacity > 0 && gate.queues.first;
         capacity -= 1
       ) {
@@ -292,7 +292,7 @@ class CandidateSearch {
    * For other queues, the number of jobs is capped by the free permits, and shrinks as `rank` (the queue's position in
    * the search) grows.
    */
-  #firstJobs({ queue, head }: ListedQueue, permits: readonly Permit[], rank: number): QueuedCandidate[] {
+  #firstJobs({ queue, head }: ListedQueue, quotas: readonly Quota[], rank: number): QueuedCandidate[] {
     const { data, request, now } = this;
     const { turns = [], order } = head.state.limits ?? {};
     const isOrdered = order !== 'none';
@@ -300,9 +300,9 @@ class CandidateSearch {
     const isStrict =
       isOrdered && first && data.limits.numbersAt(first, this.declared(first.limit))?.concurrency === 1;
     const count = Math.min(
-      this.#maxJobs(permits),
+      this.#maxJobs(quotas),
       Math.floor((3 * this.#max) / rank) + 1,
-      ...permits.map(({ capacity }) => capacity),
+      ...quotas.map(({ capacity }) => capacity),
     );
     const isFairRound = turns.some(
       ({ limit }) => (data.limits.wokenInARow.get(limit) ?? 0) >= FAIR_ROUND_EVERY - 1,
@@ -320,7 +320,7 @@ class CandidateSearch {
         const since = laterPosition(due, queue.served);
         const first =
           isResumed(job) && goesFirst({ ...due, isOrdered, wasQueueServed: since !== due }, isFairRound);
-        found.push({ ...due, job, since, permits, goesFirst: first, isSuspect: isSuspect(state) });
+        found.push({ ...due, job, since, quotas, goesFirst: first, isSuspect: isSuspect(state) });
       }
       if (isStrict || found.length === count) break;
     }
@@ -333,16 +333,14 @@ class CandidateSearch {
    * number (`OPEN_NAMES` in 0014-candidates.ts). The stores must agree on it, because every job that is read competes
    * for a slot with the jobs without limits.
    */
-  #maxJobs(permits: readonly Permit[]): number {
-    return permits.some(({ needsSlot }) => needsSlot)
-      ? Math.min(this.#max, this.request.want + 1)
-      : this.#max;
+  #maxJobs(quotas: readonly Quota[]): number {
+    return quotas.some(({ needsSlot }) => needsSlot) ? Math.min(this.#max, this.request.want + 1) : this.#max;
   }
 
-  #permitsOf({ state }: MemoryJob): Permit[] {
+  #quotasOf({ state }: MemoryJob): Quota[] {
     return (state.limits?.turns ?? [])
-      .flatMap((turn) => this.data.limits.permits(turn, this.declared(turn.limit), this.now))
-      .map((permit) => (this.leftPermits.has(permit.id) ? { ...permit, capacity: 0 } : permit));
+      .flatMap((turn) => this.data.limits.quotas(turn, this.declared(turn.limit), this.now))
+      .map((quota) => (this.leftPermits.has(quota.id) ? { ...quota, capacity: 0 } : quota));
   }
 }
 

@@ -9,7 +9,7 @@
  */
 import type { PriorityRank } from '../../../jobs/priority.js';
 import type { Turn } from '../../../jobs/turns.js';
-import { byPosition, orderedPositionMs, type Permit, type Position } from '../../../store/rules/admission.js';
+import { byPosition, orderedPositionMs, type Quota, type Position } from '../../../store/rules/admission.js';
 import { compareIds } from '../../../store/rules/claims.js';
 import { SortedList } from '../../../support/collections/sorted-list.js';
 import type { JobTable } from '../job-table.js';
@@ -76,16 +76,16 @@ export class QueueStream {
    * Sets a queue aside, together with the other queues that wait for `permit`. Without `permit`, moves the queue to the
    * ready list.
    */
-  put(listed: ListedQueue, permit?: Permit): void {
+  put(listed: ListedQueue, quota?: Quota): void {
     this.remove(listed);
-    if (!permit) return this.ready.add(listed);
-    const gate = this.#gatesById.get(permit.id) ?? {
-      id: permit.id,
+    if (!quota) return this.ready.add(listed);
+    const gate = this.#gatesById.get(quota.id) ?? {
+      id: quota.id,
       atMs: 0,
       queues: new SortedList(compareListed),
     };
     this.#gatesById.set(gate.id, gate);
-    this.updateGateTime(gate, permit);
+    this.updateGateTime(gate, quota);
     gate.queues.add(listed);
     listed.gate = gate;
   }
@@ -97,7 +97,7 @@ export class QueueStream {
     if (gate?.queues.size === 0 && this.#gatesById.delete(gate.id)) this.gates.delete(gate);
   }
 
-  updateGateTime(gate: Gate, { freeAtMs = 0 }: Permit): void {
+  updateGateTime(gate: Gate, { freeAtMs = 0 }: Quota): void {
     this.gates.delete(gate);
     gate.atMs = freeAtMs;
     this.gates.add(gate);

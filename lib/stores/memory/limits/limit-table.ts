@@ -8,7 +8,7 @@ import { holdKeyOf, type Turn } from '../../../jobs/turns.js';
 import type { ClaimRef } from '../../../store/queue/exchange.js';
 import type { WaitingForLimit } from '../../../store/jobs/job-control.js';
 import type { DeclaredLimit, LimitNumbers, LimitUse } from '../../../store/limits/limit-store.js';
-import { type Permit, permitsOf, type Start, UNCONFIRMED_MS } from '../../../store/rules/admission.js';
+import { type Quota, quotasOf, type Start, UNCONFIRMED_MS } from '../../../store/rules/admission.js';
 import { breakerKeyOf } from '../../../store/rules/breaker.js';
 import { NEVER_DUE } from '../../../store/rules/outcomes.js';
 import { startableJobs } from '../../../store/limits/startable-jobs.js';
@@ -107,7 +107,7 @@ export class LimitTable {
   }
 
   /** Lists the permits that a job needs from one limit. A limit that has no numbers requires no permits. */
-  permits(turn: Turn, declared: DeclaredLimit | undefined, now: Date): Permit[] {
+  quotas(turn: Turn, declared: DeclaredLimit | undefined, now: Date): Quota[] {
     const numbers = this.numbersAt(turn, declared);
     if (!numbers) return [];
     const { limit, key, rateKey } = turn;
@@ -124,7 +124,7 @@ export class LimitTable {
           ? undefined
           : { key: breakerKey, capacity: this.breakers.capacity(limit, breakerKey, now) },
     };
-    return permitsOf(turn, keyState, now.getTime());
+    return quotasOf(turn, keyState, now.getTime());
   }
 
   /**
@@ -180,12 +180,12 @@ export class LimitTable {
    * both the hold and the rate allow the next job to start.
    */
   timesOf(turn: Turn, now: Date): Pick<LimitUse, 'heldUntil' | 'nextFreeAt'> {
-    const permits = this.permits(turn, this.byName.get(turn.limit)?.declared, now);
-    const latest = (subset: readonly Permit[]): Date | undefined => {
+    const quotas = this.quotas(turn, this.byName.get(turn.limit)?.declared, now);
+    const latest = (subset: readonly Quota[]): Date | undefined => {
       const ms = Math.max(0, ...subset.map(({ freeAtMs = 0 }) => freeAtMs));
       return ms > 0 ? new Date(ms) : undefined;
     };
-    return { heldUntil: latest(permits.filter(({ kind }) => kind === 'hold')), nextFreeAt: latest(permits) };
+    return { heldUntil: latest(quotas.filter(({ kind }) => kind === 'hold')), nextFreeAt: latest(quotas) };
   }
 
   waitingFor(job: MemoryJob, now: Date): WaitingForLimit | undefined {
@@ -246,12 +246,12 @@ export class LimitTable {
         .filter(({ state }) => state.status === 'pending' && state.scheduledAt <= now)
         .map((job) => {
           const { limits, lane, scheduledAt } = job.state;
-          const permits = (limits?.turns ?? []).flatMap((turn) =>
-            this.permits(turn, declaredOf(turn.limit), now),
+          const quotas = (limits?.turns ?? []).flatMap((turn) =>
+            this.quotas(turn, declaredOf(turn.limit), now),
           );
-          for (const { id, capacity: room } of permits) free.set(id, room);
+          for (const { id, capacity: room } of quotas) free.set(id, room);
           const isLanePaused = this.cluster.pausedLanes.has(lane);
-          const needs = { count: 1, permits: permits.map(({ id }) => id) };
+          const needs = { count: 1, permits: quotas.map(({ id }) => id) };
           return { job, ...needs, priority: job.priority, dueMs: ageMs(scheduledAt, now), isLanePaused };
         });
     });

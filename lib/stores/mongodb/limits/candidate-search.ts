@@ -16,7 +16,7 @@ import {
   byPosition,
   type Candidate,
   goesFirst,
-  type Permit,
+  type Quota,
   UNCONFIRMED_MS,
 } from '../../../store/rules/admission.js';
 import { canRun, isSuspect } from '../../../store/rules/claims.js';
@@ -139,10 +139,10 @@ export class CandidateSearch {
   #takePage(cursor: Cursor, found: QueueHint[]): boolean {
     const { page, demand } = cursor;
     const gate = page[0]?.gate;
-    const gatePermit = gate && 'permit' in gate ? gate : undefined;
-    const blocked: { readonly hint: QueueHint; readonly permit: Permit }[] = [];
-    const isUsedUp = ({ id, capacity }: Permit): boolean => (demand.get(id) ?? 0) >= capacity;
-    const isOfGroup = ({ id, isShared }: Permit): boolean => isShared === true || id === gatePermit?.permit;
+    const quotaGate = gate && 'permit' in gate ? gate : undefined;
+    const blocked: { readonly hint: QueueHint; readonly quota: Quota }[] = [];
+    const isUsedUp = ({ id, capacity }: Quota): boolean => (demand.get(id) ?? 0) >= capacity;
+    const isOfGroup = ({ id, isShared }: Quota): boolean => isShared === true || id === quotaGate?.permit;
     let wanted = this.#max;
     for (const hint of page) {
       if (hint.atMs > this.#nowMs) {
@@ -151,29 +151,29 @@ export class CandidateSearch {
         break;
       }
       this.hasDueQueues = true;
-      const permits = this.#permitsOf(hint.turns);
+      const quotas = this.#quotasOf(hint.turns);
       // A permit that all queues of the group need is checked once, so those queues are not parked for it.
-      const ofGroup = permits.filter(isOfGroup);
-      wanted = Math.min(this.#maxJobs(permits), ...ofGroup.map(({ capacity }) => capacity));
+      const ofGroup = quotas.filter(isOfGroup);
+      wanted = Math.min(this.#maxJobs(quotas), ...ofGroup.map(({ capacity }) => capacity));
       const closed = ofGroup.filter(({ capacity }) => capacity === 0);
-      if (closed.length > 0) this.#checkAgainIn(Math.max(...closed.map((permit) => this.#waitMs(permit))));
+      if (closed.length > 0) this.#checkAgainIn(Math.max(...closed.map((quota) => this.#waitMs(quota))));
       if (cursor.foundCount >= wanted) break;
-      const permit = permits.find(({ capacity }) => capacity === 0) ?? permits.find(isUsedUp);
-      if (permit) blocked.push({ hint, permit });
+      const quota = quotas.find(({ capacity }) => capacity === 0) ?? quotas.find(isUsedUp);
+      if (quota) blocked.push({ hint, quota });
       else {
-        for (const { id } of permits) demand.set(id, (demand.get(id) ?? 0) + 1);
+        for (const { id } of quotas) demand.set(id, (demand.get(id) ?? 0) + 1);
         cursor.foundCount += 1;
         found.push(hint);
-        if (gatePermit) this.moves.set(hint._id, { hint });
+        if (quotaGate) this.moves.set(hint._id, { hint });
         this.#checkAgainIn(POLL_MS);
       }
     }
-    for (const same of groupBy(blocked, ({ permit }) => permit.id).values())
-      for (const { hint, permit } of same) this.#park(hint, permit, same.length >= CROWD);
+    for (const same of groupBy(blocked, ({ quota }) => quota.id).values())
+      for (const { hint, quota } of same) this.#park(hint, quota, same.length >= CROWD);
     if (page.length < cursor.size || cursor.foundCount >= wanted || this.#request.only) return false;
     // Most gates have one queue. If there is a second, it is the first of its group in the next search.
     const [first] = page;
-    if (gatePermit && !gatePermit.isCrowded) {
+    if (quotaGate && !quotaGate.isCrowded) {
       if (first && this.moves.has(first._id)) this.#checkAgainIn(0);
       return false;
     }
@@ -183,22 +183,22 @@ export class CandidateSearch {
     return true;
   }
 
-  #park(hint: QueueHint, permit: Permit, isCrowded: boolean): void {
-    if (this.leftPermits.has(permit.id)) return;
-    this.#checkAgainIn(this.#waitMs(permit));
+  #park(hint: QueueHint, quota: Quota, isCrowded: boolean): void {
+    if (this.leftPermits.has(quota.id)) return;
+    this.#checkAgainIn(this.#waitMs(quota));
     // The permit is free, but earlier queues of this search may take it. Only many such queues are worth parking.
-    if (permit.capacity > 0 && !isCrowded) return;
-    const turn = hint.turns.find(({ limit }) => permit.id.startsWith(`${permit.kind} ${limit}\t`));
+    if (quota.capacity > 0 && !isCrowded) return;
+    const turn = hint.turns.find(({ limit }) => quota.id.startsWith(`${quota.kind} ${limit}\t`));
     const limit = turn && this.states.limits.get(turn.limit);
-    let gate: Gate = { permit: permit.id, isCrowded };
+    let gate: Gate = { permit: quota.id, isCrowded };
     let atMs: number | undefined;
-    if (permit.freeAtMs !== undefined && !isCrowded && limit) {
+    if (quota.freeAtMs !== undefined && !isCrowded && limit) {
       // Another node may still withdraw a start that it has reserved, if it loses the race for the job.
       const isInDoubt = this.states
         .key(turn.limit, turn.rateKey)
         .starts?.some((start) => !start.isConfirmed && start.atMs > this.#nowMs - UNCONFIRMED_MS);
       gate = { limit: limit._id, version: limit.version, lacksPermit: true };
-      atMs = Math.min(permit.freeAtMs, isInDoubt ? this.#nowMs + POLL_MS : Infinity);
+      atMs = Math.min(quota.freeAtMs, isInDoubt ? this.#nowMs + POLL_MS : Infinity);
       this.#checkAgainIn(atMs - this.#nowMs);
     }
     if (groupOf(hint.stream, gate) !== hint.group || atMs !== undefined)
@@ -226,19 +226,19 @@ export class CandidateSearch {
         this.#checkAgainIn(RECHECK_MS);
         return [];
       }
-      const permits = this.#permitsOf(hint.turns);
+      const quotas = this.#quotasOf(hint.turns);
       const share = index < MAX_DEEP_QUEUES ? Math.floor((3 * this.#max) / (index + 1)) + 1 : 1;
-      const count = Math.min(this.#maxJobs(permits), share, ...permits.map(({ capacity }) => capacity));
+      const count = Math.min(this.#maxJobs(quotas), share, ...quotas.map(({ capacity }) => capacity));
       const needsMore = !strict && (count > 1 || !isDescribed || !this.#mayStart(head));
       const isDeep = needsMore || this.#request.only !== undefined;
       if (isDeep) deep.push(firstJobsOf(hint._id, count + 1, this.#filterOf(hint, head, strict)));
-      return { hint, permits, count, jobs: isDeep ? undefined : [head] };
+      return { hint, quotas, count, jobs: isDeep ? undefined : [head] };
     });
     const read = groupBy(await readAll<QueuedJob>(database.jobs, deep), ({ keyQueue }) => keyQueue);
-    return queues.flatMap(({ hint, permits, count, jobs = read.get(hint._id) ?? [] }) => {
+    return queues.flatMap(({ hint, quotas, count, jobs = read.get(hint._id) ?? [] }) => {
       if (jobs.length === 0 && hint.isOvertaking) this.#noteWrongHint(hint);
       const startable = jobs.slice(0, count).filter((job) => this.#mayStart(job));
-      const shared = { permits, hasMore: jobs.length > count };
+      const shared = { quotas, hasMore: jobs.length > count };
       return startable.length > 0 ? [startable.map((job) => ({ ...this.#rank(job, hint), ...shared }))] : [];
     });
   }
@@ -278,7 +278,7 @@ export class CandidateSearch {
     };
   }
 
-  #rank(job: QueuedJob, { served, turns }: QueueHint): Omit<QueuedCandidate, 'permits' | 'hasMore'> {
+  #rank(job: QueuedJob, { served, turns }: QueueHint): Omit<QueuedCandidate, 'quotas' | 'hasMore'> {
     const due = {
       id: job._id,
       priority: job.priority,
@@ -317,19 +317,19 @@ export class CandidateSearch {
    * Returns how many jobs that need these permits are worth reading. If such jobs cannot wait in the node's buffer, one
    * job more than there are free slots is enough to show that a job waits for a slot.
    */
-  #maxJobs(permits: readonly Permit[]): number {
-    return permits.some(({ needsSlot }) => needsSlot)
+  #maxJobs(quotas: readonly Quota[]): number {
+    return quotas.some(({ needsSlot }) => needsSlot)
       ? Math.min(this.#max, this.#request.want + 1)
       : this.#max;
   }
 
-  #permitsOf(turns: readonly Turn[]): Permit[] {
+  #quotasOf(turns: readonly Turn[]): Quota[] {
     return turns
-      .flatMap((turn) => this.states.permits(turn, this.declared(turn.limit)))
-      .map((permit) => (this.leftPermits.has(permit.id) ? { ...permit, capacity: 0 } : permit));
+      .flatMap((turn) => this.states.quotas(turn, this.declared(turn.limit)))
+      .map((quota) => (this.leftPermits.has(quota.id) ? { ...quota, capacity: 0 } : quota));
   }
 
-  #waitMs({ freeAtMs }: Permit): number {
+  #waitMs({ freeAtMs }: Quota): number {
     return freeAtMs === undefined ? POLL_MS : freeAtMs - this.#nowMs;
   }
 

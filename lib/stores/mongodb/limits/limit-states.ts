@@ -6,7 +6,7 @@
 import { DEBOUNCE_SUFFIX, FEATURE_LIMIT } from '../../../jobs/job-rules.js';
 import { holdKeyOf, type Turn } from '../../../jobs/turns.js';
 import type { DeclaredLimit, LimitNumbers, LimitUse } from '../../../store/limits/limit-store.js';
-import { type Permit, permitsOf, type Start } from '../../../store/rules/admission.js';
+import { type Quota, quotasOf, type Start } from '../../../store/rules/admission.js';
 import { activeTrialOf, type Breaker, breakerKeyOf } from '../../../store/rules/breaker.js';
 import { isHeld } from '../../../store/rules/job-state.js';
 import { findByIds, ONE_BATCH } from '../commands.js';
@@ -122,7 +122,7 @@ export class LimitStates {
   }
 
   /** Lists the permits that a job needs from one limit. */
-  permits(turn: Turn, declared: DeclaredLimit | undefined): Permit[] {
+  quotas(turn: Turn, declared: DeclaredLimit | undefined): Quota[] {
     const numbers = this.numbersAt(turn, declared);
     if (!numbers) return [];
     const { limit, rateKey } = turn;
@@ -138,17 +138,17 @@ export class LimitStates {
       keyHeldUntilMs: this.key(limit, holdKeyOf(turn)).heldUntilMs ?? 0,
       breaker: declared?.breaker && { key: breakerKeyOf(declared.breaker, turn), capacity },
     };
-    return permitsOf(turn, keyState, nowMs);
+    return quotasOf(turn, keyState, nowMs);
   }
 
   /** Returns when the key's hold ends, and when both the hold and the rate allow the next job to start. */
   timesOf(turn: Turn): Pick<LimitUse, 'heldUntil' | 'nextFreeAt'> {
-    const permits = this.permits(turn, this.declared(turn.limit));
-    const latest = (subset: readonly Permit[]): Date | undefined => {
+    const quotas = this.quotas(turn, this.declared(turn.limit));
+    const latest = (subset: readonly Quota[]): Date | undefined => {
       const ms = Math.max(0, ...subset.map(({ freeAtMs = 0 }) => freeAtMs));
       return ms > 0 ? new Date(ms) : undefined;
     };
-    return { heldUntil: latest(permits.filter(({ kind }) => kind === 'hold')), nextFreeAt: latest(permits) };
+    return { heldUntil: latest(quotas.filter(({ kind }) => kind === 'hold')), nextFreeAt: latest(quotas) };
   }
 
   #startsOf(document: LimitKeyDocument): readonly Start[] {

@@ -115,12 +115,12 @@ export async function readStartable(
     return group ? [{ ...group, id: head._id, scheduledAt: head.scheduledAt, count: 1 }] : [];
   });
   const withPermits = ready.map((group) => {
-    const permits = group.limits.turns.flatMap((turn) => states.permits(turn, declaredOf(turn.limit)));
-    for (const { id, capacity } of permits) free.set(id, capacity);
+    const quotas = group.limits.turns.flatMap((turn) => states.quotas(turn, declaredOf(turn.limit)));
+    for (const { id, capacity } of quotas) free.set(id, capacity);
     const dueMs = states.now.getTime() - group.scheduledAt.getTime();
     return {
       ...group,
-      permits: permits.map(({ id }) => id),
+      permits: quotas.map(({ id }) => id),
       dueMs,
       isLanePaused: pausedLanes.includes(group.lane),
     };
