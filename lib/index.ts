@@ -81,7 +81,7 @@ export {
   type LimitPolicy,
   type RateLimit,
 } from './jobs/limits.js';
-export type { JobTurns, Turn } from './jobs/turns.js';
+export type { JobTurns, Turn } from './jobs/permits.js';
 export {
   defineSignal,
   type SignalDefinition,

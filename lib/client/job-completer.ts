@@ -15,7 +15,7 @@ import { type JobExtras, withExtras } from '../jobs/job-extras.js';
 import { type AllTags, combineTags, derivedTags } from '../jobs/job-tags.js';
 import { jsonText } from '../jobs/json-writer.js';
 import { decodePayloadNow, encodeOptionValue } from '../jobs/payload-codec.js';
-import { needsPayloadForTurns, takesLimitKey, turnsOf } from '../jobs/turns.js';
+import { needsPayloadForPermits, takesLimitKey, permitsOf } from '../jobs/permits.js';
 import type { NewJob } from '../store/jobs/new-job.js';
 import { andThen, type MaybePromise } from '../support/timing/maybe-promise.js';
 
@@ -81,7 +81,8 @@ export class JobCompleter {
       throw new InvalidEnqueueOptionError(name, 'limitKey', limitKey, allowed);
     }
     // The payload is decoded first, so that the functions of the definition see the same value as the handler.
-    const needsPayload = typeof definition.tags === 'function' || needsPayloadForTurns(definition, limitKey);
+    const needsPayload =
+      typeof definition.tags === 'function' || needsPayloadForPermits(definition, limitKey);
     const decoding = needsPayload ? decodePayloadNow(definition, JSON.parse(draft.payload)) : undefined;
     return andThen(decoding, (payload) => this.#build(definition, draft, origin, payload));
   }
@@ -111,8 +112,8 @@ export class JobCompleter {
     if (debounce) used.push('debounce');
     if ((expiresInMs ?? definition.expiresInMs) !== undefined) used.push('expiry');
     const inactive = used.filter((feature) => this.options.features?.isActive(feature) === false);
-    const turns = turnsOf(definition, payload, job.limitKey);
-    const limits = inactive.length > 0 ? reserveFor(inactive, turns) : turns;
+    const permits = permitsOf(definition, payload, job.limitKey);
+    const limits = inactive.length > 0 ? reserveFor(inactive, permits) : permits;
 
     const added: Partial<NewJob> = {
       tags,

@@ -24,7 +24,7 @@ import {
 import { JOB_PRIORITIES } from './priority.js';
 import { RECURRING_SUFFIX } from './recurrence.js';
 import { readRetry } from './retry-option.js';
-import { sortLimits } from './turns.js';
+import { sortLimits } from './permits.js';
 import { instanceField, readInstanceName } from './instance-route.js';
 
 /** The job that calls a failure handler has the name of the failed job, followed by this suffix. */

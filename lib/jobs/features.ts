@@ -4,7 +4,7 @@
  * docs/architecture.md.
  */
 import { FEATURE_LIMIT } from './job-rules.js';
-import type { JobTurns, Turn } from './turns.js';
+import type { JobPermits, Permit } from './permits.js';
 
 /** Every node of this release registers with these features. The names are stored, so they must never change. */
 export const FEATURES = ['context', 'debounce', 'expiry', 'schedule-dates'] as const;
@@ -55,17 +55,17 @@ export interface FeatureGate {
 }
 
 /** Adds the permits that reserve a job for the nodes that know all of the features. These permits always come last. */
-export function reserveFor(features: readonly string[], limits: JobTurns | undefined): JobTurns {
-  const permits = features.map((key): Turn => ({ limit: FEATURE_LIMIT, key, rateKey: key }));
+export function reserveFor(features: readonly string[], limits: JobPermits | undefined): JobPermits {
+  const permits = features.map((key): Permit => ({ limit: FEATURE_LIMIT, key, rateKey: key }));
   return { ...limits, turns: [...(limits?.turns ?? []), ...permits], order: limits?.order ?? 'none' };
 }
 
 /** Returns the features that a job with these permits is reserved for. */
-export function reservedFor(turns: readonly Turn[] = []): string[] {
-  return turns.flatMap(({ limit, key }) => (limit === FEATURE_LIMIT ? key : []));
+export function reservedFor(permits: readonly Permit[] = []): string[] {
+  return permits.flatMap(({ limit, key }) => (limit === FEATURE_LIMIT ? key : []));
 }
 
 /** True if a job with these permits has a real limit, and is not only reserved. */
-export function hasRealLimit(turns: readonly Turn[] = []): boolean {
-  return turns.some(({ limit }) => limit !== FEATURE_LIMIT);
+export function hasRealLimit(permits: readonly Permit[] = []): boolean {
+  return permits.some(({ limit }) => limit !== FEATURE_LIMIT);
 }

@@ -10,7 +10,7 @@ import type { JobContext, JobDefinition } from './job-definition.js';
 import type { JobExtras } from './job-extras.js';
 import type { AnnotatedSchedule } from './recurrence.js';
 import type { TransactionSettings } from './transactional.js';
-import type { Turn } from './turns.js';
+import type { Permit } from './permits.js';
 
 /** A decorated method that was discovered at boot and is ready to be called. */
 export interface RegisteredHandler {
@@ -128,7 +128,7 @@ export abstract class ChildIntake {
   ): Promise<JobHandle>;
 }
 
-export type BatchParent = ParentClaim & { readonly turns?: readonly Turn[] | undefined };
+export type BatchParent = ParentClaim & { readonly turns?: readonly Permit[] | undefined };
 
 /** Creates and tracks the batches of `ctx.all`. */
 export interface ChildBatches {

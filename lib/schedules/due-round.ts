@@ -3,7 +3,7 @@
  * creates their jobs. `RecurringRunner` decides when to run a round. A slow or broken schedule must never hold up the
  * others.
  */
-import { setImmediate as nextTurn } from 'node:timers/promises';
+import { setImmediate as nextTick } from 'node:timers/promises';
 import { describeError } from '../errors/describe-error.js';
 import { showValue } from '../errors/wording.js';
 import type { JobTemplate } from '../jobs/recurrence.js';
@@ -222,7 +222,7 @@ export class DueRound {
       const firing = await this.#planOne(schedule, now, findings, signal);
       if (firing) firings.push(firing);
       if (clock.monotonicMs() - sliceStartedMs < SLICE_MS) continue;
-      await nextTurn();
+      await nextTick();
       sliceStartedMs = clock.monotonicMs();
     }
     return firings;

@@ -3,7 +3,7 @@
  * every second and has not fired for years. Slow counting continues in the background, because it must never delay
  * other schedules.
  */
-import { setImmediate as nextTurn } from 'node:timers/promises';
+import { setImmediate as nextTick } from 'node:timers/promises';
 import { showValue } from '../errors/wording.js';
 import type { LineLogger } from '../support/logging/line-logger.js';
 import type { DueAnswer, DueSchedule } from '../store/schedules/schedule-store.js';
@@ -173,7 +173,7 @@ export class LongCounts {
     const { clock } = this.#parts;
     const ms = Math.min(maxMs, this.#waitMs);
     if (ms <= 0) {
-      await Promise.race([ended, nextTurn()]);
+      await Promise.race([ended, nextTick()]);
       return;
     }
     const sinceMs = clock.monotonicMs();

@@ -258,8 +258,8 @@ export class JobSource {
     // loop does not spin.
     while (answer.busy) answer = await limits.admit(request);
     if (!answer.counted) return answer;
-    for (const { turns = [] } of answer.claimed)
-      for (const { limit, rateKey } of turns) this.shared?.traces.noteLimitKey(limit, rateKey);
+    for (const { turns: permits = [] } of answer.claimed)
+      for (const { limit, rateKey } of permits) this.shared?.traces.noteLimitKey(limit, rateKey);
     // A second `admit` call, which claims nothing, confirms that the job has started. Without it, the job would count
     // against the rate limit for a few extra seconds.
     await limits.admit({ ...request, want: 0 });

@@ -117,9 +117,9 @@ export class MockTransaction implements AppTransaction {
 
   /** Runs a call such as an enqueue after the earlier calls in this transaction, as a database connection would. */
   inTurn<T>(call: () => Promise<T>): Promise<T> {
-    const turn = this.#tail.then(call);
-    this.#tail = turn.catch(() => undefined);
-    return turn;
+    const queued = this.#tail.then(call);
+    this.#tail = queued.catch(() => undefined);
+    return queued;
   }
 
   afterCommit(listener: () => void): void {

@@ -424,9 +424,9 @@ export class RatchetTester {
       await results.catchUp();
       return work().finally(() => results.catchUp());
     };
-    const turn = this.#tail.then(watched, watched);
-    this.#tail = turn;
-    return turn;
+    const queued = this.#tail.then(watched, watched);
+    this.#tail = queued;
+    return queued;
   }
 }
 

@@ -10,7 +10,7 @@ import type { RegisteredHandler } from '../jobs/handler-registry.js';
 import type { ExecutionOutcome } from '../jobs/job-status.js';
 import { keptResult } from '../jobs/payload-codec.js';
 import { payloadVersion } from '../jobs/steps.js';
-import { coversLimits, turnsOfStored } from '../jobs/turns.js';
+import { coversLimits, permitsOfStored } from '../jobs/permits.js';
 import type { WorkerSettings } from '../settings/worker-settings.js';
 import type { JobInfo } from '../client/job-info.js';
 import type { ClaimedJob, Settlement } from '../store/queue/exchange.js';
@@ -169,7 +169,9 @@ export class TestExecutions {
       return leaving ? 'waits' : 'run';
     }
     const version = payloadVersion(job.version, definition.version);
-    const found = await turnsOfStored(definition, { ...job, version }).catch((error: unknown) => ({ error }));
+    const found = await permitsOfStored(definition, { ...job, version }).catch((error: unknown) => ({
+      error,
+    }));
     if (!found) return 'run';
     if (!('error' in found)) {
       await source.settle({
@@ -451,7 +453,7 @@ const END_TIMEOUT_MS = 250;
 
 /** Waits for a few event loop ticks, so that running handlers can make progress. */
 export async function waitForTicks(): Promise<void> {
-  for (let turn = 0; turn < TICKS; turn += 1) await new Promise(setImmediate);
+  for (let permit = 0; permit < TICKS; permit += 1) await new Promise(setImmediate);
 }
 
 /** Waits briefly for an execution to end. The wait has a timeout, because a handler may ignore its abort signal. */

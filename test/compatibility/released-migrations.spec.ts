@@ -10,7 +10,7 @@ import { DEBOUNCE_SUFFIX, FEATURE_LIMIT } from '../../lib/jobs/job-rules.js';
 import { MAX_BOOSTS, rankOf } from '../../lib/jobs/priority.js';
 import { RECURRENCE_KEYS } from '../../lib/jobs/recurrence.js';
 import { HASHED_KEYS_MARK, MAX_STEPS_VERSION, STEPS_MARK } from '../../lib/jobs/steps.js';
-import { FAIR_ROUND_EVERY, LOOP_EXECUTIONS } from '../../lib/jobs/turns.js';
+import { FAIR_ROUND_EVERY, LOOP_EXECUTIONS } from '../../lib/jobs/permits.js';
 import { KEEP_BREAKER_MS, TRIAL_REPORT_MS } from '../../lib/store/rules/breaker.js';
 import { FIRST_COLLECTIONS } from '../../lib/stores/mongodb/0001-collections.js';
 import { MIGRATIONS as MONGODB_MIGRATIONS } from '../../lib/stores/mongodb/migrations.js';

@@ -3,7 +3,7 @@ import type { ResolvedBackoff } from '../../jobs/backoff.js';
 import type { DebounceTimes } from '../../jobs/debounce.js';
 import type { PlainAttributes } from '../../jobs/job-attributes.js';
 import type { PriorityRank } from '../../jobs/priority.js';
-import type { JobTurns } from '../../jobs/turns.js';
+import type { JobTurns } from '../../jobs/permits.js';
 
 /** A validated job that is ready to be inserted. */
 export interface NewJob extends Readonly<PlainAttributes> {

@@ -4,7 +4,7 @@
  */
 import { FEATURE_LIMIT } from '../../jobs/job-rules.js';
 import type { LimitOrder } from '../../jobs/limits.js';
-import { holdKeyOf, type Turn } from '../../jobs/turns.js';
+import { holdKeyOf, type Permit } from '../../jobs/permits.js';
 import type { StepWait, WaitingAtStep, WaitingForLimit } from './job-control.js';
 import { BATCH_END, type WaitBranch } from '../steps/step-store.js';
 
@@ -15,7 +15,7 @@ export const MAX_BEHIND = 5;
  * The state of one limit for one job. If no node has declared the limit, only the inherited fields are set, and the
  * limit does not hold the job back.
  */
-export interface TurnFacts extends Turn {
+export interface PermitFacts extends Permit {
   /** The concurrency that currently applies. */
   readonly concurrency?: number | undefined;
   readonly paused?: boolean | undefined;
@@ -41,7 +41,7 @@ export interface TurnFacts extends Turn {
 
 export interface WaitingFacts {
   /** The state of each limit of the job, in the order of the job's limits. The list has at least one entry. */
-  readonly turns: readonly TurnFacts[];
+  readonly permits: readonly PermitFacts[];
   readonly order: LimitOrder;
   /**
    * The ids of the first jobs that are ahead of this job in the queue for its limit key, starting at the front. Running
@@ -67,16 +67,16 @@ export interface WaitingFacts {
  */
 export function waitingForOf(facts: WaitingFacts): WaitingForLimit | undefined {
   const { order, ahead, headDueAt, blockedBy } = facts;
-  const turns = facts.turns.filter(({ limit }) => limit !== FEATURE_LIMIT);
-  const [first] = turns;
+  const permits = facts.permits.filter(({ limit }) => limit !== FEATURE_LIMIT);
+  const [first] = permits;
   if (!first) return undefined;
-  const paused = turns.find((turn) => turn.paused);
+  const paused = permits.find((permit) => permit.paused);
   if (paused) return because('paused', paused.limit, paused.key || paused.rateKey);
   if (blockedBy !== undefined) return because('blocked', first.limit, first.key, [blockedBy]);
 
-  const freeMs = ({ heldUntil, nextFreeAt }: TurnFacts): number =>
+  const freeMs = ({ heldUntil, nextFreeAt }: PermitFacts): number =>
     Math.max(heldUntil?.getTime() ?? 0, nextFreeAt?.getTime() ?? 0);
-  const latest = turns.reduce((one, other) => (freeMs(other) > freeMs(one) ? other : one));
+  const latest = permits.reduce((one, other) => (freeMs(other) > freeMs(one) ? other : one));
   const isInOrder = order !== 'none' && first.concurrency === 1 && ahead.length > 0;
   if (freeMs(latest) > (isInOrder ? (headDueAt?.getTime() ?? 0) : 0)) {
     const until = new Date(freeMs(latest));
@@ -86,7 +86,7 @@ export function waitingForOf(facts: WaitingFacts): WaitingForLimit | undefined {
       ? because('breaker', latest.limit, latest.breaker.key, [], until)
       : because('hold', latest.limit, holdKeyOf(latest), [], until);
   }
-  for (const { limit, breaker } of turns)
+  for (const { limit, breaker } of permits)
     if (breaker?.trialId) return because('breaker', limit, breaker.key, [breaker.trialId]);
 
   if (isInOrder) {
@@ -94,13 +94,13 @@ export function waitingForOf(facts: WaitingFacts): WaitingForLimit | undefined {
     const behind = [...new Set([...(first.holders ?? []), ...ahead])];
     return { ...because('order', first.limit, first.key, behind, headDueAt), ...keptOf(first) };
   }
-  const full = turns.find(({ concurrency = Infinity, running = 0 }) => running >= concurrency);
+  const full = permits.find(({ concurrency = Infinity, running = 0 }) => running >= concurrency);
   return full
     ? { ...because('concurrency', full.limit, full.key, full.holders, full.keptUntil), ...keptOf(full) }
     : because('claim', first.limit, first.key || first.rateKey);
 }
 
-function keptOf({ keptBy = [] }: TurnFacts): Pick<WaitingForLimit, 'keptBy'> {
+function keptOf({ keptBy = [] }: PermitFacts): Pick<WaitingForLimit, 'keptBy'> {
   return keptBy.length > 0 ? { keptBy: keptBy.slice(0, MAX_BEHIND) } : {};
 }
 

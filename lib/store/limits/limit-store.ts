@@ -7,7 +7,7 @@ import type { RegisteredHandler } from '../../jobs/handler-registry.js';
 import type { JobDefinition } from '../../jobs/job-definition.js';
 import { areSameLimit, type BreakerNumbers, type LimitDefinition } from '../../jobs/limits.js';
 import type { PriorityRank } from '../../jobs/priority.js';
-import { sharedKeysOf } from '../../jobs/turns.js';
+import { sharedKeysOf } from '../../jobs/permits.js';
 import type { ClaimedJob, ClaimRef, HandlerFilter, StreamPlace } from '../queue/exchange.js';
 import type { BucketRef } from '../nodes/membership.js';
 

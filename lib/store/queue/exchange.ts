@@ -8,7 +8,7 @@
 import type { JobAttributes } from '../../jobs/job-attributes.js';
 import type { ExecutionOutcome } from '../../jobs/job-status.js';
 import type { PriorityRank } from '../../jobs/priority.js';
-import type { JobTurns, Turn } from '../../jobs/turns.js';
+import type { JobTurns, Turn } from '../../jobs/permits.js';
 import type { BucketRef } from '../nodes/membership.js';
 
 /** A handler of a node. It can run jobs called `name` whose version is at most `version`. */

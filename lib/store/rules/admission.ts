@@ -6,7 +6,7 @@
  * PostgreSQL has the same rules in the SQL functions `admit`, `rate_room` and `look_at_lines` of migrations 10, 14 and 20.
  */
 import { claimOrder, type PriorityRank } from '../../jobs/priority.js';
-import { holdKeyOf, LOOP_EXECUTIONS, type Turn } from '../../jobs/turns.js';
+import { holdKeyOf, LOOP_EXECUTIONS, type Permit } from '../../jobs/permits.js';
 import type { AdmissionRequest, LimitNumbers } from '../limits/limit-store.js';
 
 /**
@@ -64,15 +64,15 @@ export interface LimitKeyState extends LimitNumbers {
 }
 
 /** Lists the quotas that must all have capacity before a job gets this permit. */
-export function quotasOf(turn: Turn, state: LimitKeyState, nowMs: number): Quota[] {
-  const { limit, key, rateKey } = turn;
+export function quotasOf(permit: Permit, state: LimitKeyState, nowMs: number): Quota[] {
+  const { limit, key, rateKey } = permit;
   const { concurrency, rateLimit, running, starts, allHeldUntilMs, keyHeldUntilMs, breaker } = state;
   const quotas: Quota[] = [];
   const add = (kind: Quota['kind'], quotaKey: string, fields: Omit<Quota, 'kind' | 'id'>): void =>
     void quotas.push({ kind, id: `${kind} ${limit}\t${quotaKey}`, isShared: quotaKey === '', ...fields });
   if (state.isPaused) add('pause', '', { capacity: 0 });
   if (allHeldUntilMs > nowMs) add('hold', '', { capacity: 0, freeAtMs: allHeldUntilMs });
-  if (keyHeldUntilMs > nowMs) add('hold', holdKeyOf(turn), { capacity: 0, freeAtMs: keyHeldUntilMs });
+  if (keyHeldUntilMs > nowMs) add('hold', holdKeyOf(permit), { capacity: 0, freeAtMs: keyHeldUntilMs });
   if (rateLimit) add('rate', rateKey, { ...rateCapacity(starts, rateLimit, nowMs), needsSlot: true });
   if (concurrency)
     add('concurrency', key, { capacity: Math.max(0, concurrency - running), needsSlot: key === '' });

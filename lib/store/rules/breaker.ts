@@ -5,7 +5,7 @@
  * A closed breaker counts failures. When it opens, it puts its key on hold. After the hold, one job at a time may start
  * as a trial. Only the report of that trial changes an open breaker.
  */
-import type { Turn } from '../../jobs/turns.js';
+import type { Permit } from '../../jobs/permits.js';
 import type { ClaimRef } from '../queue/exchange.js';
 import type { BreakerChange, BreakerReport, BreakerState, DeclaredBreaker } from '../limits/limit-store.js';
 
@@ -38,8 +38,8 @@ const UNUSED: Breaker = {
 };
 
 /** Returns the key of the breaker that applies to a job's permit. The key is empty if all jobs share the breaker. */
-export function breakerKeyOf({ scope }: DeclaredBreaker, turn: Turn): string {
-  return scope === 'all' ? '' : turn[scope];
+export function breakerKeyOf({ scope }: DeclaredBreaker, permit: Permit): string {
+  return scope === 'all' ? '' : permit[scope];
 }
 
 /** Returns the breaker after a report, or undefined if the report is ignored. */

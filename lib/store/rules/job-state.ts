@@ -5,7 +5,7 @@
  */
 import { FEATURE_LIMIT } from '../../jobs/job-rules.js';
 import type { JobStatus, TerminalJobStatus } from '../../jobs/job-status.js';
-import type { JobTurns } from '../../jobs/turns.js';
+import type { JobPermits } from '../../jobs/permits.js';
 import type { ExecutionView } from '../jobs/job-control.js';
 import type { NewJob } from '../jobs/new-job.js';
 
@@ -41,7 +41,7 @@ export interface JobState {
   readonly error?: string | undefined;
   /** When the job first reported that a service it needs is unavailable. The time refers to the current outage. */
   readonly outageSince?: Date | undefined;
-  readonly limits?: JobTurns | undefined;
+  readonly limits?: JobPermits | undefined;
   /**
    * A large number that is added to the job's version, so that nodes with an older Ratchet release do not claim a job
    * with steps. It is 0 until the job records a step, and then `STEPS_MARK` or `HASHED_KEYS_MARK`.

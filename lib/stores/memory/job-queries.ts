@@ -40,7 +40,7 @@ export function* matchingJobs(
 export function matches(stored: MemoryJob, query: JobQuery, now: Date): boolean {
   const { job, state } = stored;
   const { tags = [], parentId, batchId, errorGroups, limit, limitKey } = query;
-  const turn = state.limits?.turns.find((candidate) => candidate.limit === limit);
+  const permit = state.limits?.turns.find((candidate) => candidate.limit === limit);
   return (
     isOneOf(stored.statusAt(now), query.statuses) &&
     isOneOf(job.name, query.names) &&
@@ -52,7 +52,8 @@ export function matches(stored: MemoryJob, query: JobQuery, now: Date): boolean 
     (batchId === undefined || batchIdOf(job.id) === batchId) &&
     (!errorGroups ||
       (state.status === 'failed' && errorGroups.includes(errorGroupOf(job.name, state.error)))) &&
-    (limit === undefined || (turn !== undefined && [undefined, turn.key, turn.rateKey].includes(limitKey))) &&
+    (limit === undefined ||
+      (permit !== undefined && [undefined, permit.key, permit.rateKey].includes(limitKey))) &&
     isWithin(job.createdAt, query.created) &&
     isWithin(state.scheduledAt, query.scheduled) &&
     isWithin(state.endedAt, query.ended)

@@ -106,11 +106,11 @@ export class MemoryReasons extends ReasonStore implements Examination {
           ? countBacklog(this.#data, now)
           : undefined,
         blockedLines: queues.flatMap(({ failed: [job], jobs: { size } }) => {
-          const [turn] = job?.state.limits?.turns ?? [];
-          if (!job || !turn || size === 0) return [];
+          const [permit] = job?.state.limits?.turns ?? [];
+          if (!job || !permit || size === 0) return [];
           return {
-            limit: turn.limit,
-            key: turn.key || undefined,
+            limit: permit.limit,
+            key: permit.key || undefined,
             jobId: job.id,
             failedAt: job.state.endedAt ?? now,
           };

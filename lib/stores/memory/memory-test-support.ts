@@ -22,13 +22,13 @@ export function memoryTestSupport(session: MemorySession): TestSupport {
     );
   return {
     erase: (traces) => run(() => erase(data, traces)),
-    keepPermits: ({ id, claimSeq, turns = [] }, bucketId, forMs) =>
+    keepPermits: ({ id, claimSeq, turns: permits = [] }, bucketId, forMs) =>
       session.run((now) => {
         const kept = data.limits.stillKept(now);
         if (kept.some((one) => one.id === id && one.claimSeq === claimSeq)) return;
         data.limits.kept = [
           ...kept,
-          { id, claimSeq, turns, bucketId, until: new Date(now.getTime() + forMs) },
+          { id, claimSeq, permits, bucketId, until: new Date(now.getTime() + forMs) },
         ];
       }),
     rewindSignals: (signals) =>
@@ -99,8 +99,8 @@ function erase({ jobs, steps, batches, limits }: MemoryData, traces: Partial<Tes
   const identities = new Set(signals.map(identityOf));
   steps.deleteSignals(({ identity }) => all || identities.has(identity));
   limits.kept = limits.kept.filter(({ id }) => !shouldErase(id));
-  const turns = new Set(limitKeys.map(({ limit, key }) => limitKeyId(limit, key)));
-  for (const byTurn of [limits.starts, limits.holdsMs, limits.breakers.byId])
-    for (const turn of byTurn.keys()) if (all || turns.has(turn)) byTurn.delete(turn);
+  const permits = new Set(limitKeys.map(({ limit, key }) => limitKeyId(limit, key)));
+  for (const byPermit of [limits.starts, limits.holdsMs, limits.breakers.byId])
+    for (const permit of byPermit.keys()) if (all || permits.has(permit)) byPermit.delete(permit);
   limits.queues.relistAll();
 }

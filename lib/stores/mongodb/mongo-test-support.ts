@@ -42,11 +42,15 @@ export function mongoTestSupport(database: Database): TestSupport {
     // MongoDB needs no partitions for future days.
     prepare: () => Promise.resolve(),
     erase: (traces) => database.request('app', () => erase(database, traces)),
-    keepPermits: ({ id, claimSeq, turns = [] }, bucketId, forMs) =>
+    keepPermits: ({ id, claimSeq, turns: permits = [] }, bucketId, forMs) =>
       database.request('app', async () => {
         const keptUntil = new Date(database.now.getTime() + forMs);
         const claim = { no: `${id} ${claimSeq} kept`, claimSeq: Number(claimSeq), bucketId, keptUntil };
-        const seats = turns.map((turn) => ({ permit: limitKeyId(turn), rateKey: turn.rateKey, ...claim }));
+        const seats = permits.map((permit) => ({
+          permit: limitKeyId(permit),
+          rateKey: permit.rateKey,
+          ...claim,
+        }));
         await database.jobs.updateOne(
           { _id: id, 'seats.claimSeq': { $ne: claim.claimSeq } },
           { $push: { seats: { $each: seats } }, $set: { revision: newRevision() } },

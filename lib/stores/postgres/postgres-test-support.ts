@@ -6,7 +6,7 @@
 import { jsonText } from '../../jobs/json-writer.js';
 import { RECURRENCE_KEYS } from '../../jobs/recurrence.js';
 import type { TestSupport } from '../../store/upkeep/test-support.js';
-import { turnText } from './limits/stored-turns.js';
+import { permitText } from './limits/stored-permits.js';
 import type { PostgresJobStore } from './postgres-job-store.js';
 import { type MakeStatement, storeClock } from './sql.js';
 
@@ -18,16 +18,16 @@ export function postgresTestSupport(jobStore: PostgresJobStore, graceMs: number)
     async erase(traces) {
       const all = traces === 'all';
       const { jobIds = [], signals = [], batchIds = [], limitKeys = [] } = all ? {} : traces;
-      const turns = limitKeys.map(({ limit, key }) => turnText(limit, key));
+      const permits = limitKeys.map(({ limit, key }) => permitText(limit, key));
       if (all || jobIds.length > 0) await session.app(eraseJobs, [all ? null : jobIds]);
-      if (all || turns.length > 0) await session.app(eraseRates, [all ? null : turns]);
+      if (all || permits.length > 0) await session.app(eraseRates, [all ? null : permits]);
       if (all || signals.length + batchIds.length > 0)
         await session.app(eraseSent, [all, jsonText(signals), batchIds]);
     },
-    async keepPermits({ id, claimSeq, turns = [] }, bucketId, forMs) {
-      const permits = turns.map(({ limit, key }) => turnText(limit, key));
-      const rates = turns.map(({ limit, rateKey }) => turnText(limit, rateKey));
-      await session.app(keepPermits, [session.offsetMs, id, claimSeq, bucketId, permits, rates, forMs]);
+    async keepPermits({ id, claimSeq, turns: permits = [] }, bucketId, forMs) {
+      const keys = permits.map(({ limit, key }) => permitText(limit, key));
+      const rates = permits.map(({ limit, rateKey }) => permitText(limit, rateKey));
+      await session.app(keepPermits, [session.offsetMs, id, claimSeq, bucketId, keys, rates, forMs]);
     },
     async rewindSignals(signals) {
       await session.app(rewindSignals, [jsonText(signals)]);

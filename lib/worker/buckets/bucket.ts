@@ -512,9 +512,9 @@ export class WorkerBucket {
     this.#lackingPermits.add(job);
     limits.notStarted(job);
     try {
-      const turns = await limits.permitsFor(job);
+      const permits = await limits.permitsFor(job);
       // Mark the job as not started. If the node then loses the claim, no lost execution is reported.
-      const waits = turns && { ...turns, name, version, lane, priority };
+      const waits = permits && { ...permits, name, version, lane, priority };
       this.outbox.add({ ...job, begun: false }, { id, claimSeq, outcome: 'released', limits: waits });
     } catch (error) {
       this.outbox.add(job, {

@@ -170,7 +170,8 @@ export class Claimer extends Loop {
     if (hasChanged) this.#limitChanges += 1;
     for (const bucket of this.buckets) {
       // The permits of buffered jobs were granted before the limit changed, so release these jobs and their permits.
-      if (hasChanged) bucket.releaseUnstarted(bucket.takeUnstarted(({ turns }) => turns !== undefined));
+      if (hasChanged)
+        bucket.releaseUnstarted(bucket.takeUnstarted(({ turns: permits }) => permits !== undefined));
       bucket.wake();
     }
   }

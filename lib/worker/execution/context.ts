@@ -280,18 +280,18 @@ export class ExecutionContext
   }
 
   override limit(limit: string | LimitDefinition): JobLimit {
-    const turns = (this.#job.turns ?? []).filter((permit) => !isInternalLimit(permit.limit));
+    const permits = (this.#job.turns ?? []).filter((each) => !isInternalLimit(each.limit));
     const name = (limit as Partial<LimitDefinition> | undefined)?.name ?? (limit as string);
-    const turn = turns.find((permit) => permit.limit === name);
-    if (!turn)
+    const permit = permits.find((each) => each.limit === name);
+    if (!permit)
       throw new LimitNotFoundError(
         name,
-        turns.map((permit) => permit.limit),
+        permits.map((each) => each.limit),
         this.name,
       );
     return {
       hold: (duration, options) => {
-        const { call, ...hold } = readHold(turn, turns, duration, options, this.#log, this.#owner);
+        const { call, ...hold } = readHold(permit, permits, duration, options, this.#log, this.#owner);
         const holding = inOwnContext(() => this.#parts.holdLimit(hold.limit, hold.key, hold.forMs));
         return holding.catch((error: unknown) =>
           this.#log.warn(

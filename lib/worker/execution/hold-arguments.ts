@@ -9,7 +9,7 @@ import { accept, type InputRefusal, readInput, type RulesFor } from '../../suppo
 import { durationMs } from '../../support/input/values.js';
 import { type HoldOptions, YEAR_MS } from '../../jobs/limits.js';
 import { MAX_OUTAGE_MS, waitMsOf } from '../../jobs/outage.js';
-import { holdKeyOf, type Turn } from '../../jobs/turns.js';
+import { holdKeyOf, type Permit } from '../../jobs/permits.js';
 import { redactSecrets } from '../../support/logging/redact-secrets.js';
 import { wallClockMs } from '../../support/timing/clock.js';
 import type { ExecutionLog } from './outcome.js';
@@ -38,27 +38,27 @@ const readDuration = accept.when(
 /**
  * Returns the limit and key to hold, and for how long. An empty key means all jobs of the limit.
  *
- * @param turn - the permit that the job needs at the limit that the handler named.
- * @param turns - the permits that the job needs at all of its limits.
+ * @param permit - the permit that the job needs at the limit that the handler named.
+ * @param permits - the permits that the job needs at all of its limits.
  * @throws InvalidLimitError if the duration has the wrong type, or the options are invalid.
  */
 export function readHold(
-  turn: Turn,
-  turns: readonly Turn[],
+  permit: Permit,
+  permits: readonly Permit[],
   duration: unknown,
   options: unknown,
   log: ExecutionLog,
   fallback: HoldFallback,
 ): HoldTarget & { readonly call: string; readonly forMs: number } {
-  const call = `ctx.limit(${JSON.stringify(turn.limit)}).hold`;
+  const call = `ctx.limit(${JSON.stringify(permit.limit)}).hold`;
   const refusal: InputRefusal = (...fault) => new InvalidLimitError(call, ...fault);
   readInput(duration, 'duration', refusal, readDuration);
   const { scope } = readInput(options, 'options', refusal, (input) => input.orEmpty().fields(HOLD_RULES));
 
   const target =
     scope === 'key'
-      ? keyedTarget(turn, turns, call, log)
-      : { limit: turn.limit, key: scope === 'all' ? '' : turn.rateKey };
+      ? keyedTarget(permit, permits, call, log)
+      : { limit: permit.limit, key: scope === 'all' ? '' : permit.rateKey };
 
   const askedMs = waitMsOf(duration, wallClockMs());
   if (askedMs === undefined) {
@@ -92,8 +92,13 @@ export function readHold(
  * jobs. This is normally the job's key for the limit that the handler named. If that limit has no key, but exactly one
  * other limit of the job has one, the other limit's key is held instead.
  */
-function keyedTarget(turn: Turn, turns: readonly Turn[], call: string, log: ExecutionLog): HoldTarget {
-  const keyed = holdKeyOf(turn) ? [turn] : turns.filter(holdKeyOf);
+function keyedTarget(
+  permit: Permit,
+  permits: readonly Permit[],
+  call: string,
+  log: ExecutionLog,
+): HoldTarget {
+  const keyed = holdKeyOf(permit) ? [permit] : permits.filter(holdKeyOf);
   const [only] = keyed;
   if (only && keyed.length === 1) return { limit: only.limit, key: holdKeyOf(only) };
   const fix = only
@@ -103,5 +108,5 @@ function keyedTarget(turn: Turn, turns: readonly Turn[], call: string, log: Exec
     `${call} holds all jobs of the limit, because this job has no key for that limit. ` +
       `To hold only one key, ${fix}. To hold all jobs, use scope 'all'.`,
   );
-  return { limit: turn.limit, key: '' };
+  return { limit: permit.limit, key: '' };
 }

@@ -75,8 +75,8 @@ export class Breakers {
   watch(job: ClaimedJob, definition: JobDefinition): BreakerWatch | undefined {
     const targets = (definition.limits ?? []).flatMap((limit) => {
       const breaker = declaredBreaker(definition, limit);
-      const turn = breaker && job.turns?.find((candidate) => candidate.limit === limit.name);
-      return breaker && turn ? [{ limit: limit.name, key: breakerKeyOf(breaker, turn), breaker }] : [];
+      const permit = breaker && job.turns?.find((candidate) => candidate.limit === limit.name);
+      return breaker && permit ? [{ limit: limit.name, key: breakerKeyOf(breaker, permit), breaker }] : [];
     });
     if (targets.length === 0) return undefined;
 

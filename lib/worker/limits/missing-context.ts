@@ -28,7 +28,7 @@ export class MissingContext {
   /** Returns the settlement that leaves the job to other nodes, or undefined if the job has no context. */
   settlementOf(job: ClaimedJob, definition: JobDefinition | undefined): Settlement | undefined {
     if (extrasOf(job.metadata)?.context === undefined) return undefined;
-    const { id, claimSeq, name, version, lane, priority, turns = [] } = job;
+    const { id, claimSeq, name, version, lane, priority, turns: permits = [] } = job;
     if (this.#warnedNames.allows(name))
       new ExecutionLog(job, this.instance).warn(
         `${PROBLEM} Such jobs wait for a node that sets the option, and use no retries. This is normal during the ` +
@@ -38,16 +38,19 @@ export class MissingContext {
       );
     const order = orderOf(job, definition);
     // A store that gives a reserved job to this node would do so again at once.
-    if (!this.canReserve || !order || reservedFor(turns).includes(CONTEXT_OPTION))
+    if (!this.canReserve || !order || reservedFor(permits).includes(CONTEXT_OPTION))
       return { id, claimSeq, outcome: 'snoozed', delayMs: SNOOZE_MS, error: PROBLEM, outage: true };
-    const permits = reserveFor([CONTEXT_OPTION], { turns, order });
-    return { id, claimSeq, outcome: 'released', limits: { ...permits, name, version, lane, priority } };
+    const reserved = reserveFor([CONTEXT_OPTION], { turns: permits, order });
+    return { id, claimSeq, outcome: 'released', limits: { ...reserved, name, version, lane, priority } };
   }
 }
 
 /** Returns the order of the job's key queue, or undefined if this node does not know the limit that sets that order. */
-function orderOf({ turns }: ClaimedJob, definition: JobDefinition | undefined): LimitOrder | undefined {
-  if (!hasRealLimit(turns)) return 'none';
-  const first = definition?.limits?.find(({ name }) => name === turns?.[0]?.limit);
+function orderOf(
+  { turns: permits }: ClaimedJob,
+  definition: JobDefinition | undefined,
+): LimitOrder | undefined {
+  if (!hasRealLimit(permits)) return 'none';
+  const first = definition?.limits?.find(({ name }) => name === permits?.[0]?.limit);
   return first && (first.concurrency?.order ?? 'none');
 }

@@ -12,7 +12,7 @@ import type { JobDefinition } from '../../jobs/job-definition.js';
 import { FEATURE_LIMIT } from '../../jobs/job-rules.js';
 import { rankOf } from '../../jobs/priority.js';
 import { recurrenceOf } from '../../jobs/recurrence.js';
-import { coversLimits, type JobTurns, type Turn, turnsOfStored } from '../../jobs/turns.js';
+import { coversLimits, type JobPermits, type Permit, permitsOfStored } from '../../jobs/permits.js';
 import { payloadVersion } from '../../jobs/steps.js';
 import type { WorkerSettings } from '../../settings/worker-settings.js';
 import { Throttle } from '../../support/logging/throttle.js';
@@ -193,7 +193,7 @@ export class NodeLimits {
       limits: this.#declared,
       ...options,
     });
-    if (this.#freed.size > 0) for (const { turns } of answer.claimed) this.#count(turns, -1);
+    if (this.#freed.size > 0) for (const { turns: permits } of answer.claimed) this.#count(permits, -1);
     if (mayRetake) this.#offerFreed();
     this.#busy = answer.busy ? this.#busy + 1 : 0;
     if (this.#busy === BUSY_ADMISSIONS_BEFORE_WARNING) {
@@ -209,8 +209,8 @@ export class NodeLimits {
   /**
    * Notes that a claim with these permits has ended. This node tries to reuse the permits before waking other nodes.
    */
-  freed(turns: readonly Turn[]): void {
-    this.#count(turns, 1);
+  freed(permits: readonly Permit[]): void {
+    this.#count(permits, 1);
     this.parts.wake();
     if (!this.#offer.isSet) this.#offer.set(OFFER_AFTER_MS, () => this.#offerFreed());
   }
@@ -252,13 +252,13 @@ export class NodeLimits {
    * Computes the permits for a job that was claimed without them. A reserved job stays reserved. Rejects if the payload
    * cannot be decoded or a key function throws.
    */
-  async permitsFor(job: ClaimedJob): Promise<JobTurns | undefined> {
+  async permitsFor(job: ClaimedJob): Promise<JobPermits | undefined> {
     const definition = this.#limited.get(job.name);
     if (!definition) return undefined;
     const version = payloadVersion(job.version, definition.version);
-    const turns = await turnsOfStored(definition, { ...job, version });
-    if (turns?.delayMs !== undefined) this.#warnOfUnmergedJob(job);
-    return reserveFor(reservedFor(job.turns), turns);
+    const permits = await permitsOfStored(definition, { ...job, version });
+    if (permits?.delayMs !== undefined) this.#warnOfUnmergedJob(job);
+    return reserveFor(reservedFor(job.turns), permits);
   }
 
   /**
@@ -354,8 +354,8 @@ export class NodeLimits {
     this.#freed.clear();
   }
 
-  #count(turns: readonly Turn[] = [], by: number): void {
-    for (const { limit, key } of turns) {
+  #count(permits: readonly Permit[] = [], by: number): void {
+    for (const { limit, key } of permits) {
       const permit = `${limit}\t${key}`;
       const count = (this.#freed.get(permit) ?? 0) + by;
       if (count > 0) this.#freed.set(permit, count);

@@ -8,7 +8,7 @@
  */
 import { isDeepStrictEqual } from 'node:util';
 import { FEATURE_LIMIT } from '../../../jobs/job-rules.js';
-import { FAIR_ROUND_EVERY } from '../../../jobs/turns.js';
+import { FAIR_ROUND_EVERY } from '../../../jobs/permits.js';
 import type { AdmissionAnswer, AdmissionRequest, DeclaredLimit } from '../../../store/limits/limit-store.js';
 import {
   type Admissions,
@@ -103,17 +103,17 @@ export function admit(data: MemoryData, request: AdmissionRequest, now: Date): A
   const claimed = chosen.map(({ job: { job }, begun }) => {
     const { wokenInARow, queues } = data.limits;
     const queue = queues.of(job);
-    const turns = job.state.limits?.turns ?? [];
+    const permits = job.state.limits?.turns ?? [];
     const start = { jobId: job.id, atMs: nowMs, isConfirmed: false };
     own.starts.push(start);
-    for (const turn of turns) {
-      counted = data.limits.countStart(turn, search.declared(turn.limit), start) || counted;
-      wokenInARow.set(turn.limit, isResumed(job) ? (wokenInARow.get(turn.limit) ?? 0) + 1 : 0);
+    for (const permit of permits) {
+      counted = data.limits.countStart(permit, search.declared(permit.limit), start) || counted;
+      wokenInARow.set(permit.limit, isResumed(job) ? (wokenInARow.get(permit.limit) ?? 0) + 1 : 0);
     }
-    if (queue && turns.some(({ key, rateKey }) => key || rateKey)) queue.served = served;
+    if (queue && permits.some(({ key, rateKey }) => key || rateKey)) queue.served = served;
     const claim = data.jobs.claim(job, ref, now, { isAhead: !begun });
-    const trials = turns.filter((turn) =>
-      breakers.beginTrial(turn, search.declared(turn.limit)?.breaker, claim),
+    const trials = permits.filter((permit) =>
+      breakers.beginTrial(permit, search.declared(permit.limit)?.breaker, claim),
     );
     return trials.length > 0 ? { ...claim, isTrial: true } : claim;
   });
@@ -294,9 +294,9 @@ class CandidateSearch {
    */
   #firstJobs({ queue, head }: ListedQueue, quotas: readonly Quota[], rank: number): QueuedCandidate[] {
     const { data, request, now } = this;
-    const { turns = [], order } = head.state.limits ?? {};
+    const { turns: permits = [], order } = head.state.limits ?? {};
     const isOrdered = order !== 'none';
-    const [first] = turns;
+    const [first] = permits;
     const isStrict =
       isOrdered && first && data.limits.numbersAt(first, this.declared(first.limit))?.concurrency === 1;
     const count = Math.min(
@@ -304,7 +304,7 @@ class CandidateSearch {
       Math.floor((3 * this.#max) / rank) + 1,
       ...quotas.map(({ capacity }) => capacity),
     );
-    const isFairRound = turns.some(
+    const isFairRound = permits.some(
       ({ limit }) => (data.limits.wokenInARow.get(limit) ?? 0) >= FAIR_ROUND_EVERY - 1,
     );
     const found: QueuedCandidate[] = [];
@@ -312,7 +312,7 @@ class CandidateSearch {
       if (atMs > now.getTime()) break;
       if (!passesOnlyFilter(job, request)) continue;
       const { state } = job;
-      const isLikeHead = !isOrdered || job === head || isDeepStrictEqual(state.limits?.turns, turns);
+      const isLikeHead = !isOrdered || job === head || isDeepStrictEqual(state.limits?.turns, permits);
       const mayStart =
         state.status === 'pending' && state.scheduledAt <= now && (request.suspect || !isSuspect(state));
       if (mayStart && isLikeHead && canRunJob(data, request, job)) {
@@ -339,7 +339,7 @@ class CandidateSearch {
 
   #quotasOf({ state }: MemoryJob): Quota[] {
     return (state.limits?.turns ?? [])
-      .flatMap((turn) => this.data.limits.quotas(turn, this.declared(turn.limit), this.now))
+      .flatMap((permit) => this.data.limits.quotas(permit, this.declared(permit.limit), this.now))
       .map((quota) => (this.leftPermits.has(quota.id) ? { ...quota, capacity: 0 } : quota));
   }
 }

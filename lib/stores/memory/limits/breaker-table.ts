@@ -2,11 +2,11 @@
  * Holds the circuit breakers of one schema in the memory store. `LimitTable` owns this table, and
  * `store/rules/breaker.ts` has the rules.
  */
-import type { Turn } from '../../../jobs/turns.js';
+import type { Permit } from '../../../jobs/permits.js';
 import type { ClaimRef } from '../../../store/queue/exchange.js';
 import type { BreakerChange, BreakerReport, DeclaredBreaker } from '../../../store/limits/limit-store.js';
 import { activeTrialOf, applyReport, type Breaker, breakerKeyOf } from '../../../store/rules/breaker.js';
-import type { TurnFacts } from '../../../store/jobs/waiting-for.js';
+import type { PermitFacts } from '../../../store/jobs/waiting-for.js';
 import { limitKeyId } from './key-queues.js';
 
 export class BreakerTable {
@@ -30,12 +30,12 @@ export class BreakerTable {
   }
 
   /** Makes a claim the trial of the permit's breaker. Returns `false` if that breaker is closed. */
-  beginTrial(turn: Turn, declared: DeclaredBreaker | undefined, { id, claimSeq }: ClaimRef): boolean {
-    const key = declared && breakerKeyOf(declared, turn);
-    const breaker = key === undefined ? undefined : this.#open(turn.limit, key);
+  beginTrial(permit: Permit, declared: DeclaredBreaker | undefined, { id, claimSeq }: ClaimRef): boolean {
+    const key = declared && breakerKeyOf(declared, permit);
+    const breaker = key === undefined ? undefined : this.#open(permit.limit, key);
     if (key === undefined || !breaker) return false;
-    this.byId.set(limitKeyId(turn.limit, key), { ...breaker, trial: { id, claimSeq } });
-    this.#withTrial.add(limitKeyId(turn.limit, key));
+    this.byId.set(limitKeyId(permit.limit, key), { ...breaker, trial: { id, claimSeq } });
+    this.#withTrial.add(limitKeyId(permit.limit, key));
     return true;
   }
 
@@ -64,10 +64,10 @@ export class BreakerTable {
     return new Map(open.map(([id, { openedAtMs = 0 }]) => [id.slice(prefix.length), new Date(openedAtMs)]));
   }
 
-  factsOf(turn: Turn, declared: DeclaredBreaker | undefined, now: Date): TurnFacts['breaker'] {
+  factsOf(permit: Permit, declared: DeclaredBreaker | undefined, now: Date): PermitFacts['breaker'] {
     if (!declared) return undefined;
-    const key = breakerKeyOf(declared, turn);
-    const breaker = this.#open(turn.limit, key);
+    const key = breakerKeyOf(declared, permit);
+    const breaker = this.#open(permit.limit, key);
     return breaker && { key, trialId: activeTrialOf(breaker, now.getTime()) };
   }
 

@@ -8,7 +8,7 @@
  * permit. A claim then checks each missing permit only once, however many queues are waiting.
  */
 import type { PriorityRank } from '../../../jobs/priority.js';
-import type { Turn } from '../../../jobs/turns.js';
+import type { Permit } from '../../../jobs/permits.js';
 import { byPosition, orderedPositionMs, type Quota, type Position } from '../../../store/rules/admission.js';
 import { compareIds } from '../../../store/rules/claims.js';
 import { SortedList } from '../../../support/collections/sorted-list.js';
@@ -115,7 +115,7 @@ export class KeyQueues {
    */
   constructor(
     jobs: JobTable,
-    private readonly isStrict: (turn: Turn) => boolean,
+    private readonly isStrict: (permit: Permit) => boolean,
   ) {
     jobs.watch((job, before, change) => {
       if (!job.state.limits && !before?.limits) return;

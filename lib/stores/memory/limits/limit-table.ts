@@ -4,7 +4,7 @@
  * statistics read this table.
  */
 import { DEBOUNCE_SUFFIX } from '../../../jobs/job-rules.js';
-import { holdKeyOf, type Turn } from '../../../jobs/turns.js';
+import { holdKeyOf, type Permit } from '../../../jobs/permits.js';
 import type { ClaimRef } from '../../../store/queue/exchange.js';
 import type { WaitingForLimit } from '../../../store/jobs/job-control.js';
 import type { DeclaredLimit, LimitNumbers, LimitUse } from '../../../store/limits/limit-store.js';
@@ -35,7 +35,7 @@ export interface MemoryLimit {
  * `until`, or earlier if the job's bucket is no longer in use.
  */
 export interface KeptPermits extends ClaimRef {
-  readonly turns: readonly Turn[];
+  readonly permits: readonly Permit[];
   readonly bucketId: string;
   readonly until: Date;
 }
@@ -59,7 +59,7 @@ export class LimitTable {
     jobs: JobTable,
     private readonly cluster: ClusterTable,
   ) {
-    this.queues = new KeyQueues(jobs, (turn) => this.isStrict(turn));
+    this.queues = new KeyQueues(jobs, (permit) => this.isStrict(permit));
     jobs.watch(({ id }, before, change) => {
       for (const { limit, key } of (before?.status === 'running' && before.limits?.turns) || []) {
         const holders = this.#holders.get(limitKeyId(limit, key));
@@ -86,7 +86,7 @@ export class LimitTable {
    * Returns the concurrency and rate that apply to one permit, or undefined if its limit is not declared. The limit of a
    * debounced job needs no declaration.
    */
-  numbersAt({ limit, key, rateKey }: Turn, declared: DeclaredLimit | undefined): LimitNumbers | undefined {
+  numbersAt({ limit, key, rateKey }: Permit, declared: DeclaredLimit | undefined): LimitNumbers | undefined {
     if (limit.endsWith(DEBOUNCE_SUFFIX)) return { concurrency: 1 };
     if (!declared) return undefined;
     const { concurrency, rateLimit } = this.numbersOf(declared);
@@ -101,30 +101,30 @@ export class LimitTable {
    * True if the permit's key allows only one job at a time. A limit that no node has declared counts as strict, because an
    * ordered job is always enqueued with a concurrency of 1.
    */
-  isStrict(turn: Turn): boolean {
-    const numbers = this.numbersAt(turn, this.byName.get(turn.limit)?.declared);
+  isStrict(permit: Permit): boolean {
+    const numbers = this.numbersAt(permit, this.byName.get(permit.limit)?.declared);
     return !numbers || numbers.concurrency === 1;
   }
 
   /** Lists the permits that a job needs from one limit. A limit that has no numbers requires no permits. */
-  quotas(turn: Turn, declared: DeclaredLimit | undefined, now: Date): Quota[] {
-    const numbers = this.numbersAt(turn, declared);
+  quotas(permit: Permit, declared: DeclaredLimit | undefined, now: Date): Quota[] {
+    const numbers = this.numbersAt(permit, declared);
     if (!numbers) return [];
-    const { limit, key, rateKey } = turn;
-    const breakerKey = declared?.breaker && breakerKeyOf(declared.breaker, turn);
+    const { limit, key, rateKey } = permit;
+    const breakerKey = declared?.breaker && breakerKeyOf(declared.breaker, permit);
     const keyState = {
       ...numbers,
       isPaused: this.byName.get(limit)?.pausedAt !== undefined,
-      running: (this.#holders.get(limitKeyId(limit, key))?.size ?? 0) + this.#keptOf(turn, now).length,
+      running: (this.#holders.get(limitKeyId(limit, key))?.size ?? 0) + this.#keptOf(permit, now).length,
       starts: this.starts.get(limitKeyId(limit, rateKey))?.list ?? [],
       allHeldUntilMs: this.holdsMs.get(limitKeyId(limit, '')) ?? 0,
-      keyHeldUntilMs: this.holdsMs.get(limitKeyId(limit, holdKeyOf(turn))) ?? 0,
+      keyHeldUntilMs: this.holdsMs.get(limitKeyId(limit, holdKeyOf(permit))) ?? 0,
       breaker:
         breakerKey === undefined
           ? undefined
           : { key: breakerKey, capacity: this.breakers.capacity(limit, breakerKey, now) },
     };
-    return quotasOf(turn, keyState, now.getTime());
+    return quotasOf(permit, keyState, now.getTime());
   }
 
   /**
@@ -132,9 +132,9 @@ export class LimitTable {
    * overridden at run time, starts are still kept long enough for the rate in the code. That rate applies again when
    * the override is cleared.
    */
-  countStart(turn: Turn, declared: DeclaredLimit | undefined, start: Start): boolean {
-    const { limit, rateKey } = turn;
-    const rate = this.numbersAt(turn, declared)?.rateLimit;
+  countStart(permit: Permit, declared: DeclaredLimit | undefined, start: Start): boolean {
+    const { limit, rateKey } = permit;
+    const rate = this.numbersAt(permit, declared)?.rateLimit;
     if (!declared || !rate) return false;
     const rates = [rate, this.numbersOf(declared).rateLimit, declared.rateLimit];
     const keepMs = Math.max(...rates.map((one) => one?.durationMs ?? 0)) + UNCONFIRMED_MS;
@@ -164,7 +164,7 @@ export class LimitTable {
     const until = new Date(now.getTime() + forMs);
     this.kept = [
       ...this.stillKept(now),
-      { id, claimSeq: String(claimSeq), turns: limits.turns, bucketId, until },
+      { id, claimSeq: String(claimSeq), permits: limits.turns, bucketId, until },
     ];
   }
 
@@ -179,8 +179,8 @@ export class LimitTable {
    * Returns two times for one key of a limit. `heldUntil` is when its temporary pause (hold) ends. `nextFreeAt` is when
    * both the hold and the rate allow the next job to start.
    */
-  timesOf(turn: Turn, now: Date): Pick<LimitUse, 'heldUntil' | 'nextFreeAt'> {
-    const quotas = this.quotas(turn, this.byName.get(turn.limit)?.declared, now);
+  timesOf(permit: Permit, now: Date): Pick<LimitUse, 'heldUntil' | 'nextFreeAt'> {
+    const quotas = this.quotas(permit, this.byName.get(permit.limit)?.declared, now);
     const latest = (subset: readonly Quota[]): Date | undefined => {
       const ms = Math.max(0, ...subset.map(({ freeAtMs = 0 }) => freeAtMs));
       return ms > 0 ? new Date(ms) : undefined;
@@ -203,25 +203,28 @@ export class LimitTable {
       ahead: ahead.map(({ id }) => id),
       headDueAt: headDueAt && headDueAt > now && headDueAt < NEVER_DUE ? new Date(headDueAt) : undefined,
       blockedBy: limits.order === 'held' ? blockerOf(queue)?.id : undefined,
-      turns: limits.turns.map((turn) => {
-        const limit = this.byName.get(turn.limit);
-        const numbers = this.numbersAt(turn, limit?.declared);
-        if (!numbers) return turn;
-        const kept = this.#keptOf(turn, now).sort(
+      permits: limits.turns.map((permit) => {
+        const limit = this.byName.get(permit.limit);
+        const numbers = this.numbersAt(permit, limit?.declared);
+        if (!numbers) return permit;
+        const kept = this.#keptOf(permit, now).sort(
           (one, other) => one.until.getTime() - other.until.getTime(),
         );
         const keptBy = kept.map(({ id }) => id).sort();
-        const holders = [...(this.#holders.get(limitKeyId(turn.limit, turn.key)) ?? []), ...keptBy].sort();
+        const holders = [
+          ...(this.#holders.get(limitKeyId(permit.limit, permit.key)) ?? []),
+          ...keptBy,
+        ].sort();
         return {
-          ...turn,
+          ...permit,
           ...numbers,
-          ...this.timesOf(turn, now),
+          ...this.timesOf(permit, now),
           paused: limit?.pausedAt !== undefined,
           running: holders.length,
           holders,
           keptBy,
           keptUntil: kept[0]?.until,
-          breaker: this.breakers.factsOf(turn, limit?.declared.breaker, now),
+          breaker: this.breakers.factsOf(permit, limit?.declared.breaker, now),
         };
       }),
     });
@@ -246,8 +249,8 @@ export class LimitTable {
         .filter(({ state }) => state.status === 'pending' && state.scheduledAt <= now)
         .map((job) => {
           const { limits, lane, scheduledAt } = job.state;
-          const quotas = (limits?.turns ?? []).flatMap((turn) =>
-            this.quotas(turn, declaredOf(turn.limit), now),
+          const quotas = (limits?.turns ?? []).flatMap((permit) =>
+            this.quotas(permit, declaredOf(permit.limit), now),
           );
           for (const { id, capacity: room } of quotas) free.set(id, room);
           const isLanePaused = this.cluster.pausedLanes.has(lane);
@@ -258,9 +261,9 @@ export class LimitTable {
     return startableJobs(ready, free).map(({ job }) => job);
   }
 
-  #keptOf({ limit, key }: Turn, now: Date): KeptPermits[] {
-    return this.stillKept(now).filter(({ turns }) =>
-      turns.some((turn) => turn.limit === limit && turn.key === key),
+  #keptOf({ limit, key }: Permit, now: Date): KeptPermits[] {
+    return this.stillKept(now).filter(({ permits }) =>
+      permits.some((permit) => permit.limit === limit && permit.key === key),
     );
   }
 }

@@ -4,7 +4,7 @@
  */
 import { isDeepStrictEqual } from 'node:util';
 import { isInternalLimit } from '../../../jobs/limits.js';
-import type { Turn } from '../../../jobs/turns.js';
+import type { Permit } from '../../../jobs/permits.js';
 import type { ClaimRef } from '../../../store/queue/exchange.js';
 import {
   type AdmissionAnswer,
@@ -78,9 +78,9 @@ export class MemoryLimits extends LimitStore {
       for (const [name, { seenAt, changed, changedKeys, pausedAt }] of byName)
         if (!changed && changedKeys.size === 0 && !pausedAt && ageMs(seenAt, now) > FORGET_AFTER_MS)
           byName.delete(name);
-      for (const [turn, untilMs] of holdsMs) if (untilMs < now.getTime()) holdsMs.delete(turn);
-      for (const [turn, { list, keepMs }] of starts)
-        if ((list.at(-1)?.atMs ?? 0) + keepMs < now.getTime()) starts.delete(turn);
+      for (const [permit, untilMs] of holdsMs) if (untilMs < now.getTime()) holdsMs.delete(permit);
+      for (const [permit, { list, keepMs }] of starts)
+        if ((list.at(-1)?.atMs ?? 0) + keepMs < now.getTime()) starts.delete(permit);
       this.#table.breakers.deleteExpired(now);
       if (hasChanged) queues.relistAll();
     });
@@ -155,16 +155,16 @@ export class MemoryLimits extends LimitStore {
     return this.session.run((now) => {
       const { byName, queues, holdsMs } = this.#table;
       // A job is counted under its concurrency key. A job with a rate key is counted under that key too.
-      const counts = this.#count(now, (turn) =>
-        turn.limit === limit ? [turn.key, turn.rateKey || turn.key] : [],
+      const counts = this.#count(now, (permit) =>
+        permit.limit === limit ? [permit.key, permit.rateKey || permit.key] : [],
       );
       const prefix = limitKeyId(limit, '');
       const stopped = [
-        ...[...holdsMs].flatMap(([turn, untilMs]) =>
-          untilMs > now.getTime() && turn !== prefix ? turn : [],
+        ...[...holdsMs].flatMap(([permit, untilMs]) =>
+          untilMs > now.getTime() && permit !== prefix ? permit : [],
         ),
         ...[...queues.byId.values()].flatMap(({ id, failed }) => (failed.size > 0 ? id : [])),
-      ].flatMap((turn) => (turn.startsWith(prefix) ? [turn.slice(prefix.length)] : []));
+      ].flatMap((permit) => (permit.startsWith(prefix) ? [permit.slice(prefix.length)] : []));
       const { declared, changedKeys } = byName.get(limit) ?? {};
       const keyed = declared?.keyed;
       const openedAt = declared?.breaker && this.#table.breakers.openedAt(limit);
@@ -239,10 +239,10 @@ export class MemoryLimits extends LimitStore {
       case 'resume': {
         const { holdsMs } = this.#table;
         const id = limitKeyId(limit.declared.name, change.key ?? '');
-        const isAffected = (turn: string): boolean => (change.key ? turn === id : turn.startsWith(id));
+        const isAffected = (permit: string): boolean => (change.key ? permit === id : permit.startsWith(id));
         const hasClosed = this.#table.breakers.close(isAffected);
-        const ended = [...holdsMs].filter(([turn]) => isAffected(turn));
-        for (const [turn] of ended) holdsMs.delete(turn);
+        const ended = [...holdsMs].filter(([permit]) => isAffected(permit));
+        for (const [permit] of ended) holdsMs.delete(permit);
         if (!change.key) limit.pausedAt = undefined;
         return (
           hasClosed || limit.pausedAt !== pausedAt || ended.some(([, untilMs]) => untilMs > now.getTime())
@@ -263,15 +263,18 @@ export class MemoryLimits extends LimitStore {
    * Counts the jobs and hung handlers that hold a permit (`running`), and the due jobs that wait for a permit
    * (`waiting`). `groupsOf` returns the limit names or keys under which a job is counted.
    */
-  #count(now: Date, groupsOf: (turn: Turn) => string[]): Map<string, { running: number; waiting: number }> {
+  #count(
+    now: Date,
+    groupsOf: (permit: Permit) => string[],
+  ): Map<string, { running: number; waiting: number }> {
     const counts = new Map<string, { running: number; waiting: number }>();
-    const add = (turns: readonly Turn[] = [], kind: 'running' | 'waiting'): void => {
-      for (const group of new Set(turns.flatMap(groupsOf))) {
+    const add = (permits: readonly Permit[] = [], kind: 'running' | 'waiting'): void => {
+      for (const group of new Set(permits.flatMap(groupsOf))) {
         const count = counts.get(group) ?? { running: 0, waiting: 0 };
         counts.set(group, { ...count, [kind]: count[kind] + 1 });
       }
     };
-    for (const { turns } of this.#table.stillKept(now)) add(turns, 'running');
+    for (const { permits } of this.#table.stillKept(now)) add(permits, 'running');
     for (const { state } of this.session.data.jobs.live) {
       if (state.status === 'running') add(state.limits?.turns, 'running');
       if (state.status === 'pending' && state.scheduledAt <= now) add(state.limits?.turns, 'waiting');

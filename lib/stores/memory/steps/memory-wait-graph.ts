@@ -48,12 +48,12 @@ export class MemoryWaitGraph implements WaitGraph {
   #linkToHead(job: MemoryJob, now: Date): WaitLink[] {
     const { limits } = this.session.data;
     const head = limits.queues.of(job)?.jobs.first?.job;
-    const [turn] = job.state.limits?.turns ?? [];
-    if (!head || !turn || head === job || job.state.status !== 'pending') return [];
-    if (job.state.limits?.order === 'none' || !limits.isStrict(turn) || !awaitsOnlyChildren(head, now))
+    const [permit] = job.state.limits?.turns ?? [];
+    if (!head || !permit || head === job || job.state.status !== 'pending') return [];
+    if (job.state.limits?.order === 'none' || !limits.isStrict(permit) || !awaitsOnlyChildren(head, now))
       return [];
     const holds = head.state.limits?.order === 'held';
-    const { limit, key } = turn;
+    const { limit, key } = permit;
     return [
       {
         jobId: job.id,

@@ -6,7 +6,7 @@
 import { createHash } from 'node:crypto';
 import type { AnyBulkWriteOperation, Document } from 'mongodb';
 import { FEATURE_LIMIT } from '../../../jobs/job-rules.js';
-import { FAIR_ROUND_EVERY, type Turn } from '../../../jobs/turns.js';
+import { FAIR_ROUND_EVERY, type Permit } from '../../../jobs/permits.js';
 import type { AdmissionAnswer, AdmissionRequest } from '../../../store/limits/limit-store.js';
 import { type Admissions, chooseAdmissions } from '../../../store/rules/admission.js';
 import { newId } from '../../../support/randomness.js';
@@ -191,8 +191,8 @@ export class Admitter {
       request,
       features: this.#node?.features ?? [],
       passedOver: [...this.#passedOver.keys()],
-      isFairRound: (turns) =>
-        turns.some(({ limit }) => (this.wokenInARow.get(limit) ?? 0) >= FAIR_ROUND_EVERY - 1),
+      isFairRound: (permits) =>
+        permits.some(({ limit }) => (this.wokenInARow.get(limit) ?? 0) >= FAIR_ROUND_EVERY - 1),
     });
   }
 
@@ -288,7 +288,7 @@ export class Admitter {
     const reservation = new Reservation(database);
     const refused = await reservation.make(states, fitting, (name) => search.declared(name));
     const stopped = new Set((await Promise.all(this.#stops ?? [])).flat().map(limitKeyId));
-    const isStopped = ({ limit, key, rateKey }: Turn): boolean =>
+    const isStopped = ({ limit, key, rateKey }: Permit): boolean =>
       ['', key, rateKey].some((one) => stopped.has(limitKeyId({ limit, key: one })));
     const jobs = fitting.filter(({ _id, limits }) => !refused.has(_id) && !limits?.turns.some(isStopped));
     if (jobs.length === 0) return reservation.keepOnly(new Set()).then(() => ({ cutOff }));
@@ -300,19 +300,19 @@ export class Admitter {
     const untilMs = reservation.isNeeded ? reservation.atMs + RESERVED_CLAIM_MS : Infinity;
     const until = new Date(Math.min(untilMs, states.now.getTime() + CLAIM_MS));
     const numbers = new Map<string, Generator<number, never>>();
-    const takeSeat = (turn: Turn, job: QueuedJob): Pick<Seat, 'permit' | 'no'> => {
-      const permit = limitKeyId(turn);
-      const free = numbers.get(permit) ?? freeSeatNumbers(states.seatsOf(turn));
-      numbers.set(permit, free);
-      const hasConcurrency = states.numbersAt(turn, search.declared(turn.limit))?.concurrency;
-      return { permit, no: hasConcurrency ? free.next().value : `${job._id} ${job.claimSeq}` };
+    const takeSeat = (permit: Permit, job: QueuedJob): Pick<Seat, 'permit' | 'no'> => {
+      const permitId = limitKeyId(permit);
+      const free = numbers.get(permitId) ?? freeSeatNumbers(states.seatsOf(permit));
+      numbers.set(permitId, free);
+      const hasConcurrency = states.numbersAt(permit, search.declared(permit.limit))?.concurrency;
+      return { permit: permitId, no: hasConcurrency ? free.next().value : `${job._id} ${job.claimSeq}` };
     };
     const operations = jobs.map((job): AnyBulkWriteOperation<JobDocument> => {
       const claim = { claimSeq: job.claimSeq + 1, bucketId: bucket.id, graceMs: this.#node?.graceMs };
-      const turns = job.limits?.turns.filter(({ limit }) => limit !== FEATURE_LIMIT) ?? [];
+      const permits = job.limits?.turns.filter(({ limit }) => limit !== FEATURE_LIMIT) ?? [];
       const seats = [
         ...(job.seats ?? []),
-        ...turns.map((turn) => ({ ...takeSeat(turn, job), rateKey: turn.rateKey, ...claim })),
+        ...permits.map((permit) => ({ ...takeSeat(permit, job), rateKey: permit.rateKey, ...claim })),
       ];
       const { $unset, ...update } = attempt.update(job.begun ? now : undefined, { seats });
       const left = { keyQueue: true, keyQueueMs: true, changedQueue: true, changeId: true } as const;
@@ -349,10 +349,10 @@ export class Admitter {
   #noteStarts(jobs: readonly (QueuedJob & { readonly hasMore: boolean })[], now: Date): void {
     const served = { atMs: now.getTime(), id: newId() };
     for (const job of jobs) {
-      const turns = job.limits?.turns ?? [];
-      for (const { limit } of turns)
+      const permits = job.limits?.turns ?? [];
+      for (const { limit } of permits)
         this.wokenInARow.set(limit, isResumed(job) ? (this.wokenInARow.get(limit) ?? 0) + 1 : 0);
-      const hasKey = turns.some(({ key, rateKey }) => key || rateKey);
+      const hasKey = permits.some(({ key, rateKey }) => key || rateKey);
       if (hasKey || isOrdered(job) || !job.hasMore)
         this.#toMark.set(job.keyQueue, hasKey ? served : undefined);
     }

@@ -10,7 +10,7 @@
 import { isDeepStrictEqual } from 'node:util';
 import type { Document } from 'mongodb';
 import { reservedFor } from '../../../jobs/features.js';
-import type { Turn } from '../../../jobs/turns.js';
+import type { Permit } from '../../../jobs/permits.js';
 import type { AdmissionRequest, DeclaredLimit } from '../../../store/limits/limit-store.js';
 import {
   byPosition,
@@ -55,7 +55,7 @@ export interface Searcher {
   readonly features: readonly string[];
   /** The jobs to leave out, because an open transaction has held them. */
   readonly passedOver?: readonly string[];
-  readonly isFairRound?: (turns: readonly Turn[]) => boolean;
+  readonly isFairRound?: (permits: readonly Permit[]) => boolean;
 }
 
 export interface QueuedCandidate extends Candidate {
@@ -120,7 +120,7 @@ export class CandidateSearch {
       .map((hint): Cursor => ({ page: [hint], size: 1, foundCount: 0, demand: new Map() }));
     for (let readCount = 0; cursors.length > 0;) {
       const due = cursors.flatMap(({ page }) => page).filter(({ atMs }) => atMs <= this.#nowMs);
-      await this.states.load(due.flatMap(({ turns }) => turns));
+      await this.states.load(due.flatMap(({ turns: permits }) => permits));
       cursors = cursors.filter((cursor) => this.#takePage(cursor, found));
       readCount += cursors.reduce((sum, { size }) => sum + size, 0);
       if (readCount > MAX_HINTS && cursors.every(({ page }) => page.length > 1)) {
@@ -188,14 +188,14 @@ export class CandidateSearch {
     this.#checkAgainIn(this.#waitMs(quota));
     // The permit is free, but earlier queues of this search may take it. Only many such queues are worth parking.
     if (quota.capacity > 0 && !isCrowded) return;
-    const turn = hint.turns.find(({ limit }) => quota.id.startsWith(`${quota.kind} ${limit}\t`));
-    const limit = turn && this.states.limits.get(turn.limit);
+    const permit = hint.turns.find(({ limit }) => quota.id.startsWith(`${quota.kind} ${limit}\t`));
+    const limit = permit && this.states.limits.get(permit.limit);
     let gate: Gate = { permit: quota.id, isCrowded };
     let atMs: number | undefined;
     if (quota.freeAtMs !== undefined && !isCrowded && limit) {
       // Another node may still withdraw a start that it has reserved, if it loses the race for the job.
       const isInDoubt = this.states
-        .key(turn.limit, turn.rateKey)
+        .key(permit.limit, permit.rateKey)
         .starts?.some((start) => !start.isConfirmed && start.atMs > this.#nowMs - UNCONFIRMED_MS);
       gate = { limit: limit._id, version: limit.version, lacksPermit: true };
       atMs = Math.min(quota.freeAtMs, isInDoubt ? this.#nowMs + POLL_MS : Infinity);
@@ -243,9 +243,9 @@ export class CandidateSearch {
     });
   }
 
-  #isDescribed(job: QueuedJob, { stream, turns }: QueueHint): boolean {
+  #isDescribed(job: QueuedJob, { stream, turns: permits }: QueueHint): boolean {
     const isDue = job.scheduledAt <= this.states.now;
-    return isDue && streamOf(job) === stream && isDeepStrictEqual(job.limits?.turns, turns);
+    return isDue && streamOf(job) === stream && isDeepStrictEqual(job.limits?.turns, permits);
   }
 
   #mayStart(job: QueuedJob): boolean {
@@ -256,16 +256,16 @@ export class CandidateSearch {
   }
 
   /** Returns the filter for the jobs of a queue that may start. No job of a strict queue is skipped, except by `only`. */
-  #filterOf({ turns }: QueueHint, head: QueuedJob, isStrict: boolean): Document {
+  #filterOf({ turns: permits }: QueueHint, head: QueuedJob, isStrict: boolean): Document {
     const { bucket, handlers, suspect } = this.#request;
     const { passedOver = [] } = this.searcher;
     const shared = { keyQueueMs: { $lte: this.#nowMs }, ...onlyFilter(this.#request) };
-    const sameTurns = isOrdered(head) && { 'limits.turns': { $size: turns.length, $all: turns } };
-    if (isStrict) return { ...shared, ...sameTurns };
+    const samePermits = isOrdered(head) && { 'limits.turns': { $size: permits.length, $all: permits } };
+    if (isStrict) return { ...shared, ...samePermits };
     return {
       ...shared,
-      ...sameTurns,
-      ...(sameTurns && {
+      ...samePermits,
+      ...(samePermits && {
         status: 'pending',
         // The comparison is an expression, so that the server does not consider the index by due time.
         $expr: { $not: { $gt: ['$scheduledAt', this.states.now] } },
@@ -278,7 +278,7 @@ export class CandidateSearch {
     };
   }
 
-  #rank(job: QueuedJob, { served, turns }: QueueHint): Omit<QueuedCandidate, 'quotas' | 'hasMore'> {
+  #rank(job: QueuedJob, { served, turns: permits }: QueueHint): Omit<QueuedCandidate, 'quotas' | 'hasMore'> {
     const due = {
       id: job._id,
       priority: job.priority,
@@ -287,7 +287,7 @@ export class CandidateSearch {
     };
     const since = served && byPosition(served, due) > 0 ? served : due;
     const facts = { ...due, isOrdered: isOrdered(job), wasQueueServed: since !== due };
-    const first = isResumed(job) && goesFirst(facts, this.searcher.isFairRound?.(turns) ?? false);
+    const first = isResumed(job) && goesFirst(facts, this.searcher.isFairRound?.(permits) ?? false);
     return { ...due, job, since, goesFirst: first, isSuspect: isSuspect(job) };
   }
 
@@ -323,9 +323,9 @@ export class CandidateSearch {
       : this.#max;
   }
 
-  #quotasOf(turns: readonly Turn[]): Quota[] {
-    return turns
-      .flatMap((turn) => this.states.quotas(turn, this.declared(turn.limit)))
+  #quotasOf(permits: readonly Permit[]): Quota[] {
+    return permits
+      .flatMap((permit) => this.states.quotas(permit, this.declared(permit.limit)))
       .map((quota) => (this.leftPermits.has(quota.id) ? { ...quota, capacity: 0 } : quota));
   }
 

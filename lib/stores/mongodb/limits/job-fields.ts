@@ -2,7 +2,7 @@
  * Computes the fields that limits add to a job: its position in a key queue, the flag that says that this queue has
  * changed, and its seats. `job-document.ts` stores them in the same write as the job's state. This file does no I/O.
  */
-import type { Turn } from '../../../jobs/turns.js';
+import type { Permit } from '../../../jobs/permits.js';
 import { orderedPositionMs } from '../../../store/rules/admission.js';
 import type { JobState } from '../../../store/rules/job-state.js';
 
@@ -43,7 +43,7 @@ interface Job extends LimitFields, Pick<JobState, 'status' | 'limits'> {
   readonly hasWaited?: true | undefined;
 }
 
-export type LimitKey = Pick<Turn, 'limit' | 'key'>;
+export type LimitKey = Pick<Permit, 'limit' | 'key'>;
 
 /** Joins a limit name and a key into one id. The id is unambiguous, because a limit name cannot contain a tab. */
 export function limitKeyId({ limit, key }: LimitKey): string {
@@ -89,7 +89,7 @@ function positionOf(job: Job, state: JobState): { keyQueue: string; keyQueueMs: 
     const positionMs = orderedPositionMs(executions, job.createdAt, scheduledAt);
     return { keyQueue: limitKeyId(first), keyQueueMs: status === 'failed' ? -Infinity : positionMs };
   }
-  const turns = limits.turns.map(({ limit, key, rateKey }) => [limit, key, rateKey]);
+  const permits = limits.turns.map(({ limit, key, rateKey }) => [limit, key, rateKey]);
   const kind = [job.name, job.version, lane, job.priority, isResumed({ hasWaited: job.hasWaited, undo })];
-  return { keyQueue: JSON.stringify([...kind, turns]), keyQueueMs: scheduledAt.getTime() };
+  return { keyQueue: JSON.stringify([...kind, permits]), keyQueueMs: scheduledAt.getTime() };
 }

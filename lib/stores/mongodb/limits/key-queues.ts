@@ -110,9 +110,9 @@ export function firstJobsOf(keyQueue: string, count: number, filter: Document = 
 }
 
 export function streamOf(job: QueuedJob): string {
-  const { lane, priority, name, version, limits: { turns = [] } = {} } = job;
-  const limits = turns.map(({ limit, key, rateKey }) => [limit, key === '', rateKey === '']);
-  return JSON.stringify([lane, priority, name, version, isResumed(job), limits, reservedFor(turns)]);
+  const { lane, priority, name, version, limits: { turns: permits = [] } = {} } = job;
+  const limits = permits.map(({ limit, key, rateKey }) => [limit, key === '', rateKey === '']);
+  return JSON.stringify([lane, priority, name, version, isResumed(job), limits, reservedFor(permits)]);
 }
 
 export function groupOf(stream: string, gate: Gate | undefined): string {
@@ -223,14 +223,15 @@ async function describeQueues(
   const retrying = [...heads.values()].flatMap((job) => {
     const isRetrying = job.status === 'pending' && job.executions > 0 && job.scheduledAt > states.now;
     return (
-      job.limits?.turns.slice(0, isRetrying && isOrdered(job) ? 1 : 0).map((turn) => ({ job, turn })) ?? []
+      job.limits?.turns.slice(0, isRetrying && isOrdered(job) ? 1 : 0).map((permit) => ({ job, permit })) ??
+      []
     );
   });
-  await states.load(retrying.map(({ turn }) => turn));
-  for (const { job, turn } of retrying) {
-    const version = states.limits.get(turn.limit)?.version ?? '';
-    gates.set(job.keyQueue, { limit: turn.limit, version, lacksPermit: false });
-    if (!states.isStrict(turn)) overtaking.add(job.keyQueue);
+  await states.load(retrying.map(({ permit }) => permit));
+  for (const { job, permit } of retrying) {
+    const version = states.limits.get(permit.limit)?.version ?? '';
+    gates.set(job.keyQueue, { limit: permit.limit, version, lacksPermit: false });
+    if (!states.isStrict(permit)) overtaking.add(job.keyQueue);
   }
   const nextDue = [...overtaking].map((id) => [
     ...firstJobsOf(id, MAX_OVERTAKEN, { status: 'pending' }),
@@ -243,10 +244,26 @@ async function describeQueues(
   for (const [id, head] of heads) {
     // A queue that a failed or paused job blocks needs no hint, because the end of the block sets a flag.
     if (head.status !== 'pending') continue;
-    const { _id: tie, lane, priority, name, version, limits: { turns = [] } = {}, scheduledAt } = head;
+    const {
+      _id: tie,
+      lane,
+      priority,
+      name,
+      version,
+      limits: { turns: permits = [] } = {},
+      scheduledAt,
+    } = head;
     const [stream, gate] = [streamOf(head), gates.get(id)];
     const position = { stream, gate, group: groupOf(stream, gate), atMs: scheduledAt.getTime(), tie };
-    listings.set(id, { ...position, lane, priority, name, version, turns, isOvertaking: overtaking.has(id) });
+    listings.set(id, {
+      ...position,
+      lane,
+      priority,
+      name,
+      version,
+      turns: permits,
+      isOvertaking: overtaking.has(id),
+    });
   }
   return listings;
 }

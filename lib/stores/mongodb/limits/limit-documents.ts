@@ -1,7 +1,7 @@
 /** Declares the collections of the MongoDB store's limits, and changes the documents of keys by compare-and-set. */
 import type { Collection, UpdateFilter } from 'mongodb';
 import type { PriorityRank } from '../../../jobs/priority.js';
-import type { Turn } from '../../../jobs/turns.js';
+import type { Permit } from '../../../jobs/permits.js';
 import type { DeclaredLimit, LimitNumbers } from '../../../store/limits/limit-store.js';
 import type { Start } from '../../../store/rules/admission.js';
 import type { Breaker } from '../../../store/rules/breaker.js';
@@ -67,7 +67,7 @@ export interface QueueHint {
   readonly priority: PriorityRank;
   readonly name: string;
   readonly version: number;
-  readonly turns: readonly Turn[];
+  readonly turns: readonly Permit[];
   /** True if the hint describes a later job of an ordered queue, which may overtake the first job. */
   readonly isOvertaking?: boolean | undefined;
 }

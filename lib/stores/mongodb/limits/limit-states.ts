@@ -4,7 +4,7 @@
  * on seats and the revision of a key's document then refuse that claim.
  */
 import { DEBOUNCE_SUFFIX, FEATURE_LIMIT } from '../../../jobs/job-rules.js';
-import { holdKeyOf, type Turn } from '../../../jobs/turns.js';
+import { holdKeyOf, type Permit } from '../../../jobs/permits.js';
 import type { DeclaredLimit, LimitNumbers, LimitUse } from '../../../store/limits/limit-store.js';
 import { type Quota, quotasOf, type Start } from '../../../store/rules/admission.js';
 import { activeTrialOf, type Breaker, breakerKeyOf } from '../../../store/rules/breaker.js';
@@ -34,22 +34,22 @@ export class LimitStates {
     this.limits = new Map(limits.map((limit) => [limit._id, limit]));
   }
 
-  static async read(database: Database, turns: readonly Turn[] = []): Promise<LimitStates> {
+  static async read(database: Database, permits: readonly Permit[] = []): Promise<LimitStates> {
     const limits = await limitsOf(database).find({}, ONE_BATCH).toArray();
     const states = new LimitStates(database, limits, database.now);
-    await states.load(turns);
+    await states.load(permits);
     return states;
   }
 
   /** Reads what the other methods need to know about these permits, unless it was already read. */
-  async load(turns: readonly Turn[]): Promise<void> {
-    const [keyIds, permits]: [string[], string[]] = [[], []];
-    for (const { limit, key, rateKey } of turns) {
+  async load(permits: readonly Permit[]): Promise<void> {
+    const [keyIds, permitIds]: [string[], string[]] = [[], []];
+    for (const { limit, key, rateKey } of permits) {
       if (limit === FEATURE_LIMIT) continue;
-      const permit = limitKeyId({ limit, key });
-      if (!this.#seats.has(permit)) {
-        this.#seats.set(permit, []);
-        permits.push(permit);
+      const permitId = limitKeyId({ limit, key });
+      if (!this.#seats.has(permitId)) {
+        this.#seats.set(permitId, []);
+        permitIds.push(permitId);
       }
       for (const one of ['', key, rateKey]) {
         const _id = limitKeyId({ limit, key: one });
@@ -58,7 +58,7 @@ export class LimitStates {
         keyIds.push(_id);
       }
     }
-    await Promise.all([this.#loadKeys(keyIds), this.#loadSeats(permits)]);
+    await Promise.all([this.#loadKeys(keyIds), this.#loadSeats(permitIds)]);
   }
 
   key(limit: string, key: string): LimitKeyDocument {
@@ -75,8 +75,8 @@ export class LimitStates {
     this.#keys.set(document._id, document);
   }
 
-  seatsOf(turn: Turn): readonly HeldSeat[] {
-    return this.#seats.get(limitKeyId(turn)) ?? [];
+  seatsOf(permit: Permit): readonly HeldSeat[] {
+    return this.#seats.get(limitKeyId(permit)) ?? [];
   }
 
   declared(name: string): DeclaredLimit | undefined {
@@ -91,7 +91,7 @@ export class LimitStates {
   }
 
   /** Returns the numbers for one permit, or undefined if its limit is not declared. */
-  numbersAt({ limit, key, rateKey }: Turn, declared: DeclaredLimit | undefined): LimitNumbers | undefined {
+  numbersAt({ limit, key, rateKey }: Permit, declared: DeclaredLimit | undefined): LimitNumbers | undefined {
     if (limit.endsWith(DEBOUNCE_SUFFIX)) return { concurrency: 1 };
     if (!declared) return undefined;
     const { concurrency, rateLimit } = this.numbersOf(declared);
@@ -102,48 +102,50 @@ export class LimitStates {
   }
 
   /** True if the key allows only one job at a time. A limit that no node has declared counts as strict. */
-  isStrict(turn: Turn): boolean {
-    const numbers = this.numbersAt(turn, this.declared(turn.limit));
+  isStrict(permit: Permit): boolean {
+    const numbers = this.numbersAt(permit, this.declared(permit.limit));
     return !numbers || numbers.concurrency === 1;
   }
 
   /** True if the permit's limit is paused, or if a hold applies to the permit. */
-  isStopped(turn: Turn): boolean {
+  isStopped(permit: Permit): boolean {
     const isOnHold = (key: string): boolean =>
-      (this.key(turn.limit, key).heldUntilMs ?? 0) > this.now.getTime();
-    return this.limits.get(turn.limit)?.pausedAt !== undefined || isOnHold('') || isOnHold(holdKeyOf(turn));
+      (this.key(permit.limit, key).heldUntilMs ?? 0) > this.now.getTime();
+    return (
+      this.limits.get(permit.limit)?.pausedAt !== undefined || isOnHold('') || isOnHold(holdKeyOf(permit))
+    );
   }
 
   /** Returns the permit's circuit breaker with its key, if that breaker is open. */
-  openBreaker(turn: Turn, declared: DeclaredLimit | undefined): (Breaker & { key: string }) | undefined {
+  openBreaker(permit: Permit, declared: DeclaredLimit | undefined): (Breaker & { key: string }) | undefined {
     if (!declared?.breaker) return undefined;
-    const { breaker, key } = this.key(turn.limit, breakerKeyOf(declared.breaker, turn));
+    const { breaker, key } = this.key(permit.limit, breakerKeyOf(declared.breaker, permit));
     return breaker?.isOpen ? { ...breaker, key } : undefined;
   }
 
   /** Lists the permits that a job needs from one limit. */
-  quotas(turn: Turn, declared: DeclaredLimit | undefined): Quota[] {
-    const numbers = this.numbersAt(turn, declared);
+  quotas(permit: Permit, declared: DeclaredLimit | undefined): Quota[] {
+    const numbers = this.numbersAt(permit, declared);
     if (!numbers) return [];
-    const { limit, rateKey } = turn;
+    const { limit, rateKey } = permit;
     const nowMs = this.now.getTime();
-    const open = this.openBreaker(turn, declared);
+    const open = this.openBreaker(permit, declared);
     const capacity = open ? Number(!activeTrialOf(open, nowMs)) : Infinity;
     const keyState = {
       ...numbers,
       isPaused: this.limits.get(limit)?.pausedAt !== undefined,
-      running: this.seatsOf(turn).length,
+      running: this.seatsOf(permit).length,
       starts: this.#startsOf(this.key(limit, rateKey)),
       allHeldUntilMs: this.key(limit, '').heldUntilMs ?? 0,
-      keyHeldUntilMs: this.key(limit, holdKeyOf(turn)).heldUntilMs ?? 0,
-      breaker: declared?.breaker && { key: breakerKeyOf(declared.breaker, turn), capacity },
+      keyHeldUntilMs: this.key(limit, holdKeyOf(permit)).heldUntilMs ?? 0,
+      breaker: declared?.breaker && { key: breakerKeyOf(declared.breaker, permit), capacity },
     };
-    return quotasOf(turn, keyState, nowMs);
+    return quotasOf(permit, keyState, nowMs);
   }
 
   /** Returns when the key's hold ends, and when both the hold and the rate allow the next job to start. */
-  timesOf(turn: Turn): Pick<LimitUse, 'heldUntil' | 'nextFreeAt'> {
-    const quotas = this.quotas(turn, this.declared(turn.limit));
+  timesOf(permit: Permit): Pick<LimitUse, 'heldUntil' | 'nextFreeAt'> {
+    const quotas = this.quotas(permit, this.declared(permit.limit));
     const latest = (subset: readonly Quota[]): Date | undefined => {
       const ms = Math.max(0, ...subset.map(({ freeAtMs = 0 }) => freeAtMs));
       return ms > 0 ? new Date(ms) : undefined;

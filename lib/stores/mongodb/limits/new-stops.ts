@@ -3,7 +3,7 @@
  * this check it could claim a job after `pause` or `hold` has returned.
  */
 import { FEATURE_LIMIT } from '../../../jobs/job-rules.js';
-import { holdKeyOf, type Turn } from '../../../jobs/turns.js';
+import { holdKeyOf, type Permit } from '../../../jobs/permits.js';
 import type { JobDocument } from '../documents.js';
 import type { Veto } from '../queue/claims.js';
 import { limitKeyId } from './job-fields.js';
@@ -15,9 +15,9 @@ type LimitedJob = Pick<JobDocument, 'limits'>;
 export function vetoOfNewStops(states: LimitStates, jobs: readonly LimitedJob[]): Veto {
   // Skip the pauses and holds that the admission has already seen. It chose the job despite them, so a veto would make
   // it claim and release that job again and again.
-  const turns = jobs.flatMap(turnsOf).filter((turn) => !states.isStopped(turn));
-  const limits = [...new Set(turns.map(({ limit }) => limit))];
-  const keyIds = [...new Set(turns.flatMap(holdIdsOf))];
+  const permits = jobs.flatMap(permitsOf).filter((permit) => !states.isStopped(permit));
+  const limits = [...new Set(permits.map(({ limit }) => limit))];
+  const keyIds = [...new Set(permits.flatMap(holdIdsOf))];
   const paused = { _id: { $in: limits }, pausedAt: { $exists: true } };
   const held = { _id: { $in: keyIds }, heldUntilMs: { $gt: states.now.getTime() } };
   const onlyId = { $project: { _id: 1 } };
@@ -27,15 +27,15 @@ export function vetoOfNewStops(states: LimitStates, jobs: readonly LimitedJob[])
       { from: 'limit_key', stages: [{ $match: held }, onlyId] },
     ],
     applies: (job, foundIds) =>
-      turnsOf(job).some((turn) => [turn.limit, ...holdIdsOf(turn)].some((id) => foundIds.has(id))),
+      permitsOf(job).some((permit) => [permit.limit, ...holdIdsOf(permit)].some((id) => foundIds.has(id))),
   };
 }
 
-function turnsOf({ limits }: LimitedJob): Turn[] {
+function permitsOf({ limits }: LimitedJob): Permit[] {
   return limits?.turns.filter(({ limit }) => limit !== FEATURE_LIMIT) ?? [];
 }
 
 /** Returns the ids of the documents whose hold applies to a job. */
-function holdIdsOf(turn: Turn): string[] {
-  return ['', holdKeyOf(turn)].map((key) => limitKeyId({ limit: turn.limit, key }));
+function holdIdsOf(permit: Permit): string[] {
+  return ['', holdKeyOf(permit)].map((key) => limitKeyId({ limit: permit.limit, key }));
 }

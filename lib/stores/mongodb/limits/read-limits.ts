@@ -3,14 +3,14 @@
  * reads use the jobs themselves, because no admission may have refreshed the hints. Each reads a bounded number of jobs.
  */
 import type { PriorityRank } from '../../../jobs/priority.js';
-import type { JobTurns, Turn } from '../../../jobs/turns.js';
+import type { JobPermits, Permit } from '../../../jobs/permits.js';
 import type { WaitingForLimit } from '../../../store/jobs/job-control.js';
 import type { DeclaredLimit, LimitInfo, LimitKeyInfo, LimitUse } from '../../../store/limits/limit-store.js';
 import { activeTrialOf, breakerState } from '../../../store/rules/breaker.js';
 import { rankLimitKeys } from '../../../store/rules/limit-keys.js';
 import { NEVER_DUE } from '../../../store/rules/outcomes.js';
 import { type ReadyJobs, startableJobs } from '../../../store/limits/startable-jobs.js';
-import { MAX_BEHIND, type TurnFacts, waitingForOf } from '../../../store/jobs/waiting-for.js';
+import { MAX_BEHIND, type PermitFacts, waitingForOf } from '../../../store/jobs/waiting-for.js';
 import { groupBy } from '../../../support/collections/group-by.js';
 import { ONE_BATCH, readAll } from '../commands.js';
 import type { Database } from '../database.js';
@@ -31,7 +31,7 @@ interface DueJobs {
   readonly name: string;
   readonly lane: string;
   readonly priority: PriorityRank;
-  readonly limits: JobTurns;
+  readonly limits: JobPermits;
   readonly count: number;
   readonly id: string;
   readonly scheduledAt: Date;
@@ -72,7 +72,7 @@ export async function readWaitingFor(
       ahead: ahead.map((job) => job._id),
       headDueAt: dueAt && dueAt > states.now && dueAt < NEVER_DUE ? dueAt : undefined,
       blockedBy: blockerOf(heads.get(keyQueue)),
-      turns: limits.turns.map((turn) => factsOf(states, turn)),
+      permits: limits.turns.map((permit) => factsOf(states, permit)),
     };
     reasons.set(_id, waitingForOf(facts));
   }
@@ -115,7 +115,7 @@ export async function readStartable(
     return group ? [{ ...group, id: head._id, scheduledAt: head.scheduledAt, count: 1 }] : [];
   });
   const withPermits = ready.map((group) => {
-    const quotas = group.limits.turns.flatMap((turn) => states.quotas(turn, declaredOf(turn.limit)));
+    const quotas = group.limits.turns.flatMap((permit) => states.quotas(permit, declaredOf(permit.limit)));
     for (const { id, capacity } of quotas) free.set(id, capacity);
     const dueMs = states.now.getTime() - group.scheduledAt.getTime();
     return {
@@ -132,14 +132,14 @@ export async function listLimits(database: Database, name: string | undefined): 
   const states = await LimitStates.read(database);
   const limits = [...states.limits.values()].filter(({ _id }) => name === undefined || _id === name);
   if (limits.length === 0) return [];
-  const sharedTurnOf = (limit: string): Turn => ({ limit, key: '', rateKey: '' });
-  await states.load(limits.map(({ _id }) => sharedTurnOf(_id)));
+  const sharedPermitOf = (limit: string): Permit => ({ limit, key: '', rateKey: '' });
+  await states.load(limits.map(({ _id }) => sharedPermitOf(_id)));
   const countsOf = await countJobs(database, ({ limit }) => [limit]);
   const infos: LimitInfo[] = [];
   for (const { _id: limit, declared, jobNames, changed, pausedAt } of limits) {
     const countKeys = (filter: object): Promise<number> =>
       limitKeysOf(database).countDocuments({ limit, ...filter });
-    const times = states.timesOf(sharedTurnOf(limit));
+    const times = states.timesOf(sharedPermitOf(limit));
     const shared = states.key(limit, '').breaker;
     const { failures = 0, windowMs = 0, holdMs = 0 } = declared.breaker ?? {};
     const breaker = declared.breaker && {
@@ -173,8 +173,8 @@ export async function listKeys(
   const declared = states.declared(limit);
   const seen = new Set<string>();
   // A job is counted under its concurrency key. A job with a rate key is counted under that key too.
-  const countsOf = await countJobs(database, (turn) => {
-    const keys = turn.limit === limit ? [turn.key, turn.rateKey || turn.key] : [];
+  const countsOf = await countJobs(database, (permit) => {
+    const keys = permit.limit === limit ? [permit.key, permit.rateKey || permit.key] : [];
     for (const key of keys) seen.add(key);
     return keys;
   });
@@ -200,13 +200,16 @@ export async function listKeys(
     ...blocked.map((job) => job.keyQueue.slice(prefix.length)),
   ]);
   const isRateShared = declared?.keyed.concurrency && !declared.keyed.rateLimit;
-  const turnOf = (key: string): Turn => ({ limit, key, rateKey: isRateShared ? '' : key });
+  const permitOf = (key: string): Permit => ({ limit, key, rateKey: isRateShared ? '' : key });
   const busiest = rankLimitKeys({ needAttention, others: [...seen, ...changed] }, which, countsOf);
-  const turns = busiest.map(({ key }) => turnOf(key));
-  const [{ heads }] = await Promise.all([readFirstJobs(database, turns.map(limitKeyId)), states.load(turns)]);
+  const permits = busiest.map(({ key }) => permitOf(key));
+  const [{ heads }] = await Promise.all([
+    readFirstJobs(database, permits.map(limitKeyId)),
+    states.load(permits),
+  ]);
   return busiest.map((use) => {
-    const turn = turnOf(use.key);
-    const times = states.timesOf(turn);
+    const permit = permitOf(use.key);
+    const times = states.timesOf(permit);
     const { breaker, changed } = states.key(limit, use.key);
     const isOpen = declared?.breaker && breaker?.isOpen && use.key !== '';
     return {
@@ -214,7 +217,7 @@ export async function listKeys(
       ...times,
       changed,
       breaker: isOpen ? breakerState(new Date(breaker.openedAtMs ?? 0), times.heldUntil) : undefined,
-      heldBy: blockerOf(heads.get(limitKeyId(turn))),
+      heldBy: blockerOf(heads.get(limitKeyId(permit))),
     };
   });
 }
@@ -233,7 +236,7 @@ export function readBlockers(
 /** Counts the jobs that hold a permit or wait for one. `groupsOf` returns the limit names or keys under which a job counts. */
 async function countJobs(
   database: Database,
-  groupsOf: (turn: Turn) => string[],
+  groupsOf: (permit: Permit) => string[],
 ): Promise<(group: string) => Counts> {
   const [{ groups, isCut }, { held }] = await Promise.all([
     readDueJobs(database),
@@ -242,8 +245,8 @@ async function countJobs(
   const counts = new Map<string, Counts>();
   const countsOf = (group: string): Counts =>
     counts.get(group) ?? { running: 0, waiting: 0, approximate: isCut };
-  const add = (turns: readonly Turn[], kind: 'running' | 'waiting', count: number): void => {
-    for (const group of new Set(turns.flatMap(groupsOf)))
+  const add = (permits: readonly Permit[], kind: 'running' | 'waiting', count: number): void => {
+    for (const group of new Set(permits.flatMap(groupsOf)))
       counts.set(group, { ...countsOf(group), [kind]: countsOf(group)[kind] + count });
   };
   for (const { permit, rateKey } of held) {
@@ -291,18 +294,18 @@ function blockerOf(head: QueuedJob | undefined): string | undefined {
   return head && head.status !== 'pending' ? head._id : undefined;
 }
 
-function factsOf(states: LimitStates, turn: Turn): TurnFacts {
-  const declared = states.declared(turn.limit);
-  const numbers = states.numbersAt(turn, declared);
-  if (!numbers) return turn;
-  const seats = states.seatsOf(turn);
+function factsOf(states: LimitStates, permit: Permit): PermitFacts {
+  const declared = states.declared(permit.limit);
+  const numbers = states.numbersAt(permit, declared);
+  if (!numbers) return permit;
+  const seats = states.seatsOf(permit);
   const kept = seats.filter(({ keptUntil }) => keptUntil);
-  const open = states.openBreaker(turn, declared);
+  const open = states.openBreaker(permit, declared);
   return {
-    ...turn,
+    ...permit,
     ...numbers,
-    ...states.timesOf(turn),
-    paused: states.limits.get(turn.limit)?.pausedAt !== undefined,
+    ...states.timesOf(permit),
+    paused: states.limits.get(permit.limit)?.pausedAt !== undefined,
     running: seats.length,
     holders: seats.map(({ jobId }) => jobId).sort(),
     keptBy: kept.map(({ jobId }) => jobId).sort(),

@@ -61,15 +61,15 @@ export class Reservation {
       return need;
     };
     for (const { _id: id, claimSeq, limits } of jobs)
-      for (const turn of limits?.turns ?? []) {
-        const declared = declaredOf(turn.limit);
-        const breaker = states.openBreaker(turn, declared);
-        if (breaker) needOf(turn.limit, breaker.key).trial = { id, claimSeq: String(claimSeq + 1) };
-        const rate = states.numbersAt(turn, declared)?.rateLimit;
+      for (const permit of limits?.turns ?? []) {
+        const declared = declaredOf(permit.limit);
+        const breaker = states.openBreaker(permit, declared);
+        if (breaker) needOf(permit.limit, breaker.key).trial = { id, claimSeq: String(claimSeq + 1) };
+        const rate = states.numbersAt(permit, declared)?.rateLimit;
         if (!declared || !rate) continue;
         // The starts are also kept for the rates that apply again when an override is cleared.
         const rates = [rate, states.numbersOf(declared).rateLimit, declared.rateLimit];
-        const need = needOf(turn.limit, turn.rateKey);
+        const need = needOf(permit.limit, permit.rateKey);
         need.keepMs = Math.max(...rates.map((one) => one?.durationMs ?? 0)) + UNCONFIRMED_MS;
         need.starting.push(id);
       }

@@ -136,9 +136,9 @@ async function readLimitFacts(
   const behind = { keyQueue: { $in: [...blockers.keys()] }, keyQueueMs: { $gt: -Infinity } };
   const blockedLines = (await database.jobs.distinct('keyQueue', behind)).flatMap((keyQueue = '') => {
     const job = blockers.get(keyQueue);
-    const turn = job?.limits?.turns[0];
-    return turn
-      ? { limit: turn.limit, key: turn.key || undefined, jobId: job._id, failedAt: job.endedAt ?? now }
+    const permit = job?.limits?.turns[0];
+    return permit
+      ? { limit: permit.limit, key: permit.key || undefined, jobId: job._id, failedAt: job.endedAt ?? now }
       : [];
   });
   return {

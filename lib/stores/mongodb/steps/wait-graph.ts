@@ -74,11 +74,11 @@ export class MongoWaitGraph implements WaitGraph {
     );
     return jobs.flatMap(({ _id: jobId, keyQueue, limits }) => {
       const head = heads.get(keyQueue);
-      const turn = limits?.turns[0];
-      if (!head || !turn || head._id === jobId || !parentIds.has(head._id) || !states.isStrict(turn))
+      const permit = limits?.turns[0];
+      if (!head || !permit || head._id === jobId || !parentIds.has(head._id) || !states.isStrict(permit))
         return [];
       const holds = head.limits?.order === 'held';
-      const { limit, key } = turn;
+      const { limit, key } = permit;
       return {
         jobId,
         waitsFor: head._id,

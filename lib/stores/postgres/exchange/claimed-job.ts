@@ -8,7 +8,7 @@
 import { claimOrder, type PriorityRank } from '../../../jobs/priority.js';
 import type { ClaimedJob } from '../../../store/queue/exchange.js';
 import { ATTRIBUTE_COLUMNS } from '../job-columns.js';
-import { decodeTurns } from '../limits/stored-turns.js';
+import { decodePermits } from '../limits/stored-permits.js';
 
 type EncodedJob = [
   id: string,
@@ -35,7 +35,7 @@ type RareFields = [
   outageSinceUs: number | null,
   firstDueUs: number | null,
   limitKey: string | null,
-  rateTurns: string[] | null,
+  ratePermits: string[] | null,
 ];
 
 /**
@@ -104,11 +104,11 @@ function decodeClaimedJob(row: EncodedJob, lane: string, nowUs: number): Claimed
   ] = row;
   let rare: RareFields | undefined;
   let trace: string | undefined;
-  let turns: string[] | undefined;
+  let permits: string[] | undefined;
   for (const part of more) {
     if (typeof part === 'string') trace = part;
     else if (Array.isArray(part)) rare = part;
-    else ({ turns } = part);
+    else ({ turns: permits } = part);
   }
   const job: ClaimedJob = {
     id,
@@ -140,7 +140,7 @@ function decodeClaimedJob(row: EncodedJob, lane: string, nowUs: number): Claimed
     lastError: undefined,
     outageMs: undefined,
     limitKey: undefined,
-    turns: turns && decodeTurns(turns, (rare?.at(-1) ?? null) as string[] | null),
+    turns: permits && decodePermits(permits, (rare?.at(-1) ?? null) as string[] | null),
   };
   if (rare) fillRare(job, rare, nowUs);
   return job;

@@ -24,7 +24,7 @@ import { requireGeneration } from '../failover/generation.js';
 import { insertClaimed, insertClaimedChildren } from '../insert/insert-claimed.js';
 import { withReceiptFence } from '../insert/receipt-fence.js';
 import { insertRows, isLarge, parentParameters } from '../insert/insert-jobs.js';
-import { turnFields } from '../limits/stored-turns.js';
+import { permitFields } from '../limits/stored-permits.js';
 import type { PostgresSession } from '../session.js';
 import { ALL_RANKS, type MakeStatement, type Row, type Statement } from '../sql.js';
 import { checkPart, claimPart, markPart, nextAdmissionIn, nextDue, READ_AHEAD } from './claim.js';
@@ -339,7 +339,7 @@ export function exchangeParameters(
     keepMs: () => sparseArray(sent, ({ keepPermitsMs }) => keepPermitsMs),
     outages: () => sparseArray(sent, ({ outage }) => outage),
     turns: () =>
-      `{${sent.flatMap(({ id, limits }) => (limits ? `"${id}":{${turnFields(limits, limits)},"delay_ms":${limits.delayMs ?? 0}}` : [])).join()}}`,
+      `{${sent.flatMap(({ id, limits }) => (limits ? `"${id}":{${permitFields(limits, limits)},"delay_ms":${limits.delayMs ?? 0}}` : [])).join()}}`,
     only: () => request.only,
     want: () => want + wantAhead,
     free: () => ahead?.beginNow ?? want,

@@ -14,7 +14,7 @@
 
 import type { Settlement } from '../../../store/queue/exchange.js';
 import { KEPT, KEPT_FOR_REDRIVE } from '../job-columns.js';
-import { TURN_COLUMNS_TYPED } from '../limits/stored-turns.js';
+import { PERMIT_COLUMNS_TYPED } from '../limits/stored-permits.js';
 import { columnsOf } from '../sql.js';
 import { notedCancels } from '../steps/batches.js';
 import { notedUndo } from '../steps/records.js';
@@ -172,7 +172,7 @@ function sentToWait(schema: string): string {
          claim_seq = j.claim_seq + 1, executions = j.executions - (j.begun_at is not null)::int,
          line = t.line, line_order = t.line_order, turns = t.turns, rate_turns = t.rate_turns,
          scheduled_at = j.scheduled_at + case when j.executions = (j.begun_at is not null)::int then t.delay_ms else 0 end * interval '1 millisecond'
-    from locked l cross join lateral jsonb_to_record(@turns::jsonb -> l.id::text) as t (${TURN_COLUMNS_TYPED}, delay_ms float8)
+    from locked l cross join lateral jsonb_to_record(@turns::jsonb -> l.id::text) as t (${PERMIT_COLUMNS_TYPED}, delay_ms float8)
    where j.id = any (array[l.id]) and l.kind = ${TO_WAIT}
 ),
 `;

@@ -10,7 +10,7 @@ import { isInside } from '../callers-transaction.js';
 import { requireGeneration } from '../failover/generation.js';
 import { PLAIN_ATTRIBUTES } from '../../../jobs/job-attributes.js';
 import { columnOf, GIVEN, GIVEN_TYPED, KEPT, LIMIT_COLUMNS } from '../job-columns.js';
-import { TURN_COLUMNS_TYPED, turnFields } from '../limits/stored-turns.js';
+import { PERMIT_COLUMNS_TYPED, permitFields } from '../limits/stored-permits.js';
 import type { PostgresSession } from '../session.js';
 import { columnsOf, INLINE_PAYLOAD_BYTES, type MakeStatement, storeClock } from '../sql.js';
 import { STATUS } from '../job-codes.js';
@@ -109,7 +109,7 @@ function insertText(schema: string, variant: InsertVariant): string {
     `${checked ? 'input' : 'given'} as materialized (
   select i.*, clock.now, clock.origin
     from clock cross join json_to_recordset($2::json) as i (${GIVEN_TYPED}, id uuid, lane text, delay_ms float8,
-         run_at timestamptz, called_us float8, payload jsonb, large boolean, business_key text, key text${runs ? ', ids uuid[], traces text[], calls_us float8[]' : ''}${limited ? `, ${TURN_COLUMNS_TYPED}, limit_key text` : ''})
+         run_at timestamptz, called_us float8, payload jsonb, large boolean, business_key text, key text${runs ? ', ids uuid[], traces text[], calls_us float8[]' : ''}${limited ? `, ${PERMIT_COLUMNS_TYPED}, limit_key text` : ''})
    ${fenced ? `where ${parentClaimsHeld(schema, '$3', '$4')}` : ''}
 )`,
     ...(checked
@@ -337,7 +337,7 @@ function fieldsOf(job: NewJob, payload: string, called: number | null): string {
   if (job.tags.length > 0) row += `,"tags":${jsonText(job.tags)}`;
   if (job.metadata !== undefined) row += `,"metadata":${job.metadata}`;
   if (job.trace !== undefined) row += `,"trace":${text(job.trace)}`;
-  if (job.limits) row += `,${turnFields(job, job.limits)}`;
+  if (job.limits) row += `,${permitFields(job, job.limits)}`;
   if (job.debounce?.maxWaitMs !== undefined) row += `,"max_wait_ms":${String(job.debounce.maxWaitMs)}`;
   if (job.limitKey !== undefined) row += `,"limit_key":${text(job.limitKey)}`;
   // A job in a batch always gets a `parent_id`: if it has no parent job, the batch's id is used. This tells the node to

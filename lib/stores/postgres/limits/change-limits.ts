@@ -18,7 +18,7 @@ import type {
 import { holdsLine, isOfLimit } from '../migrations/fragments.js';
 import type { PostgresSession } from '../session.js';
 import { type MakeStatement, storeClock } from '../sql.js';
-import { orderedLine, turnText } from './stored-turns.js';
+import { orderedLine, permitText } from './stored-permits.js';
 
 /**
  * A limit is deleted if no node has declared it for this long, unless the limit is paused or was changed at run time.
@@ -152,7 +152,7 @@ export async function holdLimit(
   forMs: number,
 ): Promise<void> {
   const { engine } = session;
-  const parameters = [session.offsetMs, turnText(name, key), forMs];
+  const parameters = [session.offsetMs, permitText(name, key), forMs];
   await (engine.service.isOpen
     ? session.service(upsertHold, parameters)
     : session.app(upsertHold, parameters));
@@ -168,7 +168,7 @@ export async function reportToBreakers(
   reports: readonly BreakerReport[],
 ): Promise<BreakerChange[]> {
   const stored = reports.map(({ limit, key, breaker, claim, claimedAt, verdict }) => ({
-    turn: turnText(limit, key),
+    turn: permitText(limit, key),
     job: claim.id,
     seq: claim.claimSeq,
     claimed_at: isoText(claimedAt),
@@ -243,7 +243,7 @@ insert into ${schema}.line_change (line, name) select line, name from changed re
   }),
 };
 
-/** Ends the hold and closes the breaker of the limit key `$1`, as formatted by `turnText`. `$2` is the clock offset. */
+/** Ends the hold and closes the breaker of the limit key `$1`, as formatted by `permitText`. `$2` is the clock offset. */
 const endHoldOfKey: MakeStatement = (schema) =>
   withChangeNote(
     schema,
@@ -258,7 +258,7 @@ export async function changeLimit(
   change: LimitChange,
 ): Promise<boolean> {
   const rows = await (change.kind === 'resume' && change.key
-    ? session.app(endHoldOfKey, [turnText(name, change.key), session.offsetMs])
+    ? session.app(endHoldOfKey, [permitText(name, change.key), session.offsetMs])
     : session.app(CHANGES[change.kind], parametersOf(session, name, change)));
   return rows.length > 0;
 }
@@ -290,10 +290,10 @@ export async function changeKey(
   key: string,
   numbers: LimitNumbers | undefined,
 ): Promise<boolean> {
-  const turn = turnText(name, key);
+  const permit = permitText(name, key);
   const rows = await (numbers
-    ? session.app(setKey, [turn, ...columnsOf(numbers), name])
-    : session.app(clearKey, [turn]));
+    ? session.app(setKey, [permit, ...columnsOf(numbers), name])
+    : session.app(clearKey, [permit]));
   return rows.length > 0;
 }
 

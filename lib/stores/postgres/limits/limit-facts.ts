@@ -4,7 +4,7 @@
  * a tab, and a key.
  */
 import {
-  breakerTurnOf,
+  breakerPermitOf,
   hasActiveTrial,
   holdsLine,
   isForDebounce,
@@ -14,17 +14,20 @@ import {
 } from '../migrations/fragments.js';
 import { STATUS } from '../job-codes.js';
 
-export const limitOfTurn = (turn: string): string => `split_part(${turn}, E'\\t', 1)`;
+export const limitOfPermit = (permit: string): string => `split_part(${permit}, E'\\t', 1)`;
 
 /**
  * Returns SQL for the name of the permit that all jobs of a limit share. It is the limit's name and a tab, with no key
  * after it.
  */
-export const sharedTurn = (name: string): string => `(${name} || E'\\t')`;
+export const sharedPermit = (name: string): string => `(${name} || E'\\t')`;
 
-/** Returns SQL for a number that was set for the key of the permit `turn`, or null. */
-export const ofKey = (schema: string, turn: string, column: 'concurrency' | 'rate_max' | 'rate_ms'): string =>
-  `(select own.${column} from ${schema}.limit_key own where own.turn = ${turn})`;
+/** Returns SQL for a number that was set for the key of the permit `permit`, or null. */
+export const ofKey = (
+  schema: string,
+  permit: string,
+  column: 'concurrency' | 'rate_max' | 'rate_ms',
+): string => `(select own.${column} from ${schema}.limit_key own where own.turn = ${permit})`;
 
 /**
  * Returns SQL for the effective concurrency of the row `r` of `limit_rule`. A value that was set at run time overrides
@@ -37,24 +40,24 @@ export const rateMaxOf = (r: string): string =>
 export const rateMsOf = (r: string): string =>
   `coalesce(${r}.rate_ms, (${r}.declared #>> '{rateLimit,durationMs}')::float8)`;
 
-/** Returns SQL for the effective concurrency of the permit `turn`, whose limit has the row `r` of `limit_rule`. */
-export const concurrencyOfKey = (schema: string, r: string, turn: string): string =>
-  `case when ${isForDebounce(turn)} then 1 else coalesce(${ofKey(schema, turn, 'concurrency')}, ${concurrencyOf(r)}) end`;
+/** Returns SQL for the effective concurrency of the permit `permit`, whose limit has the row `r` of `limit_rule`. */
+export const concurrencyOfKey = (schema: string, r: string, permit: string): string =>
+  `case when ${isForDebounce(permit)} then 1 else coalesce(${ofKey(schema, permit, 'concurrency')}, ${concurrencyOf(r)}) end`;
 
 /**
  * Returns SQL for the name under which a job's limit key is put on hold. That is the name of the job's permit for the
  * rate limit. If all jobs share one rate limit, the name of its concurrency permit is used instead.
  */
-export const holdTurnOf = (turn: string, rateTurn: string): string =>
-  `case when right(${rateTurn}, 1) = E'\\t' then ${turn} else ${rateTurn} end`;
+export const holdPermitOf = (permit: string, ratePermit: string): string =>
+  `case when right(${ratePermit}, 1) = E'\\t' then ${permit} else ${ratePermit} end`;
 
 /**
  * Returns SQL for the time until which a limit key is on hold. Both a hold on the key and a hold on the whole limit
  * count. The value is null if there is no hold.
  */
-export const heldUntil = (schema: string, turn: string, now: string): string => `
+export const heldUntil = (schema: string, permit: string, now: string): string => `
   (select max(h.until) from ${schema}.limit_hold h
-    where h.turn = any (array[${turn}, ${sharedTurn(limitOfTurn(turn))}]) and h.until > ${now})`;
+    where h.turn = any (array[${permit}, ${sharedPermit(limitOfPermit(permit))}]) and h.until > ${now})`;
 
 /**
  * Returns two SQL columns for one key of the limit `r`. `"heldUntil"` is when the hold on the key ends. `"nextFreeAt"`
@@ -63,14 +66,14 @@ export const heldUntil = (schema: string, turn: string, now: string): string => 
 export function freeTimes(
   schema: string,
   r: string,
-  [turn, rateTurn]: readonly [string, string],
+  [permit, ratePermit]: readonly [string, string],
   now: string,
   max: string = rateMaxOf(r),
 ): string {
-  const held = heldUntil(schema, holdTurnOf(turn, rateTurn), now);
-  const rate = `coalesce(${ofKey(schema, rateTurn, 'rate_max')}, ${max}), coalesce(${ofKey(schema, rateTurn, 'rate_ms')}, ${rateMsOf(r)})`;
+  const held = heldUntil(schema, holdPermitOf(permit, ratePermit), now);
+  const rate = `coalesce(${ofKey(schema, ratePermit, 'rate_max')}, ${max}), coalesce(${ofKey(schema, ratePermit, 'rate_ms')}, ${rateMsOf(r)})`;
   return `${held} as "heldUntil",
-  greatest(${held}, (select free_at from ${schema}.rate_room(${rateTurn}, ${rate}, ${now}))) as "nextFreeAt"`;
+  greatest(${held}, (select free_at from ${schema}.rate_room(${ratePermit}, ${rate}, ${now}))) as "nextFreeAt"`;
 }
 
 /** Returns SQL for the scope of the breaker that the row `r` of `limit_rule` declares, or null. */
@@ -83,11 +86,11 @@ export const breakerScopeOf = (r: string): string => `(${r}.declared #>> '{break
 export const openBreakerOf = (
   schema: string,
   scope: string,
-  [turn, rateTurn]: readonly [string, string],
+  [permit, ratePermit]: readonly [string, string],
   now: string,
 ): string => `
   select substr(b.turn, strpos(b.turn, E'\\t') + 1) as key, case when ${hasActiveTrial('b', now)} then b.trial_job end as "trialId"
-    from ${schema}.limit_breaker b where b.is_open and b.turn = ${breakerTurnOf(scope, turn, rateTurn)}`;
+    from ${schema}.limit_breaker b where b.is_open and b.turn = ${breakerPermitOf(scope, permit, ratePermit)}`;
 
 /**
  * Returns a query for the first jobs in one queue (`line`) of jobs that wait for the same permits. It reads up to
@@ -110,7 +113,7 @@ export const blockerOf = (schema: string, line: string): string => `coalesce(
  * small, because its size is bounded by the capacity of the nodes. `kept_until` is set for a handler that keeps its
  * permits after a timeout or a cancel.
  */
-export const turnHolders = (schema: string, now: string): string => `
+export const permitHolders = (schema: string, now: string): string => `
   (select j.id, j.turns, j.rate_turns, null::timestamptz as kept_until from ${schema}.job j
     where j.status = ${STATUS.running} and j.line is not null order by j.bucket)
   union all

@@ -9,8 +9,8 @@ import { batchOf } from '../migrations/fragments.js';
 import { askedAt } from '../query/live-status.js';
 import { type RunQuery, ownTransaction, type PostgresSession } from '../session.js';
 import { isInBatch } from '../steps/batches.js';
-import { concurrencyOfKey, frontOf, limitOfTurn } from './limit-facts.js';
-import { LINE_ORDERS, splitTurn } from './stored-turns.js';
+import { concurrencyOfKey, frontOf, limitOfPermit } from './limit-facts.js';
+import { LINE_ORDERS, splitPermit } from './stored-permits.js';
 import { LINE_ORDER, STATUS, UNDO } from '../job-codes.js';
 
 const MAX_ANCESTORS = 1_000;
@@ -66,7 +66,7 @@ const parentAhead = (schema: string, j: string): string => `
   select h.id, h.line_order from (${frontOf(schema, `${j}.line`, 1)}) f join ${schema}.job h on h.id = any (array[f.id])
    where ${j}.line_order > ${LINE_ORDER.none} and ${j}.status = ${STATUS.waiting} and h.id <> ${j}.id and ${awaitsOnlyChildren(schema, 'h')}
      and (select ${concurrencyOfKey(schema, 'r', `${j}.turns[1]`)} = 1
-            from (select) one left join ${schema}.limit_rule r on r.name = ${limitOfTurn(`${j}.turns[1]`)})
+            from (select) one left join ${schema}.limit_rule r on r.name = ${limitOfPermit(`${j}.turns[1]`)})
    limit 1`;
 
 /**
@@ -117,16 +117,16 @@ export class PostgresWaitGraph implements WaitGraph {
 
   async queuesOfAncestors(jobId: string): Promise<HeldQueue[]> {
     const rows = await this.ask({ text: ancestorsText(this.session.schema) }, [jobId]);
-    return rows.map(({ id, turn }) => ({ jobId: id as string, ...splitTurn(turn as string) }));
+    return rows.map(({ id, turn: permit }) => ({ jobId: id as string, ...splitPermit(permit as string) }));
   }
 
   async linksFrom(jobIds: readonly string[]): Promise<WaitLink[]> {
     const { schema, offsetMs } = this.session;
     const rows = await this.ask({ text: linksText(schema) }, [offsetMs, jobIds]);
-    return rows.map(({ id, waits_for: waitsFor, turn, line_order: order }) => {
+    return rows.map(({ id, waits_for: waitsFor, turn: permit, line_order: order }) => {
       const link = { jobId: id as string, waitsFor: waitsFor as string };
-      if (turn === null) return link;
-      const { limit, key } = splitTurn(turn as string);
+      if (permit === null) return link;
+      const { limit, key } = splitPermit(permit as string);
       const holds = LINE_ORDERS[Number(order)] === 'held';
       return { ...link, limit, ...(key && { key }), ...(holds && { holdsWhenPaused: holds }) };
     });

@@ -16,13 +16,13 @@ import {
   breakerScopeOf,
   freeTimes,
   frontOf,
-  limitOfTurn,
+  limitOfPermit,
   rateMaxOf,
   reviveTimes,
-  sharedTurn,
-  turnHolders,
+  sharedPermit,
+  permitHolders,
 } from './limit-facts.js';
-import { orderedLineOf } from './stored-turns.js';
+import { orderedLineOf } from './stored-permits.js';
 
 /** When the jobs that wait for limits are counted, at most this many of the limits' per-key queues are read. */
 const MAX_KEY_QUEUES = 12_000;
@@ -67,7 +67,7 @@ export async function limitNames(session: PostgresSession): Promise<string[]> {
  */
 function counting(schema: string, subjects: string, ownLine = 'null::uuid'): string {
   const nextLine = (after: string): string => `
-    select j.line, ${limitOfTurn('j.turns[1]')} as name from ${schema}.job j where ${standsInLine('j')} and ${after}
+    select j.line, ${limitOfPermit('j.turns[1]')} as name from ${schema}.job j where ${standsInLine('j')} and ${after}
      order by j.line, ${placeOf('j')}, j.id limit 1`;
   return `
 ${survey(schema, 'live', `case when ${isWaiting('j', NOW)} then j.turns end as turns, j.rate_turns`, DEFAULT_READ_BUDGET)},
@@ -84,7 +84,7 @@ shares as materialized (
   select ${ownLine}, ${MAX_QUEUED_JOBS_READ} where ${ownLine} is not null and ${IS_ESTIMATED}
 ),
 seen as (
-  select turns, rate_turns, 1 as running, 0 as in_lines, false as is_cut, 0::bigint as weight from (${turnHolders(schema, NOW)}) j
+  select turns, rate_turns, 1 as running, 0 as in_lines, false as is_cut, 0::bigint as weight from (${permitHolders(schema, NOW)}) j
   union all
   select j.turns, j.rate_turns, 0, ${isWaiting('j', NOW)}::int, j.no > s.most, 0 from shares s cross join lateral (
     select f.*, row_number() over () as no from (${frontOf(schema, 's.line', 's.most + 1', `${placeOf('q')} <= ${NOW}`)}) f) j
@@ -114,9 +114,9 @@ const COUNTED = `coalesce(c.running, 0) as running, coalesce(c.waiting, 0) as wa
 const isKeyed = (part: keyof StoredDeclaration['keyed']): string =>
   `(r.declared #>> '{keyed,${part}}')::boolean`;
 
-/** Returns SQL for when the breaker `turn` of the limit `r` has opened. Null if it is closed or no longer declared. */
-const openedAtOf = (schema: string, turn: string): string =>
-  `(select b.opened_at from ${schema}.limit_breaker b where b.turn = ${turn} and b.is_open and ${breakerScopeOf('r')} is not null)`;
+/** Returns SQL for when the breaker `permit` of the limit `r` has opened. Null if it is closed or no longer declared. */
+const openedAtOf = (schema: string, permit: string): string =>
+  `(select b.opened_at from ${schema}.limit_breaker b where b.turn = ${permit} and b.is_open and ${breakerScopeOf('r')} is not null)`;
 
 /**
  * Lists the limit named `$2`, or all limits if `$2` is null. `$1` is the clock offset. `nextFreeAt` is the time when
@@ -124,13 +124,13 @@ const openedAtOf = (schema: string, turn: string): string =>
  */
 const selectLimits: MakeStatement = (schema) => ({
   text: `
-with recursive ${counting(schema, `select ${limitOfTurn('turn')} from unnest(j.turns) as turn`)}
+with recursive ${counting(schema, `select ${limitOfPermit('turn')} from unnest(j.turns) as turn`)}
 select json_strip_nulls(to_json(f))::text as row from (
   select r.name, r.declared, r.concurrency, r.rate_max as max, r.rate_ms as "durationMs", r.paused_at as "pausedAt", ${COUNTED},
          case when r.has_key_numbers then (select nullif(count(*), 0) from ${schema}.limit_key k where ${isOfLimit('k.turn', 'r.name')}) end as "changedKeys",
-         ${openedAtOf(schema, sharedTurn('r.name'))} as "openedAt",
-         (select count(*) from ${schema}.limit_breaker b where b.is_open and ${isOfLimit('b.turn', 'r.name')} and b.turn <> ${sharedTurn('r.name')}) as "openKeys",
-         ${freeTimes(schema, 'r', [sharedTurn('r.name'), sharedTurn('r.name')], NOW, `case when not ${isKeyed('rateLimit')} then ${rateMaxOf('r')} end`)}
+         ${openedAtOf(schema, sharedPermit('r.name'))} as "openedAt",
+         (select count(*) from ${schema}.limit_breaker b where b.is_open and ${isOfLimit('b.turn', 'r.name')} and b.turn <> ${sharedPermit('r.name')}) as "openKeys",
+         ${freeTimes(schema, 'r', [sharedPermit('r.name'), sharedPermit('r.name')], NOW, `case when not ${isKeyed('rateLimit')} then ${rateMaxOf('r')} end`)}
     from ${schema}.limit_rule r left join counts c on c.subject = r.name
    where $2::text is null or r.name = $2::text
 ) f order by f.name`,
@@ -186,13 +186,13 @@ export async function listLimits(session: PostgresSession, name?: string): Promi
  * listed even if they have no live jobs. Among keys without jobs, the stopped keys come first.
  */
 const selectKeys: MakeStatement = (schema) => {
-  const shared = sharedTurn('$2::text');
+  const shared = sharedPermit('$2::text');
   const asked = `(${shared} || $4::text)`;
   const subjects = `
     select k.turn from unnest(j.turns, j.rate_turns) as t (turn, rate_turn),
            unnest(array[t.turn, nullif(nullif(t.rate_turn, t.turn), ${shared})]) as k (turn)
      where starts_with(k.turn, ${shared})`;
-  const rateTurn = `case when ${isKeyed('concurrency')} and not ${isKeyed('rateLimit')} then ${shared} else k.turn end`;
+  const ratePermit = `case when ${isKeyed('concurrency')} and not ${isKeyed('rateLimit')} then ${shared} else k.turn end`;
   return {
     text: `
 with recursive ${counting(schema, subjects, orderedLineOf(asked))},
@@ -218,7 +218,7 @@ chosen as materialized (
 select json_strip_nulls(to_json(f))::text as row from (
   select substr(k.turn, length(${shared}) + 1) as key, k.running, k.waiting, k.approximate, k.is_idle,
          n.concurrency, n.rate_max as max, n.rate_ms as "durationMs", ${openedAtOf(schema, `nullif(k.turn, ${shared})`)} as "openedAt",
-         ${blockerOf(schema, orderedLineOf('k.turn'))} as "heldBy", ${freeTimes(schema, 'r', ['k.turn', rateTurn], NOW)}
+         ${blockerOf(schema, orderedLineOf('k.turn'))} as "heldBy", ${freeTimes(schema, 'r', ['k.turn', ratePermit], NOW)}
     from chosen k left join ${schema}.limit_rule r on r.name = $2::text left join ${schema}.limit_key n on n.turn = k.turn
 ) f order by f.running + f.waiting desc, f.is_idle, f.key collate "C"`,
   };

@@ -35,7 +35,7 @@ const levelOf = (priority: string, dueAt: string): string =>
   `${priority} + case when boost_ms = 0 then 0 else least(floor(date_part('epoch', clock - ${dueAt}) * 1000 / boost_ms), ${MAX_BOOSTS})::int end`;
 
 /** Which of the node's limits a turn is of; null for one that it does not have. */
-const limitOf = (turn: string): string => `array_position(limit_names, split_part(${turn}, E'\\t', 1))`;
+const limitOf = (permit: string): string => `array_position(limit_names, split_part(${permit}, E'\\t', 1))`;
 
 const streamOf = (name: string, lane: string, priority: string): string =>
   `hashtextextended(${name} || E'\\t' || ${lane} collate "C", ${priority})`;

@@ -29,12 +29,12 @@ create index if not exists limit_breaker_trial on $schema$.limit_breaker (turn) 
 `;
 
 /** SQL for the `turn` of the breaker that applies to a job's permit. Null if `scope` is null. */
-export const breakerTurnOf = (scope: string, turn: string, rateTurn: string): string =>
-  `case ${scope} when 'all' then split_part(${turn}, E'\\t', 1) || E'\\t' when 'key' then ${turn} when 'rateKey' then ${rateTurn} end`;
+export const breakerPermitOf = (scope: string, permit: string, ratePermit: string): string =>
+  `case ${scope} when 'all' then split_part(${permit}, E'\\t', 1) || E'\\t' when 'key' then ${permit} when 'rateKey' then ${ratePermit} end`;
 
 /** SQL condition: the permit `turn` belongs to the limit `name`. The condition can use an index. */
-export const isOfLimit = (turn: string, name: string): string =>
-  `${turn} >= ${name} || E'\\t' and ${turn} < ${name} || E'\\n'`;
+export const isOfLimit = (permit: string, name: string): string =>
+  `${permit} >= ${name} || E'\\t' and ${permit} < ${name} || E'\\n'`;
 
 /** SQL condition: the breaker `b` has a trial that is running, or whose report may still arrive. */
 export const hasActiveTrial = (b: string, now: string): string =>
@@ -53,7 +53,7 @@ begin
   return query
     select b.turn collate "default" from limit_breaker b
      where b.is_open and b.turn = any (array(
-       select ${breakerTurnOf("breakers ->> split_part(t.turn, E'\\t', 1)", 't.turn', 'coalesce(t.rate_turn, t.turn)')} collate "C"
+       select ${breakerPermitOf("breakers ->> split_part(t.turn, E'\\t', 1)", 't.turn', 'coalesce(t.rate_turn, t.turn)')} collate "C"
          from unnest(turns, rate_turns) as t (turn, rate_turn)));
 end
 $ratchet$;

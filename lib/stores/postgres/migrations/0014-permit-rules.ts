@@ -6,15 +6,15 @@
 import { DEBOUNCE_SUFFIX, FEATURE_LIMIT } from './frozen.js';
 
 /** SQL for the position of a permit's limit in `limit_names`. Null if the node does not declare that limit. */
-export const limitOf = (turn: string): string =>
-  `array_position(limit_names, split_part(${turn}, E'\\t', 1))`;
+export const limitOf = (permit: string): string =>
+  `array_position(limit_names, split_part(${permit}, E'\\t', 1))`;
 
 /** SQL condition: the permit belongs to the hidden limit of a debounced job. */
-export const isForDebounce = (turn: string): string =>
-  `(split_part(${turn}, E'\\t', 1) collate "C" like '%${DEBOUNCE_SUFFIX}')`;
+export const isForDebounce = (permit: string): string =>
+  `(split_part(${permit}, E'\\t', 1) collate "C" like '%${DEBOUNCE_SUFFIX}')`;
 
 /** SQL condition: the permit reserves a job for the nodes that know a feature. */
-export const isForFeature = (turn: string): string => `starts_with(${turn}, E'${FEATURE_LIMIT}\\t')`;
+export const isForFeature = (permit: string): string => `starts_with(${permit}, E'${FEATURE_LIMIT}\\t')`;
 
 /**
  * SQL condition: a node with the variable `features` may run the job or key queue `j`. The permits for features come
@@ -28,27 +28,27 @@ export const featuresOf = (b: string): string =>
   `(select n.features from node n where n.id = ${b}.node_id and n.epoch = ${b}.node_epoch)`;
 
 /** SQL for a column of the permit's row in `limit_key`. The row is only read if some key has its own numbers. */
-const ofKey = (turn: string, column: string): string =>
-  `case when has_key_numbers then (key_numbers(${turn})).${column} end`;
+const ofKey = (permit: string, column: string): string =>
+  `case when has_key_numbers then (key_numbers(${permit})).${column} end`;
 
 /**
  * SQL for the number of jobs that may hold a permit at once, or null if unlimited. The limit of a debounced job also
  * applies on a node that does not declare it.
  */
-export const concurrencyAt = (turn: string, no = limitOf(turn)): string =>
-  `coalesce(${ofKey(turn, 'concurrency')}, numbers[${no}], case when ${isForDebounce(turn)} then 1 end)`;
+export const concurrencyAt = (permit: string, no = limitOf(permit)): string =>
+  `coalesce(${ofKey(permit, 'concurrency')}, numbers[${no}], case when ${isForDebounce(permit)} then 1 end)`;
 
 /** SQL for the number of starts that a permit's rate allows, or null if there is no rate. */
-export const rateAt = (turn: string, no = limitOf(turn)): string =>
-  `coalesce(${ofKey(turn, 'rate_max')}, rates[${no}])`;
+export const rateAt = (permit: string, no = limitOf(permit)): string =>
+  `coalesce(${ofKey(permit, 'rate_max')}, rates[${no}])`;
 
 /** SQL for how long the starts under a permit's rate are kept, in milliseconds. */
-export const keptSpanAt = (turn: string): string =>
-  `greatest(${ofKey(turn, 'rate_ms')}, kept_spans[${limitOf(turn)}])`;
+export const keptSpanAt = (permit: string): string =>
+  `greatest(${ofKey(permit, 'rate_ms')}, kept_spans[${limitOf(permit)}])`;
 
 /** SQL for a row `(room, free_at)`, which says how many starts the rate and the holds of a permit allow. */
-export const rateRoomAt = (turn: string): string =>
-  `rate_room(${turn}, ${rateAt(turn)}, coalesce(${ofKey(turn, 'rate_ms')}, spans[${limitOf(turn)}]), clock)`;
+export const rateRoomAt = (permit: string): string =>
+  `rate_room(${permit}, ${rateAt(permit)}, coalesce(${ofKey(permit, 'rate_ms')}, spans[${limitOf(permit)}]), clock)`;
 
 export const PERMIT_FUNCTIONS = `
 -- True if "features" has every feature for which a job with these permits is reserved.

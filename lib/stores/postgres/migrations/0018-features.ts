@@ -13,7 +13,7 @@ export const featureLockKey = (table: string): string =>
 /** SQL for the start of every permit that reserves a job. */
 export const RESERVED_PREFIX = `E'${FEATURE_LIMIT}\\t'`;
 
-/** Returns SQL for the key queue of a job that has no limit, and is reserved with `permits`. This matches `turnFields`. */
+/** Returns SQL for the key queue of a job that has no limit, and is reserved with `permits`. This matches `permitFields`. */
 export function reservedQueueOf(job: string, permits: string): string {
   const parts = [
     `${job}.name`,

@@ -7,7 +7,7 @@
  */
 export { holdsLine, placeOf, standsInLine } from './0010-limits.js';
 export { batchOf, withTail } from './0011-steps.js';
-export { breakerTurnOf, hasActiveTrial, isOfLimit } from './0014-breakers.js';
+export { breakerPermitOf, hasActiveTrial, isOfLimit } from './0014-breakers.js';
 export { keptPermits } from './0014-candidates.js';
 export { isForDebounce, isForFeature } from './0014-permit-rules.js';
 export { discardedKey } from './0018-discard.js';

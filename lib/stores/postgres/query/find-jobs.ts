@@ -10,7 +10,7 @@ import { isoText } from '../../../jobs/json-writer.js';
 import type { FoundJobs, JobQuery, PageRequest, TimeRange } from '../../../store/jobs/job-control.js';
 import { PENDING, SUSPECT, WAITING } from '../cluster/lanes.js';
 import { SHOWN } from '../job-columns.js';
-import { turnText } from '../limits/stored-turns.js';
+import { permitText } from '../limits/stored-permits.js';
 import type { PostgresSession } from '../session.js';
 import { columnsOf, estimatedBytes } from '../sql.js';
 import { withoutMark } from '../version-marks.js';
@@ -133,12 +133,12 @@ export function conditionOn(place: JobPlace, query: JobQuery, parameters: Parame
     );
   }
   if (query.limit !== undefined) {
-    const turn = parameters.add(turnText(query.limit, query.limitKey ?? ''), 'text');
+    const permit = parameters.add(permitText(query.limit, query.limitKey ?? ''), 'text');
     conditions.push(
       `${column('line')} is not null`,
       query.limitKey === undefined
-        ? `exists (select from unnest(${column('turns')}) as turn where starts_with(turn, ${turn}))`
-        : `${turn} = any (${column('turns')} || ${column('rate_turns')})`,
+        ? `exists (select from unnest(${column('turns')}) as turn where starts_with(turn, ${permit}))`
+        : `${permit} = any (${column('turns')} || ${column('rate_turns')})`,
     );
   }
   return conditions.length === 0 ? 'true' : conditions.join(' and ');

@@ -8,7 +8,7 @@ import type { WaitBranch } from '../../../store/steps/step-store.js';
 import {
   MAX_BEHIND,
   MAX_WAITS,
-  type TurnFacts,
+  type PermitFacts,
   waitingAtStep,
   type WaitingFacts,
   waitingForOf,
@@ -20,12 +20,12 @@ import {
   concurrencyOfKey,
   freeTimes,
   frontOf,
-  limitOfTurn,
+  limitOfPermit,
   openBreakerOf,
   reviveTimes,
-  turnHolders,
+  permitHolders,
 } from '../limits/limit-facts.js';
-import { decodeTurns, LINE_ORDERS } from '../limits/stored-turns.js';
+import { decodePermits, LINE_ORDERS } from '../limits/stored-permits.js';
 import { isForDebounce, placeOf } from '../migrations/fragments.js';
 import { type RunQuery, ownTransaction, type PostgresSession } from '../session.js';
 import { askedAt, isAtWait } from './live-status.js';
@@ -46,7 +46,7 @@ held as materialized (
   select jsonb_object_agg(turn, holding) as turns from (
     select turn, jsonb_build_object('running', count(*), 'holders', (array_agg(id order by id))[1:${MAX_BEHIND}],
              'keptBy', (array_agg(id order by id) filter (where kept_until is not null))[1:${MAX_BEHIND}], 'keptUntil', min(kept_until)) as holding
-      from (${turnHolders(schema, NOW)}) j, unnest(j.turns) as turn
+      from (${permitHolders(schema, NOW)}) j, unnest(j.turns) as turn
      where j.kept_until is not null or j.id not in (select id from asked) group by turn) t
 )
 select json_strip_nulls(to_json(f))::text as facts from (
@@ -56,7 +56,7 @@ select json_strip_nulls(to_json(f))::text as facts from (
                     select ${concurrencyOfKey(schema, 'r', 't.turn')} as concurrency, r.paused_at is not null as paused,
                            (select to_jsonb(o) from (${openBreakerOf(schema, breakerScopeOf('r'), ['t.turn', 't.rate_turn'], NOW)}) o) as breaker,
                            ${freeTimes(schema, 'r', ['t.turn', 't.rate_turn'], NOW)}
-                      from (select) one left join ${schema}.limit_rule r on r.name = ${limitOfTurn('t.turn')}
+                      from (select) one left join ${schema}.limit_rule r on r.name = ${limitOfPermit('t.turn')}
                      where r.name is not null or ${isForDebounce('t.turn')}) s) order by t.no)
             from unnest(a.turns, coalesce(a.rate_turns, a.turns)) with ordinality as t (turn, rate_turn, no)) as limits
     from asked a cross join lateral (
@@ -78,7 +78,7 @@ interface StoredWaits {
   readonly branches: readonly (Pick<WaitBranch, 'step' | 'signal' | 'key'> & { readonly until?: string })[];
 }
 
-interface StoredFacts extends Omit<WaitingFacts, 'turns' | 'order'> {
+interface StoredFacts extends Omit<WaitingFacts, 'permits' | 'order'> {
   readonly id: string;
   readonly line_order: number;
   readonly turns: readonly string[];
@@ -87,7 +87,7 @@ interface StoredFacts extends Omit<WaitingFacts, 'turns' | 'order'> {
    * The state of each limit that the job must pass, in the same order as `turns`. An entry is null if no node has
    * declared that limit.
    */
-  readonly limits: readonly (Partial<TurnFacts> | null)[];
+  readonly limits: readonly (Partial<PermitFacts> | null)[];
 }
 
 /**
@@ -112,11 +112,14 @@ export async function whatJobsWaitFor(
         }));
         return [stored.id, waitingAtStep(branches)];
       }
-      const turns = decodeTurns(stored.turns, stored.rate_turns ?? null).map((turn, index) => ({
-        ...turn,
+      const permits = decodePermits(stored.turns, stored.rate_turns ?? null).map((permit, index) => ({
+        ...permit,
         ...stored.limits[index],
       }));
-      return [stored.id, waitingForOf({ ...stored, turns, order: LINE_ORDERS[stored.line_order] ?? 'none' })];
+      return [
+        stored.id,
+        waitingForOf({ ...stored, permits, order: LINE_ORDERS[stored.line_order] ?? 'none' }),
+      ];
     }),
   );
 }

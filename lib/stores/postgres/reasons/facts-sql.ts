@@ -7,7 +7,7 @@ import { EXTRAS_KEY } from '../../../jobs/job-extras.js';
 import { FEATURE_WANTED_MS, MAX_COUNTED } from '../../../store/operations/reason-store.js';
 import { NOTES } from '../../../store/steps/step-store.js';
 import { PENDING, pendingLanes, WAITING } from '../cluster/lanes.js';
-import { frontOf, limitOfTurn } from '../limits/limit-facts.js';
+import { frontOf, limitOfPermit } from '../limits/limit-facts.js';
 import { holdsLine, isForDebounce, RESERVED_PREFIX } from '../migrations/fragments.js';
 import { isAtWait, viewStatus } from '../query/live-status.js';
 import { type MakeStatement, storeClock } from '../sql.js';
@@ -206,7 +206,7 @@ select ${NOW} as now, $2::text as schema,
                      (array_agg(id order by scheduled_at, id))[1] as "exampleId"
                 from sampled where not at_wait group by name, version, "hasSteps", "hashedVersion", features, lane, priority, limited order by "dueAt"`)} as waiting,
        exists (select from ${schema}.limit_rule where paused_at is not null) as "hasPausedLimit",
-       ${jsonArray(`select ${limitOfTurn('d.turn')} as limit, nullif(substr(d.turn, strpos(d.turn, E'\\t') + 1), '') as key,
+       ${jsonArray(`select ${limitOfPermit('d.turn')} as limit, nullif(substr(d.turn, strpos(d.turn, E'\\t') + 1), '') as key,
                      d.id as "jobId", d.ended_at as "failedAt"
                 from (select distinct on (d.line) d.* from (
                         select d.id, d.line, d.turns[1] as turn, d.ended_at from ${schema}.dead_letter d

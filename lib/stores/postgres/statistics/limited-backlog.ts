@@ -16,13 +16,13 @@ import {
   breakerScopeOf,
   concurrencyOf,
   heldUntil,
-  holdTurnOf,
-  limitOfTurn,
+  holdPermitOf,
+  limitOfPermit,
   ofKey,
   openBreakerOf,
   rateMaxOf,
   rateMsOf,
-  turnHolders,
+  permitHolders,
 } from '../limits/limit-facts.js';
 import { isForDebounce, placeOf, standsInLine } from '../migrations/fragments.js';
 import { askedAt } from '../query/live-status.js';
@@ -102,8 +102,8 @@ interface Facts {
 }
 
 const NOW = askedAt('$1');
-const ruleOf = (turn: string, field: string, type = 'int'): string =>
-  `((select by_name from rules) -> ${limitOfTurn(turn)} ->> '${field}')::${type}`;
+const ruleOf = (permit: string, field: string, type = 'int'): string =>
+  `((select by_name from rules) -> ${limitOfPermit(permit)} ->> '${field}')::${type}`;
 
 /**
  * Reads the first jobs that wait for each combination of limit keys, and the number of free permits. A permit id starts
@@ -120,15 +120,15 @@ const selectFronts: MakeStatement = (schema) => {
   const nextKeyQueue = (which: string): string => `
     select j.line, j.line_order, j.turns[1] as turn from ${schema}.job j where ${standsInLine('j')} and ${which}
      order by j.line, ${placeOf('j')}, j.id limit 1`;
-  const ownNumber = (turn: string, column: Parameters<typeof ofKey>[2]): string =>
-    `case when ${ruleOf(turn, 'hasKeyNumbers', 'boolean')} then ${ofKey(schema, turn, column)} end`;
-  const concurrency = (turn: string): string =>
-    `coalesce(${ownNumber(turn, 'concurrency')}, ${ruleOf(turn, 'concurrency')}, case when ${isForDebounce(turn)} then 1 end)`;
+  const ownNumber = (permit: string, column: Parameters<typeof ofKey>[2]): string =>
+    `case when ${ruleOf(permit, 'hasKeyNumbers', 'boolean')} then ${ofKey(schema, permit, column)} end`;
+  const concurrency = (permit: string): string =>
+    `coalesce(${ownNumber(permit, 'concurrency')}, ${ruleOf(permit, 'concurrency')}, case when ${isForDebounce(permit)} then 1 end)`;
   const scope = ruleOf('t.turn', 'breaker', 'text');
   const isStopped = `exists (
     select from unnest(q.turns, q.rate_turns) as t (turn, rate_turn)
      where ${ruleOf('t.turn', 'paused', 'boolean')}
-        or ((select has_holds from rules) and ${heldUntil(schema, holdTurnOf('t.turn', 't.rate_turn'), NOW)} is not null)
+        or ((select has_holds from rules) and ${heldUntil(schema, holdPermitOf('t.turn', 't.rate_turn'), NOW)} is not null)
         or (${scope} is not null and (select "trialId" from (${openBreakerOf(schema, scope, ['t.turn', 'coalesce(t.rate_turn, t.turn)'], NOW)}) o) is not null))`;
   return {
     text: `
@@ -177,7 +177,7 @@ fronts as materialized (
 free (permit, jobs) as (
   select 'c' || turn, ${concurrency('t.turn')} - sum(taken)
     from (select unnest(turns) collate "C" as turn, 0 as taken from fronts where ready > 0
-          union all select unnest(j.turns), 1 from (${turnHolders(schema, NOW)}) j) t
+          union all select unnest(j.turns), 1 from (${permitHolders(schema, NOW)}) j) t
    group by turn having min(taken) = 0
   union all
   select 'r' || turn, case when (select true from ${schema}.limit_start s where s.turn = t.turn order by s.turn, s.last_no limit 1)

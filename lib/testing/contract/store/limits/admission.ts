@@ -19,8 +19,8 @@ export function describeConcurrency({ it, itWith, expect }: Cases): void {
     const [id] = await limited.insert(1, 'a', { limitKey: 'a', payload: JSON.stringify(payload) });
     expect(await scene.node.claim()).toEqual([]);
     const job = await limited.admitOne();
-    const { turns } = limited.turns('a');
-    expect(job).toMatchObject({ id, begun: true, executions: 1, payload, turns, limitKey: 'a' });
+    const { turns: permits } = limited.turns('a');
+    expect(job).toMatchObject({ id, begun: true, executions: 1, payload, turns: permits, limitKey: 'a' });
     expect((await scene.node.settle(job, SUCCEEDED)).recorded).toEqual([id]);
     const { nextDueInMs, pendingInMs, ...answer } = await limited.admit();
     expect(answer).toMatchObject({

@@ -1,6 +1,6 @@
 /** Helpers for the contract cases about limits. They declare limits, and claim jobs with `admit`, as a worker does. */
 import type { LimitOrder } from '../../../../jobs/limits.js';
-import type { JobTurns } from '../../../../jobs/turns.js';
+import type { JobPermits } from '../../../../jobs/permits.js';
 import type { ClaimedJob } from '../../../../store/queue/exchange.js';
 import type {
   AdmissionAnswer,
@@ -64,12 +64,12 @@ export class Limited {
     return new Limited(scene, this.shapes);
   }
 
-  turns(key = ''): JobTurns {
-    const turns = this.shapes.map(({ name = LIMIT, isKeyed }) => {
+  turns(key = ''): JobPermits {
+    const permits = this.shapes.map(({ name = LIMIT, isKeyed }) => {
       const own = isKeyed ? key : '';
       return { limit: name, key: own, rateKey: own };
     });
-    return { turns, order: this.shapes[0]?.order ?? 'none' };
+    return { turns: permits, order: this.shapes[0]?.order ?? 'none' };
   }
 
   async insert(count: number, key = '', overrides: Partial<NewJob> = {}): Promise<string[]> {

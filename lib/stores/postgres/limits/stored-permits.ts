@@ -4,7 +4,7 @@
  */
 import { hash } from 'node:crypto';
 import type { LimitOrder } from '../../../jobs/limits.js';
-import type { JobTurns, Turn } from '../../../jobs/turns.js';
+import type { JobPermits, Permit } from '../../../jobs/permits.js';
 import type { NewJob } from '../../../store/jobs/new-job.js';
 
 /**
@@ -13,16 +13,16 @@ import type { NewJob } from '../../../store/jobs/new-job.js';
  */
 export const LINE_ORDERS: readonly LimitOrder[] = ['none', 'kept', 'held'];
 
-/** The columns that `turnFields` writes, with their SQL types. */
-export const TURN_COLUMNS_TYPED = 'line uuid, line_order smallint, turns text[], rate_turns text[]';
+/** The columns that `permitFields` writes, with their SQL types. */
+export const PERMIT_COLUMNS_TYPED = 'line uuid, line_order smallint, turns text[], rate_turns text[]';
 
 /**
  * Joins a limit name and a key into the stored name of a permit. A tab is a safe separator, because limit names cannot
  * contain tabs.
  */
-export const turnText = (limit: string, key: string): string => `${limit}\t${key}`;
+export const permitText = (limit: string, key: string): string => `${limit}\t${key}`;
 
-export function splitTurn(text: string): { readonly limit: string; readonly key: string } {
+export function splitPermit(text: string): { readonly limit: string; readonly key: string } {
   const tab = text.indexOf('\t');
   return { limit: text.slice(0, tab), key: text.slice(tab + 1) };
 }
@@ -31,28 +31,28 @@ export function splitTurn(text: string): { readonly limit: string; readonly key:
  * Ordered jobs wait in one queue for each limit and key. Returns the id of that queue. For a job with several limits,
  * pass its first limit.
  */
-export const orderedLine = (limit: string, key: string): string => idOf(turnText(limit, key));
+export const orderedLine = (limit: string, key: string): string => idOf(permitText(limit, key));
 
 /** Returns SQL that computes the same id as `orderedLine`, from the stored name of a permit. */
-export const orderedLineOf = (turn: string): string =>
-  `left(encode(sha256(convert_to(${turn}, 'UTF8')), 'hex'), 32)::uuid`;
+export const orderedLineOf = (permit: string): string =>
+  `left(encode(sha256(convert_to(${permit}, 'UTF8')), 'hex'), 32)::uuid`;
 
 /**
  * Returns the limit columns of a waiting job as the fields of a JSON object, without the braces. The column `line`
  * identifies the queue in which the job waits. Unordered jobs share a queue only if they have the same name, version,
  * lane, priority and limit keys. So if the first job of a queue cannot start, no other job in that queue can.
  */
-export function turnFields(
+export function permitFields(
   { name, version, lane, priority }: Pick<NewJob, 'name' | 'version' | 'lane' | 'priority'>,
-  { turns, order }: JobTurns,
+  { turns: permits, order }: JobPermits,
 ): string {
-  const list = (keyOf: (turn: Turn) => string): string =>
-    `[${turns.map((turn) => JSON.stringify(turnText(turn.limit, keyOf(turn)))).join()}]`;
+  const list = (keyOf: (permit: Permit) => string): string =>
+    `[${permits.map((permit) => JSON.stringify(permitText(permit.limit, keyOf(permit)))).join()}]`;
   const keys = list(({ key }) => key);
-  const rateKeys = turns.every(({ key, rateKey }) => key === rateKey)
+  const rateKeys = permits.every(({ key, rateKey }) => key === rateKey)
     ? 'null'
     : list(({ rateKey }) => rateKey);
-  const [first] = turns;
+  const [first] = permits;
   const line =
     order !== 'none' && first
       ? orderedLine(first.limit, first.key)
@@ -60,10 +60,10 @@ export function turnFields(
   return `"line":"${line}","line_order":${LINE_ORDERS.indexOf(order)},"turns":${keys},"rate_turns":${rateKeys}`;
 }
 
-export function decodeTurns(turns: readonly string[], rateTurns: readonly string[] | null): Turn[] {
-  return turns.map((text, index) => {
-    const { limit, key } = splitTurn(text);
-    return { limit, key, rateKey: rateTurns?.[index]?.slice(limit.length + 1) ?? key };
+export function decodePermits(permits: readonly string[], ratePermits: readonly string[] | null): Permit[] {
+  return permits.map((text, index) => {
+    const { limit, key } = splitPermit(text);
+    return { limit, key, rateKey: ratePermits?.[index]?.slice(limit.length + 1) ?? key };
   });
 }
 

@@ -1,5 +1,5 @@
 /**
- * Computes the permits (`turns`) that a job needs before it may start. A job needs one permit from each of its limits,
+ * Computes the permits that a job needs before it may start. A job needs one permit from each of its limits,
  * for a key that is derived from its payload. The client calls this at enqueue, and the worker checks the permits of a
  * claimed job. This file does no I/O.
  */
@@ -36,6 +36,10 @@ export interface JobTurns {
   readonly delayMs?: number;
 }
 
+/** `Turn`, `JobTurns` and the field `turns` are published, so they keep their names. The engine uses these two instead. */
+export type Permit = Turn;
+export type JobPermits = JobTurns;
+
 /**
  * Under a limit, a job that resumes after a sleep or a signal normally starts before the other queued jobs. After this
  * many executions it sometimes loses that advantage, because it may be polling in a loop for a job that is queued
@@ -54,7 +58,7 @@ export const FAIR_ROUND_EVERY = 4;
  * A hold on one key of a limit keeps the jobs with that key from starting. Returns the key whose hold applies to this
  * job. This is the job's `rateLimit` key, or its `concurrency` key if all jobs share the rate.
  */
-export function holdKeyOf({ key, rateKey }: Pick<Turn, 'key' | 'rateKey'>): string {
+export function holdKeyOf({ key, rateKey }: Pick<Permit, 'key' | 'rateKey'>): string {
   return rateKey || key;
 }
 
@@ -63,8 +67,8 @@ function hasKeyFunction({ limits = [] }: JobDefinition): boolean {
   return limits.some((limit) => !isForDebounce(limit) && keyFunctionsOf(limit).some(Boolean));
 }
 
-/** True if `turnsOf` will call a key function, and so needs the decoded payload. */
-export function needsPayloadForTurns(definition: JobDefinition, limitKey: string | undefined): boolean {
+/** True if `permitsOf` will call a key function, and so needs the decoded payload. */
+export function needsPayloadForPermits(definition: JobDefinition, limitKey: string | undefined): boolean {
   return definition.debounce !== undefined || (limitKey === undefined && hasKeyFunction(definition));
 }
 
@@ -86,15 +90,15 @@ export function takesLimitKey(definition: JobDefinition): boolean {
  * @param payload - The payload as the handler receives it.
  * @throws InvalidLimitKeyError if a key function throws or returns an invalid key.
  */
-export function turnsOf(
+export function permitsOf(
   definition: JobDefinition,
   payload: unknown,
   limitKey?: string,
-): JobTurns | undefined {
+): JobPermits | undefined {
   const { limits, name } = definition;
   if (!limits) return undefined;
   const ownKey = limitKey === undefined || hasKeyFunction(definition) ? '' : limitKey;
-  const turns = limits.map((limit): Turn => {
+  const permits = limits.map((limit): Permit => {
     const [by, rateBy] = keyFunctionsOf(limit);
     // A `limitKey` must not replace the key of `debounce`, or calls with different keys would be merged.
     const givenKey = isForDebounce(limit) ? undefined : limitKey;
@@ -103,40 +107,40 @@ export function turnsOf(
     const key = keyBy(by);
     return { limit: limit.name, key, rateKey: rateBy === by ? key : keyBy(rateBy) };
   });
-  return { turns, order: limits[0]?.concurrency?.order ?? 'none' };
+  return { turns: permits, order: limits[0]?.concurrency?.order ?? 'none' };
 }
 
 /**
- * Like `turnsOf`, but for a stored job, whose payload must be decoded first. Rejects if the decoding or a key function
+ * Like `permitsOf`, but for a stored job, whose payload must be decoded first. Rejects if the decoding or a key function
  * fails.
  */
-export async function turnsOfStored(
+export async function permitsOfStored(
   definition: JobDefinition,
   job: {
     payload: unknown;
     version: number;
     limitKey?: string | undefined;
-    turns?: readonly Turn[] | undefined;
+    turns?: readonly Permit[] | undefined;
   },
-): Promise<JobTurns | undefined> {
+): Promise<JobPermits | undefined> {
   const { debounce } = definition;
-  const needsPayload = needsPayloadForTurns(definition, job.limitKey);
+  const needsPayload = needsPayloadForPermits(definition, job.limitKey);
   const payload = needsPayload ? await decodePayload(definition, job.payload, job.version) : undefined;
-  const turns = turnsOf(definition, payload, job.limitKey);
+  const permits = permitsOf(definition, payload, job.limitKey);
   const wasDebounced = job.turns?.[0]?.limit.endsWith(DEBOUNCE_SUFFIX);
-  return turns && debounce && !wasDebounced ? { ...turns, delayMs: debounce.periodMs } : turns;
+  return permits && debounce && !wasDebounced ? { ...permits, delayMs: debounce.periodMs } : permits;
 }
 
 /**
  * True if the permits that a job was stored with still cover all limits of its definition. Extra permits do no harm.
  */
-export function coversLimits(definition: JobDefinition, turns: readonly Turn[] = []): boolean {
+export function coversLimits(definition: JobDefinition, permits: readonly Permit[] = []): boolean {
   return (definition.limits ?? []).every((limit) => {
-    const turn = turns.find((candidate) => candidate.limit === limit.name);
-    if (!turn) return false;
+    const permit = permits.find((candidate) => candidate.limit === limit.name);
+    if (!permit) return false;
     if (mayHaveOwnKey(definition, limit)) return true;
     const [by, rateBy] = keyFunctionsOf(limit);
-    return !by === !turn.key && !rateBy === !turn.rateKey;
+    return !by === !permit.key && !rateBy === !permit.rateKey;
   });
 }
 
