@@ -23,7 +23,7 @@ import type { EngineEvents } from '../events/engine-events.js';
 import type {
   ControlAction,
   ControlledJob,
-  ControlPlace,
+  ControlCursor,
   ControlStep,
   JobQuery,
   JobView,
@@ -283,7 +283,7 @@ export class JobControl {
 
 /** Changes the chunk of jobs at the cursor, or the first chunk. */
 type RunChunk = (
-  cursor: ControlPlace | undefined,
+  cursor: ControlCursor | undefined,
 ) => Promise<Omit<ControlStep, 'changed'> & { readonly changed: number }>;
 
 /** Runs a bulk action chunk by chunk, and adds up the counts. */
@@ -295,7 +295,7 @@ async function inChunks(
   let matched = 0;
   let changed = 0;
   let leftOut = 0;
-  let cursor: ControlPlace | undefined;
+  let cursor: ControlCursor | undefined;
   const outcome = (aborted: boolean): BulkOutcome => ({
     matched,
     changed,

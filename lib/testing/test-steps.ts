@@ -7,14 +7,14 @@ import type { StepParts } from '../client/step-parts.js';
 import { type NodeSteps, nodeSteps } from '../worker/steps/node-steps.js';
 
 /**
- * The step timings for tests. `inPlaceMs` is negative so that no step waits for its retry inside the handler, because
+ * The step timings for tests. `maxPauseMs` is negative so that no step waits for its retry inside the handler, because
  * that wait would use real time.
  *
  * `graceMs` is how long a replay waits, in real time, for the handler to reach a recorded step. It is short, because a
  * test of a changed handler waits that long. It must still be long enough for a parallel branch to reach its step on a
  * busy machine.
  */
-const PACE = { inPlaceMs: -1, graceMs: 1_000 };
+const PACE = { maxPauseMs: -1, graceMs: 1_000 };
 
 export class TestSteps {
   readonly node: NodeSteps;

@@ -131,14 +131,14 @@ function inSpare(
   }: Pick<HeldEntry | JobView, 'id' | 'status' | 'createdAt' | 'error'>,
 ): Because {
   const data = { reason: 'spooled', ...defined({ instance }), entryId, since: createdAt } as const;
-  const place = instance === undefined ? 'this instance' : `the instance ${quoted(instance)}`;
-  const entry = `the job ${entryId} of ${place}`;
+  const location = instance === undefined ? 'this instance' : `the instance ${quoted(instance)}`;
+  const entry = `the job ${entryId} of ${location}`;
   if (status === 'failed') {
     const sentence = `${WAITING} Its move has failed permanently (${firstLine(error ?? 'no error is stored')}).`;
     return { ...data, ...defined({ error }), sentence, fix: `Fix the cause, and then redrive ${entry}.` };
   }
   const fix = `Bring the database back. If this job stays in the spool, explain ${entry}, which moves this job.`;
-  return { ...data, sentence: `${WAITING} It waits in ${place}.`, fix };
+  return { ...data, sentence: `${WAITING} It waits in ${location}.`, fix };
 }
 
 function* activeFindings(status: SpoolStatus): Iterable<FindingDraft> {
@@ -160,13 +160,13 @@ function* entryFindings(
   instance: string,
   { waiting, failed }: { readonly waiting: number; readonly failed: number },
 ): Iterable<FindingDraft> {
-  const place = `the instance ${quoted(instance)}`;
+  const location = `the instance ${quoted(instance)}`;
   if (failed > 0) {
     yield {
       code: 'spool_refused',
       severity: 'critical',
       sentence: `${counted(failed, 'entry', 'entries')} of the spool could not be moved to the database.`,
-      fix: `See the errors in the dead letter of ${place}. Fix the cause, and then redrive the entries there.`,
+      fix: `See the errors in the dead letter of ${location}. Fix the cause, and then redrive the entries there.`,
       data: { instance, count: failed },
     };
   }
@@ -174,8 +174,8 @@ function* entryFindings(
     yield {
       code: 'spool_waiting',
       severity: 'warning',
-      sentence: `${counted(waiting, 'entry waits', 'entries wait')} in the spool, which is ${place}.`,
-      fix: `Bring the database back. If it is up, check that a process with the option \`spool\` runs a worker for ${place}.`,
+      sentence: `${counted(waiting, 'entry waits', 'entries wait')} in the spool, which is ${location}.`,
+      fix: `Bring the database back. If it is up, check that a process with the option \`spool\` runs a worker for ${location}.`,
       data: { instance, count: waiting },
     };
   }

@@ -265,6 +265,9 @@ export interface ControlPlace {
   readonly isScanned?: boolean;
 }
 
+/** The engine's name for the published type `ControlPlace`. */
+export type ControlCursor = ControlPlace;
+
 /** A job that a bulk action has changed. */
 export interface ControlledJob {
   readonly id: string;

@@ -97,6 +97,9 @@ export interface ProgressReport {
  */
 export type StreamPlace = string;
 
+/** `StreamPlace`, and the fields `place` and `floors`, are published, so they keep their names. The engine says cursor. */
+export type StreamCursor = StreamPlace;
+
 /** One request of a worker for one bucket. It records outcomes and progress, claims jobs, or does both. */
 export interface ExchangeRequest {
   readonly bucket: BucketRef;

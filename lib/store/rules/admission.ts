@@ -194,10 +194,12 @@ export function chooseAdmissions<Job extends Candidate>(
   const inClaimOrder = (a: DueJob, b: DueJob): number => level(b) - level(a) || byPosition(a, b);
   const inFairOrder = (jobs: readonly Job[]): Job[] =>
     jobs
-      .map((job) => ({ job, place: positioned(job, job.since) }))
+      .map((job) => ({ job, position: positioned(job, job.since) }))
       .sort(
         (a, b) =>
-          inClaimOrder(a.place, b.place) || byPosition(a.job.since, b.job.since) || byPosition(a.job, b.job),
+          inClaimOrder(a.position, b.position) ||
+          byPosition(a.job.since, b.job.since) ||
+          byPosition(a.job, b.job),
       )
       .map(({ job }) => job);
 
@@ -220,16 +222,16 @@ export function chooseAdmissions<Job extends Candidate>(
   // limit keys.
   const positions = winners.map((job) => positioned(job, job)).sort(inClaimOrder);
   const slots = [
-    ...positions.map((position, index) => ({ place: position, job: winners[index] })),
+    ...positions.map((position, index) => ({ position, job: winners[index] })),
     ...(request.alone || winners.length === 0 ? [] : unlimited).map((position) => ({
-      place: position,
+      position,
       job: undefined,
     })),
   ]
-    .sort((a, b) => inClaimOrder(a.place, b.place))
+    .sort((a, b) => inClaimOrder(a.position, b.position))
     .slice(0, max);
   const cut = slots.findIndex(
-    ({ place: position, job }, index) =>
+    ({ position, job }, index) =>
       index >= request.want &&
       ((job ?? position).executions > 0 || job?.quotas.some(({ needsSlot }) => needsSlot)),
   );

@@ -9,7 +9,7 @@ import { ACTS_ON } from '../../jobs/job-status.js';
 import type {
   Canceled,
   ControlAction,
-  ControlPlace,
+  ControlCursor,
   ControlStep,
   DiscardStep,
   EndedAnswer,
@@ -146,7 +146,7 @@ export class MemoryJobRecords implements JobRecords {
     });
   }
 
-  control(action: ControlAction, query: JobQuery, cursor?: ControlPlace): Promise<ControlStep> {
+  control(action: ControlAction, query: JobQuery, cursor?: ControlCursor): Promise<ControlStep> {
     return this.session.run((now) => {
       // A redrive handles all jobs in one call, so that no parent can run again before its failed children are
       // redriven.
@@ -216,7 +216,7 @@ export class MemoryJobRecords implements JobRecords {
    * job id at the start of the action. Newer jobs are skipped, so that the action finishes even while jobs keep
    * arriving.
    */
-  #nextChunk(action: ControlAction['kind'], query: JobQuery, cursor: ControlPlace | undefined, now: Date) {
+  #nextChunk(action: ControlAction['kind'], query: JobQuery, cursor: ControlCursor | undefined, now: Date) {
     const { live } = this.#jobs;
     const { batchId } = query;
     const { after, asOf } = cursor ?? {

@@ -53,11 +53,11 @@ export function postgresJobRecords(session: PostgresSession, retention: Retentio
 
     cancel: (id) => session.withPartitions(() => cancel(session, id)),
     redrive: (id) => redrive(session, id),
-    control: (action, query, place) =>
-      session.withPartitions(() => new BulkStep(session, action, query, place).run()),
+    control: (action, query, cursor) =>
+      session.withPartitions(() => new BulkStep(session, action, query, cursor).run()),
     countControllable: (action, query) => countControllable(session, action, query),
     countWorkflows: (action, query) => countWorkflows(session, action, query),
-    discard: (query, place) => discardStep(session, query, place),
+    discard: (query, cursor) => discardStep(session, query, cursor),
     holderOf: (id) => holderOf(session, id),
 
     appendLogs: (lines, limits) => appendLogs(session, lines, limits),

@@ -356,10 +356,10 @@ export class Claimer extends Loop {
    * of other handlers, so it must move neither the bucket's cursors nor its next poll.
    */
   async #fill(bucket: WorkerBucket, fill: FillRequest): Promise<void> {
-    const { floors, floorIds, readPast = 0 } = bucket.cursors.inUse();
+    const { floors: cursors, floorIds: cursorIds, readPast = 0 } = bucket.cursors.inUse();
     const { name, version } = fill.handler.definition;
     const want = Math.min(fill.want, MAX_JOBS_PER_CLAIM);
-    const from = { floors, floorIds, readPast: readPast + FILL_READS_PAST };
+    const from = { floors: cursors, floorIds: cursorIds, readPast: readPast + FILL_READS_PAST };
     const asked = { want, handlers: [{ name, version }], ...from };
     const accept = (jobs: readonly ClaimedJob[]): void => {
       // A job that must run alone needs a slot of its own, so it is left to an ordinary claim.

@@ -15,7 +15,7 @@ import type {
   ForeignStream,
   HandlerFilter,
   ProbeAnswer,
-  StreamPlace,
+  StreamCursor,
 } from '../../store/queue/exchange.js';
 import type { JobQueue } from '../../store/queue/job-queue.js';
 import type { BucketRef } from '../../store/nodes/membership.js';
@@ -47,7 +47,7 @@ const JOBS_BEFORE_PROBE = 3_000;
  */
 const INTERVAL_BY_DURATION = 20;
 
-export type Positions = Partial<Record<PriorityRank, StreamPlace>>;
+export type Positions = Partial<Record<PriorityRank, StreamCursor>>;
 
 /**
  * `floors` holds the index positions at which a claim starts to look for jobs. `generation` is a counter that rises
@@ -60,25 +60,25 @@ export interface CursorsInUse {
 }
 
 export interface CursorProbe {
-  readonly streams: readonly { readonly priority: PriorityRank; readonly upTo: StreamPlace }[];
+  readonly streams: readonly { readonly priority: PriorityRank; readonly upTo: StreamCursor }[];
 }
 
 export interface CursorChange {
   readonly priority: PriorityRank;
   readonly change: 'raised' | 'lowered' | 'dropped';
-  readonly place: StreamPlace | undefined;
+  readonly place: StreamCursor | undefined;
 }
 
 interface Stream {
   /** The index position of the last job that was claimed from this lane and priority. */
-  lastClaimed: StreamPlace;
+  lastClaimed: StreamCursor;
   /** The index position at which claims start to look for jobs, or `undefined` if they start at the beginning. */
-  cursor: StreamPlace | undefined;
+  cursor: StreamCursor | undefined;
   /**
    * The furthest position that claims had reached before `cursor` was moved back to a skipped job. The search for more
    * skipped jobs stops here. When it finds none, `cursor` can move forward again.
    */
-  highWaterMark: StreamPlace | undefined;
+  highWaterMark: StreamCursor | undefined;
   slowInRow: number;
 }
 
@@ -107,30 +107,30 @@ export class ScanCursors {
   #lastTookMs = 0;
 
   inUse(): CursorsInUse {
-    const floors: Positions = {};
+    const cursors: Positions = {};
     for (const [priority, stream] of this.#streams)
-      if (stream.cursor !== undefined) floors[priority] = stream.cursor;
-    return { floors, generation: this.#generation };
+      if (stream.cursor !== undefined) cursors[priority] = stream.cursor;
+    return { floors: cursors, generation: this.#generation };
   }
 
   /** Notes the reply to a claim. `last` has the position of the last claimed job of each priority. */
   claimed(used: CursorsInUse, last: Positions, jobs = 0): void {
     this.#jobsSinceProbe += jobs;
-    for (const [priority, place] of entries(last)) {
+    for (const [priority, cursor] of entries(last)) {
       const stream = this.#streams.get(priority);
       this.#claimedSinceProbe = true;
       if (!stream)
         this.#streams.set(priority, {
-          lastClaimed: place,
+          lastClaimed: cursor,
           cursor: undefined,
           highWaterMark: undefined,
           slowInRow: 0,
         });
       else {
-        stream.lastClaimed = place;
+        stream.lastClaimed = cursor;
         // A claim that was sent before the cursor was moved back has not seen the job at the new position, so it must
         // not move the cursor forward.
-        if (stream.cursor !== undefined && used.generation === this.#generation) stream.cursor = place;
+        if (stream.cursor !== undefined && used.generation === this.#generation) stream.cursor = cursor;
       }
     }
   }
@@ -203,8 +203,8 @@ export class ScanCursors {
   #afterSlowProbe(
     priority: PriorityRank,
     stream: Stream,
-    upTo: StreamPlace,
-    oldest: StreamPlace | undefined,
+    upTo: StreamCursor,
+    oldest: StreamCursor | undefined,
   ): CursorChange[] {
     stream.slowInRow += 1;
     if (stream.slowInRow < SLOW_PROBES_BEFORE_CURSOR) return [];
@@ -226,13 +226,13 @@ export class ScanCursors {
   }
 
   #hasCursor(): boolean {
-    for (const { cursor: floor } of this.#streams.values()) if (floor !== undefined) return true;
+    for (const { cursor } of this.#streams.values()) if (cursor !== undefined) return true;
     return false;
   }
 }
 
-function entries(places: Positions): [PriorityRank, StreamPlace][] {
-  return Object.entries(places).map(([priority, place]) => [Number(priority) as PriorityRank, place]);
+function entries(cursors: Positions): [PriorityRank, StreamCursor][] {
+  return Object.entries(cursors).map(([priority, cursor]) => [Number(priority) as PriorityRank, cursor]);
 }
 
 /**
@@ -325,8 +325,8 @@ export class PassOver {
 
   /** Moves the start positions forward to the last claimed jobs. */
   claimed(last: Positions): void {
-    for (const [priority, place] of entries(last)) {
-      if (this.#positions[priority] !== undefined) this.#positions[priority] = place;
+    for (const [priority, cursor] of entries(last)) {
+      if (this.#positions[priority] !== undefined) this.#positions[priority] = cursor;
     }
   }
 
@@ -372,7 +372,7 @@ export class StreamCursors {
    * The last claimed job of each priority. With its id, the next claim can continue after that job, even among
    * thousands of jobs that have the same due time.
    */
-  readonly #lastClaimed = new Map<PriorityRank, { id: string; place: StreamPlace; generation: number }>();
+  readonly #lastClaimed = new Map<PriorityRank, { id: string; cursor: StreamCursor; generation: number }>();
   #scanning = false;
   #stopped = false;
 
@@ -389,15 +389,21 @@ export class StreamCursors {
   /** Returns where the next claim starts, and how many jobs it may have to read past. */
   inUse(): CursorsInUse & Pick<ExchangeRequest, 'floorIds' | 'readPast' | 'readAll'> {
     const { floors: own, generation } = this.#cursors.inUse();
-    const floors = { ...own, ...this.#passOver.positions(this.#nowMs()) };
-    const floorIds: Partial<Record<PriorityRank, string>> = {};
+    const cursors = { ...own, ...this.#passOver.positions(this.#nowMs()) };
+    const cursorIds: Partial<Record<PriorityRank, string>> = {};
     for (const [priority, last] of this.#lastClaimed) {
       // The id of the last claimed job is no longer a valid start position once a skipped job was found before it.
       // `generation` rises when that happens.
-      if (this.#isClear && last.place === own[priority] && last.generation === generation)
-        floorIds[priority] = last.id;
+      if (this.#isClear && last.cursor === own[priority] && last.generation === generation)
+        cursorIds[priority] = last.id;
     }
-    return { floors, floorIds, generation, readPast: this.#passOver.hidden, readAll: this.#isClear };
+    return {
+      floors: cursors,
+      floorIds: cursorIds,
+      generation,
+      readPast: this.#passOver.hidden,
+      readAll: this.#isClear,
+    };
   }
 
   /**
@@ -410,9 +416,9 @@ export class StreamCursors {
     const lastByPriority = new Map<PriorityRank, ClaimedJob>();
     for (const job of claimed) if (!Suspects.is(job)) lastByPriority.set(job.priority, job);
     const last: Positions = {};
-    for (const [priority, { id, place }] of lastByPriority) {
-      this.#lastClaimed.set(priority, { id, place, generation: used.generation });
-      last[priority] = place;
+    for (const [priority, { id, place: cursor }] of lastByPriority) {
+      this.#lastClaimed.set(priority, { id, cursor, generation: used.generation });
+      last[priority] = cursor;
     }
     this.#cursors.claimed(used, last, claimed.length);
     this.#passOver.claimed(last);
@@ -489,11 +495,11 @@ export class StreamCursors {
       const beganMs = this.#nowMs();
       const from = this.#passOver.beginScan(beganMs);
       const fromHeads = Object.keys(from).length === 0;
-      const floors = { ...this.#cursors.inUse().floors, ...from };
+      const cursors = { ...this.#cursors.inUse().floors, ...from };
       const streams = await queue.foreign({
         lane,
         handlers,
-        floors,
+        floors: cursors,
         ...(priority === undefined ? {} : { priority }),
       });
       if (this.#stopped) return;

@@ -400,7 +400,7 @@ export class Attempts {
     const needsPermit = this.parts.outcome.hasBreaker && step.surroundingTransaction === undefined;
     const leaves =
       needsPermit ||
-      delayMs > Math.min(node.inPlaceMs, timeoutMs * MAX_PAUSE_SHARE_OF_TIMEOUT - this.#pausedMs);
+      delayMs > Math.min(node.maxPauseMs, timeoutMs * MAX_PAUSE_SHARE_OF_TIMEOUT - this.#pausedMs);
     if (!leaves) this.#pausedMs += delayMs;
     if (needsPermit) this.waits().requirePermit(retryOf(step.name, failed.tries));
     const wait = leaves

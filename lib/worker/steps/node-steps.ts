@@ -37,7 +37,7 @@ export interface NodeSteps {
    * If a failed step is to be retried within this time, the job keeps its slot while it waits. For a longer delay, the
    * execution ends, and the handler is replayed when the retry is due.
    */
-  readonly inPlaceMs: number;
+  readonly maxPauseMs: number;
 }
 
 /**
@@ -51,7 +51,7 @@ export function nodeSteps(
     readonly intake: AmbientIntake;
     readonly waker: { readonly used: () => void };
   },
-  pace: Pick<NodeSteps, 'inPlaceMs' | 'graceMs'> = { inPlaceMs: 1_000, graceMs: 5_000 },
+  pace: Pick<NodeSteps, 'maxPauseMs' | 'graceMs'> = { maxPauseMs: 1_000, graceMs: 5_000 },
 ): NodeSteps {
   const { store, batches, intake, waker } = parts;
   return {

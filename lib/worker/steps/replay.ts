@@ -410,11 +410,11 @@ export class Replay {
   numbered(record: StepRecord): StepRecord {
     // A step that was rolled back keeps its position in the order of results. Later steps depended on that order, and
     // other systems have already seen the idempotency keys of those steps.
-    const keepsPlace = record.isRolledBack && record.answerNo !== undefined;
+    const keepsAnswerNo = record.isRolledBack && record.answerNo !== undefined;
     return {
       ...record,
       isRolledBack: false,
-      answerNo: keepsPlace ? record.answerNo : this.answers.reserve(),
+      answerNo: keepsAnswerNo ? record.answerNo : this.answers.reserve(),
     };
   }
 

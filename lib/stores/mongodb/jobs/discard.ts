@@ -5,7 +5,7 @@
 import type { ClientSession } from 'mongodb';
 import { FAILURE_SUFFIX } from '../../../jobs/define-job.js';
 import { TERMINAL_STATUSES, type TerminalJobStatus } from '../../../jobs/job-status.js';
-import type { ControlPlace, DiscardStep, JobQuery } from '../../../store/jobs/job-control.js';
+import type { ControlCursor, DiscardStep, JobQuery } from '../../../store/jobs/job-control.js';
 import { isStillNeeded } from '../../../store/rules/discard.js';
 import { isLive } from '../../../store/rules/job-state.js';
 import { isLockTimeout } from '../../../store/faults/store-fault.js';
@@ -36,12 +36,12 @@ interface Round {
 export async function discardStep(
   database: Database,
   given: JobQuery,
-  place: ControlPlace | undefined,
+  cursor: ControlCursor | undefined,
 ): Promise<DiscardStep> {
   const query = narrowedTo(TERMINAL_STATUSES, given);
-  const asOf = await startOf(database, place);
+  const asOf = await startOf(database, cursor);
   const filter = allOf(filterOf(query, database.now), !query.ids && { endedAt: { $lte: new Date(asOf) } });
-  const scan = { query, filter, order: 1, cursor: place?.after, limit: CHUNK_JOBS } as const;
+  const scan = { query, filter, order: 1, cursor: cursor?.after, limit: CHUNK_JOBS } as const;
   const { ids, next: after } = await scanJobs(database, scan);
   const rounds: Round[] = [];
   let needed: readonly string[] = ids;

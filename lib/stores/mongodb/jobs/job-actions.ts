@@ -7,7 +7,7 @@ import type {
   Canceled,
   ControlAction,
   ControlledJob,
-  ControlPlace,
+  ControlCursor,
   ControlStep,
   JobQuery,
   Redriven,
@@ -34,7 +34,7 @@ export const MAX_LOCK_WAIT_MS = 2_000;
 /** A write also times out on an overloaded server, where one attempt can take that long. So an action only gives up after this many timeouts. */
 const MIN_TIMEOUTS = 3;
 
-type Deferred = NonNullable<ControlPlace['deferred']>;
+type Deferred = NonNullable<ControlCursor['deferred']>;
 
 /** Returns the rule of an action. The cancel of a running job leaves a notice for the job's node in the same write. */
 export function ruleOf(action: ControlAction): JobRule {
@@ -125,18 +125,18 @@ export async function controlStep(
   database: Database,
   action: ControlAction,
   given: JobQuery,
-  place: ControlPlace | undefined,
+  cursor: ControlCursor | undefined,
 ): Promise<ControlStep> {
   const isRedrive = action.kind === 'redrive';
   const query = narrowedTo(ACTS_ON[action.kind], given);
-  const asOf = await startOf(database, place);
+  const asOf = await startOf(database, cursor);
   const filter = allOf(
     controllableFilterOf(action.kind, query, database.now),
     !query.ids && { [isRedrive ? 'endedAt' : 'createdAt']: { $lte: new Date(asOf) } },
   );
-  const { ids, next } = place?.isScanned
-    ? nextParents(place)
-    : await nextChunk(database, { query, filter, isRedrive }, place, asOf);
+  const { ids, next } = cursor?.isScanned
+    ? nextParents(cursor)
+    : await nextChunk(database, { query, filter, isRedrive }, cursor, asOf);
 
   const leftOut = isRedrive ? await leftOutAmong(database, ids) : new Set<string>();
   const taken = ids.filter((id) => !leftOut.has(id));
@@ -160,8 +160,8 @@ export async function controlStep(
 }
 
 /** Returns the time at which a bulk action began. Jobs that appear later are ignored, so that the action finishes. */
-export async function startOf(database: Database, place: ControlPlace | undefined): Promise<string> {
-  if (place) return place.asOf;
+export async function startOf(database: Database, cursor: ControlCursor | undefined): Promise<string> {
+  if (cursor) return cursor.asOf;
   // `database.now` lags a little, so a job that another process has just enqueued could seem to be newer.
   const serverTime = (await database.readClock())['localTime'] as Date;
   return new Date(serverTime.getTime() + database.clock.offsetMs).toISOString();
@@ -171,13 +171,13 @@ export async function startOf(database: Database, place: ControlPlace | undefine
 async function nextChunk(
   database: Database,
   { query, filter, isRedrive }: { query: JobQuery; filter: JobFilter; isRedrive: boolean },
-  place: ControlPlace | undefined,
+  cursor: ControlCursor | undefined,
   asOf: string,
-): Promise<{ ids: string[]; next: ControlPlace | undefined }> {
-  const scan = { query, filter, order: 1, cursor: place?.after, limit: CHUNK_JOBS } as const;
-  const { ids, next: after } = await (place ? scanJobs : scanPastHistory)(database, scan);
+): Promise<{ ids: string[]; next: ControlCursor | undefined }> {
+  const scan = { query, filter, order: 1, cursor: cursor?.after, limit: CHUNK_JOBS } as const;
+  const { ids, next: after } = await (cursor ? scanJobs : scanPastHistory)(database, scan);
   const parents = isRedrive ? await parentsAmong(database, ids) : [];
-  const deferred = [...(place?.deferred ?? []), ...parents];
+  const deferred = [...(cursor?.deferred ?? []), ...parents];
   const others = ids.filter((id) => !parents.some((parent) => parent.id === id));
   if (after !== undefined)
     return { ids: others, next: { after, asOf, ...(deferred.length > 0 && { deferred }) } };
@@ -188,11 +188,14 @@ async function nextChunk(
 }
 
 /** Takes deferred parents of one depth only, because the jobs of a step do not change atomically. */
-function nextParents(place: ControlPlace): { ids: string[]; next: ControlPlace | undefined } {
-  const { deferred = [] } = place;
+function nextParents(cursor: ControlCursor): { ids: string[]; next: ControlCursor | undefined } {
+  const { deferred = [] } = cursor;
   const taken = deferred.slice(0, CHUNK_JOBS).filter(({ depth }) => depth === deferred[0]?.depth);
   const left = deferred.slice(taken.length);
-  return { ids: taken.map(({ id }) => id), next: left.length > 0 ? { ...place, deferred: left } : undefined };
+  return {
+    ids: taken.map(({ id }) => id),
+    next: left.length > 0 ? { ...cursor, deferred: left } : undefined,
+  };
 }
 
 /** Returns those of the jobs that have steps and children, each with the number of its ancestors. */

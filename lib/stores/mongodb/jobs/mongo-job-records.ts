@@ -8,7 +8,7 @@ import type { WorkflowCounts } from '../../../jobs/job-filter.js';
 import type {
   Canceled,
   ControlAction,
-  ControlPlace,
+  ControlCursor,
   ControlStep,
   DiscardStep,
   EndedAnswer,
@@ -126,8 +126,8 @@ export class MongoJobRecords implements JobRecords<MongoTransaction> {
     return this.database.request('app', () => redriveJob(this.database, id.toLowerCase()));
   }
 
-  control(action: ControlAction, query: JobQuery, place?: ControlPlace): Promise<ControlStep> {
-    return this.database.request('app', () => controlStep(this.database, action, query, place));
+  control(action: ControlAction, query: JobQuery, cursor?: ControlCursor): Promise<ControlStep> {
+    return this.database.request('app', () => controlStep(this.database, action, query, cursor));
   }
 
   countWorkflows(action: 'cancel' | 'redrive', query: JobQuery): Promise<WorkflowCounts> {
@@ -144,8 +144,8 @@ export class MongoJobRecords implements JobRecords<MongoTransaction> {
     );
   }
 
-  discard(query: JobQuery, place?: ControlPlace): Promise<DiscardStep> {
-    return this.database.request('app', () => discardStep(this.database, query, place));
+  discard(query: JobQuery, cursor?: ControlCursor): Promise<DiscardStep> {
+    return this.database.request('app', () => discardStep(this.database, query, cursor));
   }
 
   appendLogs(lines: readonly StoredLogLine[], limits: LogLimits): Promise<void> {

@@ -120,10 +120,12 @@ export class JobClaimer {
    * jobs. The read is also repeated when a backlog has ended, to find the next due job.
    */
   async #readHeads(request: ExchangeRequest, stream: Stream, dueBy: Date): Promise<BucketRead<QueueEntry>> {
-    const { bucket, want, wantAhead = 0, floors, suspect, expectsFew } = request;
+    const { bucket, want, wantAhead = 0, floors: cursors, suspect, expectsFew } = request;
     const count = want + wantAhead + this.#passedOver.size + 1;
     const heads = { ...request, suspect: suspect && !expectsFew };
-    let merged = prioritiesOf(bucket).filter((one) => !stream.backlogs.has(one) && floors[one] === undefined);
+    let merged = prioritiesOf(bucket).filter(
+      (one) => !stream.backlogs.has(one) && cursors[one] === undefined,
+    );
     let readsNextDue = !expectsFew && stream.backlogs.size === 0;
     for (;;) {
       const pipelines = headPipelines(heads, count, dueBy, merged);

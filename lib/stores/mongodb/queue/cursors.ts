@@ -42,13 +42,13 @@ export async function probe(
 }
 
 export async function foreign(database: Database, request: ForeignRequest): Promise<ForeignStream[]> {
-  const { lane, handlers, floors } = request;
+  const { lane, handlers, floors: cursors } = request;
   const streams = prioritiesOf(request).map(async (priority) => {
-    const floor = floors[priority];
+    const cursor = cursors[priority];
     const due = {
       lane,
       priority,
-      scheduledAt: { $lte: database.now, ...(floor !== undefined && { $gte: new Date(floor) }) },
+      scheduledAt: { $lte: database.now, ...(cursor !== undefined && { $gte: new Date(cursor) }) },
     };
     const others = (await scan(database, due, OLDEST_JOBS)).filter((job) => !canRun(handlers, job));
     if (others.length === 0) return [];

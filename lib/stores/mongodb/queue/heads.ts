@@ -30,13 +30,13 @@ export function headPipelines(
   dueBy: Date,
   merged: readonly PriorityRank[] = [],
 ): Document[][] {
-  const { bucket, handlers, floors, suspect } = request;
+  const { bucket, handlers, floors: cursors, suspect } = request;
   const shared = { lane: bucket.lane, ...runnableBy(handlers), ...onlyFilter(request) };
   const heads = prioritiesOf(bucket)
     .filter((priority) => !merged.includes(priority))
     .map((priority) => {
-      const floor = floors[priority];
-      const scheduledAt = { $lte: dueBy, ...(floor !== undefined && { $gte: new Date(floor) }) };
+      const cursor = cursors[priority];
+      const scheduledAt = { $lte: dueBy, ...(cursor !== undefined && { $gte: new Date(cursor) }) };
       return first({ queue: 'plain', priority, scheduledAt, ...shared }, count);
     });
   if (merged.length > 0) {

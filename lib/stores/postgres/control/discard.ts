@@ -7,13 +7,13 @@ import { childId, MAX_BATCH_JOBS } from '../../../jobs/batches.js';
 import { FAILURE_SUFFIX } from '../../../jobs/define-job.js';
 import type { TerminalJobStatus } from '../../../jobs/job-status.js';
 import { RECURRENCE_KEYS } from '../../../jobs/recurrence.js';
-import type { ControlPlace, DiscardStep, JobQuery } from '../../../store/jobs/job-control.js';
+import type { ControlCursor, DiscardStep, JobQuery } from '../../../store/jobs/job-control.js';
 import { isStillNeeded, type JobUses } from '../../../store/rules/discard.js';
 import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 import { DISCARD_NOTE_MS } from '../../../store/jobs/watched-jobs.js';
 import { realTime, sleep } from '../../../support/timing/clock.js';
 import { batchOf, discardedKey } from '../migrations/fragments.js';
-import { ALIASES, conditionOn, type JobPlace, Parameters, placesOf, tableOf } from '../query/find-jobs.js';
+import { ALIASES, conditionOn, type JobTable, Parameters, tablesOf, tableOf } from '../query/find-jobs.js';
 import { isStalePlan, ownTransaction, type PostgresSession } from '../session.js';
 import { idsTagged, type MakeStatement, parseRows, type Row, storeClock } from '../sql.js';
 import { notedCancels } from '../steps/batches.js';
@@ -27,7 +27,7 @@ export const MAX_DETAIL_ROWS = 10_000;
 /** The delay before locked jobs are tried again. */
 const LOCK_POLL_MS = 50;
 
-const ENDED_PLACES: readonly JobPlace[] = ['history', 'dead'];
+const ENDED_TABLES: readonly JobTable[] = ['history', 'dead'];
 
 /** The result of one transaction, for the jobs that were given to it. A job that no longer matches is not listed. */
 interface Round {
@@ -50,9 +50,9 @@ interface Round {
 export async function discardStep(
   session: PostgresSession,
   query: JobQuery,
-  cursor: ControlPlace | undefined,
+  cursor: ControlCursor | undefined,
 ): Promise<DiscardStep> {
-  if (endedPlacesOf(query).length === 0) return { matched: 0, deleted: 0, leftOut: 0, next: undefined };
+  if (endedTablesOf(query).length === 0) return { matched: 0, deleted: 0, leftOut: 0, next: undefined };
   const { ids, next } = await inTransaction(session, query, (transaction) => transaction.findPage(cursor));
   const deleted = new Set<string>();
   let needed: string[] = [];
@@ -107,8 +107,8 @@ async function inTransaction<T>(
   }
 }
 
-function endedPlacesOf(query: JobQuery): JobPlace[] {
-  return placesOf(query).filter((place) => place !== 'live');
+function endedTablesOf(query: JobQuery): JobTable[] {
+  return tablesOf(query).filter((table) => table !== 'live');
 }
 
 /** The facts about a locked job that decide whether it can be deleted. */
@@ -137,20 +137,20 @@ class DiscardTransaction {
    * are handled in the order of their ids, and a failed parent comes before the jobs of its batches.
    */
   async findPage(
-    cursor: ControlPlace | undefined,
-  ): Promise<{ readonly ids: readonly string[]; readonly next: ControlPlace | undefined }> {
+    cursor: ControlCursor | undefined,
+  ): Promise<{ readonly ids: readonly string[]; readonly next: ControlCursor | undefined }> {
     const { session, query } = this;
     const source = sourceOf(query, cursor?.after);
     const parameters = new Parameters(session.offsetMs);
     const start = cursor
       ? parameters.add(cursor.asOf, 'timestamptz')
       : storeClock(parameters.add(session.offsetMs, 'float8'));
-    const scans = endedPlacesOf(query).map((place) => {
+    const scans = endedTablesOf(query).map((table) => {
       // Jobs that end after the action has started are ignored, because otherwise the action might never finish.
-      const cutoff = query.ids ? '' : ` and ${ALIASES[place]}.ended_at <= (select as_of from clock)`;
-      const condition = conditionOn(place, query, parameters) + cutoff;
-      const table = tableOf(session.schema, place);
-      const { matched, last } = matching(place, table, query, source, condition, parameters);
+      const cutoff = query.ids ? '' : ` and ${ALIASES[table]}.ended_at <= (select as_of from clock)`;
+      const condition = conditionOn(table, query, parameters) + cutoff;
+      const relation = tableOf(session.schema, table);
+      const { matched, last } = matching(table, relation, query, source, condition, parameters);
       return `(with matched as materialized (${matched})
   select 'matched', id::text from matched union all select 'last', (${last})::text)`;
     });
@@ -207,15 +207,15 @@ union all ${scans.join('\nunion all ')}`,
     ids: readonly string[],
     query: JobQuery,
   ): Promise<{ readonly taken: ReadonlySet<string>; readonly skipped: readonly string[] }> {
-    const places = endedPlacesOf(query);
+    const tables = endedTablesOf(query);
     if (ids.length === 0) return { taken: new Set(), skipped: [] };
     const { schema, offsetMs } = this.session;
     const parameters = new Parameters(offsetMs);
-    const parts = places.map((place) => {
-      const id = `${ALIASES[place]}.id`;
-      const pruning = place === 'history' ? ` and ${inUsedPartitions(`${schema}.job_history`)}` : '';
-      const found = `select ${id} from ${tableOf(schema, place)}
-   where ${id} = any (${parameters.add(ids, 'uuid[]')}) and (${conditionOn(place, query, parameters)}) is true${pruning}`;
+    const parts = tables.map((table) => {
+      const id = `${ALIASES[table]}.id`;
+      const pruning = table === 'history' ? ` and ${inUsedPartitions(`${schema}.job_history`)}` : '';
+      const found = `select ${id} from ${tableOf(schema, table)}
+   where ${id} = any (${parameters.add(ids, 'uuid[]')}) and (${conditionOn(table, query, parameters)}) is true${pruning}`;
       return `(with taken as materialized (${found} for update skip locked)
   select 'taken' as tag, id::text as id from taken union all select 'found', id::text from (${found}) f)`;
     });
@@ -273,9 +273,9 @@ const msOf = (time: string): string => `floor(extract(epoch from ${time}) * 1000
  */
 const selectFacts: MakeStatement = (schema) => {
   const columns = 'id, name, parent_id, created_at, ended_at, executions, failures';
-  const failureJobsIn = (place: JobPlace): string => {
-    const job = ALIASES[place];
-    return `select ${job}.id, ${job}.parent_id, ${job}.name, ${String(place === 'live')} as is_live from ${tableOf(schema, place)}
+  const failureJobsIn = (table: JobTable): string => {
+    const job = ALIASES[table];
+    return `select ${job}.id, ${job}.parent_id, ${job}.name, ${String(table === 'live')} as is_live from ${tableOf(schema, table)}
      where ${job}.id >= s.first and ${job}.id < s.next and ${job}.parent_id is not null and ${job}.name like '%${FAILURE_SUFFIX}'`;
   };
   return {
@@ -304,7 +304,7 @@ spans as materialized (
 failure_jobs as materialized (
   select f.parent_id, f.name, json_agg(json_build_object('id', f.id, 'isLive', f.is_live)) as jobs
     from spans s cross join lateral (
-    ${(['live', ...ENDED_PLACES] as const).map(failureJobsIn).join('\n    union all\n    ')} offset 0) f
+    ${(['live', ...ENDED_TABLES] as const).map(failureJobsIn).join('\n    union all\n    ')} offset 0) f
    where f.parent_id = any ($1::uuid[]) group by f.parent_id, f.name
 )
 select json_build_object(

@@ -10,7 +10,7 @@ import type { PriorityRank } from '../../../jobs/priority.js';
 import type {
   ControlAction,
   ControlledJob,
-  ControlPlace,
+  ControlCursor,
   ControlStep,
   JobQuery,
 } from '../../../store/jobs/job-control.js';
@@ -21,9 +21,9 @@ import {
   ALIASES,
   type ComposedQuery,
   conditionOn,
-  type JobPlace,
+  type JobTable,
   Parameters,
-  placesOf,
+  tablesOf,
   tableOf,
 } from '../query/find-jobs.js';
 import { type PostgresSession, setForStep } from '../session.js';
@@ -59,7 +59,7 @@ const IF_RUNNING: Partial<Record<ControlAction['kind'], string>> = {
 export function actedOn(kind: ControlAction['kind']): string {
   const statuses = LIVE_STATUSES.filter((status) => ACTS_ON[kind].includes(status));
   const isAnyRow = statuses.length === LIVE_STATUSES.length && !IF_RUNNING[kind];
-  if (controlPlaceOf({ kind }) === 'dead' || isAnyRow) return 'true';
+  if (controlTableOf({ kind }) === 'dead' || isAnyRow) return 'true';
   const each = statuses.map((status) => {
     const mark = status === 'running' ? IF_RUNNING[kind] : undefined;
     return `j.status = ${LIVE_STATUSES.indexOf(status)}${mark ? ` and ${mark}` : ''}`;
@@ -91,12 +91,12 @@ interface ControlStatementRequest {
   readonly locks: 'skip' | 'wait' | 'look';
 }
 
-const controlPlaceOf = ({ kind }: Pick<ControlAction, 'kind'>): 'live' | 'dead' =>
+const controlTableOf = ({ kind }: Pick<ControlAction, 'kind'>): 'live' | 'dead' =>
   kind === 'redrive' ? 'dead' : 'live';
 
 /** True if the query can match jobs in the table that the action works on. */
 const isControllable = (action: Pick<ControlAction, 'kind'>, query: JobQuery): boolean =>
-  placesOf(query).includes(controlPlaceOf(action));
+  tablesOf(query).includes(controlTableOf(action));
 
 /** Counts the jobs that match the query and that the action would change. */
 export async function countControllable(
@@ -106,9 +106,9 @@ export async function countControllable(
 ): Promise<number> {
   if (!isControllable({ kind }, query)) return 0;
   const parameters = new Parameters(session.offsetMs);
-  const place = controlPlaceOf({ kind });
-  const text = `select count(*)::text as count from ${tableOf(session.schema, place)}
-            where ${actedOn(kind)} and ${conditionOn(place, query, parameters)}`;
+  const table = controlTableOf({ kind });
+  const text = `select count(*)::text as count from ${tableOf(session.schema, table)}
+            where ${actedOn(kind)} and ${conditionOn(table, query, parameters)}`;
   const [row] = await session.read({ text }, parameters.values);
   return Number(row?.['count']);
 }
@@ -130,21 +130,21 @@ export async function countControllable(
  */
 export function controlStatement(schema: string, request: ControlStatementRequest): ComposedQuery {
   const { action, query, source, locks } = request;
-  const place = controlPlaceOf(action);
-  const alias = ALIASES[place];
-  const table = tableOf(schema, place);
+  const table = controlTableOf(action);
+  const alias = ALIASES[table];
+  const relation = tableOf(schema, table);
   const parameters = new Parameters(request.offsetMs);
   const now = storeClock(parameters.add(request.offsetMs, 'float8'));
   const asOf = request.asOf === undefined ? 'null' : parameters.add(request.asOf, 'timestamptz');
-  const appearedAt = place === 'live' ? 'j.created_at' : 'd.ended_at';
+  const appearedAt = table === 'live' ? 'j.created_at' : 'd.ended_at';
   const condition = [
     actedOn(action.kind),
-    conditionOn(place, query, parameters),
+    conditionOn(table, query, parameters),
     // Ignore jobs that appeared after the action started, because otherwise the action might never finish. A query
     // by ids is finite, and needs no such cutoff.
     ...(query.ids ? [] : [`${appearedAt} <= (select as_of from clock)`]),
   ].join(' and ');
-  const { matched, last } = matching(place, table, query, source, condition, parameters);
+  const { matched, last } = matching(table, relation, query, source, condition, parameters);
   const isRedrive = action.kind === 'redrive';
   const hasNextPage =
     'ids' in source ? String(source.next !== undefined) : '(select last from page) is not null';
@@ -153,8 +153,8 @@ export function controlStatement(schema: string, request: ControlStatementReques
     : 'spared as (select null::uuid as id, null as tag, 0 as depth where false)';
   const taken =
     locks === 'look'
-      ? `select ${alias}.* from ${table} where false`
-      : `select ${alias}.* from ${table}
+      ? `select ${alias}.* from ${relation} where false`
+      : `select ${alias}.* from ${relation}
    where ${alias}.id = any (array(select id from matched${isRedrive ? ' except select id from spared' : ''})) and ${condition}
    order by ${alias}.id for update of ${alias}${locks === 'skip' ? ' skip locked' : ''}`;
   return {
@@ -182,20 +182,20 @@ select 'end', (select last from page)::text, to_char((select as_of from clock) a
  * chunk starts (`last`). The second reads the result of the first from a CTE named `matched`.
  */
 export function matching(
-  place: JobPlace,
-  table: string,
+  table: JobTable,
+  relation: string,
   query: JobQuery,
   source: ControlSource,
   condition: string,
   parameters: Parameters,
 ): { readonly matched: string; readonly last: string } {
-  const id = `${ALIASES[place]}.id`;
+  const id = `${ALIASES[table]}.id`;
   const chunk = String(CONTROL_CHUNK);
   const window = String(CONTROL_WINDOW);
   if ('ids' in source) {
     const ids = parameters.add(source.ids, 'uuid[]');
     return {
-      matched: `select ${id} from ${table} where ${id} = any (${ids}) and ${condition} order by ${id}`,
+      matched: `select ${id} from ${relation} where ${id} = any (${ids}) and ${condition} order by ${id}`,
       last: 'null::uuid',
     };
   }
@@ -204,19 +204,19 @@ export function matching(
   const lastMatched = '(select id from matched order by id desc limit 1)';
   // The index on the business key finds these jobs directly, so no scan window is needed. In the dead letter, one
   // key can have many rows, and the index returns them in id order only for a single key.
-  if (query.businessKeys && (place === 'live' || query.businessKeys.length === 1)) {
+  if (query.businessKeys && (table === 'live' || query.businessKeys.length === 1)) {
     return {
-      matched: `select ${id} from ${table} where ${id} > ${after} and ${condition} order by ${id} limit ${chunk}`,
+      matched: `select ${id} from ${relation} where ${id} > ${after} and ${condition} order by ${id} limit ${chunk}`,
       last: `case when ${full} then ${lastMatched} end`,
     };
   }
   return {
     matched: `
   select w.id from (
-    select ${id}, (${condition}) as hit from ${table} where ${id} > ${after} order by ${id} limit ${window}
+    select ${id}, (${condition}) as hit from ${relation} where ${id} > ${after} order by ${id} limit ${window}
   ) w where w.hit limit ${chunk}`,
     last: `case when ${full} then ${lastMatched}
-            else (select ${id} from ${table} where ${id} > ${after} order by ${id} offset ${window} - 1 limit 1) end`,
+            else (select ${id} from ${relation} where ${id} > ${after} order by ${id} offset ${window} - 1 limit 1) end`,
   };
 }
 
@@ -296,7 +296,7 @@ interface ActionResult {
    */
   readonly matched: readonly string[];
   readonly leftOut: number;
-  readonly deferred: NonNullable<ControlPlace['deferred']>;
+  readonly deferred: NonNullable<ControlCursor['deferred']>;
   readonly changed: readonly ControlledJob[];
   readonly skipped: readonly string[];
   readonly last: string | undefined;
@@ -321,7 +321,7 @@ export class BulkStep {
     private readonly session: PostgresSession,
     action: ControlAction,
     query: JobQuery,
-    private readonly place: ControlPlace | undefined,
+    private readonly cursor: ControlCursor | undefined,
   ) {
     this.#request = { action, query, offsetMs: session.offsetMs };
   }
@@ -348,16 +348,16 @@ export class BulkStep {
    * postpones parent jobs until their children are redriven. After the last regular chunk, it continues with those
    * parents, the most deeply nested first.
    */
-  #next(source: ControlSource, { last, asOf, deferred: more }: ActionResult): ControlPlace | undefined {
-    const { place } = this;
-    const known = place?.deferred ?? [];
+  #next(source: ControlSource, { last, asOf, deferred: more }: ActionResult): ControlCursor | undefined {
+    const { cursor } = this;
+    const known = cursor?.deferred ?? [];
     const after = 'ids' in source ? source.next : last;
     const deferred = more.length > 0 ? [...known, ...more] : known;
     if (after !== undefined) return { after, asOf, ...(deferred.length > 0 && { deferred }) };
-    const left = place?.isScanned
+    const left = cursor?.isScanned
       ? known.slice(CONTROL_CHUNK)
       : known.toSorted((a, b) => b.depth - a.depth || (a.id < b.id ? -1 : 1));
-    return place && left.length > 0 ? { ...place, deferred: left, isScanned: true } : undefined;
+    return cursor && left.length > 0 ? { ...cursor, deferred: left, isScanned: true } : undefined;
   }
 
   /**
@@ -365,13 +365,13 @@ export class BulkStep {
    * scan.
    */
   #source(): ControlSource {
-    const { isScanned, deferred = [] } = this.place ?? {};
+    const { isScanned, deferred = [] } = this.cursor ?? {};
     if (isScanned) return { ids: deferred.slice(0, CONTROL_CHUNK).map(({ id }) => id) };
-    return sourceOf(this.#request.query, this.place?.after);
+    return sourceOf(this.#request.query, this.cursor?.after);
   }
 
   async #begin(source: ControlSource): Promise<FirstAttempt> {
-    const asOf = this.place?.asOf;
+    const asOf = this.cursor?.asOf;
     try {
       return { acted: await this.#act(source, 'skip', this.#lockWaitMs(), asOf), isStuck: false };
     } catch (error) {

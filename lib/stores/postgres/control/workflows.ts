@@ -10,7 +10,7 @@ import { HASHED_KEYS_MARK } from '../../../jobs/steps.js';
 import type { JobQuery } from '../../../store/jobs/job-control.js';
 import { NOTES } from '../../../store/steps/step-store.js';
 import { batchOf } from '../migrations/fragments.js';
-import { conditionOn, Parameters, placesOf } from '../query/find-jobs.js';
+import { conditionOn, Parameters, tablesOf } from '../query/find-jobs.js';
 import { type PostgresSession, setForStep } from '../session.js';
 import { isInBatch } from '../steps/batches.js';
 
@@ -143,12 +143,12 @@ export async function countWorkflows(
   action: 'cancel' | 'redrive',
   query: JobQuery,
 ): Promise<WorkflowCounts> {
-  const place = action === 'redrive' ? 'dead' : 'live';
-  if (!placesOf(query).includes(place)) return {};
+  const table = action === 'redrive' ? 'dead' : 'live';
+  if (!tablesOf(query).includes(table)) return {};
   const { schema } = session;
   const parameters = new Parameters(session.offsetMs);
   const isUsed = `(exists (select from ${schema}.step) or exists (select from ${schema}.batch))`;
-  const condition = `${isUsed} and ${conditionOn(place, query, parameters)}`;
+  const condition = `${isUsed} and ${conditionOn(table, query, parameters)}`;
   const text = (action === 'redrive' ? redriveCounts : cancelCounts)(schema, condition);
   const [row = {}] = await session.transaction(async (inside) => {
     await session.app(setForStep, ['0'], inside);

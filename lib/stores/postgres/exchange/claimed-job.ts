@@ -13,7 +13,7 @@ import { decodePermits } from '../limits/stored-permits.js';
 type EncodedJob = [
   id: string,
   claimSeq: string,
-  place: string,
+  cursor: string,
   name: string,
   version: number,
   priority: PriorityRank,
@@ -91,7 +91,7 @@ function decodeClaimedJob(row: EncodedJob, lane: string, nowUs: number): Claimed
   const [
     id,
     claimSeq,
-    place,
+    cursor,
     name,
     version,
     priority,
@@ -119,7 +119,7 @@ function decodeClaimedJob(row: EncodedJob, lane: string, nowUs: number): Claimed
     claimSeq,
     payload,
     scheduledAt: new Date(scheduledUs / 1000),
-    place,
+    place: cursor,
     createdAt: new Date(createdUs / 1000),
     waitedMs: (nowUs - scheduledUs) / 1000,
     // If the job was claimed before a slot was free, the database counts this execution only when the outcome is

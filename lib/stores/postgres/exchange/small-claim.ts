@@ -19,10 +19,10 @@ import { claimedJob, claimedJobs, largePayload } from './claimed-job.js';
  * jobs that this node cannot run (`readAll`).
  */
 export function allowsSmallClaim(request: ExchangeRequest): boolean {
-  const { expectsFew, want, readAll, floors, only, settle, progress, check } = request;
+  const { expectsFew, want, readAll, floors: cursors, only, settle, progress, check } = request;
   const onlyClaims = settle.length + progress.length === 0 && !check && !only;
   return (
-    expectsFew === true && want > 0 && onlyClaims && readAll === true && Object.keys(floors).length === 0
+    expectsFew === true && want > 0 && onlyClaims && readAll === true && Object.keys(cursors).length === 0
   );
 }
 

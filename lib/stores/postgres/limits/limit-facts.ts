@@ -9,7 +9,7 @@ import {
   holdsLine,
   isForDebounce,
   keptPermits,
-  placeOf,
+  positionOf,
   standsInLine,
 } from '../migrations/fragments.js';
 import { STATUS } from '../job-codes.js';
@@ -97,8 +97,8 @@ export const openBreakerOf = (
  * `most` jobs from the index. `where` can refer to a job as `q`.
  */
 export const frontOf = (schema: string, line: string, most: string | number, where = 'true'): string => `
-  select q.id, q.status, q.line, q.scheduled_at, q.turns, q.rate_turns, ${placeOf('q')} as place from ${schema}.job q
-   where q.line = ${line} and ${standsInLine('q')} and ${where} order by q.line, ${placeOf('q')}, q.id limit ${most}`;
+  select q.id, q.status, q.line, q.scheduled_at, q.turns, q.rate_turns, ${positionOf('q')} as place from ${schema}.job q
+   where q.line = ${line} and ${standsInLine('q')} and ${where} order by q.line, ${positionOf('q')}, q.id limit ${most}`;
 
 /**
  * Returns SQL for the id of the job that blocks an ordered queue, or null. That is a job that failed under

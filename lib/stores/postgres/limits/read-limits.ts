@@ -5,7 +5,7 @@
  */
 import type { LimitInfo, LimitKeyInfo, LimitNumbers, LimitUse } from '../../../store/limits/limit-store.js';
 import { breakerState } from '../../../store/rules/breaker.js';
-import { holdsLine, isOfLimit, placeOf, standsInLine } from '../migrations/fragments.js';
+import { holdsLine, isOfLimit, positionOf, standsInLine } from '../migrations/fragments.js';
 import { askedAt, isWaiting } from '../query/live-status.js';
 import { ownTransaction, type PostgresSession } from '../session.js';
 import type { MakeStatement } from '../sql.js';
@@ -68,7 +68,7 @@ export async function limitNames(session: PostgresSession): Promise<string[]> {
 function counting(schema: string, subjects: string, ownLine = 'null::uuid'): string {
   const nextLine = (after: string): string => `
     select j.line, ${limitOfPermit('j.turns[1]')} as name from ${schema}.job j where ${standsInLine('j')} and ${after}
-     order by j.line, ${placeOf('j')}, j.id limit 1`;
+     order by j.line, ${positionOf('j')}, j.id limit 1`;
   return `
 ${survey(schema, 'live', `case when ${isWaiting('j', NOW)} then j.turns end as turns, j.rate_turns`, DEFAULT_READ_BUDGET)},
 lines as (
@@ -87,7 +87,7 @@ seen as (
   select turns, rate_turns, 1 as running, 0 as in_lines, false as is_cut, 0::bigint as weight from (${permitHolders(schema, NOW)}) j
   union all
   select j.turns, j.rate_turns, 0, ${isWaiting('j', NOW)}::int, j.no > s.most, 0 from shares s cross join lateral (
-    select f.*, row_number() over () as no from (${frontOf(schema, 's.line', 's.most + 1', `${placeOf('q')} <= ${NOW}`)}) f) j
+    select f.*, row_number() over () as no from (${frontOf(schema, 's.line', 's.most + 1', `${positionOf('q')} <= ${NOW}`)}) f) j
   union all
   select turns, rate_turns, 0, 0, false, weight from surveyed where turns is not null
 ),

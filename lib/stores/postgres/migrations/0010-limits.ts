@@ -7,7 +7,7 @@ import { carryGrants, type Migration } from './migration.js';
  */
 
 /** Where the live job `j` stands in its line. An ordered job that has run keeps the place of its enqueue; any other has that of its due time. */
-export const placeOf = (j: string): string =>
+export const positionOf = (j: string): string =>
   `(case when ${j}.line_order = 0 then ${j}.scheduled_at when ${j}.executions = 0 then greatest(${j}.scheduled_at, ${j}.created_at) else ${j}.created_at end)`;
 
 /** The live job `j` stands in its line: it waits, or is paused and holds the line. */
@@ -134,7 +134,7 @@ alter table $schema$.job
   add column line uuid, add column line_order smallint, add column turns text[], add column rate_turns text[],
   add column limit_key text, add column outage_since timestamptz,
   drop constraint job_status_check, add constraint job_status_check check (status in (0, 1, 2, 3)) not valid;
-create index job_line on $schema$.job (line, ${placeOf('job')}, id) where ${standsInLine('job')};
+create index job_line on $schema$.job (line, ${positionOf('job')}, id) where ${standsInLine('job')};
 -- Room is counted from these rows, and kept nowhere.
 create index job_turns on $schema$.job (bucket) where status = 1 and line is not null;
 -- For people, and for lanes that nobody serves.
@@ -236,8 +236,8 @@ begin
       left join lateral (
         select * from (
           select j.id, j.ctid as head_row, j.name, j.version % ${STEPS_MARK} as version, j.lane, j.priority, j.turns, j.rate_turns, j.line, j.line_order, j.scheduled_at, j.status,
-                 ${placeOf('j')} as place
-            from job j where j.line = l.id and ${standsInLine('j')} order by j.line, ${placeOf('j')}, j.id limit 1
+                 ${positionOf('j')} as place
+            from job j where j.line = l.id and ${standsInLine('j')} order by j.line, ${positionOf('j')}, j.id limit 1
         ) j where j.status = 3 and not ${heldByFailure('j')}
       ) h on true
   ),
@@ -364,16 +364,16 @@ const CHOOSE = `
                        when among is null and not more_changes and f.id <> all (array(select c.line from line_change c where c.line is not null order by c.at))
                        then f.head_row
                        else (select h.ctid from job h where h.line = f.id and ${standsInLine('h')} and ${isAmong('h')}
-                              order by h.line, ${placeOf('h')}, h.id limit 1) end
+                              order by h.line, ${positionOf('h')}, h.id limit 1) end
                  for update of j skip locked) head
             union all
             -- Of any other as many as there is room for, and the fewer the later its turn.
             select * from (
               select ${CANDIDATE}
                 from job j
-               where not f.is_strict and j.line = f.id and ${standsInLine('j')} and ${placeOf('j')} <= clock and ${FITS_FRONT}
+               where not f.is_strict and j.line = f.id and ${standsInLine('j')} and ${positionOf('j')} <= clock and ${FITS_FRONT}
                  and ${isAmong('j')} and not ${heldByFailure('j')}
-               order by j.line, ${placeOf('j')}, j.id limit least(greatest(r.room[f.rank], 0), f.most, 3 * want / f.rank + 1)
+               order by j.line, ${positionOf('j')}, j.id limit least(greatest(r.room[f.rank], 0), f.most, 3 * want / f.rank + 1)
                  for update of j skip locked) several
           ) c
          where coalesce(r.room[f.rank], 1) > 0

@@ -3,7 +3,7 @@
  * limits. Migration 20 replaces the function, and keeps its terms and parts. The SQL must not change once it is
  * released. See "Limits" in docs/architecture.md for the rules, and 0014-candidates.ts for the terms in the SQL.
  */
-import { placeOf, standsInLine } from './0010-limits.js';
+import { positionOf, standsInLine } from './0010-limits.js';
 import { isResumed } from './0013-woken-jobs.js';
 import { NOTE_ENDED_TRIALS, OPEN_BREAKERS, READ_BREAKERS } from './0014-breakers.js';
 import {
@@ -78,8 +78,8 @@ begin
       left join lateral (
         select * from (
           select j.id, j.ctid as head_row, j.name, j.version % ${STEPS_MARK} as version, j.lane, j.priority, j.turns, j.rate_turns, j.line, j.line_order, j.scheduled_at, j.status,
-                 ${placeOf('j')} as place, case when ${isResumed('j')} then j.executions end as resumed_after
-            from job j where j.line = l.id and ${standsInLine('j')} order by j.line, ${placeOf('j')}, j.id limit 1
+                 ${positionOf('j')} as place, case when ${isResumed('j')} then j.executions end as resumed_after
+            from job j where j.line = l.id and ${standsInLine('j')} order by j.line, ${positionOf('j')}, j.id limit 1
         ) j where j.status = 3 and not ${heldByFailure('j')}
       ) h on true
   ),

@@ -9,7 +9,7 @@
  * - `stream`: the key queues of one job name, lane and priority. `fronts` are the queues that the admission takes jobs
  *   from.
  */
-import { holdsLine, placeOf, standsInLine } from './0010-limits.js';
+import { holdsLine, positionOf, standsInLine } from './0010-limits.js';
 import { isResumed } from './0013-woken-jobs.js';
 import { concurrencyAt, knowsFeaturesOf, limitOf, rateAt, rateRoomAt } from './0014-permit-rules.js';
 import {
@@ -193,7 +193,7 @@ export const strictHead = (lock: string): string => `
                        when among is null and not more_changes and f.id <> all (array(select c.line from line_change c where c.line is not null order by c.at))
                        then f.head_row
                        else (select h.ctid from job h where h.line = f.id and ${standsInLine('h')} and ${isAmong('h')}
-                              order by h.line, ${placeOf('h')}, h.id limit 1) end
+                              order by h.line, ${positionOf('h')}, h.id limit 1) end
                  ${lock}`;
 
 /**
@@ -274,9 +274,9 @@ export const findCandidates = (lock: string): string => `
             select * from (
               select ${CANDIDATE}
                 from job j
-               where not f.is_strict and j.line = f.id and ${standsInLine('j')} and ${placeOf('j')} <= clock and ${FITS_FRONT}
+               where not f.is_strict and j.line = f.id and ${standsInLine('j')} and ${positionOf('j')} <= clock and ${FITS_FRONT}
                  and ${isAmong('j')} and not ${heldByFailure('j')}
-               order by j.line, ${placeOf('j')}, j.id limit least(greatest(r.room[f.rank], 0), f.most, 3 * want / f.rank + 1)
+               order by j.line, ${positionOf('j')}, j.id limit least(greatest(r.room[f.rank], 0), f.most, 3 * want / f.rank + 1)
                  ${lock}) several
           ) c
          where coalesce(r.room[f.rank], 1) > 0

@@ -5,7 +5,7 @@
  * another kind, the shortcut claims nothing and leaves the admission to that search. The SQL must not change once it is
  * released. See 0014-candidates.ts for the terms in the SQL.
  */
-import { placeOf, standsInLine } from './0010-limits.js';
+import { positionOf, standsInLine } from './0010-limits.js';
 import { isResumed } from './0013-woken-jobs.js';
 import {
   heldByFailure,
@@ -43,7 +43,7 @@ const CLAIM_HEADS = `
              order by l.level desc, l.since, l.head limit want
           ) f
           left join lateral (
-            select case when j.crashes < 2 then j.ctid end as head_row, ${placeOf('j')} as place, j.scheduled_at, j.executions > 0 as ran,
+            select case when j.crashes < 2 then j.ctid end as head_row, ${positionOf('j')} as place, j.scheduled_at, j.executions > 0 as ran,
                    case when j.payload is null then ${payloadBytes('j')} else 0 end as bytes
               ${strictHead('for update of j skip locked')}
           ) j on true
@@ -74,8 +74,8 @@ const CLAIM_HEADS = `
           from taken t cross join lateral (
             select n.id, n.ctid, n.scheduled_at, n.name, n.version, n.lane, n.priority, n.turns, n.rate_turns,
                    n.status = 3 and not ${isResumed('n')} and not ${heldByFailure('n')} as is_ordinary
-              from job n where n.line = t.line and ${standsInLine('n')} and (${placeOf('n')}, n.id) > (t.place, t.head)
-             order by n.line, ${placeOf('n')}, n.id limit 1
+              from job n where n.line = t.line and ${standsInLine('n')} and (${positionOf('n')}, n.id) > (t.place, t.head)
+             order by n.line, ${positionOf('n')}, n.id limit 1
           ) n
          where l.ctid = t.line_row and t.has_key and n.is_ordinary and ${likeness('n')} is not distinct from ${likeness('l')}
         returning t.slot

@@ -6,7 +6,7 @@
  * would abort the app's transaction. If the key stays locked, the call becomes a separate job. That is safe, because the
  * jobs of a key run one after another.
  */
-import { placeOf } from './0010-limits.js';
+import { positionOf } from './0010-limits.js';
 import { SCHEDULE_KEY, STATUS } from './frozen.js';
 
 /** How long one statement waits for other transactions that have enqueued the same keys. */
@@ -46,7 +46,7 @@ begin
   loop
     select j.id into last_id from (
       (select j.* from job j where j.line = new_job.line and j.status = ${STATUS.waiting}
-        order by j.line desc, ${placeOf('j')} desc, j.id desc limit 1)
+        order by j.line desc, ${positionOf('j')} desc, j.id desc limit 1)
       union all
       (select j.* from job j where j.line = new_job.line and j.status = ${STATUS.paused})
       order by created_at desc, id desc limit 1

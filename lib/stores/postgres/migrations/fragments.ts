@@ -5,7 +5,7 @@
  * Only this file and index.ts import from numbered migrations. When a new migration changes what a fragment describes,
  * define the new fragment here instead of the export, because the released file must not change.
  */
-export { holdsLine, placeOf, standsInLine } from './0010-limits.js';
+export { holdsLine, positionOf, standsInLine } from './0010-limits.js';
 export { batchOf, withTail } from './0011-steps.js';
 export { breakerPermitOf, hasActiveTrial, isOfLimit } from './0014-breakers.js';
 export { keptPermits } from './0014-candidates.js';

@@ -21,20 +21,20 @@ import { withWaitingFor } from './waiting-jobs.js';
 import { UNDO } from '../job-codes.js';
 
 /** The three tables in which a job can be. Each table has its own indexes, so each is queried separately. */
-export type JobPlace = 'live' | 'history' | 'dead';
+export type JobTable = 'live' | 'history' | 'dead';
 
 /** The SQL alias of each table. The conditions in this file refer to the tables by these aliases. */
-export const ALIASES: Readonly<Record<JobPlace, string>> = { live: 'j', history: 'h', dead: 'd' };
+export const ALIASES: Readonly<Record<JobTable, string>> = { live: 'j', history: 'h', dead: 'd' };
 
-export const TABLES: Readonly<Record<JobPlace, string>> = {
+export const TABLES: Readonly<Record<JobTable, string>> = {
   live: 'job',
   history: 'job_history',
   dead: 'dead_letter',
 };
 
 /** Returns the qualified name of a table followed by its alias, such as `"ratchet".job j`. */
-export const tableOf = (schema: string, place: JobPlace): string =>
-  `${schema}.${TABLES[place]} ${ALIASES[place]}`;
+export const tableOf = (schema: string, table: JobTable): string =>
+  `${schema}.${TABLES[table]} ${ALIASES[table]}`;
 
 const IN_HISTORY = ['succeeded', 'canceled'] as const;
 
@@ -70,15 +70,15 @@ export class Parameters {
 }
 
 /** Returns the tables that can contain jobs which match the query. */
-export function placesOf({ statuses, ended, errorGroups, limit }: JobQuery): JobPlace[] {
+export function tablesOf({ statuses, ended, errorGroups, limit }: JobQuery): JobTable[] {
   const asked = (some: readonly string[]): boolean =>
     statuses === undefined || statuses.some((status) => some.includes(status));
   if (errorGroups) return asked(['failed']) ? ['dead'] : [];
-  const places: JobPlace[] = [];
-  if (!bounded(ended) && asked(LIVE_STATUSES)) places.push('live');
-  if (limit === undefined && asked(IN_HISTORY)) places.push('history');
-  if (asked(['failed'])) places.push('dead');
-  return places;
+  const tables: JobTable[] = [];
+  if (!bounded(ended) && asked(LIVE_STATUSES)) tables.push('live');
+  if (limit === undefined && asked(IN_HISTORY)) tables.push('history');
+  if (asked(['failed'])) tables.push('dead');
+  return tables;
 }
 
 /**
@@ -86,8 +86,8 @@ export function placesOf({ statuses, ended, errorGroups, limit }: JobQuery): Job
  * planner sees which index applies. Ids and business keys have indexes, and a bound on `ended_at` skips partitions of
  * the history.
  */
-export function conditionOn(place: JobPlace, query: JobQuery, parameters: Parameters): string {
-  const column = (name: string): string => `${ALIASES[place]}.${name}`;
+export function conditionOn(table: JobTable, query: JobQuery, parameters: Parameters): string {
+  const column = (name: string): string => `${ALIASES[table]}.${name}`;
   const conditions: string[] = [];
   const anyOf = (name: string, values: readonly (string | number)[] | undefined, type: string): void => {
     const [only] = values ?? [];
@@ -101,7 +101,7 @@ export function conditionOn(place: JobPlace, query: JobQuery, parameters: Parame
     if (range?.until) conditions.push(`${column(name)} < ${time(range.until, parameters)}`);
   };
   anyOf('id', query.ids?.filter(isUuid), 'uuid');
-  statusCondition(place, query, parameters, conditions);
+  statusCondition(table, query, parameters, conditions);
   anyOf('name', query.names, 'text');
   anyOf('lane', query.lanes, 'text');
   anyOf('priority', query.priorities, 'smallint');
@@ -123,11 +123,11 @@ export function conditionOn(place: JobPlace, query: JobQuery, parameters: Parame
   }
   within('created_at', query.created);
   within('scheduled_at', query.scheduled);
-  if (place !== 'live') within('ended_at', query.ended);
-  if (place === 'history' && query.created?.from) {
+  if (table !== 'live') within('ended_at', query.ended);
+  if (table === 'history' && query.created?.from) {
     conditions.push(`h.ended_at >= ${time(query.created.from, parameters)} - ${MARGIN}`);
   }
-  if (place === 'dead' && query.errorGroups) {
+  if (table === 'dead' && query.errorGroups) {
     conditions.push(
       `${errorGroup('d.name', groupedLine('d.error'))} = any (${parameters.add(query.errorGroups, 'text[]')})`,
     );
@@ -145,13 +145,13 @@ export function conditionOn(place: JobPlace, query: JobQuery, parameters: Parame
 }
 
 function statusCondition(
-  place: JobPlace,
+  table: JobTable,
   { statuses }: JobQuery,
   parameters: Parameters,
   conditions: string[],
 ): void {
-  if (!statuses || place === 'dead') return;
-  if (place === 'history') {
+  if (!statuses || table === 'dead') return;
+  if (table === 'history') {
     const outcomes = IN_HISTORY.filter((status) => statuses.includes(status));
     if (outcomes.length < IN_HISTORY.length) {
       conditions.push(`h.outcome = any (${parameters.add(outcomes, 'text[]')})`);
@@ -208,7 +208,7 @@ const SHARED = `${AS_STORED}, payload, claim_seq`;
 
 /** The columns whose source differs between the three job tables. `OTHERS_OF` has their expressions for each table. */
 const OTHERS = 'status, result, error, ended_at, node, pause_requested, bucket, undoing';
-const OTHERS_OF: Readonly<Record<JobPlace, (parameters: Parameters) => string>> = {
+const OTHERS_OF: Readonly<Record<JobTable, (parameters: Parameters) => string>> = {
   live: (
     parameters,
   ) => `${liveStatus('j', parameters.now())}, null::jsonb, j.last_error, null::timestamptz, null::text,
@@ -242,16 +242,16 @@ export function findJobs(
   form: 'whole' | 'brief' = 'whole',
   offsetMs = 0,
 ): ComposedQuery | undefined {
-  const places = placesOf(query);
-  if (places.length === 0) return undefined;
+  const tables = tablesOf(query);
+  if (tables.length === 0) return undefined;
   const parameters = new Parameters(offsetMs);
   const limit = parameters.add(page.limit + 1, 'bigint');
   const before = page.before === undefined ? undefined : parameters.add(page.before, 'uuid');
-  const branches = places.map((place) => {
-    const alias = ALIASES[place];
-    return `(select ${columnsOf(alias, SHARED)}, ${OTHERS_OF[place](parameters)}
-     from ${tableOf(schema, place)}
-    where ${conditionOn(place, query, parameters)}${before ? ` and ${alias}.id < ${before}` : ''}
+  const branches = tables.map((table) => {
+    const alias = ALIASES[table];
+    return `(select ${columnsOf(alias, SHARED)}, ${OTHERS_OF[table](parameters)}
+     from ${tableOf(schema, table)}
+    where ${conditionOn(table, query, parameters)}${before ? ` and ${alias}.id < ${before}` : ''}
     order by ${alias}.id desc limit ${limit})`;
   });
   const most = parameters.add(page.limit, 'bigint');
@@ -301,12 +301,12 @@ export async function findPage(
 
 /** Counts the jobs that match the query, without reading any payload. */
 export async function countJobs(session: PostgresSession, query: JobQuery): Promise<number> {
-  const places = placesOf(query);
-  if (places.length === 0) return 0;
+  const tables = tablesOf(query);
+  if (tables.length === 0) return 0;
   const parameters = new Parameters(session.offsetMs);
-  const counts = places.map(
-    (place) =>
-      `(select count(*) from ${tableOf(session.schema, place)} where ${conditionOn(place, query, parameters)})`,
+  const counts = tables.map(
+    (table) =>
+      `(select count(*) from ${tableOf(session.schema, table)} where ${conditionOn(table, query, parameters)})`,
   );
   const text = `select (${counts.join(' + ')})::text as count`;
   const [row] = await session.read({ text }, parameters.values);

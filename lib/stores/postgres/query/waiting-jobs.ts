@@ -26,7 +26,7 @@ import {
   permitHolders,
 } from '../limits/limit-facts.js';
 import { decodePermits, LINE_ORDERS } from '../limits/stored-permits.js';
-import { isForDebounce, placeOf } from '../migrations/fragments.js';
+import { isForDebounce, positionOf } from '../migrations/fragments.js';
 import { type RunQuery, ownTransaction, type PostgresSession } from '../session.js';
 import { askedAt, isAtWait } from './live-status.js';
 import { LINE_ORDER } from '../job-codes.js';
@@ -39,7 +39,7 @@ const NOW = askedAt('$1');
  */
 const waitingText = (schema: string): string => `
 with asked as materialized (
-  select j.id, j.line, j.line_order, j.turns, j.rate_turns, ${placeOf('j')} as place
+  select j.id, j.line, j.line_order, j.turns, j.rate_turns, ${positionOf('j')} as place
     from ${schema}.job j where j.id = any ($2::uuid[]) and j.line is not null and not ${isAtWait('j', NOW)}
 ),
 held as materialized (

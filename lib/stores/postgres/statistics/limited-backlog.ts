@@ -24,7 +24,7 @@ import {
   rateMsOf,
   permitHolders,
 } from '../limits/limit-facts.js';
-import { isForDebounce, placeOf, standsInLine } from '../migrations/fragments.js';
+import { isForDebounce, positionOf, standsInLine } from '../migrations/fragments.js';
 import { askedAt } from '../query/live-status.js';
 import type { RunQuery, PostgresSession } from '../session.js';
 import type { MakeStatement } from '../sql.js';
@@ -119,7 +119,7 @@ const ruleOf = (permit: string, field: string, type = 'int'): string =>
 const selectFronts: MakeStatement = (schema) => {
   const nextKeyQueue = (which: string): string => `
     select j.line, j.line_order, j.turns[1] as turn from ${schema}.job j where ${standsInLine('j')} and ${which}
-     order by j.line, ${placeOf('j')}, j.id limit 1`;
+     order by j.line, ${positionOf('j')}, j.id limit 1`;
   const ownNumber = (permit: string, column: Parameters<typeof ofKey>[2]): string =>
     `case when ${ruleOf(permit, 'hasKeyNumbers', 'boolean')} then ${ofKey(schema, permit, column)} end`;
   const concurrency = (permit: string): string =>
@@ -170,8 +170,8 @@ fronts as materialized (
              case when l.is_strict then (array_agg(q.scheduled_at order by q.no))[1] else min(q.scheduled_at) end as due_at
         from (select q.*, row_number() over () as no, count(*) over () as jobs from (
                 select j.id, j.name, j.lane, j.priority, j.status, j.scheduled_at, j.turns, j.rate_turns from ${schema}.job j
-                 where j.line = l.line and ${standsInLine('j')} and ${placeOf('j')} <= ${NOW}
-                 order by j.line, ${placeOf('j')}, j.id limit l.max_jobs) q) q
+                 where j.line = l.line and ${standsInLine('j')} and ${positionOf('j')} <= ${NOW}
+                 order by j.line, ${positionOf('j')}, j.id limit l.max_jobs) q) q
        where q.status = ${STATUS.waiting} and q.scheduled_at <= ${NOW} group by 1, 2, 3, 4, 5) q
 ),
 free (permit, jobs) as (

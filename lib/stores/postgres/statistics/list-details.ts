@@ -3,11 +3,11 @@
  * suggests. postgres-statistics-store.ts runs these statements. Their cost must depend neither on the number of jobs,
  * nor on the size of the largest payload.
  */
-import { ALIASES, type JobPlace, tableOf } from '../query/find-jobs.js';
+import { ALIASES, type JobTable, tableOf } from '../query/find-jobs.js';
 import type { MakeStatement } from '../sql.js';
 import { type ReadBudget, survey } from './sample.js';
 
-const PLACES: readonly JobPlace[] = ['live', 'history', 'dead'];
+const JOB_TABLES: readonly JobTable[] = ['live', 'history', 'dead'];
 const NAME_READ_BUDGET: ReadBudget = { rows: 5_000, pages: 200 };
 
 /**
@@ -15,8 +15,8 @@ const NAME_READ_BUDGET: ReadBudget = { rows: 5_000, pages: 200 };
  * without a payload has no row. The stored size is checked first, because it is known without reading the value.
  */
 export const selectSmallPayloads: MakeStatement = (schema) => {
-  const stored = PLACES.map(
-    (place) => `select id, payload from ${tableOf(schema, place)} where id = any ($1::uuid[])`,
+  const stored = JOB_TABLES.map(
+    (table) => `select id, payload from ${tableOf(schema, table)} where id = any ($1::uuid[])`,
   );
   return {
     text: `
@@ -34,9 +34,9 @@ select id::text, case when octet_length(payload) <= $2::int then payload end as 
 
 /** Selects up to `$1` names from the newest jobs of each table, and from a sample of the older jobs. */
 export const selectJobNames: MakeStatement = (schema) => {
-  const names = PLACES.map(
-    (place) =>
-      `(with ${survey(schema, place, `${ALIASES[place]}.name`, NAME_READ_BUDGET)} select distinct name from surveyed)`,
+  const names = JOB_TABLES.map(
+    (table) =>
+      `(with ${survey(schema, table, `${ALIASES[table]}.name`, NAME_READ_BUDGET)} select distinct name from surveyed)`,
   );
   return { text: `${names.join(' union ')} limit $1::int` };
 };

@@ -6,7 +6,7 @@
  * random pages of TABLESAMPLE. The planner's statistics are not used, because they are out of date when a queue grows
  * quickly.
  */
-import { ALIASES, type JobPlace, tableOf, TABLES } from '../query/find-jobs.js';
+import { ALIASES, type JobTable, tableOf, TABLES } from '../query/find-jobs.js';
 import { quoteLiteral } from '../sql.js';
 
 /**
@@ -14,11 +14,11 @@ import { quoteLiteral } from '../sql.js';
  * that n. It is chosen so that the sample has about `pages` pages. The row also has the page count of the largest
  * partition, in its own column `pages`.
  */
-export function strideOf(schema: string, place: JobPlace, pages: number): string {
-  const table = `${quoteLiteral(`${schema}.${TABLES[place]}`)}::regclass`;
+export function strideOf(schema: string, table: JobTable, pages: number): string {
+  const relation = `${quoteLiteral(`${schema}.${TABLES[table]}`)}::regclass`;
   return `
   select greatest(1, ceil(sum(size) / ${pages}))::bigint as stride, max(size) as pages
-    from (select ${table} union all select inhrelid from pg_inherits where inhparent = ${table}) t (part),
+    from (select ${relation} union all select inhrelid from pg_inherits where inhparent = ${relation}) t (part),
          lateral (select pg_relation_size(t.part) / current_setting('block_size')::int as size offset 0) z`;
 }
 
@@ -26,10 +26,10 @@ export function strideOf(schema: string, place: JobPlace, pages: number): string
  * Returns the part of a FROM clause that reads the sampled rows, under the table's usual alias. The clause must first
  * select the result of `strideOf` with the alias `s`. The `offset 0` stops the planner from using an index.
  */
-export function sampledRows(schema: string, place: JobPlace): string {
+export function sampledRows(schema: string, table: JobTable): string {
   return `generate_series(s.stride / 2, s.pages - 1, s.stride) as page,
-    lateral (select * from ${tableOf(schema, place)}
-              where ctid >= format('(%s,0)', page)::tid and ctid < format('(%s,0)', page + 1)::tid offset 0) ${ALIASES[place]}`;
+    lateral (select * from ${tableOf(schema, table)}
+              where ctid >= format('(%s,0)', page)::tid and ctid < format('(%s,0)', page + 1)::tid offset 0) ${ALIASES[table]}`;
 }
 
 /** Limits how much of a table one query may read. */
@@ -50,20 +50,20 @@ export const ERROR_READ_BUDGET: ReadBudget = { rows: 2_000, pages: 150 };
  */
 export function survey(
   schema: string,
-  place: JobPlace,
+  table: JobTable,
   columns: string,
   { rows, pages }: ReadBudget,
 ): string {
-  const id = `${ALIASES[place]}.id`;
-  const newest = `from ${tableOf(schema, place)} order by ${id} desc`;
+  const id = `${ALIASES[table]}.id`;
+  const newest = `from ${tableOf(schema, table)} order by ${id} desc`;
   return `
 rest as materialized (
-  select * from (select ${id} as newest ${newest} offset ${rows} limit 1) e, (${strideOf(schema, place, pages)}) s
+  select * from (select ${id} as newest ${newest} offset ${rows} limit 1) e, (${strideOf(schema, table, pages)}) s
 ),
 surveyed as (
   (select ${id}, ${columns}, 1::bigint as weight ${newest} limit ${rows})
   union all
-  select ${id}, ${columns}, s.stride from rest s, ${sampledRows(schema, place)} where ${id} <= s.newest
+  select ${id}, ${columns}, s.stride from rest s, ${sampledRows(schema, table)} where ${id} <= s.newest
 )`;
 }
 

@@ -14,9 +14,9 @@ import {
   ALIASES,
   conditionOn,
   findJobs,
-  type JobPlace,
+  type JobTable,
   Parameters,
-  placesOf,
+  tablesOf,
   tableOf,
 } from '../query/find-jobs.js';
 import { isAtWait } from '../query/live-status.js';
@@ -63,9 +63,9 @@ async function searchWindow(
   const { schema, offsetMs } = session;
   const parameters = new Parameters(offsetMs);
   const windows: string[] = [];
-  for (const place of placesOf(query)) {
-    const few = await fewRows(ask, session, place, query, parameters);
-    windows.push(windowOf(few ?? tableOf(schema, place), place, query, page, parameters));
+  for (const table of tablesOf(query)) {
+    const few = await fewRows(ask, session, table, query, parameters);
+    windows.push(windowOf(few ?? tableOf(schema, table), table, query, page, parameters));
   }
   if (windows.length === 0) return { jobs: [], before: undefined, partial: false };
   // Read all tables in one statement, so that a job that ends during the search is found exactly once.
@@ -95,19 +95,19 @@ async function searchWindow(
  */
 function windowOf(
   source: string,
-  place: JobPlace,
+  table: JobTable,
   query: JobQuery,
   { limit, before }: PageRequest,
   parameters: Parameters,
 ): string {
-  const id = `${ALIASES[place]}.id`;
+  const id = `${ALIASES[table]}.id`;
   const { rows } = readBudgetOf(query);
   return `(
   select * from (
-    select ${id}, (${conditionOn(place, query, parameters)}) as hit,
+    select ${id}, (${conditionOn(table, query, parameters)}) as hit,
            row_number() over (order by ${id} desc rows unbounded preceding) = ${rows} as edge
       from ${source}
-     where ${place === 'history' ? conditionOn(place, daysOf(query), parameters) : 'true'}
+     where ${table === 'history' ? conditionOn(table, daysOf(query), parameters) : 'true'}
            ${before === undefined ? '' : `and ${id} < ${parameters.add(before, 'uuid')}`}
      order by ${id} desc limit ${rows}
   ) w where hit or edge limit ${limit + 1})`;
@@ -135,16 +135,16 @@ export async function estimateCount(
 ): Promise<JobCount> {
   const query = action ? { ...asked, statuses: asked.statuses ?? ACTS_ON[action] } : asked;
   const total = { count: 0, estimated: false };
-  const places = placesOf(query);
+  const tables = tablesOf(query);
   const { rows, pages } = readBudgetOf(query);
-  const budget = { rows: Math.ceil(rows / places.length), pages: Math.ceil(pages / places.length) };
-  for (const place of places) {
+  const budget = { rows: Math.ceil(rows / tables.length), pages: Math.ceil(pages / tables.length) };
+  for (const table of tables) {
     const parameters = new Parameters(session.offsetMs);
-    const hit = `${conditionOn(place, query, parameters)} and ${action ? actedOn(action) : 'true'}`;
-    const few = await fewRows(ask, session, place, query, parameters);
+    const hit = `${conditionOn(table, query, parameters)} and ${action ? actedOn(action) : 'true'}`;
+    const few = await fewRows(ask, session, table, query, parameters);
     const text = few
       ? `select count(*)::text as count from ${few} where ${hit}`
-      : `with ${survey(session.schema, place, `(${hit}) as hit`, budget)}
+      : `with ${survey(session.schema, table, `(${hit}) as hit`, budget)}
          select coalesce(sum(weight), 0)::text as count, ${IS_ESTIMATED}::text as estimated from surveyed where hit`;
     const [row] = await ask({ text }, parameters.values);
     total.count += Number(row?.['count']);
@@ -164,53 +164,53 @@ function readBudgetOf({ errorGroups }: JobQuery): ReadBudget {
 async function fewRows(
   ask: RunQuery,
   { schema, offsetMs }: PostgresSession,
-  place: JobPlace,
+  table: JobTable,
   query: JobQuery,
   parameters: Parameters,
 ): Promise<string | undefined> {
   const select = (columns: string, ranges: readonly string[]): string =>
     ranges
-      .map((range) => `select ${columns} from ${tableOf(schema, place)} where ${range}`)
+      .map((range) => `select ${columns} from ${tableOf(schema, table)} where ${range}`)
       .join(' union all ');
   // Jobs that wait for a signal, a batch or a timer look like delayed jobs in the index on due times. So they are found
   // through the table `step_wait` instead.
   const { ids, businessKeys, statuses = [] } = query;
   const byWaits =
-    place === 'live' &&
+    table === 'live' &&
     !ids &&
     !businessKeys &&
     statuses.includes('waiting') &&
     !statuses.includes('pending');
   if (!ids) {
     const probed = new Parameters(offsetMs);
-    const ranges = select('1', indexRanges(place, query, probed));
+    const ranges = select('1', indexRanges(table, query, probed));
     if (ranges === '') return undefined;
     const waits = byWaits ? ` union all select 1 from ${schema}.step_wait` : '';
     const beyond = await ask({ text: `${ranges}${waits} offset ${FEW_ROWS} limit 1` }, probed.values);
     if (beyond.length > 0) return undefined;
   }
-  const ranges = indexRanges(place, query, parameters);
+  const ranges = indexRanges(table, query, parameters);
   if (byWaits) {
     ranges.push(`j.id = any (array(select w.job_id from ${schema}.step_wait w))
       and (${isAtWait('j', parameters.now())} and not (${ranges.join(' or ')})) is true`);
   }
-  return `(${select('*', ranges)} offset 0) ${ALIASES[place]}`;
+  return `(${select('*', ranges)} offset 0) ${ALIASES[table]}`;
 }
 
 /**
  * Returns conditions that can each use an index, or an empty list if no index helps. The conditions do not overlap.
  * Together they cover all matches, except jobs that wait for a signal, a batch or a timer.
  */
-function indexRanges(place: JobPlace, query: JobQuery, parameters: Parameters): string[] {
+function indexRanges(table: JobTable, query: JobQuery, parameters: Parameters): string[] {
   const { ids, businessKeys, ended, statuses, lanes, priorities } = query;
-  const on = (part: JobQuery): string => conditionOn(place, part, parameters);
+  const on = (part: JobQuery): string => conditionOn(table, part, parameters);
   if (ids) return [on({ ids })];
   if (businessKeys) return [on({ businessKeys })];
-  if (place === 'dead' && ended) return [on({ ended })];
+  if (table === 'dead' && ended) return [on({ ended })];
   const wants = (status: JobStatus): boolean => statuses?.includes(status) ?? true;
   // A job with limits is never stored as pending, so a filter by limit can skip the indexes of pending jobs.
   const wantsPlain = wants('pending') && query.limit === undefined;
-  if (place !== 'live' || (wantsPlain && !lanes)) return [];
+  if (table !== 'live' || (wantsPlain && !lanes)) return [];
   const inLanes = on(defined({ lanes }));
   return [
     ...(wantsPlain

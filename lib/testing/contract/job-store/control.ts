@@ -6,7 +6,7 @@ import { uuidv7 } from 'uuidv7';
 import type {
   ControlAction,
   ControlledJob,
-  ControlPlace,
+  ControlCursor,
   JobQuery,
 } from '../../../store/jobs/job-control.js';
 import type { NewJob } from '../../../store/jobs/new-job.js';
@@ -226,7 +226,7 @@ async function controlAll(
   store: JobParts,
   action: ControlAction,
   query: JobQuery,
-  from?: ControlPlace,
+  from?: ControlCursor,
 ): Promise<{ matched: number; changed: ControlledJob[] }> {
   let matched = 0;
   const changed: ControlledJob[] = [];

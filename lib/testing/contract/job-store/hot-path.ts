@@ -136,7 +136,7 @@ export function describeAhead(bench: ContractBench): void {
     const node = await bench.node();
     const settle = (await claimAhead(node, 3))
       .toReversed()
-      .map((job, place) => ({ ...keyOf(job), outcome: 'succeeded' as const, ranMs: place * 1_000 }));
+      .map((job, cursor) => ({ ...keyOf(job), outcome: 'succeeded' as const, ranMs: cursor * 1_000 }));
     bench.expect((await node.exchange({ settle })).recorded.length).toBe(3);
     for (const { id, ranMs } of settle) await expectSucceededAfter(id, ranMs);
   });

@@ -4,7 +4,7 @@
  */
 import { uuidv7 } from 'uuidv7';
 import type { ClaimedJob } from '../../../store/queue/exchange.js';
-import type { ControlPlace } from '../../../store/jobs/job-control.js';
+import type { ControlCursor } from '../../../store/jobs/job-control.js';
 import type { LostReport, NodeRef, NodeRegistration } from '../../../store/nodes/membership.js';
 import { realTime, sleep } from '../../../support/timing/clock.js';
 import type { JobParts } from './job-parts.js';
@@ -25,7 +25,7 @@ export function describeRescue(bench: ContractBench): void {
   // store, and these jobs would disturb the cases that search for lanes without a node.
   bench.runner.afterAll(async () => {
     if (!bench.isReleased) return;
-    let cursor: ControlPlace | undefined;
+    let cursor: ControlCursor | undefined;
     do {
       ({ next: cursor } = await bench.store.control({ kind: 'cancel' }, { statuses: ['pending'] }, cursor));
     } while (cursor);

@@ -43,7 +43,9 @@ export function describeUpkeep(bench: ContractBench): void {
       bench.expect(stream).toMatchObject({ priority: 2, foreign: 2, own: true, hidden: 0 });
       bench.expect([...(stream?.names ?? [])].sort()).toEqual(['contract.job', 'contract.other']);
       const { claimed } = await node.exchange({ want: 1, floors: { 2: stream?.resumeAt ?? '' } });
-      bench.expect(claimed.map(({ id, place }) => [id, place])).toEqual([[own.id, stream?.resumeAt]]);
+      bench
+        .expect(claimed.map(({ id, place: cursor }) => [id, cursor]))
+        .toEqual([[own.id, stream?.resumeAt]]);
       bench
         .expect(await bench.store.foreign?.({ lane: node.bucket.lane, handlers, floors: {} }))
         .toMatchObject([{ foreign: 2, own: false }]);

@@ -1,6 +1,6 @@
 /** Cases of `describeStoreContract` for `JobRecords.discard`: what it deletes, and which jobs it must keep. */
 import { FAILURE_SUFFIX } from '../../../jobs/define-job.js';
-import type { ControlPlace, JobQuery } from '../../../store/jobs/job-control.js';
+import type { ControlCursor, JobQuery } from '../../../store/jobs/job-control.js';
 import { noticesOf } from '../job-store/subject.js';
 import { type Cases, JOB_NAME, LANE, type Scene } from './scene.js';
 import { awaitChildren, batchJobs, newBatch, step, write } from './steps/helpers.js';
@@ -12,7 +12,7 @@ const HANDLES_FAILURES = { handlers: [FAILURE_JOB], failureHandlers: [{ jobName:
 /** Discards all matching jobs, and returns the sums of all calls. */
 async function discard({ jobs }: Scene, query: JobQuery): Promise<Record<string, number>> {
   const sums = { matched: 0, deleted: 0, leftOut: 0 };
-  let cursor: ControlPlace | undefined;
+  let cursor: ControlCursor | undefined;
   do {
     const chunk = required(await jobs.discard?.(query, cursor), 'discard');
     for (const key of ['matched', 'deleted', 'leftOut'] as const) sums[key] += chunk[key];
