@@ -64,7 +64,7 @@ export class Waker extends Loop {
   readonly signaled = (): void => {
     this.#wakeAtMs = 0;
     this.#lockedRetries = 0;
-    this.poke();
+    this.trigger();
   };
 
   /**
@@ -81,7 +81,7 @@ export class Waker extends Loop {
    */
   check(batchId: string): void {
     this.#batches.add(batchId);
-    this.poke();
+    this.trigger();
   }
 
   /** Call this after the end of a child job was committed. If the job belongs to a batch, that batch is checked. */

@@ -86,15 +86,15 @@ export class InsertRetry {
      * Holds the error of the first insert attempt that got no reply. That attempt may have saved the jobs, even if all
      * later attempts fail.
      */
-    let doubt = lost;
+    let lostReply = lost;
     let clash = false;
     for (let attempt = 0; ; attempt += 1) {
       try {
-        const work = doubt ? this.#insertMissing(jobs, clash) : this.store.insert(jobs);
+        const work = lostReply ? this.#insertMissing(jobs, clash) : this.store.insert(jobs);
         return await this.#withDeadline(work, unlimited?.signal);
       } catch (error) {
         const kind = faultKindOf(error);
-        if (kind === 'unknown') doubt ??= { error };
+        if (kind === 'unknown') lostReply ??= { error };
         // After a lost reply, a `bad_row` error may only mean a duplicate id. This happens if the earlier insert
         // committed just after we looked for its jobs. So look for the jobs again and retry. If `bad_row` persists, the
         // row really is invalid.
@@ -103,9 +103,9 @@ export class InsertRetry {
           kind === 'unavailable' ||
           kind === 'unknown' ||
           (unlimited !== undefined && isKeyUnavailable(error)) ||
-          (doubt !== undefined && kind === 'bad_row' && !(unlimited && clash));
+          (lostReply !== undefined && kind === 'bad_row' && !(unlimited && clash));
         clash = kind === 'bad_row' || (clash && kind !== 'unknown');
-        const errorToThrow = doubt && kind !== 'bad_row' ? doubt.error : error;
+        const errorToThrow = lostReply && kind !== 'bad_row' ? lostReply.error : error;
         const delay = isTemporary
           ? delayAfter(attempt, realTime.monotonicMs() - startedAt, unlimited)
           : undefined;
@@ -161,10 +161,10 @@ export class InsertRetry {
     const sample = jobs.filter(isAlwaysCreated).at(-1);
     if (sample && !(await this.store.get(sample.id))) return jobs;
     if (sample && offeredToSpool.has(sample)) return await this.#lookUpEach(jobs);
-    const doubtful = jobs.filter((job) => !isAlwaysCreated(job));
+    const uncertain = jobs.filter((job) => !isAlwaysCreated(job));
     // Idempotency keys prevent duplicates, so sending these jobs again is safe, and cheaper than one lookup per job.
-    if (doubtful.length > MAX_LOOKUPS && doubtful.every(hasIdempotencyKey)) return doubtful;
-    return await this.#lookUpEach(doubtful);
+    if (uncertain.length > MAX_LOOKUPS && uncertain.every(hasIdempotencyKey)) return uncertain;
+    return await this.#lookUpEach(uncertain);
   }
 
   async #lookUpEach(jobs: readonly NewJob[]): Promise<NewJob[]> {

@@ -88,11 +88,11 @@ export class Restorer {
     emitEnqueued(events, jobs, inserted);
     const created = jobs.filter((_, index) => inserted[index]?.outcome === 'created');
     const example = created.find((job) => !leavesTrace([job])) ?? created[0];
-    if (example) this.#warnOfDoubts(content, example, nowMs, measured !== undefined);
+    if (example) this.#warnIfUncertain(content, example, nowMs, measured !== undefined);
   }
 
   /** Logs what Ratchet could not verify about a restored job. Rejecting the entry instead would lose an accepted job. */
-  #warnOfDoubts({ isInDoubt }: EntryContent, job: SpooledJob, nowMs: number, isMeasured: boolean): void {
+  #warnIfUncertain({ isInDoubt }: EntryContent, job: SpooledJob, nowMs: number, isMeasured: boolean): void {
     const { logger } = this.parts;
     const ageMs = Math.max(0, nowMs - job.acceptedAt.getTime());
     const restored = `Job ${job.id} (${job.name}) was restored from the spool after ${roundedDuration(ageMs)}.`;

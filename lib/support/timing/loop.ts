@@ -12,10 +12,10 @@ import { Alarm, type Clock, inOwnContext } from './clock.js';
 const PAUSE_AFTER_ERROR_MS = 1_000;
 
 /**
- * The state of a `Loop`. A round is one iteration of the loop, and `poke` wakes the loop.
- * - `resting`: the loop waits for `poke`, or for the delay that its last round returned.
- * - `due`: a round starts at the end of this tick of the event loop, so that one round handles all pokes of the tick.
- * - `busy`: a round is running. Another round always follows, so `poke` does nothing.
+ * The state of a `Loop`. A round is one iteration of the loop, and `trigger` wakes the loop.
+ * - `resting`: the loop waits for `trigger`, or for the delay that its last round returned.
+ * - `due`: a round starts at the end of this tick of the event loop, so that one round handles all triggers of the tick.
+ * - `busy`: a round is running. Another round always follows, so `trigger` does nothing.
  * - `stopped`: no further round starts.
  */
 export type LoopState = 'resting' | 'due' | 'busy' | 'stopped';
@@ -41,15 +41,15 @@ export abstract class Loop {
   }
 
   /** Wakes the loop, because there may be work. Does nothing unless the loop is resting. */
-  readonly poke = (): void => {
+  readonly trigger = (): void => {
     if (this.#state !== 'resting') return;
     this.#state = 'due';
     setImmediate(() => void inOwnContext(() => this.#run()));
   };
 
-  /** Wakes the loop after `ms` at the latest. This costs less than `poke` if it happens often. */
-  pokeIn(ms: number): void {
-    if (this.#state === 'resting') this.#alarm.setIfSooner(ms, this.poke);
+  /** Wakes the loop after `ms` at the latest. This costs less than `trigger` if it happens often. */
+  triggerIn(ms: number): void {
+    if (this.#state === 'resting') this.#alarm.setIfSooner(ms, this.trigger);
   }
 
   stop(): void {
@@ -64,7 +64,7 @@ export abstract class Loop {
   protected abstract round(): Promise<unknown> | number;
 
   async #run(): Promise<void> {
-    // The state is `resting` during the call of `round()`, so that a `poke` from inside that call is not lost.
+    // The state is `resting` during the call of `round()`, so that a `trigger` from inside that call is not lost.
     if (!this.#move('due', 'resting')) return;
     try {
       const work = this.round();
@@ -82,7 +82,7 @@ export abstract class Loop {
   }
 
   #rest(ms: number): void {
-    if (this.#state === 'resting') this.#alarm.set(ms, this.poke);
+    if (this.#state === 'resting') this.#alarm.set(ms, this.trigger);
   }
 
   #move(from: LoopState, to: LoopState): boolean {

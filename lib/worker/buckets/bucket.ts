@@ -67,8 +67,8 @@ export interface BucketParts extends Pick<NodeBasics, 'clock' | 'events' | 'faul
   readonly runnable: readonly HandlerFilter[];
   readonly slots: NodeSlots;
   readonly limits: NodeLimits;
-  readonly claimer: Pick<Loop, 'poke' | 'pokeIn'>;
-  readonly recorder: Pick<Loop, 'poke'>;
+  readonly claimer: Pick<Loop, 'trigger' | 'triggerIn'>;
+  readonly recorder: Pick<Loop, 'trigger'>;
   readonly running: RunningParts;
   readonly cursors: StreamCursorsParts;
   /** Undefined if no handler of the node has the option `chunk`. */
@@ -137,10 +137,10 @@ export class WorkerBucket {
     this.cursors = new StreamCursors(parts.cursors, ref, () => this.wake());
     this.buffer = new JobBuffer(parts.clock, parts.queue.features?.claimAhead ? bufferSize : 0, {
       onSurplus: (jobs) => this.releaseUnstarted(jobs),
-      onDoubt: parts.claimer.poke,
+      onCheckRequired: parts.claimer.trigger,
     });
     this.running = new RunningJobs(parts.running, ref, this.slots, this.outbox, {
-      onReport: parts.recorder.poke,
+      onReport: parts.recorder.trigger,
       onLateStart: () => this.admissions.hasUnconfirmedStarts && this.wake(),
       onSlotFree: (tookMs, nowMs) => this.#slotFree(tookMs, nowMs),
       onDueIn: (delayMs) => this.dueAgain(delayMs),
@@ -335,7 +335,7 @@ export class WorkerBucket {
         this.#dropCanceled(job);
       else if (this.hasEnded) this.releaseUnstarted([job]);
       else if (limits.isActive && limits.lacksPermits(job)) void this.#releaseToWaitForLimits(job);
-      else if (job.metadata !== undefined && this.#leaveToOthers(job)) this.parts.recorder.poke();
+      else if (job.metadata !== undefined && this.#leaveToOthers(job)) this.parts.recorder.trigger();
       else if (!job.begun) this.buffer.add(job, nowMs);
       else if (!this.chunks?.gather(job, nowMs)) this.running.start(job, 0);
     }
@@ -352,7 +352,7 @@ export class WorkerBucket {
       this.outbox.add(job, releaseOf(job, this.ref));
       this.parts.limits.notStarted(job);
     }
-    this.parts.recorder.poke();
+    this.parts.recorder.trigger();
   }
 
   /**
@@ -369,8 +369,8 @@ export class WorkerBucket {
     const { clock, claimer } = this.parts;
     if (dueInMs > 0) this.poll.dueIn(clock.monotonicMs(), dueInMs);
     else if (stepInMs <= 0) this.poll.wake(ticket !== undefined);
-    else return claimer.pokeIn(this.poll.postpone(clock.monotonicMs(), stepInMs));
-    claimer.poke();
+    else return claimer.triggerIn(this.poll.postpone(clock.monotonicMs(), stepInMs));
+    claimer.trigger();
   }
 
   /**
@@ -428,7 +428,7 @@ export class WorkerBucket {
     this.cursors.stop();
     this.releaseUnstarted(this.takeUnstarted());
     this.slots.wants(false);
-    this.parts.claimer.poke();
+    this.parts.claimer.trigger();
     // This bucket may be the only one that knows when the next job is due, so pass that time on to other nodes.
     const dueInMs = this.poll.dueInMs(this.parts.clock.monotonicMs());
     if (dueInMs < Infinity) this.#wakeOtherNodes({ dueInMs });
@@ -451,7 +451,7 @@ export class WorkerBucket {
    */
   release(): number {
     this.outbox.beginLastFlush();
-    this.parts.recorder.poke();
+    this.parts.recorder.trigger();
     return this.running.release();
   }
 
@@ -525,7 +525,7 @@ export class WorkerBucket {
       });
     }
     this.#lackingPermits.delete(job);
-    this.parts.recorder.poke();
+    this.parts.recorder.trigger();
   }
 
   /** Settles a job whose context this node cannot restore. Returns false if the job may run here. */
@@ -586,13 +586,13 @@ export class WorkerBucket {
       this.buffer.noteTick(this.parts.clock.monotonicMs());
       inOwnContext(() => this.advance());
     });
-    this.parts.claimer.poke();
+    this.parts.claimer.trigger();
     return (this.#sliceEndsMs = this.parts.clock.monotonicMs() + TIME_SLICE_MS);
   }
 
   #notifyWaiters(): void {
     this.#idleEmitted = false;
-    this.parts.claimer.poke();
+    this.parts.claimer.trigger();
     if (!this.isRecorded) return;
     this.#recordedWaiters.notify();
     if (this.isIdle) this.#idleWaiters.notify();

@@ -76,9 +76,9 @@ export class BucketChunks {
   readonly #checkAlarm: Alarm;
   #hasHadTurn = false;
   #checkedMs = -Infinity;
-  #doubtedMs = -Infinity;
+  #checkRequestedAtMs = -Infinity;
   /** True if a message has said that jobs may have been paused, and no check has been sent since. */
-  #isDoubted = false;
+  #isCheckRequested = false;
 
   constructor(
     private readonly parts: BucketChunksParts,
@@ -198,22 +198,22 @@ export class BucketChunks {
   }
 
   /** Requests a check against the database, because a message says that jobs may have been paused. */
-  doubt(): void {
+  requestCheck(): void {
     if (this.size === 0 || !this.#canCheck) return;
-    this.#isDoubted = true;
-    this.#doubtedMs = this.parts.clock.monotonicMs();
+    this.#isCheckRequested = true;
+    this.#checkRequestedAtMs = this.parts.clock.monotonicMs();
     this.#checkAlarm.setIfSooner(BETWEEN_CHECKS_MS + 1, () => this.bucket.changed());
   }
 
   needsCheck(nowMs: number): boolean {
-    if (this.#isDoubted && this.size > 0 && nowMs - this.#checkedMs >= BETWEEN_CHECKS_MS) return true;
+    if (this.#isCheckRequested && this.size > 0 && nowMs - this.#checkedMs >= BETWEEN_CHECKS_MS) return true;
     const next = this.#nextChunk();
     return next !== undefined && this.bucket.slots.free > 0 && !this.#isTrusted(next, nowMs);
   }
 
   /** Begins a check against the database, and returns the claims to check. */
   beginCheck(): ClaimRef[] {
-    this.#isDoubted = false;
+    this.#isCheckRequested = false;
     return this.#canCheck ? this.jobs().map(({ id, claimSeq }) => ({ id, claimSeq })) : [];
   }
 
@@ -238,7 +238,7 @@ export class BucketChunks {
 
   #isTrusted({ openedMs }: Chunk, nowMs: number): boolean {
     const confirmedMs = Math.max(openedMs, this.#checkedMs);
-    return !this.#canCheck || confirmedMs >= Math.max(this.#doubtedMs, nowMs - TRUSTED_MS);
+    return !this.#canCheck || confirmedMs >= Math.max(this.#checkRequestedAtMs, nowMs - TRUSTED_MS);
   }
 
   #rateCountsSinceMs({ jobs }: Chunk): number {

@@ -39,7 +39,7 @@ const FROZEN_AFTER_MS = 150;
  * starts during that check, so a flood of messages could block the buffer. Above this many messages per second, the
  * checks are therefore `BETWEEN_CHECKS_MS` apart.
  */
-const MAX_DOUBTS_PER_SECOND = 20;
+const MAX_CHECKS_PER_SECOND = 20;
 const BETWEEN_CHECKS_MS = 100;
 
 export interface BufferedJob {
@@ -53,7 +53,7 @@ export interface BufferListener {
    */
   readonly onSurplus: (jobs: readonly ClaimedJob[]) => void;
   /** Called when the buffered jobs must be checked against the database before any of them starts. */
-  readonly onDoubt: () => void;
+  readonly onCheckRequired: () => void;
 }
 
 /** The executions that ended in one interval. `fast` counts those that took at most `WINDOW_MS`. */
@@ -75,7 +75,7 @@ interface Cell {
  *   jobs.
  * - If a job has waited for half a second, the handlers may have become slow. The buffer keeps its target size, or the
  *   number of fast jobs that ended in that half second if that number is larger. The other jobs are released.
- * - After the process was frozen, or after a message that something may be paused, the buffer is *in doubt*. No
+ * - After the process was frozen, or after a message that something may be paused, the buffer *needs a check*. No
  *   buffered job starts until the claimer has checked the jobs against the database.
  */
 export class JobBuffer {
@@ -96,10 +96,10 @@ export class JobBuffer {
   #maxClaimAhead = Infinity;
   #expecting = false;
   #tickMs = 0;
-  #trust: 'trusted' | 'in_doubt' | 'checking' = 'trusted';
+  #trust: 'trusted' | 'needs_check' | 'checking' = 'trusted';
   #checkedMs = -Infinity;
   #checkLater = false;
-  #doubts = { sinceMs: -Infinity, count: 0 };
+  #checkRequests = { sinceMs: -Infinity, count: 0 };
 
   constructor(
     private readonly clock: Clock,
@@ -113,7 +113,7 @@ export class JobBuffer {
     return this.#waiting.length;
   }
 
-  get isInDoubt(): boolean {
+  get needsCheck(): boolean {
     return this.#trust !== 'trusted' && this.size > 0;
   }
 
@@ -218,21 +218,21 @@ export class JobBuffer {
   }
 
   /** Requests a check against the database, because a message says that buffered jobs may have been paused. */
-  doubt(): void {
-    if (this.#trust === 'in_doubt') return;
+  requestCheck(): void {
+    if (this.#trust === 'needs_check') return;
     const nowMs = this.clock.monotonicMs();
-    if (nowMs - this.#doubts.sinceMs >= 1_000) this.#doubts = { sinceMs: nowMs, count: 0 };
-    this.#doubts.count += 1;
+    if (nowMs - this.#checkRequests.sinceMs >= 1_000) this.#checkRequests = { sinceMs: nowMs, count: 0 };
+    this.#checkRequests.count += 1;
     const wasJustChecked = this.#trust === 'checking' || nowMs - this.#checkedMs < BETWEEN_CHECKS_MS;
-    if (wasJustChecked && this.#doubts.count > MAX_DOUBTS_PER_SECOND) this.#checkLater = true;
+    if (wasJustChecked && this.#checkRequests.count > MAX_CHECKS_PER_SECOND) this.#checkLater = true;
     else this.requireCheck();
   }
 
   /** Blocks all buffered jobs until a check against the database, sent after this call, has confirmed them. */
   requireCheck(): void {
-    this.#trust = 'in_doubt';
+    this.#trust = 'needs_check';
     this.#checkLater = false;
-    this.listener.onDoubt();
+    this.listener.onCheckRequired();
   }
 
   /** Begins a check against the database, and returns the claims to check. */
@@ -296,7 +296,7 @@ export class JobBuffer {
   #tick(): void {
     const nowMs = this.clock.monotonicMs();
     this.#detectFreeze(nowMs);
-    if (this.#checkLater) this.doubt();
+    if (this.#checkLater) this.requestCheck();
     const [oldest] = this.#waiting;
     if (oldest && nowMs - oldest.sinceMs >= MAX_WAIT_MS) {
       // The target size drops quickly, even if the process is only waiting for the CPU or for a check of the buffer. A

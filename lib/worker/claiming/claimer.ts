@@ -117,7 +117,7 @@ export class Claimer extends Loop {
       }),
       // Buckets poll more often while wakeups cannot arrive, so recompute the poll times when the coordinator's
       // connection changes.
-      events.on('coordinator', this.poke),
+      events.on('coordinator', this.trigger),
     ];
   }
 
@@ -132,8 +132,8 @@ export class Claimer extends Loop {
       // A pause or a drain sends a wakeup with the `behind` flag and no ticket. Prefetched jobs may then no longer be
       // allowed to start, so they must be checked again.
       if (hint.behind && hint.ticket === undefined) {
-        bucket.buffer.doubt();
-        bucket.chunks?.doubt();
+        bucket.buffer.requestCheck();
+        bucket.chunks?.requestCheck();
       }
       bucket.wake(hint, stepInMs);
     }
@@ -187,7 +187,7 @@ export class Claimer extends Loop {
       if (ref.lane === availability.lane && poll.isPostponed)
         poll.postpone(this.parts.clock.monotonicMs(), stepInMs);
     }
-    this.poke();
+    this.trigger();
   }
 
   protected override round(): Promise<unknown> | number {
@@ -229,7 +229,7 @@ export class Claimer extends Loop {
       return Infinity;
     }
     if (bucket.state !== 'serving') return bucket.rest(nowMs);
-    if (buffer.isInDoubt) return this.#check(bucket);
+    if (buffer.needsCheck) return this.#check(bucket);
     const fill = chunks?.nextFill();
     if (fill) return this.#fill(bucket, fill);
     if (chunks?.needsCheck(nowMs)) return this.#check(bucket);

@@ -107,7 +107,7 @@ export class Recorder extends Loop {
 
   #delayOf(bucket: WorkerBucket): OutcomeDelay {
     // The delay follows real time, because an app that replaces the `Clock` does not expect outcomes to need a timer.
-    const delay = this.#delays.get(bucket) ?? new OutcomeDelay(realTime, this.poke);
+    const delay = this.#delays.get(bucket) ?? new OutcomeDelay(realTime, this.trigger);
     this.#delays.set(bucket, delay);
     return delay;
   }
@@ -119,10 +119,10 @@ export class Recorder extends Loop {
   async #recordOutsideRounds(bucket: WorkerBucket, batch: Batch): Promise<void> {
     const comesFirst = batch.kind !== 'locked';
     if (comesFirst) this.#busyOutsideRounds.add(bucket);
-    else this.poke();
+    else this.trigger();
     await this.#record(bucket, batch);
     if (comesFirst) this.#busyOutsideRounds.delete(bucket);
-    this.poke();
+    this.trigger();
   }
 
   /**

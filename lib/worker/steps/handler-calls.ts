@@ -65,16 +65,16 @@ export class HandlerCalls {
   #stop: { readonly rejected: Rejected; readonly makeReason: () => Error; reason?: Error } | undefined;
   #rounds = 0;
   #pauseAfterRounds = FIRST_ROUNDS;
-  #spoiled: Map<unknown, Promise<void>> | undefined;
+  #failedCommits: Map<unknown, Promise<void>> | undefined;
 
   /**
    * @param onRound - Called each time that pending calls of a stopped execution have been rejected or left pending
    * forever.
-   * @param spoil - Makes the commit of a transaction fail. Called before a call inside that transaction is rejected.
+   * @param failCommit - Makes the commit of a transaction fail. Called before a call inside that transaction is rejected.
    */
   constructor(
     private readonly onRound: () => void,
-    private readonly spoil: (transaction: unknown) => Promise<void>,
+    private readonly failCommit: (transaction: unknown) => Promise<void>,
   ) {}
 
   get isStopped(): boolean {
@@ -165,7 +165,7 @@ export class HandlerCalls {
       const reason = (this.#stop.reason ??= this.#stop.makeReason());
       const { transaction } = call.kind;
       if (transaction === undefined) call.reject(reason);
-      else void this.#spoilOnce(transaction).then(() => call.reject(reason));
+      else void this.#failCommitOnce(transaction).then(() => call.reject(reason));
     }
     this.onRound();
   }
@@ -175,9 +175,9 @@ export class HandlerCalls {
     return transaction !== undefined || rejected === 'all calls' || (rejected === 'steps' && !isWait);
   }
 
-  #spoilOnce(transaction: unknown): Promise<void> {
-    const spoiling = this.#spoiled?.get(transaction) ?? this.spoil(transaction);
-    (this.#spoiled ??= new Map()).set(transaction, spoiling);
-    return spoiling;
+  #failCommitOnce(transaction: unknown): Promise<void> {
+    const failing = this.#failedCommits?.get(transaction) ?? this.failCommit(transaction);
+    (this.#failedCommits ??= new Map()).set(transaction, failing);
+    return failing;
   }
 }

@@ -245,17 +245,17 @@ export class Journal extends Loop {
   }
 
   load(claim: ClaimRef, isOver: () => boolean): Promise<readonly StepRecord[] | 'large' | typeof LOST> {
-    this.poke();
+    this.trigger();
     return this.#loads.add(claim, isOver);
   }
 
   write(write: JobWrite, isOver: () => boolean): Promise<undefined | typeof LOST> {
-    this.poke();
+    this.trigger();
     return this.#writes.add(write, isOver);
   }
 
   checkWaits(check: WaitCheck, isOver: () => boolean): Promise<OpenWaitsState | typeof LOST> {
-    this.poke();
+    this.trigger();
     return this.#checks.add(check, isOver);
   }
 
@@ -264,7 +264,7 @@ export class Journal extends Loop {
    * the name of the wait.
    */
   endWaits(endings: WaitEndings, isOver: () => boolean): Promise<ReadonlyMap<string, string> | typeof LOST> {
-    this.poke();
+    this.trigger();
     return this.#endings.add(endings, isOver);
   }
 

@@ -85,7 +85,7 @@ export interface ReplayParts {
   readonly owner: string;
   readonly node: {
     readonly journal: Pick<Journal, 'write'>;
-    readonly surrounding: Pick<SurroundingTransactions, 'spoil'>;
+    readonly surrounding: Pick<SurroundingTransactions, 'failCommit'>;
     /**
      * How long the replay waits for the handler to reach a recorded step. A parallel branch may do slow work before its
      * next step.
@@ -115,7 +115,7 @@ export class Replay {
   readonly answers = new Answers(() => this.advance());
   readonly calls = new HandlerCalls(
     () => this.advance(),
-    (transaction) => this.parts.node.surrounding.spoil(transaction, this.parts.job),
+    (transaction) => this.parts.node.surrounding.failCommit(transaction, this.parts.job),
   );
   readonly heldUp = new HeldUpTime();
   #records = new Records([]);

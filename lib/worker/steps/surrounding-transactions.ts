@@ -37,10 +37,10 @@ export interface EnteredStep {
 export type InContext = <T>(work: () => T) => T;
 
 /**
- * When an execution stops, `spoil` sends a statement that makes the open transaction of the app fail. If the connection
- * is busy, `spoil` waits at most this long, and the handler is then stopped anyway.
+ * When an execution stops, `failCommit` sends a statement that makes the open transaction of the app fail. If the connection
+ * is busy, `failCommit` waits at most this long, and the handler is then stopped anyway.
  */
-const MAX_SPOIL_MS = 1_000;
+const MAX_FAIL_COMMIT_MS = 1_000;
 
 const OVER = new Set(['TRANSACTION_NOT_ACTIVE', 'TRANSACTION_RELEASED']);
 
@@ -107,11 +107,11 @@ export class SurroundingTransactions {
    * Makes the transaction's commit fail, in case the handler catches the rejection of its step and continues. Never
    * rejects.
    */
-  async spoil(handle: unknown, claim: ClaimRef): Promise<void> {
-    const spoiling = this.intake.within(handle, async (inside) => {
+  async failCommit(handle: unknown, claim: ClaimRef): Promise<void> {
+    const failing = this.intake.within(handle, async (inside) => {
       if (await this.store.isWritable(inside)) await this.store.noteWithin(inside, claim, STOPPED);
     });
-    await within(realTime, MAX_SPOIL_MS, spoiling);
+    await within(realTime, MAX_FAIL_COMMIT_MS, failing);
   }
 
   /**

@@ -97,7 +97,7 @@ describe('a buffer whose jobs have waited for half a second', () => {
     const released: ClaimedJob[] = [];
     const buffer = new JobBuffer(clock, BUFFER, {
       onSurplus: (jobs) => released.push(...jobs),
-      onDoubt() {},
+      onCheckRequired() {},
     });
     buffer.add({ id: 'waiting' } as ClaimedJob, clock.monotonicMs());
     clock.advance(200);

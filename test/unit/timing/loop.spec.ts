@@ -32,12 +32,12 @@ class ScriptedLoop extends Loop {
 }
 
 describe('Loop', () => {
-  it('rests until it is poked, and runs one round for all pokes of the same tick', async () => {
+  it('rests until it is triggered, and runs one round for all triggers of the same tick', async () => {
     const loop = new ScriptedLoop();
     expect(await loop.roundsAfter(60_000)).toBe(0);
-    loop.poke();
+    loop.trigger();
     await Promise.resolve();
-    loop.poke();
+    loop.trigger();
     expect([loop.state, loop.rounds]).toEqual(['due', 0]);
     expect(await loop.roundsAfter()).toBe(1);
     expect([loop.state, loop.clock.pending]).toEqual(['resting', 0]);
@@ -45,17 +45,17 @@ describe('Loop', () => {
 
   it('rests for the time that its last round returned', async () => {
     const loop = new ScriptedLoop([() => 10, () => 100]);
-    loop.poke();
+    loop.trigger();
     await loop.roundsAfter();
-    loop.poke();
+    loop.trigger();
     await loop.roundsAfter();
     expect(await loop.roundsAfter(99)).toBe(2);
     expect(await loop.roundsAfter(1)).toBe(3);
   });
 
-  it('runs a round at the earliest time that pokeIn was given, and not before', async () => {
+  it('runs a round at the earliest time that triggerIn was given, and not before', async () => {
     const loop = new ScriptedLoop();
-    for (const ms of [200, 100, 400]) loop.pokeIn(ms);
+    for (const ms of [200, 100, 400]) loop.triggerIn(ms);
     expect(await loop.roundsAfter(99)).toBe(0);
     expect(await loop.roundsAfter(1)).toBe(1);
   });
@@ -63,33 +63,33 @@ describe('Loop', () => {
   it('runs one round at a time, and runs another after a round that did work', async () => {
     let end!: () => void;
     const loop = new ScriptedLoop([
-      ({ poke }) => {
-        poke();
+      ({ trigger }) => {
+        trigger();
         return new Promise<void>((resolve) => (end = resolve));
       },
     ]);
-    loop.poke();
+    loop.trigger();
     await loop.roundsAfter();
-    loop.poke();
+    loop.trigger();
     expect([await loop.roundsAfter(), loop.state]).toEqual([1, 'busy']);
     end();
     expect(await loop.roundsAfter()).toBe(2);
   });
 
-  it('runs another round when it is poked during a round that finds no work', async () => {
+  it('runs another round when it is triggered during a round that finds no work', async () => {
     const loop = new ScriptedLoop([
-      ({ poke }) => {
-        poke();
+      ({ trigger }) => {
+        trigger();
         return Infinity;
       },
     ]);
-    loop.poke();
+    loop.trigger();
     expect(await loop.roundsAfter()).toBe(2);
   });
 
   it('yields to the event loop between rounds', async () => {
     const loop = new ScriptedLoop([() => Promise.resolve(), () => Promise.resolve()]);
-    loop.poke();
+    loop.trigger();
     for (const rounds of [1, 2, 3, 3]) {
       await settled();
       expect(loop.rounds).toBe(rounds);
@@ -101,15 +101,15 @@ describe('Loop', () => {
   it.each<[string, Round]>([
     ['rejects', () => Promise.reject(broken)],
     [
-      'pokes and throws',
-      ({ poke }) => {
-        poke();
+      'triggers and throws',
+      ({ trigger }) => {
+        trigger();
         throw broken;
       },
     ],
   ])('reports the error of a round that %s, and continues a second later', async (_, round) => {
     const loop = new ScriptedLoop([round]);
-    loop.poke();
+    loop.trigger();
     await loop.roundsAfter();
     expect(loop.errors).toEqual([broken]);
     expect(await loop.roundsAfter(999)).toBe(1);
@@ -128,8 +128,8 @@ describe('Loop', () => {
         return round(self);
       },
     ]);
-    for (let pokes = 0; pokes < 3; pokes += 1) {
-      loop.poke();
+    for (let triggers = 0; triggers < 3; triggers += 1) {
+      loop.trigger();
       await loop.roundsAfter();
     }
     expect([loop.rounds, loop.state, loop.clock.pending]).toEqual([2, 'stopped', 0]);
@@ -137,16 +137,16 @@ describe('Loop', () => {
 
   it('skips a round that was already due when it is stopped', async () => {
     const loop = new ScriptedLoop();
-    loop.poke();
+    loop.trigger();
     loop.stop();
     expect(await loop.roundsAfter()).toBe(0);
   });
 
-  it('does not inherit the async context of the caller that pokes it', async () => {
+  it('does not inherit the async context of the caller that triggers it', async () => {
     const request = new AsyncLocalStorage<string>();
     const seen: unknown[] = [];
     const loop = new ScriptedLoop([() => seen.push(request.getStore())]);
-    request.run('tenant', loop.poke);
+    request.run('tenant', loop.trigger);
     await loop.roundsAfter();
     expect(seen).toEqual([undefined]);
   });

@@ -20,7 +20,7 @@ import { keysOf, type StoredKeys } from './stored-keys.js';
 /** Two transactions that create a job for one `debounce` key both write this key, so that only one of them commits. */
 const DEBOUNCE_LOCK_PREFIX = 'ratchet:debounce:';
 
-/** A large insert must fail before the server ends its transaction, and before the engine doubts its result. */
+/** A large insert must fail before the server ends its transaction, and before the engine stops waiting for its reply. */
 const MAX_WRITE_MS = 40_000;
 const COMMAND_JOBS = 2_000;
 

@@ -194,11 +194,11 @@ export class CandidateSearch {
     let atMs: number | undefined;
     if (quota.freeAtMs !== undefined && !isCrowded && limit) {
       // Another node may still withdraw a start that it has reserved, if it loses the race for the job.
-      const isInDoubt = this.states
+      const isUnconfirmed = this.states
         .key(permit.limit, permit.rateKey)
         .starts?.some((start) => !start.isConfirmed && start.atMs > this.#nowMs - UNCONFIRMED_MS);
       gate = { limit: limit._id, version: limit.version, lacksPermit: true };
-      atMs = Math.min(quota.freeAtMs, isInDoubt ? this.#nowMs + POLL_MS : Infinity);
+      atMs = Math.min(quota.freeAtMs, isUnconfirmed ? this.#nowMs + POLL_MS : Infinity);
       this.#checkAgainIn(atMs - this.#nowMs);
     }
     if (groupOf(hint.stream, gate) !== hint.group || atMs !== undefined)

@@ -152,10 +152,10 @@ export class MongoQueue implements JobQueue {
   async #settle(request: ExchangeRequest): Promise<Settled> {
     const settled = await settle(this.database, request);
     if (this.#inDoubt.size === 0) return settled;
-    const doubted = request.settle.filter(
+    const unconfirmed = request.settle.filter(
       (claim) => settled.lost.includes(claim.id) && this.#inDoubt.has(keyOf(claim)),
     );
-    const earlier = await this.#classifyOutcomes(doubted, true);
+    const earlier = await this.#classifyOutcomes(unconfirmed, true);
     for (const claim of request.settle)
       if (!settled.skipped.includes(claim.id)) this.#inDoubt.delete(keyOf(claim));
     const undoing = [...(settled.undoing ?? []), ...(earlier.undoing ?? [])];

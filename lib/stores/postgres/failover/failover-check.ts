@@ -147,11 +147,11 @@ export class FailoverCheck {
     const inTransaction = this.watcher?.jobIdsInTransaction() ?? [];
     const { recentWrites } = session;
     if (!this.#lost?.isCertain) this.#lost = await findLostWrites(session, this.#nodes, recentWrites);
-    const { isCertain: wentBackInTime, wasPromoted, doubtfulIds } = this.#lost;
+    const { isCertain: wentBackInTime, wasPromoted, uncertainIds } = this.#lost;
     const wasSafe =
       recentWrites.heartbeat?.hasSynchronousStandby === true || this.#firstBreak?.isHandover === true;
     const mayHaveLost = wasPromoted && !wasSafe;
-    const jobIds = wentBackInTime || mayHaveLost ? 'all' : [...doubtfulIds, ...inTransaction];
+    const jobIds = wentBackInTime || mayHaveLost ? 'all' : [...uncertainIds, ...inTransaction];
     const released = await releaseUnproven(session, this.#nodes, jobIds, wentBackInTime);
 
     this.#lost = undefined;

@@ -20,7 +20,7 @@ export interface LostWrites {
   /**
    * The ids of running jobs with a missing write. The write may have been lost, or it may never have been committed.
    */
-  readonly doubtfulIds: readonly string[];
+  readonly uncertainIds: readonly string[];
 }
 
 /** Selects the running jobs of the given nodes. Parameters: `$1` node ids, `$2` node epochs. */
@@ -99,7 +99,7 @@ export async function findLostWrites(
   return {
     isCertain: row?.['is_certain'] === true,
     wasPromoted: row?.['was_promoted'] === true,
-    doubtfulIds: row?.['doubtful'] as string[],
+    uncertainIds: row?.['doubtful'] as string[],
   };
 }
 

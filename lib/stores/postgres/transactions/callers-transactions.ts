@@ -119,7 +119,7 @@ export class CallersTransactions implements Transactions<StoreTransaction> {
           },
           this.#canReadMarks ? joined.mark : undefined,
         ),
-      doubt: () => this.#joined.doubt(joined),
+      doubt: () => this.#joined.forget(joined),
     };
   }
 }

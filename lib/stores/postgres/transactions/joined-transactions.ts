@@ -84,7 +84,7 @@ export class JoinedTransactions implements TransactionBoundaries {
    * Called after a write has failed. A rollback may have removed the unique value (`mark`) with which Ratchet tagged
    * the transaction, so the next enqueue tags it again.
    */
-  doubt(joined: JoinedTransaction): void {
+  forget(joined: JoinedTransaction): void {
     if (this.#current.get(joined.runner) === joined) this.#current.delete(joined.runner);
   }
 
