@@ -1,4 +1,4 @@
-import { readdirSync, readFileSync } from 'node:fs';
+import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { join, posix } from 'node:path';
 import { readPage, ROOT } from './markdown.js';
 
@@ -76,6 +76,7 @@ describe('docs/architecture.md', () => {
 
   it('names files that exist, and in its tables what they contain', () => {
     expect(found(page, /`(?!test\/)([\w/.-]+\.ts)`/g).filter((file) => !imports.has(file))).toEqual([]);
+    expect(found(page, /`(test\/[\w/.-]+)`/g).filter((file) => !existsSync(join(ROOT, file)))).toEqual([]);
     const rows = [...page.matchAll(/\| `([\w/.-]+\.ts)` +\|([^|]*)\|/g)];
     expect(rows.length).toBeGreaterThan(20);
     const missing = rows.flatMap(([, file, cell]) =>

@@ -1,7 +1,7 @@
 /**
  * Defines the SQL function `admit` of migration 14, which runs an admission: a claim among the jobs that wait for
  * limits. Migration 20 replaces the function, and keeps its terms and parts. The SQL must not change once it is
- * released. See "Limits" in docs/architecture.md for the rules, and 0014-candidates.ts for the terms in the SQL.
+ * released. See ../limits/admit.ts for the rules, and 0014-candidates.ts for the terms in the SQL.
  */
 import { positionOf, standsInLine } from './0010-limits.js';
 import { isResumed } from './0013-woken-jobs.js';
