@@ -158,7 +158,8 @@ export class BackgroundOpen {
 
   #guardPart<Part extends object>(part: Part | undefined): Part | undefined {
     if (!part || !unlessMissing(part)) return part;
-    return new Proxy(part, {
+    // A `Proxy` may not replace the members of a frozen target.
+    return new Proxy(Object.isFrozen(part) ? (Object.create(part) as Part) : part, {
       get: (_, key): unknown => {
         const member: unknown = Reflect.get(part, key);
         if (key in Object.prototype) return member;

@@ -38,6 +38,8 @@ export interface PostgresJobStore extends Parts, Required<Omit<JobStore, keyof P
   beatProgram(): Promise<HeartbeatThread | undefined>;
 }
 
+type Methods = Omit<PostgresJobStore, 'features' | 'session'>;
+
 const originals = new WeakSet<object>();
 
 /**
@@ -53,11 +55,10 @@ export function postgresJobStore(options: PostgresJobStoreOptions): PostgresJobS
   const startUp = new StartUp(migrator, options.startup);
   const { features: jobFeatures, ...jobs } = postgresJobRecords(session, retention);
   const { features: queueFeatures, ...queue } = postgresQueue(session, failovers);
-  const original: Omit<PostgresJobStore, 'features'> = {
+  const original: Methods = {
     ...jobs,
     ...queue,
     ...postgresNodes(session, failovers),
-    session,
 
     open: () => startUp.run(),
     async close() {
@@ -84,17 +85,18 @@ export function postgresJobStore(options: PostgresJobStoreOptions): PostgresJobS
     fateOf: (claim) => fateOf(session, claim),
     hasLostServer: () => failovers.hasLostServer(),
   };
-  // The store inherits its methods, as an instance of a class does. A patch then leaves `original` unchanged.
+  // The store inherits its methods and owns its fields, as an instance of a class does. A patch then leaves
+  // `original` unchanged.
   originals.add(Object.setPrototypeOf(original, JobStore.prototype) as object);
   const features = { ...jobFeatures, ...queueFeatures };
-  return Object.assign(Object.create(original) as typeof original, { features });
+  return Object.assign(Object.create(original) as Methods, { features, session });
 }
 
 /**
- * Returns the unpatched members of a PostgreSQL job store, or `undefined` for an app's own `JobStore`. Like
+ * Returns the unpatched methods of a PostgreSQL job store, or `undefined` for an app's own `JobStore`. Like
  * `instanceof`, this function also recognizes a `Proxy` of the store, and an object that inherits from the store.
  */
-export function originalOf(store: object): Omit<PostgresJobStore, 'features'> | undefined {
+export function originalOf(store: object): Methods | undefined {
   const prototype = Reflect.getPrototypeOf(store);
   if (!prototype) return undefined;
   return originals.has(prototype) ? (prototype as PostgresJobStore) : originalOf(prototype);

@@ -10,11 +10,13 @@ const Limited = defineJob('limited', { concurrency: 1 });
 const plain = { plain: [Plain, () => 'done'] } as const;
 const limited = { limited: [Limited, (_: never, ctx: JobContext) => ctx.step('one', () => 'done')] } as const;
 
+// @heartbeat-thread, because the store has no method `beatProgram` in a spec without that thread.
+
 /** Gives `wrapper` every method of `real`, the way that tracing libraries find the methods of a provider. */
 function delegate(wrapper: object, real: JobStore): JobStore {
   for (const name of Object.getOwnPropertyNames(Object.getPrototypeOf(real))) {
-    const member: unknown = Reflect.get(real, name);
-    if (typeof member === 'function' && name !== 'constructor') Reflect.set(wrapper, name, member.bind(real));
+    if (name !== 'constructor')
+      Reflect.set(wrapper, name, (Reflect.get(real, name) as () => unknown).bind(real));
   }
   return wrapper as JobStore;
 }
@@ -29,6 +31,7 @@ describe('the injected stores of PostgreSQL', () => {
     const { app } = await apps.boot({}, { worker: false });
     expect(app.get(JobStore)).toBeInstanceOf(JobStore);
     expect(app.get(ScheduleStore)).toBeInstanceOf(ScheduleStore);
+    expect(Object.entries(app.get(ScheduleStore))).toEqual([['supportsExtendedSchedules', true]]);
   });
 
   it.each(['wait', 'continue'] as const)(

@@ -136,7 +136,9 @@ describe('a store that opens in the background', () => {
     } as StoreConnection);
 
   it('sends no request for a fenced lease until it is open', async () => {
-    const store = guard({ locks: { fencedLeases: () => ({ acquire: () => Promise.resolve(4) }) } });
+    const store = guard({
+      locks: { fencedLeases: () => Object.freeze({ acquire: () => Promise.resolve(4) }) },
+    });
     const leases = store.locks.fencedLeases?.();
     await expect(leases?.acquire('key', 'owner', 1)).rejects.toMatchObject({ kind: 'unavailable' });
     await store.open();

@@ -45,7 +45,7 @@ const SESSION_END_STATES = /^(08...|25P03|25P04|40003|57P0.|58...|XX...)$/;
 const POOLER_STATES = new Set(['08P01', 'XX000']);
 /**
  * Maps the message of a pooler to the SQLSTATE that PostgreSQL would use for the same problem. All of these messages
- * mean that the statement never reached a server. Only the message can tell, because a pooler uses one code for all.
+ * mean that the statement never reached a server. The patterns read messages, because a pooler uses one code for all causes.
  */
 const POOLER_MESSAGES: readonly (readonly [RegExp, string])[] = [
   [
@@ -197,8 +197,9 @@ function byCode(fault: DriverError): StoreFaultKind {
   if (lacksResources(fault)) return 'unavailable';
   // A row that fits no partition is a check violation that names no constraint.
   if (code === '23514' && !constraint) return 'missing_partition';
-  // A prepared statement fails once if a migration has changed the type of its result.
-  if (code === '0A000' && routine === 'RevalidateCachedQuery') return 'rolled_back';
+  // A prepared statement fails once if a migration has changed the type of its result. Prisma omits the routine.
+  if (code === '0A000' && (routine ? routine === 'RevalidateCachedQuery' : /cached plan/.test(message)))
+    return 'rolled_back';
   return BY_STATE[code] ?? (/^[0-9A-Z]{5}$/.test(code) ? BY_CLASS[code.slice(0, 2)] : undefined) ?? 'fatal';
 }
 

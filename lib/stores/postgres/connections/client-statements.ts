@@ -116,12 +116,10 @@ export function faultIn(thrown: unknown): TransactionFault | undefined {
     const described = describeError(thrown);
     // A serialization failure at COMMIT comes straight from the client, and is not wrapped in a `StoreError`.
     if (described.code === '40001') return 'conflict';
-    // An app may rethrow only the message of an error, and then no SQLSTATE is left.
-    const isAborted =
-      typeof code === 'string' && SQLSTATE.test(code)
-        ? code === '25P02'
-        : described.message.includes('transaction is aborted');
-    return isAborted ? 'aborted' : undefined;
+    if (code === '25P02') return 'aborted';
+    // An app may rethrow only the message of an error, perhaps with a code of its own. The server's error has a routine.
+    const isRethrown = at(error, 'routine') === undefined;
+    return isRethrown && described.message.includes('transaction is aborted') ? 'aborted' : undefined;
   } catch {
     return undefined;
   }

@@ -71,7 +71,7 @@ async function directNeonPid(client) {
   return Object.values(rows[0] ?? {})[0];
 }
 
-/** Only the message can tell, because poolers and proxies have no code of their own for this refusal. */
+/** Reads the error's message, because poolers and proxies have no code of their own for refusing startup options. */
 export function refusesOptions({ message }) {
   return /startup parameter|command.line option|options/i.test(message);
 }

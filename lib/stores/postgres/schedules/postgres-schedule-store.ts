@@ -24,8 +24,7 @@ export function postgresScheduleStore(session: PostgresSession): ScheduleStore {
     write: (writes) => writeSchedules(session, writes, transaction),
     mark: (id, revision, mark) => writeMark(session, id, revision, mark, transaction),
   });
-  const members: ScheduleStore = {
-    supportsExtendedSchedules: true,
+  const methods: ScheduleStore = {
     now: () => session.now(),
 
     ...readsAndWrites(),
@@ -45,5 +44,8 @@ export function postgresScheduleStore(session: PostgresSession): ScheduleStore {
     forget: (ageMs, signal) => removal.forget(ageMs, signal),
   };
   // Apps inject this object, so it must behave like an instance of a subclass of `ScheduleStore`.
-  return Object.create(Object.setPrototypeOf(members, ScheduleStore.prototype) as object) as ScheduleStore;
+  const store = Object.create(
+    Object.setPrototypeOf(methods, ScheduleStore.prototype) as object,
+  ) as ScheduleStore;
+  return Object.assign(store, { supportsExtendedSchedules: true });
 }

@@ -14,7 +14,7 @@ import type { StoreTransaction } from '../../../store/transactions/sql-transacti
 import type { HandlerTransactionSource } from '../clients/client.js';
 import { runnerOf } from '../clients/typeorm.js';
 import type { InsertFirst } from '../insert/insert-one.js';
-import { originalOf } from '../postgres-job-store.js';
+import { originalOf, type PostgresJobStore } from '../postgres-job-store.js';
 import { faultIn } from '../connections/client-statements.js';
 import type { DatabaseLink } from '../database.js';
 import { DataSourceTransactions } from './data-source-transactions.js';
@@ -57,7 +57,7 @@ export class CallersTransactions implements Transactions<StoreTransaction> {
     // An app's own `JobStore` must see every job in its method `insert`, even if it wraps a `PostgresJobStore`.
     const insertFirst: InsertFirst = (request) =>
       store.insert === original?.insert ? original.insertFirst(request) : undefined;
-    const isPooled = (): boolean => original?.session.isPooled ?? false;
+    const isPooled = (): boolean => original !== undefined && (store as PostgresJobStore).session.isPooled;
     this.#clients = new ClientCalls(store, this.watch, insertFirst, isPooled);
     this.#joined = new JoinedTransactions((transaction) => store.enlist(transaction), insertFirst);
     this.#afterCommit = new AfterCommit(this.#joined);

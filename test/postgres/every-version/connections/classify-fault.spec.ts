@@ -261,5 +261,11 @@ describe('an error without a code is recognized by its message', () => {
       await failureOf(client.query('begin; select 1 / 0'));
       const { message } = (await failureOf(client.query('select 1'))) as Error;
       expect(faultIn(new Error(`Could not save: ${message}`))).toBe('aborted');
+      expect(faultIn(Object.assign(new Error(message), { code: 'E1001' }))).toBe('aborted');
     }));
+
+  it('when a client reports a changed result type without the routine', () => {
+    const error = Object.assign(new Error('cached plan must not change result type'), { code: '0A000' });
+    expect(toStoreError(error)).toMatchObject({ kind: 'rolled_back' });
+  });
 });
