@@ -4,7 +4,6 @@
  */
 import { FAILURE_SUFFIX } from '../jobs/define-job.js';
 import type { StoredFailure } from '../jobs/job-failure.js';
-import { KEY_FAULT } from '../jobs/outage.js';
 import type { JobTemplate } from '../jobs/recurrence.js';
 import type { StepInfo } from '../jobs/steps.js';
 import type { ClaimedJob, Settlement } from '../store/queue/exchange.js';
@@ -38,13 +37,12 @@ export function storedSettlement<Outcome extends Settlement>(
   writer: ValueWriter,
   settlement: Outcome,
 ): Outcome {
-  const { result, error, progress } = settlement;
+  const { result, error, progress, isKeyFault } = settlement;
   if ((result ?? error ?? progress) === undefined) return settlement;
-  // This text is Ratchet's own, and `explain` must be able to read it while keys are missing.
-  const isKeyFault = settlement.outcome === 'snoozed' && error?.startsWith(KEY_FAULT);
   return {
     ...settlement,
     ...(result !== undefined && { result: writer.json('result', result) }),
+    // `explain` must be able to read the text of a key fault while keys are missing.
     ...(error !== undefined && !isKeyFault && { error: writer.error(error) }),
     ...(progress !== undefined && { progress: writer.json('progress', progress) }),
   };

@@ -52,6 +52,11 @@ export interface Settlement {
    */
   readonly outage?: boolean;
   /**
+   * True if the job is snoozed because an encryption key is unavailable. `error` is then Ratchet's own text, and is not
+   * encrypted. A store ignores this field.
+   */
+  readonly isKeyFault?: boolean;
+  /**
    * Adds detail to the outcome of a job with steps:
    * - `waits` (outcome `snoozed`): the job is suspended until a signal, timer or batch that it waits for may be ready.
    * - `canceled` (outcome `failed`): the job's compensations have all run, and the job ends as canceled. `error`, if

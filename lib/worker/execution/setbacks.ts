@@ -56,7 +56,8 @@ export class Setbacks {
    * lasts, because the job's failure handler and compensations could not run either. `KeyRing` logs the cause.
    */
   missingKey(affected: Affected, cause: unknown): Settlement {
-    return affected.outcome.snoozedFor(KEY_FAULT + describeError(cause).message, pauseMsOf(affected));
+    const why = KEY_FAULT + describeError(cause).message;
+    return { ...affected.outcome.snoozedFor(why, pauseMsOf(affected)), isKeyFault: true };
   }
 
   /**
