@@ -79,7 +79,7 @@ export async function drainBare({ url, name, slots }) {
 if (import.meta.url === pathToFileURL(process.argv[1]).href) {
   const [jobs = 100_000, slots = 24] = process.argv.slice(2).map(Number);
   const { freshDatabase, startServer } = await import('./server.mjs');
-  const { fill, openStore } = await import('./turns.mjs');
+  const { fill, openStore } = await import('./round-trips.mjs');
   const server = await startServer();
   try {
     const { url } = await freshDatabase(server.url, 'bare');

@@ -17,20 +17,20 @@ export const JOBS = {
 };
 /** A job of this key never ends. */
 export const BUSY_KEY = 'busy';
-/** Long enough for the nodes to have come to rest when the turn comes free. */
-const TURN_MS = 20;
+/** Long enough for the nodes to have come to rest when the permit comes free. */
+const PERMIT_MS = 20;
 
 if (process.argv[1] === import.meta.filename) {
   const { url, handlers, slots, jobs, seconds } = JSON.parse(process.argv[2]);
   const count = jobs && meter(jobs, seconds);
   const drain = ({ key }) => (key === BUSY_KEY ? new Promise(() => {}) : count());
-  const takeTurn = async ({ no }) => {
+  const takePermit = async ({ no }) => {
     const began = now();
-    await sleep(TURN_MS);
+    await sleep(PERMIT_MS);
     process.send({ no, began, ended: now() });
   };
   const options = { concurrency: slots, jobs: handlers.map((name) => JOBS[name]) };
   process.on('disconnect', () => process.exit());
-  await startApp(url, options, count ? drain : takeTurn);
+  await startApp(url, options, count ? drain : takePermit);
   if (!count) process.send('ready');
 }

@@ -1,7 +1,7 @@
 /** One function for each figure. Each gets a fresh database and returns one number. */
 import pg from 'pg';
 import { Noop, startApp } from './app.mjs';
-import { fill, medianTurnMs, openStore } from './turns.mjs';
+import { fill, medianRoundTripMs, openStore } from './round-trips.mjs';
 
 const JOBS = 50_000;
 const AHEAD_JOBS = 100_000;
@@ -101,12 +101,12 @@ export async function latencyP50Ms(url) {
   return median(waits.slice(50));
 }
 
-/** Claim cost (ms a turn of 24) beside 1 M pending + 1 M delayed + 1 M finished jobs, divided by that at 10 000 pending. */
+/** Claim cost (ms for a round trip with 24 jobs) beside 1 M pending + 1 M delayed + 1 M finished jobs, divided by that at 10 000 pending. */
 export async function claimRatio1M(url) {
   const { store } = await openStore(url);
   await store.close();
   await fill(url, 10_000);
-  const small = await medianTurnMs(url, { turns: 300, want: 24 });
+  const small = await medianRoundTripMs(url, { roundTrips: 300, want: 24 });
   await withClient(url, async (client) => {
     await client.query(
       `insert into ratchet.job (id, name, version, lane, priority, scheduled_at, created_at, payload)
@@ -120,5 +120,5 @@ export async function claimRatio1M(url) {
     );
   });
   await fill(url, 1_000_000);
-  return (await medianTurnMs(url, { turns: 300, want: 24 })) / small;
+  return (await medianRoundTripMs(url, { roundTrips: 300, want: 24 })) / small;
 }

@@ -5,7 +5,7 @@
  */
 import pg from 'pg';
 import { Noop, startApp } from './app.mjs';
-import { fill } from './turns.mjs';
+import { fill } from './round-trips.mjs';
 import { median } from './measures.mjs';
 
 const LOAD_SECONDS = 30;

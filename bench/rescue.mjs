@@ -9,7 +9,7 @@ import pg from 'pg';
 import { Noop, startApp } from './app.mjs';
 import { median } from './measures.mjs';
 import { freshDatabase, startServer } from './server.mjs';
-import { openStore } from './turns.mjs';
+import { openStore } from './round-trips.mjs';
 
 const { values: args } = parseArgs({
   options: { runs: { type: 'string', default: '5' } },

@@ -5,7 +5,7 @@
 import { uuidv7 } from 'uuidv7';
 import { postgresScheduleStore } from '../build/stores/postgres/schedules/postgres-schedule-store.js';
 import { freshDatabase, startServer } from './server.mjs';
-import { openStore } from './turns.mjs';
+import { openStore } from './round-trips.mjs';
 
 const STORED = 100_000;
 const DUE = 10_000;

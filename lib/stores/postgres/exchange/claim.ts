@@ -76,14 +76,14 @@ export function claimPart(
          case when k = head.oldest then head.scheduled_at else ${now} - (k + 1) * ${BOOST} + interval '1 microsecond' end as since,
          case when k = head.oldest then head.id else ${FIRST_ID} end as since_id,
          ${now} - k * ${BOOST} as until
-    from unnest(@priorities::smallint[], @floors::timestamptz[], @floorIds::uuid[]) as t (p, floor, floor_id)
+    from unnest(@priorities::smallint[], @floors::timestamptz[], @floorIds::uuid[]) as t (p, cursor_at, cursor_id)
    cross join lateral (
      select case when @boost::bigint = 0 then 0
                  else least(floor(extract(epoch from ${now} - h.scheduled_at) * 1000 / @boost::bigint), ${MAX_BOOSTS})::int
             end as oldest, h.scheduled_at, h.id
        from ${schema}.job h
       where h.status = ${STATUS.pending} and h.crashes < 2 and h.lane = @lane::text and h.priority = t.p and h.scheduled_at <= ${now}
-        and (h.scheduled_at, h.id) >= (coalesce(t.floor, '-infinity'), coalesce(t.floor_id, ${FIRST_ID}))
+        and (h.scheduled_at, h.id) >= (coalesce(t.cursor_at, '-infinity'), coalesce(t.cursor_id, ${FIRST_ID}))
       order by h.lane, h.priority, h.scheduled_at, h.id limit 1
    ) head
    cross join lateral generate_series(0, head.oldest) as k

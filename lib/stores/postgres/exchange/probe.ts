@@ -76,7 +76,7 @@ const MAX_SCAN_ROWS = 500_000;
 const selectForeign: MakeStatement = (schema) => {
   const now = `(now() + $1::float8 * interval '1 millisecond')`;
   const due = `j.status = ${STATUS.pending} and j.crashes < 2 and j.lane = $4::text and j.priority = t.p
-          and j.scheduled_at >= coalesce(t.floor, '-infinity') and j.scheduled_at <= ${now}`;
+          and j.scheduled_at >= coalesce(t.cursor_at, '-infinity') and j.scheduled_at <= ${now}`;
   const inOrder = 'order by j.lane, j.priority, j.scheduled_at, j.id';
   const newestFirst = 'order by j.lane desc, j.priority desc, j.scheduled_at desc, j.id desc';
   const ours = `(${runnable('j', '$5', '$6')}) is true`;
@@ -91,7 +91,7 @@ select t.p as priority, w.seen, own.id is not null as own, coalesce(same.hidden,
        coalesce(own.scheduled_at,
          (select j.scheduled_at from ${schema}.job j where ${due} ${inOrder} offset ${String(MAX_SCAN_ROWS)} limit 1),
          (select max(j.scheduled_at) from ${schema}.job j where ${due}))::text as resume_at
-  from unnest($2::smallint[], $3::timestamptz[]) as t (p, floor)
+  from unnest($2::smallint[], $3::timestamptz[]) as t (p, cursor_at)
  cross join lateral (
    select count(*)::int as seen, (array_agg(distinct head.name))[1:${String(MAX_NAMES)}] as names
      from (select j.name, ${ours} as ours from ${schema}.job j where ${due} ${inOrder} limit ${String(READ_AHEAD)}) head

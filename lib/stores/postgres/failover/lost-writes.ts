@@ -71,7 +71,7 @@ select exists (select from ${schema}.generation g where g.is_only and (g.lost_co
        array(select w.id::text from ${given('children', `${claim}, child uuid`)} where ${isOwn} and ${isMissing('w.child')}
              union
              select o.id::text from own o join ${schema}.step s on s.job_id = o.id
-              where s.needs_commit = o.claim_seq and s.state <> 'open' and ${isRolledBack(schema)}) as doubtful`,
+              where s.needs_commit = o.claim_seq and s.state <> 'open' and ${isRolledBack(schema)}) as uncertain`,
   };
 };
 
@@ -99,7 +99,7 @@ export async function findLostWrites(
   return {
     isCertain: row?.['is_certain'] === true,
     wasPromoted: row?.['was_promoted'] === true,
-    uncertainIds: row?.['doubtful'] as string[],
+    uncertainIds: row?.['uncertain'] as string[],
   };
 }
 

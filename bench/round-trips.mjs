@@ -1,4 +1,4 @@
-/** Turns of one bucket straight on the store: what a claim costs, without handlers. */
+/** Round trips of one bucket straight on the store: what a claim costs, without handlers. */
 import pg from 'pg';
 import { uuidv7 } from 'uuidv7';
 import { clientConfigOf } from '../build/stores/postgres/connections/connection-config.js';
@@ -30,12 +30,12 @@ export async function openStore(url) {
   return { store, bucket };
 }
 
-/** Median milliseconds of a turn that settles and claims `want` jobs. */
-export async function medianTurnMs(url, { turns, want }) {
+/** Median milliseconds of a round trip that settles and claims `want` jobs. */
+export async function medianRoundTripMs(url, { roundTrips, want }) {
   const { store, bucket } = await openStore(url);
   const times = [];
   let settle = [];
-  for (let turn = 0; turn < turns; turn++) {
+  for (let count = 0; count < roundTrips; count++) {
     const start = performance.now();
     const answer = await store.exchange({
       bucket,
@@ -49,7 +49,8 @@ export async function medianTurnMs(url, { turns, want }) {
       priorityBoostMs: 900_000,
     });
     times.push(performance.now() - start);
-    if (answer.claimed.length !== want) throw new Error(`a turn claimed ${answer.claimed.length} of ${want}`);
+    if (answer.claimed.length !== want)
+      throw new Error(`a round trip claimed ${answer.claimed.length} of ${want}`);
     settle = answer.claimed.map(({ id, claimSeq }) => ({
       id,
       claimSeq,
