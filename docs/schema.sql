@@ -7,7 +7,7 @@
 --   turn, turns   A permit of a limit, and a list of permits. A permit is the limit's name, a tab, and a key.
 --   line          A key queue, which holds the jobs that wait for the same permits.
 --
--- The function of a trigger stands before the first trigger that calls it. The other functions follow the views.
+-- The function of a trigger comes before the first trigger that calls it. The other functions follow the views.
 
 begin;
 set local check_function_bodies = off;
@@ -164,7 +164,7 @@ create trigger waits_over after delete on "ratchet".job
   for each row when (old.waits is not null)
   execute function "ratchet".forget_waits();
 
--- The payloads above about 1 kB. Each is written once, and stays here when its job moves to another table.
+-- The payloads above about 1 kB. A payload stays here when its job moves to another table.
 create table "ratchet".job_payload (
   job_id uuid not null,
   payload jsonb not null,
@@ -522,8 +522,8 @@ create table "ratchet".bucket (
 create unique index bucket_fallback on "ratchet".bucket (lane) where kind = 'fallback'::text and status = 'active'::text;
 create index bucket_node on "ratchet".bucket (node_id, node_epoch);
 
--- Says which of the jobs that a bucket has claimed ahead have started. Only nodes of older releases write these rows.
--- Rescues, cancels and the views still read them.
+-- Says which of the jobs that a bucket has claimed ahead have started. Only nodes of older releases, and exchanges with
+-- the deprecated field "ahead", write these rows. Rescues, cancels and the views still read them.
 create table "ratchet".start_mark (
   bucket uuid not null,
   no bigint not null,

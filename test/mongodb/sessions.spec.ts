@@ -335,6 +335,16 @@ describe('a driver whose sessions have another shape', () => {
       `UNSUPPORTED_LIBRARY: Ratchet needs ClientSession.${member} of the package mongodb`,
     );
   });
+
+  it('fails the boot if the prototype of a session has no serverSession', async () => {
+    const client = await MongoClient.connect(database().url);
+    toClose.push(client);
+    const startSession = client.startSession.bind(client);
+    client.startSession = (options) => new Proxy(startSession(options), { getPrototypeOf: () => ({}) });
+    await expect(apps.boot({}, { store: mongoStore({ client }), worker: false })).rejects.toThrow(
+      'UNSUPPORTED_LIBRARY: Ratchet needs ClientSession.serverSession of the package mongodb',
+    );
+  });
 });
 
 describe('large enqueues', () => {

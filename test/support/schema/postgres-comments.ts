@@ -50,8 +50,7 @@ export const SECTIONS: Sections = {
       },
     },
     job_payload: {
-      about:
-        'The payloads above about 1 kB. Each is written once, and stays here when its job moves to another table.',
+      about: 'The payloads above about 1 kB. A payload stays here when its job moves to another table.',
     },
     job_history: {
       about:
@@ -125,7 +124,7 @@ export const SECTIONS: Sections = {
     },
     start_mark: {
       about:
-        'Says which of the jobs that a bucket has claimed ahead have started. Only nodes of older releases write these rows. Rescues, cancels and the views still read them.',
+        'Says which of the jobs that a bucket has claimed ahead have started. Only nodes of older releases, and exchanges with the deprecated field "ahead", write these rows. Rescues, cancels and the views still read them.',
       parts: { seqs: 'The claim number of each job in "ids".' },
     },
     notice: {

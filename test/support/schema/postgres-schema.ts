@@ -19,7 +19,7 @@ const HEADER = `-- The PostgreSQL schema of Ratchet after migration ${MIGRATIONS
 --   turn, turns   A permit of a limit, and a list of permits. A permit is the limit's name, a tab, and a key.
 --   line          A key queue, which holds the jobs that wait for the same permits.
 --
--- The function of a trigger stands before the first trigger that calls it. The other functions follow the views.`;
+-- The function of a trigger comes before the first trigger that calls it. The other functions follow the views.`;
 
 interface Part {
   readonly name: string;

@@ -56,6 +56,8 @@ export async function requireSessionShape(client: MongoClient): Promise<void> {
     check('transaction', transaction && transaction !== before);
     check('transaction.state', at(transaction, 'state') === 'STARTING_TRANSACTION');
     check('transaction.options', at(transaction, 'options', 'writeConcern', 'w') === 'majority');
+    // `countCommands` wraps the getter of the prototype.
+    check('serverSession', 'serverSession' in Object.getPrototypeOf(session));
     check('client', at(session, 'client'));
     check('sessionPool', hasMethods(at(session, 'sessionPool'), 'release'));
   } finally {

@@ -85,6 +85,7 @@ export const prisma: Client = {
     const hasSavepoints = tx._clientVersion !== undefined && hasMethods(tx, '$transaction') && !at(tx, ID);
     if (hasSavepoints || scope)
       requireMember('Prisma', 'the scope of a transaction', Array.isArray(openScopes));
+    else if (tx._clientVersion !== undefined) requireMember('Prisma', 'the id of a transaction', at(tx, ID));
     let mayRaceWithRollback = Array.isArray(openScopes) && openScopes.length > 1;
     return {
       key: scope ?? at(tx, ID) ?? Symbol(),

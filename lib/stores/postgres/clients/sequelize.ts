@@ -54,6 +54,8 @@ export const sequelize: Client = {
       throw new ForeignTransactionError(`${database.getDialect()} database`);
     requireMember('Sequelize', 'transaction.connection', hasMethods(connection, 'query'));
     requireMember('Sequelize', 'transaction.options', options);
+    // `finished` cannot be checked, because an open transaction does not have that field.
+    requireMember('Sequelize', 'transaction.parent', 'parent' in transaction);
     return {
       key: options,
       database,
