@@ -6,7 +6,7 @@ import { type FencedLeases, LockStore } from '../../store/locks/lock-store.js';
 import type { NodeRef } from '../../store/nodes/membership.js';
 import type { MemorySession } from './memory-session.js';
 
-export class MemoryLocks extends LockStore {
+export class MemoryLocks extends LockStore implements Required<LockStore> {
   constructor(private readonly session: MemorySession) {
     super();
   }

@@ -31,7 +31,7 @@ import type { MemoryJob } from './memory-job.js';
 import { type MemoryData, type MemorySession, viewOf } from './memory-session.js';
 import { countBacklog } from './memory-statistics.js';
 
-export class MemoryReasons extends ReasonStore implements Examination {
+export class MemoryReasons extends ReasonStore implements Required<ReasonStore>, Required<Examination> {
   override readonly examination: Examination = this;
   readonly schema = () => Promise.resolve([]);
   readonly server = () => Promise.resolve([]);

@@ -4,7 +4,7 @@ import type { DataKeyStore, StoredDataKey } from '../../store/data-keys/data-key
 import type { Database } from './database.js';
 import { CODE, codeOf } from './faults.js';
 
-export class MongoDataKeys implements DataKeyStore {
+export class MongoDataKeys implements Required<DataKeyStore> {
   readonly #keys: Collection<Omit<StoredDataKey, 'id'> & { readonly _id: string }>;
 
   constructor(private readonly database: Database) {

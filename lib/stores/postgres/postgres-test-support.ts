@@ -10,7 +10,7 @@ import { permitText } from './limits/stored-permits.js';
 import type { PostgresJobStore } from './postgres-job-store.js';
 import { type MakeStatement, storeClock } from './sql.js';
 
-export function postgresTestSupport(jobStore: PostgresJobStore, graceMs: number): TestSupport {
+export function postgresTestSupport(jobStore: PostgresJobStore, graceMs: number): Required<TestSupport> {
   const { session } = jobStore;
   return {
     // Create the partitions for today and tomorrow, because a test may run past midnight.

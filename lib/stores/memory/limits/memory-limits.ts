@@ -33,7 +33,7 @@ import type { LimitTable, MemoryLimit } from './limit-table.js';
  */
 const FORGET_AFTER_MS = 7 * 86_400_000;
 
-export class MemoryLimits extends LimitStore {
+export class MemoryLimits extends LimitStore implements Required<LimitStore> {
   readonly #table: LimitTable;
 
   constructor(private readonly session: MemorySession) {

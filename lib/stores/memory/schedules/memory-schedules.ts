@@ -51,7 +51,7 @@ import { deepCopy } from '../copy.js';
 import type { MemorySession } from '../memory-session.js';
 import type { MemorySchedule, ScheduleTable } from './schedule-table.js';
 
-export class MemorySchedules extends ScheduleStore<unknown> {
+export class MemorySchedules extends ScheduleStore<unknown> implements Required<ScheduleStore<unknown>> {
   override readonly supportsExtendedSchedules = true;
   readonly #table: ScheduleTable;
 

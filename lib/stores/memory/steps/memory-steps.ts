@@ -38,7 +38,7 @@ import { topicOf } from './step-table.js';
 const refuseTransaction = (): Promise<never> =>
   Promise.reject(new TypeError('The memory store has no transactions.'));
 
-export class MemorySteps extends StepStore {
+export class MemorySteps extends StepStore implements Required<Omit<StepStore, 'noteCommitted'>> {
   override readonly writeWithin = refuseTransaction;
   override readonly isWritable = refuseTransaction;
   override readonly noteWithin = refuseTransaction;

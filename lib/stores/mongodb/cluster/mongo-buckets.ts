@@ -33,7 +33,7 @@ interface BucketLoad {
   readonly oldest: Date | null;
 }
 
-export class MongoBuckets extends BucketStore {
+export class MongoBuckets extends BucketStore implements Required<BucketStore> {
   constructor(private readonly database: Database) {
     super();
   }

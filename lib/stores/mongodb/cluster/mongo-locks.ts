@@ -26,7 +26,7 @@ export interface LeaseDocument {
   readonly expiresAt: Date;
 }
 
-export class MongoLocks extends LockStore {
+export class MongoLocks extends LockStore implements Required<LockStore> {
   readonly #sweeps = new Throttle({ clock: realTime, gapMs: SWEEP_EVERY_MS });
 
   constructor(private readonly database: Database) {

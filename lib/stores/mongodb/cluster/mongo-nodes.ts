@@ -43,7 +43,7 @@ import {
 } from './node-documents.js';
 import { Rescue } from './rescue.js';
 
-export class MongoNodes implements NodeRegistry {
+export class MongoNodes implements Required<Omit<NodeRegistry, 'isInProcess'>> {
   readonly #rescue: Rescue;
 
   constructor(

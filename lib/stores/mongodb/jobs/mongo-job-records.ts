@@ -40,7 +40,7 @@ import { allOf, controllableFilterOf, filterOf } from './job-filter.js';
 import { readBounded, readExecutions, readWatched, viewsOf } from './job-views.js';
 import { findIds, SNAPSHOT } from './scan-jobs.js';
 
-export class MongoJobRecords implements JobRecords<MongoTransaction> {
+export class MongoJobRecords implements Required<Omit<JobRecords<MongoTransaction>, 'holderOf'>> {
   readonly features = { errorGroups: true, limits: true, steps: true };
 
   constructor(private readonly database: Database) {}

@@ -44,7 +44,7 @@ const FORGET_AFTER_MS = 7 * 86_400_000;
 /** `waitingNames` reads at most this many flagged jobs and stale hints. */
 const MAX_UNLISTED = 1_000;
 
-export class MongoLimits extends LimitStore {
+export class MongoLimits extends LimitStore implements Required<LimitStore> {
   readonly #admitters = new Map<string, Admitter>();
   readonly #wokenInARow = new Map<string, number>();
 

@@ -31,7 +31,7 @@ import { NO_CLUSTER, readCluster, readNodesFacts } from './cluster-facts.js';
 import { checkSchema, checkServer } from './database-findings.js';
 import { readBlockingParents, readJobsFacts } from './jobs-facts.js';
 
-export class MongoReasons extends ReasonStore implements Examination {
+export class MongoReasons extends ReasonStore implements Required<ReasonStore>, Required<Examination> {
   override readonly examination: Examination = this;
 
   constructor(

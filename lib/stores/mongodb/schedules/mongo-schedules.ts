@@ -53,7 +53,10 @@ interface Scope {
   readonly write: <Result>(work: (session: ClientSession) => Promise<Result>) => Promise<Result>;
 }
 
-export class MongoSchedules extends ScheduleStore<MongoTransaction> {
+export class MongoSchedules
+  extends ScheduleStore<MongoTransaction>
+  implements Required<ScheduleStore<MongoTransaction>>
+{
   override readonly supportsExtendedSchedules = true;
   readonly #own: SchedulesWithin;
 

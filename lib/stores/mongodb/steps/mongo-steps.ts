@@ -28,7 +28,10 @@ import { stepId, stepsOf } from './step-documents.js';
 import { checkWaits, endWaits } from './waits.js';
 import { writeSteps } from './write-steps.js';
 
-export class MongoSteps extends StepStore<MongoTransaction> {
+export class MongoSteps
+  extends StepStore<MongoTransaction>
+  implements Required<Omit<StepStore<MongoTransaction>, 'noteCommitted'>>
+{
   /** The names of the steps that have run in each transaction of the app, by their claim. */
   readonly #notedSteps = new WeakMap<MongoTransaction, Map<string, Set<string>>>();
   readonly #noteCounts = new WeakMap<MongoTransaction, number>();

@@ -40,7 +40,7 @@ import { ALL_RANKS, type MakeStatement, parseRows, type Row } from '../sql.js';
  * runs in its own transaction, which forces index scans and waits at most two seconds for a lock. The connections
  * belong to the job store, which opens and closes them.
  */
-export class PostgresBucketStore extends BucketStore {
+export class PostgresBucketStore extends BucketStore implements Required<BucketStore> {
   readonly #session: PostgresSession;
 
   constructor(session: PostgresSession) {

@@ -24,7 +24,7 @@ const selectLatest: MakeStatement = (schema) => ({
            from ${schema}.operator_action order by at desc, id desc limit $1`,
 });
 
-export class PostgresActionLog implements ActionLog {
+export class PostgresActionLog implements Required<ActionLog> {
   constructor(private readonly session: PostgresSession) {}
 
   async record(id: string, { via, kind, actor, sentence }: OperatorActedEvent): Promise<void> {

@@ -16,7 +16,7 @@ import { limitKeys, limitNames, listLimits } from './read-limits.js';
 import type { PostgresSession } from '../session.js';
 import { readBacklog } from '../statistics/backlog.js';
 
-export function postgresLimitStore(session: PostgresSession): LimitStore {
+export function postgresLimitStore(session: PostgresSession): Required<LimitStore> {
   return {
     admit: (request) => admit(session, request),
     releasePermits: (claims) => releasePermits(session, claims),

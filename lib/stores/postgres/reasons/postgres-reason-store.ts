@@ -54,7 +54,7 @@ const MAX_NAMES = 200;
  */
 const MAX_GROUPS = 200;
 
-export class PostgresReasonStore extends ReasonStore implements Examination {
+export class PostgresReasonStore extends ReasonStore implements Required<ReasonStore>, Required<Examination> {
   override readonly examination: Examination = this;
 
   /**

@@ -60,7 +60,10 @@ const selectMayWrite: MakeStatement = (schema) => ({
 
 const requireTalliesUnlocked = requireUnlocked('tally');
 
-export class PostgresStatisticsStore extends StatisticsStore implements TallyStore {
+export class PostgresStatisticsStore
+  extends StatisticsStore
+  implements Required<StatisticsStore>, Required<TallyStore>
+{
   /** @param declared - Returns the limits that the handlers of this process declare, if there are any. */
   constructor(
     private readonly session: PostgresSession,

@@ -10,7 +10,7 @@ import { isWritable, noteWithin, stepsOf, writeRecords, writeWithin } from './re
 import { isAwaited, isInUse, sendSignal, wake } from './signals.js';
 import { checkWaits, endWaits } from './waits.js';
 
-export function postgresStepStore(session: PostgresSession): StepStore<StoreTransaction> {
+export function postgresStepStore(session: PostgresSession): Required<StepStore<StoreTransaction>> {
   return {
     load: (claims) => loadRecords(session, claims),
     loadPage: (claim, after) => loadPage(session, claim, after),
