@@ -5,6 +5,7 @@ import type pg from 'pg';
 import { z } from 'zod';
 import { decode } from '../../../lib/cluster/coordinators/coordinator-message.js';
 import type { EnqueueItemOptions } from '../../../lib/jobs/enqueue-options.js';
+import { PLAIN_ATTRIBUTES } from '../../../lib/jobs/job-attributes.js';
 import { JOB_LIMITS } from '../../../lib/jobs/job-rules.js';
 import { RECURRENCE_KEYS } from '../../../lib/jobs/recurrence.js';
 import { DEFAULTS } from '../../../lib/settings/defaults.js';
@@ -226,7 +227,8 @@ function generatedCalls(): Call[] {
     priority: rarely(['lowest']),
     tags: sometimes([['tag']]),
     metadata: sometimes([{ a: 1 }]),
-    maxRetries: sometimes([2]),
+    // A replaced job must take each attribute into the history.
+    ...Object.fromEntries(PLAIN_ATTRIBUTES.map((name) => [name, sometimes(VALUES[name][0])])),
   });
   const before = rarely([
     `update ratchet.idempotency_key set expires_at = '2000-01-01' where length(key) = 1`,

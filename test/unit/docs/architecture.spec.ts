@@ -4,7 +4,8 @@ import { readPage, ROOT } from './markdown.js';
 
 const LIB = join(ROOT, 'lib');
 const page = readPage('docs/architecture.md');
-const source = (file: string): string => readFileSync(join(LIB, file), 'utf8');
+const source = (file: string): string =>
+  readFileSync(join(file.startsWith('test/') ? ROOT : LIB, file), 'utf8');
 const found = (text: string, pattern: RegExp): string[] => [...text.matchAll(pattern)].map(([, one]) => one!);
 
 /** The folders of the picture, top layer first. */
