@@ -54,7 +54,7 @@ export const MIGRATIONS: readonly Migration[] = [
   { version: 1, name: 'collections', compatibleFrom: 1, creates: FIRST_COLLECTIONS },
 ];
 
-export class MongoMigrations implements Migrations {
+export class MongoMigrations implements Required<Migrations> {
   readonly all = MIGRATIONS.map(({ version, name }) => ({ version, name }));
   readonly #logger = loggerOf('RatchetStore');
 

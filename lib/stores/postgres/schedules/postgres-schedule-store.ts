@@ -24,7 +24,7 @@ export function postgresScheduleStore(session: PostgresSession): ScheduleStore {
     write: (writes) => writeSchedules(session, writes, transaction),
     mark: (id, revision, mark) => writeMark(session, id, revision, mark, transaction),
   });
-  const methods: ScheduleStore = {
+  const methods: Required<Omit<ScheduleStore, 'supportsExtendedSchedules'>> = {
     now: () => session.now(),
 
     ...readsAndWrites(),
