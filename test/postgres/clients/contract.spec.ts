@@ -582,18 +582,17 @@ describe("a caller's transaction", () => {
     expect(await waiting()).toEqual([]);
   });
 
-  it.each<[string, string, PropertyKey[]]>([
-    ['Sequelize', 'transaction.parent of Sequelize', ['parent']],
-    ['Prisma', 'the id of a transaction of Prisma', [PRISMA_SCOPE, '$transaction']],
-  ])('of %s is rejected if %s is missing', async (name, member, hidden) => {
-    const subject = await SOURCES.find((source) => source.name === name)!.open(database.url);
+  it('of Prisma is rejected if it has neither a scope nor an id', async () => {
+    const subject = await SOURCES.find(({ name }) => name === 'Prisma')!.open(database.url);
     const changed = (tx: AnyTransaction) =>
       new Proxy({} as AnyTransaction, {
-        get: (_, key): unknown => (hidden.includes(key) ? undefined : Reflect.get(tx, key)),
-        has: (_, key) => !hidden.includes(key) && key in tx,
+        get: (_, key): unknown =>
+          key === PRISMA_SCOPE || key === '$transaction' ? undefined : Reflect.get(tx, key),
       });
     const enqueue = subject.transaction((tx) => later(changed(tx), 1)).finally(() => subject.close());
-    await expect(enqueue).rejects.toThrow(`UNSUPPORTED_LIBRARY: Ratchet needs ${member}`);
+    await expect(enqueue).rejects.toThrow(
+      'UNSUPPORTED_LIBRARY: Ratchet needs the id of a transaction of Prisma',
+    );
     expect(await waiting()).toEqual([]);
   });
 

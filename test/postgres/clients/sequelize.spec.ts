@@ -117,6 +117,20 @@ it('a savepoint is rejected after its transaction has ended, even while the conn
   expect([late, await waiting()]).toMatchObject([NOT_ACTIVE, []]);
 });
 
+it('a savepoint is rejected if it has no parent, and a Proxy that only forwards reads is accepted', async () => {
+  const withoutParent = (transaction: Transaction) =>
+    new Proxy({} as Transaction, {
+      get: (_, key): unknown => (key === 'parent' ? undefined : Reflect.get(transaction, key)),
+    });
+  await db.transaction(async (transaction) => {
+    await later('kept', withoutParent(transaction));
+    await expect(
+      db.transaction({ transaction }, (inner) => later('rejected', withoutParent(inner))),
+    ).rejects.toThrow('UNSUPPORTED_LIBRARY: Ratchet needs transaction.parent of Sequelize');
+  });
+  expect(await waiting()).toEqual(['kept']);
+});
+
 it('the instance of sequelize-typescript is rejected with an error that asks for its transaction', async () => {
   await expect(later('root', db as never)).rejects.toThrow(
     /Sequelize instance .* sequelize\.transaction\(\)/,

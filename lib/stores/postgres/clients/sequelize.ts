@@ -54,8 +54,11 @@ export const sequelize: Client = {
       throw new ForeignTransactionError(`${database.getDialect()} database`);
     requireMember('Sequelize', 'transaction.connection', hasMethods(connection, 'query'));
     requireMember('Sequelize', 'transaction.options', options);
-    // `finished` cannot be checked, because an open transaction does not have that field.
-    requireMember('Sequelize', 'transaction.parent', 'parent' in transaction);
+    // `finished` cannot be checked, because an open transaction does not have that field. Only a savepoint has a name
+    // that differs from its id.
+    const name = at(transaction, 'name');
+    const isSavepoint = name !== undefined && name !== at(transaction, 'id');
+    if (isSavepoint) requireMember('Sequelize', 'transaction.parent', transaction.parent);
     return {
       key: options,
       database,
