@@ -117,16 +117,13 @@ it('a savepoint is rejected after its transaction has ended, even while the conn
   expect([late, await waiting()]).toMatchObject([NOT_ACTIVE, []]);
 });
 
-it('a savepoint is rejected if it has no parent, and a Proxy that only forwards reads is accepted', async () => {
-  const withoutParent = (transaction: Transaction) =>
-    new Proxy({} as Transaction, {
-      get: (_, key): unknown => (key === 'parent' ? undefined : Reflect.get(transaction, key)),
-    });
+it('a transaction without the field parent is rejected, and a Proxy that only forwards reads is accepted', async () => {
   await db.transaction(async (transaction) => {
-    await later('kept', withoutParent(transaction));
-    await expect(
-      db.transaction({ transaction }, (inner) => later('rejected', withoutParent(inner))),
-    ).rejects.toThrow('UNSUPPORTED_LIBRARY: Ratchet needs transaction.parent of Sequelize');
+    await later('kept', new Proxy(db as never, { get: (_, key): unknown => Reflect.get(transaction, key) }));
+    const withoutParent = new Proxy(transaction, { has: (_, key) => key !== 'parent' && key in transaction });
+    await expect(later('rejected', withoutParent)).rejects.toThrow(
+      'UNSUPPORTED_LIBRARY: Ratchet needs transaction.parent of Sequelize',
+    );
   });
   expect(await waiting()).toEqual(['kept']);
 });

@@ -54,11 +54,10 @@ export const sequelize: Client = {
       throw new ForeignTransactionError(`${database.getDialect()} database`);
     requireMember('Sequelize', 'transaction.connection', hasMethods(connection, 'query'));
     requireMember('Sequelize', 'transaction.options', options);
-    // `finished` cannot be checked, because an open transaction does not have that field. Only a savepoint has a name
-    // that differs from its id.
-    const name = at(transaction, 'name');
-    const isSavepoint = name !== undefined && name !== at(transaction, 'id');
-    if (isSavepoint) requireMember('Sequelize', 'transaction.parent', transaction.parent);
+    // `finished` cannot be checked, because an open transaction does not have that field. `parent` can be undefined, so its
+    // check needs the operator `in`, which finds no field behind a Proxy that only forwards reads.
+    if (Reflect.has(transaction, 'connection'))
+      requireMember('Sequelize', 'transaction.parent', Reflect.has(transaction, 'parent'));
     return {
       key: options,
       database,
