@@ -277,7 +277,7 @@ async function start(id) {
   })(App);
   const app = await NestFactory.createApplicationContext(App, { logger: ['error', 'warn'] });
   app.enableShutdownHooks();
-  const { events } = app.get(WORKER_PARTS, { strict: false });
+  const { events, coordinator } = app.get(WORKER_PARTS, { strict: false });
   for (const event of [
     'registered',
     'declared_dead',
@@ -292,10 +292,8 @@ async function start(id) {
   ]) {
     events.on(event, (detail) => say(event, detail));
   }
-  if (!brokerUrl) return;
   // What the broker answered during the boot, nobody has heard.
-  const { ClusterMessages } = await inner('cluster/cluster-messages.js');
-  say('coordinator', { state: app.get(ClusterMessages, { strict: false }).connected ? 'up' : 'down' });
+  if (brokerUrl) say('coordinator', { state: coordinator.health().state === 'connected' ? 'up' : 'down' });
 }
 if (nodes === 1) await start(nodeId);
 else await Promise.all(Array.from({ length: nodes }, (_, n) => start(`${nodeId}-${n + 1}`)));
