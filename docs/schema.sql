@@ -1153,8 +1153,8 @@ create unlogged table "ratchet".live_generation (
   constraint live_generation_pkey primary key (number)
 );
 
--- The keys that encrypt the values of jobs, each wrapped by a key of the app. Without a row, the values that were
--- encrypted with its key are lost.
+-- The keys that encrypt the values of jobs, each wrapped by a key of the app. Keep this table in every backup, because
+-- nothing else can decrypt those values.
 create table "ratchet".data_key (
   id text not null,
   -- Not unique, so that rows from a backup can be inserted beside a key that the app has created in the meantime.

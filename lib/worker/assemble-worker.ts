@@ -91,7 +91,7 @@ export interface WorkerInput extends Omit<WorkerParts, 'createNode'> {
   readonly createBeater: () => Promise<Beater>;
 }
 
-/** What a node runs, and the log that all of its parts share. */
+/** The handlers, schedules and lanes of a node, and the logs that the node's parts share. */
 interface NodePlan {
   readonly ownHandlers: readonly RegisteredHandler[];
   /** The names and versions of `ownHandlers`. */

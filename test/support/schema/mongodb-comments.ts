@@ -169,7 +169,7 @@ export const SECTIONS: Sections = {
     migration: { about: 'The migrations that were applied.' },
     data_key: {
       about:
-        'The keys that encrypt the values of jobs, each wrapped by a key of the app. Without a document, the values that were encrypted with its key are lost.',
+        'The keys that encrypt the values of jobs, each wrapped by a key of the app. Keep this collection in every backup, because nothing else can decrypt those values.',
       parts: { generation: 'Decides which of two new keys gets a generation.' },
     },
     archive: {

@@ -313,7 +313,7 @@ export const SECTIONS: Sections = {
     },
     data_key: {
       about:
-        'The keys that encrypt the values of jobs, each wrapped by a key of the app. Without a row, the values that were encrypted with its key are lost.',
+        'The keys that encrypt the values of jobs, each wrapped by a key of the app. Keep this table in every backup, because nothing else can decrypt those values.',
       parts: {
         generation:
           'Not unique, so that rows from a backup can be inserted beside a key that the app has created in the meantime.',

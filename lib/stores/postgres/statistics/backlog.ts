@@ -3,7 +3,7 @@
  * maximum, and only counts that reach the maximum are replaced with an estimate from a sample. So the count of a small
  * lane stays exact even if another lane is huge. limited-backlog.ts decides which jobs with limits count as due.
  *
- * There is no index for these counts, because it would slow down every job.
+ * These counts have no index of their own, because another index would slow down every job.
  */
 import type { DeclaredLimit } from '../../../store/limits/limit-store.js';
 import type { BacklogView } from '../../../store/operations/statistics-store.js';
