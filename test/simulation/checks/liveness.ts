@@ -1,7 +1,8 @@
 /** Checks that jobs make progress. A job that stays in one state for a while needs one of the reasons in `excuses.ts`. */
 import { MAX_POLL_MS } from '../cluster/cluster.js';
-import { type Disturbance, overlaps } from '../history.js';
+import { type Disturbance, overlaps, type Span } from '../history.js';
 import { type NodePlan } from '../workload/workload.js';
+import { isExpiry } from './endings.js';
 import { isHeldBack, type Stay } from './excuses.js';
 import { type Facts, type Job, problem, type Rules } from './facts.js';
 import { childrenOf, signalsFor } from './workflows.js';
@@ -12,6 +13,8 @@ const MAX_WAIT_MS = 3_000;
 const MAX_WAKEUP_MS = 400;
 /** After a fault a wakeup may be lost, so that only a poll finds the job. */
 const MAX_WAIT_AFTER_FAULT_MS = 2 * MAX_POLL_MS;
+/** An undo waits this long for a step that still runs. */
+const UNDO_WAIT_MS = 5_000;
 
 export const LIVENESS_RULES: Rules = {
   *'a job that could run does not wait beside a free slot'(facts) {
@@ -38,9 +41,8 @@ export const LIVENESS_RULES: Rules = {
   },
 
   *'a claimed job starts, and its outcome is recorded'(facts) {
-    // An undo waits up to 5 s for a step that still runs.
     const limitMs = ({ definition }: Job): number =>
-      MAX_WAIT_MS + (definition.chunk?.waitMs ?? 0) + (definition.parts ? 5_000 : 0);
+      MAX_WAIT_MS + (definition.chunk?.waitMs ?? 0) + (definition.parts ? UNDO_WAIT_MS : 0);
     for (const stay of staysOf(facts, limitMs).filter(({ seen }) => seen.status === 'running')) {
       const { job, seen, fromMs, toMs } = stay;
       const node = facts.workload.nodes.find(({ id }) => id === seen.node?.split('.')[0])!;
@@ -155,9 +157,14 @@ function staysBeforeStartsOf(facts: Facts): Stay[] {
       job.definition.debounce
     )
       return [];
+    // The sample does not show a change of the due time that came after it.
+    const laterDueTimes = facts
+      .requests('reschedule')
+      .filter((each) => each.jobId === job.id && each.outcome !== 'no' && overlaps(each, sample.fromMs, toMs))
+      .map((each) => each.toMs + each.action.delayMs);
     return {
       job,
-      seen,
+      seen: { ...seen, dueMs: Math.max(seen.dueMs, ...laterDueTimes) },
       fromMs,
       toMs,
       samples: facts.history.samples.filter((each) => overlaps(each, sample.fromMs, toMs)),
@@ -195,7 +202,34 @@ function hasFreeSlot(
       call.fromMs <= toMs &&
       Math.max(facts.slotEndMs(call), ...call.works.map((work) => work.toMs)) >= fromMs,
   );
-  const slotsOf = (some: typeof calls): number => new Set(some.map(({ slot }) => slot)).size;
-  const mails = calls.filter(({ jobId }) => facts.job(jobId)!.definition.lane === 'mail');
-  return slotsOf(calls) < concurrency && (job.definition.lane !== 'mail' || slotsOf(mails) < mailSlots);
+  const others = facts.jobs.filter((other) =>
+    slotUsesWithoutHandler(facts, other, id).some((span) => overlaps(span, fromMs, toMs)),
+  );
+  const slotsIn = (lane?: string): number => {
+    const isInLane = ({ definition }: Job): boolean => (lane ?? definition.lane) === definition.lane;
+    const slots = calls.filter(({ jobId }) => isInLane(facts.job(jobId)!)).map(({ slot }) => slot);
+    return new Set(slots).size + others.filter((other) => other !== job && isInLane(other)).length;
+  };
+  return slotsIn() < concurrency && (job.definition.lane !== 'mail' || slotsIn('mail') < mailSlots);
+}
+
+/** Lists the times in which the job took a slot of the node although no handler was called: to expire, or to wait before an undo. */
+function slotUsesWithoutHandler(facts: Facts, job: Job, node: string): Span[] {
+  const expiries = job.endings
+    .filter((ending) => isExpiry(ending) && ending.executions.at(-1)?.node?.split('.')[0] === node)
+    .map(({ atMs }) => ({ fromMs: atMs, toMs: atMs }));
+  const undoWaits = job.calls.flatMap((call, index) => {
+    const earlier = job.calls[index - 1];
+    if (call.node !== node || earlier?.process !== call.process || !earlier.abort) return [];
+    const isUndo =
+      facts.executionOf(call)?.outcome === 'undone' ||
+      facts.history.samples.some(({ jobs }) => {
+        const seen = jobs.get(job.id);
+        return seen?.claimSeq === call.claimSeq && seen.isUndoing;
+      });
+    const fromMs = Math.max(earlier.abort.atMs, call.fromMs - UNDO_WAIT_MS);
+    const toMs = Math.min(call.fromMs, Math.max(earlier.toMs, ...earlier.works.map((work) => work.toMs)));
+    return isUndo && fromMs < toMs ? { fromMs, toMs } : [];
+  });
+  return [...expiries, ...undoWaits];
 }

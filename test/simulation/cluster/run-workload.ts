@@ -32,6 +32,8 @@ const FAULT_KINDS: readonly Event['kind'][] = [
 ];
 /** The operator of the calm time is slow enough that a lost wakeup shows before the operator's next call hides it. */
 const SAMPLES_BETWEEN_UNBLOCKS = 12;
+/** A killed node keeps the lease for archiving for up to 5 minutes, and the other nodes ask for that lease every 5 minutes. */
+const ARCHIVE_TAKEOVER_MS = 10 * 60_000;
 
 export async function runWorkload(workload: Workload, stage: Stage): Promise<History> {
   const history = new History();
@@ -65,12 +67,19 @@ export async function runWorkload(workload: Workload, stage: Stage): Promise<His
 
     if (workload.settings.retention) {
       // Nothing is sampled during the long stop, so the observer first notes the jobs that end in the drain.
+      const stopMs = history.nowMs;
       const stop = cluster.stopAllNodes(RETENTION_MS * 1.5);
       await sleep(realTime, workload.settings.drainTimeoutMs + 5_000);
       await observer.check();
       await stop;
       history.retentionMs = history.nowMs;
-      await watchUntil(() => history.nowMs > history.retentionMs! + 10_000);
+      const mayHaveLostArchiver = (): boolean =>
+        workload.settings.retention === 'archive' &&
+        history.disturbances.some(({ kind, fromMs }) => kind === 'kill' && fromMs > stopMs);
+      await watchUntil(
+        () =>
+          history.nowMs > history.retentionMs! + 10_000 + (mayHaveLostArchiver() ? ARCHIVE_TAKEOVER_MS : 0),
+      );
     }
 
     // Two empty samples in a row are needed, because a schedule or a failure creates its next job after the last job has ended.
