@@ -60,6 +60,22 @@ describe('the late outcome of an execution that has timed out', () => {
     ]);
   });
 
+  it('is stored although the write of the job runs into its time limit', async () => {
+    const { node, jobs, connection } = await begin();
+    const first = await node.claimOne();
+    await node.settle(first, TIMED_OUT);
+    const late = { jobId: first.id, claimSeq: first.claimSeq, outcome: 'succeeded' } as const;
+    const isRecorded = await database.client.withSession(async (session) => {
+      session.startTransaction();
+      await database.db
+        .collection<{ _id: string }>('ratchet.job')
+        .updateOne({ _id: first.id }, { $set: { revision: 'held' } }, { session });
+      return await connection.queue.recordLate(late);
+    });
+    expect([isRecorded, await connection.queue.recordLate(late)]).toEqual([true, false]);
+    expect(await jobs.executions(first.id)).toMatchObject([{ outcome: 'retried', lateOutcome: 'succeeded' }]);
+  });
+
   it('is still shown after 25 further retries', async () => {
     const { node, jobs, connection, claimNext } = await begin();
     const first = await node.claimOne();

@@ -19,8 +19,10 @@ import type { BucketRef } from '../../../store/nodes/membership.js';
 import type { NewJob } from '../../../store/jobs/new-job.js';
 import { isHeld } from '../../../store/rules/job-state.js';
 import { acceptsLateOutcome, wasSettled } from '../../../store/rules/outcomes.js';
+import { tolerate } from '../commands.js';
 import type { Database } from '../database.js';
 import type { ClosedExecution, ExecutionDocument, JobDocument } from '../documents.js';
+import { CODE } from '../faults.js';
 import { LOCK_WAIT_MS } from '../jobs/change-jobs.js';
 import { newRevision, toClaimedJob } from '../jobs/job-document.js';
 import { JobClaimer } from './claim-jobs.js';
@@ -107,12 +109,13 @@ export class MongoQueue implements Required<Omit<JobQueue, 'watchFailovers'>> {
       if (await executions.findOne({ _id, late: { $exists: true } })) return false;
       const late = { outcome, error, at: database.now };
       // A running job is left alone, because a write would make its transactional handler fail.
-      const { matchedCount } = await database.jobs.updateOne(
+      const writing = database.jobs.updateOne(
         { _id: jobId, status: { $ne: 'running' }, 'closed.claimSeq': claimSeq },
         { $set: { 'closed.$.late': late, revision: newRevision() } },
         { maxTimeMS: LOCK_WAIT_MS },
       );
-      if (matchedCount === 0)
+      // A transaction or a slow replication can use up the time limit. A second copy of the outcome does no harm.
+      if (!(await tolerate(CODE.timeLimit, writing))?.matchedCount)
         await executions.updateOne({ _id }, { $set: { ...execution, jobId, late } }, { upsert: true });
       return true;
     });
