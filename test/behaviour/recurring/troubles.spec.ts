@@ -1,6 +1,7 @@
 // @heartbeat-thread: Some of these tests depend on heartbeats.
 import { describe, expect, it } from '@jest/globals';
 import { StoreError } from '../../../lib/store/faults/store-fault.js';
+import { holdAt } from '../../support/engine-node.js';
 import { monotonicMs } from '../../support/time.js';
 import { QUICK_BEATS, tickingNodes } from './ticking-nodes.js';
 
@@ -11,9 +12,15 @@ describe('recurring schedules under failures', () => {
     const one = await node('cut off', { settings: QUICK_BEATS });
     await one.runtime.start();
     await fixture.ran(1);
+    // A round that is in flight when the lease ends still finishes. Holding one makes that the case in every run.
+    const round = holdAt(one.debug, 'recurring.firing');
+    await round.reached;
     const lost = one.events.next('lease', ({ held }) => !held);
     const restore = one.faults.failAll('unavailable');
     await lost;
+    const finished = one.events.next('schedules_looked');
+    round.goOn();
+    await finished;
     const quiet = one.events.next('lease', ({ held }) => held);
     let firedMeanwhile = 0;
     const off = one.events.on('schedule_fired', () => (firedMeanwhile += 1));
