@@ -340,8 +340,8 @@ create table "ratchet".job_log (
   constraint job_log_pkey primary key (job_id, claim_seq, number)
 );
 
--- The job that each idempotency key refers to, until the key expires. The receipts of the spool are rows here too, so
--- that a spooled job is restored only once.
+-- The job that each idempotency key refers to, until the key expires. Receipts are rows here too, so that a spooled job
+-- is restored only once, and a debounced call is merged only once.
 create table "ratchet".idempotency_key (
   key text not null,
   job_id uuid not null,

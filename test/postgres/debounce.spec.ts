@@ -1,10 +1,11 @@
-import { afterAll, beforeAll, describe, expect, it } from '@jest/globals';
+import { afterAll, beforeAll, describe, expect, it, jest } from '@jest/globals';
 import { Test, type TestingModule } from '@nestjs/testing';
 import { defineJob, JobScheduler, RatchetModule } from 'nestjs-ratchet';
 import pg from 'pg';
 import { byKey, type Work } from '../behaviour/limits/support.js';
 import { type TestDatabase } from '../support/database.js';
 import { createMigratedDatabase } from '../support/migrated-database.js';
+import { connectionOf } from '../support/handler-app.js';
 import { until } from '../support/until.js';
 
 const Index = defineJob<Work>('index', { debounce: { key: byKey, period: '1h' } });
@@ -45,9 +46,9 @@ describe('debounced calls in concurrent transactions', () => {
     return (await database.query(text, [key])).map(({ no }) => no);
   }
 
-  const isPolling = async (): Promise<boolean> => {
+  const isPolling = async (calls = 1): Promise<boolean> => {
     const text = `select from pg_stat_activity where datname = current_database() and wait_event = 'PgSleep'`;
-    return (await database.query(text)).length > 0;
+    return (await database.query(text)).length >= calls;
   };
 
   it('waits for the transaction that created the job, and then merges into that job', async () => {
@@ -58,6 +59,24 @@ describe('debounced calls in concurrent transactions', () => {
     await end('commit');
     expect((await second).id).toBe(first.id);
     expect(await waiting('created')).toEqual([2]);
+  });
+
+  it('commits only one of two overlapping requests for the same call', async () => {
+    const { client, end } = await begin();
+    const first = await call('overlap', 1, client);
+    const { jobs } = connectionOf(app);
+    const insert = jobs.insert.bind(jobs);
+    let statuses: string[] = [];
+    jest.spyOn(jobs, 'insert').mockImplementationOnce(async (given) => {
+      const requests = [insert(given), insert(given)];
+      statuses = (await Promise.allSettled(requests)).map(({ status }) => status);
+      return Promise.any(requests);
+    });
+    const second = call('overlap', 2);
+    await until(() => isPolling(2));
+    await end('commit');
+    expect([(await second).id, statuses.sort()]).toEqual([first.id, ['fulfilled', 'rejected']]);
+    expect(await waiting('overlap')).toEqual([2]);
   });
 
   it('keeps the earlier payload when the transaction of a merged call is rolled back', async () => {

@@ -60,6 +60,7 @@ describe('PostgresJobStore.insert', () => {
           | 'isPlain'
           | 'onConflict'
           | 'idempotencyKey'
+          | 'receipt'
           | 'limits'
           | 'limitKey'
           | 'mayDropHistory'

@@ -6,7 +6,7 @@
  */
 import { isKeyUnavailable } from '../../errors/encryption-error.js';
 import { EnqueueConflictError, EnqueueInDoubtError } from '../../errors/enqueue-errors.js';
-import type { Inserted, NewJob } from '../../store/jobs/new-job.js';
+import { type Inserted, type NewJob, repeatKeyOf } from '../../store/jobs/new-job.js';
 import type { JobRecords } from '../../store/jobs/job-records.js';
 import {
   faultKindOf,
@@ -45,6 +45,11 @@ const PARALLEL_LOOKUPS = 4;
  */
 const MAX_LOOKUPS = 100;
 
+/** The receipt of a debounced call is an idempotency key that consists of this prefix and the id of the call's job. */
+const RECEIPT_PREFIX = 'ratchet:call:';
+/** A receipt must outlast the retries and their deadline. It is short, because each debounced call writes one. */
+const RECEIPT_MS = 10 * 60_000;
+
 /** The jobs that were handed to the spool. Such a job can exist although its own insert did not commit. */
 export const offeredToSpool = new WeakSet<NewJob>();
 
@@ -77,10 +82,11 @@ export class InsertRetry {
    * attempt.
    */
   async insert(
-    jobs: readonly NewJob[],
+    given: readonly NewJob[],
     unlimited?: UnlimitedRetry,
     lost?: { readonly error: unknown },
   ): Promise<readonly Inserted[]> {
+    const jobs = given.some(({ debounce }) => debounce) ? given.map(withReceipt) : given;
     const startedAt = realTime.monotonicMs();
     /**
      * Holds the error of the first insert attempt that got no reply. That attempt may have saved the jobs, even if all
@@ -104,8 +110,8 @@ export class InsertRetry {
           kind === 'unknown' ||
           (unlimited !== undefined && isKeyUnavailable(error)) ||
           (lostReply !== undefined && kind === 'bad_row' && !(unlimited && clash));
+        const errorToThrow = lostReply && !(clash && kind === 'bad_row') ? lostReply.error : error;
         clash = kind === 'bad_row' || (clash && kind !== 'unknown');
-        const errorToThrow = lostReply && kind !== 'bad_row' ? lostReply.error : error;
         const delay = isTemporary
           ? delayAfter(attempt, realTime.monotonicMs() - startedAt, unlimited)
           : undefined;
@@ -133,11 +139,9 @@ export class InsertRetry {
     // - The job repeats an idempotency key, and so has no row of its own. The key prevents a duplicate.
     // - The job has `history: 'drop'`, and has already run and been deleted. At-least-once delivery allows a second
     //   run.
-    // - The job is debounced and was merged into a waiting job, which leaves no trace of the call. The retry merges
-    //   again. If the waiting job has started, the retry creates the next job, and the payload runs twice. Without the
-    //   retry, the last payload could be lost.
+    // - The job is debounced and was merged into a waiting job. Its receipt prevents a second merge or job.
     const answers = await this.store.insert(missing);
-    const inserted = new Map(missing.map(({ id }, index) => [id, recognizeOwnJob(id, answers[index])]));
+    const inserted = new Map(missing.map((job, index) => [job.id, recognizeOwnWrite(job, answers[index])]));
     // The store skips a job (`left_out`) when another job of the same insert is rejected. In a retry, the rejection may
     // only mean that the first attempt did commit, and so saved both jobs. Report `left_out` only if a job was rejected
     // for a real reason.
@@ -163,7 +167,7 @@ export class InsertRetry {
     if (sample && offeredToSpool.has(sample)) return await this.#lookUpEach(jobs);
     const uncertain = jobs.filter((job) => !isAlwaysCreated(job));
     // Idempotency keys prevent duplicates, so sending these jobs again is safe, and cheaper than one lookup per job.
-    if (uncertain.length > MAX_LOOKUPS && uncertain.every(hasIdempotencyKey)) return uncertain;
+    if (uncertain.length > MAX_LOOKUPS && uncertain.every(repeatKeyOf)) return uncertain;
     return await this.#lookUpEach(uncertain);
   }
 
@@ -198,19 +202,23 @@ function isAlwaysCreated({ idempotencyKey, onConflict, debounce }: NewJob): bool
   return idempotencyKey === undefined && onConflict !== 'return' && !debounce;
 }
 
-function hasIdempotencyKey({ idempotencyKey }: NewJob): boolean {
-  return idempotencyKey !== undefined;
+/** Adds a receipt to a debounced job, unless its idempotency key already makes a repeated insert harmless. */
+function withReceipt(job: NewJob): NewJob {
+  if (!job.debounce || job.idempotencyKey) return job;
+  return { ...job, receipt: { key: RECEIPT_PREFIX + job.id, expiresInMs: RECEIPT_MS } };
 }
 
 /**
  * Corrects the result of a retried insert. If the job conflicts only with its own row, the first attempt did commit and
- * only its reply was lost. The result is then changed to `created`.
+ * only its reply was lost. The result is then changed to `created`. A job that finds its own receipt was merged by
+ * the first attempt, and that merge still needs its wakeup and its metric.
  */
-function recognizeOwnJob(id: string, answer: Inserted | undefined): Inserted {
+function recognizeOwnWrite({ id, receipt }: NewJob, answer: Inserted | undefined): Inserted {
   const isOwnJob =
     (answer?.outcome === 'existing' && answer.id === id) ||
     (answer?.outcome === 'held' && answer.holder === id);
-  return answer && !isOwnJob ? answer : { outcome: 'created', id };
+  if (!answer || isOwnJob) return { outcome: 'created', id };
+  return receipt && answer.outcome === 'existing' ? { mergedDueInMs: 0, ...answer } : answer;
 }
 
 /**

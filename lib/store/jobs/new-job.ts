@@ -54,6 +54,12 @@ export interface NewJob extends Readonly<PlainAttributes> {
    */
   readonly debounce?: DebounceTimes;
   /**
+   * Set if the insert may be sent again, and the job may be merged, which leaves no row with its id. The store must treat
+   * the receipt like an idempotency key, but must not save it as the job's key. A job never has both, and a job in
+   * the caller's transaction has no receipt.
+   */
+  readonly receipt?: NewJob['idempotencyKey'];
+  /**
    * The job's batch, and its position in that batch. All jobs of one insert are consecutive jobs of the same batch. The
    * insert is rejected with the outcome `fenced` if these positions are taken, or if the batch accepts no more jobs.
    * Only sent to stores with the feature `steps`.
@@ -93,6 +99,11 @@ export function isDueAtOnce({ delayMs, runAt, limits }: NewJob): boolean {
 export function debounceKeyOf({ debounce, limits }: Pick<NewJob, 'debounce' | 'limits'>): string | undefined {
   const permit = debounce && limits?.turns[0];
   return permit && `${permit.limit}\t${permit.key}`;
+}
+
+/** Returns the key by which a store recognizes a repeated insert of this job, if the job has one. */
+export function repeatKeyOf({ idempotencyKey, receipt }: NewJob): NewJob['idempotencyKey'] {
+  return idempotencyKey ?? receipt;
 }
 
 /** The result of inserting one {@link NewJob}. */

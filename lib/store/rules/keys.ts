@@ -2,7 +2,7 @@
  * Decides how idempotency keys, business keys and `debounce` keys affect the insert of new jobs. The memory store calls these rules, and
  * PostgreSQL has the same rules in SQL.
  */
-import { debounceKeyOf, type Inserted, type NewJob } from '../jobs/new-job.js';
+import { debounceKeyOf, type Inserted, type NewJob, repeatKeyOf } from '../jobs/new-job.js';
 import { ended, type JobState } from './job-state.js';
 
 /** Looks up the keys that are already stored before the insert. */
@@ -24,7 +24,7 @@ export function checkKeys(jobs: readonly NewJob[], known: KnownKeys): Inserted[]
   const owners = new Map<string, string>();
   const debounced = new Map<string, string>();
   return jobs.map((job) => {
-    const key = job.idempotencyKey?.key;
+    const key = repeatKeyOf(job)?.key;
     const owner = key === undefined ? undefined : (owners.get(key) ?? known.ownerOf(key));
     if (owner !== undefined) return { outcome: 'existing', id: owner };
     const inserted = job.debounce

@@ -5,7 +5,7 @@
  */
 import { dueAfterMerge } from '../../jobs/debounce.js';
 import type { ControlAction, ControlledJob } from '../../store/jobs/job-control.js';
-import { allOrNothing, type Inserted, type NewJob } from '../../store/jobs/new-job.js';
+import { allOrNothing, type Inserted, type NewJob, repeatKeyOf } from '../../store/jobs/new-job.js';
 import { afterAction } from '../../store/rules/actions.js';
 import { afterReplacement, checkKeys, refuseDisabled } from '../../store/rules/keys.js';
 import { planKeys } from '../../store/rules/spooled-keys.js';
@@ -50,7 +50,7 @@ export function insertJobs(
 
   for (const [index, job] of given.entries()) {
     const result = results[index];
-    const key = job.idempotencyKey;
+    const key = repeatKeyOf(job);
     if (!result || !('id' in result)) continue;
     if (key && ownerOf(key.key) === undefined)
       jobs.idempotencyKeys.set(key.key, { id: result.id, expiresAtMs: now.getTime() + key.expiresInMs });

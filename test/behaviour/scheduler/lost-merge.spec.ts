@@ -1,54 +1,107 @@
 import { describe, expect, it, jest } from '@jest/globals';
-import { defineJob, type EnqueueOptions, type JobHandle } from 'nestjs-ratchet';
+import { defineJob, type EnqueueOptions, type JobContext, type JobHandle } from 'nestjs-ratchet';
 import { StoreError } from '../../../lib/store/faults/store-fault.js';
+import type { Inserted, NewJob } from '../../../lib/store/jobs/new-job.js';
 import { connectionOf, HandlerApps } from '../../support/handler-app.js';
 
 const Index = defineJob<number>('index', { debounce: { period: '1h' } });
+const lostReply = (): StoreError =>
+  new StoreError('unknown', 'STORE_FAULT: The reply was lost.', 'ECONNRESET');
 
-describe('a debounced call whose reply is lost after the merge', () => {
+type Insert = (jobs: readonly NewJob[]) => Promise<readonly Inserted[]>;
+
+describe('a debounced call whose reply is lost', () => {
   const apps = new HandlerApps();
 
-  /** Sends two revisions. The reply to the second is lost, and Ratchet repeats that call before or after the job has run. */
-  async function loseReply(repeat: 'before' | 'after', options: EnqueueOptions = {}) {
+  /** Boots an app in which a job with revision 1 waits. */
+  async function boot() {
     const revisions: number[] = [];
-    const { app, scheduler } = await apps.boot({
-      index: [Index, (revision: number) => void revisions.push(revision)],
-    });
+    const keys: (string | undefined)[] = [];
+    const handle = (revision: number, context: JobContext): void => {
+      revisions.push(revision);
+      keys.push(context.idempotencyKey);
+    };
+    const { app, scheduler } = await apps.boot({ index: [Index, handle] });
     const runNow = async (job: JobHandle): Promise<void> => {
       await scheduler.reschedule(job.id, { delay: 0 });
       await job.result();
     };
     const first = await scheduler.enqueue(Index, 1);
     const { jobs } = connectionOf(app);
-    const insert = jobs.insert.bind(jobs);
-    jest
-      .spyOn(jobs, 'insert')
-      .mockImplementationOnce(async (given) => {
-        await insert(given);
-        throw new StoreError('unknown', 'STORE_FAULT: The reply was lost.', 'ECONNRESET');
-      })
-      .mockImplementationOnce(async (given) => {
-        if (repeat === 'after') await runNow(first);
-        return insert(given);
-      });
-    const second = await scheduler.enqueue(Index, 2, options);
-    if (repeat === 'before' || second.created) await runNow(second);
-    return { revisions, isSameJob: second.id === first.id, jobs: (await scheduler.find({})).jobs.length };
+    const insert: Insert = jobs.insert.bind(jobs);
+    const spy = jest.spyOn(jobs, 'insert');
+    /** The next insert commits, and its reply is lost. Ratchet repeats the insert after `meanwhile`. */
+    const loseReply = (meanwhile: () => Promise<unknown>): void => {
+      spy
+        .mockImplementationOnce(async (given) => {
+          await insert(given);
+          throw lostReply();
+        })
+        .mockImplementationOnce(async (given) => {
+          await meanwhile();
+          return insert(given);
+        });
+    };
+    const countJobs = async (): Promise<number> => (await scheduler.find({})).jobs.length;
+    return { scheduler, first, revisions, keys, runNow, insert, spy, loseReply, countJobs };
   }
 
-  it('is merged again if the job still waits', async () => {
-    expect(await loseReply('before')).toEqual({ revisions: [2], isSameJob: true, jobs: 1 });
+  it('stays merged if the job still waits', async () => {
+    const { scheduler, first, revisions, runNow, loseReply, countJobs } = await boot();
+    loseReply(() => Promise.resolve());
+    const second = await scheduler.enqueue(Index, 2);
+    await runNow(second);
+    expect([second.id, second.created, revisions, await countJobs()]).toEqual([first.id, false, [2], 1]);
   });
 
-  it('gets a job of its own if the job has started, because the merge may not have happened', async () => {
-    expect(await loseReply('after')).toEqual({ revisions: [2, 2], isSameJob: false, jobs: 2 });
+  it.each<EnqueueOptions>([{}, { idempotencyKey: 'revision-2' }])(
+    'creates no second job if the job has run in between, with the options %j',
+    async (options) => {
+      const { scheduler, first, revisions, keys, runNow, loseReply, countJobs } = await boot();
+      loseReply(() => runNow(first));
+      const second = await scheduler.enqueue(Index, 2, options);
+      expect([second.id, second.created, revisions, await countJobs()]).toEqual([first.id, false, [2], 1]);
+      expect(keys).toEqual([options.idempotencyKey]);
+    },
+  );
+
+  it('creates no second job for the items of enqueueMany', async () => {
+    const { scheduler, first, revisions, keys, runNow, loseReply, countJobs } = await boot();
+    loseReply(() => runNow(first));
+    const handles = await scheduler.enqueueMany(Index, [{ payload: 2 }, { payload: 3 }]);
+    expect(handles.map(({ id }) => id)).toEqual([first.id, first.id]);
+    expect([revisions, keys, await countJobs()]).toEqual([[3], [undefined], 1]);
   });
 
-  it('runs once with an idempotency key, even if the job has started', async () => {
-    expect(await loseReply('after', { idempotencyKey: 'revision-2' })).toEqual({
-      revisions: [2],
-      isSameJob: true,
-      jobs: 1,
+  it('does not replace the payload of a later call from another process', async () => {
+    const { scheduler, first, revisions, runNow, insert, spy, loseReply } = await boot();
+    loseReply(() => {
+      const [sent] = spy.mock.calls[0]![0];
+      return insert([
+        { ...sent!, id: '01900000-0000-7000-8000-000000000003', payload: '3', receipt: undefined },
+      ]);
     });
+    await scheduler.enqueue(Index, 2);
+    await runNow(first);
+    expect(revisions).toEqual([3]);
+  });
+
+  it('gets a job of its own if the merge did not happen, and the job has run in between', async () => {
+    const { scheduler, first, revisions, runNow, spy } = await boot();
+    spy.mockImplementationOnce(async () => {
+      await runNow(first);
+      throw lostReply();
+    });
+    const second = await scheduler.enqueue(Index, 2);
+    await runNow(second);
+    expect([second.created, revisions]).toEqual([true, [1, 2]]);
+  });
+
+  it('changes nothing if its first request reaches the database after the job has run', async () => {
+    const { scheduler, revisions, runNow, insert, spy, countJobs } = await boot();
+    spy.mockRejectedValueOnce(lostReply());
+    await runNow(await scheduler.enqueue(Index, 2));
+    await insert(spy.mock.calls[0]![0]);
+    expect([revisions, await countJobs()]).toEqual([[2], 1]);
   });
 });

@@ -1,7 +1,6 @@
 /** Checks that no job is lost or made up, and that its record agrees with what its handler did. */
 import { type Result } from '../cluster/handlers.js';
-import { type RecordedExecution, type Request } from '../history.js';
-import { type EnqueueEvent } from '../workload/workload.js';
+import { type RecordedExecution } from '../history.js';
 import { CLAIM_RULES, type ClaimHistory } from './claims.js';
 import { type Facts, type Job, problem, type Rules } from './facts.js';
 
@@ -28,11 +27,8 @@ export const JOB_RULES: Rules = {
   },
 
   *'an enqueue creates one job at most, and none if it is rejected or rolled back'(facts) {
-    for (const request of facts.requests('enqueue')) {
-      const { action, outcome, jobId } = request;
-      const jobs = facts.jobs.filter(
-        (job) => job.label === action.job.label && !mayBeLostMerge(facts, request, job),
-      );
+    for (const { action, outcome, jobId } of facts.requests('enqueue')) {
+      const jobs = facts.jobs.filter((job) => job.label === action.job.label);
       const wasMerged = jobs[0]?.definition.debounce && jobId !== undefined;
       if (jobs.length > (outcome === 'no' && !wasMerged ? 0 : 1))
         yield problem(`The call answered "${outcome}", and created ${jobs.length} jobs.`, ...jobs);
@@ -122,17 +118,4 @@ function wasCanceled(facts: Facts, job: Job): boolean {
   return (
     facts.requestsOn(job, 'cancel').length > 0 || job.endings.some(({ status }) => status === 'canceled')
   );
-}
-
-/**
- * True if the call did not create this job, but may have been merged into it without getting the reply. The repeated call then
- * creates a job of its own if the first job has started. An idempotency key must prevent that.
- */
-function mayBeLostMerge(facts: Facts, call: Request<EnqueueEvent>, job: Job): boolean {
-  if (!job.definition.debounce || call.action.idempotencyKey !== undefined || job.id === call.jobId)
-    return false;
-  const isOfOtherCall =
-    (job.createdMs ?? Infinity) < call.fromMs ||
-    facts.requests('enqueue').some(({ jobId }) => jobId === job.id);
-  return isOfOtherCall && facts.faults(call.fromMs, call.toMs, 'web').length > 0;
 }

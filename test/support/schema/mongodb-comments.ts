@@ -40,7 +40,7 @@ export const SECTIONS: Sections = {
     },
     key: {
       about:
-        'The job that each idempotency key refers to, until the key expires. The receipts of the spool and the notes about discarded jobs are here too.',
+        'The job that each idempotency key refers to, until the key expires. The receipts of the spool and of debounced calls, and the notes about discarded jobs are here too.',
       parts: {
         expiresAt: 'Finds expired keys, for retention.',
         'notice.nodeId':

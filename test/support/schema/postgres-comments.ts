@@ -78,7 +78,7 @@ export const SECTIONS: Sections = {
     },
     idempotency_key: {
       about:
-        'The job that each idempotency key refers to, until the key expires. The receipts of the spool are rows here too, so that a spooled job is restored only once.',
+        'The job that each idempotency key refers to, until the key expires. Receipts are rows here too, so that a spooled job is restored only once, and a debounced call is merged only once.',
     },
     failure_handler: {
       about:

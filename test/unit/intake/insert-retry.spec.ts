@@ -1,6 +1,7 @@
-import { beforeEach, describe, expect, it } from '@jest/globals';
+import { beforeEach, describe, expect, it, jest } from '@jest/globals';
 import { InsertRetry } from '../../../lib/client/intake/insert-retry.js';
 import { type Inserted } from '../../../lib/store/jobs/new-job.js';
+import { realTime } from '../../../lib/support/timing/clock.js';
 import { fault, HeldStore, newJob } from './support.js';
 
 describe('InsertRetry', () => {
@@ -63,6 +64,18 @@ describe('InsertRetry', () => {
       { outcome: 'created', id: job.id },
     ]);
     expect(racing.calls).toHaveLength(2);
+  });
+
+  it('rejects with the kind unknown when a retry meets a duplicate, and no time is left to look again', async () => {
+    const clock = jest.spyOn(realTime, 'monotonicMs').mockReturnValue(0);
+    store.judge = () => {
+      if (store.calls.length === 1) return { error: fault('unknown') };
+      clock.mockReturnValue(2_000);
+      return { error: fault('bad_row') };
+    };
+    const inserting = inserts.insert([newJob()]).finally(() => clock.mockRestore());
+    await expect(inserting).rejects.toMatchObject({ kind: 'unknown' });
+    expect(store.calls).toHaveLength(2);
   });
 
   it.each<(id: string) => Inserted>([

@@ -1,9 +1,9 @@
 /**
- * Reads what the keys of new jobs refer to: idempotency keys, receipts of the spool, the holders of business keys, and
+ * Reads what the keys of new jobs refer to: idempotency keys, receipts, the holders of business keys, and
  * the last job of each `debounce` key. The inserts call this file inside their transaction, before they write.
  */
 import type { AbstractCursor, ClientSession, Collection } from 'mongodb';
-import { debounceKeyOf, type NewJob } from '../../../store/jobs/new-job.js';
+import { debounceKeyOf, type NewJob, repeatKeyOf } from '../../../store/jobs/new-job.js';
 import { isLive } from '../../../store/rules/job-state.js';
 import type { KnownKeys } from '../../../store/rules/keys.js';
 import { RECEIPT_PREFIX } from '../../../store/jobs/spooled-job.js';
@@ -48,10 +48,10 @@ export async function readKeys(
   jobs: readonly NewJob[],
   isOld = false,
 ): Promise<StoredKeys> {
-  const names = jobs.flatMap(({ id, idempotencyKey, mayBeSpooled }) => [
-    ...(idempotencyKey ? [idempotencyKey.key] : []),
-    ...(mayBeSpooled ? [RECEIPT_PREFIX + id] : []),
-  ]);
+  const names = [
+    ...jobs.flatMap((job) => repeatKeyOf(job)?.key ?? []),
+    ...jobs.flatMap(({ id, mayBeSpooled }) => (mayBeSpooled ? RECEIPT_PREFIX + id : [])),
+  ];
   const rows = await readKeyRows(database, names, session);
   const holders = await readHolders(database, { session }, jobs);
   if (isOld) await requireCurrentHolders(database, session, holders);

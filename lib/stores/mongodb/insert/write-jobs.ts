@@ -6,7 +6,7 @@ import type { AnyBulkWriteOperation, ClientSession } from 'mongodb';
 import { counted } from '../../../errors/wording.js';
 import { dueAfterMerge } from '../../../jobs/debounce.js';
 import { PLAIN_ATTRIBUTES } from '../../../jobs/job-attributes.js';
-import { debounceKeyOf, type Inserted, type NewJob } from '../../../store/jobs/new-job.js';
+import { debounceKeyOf, type Inserted, type NewJob, repeatKeyOf } from '../../../store/jobs/new-job.js';
 import { afterReplacement } from '../../../store/rules/keys.js';
 import type { SpooledJob } from '../../../store/jobs/spooled-job.js';
 import { StoreError } from '../../../store/faults/store-fault.js';
@@ -98,7 +98,7 @@ export async function writeJobs(
   const written = results.map((result, index) => {
     const job = jobs[index];
     if (!job || !('id' in result)) return result;
-    const { key, expiresInMs = 0 } = job.idempotencyKey ?? {};
+    const { key, expiresInMs = 0 } = repeatKeyOf(job) ?? {};
     if (key !== undefined && keys.ownerOf(key) === undefined && !rows.has(key))
       rows.set(key, { _id: key, jobId: result.id, expiresAt: new Date(now.getTime() + expiresInMs) });
     if (result.outcome === 'created') create(job, result.replaced);

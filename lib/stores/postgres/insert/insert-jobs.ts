@@ -3,7 +3,7 @@
  * `JobInserter` chooses and sends the variant. The handling of keys must match store/rules/keys.ts.
  */
 import { isoText, jsonText } from '../../../jobs/json-writer.js';
-import type { NewJob } from '../../../store/jobs/new-job.js';
+import { type NewJob, repeatKeyOf } from '../../../store/jobs/new-job.js';
 import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 import { realTime } from '../../../support/timing/clock.js';
 import { isInside } from '../callers-transaction.js';
@@ -429,12 +429,12 @@ select id::text as id from refused`,
  */
 export function refusableRows(jobs: readonly NewJob[]): string {
   return jsonText(
-    jobs.map(({ id, lane, priority, idempotencyKey, businessKey, onConflict }) => ({
-      id,
-      lane,
-      priority,
-      key: idempotencyKey?.key,
-      business_key: onConflict === 'replace' ? undefined : businessKey,
+    jobs.map((job) => ({
+      id: job.id,
+      lane: job.lane,
+      priority: job.priority,
+      key: repeatKeyOf(job)?.key,
+      business_key: job.onConflict === 'replace' ? undefined : job.businessKey,
     })),
   );
 }

@@ -11,7 +11,7 @@ import type { StoreTransaction } from '../../../store/transactions/sql-transacti
 import { realTime } from '../../../support/timing/clock.js';
 import { isInside } from '../callers-transaction.js';
 import type { PostgresSession } from '../session.js';
-import type { MakeStatement } from '../sql.js';
+import { type MakeStatement, storeClock } from '../sql.js';
 import { insertWithWakeup, withWakeup } from '../wakeups/insert-wakeups.js';
 import { insertRow, SENT_AT } from './insert-jobs.js';
 import { withReceiptFence } from './receipt-fence.js';
@@ -37,6 +37,23 @@ function statementsFor(
 
 const INSERT = statementsFor('ratchet-insert-one', callInsert);
 const MERGE_OR_INSERT = statementsFor('ratchet-merge-one', callMerge);
+/**
+ * Merges or inserts a job, unless its receipt `$4` exists, and writes that receipt for `$5` milliseconds. If two requests
+ * for one call overlap, the primary key of the receipt rolls the second back.
+ */
+const mergeOnce: MakeStatement = (schema) => ({
+  name: 'ratchet-merge-once',
+  text: `
+with repeated as (select 'existing ' || job_id as result from ${schema}.idempotency_key where key = $4),
+sent as materialized (select ${callMerge(schema, true)} as result where not exists (select from repeated)),
+receipt as (
+  insert into ${schema}.idempotency_key (key, job_id, expires_at)
+  select $4, case when result like 'existing %' then split_part(result, ' ', 2) else $1::jsonb ->> 'id' end::uuid,
+         ${storeClock('$2')} + $5::float8 * interval '1 millisecond'
+    from sent where result is not null
+)
+select result from repeated union all select result from sent`,
+});
 const insertAndWake: MakeStatement = (schema) => ({
   name: 'ratchet-insert-one-and-wake',
   text: withWakeup(schema, callInsert(schema, true)),
@@ -67,7 +84,7 @@ export async function insertOne(
   const { alone, inside, ifMarked } = job.debounce ? MERGE_OR_INSERT : INSERT;
   const woken = transaction ? undefined : await insertWithWakeup(session, job, insertAndWake, parameters);
   const plain = transaction ? inside : alone;
-  const [make, values] = job.mayBeSpooled ? withReceiptFence([job], plain, parameters) : [plain, parameters];
+  const [make, values] = withReceipt(job, plain, parameters);
   const [row] =
     woken ??
     (await (transaction?.mark === undefined
@@ -79,6 +96,16 @@ export async function insertOne(
   return inserted?.outcome === 'created' && row?.['announced'] === ''
     ? { ...inserted, announced: true }
     : inserted;
+}
+
+/** Returns the statement and parameters that also check the job's receipt, if the job can have one. */
+function withReceipt(
+  job: NewJob,
+  plain: MakeStatement,
+  parameters: readonly unknown[],
+): [MakeStatement, readonly unknown[]] {
+  if (job.receipt) return [mergeOnce, [...parameters, job.receipt.key, job.receipt.expiresInMs]];
+  return job.mayBeSpooled ? withReceiptFence([job], plain, parameters) : [plain, parameters];
 }
 
 /** A request to mark a transaction of the app, and to insert a job with the same statement. */

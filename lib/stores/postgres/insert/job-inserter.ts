@@ -3,7 +3,7 @@
  * which uses `KeyedGroup` for several jobs with keys. A call inserts either all of its jobs or none.
  */
 import { showValue } from '../../../errors/wording.js';
-import { allOrNothing, type Inserted, type NewJob } from '../../../store/jobs/new-job.js';
+import { allOrNothing, type Inserted, type NewJob, repeatKeyOf } from '../../../store/jobs/new-job.js';
 import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 import { StoreError } from '../../../store/faults/store-fault.js';
 import { splitBySize } from '../../../support/collections/split-by-size.js';
@@ -310,16 +310,17 @@ class KeyedGroup {
   }
 
   /**
-   * Reserves the idempotency keys. If several jobs of the call have the same key, the first job gets the key, and the
+   * Reserves the idempotency keys and receipts. If several jobs of the call have the same key, the first job gets the key, and the
    * others get that job's id.
    */
   async #claimKeys(): Promise<void> {
     const first = new Map<string, NewJob>();
     for (const job of this.jobs) {
-      if (!job.idempotencyKey) continue;
-      const winner = first.get(job.idempotencyKey.key);
+      const idempotencyKey = repeatKeyOf(job);
+      if (!idempotencyKey) continue;
+      const winner = first.get(idempotencyKey.key);
       if (winner) this.#repeats.push([job, winner]);
-      else first.set(job.idempotencyKey.key, job);
+      else first.set(idempotencyKey.key, { ...job, idempotencyKey });
     }
     let open = [...first.values()];
     for (let attempt = 0; attempt < KEY_TRIES && open.length > 0; attempt += 1) {
