@@ -61,21 +61,21 @@ describe('debounced calls in concurrent transactions', () => {
     expect(await waiting('created')).toEqual([2]);
   });
 
-  it('commits only one of two overlapping requests for the same call', async () => {
+  it('merges only one of two overlapping requests for the same call', async () => {
     const { client, end } = await begin();
     const first = await call('overlap', 1, client);
     const { jobs } = connectionOf(app);
     const insert = jobs.insert.bind(jobs);
-    let statuses: string[] = [];
+    let merges = 0;
     jest.spyOn(jobs, 'insert').mockImplementationOnce(async (given) => {
-      const requests = [insert(given), insert(given)];
-      statuses = (await Promise.allSettled(requests)).map(({ status }) => status);
-      return Promise.any(requests);
+      const results = await Promise.all([insert(given), insert(given)]);
+      merges = results.flat().filter((result) => 'mergedDueInMs' in result).length;
+      return results[0];
     });
     const second = call('overlap', 2);
     await until(() => isPolling(2));
     await end('commit');
-    expect([(await second).id, statuses.sort()]).toEqual([first.id, ['fulfilled', 'rejected']]);
+    expect([(await second).id, merges]).toEqual([first.id, 1]);
     expect(await waiting('overlap')).toEqual([2]);
   });
 

@@ -174,3 +174,6 @@ export async function maxConnections(client: SqlClient): Promise<number | undefi
   const [row] = await client.query({ text: `select current_setting('max_connections') as max` });
   return row ? Number(row['max']) : undefined;
 }
+
+/** The SQLSTATE of a duplicate in a primary key or unique index. */
+export const UNIQUE_VIOLATION = '23505';

@@ -6,12 +6,13 @@
  * result here is `undefined`. The caller must then use the general statements of insert-jobs.ts.
  */
 import { TransactionNotActiveError } from '../../../errors/enqueue-errors.js';
+import type { StoreError } from '../../../store/faults/store-fault.js';
 import type { Inserted, NewJob } from '../../../store/jobs/new-job.js';
 import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 import { realTime } from '../../../support/timing/clock.js';
 import { isInside } from '../callers-transaction.js';
 import type { PostgresSession } from '../session.js';
-import { type MakeStatement, storeClock } from '../sql.js';
+import { type MakeStatement, storeClock, UNIQUE_VIOLATION } from '../sql.js';
 import { insertWithWakeup, withWakeup } from '../wakeups/insert-wakeups.js';
 import { insertRow, SENT_AT } from './insert-jobs.js';
 import { withReceiptFence } from './receipt-fence.js';
@@ -38,21 +39,20 @@ function statementsFor(
 const INSERT = statementsFor('ratchet-insert-one', callInsert);
 const MERGE_OR_INSERT = statementsFor('ratchet-merge-one', callMerge);
 /**
- * Merges or inserts a job, unless its receipt `$4` exists, and writes that receipt for `$5` milliseconds. If two requests
- * for one call overlap, the primary key of the receipt rolls the second back.
+ * Merges or inserts a job, and writes its receipt `$4` for `$5` milliseconds. The receipt's primary key rolls a repeated
+ * request back. The statement does not look the receipt up, because a plan that was cached for an empty table would scan it.
  */
 const mergeOnce: MakeStatement = (schema) => ({
   name: 'ratchet-merge-once',
   text: `
-with repeated as (select 'existing ' || job_id as result from ${schema}.idempotency_key where key = $4),
-sent as materialized (select ${callMerge(schema, true)} as result where not exists (select from repeated)),
+with sent as materialized (select ${callMerge(schema, true)} as result),
 receipt as (
   insert into ${schema}.idempotency_key (key, job_id, expires_at)
   select $4, case when result like 'existing %' then split_part(result, ' ', 2) else $1::jsonb ->> 'id' end::uuid,
          ${storeClock('$2')} + $5::float8 * interval '1 millisecond'
     from sent where result is not null
 )
-select result from repeated union all select result from sent`,
+select result from sent`,
 });
 const insertAndWake: MakeStatement = (schema) => ({
   name: 'ratchet-insert-one-and-wake',
@@ -81,10 +81,11 @@ export async function insertOne(
   // `SENT_AT` only works with `pg`, and a transaction may use another client. A transaction does not wait for a
   // connection, so the current time is the send time there.
   const parameters = [encode(session, job), session.offsetMs, transaction ? realTime.monotonicMs() : SENT_AT];
+  if (job.receipt && !transaction) return await mergeWithReceipt(session, job, parameters);
   const { alone, inside, ifMarked } = job.debounce ? MERGE_OR_INSERT : INSERT;
   const woken = transaction ? undefined : await insertWithWakeup(session, job, insertAndWake, parameters);
   const plain = transaction ? inside : alone;
-  const [make, values] = withReceipt(job, plain, parameters);
+  const [make, values] = job.mayBeSpooled ? withReceiptFence([job], plain, parameters) : [plain, parameters];
   const [row] =
     woken ??
     (await (transaction?.mark === undefined
@@ -98,14 +99,19 @@ export async function insertOne(
     : inserted;
 }
 
-/** Returns the statement and parameters that also check the job's receipt, if the job can have one. */
-function withReceipt(
+/** Returns `undefined` if the call has already committed. The general statements then find the job by the receipt. */
+async function mergeWithReceipt(
+  session: PostgresSession,
   job: NewJob,
-  plain: MakeStatement,
   parameters: readonly unknown[],
-): [MakeStatement, readonly unknown[]] {
-  if (job.receipt) return [mergeOnce, [...parameters, job.receipt.key, job.receipt.expiresInMs]];
-  return job.mayBeSpooled ? withReceiptFence([job], plain, parameters) : [plain, parameters];
+): Promise<Inserted | undefined> {
+  try {
+    const [row] = await session.app(mergeOnce, [...parameters, job.receipt?.key, job.receipt?.expiresInMs]);
+    return decode(job, (row?.['result'] as string | null)?.split(' ') ?? []);
+  } catch (error) {
+    if ((error as Partial<StoreError>).sourceCode === UNIQUE_VIOLATION) return undefined;
+    throw error;
+  }
 }
 
 /** A request to mark a transaction of the app, and to insert a job with the same statement. */

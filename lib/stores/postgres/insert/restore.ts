@@ -9,7 +9,7 @@ import type { StoreTransaction } from '../../../store/transactions/sql-transacti
 import { StoreError } from '../../../store/faults/store-fault.js';
 import { discardedKey } from '../migrations/fragments.js';
 import { ownTransaction, type PostgresSession } from '../session.js';
-import { type MakeStatement, storeClock } from '../sql.js';
+import { type MakeStatement, storeClock, UNIQUE_VIOLATION } from '../sql.js';
 import type { JobInserter } from './job-inserter.js';
 import { pointKeys, selectKeyOwners } from './keys.js';
 
@@ -113,7 +113,7 @@ async function insertUnsaved(
 ): Promise<readonly Inserted[]> {
   if (jobs.length === 0) return [];
   return await inserter.insert(jobs, inside).catch((error: unknown) => {
-    throw (error as Partial<StoreError>).sourceCode === '23505' ? concurrentSaveError(error) : error;
+    throw (error as Partial<StoreError>).sourceCode === UNIQUE_VIOLATION ? concurrentSaveError(error) : error;
   });
 }
 

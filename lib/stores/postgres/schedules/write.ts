@@ -11,7 +11,7 @@ import { retry } from '../../../support/timing/retry.js';
 import { writeInside } from '../callers-transaction.js';
 import { FROM_SCHEDULE } from '../job-columns.js';
 import { type PostgresSession, retryOnRollback } from '../session.js';
-import { type MakeStatement, quoteLiteral, type Row, storeClock } from '../sql.js';
+import { type MakeStatement, quoteLiteral, type Row, storeClock, UNIQUE_VIOLATION } from '../sql.js';
 
 /** SQL for a new revision number. All schedules share one sequence, so a later change always has a higher number. */
 export const nextRevision = (schema: string): string =>
@@ -148,7 +148,6 @@ function decodeWritten(writes: readonly ScheduleWrite[], rows: readonly Row[]): 
  * retried, so that it can report which schedule has the key. This is the maximum number of attempts.
  */
 const MAX_KEY_ATTEMPTS = 3;
-const UNIQUE_VIOLATION = '23505';
 
 /**
  * Writes schedules in one statement. That statement fails if two of the schedules want the same business key, or
