@@ -3746,7 +3746,7 @@ insert into "ratchet".migration (version, name, oldest_node) values
   (17, 'sql enqueue', 3),
   (18, 'job options', 3),
   (19, 'data keys and archive', 3),
-  (20, 'admission among jobs', 3);
+  (20, 'refinements', 3);
 
 select "ratchet".ensure_partitions(14);
 select "ratchet".enter_generation(0);

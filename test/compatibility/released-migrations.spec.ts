@@ -129,10 +129,21 @@ describe('the files of migrations', () => {
   describe('of PostgreSQL, from migration 20 on,', () => {
     const plainFiles = files.filter((file) => file.startsWith('stores/postgres/') && numberOf(file) >= 20);
 
-    it('import no value except from migration.ts, so that each file shows the SQL that it runs', () => {
-      expect(plainFiles).toContain('stores/postgres/migrations/0020-admission-among.ts');
-      const imports = plainFiles.flatMap((file) => importsOf(file).map((from) => `${file} imports ${from}`));
-      expect(imports.filter((line) => !line.endsWith('/migrations/migration.js'))).toEqual([]);
+    it('import no value except from migration.ts and their own parts, so that their files show the SQL that they run', () => {
+      expect(plainFiles).toContain('stores/postgres/migrations/0020-admit.ts');
+      const imports = plainFiles.flatMap((file) =>
+        importsOf(file)
+          .filter((from) => !from.endsWith('/migrations/migration.js') && numberOf(from) !== numberOf(file))
+          .map((from) => `${file} imports ${from}`),
+      );
+      expect(imports).toEqual([]);
+    });
+
+    it('write no function twice, because the later part would silently undo the earlier part', () => {
+      for (const { sql } of MIGRATIONS.slice(19)) {
+        const heads = sql.match(/\bcreate or replace function \$schema\$\.\w+\([^)]*/gi) ?? [];
+        expect(heads).toEqual([...new Set(heads)]);
+      }
     });
 
     it('write each function whole, as plain SQL in String.raw, which keeps the backslashes', () => {

@@ -1,6 +1,6 @@
 /**
  * Claims jobs that are waiting for a limit and can now get their permits. The limit store (postgres-limit-store.ts)
- * calls this. The logic is in the SQL function `admit`, in migrations/0020-admission-among.ts.
+ * calls this. The logic is in the SQL function `admit`, in migrations/0020-admit.ts.
  *
  * The function keeps these rules:
  *

@@ -21,7 +21,7 @@ import { insertJob } from './0016-insert-job.js';
 import { sqlEnqueue } from './0017-sql-enqueue.js';
 import { jobOptions } from './0018-job-options.js';
 import { dataKeys } from './0019-data-keys.js';
-import { admissionAmong } from './0020-admission-among.js';
+import { refinements } from './0020-refinements.js';
 import type { Migration } from './migration.js';
 
 /** All migrations, in order. A new migration also needs an entry in `LANDMARKS` in migration-sql.ts. */
@@ -45,7 +45,7 @@ export const MIGRATIONS: readonly Migration[] = [
   sqlEnqueue,
   jobOptions,
   dataKeys,
-  admissionAmong,
+  refinements,
 ];
 
 /** The schema version that this release needs, which is the number of its last migration. */

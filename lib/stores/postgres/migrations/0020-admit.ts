@@ -1,5 +1,5 @@
 /**
- * Migration 20 replaces the SQL function `admit`, and rewrites no rows. The function differs from migration 18 in two ways:
+ * Replaces the SQL function `admit`, as a part of migration 20. The function differs from migration 18 in these ways:
  *
  * - `manualRatchet` restricts an admission to certain jobs (`among`). Such an admission starts those jobs in the usual
  *   order. The change is in the CTEs `open_lines`, `startable` and `candidates`.
@@ -9,14 +9,8 @@
  * parts and numbers. The SQL must not change once it is released.
  */
 /* eslint-disable max-lines -- One SQL function cannot be split. */
-import type { Migration } from './migration.js';
 
-const LANDMARK = `
--- Nothing calls this function. It shows that the schema has this migration, even if the table "migration" was emptied.
-create or replace function $schema$.has_migration_20() returns boolean language sql immutable return true;
-`;
-
-const ADMIT = String.raw`
+export const ADMIT = String.raw`
 -- Claims jobs that wait for limits. This is a function for two reasons: permits must be counted in a snapshot that is
 -- taken after the lock, and the lock must not be held across a round trip.
 -- "limits" holds the limits that the node declares:
@@ -880,10 +874,3 @@ begin
 end
 $ratchet$;
 `;
-
-export const admissionAmong: Migration = {
-  version: 20,
-  name: 'admission among jobs',
-  oldestNode: 3,
-  sql: `${ADMIT}${LANDMARK}`,
-};
