@@ -29,7 +29,12 @@ export {
 export { type RatchetInstance, RatchetInstances } from './nest/instances/ratchet-instances.js';
 export { type PortOverride, RATCHET_OPTIONS, type RatchetExtras, type RatchetPorts } from './nest/ports.js';
 
-export type { AnyTransaction, RatchetTypes, TransactionHandles } from './jobs/transaction-types.js';
+export type {
+  AnyTransaction,
+  RatchetTypes,
+  TransactionHandles,
+  TransactionOption,
+} from './jobs/transaction-types.js';
 export type {
   HandlerTransactionOptions,
   HandlerTransactionSource,

@@ -35,6 +35,7 @@ import { realTime, sleep } from '../support/timing/clock.js';
 import { refuseHeldQueues } from './held-queues.js';
 import { inherit, type JobOrigin } from './job-completer.js';
 import { type JobMaker, submitTraced } from './job-maker.js';
+import { transactionRule } from './transaction-option.js';
 import type { Waker } from './waker.js';
 
 /** The maximum number of jobs that one insert of a batch carries. `CHUNK_BYTES` roughly caps their payloads. */
@@ -95,8 +96,10 @@ export class Batches implements ChildBatches {
    * open.
    */
   async enqueue(definition: JobDefinition, payloads: unknown, options: unknown): Promise<BatchHandle> {
+    const { intake } = this.parts;
     const given = readBatchRequest('enqueueBatch', definition, payloads, options, ['transaction']);
-    const transaction = this.parts.intake.pin(given.transaction) ?? given.transaction;
+    const rule = transactionRule(() => intake.inTransaction());
+    const transaction = intake.pin(readStepInput(given.call, 'transaction', given.transaction, rule));
     const request = { ...given, transaction, origin: this.parts.maker.originOf(definition) };
     const id = newBatchId();
     try {
@@ -254,7 +257,7 @@ export class Batches implements ChildBatches {
    * caller's mistake if the store rejects further jobs.
    */
   async #isStopped(id: string, transaction: unknown): Promise<boolean> {
-    return transaction === undefined && (await this.parts.store.batch(id))?.status !== 'sending';
+    return !transaction && (await this.parts.store.batch(id))?.status !== 'sending';
   }
 
   #close(id: string, how: 'sent' | 'stopped', transaction: unknown): Promise<void> {
@@ -359,10 +362,6 @@ function readBatchRequest(
     const { onFailure, maxFailures } = input.orEmpty().fields(rules, { also: [...SHARED_OPTIONS, ...also] });
     if (onFailure && maxFailures !== undefined)
       input.at('maxFailures').refuse('cannot be combined with onFailure. Pass only one of them.');
-    if (isPlainObject(given) && given['transaction'] === null)
-      input
-        .at('transaction')
-        .refuse('cannot be null. To enqueue outside a transaction, leave the option out.');
     return {
       maxFailures: onFailure === 'continue' ? undefined : (maxFailures ?? 0),
       failsFast: onFailure === 'failFast' || maxFailures !== undefined,

@@ -3,7 +3,7 @@
  * `ChildIntake`.
  * A child is saved only while its parent still holds its claim.
  */
-import type { AnyTransaction } from '../jobs/transaction-types.js';
+import type { TransactionOption } from '../jobs/transaction-types.js';
 import { newId } from '../support/randomness.js';
 import type { Intake } from './intake/intake.js';
 import type { ChildEnqueueOptions, JobHandle } from '../jobs/enqueue-options.js';
@@ -22,7 +22,7 @@ import type { Results } from './results/result-waiter.js';
  */
 export class SchedulerChildIntake extends ChildIntake {
   constructor(
-    private readonly intake: Pick<Intake, 'submit'>,
+    private readonly intake: Pick<Intake, 'submit' | 'inTransaction'>,
     private readonly maker: JobMaker,
     private readonly results: Results,
     private readonly events: EngineEvents,
@@ -34,12 +34,13 @@ export class SchedulerChildIntake extends ChildIntake {
     parent: ParentClaim,
     definition: JobDefinition,
     payload: unknown,
-    options: ChildEnqueueOptions<AnyTransaction>,
+    options: ChildEnqueueOptions<TransactionOption>,
   ): Promise<JobHandle> {
     const id = newId();
     const { id: parentId, claimSeq } = parent;
     requireSaved(definition, options);
-    const transaction = transactionOf(definition, options) ?? parent.transaction;
+    const inTransaction = (): boolean => parent.transaction !== undefined || this.intake.inTransaction();
+    const transaction = transactionOf(definition, options, inTransaction) ?? parent.transaction;
     const validating = andThen(
       this.maker.make(id, definition, payload, options, ['transaction', 'durability'], parent.extras),
       (job): NewJob => ({ ...job, parent: { id: parentId, claimSeq } }),

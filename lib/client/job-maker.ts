@@ -44,6 +44,7 @@ import {
   type JobOrigin,
 } from './job-completer.js';
 import type { InstanceRoute } from '../jobs/instance-route.js';
+import { transactionRule } from './transaction-option.js';
 
 export interface JobMakerOptions extends JobCompleterOptions {
   readonly payloadBytes: number;
@@ -446,9 +447,11 @@ export function isBuffered(
   const refuse = (allowed: string): InvalidEnqueueOptionError =>
     new InvalidEnqueueOptionError(name, 'durability', durability, allowed);
   if (durability !== 'buffered') throw refuse("'saved' or 'buffered'");
-  if (optionOf(name, options, 'transaction') !== undefined || inTransaction()) {
+  const transaction = transactionOf(definition, options, inTransaction);
+  if (transaction === undefined ? inTransaction() : transaction !== false) {
     throw refuse(
-      "cannot be used inside a transaction, because the job is saved when the transaction commits. Use 'saved'.",
+      'cannot be used inside a transaction, because the job is saved when the transaction commits. ' +
+        "Use 'saved', or pass transaction: false.",
     );
   }
   return true;
@@ -496,22 +499,20 @@ export function requireKeyless(jobs: readonly NewJob[]): readonly NewJob[] {
 }
 
 /**
- * Returns the `transaction` option, or `undefined` if there is none.
+ * Returns the `transaction` option of an enqueue: a handle, `false` or `undefined`.
  *
- * @throws InvalidEnqueueOptionError for `null`. That is usually a variable that was never set, and the caller would not
- * expect the job to be committed separately.
+ * @param inTransaction - Returns true if the call would join a transaction even without a `transaction` option.
+ * @throws InvalidEnqueueOptionError for `null` inside such a transaction.
  */
-export function transactionOf(definition: JobDefinition, options: unknown): unknown {
+export function transactionOf(
+  definition: JobDefinition,
+  options: unknown,
+  inTransaction: () => boolean,
+): unknown {
   const name = nameOf(definition);
-  const transaction = optionOf(name, options, 'transaction');
-  if (transaction !== null) return transaction;
-  throw new InvalidEnqueueOptionError(
-    name,
-    'transaction',
-    null,
-    'the EntityManager or QueryRunner of a transaction, a MongoDB session, or a transaction of another database client. ' +
-      'To enqueue outside a transaction, leave the option out or pass undefined.',
-  );
+  const given = optionOf(name, options, 'transaction');
+  if (given === undefined) return undefined;
+  return readInput(given, 'transaction', enqueueRefusal(name), transactionRule(inTransaction));
 }
 
 /** Submits the jobs of one call. If tracing is enabled, the jobs are linked to the caller's trace. */

@@ -3,7 +3,7 @@
  * The service delegates most of the work: `JobMaker` validates new jobs, `Intake` saves the jobs, and `JobControl` runs
  * the actions.
  */
-import type { AnyTransaction } from '../jobs/transaction-types.js';
+import type { TransactionOption } from '../jobs/transaction-types.js';
 import type { ClusterMessages } from '../cluster/cluster-messages.js';
 import { defined } from '../support/collections/defined.js';
 import { isUuid } from '../support/input/values.js';
@@ -111,6 +111,7 @@ export interface JobSchedulerParts {
 export class JobScheduler {
   readonly #parts: JobSchedulerParts;
   readonly #control: JobControl;
+  readonly #inTransaction = (): boolean => this.#parts.intake.inTransaction();
 
   constructor(parts: JobSchedulerParts) {
     this.#parts = parts;
@@ -122,7 +123,7 @@ export class JobScheduler {
    * Enqueues one job, and resolves when the job is committed. Calls that are made at the same moment share one insert.
    *
    * - With `transaction`, the call resolves when the job is written into that transaction. The job runs only if you
-   *   commit.
+   *   commit. With `transaction: false`, the job is committed separately, even inside a transaction.
    * - With `durability: 'buffered'`, the call resolves before the job is saved. Await `handle.saved` to know that the
    *   job was saved.
    *
@@ -150,7 +151,10 @@ export class JobScheduler {
    */
   async enqueue<In, Out, Result>(
     definition: JobDefinition<In, Out, Result>,
-    ...args: EnqueueArgs<NoInfer<In>, EnqueueOptions<AnyTransaction> | BufferedEnqueueOptions>
+    ...args: EnqueueArgs<
+      NoInfer<In>,
+      EnqueueOptions<TransactionOption> | BufferedEnqueueOptions<TransactionOption>
+    >
   ): Promise<JobHandle<Result>> {
     const [payload, options] = args;
     return await this.#enqueue(definition, payload, options);
@@ -171,7 +175,7 @@ export class JobScheduler {
   async enqueueNamed<Result = unknown>(
     name: string,
     payload?: unknown,
-    options?: EnqueueNamedOptions<AnyTransaction>,
+    options?: EnqueueNamedOptions<TransactionOption>,
   ): Promise<JobHandle<Result>> {
     const definition = this.#parts.maker.definitionByName(name, optionOf(name, options, 'version'));
     return await this.#enqueue(definition, payload, options, ['transaction', 'durability', 'version']);
@@ -192,11 +196,11 @@ export class JobScheduler {
   async enqueueMany<In, Out, Result>(
     definition: JobDefinition<In, Out, Result>,
     items: readonly EnqueueManyItem<NoInfer<In>>[],
-    options?: EnqueueManyOptions<AnyTransaction> | BufferedEnqueueManyOptions,
+    options?: EnqueueManyOptions<TransactionOption> | BufferedEnqueueManyOptions<TransactionOption>,
   ): Promise<JobHandle<Result>[]> {
     const { maker, intake, events } = this.#parts;
-    const transaction = transactionOf(definition, options);
-    const buffered = isBuffered(definition, options, () => intake.inTransaction());
+    const transaction = transactionOf(definition, options, this.#inTransaction);
+    const buffered = isBuffered(definition, options, this.#inTransaction);
     const validating = maker.makeMany(definition, items, options);
     if (buffered) return await this.#buffer(validating);
     const inserted = await submitTraced(events, validating, (jobs) => intake.submitMany(jobs, transaction));
@@ -221,7 +225,7 @@ export class JobScheduler {
   async enqueueBatch<In, Out, Result>(
     definition: JobDefinition<In, Out, Result>,
     payloads: BatchPayloads<NoInfer<In>>,
-    options?: EnqueueBatchOptions<AnyTransaction>,
+    options?: EnqueueBatchOptions<TransactionOption>,
   ): Promise<BatchHandle<Result>> {
     const { batches } = this.#steps('enqueueBatch');
     return (await batches.enqueue(definition, payloads, options)) as BatchHandle<Result>;
@@ -264,7 +268,7 @@ export class JobScheduler {
    */
   async signal<Payload>(
     signal: SignalDefinition<Payload>,
-    ...[payload, options]: EnqueueArgs<NoInfer<Payload>, SignalOptions<AnyTransaction>>
+    ...[payload, options]: EnqueueArgs<NoInfer<Payload>, SignalOptions<TransactionOption>>
   ): Promise<void> {
     await sendSignal(this.#steps('signal'), signal, payload, options);
   }
@@ -666,9 +670,9 @@ export class JobScheduler {
   ): Promise<JobHandle<never>> {
     // Create the id before the first await, so that ids increase in call order.
     const id = newId();
-    const transaction = transactionOf(definition, options);
     const { maker, intake, results, events } = this.#parts;
-    const buffered = isBuffered(definition, options, () => intake.inTransaction());
+    const transaction = transactionOf(definition, options, this.#inTransaction);
+    const buffered = isBuffered(definition, options, this.#inTransaction);
     const validating = maker.make(id, definition, payload, options, allow);
     if (buffered) {
       const [handle] = await this.#buffer(Promise.resolve(validating).then((job) => [job]));

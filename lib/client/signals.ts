@@ -7,14 +7,7 @@ import { makeDefinition } from '../jobs/define-job.js';
 import { readStepInput, SIGNAL_RULES, type SignalDefinition, type SignalOptions } from '../jobs/steps.js';
 import { newId } from '../support/randomness.js';
 import type { StepParts } from './step-parts.js';
-
-const RULES = {
-  key: SIGNAL_RULES.key,
-  id: SIGNAL_RULES.key,
-  transaction: (input) =>
-    input.value ??
-    input.refuse('cannot be null. To send the signal outside a transaction, leave the option out.'),
-} satisfies RulesFor<SignalOptions<unknown>>;
+import { transactionRule } from './transaction-option.js';
 
 const PLACEHOLDER_DEFINITION = makeDefinition('signal');
 
@@ -33,14 +26,19 @@ export function sendSignal(
     accept.when(isSignal, 'a signal from defineSignal(). Pass the key as an option, and do not call for().'),
   );
   maker.route?.requireOwn(`The signal ${JSON.stringify(name)}`, instance);
+  const rules = {
+    key: SIGNAL_RULES.key,
+    id: SIGNAL_RULES.key,
+    transaction: transactionRule(() => intake.inTransaction()),
+  } satisfies RulesFor<SignalOptions<unknown>>;
   const {
     key = '',
     id = newId(),
     transaction,
   } = readStepInput(`signal(${JSON.stringify(name)})`, 'options', options, (input) => {
     // Reject `key: undefined`. That usually means a missing id, and no job would receive the signal.
-    if (isPlainObject(options) && 'key' in options) RULES.key(input.at('key'));
-    return input.orEmpty().fields(RULES);
+    if (isPlainObject(options) && 'key' in options) rules.key(input.at('key'));
+    return input.orEmpty().fields(rules);
   });
   // A signal's payload gets the same validation and size limit as a job's payload.
   const checking = maker.payload({ ...PLACEHOLDER_DEFINITION, name, schema }, payload);

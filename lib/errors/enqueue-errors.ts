@@ -117,7 +117,7 @@ export class TransactionNotActiveError extends RatchetError {
     what: string,
     problem = 'has no active transaction',
     mend = 'Pass the manager that dataSource.transaction() gives to its callback, or a transaction of Prisma, ' +
-      'Drizzle, Kysely, Knex, MikroORM, Sequelize or pg. To work without a transaction, leave the option out.',
+      'Drizzle, Kysely, Knex, MikroORM, Sequelize or pg. To work without a transaction, pass transaction: false.',
   ) {
     super(
       `TRANSACTION_NOT_ACTIVE: options.transaction: The ${what} ${withFullStop(problem)} ${asSentence(mend)}`,
@@ -133,7 +133,7 @@ export class TransactionNotActiveError extends RatchetError {
     return new TransactionNotActiveError(
       what,
       'has no active transaction, so its writes would commit on their own',
-      `Pass ${wanted}, or leave the option out.`,
+      `Pass ${wanted}. To work without a transaction, pass transaction: false.`,
     );
   }
 

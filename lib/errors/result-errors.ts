@@ -201,7 +201,7 @@ export class ResultOfUncommittedError extends RatchetError {
     super(
       `RESULT_OF_UNCOMMITTED: Job ${showValue(jobName, 200)} awaits job ${jobId}, which it enqueued in its own ` +
         'transaction. That job can only run after the commit. Return from the handler and await the result ' +
-        'elsewhere, or enqueue the job outside the transaction with scheduler.enqueue.',
+        'elsewhere, or enqueue the job outside the transaction with transaction: false.',
     );
   }
 }

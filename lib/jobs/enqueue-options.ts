@@ -107,7 +107,7 @@ export interface EnqueueKeys {
 export interface EnqueueTransaction<Transaction = DefaultTransaction> {
   /**
    * An active transaction, as your database client passes it to a transaction callback. The jobs exist only if this
-   * transaction commits.
+   * transaction commits. With `false`, the jobs are committed separately, even inside a transaction.
    */
   transaction?: Transaction | undefined;
 }
@@ -134,9 +134,10 @@ export interface SavedDurability {
  * Makes the call resolve immediately. Until `JobHandle.saved` resolves, the job exists only in the memory of this
  * process.
  */
-export interface BufferedDurability {
+export interface BufferedDurability<Transaction = never> {
   durability: 'buffered';
-  transaction?: undefined;
+  /** Pass `false` to buffer a job inside a transaction that the module option `transaction` finds. */
+  transaction?: Extract<Transaction, false | null> | undefined;
 }
 
 /** The options of `enqueue`. */
@@ -148,16 +149,16 @@ export type EnqueueOptions<Transaction = DefaultTransaction> = EnqueueItemOption
  * The options of an `enqueue` that resolves before the job is saved. Business keys and idempotency keys are not
  * allowed, because only the database can say whether a key is taken.
  */
-export type BufferedEnqueueOptions = EnqueueOverrides &
+export type BufferedEnqueueOptions<Transaction = never> = EnqueueOverrides &
   EnqueueWhen &
-  BufferedDurability & { [Key in keyof EnqueueKeys]?: undefined };
+  BufferedDurability<Transaction> & { [Key in keyof EnqueueKeys]?: undefined };
 
 /**
  * The options of `enqueueNamed`. These options include the payload's `version`, because the call has no definition to
  * take it from.
  */
 export type EnqueueNamedOptions<Transaction = DefaultTransaction> = (
-  EnqueueOptions<Transaction> | BufferedEnqueueOptions
+  EnqueueOptions<Transaction> | BufferedEnqueueOptions<Transaction>
 ) & {
   /**
    * The version of the payload's format.
@@ -184,7 +185,9 @@ export type EnqueueManyOptions<Transaction = DefaultTransaction> = EnqueueOverri
  * The options of an `enqueueMany` call that resolves before its jobs are saved. Its items cannot have a business key or
  * an idempotency key.
  */
-export type BufferedEnqueueManyOptions = EnqueueOverrides & EnqueueWhen & BufferedDurability;
+export type BufferedEnqueueManyOptions<Transaction = never> = EnqueueOverrides &
+  EnqueueWhen &
+  BufferedDurability<Transaction>;
 
 /** The arguments of `enqueue` after the definition. The payload is optional if the definition takes no payload. */
 export type EnqueueArgs<In, Options = EnqueueOptions | BufferedEnqueueOptions> = undefined extends In

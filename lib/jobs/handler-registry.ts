@@ -2,7 +2,7 @@
  * Declares what the worker needs from other folders to run a job: the job's handler, and a way to enqueue child jobs.
  * `nest/handlers/` and `client/` implement these types, so the worker does not import those folders.
  */
-import type { AnyTransaction } from './transaction-types.js';
+import type { TransactionOption } from './transaction-types.js';
 import type { BatchCounts, BatchResult } from './batches.js';
 import type { ChunkSettings } from './chunks.js';
 import type { ChildEnqueueOptions, JobHandle } from './enqueue-options.js';
@@ -105,7 +105,7 @@ export interface ParentClaim {
   readonly claimSeq: string;
   /**
    * The transaction of a transactional handler. The child is enqueued in this transaction, unless the call passes
-   * another transaction.
+   * another transaction or `false`.
    */
   readonly transaction?: unknown;
   /** The values that are stored with the parent job. Children inherit the parent's context and tags from them. */
@@ -124,7 +124,7 @@ export abstract class ChildIntake {
     parent: ParentClaim,
     definition: JobDefinition,
     payload: unknown,
-    options: ChildEnqueueOptions<AnyTransaction>,
+    options: ChildEnqueueOptions<TransactionOption>,
   ): Promise<JobHandle>;
 }
 

@@ -5,7 +5,7 @@
 import type { LoggerService } from '@nestjs/common';
 import type { StandardSchemaV1 } from '@standard-schema/spec';
 import type {
-  AnyTransaction,
+  TransactionOption,
   DeclaredTransaction,
   EntityManager,
   TransactionField,
@@ -317,7 +317,7 @@ export abstract class JobContext<out P = unknown> {
    */
   abstract enqueue<In, Out, Result>(
     definition: JobDefinition<In, Out, Result>,
-    ...args: EnqueueArgs<NoInfer<In>, ChildEnqueueOptions<AnyTransaction>>
+    ...args: EnqueueArgs<NoInfer<In>, ChildEnqueueOptions<TransactionOption>>
   ): Promise<JobHandle<Result>>;
 
   /* eslint-disable @typescript-eslint/no-unused-vars -- the defaults are for contexts that apps have written */
@@ -464,7 +464,7 @@ function noSteps(method: string): Promise<never> {
 
 /**
  * The context of a handler with the option `transactional`. {@link JobContext.enqueue} enqueues child jobs in the
- * handler's transaction, unless the call passes another transaction.
+ * handler's transaction, unless the call passes another transaction or `false`.
  *
  * @typeParam P - The payload that the handler receives.
  */

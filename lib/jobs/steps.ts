@@ -163,7 +163,7 @@ export interface SignalOptions<Transaction> {
   /** Deduplicates signals. Several signals with the same key and the same id count as one signal. */
   id?: string | number | undefined;
   /**
-   * Sends the signal when this transaction commits.
+   * Sends the signal when this transaction commits. With `false`, the signal is sent at once, even inside a transaction.
    *
    * @defaultValue the transaction that the module option `transaction` returns
    */

@@ -44,6 +44,16 @@ export interface TransactionHandles {
 export type AnyTransaction = TransactionHandles[keyof TransactionHandles];
 
 /**
+ * The values that every call accepts as its option `transaction`.
+ *
+ * - A transaction: the call is committed or rolled back with that transaction.
+ * - `false`: the call commits separately, even inside a transaction that the call would otherwise join.
+ * - `null`: the same as `false`, but the call throws if the module option `transaction` finds an open transaction.
+ *   `ctx.enqueue` also throws in a transactional handler or step.
+ */
+export type TransactionOption = AnyTransaction | false | null;
+
+/**
  * The types that an app declares once for all of its jobs. `transaction` is the type that transactional handlers, steps
  * and compensations receive. Ratchet does not check that the type matches the module option `handlerTransactions`.
  *
@@ -83,7 +93,7 @@ export type TransactionField = RatchetTypes extends { transaction: infer Declare
 
 /**
  * The default type of the option `transaction`, used when you name an options type without a type argument. Methods
- * such as `enqueue` accept the wider {@link AnyTransaction}.
+ * such as `enqueue` accept the wider {@link TransactionOption}.
  */
 // eslint-disable-next-line @typescript-eslint/no-duplicate-type-constituents -- the types differ once an app declares its own
 export type DefaultTransaction = IfTypeOrm<EntityManager | QueryRunner | DeclaredTransaction, AnyTransaction>;

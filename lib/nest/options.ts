@@ -505,7 +505,7 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
   /**
    * A function that returns the current transaction, for apps that use `@Transactional`. An `enqueue` call without its
    * own `transaction` option joins that transaction. If the function returns `undefined`, or a client that is not in a
-   * transaction, the job is enqueued without one.
+   * transaction, the job is enqueued without one. A call leaves the transaction with `transaction: false`.
    */
   transaction?: (() => Ambient | undefined) | undefined;
   /**

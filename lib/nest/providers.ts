@@ -335,7 +335,7 @@ function enqueueProviders(): Provider[] {
           encryption: options.engine.worker ? undefined : encryption,
         }),
     ),
-    providerWithServices(RecurringScheduler, [...RECURRING_SERVICES, 'intake'], (given) =>
+    providerWithServices(RecurringScheduler, RECURRING_SERVICES, (given) =>
       recurringScheduler(given, given.intake.transactions),
     ),
     factoryProvider(
@@ -371,6 +371,7 @@ export const RECURRING_SERVICES = [
   'handlers',
   'results',
   'features',
+  'intake',
 ] as const;
 
 /** Returns null if no job needs to be reserved during a deploy, or if the store cannot reserve jobs. */

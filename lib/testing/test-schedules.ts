@@ -114,7 +114,7 @@ export class TestSchedules {
     // A real node runs a schedule with `scope: 'node'` regardless of its lane. To match that, put the job in a lane
     // that the tester serves.
     const lane = (row.scope === 'node' ? this.parts.settings.serveLanes?.[0] : undefined) ?? job.lane;
-    await intake.submit(Promise.resolve({ ...job, lane }));
+    await intake.submit(Promise.resolve({ ...job, lane }), false);
     return job.id;
   }
 

@@ -38,7 +38,7 @@ describe('the habits of Mongoose', () => {
     expect(await messageOf(order)).toContain('Pass document.id');
     expect(await messageOf(0, { idempotencyKey: order._id })).toContain('pass id.toString()');
     expect(await messageOf(0, { session: {} })).toContain('pass transaction: session');
-    expect(await messageOf(0, { transaction: null })).toContain('a MongoDB session');
+    expect(await messageOf(0, { transaction: order.$session() })).toMatchObject({ created: true });
   });
 
   it('include a step that returns a document, whose fields keep their types', async () => {

@@ -131,8 +131,8 @@ export class Intake {
    *
    * @param validating - The job, or a promise of it if validation is still running. The transaction is determined at
    * the time of the call, because validation may finish after the caller has left that transaction.
-   * @param transaction - A transaction of any supported client. Defaults to the transaction from the module option
-   * `transaction`.
+   * @param transaction - A transaction of any supported client, or `false` for none. Defaults to the transaction from
+   * the module option `transaction`.
    */
   async submit(validating: MaybePromise<NewJob>, transaction?: unknown): Promise<Submitted> {
     const joined = types.isPromise(validating)
@@ -166,7 +166,7 @@ export class Intake {
 
   /**
    * Runs a write other than a job insert, such as a signal. The write joins the given transaction, or else the
-   * transaction from the module option `transaction`. Without either, the write commits separately.
+   * transaction from the module option `transaction`. Without either, or with `false`, the write commits separately.
    *
    * @param afterCommit - Must not throw. If the write joined a transaction, this callback is not guaranteed to run.
    */
@@ -199,8 +199,8 @@ export class Intake {
    */
   pin(transaction: unknown): unknown {
     if (!this.transactions.pin) return transaction;
-    const handle = transaction ?? this.ambientTransaction();
-    return handle === undefined ? undefined : this.transactions.pin(handle);
+    const handle = this.#handleFor(transaction);
+    return handle === undefined ? transaction : this.transactions.pin(handle);
   }
 
   /** Keeps this intake open at shutdown until `other`, which spools into this intake, has no unsaved jobs. */
@@ -275,12 +275,17 @@ export class Intake {
   #joinTransaction(given: unknown, validating?: Promise<unknown>, job?: NewJob): JoinedCall | undefined {
     // Prevent an unhandled rejection. The promise is awaited later, or never if this method throws.
     validating?.catch(() => undefined);
-    const handle = given ?? this.ambientTransaction();
+    const handle = this.#handleFor(given);
     try {
       return handle === undefined ? undefined : this.transactions.join(handle, job);
     } catch (error) {
       throw this.#explained(error, 'a call in a transaction');
     }
+  }
+
+  /** Returns the handle of the transaction that a call joins, or `undefined` if the call joins none. */
+  #handleFor(given: unknown): unknown {
+    return given === false ? undefined : (given ?? this.ambientTransaction());
   }
 
   #explained(error: unknown, what: string): unknown {

@@ -5,6 +5,7 @@
 import { makeDefinition } from '../../jobs/define-job.js';
 import type { JobDefinition } from '../../jobs/job-definition.js';
 import { JOB_LIMITS } from '../../jobs/job-rules.js';
+import type { TransactionOption } from '../../jobs/transaction-types.js';
 import { resolveDates } from '../../schedules/schedule-dates.js';
 import { SCHEDULE_LIMITS, scheduleRefusal } from '../../schedules/schedule-options.js';
 import { parseExtras, requireExtended } from '../../schedules/template-extras.js';
@@ -17,8 +18,10 @@ import {
   withinDates,
 } from '../../schedules/time/recurrence-rule.js';
 import { accept } from '../../support/input/reader.js';
+import type { Intake } from '../intake/intake.js';
 import { handleTo } from '../job-handle.js';
 import type { Results } from '../results/result-waiter.js';
+import { transactionRule } from '../transaction-option.js';
 import {
   FILTER_RULES,
   labelOf,
@@ -29,7 +32,6 @@ import {
   readOptions,
   readPatch,
   readText,
-  readTransaction,
   readTrigger,
 } from './schedule-arguments.js';
 import { ScheduleControl, type ScheduleControlParts } from './schedule-control.js';
@@ -54,6 +56,7 @@ import type {
 
 export interface RecurringSchedulerParts extends ScheduleControlParts {
   readonly results: Results;
+  readonly intake: Pick<Intake, 'inTransaction'>;
 }
 
 /** The number of schedules that `listAll` fetches in one page. */
@@ -108,7 +111,7 @@ export class RecurringScheduler {
    */
   async create<In, Out, Result>(
     schedule: NewRecurringSchedule<In, Out, Result>,
-    options?: ScheduleChangeOptions,
+    options?: ScheduleChangeOptions<TransactionOption>,
   ): Promise<RecurringScheduleInfo> {
     const read = readNewSchedule(schedule);
     const context = this.#captureContext(read.job);
@@ -134,7 +137,7 @@ export class RecurringScheduler {
   async update<In, Out, Result>(
     id: string,
     patch: RecurringSchedulePatch<In, Out, Result>,
-    options?: ScheduleChangeOptions,
+    options?: ScheduleChangeOptions<TransactionOption>,
   ): Promise<RecurringScheduleInfo> {
     const read = readPatch(id, patch);
     const context = this.#captureContext(read.job ?? { ...makeDefinition('schedule'), name: read.label });
@@ -155,7 +158,7 @@ export class RecurringScheduler {
    * @example
    * await recurring.pause('daily-digest');
    */
-  async pause(id: string, options?: ScheduleChangeOptions): Promise<boolean> {
+  async pause(id: string, options?: ScheduleChangeOptions<TransactionOption>): Promise<boolean> {
     return await this.#change('pause', id, options, (control) => control.pause(id));
   }
 
@@ -169,7 +172,7 @@ export class RecurringScheduler {
    * @example
    * await recurring.resume('daily-digest');
    */
-  async resume(id: string, options?: ScheduleChangeOptions): Promise<boolean> {
+  async resume(id: string, options?: ScheduleChangeOptions<TransactionOption>): Promise<boolean> {
     return await this.#change('resume', id, options, (control) => control.resume(id));
   }
 
@@ -212,7 +215,10 @@ export class RecurringScheduler {
    * @example
    * await recurring.delete('digest:7');
    */
-  async delete(id: string, options?: ScheduleChangeOptions): Promise<{ readonly canceledJobs: number }> {
+  async delete(
+    id: string,
+    options?: ScheduleChangeOptions<TransactionOption>,
+  ): Promise<{ readonly canceledJobs: number }> {
     return { canceledJobs: await this.#change('delete', id, options, (control) => control.delete(id)) };
   }
 
@@ -351,7 +357,9 @@ export class RecurringScheduler {
     options: unknown,
     change: (control: ScheduleControl) => Promise<T>,
   ): Promise<T> {
-    return this.#control.within(readTransaction(labelOf(call, readId(call, id)), options), change);
+    const rules = { transaction: transactionRule(() => this.#parts.intake.inTransaction()) };
+    const { transaction } = readOptions(labelOf(call, readId(call, id)), options, rules);
+    return this.#control.within(transaction, change);
   }
 
   async *#each(filter: ListSchedulesFilter): AsyncGenerator<RecurringScheduleInfo, undefined> {

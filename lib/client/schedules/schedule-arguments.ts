@@ -173,20 +173,6 @@ export function readOptions<Rules extends RulesFor<Rules>>(
 }
 
 /**
- * Returns the `transaction` option, or `undefined` if none was given.
- *
- * @throws InvalidRecurringOptionError
- */
-export function readTransaction(label: string, given: unknown): unknown {
-  const transaction = (input: Input): unknown =>
-    input.value ??
-    input.refuse(
-      'an open transaction. To run without a transaction, leave the option out or pass undefined.',
-    );
-  return readOptions(label, given, { transaction }).transaction;
-}
-
-/**
  * Validates a schedule id, business key or tag that was passed to a call.
  *
  * @throws InvalidRecurringOptionError

@@ -121,7 +121,8 @@ export class ScheduleControl {
    * is never used.
    */
   within<T>(transaction: unknown, change: (control: ScheduleControl) => Promise<T>): Promise<T> {
-    const joined = transaction === undefined ? undefined : this.#parts.transactions?.join(transaction);
+    const isOutside = transaction === undefined || transaction === false;
+    const joined = isOutside ? undefined : this.#parts.transactions?.join(transaction);
     if (!joined) return change(this);
     return joined.inTurn(async () => {
       try {

@@ -82,13 +82,13 @@ export type RecurringSchedulePatch<In = unknown, Out = In, Result = unknown> =
     });
 
 /** The last argument of `create`, `update`, `pause`, `resume` and `delete`. */
-export interface ScheduleChangeOptions {
+export interface ScheduleChangeOptions<Transaction = AnyTransaction> {
   /**
    * Makes the change part of this transaction, so that both are committed or rolled back together.
    *
    * @defaultValue none, even if the module option `transaction` is set
    */
-  transaction?: AnyTransaction | undefined;
+  transaction?: Transaction | undefined;
 }
 
 /** The options of `RecurringScheduler.trigger`. */

@@ -39,7 +39,7 @@ export class SpareEntries {
     const { intake } = await this.parts();
     const { name, version, lane } = this.definition;
     const putAtMs = realTime.monotonicMs();
-    await intake.submit({
+    const job = {
       id: newId(),
       name,
       version,
@@ -50,7 +50,8 @@ export class SpareEntries {
       tags: ids.length > 1 ? [...new Set(ids.map(timeTagOf))] : ids,
       calledAtMs: putAtMs,
       mayDropHistory: true,
-    });
+    } as const;
+    await intake.submit(job, false);
   }
 
   /** Returns the job of the entry that holds the spooled job `id`, unless that entry was moved or canceled. */

@@ -4,7 +4,7 @@
  */
 import { setMaxListeners } from 'node:events';
 import type { LoggerService } from '@nestjs/common';
-import { JobMaker } from '../../client/job-maker.js';
+import { JobMaker, transactionOf } from '../../client/job-maker.js';
 import { InvalidOptionError } from '../../errors/boot-errors.js';
 import { type AbortKind, InvalidSnoozeError, RatchetAbort } from '../../errors/execution-errors.js';
 import { WrongInstanceError } from '../../errors/instance-error.js';
@@ -323,6 +323,7 @@ class DirectContext extends JobContext implements TestJobContext {
       );
     }
     const step = this.#steps.current();
+    const transaction = transactionOf(definition, options, () => step?.isTransactional === true);
     const {
       id,
       name,
@@ -330,7 +331,7 @@ class DirectContext extends JobContext implements TestJobContext {
     } = await this.#maker.make(newId(), definition, payload, options, ['transaction', 'durability']);
     const stored: unknown = payload === undefined ? undefined : JSON.parse(text);
     this.recorded.children.push({ id, name, payload: stored, options: options as object });
-    step?.childIds.add(id);
+    if (transaction !== false) step?.childIds.add(id);
     const fix = 'To run child jobs, use RatchetTestingModule.';
     return {
       id,

@@ -41,6 +41,7 @@ interface RunningStep {
   readonly name: string;
   /** The jobs that the step has enqueued. A transactional step that fails takes them back. */
   readonly childIds: Set<string>;
+  readonly isTransactional: boolean;
   isOver: boolean;
 }
 
@@ -213,7 +214,12 @@ export class DirectSteps {
     const signal = isUndo ? new AbortController().signal : context.signal;
     const given = { idempotencyKey: `${context.jobId}:${name}`, attempt: 1, signal };
     if (transaction !== undefined) Object.assign(given, { transaction });
-    const step: RunningStep = { name, childIds: new Set(), isOver: false };
+    const step: RunningStep = {
+      name,
+      childIds: new Set(),
+      isTransactional: transaction !== undefined,
+      isOver: false,
+    };
     const source = { subject: `Step "${name}"`, log: context.logger, abortedBy: given };
     try {
       const result = await jobStorage.run({ job: context, step }, () => runLazy(run(given as never), source));

@@ -8,7 +8,7 @@ import { setMaxListeners } from 'node:events';
 import { setImmediate } from 'node:timers';
 import type { LoggerService } from '@nestjs/common';
 import type { AppTransaction, TransactionContext } from '../../store/transactions/transactions.js';
-import type { AnyTransaction, DeclaredTransaction, EntityManager } from '../../jobs/transaction-types.js';
+import type { TransactionOption, DeclaredTransaction, EntityManager } from '../../jobs/transaction-types.js';
 import { describeError } from '../../errors/describe-error.js';
 import {
   InvalidSnoozeError,
@@ -304,7 +304,7 @@ export class ExecutionContext
 
   override enqueue<In, Out, Result>(
     definition: JobDefinition<In, Out, Result>,
-    ...[payload, options = {}]: EnqueueArgs<NoInfer<In>, ChildEnqueueOptions<AnyTransaction>>
+    ...[payload, options = {}]: EnqueueArgs<NoInfer<In>, ChildEnqueueOptions<TransactionOption>>
   ): Promise<JobHandle<Result>> {
     const enqueued = this.#enqueueChild(definition, payload, options) as Promise<JobHandle<Result>>;
     return this.currentStep()?.children?.watch(enqueued) ?? enqueued;
@@ -450,7 +450,7 @@ export class ExecutionContext
   async #enqueueChild(
     definition: JobDefinition,
     payload: unknown,
-    options: ChildEnqueueOptions<AnyTransaction>,
+    options: ChildEnqueueOptions<TransactionOption>,
   ): Promise<JobHandle> {
     const stopReason = this.#stopReason();
     if (stopReason) throw stopReason;
@@ -509,7 +509,7 @@ export class TransactionalExecutionContext extends ExecutionContext implements T
 
   override enqueue<In, Out, Result>(
     definition: JobDefinition<In, Out, Result>,
-    ...rest: EnqueueArgs<NoInfer<In>, ChildEnqueueOptions<AnyTransaction>>
+    ...rest: EnqueueArgs<NoInfer<In>, ChildEnqueueOptions<TransactionOption>>
   ): Promise<JobHandle<Result>> {
     return this.#children.watch(super.enqueue(definition, ...rest));
   }

@@ -186,10 +186,10 @@ describe('in an app that uses its own database client', () => {
     expect(states).toEqual(['drained']);
   });
 
-  it('pausing a schedule rejects a null transaction, and a transaction in place of the options', async () => {
+  it('pausing a schedule rejects a transaction in place of the options', async () => {
     const recurring = (await apps.boot({})).app.get(RecurringScheduler);
-    for (const wrong of [{ transaction: null }, await apps.database.connect()])
-      await expect(recurring.pause('id', wrong as never)).rejects.toThrow(/pause\("id"\).*transaction/);
+    const wrong = await apps.database.connect();
+    await expect(recurring.pause('id', wrong as never)).rejects.toThrow(/pause\("id"\).*transaction/);
   });
 });
 

@@ -163,11 +163,6 @@ describe('JobScheduler.enqueue', () => {
     ['onConflict without businessKey', { onConflict: 'return' }, 'onConflict "return" needs a businessKey'],
     ['a string as options', 'high', /options must be .*, but it is the string "high"/],
     ['null as options', null, /options must be an object.*, but it is null/],
-    [
-      'null as transaction',
-      { transaction: null },
-      /transaction must be the EntityManager or QueryRunner.*, but it is null/,
-    ],
     ['a getter that throws', trap('lane'), 'options cannot be read, because reading it threw an error: trap'],
     ['a transaction getter that throws', trap('transaction'), 'transaction cannot be read'],
     [
@@ -318,7 +313,6 @@ describe('JobScheduler.enqueueMany', () => {
       {},
       /items\[0\]\.options\.metadata must be JSON, but it is the bigint 1n/,
     ],
-    ['null as transaction', [], { transaction: null }, /transaction must be .*, but it is null/],
     [
       'a getter that throws in an item',
       [trap('payload')],
@@ -433,7 +427,6 @@ describe('JobScheduler.enqueueNamed', () => {
   it.each<[string, unknown, string | RegExp]>([
     ['version 0', { version: 0 }, /"x": version must be .*, but it is the number 0/],
     ['a getter that throws', trap('version'), '"x": version cannot be read'],
-    ['null as transaction', { transaction: null }, /"x": transaction must be .*, but it is null/],
     ['null as options', null, /options must be .*, but it is null/],
   ])('rejects %s', async (_, options, message) => {
     const { scheduler, jobs } = listScheduler();

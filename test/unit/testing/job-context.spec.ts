@@ -112,6 +112,17 @@ describe('createJobContext', () => {
     expect(ctx.recorded.sleptMs).toEqual({ nap: 259_200_000 });
   });
 
+  it('keeps a child with transaction: false when its transactional step fails, and rejects null there', async () => {
+    const ctx = createJobContext({ transaction: 'tx' });
+    const Audit = defineJob('audit');
+    const write = async () => {
+      await ctx.enqueue(Audit, undefined, { transaction: false });
+      await ctx.enqueue(Audit, undefined, { transaction: null });
+    };
+    await expect(ctx.step('write', write, { transactional: true })).rejects.toThrow('transaction: false');
+    expect(ctx.recorded.children).toHaveLength(1);
+  });
+
   it('rejects a failed step with STEP_FAILED, and drops the children of a transactional one', async () => {
     const ctx = createJobContext({ transaction: 'tx' });
     const seen: unknown[] = [];

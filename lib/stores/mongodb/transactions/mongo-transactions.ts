@@ -56,7 +56,7 @@ export class MongoTransactions implements Transactions<MongoTransaction> {
         isSession(handle) ? 'session' : 'value',
         isSession(handle) ? 'has no active transaction' : 'is not a MongoDB session',
         'Pass the session that session.withTransaction() or connection.transaction() gives to its callback, or a ' +
-          'session after startTransaction(). To work without a transaction, leave the option out.',
+          'session after startTransaction(). To work without a transaction, pass transaction: false.',
       );
     const ofHandler = joinedOfHandler(handle);
     if (ofHandler) return this.#requireOwn(ofHandler).join();
@@ -101,7 +101,8 @@ export class MongoTransactions implements Transactions<MongoTransaction> {
     if (at(holder.session, 'client') === this.database.client) return holder;
     const problem = this.database.link.isApps
       ? 'The session belongs to another MongoClient than the one that mongoStore was given. Start the session from ' +
-        "that client or its Mongoose Connection. With Mongoose's transactionAsyncLocalStorage, make the call after the transaction."
+        "that client or its Mongoose Connection. With Mongoose's transactionAsyncLocalStorage, make the call after the transaction, " +
+        'or pass transaction: false.'
       : `mongoStore has only the option url, so it cannot use the sessions of your client. ${GIVE_CLIENT}`;
     throw new ForeignTransactionError('database of another MongoClient', problem);
   }
