@@ -140,7 +140,9 @@ export class RecurringScheduler {
     options?: ScheduleChangeOptions<TransactionOption>,
   ): Promise<RecurringScheduleInfo> {
     const read = readPatch(id, patch);
-    const context = this.#captureContext(read.job ?? { ...makeDefinition('schedule'), name: read.label });
+    // Only a new job or payload brings a context. Other changes often come from an operator who is not the tenant.
+    const context =
+      read.payload && this.#captureContext(read.job ?? { ...makeDefinition('schedule'), name: read.label });
     const { row, now } = await this.#change('update', id, options, (control) =>
       control.update(id, read, context),
     );

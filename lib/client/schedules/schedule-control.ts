@@ -168,7 +168,7 @@ export class ScheduleControl {
     throw new ScheduleContendedError('create', id, MAX_TRIES);
   }
 
-  /** @param context - The caller's context. It replaces the schedule's context if the job or payload changes. */
+  /** @param context - The schedule's new context, or undefined to keep the stored context. */
   async update(id: string, patch: ReadPatch, context: unknown): Promise<ScheduleSnapshot> {
     this.#parts.events.emit('schedule_used', { scheduleId: id });
     for (let tries = 0; tries < MAX_TRIES; tries += 1) {
@@ -323,8 +323,7 @@ export class ScheduleControl {
       text === undefined
         ? combineTags(given, inheritedTags ?? [])
         : await maker.tagsOf(checkedBy, text, given);
-    // A change of the timing keeps the context, because it often comes from an operator who is not the tenant.
-    const context = payload ? (captured ?? storedContext) : (storedContext ?? captured);
+    const context = captured ?? storedContext;
     return { ...spec, template: withAdditions(spec.template, { ...tags, context, definition }) };
   }
 

@@ -154,6 +154,22 @@ describe.each([new ListKit(), new StoreKit()])('schedules in $name', (kit) => {
     expect(runs).toMatchObject([{ tags: ['tenant:own', 'given'], context: undefined }]);
   });
 
+  it.each([
+    ['its timing', { expression: '*/30 * * * *' }, undefined],
+    ['its name and tags', { name: 'renamed', tags: ['a'] }, undefined],
+    ['its job', { job: Ping }, { tenant: 'acme' }],
+    ['its payload', { payload: 1 }, { tenant: 'acme' }],
+  ])(
+    'a schedule without a context gets one only with a job or payload, when a request changes %s',
+    async (_, patch, expected) => {
+      await recurring.create({ id: 'system', every: '1h', job: Ping });
+      await request.run({ tenant: 'acme' }, () => recurring.update('system', patch));
+      await recurring.trigger('system');
+      await world.tester.drain({ within: '1s' });
+      expect(runs[0]).toMatchObject({ context: expected });
+    },
+  );
+
   it("jobs carry the context of the call that last set the job or payload, and never an operator's", async () => {
     const at = await clock();
     const schedule = { id: 'a', every: '1h', job: Ping, overlap: 'queue', ifExists: 'replace' } as const;

@@ -24,7 +24,7 @@ export const DATA_RULES: Rules = {
     if (!facts.workload.settings.hasTenants) return;
     for (const [call, job] of facts.calls.filter(([each]) => !isInMixedChunk(facts, each))) {
       const wrong = [call, ...call.works].find(({ tenant }) => tenant !== job.plan.tenant);
-      if (wrong && !facts.wasRenamed(call))
+      if (wrong)
         yield problem(`Claim ${call.claimSeq} ran as ${wrong.tenant}, not as ${job.plan.tenant}.`, job);
     }
   },
@@ -42,12 +42,7 @@ export const DATA_RULES: Rules = {
 
   *'a chunk with the jobs of several tenants runs as none of them'(facts) {
     for (const [call, job] of facts.calls)
-      if (
-        isInMixedChunk(facts, call) &&
-        call.tenant !== undefined &&
-        call.tenant !== 'nobody' &&
-        facts.history.calls.every((each) => each.slot !== call.slot || !facts.wasRenamed(each))
-      )
+      if (isInMixedChunk(facts, call) && call.tenant !== undefined && call.tenant !== 'nobody')
         yield problem(`The chunk ran as ${call.tenant}.`, job);
   },
 

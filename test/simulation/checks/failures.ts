@@ -122,8 +122,7 @@ export const FAILURE_RULES: Rules = {
       if (
         calls.some(
           ({ label, tenant }) =>
-            label !== job.label ||
-            (workload.settings.hasTenants && !facts.wasRenamed(job) && tenant !== job.plan.tenant),
+            label !== job.label || (workload.settings.hasTenants && tenant !== job.plan.tenant),
         )
       )
         yield problem('The failure handler got the wrong payload or context.', job);

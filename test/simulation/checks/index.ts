@@ -46,7 +46,6 @@ export const EXPECTED_FAILURES: readonly string[] = [
   'a chunk that cannot grow starts at once',
   'a chunk never runs in a context that no caller had',
   'a redrive by filter does not bring back an old debounced payload',
-  'a change of a schedule without a new payload keeps its context',
 ];
 
 export interface Finding extends Problem {
