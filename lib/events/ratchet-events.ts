@@ -149,7 +149,7 @@ export class RatchetEvents {
 
   #stream(subscriber: Subscriber<RatchetEvent>): void {
     if (this.#closing) return subscriber.complete();
-    subscriber.add(this.#engine.on('closing', () => subscriber.complete()));
+    subscriber.add(this.#engine.on('closing', () => inOwnContext(() => subscriber.complete())));
     for (const type of EVENT_NAMES) {
       subscriber.add(
         this.on(type, (event) => subscriber.next(Object.freeze({ type, ...event }) as RatchetEvent)),

@@ -12,7 +12,7 @@ import { keptResult } from '../../jobs/payload-codec.js';
 import { GuardedObservable } from '../../events/guarded-observable.js';
 import type { EndedJob } from '../../store/jobs/job-control.js';
 import { ERROR_HEAD_LENGTH, type LiveJob } from '../../store/jobs/watched-jobs.js';
-import { Waiters } from '../../support/timing/clock.js';
+import { Waiters, isolated } from '../../support/timing/clock.js';
 import type { Awaiter } from './awaited-jobs.js';
 
 /** The current state of a watched job. */
@@ -107,7 +107,7 @@ export class Watcher implements Awaiter {
   end(job: Omit<EndedJob, 'executions' | 'crashes'>): void {
     if (job.unreadable) return this.fail(job.unreadable);
     this.#emit({ ...job, ...keptResult(job.result) }, true);
-    this.observer.complete();
+    isolated(() => this.observer.complete());
   }
 
   /**
@@ -125,11 +125,11 @@ export class Watcher implements Awaiter {
    * as server-sent events then reconnects to another process.
    */
   abandon(): void {
-    this.observer.complete();
+    isolated(() => this.observer.complete());
   }
 
   fail(reason: unknown): void {
-    this.observer.error(reason);
+    isolated(() => this.observer.error(reason));
   }
 
   #emit(
@@ -153,7 +153,7 @@ export class Watcher implements Awaiter {
     if (text === this.#lastEmitted) return;
     this.#lastEmitted = text;
     // Parsing the JSON makes a copy, so that two subscribers never share an object.
-    this.observer.next({ data: JSON.parse(text) as JobState });
+    isolated(() => this.observer.next({ data: JSON.parse(text) as JobState }));
   }
 }
 

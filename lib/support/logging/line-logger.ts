@@ -7,6 +7,7 @@ import { AsyncLocalStorage } from 'node:async_hooks';
 import { Logger } from '@nestjs/common';
 import { withoutUrlCredentials } from '../../errors/credentials.js';
 import { escapeControls } from '../../errors/wording.js';
+import { isolated } from '../timing/clock.js';
 import { redactErrorText } from './redact-error.js';
 
 /** The logger that Ratchet writes its own log lines to. */
@@ -39,7 +40,7 @@ export function neverThrowing<Args extends unknown[]>(
 export function guardedLogger(logger: Partial<LineLogger>): Required<LineLogger> {
   // Forward only the arguments that were passed, because Nest prints an `undefined` argument as an extra line.
   const guardLevel = (level: keyof LineLogger) =>
-    neverThrowing((...line: [message: string]) => logger[level]?.(...line));
+    neverThrowing((...line: [message: string]) => isolated(() => logger[level]?.(...line)));
   return {
     debug: guardLevel('debug'),
     log: guardLevel('log'),

@@ -5,7 +5,7 @@
  *
  * Lint forbids other files to read the system's time directly, so that a test can run the engine on virtual time.
  */
-import { AsyncLocalStorage } from 'node:async_hooks';
+import { AsyncLocalStorage, AsyncResource } from 'node:async_hooks';
 import { performance } from 'node:perf_hooks';
 import { clearTimeout, setTimeout } from 'node:timers';
 
@@ -213,5 +213,13 @@ const run = AsyncLocalStorage.snapshot();
  * in the context of that request.
  */
 export function inOwnContext<T>(work: () => T): T {
-  return run(work);
+  return run(isolated, work) as T;
+}
+
+/**
+ * Runs `work` in a copy of the current async context. Call the app's code through this function if other calls share
+ * the context. Up to Node 22, `enterWith` changes the current async resource itself, so the store would stay there.
+ */
+export function isolated<T>(work: () => T): T {
+  return new AsyncResource('Ratchet').runInAsyncScope(work);
 }

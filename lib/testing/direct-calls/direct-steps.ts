@@ -17,7 +17,7 @@ import { runLazy } from '../../jobs/lazy-values.js';
 import { encodeResult } from '../../jobs/payload-codec.js';
 import { readStepInput, readStepName } from '../../jobs/steps.js';
 import { DEFAULTS } from '../../settings/defaults.js';
-import { wallClockMs } from '../../support/timing/clock.js';
+import { wallClockMs, isolated } from '../../support/timing/clock.js';
 import {
   type Branch,
   readBranches,
@@ -222,7 +222,9 @@ export class DirectSteps {
     };
     const source = { subject: `Step "${name}"`, log: context.logger, abortedBy: given };
     try {
-      const result = await jobStorage.run({ job: context, step }, () => runLazy(run(given as never), source));
+      const result = await isolated(() =>
+        jobStorage.run({ job: context, step }, () => runLazy(run(given as never), source)),
+      );
       return isUndo ? undefined : this.#encode(name, result);
     } catch (error) {
       if (transaction !== undefined)

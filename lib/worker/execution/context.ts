@@ -3,7 +3,6 @@
  * creates one context for each run of a handler. Every job pays for that, so creating a context must stay cheap.
  */
 
-import { AsyncResource } from 'node:async_hooks';
 import { setMaxListeners } from 'node:events';
 import { setImmediate } from 'node:timers';
 import type { LoggerService } from '@nestjs/common';
@@ -44,7 +43,7 @@ import {
   type PlainContextAttribute,
 } from '../../jobs/job-attributes.js';
 import type { ClaimedJob } from '../../store/queue/exchange.js';
-import { Alarm, type Clock, inOwnContext } from '../../support/timing/clock.js';
+import { Alarm, type Clock, inOwnContext, isolated } from '../../support/timing/clock.js';
 import type { JobSteps, WaitResult } from '../steps/job-steps.js';
 import type { StepsContext, StepScope } from '../steps/step.js';
 import {
@@ -106,13 +105,7 @@ interface StepsOwner extends HoldFallback {
  * from the request that happened to wake the worker.
  */
 export function runInJob<T>(context: JobContext, work: () => T): T {
-  // Each job gets its own AsyncResource, so that a value that a handler sets with `enterWith` cannot leak into the next
-  // job.
-  return inOwnContext(() =>
-    new AsyncResource('RatchetJob').runInAsyncScope(() =>
-      jobStorage.run({ job: context, step: undefined }, work),
-    ),
-  );
+  return inOwnContext(() => jobStorage.run({ job: context, step: undefined }, work));
 }
 
 /**
@@ -394,7 +387,7 @@ export class ExecutionContext
     let call: () => unknown = hooks ? () => hooks.aroundStep(step.transaction, work) : work;
     if (step.transaction !== undefined) call = this.#withTransaction(step.transaction, call);
     try {
-      return (await jobStorage.run({ job: this, step }, call)) as Awaited<T>;
+      return (await isolated(() => jobStorage.run({ job: this, step }, call))) as Awaited<T>;
     } finally {
       step.isOver = true;
     }

@@ -10,6 +10,7 @@ import type { JobContext } from '../../jobs/job-definition.js';
 import type { FailedAttempt, HookContext, JobContextHooks } from '../../jobs/job-hooks.js';
 import type { WorkerSettings } from '../../settings/worker-settings.js';
 import { redactedHeadline } from '../../support/logging/redact-error.js';
+import { isolated } from '../../support/timing/clock.js';
 import type { InContext } from '../steps/surrounding-transactions.js';
 import { ContextRunError } from './errors.js';
 import type { ExecutionLog } from './outcome.js';
@@ -39,7 +40,7 @@ export class ExecutionHooks {
     if (!context) return invoke();
     const work = (): Promise<unknown> => {
       const resource = new AsyncResource('RatchetHandler');
-      this.inHandlersContext = (later) => resource.runInAsyncScope(later);
+      this.inHandlersContext = (later) => resource.runInAsyncScope(() => isolated(later));
       this.#hadTransaction = (this.ctx as HookContext).transaction !== undefined;
       return invoke();
     };

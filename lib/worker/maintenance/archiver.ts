@@ -20,7 +20,7 @@ import type { JobView } from '../../store/jobs/job-control.js';
 import type { JobRecords } from '../../store/jobs/job-records.js';
 import type { RetentionRequest } from '../../store/upkeep/upkeep.js';
 import { redactedMessage } from '../../support/logging/redact-error.js';
-import { inTime } from '../../support/timing/clock.js';
+import { inTime, isolated } from '../../support/timing/clock.js';
 import type { NodeBasics } from '../node-basics.js';
 
 /** The maximum number of jobs that the app's function gets in one call. */
@@ -153,7 +153,7 @@ export class Archiver {
     requireReadable(jobs);
     const call = new AbortController();
     const writing = (async () => {
-      await write(jobs, { signal: call.signal });
+      await isolated(() => write(jobs, { signal: call.signal }));
     })();
     const giveUp = (): Error => {
       const reason = run.signal.aborted

@@ -1,3 +1,4 @@
+import { AsyncLocalStorage } from 'node:async_hooks';
 import { describe, expect, it } from '@jest/globals';
 import { type ArchiveJobs } from 'nestjs-ratchet';
 import { from, tap, throwError } from 'rxjs';
@@ -55,6 +56,15 @@ describe('the archiver', () => {
     expect(archiver.takePauseMs()).toBe(5 * MINUTE_MS);
     const { archived, archiveFailures } = meter.instruments;
     expect([archived.of().value, archiveFailures.of().value]).toEqual([3, 8]);
+  });
+
+  it('does not pass a store that the function sets with enterWith on to its own work', async () => {
+    const storage = new AsyncLocalStorage<string>();
+    const { archiver, events } = await archiverWith(() => storage.enterWith('leaked'));
+    const found: unknown[] = [];
+    events.on('archived', () => found.push(storage.getStore()));
+    await archiver.run(running);
+    expect(found).toEqual([undefined]);
   });
 
   it('subscribes to an Observable that the function returns', async () => {
