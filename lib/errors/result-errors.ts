@@ -7,6 +7,7 @@
  * admin/operator/redaction.ts).
  */
 import { RatchetError } from './ratchet-error.js';
+import { failedStepPrefix } from './step-errors.js';
 import { counted, showValue, wrongValue } from './wording.js';
 
 /** The details of a job that failed permanently, as stored in the dead letter. */
@@ -42,7 +43,8 @@ export class JobFailedError extends RatchetError {
     const [line = ''] = error.split('\n', 1);
     super(
       `JOB_FAILED: ${jobName}: job ${jobId} failed permanently after ${counted(executions, 'execution')} ` +
-        `(${counted(failures, 'failure')}, ${counted(crashes, 'crash', 'crashes')}): ${showValue(line, 500)}. ` +
+        `(${counted(failures, 'failure')}, ${counted(crashes, 'crash', 'crashes')}): ` +
+        `${failedStepPrefix(error)}${showValue(line, 500)}. ` +
         'The job is in the dead letter. Call redrive(id) to run it again.',
       { cause: error },
     );

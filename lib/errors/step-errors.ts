@@ -33,7 +33,7 @@ export class InvalidStepError extends RatchetError {
 /**
  * `ctx.step` rejects with this error when the step has no retries left. Unless the handler catches it, the job fails
  * permanently. The error must be the same in every replay, so it has the recorded `failure` instead of the original
- * error object.
+ * error object. Its `stack` starts with the step's own error and stack, and ends with this error's message.
  */
 export class StepFailedError extends RatchetError {
   override readonly code = 'STEP_FAILED';
@@ -53,7 +53,22 @@ export class StepFailedError extends RatchetError {
       `STEP_FAILED: step ${showValue(step)} failed after ${counted(attempts, 'attempt')}: ${failure.name}: ` +
         failure.message,
     );
+    // The stack becomes the job's stored error, whose first line is the title in lists. This error's own frames are
+    // all Ratchet's, so they would show nothing of the app's code.
+    if (failure.text) this.stack = `${failure.text}\n${this.name}: ${this.message}`;
   }
+}
+
+/**
+ * Returns the words that name the failed step, to stand before the first line of a stored error. Returns an empty string
+ * unless the error is a `StepFailedError`, whose first line is the step's own error.
+ */
+export function failedStepPrefix(errorText: string): string {
+  // The error of a failed undo only quotes the error that started the undo.
+  if (isFailedUndo(errorText)) return '';
+  const [, step] =
+    /\nStepFailedError: STEP_FAILED: (step "(?:[^"\\\n]|\\.){1,400}") failed after /.exec(errorText) ?? [];
+  return step === undefined ? '' : `${step} failed with `;
 }
 
 /**
@@ -143,6 +158,13 @@ export class UndoFailedError extends RatchetError {
     );
   }
 }
+
+/**
+ * True if a job's error starts with "undo failed: ". The store adds that prefix after a failure or crash during an
+ * undo. `UndoFailedError` uses the same prefix for a failed compensation.
+ */
+export const isFailedUndo = (errorText: string): boolean =>
+  /^(?:(?:\S+ )?UNDO_FAILED: )?undo failed: /.test(errorText);
 
 /**
  * Steps, signals or batches were used where they are not available, such as in a transactional handler, or with a store

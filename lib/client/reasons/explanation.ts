@@ -132,7 +132,7 @@ export interface ReasonData extends ObstacleData {
    */
   database_fault: Delay & { error: string; since?: Date | undefined };
   /**
-   * The job was postponed, because its node lacks an encryption key or cannot reach the KMS. `since` is the time of the
+   * The job was postponed, because its node lacks an encryption key or cannot use the KMS. `since` is the time of the
    * first of these consecutive delays, if the store knows it.
    */
   key_unavailable: Delay & { error: string; since?: Date | undefined };

@@ -2,6 +2,7 @@
  * Explains the state of a job with steps: what its handler is waiting for, or how far its compensations have got.
  * Called by reasons.ts. A job may wait for any length of time, so this file reports no problems to `diagnose`.
  */
+import { isFailedUndo } from '../../errors/step-errors.js';
 import { counted } from '../../errors/wording.js';
 import { cancelReasonOf } from '../../jobs/cancel-reason.js';
 import { isoText } from '../../jobs/json-writer.js';
@@ -169,9 +170,4 @@ export function withCancelReason(because: Because, { job }: JobFacts): Because {
   };
 }
 
-/**
- * True if the job's error starts with "undo failed: ". The store adds that prefix after a failure or crash during an
- * undo. `UndoFailedError` uses the same prefix for a failed compensation.
- */
-export const hasFailedUndo = ({ error = '' }: JobFacts['job']): boolean =>
-  /^(?:(?:\S+ )?UNDO_FAILED: )?undo failed: /.test(error);
+export const hasFailedUndo = ({ error = '' }: JobFacts['job']): boolean => isFailedUndo(error);

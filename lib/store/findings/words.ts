@@ -2,6 +2,7 @@
  * Formats durations, names, counts and errors for the texts of `explain`, `diagnose` and the command line. Text that
  * comes from users is escaped, so that it always stays on one line.
  */
+import { failedStepPrefix } from '../../errors/step-errors.js';
 import { counted, escapeControls, showValue } from '../../errors/wording.js';
 import { TIME_UNITS } from '../../support/input/values.js';
 import { redactErrorText } from '../../support/logging/redact-error.js';
@@ -41,10 +42,8 @@ export const jobsCounted = (count: number): string =>
  * only between words, because the app's own `redact` would not recognize half of a secret.
  */
 export function firstLine(text: string): string {
-  const [line = ''] = redactErrorText(text)
-    .trim()
-    .split(/[\r\n]/, 1);
-  return escapeControls(
-    line.length > MAX_LINE_LENGTH ? `${line.slice(0, MAX_LINE_LENGTH).replace(/\S*$/, '')}…` : line,
-  );
+  const redacted = redactErrorText(text);
+  const [line = ''] = redacted.trim().split(/[\r\n]/, 1);
+  const cut = line.length > MAX_LINE_LENGTH ? `${line.slice(0, MAX_LINE_LENGTH).replace(/\S*$/, '')}…` : line;
+  return escapeControls(failedStepPrefix(redacted) + cut);
 }

@@ -44,6 +44,14 @@ const OWN_BEGINNING = new RegExp(`^(?:${OWN_BEGINNINGS.join('|')}){1,3}`);
  * this keeps the job and step names at the start of Ratchet's own errors.
  */
 export function redactErrorText(text: string): string {
+  // The stack of a `StepFailedError` has the step's own error first, so the step's name starts a later line.
+  const at = text.lastIndexOf('\nStepFailedError: ') + 1;
+  return at > 0 && OWN_BEGINNING.test(text.slice(at))
+    ? `${redactOneError(text.slice(0, at - 1))}\n${redactOneError(text.slice(at))}`
+    : redactOneError(text);
+}
+
+function redactOneError(text: string): string {
   const [own = ''] = OWN_BEGINNING.exec(text) ?? [];
   return withoutUrlCredentials(own) + redactSecrets(text.slice(own.length));
 }

@@ -4,6 +4,7 @@
  * for lines about one execution.
  */
 import { describeError, errorText } from '../../errors/describe-error.js';
+import { failedStepPrefix } from '../../errors/step-errors.js';
 import { cleanText, showValue } from '../../errors/wording.js';
 import { MAX_DURATION_MS } from '../../support/input/values.js';
 import { instanceField } from '../../jobs/instance-route.js';
@@ -281,7 +282,7 @@ export function logFailure(
   instance: string | undefined,
 ): void {
   const log = new ExecutionLog(job, instance);
-  const first = redactErrorText(error.split('\n', 1).join()).slice(0, 500);
+  const first = failedStepPrefix(error) + redactErrorText(error.split('\n', 1).join()).slice(0, 500);
   const which = `Failure ${failures}: ${first}`;
   if (steps === 'final') log.warn(`The job was moved to the dead letter. Cause: ${first}`);
   else if (outcome === 'failed')

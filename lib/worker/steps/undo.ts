@@ -236,7 +236,7 @@ export class Undo {
       if (undone.state === 'failed')
         return this.#failure(
           `the compensation of step "${name}" threw ${undone.error?.split('\n', 1).join() ?? ''}`,
-          { isReported: true },
+          undone.error ?? '',
         );
     }
     return undefined;
@@ -279,11 +279,14 @@ export class Undo {
     return this.replay.busy(() => this.replay.write(write), 'own');
   }
 
-  /** @param options - `isReported` is true if `onError` has already received the original error. */
-  #failure(problem: string, { isReported = false } = {}): ReplayEnd {
+  /** @param thrown - The text of the error that a compensation threw, which `onError` has already received. */
+  #failure(problem: string, thrown?: string): ReplayEnd {
     const { reason } = this.replay.records.cancelNote ?? {};
     const canceled = `the job was canceled${reason === undefined ? '' : ` (${reason})`}`;
     const cause = new UndoFailedError(problem, 'error' in this.cause ? this.cause.error : canceled);
-    return { left: 'failed', text: `UndoFailedError: ${cause.message}`, ...(!isReported && { cause }) };
+    const text = `UndoFailedError: ${cause.message}`;
+    return thrown === undefined
+      ? { left: 'failed', text, cause }
+      : { left: 'failed', text: `${text}\nThe compensation threw ${thrown}` };
   }
 }

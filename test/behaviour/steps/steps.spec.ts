@@ -1,5 +1,6 @@
 import { describe, expect, it } from '@jest/globals';
 import { currentJob, type JobContext, type StepFailedError, UnrecoverableError } from 'nestjs-ratchet';
+import { redactErrorText } from '../../../lib/support/logging/redact-error.js';
 import { inOwnContext } from '../../../lib/support/timing/clock.js';
 import { deferred } from '../../support/engine-node.js';
 import { HandlerApps } from '../../support/handler-app.js';
@@ -136,6 +137,24 @@ describe('a step', () => {
       code: 'CARD',
     });
     expect(done).toEqual(['declined', 'declined']);
+  });
+
+  it("gives a failed job the step's own error and stack first, and then the name of the step", async () => {
+    function chargeCard(): never {
+      throw new UnrecoverableError('card declined');
+    }
+    const { start, scheduler } = await bootFlow(apps, (ctx) => ctx.step('password:reset', chargeCard));
+    const job = await start();
+    const lines = (await failureOf(scheduler, job))!.split('\n');
+    expect([lines[0], lines[1], lines.at(-1)]).toEqual([
+      '[UNRECOVERABLE] UnrecoverableError: card declined',
+      expect.stringMatching(/at chargeCard .*steps\.spec\.ts/),
+      'StepFailedError: STEP_FAILED: step "password:reset" failed after 1 attempt: UnrecoverableError: card declined',
+    ]);
+    expect(redactErrorText(lines.join('\n')).split('\n').at(-1)).toBe(lines.at(-1));
+    const summary = /step "password:reset" failed with .*UnrecoverableError: card declined/;
+    expect((await scheduler.explain(job.id)).sentence).toMatch(summary);
+    await expect(job.result()).rejects.toThrow(summary);
   });
 
   it('fails the job when its error leaves the handler, and a redrive continues after the last finished step', async () => {

@@ -190,7 +190,7 @@ describe('the undo of a job', () => {
     });
     const job = await start();
     expect(await failureOf(scheduler, job)).toMatch(
-      /undo failed: the compensation of step "a" threw Error: bank is down.*out of stock/,
+      /undo failed: the compensation of step "a" threw Error: bank is down.*out of stock[^]*\nThe compensation threw Error: bank is down\n +at .*undo\.spec\.ts/,
     );
     isMended = true;
     await scheduler.redrive(job.id);
