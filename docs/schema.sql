@@ -2267,11 +2267,13 @@ $ratchet$;
 
 -- Creates the partitions of job_history and execution, from the day before "first" (null: today) to "days" days after
 -- it. Returns the number of following days that have partitions. A role that does not own the tables may call this
--- function.
+-- function, but needs the right to insert into job_history to pass "first".
 create or replace function "ratchet".ensure_partitions(days integer, first date default null::date)
 returns integer language plpgsql security definer set search_path to "ratchet", pg_temp as $ratchet$
 declare
   today constant date := coalesce(first, (clock_timestamp() at time zone 'UTC')::date);
+  -- Inside this function, current_user is the owner.
+  caller constant name := coalesce(nullif(current_setting('role'), 'none'), session_user);
   parent text;
   day date;
   part text;
@@ -2279,6 +2281,10 @@ declare
 begin
   if days not between 0 and 400 then
     raise exception 'ensure_partitions: days must be between 0 and 400, not %', days using errcode = '22023';
+  end if;
+  if first is not null and not has_table_privilege(caller, 'job_history', 'insert') then
+    raise exception 'ensure_partitions: role % may not choose the first day (%), because it may not insert into job_history. '
+      'Leave out the second argument, or use the role of a worker', caller, first using errcode = '42501';
   end if;
   foreach parent in array array['job_history', 'execution'] loop
     for day in select generate_series(today - 1, today + days, interval '1 day')::date loop

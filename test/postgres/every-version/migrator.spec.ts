@@ -1,5 +1,6 @@
 // @heartbeat-thread: Some of these tests depend on heartbeats.
 import { afterEach, beforeEach, describe, expect, it } from '@jest/globals';
+import pg from 'pg';
 import { clientConfigOf } from '../../../lib/stores/postgres/connections/connection-config.js';
 import { PoolSqlClient } from '../../../lib/stores/postgres/connections/pool-sql-client.js';
 import { MIGRATIONS, SCHEMA_VERSION } from '../../../lib/stores/postgres/migrations/index.js';
@@ -84,6 +85,28 @@ describe('migrations', () => {
     await Promise.all(Array.from({ length: 6 }, () => store().open()));
     expect(await applied()).toEqual(MIGRATIONS.map(({ version }) => ({ version })));
   });
+
+  it.each(['statement_timeout', 'lock_timeout', 'transaction_timeout'])(
+    "outlast the database's %s, if the server has that setting",
+    async (setting) => {
+      const other = await database.connect();
+      await other.query(`select pg_advisory_lock(hashtextextended('ratchet-migration:ratchet', 0))`);
+      if ((await database.query('select from pg_settings where name = $1', [setting])).length > 0)
+        await other.query(`alter database ${database.name} set ${setting} = '1s'`);
+      const opening = store().open();
+      const hasOutlasted = async () =>
+        (
+          await database.query(
+            `select from pg_stat_activity where datname = current_database() and wait_event = 'advisory'
+              and query_start < clock_timestamp() - interval '1.2s'`,
+          )
+        ).length > 0;
+      await Promise.race([opening, until(hasOutlasted)]);
+      await other.query('select pg_advisory_unlock_all()');
+      await opening;
+      expect(await applied()).toEqual(MIGRATIONS.map(({ version }) => ({ version })));
+    },
+  );
 
   it.each(['Mixed-Case schema', 'select', `quo"te'd $& $ratchet$ \\ name`, 'ü'])(
     'work in a schema named %s',
@@ -208,6 +231,31 @@ describe('migrations', () => {
       ]);
     } finally {
       await client.query('rollback');
+      await database.query(`drop owned by ${role}; drop role ${role}`);
+    }
+  });
+
+  it('let only a role that records outcomes create partitions for days of its choice', async () => {
+    const role = database.name;
+    await store().open();
+    await database.query(`create role ${role} login password 'x'; grant usage on schema ratchet to ${role};
+      grant execute on all functions in schema ratchet to ${role}; grant insert on ratchet.job to ${role}`);
+    const url = Object.assign(new URL(database.url), { username: role, password: 'x' });
+    const [loggedIn, switched] = [new pg.Client(url.href), await database.connect()];
+    const farAhead = `select ratchet.ensure_partitions(1, '2090-01-01') as ahead`;
+    try {
+      await Promise.all([loggedIn.connect(), switched.query(`set role ${role}`)]);
+      for (const client of [loggedIn, switched]) {
+        await expect(client.query(farAhead)).rejects.toMatchObject({ code: '42501' });
+        expect((await client.query('select ratchet.ensure_partitions(15) as ahead')).rows).toEqual([
+          { ahead: 15 },
+        ]);
+      }
+      expect(await database.query(`select from pg_class where relname like '%\\_2090%'`)).toEqual([]);
+      await database.query(`grant insert on ratchet.job_history to ${role}`);
+      expect((await loggedIn.query(farAhead)).rows).toEqual([{ ahead: 1 }]);
+    } finally {
+      await Promise.all([loggedIn.end(), switched.query('reset role')]);
       await database.query(`drop owned by ${role}; drop role ${role}`);
     }
   });

@@ -365,7 +365,7 @@ export const FUNCTIONS: Readonly<Record<string, string>> = {
     'Drops an occurrence that an older node has planned after the end of its schedule. Without its row, an occurrence gets no job.',
   enqueue: 'Enqueues a job from SQL, and returns its id. See enqueueing-from-sql.md.',
   ensure_partitions:
-    'Creates the partitions of job_history and execution, from the day before "first" (null: today) to "days" days after it. Returns the number of following days that have partitions. A role that does not own the tables may call this function.',
+    'Creates the partitions of job_history and execution, from the day before "first" (null: today) to "days" days after it. Returns the number of following days that have partitions. A role that does not own the tables may call this function, but needs the right to insert into job_history to pass "first".',
   forget_waits: 'Deletes the open waits of a job that has left the table job.',
   keep_due_time_in_range:
     'Moves a due time before the start of a schedule to that start, and removes a due time after its end. Older nodes write such times.',

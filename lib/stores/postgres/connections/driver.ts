@@ -138,6 +138,12 @@ export const PINNED: Readonly<Record<string, string>> = {
 };
 
 /**
+ * Turns off `transaction_timeout`, which exists only from PostgreSQL 17 on. The change ends with the transaction if `$1`
+ * is true, and otherwise with the session.
+ */
+export const NO_TRANSACTION_TIMEOUT = `select set_config(name, '0', $1::boolean) from pg_settings where name = 'transaction_timeout'`;
+
+/**
  * The client-side time limit for one statement. After this time the socket is destroyed, which catches a connection
  * that has died without being closed.
  */

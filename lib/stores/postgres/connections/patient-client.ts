@@ -6,7 +6,7 @@ import pg from 'pg';
 import { StoreClosedError } from '../../../errors/store-errors.js';
 import { realTime, within } from '../../../support/timing/clock.js';
 import { toConnectError, toStoreError } from './classify-fault.js';
-import { cancelStatement, destroySocket, guarded, plainTypes } from './driver.js';
+import { cancelStatement, destroySocket, guarded, NO_TRANSACTION_TIMEOUT, plainTypes } from './driver.js';
 import { meetSession, type ServerSession } from './server-session.js';
 
 /**
@@ -86,7 +86,9 @@ export class PatientClient {
   async #open(client: pg.Client): Promise<ServerSession> {
     try {
       await client.connect();
-      return await meetSession(client, SETTINGS);
+      const session = await meetSession(client, SETTINGS);
+      if (!session.pooled) await client.query(NO_TRANSACTION_TIMEOUT, [false]);
+      return session;
     } catch (error) {
       throw toConnectError(error);
     }

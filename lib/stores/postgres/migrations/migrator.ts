@@ -14,6 +14,7 @@ import type { StoreTransaction } from '../../../store/transactions/sql-transacti
 import { faultKindOf, isLockTimeout } from '../../../store/faults/store-fault.js';
 import { realTime, sleep } from '../../../support/timing/clock.js';
 import { toStoreError } from '../connections/classify-fault.js';
+import { NO_TRANSACTION_TIMEOUT } from '../connections/driver.js';
 import { quoteSchema, type SqlClient } from '../sql.js';
 import { MIGRATIONS, SCHEMA_VERSION } from './index.js';
 import {
@@ -137,6 +138,7 @@ export class Migrator {
     // Set the isolation level before the first query. Under REPEATABLE READ, a node that waited for the lock would not
     // see the migrations that another node applied in the meantime.
     await transaction.query('set transaction isolation level read committed', []);
+    await transaction.query(NO_TRANSACTION_TIMEOUT, [true]);
     await transaction.query('set local lock_timeout = 0', []);
     await transaction.query('set local statement_timeout = 0', []);
     await transaction.query('select pg_advisory_xact_lock(hashtextextended($1, 0))::text', [
