@@ -44,7 +44,7 @@ export interface HeartbeatListener {
    * previous job has ended and its next run is already queued.
    */
   scheduled(inMs: number): void;
-  /** Reports that other nodes have declared this node dead, and are rescuing its jobs. */
+  /** Reports that the node is no longer registered, usually because other nodes have declared it dead. */
   declaredDead(node: NodeRef): void;
   /**
    * Reports that the lease was lost or regained. `held` is false if no heartbeat was acknowledged within the grace
@@ -98,6 +98,7 @@ export class Heartbeat {
   #hasLoggedLoss = false;
   #dead = false;
   #faults = 0;
+  #answerFollowedFaults = false;
   /** The start of the current unbroken series of successful heartbeats. A failure or a long gap ends the series. */
   #steadySinceMs: number | undefined;
   #answeredMs: number | undefined;
@@ -130,6 +131,22 @@ export class Heartbeat {
       graceMs,
       nodes: this.#nodes,
     };
+  }
+
+  /**
+   * Says why the node is no longer registered, for a log line that starts with the node's name. The store cannot know
+   * the reason, so the reason follows from how the earlier heartbeats went.
+   */
+  whyUnregistered(): string {
+    if (this.#silentMs() <= this.#parts.limits.graceMs)
+      return (
+        'is no longer registered, although its heartbeats were on time. The database has lost the registration in a ' +
+        'failover or restore, the registration was deleted, or another process has taken the id.'
+      );
+    return this.#answerFollowedFaults
+      ? 'is no longer registered after an interruption of its connection. Either the database has lost the ' +
+          'registration in a failover, or other nodes have declared this node dead meanwhile.'
+      : 'was declared dead, because its heartbeats did not arrive within heartbeat.grace.';
   }
 
   eventLoop(): Omit<EventLoopSnapshot, 'stallLimitMs'> {
@@ -213,14 +230,14 @@ export class Heartbeat {
    * again has no lease yet. That is normal, so it is logged only if the lease is still missing after the grace period.
    */
   #logLease(held: boolean): void {
-    const { beater, clock, limits, logger } = this.#parts;
+    const { limits, logger } = this.#parts;
     if (held && this.#hasLoggedLoss) {
       logger.log(
         `Node ${this.#node.id}: Heartbeats are acknowledged again, so the node resumes claiming jobs.`,
       );
       this.#hasLoggedLoss = false;
     }
-    const ageMs = clock.monotonicMs() - (beater.acknowledgedAtMs ?? this.#registeredMs);
+    const ageMs = this.#silentMs();
     if (held || this.#hasLoggedLoss || ageMs <= limits.graceMs) return;
     this.#hasLoggedLoss = true;
     logger.warn(
@@ -234,6 +251,7 @@ export class Heartbeat {
     const { listener, events, onRecovered } = this.#parts;
     events.emit('beat', { node: this.#node.id, alive, nodes });
     if (this.#faults > 0) onRecovered();
+    this.#answerFollowedFaults = this.#faults > 0;
     this.#faults = 0;
     this.#worstLagMs = 0;
     this.#noteSteady();
@@ -250,6 +268,12 @@ export class Heartbeat {
 
     if (lost) listener.lost(this.#mayDeclare());
     if (scheduleInMs !== undefined) listener.scheduled(scheduleInMs);
+  }
+
+  /** Returns the time since the last acknowledged heartbeat, or else since the registration. */
+  #silentMs(): number {
+    const { beater, clock } = this.#parts;
+    return clock.monotonicMs() - (beater.acknowledgedAtMs ?? this.#registeredMs);
   }
 
   #noteSteady(): void {

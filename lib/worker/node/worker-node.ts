@@ -411,8 +411,7 @@ export class WorkerNode {
     const { events, logger } = this.parts;
     events.emit('declared_dead', { node: node.id, epoch: node.epoch });
     logger.error(
-      `Node ${node.id} was declared dead, because its heartbeats did not arrive within heartbeat.grace. ` +
-        'Other nodes are taking over its jobs. ' +
+      `Node ${node.id} ${(this.#heartbeat as Heartbeat).whyUnregistered()} Its jobs will run again. ` +
         'This node aborts its running handlers with the reason "lost", and registers again.',
     );
     for (const bucket of this.parts.buckets.all) bucket.lose();

@@ -25,7 +25,11 @@ class SilentBeater implements Beater {
 
   acknowledge(): void {
     this.acknowledgedAtMs = monotonicMs();
-    this.#listener?.answered({ alive: true, nodes: 1, lost: false, notices: [], scheduleInMs: undefined });
+    this.answer(true);
+  }
+
+  answer(alive: boolean): void {
+    this.#listener?.answered({ alive, nodes: 1, lost: false, notices: [], scheduleInMs: undefined });
   }
 }
 
@@ -54,6 +58,20 @@ describe('the cluster membership of a node', () => {
     beater.acknowledge();
     await settled;
     expect(await one.jobs.get(id!)).toMatchObject({ status: 'succeeded' });
+  });
+
+  it('a node whose registration has vanished says so, and does not blame its heartbeats', async () => {
+    const beater = new SilentBeater();
+    const one = await fixture.node({
+      handlers: { work: () => {} },
+      parts: { beater: () => Promise.resolve(beater) },
+    });
+    await one.runtime.start();
+    beater.acknowledge();
+    beater.answer(false);
+    expect(fixture.logs.filter(({ level }) => level === 'error').map(({ line }) => line)).toEqual([
+      expect.stringContaining('is no longer registered, although its heartbeats were on time'),
+    ]);
   });
 
   it.each(['rescueOwn', 'openBucket'] as const)(

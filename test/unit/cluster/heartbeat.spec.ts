@@ -208,6 +208,39 @@ describe('Heartbeat', () => {
     expect(subject.asked.at(-1)!.node.epoch).toBe('2');
   });
 
+  it.each<[string, number, () => Promise<BeatAnswer>, RegExp]>([
+    [
+      'were on time',
+      0,
+      () => Promise.resolve(ALIVE),
+      /no longer registered, although its heartbeats were on time/,
+    ],
+    ['failed for a moment', 12_000, () => Promise.reject(new Error('away')), /heartbeats were on time/],
+    [
+      'failed for long',
+      2 * GRACE_MS,
+      () => Promise.reject(new Error('away')),
+      /lost the registration in a failover, or/,
+    ],
+  ])('does not blame heartbeats that %s for a missing registration', async (_, forMs, answer, reason) => {
+    subject = new Subject();
+    await subject.advance(0);
+    subject.answer = answer;
+    await subject.advance(forMs);
+    subject.answer = () => Promise.resolve({ ...ALIVE, alive: false });
+    while (!subject.heard.some(([what]) => what === 'declaredDead')) await subject.advance(100);
+    expect(subject.heartbeat.whyUnregistered()).toMatch(reason);
+  });
+
+  it('blames the missing heartbeats if the process was frozen for longer than the grace period', async () => {
+    subject = new Subject();
+    await subject.advance(0);
+    subject.answer = () => Promise.resolve({ ...ALIVE, alive: false });
+    subject.clock.advance(2 * GRACE_MS);
+    await subject.advance(0);
+    expect(subject.heartbeat.whyUnregistered()).toContain('its heartbeats did not arrive');
+  });
+
   it('regains the lease only when a heartbeat of the new epoch is acknowledged, not when the node registers again', async () => {
     subject = new Subject();
     await subject.advance(0);
