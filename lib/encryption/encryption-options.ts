@@ -67,7 +67,13 @@ export const WITHOUT_KEYS = Symbol('ratchet: without keys');
 /** A name is shorter than any key in base64, so a key that is used as a name is rejected before it can be shown. */
 const KEY_NAME = /^[^\p{Cc}\p{Cs}]{1,40}$/u;
 
-const HOW_TO_GENERATE = 'Generate a key with: openssl rand -base64 32';
+const GENERATE_COMMAND = 'openssl rand -base64 32';
+/** The options are read before the database, so it is unknown whether the key has already been used. */
+const HOW_TO_FIX =
+  'If this key has been in use, restore its value, because no other key can read the stored jobs. ' +
+  `For a first key, run: ${GENERATE_COMMAND}`;
+/** 32 random bytes have about 30 different values. The chance of fewer than this number is below 1 in 10 to the power of 25. */
+const MIN_DIFFERENT_BYTES = 12;
 
 export function readEncryption(options: OptionSection): EncryptionSettings | undefined {
   const given = options.peek('encryption');
@@ -98,6 +104,18 @@ export function readEncryption(options: OptionSection): EncryptionSettings | und
     const current = readCurrent(section);
     return { keys, current, wrap, unwrap, write: readWrite(section) };
   });
+}
+
+/** Returns a warning for each key that is clearly not random, such as a placeholder of zeros. */
+export function weakKeyWarnings(settings: EncryptionSettings | undefined): string[] {
+  return [...(settings?.keys ?? [])]
+    .filter(([, key]) => new Set(key.export()).size < MIN_DIFFERENT_BYTES)
+    .map(
+      ([name]) =>
+        `The key ${JSON.stringify(name)} in encryption.keys is not random, so anyone with a copy of the database can guess it. ` +
+        `Add a key from "${GENERATE_COMMAND}" under a new name, make that key current, and call rotateKey(). ` +
+        'Remove the weak key only afterwards.',
+    );
 }
 
 type KmsService = Record<'wrap' | 'unwrap', (argument: unknown) => unknown>;
@@ -136,7 +154,7 @@ function readKeys(section: OptionSection): Map<string, KeyObject> {
     else if (typeof key === 'string')
       section.refuse(
         `keys[${JSON.stringify(name)}]`,
-        `must have ${KEY_BYTES} bytes as a Buffer, base64 or hex, but ${key}. ${HOW_TO_GENERATE}`,
+        `must have ${KEY_BYTES} bytes as a Buffer, base64 or hex, but ${key}. ${HOW_TO_FIX}`,
       );
     else keys.set(name, key);
   }
@@ -147,10 +165,18 @@ function readKeys(section: OptionSection): Map<string, KeyObject> {
 function keyOf(value: unknown): KeyObject | string {
   if (value === undefined || value === null || value === '')
     return 'it is not set. If the key comes from an environment variable, set that variable';
-  const bytes = typeof value === 'string' ? decode(value.trim()) : value;
+  const bytes = typeof value === 'string' ? decode(withoutQuotes(value)) : value;
   if (!types.isUint8Array(bytes))
     return typeof value === 'string' ? 'it is a string in neither encoding' : `its type is ${typeof value}`;
   return bytes.length === KEY_BYTES ? createSecretKey(bytes) : `it has ${counted(bytes.length, 'byte')}`;
+}
+
+/** Docker's `--env-file` and some CI systems keep the quotes of `KEY="…"`. Neither encoding contains a quote. */
+function withoutQuotes(text: string): string {
+  return text
+    .trim()
+    .replace(/^(["'`])([^]*)\1$/, '$2')
+    .trim();
 }
 
 function decode(text: string): Buffer | undefined {

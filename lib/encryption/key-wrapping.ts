@@ -7,9 +7,10 @@
  */
 import { createSecretKey } from 'node:crypto';
 import { types } from 'node:util';
+import { errorText, propertyOf } from '../errors/describe-error.js';
 import { KeyUnavailableError } from '../errors/encryption-error.js';
 import type { StoredDataKey } from '../store/data-keys/data-key-store.js';
-import { redactedMessage } from '../support/logging/redact-error.js';
+import { redactedHeadline } from '../support/logging/redact-error.js';
 import { inTime, realTime } from '../support/timing/clock.js';
 import { decrypt, encrypt, KEY_BYTES } from './aes-gcm.js';
 import { DataKey } from './data-key.js';
@@ -22,6 +23,11 @@ const GROUP_SECRET_LABEL = 'group secret';
 
 /** Matches a key in hex, in base64 or as a list of bytes. The error of a KMS client may quote its request. */
 const POSSIBLE_KEY = /[\w+/-]{43,}={0,2}|(?:[0-9a-f]{1,3}[, ]\s*){16,}/gi;
+
+const DENIED =
+  /denied|forbidden|permission|un-?auth|not authori[sz]ed|credential|expired.?token|security token/i;
+const UNREACHABLE =
+  /\bE(?:CONN|NOTFOUND|AI_AGAIN|HOST|NET|PIPE)|time.?d?.?out|deadline|no answer|unavailable|socket|network|fetch failed/i;
 
 /** @throws KeyUnavailableError */
 export async function wrapKey(settings: EncryptionSettings, key: DataKey): Promise<Wrapping> {
@@ -92,9 +98,21 @@ async function askKms(name: 'wrap' | 'unwrap', call: () => unknown): Promise<unk
     return await inTime(realTime, KMS_TIMEOUT_MS, Promise.resolve().then(call), timedOut);
   } catch (error) {
     // The original error is not attached as the cause, because it may contain the key.
-    const message = redactedMessage(error).replace(POSSIBLE_KEY, '[hidden]');
-    throw new KeyUnavailableError(
-      `encryption.${name} failed. Check that this process can reach the KMS. The error was: ${message}`,
-    );
+    const headline = redactedHeadline(error).replace(POSSIBLE_KEY, '[hidden]');
+    throw new KeyUnavailableError(`encryption.${name} failed. ${adviceOn(error)} The error was: ${headline}`);
   }
+}
+
+/** Each KMS client has its own errors, so this reads their words and statuses. A wrong guess only changes the advice. */
+function adviceOn(error: unknown): string {
+  const text = errorText(error).replace(/^\s+at .*/gm, '');
+  const statuses = [
+    ...['status', 'statusCode', 'code'].map((name) => propertyOf(error, name)),
+    propertyOf(propertyOf(error, 'response'), 'status'),
+    propertyOf(propertyOf(error, '$metadata'), 'httpStatusCode'),
+  ];
+  if (DENIED.test(text) || statuses.some((status) => status === 401 || status === 403))
+    return "The KMS has denied the request. Check this process's credentials, and its permission to use the key.";
+  if (UNREACHABLE.test(text)) return 'Check that this process can reach the KMS.';
+  return 'Check the KMS, its key and your function.';
 }

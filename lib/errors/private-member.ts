@@ -8,16 +8,17 @@ import { RatchetError } from './ratchet-error.js';
 export class UnsupportedLibraryError extends RatchetError {
   readonly code = 'UNSUPPORTED_LIBRARY';
 
-  constructor(library: string, member: string) {
-    super(
-      `UNSUPPORTED_LIBRARY: Ratchet needs ${member} of ${library} to keep transactions safe, but that member is ` +
-        `missing or has changed. Upgrade nestjs-ratchet, or go back to an earlier version of ${library}. ` +
-        'If you pass a wrapper or a mock, pass the original object instead.',
-    );
+  constructor(problem: string) {
+    super(`UNSUPPORTED_LIBRARY: ${problem}`);
   }
 }
 
 /** @throws UnsupportedLibraryError unless the member has the expected shape. */
 export function requireMember(library: string, member: string, hasShape: unknown): void {
-  if (!hasShape) throw new UnsupportedLibraryError(library, member);
+  if (hasShape) return;
+  throw new UnsupportedLibraryError(
+    `Ratchet needs ${member} of ${library} to keep transactions safe, but that member is missing or has changed. ` +
+      `Upgrade nestjs-ratchet, or go back to an earlier version of ${library}. ` +
+      'If you pass a wrapper or a mock, pass the original object instead.',
+  );
 }

@@ -4,7 +4,7 @@
  */
 import type { OnApplicationBootstrap } from '@nestjs/common';
 import { DynamicHeartbeatCalculator } from '../worker/heartbeat/dynamic-heartbeat-calculator.js';
-import type { EncryptionSettings } from '../encryption/encryption-options.js';
+import { type EncryptionSettings, weakKeyWarnings } from '../encryption/encryption-options.js';
 import { counted, escapeControls, showValue } from '../errors/wording.js';
 import type { AnnotatedSchedule } from '../jobs/recurrence.js';
 import type { ConnectionCounts } from '../store/store.js';
@@ -38,6 +38,7 @@ export class BootReport implements OnApplicationBootstrap {
       const adjusted = new DynamicHeartbeatCalculator(options.engine.heartbeat).adjustment();
       if (adjusted) this.#logger[adjusted.level](adjusted.line);
     }
+    for (const line of weakKeyWarnings(options.encryption)) this.#logger.warn(line);
     if (options.adoptCron) this.#logger.log(adoptedLine(handlers.schedules(), options.engine.worker));
     for (const line of adoptedCronWarnings(handlers.schedules())) this.#logger.warn(line);
   }

@@ -48,8 +48,9 @@ function errorOf(work: () => unknown): Error {
 describe('the option encryption', () => {
   const resolve = (options: object) => resolveOptions({ connection: 'postgres://localhost/app', ...options });
 
-  it('accepts a key as bytes, base64, base64url or hex', () => {
-    for (const first of [KEY, new Uint8Array(KEY), ...FORMS, `${TEXT}\n`]) {
+  it('accepts a key as bytes, base64, base64url or hex, also in quotes', () => {
+    const quoted = FORMS.flatMap((form) => [`"${form}"`, `'${form}'\r\n`]);
+    for (const first of [KEY, new Uint8Array(KEY), ...FORMS, `${TEXT}\n`, ...quoted]) {
       const resolved = resolve({ encryption: { keys: { first } } });
       expect(resolved.encryption?.keys.get('first')?.export().toString('base64')).toBe(TEXT);
       expectNoKey(resolved);
@@ -60,6 +61,7 @@ describe('the option encryption', () => {
     ['a short key', { encryption: { keys: { a: KEY.subarray(0, 31) } } }, /32 bytes.*it has 31 bytes/],
     ['a long key', { encryption: { keys: { a: `${FORMS[2]}00` } } }, /it has 33 bytes/],
     ['a passphrase', { encryption: { keys: { a: `${TEXT} !` } } }, /neither encoding/],
+    ['a damaged key', { encryption: { keys: { a: `"${TEXT}` } } }, /in use, restore its value/],
     ['an undefined key', { encryption: { keys: { a: undefined } } }, /it is not set/],
     ['a swapped name and key', { encryption: { keys: { [TEXT]: 'a' } } }, /invalid name/],
     ['a key as the name of an option', { encryption: { [TEXT]: 'a' } }, /may be a key/],
@@ -159,6 +161,27 @@ describe('an app with encryption', () => {
     const { app, scheduler } = await apps.boot({}, { worker: false, encryption: given });
     return { app, scheduler, keys: app.get(RatchetEncryption) };
   };
+
+  it('warns about each key that is not random, and says how to replace it without a loss', async () => {
+    const keys = { zeros: '0'.repeat(64), words: 'deadbeef'.repeat(8), good: KEY };
+    await client({ keys, current: 'good' });
+    expect(apps.lines(/is not random/)).toEqual([
+      expect.stringMatching(/"zeros".*under a new name.*rotateKey/),
+      expect.stringContaining('"words"'),
+    ]);
+  });
+
+  it.each<[string, object, RegExp]>([
+    ['a denial by name', { name: 'AccessDeniedException' }, /has denied the request.*AccessDeniedException/],
+    ['a denial by gRPC', { message: '7 PERMISSION_DENIED: no', code: 7 }, /has denied the request/],
+    ['a denial by status', { response: { status: 403 } }, /has denied the request/],
+    ['a refused connection', { cause: { code: 'ECONNREFUSED', message: 'no' } }, /can reach the KMS/],
+    ['any other error', { name: 'DisabledException' }, /Check the KMS, its key and your function/],
+  ])('gives the advice that fits when the KMS fails with %s', async (_, fields, advice) => {
+    const fail = () => Promise.reject(Object.assign(new Error('no'), fields));
+    const { scheduler } = await client({ wrap: fail, unwrap: fail });
+    await expect(scheduler.enqueue(Echo, 'x')).rejects.toThrow(advice);
+  });
 
   it('shows no key when the KMS quotes its request, or when a key has the wrong value', async () => {
     let dataKey = '';

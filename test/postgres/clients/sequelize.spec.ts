@@ -197,3 +197,13 @@ it('a step whose afterCommit hook fails stays committed and does not run again',
   expect([await (await scheduler.enqueue(Steps)).result(), await notes()]).toEqual([1, ['once']]);
   expect(logs.map(({ line }) => line).join()).toMatch(/afterCommit hook.*division by zero/);
 });
+
+it('rejects an instance and a transaction with the shape of Sequelize 7 by name', async () => {
+  const sequelize = Object.assign(Object.create(db) as Sequelize, {
+    startUnmanagedTransaction: () => undefined,
+  });
+  const transaction = { sequelize, afterCommit: () => undefined, getConnection: () => undefined };
+  const refusal = /UNSUPPORTED_LIBRARY: Ratchet does not support Sequelize 7/;
+  expect(() => fromSequelize(sequelize)).toThrow(refusal);
+  await expect(scheduler.enqueue(Later, 'x', { transaction: transaction as never })).rejects.toThrow(refusal);
+});

@@ -3,7 +3,7 @@
  * connection, because `sequelize.query()` would rewrite the `$` in the SQL, and its log would show job payloads.
  */
 import { ForeignTransactionError, TransactionNotActiveError } from '../../../errors/enqueue-errors.js';
-import { requireMember } from '../../../errors/private-member.js';
+import { requireMember, UnsupportedLibraryError } from '../../../errors/private-member.js';
 import { TransactionEndedByHandlerError } from '../../../errors/execution-errors.js';
 import type { SequelizeInstance } from '../../../jobs/transaction-types.js';
 import { at, hasMethods } from '../../../support/input/shapes.js';
@@ -38,6 +38,14 @@ interface Transaction {
 const isInstance = (handle: unknown): handle is Sequelize =>
   hasMethods(handle, 'getDialect', 'getQueryInterface', 'transaction');
 
+/** Sequelize 7 hides a transaction's connection in a private field, so `guarded` could not stop late statements. */
+function requireVersion6(database: unknown): void {
+  if (!hasMethods(database, 'startUnmanagedTransaction')) return;
+  throw new UnsupportedLibraryError(
+    'Ratchet does not support Sequelize 7 (@sequelize/core). Use Sequelize 6 (sequelize), or pass no transaction of Sequelize.',
+  );
+}
+
 /** Sequelize does not mark a savepoint as finished when the transaction around the savepoint ends. */
 const hasEnded = ({ finished, parent }: Transaction): boolean =>
   finished !== undefined || (parent ? hasEnded(parent) : false);
@@ -48,6 +56,7 @@ export const sequelize: Client = {
   owns: (handle) =>
     isInstance(handle) || (hasMethods(handle, 'afterCommit') && isInstance(at(handle, 'sequelize'))),
   open(transaction: Transaction | Sequelize) {
+    requireVersion6(isInstance(transaction) ? transaction : transaction.sequelize);
     if (isInstance(transaction)) return undefined;
     const { connection, options, sequelize: database } = transaction;
     if (database.getDialect() !== 'postgres')
@@ -81,11 +90,13 @@ export const sequelize: Client = {
  *
  * @throws InvalidOptionError if `db` is not an instance of Sequelize with the dialect `postgres`, or if an option is
  * invalid.
+ * @throws an error with the code `UNSUPPORTED_LIBRARY` for Sequelize 7.
  */
 export function fromSequelize(
   db: SequelizeInstance,
   options?: WithStrings<HandlerTransactionOptions>,
 ): HandlerTransactionSource {
+  requireVersion6(db);
   const isRoot = isInstance(db) && db.getDialect() === 'postgres';
   requireRoot('fromSequelize', isRoot, 'an instance of Sequelize with the dialect "postgres"');
   return {
