@@ -6,10 +6,12 @@
 import { type Action, type BulkAction, jobActionOf } from '../admin/operator/action.js';
 import { JobNotFoundError } from '../errors/control-errors.js';
 import { showValue } from '../errors/wording.js';
+import { FAILURE_SUFFIX } from '../jobs/define-job.js';
 import { statusesFor } from '../jobs/job-status.js';
+import { realTime } from '../support/timing/clock.js';
 import type { Api, Session } from './api.js';
 import type { DashboardAction, DashboardJob, Gate } from './guard.js';
-import { type Decision, GuardInquiry, jobFacts, scheduleFacts } from './guard-inquiry.js';
+import { BLANK_JOB, type Decision, GuardInquiry, jobFacts, scheduleFacts } from './guard-inquiry.js';
 import { type Call, Refusal } from './http.js';
 
 /** An action that the guard has allowed. Its filter may be narrower than the filter of the request. */
@@ -50,6 +52,10 @@ const KINDS = Object.keys(WORDS) as Kind[];
 
 /** The maximum number of jobs that are checked one by one. A filter cannot list more ids than this. */
 const MAX_CHECKED_JOBS = 10_000;
+/** To choose the buttons, the guard is asked about this many of the newest jobs, and as many failed jobs. */
+const MAX_EXAMPLES = 50;
+/** If the guard needs longer for those jobs, the page offers every action that the guard might allow. */
+const EXAMPLES_TIMEOUT_MS = 5_000;
 
 export class ActionPermission {
   readonly #inquiry: GuardInquiry;
@@ -90,20 +96,73 @@ export class ActionPermission {
     if (decision.is === 'undecided') await this.gate(this.call, { access: 'read' });
   }
 
-  /** Returns the actions that the page must not offer. A button is shown if the guard may allow its action for some target. */
-  async summarize(): Promise<Omit<Session, 'actor'>> {
-    const refusedActions: Kind[] = [];
+  /**
+   * Returns the actions that the page must not offer. A button is shown if the guard may allow its action for some target.
+   *
+   * @param jobId - Asks about this one job instead of all jobs.
+   */
+  async summarize(jobId?: string): Promise<Omit<Session, 'actor'>> {
+    const refused = new Set<Kind>();
+    const jobKinds: Kind[] = [];
     try {
       for (const kind of KINDS) {
-        const decision = await this.#inquiry.decide({ action: { kind }, job: unknownJobOf(kind) });
-        if (decision.is === 'refused') refusedActions.push(kind);
+        const job = unknownJobOf(kind);
+        const decision = await this.#inquiry.decide({ action: factsOf(kind), job });
+        if (decision.is === 'refused') refused.add(kind);
+        else if (decision.is === 'undecided' && job) jobKinds.push(kind);
       }
     } catch {
       // The gate has logged the guard's failure. The user may still read.
       return { mayAct: false };
     }
-    if (refusedActions.length === KINDS.length) return { mayAct: false };
+    // If the jobs cannot be read, the buttons stay. The guard still checks each action.
+    if (jobKinds.length > 0)
+      for (const kind of await this.#refusedForJobs(jobKinds, jobId).catch(() => [])) refused.add(kind);
+    if (refused.size === KINDS.length) return { mayAct: false };
+    const refusedActions = KINDS.filter((kind) => refused.has(kind));
     return { mayAct: true, ...(refusedActions.length > 0 && { refusedActions }) };
+  }
+
+  /**
+   * Returns those of the kinds that the guard refuses for real jobs. A blank job cannot show this, because a guard that
+   * starts with the job refuses the blank job before it looks at the kind.
+   */
+  async #refusedForJobs(kinds: readonly Kind[], jobId: string | undefined): Promise<Kind[]> {
+    // Nobody has asked for these actions, so a guard that throws for one of the jobs is not logged.
+    const quietGate: Gate = (call, question) => this.gate(call, question, () => true);
+    const inquiry = new GuardInquiry(quietGate, this.call, { access: 'act' }, this.lookups.scheduler);
+    const jobs = await this.bounded(async () =>
+      jobId === undefined ? this.#exampleJobs() : [await this.#loadJob({ kind: 'cancel', id: jobId })],
+    );
+    const deadlineMs = realTime.monotonicMs() + EXAMPLES_TIMEOUT_MS;
+    const refused = new Set(kinds);
+    for (const job of jobs) {
+      for (const kind of refused) {
+        for (const bulk of jobId === undefined ? [false, true] : [false]) {
+          if (realTime.monotonicMs() > deadlineMs) return [];
+          const decision = await inquiry
+            .decide({ action: { bulk, ...factsOf(kind) }, job })
+            .catch(() => undefined);
+          if (decision && decision.is !== 'refused') refused.delete(kind);
+        }
+      }
+    }
+    if (jobId !== undefined) return [...refused];
+    // The examples cover the names, but few lanes and tags. So they only count against a guard that has refused no kind
+    // of job action by itself. They also prove nothing if the user may do nothing with any of them.
+    const checksKindFirst = KINDS.some((kind) => unknownJobOf(kind) && !kinds.includes(kind));
+    const mayMissJobs = checksKindFirst && readsMoreThanName(inquiry);
+    return mayMissJobs || refused.size === kinds.length ? [] : [...refused];
+  }
+
+  /** Returns a job for each known name, and the newest jobs. The blank job stands for the names that are not known. */
+  async #exampleJobs(): Promise<DashboardJob[]> {
+    const { statistics, jobNames } = this.lookups;
+    const jobs = ['', ...(await jobNames())].map((name) => ({ ...BLANK_JOB, name }));
+    for (const filter of [{}, { status: 'failed' } as const])
+      jobs.push(...(await statistics.search(filter, { limit: MAX_EXAMPLES })).jobs.map(jobFacts));
+    // A failure job is only allowed if its failed job is allowed too.
+    return jobs.filter(({ name }) => !name.endsWith(FAILURE_SUFFIX));
   }
 
   async #loadJob(action: Action): Promise<DashboardJob> {
@@ -157,7 +216,7 @@ export class ActionPermission {
       names.add(job.name);
     }
     if (actor === undefined) return undefined;
-    const needsIds = (['id', 'lane', 'tags'] as const).some((field) => this.#inquiry.hasRead(field));
+    const needsIds = readsMoreThanName(this.#inquiry);
     return {
       action: { ...action, filter: { ...filter, ...(needsIds ? { id: ids } : { name: [...names] }) } },
       actor,
@@ -167,17 +226,19 @@ export class ActionPermission {
   /** Returns the user's name if the action is allowed. Otherwise throws a refusal that says what was refused. */
   #actorOf(
     decision: Decision,
-    { kind, target, bulk }: DashboardAction,
+    { kind, target, key, bulk }: DashboardAction,
     job?: Pick<DashboardJob, 'name'>,
   ): string {
     if (decision.is === 'allowed') return decision.actor;
     const isSpecific =
       job !== undefined ||
-      (['kind', 'target', 'bulk'] as const).some((field) => this.#inquiry.hasRead(field));
+      (['kind', 'target', 'key', 'bulk'] as const).some((field) => this.#inquiry.hasRead(field));
     if (decision.is === 'refused' && (decision.refusal.status !== 403 || !isSpecific)) throw decision.refusal;
     const [verb, thing] = WORDS[kind];
     const refused = `You are not allowed to ${verb}`;
-    if (target !== undefined) throw new Refusal(403, `${refused} the ${thing} ${showValue(target)}.`);
+    const forKey = key !== undefined && this.#inquiry.hasRead('key') ? ` for the key ${showValue(key)}` : '';
+    if (target !== undefined)
+      throw new Refusal(403, `${refused} the ${thing} ${showValue(target)}${forKey}.`);
     if (!job) throw new Refusal(403, `${refused} ${bulk ? 'these jobs' : 'this job'}.`);
     const name = showValue(job.name);
     throw new Refusal(
@@ -190,7 +251,12 @@ export class ActionPermission {
 }
 
 function describe(action: Action): DashboardAction {
-  return { kind: action.kind, target: targetOf(action), bulk: 'filter' in action };
+  const key = 'key' in action ? action.key : undefined;
+  return { kind: action.kind, target: targetOf(action), key, bulk: 'filter' in action };
+}
+
+function readsMoreThanName(inquiry: GuardInquiry): boolean {
+  return (['id', 'lane', 'tags'] as const).some((field) => inquiry.hasRead(field));
 }
 
 function targetOf(action: Action): string | undefined {
@@ -198,6 +264,13 @@ function targetOf(action: Action): string | undefined {
   if (action.kind === 'signal') return action.signal;
   if ('limit' in action) return action.limit;
   return 'lane' in action ? action.lane : action.id;
+}
+
+/** Returns the fields that are the same for every action of this kind. */
+function factsOf(kind: Kind): Partial<DashboardAction> {
+  const [, thing] = WORDS[kind];
+  if (thing === 'job') return { kind, target: undefined, key: undefined };
+  return { kind, bulk: false, ...(thing !== 'limit' && thing !== 'signal' && { key: undefined }) };
 }
 
 /** Returns a job whose fields are all unknown, or `undefined` if this kind of action has no job. */

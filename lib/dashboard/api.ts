@@ -68,10 +68,11 @@ export type Api = ReturnType<typeof createApi>;
 export function createApi(providers: Providers) {
   const services = servicesOf(providers);
   const { operator, scheduler, recurring, statistics, shared, statusCounts } = services;
+  const reads = readsOf(services);
   return {
-    reads: new Map<string, (query: URLSearchParams) => Promise<unknown>>(Object.entries(readsOf(services))),
+    reads: new Map<string, (query: URLSearchParams) => Promise<unknown>>(Object.entries(reads)),
     // These services load the jobs that the guard is asked about. Their results are not redacted, and are never sent.
-    lookups: { scheduler, recurring, statistics },
+    lookups: { scheduler, recurring, statistics, jobNames: () => reads.names(new URLSearchParams()) },
     preview: (action: Action) => operator.preview(action),
     act: (action: Action, actor: string) =>
       operator.act(action, { actor, via: 'dashboard' }).finally(() => {

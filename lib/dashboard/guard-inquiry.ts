@@ -30,8 +30,8 @@ export type Decision =
 
 type Field = keyof DashboardAction | keyof DashboardJob;
 
-const BLANK_ACTION: DashboardAction = { kind: 'cancel', target: '', bulk: false };
-const BLANK_JOB: DashboardJob = { id: '', name: '', lane: '', tags: [] };
+const BLANK_ACTION: DashboardAction = { kind: 'cancel', target: '', key: '', bulk: false };
+export const BLANK_JOB: DashboardJob = { id: '', name: '', lane: '', tags: [] };
 
 export class GuardInquiry {
   /** The fields that the guard has read in any call so far. */

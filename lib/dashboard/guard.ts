@@ -46,6 +46,11 @@ export interface DashboardAction {
     | 'signal';
   /** The name of the lane, limit or signal, or the id of the schedule, node or bucket. Undefined for actions on jobs. */
   readonly target: string | undefined;
+  /**
+   * The key of the signal or limit, as a string. Undefined if the action names no key, as for a signal without a key or
+   * an action on a whole limit.
+   */
+  readonly key?: string | undefined;
   /** True if the action applies to a filter or to a list of ids. */
   readonly bulk: boolean;
 }

@@ -84,7 +84,10 @@ export class DashboardHandler {
 
   async #read(call: Call, route: string, search: string): Promise<unknown> {
     const actor = await this.#gate(call, { access: 'read' });
-    if (route === 'session') return { actor, ...(await this.#permission(call).summarize()) };
+    if (route === 'session') {
+      const jobId = new URLSearchParams(search).get('id') ?? undefined;
+      return { actor, ...(await this.#permission(call).summarize(jobId)) };
+    }
     const read = this.#api.reads.get(route);
     if (!read)
       throw new Refusal(

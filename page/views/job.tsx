@@ -1,10 +1,11 @@
 /** The view of a single job: an explanation of its current status, followed by its data, steps, executions and logs. */
+import { useContext } from 'preact/hooks';
 import { dueTime } from '../../lib/admin/operator/step-words.js';
 import { HIDDEN } from '../../lib/dashboard/hidden-mark.js';
 import { type Answer, useAnswer } from '../api.js';
 import { between, count } from '../format.js';
 import { inLocalTime } from '../local-time.js';
-import { ActionButton, kindsFor } from '../parts/actions.js';
+import { ActionButton, kindsFor, RefusedActions } from '../parts/actions.js';
 import { FixAdvice } from '../parts/fix-advice.js';
 import { Icon } from '../parts/icon.js';
 import { Card, Empty, Facts, Heading, Loaded, Table } from '../parts/layout.js';
@@ -56,6 +57,9 @@ export function Job({ query: { id } }: ViewProps) {
 
 function JobPage(story: Found) {
   const { job, explanation, executions, logs } = story;
+  const refusedForAll = useContext(RefusedActions);
+  const session = useAnswer('session', { id: job.id }, false).data;
+  const refused = session ? (session.refusedActions ?? []) : refusedForAll;
   return (
     <>
       <Heading
@@ -68,13 +72,16 @@ function JobPage(story: Found) {
         }
         note={<span class="mono">{job.id}</span>}
       >
-        {kindsFor([job]).map((kind) => (
-          <ActionButton
-            key={kind}
-            action={{ kind, id: job.id }}
-            onDone={kind === 'discard' ? () => location.replace(linkTo('jobs')) : undefined}
-          />
-        ))}
+        <RefusedActions.Provider value={refused}>
+          {session?.mayAct !== false &&
+            kindsFor([job]).map((kind) => (
+              <ActionButton
+                key={kind}
+                action={{ kind, id: job.id }}
+                onDone={kind === 'discard' ? () => location.replace(linkTo('jobs')) : undefined}
+              />
+            ))}
+        </RefusedActions.Provider>
       </Heading>
       <section class={`notice ${toneOf(job.status)}`} aria-label="Explanation">
         <Icon name="info" />

@@ -28,6 +28,8 @@ const apps = new WebApps();
 const Mail = defineJob<object>('mail.send', { lane: 'mail' });
 const Payment = defineJob<object>('payment.charge', { lane: 'payments' });
 const MISSING_ID = '0193b2f1-08aa-7c03-8e41-27d100000000';
+/** Gives a test a store without the jobs of other tests. */
+const inMemory = () => ({ ratchet: { connection: undefined, store: memoryStore() } });
 
 type Rule = (context: DashboardGuardContext) => unknown;
 
@@ -193,6 +195,78 @@ describe('a guard that decides by action and job', () => {
     expect(refusedActions).not.toContain('redrive');
     expect((await admin('session')).json).toEqual({ actor: 'admin', mayAct: true });
     expect(JSON.stringify(apps.logs)).not.toContain('The dashboard guard');
+  });
+
+  describe.each<[string, Rule]>([
+    ['name', ({ job }) => job?.name === 'mail.send'],
+    ['lane', ({ job }) => job?.lane === 'mail'],
+    ['tags', ({ job }) => job?.tags.includes('support')],
+    ['name, to refuse it', ({ job }) => job && job.name !== 'payment.charge'],
+  ])('with a rule that reads the %s of the job', (_, allowsJob) => {
+    it.each<[string, Rule]>([
+      ['allows one kind', ({ action }) => action?.kind === 'redrive'],
+      ['refuses one kind', ({ action }) => action?.kind !== 'discard'],
+    ])('offers the same buttons in either order of the checks, if the rule %s', async (_, allowsKind) => {
+      const { scheduler, support, allow } = await open(inMemory());
+      await scheduler.enqueue(Mail, {}, { tags: ['support'] });
+      await scheduler.enqueue(Payment, {});
+      allow((context) => allowsKind(context) && allowsJob(context));
+      const kindFirst = (await support('session')).json as { refusedActions: string[] };
+      expect(kindFirst.refusedActions).toContain('discard');
+      expect(kindFirst.refusedActions).not.toContain('redrive');
+
+      allow((context) => allowsJob(context) && allowsKind(context));
+      expect((await support('session')).json).toEqual(kindFirst);
+      allow((context) => [allowsKind(context), allowsJob(context)].every(Boolean));
+      expect((await support('session')).json).toEqual(kindFirst);
+    });
+  });
+
+  it('keeps a button that no known job is allowed, if the rule checks the kind first', async () => {
+    const { scheduler, support, allow } = await open(inMemory());
+    await scheduler.enqueue(Mail, {});
+    allow(({ action, job }) =>
+      action?.kind === 'cancel'
+        ? job?.tags.includes('rare')
+        : action?.kind === 'pause' && job?.lane === 'mail',
+    );
+    const { refusedActions } = (await support('session')).json as { refusedActions: string[] };
+    expect(refusedActions).toContain('redrive');
+    expect(refusedActions).not.toContain('cancel');
+  });
+
+  it('tells the page of one job exactly which actions the guard refuses for that job', async () => {
+    const { scheduler, support, allow } = await open(inMemory());
+    const [mail, payment] = [await scheduler.enqueue(Mail, {}), await scheduler.enqueue(Payment, {})];
+    allow(({ action, job }) => action?.kind === (job?.name === 'mail.send' ? 'redrive' : 'pause'));
+    const offered = async (id: string) => {
+      const { refusedActions } = (await support(`session?id=${id}`)).json as { refusedActions: string[] };
+      return ['redrive', 'pause', 'cancel'].filter((kind) => !refusedActions.includes(kind));
+    };
+    expect([await offered(mail.id), await offered(payment.id)]).toEqual([['redrive'], ['pause']]);
+  });
+
+  it.each([
+    { kind: 'signal', signal: 'approved' },
+    { kind: 'hold_limit', limit: 'tenant', duration: '1s' },
+    { kind: 'set_limit', limit: 'tenant', concurrency: 2 },
+    { kind: 'resume_limit', limit: 'tenant' },
+    { kind: 'clear_limit', limit: 'tenant' },
+    { kind: 'unblock_limit', limit: 'tenant' },
+  ])('passes the key of $kind to the guard, as a string', async (asked) => {
+    const { support, allow } = await open(inMemory());
+    allow(({ action }) => action?.key === '7');
+    expect((await support('session')).json).toMatchObject({
+      refusedActions: expect.not.arrayContaining([asked.kind]),
+    });
+    for (const route of ['preview', 'actions']) {
+      expect((await support(route, { ...asked, key: 7 })).status).not.toBe(403);
+      expect((await support(route, asked)).status).toBe(403);
+      expect(await support(route, { ...asked, key: '8' })).toMatchObject({
+        status: 403,
+        json: { error: expect.stringMatching(/^You are not allowed to .* for the key "8"\.$/) },
+      });
+    }
   });
 
   it('is called once for an action if it reads only the access, even if the user may not read', async () => {
