@@ -7,6 +7,7 @@
  */
 import { chmod, cp, mkdir, readFile, writeFile } from 'node:fs/promises';
 import { basename, dirname, join, relative } from 'node:path';
+import { decode, encode } from '@jridgewell/sourcemap-codec';
 import { build } from 'esbuild';
 import { restoreNames } from './restore-names.mjs';
 import { typingsOf } from './typings.mjs';
@@ -78,8 +79,22 @@ async function bundle(options) {
   for (const [path, text] of texts) {
     const map = texts.get(`${path}.map`);
     await mkdir(dirname(path), { recursive: true });
-    await writeFile(path, map ? restoreNames(text, JSON.parse(map)) : text);
+    if (path.endsWith('.map')) await writeFile(path, withoutColumns(JSON.parse(text)));
+    else await writeFile(path, map ? restoreNames(text, JSON.parse(map)) : text);
   }
+}
+
+/**
+ * Returns a source map that names the same file, line and function for every position, in a quarter of the size. A position gets the
+ * column at which its part of the source line starts.
+ */
+function withoutColumns(map) {
+  // A segment is [column, source file, source line, source column, name].
+  const differs = (segment, before) => !before || [1, 2, 4].some((field) => segment[field] !== before[field]);
+  const lines = decode(map.mappings).map((line) =>
+    line.filter((segment, index) => differs(segment, line[index - 1])),
+  );
+  return JSON.stringify({ ...map, mappings: encode(lines) });
 }
 
 /** Copies the type declarations that the entries need. The others describe code that no user can import. */
