@@ -93,6 +93,15 @@ groups:
           summary: '{{ with $labels.ratchet_instance }}Ratchet instance {{ . }}: {{ end }}Limit {{ $labels.limit }} is still paused. Jobs waiting for it: {{ $value | humanize }}.'
           description: 'Resume the limit with `npx nestjs-ratchet resume-limit NAME`. If the pause is planned, silence this alert.'
 
+      # A job does not count as waiting while it is the trial, so the rule looks back for a few minutes.
+      - alert: RatchetBreakerOpen
+        expr: max by (ratchet_instance, limit) (ratchet_limit_open_breakers) > 0 and max by (ratchet_instance, limit) (max_over_time(ratchet_limit_jobs{state="waiting"}[5m])) > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: '{{ with $labels.ratchet_instance }}Ratchet instance {{ . }}: {{ end }}A circuit breaker of limit {{ $labels.limit }} is still open, and jobs are waiting for the limit.'
+          description: 'Run `npx nestjs-ratchet diagnose`, and check the service that the jobs call. The breaker closes when a trial job succeeds. Do not redrive failed jobs before that.'
+
       - alert: RatchetCrashes
         expr: sum by (ratchet_instance) (increase(ratchet_crashes_total[15m])) > 0
         labels: { severity: warning }

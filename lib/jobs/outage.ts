@@ -25,7 +25,7 @@ export const KEY_FAULT = 'Encryption key unavailable: ';
 /**
  * The shortest snooze. With a backoff of 0, a job would call a service that is down in a tight loop for a whole day.
  */
-const MIN_BACKOFF_MS = 100;
+export const MIN_BACKOFF_MS = 100;
 const MAX_BACKOFF_STEPS = 100;
 const MAX_CAUSES = 5;
 const SECONDS = /^\d+(\.\d+)?$/;

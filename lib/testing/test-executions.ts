@@ -257,6 +257,8 @@ export class TestExecutions {
       store: {
         reportToBreakers: (sent) =>
           this.runExclusive(async () => (await source.store.limits?.reportToBreakers?.(sent)) ?? []),
+        list: (name) => this.runExclusive(async () => (await source.store.limits?.list(name)) ?? []),
+        keys: (...which) => this.runExclusive(async () => (await source.store.limits?.keys(...which)) ?? []),
       },
     });
     const executor = new Executor({

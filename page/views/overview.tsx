@@ -160,7 +160,7 @@ function Attention({ findings }: { findings: Answer<'findings'> }) {
         </p>
       </div>
       <small class="mono">{code}</small>
-      {code === 'jobs_failed' && (
+      {code === 'jobs_failed' && !data['openBreakers'] && (
         <ActionButton label="Redrive jobs" action={{ kind: 'redrive', filter: { endedFrom: '1h' } }} />
       )}
       <Show code={code} data={data} />
@@ -180,7 +180,7 @@ function Attention({ findings }: { findings: Answer<'findings'> }) {
 }
 
 function Show({ code, data: { name, limit, key } }: Pick<Finding, 'code' | 'data'>) {
-  const ofLimit = code === 'limit_paused' || code === 'line_blocked';
+  const ofLimit = code === 'limit_paused' || code === 'breaker_open' || code === 'line_blocked';
   // The job list has a "Cancel all" button, so the link must filter the list by the job name that this problem is
   // about.
   const link =

@@ -29,7 +29,7 @@ import {
 const OLD_BACKLOG_MS = 15 * 60_000;
 
 export function* jobFindings(facts: JobsFacts): Iterable<FindingDraft> {
-  const { now, cluster, failed, brokenSchedules, findings = [], cutAfterLane } = facts;
+  const { now, cluster, failed, brokenSchedules, openBreakers = [], findings = [], cutAfterLane } = facts;
   yield* cluster.nodes.every(({ silent }) => silent) ? [noNode(facts)] : waitingFindings(facts);
   for (const pause of cluster.pausedLanes) yield findingOf(pauseOf(pause, now), 'info');
   yield* limitFindings(facts);
@@ -37,12 +37,19 @@ export function* jobFindings(facts: JobsFacts): Iterable<FindingDraft> {
   if (failed.length > 0) {
     const count = sum(failed.map((group) => group.count));
     const names = failed.map(({ name }) => name);
+    const limits = openBreakers.flatMap((open) =>
+      open.names.some((name) => names.includes(name)) ? open.limit : [],
+    );
     yield {
       code: 'jobs_failed',
       severity: 'warning',
       sentence: `In the last hour, ${jobsCounted(count)} failed permanently: ${listed(names)}.`,
-      fix: `Run ${command('jobs', '--errors')} to see the errors. Fix the cause, and then redrive the jobs.`,
-      data: { count, names },
+      fix:
+        `Run ${command('jobs', '--errors')} to see the errors. ` +
+        (limits.length > 0
+          ? `Some of these jobs use a limit with an open circuit breaker (${listed(limits)}), so their service may still be down. Do not redrive them until the breaker has closed.`
+          : 'Fix the cause, and then redrive the jobs.'),
+      data: { count, names, ...(limits.length > 0 && { openBreakers: limits }) },
     };
   }
   for (const { id, fault } of brokenSchedules) {

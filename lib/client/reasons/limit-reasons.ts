@@ -7,7 +7,7 @@ import { counted } from '../../errors/wording.js';
 import { isoText } from '../../jobs/json-writer.js';
 import { DEBOUNCE_SUFFIX } from '../../jobs/job-rules.js';
 import type { WaitingForLimit } from '../../store/jobs/job-control.js';
-import type { JobFacts, JobsFacts } from '../../store/operations/reason-store.js';
+import type { JobFacts, JobsFacts, OpenBreaker } from '../../store/operations/reason-store.js';
 import type { Because, FindingDraft } from './explanation.js';
 import { command, commandOn } from '../../store/findings/fixes.js';
 import { msBetween, quoted, roundedDuration } from '../../store/findings/words.js';
@@ -128,6 +128,7 @@ function describeCause(
 export function* limitFindings({
   now,
   pausedLimits = [],
+  openBreakers = [],
   blockedLines = [],
 }: JobsFacts): Iterable<FindingDraft> {
   for (const { limit, pausedAt, count, approximate } of pausedLimits) {
@@ -139,6 +140,7 @@ export function* limitFindings({
       data: { limit, pausedAt, count },
     };
   }
+  for (const breaker of openBreakers) yield breakerFinding(breaker, now);
   for (const line of blockedLines) {
     yield {
       code: 'line_blocked',
@@ -148,6 +150,30 @@ export function* limitFindings({
       data: { ...line },
     };
   }
+}
+
+function breakerFinding({ approximate, ...breaker }: OpenBreaker, now: Date): FindingDraft {
+  const { limit, key, openKeys, openedAt, heldUntil, count } = breaker;
+  const since = openedAt ? ` has been open for ${roundedDuration(msBetween(openedAt, now))}` : ' is open';
+  const otherKeys = openKeys - Number(key !== undefined);
+  const others =
+    otherKeys > 0 ? ` The limit has open breakers for ${counted(otherKeys, 'further key')}.` : '';
+  const trial = heldUntil
+    ? `may start in ${roundedDuration(msBetween(now, heldUntil))}`
+    : 'is running or may start';
+  return {
+    code: 'breaker_open',
+    severity: count > 0 ? 'warning' : 'info',
+    sentence:
+      `The circuit breaker of ${limitNamed(breaker)}${since}, because too many jobs have failed. A trial job ${trial}.${others} ` +
+      (count > 0
+        ? `${approximate ? 'About ' : ''}${counted(count, 'job is', 'jobs are')} waiting, which uses no retries.`
+        : 'No job is waiting.'),
+    fix:
+      'Check the service that the jobs call. The breaker closes when a trial job succeeds. ' +
+      `If the service works again and you cannot wait, run ${commandOn('resume-limit', limit, ...keyFlag(breaker))}.`,
+    data: breaker,
+  };
 }
 
 export const limitNamed = ({ limit, key }: LimitAndKey): string =>

@@ -37,6 +37,7 @@ export const FINDING_CODES = [
   'node_drained',
   'lane_paused',
   'limit_paused',
+  'breaker_open',
   'line_blocked',
   'lane_fallback',
   'bucket_stuck',

@@ -209,6 +209,8 @@ export interface JobsFacts {
     readonly count: number;
     readonly approximate: boolean;
   }[];
+  /** The limits that have an open or half-open circuit breaker. */
+  readonly openBreakers?: readonly OpenBreaker[];
   /** The keys of limits whose jobs are blocked by a failed job, because of `onFailure: 'hold'`. */
   readonly blockedLines?: readonly (Pick<WaitingForLimit, 'limit' | 'key'> & {
     readonly jobId: string;
@@ -226,6 +228,22 @@ export interface JobsFacts {
   readonly brokenSchedules: readonly { readonly id: string; readonly fault: string }[];
   /** Problems that the store has found in its own storage of jobs. */
   readonly findings?: readonly FindingDraft[];
+}
+
+/** The open circuit breakers of one limit. */
+export interface OpenBreaker {
+  readonly limit: string;
+  /** The names of the jobs that use the limit. */
+  readonly names: readonly string[];
+  /** The number of keys whose own breaker is open, or 0 if the breaker of the whole limit is open. */
+  readonly openKeys: number;
+  /** The busiest of those keys. `openedAt` and `heldUntil` then describe the breaker of this key. */
+  readonly key: string | undefined;
+  readonly openedAt: Date | undefined;
+  readonly heldUntil: Date | undefined;
+  /** The number of due jobs that the breakers hold. */
+  readonly count: number;
+  readonly approximate: boolean;
 }
 
 /** A group of pending or waiting jobs that have the same name, version, lane and priority. */

@@ -185,7 +185,7 @@ export function chooseAdmissions<Job extends Candidate>(
     firstMs.set(priority, Math.min(atMs - WOKEN_HEAD_START_MS, firstMs.get(priority) ?? Infinity));
   const positioned = (job: Job, position: Position): DueJob => ({
     ...job,
-    ...(job.goesFirst
+    ...(job.goesFirst && !wouldBeTrial(job)
       ? { atMs: firstMs.get(job.priority) ?? position.atMs, id: '' }
       : { atMs: position.atMs, id: position.id }),
   });
@@ -244,6 +244,14 @@ export function chooseAdmissions<Job extends Candidate>(
     leftPermits,
     leftTo: rivals.filter((job) => !outranked.has(job) && job.quotas.some(({ id }) => leftPermits.has(id))),
   };
+}
+
+/**
+ * True if a breaker of the job is open. Such a job gets no head start. A step that fails as the trial resumes for its
+ * retry, so its job would otherwise be every trial.
+ */
+function wouldBeTrial({ quotas }: Candidate): boolean {
+  return quotas.some(({ kind, capacity }) => kind === 'breaker' && capacity < Infinity);
 }
 
 /**

@@ -6,7 +6,7 @@
  * as a trial. Only the report of that trial changes an open breaker.
  */
 import type { Permit } from '../../jobs/permits.js';
-import type { ClaimRef } from '../queue/exchange.js';
+import type { ClaimedJob, ClaimRef } from '../queue/exchange.js';
 import type { BreakerChange, BreakerReport, BreakerState, DeclaredBreaker } from '../limits/limit-store.js';
 
 /**
@@ -40,6 +40,11 @@ const UNUSED: Breaker = {
 /** Returns the key of the breaker that applies to a job's permit. The key is empty if all jobs share the breaker. */
 export function breakerKeyOf({ scope }: DeclaredBreaker, permit: Permit): string {
   return scope === 'all' ? '' : permit[scope];
+}
+
+/** Returns when a job was claimed, by the clock of the database. */
+export function claimedAtMs({ scheduledAt, waitedMs }: ClaimedJob): number {
+  return scheduledAt.getTime() + Math.ceil(waitedMs);
 }
 
 /** Returns the breaker after a report, or undefined if the report is ignored. */

@@ -2,6 +2,7 @@
  * Reads the state of jobs, nodes and limits from the memory store, for `explain` and `diagnose`. This store has no
  * database schema and no server, so the checks for those never report anything.
  */
+import { readStoppedLimits } from '../../store/limits/stopped-limits.js';
 import type { JobView } from '../../store/jobs/job-control.js';
 import type { LimitStore } from '../../store/limits/limit-store.js';
 import type { NodeVitals } from '../../store/nodes/node-vitals.js';
@@ -40,7 +41,7 @@ export class MemoryReasons extends ReasonStore implements Required<ReasonStore>,
   constructor(
     private readonly session: MemorySession,
     private readonly waitGraph: WaitGraph,
-    private readonly limits: Pick<LimitStore, 'list'>,
+    private readonly limits: Pick<LimitStore, 'list' | 'keys'>,
   ) {
     super();
     this.#data = session.data;
@@ -129,10 +130,8 @@ export class MemoryReasons extends ReasonStore implements Required<ReasonStore>,
         }),
       };
     });
-    const pausedLimits = (await this.limits.list()).flatMap(({ name, pausedAt, waiting }) =>
-      pausedAt && waiting > 0 ? { limit: name, pausedAt, count: waiting, approximate: false } : [],
-    );
-    return { ...facts, pausedLimits, cycles: await findCycles(this.waitGraph, parentIds) };
+    const stopped = await readStoppedLimits(this.limits);
+    return { ...facts, ...stopped, cycles: await findCycles(this.waitGraph, parentIds) };
   }
 
   /**

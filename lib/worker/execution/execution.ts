@@ -204,7 +204,7 @@ export class Execution {
       const hooks = handler.isBuiltIn ? { ...settings, context: undefined } : settings;
       this.hooks = new ExecutionHooks(hooks, saved, this.#context, (work) => this.#inJob(work), log);
     }
-    this.#breakers = job.turns && parts.breakers?.watch(job, definition);
+    this.#breakers = job.turns && parts.breakers?.watch(job, definition, this.#hasRecords());
     this.#outcome = new SettlementMaker(
       job,
       definition,
@@ -213,6 +213,7 @@ export class Execution {
       log,
       this.hooks,
       this.#breakers,
+      parts.outages,
     );
     this.#log = log;
     this.#timeoutMs = job.timeoutMs ?? definition.timeoutMs ?? settings.timeoutMs;
@@ -609,7 +610,10 @@ export class Execution {
         ? "the database could not record the job's steps before the timeout"
         : undefined;
     if (this.isCanceled) this.#record(this.#settlementOf({ error: timeout }));
-    else this.#record(excuse ? this.#outage(excuse, timeout) : this.#outcome.failed(timeout));
+    else
+      this.#record(
+        excuse ? this.#outage(excuse, timeout) : this.#outcome.failed(timeout, this.#steps?.isUndoing),
+      );
     this.#stop('timeout');
   }
 

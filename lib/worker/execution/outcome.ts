@@ -11,8 +11,16 @@ import { instanceField } from '../../jobs/instance-route.js';
 import type { ResolvedBackoff } from '../../jobs/backoff.js';
 import { cancelText } from '../../jobs/cancel-reason.js';
 import type { JobDefinition } from '../../jobs/job-definition.js';
-import { hasRetryAfter, type Outage, outageDelayMs, outageOf, UNTIMED_OUTAGE } from '../../jobs/outage.js';
+import {
+  hasRetryAfter,
+  MIN_BACKOFF_MS,
+  type Outage,
+  outageDelayMs,
+  outageOf,
+  UNTIMED_OUTAGE,
+} from '../../jobs/outage.js';
 import { encodeResult } from '../../jobs/payload-codec.js';
+import { rankOf } from '../../jobs/priority.js';
 import {
   DefaultRetryPolicy,
   type FailedExecution,
@@ -26,8 +34,9 @@ import { redactSecrets } from '../../support/logging/redact-secrets.js';
 import type { WorkerSettings } from '../../settings/worker-settings.js';
 import type { ClaimedJob, Settlement } from '../../store/queue/exchange.js';
 import { wallClockMs } from '../../support/timing/clock.js';
+import type { BreakerWatch } from '../limits/breakers.js';
 import type { ReplayEnd } from '../steps/replay.js';
-import type { Step, StepsLog, StepsOutcome } from '../steps/step.js';
+import type { FailedStep, Step, StepDelay, StepsLog, StepsOutcome } from '../steps/step.js';
 
 export type ExecutionSettings = Pick<
   WorkerSettings,
@@ -70,7 +79,9 @@ export class SettlementMaker implements StepsOutcome {
     /** Is notified of each failure, if the app has hooks. */
     private readonly hooks?: { jobFailed(error: unknown, willRetry: boolean): void },
     /** Is notified of each failed attempt of the job or a step, if a limit of the job has a circuit breaker. */
-    private readonly breakers?: { failed(error: unknown): void },
+    private readonly breakers?: BreakerWatch,
+    /** True if the store measures how long an outage lasts. A failed trial could otherwise be repeated for ever. */
+    private readonly measuresOutages = false,
   ) {}
 
   /**
@@ -83,6 +94,10 @@ export class SettlementMaker implements StepsOutcome {
 
   markAdvanced(): void {
     this.#hasAdvanced = true;
+  }
+
+  stepSucceeded(): void {
+    this.breakers?.ranStep();
   }
 
   succeeded(value: unknown): Settlement {
@@ -127,32 +142,42 @@ export class SettlementMaker implements StepsOutcome {
     return this.breakers !== undefined;
   }
 
-  failed(error: unknown): Settlement {
-    const text = this.errorOf(error);
-    const delayMs = this.#nextDelayMs(error, this.#hasAdvanced ? 0 : this.job.failures);
+  /** Returns the settlement for an error or a timeout. The failed trial of a breaker is snoozed, as for an outage. */
+  failed(error: unknown, isUndoing = false): Settlement {
+    const { job } = this;
+    const isTrial = this.breakers?.failed(error) && job.isTrial && this.measuresOutages;
+    const freeMs = isTrial ? this.#delayInOutageMs(error, job.outageMs ?? 0, isUndoing) : undefined;
+    const delayMs = freeMs ?? this.#nextDelayMs(error, this.#hasAdvanced ? 0 : job.failures);
     this.hooks?.jobFailed(error, delayMs !== undefined);
-    this.breakers?.failed(error);
-    return delayMs === undefined
-      ? { ...this.#claim(), outcome: 'failed', error: text }
-      : { ...this.#claim(), outcome: 'retried', error: text, delayMs };
+    const failure = { ...this.#claim(), error: this.errorOf(error) };
+    if (delayMs === undefined) return { ...failure, outcome: 'failed' };
+    const outcome = freeMs === undefined ? 'retried' : 'snoozed';
+    return { ...failure, outcome, delayMs, ...(isTrial && { outage: true }) };
   }
 
   /**
    * Decides how to retry a step that threw, by the same rules as for a job. `delayMs` is undefined if the step is not
    * retried.
    */
-  stepDelay(
-    error: unknown,
-    step: RetrySettings & { readonly failures: number; readonly outageMs: number },
-  ): { readonly delayMs: number | undefined; readonly isCharged: boolean; readonly isOutage: boolean } {
-    this.breakers?.failed(error);
+  async stepDelay(error: unknown, step: FailedStep): Promise<StepDelay> {
+    const { breakers } = this;
+    const { outageMs, isCompensation } = step;
     const outage = this.#outageOf(error, wallClockMs());
-    const delayMs = outage && outageDelayMs(outage, step.outageMs, this.#backoff(step));
-    if (delayMs !== undefined) return { delayMs, isCharged: false, isOutage: true };
+    // A failed compensation leaves the job half undone, so it is also excused if the breaker has opened while it ran.
+    const isBreakerOpen =
+      breakers?.failed(error) === true &&
+      (this.job.isTrial === true || (isCompensation && (await breakers.isOpen())));
+    const freeMs = outage
+      ? outageDelayMs(outage, outageMs, this.#backoff(step))
+      : isBreakerOpen
+        ? this.#delayInOutageMs(error, outageMs, isCompensation, step)
+        : undefined;
     return {
-      delayMs: this.#nextDelayMs(error, step.failures, step),
-      isCharged: true,
-      isOutage: outage !== undefined,
+      delayMs: freeMs ?? this.#nextDelayMs(error, step.failures, step),
+      isCharged: freeMs === undefined,
+      isReported: freeMs === undefined || !outage,
+      isOutage: outage !== undefined || isBreakerOpen,
+      isBreakerOpen,
     };
   }
 
@@ -197,7 +222,10 @@ export class SettlementMaker implements StepsOutcome {
           }),
         };
       case 'failed':
-        if ('cause' in end) this.hooks?.jobFailed(end.cause, false);
+        if ('cause' in end) {
+          this.hooks?.jobFailed(end.cause, false);
+          this.breakers?.failed(end.cause);
+        }
         return {
           ...this.#claim(),
           outcome: 'failed',
@@ -225,14 +253,39 @@ export class SettlementMaker implements StepsOutcome {
     return step?.backoff ?? this.job.backoff ?? this.definition.backoff ?? this.settings.backoff;
   }
 
+  /**
+   * Returns the delay after a failure under an open breaker, which uses no retry. The delay is that of a first retry, and
+   * does not grow, because the breaker spaces the trials. Returns undefined if the error would not get a first retry, or if
+   * the outage has lasted too long.
+   *
+   * @param isUndoing - True for an undo, which is repeated even if the job or its step allows no retry.
+   */
+  #delayInOutageMs(
+    error: unknown,
+    sinceMs: number,
+    isUndoing: boolean,
+    step?: RetrySettings,
+  ): number | undefined {
+    const backoff = this.#backoff(step);
+    const maxRetries = Math.max(this.#maxRetries(step), Number(isUndoing));
+    const delayMs = this.#nextDelayMs(error, 0, { maxRetries, backoff });
+    if (delayMs === undefined) return undefined;
+    // An urgent job would be every trial, so it becomes due only after the next trial has started.
+    const holdMs = this.job.priority > rankOf('normal') ? (this.breakers?.holdMs ?? 0) : 0;
+    return outageDelayMs({ retryAfterMs: holdMs + Math.max(delayMs, MIN_BACKOFF_MS) }, sinceMs, backoff);
+  }
+
+  #maxRetries(step?: RetrySettings): number {
+    return step?.maxRetries ?? this.job.maxRetries ?? this.definition.maxRetries ?? this.settings.maxRetries;
+  }
+
   #nextDelayMs(error: unknown, failuresBefore: number, step?: RetrySettings): number | undefined {
     if (NEVER_RETRIED_CODES.has(describeError(error).code ?? '')) return undefined;
-    const { job, definition, settings } = this;
     const failure: FailedExecution = {
-      name: job.name,
+      name: this.job.name,
       error,
       failures: failuresBefore + 1,
-      maxRetries: step?.maxRetries ?? job.maxRetries ?? definition.maxRetries ?? settings.maxRetries,
+      maxRetries: this.#maxRetries(step),
       backoff: this.#backoff(step),
     };
     try {

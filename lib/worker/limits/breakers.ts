@@ -17,13 +17,13 @@ import {
   declaredBreaker,
   type LimitStore,
 } from '../../store/limits/limit-store.js';
-import { breakerKeyOf } from '../../store/rules/breaker.js';
+import { breakerKeyOf, claimedAtMs } from '../../store/rules/breaker.js';
 import { loggerOf } from '../../support/logging/line-logger.js';
 import { redactedMessage } from '../../support/logging/redact-error.js';
 import { inOwnContext } from '../../support/timing/clock.js';
 
 export interface BreakersParts {
-  readonly store: Pick<LimitStore, 'reportToBreakers'>;
+  readonly store: Pick<LimitStore, 'reportToBreakers' | 'list' | 'keys'>;
   readonly events: Pick<EngineEvents, 'emit'>;
   /** Called after reports were sent, with the changes that they made to breakers. */
   readonly onSent?: (changes: readonly BreakerChange['change'][]) => void;
@@ -31,16 +31,27 @@ export interface BreakersParts {
 
 /** Reports the outcome of one execution to its breakers. The methods never throw. */
 export interface BreakerWatch {
-  /** Notes that the handler, or an attempt of one of its steps, has thrown or timed out. */
-  failed(error: unknown): void;
-  /** Notes the outcome. An execution that was aborted has none. Later calls of both methods are ignored. */
+  /** The longest `hold` of the job's breakers. */
+  readonly holdMs: number;
+  /**
+   * Notes that the handler, or an attempt of one of its steps, has thrown or timed out. Returns true if the error counts
+   * as a failure of the service.
+   */
+  failed(error: unknown): boolean;
+  /** Notes that a step or a compensation has run and succeeded. */
+  ranStep(): void;
+  /** Notes the outcome. An execution that was aborted has none. Nothing is reported after this call. */
   ended(settlement?: Settlement): void;
+  /** Asks the store whether one of the job's breakers is open now. */
+  isOpen(): Promise<boolean>;
 }
 
 export class Breakers {
   readonly #logger = loggerOf('RatchetLimits');
   #queued: BreakerReport[] = [];
   #sending: Promise<void> | undefined;
+  /** The pending reads of breakers, by limit and key. Jobs that fail together share one read. */
+  readonly #reads = new Map<string, Promise<boolean>>();
 
   constructor(private readonly parts: BreakersParts) {}
 
@@ -71,8 +82,12 @@ export class Breakers {
     return this.#sending;
   }
 
-  /** Returns undefined if no limit of the job has a breaker. */
-  watch(job: ClaimedJob, definition: JobDefinition): BreakerWatch | undefined {
+  /**
+   * Returns undefined if no limit of the job has a breaker.
+   *
+   * @param isReplay - True if earlier executions of the job have recorded steps.
+   */
+  watch(job: ClaimedJob, definition: JobDefinition, isReplay = false): BreakerWatch | undefined {
     const targets = (definition.limits ?? []).flatMap((limit) => {
       const breaker = declaredBreaker(definition, limit);
       const permit = breaker && job.turns?.find((candidate) => candidate.limit === limit.name);
@@ -81,23 +96,54 @@ export class Breakers {
     if (targets.length === 0) return undefined;
 
     const claim = { id: job.id, claimSeq: job.claimSeq };
-    const claimedAt = new Date(job.scheduledAt.getTime() + Math.ceil(job.waitedMs));
+    const claimedAt = new Date(claimedAtMs(job));
     let owesVerdict = job.isTrial === true;
     let hasEnded = false;
+    let hasFailed = false;
+    let hasRunStep = false;
+    // A replay may only repeat recorded results, and a job that waits before its first step may not have called the service.
+    const showsRecovery = ({ outcome, outage }: Settlement): boolean =>
+      !hasFailed && (hasRunStep ? outcome !== 'released' && !outage : outcome === 'succeeded' && !isReplay);
     const report = (verdict: BreakerReport['verdict']): void => {
       owesVerdict = false;
       for (const target of targets) this.#queued.push({ ...target, claim, claimedAt, verdict });
       this.#sending ??= inOwnContext(() => this.#send());
     };
     return {
+      holdMs: Math.max(...targets.map(({ breaker }) => breaker.holdMs)),
       failed: (error) => {
-        if (!hasEnded && countsAsFailure(error)) report('failed');
+        hasFailed = true;
+        const counts = countsAsFailure(error);
+        if (counts && !hasEnded) report('failed');
+        return counts;
       },
+      ranStep: () => void (hasRunStep = true),
       ended: (settlement) => {
         hasEnded = true;
-        if (owesVerdict) report(settlement?.outcome === 'succeeded' ? 'succeeded' : 'none');
+        if (owesVerdict) report(settlement && showsRecovery(settlement) ? 'succeeded' : 'none');
+      },
+      isOpen: async () => {
+        await this.#sending;
+        return (await Promise.all(targets.map((target) => this.#isOpen(target)))).includes(true);
       },
     };
+  }
+
+  /** A breaker that cannot be read counts as closed, so that the usual rules for retries apply. */
+  #isOpen({ limit, key }: Pick<BreakerReport, 'limit' | 'key'>): Promise<boolean> {
+    const { store } = this.parts;
+    const id = `${limit}\t${key}`;
+    const read = async (): Promise<boolean> => {
+      const [found] = await (key ? store.keys(limit, { most: 1, key }) : store.list(limit));
+      return found?.breaker?.openedAt !== undefined;
+    };
+    const reading =
+      this.#reads.get(id) ??
+      inOwnContext(read)
+        .catch(() => false)
+        .finally(() => this.#reads.delete(id));
+    this.#reads.set(id, reading);
+    return reading;
   }
 
   /**

@@ -10,6 +10,7 @@ import { cleanText } from '../../errors/wording.js';
 import { runLazy } from '../../jobs/lazy-values.js';
 import type { StepContext } from '../../jobs/steps.js';
 import { redactedMessage } from '../../support/logging/redact-error.js';
+import { claimedAtMs } from '../../store/rules/breaker.js';
 import type { StepRecord } from '../../store/steps/step-store.js';
 import { realTime, sleep } from '../../support/timing/clock.js';
 import { StepsTooLargeError } from './errors.js';
@@ -19,7 +20,7 @@ import type { OpenWaits } from './open-waits.js';
 import type { RecordLoader } from './record-loader.js';
 import { type AttemptNote, attemptNoteOf, needsRun, retryOf, undoOf } from './records.js';
 import { Halt, type Replay, type WorkKind, type Write } from './replay.js';
-import type { Step, StepsContext, StepScope, StepsHooks, StepsOutcome } from './step.js';
+import type { Step, StepDelay, StepsContext, StepScope, StepsHooks, StepsOutcome } from './step.js';
 import { type StepTransactionParts, StepTransactions } from './step-transactions.js';
 import { encodeStepValue } from './step-value.js';
 import type { EnteredStep } from './surrounding-transactions.js';
@@ -126,6 +127,7 @@ export class Attempts {
       if (wait?.state === 'open') await this.waits().ended(wait.name);
       const ended = await replay.busy(() => this.#attempt(step, kind), kind);
       if (!ended) continue;
+      if (ended.state === 'succeeded') this.parts.outcome.stepSucceeded();
       this.onEnded(ended);
       return ended;
     }
@@ -357,13 +359,22 @@ export class Attempts {
     forget: Write['forget'],
   ): Promise<StepRecord | undefined> {
     const { replay } = this;
-    const { outcome, log, node, context, timeoutMs = Infinity } = this.parts;
-    const { outageMs = 0, earlier } = attemptNoteOf(record);
+    const { job, outcome, log, node, context, timeoutMs = Infinity } = this.parts;
+    const { outageMs: delaysMs = 0, outageSinceMs = claimedAtMs(job), earlier } = attemptNoteOf(record);
+    const outageMs = Math.max(delaysMs, claimedAtMs(job) - outageSinceMs);
+    const isCompensation = step.name.startsWith(undoOf(''));
     const isCancel = this.#canceling?.has(step.name) === true;
-    const next = isCancel
-      ? { delayMs: undefined, isCharged: true, isOutage: false }
-      : outcome.stepDelay(error, { ...step, failures: record.failures, outageMs });
-    if (next.isCharged && !isCancel) this.#report(step, error, next.delayMs !== undefined);
+    const next: StepDelay = isCancel
+      ? { delayMs: undefined, isCharged: true }
+      : await outcome.stepDelay(error, { ...step, failures: record.failures, outageMs, isCompensation });
+    if (next.isReported) {
+      const stepName = isCompensation ? step.name.slice(undoOf('').length) : step.name;
+      this.parts.hooks?.stepFailed(error, {
+        willRetry: next.delayMs !== undefined,
+        step: stepName,
+        isCompensation,
+      });
+    }
     const failed = {
       ...record,
       error: outcome.errorOf(error),
@@ -394,15 +405,17 @@ export class Attempts {
       return ended;
     }
     const { delayMs } = next;
-    const note: AttemptNote = { outageMs: next.isOutage ? outageMs + delayMs : undefined, earlier };
+    const outage = { outageMs: outageMs + delayMs, ...(outcome.hasBreaker && { outageSinceMs }) };
+    const note: AttemptNote = { ...(next.isOutage && outage), earlier };
     const value = next.isOutage || earlier ? JSON.stringify(note) : undefined;
     // Under a circuit breaker, a retry needs a new permit. Otherwise it would call the service while the breaker is open.
-    const needsPermit = this.parts.outcome.hasBreaker && step.surroundingTransaction === undefined;
+    const needsPermit =
+      next.isBreakerOpen || (outcome.hasBreaker && step.surroundingTransaction === undefined);
     const leaves =
       needsPermit ||
       delayMs > Math.min(node.maxPauseMs, timeoutMs * MAX_PAUSE_SHARE_OF_TIMEOUT - this.#pausedMs);
     if (!leaves) this.#pausedMs += delayMs;
-    if (needsPermit) this.waits().requirePermit(retryOf(step.name, failed.tries));
+    if (needsPermit) this.waits().requirePermit(retryOf(step.name, failed.tries), next.isBreakerOpen);
     const wait = leaves
       ? this.waits().opening(retryOf(step.name, failed.tries), [{ branch: 'time', delayMs }])
       : undefined;
@@ -413,12 +426,6 @@ export class Attempts {
     );
     if (!wait && !replay.isEnding) await sleep(realTime, delayMs, context.signal);
     return undefined;
-  }
-
-  #report({ name }: Step, error: unknown, willRetry: boolean): void {
-    const isCompensation = name.startsWith(undoOf(''));
-    const step = isCompensation ? name.slice(undoOf('').length) : name;
-    this.parts.hooks?.stepFailed(error, { willRetry, step, isCompensation });
   }
 }
 

@@ -103,6 +103,10 @@ export class JobSteps {
     );
   }
 
+  get isUndoing(): boolean {
+    return this.#undo !== undefined;
+  }
+
   get awaitsTransactionOnly(): boolean {
     return this.#attempts.awaitsTransactionOnly;
   }

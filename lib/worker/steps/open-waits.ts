@@ -56,7 +56,7 @@ interface ReadAhead {
 export class OpenWaits {
   readonly #waiting = new Map<string, (record: StepRecord) => void>();
   /** The waits that should only end in a later execution, because the job needs a new permit to continue. */
-  readonly #needPermit = new Set<string>();
+  readonly #needPermit = new Map<string, { readonly isStrict: boolean }>();
   readonly #poll = new Alarm(realTime);
   #isChecking = false;
   #needsCheck = false;
@@ -122,9 +122,12 @@ export class OpenWaits {
     });
   }
 
-  /** Suspends the job at this wait even if its time has already come, unless other work of the handler is in progress. */
-  requirePermit(name: string): void {
-    this.#needPermit.add(name);
+  /**
+   * Suspends the job at this wait even if its time has already come. While other work of the handler is in progress, the
+   * wait can still end, unless `isStrict` is true.
+   */
+  requirePermit(name: string, isStrict = false): void {
+    this.#needPermit.set(name, { isStrict });
   }
 
   advance(): void {
@@ -202,7 +205,7 @@ export class OpenWaits {
     const { records } = replay;
     const noOf = ({ step }: OpenBranch): number => records.get(step)?.no ?? 0;
     const branches = state.branches
-      .filter(({ step }) => records.get(step)?.state === 'open')
+      .filter(({ step }) => records.get(step)?.state === 'open' && !this.#needPermit.get(step)?.isStrict)
       .sort((a, b) => noOf(a) - noOf(b) || (a.branch < b.branch ? -1 : 1));
     return { branches, sources: state.sources };
   }

@@ -400,6 +400,8 @@ function isOfOlderRelease(record: StepRecord): boolean {
 export interface AttemptNote {
   /** How long the service that the step calls has been down, measured as the sum of the retry delays so far. */
   readonly outageMs?: number | undefined;
+  /** When the outage began. Only set under a breaker, whose holds make the waits longer than their delays. */
+  readonly outageSinceMs?: number | undefined;
   /**
    * Set if the step succeeded earlier in a transaction that was rolled back. An undo must still compensate the step's
    * effects outside the database.

@@ -54,11 +54,28 @@ export interface StepsOutcome {
   readonly hasBreaker: boolean;
   /** Returns the string to store for an error. */
   errorOf(error: unknown): string;
-  /** Decides how to retry a step that threw. `delayMs` is undefined if the step is not retried. */
-  stepDelay(
-    error: unknown,
-    step: Pick<Step, 'maxRetries' | 'backoff'> & { readonly failures: number; readonly outageMs: number },
-  ): { readonly delayMs: number | undefined; readonly isCharged: boolean; readonly isOutage: boolean };
+  /** Notes that a step or a compensation has run and succeeded. */
+  stepSucceeded(): void;
+  /** Decides how to retry a step that threw. */
+  stepDelay(error: unknown, step: FailedStep): Promise<StepDelay>;
+}
+
+export interface FailedStep extends Pick<Step, 'maxRetries' | 'backoff'> {
+  readonly failures: number;
+  readonly outageMs: number;
+  readonly isCompensation: boolean;
+}
+
+export interface StepDelay {
+  /** Undefined if the step is not retried. */
+  readonly delayMs: number | undefined;
+  /** True if the attempt uses a retry. */
+  readonly isCharged: boolean;
+  /** True if `onError` gets the error. */
+  readonly isReported?: boolean;
+  readonly isOutage?: boolean;
+  /** True if the step has failed under an open breaker, so that its retry must wait to be a trial. */
+  readonly isBreakerOpen?: boolean;
 }
 
 /** Reports a failed attempt to the app's `onError`. */

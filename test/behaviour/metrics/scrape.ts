@@ -40,7 +40,10 @@ export async function workedApp(apps: HandlerApps, options?: RatchetMetricsOptio
         if (ctx.execution === 1) ctx.snooze(1);
         if (ctx.execution === 2) throw new Error('not yet');
       },
-      limited: [defineJob('limited', { concurrency: 2 }), () => undefined],
+      limited: [
+        defineJob('limited', { concurrency: 2, breaker: { failures: 5, window: '1m', hold: '1m' } }),
+        () => undefined,
+      ],
       never: (_, ctx) => ctx.step('no', () => Promise.reject(new UnrecoverableError('no'))),
     },
     {

@@ -2,7 +2,7 @@
  * Checks circuit breakers. The events of a breaker can be lost or late when a node is disturbed, so these rules judge only the
  * time before the first fault.
  */
-import { type Call, type Span } from '../history.js';
+import { type Call, overlaps, type Span } from '../history.js';
 import { type LimitPlan } from '../workload/workload.js';
 import { type Facts, type Job, problem, REACTION_MS, type Rules } from './facts.js';
 import { pairsOf } from './lists.js';
@@ -114,10 +114,57 @@ export const BREAKER_RULES: Rules = {
 
   *'a failed trial uses no retry'(facts) {
     for (const { name, call, job } of trialsOf(facts))
-      if (facts.executionOf(call)?.outcome === 'retried' && call.works.at(-1)?.end === 'outage')
+      if (
+        job.definition.maxRetries > 0 &&
+        ['error', 'outage'].includes(call.works.at(-1)?.end ?? '') &&
+        call.toMs < calmUntilMs(facts) &&
+        ['retried', 'failed'].includes(facts.executionOf(call)?.outcome ?? '') &&
+        call.works.every(({ end }) => end !== 'unrecoverable')
+      )
         yield problem(`The trial of ${name} used a retry.`, job);
   },
+
+  *'jobs take turns as the trial'(facts) {
+    const trials = trialsOf(facts);
+    const priorityOf = (job: Job) => facts.enqueueOf(job)?.action.priority;
+    for (const [index, { name, call, job }] of trials.entries()) {
+      const before = trials[index - 1];
+      const { debounce, chunk } = job.definition;
+      const isFree =
+        !debounce && !chunk && job.limits.every(({ concurrency, rate }) => !concurrency && !rate);
+      if (before?.job !== job || before.name !== name || countFailures(before.call) === 0 || !isFree)
+        continue;
+      const samples = facts.history.samples.filter((each) =>
+        overlaps(each, before.call.fromMs, call.fromMs + 1_000),
+      );
+      const hasWaited = (other: Job): boolean =>
+        samples.every(({ jobs }) => {
+          const seen = jobs.get(other.id);
+          return seen?.status === 'waiting' && seen.dueMs < before.call.fromMs && seen.crashes < 2;
+        });
+      const skipped = facts.jobs.find(
+        (other) =>
+          other.definition === job.definition &&
+          [job, other].every(
+            (each) => facts.enqueueOf(each) && facts.requestsOn(each, 'reschedule').length === 0,
+          ) &&
+          priorityOf(other) === priorityOf(job) &&
+          hasWaited(other),
+      );
+      if (skipped && samples.length > 0)
+        yield problem(`The job was the trial of ${name} twice in a row.`, job, skipped);
+    }
+  },
 };
+
+/** True unless all breakers of the job were certainly closed when the call began. */
+export function mayBeTrial(facts: Facts, job: Job, { fromMs }: Call): boolean {
+  const lastEventOf = (name: string) =>
+    facts.history.breakerEvents.findLast(({ limit, atMs }) => limit === name && atMs <= fromMs);
+  return job.limits.some(
+    ({ name, breaker }) => breaker && (!facts.isCalm(0, fromMs) || lastEventOf(name)?.kind === 'opened'),
+  );
+}
 
 function breakersOf(facts: Facts): Breaker[] {
   if (!facts.isVirtual) return [];

@@ -1,6 +1,7 @@
 /** Checks that no job is lost or made up, and that its record agrees with what its handler did. */
 import { type Result } from '../cluster/handlers.js';
 import { type RecordedExecution } from '../history.js';
+import { mayBeTrial } from './breakers.js';
 import { CLAIM_RULES, type ClaimHistory } from './claims.js';
 import { type Facts, type Job, problem, type Rules } from './facts.js';
 
@@ -67,6 +68,7 @@ export const JOB_RULES: Rules = {
           retried: hasFailed || !facts.isVirtual,
           snoozed:
             call?.end === 'snoozed' ||
+            (hasFailed && mayBeTrial(facts, job, call)) ||
             call?.works.at(-1)?.end === 'retryAfter' ||
             job.definition.parts !== undefined ||
             (!call && mayHaveLackedKey(facts, execution)) ||

@@ -1,7 +1,8 @@
 /** Checks the steps of workflows: their results, their idempotency keys and their retries. */
 import { type Result } from '../cluster/handlers.js';
-import { type Work } from '../history.js';
+import { type Call, type Work } from '../history.js';
 import { stepsOf } from '../workload/workload.js';
+import { mayBeTrial } from './breakers.js';
 import { type Facts, isSameJson, type Job, problem, type Rules } from './facts.js';
 import { pairsOf } from './lists.js';
 import {
@@ -72,7 +73,8 @@ export const STEP_RULES: Rules = {
     for (const { job, name, attempts, hasGivenUp } of attemptsOf(facts)) {
       const failed = attempts.filter(hasFailed);
       const { maxRetries } = job.definition;
-      if (failed.filter(({ call }) => !facts.mayBeUnrecorded(call)).length > maxRetries + 1)
+      const isFree = (call: Call): boolean => maxRetries > 0 && mayBeTrial(facts, job, call);
+      if (failed.filter(({ call }) => !facts.mayBeUnrecorded(call) && !isFree(call)).length > maxRetries + 1)
         yield problem(`${name} failed ${failed.length} times.`, job);
       const hasOtherCause =
         attempts.some(({ end }) => end === 'unrecoverable') ||

@@ -1,5 +1,7 @@
 /** Checks the times of a job: its delay, its backoff, its timeout and its expiry. */
 import { type RecordedExecution } from '../history.js';
+import { priorityRank } from '../workload/workload.js';
+import { mayBeTrial } from './breakers.js';
 import { isExpiry, livesOf } from './endings.js';
 import { type Facts, type Job, problem, REACTION_MS, type Rules } from './facts.js';
 
@@ -29,7 +31,7 @@ export const TIME_RULES: Rules = {
         const crashMs = last?.outcome === 'crashed' && seen.crashes > 1 ? 60_000 : 0;
         // Ratchet itself snoozes or releases a job whose requests fail, and chooses the wait.
         if (['snoozed', 'released'].includes(last?.outcome ?? '') && !facts.isCalm(0, fromMs)) continue;
-        const waitMs = crashMs + plannedWaitMs(facts, job, last);
+        const waitMs = crashMs + Math.max(plannedWaitMs(facts, job, last), trialWaitMs(facts, job, last));
         const latestMs = Math.max(
           (last?.endedMs ?? job.createdMs ?? Infinity) + waitMs,
           ...facts
@@ -111,6 +113,17 @@ function earliestDueMs(facts: Facts, job: Job, claimSeq: number): number {
     ? Math.min(last.endedMs, call?.toMs ?? -Infinity, call?.abort?.atMs ?? Infinity)
     : facts.enqueueOf(job)?.fromMs;
   return (sinceMs ?? -Infinity) + plannedWaitMs(facts, job, last);
+}
+
+/** Returns how long a failed trial is snoozed at most. An urgent job also waits for the hold, and a child may be urgent. */
+function trialWaitMs(facts: Facts, job: Job, last: RecordedExecution | undefined): number {
+  const call = job.calls.find(({ claimSeq }) => claimSeq === last?.claimSeq);
+  if (last?.outcome !== 'snoozed' || !call || call.end === 'snoozed' || !mayBeTrial(facts, job, call))
+    return 0;
+  const enqueue = facts.enqueueOf(job);
+  const mayBeUrgent = !enqueue || priorityRank(enqueue.action.priority ?? 'normal') > priorityRank('normal');
+  const holdsMs = job.limits.map(({ breaker }) => (mayBeUrgent && breaker ? breaker.holdMs : 0));
+  return Math.max(job.definition.backoffMs, 100) + Math.max(...holdsMs);
 }
 
 /** Returns how long the job must wait after an execution, or after its enqueue. */

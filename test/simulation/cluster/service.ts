@@ -19,6 +19,12 @@ export interface ServiceRequest {
   readonly undoes?: number;
 }
 
+/**
+ * After this many aborted requests of one job, the service answers the job quickly. A job that always times out would
+ * otherwise be the trial of its breaker for a day.
+ */
+const MAX_ABORTS = 10;
+
 export class Service {
   outages = 0;
   #lastWorkId = 0;
@@ -48,7 +54,9 @@ export class Service {
     call.works.push(work);
     if (trouble?.kind === 'crash') this.kill(process);
     const heeded = ignoresSignal ? undefined : signal;
-    await process.sleep(trouble?.kind === 'slow' ? trouble.forMs : workMs, heeded);
+    const aborts = this.history.calls.filter(({ label, abort }) => label === call.label && abort).length;
+    const usualMs = aborts < MAX_ABORTS ? workMs : Math.min(workMs, 10);
+    await process.sleep(trouble?.kind === 'slow' ? trouble.forMs : usualMs, heeded);
     // A kill has already ended the work.
     work.end ??= this.#endOf(trouble, heeded);
     work.toMs = Math.min(work.toMs, this.history.nowMs);

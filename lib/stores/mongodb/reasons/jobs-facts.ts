@@ -2,6 +2,7 @@
  * Reads what `diagnose` needs to know about jobs, for `MongoReasons`. It takes a sample from the front of each lane and
  * priority, so its cost does not grow with the number of jobs.
  */
+import { readStoppedLimits } from '../../../store/limits/stopped-limits.js';
 import { type JobsFacts, MAX_COUNTED, type WaitingJobs } from '../../../store/operations/reason-store.js';
 import { RECENTLY_MS, workOf } from '../../../store/rules/facts.js';
 import { isAtWait } from '../../../store/rules/job-state.js';
@@ -13,7 +14,7 @@ import { PENDING_QUEUES } from '../jobs/job-filter.js';
 import { SNAPSHOT } from '../jobs/scan-jobs.js';
 import { FIRST_HINTS, readFirstJobs } from '../limits/key-queues.js';
 import { hintsOf } from '../limits/limit-documents.js';
-import { listLimits, readBlockers, readStartable, readWaitingFor } from '../limits/read-limits.js';
+import { listKeys, listLimits, readBlockers, readStartable, readWaitingFor } from '../limits/read-limits.js';
 import { IN_DUE_ORDER } from '../queue/heads.js';
 import { schedulesOf } from '../schedules/schedule-documents.js';
 import { listStreams, readBacklog } from '../statistics/backlog.js';
@@ -70,6 +71,10 @@ export async function readJobsFacts(database: Database): Promise<JobsFacts> {
     now,
     waiting,
     ...(waiting.some(({ limited }) => limited) && (await readLimitFacts(database, waiting, sample, now))),
+    ...(await readStoppedLimits({
+      list: () => listLimits(database, undefined),
+      keys: (limit, which) => listKeys(database, limit, which),
+    })),
     cutAfterLane,
     cluster: await readCluster(database, names, someAreDue),
     failed: await countRecentFailures(database, now),
@@ -108,7 +113,7 @@ async function readLimitFacts(
   groups: readonly WaitingJobs[],
   sample: readonly JobHead[],
   now: Date,
-): Promise<Pick<JobsFacts, 'waiting' | 'backlog' | 'pausedLimits' | 'blockedLines'>> {
+): Promise<Pick<JobsFacts, 'waiting' | 'backlog' | 'blockedLines'>> {
   const dueIds = new Set(
     groups.flatMap(({ limited, dueAt, exampleId }) => (limited && dueAt <= now ? exampleId : [])),
   );
@@ -128,10 +133,6 @@ async function readLimitFacts(
     if (!free || oldest.cause === 'claim') return [oldest];
     return [oldest, { ...group, count: 0, exampleId: free.id, dueAt: free.scheduledAt, cause: 'claim' }];
   });
-  const pausedLimits = (await listLimits(database, undefined)).flatMap(
-    ({ name: limit, pausedAt, waiting: count, approximate }) =>
-      pausedAt && count > 0 ? { limit, pausedAt, count, approximate } : [],
-  );
   const blockers = new Map((await readBlockers(database)).map((job) => [job.keyQueue, job]));
   const behind = { keyQueue: { $in: [...blockers.keys()] }, keyQueueMs: { $gt: -Infinity } };
   const blockedLines = (await database.jobs.distinct('keyQueue', behind)).flatMap((keyQueue = '') => {
@@ -144,7 +145,6 @@ async function readLimitFacts(
   return {
     waiting: waiting.sort((one, other) => one.dueAt.getTime() - other.dueAt.getTime()),
     backlog: dueIds.size > 0 ? await readBacklog(database) : undefined,
-    pausedLimits,
     blockedLines,
   };
 }

@@ -121,7 +121,7 @@ const updateLate: MakeStatement = (schema) => ({
   text: `
 with closed as (
   update ${schema}.execution set late_outcome = $4, late_error = $5, late_at = ${storeClock('$1')}
-   where job_id = $2::uuid and claim_seq = $3::bigint and outcome in ('crashed', 'released', 'canceled', 'retried', 'failed')
+   where job_id = $2::uuid and claim_seq = $3::bigint and outcome in ('crashed', 'released', 'canceled', 'retried', 'snoozed', 'failed')
      and late_at is null and ended_at >= $6::timestamptz
   returning 1
 ),

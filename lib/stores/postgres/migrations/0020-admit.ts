@@ -4,6 +4,7 @@
  * - `manualRatchet` restricts an admission to certain jobs (`among`). Such an admission starts those jobs in the usual
  *   order. The change is in the CTEs `open_lines`, `startable` and `candidates`.
  * - An admission leaves the starts of the jobs in `uncalled` unconfirmed, because their handlers are not called yet.
+ * - A woken job does not go first while one of its breakers is open, so that jobs take turns as the trial.
  *
  * The function is written out whole, so that no other file can change it. The files of migration 14 explain its terms,
  * parts and numbers. The SQL must not change once it is released.
@@ -360,7 +361,8 @@ begin
        cross join lateral (
          select l.id, l.ctid as line_row, l.head, l.head_row, l.turns, l.rate_turns, l.served_at, l.since, l.priority, l.stream, l.due_at,
                 l.ordered and coalesce(case when has_key_numbers then (key_numbers(l.turns[1])).concurrency end, numbers[array_position(limit_names, split_part(l.turns[1], E'\t', 1))], case when (split_part(l.turns[1], E'\t', 1) collate "C" like '%#debounce') then 1 end) is not distinct from 1 as is_strict, n.most, l.resumed_after is not null
-                  and not (is_fair_round and (l.resumed_after >= 10 or (not l.ordered and l.since = l.served_at))) as goes_first
+                  and not (is_fair_round and (l.resumed_after >= 10 or (not l.ordered and l.since = l.served_at)))
+                  and not (has_open_breakers and exists (select from open_breakers(breakers, l.turns, l.rate_turns))) as goes_first
            from line l
           where l.stream = hashtextextended(n.name || E'\t' || lane_name collate "C", p) and l.name = n.name and l.lane = lane_name and l.priority = p % 5 and l.due_at <= clock and case when knows_hashed_keys and l.version between 2050000001 and 2097483647 and n.version <= 47483647
         then l.version - 2050000000 else l.version % 2100000000 end <= n.version and (not starts_with(l.turns[cardinality(l.turns)], E'#feature\t') or has_features(features, l.turns))
@@ -497,10 +499,15 @@ begin
         from (
           select null::bigint as kind, c.id, c.priority, c.scheduled_at, c.since, c.fair_at, c.fair_level, c.goes_first, c.turns, c.rate_turns from candidates c where c.id not in (select id from crowded)
           union all
-          (select distinct on (j.id) r.kind, j.id, j.priority, j.scheduled_at, j.since, j.fair_at, j.fair_level, j.goes_first, j.turns, j.rate_turns
+          (select distinct on (j.id) r.kind, j.id, j.priority, j.scheduled_at, j.since, case when t.is_trial then j.since else j.fair_at end,
+                  case when not t.is_trial then j.fair_level when boost_ms = 0 then j.priority
+                       else j.priority + least(floor(date_part('epoch', clock - j.since) * 1000 / boost_ms), 20)::int end,
+                  j.goes_first and not t.is_trial, j.turns, j.rate_turns
              from rivals r cross join lateral jsonb_to_recordset(r.jobs) as j (
                id uuid, priority smallint, scheduled_at timestamptz, since timestamptz, fair_at timestamptz, fair_level int,
                goes_first boolean, turns text[], rate_turns text[], name text, version int, lane text)
+            -- would_admit gives a head start even to a woken job whose breaker is open, so it is taken away here.
+            cross join lateral (select has_open_breakers and exists (select from open_breakers(breakers, j.turns, j.rate_turns)) as is_trial) t
             -- Ignore jobs that this bucket can run itself. There is no reason to leave a permit for such a job.
             where (j.lane = lane_name and j.priority = any (priorities) and case when knows_hashed_keys and j.version between 2050000001 and 2097483647 and versions[array_position(handlers, j.name)] <= 47483647
         then j.version - 2050000000 else j.version % 2100000000 end <= versions[array_position(handlers, j.name)] and (not starts_with(j.turns[cardinality(j.turns)], E'#feature\t') or has_features(features, j.turns))) is not true order by j.id, r.kind)
@@ -619,7 +626,8 @@ begin
        cross join lateral (
          select l.id, l.ctid as line_row, l.head, l.head_row, l.turns, l.rate_turns, l.served_at, l.since, l.priority, l.stream, l.due_at,
                 l.ordered and coalesce(case when has_key_numbers then (key_numbers(l.turns[1])).concurrency end, numbers[array_position(limit_names, split_part(l.turns[1], E'\t', 1))], case when (split_part(l.turns[1], E'\t', 1) collate "C" like '%#debounce') then 1 end) is not distinct from 1 as is_strict, n.most, l.resumed_after is not null
-                  and not (is_fair_round and (l.resumed_after >= 10 or (not l.ordered and l.since = l.served_at))) as goes_first
+                  and not (is_fair_round and (l.resumed_after >= 10 or (not l.ordered and l.since = l.served_at)))
+                  and not (has_open_breakers and exists (select from open_breakers(breakers, l.turns, l.rate_turns))) as goes_first
            from line l
           where l.stream = hashtextextended(n.name || E'\t' || lane_name collate "C", p) and l.name = n.name and l.lane = lane_name and l.priority = p % 5 and l.due_at <= clock and case when knows_hashed_keys and l.version between 2050000001 and 2097483647 and n.version <= 47483647
         then l.version - 2050000000 else l.version % 2100000000 end <= n.version and (not starts_with(l.turns[cardinality(l.turns)], E'#feature\t') or has_features(features, l.turns))

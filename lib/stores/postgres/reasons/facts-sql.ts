@@ -205,7 +205,8 @@ select ${NOW} as now, $2::text as schema,
        ${jsonArray(`select name, version, "hasSteps", "hashedVersion", features, lane, priority, limited, count(*), min(scheduled_at) as "dueAt",
                      (array_agg(id order by scheduled_at, id))[1] as "exampleId"
                 from sampled where not at_wait group by name, version, "hasSteps", "hashedVersion", features, lane, priority, limited order by "dueAt"`)} as waiting,
-       exists (select from ${schema}.limit_rule where paused_at is not null) as "hasPausedLimit",
+       exists (select from ${schema}.limit_rule where paused_at is not null)
+         or (select true from ${schema}.limit_breaker b where b.is_open order by b.turn limit 1) is true as "hasStoppedLimit",
        ${jsonArray(`select ${limitOfPermit('d.turn')} as limit, nullif(substr(d.turn, strpos(d.turn, E'\\t') + 1), '') as key,
                      d.id as "jobId", d.ended_at as "failedAt"
                 from (select distinct on (d.line) d.* from (

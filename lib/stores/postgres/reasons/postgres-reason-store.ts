@@ -3,6 +3,7 @@
  * app's connections, one connection at a time. Queries about jobs and nodes wait at most two seconds for a lock.
  */
 import { SchemaOlderError } from '../../../errors/store-errors.js';
+import { readStoppedLimits } from '../../../store/limits/stopped-limits.js';
 import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 import {
   type ClusterFacts,
@@ -28,7 +29,7 @@ import type { Clock } from '../../../support/timing/clock.js';
 import { holderOf } from '../control/one-job.js';
 import { readArchiveState } from '../history/postgres-archive.js';
 import { PostgresWaitGraph } from '../limits/postgres-wait-graph.js';
-import { listLimits } from '../limits/read-limits.js';
+import { limitKeys, listLimits } from '../limits/read-limits.js';
 import { SCHEMA_VERSION } from '../migrations/index.js';
 import { Migrator } from '../migrations/migrator.js';
 import { findById } from '../query/by-id.js';
@@ -128,35 +129,40 @@ export class PostgresReasonStore extends ReasonStore implements Required<ReasonS
   }
 
   async jobs(): Promise<JobsFacts> {
-    const { hasPausedLimit, hasPartitions, ...found } = await ownTransaction(this.session, async (inside) => {
-      const facts = await this.#read<
-        Omit<JobsFacts, 'cluster'> & Record<'hasPausedLimit' | 'hasPartitions', boolean>
-      >(selectJobsFacts, [this.session.schema], inside);
-      const names = [...new Set(facts.waiting.map(({ name }) => name))].slice(0, MAX_NAMES);
-      const someAreDue = facts.waiting.some(({ dueAt }) => dueAt <= facts.now);
-      const limited = facts.waiting.filter((jobs) => jobs.limited && jobs.dueAt <= facts.now);
-      const ids = limited.slice(0, MAX_GROUPS).map(({ exampleId }) => exampleId);
-      const waits = await whatJobsWaitFor(this.session.byApp(inside), this.session, ids);
-      const waiting = facts.waiting.map((jobs) => ({ ...jobs, cause: waits.get(jobs.exampleId)?.cause }));
-      const isBehind = waiting.some(({ dueAt }) => facts.now.getTime() - dueAt.getTime() >= NO_SLOT_MS);
-      const needsBacklog = isBehind && limited.length > 0;
-      const backlog = needsBacklog ? await readBacklog(this.session.byApp(inside), this.session) : undefined;
-      const graph = this.#waitGraph(inside);
-      return {
-        ...facts,
-        backlog: backlog?.streams,
-        cycles: await findCycles(graph, await graph.blockingParents()),
-        waiting: withStartable(waiting, backlog?.startable ?? [], facts.now),
-        cluster: await this.#cluster(inside, names, someAreDue),
-      };
-    });
-    const limits = hasPausedLimit ? await listLimits(this.session) : [];
-    const pausedLimits = limits.flatMap(({ name, pausedAt, waiting, approximate }) =>
-      pausedAt && waiting > 0 ? [{ limit: name, pausedAt, count: waiting, approximate }] : [],
+    const { hasStoppedLimit, hasPartitions, ...found } = await ownTransaction(
+      this.session,
+      async (inside) => {
+        const facts = await this.#read<
+          Omit<JobsFacts, 'cluster'> & Record<'hasStoppedLimit' | 'hasPartitions', boolean>
+        >(selectJobsFacts, [this.session.schema], inside);
+        const names = [...new Set(facts.waiting.map(({ name }) => name))].slice(0, MAX_NAMES);
+        const someAreDue = facts.waiting.some(({ dueAt }) => dueAt <= facts.now);
+        const limited = facts.waiting.filter((jobs) => jobs.limited && jobs.dueAt <= facts.now);
+        const ids = limited.slice(0, MAX_GROUPS).map(({ exampleId }) => exampleId);
+        const waits = await whatJobsWaitFor(this.session.byApp(inside), this.session, ids);
+        const waiting = facts.waiting.map((jobs) => ({ ...jobs, cause: waits.get(jobs.exampleId)?.cause }));
+        const isBehind = waiting.some(({ dueAt }) => facts.now.getTime() - dueAt.getTime() >= NO_SLOT_MS);
+        const needsBacklog = isBehind && limited.length > 0;
+        const backlog = needsBacklog
+          ? await readBacklog(this.session.byApp(inside), this.session)
+          : undefined;
+        const graph = this.#waitGraph(inside);
+        return {
+          ...facts,
+          backlog: backlog?.streams,
+          cycles: await findCycles(graph, await graph.blockingParents()),
+          waiting: withStartable(waiting, backlog?.startable ?? [], facts.now),
+          cluster: await this.#cluster(inside, names, someAreDue),
+        };
+      },
     );
+    const stopped = await readStoppedLimits({
+      list: async () => (hasStoppedLimit ? listLimits(this.session) : []),
+      keys: (limit, which) => limitKeys(this.session, limit, which),
+    });
     return {
       ...found,
-      pausedLimits,
+      ...stopped,
       findings: hasPartitions ? [] : [partitionsMissing(this.session.schema)],
     };
   }

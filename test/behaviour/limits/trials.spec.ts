@@ -1,0 +1,282 @@
+import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it, jest } from '@jest/globals';
+import { Logger } from '@nestjs/common';
+import {
+  defineJob,
+  defineLimit,
+  type JobContext,
+  type JobDefinition,
+  RatchetLimits,
+  UnrecoverableError,
+} from 'nestjs-ratchet';
+import { deferred } from '../../support/engine-node.js';
+import { HandlerApps } from '../../support/handler-app.js';
+import { StoreKit } from '../../support/store-kit.js';
+import { ListKit } from '../../support/testing/app.js';
+import { Stage } from '../../support/testing/limited-jobs.js';
+import { sleep } from '../../support/time.js';
+import { until } from '../../support/until.js';
+import { byKey, work, type Work } from './support.js';
+
+const breaker = { failures: 1, window: '1m', hold: '10m' } as const;
+const policy = { maxRetries: 1, backoff: { type: 'fixed', delay: '1m', jitter: 0 } } as const;
+const Api = defineLimit('api', { breaker });
+const Call = defineJob<Work>('call', { ...policy, limits: [Api] });
+const Once = defineJob<Work>('once', { ...policy, maxRetries: 0, limits: [Api] });
+const Urgent = defineJob<Work>('urgent', { ...policy, priority: 'critical', limits: [Api] });
+const Ordered = defineJob<Work>('ordered', {
+  ...policy,
+  concurrency: { limit: 1, key: byKey },
+  limits: [Api],
+});
+const Hook = defineJob<Work>('hook', { ...policy, breaker: { ...breaker, key: byKey } });
+
+type Act = (ctx: JobContext) => unknown;
+const nothing = (): void => undefined;
+const down = (): never => {
+  throw new Error('down');
+};
+const KINDS: [string, (call: () => unknown) => Act][] = [
+  ['a plain job', (call) => call],
+  ['a step', (call) => (ctx) => ctx.step('call', call)],
+];
+
+describe.each([new ListKit(), new StoreKit()])('the trials of a breaker with $name', (kit) => {
+  beforeAll(() => kit.open());
+  beforeEach(() => void jest.spyOn(Logger.prototype, 'warn').mockImplementation(nothing));
+  afterEach(() => kit.clear());
+  afterEach(() => void jest.restoreAllMocks());
+  afterAll(() => kit.close());
+
+  async function boot() {
+    const stage = new Stage();
+    const willRetry: boolean[] = [];
+    const { app, tester, scheduler } = await kit.boot(stage.providers([Call, Once, Urgent, Ordered]), {
+      onError: (_error, _ctx, attempt) => void willRetry.push(attempt.willRetry),
+    });
+    /** Runs what is due with the given handler, and returns the jobs that started. */
+    const drain = async (act: Act): Promise<string> => {
+      stage.act = act;
+      stage.started.length = 0;
+      await tester.drain();
+      return stage.started.join(' ');
+    };
+    const enqueue = async (definition: JobDefinition<Work>, key: string, count = 1) =>
+      (await scheduler.enqueueMany(definition, work(key, count)))[0]!.id;
+    const open = async (): Promise<void> => {
+      await enqueue(Once, 'opener');
+      await drain(down);
+    };
+    const trials = async (count: number, act: Act): Promise<string> => {
+      const started = [];
+      for (let round = 0; round < count; round += 1) {
+        await tester.advance('10m');
+        started.push(await drain(act));
+      }
+      return started.join(' ');
+    };
+    const state = async () => (await app.get(RatchetLimits).get(Api)).breaker?.state;
+    const statusOf = async (id: string) => (await scheduler.get(id))?.status;
+    return { stage, tester, scheduler, willRetry, drain, enqueue, open, trials, state, statusOf };
+  }
+
+  describe.each(KINDS)('of %s', (_, calling) => {
+    it('take turns, and use no retry even if none is left', async () => {
+      const { scheduler, willRetry, drain, enqueue, trials } = await boot();
+      await enqueue(Call, 'a', 3);
+      expect(await drain(calling(down))).toBe('a0');
+      expect(await trials(7, calling(down))).toBe('a1 a2 a0 a1 a2 a0 a1');
+      expect(willRetry).toEqual(Array(8).fill(true));
+      await trials(1, calling(nothing));
+      expect(await scheduler.count({ status: 'succeeded' })).toBe(3);
+    });
+
+    it('take turns among keys, and keep the order of each key', async () => {
+      const { drain, enqueue, trials } = await boot();
+      for (const key of ['a', 'b']) await enqueue(Ordered, key, 2);
+      expect(await drain(calling(down))).toBe('a0');
+      expect(await trials(5, calling(down))).toBe('b0 a0 b0 a0 b0');
+      expect((await trials(1, calling(nothing))).match(/a\d/g)).toEqual(['a0', 'a1']);
+    });
+
+    it('are not all taken by one urgent job', async () => {
+      const { enqueue, open, trials } = await boot();
+      await open();
+      await enqueue(Call, 'a');
+      await enqueue(Urgent, 'urgent');
+      expect(await trials(2, calling(down))).toBe('urgent0 a0');
+    });
+
+    it('use retries again after 24 hours', async () => {
+      const { tester, enqueue, open, trials, statusOf } = await boot();
+      await open();
+      const id = await enqueue(Call, 'a');
+      await trials(1, calling(down));
+      await tester.advance('23h');
+      await trials(3, calling(down));
+      await tester.advance('1h');
+      await trials(1, calling(down));
+      expect(await statusOf(id)).not.toBe('failed');
+      await trials(2, calling(down));
+      expect(await statusOf(id)).toBe('failed');
+    });
+  });
+
+  it.each<[string, JobDefinition<Work>, Act]>([
+    ['the job allows no retry', Once, down],
+    ['the step allows no retry', Call, (ctx) => ctx.step('call', down, { maxRetries: 0 })],
+    ['the error is unrecoverable', Call, () => Promise.reject(new UnrecoverableError('no such account'))],
+  ])('fail permanently if %s', async (_, definition, act) => {
+    const { enqueue, open, trials, statusOf } = await boot();
+    await open();
+    const id = await enqueue(definition, 'a');
+    await trials(1, act);
+    expect(await statusOf(id)).toBe('failed');
+  });
+
+  it('repeat a compensation until the service is back, even if its step allows no retry', async () => {
+    const { scheduler, drain, enqueue, trials, state } = await boot();
+    const booking = (compensate: () => void) => async (ctx: JobContext) => {
+      await ctx.step('book', nothing, { compensate });
+      await ctx.step('pay', down);
+    };
+    const id = await enqueue(Once, 'a');
+    await drain(booking(down));
+    expect(await trials(3, booking(down))).toBe('a0 a0 a0');
+    const refund = jest.fn(nothing);
+    await trials(1, booking(refund));
+    expect([refund.mock.calls.length, await state()]).toEqual([1, 'closed']);
+    expect((await scheduler.get(id))?.error).not.toMatch(/UndoFailed|undo failed/);
+  });
+
+  it.each<[string, Act]>([
+    ['sleeps', (ctx) => ctx.sleep('nap', '1d')],
+    ['snoozes', (ctx) => ctx.snooze('1d')],
+    ['cancels itself', (ctx) => ctx.cancel('declined')],
+  ])('close the breaker if the job runs a step and then %s', async (_, then) => {
+    const { enqueue, open, trials, state } = await boot();
+    await open();
+    await enqueue(Call, 'a');
+    await trials(1, (ctx) => ctx.step('call', nothing).then(() => then(ctx)));
+    expect(await state()).toBe('closed');
+  });
+
+  it.each<[string, () => never, string]>([
+    ['fails', down, 'open'],
+    [
+      'fails for a reason of its own',
+      () => {
+        throw new UnrecoverableError('no such account');
+      },
+      'half-open',
+    ],
+  ])('do not close the breaker if a later step %s', async (_, fail, expected) => {
+    const { enqueue, open, trials, state } = await boot();
+    await open();
+    await enqueue(Call, 'a');
+    await trials(1, (ctx) => ctx.step('load', nothing).then(() => ctx.step('call', fail)));
+    expect(await state()).toBe(expected);
+  });
+
+  it('do not close the breaker with a replay that runs no step', async () => {
+    const { drain, enqueue, open, trials, state, statusOf } = await boot();
+    const workflow: Act = (ctx) => ctx.step('call', nothing).then(() => ctx.sleep('nap', '5m'));
+    const id = await enqueue(Call, 'a');
+    await drain(workflow);
+    await open();
+    await trials(1, workflow);
+    expect([await statusOf(id), await state()]).toEqual(['succeeded', 'half-open']);
+  });
+});
+
+describe('a breaker on a real node', () => {
+  const apps = new HandlerApps();
+  const quick = { maxRetries: 1, backoff: { type: 'none' }, breaker: { ...breaker, hold: 100 } } as const;
+
+  it('uses no retry for a trial that times out', async () => {
+    const Slow = defineJob('slow', { ...quick, timeout: 200 });
+    const handler = (_: unknown, { execution, signal }: JobContext) =>
+      execution > 3 ? undefined : sleep(20_000, { signal });
+    const { scheduler } = await apps.boot({ slow: [Slow, handler] });
+    const handle = await scheduler.enqueue(Slow);
+    await handle.result();
+    expect(await scheduler.get(handle.id)).toMatchObject({ executions: 4, failures: 1 });
+    const trialOf = async () => (await scheduler.executions(handle.id)).find(({ number }) => number === 2);
+    await until(async () => (await trialOf())?.lateOutcome);
+    expect(await trialOf()).toMatchObject({
+      outcome: 'snoozed',
+      error: expect.stringContaining('JobTimeoutError'),
+    });
+  });
+
+  it('does not repeat the failed step of a trial while a parallel step is running', async () => {
+    const Both = defineJob<Work>('both', quick);
+    const executions: number[] = [];
+    const handler = ({ no }: Work, ctx: JobContext) => {
+      const call = (): unknown => executions.push(ctx.execution) < 3 && down();
+      if (no === 0) throw new Error('down');
+      return Promise.all([ctx.step('call', call), ctx.step('slow', () => sleep(600))]);
+    };
+    const { app, scheduler } = await apps.boot({ both: [Both, handler] });
+    await scheduler.enqueue(Both, { key: 'a', no: 0 }, { maxRetries: 0 });
+    await until(async () => (await app.get(RatchetLimits).get(Both)).breaker?.state === 'half-open');
+    await (await scheduler.enqueue(Both, { key: 'a', no: 1 })).result();
+    expect(executions).toEqual([1, 2, 3]);
+  });
+
+  it.each([
+    ['shared', Call, Api],
+    ['keyed', Hook, Hook],
+  ])(
+    'uses no retry for a compensation that began before its %s breaker opened',
+    async (_, definition, limit) => {
+      const [began, outage] = [deferred<void>(), deferred<void>()];
+      let calls = 0;
+      const compensate = async (): Promise<void> => {
+        began.resolve();
+        if ((calls += 1) === 1) await outage.promise.then(down);
+      };
+      const handler = async ({ no }: Work, ctx: JobContext) => {
+        if (no === 1) down();
+        await ctx.step('book', nothing, { compensate, maxRetries: 0, backoff: { type: 'none' } });
+        ctx.cancel('declined');
+      };
+      const { app, scheduler } = await apps.boot({ book: [definition, handler] });
+      const limits = app.get(RatchetLimits);
+      const { id } = await scheduler.enqueue(definition, { key: 'a', no: 0 });
+      await began.promise;
+      await scheduler.enqueue(definition, { key: 'a', no: 1 });
+      await until(async () => (await limits.get(limit, { key: 'a' })).breaker?.state === 'open');
+      outage.resolve();
+      await until(async () => (await scheduler.get(id))?.status !== 'running');
+      await limits.resume(limit);
+      await until(async () => (await scheduler.get(id))?.endedAt);
+      expect([(await scheduler.get(id))?.status, calls]).toEqual(['canceled', 2]);
+    },
+  );
+
+  it.each([
+    [Call, Api, undefined],
+    [Hook, Hook, 'a'],
+  ])('is reported by diagnose while it is open (%#)', async (definition, limit, key) => {
+    const handler = (payload: Work): unknown => payload.no === 9 && down();
+    const { app, scheduler } = await apps.boot({ call: [definition, handler] });
+    const found = async (code: string) => (await scheduler.diagnose()).find((each) => each.code === code);
+    await scheduler.enqueue(definition, { key: 'a', no: 9 }, { maxRetries: 0 });
+    await until(async () => (await found('breaker_open')) && found('jobs_failed'));
+    expect(await found('breaker_open')).toMatchObject({ severity: 'info', data: { count: 0 } });
+
+    const held = await scheduler.enqueueMany(definition, work('a', 3));
+    const finding = await found('breaker_open');
+    expect(finding).toMatchObject({ severity: 'warning', data: { limit: limit.name, count: 3 } });
+    expect([finding?.data['key'], finding?.sentence]).toEqual([key, expect.stringContaining('3 jobs are')]);
+    expect(await found('jobs_failed')).toMatchObject({
+      fix: expect.stringContaining('until the breaker has closed'),
+      data: { openBreakers: [limit.name] },
+    });
+
+    await app.get(RatchetLimits).resume(limit);
+    await Promise.all(held.map((handle) => handle.result()));
+    expect(await found('breaker_open')).toBeUndefined();
+    expect((await found('jobs_failed'))?.data).toEqual({ count: 1, names: [definition.name] });
+  });
+});
