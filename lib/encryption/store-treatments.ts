@@ -131,6 +131,7 @@ export const STORE_TREATMENTS = {
     list: 'has no values',
     keys: 'has no values',
     startableNames: 'has no values',
+    fullPermits: 'has no values',
     change: 'has no values',
     changeKey: 'has no values',
     reportToBreakers: 'has no values',

@@ -17,7 +17,8 @@ export interface ChunkOptions<Payload = unknown> {
   readonly size: number;
   /**
    * How long a chunk that is not full waits for more jobs, counted from its first job. The wait uses no slot, and does
-   * not count towards the timeout. With `0`, a chunk takes the jobs that are due at that moment.
+   * not count towards the timeout. With `0`, a chunk takes the jobs that are due at that moment. So does a chunk that
+   * a limit keeps from growing.
    *
    * @defaultValue `'1s'`
    */
@@ -25,15 +26,25 @@ export interface ChunkOptions<Payload = unknown> {
   /**
    * Returns the key of a job. A chunk holds only jobs with the same key. If this function throws, only that job fails.
    *
+   * @param context - The value that the module option `context` has saved with the job, if any.
    * @defaultValue none: all jobs of the definition can share a chunk
    */
-  readonly key?: (payload: Payload) => ChunkKey;
+  key?(this: void, payload: Payload, context?: unknown): ChunkKey;
+  /**
+   * Retries failed jobs in smaller chunks, so that one bad job does not take the others to the dead letter. The first
+   * retry keeps `size`, later retries are smaller, and a job's last attempt runs alone. Each attempt counts as usual.
+   *
+   * @defaultValue `false`
+   */
+  readonly split?: boolean;
 }
 
 /** One job of a chunk. A handler with the option `chunk` receives an array of these items. */
 export interface ChunkItem<Payload = unknown> {
   /** The payload, as parsed by the schema of the definition. */
   readonly payload: Payload;
+  /** The value that the module option `context` has saved with this job, if any. */
+  readonly context?: unknown;
   /**
    * The context of this job alone. Steps and waits are rejected. `ctx.cancel` returns instead of throwing, so that the
    * handler can continue with the other jobs.
@@ -93,7 +104,8 @@ export type ChunkDecorator<Payload, Result> = <
 export interface ChunkSettings {
   readonly size: number;
   readonly waitMs: number;
-  readonly key: ((payload: unknown) => unknown) | undefined;
+  readonly key: ((payload: unknown, context?: unknown) => unknown) | undefined;
+  readonly split?: boolean | undefined;
 }
 
 const MAX_CHUNK_SIZE = 10_000;
@@ -106,10 +118,11 @@ const CHUNK_RULES = {
     (value): value is (payload: unknown) => unknown => typeof value === 'function',
     'a function of the payload, such as (payload) => payload.tenantId',
   ),
+  split: accept.flag,
 } satisfies RulesFor<ChunkOptions>;
 
 export function readChunk(input: Input): ChunkSettings {
-  const { size, wait, key } = input.fields(CHUNK_RULES, {
+  const { size, wait, key, split } = input.fields(CHUNK_RULES, {
     allowed: "an object such as { size: 100, wait: '1s' }",
     required: ['size'],
   });
@@ -118,5 +131,18 @@ export function readChunk(input: Input): ChunkSettings {
       'cannot be combined with transactional, because each job of a chunk has its own outcome. ' +
         'Remove transactional, and open a transaction inside the handler.',
     );
-  return { size, waitMs: wait ?? DEFAULT_WAIT_MS, key };
+  return { size, waitMs: wait ?? DEFAULT_WAIT_MS, key, split };
+}
+
+/**
+ * Returns the size of the largest chunk that a job may join after `failures` failed attempts. With `split`, the size
+ * falls evenly from the first retry to the last, and at least by half with each retry.
+ */
+export function chunkSizeFor({ size, split }: ChunkSettings, failures: number, maxRetries: number): number {
+  if (!split) return size;
+  if (failures >= maxRetries) return 1;
+  // A first failure is often a passing fault, which is no reason for many small calls.
+  if (failures <= 1) return size;
+  const divisor = Math.max(2, size ** (1 / (maxRetries - 1)));
+  return Math.max(1, Math.floor(size / divisor ** (failures - 1)));
 }

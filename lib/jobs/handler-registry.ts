@@ -57,6 +57,8 @@ export interface ChunkMember {
   readonly isFirst: boolean;
   /** Notes that the job was aborted. Returns true if it was the last job for which the method had to keep running. */
   noteAbort(): boolean;
+  /** Notes that the job has failed permanently. */
+  noteFailed?(): void;
 }
 
 /** An internal method of the job context, for the code that calls a handler through Nest's interceptors. */

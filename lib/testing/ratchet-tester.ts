@@ -210,6 +210,7 @@ export class RatchetTester {
       }
       const { fired, nextInMs = Infinity } = leftMs > 0 ? await this.#fireDueSchedules() : NOTHING;
       if (fired) continue;
+      await this.#runExclusive(() => chunks.checkLimits());
       const waitMs = Math.ceil(Math.min(started.nextDueInMs ?? Infinity, nextInMs, chunks.dueInMs));
       const chunk = waitMs > leftMs || chunks.dueInMs === 0 ? chunks.takeNext() : undefined;
       if (chunk) {

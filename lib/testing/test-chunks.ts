@@ -2,6 +2,7 @@
  * Gathers the chunks of one call of `runNext` or `drain`, by the same rules as a real node. Gathered jobs are claimed,
  * so none may be left here when that call returns.
  */
+import { endWaitsAtFullLimits } from '../worker/chunks/full-limits.js';
 import { hasChunk, type Chunk, Gathering, keyedOf } from '../worker/chunks/gathering.js';
 import type { HandlerRegistry } from '../jobs/handler-registry.js';
 import type { ClaimedJob } from '../store/queue/exchange.js';
@@ -14,13 +15,14 @@ export interface TestChunksParts {
   readonly handlers: HandlerRegistry;
   readonly source: JobSource;
   readonly clock: Clock;
+  readonly settings: { readonly maxRetries: number };
 }
 
 export class TestChunks {
   readonly #gathering: Gathering;
 
   constructor(private readonly parts: TestChunksParts) {
-    this.#gathering = new Gathering(parts.clock, () => undefined);
+    this.#gathering = new Gathering(parts.clock, parts.settings.maxRetries, () => undefined);
   }
 
   /** The milliseconds until the `wait` of the next chunk is over, or `Infinity` if no chunk is gathering. */
@@ -37,18 +39,23 @@ export class TestChunks {
   }
 
   /**
-   * Returns the ids of the waiting jobs that have the key of `chunk`, or `undefined` if every job of the handler fits.
+   * Returns the ids of the waiting jobs that have the key and size of `chunk`, or `undefined` if every job of the handler fits.
    * A job of another key must not be claimed, because releasing it again would count as an execution.
    */
-  async candidatesFor({ handler, key }: Chunk): Promise<string[] | undefined> {
-    if (!handler.chunk.key) return undefined;
+  async candidatesFor({ handler, key, size }: Chunk): Promise<string[] | undefined> {
+    if (!handler.chunk.key && !handler.chunk.split) return undefined;
     const ids: string[] = [];
     for (const job of await this.parts.source.jobs()) {
       if (job.name !== handler.definition.name || !isWaitingToRun(job)) continue;
       const keyed = await keyedOf(handler, job);
-      if (keyed && keyed.key === key) ids.push(job.id);
+      if (keyed && keyed.key === key && this.#gathering.sizeFor(handler, job) === size) ids.push(job.id);
     }
     return ids;
+  }
+
+  /** Ends the wait of the chunks that a limit keeps from growing. */
+  async checkLimits(): Promise<void> {
+    await endWaitsAtFullLimits(this.#gathering, this.parts.source.store.limits);
   }
 
   /** Removes and returns a chunk that needs no more jobs, such as a full chunk. */
@@ -73,7 +80,9 @@ export class TestChunks {
     return this.#gathering.takeJobs(which);
   }
 
-  #dueInMs({ handler, openedMs }: Chunk): number {
+  #dueInMs(chunk: Chunk): number {
+    const { handler, openedMs } = chunk;
+    if (this.#gathering.due.includes(chunk)) return 0;
     // As on a real node, jobs that already count against a rate limit do not wait.
     if (handler.definition.limits?.some(({ rateLimit }) => rateLimit)) return 0;
     return Math.max(0, openedMs + handler.chunk.waitMs - this.parts.clock.monotonicMs());

@@ -215,8 +215,8 @@ export class TestExecutions {
   }
 
   /** Calls the handler of a chunk immediately, and resolves when the outcomes of all its jobs are recorded. */
-  startChunk({ handler, jobs, isAlone }: Chunk): Promise<RanJob[]> {
-    const call = new ChunkCall(handler);
+  startChunk({ handler, jobs, size, isAlone }: Chunk): Promise<RanJob[]> {
+    const call = new ChunkCall(handler, size);
     const nowMs = this.parts.clock.monotonicMs();
     const ran = jobs.map(({ job, payload, sinceMs }) =>
       this.start(job, isAlone ? undefined : call.standInFor(job, payload), nowMs - sinceMs),

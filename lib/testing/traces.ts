@@ -91,6 +91,7 @@ export class Traces {
       list: 'only reads',
       keys: 'only reads',
       startableNames: 'only reads',
+      fullPermits: 'only reads',
     } satisfies Treatments<LimitStore, Unrecorded>);
   }
 

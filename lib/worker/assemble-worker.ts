@@ -281,7 +281,16 @@ function assembleRecording(
 
 /** Returns the parts that all buckets of the node share. */
 function bucketPartsOf(
-  { store: { queue }, settings, messages, clock, events, debug, tally, waker }: WorkerInput,
+  {
+    store: { queue, limits: limitStore },
+    settings,
+    messages,
+    clock,
+    events,
+    debug,
+    tally,
+    waker,
+  }: WorkerInput,
   { runnable, chunkHandlers, lanes, logger, faults }: NodePlan,
   { claimer, limits, suspects }: Claiming,
   { recorder, lateOutcomes }: Recording,
@@ -301,7 +310,10 @@ function bucketPartsOf(
     recorder,
     running: { clock, events, executor, suspects, limits, lateOutcomes, tally, waker },
     cursors: { clock, events, debug, logger, faults, queue, runnable, passedOver: new Throttle() },
-    chunks: chunkHandlers.size > 0 ? { clock, settings, queue, limits, chunkHandlers } : undefined,
+    chunks:
+      chunkHandlers.size > 0
+        ? { clock, faults, settings, queue, limits, limitStore, chunkHandlers }
+        : undefined,
   };
 }
 

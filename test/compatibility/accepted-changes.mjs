@@ -5,7 +5,21 @@
  */
 
 /** @type {import('../../tools/api-changes.mjs').AcceptedChange[]} */
-const SINCE_0_2_0 = [];
+const SINCE_0_2_0 = [
+  {
+    declaration: 'createChunk',
+    was: "'batches'>): TestChunk<Payload>",
+    now: "'batches'> & { readonly context?: unknown; }): TestChunk<Payload>",
+    reason: 'The options gain an optional field.',
+  },
+  {
+    declaration: 'ChunkOptions',
+    was: 'readonly key?: (payload: Payload) => ChunkKey;',
+    now: 'key?(this: void, payload: Payload, context?: unknown): ChunkKey;',
+    reason:
+      'The function gains an optional parameter. As a method, it lets an app give that parameter a type.',
+  },
+];
 
 /** @type {import('../../tools/api-changes.mjs').AcceptedChange[]} */
 const SINCE_0_1_0 = [

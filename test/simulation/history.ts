@@ -24,6 +24,8 @@ export interface Call extends Span {
   /** The calls of one chunk have the same number. Every other call has its own. */
   readonly slot: number;
   readonly isPayloadIntact: boolean;
+  /** The job's failures before this call. */
+  readonly failures: number;
   readonly tenant: string | undefined;
   end?: 'returned' | 'threw' | 'snoozed' | 'canceled' | 'suspended' | 'killed';
   error?: { readonly name: string; readonly code: string | undefined; readonly message: string };

@@ -29,7 +29,7 @@ import { type JobMark, markMethod } from './marks.js';
  * ```ts
  * @Injectable()
  * export class SearchJobs {
- *   @Job(IndexProduct, { chunk: { size: 100, wait: '1s' } })
+ *   @Job(IndexProduct, { chunk: { size: 100, wait: '1s', split: true } })
  *   async index(items: ChunkItem<PayloadOf<typeof IndexProduct>>[]) {
  *     await this.search.indexAll(items.map(({ payload }) => payload));
  *   }

@@ -7,7 +7,7 @@ import type { RegisteredHandler } from '../../jobs/handler-registry.js';
 import type { JobDefinition } from '../../jobs/job-definition.js';
 import { areSameLimit, type BreakerNumbers, type LimitDefinition } from '../../jobs/limits.js';
 import type { PriorityRank } from '../../jobs/priority.js';
-import { sharedKeysOf } from '../../jobs/permits.js';
+import { sharedKeysOf, type Turn } from '../../jobs/permits.js';
 import type { ClaimedJob, ClaimRef, HandlerFilter, StreamPlace } from '../queue/exchange.js';
 import type { BucketRef } from '../nodes/membership.js';
 
@@ -145,6 +145,9 @@ export interface AdmissionAnswer {
   readonly pendingInMs: number | undefined;
 }
 
+/** A permit that a job holds. `concurrency` is the value that the code of the job's node declares for the limit. */
+export type HeldPermit = Turn & Pick<LimitNumbers, 'concurrency'>;
+
 /** The current usage of a limit, or of one of its keys. */
 export interface LimitUse {
   /**
@@ -251,6 +254,11 @@ export abstract class LimitStore {
   startableNames(_lane: string): Promise<readonly string[]> {
     return Promise.resolve([]);
   }
+  /**
+   * Returns those of the permits whose key has used up its concurrency, taking account of values that were set at run
+   * time. A chunk that holds such a permit stops waiting. Without this method, a node counts only its waiting chunks.
+   */
+  fullPermits?(permits: readonly HeldPermit[]): Promise<readonly HeldPermit[]>;
   /** Applies a change to a declared limit. Returns `false` if the limit was already in that state. */
   abstract change(name: string, change: LimitChange): Promise<boolean>;
   /**

@@ -7,7 +7,7 @@
  */
 import { claimOrder, type PriorityRank } from '../../jobs/priority.js';
 import { holdKeyOf, LOOP_EXECUTIONS, type Permit } from '../../jobs/permits.js';
-import type { AdmissionRequest, LimitNumbers } from '../limits/limit-store.js';
+import type { AdmissionRequest, DeclaredLimit, HeldPermit, LimitNumbers } from '../limits/limit-store.js';
 
 /**
  * A claimed job counts against a rate limit for the length of the limit's window. This extra time is added as long as
@@ -79,6 +79,15 @@ export function quotasOf(permit: Permit, state: LimitKeyState, nowMs: number): Q
   // A job in a node's buffer would still start after the breaker has opened.
   if (breaker) add('breaker', breaker.key, { capacity: breaker.capacity, needsSlot: true });
   return quotas;
+}
+
+/** True if the key of the permit has used up its concurrency. `quotasUnder` lists the quotas of that permit. */
+export function isFull(
+  { limit: name, concurrency }: HeldPermit,
+  quotasUnder: (limit: DeclaredLimit) => Quota[],
+): boolean {
+  const quotas = quotasUnder({ name, concurrency, keyed: { concurrency: true, rateLimit: true }, jobs: [] });
+  return quotas.some(({ kind, capacity }) => kind === 'concurrency' && capacity === 0);
 }
 
 /** Returns how many starts a rate allows now. If it allows none, the result also says when to try again. */

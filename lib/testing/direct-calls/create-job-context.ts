@@ -95,16 +95,25 @@ export function createJobContext(first?: object, second?: object): TestJobContex
 export function createChunk<Payload>(
   definition: DefinitionOf<Payload>,
   payloads: readonly NoInfer<Payload>[],
-  options?: Omit<TestContextOptions, 'jobId' | 'payload' | 'transaction' | 'steps' | 'signals' | 'batches'>,
+  options?: Omit<
+    TestContextOptions,
+    'jobId' | 'payload' | 'transaction' | 'steps' | 'signals' | 'batches'
+  > & {
+    /** The saved `context` of each item. */
+    readonly context?: unknown;
+  },
 ): TestChunk<Payload> {
   readArgument('createChunk', 'definition', definition, accept.when(isDefinition, 'a job definition'));
   readArgument('createChunk', 'payloads', payloads, accept.when(Array.isArray, 'an array'));
-  const shared = readOptions('createChunk', options);
+  const { context, ...shared } = readArgument('createChunk', 'options', options, (input) =>
+    input.orEmpty().fields({ ...OPTION_RULES, context: accept.anything }),
+  );
   const chunk = new DirectContext(definition, shared);
   const items = payloads.map((payload) => {
     const errors: unknown[] = [];
     return {
       payload,
+      context,
       ctx: new DirectContext(definition, { ...shared, payload, signal: chunk.signal }, true),
       fail: (error: unknown) => void errors.push(error),
       get error() {

@@ -156,14 +156,14 @@ export class RunningJobs implements ExecutionListener {
   }
 
   /** Takes one slot, starts an execution for each job of the chunk, and calls the handler once for all of them. */
-  startChunk({ handler, jobs, isAlone }: Chunk, hooks: JobContextHooks | undefined): void {
+  startChunk({ handler, jobs, size, isAlone }: Chunk, hooks: JobContextHooks | undefined): void {
     const { executor, events, clock, tally } = this.parts;
     const nowMs = clock.monotonicMs();
     if (isAlone) {
       for (const { job, sinceMs } of jobs) this.start(job, nowMs - sinceMs);
       return;
     }
-    const call = new ChunkCall(handler);
+    const call = new ChunkCall(handler, size);
     const executions = new Set<Execution>();
     this.slots.take();
     const prepared = jobs.map(({ job, payload, sinceMs }) => {

@@ -6,6 +6,8 @@
  */
 import { types } from 'node:util';
 import type { WorkerSettings } from '../../settings/worker-settings.js';
+import type { FaultLog } from '../../store/faults/fault-log.js';
+import type { LimitStore } from '../../store/limits/limit-store.js';
 import type { ClaimedJob, ClaimRef } from '../../store/queue/exchange.js';
 import type { JobQueue } from '../../store/queue/job-queue.js';
 import { Alarm, type Clock, inOwnContext } from '../../support/timing/clock.js';
@@ -14,6 +16,7 @@ import type { Admissions } from '../claiming/poll.js';
 import type { NodeLimits } from '../limits/node-limits.js';
 import type { RunningJobs } from '../buckets/running.js';
 import { type BucketSlots, Suspects } from '../buckets/slots.js';
+import { endWaitsAtFullLimits } from './full-limits.js';
 import { type Chunk, Gathering, type HandlerWithChunk, type Keyed, keyedOf } from './gathering.js';
 
 /**
@@ -23,6 +26,8 @@ import { type Chunk, Gathering, type HandlerWithChunk, type Keyed, keyedOf } fro
 const TRUSTED_MS = 250;
 /** Messages that jobs may have been paused cause at most one check of all gathered jobs in this time. */
 const BETWEEN_CHECKS_MS = 100;
+/** If the limits of all waiting chunks had room, the store is not asked about them again for this long. */
+const BETWEEN_LIMIT_CHECKS_MS = 100;
 /**
  * A job with a rate limit is released if it cannot start within this time. The database counts the claim against the
  * rate for the limit's window plus 5 s, so a later start could exceed the rate.
@@ -31,9 +36,11 @@ const MAX_RATE_DELAY_MS = 4_000;
 
 export interface BucketChunksParts {
   readonly clock: Clock;
-  readonly settings: Pick<WorkerSettings, 'maxCrashRedeliveries' | 'context'>;
+  readonly faults: Pick<FaultLog, 'failed'>;
+  readonly settings: Pick<WorkerSettings, 'maxRetries' | 'maxCrashRedeliveries' | 'context'>;
   readonly queue: Pick<JobQueue, 'features'>;
   readonly limits: Pick<NodeLimits, 'mayAdmit'>;
+  readonly limitStore: Pick<LimitStore, 'fullPermits'> | undefined;
   readonly chunkHandlers: ReadonlyMap<string, HandlerWithChunk>;
 }
 
@@ -74,6 +81,10 @@ export class BucketChunks {
   /** The handlers for which a fill is likely to find jobs, each with true if its latest job had limits. */
   readonly #promising = new Map<HandlerWithChunk, boolean>();
   readonly #checkAlarm: Alarm;
+  readonly #limitsAlarm: Alarm;
+  /** When the store may next be asked whether limits are full. `Infinity` while it is being asked. */
+  #nextLimitCheckMs = -Infinity;
+  #needsLimitCheck = false;
   #hasHadTurn = false;
   #checkedMs = -Infinity;
   #checkRequestedAtMs = -Infinity;
@@ -84,8 +95,9 @@ export class BucketChunks {
     private readonly parts: BucketChunksParts,
     private readonly bucket: ChunksOwner,
   ) {
-    this.#gathering = new Gathering(parts.clock, () => bucket.changed());
+    this.#gathering = new Gathering(parts.clock, parts.settings.maxRetries, () => bucket.changed());
     this.#checkAlarm = new Alarm(parts.clock, { background: true });
+    this.#limitsAlarm = new Alarm(parts.clock, { background: true });
   }
 
   get size(): number {
@@ -136,6 +148,7 @@ export class BucketChunks {
     const countsAgainstRate = this.bucket.admissions.isUnconfirmed(job.id);
     const add = (keyed: Keyed | undefined): void => {
       const chunk = this.#gathering.add(handler, job, keyed, sinceMs);
+      if (hasPermits) this.#requestLimitCheck();
       if (!countsAgainstRate || chunk.countsAgainstRate) return;
       chunk.countsAgainstRate = true;
       this.#gathering.hurry(chunk);
@@ -163,6 +176,8 @@ export class BucketChunks {
   /** Notes that the buffer or an ordinary claim has had the chance to use a slot. */
   endTurnOfOthers(): void {
     this.#hasHadTurn = false;
+    // Another job may have taken a last permit, here or on a node that got the same wakeup.
+    if (this.#gathering.size > 0) this.#requestLimitCheck();
   }
 
   /** Starts due chunks in the free slots, unless it is the turn of the lane's other jobs. */
@@ -222,6 +237,28 @@ export class BucketChunks {
     const ids = new Set(gone);
     this.#checkedMs = nowMs;
     return ids.size === 0 ? [] : this.takeAll(({ id }) => ids.has(id));
+  }
+
+  #requestLimitCheck(): void {
+    this.#needsLimitCheck = true;
+    const inMs = Math.max(0, this.#nextLimitCheckMs - this.parts.clock.monotonicMs());
+    this.#limitsAlarm.setIfSooner(inMs, () => void this.#checkLimits());
+  }
+
+  /** Never rejects. After a failure, the bucket's next claim requests another check. */
+  async #checkLimits(): Promise<void> {
+    const { limitStore, faults, clock } = this.parts;
+    this.#needsLimitCheck = false;
+    if (![...this.#gathering.waiting].some(hasPermits)) return;
+    this.#nextLimitCheckMs = Infinity;
+    const isAnyFull = await endWaitsAtFullLimits(this.#gathering, limitStore).catch((error: unknown) => {
+      if (this.size > 0) faults.failed('check of full limits', error);
+      return false;
+    });
+    this.#nextLimitCheckMs = clock.monotonicMs() + (isAnyFull ? 0 : BETWEEN_LIMIT_CHECKS_MS);
+    if (isAnyFull) this.bucket.changed();
+    // The assertion keeps TypeScript from assuming that nothing has changed the value during the request.
+    if (this.#needsLimitCheck as boolean) this.#requestLimitCheck();
   }
 
   get #canCheck(): boolean {

@@ -3,16 +3,16 @@
  * stand-in that joins the call. So timeouts, retries, cancels and the fence work as for any other job.
  * `RunningJobs` and the test kit start the call. No job may get its outcome before the handler has ended.
  */
+import { propertyOf } from '../../errors/describe-error.js';
 import { counted } from '../../errors/wording.js';
 import type { ChunkItem } from '../../jobs/chunks.js';
 import type { ChunkHandler, RegisteredHandler } from '../../jobs/handler-registry.js';
 import type { JobContext } from '../../jobs/job-definition.js';
-import { extrasOf } from '../../jobs/job-extras.js';
 import type { JobContextHooks } from '../../jobs/job-hooks.js';
 import type { ClaimedJob } from '../../store/queue/exchange.js';
 import { Throttle } from '../../support/logging/throttle.js';
-import { runInJob } from '../execution/context.js';
-import { runInSavedContext } from '../execution/hooks.js';
+import { ExecutionContext, runInJob } from '../execution/context.js';
+import { copyOf, runInSavedContext } from '../execution/hooks.js';
 import { ExecutionLog } from '../execution/outcome.js';
 import { sharedPart, WholeChunkContext } from './chunk-context.js';
 import { chunkKeyOf, type HandlerWithChunk } from './gathering.js';
@@ -25,34 +25,41 @@ interface Participant {
   failure: { readonly error: unknown } | undefined;
 }
 
-const resultWarnings = new Throttle();
+/** The warnings that each handler has logged. */
+const warnings = new WeakMap<ChunkHandler, Throttle>();
 
 export class ChunkCall {
   readonly #participants: Participant[] = [];
-  /** The contexts that were saved with the participants' jobs. */
-  readonly #saved: unknown[] = [];
   /** The participants' jobs that have not been aborted. */
   readonly #wanted = new Set<ClaimedJob>();
   #standIns = 0;
   #hasEnded = false;
+  #hasExplainedFailure = false;
 
-  constructor(private readonly handler: HandlerWithChunk) {}
+  /** @param size - How many jobs the chunk could have had. `split` lowers this number. */
+  constructor(
+    private readonly handler: HandlerWithChunk,
+    private readonly size = handler.chunk.size,
+  ) {}
 
   /** Returns the handler for the execution of one job. A job whose execution never invokes it is left out. */
   standInFor(job: ClaimedJob, payload: unknown): RegisteredHandler {
     const { definition, owner, chunk } = this.handler;
     let wasLast = false;
     const noteAbort = (): boolean => (wasLast ||= this.#wanted.delete(job) && this.#wanted.size === 0);
+    let participant: Participant | undefined;
+    const noteFailed = (): void => participant && this.#explainFailure(participant);
     this.#standIns += 1;
     return {
       definition,
       owner,
       chunk,
-      member: { payload, isFirst: this.#standIns === 1, noteAbort },
+      member: { payload, isFirst: this.#standIns === 1, noteAbort, noteFailed },
       invoke: (_, context) => {
         this.#wanted.add(job);
-        this.#saved.push(extrasOf(job.metadata)?.context);
-        return this.join(payload, context);
+        const outcome = this.join(payload, context);
+        participant = this.#participants.at(-1);
+        return outcome;
       },
     };
   }
@@ -64,23 +71,25 @@ export class ChunkCall {
         if (!this.#hasEnded) participant.failure ??= { error: error ?? new Error(NO_ERROR) };
         else logOf(ctx).warn(LATE_FAIL);
       };
-      const participant: Participant = { item: { payload, ctx, fail }, resolve, reject, failure: undefined };
+      const item = { payload, ctx, fail, context: copyOf(ExecutionContext.savedWith(ctx)) };
+      const participant: Participant = { item, resolve, reject, failure: undefined };
       this.#participants.push(participant);
     });
   }
 
   /**
    * Calls the handler for the jobs that have joined, in a new async context. `context.run` restores only what was
-   * saved with all of them, so that no job runs as another job's tenant.
+   * saved with all of them, so that no job runs as another job's tenant. `run` is called even if that is nothing, because
+   * it may hold a check of the app.
    *
    * @param onCalled - Is told at least once that the handler has been called, or will never be called.
    */
   start(hooks: JobContextHooks | undefined, onCalled = (): void => undefined): void {
     if (this.#participants.length === 0) return onCalled();
     const context = this.#newContext();
-    const saved = hooks && sharedPart(this.#saved);
-    // If no job has a saved context, `run` is called with `undefined`, as it is for a single job.
-    const isRestored = hooks && (saved !== undefined || this.#saved.every((one) => one === undefined));
+    const saved = hooks && sharedPart(this.#participants.map(({ item }) => item.context));
+    if (this.size < this.handler.chunk.size && context.failures === 0)
+      this.#warnOnce(context, 'retries', NO_RETRIES);
     const around = (call: () => unknown): unknown => {
       const callAndTell = (): unknown => {
         try {
@@ -89,7 +98,7 @@ export class ChunkCall {
           onCalled();
         }
       };
-      return isRestored ? runInSavedContext(hooks, saved, context, callAndTell) : callAndTell();
+      return hooks ? runInSavedContext(hooks, saved, context, callAndTell) : callAndTell();
     };
     void runInJob(context, () => this.#run(context, around).then(onCalled));
   }
@@ -133,22 +142,76 @@ export class ChunkCall {
   ): Map<unknown, unknown> | undefined {
     if (returned === undefined) return undefined;
     const { length } = this.#participants;
-    if (Array.isArray(returned) && returned.length === length) {
-      const inOrder = items.length === length ? items : this.#participants.map(({ item }) => item);
-      return new Map(inOrder.map((item, index) => [item, returned[index]]));
-    }
-    const { owner, definition } = this.handler;
-    if (definition.history !== 'drop' && resultWarnings.allows(owner)) {
-      const what = Array.isArray(returned) ? `an array of ${counted(returned.length, 'value')}` : 'one value';
-      logOf(context).warn(
-        `${owner} returned ${what} for a chunk of ${counted(length, 'job')}, so the jobs succeed without a result. ` +
-          'Return an array with one result for each item, or return nothing. This warning is logged only once.',
-      );
-    }
+    const inOrder = items.length === length ? items : this.#participants.map(({ item }) => item);
+    const isComplete = Array.isArray(returned) && returned.length === length;
+    if (Array.isArray(returned)) this.#warnOfRejections(returned, isComplete ? inOrder : [], context);
+    if (isComplete) return new Map(inOrder.map((item, index) => [item, returned[index]]));
+    if (this.handler.definition.history === 'drop') return undefined;
+    const what = Array.isArray(returned) ? `an array of ${counted(returned.length, 'value')}` : 'one value';
+    this.#warnOnce(
+      context,
+      'results',
+      `returned ${what} for a chunk of ${counted(length, 'job')}, so the jobs succeed without a result. ` +
+        'Return an array with one result for each item, or return nothing.',
+    );
     return undefined;
+  }
+
+  /**
+   * Warns of the rejections in a result of `Promise.allSettled`, unless the handler has also passed them to `fail`.
+   *
+   * @param items - The item of each value, as far as that is known.
+   */
+  #warnOfRejections(returned: readonly unknown[], items: readonly ChunkItem[], context: JobContext): void {
+    const failed = new Set<unknown>(
+      this.#participants.flatMap(({ item, failure }) => (failure ? [item, failure.error] : [])),
+    );
+    const rejected = returned.filter(
+      (value, index) =>
+        propertyOf(value, 'status') === 'rejected' &&
+        Object.hasOwn(value as object, 'reason') &&
+        !failed.has(items[index]) &&
+        !failed.has(propertyOf(value, 'reason')),
+    );
+    if (rejected.length === 0) return;
+    this.#warnOnce(
+      context,
+      'rejections',
+      `returned the results of Promise.allSettled with ${counted(rejected.length, 'rejected promise')}. ` +
+        'A returned value never fails a job, so those jobs are recorded as succeeded and are not retried. ' +
+        'Call fail() on each item that was rejected, as in save(item.payload).catch(item.fail).',
+    );
+  }
+
+  /** Says how to save the good jobs, if a job has failed permanently by an error of the whole call. */
+  #explainFailure({ item, failure }: Participant): void {
+    const all = this.#participants;
+    if (this.#hasExplainedFailure || all.length === 1) return;
+    if (failure && all.some((other) => other.failure?.error !== failure.error)) return;
+    this.#hasExplainedFailure = true;
+    const { owner, chunk } = this.handler;
+    const fix = chunk.split
+      ? 'An error that is not retried cannot split the chunk, so call fail() on the bad item instead of throwing.'
+      : 'To fail only that job, call fail() on its item, or set split: true in the option chunk, ' +
+        'which retries in smaller chunks.';
+    logOf(item.ctx).warn(
+      `${owner} failed for a whole chunk of ${all.length} jobs, and the jobs that are not retried fail permanently. ` +
+        `One bad job may be the cause. ${fix}`,
+    );
+  }
+
+  /** @param problem - Completes a sentence that begins with the name of the handler. */
+  #warnOnce(context: JobContext, kind: string, problem: string): void {
+    const { owner, chunk } = this.handler;
+    const logged = warnings.get(chunk) ?? new Throttle();
+    warnings.set(chunk, logged);
+    if (logged.allows(kind)) logOf(context).warn(`${owner} ${problem} This warning is logged only once.`);
   }
 }
 
+const NO_RETRIES =
+  'runs this job alone, because the job has no retries, and chunk.split runs a last attempt alone. ' +
+  'To run such jobs in chunks, allow a retry or remove split.';
 const NO_ERROR = 'The handler called fail() without an error.';
 const LATE_FAIL =
   'fail() has no effect, because it was called after the handler of the chunk had ended. ' +
@@ -167,7 +230,7 @@ export function withChunks<Handler extends RegisteredHandler>(plain: Handler, ch
     ...plain,
     chunk,
     invoke: (payload: unknown, context: JobContext) => {
-      chunkKeyOf(plain.definition.name, chunk, payload);
+      chunkKeyOf(plain.definition.name, chunk, payload, ExecutionContext.savedWith(context));
       const call = new ChunkCall(handler);
       const outcome = call.join(payload, context);
       call.startAlone();

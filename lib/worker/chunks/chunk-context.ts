@@ -144,15 +144,16 @@ export class WholeChunkContext extends JobContext implements ChunkContext {
 
 /**
  * Returns what all of the values have in common, or `undefined` if that is nothing. For plain objects, these are the
- * fields that are equal in all of them, at any depth.
+ * top-level fields that are equal in all of them. A part of a field would be a value that no job has, such as a tenant
+ * without its id.
  */
 export function sharedPart(values: readonly unknown[]): unknown {
   const [first] = values;
   if (values.every((value) => isDeepStrictEqual(value, first))) return first;
   if (!values.every(isRecord)) return undefined;
-  const fields = Object.keys(first as object)
-    .map((key) => [key, sharedPart(values.map((value) => value[key]))] as const)
-    .filter(([, value]) => value !== undefined);
+  const fields = Object.entries(first as object).filter(
+    ([key, field]) => field !== undefined && values.every((value) => isDeepStrictEqual(value[key], field)),
+  );
   return fields.length > 0 ? Object.fromEntries(fields) : undefined;
 }
 

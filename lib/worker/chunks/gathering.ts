@@ -4,11 +4,15 @@
  */
 import { types } from 'node:util';
 import { describeError } from '../../errors/describe-error.js';
-import type { ChunkSettings } from '../../jobs/chunks.js';
+import { type ChunkSettings, chunkSizeFor } from '../../jobs/chunks.js';
 import type { ChunkHandler, RegisteredHandler } from '../../jobs/handler-registry.js';
+import { extrasOf } from '../../jobs/job-extras.js';
+import { DEBOUNCE_SUFFIX } from '../../jobs/job-rules.js';
+import { keyText } from '../../jobs/limits.js';
 import { decodePayload, decodePayloadNow } from '../../jobs/payload-codec.js';
 import type { ClaimedJob } from '../../store/queue/exchange.js';
 import { Alarm, type Clock, inTime, realTime } from '../../support/timing/clock.js';
+import { copyOf } from '../execution/hooks.js';
 import { timeToExpiryMs } from '../execution/stored-extras.js';
 import { InvalidChunkKeyError } from './errors.js';
 
@@ -54,6 +58,8 @@ export interface GatheredJob {
 export interface Chunk {
   readonly handler: HandlerWithChunk;
   readonly key: unknown;
+  /** The number of jobs that makes the chunk full. With `split`, retries gather apart in smaller chunks. */
+  readonly size: number;
   /**
    * True if the chunk's only job has no valid payload or key. That job is run like a job without chunks, and its own
    * execution then reports the error.
@@ -67,16 +73,16 @@ export interface Chunk {
   countsAgainstRate: boolean;
 }
 
-/** The chunks of one handler. `open` has those that still take jobs, by key. */
+/** The chunks of one handler. `open` has those that still take jobs, by key and size. */
 interface HandlerChunks {
-  readonly open: Map<unknown, Chunk>;
+  readonly open: Map<string, Chunk>;
   jobs: number;
   bytes: number;
 }
 
 /**
- * A chunk is *open* until it is full or taken. It is *due* once it is full, its `wait` is over, or too many jobs are
- * gathered. A due chunk that is not full stays open while it waits for a slot.
+ * A chunk is *open* until it is full or taken. It is *due* once it is full, its `wait` is over, it cannot grow, or too
+ * many jobs are gathered. A due chunk that is not full stays open while it waits for a slot.
  */
 export class Gathering {
   readonly #byHandler = new Map<string, HandlerChunks>();
@@ -88,9 +94,13 @@ export class Gathering {
   readonly #earlierWaitEndsMs = new Map<string, number>();
   #size = 0;
 
-  /** @param onDue - Called when the `wait` of a chunk is over. */
+  /**
+   * @param maxRetries - The module's setting, for jobs that have no other.
+   * @param onDue - Called when the `wait` of a chunk is over.
+   */
   constructor(
     private readonly clock: Clock,
+    private readonly maxRetries: number,
     private readonly onDue: () => void,
   ) {}
 
@@ -103,6 +113,10 @@ export class Gathering {
     return this.#due;
   }
 
+  get waiting(): Iterable<Chunk> {
+    return this.#waiting.keys();
+  }
+
   chunks(): Chunk[] {
     return [...this.#due, ...this.#waiting.keys()];
   }
@@ -110,37 +124,48 @@ export class Gathering {
   /** Adds a job to the open chunk of its key, and returns that chunk. Without `keyed`, the job will run alone. */
   add(handler: HandlerWithChunk, job: ClaimedJob, keyed: Keyed | undefined, sinceMs: number): Chunk {
     const own = this.#chunksOf(handler);
-    const chunk = (keyed && own.open.get(keyed.key)) ?? this.#open(handler, keyed);
+    const size = this.sizeFor(handler, job);
+    const chunk = (keyed && own.open.get(idOf({ key: keyed.key, size }))) ?? this.#open(handler, keyed, size);
     const bytes = (JSON.stringify(job.payload) as string | undefined)?.length ?? 0;
     chunk.jobs.push({ job, payload: keyed?.payload, bytes, sinceMs });
     own.jobs += 1;
     own.bytes += bytes;
     this.#size += 1;
-    if (chunk.isAlone || chunk.jobs.length >= handler.chunk.size) {
+    if (chunk.isAlone || chunk.jobs.length >= size) {
       chunk.isComplete = true;
       this.#close(chunk);
-      this.#markDue(chunk);
-    } else if (handler.chunk.waitMs === 0) this.#markDue(chunk);
+      this.markDue(chunk);
+    } else if (handler.chunk.waitMs === 0 || keepsOthersOut(job, chunk)) this.markDue(chunk);
     else this.#shortenWait(chunk, job, sinceMs);
     this.#makeRoom(handler);
     return chunk;
+  }
+
+  /** Returns the size of the chunks that the job may join. */
+  sizeFor({ chunk, definition }: HandlerWithChunk, job: Pick<ClaimedJob, 'failures' | 'maxRetries'>): number {
+    return chunkSizeFor(chunk, job.failures, job.maxRetries ?? definition.maxRetries ?? this.maxRetries);
   }
 
   /** Returns how many more jobs the open chunks of a handler can take. */
   missing(handler: HandlerWithChunk): number {
     let missing = 0;
     const room = Math.max(0, this.#roomOf(handler));
-    for (const { jobs } of this.#chunksOf(handler).open.values()) {
-      missing += handler.chunk.size - jobs.length;
+    for (const { jobs, size } of this.#chunksOf(handler).open.values()) {
+      missing += size - jobs.length;
       if (missing >= room) return room;
     }
     return missing;
   }
 
+  /** Ends the wait of a chunk. Does nothing if the chunk is already due, or was taken. */
+  markDue(chunk: Chunk): void {
+    if (this.#stopWaiting(chunk)) this.#due.push(chunk);
+  }
+
   /** Makes a chunk due now, before all other chunks. */
   hurry(chunk: Chunk): void {
     if (this.#due[0] === chunk) return;
-    this.#markDue(chunk);
+    this.markDue(chunk);
     this.#due = [chunk, ...this.#due.filter((other) => other !== chunk)];
   }
 
@@ -172,10 +197,11 @@ export class Gathering {
     return own;
   }
 
-  #open(handler: HandlerWithChunk, keyed: Keyed | undefined): Chunk {
+  #open(handler: HandlerWithChunk, keyed: Keyed | undefined, size: number): Chunk {
     const chunk: Chunk = {
       handler,
       key: keyed?.key,
+      size,
       isAlone: !keyed,
       openedMs: this.clock.monotonicMs(),
       jobs: [],
@@ -184,7 +210,7 @@ export class Gathering {
     };
     const alarm = new Alarm(this.clock, { background: true });
     this.#waiting.set(chunk, alarm);
-    if (keyed) this.#chunksOf(handler).open.set(keyed.key, chunk);
+    if (keyed) this.#chunksOf(handler).open.set(idOf(chunk), chunk);
     alarm.set(handler.chunk.waitMs, () => this.#endWait(chunk));
     return chunk;
   }
@@ -208,7 +234,7 @@ export class Gathering {
   }
 
   #endWait(chunk: Chunk): void {
-    this.#markDue(chunk);
+    this.markDue(chunk);
     this.onDue();
   }
 
@@ -226,12 +252,8 @@ export class Gathering {
       if (left <= 0) return;
       left -= chunk.jobs.length;
       chunk.isComplete = true;
-      this.#markDue(chunk);
+      this.markDue(chunk);
     }
-  }
-
-  #markDue(chunk: Chunk): void {
-    if (this.#stopWaiting(chunk)) this.#due.push(chunk);
   }
 
   #stopWaiting(chunk: Chunk): boolean {
@@ -241,7 +263,7 @@ export class Gathering {
 
   #close(chunk: Chunk): void {
     const { open } = this.#chunksOf(chunk.handler);
-    if (open.get(chunk.key) === chunk) open.delete(chunk.key);
+    if (open.get(idOf(chunk)) === chunk) open.delete(idOf(chunk));
   }
 
   #remove(chunk: Chunk): void {
@@ -257,19 +279,39 @@ export class Gathering {
   }
 }
 
+function idOf({ key, size }: Pick<Chunk, 'key' | 'size'>): string {
+  return `${size} ${typeof key} ${String(key)}`;
+}
+
+/**
+ * True if the job keeps further jobs from being claimed, as the trial of a breaker does. A debounced job only keeps out
+ * the jobs of its own debounce key, which matters if all jobs of the chunk have that key.
+ */
+function keepsOthersOut({ isTrial, turns = [] }: ClaimedJob, chunk: Chunk): boolean {
+  if (isTrial) return true;
+  return turns.some(
+    ({ limit, key }) => limit.endsWith(DEBOUNCE_SUFFIX) && ['', keyText(chunk.key)].includes(key),
+  );
+}
+
 /**
  * Decodes a job's payload and computes its key. The result is `undefined` if either fails, and is a promise only if the
  * schema is asynchronous or the payload has an older version. Never throws or rejects.
  */
 export function keyedOf(
   { definition, chunk }: HandlerWithChunk,
-  { payload, version, unreadable }: Pick<ClaimedJob, 'payload' | 'version' | 'unreadable'>,
+  {
+    payload,
+    version,
+    metadata,
+    unreadable,
+  }: Pick<ClaimedJob, 'payload' | 'version' | 'metadata' | 'unreadable'>,
 ): Keyed | undefined | Promise<Keyed | undefined> {
   // Only a job with recorded steps has a higher version than its handler.
   if (version > definition.version || unreadable) return undefined;
   const withKey = (decoded: unknown): Keyed => ({
     payload: decoded,
-    key: chunkKeyOf(definition.name, chunk, decoded),
+    key: chunkKeyOf(definition.name, chunk, decoded, extrasOf(metadata)?.context),
   });
   try {
     const isCurrent = version === definition.version;
@@ -290,10 +332,15 @@ export function keyedOf(
  *
  * @throws InvalidChunkKeyError
  */
-export function chunkKeyOf(jobName: string, { key: keyOf }: ChunkSettings, payload: unknown): unknown {
+export function chunkKeyOf(
+  jobName: string,
+  { key: keyOf }: ChunkSettings,
+  payload: unknown,
+  saved: unknown,
+): unknown {
   let key: unknown;
   try {
-    key = keyOf?.(payload);
+    key = keyOf?.(payload, copyOf(saved));
   } catch (cause) {
     throw new InvalidChunkKeyError(jobName, `threw an error: ${describeError(cause).message}`, { cause });
   }

@@ -450,6 +450,11 @@ export class ExecutionContext
     return await this.#parts.children.enqueueChild(this.parent(), definition, payload, options);
   }
 
+  /** Returns the value that the module option `context` has saved with the job of `ctx`. */
+  static savedWith(ctx: JobContext): unknown {
+    return #job in ctx ? extrasOf(ctx.#job.metadata)?.context : undefined;
+  }
+
   /**
    * Returns this job's claim, which the store checks before it saves a child job. Inside a transactional step, the
    * result includes the step's transaction.

@@ -552,6 +552,7 @@ export class Execution {
     this.#breakers?.ended(settlement);
     // A cancel is an expected end, so its reason does not mark the span as failed.
     this.#trace?.end(outcomeOf(settlement), settlement.steps === 'canceled' ? undefined : settlement.error);
+    if (this.handler.member && outcomeOf(settlement) === 'failed') this.handler.member.noteFailed?.();
     this.listener.decided(this, this.#withLastProgress(settlement));
   }
 

@@ -169,7 +169,7 @@ export async function runInSavedContext(
 
 const ignore = (): void => undefined;
 
-function copyOf(value: unknown): unknown {
+export function copyOf(value: unknown): unknown {
   return value === undefined ? undefined : JSON.parse(JSON.stringify(value));
 }
 

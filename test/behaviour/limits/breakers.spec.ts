@@ -11,6 +11,7 @@ import {
   UnrecoverableError,
 } from 'nestjs-ratchet';
 import { TRIAL_REPORT_MS } from '../../../lib/store/rules/breaker.js';
+import { z } from 'zod';
 import { chunkHandler, type Row, rows } from '../handlers/chunk-handler.js';
 import { HandlerApps } from '../../support/handler-app.js';
 import { StoreKit } from '../../support/store-kit.js';
@@ -181,11 +182,20 @@ describe('a circuit breaker on a real node', () => {
   it.each(['released', 'canceled'])(
     'starts the next trial at once if a trial is %s before it starts',
     async (how) => {
-      const Save = defineJob<Row>('save', { maxRetries: 0, breaker: { ...breaker, failures: 1, hold: 1 } });
-      const { provider } = chunkHandler(Save, { size: 2, wait: '1h' }, down);
+      const limits = { maxRetries: 0, breaker: { ...breaker, failures: 1, hold: 1 } };
+      const Save = defineJob<Row>('save', limits);
+      // A trial stays claimed, but does not start, for as long as its payload is being decoded.
+      let isDecoded = Promise.resolve(true);
+      const schema = z.object({ no: z.number() }).refine(() => isDecoded);
+      const { provider } = chunkHandler(
+        defineJob('save', { ...limits, schema }),
+        { size: 2, wait: '1h' },
+        down,
+      );
       const { app, scheduler } = await apps.boot({}, {}, { providers: [provider] });
       await scheduler.enqueueMany(Save, rows(2));
       await until(async () => (await app.get(RatchetLimits).get(Save)).breaker?.state === 'half-open');
+      isDecoded = new Promise(() => undefined);
       const [trial] = await scheduler.enqueueMany(Save, rows(2));
       const isClaimed = async () => (await scheduler.count({ status: 'running' })) === 1;
       await until(isClaimed);

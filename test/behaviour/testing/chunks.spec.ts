@@ -1,4 +1,3 @@
-/** @own-library - A test expects a warning that the library logs only once. */
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { afterAll, afterEach, beforeAll, describe, expect, it } from '@jest/globals';
 import {
@@ -56,6 +55,20 @@ describe.each([new ListKit(), new StoreKit()])('chunks in $name', (eachKit) => {
     expect(await tester.enqueued()).toHaveLength(5);
     expect((await tester.drain()).map(({ execution }) => execution)).toEqual([1, 1, 1, 1, 1]);
     expect(calls).toEqual([[0, 2, 4], [1, 3, 5], [6], [7]]);
+  });
+});
+
+describe('a chunk with split', () => {
+  it('runs a last attempt alone in runNext, and leaves the other jobs untouched', async () => {
+    const { tester, scheduler, calls } = await boot({ size: 3, split: true }, (items) => {
+      if (items.some(({ payload }) => payload.no === 1)) throw new Error('bad row');
+    });
+    await scheduler.enqueueMany(Save, rows(3), { backoff: { type: 'fixed', delay: 0 } });
+    await tester.runNext();
+    await tester.runNext();
+    expect((await tester.drain()).map(({ execution }) => execution)).toEqual([2, 2]);
+    expect(sizesOf(calls)).toEqual([3, 1, 1, 1]);
+    expect(await scheduler.count({ status: 'failed' })).toBe(1);
   });
 });
 
@@ -280,6 +293,7 @@ describe('a handler with chunk', () => {
     [{ chunk: { size: 0 } }, 'chunk.size must be an integer from 1 to 10000'],
     [{ chunk: { size: 2, wait: 'soon' } }, 'chunk.wait must be'],
     [{ chunk: { size: 2, key: 'tenant' } }, 'chunk.key must be a function of the payload'],
+    [{ chunk: { size: 2, split: 'half' } }, 'chunk.split must be'],
     [{ chunk: { size: 2, wiat: 1 } }, 'Did you mean'],
     [{ chunk: { size: 2 }, transactional: true }, 'chunk cannot be combined with transactional'],
   ])('is rejected with the options %j', (options, message) => {

@@ -42,7 +42,7 @@ export const DATA_RULES: Rules = {
 
   *'a chunk with the jobs of several tenants runs as none of them'(facts) {
     for (const [call, job] of facts.calls)
-      if (isInMixedChunk(facts, call) && call.tenant !== undefined && call.tenant !== 'nobody')
+      if (isInMixedChunk(facts, call) && call.tenant !== undefined)
         yield problem(`The chunk ran as ${call.tenant}.`, job);
   },
 

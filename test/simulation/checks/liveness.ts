@@ -76,24 +76,36 @@ export const LIVENESS_RULES: Rules = {
   *'a chunk that cannot grow starts at once'(facts) {
     for (const stay of staysOf(facts, () => 2_000)) {
       const { job, seen, fromMs, toMs } = stay;
-      const isGathering =
-        seen.status === 'running' &&
-        job.definition.chunk &&
-        !job.calls.some((call) => call.claimSeq === seen.claimSeq && call.fromMs <= toMs);
-      const isAlone = job.limits.some(
-        ({ concurrency }) =>
-          concurrency?.limit === 1 && (!concurrency.hasKey || job.definition.chunk?.hasKey),
+      const hasStarted = ({ id, calls }: Job): boolean =>
+        calls.some(
+          (call) => call.claimSeq === stay.samples[0]!.jobs.get(id)?.claimSeq && call.fromMs <= toMs,
+        );
+      if (seen.status !== 'running' || !job.definition.chunk || hasStarted(job)) continue;
+      // A node learns only with its next claim that a running job of another node has taken a permit.
+      const holders = facts.jobs.filter((other) => {
+        const first = stay.samples[0]!.jobs.get(other.id);
+        const isHeld = stay.samples.every(({ jobs }) => {
+          const each = jobs.get(other.id);
+          return each?.status === 'running' && each.claimSeq === first?.claimSeq;
+        });
+        return isHeld && (first?.node === seen.node || (other.definition.chunk && !hasStarted(other)));
+      });
+      const isFull = job.limits.some(
+        (limit) =>
+          holders.filter(
+            ({ limits, plan }) =>
+              limits.includes(limit) && (!limit.concurrency?.hasKey || plan.key === job.plan.key),
+          ).length >= (limit.concurrency?.limit ?? Infinity),
       );
       const node = facts.workload.nodes.find(({ id }) => id === seen.node?.split('.')[0]);
       if (
-        isGathering &&
-        isAlone &&
+        isFull &&
         facts.requests('setLimit').length === 0 &&
         facts.isCalm(0, toMs) &&
         hasFreeSlot(facts, node!, stay)
       )
         yield problem(
-          `The job held the only permit from ${fromMs} to ${toMs}, and waited for more jobs.`,
+          `The job waited for more jobs from ${fromMs} to ${toMs}, although its limit was full.`,
           job,
         );
     }

@@ -45,7 +45,12 @@ export function handlersOf(world: World, process: SimulatedProcess, plans: reado
     const handler = new Handler(world, process, plan);
     const { chunk, isTransactional, hasFailureHandler } = plan;
     if (chunk) {
-      const options = { size: chunk.size, wait: chunk.waitMs, ...(chunk.hasKey && { key: keyOf }) };
+      const options = {
+        size: chunk.size,
+        wait: chunk.waitMs,
+        split: chunk.splits === true,
+        ...(chunk.hasKey && { key: keyOf }),
+      };
       add(plan.name, Job(definition, { chunk: options }), handler.runChunk.bind(handler));
     } else {
       const decorator =
@@ -96,6 +101,7 @@ class Handler {
       ...{ jobId: ctx.jobId, claimSeq: Number(ctx.claimSeq), label: payload.label, node, process, slot },
       isPayloadIntact: isDeepStrictEqual({ ...payload }, payloadOf(history.plans.get(payload.label)!)),
       tenant: currentTenant(),
+      failures: ctx.failures,
       works: [],
       marks: [],
     };

@@ -79,7 +79,12 @@ function generateDefinition(
         debounce: { periodMs, maxWaitMs: periodMs + choose.ms(100, 5_000) },
       }),
     ...(isChunked && {
-      chunk: { size: choose.integer(2, 8), waitMs: choose.ms(100, 8_000), hasKey: choose.chance(0.5) },
+      chunk: {
+        size: choose.integer(2, 8),
+        waitMs: choose.ms(100, 8_000),
+        hasKey: choose.chance(0.5),
+        ...(choose.chance(0.5) && { splits: true }),
+      },
     }),
     ...(choose.uses('failureHandlers', 0.7) && { hasFailureHandler: true }),
     ...(choose.uses('droppedHistory', 0.5) && { dropsHistory: true }),

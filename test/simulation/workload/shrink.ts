@@ -17,6 +17,7 @@ const OPTIONAL_FIELDS = [
   ...[
     'debounce',
     'chunk',
+    'splits',
     'hasFailureHandler',
     'dropsHistory',
     'isTransactional',

@@ -68,7 +68,12 @@ export interface DefinitionPlan {
   readonly timeoutMs?: number;
   readonly expiresInMs?: number;
   readonly debounce?: { readonly periodMs: number; readonly maxWaitMs: number };
-  readonly chunk?: { readonly size: number; readonly waitMs: number; readonly hasKey: boolean };
+  readonly chunk?: {
+    readonly size: number;
+    readonly waitMs: number;
+    readonly hasKey: boolean;
+    readonly splits?: boolean;
+  };
   readonly hasFailureHandler?: boolean;
   readonly dropsHistory?: boolean;
   /** The handler writes in its own transaction, on a store that has transactions. */

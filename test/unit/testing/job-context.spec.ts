@@ -218,7 +218,9 @@ describe('createJobContext', () => {
 });
 
 it('createChunk gives each item its own context and error, lets cancel return, and rejects steps', async () => {
-  const { items, chunk } = createChunk(Send, [{ to: 'Ana' }, { to: 'Bob' }, { to: 'Cy' }]);
+  const { items, chunk } = createChunk(Send, [{ to: 'Ana' }, { to: 'Bob' }, { to: 'Cy' }], {
+    context: 'acme',
+  });
   const handler = ([, bad, gone]: ChunkItem<{ to: string }>[], { logger }: ChunkContext) => {
     bad!.fail('first');
     bad!.fail('second');
@@ -232,5 +234,6 @@ it('createChunk gives each item its own context and error, lets cancel return, a
     [undefined, 'unsubscribed', true],
   ]);
   expect(chunk.recorded.logs).toHaveLength(1);
+  expect(items[0]!.context).toBe('acme');
   await expect(items[0]!.ctx.step('a', () => 1)).rejects.toThrow('STEPS_UNSUPPORTED');
 });

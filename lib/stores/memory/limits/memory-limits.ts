@@ -13,12 +13,14 @@ import {
   type BreakerInfo,
   type BreakerReport,
   type DeclaredLimit,
+  type HeldPermit,
   type LimitChange,
   type LimitInfo,
   type LimitKeyInfo,
   type LimitNumbers,
   LimitStore,
 } from '../../../store/limits/limit-store.js';
+import { isFull } from '../../../store/rules/admission.js';
 import { breakerState } from '../../../store/rules/breaker.js';
 import { rankLimitKeys } from '../../../store/rules/limit-keys.js';
 import { ageMs } from '../cluster-table.js';
@@ -102,6 +104,12 @@ export class MemoryLimits extends LimitStore implements Required<LimitStore> {
       const jobs = this.#table.startable(now).filter(({ state }) => state.lane === lane);
       return [...new Set(jobs.map(({ job }) => job.name))];
     });
+  }
+
+  override fullPermits(permits: readonly HeldPermit[]): Promise<readonly HeldPermit[]> {
+    return this.session.run((now) =>
+      permits.filter((permit) => isFull(permit, (declared) => this.#table.quotas(permit, declared, now))),
+    );
   }
 
   override hold(name: string, key: string, forMs: number): Promise<void> {

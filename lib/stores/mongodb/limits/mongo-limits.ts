@@ -11,12 +11,14 @@ import {
   type BreakerChange,
   type BreakerReport,
   type DeclaredLimit,
+  type HeldPermit,
   type LimitChange,
   type LimitInfo,
   type LimitKeyInfo,
   type LimitNumbers,
   LimitStore,
 } from '../../../store/limits/limit-store.js';
+import { isFull } from '../../../store/rules/admission.js';
 import { applyReport } from '../../../store/rules/breaker.js';
 import { StoreError } from '../../../store/faults/store-fault.js';
 import { ONE_BATCH } from '../commands.js';
@@ -26,6 +28,7 @@ import { HEAD, newRevision } from '../jobs/job-document.js';
 import type { ClaimWriter } from '../queue/claims.js';
 import { Admitter } from './admission.js';
 import { limitKeyId } from './job-fields.js';
+import { LimitStates } from './limit-states.js';
 import { FIRST_HINTS, readFirstJobs } from './key-queues.js';
 import {
   changeKeys,
@@ -128,6 +131,13 @@ export class MongoLimits extends LimitStore implements Required<LimitStore> {
     return this.database.request('service', async () => {
       const startable = await readStartable(this.database);
       return [...new Set(startable.filter((jobs) => jobs.lane === lane).map(({ name }) => name))];
+    });
+  }
+
+  override fullPermits(permits: readonly HeldPermit[]): Promise<readonly HeldPermit[]> {
+    return this.database.request('service', async () => {
+      const states = await LimitStates.read(this.database, permits);
+      return permits.filter((permit) => isFull(permit, (declared) => states.quotas(permit, declared)));
     });
   }
 

@@ -12,7 +12,7 @@ import {
   reportToBreakers,
   waitingNames,
 } from './change-limits.js';
-import { limitKeys, limitNames, listLimits } from './read-limits.js';
+import { fullPermits, limitKeys, limitNames, listLimits } from './read-limits.js';
 import type { PostgresSession } from '../session.js';
 import { readBacklog } from '../statistics/backlog.js';
 
@@ -26,6 +26,7 @@ export function postgresLimitStore(session: PostgresSession): Required<LimitStor
     names: () => limitNames(session),
     list: (name) => listLimits(session, name),
     keys: (name, which) => limitKeys(session, name, which),
+    fullPermits: (permits) => fullPermits(session, permits),
     change: (name, change) => changeLimit(session, name, change),
     changeKey: (name, key, numbers) => changeKey(session, name, key, numbers),
     reportToBreakers: (reports) => reportToBreakers(session, reports),

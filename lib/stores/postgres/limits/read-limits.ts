@@ -3,7 +3,13 @@
  * There are no stored counters and no index on limits or keys, because either would slow down every job. Instead, jobs
  * are counted on request, and each count reads a bounded number of rows.
  */
-import type { LimitInfo, LimitKeyInfo, LimitNumbers, LimitUse } from '../../../store/limits/limit-store.js';
+import type {
+  HeldPermit,
+  LimitInfo,
+  LimitKeyInfo,
+  LimitNumbers,
+  LimitUse,
+} from '../../../store/limits/limit-store.js';
 import { breakerState } from '../../../store/rules/breaker.js';
 import { holdsLine, isOfLimit, positionOf, standsInLine } from '../migrations/fragments.js';
 import { askedAt, isWaiting } from '../query/live-status.js';
@@ -17,12 +23,13 @@ import {
   freeTimes,
   frontOf,
   limitOfPermit,
+  ofKey,
   rateMaxOf,
   reviveTimes,
   sharedPermit,
   permitHolders,
 } from './limit-facts.js';
-import { orderedLineOf } from './stored-permits.js';
+import { orderedLineOf, permitText } from './stored-permits.js';
 
 /** When the jobs that wait for limits are counted, at most this many of the limits' per-key queues are read. */
 const MAX_KEY_QUEUES = 12_000;
@@ -241,6 +248,32 @@ export async function limitKeys(
     changed: changedOf(row),
     breaker: row.openedAt && breakerState(row.openedAt, row.heldUntil),
   }));
+}
+
+/** Lists which of the permits `$2` are used up. `$3` has their declared concurrencies, and `$1` is the clock offset. */
+const selectFullPermits: MakeStatement = (schema) => ({
+  text: `
+select p.no from unnest($2::text[], $3::int[]) with ordinality as p (turn, concurrency, no)
+  join (select turn, count(*) as running from (${permitHolders(schema, NOW)}) j, unnest(j.turns) as turn group by turn) h
+    on h.turn = p.turn
+  left join ${schema}.limit_rule r on r.name = ${limitOfPermit('p.turn')}
+ where h.running >= coalesce(${ofKey(schema, 'p.turn', 'concurrency')}, r.concurrency, p.concurrency) order by p.no`,
+});
+
+export async function fullPermits(
+  session: PostgresSession,
+  permits: readonly HeldPermit[],
+): Promise<HeldPermit[]> {
+  const parameters = [
+    session.offsetMs,
+    permits.map(({ limit, key }) => permitText(limit, key)),
+    permits.map(({ concurrency }) => concurrency ?? null),
+  ];
+  // A worker does not use the app's pool, because its handlers may hold all of those connections.
+  const rows = await (session.engine.service.isOpen
+    ? session.service(selectFullPermits, parameters)
+    : session.app(selectFullPermits, parameters));
+  return rows.flatMap(({ no }) => permits[Number(no) - 1] ?? []);
 }
 
 function changedOf({ concurrency, max, durationMs }: UseRow): LimitNumbers | undefined {

@@ -31,6 +31,21 @@ export function describeKeyNumbers({ it, expect }: Cases): void {
     expect(await limited.admitIds()).toEqual([b[1]]);
   });
 
+  it('fullPermits, if the store has it, lists the keys that have used up the concurrency that applies to them', async (scene) => {
+    if (!scene.limits.fullPermits) return;
+    const limited = await Limited.declare(scene, { concurrency: 2, isKeyed: true });
+    const permits = ['a', 'b', 'c'].map((key) => ({ limit: LIMIT, key, rateKey: key, concurrency: 2 }));
+    const fullKeys = async () => (await scene.limits.fullPermits?.(permits))?.map(({ key }) => key);
+    await limited.insert(3, 'a');
+    await limited.insert(1, 'b');
+    await limited.admitIds();
+    expect(await fullKeys()).toEqual(['a']);
+    await scene.limits.change(LIMIT, { kind: 'set', numbers: { concurrency: 1 } });
+    expect(await fullKeys()).toEqual(['a', 'b']);
+    await setKey(scene, 'a', { concurrency: 3 });
+    expect(await fullKeys()).toEqual(['b']);
+  });
+
   it('a key of an ordered limit runs several jobs at once if its concurrency is raised', async (scene) => {
     const limited = await Limited.declare(scene, { concurrency: 1, isKeyed: true, order: 'kept' });
     const [a, b] = [await limited.insert(4, 'a'), await limited.insert(2, 'b')];
