@@ -8,9 +8,8 @@
  * limit. A data key therefore never wears out.
  */
 import { createHash, createHmac, createSecretKey, type KeyObject, randomBytes } from 'node:crypto';
+import { ENVELOPE_PREFIX } from '../store/data-keys/data-key-store.js';
 import { decrypt, encrypt, KEY_BYTES } from './aes-gcm.js';
-
-export const ENVELOPE_PREFIX = 'ratchet.enc1.';
 
 const ID_LENGTH = 16;
 const ID_CHECK_LENGTH = 4;

@@ -14,7 +14,7 @@ import type {
 } from '../store/schedules/schedule-store.js';
 import { withMembers } from '../support/with-members.js';
 import type { Cipher, EncryptedStoreParts } from './cipher.js';
-import { ENVELOPE_PREFIX } from './data-key.js';
+import { ENVELOPE_PREFIX } from '../store/data-keys/data-key-store.js';
 import { readTemplate, storedTemplate } from './records.js';
 import { payloadLabel, PLAIN_WRITER, type ValueWriter } from './values.js';
 import type { ScheduleWrappers, WithinWrappers, Wrapped } from './wrap-store.js';

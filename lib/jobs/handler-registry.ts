@@ -151,3 +151,8 @@ export interface ChildBatches {
   endOf(id: string): Promise<{ readonly isGood: boolean; readonly counts: BatchCounts } | undefined>;
   result(id: string, counts: BatchCounts): BatchResult;
 }
+
+/** Returns the names of the jobs whose definitions have `encrypted: false`. */
+export function plainNamesOf(handlers: readonly RegisteredHandler[]): string[] {
+  return handlers.flatMap(({ definition }) => (definition.encrypted === false ? definition.name : []));
+}

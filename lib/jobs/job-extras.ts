@@ -3,6 +3,7 @@
  * release already copies the metadata, also to the dead letter and to the job of a failure handler, so these values
  * cannot get lost. Code that gives metadata to the app must remove the key with `ownMetadata`.
  */
+import { jsonText } from './json-writer.js';
 
 export const EXTRAS_KEY = 'ratchet:extras';
 
@@ -33,6 +34,14 @@ export function withExtras(metadata: string | undefined, extras: string): string
   return metadata.startsWith('{"')
     ? `{"${EXTRAS_KEY}":${extras},${metadata.slice(1)}`
     : `{"${EXTRAS_KEY}":{"metadata":${metadata},${extras.slice(1)}}`;
+}
+
+/** Adds `inheritedTags` to a job's metadata, unless it has that field. The metadata and the result are JSON text. */
+export function withInheritedTags(metadata: string | undefined, inheritedTags: readonly string[]): string {
+  const stored: unknown = metadata && JSON.parse(metadata);
+  const extras = extrasOf(stored);
+  if (!extras) return withExtras(metadata, jsonText({ inheritedTags }));
+  return jsonText({ ...(stored as object), [EXTRAS_KEY]: { inheritedTags, ...extras } });
 }
 
 /** Reads the extras from a job's stored metadata. Returns undefined if the job has none. */

@@ -10,12 +10,15 @@ import { KeyRing } from '../encryption/key-ring.js';
 import { EncryptionOptionCheck } from '../encryption/option-check.js';
 import { RatchetEncryption } from '../encryption/ratchet-encryption.js';
 import { HandlerRegistry } from '../jobs/handler-registry.js';
+import { InstanceRoute } from '../jobs/instance-route.js';
 import type { DataKeyStore } from '../store/data-keys/data-key-store.js';
 import { unlessMissing } from '../store/missing-part.js';
 import { ScheduleStore } from '../store/schedules/schedule-store.js';
 import type { StoreConnection } from '../store/store.js';
 import { loggerOf } from '../support/logging/line-logger.js';
 import { realTime } from '../support/timing/clock.js';
+import { InstanceDirectory } from './instances/instance-directory.js';
+import { PlainInstanceCheck } from './instances/plain-instance.js';
 import {
   ENCRYPTED_SCHEDULES,
   ENCRYPTED_STORE,
@@ -35,6 +38,11 @@ export function encryptionProviders(): Provider[] {
   return [
     factoryProvider(KeyRing, [OPEN_STORE, RESOLVED_OPTIONS], keyRing),
     factoryProvider(EncryptionOptionCheck, [KeyRing, RESOLVED_OPTIONS], optionCheckOf),
+    factoryProvider(
+      PlainInstanceCheck,
+      [InstanceRoute, InstanceDirectory],
+      ({ name }, directory) => new PlainInstanceCheck(name, directory),
+    ),
     factoryProvider(
       ENCRYPTED_STORE,
       [OPEN_STORE, KeyRing, EncryptionOptionCheck, HandlerRegistry, RESOLVED_OPTIONS],

@@ -22,7 +22,8 @@ import { JobExplorer } from './handlers/job.explorer.js';
 import { textFault } from '../support/input/reader.js';
 import { NODE_ID_LENGTH } from '../support/input/values.js';
 import { Intake, type IntakeOptions } from '../client/intake/intake.js';
-import { ChildIntake, HandlerRegistry } from '../jobs/handler-registry.js';
+import { ChildIntake, HandlerRegistry, plainNamesOf } from '../jobs/handler-registry.js';
+import { DefinitionTags } from '../store/jobs/definition-tags.js';
 import { DefaultRetryPolicy } from '../jobs/retry-policy.js';
 import { loggerOf } from '../support/logging/line-logger.js';
 import { redactedMessage } from '../support/logging/redact-error.js';
@@ -325,12 +326,19 @@ function enqueueProviders(): Provider[] {
         'steps',
         'options',
         'encryption',
+        'handlers',
+        'plainInstance',
       ],
-      ({ store, options, encryption, ...rest }) =>
+      ({ store, options, encryption, handlers, plainInstance, ...rest }) =>
         // A node reports its encryption with its heartbeats, so `diagnose` asks only a process without a node directly.
         new JobScheduler({
           ...rest,
           store: store.jobs,
+          tags: new DefinitionTags(store.jobs, handlers),
+          plainJobRules: () => ({
+            plainNames: plainNamesOf(handlers.all()),
+            encryptingInstance: plainInstance.encryptingInstance,
+          }),
           spooledResults: new SpooledResults(store.jobs, rest.results),
           encryption: options.engine.worker ? undefined : encryption,
         }),

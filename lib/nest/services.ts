@@ -38,6 +38,7 @@ import { LogKeeper } from '../worker/execution/log-keeper.js';
 import { AppBoot } from '../worker/node/app-boot.js';
 import type { WorkerParts } from '../worker/runtime.js';
 import { BackgroundOpen } from './background-open.js';
+import { PlainInstanceCheck } from './instances/plain-instance.js';
 import {
   ENCRYPTED_SCHEDULES,
   ENCRYPTED_STORE,
@@ -61,6 +62,7 @@ const TOKENS = {
   schedules: ENCRYPTED_SCHEDULES as Token<ScheduleStore>,
   keys: KeyRing,
   encryption: RatchetEncryption,
+  plainInstance: PlainInstanceCheck,
   buckets: BucketStore,
   limits: LimitStore,
   reasons: ReasonStore,

@@ -2,11 +2,14 @@
  * Produces the findings of `diagnose` about encryption, and the advice of `explain` for jobs that cannot be decrypted.
  * Called by examiner.ts, node-findings.ts and reasons.ts.
  */
+import { counted } from '../../errors/wording.js';
 import type { EncryptionStatus } from '../../events/encryption-status.js';
+import { FAILURE_SUFFIX } from '../../jobs/define-job.js';
 import { ENCRYPTION_FEATURE } from '../../jobs/features.js';
 import { command } from '../../store/findings/fixes.js';
-import { nodesNamed } from '../../store/findings/words.js';
-import type { NodesFacts } from '../../store/operations/reason-store.js';
+import { nodesNamed, quoted } from '../../store/findings/words.js';
+import { ENTRY_JOB_PREFIX } from '../../store/jobs/spooled-job.js';
+import type { ClusterFacts, Examination, NodesFacts } from '../../store/operations/reason-store.js';
 import type { FindingDraft } from './explanation.js';
 import { idsOf } from './nodes.js';
 
@@ -76,4 +79,57 @@ export function* plainValueFindings({ cluster, wantedFeatures = [] }: NodesFacts
       data: { nodes },
     };
   }
+}
+
+export interface PlainJobRules {
+  /** The jobs that this process knows to have `encrypted: false`. */
+  readonly plainNames: readonly string[];
+  /** Set if this instance lacks the option `encryption`, although that instance of the app encrypts. */
+  readonly encryptingInstance: string | undefined;
+}
+
+const MAX_NAMES_SHOWN = 5;
+
+/** Reports the new jobs that have bypassed encryption. No node reports them, because their writers are not nodes. */
+export async function plainJobFindings(
+  examination: Examination,
+  { nodes }: ClusterFacts,
+  { plainNames = [], encryptingInstance }: Partial<PlainJobRules> = {},
+): Promise<FindingDraft[]> {
+  // With `write: false` on every node, the app is turning encryption off.
+  const live = nodes.filter(({ silent }) => !silent);
+  if (live.length > 0 && live.every(({ vitals }) => vitals?.encryption?.writes === 'plain')) return [];
+  // A node of release 0.2.0 does not say which of its jobs opt out, so any of them might.
+  const optedOut = nodes.flatMap(
+    ({ profile, features, handlers }) =>
+      profile?.plainNames ?? (features?.includes(ENCRYPTION_FEATURE) ? handlers : []),
+  );
+  const intended = new Set([...plainNames, ...optedOut]);
+  // The payload of a failure job or of a spool's entry is a plain object that contains the encrypted values.
+  const groups = ((await examination.plainJobs?.(encryptingInstance !== undefined)) ?? [])
+    .filter(
+      ({ name }) =>
+        !intended.has(name) && !name.endsWith(FAILURE_SUFFIX) && !name.startsWith(ENTRY_JOB_PREFIX),
+    )
+    .sort((one, other) => other.count - one.count || (one.name < other.name ? -1 : 1));
+  if (groups.length === 0) return [];
+  const count = groups.reduce((sum, group) => sum + group.count, 0);
+  const shown = groups.slice(0, MAX_NAMES_SHOWN).map((group) => `${quoted(group.name)} (${group.count})`);
+  const more = groups.length > shown.length ? ` and ${groups.length - shown.length} more` : '';
+  return [
+    {
+      code: 'plain_jobs',
+      severity: 'warning',
+      sentence: `In the last hour, at least ${counted(count, 'job was', 'jobs were')} stored unencrypted: ${shown.join(', ')}${more}.`,
+      fix:
+        encryptingInstance === undefined
+          ? 'Restart every process that enqueues these jobs with the option `encryption`. SQL cannot encrypt, so pass only ids from SQL, and give the definition `encrypted: false`.'
+          : `Give this instance the option \`encryption\`, which the instance ${quoted(encryptingInstance)} has.`,
+      data: {
+        count,
+        names: groups.map(({ name }) => name),
+        counts: Object.fromEntries(groups.map((group) => [group.name, group.count])),
+      },
+    },
+  ];
 }

@@ -8,10 +8,10 @@ import { counted } from '../../errors/wording.js';
 import type { EncryptionStatus } from '../../events/encryption-status.js';
 import { isUuid } from '../../support/input/values.js';
 import type { JobRecords } from '../../store/jobs/job-records.js';
-import type { Examination, ReasonStore } from '../../store/operations/reason-store.js';
+import type { ClusterFacts, Examination, ReasonStore } from '../../store/operations/reason-store.js';
 import { isLockTimeout, isUnanswered } from '../../store/faults/store-fault.js';
 import { type Explanation, type Finding, type FindingDraft, FINDING_CODES } from './explanation.js';
-import { keyFindings } from './encryption-reasons.js';
+import { keyFindings, plainJobFindings, type PlainJobRules } from './encryption-reasons.js';
 import { entryBacklog, withSpoolEntry } from './entry-reasons.js';
 import { withExpiry } from './expiry-reasons.js';
 import { jobFindings } from './job-findings.js';
@@ -65,6 +65,7 @@ export async function diagnose(
   jobs: Pick<JobRecords, 'count'>,
   encryption?: EncryptionStatus,
   spool?: SpoolSource | null,
+  plainJobRules?: () => PlainJobRules,
 ): Promise<readonly Finding[]> {
   const own = [
     ...keyFindings('This process', encryption, 'client'),
@@ -88,10 +89,15 @@ export async function diagnose(
   await check('server', () => examination.server());
   if (hasTables) {
     await check('nodes', () => examination.nodes().then(nodeFindings));
+    let cluster: ClusterFacts | undefined;
     await check('jobs', async () => {
       const facts = await examination.jobs();
+      ({ cluster } = facts);
       return [...jobFindings(facts), ...(await entryBacklog(facts.cluster, jobs))];
     });
+    await check('jobs', async () =>
+      cluster ? plainJobFindings(examination, cluster, plainJobRules?.()) : [],
+    );
   }
   return sortBySeverity([...findings, ...own]).map(withMend);
 }

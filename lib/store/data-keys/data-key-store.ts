@@ -3,6 +3,9 @@
  * it. A store never sees a usable key, and treats encrypted values like any other string.
  */
 
+/** Every encrypted value starts with this text. */
+export const ENVELOPE_PREFIX = 'ratchet.enc1.';
+
 /** A key that encrypts the values of jobs. It is stored wrapped, which means encrypted by the app's key or KMS. */
 export interface StoredDataKey {
   /** A random id of 16 hex digits. Every encrypted value names its data key by this id. */

@@ -32,6 +32,7 @@ export const FINDING_CODES = [
   'feature_waiting',
   'encryption_waiting',
   'encryption_partial',
+  'plain_jobs',
   'lane_unserved',
   'priority_disabled',
   'node_drained',

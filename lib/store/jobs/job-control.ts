@@ -186,6 +186,8 @@ export interface JobQuery {
   readonly lanes?: readonly string[];
   readonly priorities?: readonly PriorityRank[];
   readonly tags?: readonly string[];
+  /** Matches jobs whose extras have no `inheritedTags`. Only sent to `find`, and only to stores with `addTags`. */
+  readonly lacksInheritedTags?: true;
   readonly businessKeys?: readonly string[];
   readonly parentId?: string;
   /** Matches the jobs of this batch. Only sent to stores with the feature `steps`. */

@@ -104,8 +104,17 @@ export interface JobRecords<Tx = unknown> {
    * Deletes the next few hundred ended jobs that match, each with its payload, executions, steps, logs and failure jobs.
    * The cursor works as in {@link JobRecords.control}. `isStillNeeded` in store/rules/discard.ts says which jobs must
    * be kept. Without this method, `JobScheduler.discard` rejects.
+   *
+   * If the query has tags, the last call also erases the errors, logs and steps of all jobs that no longer exist.
    */
   discard?(query: JobQuery, place?: ControlPlace): Promise<DiscardStep>;
+  /**
+   * Puts tags in front of the tags of live or ended jobs, and changes their metadata as `withInheritedTags` does. Without
+   * this method, a job that was enqueued without its definition is not found by the tags of that definition.
+   *
+   * @param areClaimed - True if the calling node has just claimed the jobs, and waits for this call before it runs them.
+   */
+  addTags?(jobs: readonly AddedTags[], areClaimed: boolean): Promise<void>;
   /** Returns the database session that holds a lock on the job, for error messages. */
   holderOf?(id: string): Promise<RowHolder | undefined>;
 
@@ -119,7 +128,7 @@ export interface JobRecords<Tx = unknown> {
   logs(id: string): Promise<readonly StoredLogLine[]>;
   /** Deletes the log lines of jobs that have succeeded with `history: 'drop'`. */
   deleteLogs(ids: readonly string[]): Promise<void>;
-  /** Deletes the step records of jobs that have succeeded with `history: 'drop'`. */
+  /** Deletes the step records and the errors of earlier executions, for jobs that have succeeded with `history: 'drop'`. */
   deleteSteps(ids: readonly string[]): Promise<void>;
 
   /**
@@ -135,4 +144,10 @@ export interface JobRecords<Tx = unknown> {
    * `NODE_ENV=production`.
    */
   travel(offsetMs: number): void;
+}
+
+/** The tags that {@link JobRecords.addTags} adds to one job. */
+export interface AddedTags {
+  readonly id: string;
+  readonly tags: readonly string[];
 }

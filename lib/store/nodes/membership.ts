@@ -86,6 +86,8 @@ export interface NodeProfile {
   readonly expiresInMs?: Readonly<Record<string, number>>;
   /** The names of the jobs whose handlers have the option `chunk`. Such a job uses no slot of its own. */
   readonly chunked?: readonly string[];
+  /** The names of the jobs that have `encrypted: false`. Absent without the option `encryption`, and in release 0.2.0. */
+  readonly plainNames?: readonly string[];
   /** Set if the node's release supports steps. */
   readonly steps?: true;
   /** Set if the node's version of Ratchet supports steps whose idempotency keys contain a hash of the step name. */

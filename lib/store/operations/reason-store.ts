@@ -40,7 +40,19 @@ export interface Examination {
   server(): Promise<readonly FindingDraft[]>;
   nodes(): Promise<NodesFacts>;
   jobs(): Promise<JobsFacts>;
+  /**
+   * Counts the jobs that were stored unencrypted in the last hour and after the first data key, among the newest
+   * `MAX_CHECKED_FOR_PLAIN` jobs. A job counts if its payload is not a string that starts with `ENVELOPE_PREFIX`. A job
+   * whose payload is `null` counts if it has unencrypted metadata and belongs to no schedule.
+   *
+   * @param needsNoKey - Unless this is true, a store without a data key reads no job.
+   */
+  plainJobs?(needsNoKey: boolean): Promise<readonly JobCount[]>;
 }
+
+export type JobCount = JobsFacts['failed'][number];
+
+export const MAX_CHECKED_FOR_PLAIN = 5_000;
 
 /** The attributes of a job that decide which nodes can run it. */
 export type Work = Pick<JobView, 'name' | 'version' | 'lane' | 'priority'> & {

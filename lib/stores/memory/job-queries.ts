@@ -7,6 +7,8 @@ import { type JobStatus, LIVE_STATUSES } from '../../jobs/job-status.js';
 import type { JobQuery, TimeRange } from '../../store/jobs/job-control.js';
 import { compareIds, parentIdOf } from '../../store/rules/claims.js';
 import { errorGroupOf } from '../../store/rules/error-groups.js';
+import { extrasOf } from '../../jobs/job-extras.js';
+import { parsed } from '../../store/rules/claims.js';
 import type { JobTable } from './job-table.js';
 import type { MemoryJob } from './memory-job.js';
 
@@ -48,6 +50,7 @@ export function matches(stored: MemoryJob, query: JobQuery, now: Date): boolean 
     isOneOf(job.priority, query.priorities) &&
     isOneOf(job.businessKey, query.businessKeys) &&
     tags.every((tag) => job.tags.includes(tag)) &&
+    !(query.lacksInheritedTags && extrasOf(parsed(job.metadata))?.inheritedTags) &&
     (parentId === undefined || parentIdOf(job) === parentId.toLowerCase()) &&
     (batchId === undefined || batchIdOf(job.id) === batchId) &&
     (!errorGroups ||

@@ -15,6 +15,8 @@ export class MemoryDataKeys implements Required<DataKeyStore> {
 
   add(key: StoredDataKey): Promise<void> {
     return this.session.run(() => {
+      const { data } = this.session;
+      if (this.#keys.size === 0) data.lastIdBeforeKeys = data.jobs.all.last?.id ?? '';
       const isTaken = [...this.#keys.values()].some(({ generation }) => generation === key.generation);
       if (!isTaken && !this.#keys.has(key.id)) this.#keys.set(key.id, { ...key });
     });

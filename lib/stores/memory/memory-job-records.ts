@@ -21,13 +21,15 @@ import type {
   Redriven,
 } from '../../store/jobs/job-control.js';
 import type { LogLimits, StoredLogLine } from '../../store/jobs/job-logs.js';
-import type { JobRecords } from '../../store/jobs/job-records.js';
+import type { AddedTags, JobRecords } from '../../store/jobs/job-records.js';
 import type { Inserted, NewJob } from '../../store/jobs/new-job.js';
 import { isControllable } from '../../store/rules/actions.js';
 import { canceledOf, endedJobOf } from '../../store/rules/views.js';
 import { RECEIPT_PREFIX, type SpooledJob } from '../../store/jobs/spooled-job.js';
 import type { RetentionRequest, RetentionResult } from '../../store/upkeep/upkeep.js';
 import { type WatchedAnswer, type WatchMarks, withFoundStates } from '../../store/jobs/watched-jobs.js';
+import { withInheritedTags } from '../../jobs/job-extras.js';
+import { combineTags } from '../../jobs/job-tags.js';
 import { discardJobs } from './discard.js';
 import { actOn, insertJobs, restoreJobs } from './job-actions.js';
 import { matches, matchingJobs } from './job-queries.js';
@@ -163,6 +165,19 @@ export class MemoryJobRecords implements Required<Omit<JobRecords, 'holderOf'>> 
 
   discard(query: JobQuery): Promise<DiscardStep> {
     return this.session.run((now) => discardJobs(this.session.data, query, now));
+  }
+
+  addTags(added: readonly AddedTags[]): Promise<void> {
+    return this.session.run(() => {
+      for (const { id, tags } of added) {
+        const job = this.#jobs.get(id)?.job;
+        if (job)
+          Object.assign(job, {
+            tags: combineTags(job.tags, tags).tags,
+            metadata: withInheritedTags(job.metadata, tags),
+          });
+      }
+    });
   }
 
   countControllable(action: ControlAction['kind'], query: JobQuery): Promise<number> {

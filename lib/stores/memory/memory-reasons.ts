@@ -3,6 +3,8 @@
  * database schema and no server, so the checks for those never report anything.
  */
 import { readStoppedLimits } from '../../store/limits/stopped-limits.js';
+import { recurrenceOf } from '../../jobs/recurrence.js';
+import { ENVELOPE_PREFIX } from '../../store/data-keys/data-key-store.js';
 import type { JobView } from '../../store/jobs/job-control.js';
 import type { LimitStore } from '../../store/limits/limit-store.js';
 import type { NodeVitals } from '../../store/nodes/node-vitals.js';
@@ -10,6 +12,8 @@ import {
   type ClusterFacts,
   type Examination,
   FEATURE_WANTED_MS,
+  type JobCount,
+  MAX_CHECKED_FOR_PLAIN,
   type JobFacts,
   type JobsFacts,
   MAX_COUNTED,
@@ -85,6 +89,27 @@ export class MemoryReasons extends ReasonStore implements Required<ReasonStore>,
         .bucketsWhere((_, { status, statusAt }) => status === 'lost' && ageMs(statusAt, now) > LOST_FOR_MS)
         .map(({ ref: { id, lane, node } }) => ({ id, lane, node: node.id })),
     }));
+  }
+
+  plainJobs(needsNoKey: boolean): Promise<JobCount[]> {
+    return this.session.run((now) => {
+      const { jobs, dataKeys, lastIdBeforeKeys } = this.#data;
+      if (dataKeys.size === 0 && !needsNoKey) return [];
+      const counts = new Map<string, number>();
+      let left = MAX_CHECKED_FOR_PLAIN;
+      for (const { id, createdAt, job } of matchingJobs(jobs, {}, now)) {
+        if (id <= lastIdBeforeKeys || left-- === 0) break;
+        const { name, payload, metadata } = job;
+        const isPlain =
+          payload === 'null'
+            ? metadata !== undefined &&
+              !metadata.includes(ENVELOPE_PREFIX) &&
+              !recurrenceOf(JSON.parse(metadata))
+            : !payload.startsWith(`"${ENVELOPE_PREFIX}`);
+        if (isPlain && ageMs(createdAt, now) <= RECENTLY_MS) counts.set(name, (counts.get(name) ?? 0) + 1);
+      }
+      return [...counts].map(([name, count]) => ({ name, count }));
+    });
   }
 
   async jobs(): Promise<JobsFacts> {

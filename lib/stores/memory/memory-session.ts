@@ -44,6 +44,8 @@ export class MemoryData {
   /** The logged operator actions, keyed by id, oldest first. */
   readonly actions = new Map<string, LoggedAction>();
   readonly dataKeys = new Map<string, StoredDataKey>();
+  /** The id of the newest job when the first data key was added. */
+  lastIdBeforeKeys = '';
   /** Set while archiving is on. */
   archive: { state: ArchiveState; runId?: string } | undefined;
   /**

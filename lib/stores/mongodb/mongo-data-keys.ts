@@ -5,7 +5,7 @@ import type { Database } from './database.js';
 import { CODE, codeOf } from './faults.js';
 
 export class MongoDataKeys implements Required<DataKeyStore> {
-  readonly #keys: Collection<Omit<StoredDataKey, 'id'> & { readonly _id: string }>;
+  readonly #keys: Collection<Omit<StoredDataKey, 'id'> & { readonly _id: string; readonly createdAt?: Date }>;
 
   constructor(private readonly database: Database) {
     this.#keys = database.collection('data_key');
@@ -26,7 +26,7 @@ export class MongoDataKeys implements Required<DataKeyStore> {
   add({ id, generation, wrappedBy, wrapped }: StoredDataKey): Promise<void> {
     return this.database.request('service', async () => {
       try {
-        await this.#keys.insertOne({ _id: id, generation, wrappedBy, wrapped });
+        await this.#keys.insertOne({ _id: id, generation, wrappedBy, wrapped, createdAt: this.database.now });
       } catch (error) {
         if (codeOf(error) !== CODE.duplicateKey) throw error;
         // The caller lists the keys next, and must see the key that has won.

@@ -5,12 +5,14 @@
 import { TravelRefusedError } from '../../errors/store-errors.js';
 import type { JobRecords } from '../../store/jobs/job-records.js';
 import type { StoreTransaction } from '../../store/transactions/sql-transaction.js';
+import { addTags } from './control/add-tags.js';
 import { discardStep } from './control/discard.js';
 import { BulkStep, countControllable } from './control/many-jobs.js';
 import { cancel, holderOf, redrive } from './control/one-job.js';
 import { countWorkflows } from './control/workflows.js';
 import { appendLogs, logsOf } from './history/job-logs.js';
 import { LOG_ROWS, STEP_ROWS } from './history/job-rows.js';
+import { eraseErrors } from './history/leftovers.js';
 import type { Retention } from './history/retention.js';
 import { requireStorable } from './insert/insert-jobs.js';
 import { JobInserter } from './insert/job-inserter.js';
@@ -58,12 +60,16 @@ export function postgresJobRecords(session: PostgresSession, retention: Retentio
     countControllable: (action, query) => countControllable(session, action, query),
     countWorkflows: (action, query) => countWorkflows(session, action, query),
     discard: (query, cursor) => discardStep(session, query, cursor),
+    addTags: (jobs, areClaimed) => addTags(session, jobs, areClaimed),
     holderOf: (id) => holderOf(session, id),
 
     appendLogs: (lines, limits) => appendLogs(session, lines, limits),
     logs: (id) => logsOf(session, id),
     deleteLogs: (ids) => LOG_ROWS.delete(session, ids),
-    deleteSteps: (ids) => STEP_ROWS.delete(session, ids),
+    async deleteSteps(ids) {
+      await STEP_ROWS.delete(session, ids);
+      await session.service(eraseErrors, [ids]);
+    },
     retain: (request, signal) => retention.retain(request, signal),
 
     now: () => session.now(),

@@ -197,6 +197,8 @@ export class Execution {
     this.beganMs = clock.monotonicMs();
     if ((definition.keepLogs ?? settings.keepLogs) && !handler.ofNode)
       this.#keptLog = parts.logs.open(job, definition);
+    if (definition.history === 'drop' && job.claimSeq !== '1')
+      parts.logs.deleteAfterSuccess(job.name, 'errors');
     this.#context = new Context(job, parts, progress, log, this.#keptLog, this);
     this.#progress = progress;
     if (settings.context ?? settings.onError) {

@@ -22,6 +22,8 @@ import { faultDelayMs, retry } from '../../support/timing/retry.js';
 
 /** The ids of succeeded jobs with `history: 'drop'`, whose logs or step records must still be deleted. */
 type Leftovers = Record<'logs' | 'steps', string[]>;
+/** The errors of earlier executions are deleted with the steps. */
+type Leftover = keyof Leftovers | 'errors';
 
 export interface LogKeeperParts {
   readonly store: Pick<JobRecords, 'appendLogs' | 'deleteLogs' | 'deleteSteps' | 'logs'>;
@@ -68,7 +70,7 @@ export class LogKeeper {
   readonly #closed = new AbortController();
   readonly #faults: FaultLog;
   /** Maps the name of each job with `history: 'drop'` to the data that must be deleted after a success. */
-  readonly #dropping = new Map<string, Set<keyof Leftovers>>();
+  readonly #dropping = new Map<string, Set<Leftover>>();
   /** The buffered lines of each execution, which the next flush will write. */
   #waiting = new Map<KeptLog, Tail>();
   /** The jobs whose logs or step records the next flush will delete. */
@@ -171,20 +173,21 @@ export class LogKeeper {
   }
 
   /**
-   * Registers a job name, so that the logs or saved steps of such jobs are deleted after they succeed. The deletion
+   * Registers a job name, so that the logs, steps or errors of such jobs are deleted after they succeed. The deletion
    * uses its own database request. As part of the request that saves outcomes, it would also slow down jobs that have
    * no logs or steps.
    */
-  deleteAfterSuccess(jobName: string, what: keyof Leftovers): void {
+  deleteAfterSuccess(jobName: string, what: Leftover): void {
     if (this.#dropping.size === 0) {
-      this.parts.events.on('settled', ({ jobId, name, outcome }) => {
+      this.parts.events.on('settled', ({ jobId, name, outcome, claimSeq }) => {
         const left = outcome === 'succeeded' && this.#dropping.get(name);
         if (!left) return;
-        for (const kind of left) this.#toDelete[kind].push(jobId);
+        if (left.has('logs')) this.#toDelete.logs.push(jobId);
+        if (left.has('steps') || (left.has('errors') && claimSeq !== '1')) this.#toDelete.steps.push(jobId);
         this.#flushSoon();
       });
     }
-    this.#dropping.set(jobName, (this.#dropping.get(jobName) ?? new Set<keyof Leftovers>()).add(what));
+    this.#dropping.set(jobName, (this.#dropping.get(jobName) ?? new Set<Leftover>()).add(what));
   }
 
   #flushSoon(): void {

@@ -6,7 +6,7 @@
 import { randomBytes, randomUUID } from 'node:crypto';
 import { hostname } from 'node:os';
 import { featuresOf } from '../../jobs/features.js';
-import type { RegisteredHandler } from '../../jobs/handler-registry.js';
+import { plainNamesOf, type RegisteredHandler } from '../../jobs/handler-registry.js';
 import { failureHandlersOf } from '../../jobs/job-failure.js';
 import type { AnnotatedSchedule } from '../../jobs/recurrence.js';
 import { disabledPriorities, type ServedLane } from '../../settings/lanes.js';
@@ -167,6 +167,7 @@ export function describeNode(
       versions: handlers.map(({ definition }) => definition.version),
       ...(expiries.length > 0 && { expiresInMs: Object.fromEntries(expiries) }),
       ...(chunked.length > 0 && { chunked }),
+      ...(settings.encryption && { plainNames: plainNamesOf(handlers) }),
       slots: settings.concurrency,
       lanes: lanes.map(({ lane, concurrency, reserved }) => ({ lane, concurrency, reserved })),
     },

@@ -29,7 +29,7 @@ const Mail = defineJob<object>('mail.send', { lane: 'mail' });
 const Payment = defineJob<object>('payment.charge', { lane: 'payments' });
 const MISSING_ID = '0193b2f1-08aa-7c03-8e41-27d100000000';
 /** Gives a test a store without the jobs of other tests. */
-const inMemory = () => ({ ratchet: { connection: undefined, store: memoryStore() } });
+const inMemory = () => ({ ratchet: { connection: undefined, store: memoryStore() } as object });
 
 type Rule = (context: DashboardGuardContext) => unknown;
 

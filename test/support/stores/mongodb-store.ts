@@ -91,6 +91,10 @@ export async function createMongoStore(): Promise<CreatedStore & { readonly data
         await sleep(120);
       }
     },
+    async dump() {
+      const collections = await db.collections();
+      return JSON.stringify(await Promise.all(collections.map((one) => one.find().toArray())));
+    },
     async recordWrites() {
       const { operationTime } = await db.command({ ping: 1 });
       const ns = { $regex: `^${db.databaseName}\\.` };

@@ -87,6 +87,7 @@ export async function createPostgresStore(): Promise<CreatedStore & { readonly d
       );
       return rows.map(({ name }) => name);
     },
+    dump: () => dump(database),
     async recordWrites() {
       await keepEveryWrite(database);
       return () => dump(database);

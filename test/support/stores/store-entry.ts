@@ -38,6 +38,8 @@ export interface CreatedStore {
   listLogMessages(): Promise<string[]>;
   /** Names the open connections of all nodes but one. */
   listConnections(exceptNodeId: string): Promise<string[]>;
+  /** Returns everything that the database holds now, as text. */
+  dump?(): Promise<string>;
   /** Returns a function that dumps the database as text, with every value that was written since this call, however briefly. */
   recordWrites?(): Promise<() => Promise<string>>;
   /** Creates a second way to the same jobs, which a test can block. Without it, the specs make the calls of a node fail instead. */

@@ -14,6 +14,7 @@ import { allOf, type JobFilter } from './job-filter.js';
 
 /** After this long, the process that has begun a deletion has finished it or has died. */
 const ABANDONED_MS = 600_000;
+const PAGE_SIZE = 2_000;
 /** A batch or a key queue must learn that such a job is deleted. */
 const NEEDS_TRANSACTION: JobFilter = {
   $or: [
@@ -104,6 +105,31 @@ export async function deleteDetails(database: Database, jobIds: readonly string[
     database.collection('log').deleteMany(ofJobs),
     stepsOf(database).deleteMany({ $or: jobIds.map((id) => ({ _id: stepRange(id) })) }),
   ]);
+}
+
+/**
+ * Deletes the documents of all jobs that no longer exist. A job with `history: 'drop'` leaves some if its node dies right
+ * after the success. No tag leads to those documents, so a discard by tag calls this function.
+ */
+export async function deleteLeftovers(database: Database): Promise<void> {
+  for (const name of ['execution', 'log', 'step'] as const) {
+    // In these collections, each id starts with the id of the job and a space.
+    const collection = database.collection<{ _id: string }>(name);
+    const options = {
+      projection: { _id: 1 },
+      sort: { _id: 1 },
+      limit: PAGE_SIZE,
+      batchSize: PAGE_SIZE,
+    } as const;
+    const deletePage = async (from: string): Promise<string | undefined> => {
+      const page = await collection.find({ _id: { $gte: from } }, options).toArray();
+      const jobIds = [...new Set(page.map(({ _id }) => _id.slice(0, _id.indexOf(' '))))];
+      await deleteDetails(database, await missingAmong(database, jobIds));
+      return page.length < PAGE_SIZE ? undefined : stepRange(jobIds.at(-1) as string).$lt;
+    };
+    for (let from: string | undefined = ''; from !== undefined;)
+      from = await database.request('app', deletePage.bind(undefined, from));
+  }
 }
 
 function deletionsOf(database: Database): Collection<DeletionDocument> {

@@ -37,6 +37,7 @@ export function filterOf(query: JobQuery, now: Date): JobFilter {
     priorities && { priority: { $in: priorities } },
     businessKeys && { businessKey: { $in: businessKeys } },
     tags.length > 0 && { tags: { $all: tags } },
+    query.lacksInheritedTags && { metadata: { $not: /"inheritedTags":\[/ } },
     parentId !== undefined && { parentId: parentId.toLowerCase() },
     batchId !== undefined && idsOfBatch(batchId),
     errorGroups && { status: 'failed', errorGroup: { $in: lowerCase(errorGroups) } },

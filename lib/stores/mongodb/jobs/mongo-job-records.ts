@@ -20,7 +20,7 @@ import type {
   Redriven,
 } from '../../../store/jobs/job-control.js';
 import type { LogLimits, StoredLogLine } from '../../../store/jobs/job-logs.js';
-import type { JobRecords } from '../../../store/jobs/job-records.js';
+import type { AddedTags, JobRecords } from '../../../store/jobs/job-records.js';
 import type { Inserted, NewJob } from '../../../store/jobs/new-job.js';
 import type { SpooledJob } from '../../../store/jobs/spooled-job.js';
 import type { RetentionRequest, RetentionResult } from '../../../store/upkeep/upkeep.js';
@@ -32,7 +32,8 @@ import { insertJobs } from '../insert/insert-jobs.js';
 import { restoredIds, restoreJobs } from '../insert/restore-jobs.js';
 import { progressOfBatches } from '../steps/batches.js';
 import { countWorkflows } from '../steps/workflows.js';
-import { deleteDetails } from './delete-jobs.js';
+import { addTags } from './add-tags.js';
+import { deleteDetails, deleteLeftovers } from './delete-jobs.js';
 import { discardedAmong, discardStep } from './discard.js';
 import { cancelJob, controlStep, redriveJob } from './job-actions.js';
 import { VIEW } from './job-document.js';
@@ -144,8 +145,17 @@ export class MongoJobRecords implements Required<Omit<JobRecords<MongoTransactio
     );
   }
 
-  discard(query: JobQuery, cursor?: ControlCursor): Promise<DiscardStep> {
-    return this.database.request('app', () => discardStep(this.database, query, cursor));
+  async discard(query: JobQuery, cursor?: ControlCursor): Promise<DiscardStep> {
+    const step = await this.database.request('app', () => discardStep(this.database, query, cursor));
+    if (step.next || step.failure || !query.tags?.length) return step;
+    return deleteLeftovers(this.database).then(
+      () => step,
+      (cause: unknown) => ({ ...step, failure: { cause } }),
+    );
+  }
+
+  addTags(jobs: readonly AddedTags[], areClaimed: boolean): Promise<void> {
+    return this.database.request(areClaimed ? 'service' : 'app', () => addTags(this.database, jobs));
   }
 
   appendLogs(lines: readonly StoredLogLine[], limits: LogLimits): Promise<void> {

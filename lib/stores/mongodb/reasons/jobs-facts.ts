@@ -3,14 +3,21 @@
  * priority, so its cost does not grow with the number of jobs.
  */
 import { readStoppedLimits } from '../../../store/limits/stopped-limits.js';
-import { type JobsFacts, MAX_COUNTED, type WaitingJobs } from '../../../store/operations/reason-store.js';
+import { ENVELOPE_PREFIX } from '../../../store/data-keys/data-key-store.js';
+import {
+  type JobCount,
+  type JobsFacts,
+  MAX_CHECKED_FOR_PLAIN,
+  MAX_COUNTED,
+  type WaitingJobs,
+} from '../../../store/operations/reason-store.js';
 import { RECENTLY_MS, workOf } from '../../../store/rules/facts.js';
 import { isAtWait } from '../../../store/rules/job-state.js';
 import { defined } from '../../../support/collections/defined.js';
 import { readAll } from '../commands.js';
 import type { Database } from '../database.js';
 import type { JobHead } from '../documents.js';
-import { PENDING_QUEUES } from '../jobs/job-filter.js';
+import { idPrefixAt, PENDING_QUEUES } from '../jobs/job-filter.js';
 import { SNAPSHOT } from '../jobs/scan-jobs.js';
 import { FIRST_HINTS, readFirstJobs } from '../limits/key-queues.js';
 import { hintsOf } from '../limits/limit-documents.js';
@@ -171,6 +178,34 @@ function countRecentFailures(database: Database, now: Date): Promise<JobsFacts['
     { $project: { _id: 0, name: '$_id', count: 1 } },
   ];
   return database.jobs.aggregate<JobsFacts['failed'][number]>(pipeline, { hint: 'endedAt' }).toArray();
+}
+
+/** Implements `Examination.plainJobs`. */
+export async function countPlainJobs(database: Database, needsNoKey: boolean): Promise<JobCount[]> {
+  const keys = database.collection<{ createdAt?: Date }>('data_key');
+  const firstKey = await keys.findOne({}, { sort: { generation: 1 } });
+  if (!firstKey && !needsNoKey) return [];
+  // Release 0.2.0 did not store when it added a key.
+  const sinceMs = Math.max(database.now.getTime() - RECENTLY_MS, firstKey?.createdAt?.getTime() ?? 0);
+  const hasPlainMetadata = {
+    metadata: { $exists: true, $not: /"encrypted":"/ },
+    scheduleId: { $exists: false },
+  };
+  const pipeline = [
+    { $match: { _id: { $gte: idPrefixAt(sinceMs - RECENTLY_MS) } } },
+    { $sort: { _id: -1 } },
+    { $limit: MAX_CHECKED_FOR_PLAIN },
+    {
+      $match: {
+        createdAt: { $gte: new Date(sinceMs) },
+        payload: { $not: new RegExp(`^"${ENVELOPE_PREFIX}`) },
+        $or: [{ payload: { $ne: 'null' } }, hasPlainMetadata],
+      },
+    },
+    { $group: { _id: '$name', count: { $sum: 1 } } },
+    { $project: { _id: 0, name: '$_id', count: 1 } },
+  ];
+  return database.jobs.aggregate<JobCount>(pipeline, { hint: '_id_' }).toArray();
 }
 
 /** Every deadlock includes a parent that keeps its position in an ordered queue while it waits for its children. */

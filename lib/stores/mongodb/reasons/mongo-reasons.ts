@@ -6,6 +6,7 @@ import type { FindingDraft } from '../../../store/findings/finding.js';
 import type { JobView } from '../../../store/jobs/job-control.js';
 import {
   type Examination,
+  type JobCount,
   type JobFacts,
   type JobsFacts,
   MAX_COUNTED,
@@ -29,7 +30,7 @@ import { LIVE, progressOfBatches } from '../steps/batches.js';
 import { applyLog, readDocuments } from '../steps/step-log.js';
 import { NO_CLUSTER, readCluster, readNodesFacts } from './cluster-facts.js';
 import { checkSchema, checkServer } from './database-findings.js';
-import { readBlockingParents, readJobsFacts } from './jobs-facts.js';
+import { countPlainJobs, readBlockingParents, readJobsFacts } from './jobs-facts.js';
 
 export class MongoReasons extends ReasonStore implements Required<ReasonStore>, Required<Examination> {
   override readonly examination: Examination = this;
@@ -57,6 +58,10 @@ export class MongoReasons extends ReasonStore implements Required<ReasonStore>, 
 
   nodes(): Promise<NodesFacts> {
     return this.database.request('app', () => readNodesFacts(this.database));
+  }
+
+  plainJobs(needsNoKey: boolean): Promise<JobCount[]> {
+    return this.database.request('app', () => countPlainJobs(this.database, needsNoKey));
   }
 
   async jobs(): Promise<JobsFacts> {

@@ -12,6 +12,7 @@ import { isStillNeeded, type JobUses } from '../../../store/rules/discard.js';
 import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 import { DISCARD_NOTE_MS } from '../../../store/jobs/watched-jobs.js';
 import { realTime, sleep } from '../../../support/timing/clock.js';
+import { eraseLeftovers } from '../history/leftovers.js';
 import { batchOf, discardedKey } from '../migrations/fragments.js';
 import { ALIASES, conditionOn, type JobTable, Parameters, tablesOf, tableOf } from '../query/find-jobs.js';
 import { isStalePlan, ownTransaction, type PostgresSession } from '../session.js';
@@ -78,6 +79,7 @@ export async function discardStep(
         waitedMs += LOCK_POLL_MS;
       }
     }
+    if (!next && query.tags?.length) await eraseLeftovers(session);
   } catch (cause) {
     if (deleted.size === 0) throw cause;
     failure = { cause };

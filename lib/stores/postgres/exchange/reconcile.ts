@@ -7,6 +7,7 @@ import type { LateOutcome } from '../../../store/queue/job-queue.js';
 import type { ReconcileAnswer, ReconcileRequest } from '../../../store/queue/exchange.js';
 import { NOTES } from '../../../store/steps/step-store.js';
 import { requireGeneration } from '../failover/generation.js';
+import { isStored } from '../history/leftovers.js';
 import { findById } from '../query/by-id.js';
 import type { PostgresSession } from '../session.js';
 import { type MakeStatement, storeClock } from '../sql.js';
@@ -112,7 +113,7 @@ export async function reconcile(
 /**
  * Stores the outcome of a handler that finished after its execution was closed, for example by a timeout. The outcome
  * is written to the execution's row, at most once. If the timeout failed the job permanently, the outcome is written to
- * the job's dead letter row instead.
+ * the job's dead letter row instead. The error is left out if the job no longer exists, because no discard could find it.
  *
  * `$1` is the clock offset, `$2` the job id, `$3` the claim number, `$4` the outcome and `$5` the error. Executions
  * that ended before the time `$6` are not searched, which skips old partitions.
@@ -120,7 +121,8 @@ export async function reconcile(
 const updateLate: MakeStatement = (schema) => ({
   text: `
 with closed as (
-  update ${schema}.execution set late_outcome = $4, late_error = $5, late_at = ${storeClock('$1')}
+  update ${schema}.execution set late_outcome = $4, late_at = ${storeClock('$1')},
+         late_error = case when ${isStored(schema, '$2::uuid')} then $5::text end
    where job_id = $2::uuid and claim_seq = $3::bigint and outcome in ('crashed', 'released', 'canceled', 'retried', 'snoozed', 'failed')
      and late_at is null and ended_at >= $6::timestamptz
   returning 1

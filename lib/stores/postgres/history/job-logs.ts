@@ -7,6 +7,7 @@ import type { LogLimits, StoredLogLine } from '../../../store/jobs/job-logs.js';
 import type { PostgresSession } from '../session.js';
 import type { MakeStatement } from '../sql.js';
 import { LOG_ROWS } from './job-rows.js';
+import { isStored } from './leftovers.js';
 
 /**
  * Inserts the log lines in the JSON array `$1`. Duplicates are ignored, because lines are sent again after a lost
@@ -31,7 +32,7 @@ select * from json_to_recordset($1::json) as l ("jobId" uuid, "claimSeq" bigint,
 const trimLines: MakeStatement = (schema) => ({
   text: `
 with given as materialized (
-  select a.id, coalesce(${['job', 'dead_letter', 'job_history'].map((jobs) => `(select true from ${schema}.${jobs} j where j.id = a.id limit 1)`).join(', ')}, false) as is_stored
+  select a.id, ${isStored(schema, 'a.id')} as is_stored
     from unnest($1::uuid[]) as a (id)
 ),
 orphaned as (delete from ${schema}.job_log where job_id = any (array(select id from given where not is_stored))),

@@ -6,6 +6,7 @@
 import { isUuid } from '../../../support/input/values.js';
 import { LIVE_STATUSES, type LiveJobStatus } from '../../../jobs/job-status.js';
 import { childId, MAX_BATCH_JOBS } from '../../../jobs/batches.js';
+import { EXTRAS_KEY } from '../../../jobs/job-extras.js';
 import { isoText } from '../../../jobs/json-writer.js';
 import type { FoundJobs, JobQuery, PageRequest, TimeRange } from '../../../store/jobs/job-control.js';
 import { PENDING, SUSPECT, WAITING } from '../cluster/lanes.js';
@@ -108,6 +109,8 @@ export function conditionOn(table: JobTable, query: JobQuery, parameters: Parame
   if (query.tags && query.tags.length > 0) {
     conditions.push(`${column('tags')} @> ${parameters.add(query.tags, 'text[]')}`);
   }
+  if (query.lacksInheritedTags)
+    conditions.push(`${column('metadata')} #> '{${EXTRAS_KEY},inheritedTags}' is null`);
   if (query.businessKeys) conditions.push(`${column('business_key')} is not null`);
   anyOf('business_key', query.businessKeys, 'text');
   if (query.parentId !== undefined) {

@@ -4,7 +4,13 @@
  * never with the number of jobs. So jobs are read only by id, or from the start of an index up to a limit.
  */
 import { EXTRAS_KEY } from '../../../jobs/job-extras.js';
-import { FEATURE_WANTED_MS, MAX_COUNTED } from '../../../store/operations/reason-store.js';
+import { RECURRENCE_KEYS } from '../../../jobs/recurrence.js';
+import { ENVELOPE_PREFIX } from '../../../store/data-keys/data-key-store.js';
+import {
+  FEATURE_WANTED_MS,
+  MAX_CHECKED_FOR_PLAIN,
+  MAX_COUNTED,
+} from '../../../store/operations/reason-store.js';
 import { NOTES } from '../../../store/steps/step-store.js';
 import { PENDING, pendingLanes, WAITING } from '../cluster/lanes.js';
 import { frontOf, limitOfPermit } from '../limits/limit-facts.js';
@@ -22,6 +28,7 @@ import { STATUS } from '../job-codes.js';
 const MAX_SAMPLED_JOBS = 5_000;
 const MAX_LANES = 500;
 const MAX_SCHEDULES = 50_000;
+const MAX_LARGE_PAYLOADS = 500;
 const MAX_LISTED = 20;
 const MAX_VACUUM_BLOCKERS = 5;
 
@@ -222,6 +229,38 @@ select ${NOW} as now, $2::text as schema,
        (select bool_and(exists (select from pg_inherits where inhrelid =
                  to_regclass($2::text || '.job_history_' || to_char((${NOW} at time zone 'UTC')::date + days, 'YYYYMMDD'))))
           from generate_series(0, 3) as days) as "hasPartitions"`)}`,
+  };
+};
+
+/**
+ * Selects the result of `Examination.plainJobs`. `$2` is its argument. A payload in `job_payload` must be decompressed to
+ * be checked, so only the newest of those are.
+ */
+export const selectPlainJobs: MakeStatement = (schema) => {
+  const since = '(select at from since)';
+  const newest = (table: string, condition = 'true'): string => `
+  (select id, name, created_at, payload, metadata from ${schema}.${table}
+    where ${since} is not null and id >= (select ${schema}.uuid_at(${since} - interval '1 hour')) and ${condition} order by id desc limit ${MAX_CHECKED_FOR_PLAIN})`;
+  const isPlain = (payload: string): string => `case jsonb_typeof(${payload})
+       when 'string' then not starts_with(${payload} #>> '{}', '${ENVELOPE_PREFIX}')
+       when 'null' then metadata is not null and metadata #> '{${EXTRAS_KEY},encrypted}' is null and metadata -> '${RECURRENCE_KEYS.schedule}' is null
+       else true end`;
+  return {
+    text: `
+with ${CLOCK},
+since as materialized (select greatest(min(created_at), ${RECENTLY}) as at from ${schema}.data_key having count(*) > 0 or $2::boolean),
+recent as materialized (
+  select j.*, j.payload is null and (select true from ${schema}.job_payload p where p.job_id = j.id) is true as is_large
+    from (${[newest('job'), newest('dead_letter'), newest('job_history', `ended_at >= ${since}`)].join(' union all')}) j
+   where created_at >= ${since}
+),
+large as materialized (select * from recent where is_large order by id desc limit ${MAX_LARGE_PAYLOADS}),
+plain as (
+  select name from recent where not is_large and ${isPlain("coalesce(payload, 'null')")}
+  union all
+  select name from large l where (select ${isPlain('p.payload')} from ${schema}.job_payload p where p.job_id = l.id)
+)
+select ${jsonArray('select name, count(*) from plain group by name')}::text as facts`,
   };
 };
 

@@ -8,6 +8,7 @@ import type { StoreTransaction } from '../../../store/transactions/sql-transacti
 import {
   type ClusterFacts,
   type Examination,
+  type JobCount,
   type JobFacts,
   type JobsFacts,
   NO_SLOT_MS,
@@ -43,6 +44,7 @@ import {
   selectJobFacts,
   selectJobsFacts,
   selectNodesFacts,
+  selectPlainJobs,
   selectServerFacts,
   selectStepFacts,
 } from './facts-sql.js';
@@ -165,6 +167,10 @@ export class PostgresReasonStore extends ReasonStore implements Required<ReasonS
       ...stopped,
       findings: hasPartitions ? [] : [partitionsMissing(this.session.schema)],
     };
+  }
+
+  plainJobs(needsNoKey: boolean): Promise<JobCount[]> {
+    return ownTransaction(this.session, (inside) => this.#read(selectPlainJobs, [needsNoKey], inside));
   }
 
   async #steps(

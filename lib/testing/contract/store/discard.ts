@@ -1,5 +1,6 @@
 /** Cases of `describeStoreContract` for `JobRecords.discard`: what it deletes, and which jobs it must keep. */
 import { FAILURE_SUFFIX } from '../../../jobs/define-job.js';
+import { EXTRAS_KEY } from '../../../jobs/job-extras.js';
 import type { ControlCursor, JobQuery } from '../../../store/jobs/job-control.js';
 import { noticesOf } from '../job-store/subject.js';
 import { type Cases, JOB_NAME, LANE, type Scene } from './scene.js';
@@ -32,6 +33,27 @@ async function cancelFailureJobs({ jobs }: Scene): Promise<void> {
 }
 
 export function describeDiscard({ it, itWith, expect }: Cases): void {
+  it('addTags, if the store has it, adds tags to live and ended jobs, and marks their metadata', async (scene) => {
+    const { node, jobs } = scene;
+    if (!jobs.addTags) return;
+    const failed = await scene.failOne('no', { tags: ['own', 'a'], metadata: '{"n":1}' });
+    const running = await node.claimOne({ metadata: '"text"' });
+    const untouched = node.job();
+    await jobs.insert([untouched]);
+    await jobs.addTags([{ id: failed.id, tags: ['a', 'b'] }], false);
+    await jobs.addTags([{ id: running.id, tags: [] }], true);
+    expect(await jobs.get(failed.id)).toMatchObject({
+      tags: ['a', 'b', 'own'],
+      metadata: { n: 1, [EXTRAS_KEY]: { inheritedTags: ['a', 'b'] } },
+    });
+    expect(await jobs.get(running.id)).toMatchObject({
+      tags: [],
+      metadata: { [EXTRAS_KEY]: { metadata: 'text', inheritedTags: [] } },
+    });
+    const lacking = await jobs.find({ lacksInheritedTags: true }, { limit: 10 });
+    expect(lacking.jobs.map(({ id }) => id)).toEqual([untouched.id]);
+  });
+
   it('discard deletes the matching jobs that have ended, and no others', async (scene) => {
     const { node, jobs } = scene;
     const tags = ['tenant'];

@@ -1,4 +1,5 @@
 /** Cases of `describeStoreContract` for the `reasons` part, which supplies the data for `explain` and `diagnose`. */
+import { ENVELOPE_PREFIX } from '../../../store/data-keys/data-key-store.js';
 import { performance } from 'node:perf_hooks';
 import { uuidv7 } from 'uuidv7';
 import type { Examination, JobFacts } from '../../../store/operations/reason-store.js';
@@ -121,6 +122,15 @@ export function describeJobFacts({ it, itWith, expect }: Cases): void {
 
 export function describeExamination({ it, itWith, expect }: Cases): void {
   const examine = ({ reasons }: Scene): Examination => required(reasons.examination, 'an examination');
+
+  it('plainJobs, if the store has it, counts unencrypted jobs only if there is a key or none is needed', async (scene) => {
+    const examination = examine(scene);
+    if (!examination.plainJobs) return;
+    const payloads = ['{"a":1}', '"text"', 'null', `"${ENVELOPE_PREFIX}abc"`];
+    await scene.jobs.insert(payloads.map((payload) => scene.node.job({ payload })));
+    expect(await examination.plainJobs(false)).toEqual([]);
+    expect(await examination.plainJobs(true)).toEqual([{ name: JOB_NAME, count: 2 }]);
+  });
 
   it('a newly opened store has no schema findings and no critical server findings', async (scene) => {
     expect(await examine(scene).schema()).toEqual([]);

@@ -1,0 +1,37 @@
+/** Adds tags to stored jobs, for `JobRecords.addTags`. The metadata must change as it does in `withInheritedTags`. */
+import { EXTRAS_KEY } from '../../../jobs/job-extras.js';
+import { jsonText } from '../../../jobs/json-writer.js';
+import type { AddedTags } from '../../../store/jobs/job-records.js';
+import { ownTransaction, type PostgresSession } from '../session.js';
+import type { MakeStatement } from '../sql.js';
+
+/** `$1` is the jobs as JSON. Setting the priority fires the trigger `line_changed`, because a key queue stores the row's position. */
+const updateIn =
+  (table: string): MakeStatement =>
+  (schema) => ({
+    text: `
+update ${schema}.${table} j
+   set priority = j.priority, tags = nullif(a.tags || array(select t from unnest(j.tags) as t where t <> all (a.tags)), '{}'),
+       metadata = case when j.metadata is null then jsonb_build_object('${EXTRAS_KEY}', a.extras)
+                       when jsonb_typeof(j.metadata) = 'object' and j.metadata <> '{}'
+                       then j.metadata || jsonb_build_object('${EXTRAS_KEY}', a.extras || coalesce(j.metadata -> '${EXTRAS_KEY}', '{}'))
+                       else jsonb_build_object('${EXTRAS_KEY}', a.extras || jsonb_build_object('metadata', j.metadata)) end
+  from (select *, jsonb_build_object('inheritedTags', tags) as extras from json_to_recordset($1::text::json) as r (id uuid, tags text[])) a
+ where j.id = any (array[a.id])`,
+  });
+
+const updateLive = updateIn('job');
+/** In this order, a job that ends during one statement is found by a later statement. */
+const UPDATES = [updateLive, updateIn('dead_letter'), updateIn('job_history')];
+
+export async function addTags(
+  session: PostgresSession,
+  jobs: readonly AddedTags[],
+  areClaimed: boolean,
+): Promise<void> {
+  const parameters = [jsonText(jobs)];
+  // The handlers may be using all connections of the app's pool.
+  if (areClaimed) return void (await session.service(updateLive, parameters));
+  for (const update of UPDATES)
+    await ownTransaction(session, (inside) => session.app(update, parameters, inside));
+}

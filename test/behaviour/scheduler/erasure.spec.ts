@@ -1,0 +1,210 @@
+/** Erases a tenant's jobs by their tag, and searches the whole database for the tenant's text. */
+import { describe, expect, it, jest } from '@jest/globals';
+import { Injectable } from '@nestjs/common';
+import {
+  defineJob,
+  type JobContext,
+  type JobScheduler,
+  OnJobFailure,
+  RecurringScheduler,
+  UnrecoverableError,
+} from 'nestjs-ratchet';
+import { deferred } from '../../support/engine-node.js';
+import { connectionOf, HandlerApps } from '../../support/handler-app.js';
+import { pollOption } from '../../support/poll.js';
+import { until } from '../../support/until.js';
+
+interface Work {
+  tenant: string;
+  text: string;
+}
+
+const apps = new HandlerApps();
+const SECRET = 'ada@secret.example';
+const WORK = { tenant: 'acme', text: SECRET };
+const OTHER = { tenant: 'other', text: 'text of another tenant' };
+const tag = 'tenant:acme';
+const tags = ({ tenant }: Work) => [`tenant:${tenant.toString()}`];
+const AT_ONCE = { maxRetries: 30, backoff: { type: 'fixed', delay: 1 } } as const;
+const Dropped = defineJob<Work>('dropped', { ...AT_ONCE, tags, history: 'drop', keepLogs: true });
+const Tagged = defineJob<Work>('tagged', { tags });
+const Child = defineJob<string>('child');
+const OPTIONS = { poll: pollOption('100ms') };
+const NO_WORKER = { worker: false } as const;
+
+/** The memory store has no dump, but keeps everything about a job in that job. */
+const dump = async (): Promise<string> => (await apps.testStore.dump?.()) ?? '';
+const gone = (scheduler: JobScheduler, id: string) => until(async () => !(await scheduler.get(id)));
+
+async function erase(scheduler: JobScheduler): Promise<void> {
+  await scheduler.cancel({ tag });
+  await scheduler.discard({ tag });
+  expect(await scheduler.count({ tag })).toBe(0);
+  expect(await dump()).not.toContain(SECRET);
+}
+
+function failuresOf(definition: typeof Tagged, handle: () => unknown = () => undefined) {
+  @Injectable()
+  class Failures {
+    @OnJobFailure(definition)
+    handle(): unknown {
+      return handle();
+    }
+  }
+  return { providers: [Failures] };
+}
+
+describe("a job with history: 'drop'", () => {
+  // MongoDB moves the executions of a job to another collection when there are more than 20.
+  it.each([1, 25])('leaves no error text when it succeeds after %d failures', async (failures) => {
+    const handler = ({ text }: Work, ctx: JobContext) => {
+      if (ctx.execution <= failures) throw new Error(text);
+    };
+    const { scheduler } = await apps.boot({ dropped: [Dropped, handler] }, OPTIONS);
+    await gone(scheduler, (await scheduler.enqueue(Dropped, WORK)).id);
+    await until(async () => !(await dump()).includes(SECRET), 5_000);
+  });
+
+  it('is erased by a discard if its node has died before it could clean up', async () => {
+    const handler = async ({ text }: Work, ctx: JobContext) => {
+      ctx.logger.log(text);
+      await ctx.step('read', () => text.repeat(2_000));
+      await until(async () => (await scheduler.logs(ctx.jobId)).length > 0);
+      if (ctx.execution <= 25) throw new Error(text);
+      if (text !== SECRET) throw new UnrecoverableError(text);
+    };
+    const { app, scheduler } = await apps.boot({ dropped: [Dropped, handler] }, OPTIONS);
+    for (const method of ['deleteLogs', 'deleteSteps'] as const)
+      jest.spyOn(connectionOf(app).jobs, method).mockResolvedValue();
+    const other = await scheduler.enqueue(Dropped, OTHER);
+    await gone(scheduler, (await scheduler.enqueue(Dropped, WORK)).id);
+    await expect(other.result()).rejects.toThrow(OTHER.text);
+
+    await erase(scheduler);
+    const kept = [scheduler.executions(other.id), scheduler.logs(other.id), scheduler.steps(other.id)];
+    for (const rows of await Promise.all(kept)) expect(JSON.stringify(rows[0])).toContain(OTHER.text);
+  });
+
+  it('leaves no error of a handler that ends after a later attempt has succeeded', async () => {
+    const mayEnd = deferred();
+    const handler = async ({ text }: Work, ctx: JobContext) => {
+      if (ctx.execution === 1) await mayEnd.promise.then(() => Promise.reject(new Error(text)));
+    };
+    const { app, scheduler } = await apps.boot({ dropped: [Dropped, handler] }, OPTIONS);
+    const recordLate = jest.spyOn(connectionOf(app).queue, 'recordLate');
+    await gone(scheduler, (await scheduler.enqueue(Dropped, WORK, { timeout: 200 })).id);
+    await erase(scheduler);
+    mayEnd.resolve();
+    await (
+      await until(() => recordLate.mock.results[0])
+    ).value;
+    expect(await dump()).not.toContain(SECRET);
+  });
+
+  it('takes along the failure job from before its redrive, also by a tag of the call', async () => {
+    const Untagged = defineJob<Work>('untagged', { history: 'drop' });
+    let isBroken = true;
+    const handler = ({ text }: Work) => isBroken && Promise.reject(new UnrecoverableError(text));
+    const { scheduler } = await apps.boot({ untagged: [Untagged, handler] }, OPTIONS, failuresOf(Untagged));
+    const jobs = [
+      await scheduler.enqueue(Untagged, WORK, { tags: [tag] }),
+      await scheduler.enqueue(Untagged, OTHER),
+    ];
+    await until(async () => (await scheduler.count({ status: 'succeeded' })) === 2);
+    isBroken = false;
+    await scheduler.redrive({ status: 'failed' });
+    for (const { id } of jobs) await gone(scheduler, id);
+    await erase(scheduler);
+    expect(await scheduler.count()).toBe(1);
+  });
+
+  it('leaves no payload in the occurrence of a schedule that had to wait', async () => {
+    const mayEnd = deferred();
+    const texts: string[] = [];
+    const handler = ({ text }: Work) => mayEnd.promise.then(() => texts.push(text));
+    const { app, scheduler } = await apps.boot({ dropped: [Dropped, handler] }, OPTIONS);
+    const recurring = app.get(RecurringScheduler);
+    await recurring.create({ id: 'rare', every: '30d', overlap: 'queue', job: Dropped, payload: OTHER });
+    await recurring.trigger('rare');
+    expect(await recurring.trigger('rare', { payload: WORK })).toMatchObject({ outcome: 'waiting' });
+    mayEnd.resolve();
+    await until(async () => texts.includes(SECRET) && (await scheduler.count()) === 0);
+    await erase(scheduler);
+  });
+});
+
+describe('a job that was enqueued without its definition', () => {
+  const producer = async () => (await apps.boot({}, NO_WORKER)).scheduler;
+  const eraser = async () => (await apps.boot({ tagged: [Tagged, () => undefined] }, NO_WORKER)).scheduler;
+
+  it.each([undefined, { a: 1 }, {}, 'text', [1]])(
+    'gets its tags before it runs, passes them on, and keeps the metadata %j',
+    async (metadata) => {
+      const seen: unknown[] = [];
+      const handler = async ({ text }: Work, ctx: JobContext) => {
+        seen.push(ctx.tags, ctx.metadata);
+        await ctx.enqueue(Child, text);
+        throw new UnrecoverableError(text);
+      };
+      const outsider = await producer();
+      const { id } = await outsider.enqueueNamed('tagged', WORK, { tags: ['own'], metadata });
+      await apps.boot({ tagged: [Tagged, handler], child: [Child, String] }, OPTIONS, failuresOf(Tagged));
+      await until(async () => (await outsider.count({ status: 'succeeded' })) === 2);
+
+      expect(seen).toEqual([[tag, 'own'], metadata]);
+      const job = await outsider.get(id);
+      expect([job?.tags, job?.metadata]).toEqual(seen);
+      expect(await outsider.count({ tag })).toBe(3);
+      await erase(outsider);
+    },
+  );
+
+  it('gets its tags if it has a limit, and is encrypted', async () => {
+    const Limited = defineJob<Work>('limited', { tags, concurrency: 1 });
+    const encryption = { keys: { first: 'ab'.repeat(32) } };
+    const outsider = (await apps.boot({}, { ...NO_WORKER, encryption })).scheduler;
+    const job = await outsider.enqueueNamed('limited', WORK, { metadata: { a: 1 } });
+    await apps.boot({ limited: [Limited, () => undefined] }, { ...OPTIONS, encryption });
+    await job.result();
+    expect(await outsider.get(job.id)).toMatchObject({ tags: [tag], metadata: { a: 1 } });
+  });
+
+  it.each<[string, (scheduler: JobScheduler) => Promise<number>]>([
+    ['count', (scheduler) => scheduler.count({ tag })],
+    ['find', async (scheduler) => (await scheduler.find({ tag })).jobs.length],
+    ['findAll', async (scheduler) => Number(!(await scheduler.findAll({ tag }).next()).done)],
+    ['a preview', async (scheduler) => (await scheduler.cancel({ tag }, { preview: true })).matched],
+    ['cancelByTag', async (scheduler) => (await scheduler.cancelByTag(tag)).changed],
+  ])('is found by %s while it is pending, in a process that has the handler', async (_, count) => {
+    const outsider = await producer();
+    for (const work of [WORK, OTHER]) await outsider.enqueueNamed('tagged', work, { delay: '1d' });
+    expect(await count(await eraser())).toBe(1);
+  });
+
+  it('is erased although it never ran, also if it was canceled before', async () => {
+    const outsider = await producer();
+    const large = { ...WORK, text: SECRET.repeat(500) };
+    await Promise.all(Array.from({ length: 250 }, () => outsider.enqueueNamed('tagged', large)));
+    await outsider.cancel((await outsider.enqueueNamed('tagged', WORK)).id);
+    const other = await outsider.enqueueNamed('tagged', OTHER);
+    await erase(await eraser());
+    expect((await outsider.find()).jobs).toMatchObject([{ id: other.id, status: 'pending' }]);
+  });
+
+  it('still runs if its tags cannot be derived, and a warning names the job', async () => {
+    const job = await (await producer()).enqueueNamed('tagged', {});
+    const { scheduler } = await apps.boot({ tagged: [Tagged, () => 'ran'] }, OPTIONS);
+    expect(await job.result()).toBe('ran');
+    expect(await scheduler.count({ tag })).toBe(0);
+    expect(apps.lines(/filter by tag/)[0]).toContain(job.id);
+  });
+
+  it('makes a discard fail, but not a count, if its tags cannot be stored', async () => {
+    await (await producer()).cancel((await (await producer()).enqueueNamed('tagged', WORK)).id);
+    const { app, scheduler } = await apps.boot({ tagged: [Tagged, () => undefined] }, NO_WORKER);
+    Object.assign(connectionOf(app).jobs, { addTags: () => Promise.reject(new Error('read only')) });
+    expect(await scheduler.count({ tag })).toBe(0);
+    expect(apps.lines(/filter by tag.*read only/)).toHaveLength(1);
+    await expect(scheduler.discard({ tag })).rejects.toThrow('read only');
+  });
+});
