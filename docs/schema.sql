@@ -826,6 +826,20 @@ create table "ratchet".limit_key (
 );
 create index limit_key_rate on "ratchet".limit_key (turn) where rate_max is not null;
 
+-- Sets has_key_numbers at the commit, so that an open transaction of the app does not lock the limit's row. It runs as
+-- its owner, because the app may have switched its role by then.
+create or replace function "ratchet".note_key_numbers()
+returns trigger language plpgsql security definer set search_path to "ratchet", pg_temp as $ratchet$
+begin
+  update limit_rule set has_key_numbers = true where name = split_part(new.turn, E'\t', 1) collate "default" and not has_key_numbers;
+  return null;
+end
+$ratchet$;
+
+create constraint trigger key_numbers_set after insert on "ratchet".limit_key deferrable initially deferred
+  for each row
+  execute function "ratchet".note_key_numbers();
+
 -- The keys of limits that may start no job until a certain time. A hold on the empty key applies to all keys.
 create table "ratchet".limit_hold (
   turn text collate "C" not null,

@@ -158,6 +158,7 @@ export type {
   BulkOptions,
   BulkOutcome,
   BulkPreview,
+  CancelOptions,
   FindOptions,
   JobFilter,
   MaybePreviewOptions,
@@ -225,6 +226,7 @@ export {
   RatchetBuckets,
 } from './client/ratchet-buckets.js';
 export {
+  type LimitChangeOptions,
   type LimitKeyOption,
   type LimitName,
   type LimitOverride,

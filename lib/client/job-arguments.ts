@@ -32,6 +32,7 @@ import { RECURRING_SUFFIX } from '../jobs/recurrence.js';
 import type { JobQuery, PageRequest, TimeRange } from '../store/jobs/job-control.js';
 import type { JobRecords } from '../store/jobs/job-records.js';
 import type { KnownJob } from './results/lane-waits.js';
+import { transactionRule } from './transaction-option.js';
 
 const STATUSES = [...LIVE_STATUSES, ...TERMINAL_STATUSES] as const;
 const DEFAULT_LIMIT = 50;
@@ -250,10 +251,41 @@ export function isSingleJob(call: string, target: unknown, options: unknown): ta
   );
 }
 
-const NO_TRANSACTION =
-  'An action commits immediately and cannot join a transaction. Call it after your transaction has committed.';
+/**
+ * Takes `transaction` out of the options of `cancel`. `rest` is undefined if there is no other option.
+ *
+ * @throws InvalidJobFilterError
+ */
+export function splitCancelOptions(
+  options: unknown,
+  inTransaction: () => boolean,
+): { readonly transaction?: unknown; readonly rest: unknown } {
+  return readArgument('cancel', 'options', options, (input) => {
+    if (!isPlainObject(options)) return { rest: options };
+    // A spread would miss a `preview` that the object inherits.
+    const { preview, signal } = options;
+    const rest = defined({ ...options, preview, signal, transaction: undefined });
+    const transaction = transactionRule(inTransaction)(input.at('transaction'));
+    return { transaction, rest: Object.keys(rest).length > 0 ? rest : undefined };
+  });
+}
 
-/** True if the caller passed a `transaction` option, which actions do not support. */
+/**
+ * Checks that a cancel in a transaction names its jobs. Any other filter could lock a whole backlog until the commit.
+ *
+ * @throws InvalidJobFilterError
+ */
+export function requireNamedJobs({ ids, businessKeys }: JobQuery, preview: boolean | undefined): void {
+  if ((ids ?? businessKeys) && !preview) return;
+  const allowed = `cannot be combined with ${preview ? 'preview' : 'this filter'}. ${NO_TRANSACTION}`;
+  throw new InvalidJobFilterError('cancel', 'options.transaction', undefined, allowed);
+}
+
+const NO_TRANSACTION =
+  'Only cancel can join a transaction, for a job id or a filter with id or businessKey, and without preview. ' +
+  'Call any other action after your transaction has committed.';
+
+/** True if the caller passed a `transaction` option. */
 function hasTransactionOption(options: unknown): boolean {
   return typeof options === 'object' && options !== null && 'transaction' in options;
 }

@@ -8,13 +8,16 @@ import type { WakeupHint } from '../store/nodes/cluster-coordinator.js';
 import type { ClusterMessages } from '../cluster/cluster-messages.js';
 import {
   BulkInterruptedError,
+  InvalidJobFilterError,
   JobNotFailedError,
   JobNotFoundError,
   JobRowHeldError,
 } from '../errors/control-errors.js';
 import { BusinessKeyHeldError } from '../errors/enqueue-errors.js';
 import { StoreCapabilityError } from '../errors/store-capability-error.js';
+import { at } from '../support/input/shapes.js';
 import { isAborted } from '../support/input/values.js';
+import { jobStorage } from '../jobs/current-job.js';
 import type { InstanceRoute } from '../jobs/instance-route.js';
 import type { BulkOutcome, BulkPreview } from '../jobs/job-filter.js';
 import { ACTS_ON, TERMINAL_STATUSES } from '../jobs/job-status.js';
@@ -32,8 +35,10 @@ import type { DefinitionTags } from '../store/jobs/definition-tags.js';
 import type { JobRecords } from '../store/jobs/job-records.js';
 import { LIMITS_LANE } from '../store/limits/limit-store.js';
 import { isLockTimeout } from '../store/faults/store-fault.js';
-import { requireSupported, readActionFilter, readBulkOptions } from './job-arguments.js';
+import { requireSupported, readActionFilter, readBulkOptions, requireNamedJobs } from './job-arguments.js';
+import type { Intake } from './intake/intake.js';
 import type { Results } from './results/result-waiter.js';
+import { changeWithin } from './transaction-option.js';
 
 export type ControlStore = Pick<
   JobRecords,
@@ -41,6 +46,7 @@ export type ControlStore = Pick<
   | 'count'
   | 'discard'
   | 'cancel'
+  | 'cancelWithin'
   | 'redrive'
   | 'holderOf'
   | 'control'
@@ -89,6 +95,29 @@ export class JobControl {
     });
     this.#wakeLimits([canceled]);
     return true;
+  }
+
+  /** Cancels the jobs that match a filter with `id` or `businessKey`, as part of the caller's transaction. */
+  async cancelWithin(
+    intake: Pick<Intake, 'within'>,
+    transaction: unknown,
+    filter: unknown,
+    options: unknown,
+  ): Promise<BulkOutcome> {
+    const { store } = this;
+    const query = requireSupported(store, 'cancel', readActionFilter('cancel', 'cancel', filter, this.route));
+    const { preview, signal } = readBulkOptions('cancel', options);
+    requireNamedJobs(query, preview);
+    refuseOwnJob(query, transaction);
+    if (isAborted(signal)) return { matched: 0, changed: 0, aborted: true };
+    const cancel = async (inside: unknown): Promise<Pick<ControlStep, 'matched' | 'changed'>> => {
+      if (store.cancelWithin) return await store.cancelWithin(query, inside);
+      throw new StoreCapabilityError('custom', 'cancel in a transaction', 'a cancelWithin method');
+    };
+    const { matched, changed } = await changeWithin(intake, transaction, cancel, (step) =>
+      this.#notify({ kind: 'cancel' }, step.changed),
+    );
+    return { matched, changed: changed.length, aborted: false };
   }
 
   async abandon(id: string): Promise<boolean> {
@@ -325,6 +354,19 @@ async function inChunks(
     if (cursor) await new Promise(setImmediate);
   } while (cursor);
   return outcome(false);
+}
+
+/** The transaction of a handler or step commits only while its job is running, so that job would run again for ever. */
+function refuseOwnJob({ ids, businessKeys, statuses }: JobQuery, transaction: unknown): void {
+  const { job, step } = jobStorage.getStore() ?? {};
+  if (!job || statuses?.includes('running') === false) return;
+  const isNamed =
+    (ids?.includes(job.jobId) ?? true) && (businessKeys?.includes(job.businessKey ?? '') ?? true);
+  if (!isNamed || ![step, job].some((owner) => at(owner, 'transaction') === transaction)) return;
+  const allowed =
+    `cannot be used to cancel job ${job.jobId}, because it is that job's own transaction. ` +
+    'To cancel the running job, call ctx.cancel().';
+  throw new InvalidJobFilterError('cancel', 'options.transaction', undefined, allowed);
 }
 
 function isPaused(job: JobView): boolean {

@@ -28,6 +28,7 @@ import type {
   BulkOptions,
   BulkOutcome,
   BulkPreview,
+  CancelOptions,
   FindOptions,
   JobFilter,
   MaybePreviewOptions,
@@ -57,11 +58,13 @@ import {
   readLast,
   readPage,
   readWhen,
+  splitCancelOptions,
 } from './job-arguments.js';
 import { type ControlStore, JobControl } from './job-control.js';
 import { type JobInfo, jobInfo, type JobPage } from './job-info.js';
 import { iterateJobs, markUndone } from './job-reading.js';
 import { sendSignal } from './signals.js';
+import { isPassed } from './transaction-option.js';
 import type { StepParts } from './step-parts.js';
 import { bufferedHandles, handleOf, handlesOf, handleTo, spooledHandle } from './job-handle.js';
 import {
@@ -80,7 +83,7 @@ import type { SpoolReasons } from './spool/spool-reasons.js';
 
 /** The dependencies of a {@link JobScheduler}. `RatchetModule` provides them. */
 export interface JobSchedulerParts {
-  readonly intake: Pick<Intake, 'submit' | 'submitMany' | 'submitBuffered' | 'inTransaction'>;
+  readonly intake: Pick<Intake, 'submit' | 'submitMany' | 'submitBuffered' | 'inTransaction' | 'within'>;
   readonly maker: JobMaker;
   readonly store: Pick<JobRecords, 'executions' | 'find'> & ControlStore;
   readonly messages: Pick<ClusterMessages, 'newWork' | 'signal'>;
@@ -471,6 +474,8 @@ export class JobScheduler {
    * `ctx.signal` is aborted with the reason `canceled`, and the handler's result is discarded.
    * If the job has steps with compensations, its undo runs before the job ends.
    *
+   * For an id, or a filter with `id` or `businessKey`, the option `transaction` makes the cancel part of your transaction.
+   *
    * @returns For an id: true if the job was canceled, or false if the job had already ended or does not exist. For a
    * filter: the numbers of matched and changed jobs. With `preview: true`, the jobs are only counted.
    * @throws InvalidJobIdError if the target is neither a UUID nor a filter.
@@ -484,17 +489,30 @@ export class JobScheduler {
    * await scheduler.cancel({ name: SendInvoice, status: 'pending' }, { preview: true }); // { matched: 3120 }
    */
   cancel(id: string): Promise<boolean>;
+  cancel(id: string, options: CancelOptions | undefined): Promise<boolean>;
   cancel(filter: JobFilter, options: PreviewOptions): Promise<BulkPreview>;
-  cancel(filter: JobFilter, options?: BulkOptions): Promise<BulkOutcome>;
+  cancel(filter: JobFilter, options?: BulkOptions & CancelOptions): Promise<BulkOutcome>;
   cancel(filter: JobFilter, options?: MaybePreviewOptions): Promise<BulkOutcome | BulkPreview>;
+  cancel(target: string | JobFilter, options: CancelOptions | undefined): Promise<boolean | BulkOutcome>;
   cancel(target: string | JobFilter): Promise<boolean | BulkOutcome>;
   async cancel(
     target: string | JobFilter,
-    options?: MaybePreviewOptions,
+    options?: MaybePreviewOptions & CancelOptions,
   ): Promise<boolean | BulkOutcome | BulkPreview> {
-    return isSingleJob('cancel', target, options)
-      ? await this.#control.cancel(readJobId('cancel', target))
-      : await this.#control.bulk('cancel', { kind: 'cancel' }, target, options);
+    const { transaction, rest } = splitCancelOptions(options, this.#inTransaction);
+    const id = isSingleJob('cancel', target, rest) ? readJobId('cancel', target) : undefined;
+    if (isPassed(transaction)) {
+      const outcome = await this.#control.cancelWithin(
+        this.#parts.intake,
+        transaction,
+        id ? { id } : target,
+        rest,
+      );
+      return id ? outcome.changed > 0 : outcome;
+    }
+    return id
+      ? await this.#control.cancel(id)
+      : await this.#control.bulk('cancel', { kind: 'cancel' }, target, rest);
   }
 
   /**

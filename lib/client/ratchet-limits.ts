@@ -17,6 +17,7 @@ import type { Duration } from '../support/input/values.js';
 import type { HandlerRegistry } from '../jobs/handler-registry.js';
 import { isInternalLimit, LIMIT_RULES, readLimitKey } from '../jobs/limits.js';
 import { rankOf } from '../jobs/priority.js';
+import type { TransactionOption } from '../jobs/transaction-types.js';
 import type { EngineEvents } from '../events/engine-events.js';
 import {
   declaredLimits,
@@ -26,7 +27,10 @@ import {
   type LimitNumbers,
   LIMITS_LANE,
   type LimitStore,
+  type NumbersOverride,
 } from '../store/limits/limit-store.js';
+import type { Intake } from './intake/intake.js';
+import { changeWithin, isPassed, transactionRule } from './transaction-option.js';
 
 /** Identifies a limit: its name, the result of `defineLimit`, or the definition of a job that has its own limit. */
 export type LimitName = string | { readonly name: string };
@@ -47,8 +51,21 @@ export interface LimitKeyOption {
   key?: string | number | bigint | undefined;
 }
 
+/** The options of {@link RatchetLimits.set} and {@link RatchetLimits.clear}. */
+export interface LimitChangeOptions extends LimitKeyOption {
+  /**
+   * Makes the change part of this transaction, so that both are committed or rolled back together.
+   *
+   * @defaultValue none, even if the module option `transaction` is set
+   */
+  transaction?: TransactionOption | undefined;
+}
+
+type LimitShape = Pick<LimitInfo, 'name' | 'keyed' | 'jobs'>;
+
 export interface RatchetLimitsParts {
   readonly store: LimitStore;
+  readonly intake: Pick<Intake, 'within' | 'inTransaction'>;
   readonly messages: Pick<ClusterMessages, 'newWork'>;
   readonly events?: Pick<EngineEvents, 'emit'>;
   /**
@@ -61,8 +78,9 @@ export interface RatchetLimitsParts {
 const readKeyOption = (input: Input) => input.orEmpty().fields({ key: readLimitKey });
 
 /** A key that is `undefined` by mistake, such as a missing customer id, must not change the limit for all keys. */
-function readChangedKey(input: Input): { key?: string | undefined } {
-  const options = readKeyOption(input);
+function readChange(input: Input, intake: RatchetLimitsParts['intake']) {
+  const transaction = transactionRule(() => intake.inTransaction());
+  const options = input.orEmpty().fields({ key: readLimitKey, transaction });
   if (options.key === undefined && isPlainObject(input.value) && 'key' in input.value)
     input.at('key').refuse('is undefined. Pass a key, or leave out the option to change the whole limit.');
   return options;
@@ -83,8 +101,8 @@ const MAX_KEY_COUNT = 1_000;
  */
 export class RatchetLimits {
   readonly #parts: RatchetLimitsParts;
-  /** Which settings of each limit were last seen to have keys. */
-  readonly #keyed = new Map<string, Pick<LimitInfo, 'keyed'>>();
+  /** Each limit as it was last read, to check which of its settings have keys. */
+  readonly #seen = new Map<string, LimitShape>();
 
   /** @internal Inject this service instead of constructing it. */
   constructor(parts: RatchetLimitsParts) {
@@ -191,14 +209,10 @@ export class RatchetLimits {
    *
    * @example
    * await limits.set('stripe', { concurrency: 5, rateLimit: { max: 10, duration: '1s' } });
-   * await limits.set('tenant', { concurrency: 50 }, { key: customer.id });
+   * await limits.set('tenant', { concurrency: 50 }, { key: customer.id, transaction });
    */
-  async set(limit: LimitName, numbers: LimitOverride, options?: LimitKeyOption): Promise<boolean> {
-    const values = read('set', 'numbers', numbers, readNumbers);
-    const { key } = read('set', 'options', options, readChangedKey);
-    return await (key === undefined
-      ? this.#change('set', limit, { kind: 'set', numbers: values })
-      : this.#changeKey('set', limit, key, values));
+  async set(limit: LimitName, numbers: LimitOverride, options?: LimitChangeOptions): Promise<boolean> {
+    return await this.#override('set', limit, read('set', 'numbers', numbers, readNumbers), options);
   }
 
   /**
@@ -207,11 +221,8 @@ export class RatchetLimits {
    *
    * @param options - `key`: removes only the values of this key, so that the values of the whole limit apply to it.
    */
-  async clear(limit: LimitName, options?: LimitKeyOption): Promise<boolean> {
-    const { key } = read('clear', 'options', options, readChangedKey);
-    return await (key === undefined
-      ? this.#change('clear', limit, { kind: 'clear' })
-      : this.#changeKey('clear', limit, key, undefined));
+  async clear(limit: LimitName, options?: LimitChangeOptions): Promise<boolean> {
+    return await this.#override('clear', limit, undefined, options);
   }
 
   /**
@@ -228,47 +239,60 @@ export class RatchetLimits {
   async #change(call: string, limit: LimitName, change: LimitChange): Promise<boolean> {
     const name = await this.#requireKnown(call, limit);
     if (!(await this.#parts.store.change(name, change))) return false;
-    this.#wakeNodes();
-    const key = 'key' in change ? change.key : '';
-    this.#parts.events?.emit('limit_changed', { limit: name, change: change.kind, ...(key && { key }) });
+    this.#notifyChanged(name, change.kind, 'key' in change ? change.key : undefined);
     return true;
   }
 
-  async #changeKey(
+  /** Sets the numbers of a limit or a key, or removes them if `numbers` is undefined. */
+  async #override(
     call: 'set' | 'clear',
     limit: LimitName,
-    key: string,
     numbers: LimitNumbers | undefined,
+    options: unknown,
   ): Promise<boolean> {
-    const { store, events } = this.#parts;
-    const name = await this.#requireKnown(call, limit);
+    const { store, intake } = this.#parts;
+    const { key, transaction } = read(call, 'options', options, (input) => readChange(input, intake));
+    const name = readName(call, limit);
+    const notify = (hasChanged: boolean): boolean => {
+      if (hasChanged) this.#notifyChanged(name, call, key);
+      return hasChanged;
+    };
+    if (isPassed(transaction)) {
+      const change = (inside: unknown) => this.#overrideWithin(call, { limit: name, key, numbers }, inside);
+      return await changeWithin(intake, transaction, change, notify);
+    }
+    if (key === undefined)
+      return await this.#change(call, name, numbers ? { kind: 'set', numbers } : { kind: 'clear' });
+    await this.#requireKnown(call, name);
     if (!store.changeKey) throw new LimitsUnsupportedError(`RatchetLimits.${call}`, 'values for single keys');
-    if (numbers) await this.#requireKeyed(name, key, numbers);
-    if (!(await store.changeKey(name, key, numbers))) return false;
-    this.#wakeNodes();
-    events?.emit('limit_changed', { limit: name, change: call, key });
-    return true;
+    if (numbers) {
+      // Reading a limit counts its jobs. That is too slow for an app that sets the values of thousands of keys.
+      const known = this.#seen.get(name);
+      const info = known && !sharedSetting(known, numbers) ? known : await this.get(name);
+      this.#seen.set(name, info);
+      requireKeyed(info, key, numbers);
+    }
+    return notify(await store.changeKey(name, key, numbers));
   }
 
-  /** Rejects a value for one key if all keys share that setting, because the value would have no effect. */
-  async #requireKeyed(name: string, key: string, numbers: LimitNumbers): Promise<void> {
-    const findShared = ({ keyed }: Pick<LimitInfo, 'keyed'>) =>
-      (['concurrency', 'rateLimit'] as const).find((setting) => numbers[setting] && !keyed[setting]);
-    // Reading a limit counts its jobs. That is too slow for an app that sets the values of thousands of keys.
-    const known = this.#keyed.get(name);
-    if (known && !findShared(known)) return;
-    const info = await this.get(name);
-    const { keyed } = info;
-    // A job's own limit without any key function gets both keys from the enqueue option `limitKey`.
-    const takesLimitKey = !keyed.concurrency && !keyed.rateLimit && info.jobs.includes(name);
-    const usable = { keyed: takesLimitKey ? { concurrency: true, rateLimit: true } : keyed };
-    this.#keyed.set(name, usable);
-    const shared = findShared(usable);
-    if (!shared) return;
-    const why =
-      `cannot be used, because all jobs share the ${shared} of the limit ${showValue(name)}. ` +
-      `Give ${shared} a key function, or leave key out to change the whole limit.`;
-    throw new InvalidLimitError('RatchetLimits.set', 'options.key', key, why);
+  async #overrideWithin(call: string, override: NumbersOverride, transaction: unknown): Promise<boolean> {
+    const { limit: name, key, numbers } = override;
+    const joined = await this.#parts.store.within?.(transaction);
+    if (!joined) throw new LimitsUnsupportedError(`RatchetLimits.${call}`, 'changes in a transaction');
+    // A limit of this process's handlers is declared outside the transaction, so that no worker waits for the commit.
+    const info = (await joined.find(name)) ?? (await joined.find(await this.#requireKnown(call, name)));
+    if (!info) {
+      const why =
+        'cannot be changed in this transaction, whose snapshot is older than the limit. Run the transaction again.';
+      throw new InvalidLimitError(`RatchetLimits.${call}`, 'limit', name, why);
+    }
+    if (key !== undefined && numbers) requireKeyed(info, key, numbers);
+    return await joined.override(override);
+  }
+
+  #notifyChanged(limit: string, change: LimitChange['kind'], key: string | undefined): void {
+    this.#wakeNodes();
+    this.#parts.events?.emit('limit_changed', { limit, change, ...(key && { key }) });
   }
 
   #wakeNodes(): void {
@@ -276,9 +300,7 @@ export class RatchetLimits {
   }
 
   async #requireKnown(call: string, limit: LimitName): Promise<string> {
-    const name = read(call, 'limit', limit, (input) =>
-      LIMIT_RULES.name(isPlainObject(input.value) ? input.at('name') : input),
-    );
+    const name = readName(call, limit);
     const names = await this.#names();
     if (!names.includes(name)) throw new LimitNotFoundError(name, names);
     return name;
@@ -301,6 +323,29 @@ export class RatchetLimits {
  */
 function holdsByKey({ keyed, jobs, name }: LimitInfo): boolean {
   return keyed.rateLimit || keyed.concurrency || jobs.includes(name);
+}
+
+/** Returns one of the given settings that all keys of the limit share, if there is one. */
+function sharedSetting({ name, keyed, jobs }: LimitShape, numbers: LimitNumbers): string | undefined {
+  // A job's own limit without any key function gets both keys from the enqueue option `limitKey`.
+  if (!keyed.concurrency && !keyed.rateLimit && jobs.includes(name)) return undefined;
+  return (['concurrency', 'rateLimit'] as const).find((setting) => numbers[setting] && !keyed[setting]);
+}
+
+/** Rejects a value for one key if all keys share that setting, because the value would have no effect. */
+function requireKeyed(limit: LimitShape, key: string, numbers: LimitNumbers): void {
+  const shared = sharedSetting(limit, numbers);
+  if (!shared) return;
+  const why =
+    `cannot be used, because all jobs share the ${shared} of the limit ${showValue(limit.name)}. ` +
+    `Give ${shared} a key function, or leave key out to change the whole limit.`;
+  throw new InvalidLimitError('RatchetLimits.set', 'options.key', key, why);
+}
+
+function readName(call: string, limit: LimitName): string {
+  return read(call, 'limit', limit, (input) =>
+    LIMIT_RULES.name(isPlainObject(input.value) ? input.at('name') : input),
+  );
 }
 
 function read<T>(call: string, path: string, value: unknown, rule: InputRule<T>): T {

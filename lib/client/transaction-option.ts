@@ -4,6 +4,7 @@
  * default.
  */
 import type { InputRule } from '../support/input/reader.js';
+import type { Intake } from './intake/intake.js';
 
 /**
  * Sequelize's hooks and Mongoose's `$session()` pass `null` when they have no transaction. Inside a transaction, `null`
@@ -20,4 +21,29 @@ export function transactionRule(isInTransaction: () => boolean): InputRule<unkno
         'To join the open transaction, pass that transaction.',
     );
   };
+}
+
+/** True if the option is a transaction. The calls that never join the ambient transaction by themselves ask this. */
+export function isPassed(transaction: unknown): boolean {
+  return transaction !== undefined && transaction !== false;
+}
+
+/**
+ * Makes a change in the transaction that was passed.
+ *
+ * @param notify - Gets the result of `change` once the change is committed, and never after a rollback. Must not throw.
+ */
+export function changeWithin<T>(
+  intake: Pick<Intake, 'within'>,
+  transaction: unknown,
+  change: (inside: unknown) => Promise<T>,
+  notify: (result: T) => void,
+): Promise<T> {
+  let notifyResult: (() => void) | undefined;
+  const work = async (inside: unknown): Promise<T> => {
+    const result = await change(inside);
+    notifyResult = () => notify(result);
+    return result;
+  };
+  return intake.within(transaction, work, () => notifyResult?.(), { followsSavepoints: true });
 }

@@ -6,6 +6,7 @@ import type { Duration } from '../support/input/values.js';
 import type { JobDefinition } from './job-definition.js';
 import type { JobStatus } from './job-status.js';
 import type { JobPriority } from './priority.js';
+import type { TransactionOption } from './transaction-types.js';
 
 /** A single value, or a list of 1 to 10 000 values. */
 export type OneOrMore<T> = T | readonly T[];
@@ -79,6 +80,17 @@ export interface BulkOptions {
    * done until then.
    */
   readonly signal?: AbortSignal | undefined;
+}
+
+/** The options of `cancel` for a job id, or for a filter with `id` or `businessKey`. */
+export interface CancelOptions {
+  /**
+   * Makes the cancel part of this transaction, so that both are committed or rolled back together. The job does not
+   * start while the transaction is open, and a running handler is aborted only after the commit.
+   *
+   * @defaultValue none, even if the module option `transaction` is set
+   */
+  readonly transaction?: TransactionOption | undefined;
 }
 
 /** The options of a preview, which counts the jobs that an action would affect and changes nothing. */

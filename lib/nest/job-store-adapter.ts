@@ -36,6 +36,7 @@ export const NEWER_MEMBERS: Record<Exclude<PartMember, keyof JobStore>, string> 
   restore: 'JobScheduler.restore rejects, so jobs cannot leave the spool',
   restoredIds: 'Ratchet cannot tell whether a spooled job has reached the database',
   addTags: "a job that was enqueued without its definition is not found by that definition's tags",
+  cancelWithin: 'JobScheduler.cancel rejects a transaction',
   activateFeatures: 'no jobs are reserved during a rolling upgrade',
   reservations: 'nothing, because no jobs are reserved',
   isInProcess: 'nothing, because no jobs are reserved',

@@ -353,8 +353,9 @@ function enqueueProviders(): Provider[] {
     ),
     factoryProvider(
       RatchetLimits,
-      [LimitStore, ClusterMessages, HandlerRegistry, EngineEvents],
-      (store, messages, handlers, events) => new RatchetLimits({ store, messages, handlers, events }),
+      [LimitStore, ClusterMessages, HandlerRegistry, EngineEvents, Intake],
+      (store, messages, handlers, events, intake) =>
+        new RatchetLimits({ store, messages, handlers, events, intake }),
     ),
     factoryProvider(
       ChildIntake,

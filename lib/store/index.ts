@@ -103,7 +103,9 @@ export {
   type LimitKeyInfo,
   type LimitNumbers,
   LimitStore,
+  type LimitsWithin,
   type LimitUse,
+  type NumbersOverride,
 } from './limits/limit-store.js';
 export { type FencedLeases, LockStore } from './locks/lock-store.js';
 export type {

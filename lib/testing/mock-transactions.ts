@@ -9,6 +9,7 @@ import { jobStorage } from '../jobs/current-job.js';
 import type { EntityManager } from '../jobs/transaction-types.js';
 import type { Settlement } from '../store/queue/exchange.js';
 import { TransactionEnd } from '../store/transactions/transaction-end.js';
+import type { NumbersOverride } from '../store/limits/limit-store.js';
 import type { NewJob } from '../store/jobs/new-job.js';
 import type {
   AppTransaction,
@@ -94,6 +95,12 @@ export class MockTransaction implements AppTransaction {
   readonly isStrict = false;
   /** The jobs with keys that the commit will insert. The keys of later jobs are checked against them. */
   keyedJobs: readonly NewJob[] = [];
+  /** All jobs that the commit will insert. */
+  readonly jobs: NewJob[] = [];
+  /** Maps the id of each job that the commit will cancel to its business key. */
+  readonly canceled = new Map<string, string | undefined>();
+  /** The changes of limits that the commit will make. */
+  readonly overrides: NumbersOverride[] = [];
   /** Lets `result()` reject a handler that waits for a job of its own transaction. */
   readonly arrival = new TransactionEnd({ owns: (other) => other === this.handle });
   readonly #writes: (() => Promise<unknown>)[] = [];

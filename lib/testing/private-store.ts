@@ -10,7 +10,15 @@ import { emitEnqueued, Intake, type IntakeOptions, type Submitted } from '../cli
 import type { Buffered } from '../client/intake/save-buffer.js';
 import type { EngineEvents } from '../events/engine-events.js';
 import type { HandlerRegistry } from '../jobs/handler-registry.js';
-import { declaredLimits } from '../store/limits/limit-store.js';
+import { LIVE_STATUSES } from '../jobs/job-status.js';
+import type { ControlledJob, ControlStep, JobQuery } from '../store/jobs/job-control.js';
+import type { JobRecords } from '../store/jobs/job-records.js';
+import {
+  changesNumbers,
+  declaredLimits,
+  type LimitStore,
+  type LimitsWithin,
+} from '../store/limits/limit-store.js';
 import type { Inserted, NewJob } from '../store/jobs/new-job.js';
 import type { MaybePromise } from '../support/timing/maybe-promise.js';
 import type { ScheduleRow, ScheduleStore } from '../store/schedules/schedule-store.js';
@@ -43,14 +51,25 @@ export function privateConnection(
     name,
     // Unlike the other methods, `insert` does not first save the handlers' limits to the store. A provider may enqueue
     // while Nest is still creating other providers, and not all handlers can be found at that time.
-    jobs: withMembers(after(declare, jobs), { insert: (given) => jobs.insert(given) }),
+    jobs: withMembers(after(declare, jobs), {
+      insert: (given) => jobs.insert(given),
+      cancelWithin: (query, mock) =>
+        declare().then(() => cancelInMock(jobs, query, mock as MockTransaction | undefined)),
+    }),
     queue,
     // The tester sends no heartbeats and counts no executions, so `nodes` and `series` would return misleading data.
     nodes: withMembers(nodes, { nodes: refuse('JobStore.nodes') }),
     statistics:
       statistics && withMembers(after(declare, statistics), { series: refuse('RatchetStatistics.series') }),
     locks,
-    limits: limits && after(declare, limits),
+    limits:
+      limits &&
+      after(
+        declare,
+        withMembers(limits, {
+          within: (mock) => Promise.resolve(limitsInMock(limits, mock as MockTransaction | undefined)),
+        }),
+      ),
     schedules: schedules && after(register, servedHere(schedules, handlers)),
     steps: steps && privateSteps(steps),
     waitGraph,
@@ -96,6 +115,50 @@ function after<Part extends object>(setUp: () => Promise<void>, part: Part): Par
       };
     },
   });
+}
+
+/** Returns the result that the cancel would have now, and cancels at the commit. Without a mock, cancels immediately. */
+async function cancelInMock(
+  jobs: JobRecords,
+  query: JobQuery,
+  mock: MockTransaction | undefined,
+): Promise<Pick<ControlStep, 'matched' | 'changed'>> {
+  const cancel = (): Promise<ControlStep> => jobs.control({ kind: 'cancel' }, query);
+  if (!mock) return await cancel();
+  const { ids, businessKeys, names } = query;
+  const stored = await jobs.find({ statuses: LIVE_STATUSES, ...query }, { limit: Number.MAX_SAFE_INTEGER });
+  const own = mock.jobs.filter(
+    ({ id, businessKey = '', name }) =>
+      ids?.includes(id) !== false &&
+      businessKeys?.includes(businessKey) !== false &&
+      names?.includes(name) !== false,
+  );
+  const found = [...stored.jobs, ...own].filter(({ id }) => !mock.canceled.has(id));
+  const step = { matched: found.length, changed: found.map(({ id }) => ({ id }) as ControlledJob) };
+  // The caller only counts the jobs now. It reads them after the commit, to emit events and to abort handlers.
+  mock.atCommit(async () => Object.assign(step, await cancel()));
+  for (const { id, businessKey } of found) mock.canceled.set(id, businessKey);
+  mock.keyedJobs = mock.keyedJobs.filter(({ id }) => !mock.canceled.has(id));
+  return step;
+}
+
+/** Changes limits at the commit. Without a mock, changes them immediately. */
+function limitsInMock(limits: LimitStore, mock: MockTransaction | undefined): LimitsWithin {
+  return {
+    find: async (name) => (await limits.list(name))[0],
+    async override({ limit, key, numbers }) {
+      const change = async (): Promise<boolean> =>
+        key === undefined
+          ? await limits.change(limit, numbers ? { kind: 'set', numbers } : { kind: 'clear' })
+          : (await limits.changeKey?.(limit, key, numbers)) === true;
+      if (!mock) return await change();
+      const [stored] = await (key === undefined ? limits.list(limit) : limits.keys(limit, { most: 1, key }));
+      const earlier = mock.overrides.filter((other) => other.limit === limit && other.key === key);
+      mock.atCommit(change);
+      mock.overrides.push({ limit, key, numbers });
+      return changesNumbers([stored?.changed, ...earlier.map((other) => other.numbers)], numbers);
+    },
+  };
 }
 
 /** Adds the writes in mock transactions to the steps of the memory store. */
@@ -231,8 +294,10 @@ export class ImmediateIntake extends Intake {
       ? jobs.map(({ id }): Inserted => ({ outcome: 'created', id }))
       : await this.#tryInsert(jobs, mock);
     const results = requireAccepted(jobs, tried);
-    if (results.every((result) => 'id' in result))
+    if (results.every((result) => 'id' in result)) {
       mock.atCommit(async () => requireInserted(jobs, await this.#insert(jobs)));
+      mock.jobs.push(...jobs.filter((_, index) => results[index]?.outcome === 'created'));
+    }
     return results.map((result) => ({ ...result, within: mock.arrival }));
   }
 
@@ -243,7 +308,15 @@ export class ImmediateIntake extends Intake {
       jobs.flatMap((job) => (job.onConflict === 'replace' ? (job.businessKey ?? []) : [])),
     );
     const earlier = mock.keyedJobs.filter(({ businessKey = '' }) => !replacedKeys.has(businessKey));
-    const tried = await (this.parts.store as MemoryJobRecords).tryInsert([...earlier, ...jobs]);
+    // A job that the transaction has canceled holds its key until the commit, so the check uses another key in its place.
+    const freedKeys = new Set(mock.canceled.values());
+    const tried = await (this.parts.store as MemoryJobRecords).tryInsert(
+      [...earlier, ...jobs].map((job) =>
+        job.businessKey && freedKeys.has(job.businessKey)
+          ? { ...job, businessKey: `\0${job.businessKey}` }
+          : job,
+      ),
+    );
     const hasKey = (job: NewJob): boolean => Boolean(job.businessKey ?? job.idempotencyKey ?? job.debounce);
     if (tried.every((result) => 'id' in result)) mock.keyedJobs = [...earlier, ...jobs.filter(hasKey)];
     return tried.slice(earlier.length);

@@ -88,8 +88,8 @@ export type RatchetTestingOptions = Omit<RatchetSettings, 'transaction'> &
     schedules?: SchedulesOption | undefined;
     /**
      * The object that transactional handlers and steps get as their `transaction`, and handlers also as `ctx.manager`.
-     * A function is called for each transaction, and returns the object. Jobs and signals that are sent in the
-     * transaction exist only if the handler or step succeeds.
+     * A function is called for each transaction, and returns the object. Jobs, signals, cancels and changes
+     * of limits in the transaction take effect only if the handler or step succeeds.
      *
      * @defaultValue none: transactional handlers and steps fail with `TESTING_NEEDS_DATABASE`
      */
@@ -262,8 +262,8 @@ function ownProviders(options: TestingOptionsInput): FactoryProvider[] {
     // the test asserts.
     factoryProvider(
       RatchetLimits,
-      [LimitStore, ClusterMessages],
-      (store, messages) => new RatchetLimits({ store, messages }),
+      [LimitStore, ClusterMessages, Intake],
+      (store, messages, intake) => new RatchetLimits({ store, messages, intake }),
     ),
     // Statistics are cached for a few seconds, and that cache must expire by the tester's clock.
     factoryProvider(

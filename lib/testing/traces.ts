@@ -86,6 +86,7 @@ export class Traces {
       declare: 'is a lasting setting',
       change: 'is a lasting setting',
       changeKey: 'is a lasting setting',
+      within: 'is a lasting setting',
       waitingNames: 'only reads',
       names: 'only reads',
       list: 'only reads',

@@ -19,6 +19,84 @@ const SINCE_0_2_0 = [
     reason:
       'The function gains an optional parameter. As a method, it lets an app give that parameter a type.',
   },
+  {
+    declaration: 'JobScheduler',
+    was: '<AnyTransaction>',
+    now: '<TransactionOption>',
+    reason: '`TransactionOption` is `AnyTransaction`, `false` or `null`. Only parameters get wider.',
+  },
+  {
+    declaration: 'JobContext',
+    was: '<AnyTransaction>',
+    now: '<TransactionOption>',
+    reason: '`TransactionOption` is `AnyTransaction`, `false` or `null`. Only parameters get wider.',
+  },
+  {
+    declaration: 'JobScheduler',
+    was: '| BufferedEnqueueOptions>',
+    now: '| BufferedEnqueueOptions<TransactionOption>>',
+    reason: 'A buffered enqueue also takes `false` and `null`.',
+  },
+  {
+    declaration: 'JobScheduler',
+    was: '| BufferedEnqueueManyOptions)',
+    now: '| BufferedEnqueueManyOptions<TransactionOption>)',
+    reason: 'A buffered enqueue also takes `false` and `null`.',
+  },
+  {
+    declaration: 'JobScheduler',
+    was: 'cancel(filter: JobFilter, options?: BulkOptions)',
+    now: 'cancel(filter: JobFilter, options?: BulkOptions & CancelOptions)',
+    reason: '`CancelOptions` has one optional field.',
+  },
+  {
+    declaration: 'RecurringScheduler',
+    was: 'options?: ScheduleChangeOptions',
+    now: 'options?: ScheduleChangeOptions<TransactionOption>',
+    reason: '`TransactionOption` is `AnyTransaction`, `false` or `null`. Only parameters get wider.',
+  },
+  {
+    declaration: 'ScheduleChangeOptions',
+    was: 'transaction?: AnyTransaction',
+    now: 'transaction?: Transaction',
+    reason: 'The default of the new type parameter is the released type.',
+  },
+  {
+    declaration: 'BufferedDurability',
+    was: 'transaction?: undefined',
+    now: 'transaction?: Extract<Transaction, false | null> | undefined',
+    reason: 'With the default of the new type parameter, this is the released type.',
+  },
+  {
+    declaration: 'BufferedEnqueueOptions',
+    was: 'BufferedDurability',
+    now: 'BufferedDurability<Transaction>',
+    reason: 'With the default of the new type parameter, this is the released type.',
+  },
+  {
+    declaration: 'BufferedEnqueueManyOptions',
+    was: 'BufferedDurability',
+    now: 'BufferedDurability<Transaction>',
+    reason: 'With the default of the new type parameter, this is the released type.',
+  },
+  {
+    declaration: 'EnqueueNamedOptions',
+    was: 'BufferedEnqueueOptions',
+    now: 'BufferedEnqueueOptions<Transaction>',
+    reason: 'With a released type argument, this is the released type.',
+  },
+  {
+    declaration: 'RatchetLimits',
+    was: 'numbers: LimitOverride, options?: LimitKeyOption',
+    now: 'numbers: LimitOverride, options?: LimitChangeOptions',
+    reason: '`LimitChangeOptions` adds one optional field.',
+  },
+  {
+    declaration: 'RatchetLimits',
+    was: 'clear(limit: LimitName, options?: LimitKeyOption',
+    now: 'clear(limit: LimitName, options?: LimitChangeOptions',
+    reason: '`LimitChangeOptions` adds one optional field.',
+  },
 ];
 
 /** @type {import('../../tools/api-changes.mjs').AcceptedChange[]} */

@@ -169,11 +169,14 @@ export class Intake {
    * transaction from the module option `transaction`. Without either, or with `false`, the write commits separately.
    *
    * @param afterCommit - Must not throw. If the write joined a transaction, this callback is not guaranteed to run.
+   * @param options - `followsSavepoints` keeps `afterCommit` from running after a rollback to a savepoint. That can cost a
+   * query, so leave it out if the callback only sends a wakeup.
    */
   async within<T>(
     transaction: unknown,
     work: (inside: unknown) => Promise<T>,
     afterCommit?: () => void,
+    { followsSavepoints = false } = {},
   ): Promise<T> {
     const joined = this.#joinTransaction(transaction);
     if (!joined) {
@@ -185,7 +188,9 @@ export class Intake {
       try {
         await joined.requireOpen();
         if (afterCommit) joined.afterCommit(afterCommit);
-        return await this.#outstanding.add(work(joined.transaction));
+        const result = await this.#outstanding.add(work(joined.transaction));
+        if (followsSavepoints) await joined.followWrite?.();
+        return result;
       } catch (error) {
         joined.doubt?.();
         throw error;

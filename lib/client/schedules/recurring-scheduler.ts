@@ -233,10 +233,13 @@ export class RecurringScheduler {
    * @example
    * await recurring.cancelRecurringJobByBusinessKey(`digest:${tenant.id}`);
    */
-  async cancelRecurringJobByBusinessKey(businessKey: string): Promise<boolean> {
+  async cancelRecurringJobByBusinessKey(
+    businessKey: string,
+    options?: ScheduleChangeOptions<TransactionOption>,
+  ): Promise<boolean> {
     const call = labelOf('cancelRecurringJobByBusinessKey', businessKey);
     const key = readText(call, 'businessKey', businessKey, JOB_LIMITS.keyLength);
-    return (await this.#control.deleteAll({ businessKey: key })) > 0;
+    return (await this.#within(call, options, (control) => control.deleteAll({ businessKey: key }))) > 0;
   }
 
   /**
@@ -359,9 +362,12 @@ export class RecurringScheduler {
     options: unknown,
     change: (control: ScheduleControl) => Promise<T>,
   ): Promise<T> {
+    return this.#within(labelOf(call, readId(call, id)), options, change);
+  }
+
+  #within<T>(label: string, options: unknown, change: (control: ScheduleControl) => Promise<T>): Promise<T> {
     const rules = { transaction: transactionRule(() => this.#parts.intake.inTransaction()) };
-    const { transaction } = readOptions(labelOf(call, readId(call, id)), options, rules);
-    return this.#control.within(transaction, change);
+    return this.#control.within(readOptions(label, options, rules).transaction, change);
   }
 
   async *#each(filter: ListSchedulesFilter): AsyncGenerator<RecurringScheduleInfo, undefined> {

@@ -56,6 +56,7 @@ import type {
 import { newId } from '../../support/randomness.js';
 import { realTime } from '../../support/timing/clock.js';
 import type { JobMaker } from '../job-maker.js';
+import { isPassed } from '../transaction-option.js';
 import type { ReadNewSchedule, ReadPatch, ReadTrigger } from './schedule-arguments.js';
 
 type Decided = Exclude<OccurrenceOutcome, { readonly outcome: 'disabled' }>;
@@ -121,8 +122,7 @@ export class ScheduleControl {
    * is never used.
    */
   within<T>(transaction: unknown, change: (control: ScheduleControl) => Promise<T>): Promise<T> {
-    const isOutside = transaction === undefined || transaction === false;
-    const joined = isOutside ? undefined : this.#parts.transactions?.join(transaction);
+    const joined = isPassed(transaction) ? this.#parts.transactions?.join(transaction) : undefined;
     if (!joined) return change(this);
     return joined.inTurn(async () => {
       try {
@@ -282,7 +282,7 @@ export class ScheduleControl {
 
   async *#pages(filter: Omit<ListSchedules, 'after' | 'limit'>): AsyncGenerator<readonly ScheduleRow[]> {
     for (let after: string | undefined; ;) {
-      const rows = await this.#parts.store.list({ ...filter, after, limit: PAGE_SIZE });
+      const rows = await this.#target.store.list({ ...filter, after, limit: PAGE_SIZE });
       yield rows;
       if (rows.length < PAGE_SIZE) return;
       after = rows.at(-1)?.id;

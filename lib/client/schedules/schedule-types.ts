@@ -81,7 +81,7 @@ export type RecurringSchedulePatch<In = unknown, Out = In, Result = unknown> =
       payload?: unknown;
     });
 
-/** The last argument of `create`, `update`, `pause`, `resume` and `delete`. */
+/** The last argument of `create`, `update`, `pause`, `resume`, `delete` and `cancelRecurringJobByBusinessKey`. */
 export interface ScheduleChangeOptions<Transaction = AnyTransaction> {
   /**
    * Makes the change part of this transaction, so that both are committed or rolled back together.

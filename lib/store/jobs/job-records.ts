@@ -88,6 +88,11 @@ export interface JobRecords<Tx = unknown> {
 
   /** Cancels one live job. */
   cancel(id: string): Promise<Canceled>;
+  /**
+   * Cancels the matching live jobs inside a transaction of the app. The query has `ids` or `businessKeys`. Claims must
+   * pass over these jobs while the transaction is open. Without this method, `cancel` rejects a transaction.
+   */
+  cancelWithin?(query: JobQuery, transaction: Tx): Promise<Pick<ControlStep, 'matched' | 'changed'>>;
   /** Moves one failed job out of the dead letter, so that it runs again. */
   redrive(id: string): Promise<Redriven>;
   /**

@@ -267,11 +267,48 @@ export abstract class LimitStore {
    */
   changeKey?(name: string, key: string, numbers: LimitNumbers | undefined): Promise<boolean>;
   /**
+   * Returns the methods that work inside a transaction of the app, which is the store's own `Tx`. The open transaction
+   * must not delay `admit` or `declare`. Without this method, `RatchetLimits` rejects a transaction.
+   */
+  within?(transaction: unknown): Promise<LimitsWithin>;
+  /**
    * Applies the reports in order, by the rules in `rules/breaker.ts`, and returns those that changed a breaker. A
    * breaker that opens also puts its key on hold. After that hold, `admit` must claim only one job of the breaker at a
    * time, and mark that job with `isTrial`.
    */
   reportToBreakers?(reports: readonly BreakerReport[]): Promise<readonly BreakerChange[]>;
+}
+
+/** Sets the numbers of a limit, or of one of its keys. Without `numbers`, the values that were set are removed. */
+export interface NumbersOverride {
+  readonly limit: string;
+  readonly key?: string | undefined;
+  readonly numbers?: LimitNumbers | undefined;
+}
+
+/** The methods that {@link LimitStore.within} offers inside a transaction. */
+export interface LimitsWithin {
+  /** Returns a declared limit. Must not need a second connection, because the app's pool may have none left. */
+  find(name: string): Promise<Pick<LimitInfo, 'name' | 'keyed' | 'jobs'> | undefined>;
+  /** Works like `change` or `changeKey`, and takes effect at the commit. Returns `false` if nothing changes. */
+  override(override: NumbersOverride): Promise<boolean>;
+}
+
+/**
+ * True if an override with `numbers` changes anything.
+ *
+ * @param earlier - The numbers of the earlier overrides, oldest first. `undefined` stands for a removal.
+ */
+export function changesNumbers(
+  earlier: readonly (LimitNumbers | undefined)[],
+  numbers: LimitNumbers | undefined,
+): boolean {
+  const resultOf = (all: typeof earlier): string => {
+    const kept = all.slice(all.lastIndexOf(undefined) + 1);
+    const rate = kept.findLast((one) => one?.rateLimit)?.rateLimit;
+    return [kept.findLast((one) => one?.concurrency)?.concurrency, rate?.max, rate?.durationMs].join();
+  };
+  return resultOf(earlier) !== resultOf([...earlier, numbers]);
 }
 
 /**

@@ -111,6 +111,8 @@ export interface JoinedCall<Tx = unknown> {
    * savepoints.
    */
   follow?(jobId: string): Promise<void>;
+  /** Works like `follow` for any other write that the call has just made. */
+  followWrite?(): Promise<void>;
   /** Called after a write has failed. Later calls must not rely on what the store has cached about this transaction. */
   doubt?(): void;
 }

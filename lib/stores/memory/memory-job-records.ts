@@ -45,7 +45,7 @@ import { countWorkflows, isLeftOut } from './steps/workflows.js';
  */
 const MAX_CHUNK_JOBS = 500;
 
-export class MemoryJobRecords implements Required<Omit<JobRecords, 'holderOf'>> {
+export class MemoryJobRecords implements Required<Omit<JobRecords, 'holderOf' | 'cancelWithin'>> {
   readonly features = { errorGroups: true, limits: true, steps: true };
   readonly #jobs: JobTable;
 

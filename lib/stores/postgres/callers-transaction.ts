@@ -149,7 +149,7 @@ export async function reachedBy(session: PostgresSession, transaction: StoreTran
 }
 
 /** @throws TransactionNotActiveError if the transaction or savepoint that Ratchet joined has ended. */
-async function requireInside(session: PostgresSession, transaction: StoreTransaction): Promise<void> {
+export async function requireInside(session: PostgresSession, transaction: StoreTransaction): Promise<void> {
   if (transaction.mark === undefined) return;
   const [row] = await session.app(
     { text: `select ${isInside('$1')}::text as inside` },
@@ -261,3 +261,13 @@ export async function writerOf(
   const [row] = await session.app(selectWriter, [jobId, transaction.mark], transaction);
   return row?.['id'] as string | undefined;
 }
+
+/**
+ * Returns the id of the innermost savepoint that has written, or else of the transaction. `$1` is the mark. Each of them
+ * holds a lock on its own id while it is open. The full id is computed as in `selectWriter`.
+ */
+export const SELECT_LAST_WRITER = `
+select (t.id + max((l.transactionid::text::bigint - t.id) & 4294967295))::text as id
+  from pg_locks l, (select pg_current_xact_id_if_assigned()::text::bigint as id) t
+ where l.pid = pg_backend_pid() and l.locktype = 'transactionid' and l.mode = 'ExclusiveLock' and ${isInside('$1')}
+ group by t.id`;

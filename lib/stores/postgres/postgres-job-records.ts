@@ -7,7 +7,7 @@ import type { JobRecords } from '../../store/jobs/job-records.js';
 import type { StoreTransaction } from '../../store/transactions/sql-transaction.js';
 import { addTags } from './control/add-tags.js';
 import { discardStep } from './control/discard.js';
-import { BulkStep, countControllable } from './control/many-jobs.js';
+import { BulkStep, cancelWithin, countControllable } from './control/many-jobs.js';
 import { cancel, holderOf, redrive } from './control/one-job.js';
 import { countWorkflows } from './control/workflows.js';
 import { appendLogs, logsOf } from './history/job-logs.js';
@@ -54,6 +54,8 @@ export function postgresJobRecords(session: PostgresSession, retention: Retentio
     progressOfBatches: (ids) => progressOfBatches(session, ids),
 
     cancel: (id) => session.withPartitions(() => cancel(session, id)),
+    cancelWithin: (query, transaction) =>
+      session.withPartitions(() => cancelWithin(session, query, transaction), transaction),
     redrive: (id) => redrive(session, id),
     control: (action, query, cursor) =>
       session.withPartitions(() => new BulkStep(session, action, query, cursor).run()),

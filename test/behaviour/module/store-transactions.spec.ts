@@ -1,7 +1,7 @@
 /** What an app gets from a store that has no transactions, and from one whose transactions are not SQL. */
 import { describe, expect, it } from '@jest/globals';
 import { Injectable } from '@nestjs/common';
-import { defineJob, defineSignal, Job, RecurringScheduler } from 'nestjs-ratchet';
+import { defineJob, defineSignal, Job, RatchetLimits, RecurringScheduler } from 'nestjs-ratchet';
 import { type Store, type StoreConnection } from '../../../lib/store/store.js';
 import { TransactionEnd } from '../../../lib/store/transactions/transaction-end.js';
 import { type Transactions } from '../../../lib/store/transactions/transactions.js';
@@ -55,6 +55,8 @@ describe('a store without transactions', () => {
       () => scheduler.enqueueBatch(Mail, ['a'], { transaction }),
       () => scheduler.signal(defineSignal<string>('paid'), 'a', { transaction }),
       () => recurring.delete('daily', { transaction }),
+      () => scheduler.cancel({ businessKey: 'a' }, { transaction }),
+      () => app.get(RatchetLimits).clear('api', { transaction }),
     ];
     const error = unsupported(
       'the option transaction needs a store with transactions, but the Example store',

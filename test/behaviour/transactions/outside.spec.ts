@@ -6,7 +6,9 @@ import {
   defineJob,
   defineSignal,
   Job,
+  type JobFilter,
   JobScheduler,
+  RatchetLimits,
   RecurringScheduler,
   type TransactionalJobContext,
 } from 'nestjs-ratchet';
@@ -15,6 +17,7 @@ import { describeWithTransactions, STORE_ENTRY } from '../../support/test-store.
 
 const apps = new HandlerApps();
 const Mail = defineJob<string>('mail', { lane: 'unserved' });
+const Export = defineJob('export', { concurrency: 1 });
 const Paid = defineSignal<string>('paid');
 const NULL_INSIDE = /transaction cannot be null while a transaction is open.*pass transaction: false/;
 
@@ -29,6 +32,15 @@ const enqueuing =
   async (app, options) => {
     await enqueue(app.get(JobScheduler), options);
     return async () => (await app.get(JobScheduler).count({ name: Mail })) === 1;
+  };
+
+const canceling =
+  (targetOf: (id: string) => string | JobFilter): Call =>
+  async (app, options) => {
+    const scheduler = app.get(JobScheduler);
+    const { id } = await scheduler.enqueue(Mail, 'a', { transaction: false });
+    await scheduler.cancel(targetOf(id), options);
+    return async () => (await scheduler.get(id))?.status === 'canceled';
   };
 
 const CALLS = Object.entries<Call>({
@@ -51,6 +63,17 @@ const CALLS = Object.entries<Call>({
     await scheduler.signal(Paid, 'a', options);
     return async () => (await job.result()) === 'a';
   },
+  async 'limits.set'(app, options) {
+    await app.get(RatchetLimits).set(Export, { concurrency: 2 }, options);
+    return async () => (await app.get(RatchetLimits).get(Export)).concurrency === 2;
+  },
+  async 'limits.clear'(app, options) {
+    await app.get(RatchetLimits).set(Export, { concurrency: 2 });
+    await app.get(RatchetLimits).clear(Export, options);
+    return async () => (await app.get(RatchetLimits).get(Export)).concurrency === 1;
+  },
+  'cancel by id': canceling((id) => id),
+  'cancel by filter': canceling(() => ({ name: Mail })),
   async 'recurring.create'(app, options) {
     const recurring = app.get(RecurringScheduler);
     await recurring.create({ id: 'daily', every: '24h', job: Mail, payload: 'a' }, options);
@@ -58,7 +81,10 @@ const CALLS = Object.entries<Call>({
   },
 });
 
-const handlers: Parameters<HandlerApps['boot']>[0] = { wait: (_, ctx) => ctx.waitForSignal('paid', Paid) };
+const handlers: Parameters<HandlerApps['boot']>[0] = {
+  wait: (_, ctx) => ctx.waitForSignal('paid', Paid),
+  export: [Export, () => undefined],
+};
 
 describe.each([false, null] as const)('transaction: %s without the module option', (transaction) => {
   it.each(CALLS)('lets %s commit by itself', async (_, call) => {

@@ -14,6 +14,7 @@ import {
   JobScheduler,
   JobTransactionContext,
   RatchetEvents,
+  RatchetLimits,
   RatchetModule,
   RecurringScheduler,
   type TransactionalJobContext,
@@ -43,7 +44,12 @@ const NOT_ACTIVE = { code: expect.stringMatching(/^TRANSACTION_(NOT_ACTIVE|RELEA
 type Context = JobTransactionContext<AnyTransaction>;
 let body: (ctx: Context) => Promise<unknown>;
 
+const Tenants = defineJob<string>('tenants', { concurrency: { limit: 1, key: (tenant) => tenant } });
+
 class EchoJobs {
+  @Job(Tenants)
+  tenants(): void {}
+
   @Job(Echo)
   echo(payload: unknown): unknown {
     return payload;
@@ -386,6 +392,43 @@ describe("a caller's transaction", () => {
         });
         expect(await recurring.get(id)).not.toEqual(before);
       }
+    });
+
+    it('keeps a cancel and a change of a limit, and reports them, unless they are rolled back', async () => {
+      const [limits, events] = [app.get(RatchetLimits), app.get(RatchetEvents)];
+      const reported: unknown[] = [];
+      const stops = [
+        events.on('job.canceled', ({ jobId }) => reported.push(jobId)),
+        events.on('limit.changed', ({ key }) => reported.push(key)),
+      ];
+      const keys = ['whole', 'savepoint', 'released', AWKWARD].map((key) => `${name} ${key}`);
+      const [whole, savepoint, released, kept] = keys as [string, string, string, string];
+      const ids = await Promise.all(
+        keys.map(async (key) => (await later(undefined, key, { businessKey: key })).id),
+      );
+      const change = async (transaction: AnyTransaction, key: string) => [
+        await scheduler.cancel({ businessKey: [key, 'none'] }, { transaction }),
+        await limits.set(Tenants, { concurrency: 7 }, { key, transaction }),
+      ];
+      await rolledBack((transaction) => change(transaction, whole));
+      const ended = await client.transaction(async (transaction) => {
+        await nested(transaction, (inner) => change(inner, savepoint).then(undo));
+        await nested(transaction, (inner) => change(inner, released));
+        expect(await change(transaction, kept)).toEqual([{ matched: 1, changed: 1, aborted: false }, true]);
+        const [row] = await client.query(transaction, `select current_setting('lock_timeout') as timeout`);
+        expect(row).toEqual({ timeout: expect.not.stringMatching('2s') });
+        return transaction;
+      });
+      await until(() => reported.length >= 4);
+      for (const stop of stops) stop();
+      expect(reported.sort()).toEqual([ids[2], ids[3], released, kept].sort());
+      await expect(scheduler.cancel(ids[0]!, { transaction: ended })).rejects.toMatchObject(NOT_ACTIVE);
+      await expect(
+        limits.set(Tenants, { concurrency: 7 }, { key: whole, transaction: ended }),
+      ).rejects.toMatchObject(NOT_ACTIVE);
+      expect(await waiting()).toEqual([savepoint, whole]);
+      const numbers = keys.map(async (key) => (await limits.get(Tenants, { key })).concurrency);
+      expect(await Promise.all(numbers)).toEqual([1, 1, 7, 7]);
     });
 
     it('has its read-only connection replaced, or else Ratchet logs how to replace it', async () => {

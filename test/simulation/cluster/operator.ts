@@ -29,6 +29,8 @@ const FAULTS = ['STORE_FAULT', 'ENQUEUE_IN_DOUBT', 'BULK_INTERRUPTED'];
 type Send = (app: INestApplicationContext, request: Request) => Promise<unknown>;
 
 export class Operator {
+  #cancels = 0;
+
   #lastSignalNumber = 0;
 
   constructor(
@@ -196,6 +198,7 @@ export class Operator {
     if (!jobId) return;
     const control: Send = (app) => {
       const scheduler = app.get(JobScheduler);
+      if (action.kind === 'cancel') return this.#cancel(scheduler, jobId);
       return action.kind === 'reschedule'
         ? scheduler.reschedule(jobId, { delay: action.delayMs })
         : scheduler[action.kind](jobId);
@@ -203,6 +206,19 @@ export class Operator {
     await this.#send(action, control, { jobId });
     if (action.kind === 'pause')
       await this.#reverse(action, (app) => app.get(JobScheduler).resume(jobId), jobId);
+  }
+
+  /** On a store with transactions, cancels take turns: one commits a transaction, and the next first rolls one back. */
+  async #cancel(scheduler: JobScheduler, jobId: string): Promise<boolean> {
+    const { appData } = this.cluster.world;
+    if (!appData) return await scheduler.cancel(jobId);
+    const shouldCommit = (this.#cancels += 1) % 2 === 1;
+    const { handle: transaction, commit, rollback } = await appData.begin();
+    // A conflict with another transaction is handled like a rollback.
+    const isCanceled = await scheduler.cancel(jobId, { transaction }).catch(() => false);
+    if (isCanceled && shouldCommit) return await commit().then(() => true);
+    await rollback();
+    return await scheduler.cancel(jobId);
   }
 
   /** Redrives only jobs whose failure the observer has noted, so that no ending is missing from the history. */

@@ -79,7 +79,7 @@ export const SECTIONS: Sections = {
     },
     claim_lease: {
       about:
-        'Lets the nodes claim the jobs of a busy lane one after another, so that they do not choose the same jobs. No guarantee depends on these leases. A node also writes the document `#majority` in order to wait until earlier writes are on a majority of the members.',
+        'Lets the nodes claim the jobs of a busy lane one after another, so that they do not choose the same jobs. No guarantee depends on these leases. A node also writes the document `#majority` in order to wait until earlier writes are on a majority of the members. The document `#held` lists the jobs that transactions of the app have recently canceled.',
     },
     wakeup: {
       about:
@@ -118,7 +118,7 @@ export const SECTIONS: Sections = {
     },
     limit_key: {
       about:
-        'The state of one key of a limit: its recent starts, its hold, its circuit breaker and its own numbers. The empty key has the state that all keys share.',
+        'The state of one key of a limit: its recent starts, its hold, its circuit breaker and its own numbers. The empty key has the state that all keys share. An id that starts with `#override` holds numbers that a transaction of the app has set, until they are applied.',
       parts: {
         keepUntilMs: 'Finds the documents that are no longer needed.',
         changed: 'Finds the keys that have their own numbers.',

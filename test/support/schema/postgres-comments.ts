@@ -373,6 +373,8 @@ export const FUNCTIONS: Readonly<Record<string, string>> = {
     'Lets one admission run at a time, until its commit. Returns false if the admission before did not end in time.',
   note_departure:
     'Records a node in the table departure when the node leaves, is declared dead, or loses its id to a new process.',
+  note_key_numbers:
+    "Sets has_key_numbers at the commit, so that an open transaction of the app does not lock the limit's row. It runs as its owner, because the app may have switched its role by then.",
   note_line_change:
     "Records in line_change that a job's key queue may have another first job. A trigger does this, because many statements release, pause, move and delete jobs.",
   rate_room:

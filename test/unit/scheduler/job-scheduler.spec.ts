@@ -479,14 +479,14 @@ describe('JobScheduler queries and actions', () => {
     await expect(scheduler.reschedule(handle, { delay: 0 })).rejects.toMatchObject(refused);
   });
 
-  it('cancel rejects a transaction option, because actions cannot join a transaction', async () => {
+  it('rejects a transaction for an action other than cancel, and for a filter that names no jobs', async () => {
     const { scheduler } = listScheduler();
     const refused = {
       code: 'INVALID_JOB_FILTER',
-      message: expect.stringContaining('An action commits immediately and cannot join a transaction'),
+      message: expect.stringContaining('Only cancel can join a transaction'),
     };
     const options = { transaction: {} } as never;
-    await expect(scheduler.cancel(ID as never, options)).rejects.toMatchObject(refused);
+    await expect(scheduler.pause(ID as never, options)).rejects.toMatchObject(refused);
     await expect(scheduler.cancel({ name: 'x' }, options)).rejects.toMatchObject(refused);
   });
 

@@ -53,6 +53,7 @@ export function listScheduler(
         return { saved: Promise.resolve() };
       },
       inTransaction: () => false,
+      within: (transaction, work) => work(transaction),
     },
     store: {
       get: unasked,

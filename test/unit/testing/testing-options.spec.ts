@@ -8,6 +8,7 @@ import {
   Job,
   JobContext,
   JobScheduler,
+  RatchetLimits,
   RatchetModule,
   Recurring,
   RecurringScheduler,
@@ -27,11 +28,11 @@ let app: TestingModule | undefined;
 let tester: RatchetTester;
 let scheduler: JobScheduler;
 
-async function boot(options: RatchetTestingOptions, jobs: Type): Promise<TestingModule> {
+async function boot(options: RatchetTestingOptions, ...providers: Type[]): Promise<TestingModule> {
   captureLogs();
   app = await Test.createTestingModule({
     imports: [RatchetTestingModule.forRoot(options)],
-    providers: [jobs],
+    providers,
   }).compile();
   [tester, scheduler] = [RatchetTester.of(app), app.get(JobScheduler)];
   return app;
@@ -153,6 +154,40 @@ describe('the option mockTransaction', () => {
       [2, 20],
     ]);
     expect(await job.result()).toEqual([true, true]);
+  });
+
+  it('cancels jobs and changes limits only if the handler succeeds', async () => {
+    const Limited = defineJob('limited', { concurrency: 1 });
+    class Limits {
+      @Job(Limited)
+      limited(): void {}
+    }
+    const limits = (await boot({ mockTransaction: {} }, Jobs, Limits)).get(RatchetLimits);
+    const options = { businessKey: 'one', delay: '7d' } as const;
+    const first = await scheduler.enqueue(Child, 0, options);
+    handler = async (ctx) => {
+      const { manager: transaction } = ctx;
+      const results = [];
+      for (const n of [1, 2]) {
+        results.push((await scheduler.cancel({ businessKey: 'one' }, { transaction })).changed);
+        results.push(await limits.set(Limited, { concurrency: 5 }, { transaction }));
+        await ctx.enqueue(Child, n, options);
+      }
+      results.push((await scheduler.get(first.id))?.status, (await limits.get(Limited)).concurrency);
+      return ctx.execution === 1 ? fail() : results;
+    };
+    const job = await scheduler.enqueue(Handler);
+    expect(await outcomes()).toEqual(['retried', 'succeeded']);
+    expect(await job.result()).toEqual([1, true, 1, false, 'pending', 1]);
+    expect(await scheduler.count({ name: Child, status: 'canceled' })).toBe(2);
+    expect((await limits.get(Limited)).concurrency).toBe(5);
+
+    // Any other object stands for a transaction of the app, which the test kit treats as committed.
+    const transaction = {} as never;
+    await scheduler.cancel({ businessKey: 'one' }, { transaction });
+    await limits.clear(Limited, { transaction });
+    expect(await scheduler.count({ name: Child, status: 'canceled' })).toBe(3);
+    expect((await limits.get(Limited)).concurrency).toBe(1);
   });
 
   it('checks the keys of a child at once, also against the earlier children of the transaction', async () => {

@@ -35,7 +35,7 @@ import type { LimitTable, MemoryLimit } from './limit-table.js';
  */
 const FORGET_AFTER_MS = 7 * 86_400_000;
 
-export class MemoryLimits extends LimitStore implements Required<LimitStore> {
+export class MemoryLimits extends LimitStore implements Required<Omit<LimitStore, 'within'>> {
   readonly #table: LimitTable;
 
   constructor(private readonly session: MemorySession) {

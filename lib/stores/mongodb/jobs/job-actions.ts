@@ -2,6 +2,7 @@
  * Cancels, pauses, resumes, reschedules and redrives jobs, for `MongoJobRecords`. An action only changes
  * a job that matches its filter at the moment of the write, and waits only briefly for a job that a transaction holds.
  */
+import type { ClientSession } from 'mongodb';
 import { ACTS_ON } from '../../../jobs/job-status.js';
 import type {
   Canceled,
@@ -17,12 +18,21 @@ import { statusAt } from '../../../store/rules/job-state.js';
 import { canceledOf, controlledJobOf } from '../../../store/rules/views.js';
 import { StoreError } from '../../../store/faults/store-fault.js';
 import { realTime } from '../../../support/timing/clock.js';
+import { ONE_BATCH } from '../commands.js';
 import type { Database } from '../database.js';
 import type { JobHead } from '../documents.js';
 import { toStoreError } from '../faults.js';
 import { keptSeats } from '../limits/job-fields.js';
 import { changeWorkflows, leftOutAmong } from '../steps/workflows.js';
-import { type ChangedJob, type ChangeResult, type JobRule, MAX_ATTEMPTS, readHeads } from './change-jobs.js';
+import {
+  type ChangedJob,
+  type ChangeResult,
+  changeWithin,
+  type JobRule,
+  MAX_ATTEMPTS,
+  readHeads,
+} from './change-jobs.js';
+import { noteHeld } from './held-jobs.js';
 import { HEAD } from './job-document.js';
 import { allOf, controllableFilterOf, type JobFilter, narrowedTo } from './job-filter.js';
 import { scanJobs, scanPastHistory } from './scan-jobs.js';
@@ -102,6 +112,24 @@ export async function cancelJob(database: Database, id: string): Promise<Cancele
   // The job may have been redriven since the attempt.
   if (ruleOf({ kind: 'cancel' })(job, database.now)) return cancelJob(database, id);
   return { outcome: 'ended', status: statusAt(job, database.now) };
+}
+
+/** Cancels the few jobs with the query's ids or business keys in a transaction of the app. */
+export async function cancelWithin(
+  database: Database,
+  query: JobQuery,
+  session: ClientSession,
+): Promise<Pick<ControlStep, 'matched' | 'changed'>> {
+  const filter = controllableFilterOf('cancel', query, database.now);
+  const jobs = await database.jobs.find(filter, { ...ONE_BATCH, projection: HEAD, session }).toArray();
+  await noteHeld(database, jobs);
+  const changed: ControlledJob[] = [];
+  for (const before of jobs) {
+    const change = ruleOf({ kind: 'cancel' })(before, database.now);
+    const written = change && (await changeWithin(database, session, { before, change }));
+    if (written) changed.push(controlledOf(written));
+  }
+  return { matched: jobs.length, changed };
 }
 
 export async function redriveJob(database: Database, id: string): Promise<Redriven> {

@@ -35,7 +35,7 @@ import { countWorkflows } from '../steps/workflows.js';
 import { addTags } from './add-tags.js';
 import { deleteDetails, deleteLeftovers } from './delete-jobs.js';
 import { discardedAmong, discardStep } from './discard.js';
-import { cancelJob, controlStep, redriveJob } from './job-actions.js';
+import { cancelJob, cancelWithin, controlStep, redriveJob } from './job-actions.js';
 import { VIEW } from './job-document.js';
 import { allOf, controllableFilterOf, filterOf } from './job-filter.js';
 import { readBounded, readExecutions, readWatched, viewsOf } from './job-views.js';
@@ -121,6 +121,13 @@ export class MongoJobRecords implements Required<Omit<JobRecords<MongoTransactio
 
   cancel(id: string): Promise<Canceled> {
     return this.database.request('app', () => cancelJob(this.database, id.toLowerCase()));
+  }
+
+  cancelWithin(
+    query: JobQuery,
+    { session }: MongoTransaction,
+  ): Promise<Pick<ControlStep, 'matched' | 'changed'>> {
+    return this.database.request('app', () => cancelWithin(this.database, query, session));
   }
 
   redrive(id: string): Promise<Redriven> {

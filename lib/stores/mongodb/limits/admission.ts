@@ -16,6 +16,7 @@ import { ONE_BATCH } from '../commands.js';
 import type { Database } from '../database.js';
 import type { JobDocument } from '../documents.js';
 import { LOCK_WAIT_MS } from '../jobs/change-jobs.js';
+import { readHeld } from '../jobs/held-jobs.js';
 import { toClaimedJob } from '../jobs/job-document.js';
 import { withinBytes } from '../queue/claim-jobs.js';
 import type { ClaimAttempt } from '../queue/claims.js';
@@ -35,9 +36,10 @@ import {
   STALE_HINTS,
   type StaleHint,
 } from './key-queues.js';
-import { changeKeys, hintsOf, type LimitDocument, type QueueHint } from './limit-documents.js';
+import { changeKeys, hintsOf, type LimitDocument, limitsOf, type QueueHint } from './limit-documents.js';
 import { LimitStates } from './limit-states.js';
 import { vetoOfNewStops } from './new-stops.js';
+import { applyOverrides, PENDING_OVERRIDES } from './pending-overrides.js';
 import { Reservation } from './reservations.js';
 import {
   type Contender,
@@ -63,9 +65,12 @@ const PASS_OVER_MS = 5_000;
 const RESERVED_CLAIM_MS = 4_000;
 /** The server refuses any claim that arrives this long after the admission began, as after a frozen process continues. */
 const CLAIM_MS = 15_000;
+/** An admission applies at most this many of the overrides that transactions have committed, so that it stays short. */
+const MAX_OVERRIDES = 50;
 
 /** The documents that the first command of an admission reads, besides the bucket. */
 interface Survey {
+  readonly overrides: unknown[];
   readonly limits: LimitDocument[];
   readonly flags: Flag[];
   readonly stale: StaleHint[];
@@ -126,7 +131,12 @@ export class Admitter {
     const askAgain = { ...empty, nextDueInMs: 0, pendingInMs: inMs(pendingMs) };
     if (!wantsJobs) return askAgain;
 
-    const states = new LimitStates(database, survey.limits, now);
+    let { limits } = survey;
+    if (survey.overrides.length > 0) {
+      await applyOverrides(database, MAX_OVERRIDES);
+      limits = await limitsOf(database).find({}, ONE_BATCH).toArray();
+    }
+    const states = new LimitStates(database, limits, now);
     const search = this.#createSearch(request, states);
     const { firstHints, isBehind } = await this.#refresh(survey, states, search);
     this.#catchUps = isBehind ? this.#catchUps + 1 : 0;
@@ -167,6 +177,8 @@ export class Admitter {
     const parts: [keyof Survey, CollectionName, Document[]][] = [['pending', 'job', pending]];
     if (wantsJobs)
       parts.push(
+        // An override is applied to its limit and then deleted. Reading in this order misses no override.
+        ['overrides', 'limit_key', [{ $match: PENDING_OVERRIDES }, { $limit: 1 }]],
         ['limits', 'limit', []],
         // A flag becomes a stale hint, and then a listed hint. Reading in this order misses no queue.
         ['flags', 'job', flagsAfter(this.#flagCursor)],
@@ -179,7 +191,15 @@ export class Admitter {
       stages: [...stages, { $set: { part } }],
     }));
     const read = await readWithBucket<{ part: keyof Survey }>(this.database, request.bucket, pipelines);
-    const survey: Survey = { limits: [], flags: [], stale: [], firstHints: [], contenders: [], pending: [] };
+    const survey: Survey = {
+      overrides: [],
+      limits: [],
+      flags: [],
+      stale: [],
+      firstHints: [],
+      contenders: [],
+      pending: [],
+    };
     for (const row of read.rows) (survey[row.part] as unknown[]).push(row);
     return { ...read, survey };
   }
@@ -337,7 +357,8 @@ export class Admitter {
     );
     const rows = new Map(won.rows.map((job) => [job._id, job]));
     const held = won.isCut && jobs.find(({ _id }) => !rows.has(_id));
-    if (held) this.#passedOver.set(held._id, realTime.monotonicMs() + PASS_OVER_MS);
+    for (const id of held ? [held._id, ...(await readHeld(database))] : [])
+      this.#passedOver.set(id, realTime.monotonicMs() + PASS_OVER_MS);
     await reservation.keepOnly(new Set(rows.keys()));
     if (reservation.hasStarts) this.#unconfirmed.push(reservation);
     const claimed = jobs

@@ -17,12 +17,13 @@ import {
   type LimitKeyInfo,
   type LimitNumbers,
   LimitStore,
+  type LimitsWithin,
 } from '../../../store/limits/limit-store.js';
 import { isFull } from '../../../store/rules/admission.js';
 import { applyReport } from '../../../store/rules/breaker.js';
 import { StoreError } from '../../../store/faults/store-fault.js';
 import { ONE_BATCH } from '../commands.js';
-import type { Database } from '../database.js';
+import type { Database, MongoTransaction } from '../database.js';
 import { changeJobs } from '../jobs/change-jobs.js';
 import { HEAD, newRevision } from '../jobs/job-document.js';
 import type { ClaimWriter } from '../queue/claims.js';
@@ -38,6 +39,7 @@ import {
   limitKeysOf,
   limitsOf,
 } from './limit-documents.js';
+import { addOverride, applyOverrides, changedFields } from './pending-overrides.js';
 import { listKeys, listLimits, readStartable } from './read-limits.js';
 import { contendersOf } from './rivals.js';
 import { freeKeptSeats } from './seats.js';
@@ -49,6 +51,7 @@ const MAX_UNLISTED = 1_000;
 
 export class MongoLimits extends LimitStore implements Required<LimitStore> {
   readonly #admitters = new Map<string, Admitter>();
+  readonly #overriding = new WeakSet<MongoTransaction>();
   readonly #wokenInARow = new Map<string, number>();
 
   constructor(
@@ -173,14 +176,14 @@ export class MongoLimits extends LimitStore implements Required<LimitStore> {
   }
 
   override list(name?: string): Promise<readonly LimitInfo[]> {
-    return this.database.request('app', () => listLimits(this.database, name));
+    return this.#afterOverrides(() => listLimits(this.database, name));
   }
 
   override keys(
     name: string,
     which: { readonly most: number; readonly key?: string },
   ): Promise<readonly LimitKeyInfo[]> {
-    return this.database.request('app', () => listKeys(this.database, name, which));
+    return this.#afterOverrides(() => listKeys(this.database, name, which));
   }
 
   override change(name: string, change: LimitChange): Promise<boolean> {
@@ -219,10 +222,33 @@ export class MongoLimits extends LimitStore implements Required<LimitStore> {
     });
   }
 
+  override within(transaction: MongoTransaction): Promise<LimitsWithin> {
+    const { database } = this;
+    // Nodes of 0.2.0 do not apply pending overrides. After an error, the next admission of a newer node applies them.
+    if (!this.#overriding.has(transaction))
+      transaction.afterCommit(
+        () => void this.#afterOverrides(() => Promise.resolve()).catch(() => undefined),
+      );
+    this.#overriding.add(transaction);
+    return Promise.resolve({
+      find: async (name) => {
+        const limit = await database.request('app', () => limitsOf(database).findOne({ _id: name }));
+        return limit ? { name, keyed: limit.declared.keyed, jobs: limit.jobNames } : undefined;
+      },
+      override: (override) =>
+        database.request('app', () => addOverride(database, transaction.session, override)),
+    });
+  }
+
+  /** Runs a request that must see, and come after, the overrides that transactions have committed. */
+  #afterOverrides<T>(work: () => Promise<T>): Promise<T> {
+    return this.database.request('app', () => applyOverrides(this.database).then(work));
+  }
+
   /** The version also changes if `apply` changes nothing, because an earlier call may have failed between the two writes. */
   #changeLimit(_id: string, apply: () => Promise<boolean>): Promise<boolean> {
     const limits = limitsOf(this.database);
-    return this.database.request('app', async () => {
+    return this.#afterOverrides(async () => {
       if (!(await limits.findOne({ _id }))) return false;
       const hasChanged = await apply();
       await limits.updateOne({ _id }, { $set: { version: newRevision() } });
@@ -299,10 +325,4 @@ export class MongoLimits extends LimitStore implements Required<LimitStore> {
     for (const id of gone) this.#admitters.delete(id);
     if (gone.length > 0) await contendersOf(database).deleteMany({ _id: { $in: gone } });
   }
-}
-
-/** Returns the fields that set these numbers. A number that is left out stays unchanged. */
-function changedFields({ concurrency, rateLimit }: LimitNumbers): Record<string, unknown> {
-  const rate = rateLimit && { max: rateLimit.max, durationMs: rateLimit.durationMs };
-  return { 'changed.concurrency': concurrency, 'changed.rateLimit': rate };
 }

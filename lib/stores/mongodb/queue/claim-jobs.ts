@@ -13,6 +13,7 @@ import type { Database } from '../database.js';
 import type { JobDocument } from '../documents.js';
 import { CODE, codeOf } from '../faults.js';
 import { LOCK_WAIT_MS } from '../jobs/change-jobs.js';
+import { readHeld } from '../jobs/held-jobs.js';
 import { toClaimedJob } from '../jobs/job-document.js';
 import type { ClaimAttempt } from './claims.js';
 import { headPipelines, nextDuePipeline, prioritiesOf, type QueueEntry } from './heads.js';
@@ -142,7 +143,10 @@ export class JobClaimer {
 
   async #write(jobs: readonly Entry[], send: Send): Promise<void> {
     if (await endsInTime(send(jobs))) return;
-    await this.#writeInParts(jobs, send);
+    for (const id of await readHeld(this.database))
+      this.#passedOver.set(id, realTime.monotonicMs() + PASS_OVER_MS);
+    const others = jobs.filter(({ id }) => !this.#passedOver.has(id));
+    if (others.length > 0) await this.#writeInParts(others, send);
     await this.database.awaitMajority();
   }
 

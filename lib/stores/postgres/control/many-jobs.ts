@@ -16,7 +16,9 @@ import type {
 } from '../../../store/jobs/job-control.js';
 import { RETRY_WAIT } from '../../../store/steps/step-store.js';
 import { faultKindOf, isLockTimeout } from '../../../store/faults/store-fault.js';
+import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 import { realTime } from '../../../support/timing/clock.js';
+import { isInside, requireInside } from '../callers-transaction.js';
 import {
   ALIASES,
   type ComposedQuery,
@@ -467,6 +469,31 @@ export class BulkStep {
     this.#changed.push(...acted.changed);
     return acted;
   }
+}
+
+/**
+ * Cancels the few jobs with the query's ids or business keys in a transaction of the app. The statement waits for a
+ * locked row like the app's own statements do, because a `lock_timeout` would stay set for the rest of the transaction.
+ */
+export async function cancelWithin(
+  session: PostgresSession,
+  query: JobQuery,
+  transaction: StoreTransaction,
+): Promise<Pick<ControlStep, 'matched' | 'changed'>> {
+  const { schema, offsetMs } = session;
+  const parameters = new Parameters(offsetMs);
+  const inside = transaction.mark === undefined ? 'true' : isInside(parameters.add(transaction.mark, 'text'));
+  const text = `
+with clock as materialized (select ${storeClock(parameters.add(offsetMs, 'float8'))} as now),
+taken as materialized (
+  select j.* from ${schema}.job j where ${conditionOn('live', query, parameters)} and ${inside} order by j.id for update of j
+),${canceling(schema)}
+select c.id::text as id, c.name, c.lane, c.priority::text as priority, c.claim_seq::text as claim_seq, c.line::text as line,
+       c.is_undoing::text as undoing
+  from taken t left join changed c on c.id = t.id`;
+  const rows = await session.app({ text }, parameters.values, transaction);
+  if (rows.length === 0) await requireInside(session, transaction);
+  return { matched: rows.length, changed: rows.filter(({ id }) => id !== null).map(decodeControlled) };
 }
 
 /** Says how to find the chunk of matching jobs that follows the id `cursor`, or the first chunk. */

@@ -14,7 +14,11 @@ import type {
   DeclaredLimit,
   LimitChange,
   LimitNumbers,
+  NumbersOverride,
 } from '../../../store/limits/limit-store.js';
+import { isLockTimeout } from '../../../store/faults/store-fault.js';
+import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
+import { writeInside } from '../callers-transaction.js';
 import { holdsLine, isOfLimit } from '../migrations/fragments.js';
 import type { PostgresSession } from '../session.js';
 import { type MakeStatement, storeClock } from '../sql.js';
@@ -24,6 +28,8 @@ import { orderedLine, permitText } from './stored-permits.js';
  * A limit is deleted if no node has declared it for this long, unless the limit is paused or was changed at run time.
  */
 const FORGET_AFTER = `interval '7 days'`;
+/** Long enough to wait for the declaration of another node. */
+const DECLARE_LOCK_TIMEOUT = '250ms';
 
 const noteChange = (schema: string, cte: string): string =>
   `noted as (insert into ${schema}.line_change (line) select null where exists (select from ${cte}))`;
@@ -33,11 +39,11 @@ const noteChange = (schema: string, cte: string): string =>
  * different handlers declare different jobs for the same limit, so the job names are merged.
  *
  * The statement also deletes unused limits and four kinds of expired rows: holds, breakers, permits of hung handlers, and job
- * starts that counted against a rate.
+ * starts that counted against a rate. If `$3` is true, the statement leaves out the limits whose rows are locked.
  */
 const upsertLimits: MakeStatement = (schema) => ({
   text: `
-with clock as materialized (select ${storeClock('$1')} as now),
+with clock as materialized (select ${storeClock('$1')} as now, set_config('lock_timeout', '${DECLARE_LOCK_TIMEOUT}', true)),
 given as materialized (select d ->> 'name' as name, d - 'name' as declared from jsonb_array_elements($2::jsonb) d),
 changed as (
   select from given g left join ${schema}.limit_rule r on r.name = g.name where r.declared - 'jobs' <> g.declared - 'jobs'
@@ -69,7 +75,10 @@ outrun as (
      order by s.keep_until limit 10000 for update skip locked))
 )
 insert into ${schema}.limit_rule as r (name, declared, seen_at)
-select g.name, g.declared, c.now from given g cross join clock c order by g.name
+select g.name, g.declared, c.now from given g cross join clock c
+ where not $3::boolean or not exists (select from ${schema}.limit_rule o where o.name = g.name)
+    or exists (select from ${schema}.limit_rule o where o.name = g.name for update skip locked)
+ order by g.name
 on conflict (name) do update
    set seen_at = excluded.seen_at, declared = excluded.declared || jsonb_build_object('jobs', (
          select jsonb_agg(distinct j.name order by j.name)
@@ -90,7 +99,14 @@ export async function declareLimits(
       ...limit,
       jobs: jobs.map(({ name }) => name).sort(),
     }));
-  await session.app(upsertLimits, [session.offsetMs, jsonText(stored)]);
+  const upsert = (skipsLocked: boolean) =>
+    session.app(upsertLimits, [session.offsetMs, jsonText(stored), skipsLocked]);
+  // An open transaction of the app that has changed a limit must not keep a node from starting. The node's next periodic
+  // declaration stores that limit.
+  await upsert(false).catch((error: unknown) => {
+    if (!isLockTimeout(error)) throw error;
+    return upsert(true);
+  });
 }
 
 /**
@@ -264,17 +280,17 @@ export async function changeLimit(
 }
 
 /**
- * Overrides the numbers of the limit key `$1`, whose limit is `$5`. `$2` is the concurrency, and the rate is `$3` job
- * starts in `$4` milliseconds. A null keeps the current value.
+ * Overrides the numbers of the limit key `$1`. `$2` is the concurrency, and the rate is `$3` job starts in `$4`
+ * milliseconds. A null keeps the current value. A trigger sets the limit's `has_key_numbers` at the commit.
  */
 const setKey: MakeStatement = (schema) => {
   const wanted =
     'coalesce($2::int, k.concurrency), coalesce($3::int, k.rate_max), coalesce($4::float8, k.rate_ms)';
   return withChangeNote(
     schema,
-    `marked as (update ${schema}.limit_rule set has_key_numbers = true where name = $5::text and not has_key_numbers),
-changed as (
-  insert into ${schema}.limit_key as k (turn, concurrency, rate_max, rate_ms) values ($1::text, $2::int, $3::int, $4::float8)
+    `changed as (
+  insert into ${schema}.limit_key as k (turn, concurrency, rate_max, rate_ms)
+  select $1::text, $2::int, $3::int, $4::float8 where $1::text is not null
   on conflict (turn) do update set (concurrency, rate_max, rate_ms) = (${wanted})
    where (k.concurrency, k.rate_max, k.rate_ms) is distinct from (${wanted})
   returning 1)`,
@@ -284,16 +300,17 @@ changed as (
 const clearKey: MakeStatement = (schema) =>
   withChangeNote(schema, `changed as (delete from ${schema}.limit_key where turn = $1::text returning 1)`);
 
-export async function changeKey(
+export async function overrideNumbers(
   session: PostgresSession,
-  name: string,
-  key: string,
-  numbers: LimitNumbers | undefined,
+  { limit, key, numbers }: NumbersOverride,
+  transaction?: StoreTransaction,
 ): Promise<boolean> {
-  const permit = permitText(name, key);
-  const rows = await (numbers
-    ? session.app(setKey, [permit, ...columnsOf(numbers), name])
-    : session.app(clearKey, [permit]));
+  const [target, set, clear] =
+    key === undefined ? [limit, CHANGES.set, CHANGES.clear] : [permitText(limit, key), setKey, clearKey];
+  const [make, parameters] = numbers ? [set, [target, ...columnsOf(numbers)]] : [clear, [target]];
+  const rows = await (transaction
+    ? writeInside(session, make, parameters, 1, transaction)
+    : session.app(make, parameters));
   return rows.length > 0;
 }
 

@@ -2,17 +2,18 @@
  * Implements `LimitStore` for PostgreSQL with the code in this folder. postgres-store.ts calls this file.
  */
 import type { LimitStore } from '../../../store/limits/limit-store.js';
+import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 import { admit } from './admit.js';
 import {
-  changeKey,
   changeLimit,
   declareLimits,
   holdLimit,
+  overrideNumbers,
   releasePermits,
   reportToBreakers,
   waitingNames,
 } from './change-limits.js';
-import { fullPermits, limitKeys, limitNames, listLimits } from './read-limits.js';
+import { findDeclared, fullPermits, limitKeys, limitNames, listLimits } from './read-limits.js';
 import type { PostgresSession } from '../session.js';
 import { readBacklog } from '../statistics/backlog.js';
 
@@ -28,7 +29,12 @@ export function postgresLimitStore(session: PostgresSession): Required<LimitStor
     keys: (name, which) => limitKeys(session, name, which),
     fullPermits: (permits) => fullPermits(session, permits),
     change: (name, change) => changeLimit(session, name, change),
-    changeKey: (name, key, numbers) => changeKey(session, name, key, numbers),
+    changeKey: (limit, key, numbers) => overrideNumbers(session, { limit, key, numbers }),
+    within: (transaction: StoreTransaction) =>
+      Promise.resolve({
+        find: (name) => findDeclared(session, name, transaction),
+        override: (override) => overrideNumbers(session, override, transaction),
+      }),
     reportToBreakers: (reports) => reportToBreakers(session, reports),
     async startableNames(lane) {
       const { startable } = await readBacklog(session.byService, session);

@@ -11,6 +11,7 @@ import type {
   LimitUse,
 } from '../../../store/limits/limit-store.js';
 import { breakerState } from '../../../store/rules/breaker.js';
+import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 import { holdsLine, isOfLimit, positionOf, standsInLine } from '../migrations/fragments.js';
 import { askedAt, isWaiting } from '../query/live-status.js';
 import { ownTransaction, type PostgresSession } from '../session.js';
@@ -58,6 +59,19 @@ const selectNames: MakeStatement = (schema) => ({
 
 export async function limitNames(session: PostgresSession): Promise<string[]> {
   return (await session.app(selectNames)).map(({ name }) => name as string);
+}
+
+const selectDeclared: MakeStatement = (schema) => ({
+  text: `select declared::text as declared from ${schema}.limit_rule where name = $1::text`,
+});
+
+export async function findDeclared(
+  session: PostgresSession,
+  name: string,
+  transaction: StoreTransaction,
+): Promise<(StoredDeclaration & { readonly name: string }) | undefined> {
+  const [row] = await session.app(selectDeclared, [name], transaction);
+  return row && { ...(JSON.parse(row['declared'] as string) as StoredDeclaration), name };
 }
 
 /**

@@ -14,7 +14,7 @@ import { ForeignTransactionError, TransactionNotActiveError } from '../../../err
 import { sendThrough } from '../connections/client-statements.js';
 import { STATEMENT_GUARD_MS } from '../connections/driver.js';
 import { ReadOnlyConnections } from '../connections/read-only-connections.js';
-import type { UncheckedTransaction } from '../callers-transaction.js';
+import { SELECT_LAST_WRITER, type UncheckedTransaction } from '../callers-transaction.js';
 import type { FirstInsertResult, InsertFirst } from '../insert/insert-one.js';
 import type { NewJob } from '../../../store/jobs/new-job.js';
 import type { JobStore } from '../../../store/job-store.js';
@@ -85,6 +85,16 @@ export class ClientCalls {
       };
       this.watch.add(writer ?? id, notify, id);
     };
+    const noteWriter = async (find: () => Promise<string | undefined>): Promise<void> => {
+      try {
+        writer ??= await find();
+      } catch (error) {
+        // The write is already done, so the call must not fail if the app committed before this query ran. Any other
+        // error is rethrown, because it has aborted the transaction. The app's COMMIT would then roll back, and still
+        // look like a success.
+        if (!(error instanceof TransactionNotActiveError)) throw error;
+      }
+    };
     return {
       transaction,
       end,
@@ -104,16 +114,12 @@ export class ClientCalls {
       requireOpen: () => this.#requireSameDatabase(client, marked),
       inserted: () => inserted,
       afterCommit: (listener) => void listeners.push(listener),
-      follow: async (jobId) => {
-        try {
-          writer ??= await this.store.writerOf(transaction, jobId);
-        } catch (error) {
-          // The job is already written, so the call must not fail if the app committed before this query ran. Any other
-          // error is rethrown, because it has aborted the transaction. The app's COMMIT would then roll back, and still
-          // look like a success.
-          if (!(error instanceof TransactionNotActiveError)) throw error;
-        }
-      },
+      follow: (jobId) => noteWriter(() => this.store.writerOf(transaction, jobId)),
+      followWrite: () =>
+        noteWriter(async () => {
+          const [row] = await transaction.query(SELECT_LAST_WRITER, [transaction.mark]);
+          return row?.['id'] as string | undefined;
+        }),
     };
   }
 

@@ -11,6 +11,7 @@ import type {
   Transactions,
 } from '../../../store/transactions/transactions.js';
 import { keyOf } from '../job-store/subject.js';
+import { LIMIT, Limited } from './limits/helpers.js';
 import { type Cases, errorOf, HOUR_MS, idsOf, type Scene } from './scene.js';
 import {
   batchJobs,
@@ -87,6 +88,38 @@ export function describeJoining({ it, itWith, expect }: Cases): void {
     );
     expect(await scene.view(holder)).toMatchObject({ status: 'pending' });
     expect(await jobs.insert([node.job(keys)])).toMatchObject([{ outcome: 'created' }]);
+  });
+
+  it('cancelWithin, if the store has it, ends a job only if its transaction commits', async (scene) => {
+    const { jobs, node } = scene;
+    if (!jobs.cancelWithin) return;
+    const job = await node.inserted({ businessKey: 'key' });
+    for (const end of ['rollback', 'commit'] as const)
+      await joined(scene, end, async (transaction) => {
+        const step = await jobs.cancelWithin?.({ businessKeys: ['key'] }, transaction);
+        expect(step).toMatchObject({ matched: 1, changed: [{ id: job.id }] });
+        const other = await node.inserted();
+        await node.claim();
+        expect([(await scene.view(job)).status, (await scene.view(other)).status]).toEqual([
+          'pending',
+          'running',
+        ]);
+      });
+    expect(await scene.view(job)).toMatchObject({ status: 'canceled' });
+  });
+
+  it('limits.within, if the store has it, changes a limit only if its transaction commits', async (scene) => {
+    if (!scene.connection.limits?.within) return;
+    const limited = await Limited.declare(scene, { concurrency: 1, isKeyed: true });
+    const ids = await limited.insert(3, 'a');
+    for (const end of ['rollback', 'commit'] as const)
+      await joined(scene, end, async (transaction) => {
+        const limits = await scene.limits.within?.(transaction);
+        expect(await limits?.find(LIMIT)).toMatchObject({ keyed: { concurrency: true } });
+        expect(await limits?.override({ limit: LIMIT, key: 'a', numbers: { concurrency: 2 } })).toBe(true);
+        expect(await limited.admitIds()).toEqual(end === 'rollback' ? ids.slice(0, 1) : []);
+      });
+    expect(await limited.admitIds()).toEqual(ids.slice(1, 2));
   });
 
   it('insert rejects and writes nothing after its transaction has ended', async (scene) => {
