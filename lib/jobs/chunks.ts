@@ -29,6 +29,7 @@ export interface ChunkOptions<Payload = unknown> {
    * @param context - The value that the module option `context` has saved with the job, if any.
    * @defaultValue none: all jobs of the definition can share a chunk
    */
+  // eslint-disable-next-line @typescript-eslint/no-invalid-void-type -- the function is called without its object
   key?(this: void, payload: Payload, context?: unknown): ChunkKey;
   /**
    * Retries failed jobs in smaller chunks, so that one bad job does not take the others to the dead letter. The first

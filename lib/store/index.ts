@@ -95,6 +95,7 @@ export {
   type AdmissionAnswer,
   type AdmissionRequest,
   type DeclaredLimit,
+  type HeldPermit,
   type LimitChange,
   type BreakerChange,
   type BreakerReport,
