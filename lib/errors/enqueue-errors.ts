@@ -221,14 +221,19 @@ export class EnqueueInDoubtError extends RatchetError {
   override readonly code = 'ENQUEUE_IN_DOUBT';
 
   constructor(
-    /** The ids of the jobs in doubt. Pass each id to `get` to find out whether the job was saved. */
+    /**
+     * The ids of the jobs in doubt. Pass each id to `get` to find out whether the job was saved. A debounced call that was
+     * merged has no job with its id, so repeat such a call instead.
+     */
     readonly ids: readonly string[],
     options: { cause: unknown },
+    /** Replaces the usual advice. */
+    advice = 'Check with get(id) when the database is back. An enqueue that has an idempotencyKey can be repeated safely.',
   ) {
     super(
       'ENQUEUE_IN_DOUBT: The connection to the database was lost during the enqueue, so ' +
         `${ids.length === 1 ? `job ${String(ids[0])}` : `${ids.length} jobs`} may or may not have been saved. ` +
-        'Check with get(id) when the database is back. An enqueue that has an idempotencyKey can be repeated safely.',
+        advice,
       options,
     );
   }

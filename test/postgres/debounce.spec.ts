@@ -51,11 +51,14 @@ describe('debounced calls in concurrent transactions', () => {
     return (await database.query(text)).length >= calls;
   };
 
-  it('waits for the transaction that created the job, and then merges into that job', async () => {
+  it('waits outside the database for the transaction that created the job, and then merges into that job', async () => {
     const { client, end } = await begin();
     const first = await call('created', 1, client);
+    const insert = jest.spyOn(connectionOf(app).jobs, 'insert');
     const second = call('created', 2);
-    await until(isPolling);
+    await until(() => insert.mock.calls.length > 1);
+    insert.mockRestore();
+    expect(await isPolling()).toBe(false);
     await end('commit');
     expect((await second).id).toBe(first.id);
     expect(await waiting('created')).toEqual([2]);
@@ -68,7 +71,9 @@ describe('debounced calls in concurrent transactions', () => {
     const insert = jobs.insert.bind(jobs);
     let merges = 0;
     jest.spyOn(jobs, 'insert').mockImplementationOnce(async (given) => {
-      const results = await Promise.all([insert(given), insert(given)]);
+      // After a lost reply, a request waits for its key in the database.
+      const repeated = given.map((job) => ({ ...job, keyWaitedMs: undefined }));
+      const results = await Promise.all([insert(repeated), insert(repeated)]);
       merges = results.flat().filter((result) => 'mergedDueInMs' in result).length;
       return results[0];
     });

@@ -61,6 +61,7 @@ describe('PostgresJobStore.insert', () => {
           | 'onConflict'
           | 'idempotencyKey'
           | 'receipt'
+          | 'keyWaitedMs'
           | 'limits'
           | 'limitKey'
           | 'mayDropHistory'

@@ -1,7 +1,7 @@
 /**
  * Controls how enqueues outside a transaction wait for their insert. `Intake` and `SaveBuffer` use these classes.
  * - `InsertBatcher` combines jobs that have no business key or idempotency key into one statement.
- * - `KeyedInsertQueue` runs the inserts for the same key one after another.
+ * - `KeyedInsertQueue` runs the inserts for the same key one after another, and waits for locked keys.
  * - `Backlog` caps how many jobs and bytes may wait.
  */
 import { setImmediate } from 'node:timers';
@@ -10,8 +10,9 @@ import { isKeyUnavailable } from '../../errors/encryption-error.js';
 import { IntakeFullError } from '../../errors/enqueue-errors.js';
 import { priorityOf } from '../../jobs/priority.js';
 import type { Inserted, NewJob } from '../../store/jobs/new-job.js';
-import { faultKindOf, mayBeOneRow } from '../../store/faults/store-fault.js';
-import { inOwnContext } from '../../support/timing/clock.js';
+import { faultKindOf, isKeyLocked, mayBeOneRow } from '../../store/faults/store-fault.js';
+import { inOwnContext, realTime, sleep } from '../../support/timing/clock.js';
+import { retryDelayMs, type RetryPace } from '../../support/timing/retry.js';
 import type { InsertRetry } from './insert-retry.js';
 
 /** The maximum number of jobs in a combined insert. A single call that is larger is still sent whole. */
@@ -213,56 +214,106 @@ export class InsertBatcher {
   }
 }
 
-/**
- * The number of inserts with keys that may run at once. Such an insert can block on a key that another transaction has
- * locked, and blocked inserts must not use up the app's connection pool.
- */
+/** The number of inserts with keys that may run at once, so that a burst of them leaves connections for the app. */
 const MAX_KEYED_INSERTS = 5;
+/** Of those inserts, this many may be repeats for a locked key. So waiting calls cannot crowd out the new calls. */
+const MAX_REPEATED_INSERTS = 2;
+/** The pauses between the attempts of a call whose key an open transaction holds. */
+export const KEY_WAIT_PACE: RetryPace = { firstMs: 5, maxMs: 100, jitter: 0.5 };
 
 /**
  * Runs work for the same key one call at a time, in call order, within this process. Only a few calls run at once in
  * total. Without this class, a thousand enqueues with the same key would wait for each other inside the database, and
  * each would hold a connection from the app's pool.
+ *
+ * If an open transaction holds a key, the work rejects with `KeyLockedError`, and is repeated after a pause. During the
+ * pause, the call has neither a slot nor a connection.
  */
 export class KeyedInsertQueue {
-  readonly #tails = new Map<string, Promise<void>>();
-  readonly #queue: (() => void)[] = [];
-  #running = 0;
+  /** For each key, the end of its last call. If that call gave up on a locked key, the result says when its wait began. */
+  readonly #tails = new Map<string, Promise<number | undefined>>();
+  readonly #slots = new Slots(MAX_KEYED_INSERTS);
+  readonly #repeatSlots = new Slots(MAX_REPEATED_INSERTS);
 
-  /** Runs `work` once no earlier call in this process holds any of these keys. Rejects if `work` rejects. */
-  async run<T>(keys: readonly string[], work: () => Promise<T>): Promise<T> {
-    // The call joins the queues of all of its keys in one synchronous step, so two calls can never deadlock.
-    const before = keys.map((key) => this.#tails.get(key) ?? Promise.resolve());
-    let done = (): void => undefined;
-    const finished = new Promise<void>((resolve) => (done = resolve));
-    for (const key of keys) this.#tails.set(key, finished);
+  /**
+   * Runs `work` once no earlier call in this process holds any of these keys. Rejects if `work` rejects.
+   *
+   * @param work - Gets the time for which the call has waited for a locked key.
+   * @param stepAside - If given, the call lets later calls pass during its pauses, because most of its keys may be
+   * free. The function is called before each pause.
+   */
+  async run<T>(
+    keys: readonly string[],
+    work: (waitedMs: number) => Promise<T>,
+    stepAside?: () => void,
+  ): Promise<T> {
+    const calledAtMs = realTime.monotonicMs();
+    let position = this.#join(keys);
+    let lockedAtMs: number | undefined;
+    let waitedMs = 0;
+    const attempt = (): Promise<T> =>
+      this.#slots.run(() =>
+        work((waitedMs = lockedAtMs === undefined ? 0 : realTime.monotonicMs() - lockedAtMs)),
+      );
     try {
-      await Promise.all(before);
-      await this.#acquireSlot();
-      try {
-        return await work();
-      } finally {
-        this.#releaseSlot();
+      for (let failures = 0; ; failures += 1) {
+        const earlierMs = (await position.reached).find((ms) => ms !== undefined);
+        // The time behind a call that gave up counts too. Otherwise the waits for one key would add up.
+        if (earlierMs !== undefined) lockedAtMs ??= Math.max(earlierMs, calledAtMs);
+        try {
+          return await (failures > 0 ? this.#repeatSlots.run(attempt) : attempt());
+        } catch (error) {
+          if (!isKeyLocked(error)) throw error;
+          lockedAtMs ??= realTime.monotonicMs();
+          if (waitedMs >= error.maxKeyWaitMs) {
+            position.leave(lockedAtMs);
+            throw error;
+          }
+        }
+        stepAside?.();
+        if (stepAside) position.leave();
+        await sleep(realTime, retryDelayMs(KEY_WAIT_PACE, failures + 1));
+        if (stepAside) position = this.#join(keys);
       }
     } finally {
-      for (const key of keys) if (this.#tails.get(key) === finished) this.#tails.delete(key);
-      done();
+      position.leave();
     }
   }
 
-  async #acquireSlot(): Promise<void> {
-    if (this.#running < MAX_KEYED_INSERTS) this.#running += 1;
-    else await new Promise<void>((resolve) => this.#queue.push(resolve));
+  /** Joins the queues of all keys in one synchronous step, so two calls can never deadlock. */
+  #join(keys: readonly string[]): {
+    reached: Promise<(number | undefined)[]>;
+    leave(lockedAtMs?: number): void;
+  } {
+    const reached = Promise.all(keys.flatMap((key) => this.#tails.get(key) ?? []));
+    let done: (lockedAtMs: number | undefined) => void = () => undefined;
+    const finished = new Promise<number | undefined>((resolve) => (done = resolve));
+    for (const key of keys) this.#tails.set(key, finished);
+    const leave = (lockedAtMs?: number): void => {
+      for (const key of keys) if (this.#tails.get(key) === finished) this.#tails.delete(key);
+      done(lockedAtMs);
+    };
+    return { reached, leave };
   }
+}
 
-  /**
-   * Hands the slot directly to the next waiting call. If the counter were lowered first, a new call could take the slot
-   * in between, and too many calls would run.
-   */
-  #releaseSlot(): void {
-    const next = this.#queue.shift();
-    if (next) next();
-    else this.#running -= 1;
+/** Runs a limited number of functions at once, in call order. */
+class Slots {
+  readonly #queue: (() => void)[] = [];
+
+  constructor(private free: number) {}
+
+  async run<T>(work: () => Promise<T>): Promise<T> {
+    if (this.free > 0) this.free -= 1;
+    else await new Promise<void>((resolve) => this.#queue.push(resolve));
+    try {
+      return await work();
+    } finally {
+      // The slot goes directly to the next function. Otherwise a new call could take the slot in between.
+      const next = this.#queue.shift();
+      if (next) next();
+      else this.free += 1;
+    }
   }
 }
 

@@ -10,6 +10,7 @@ import { type Inserted, type NewJob, repeatKeyOf } from '../../store/jobs/new-jo
 import type { JobRecords } from '../../store/jobs/job-records.js';
 import {
   faultKindOf,
+  isKeyLocked,
   isLockTimeout,
   isStatementMissing,
   StoreError,
@@ -99,8 +100,15 @@ export class InsertRetry {
         const work = lostReply ? this.#insertMissing(jobs, clash) : this.store.insert(jobs);
         return await this.#withDeadline(work, unlimited?.signal);
       } catch (error) {
+        // `KeyedInsertQueue` repeats such an insert, and frees its slot meanwhile.
+        if (isKeyLocked(error) && !lostReply) throw error;
         const kind = faultKindOf(error);
-        if (kind === 'unknown') lostReply ??= { error };
+        if (kind === 'unknown') {
+          lostReply ??= { error };
+          // The lost attempt itself may still hold the keys, so the next attempts must wait for them in the database.
+          for (const job of jobs)
+            if (job.keyWaitedMs !== undefined) Object.assign(job, { keyWaitedMs: undefined });
+        }
         // After a lost reply, a `bad_row` error may only mean a duplicate id. This happens if the earlier insert
         // committed just after we looked for its jobs. So look for the jobs again and retry. If `bad_row` persists, the
         // row really is invalid.
@@ -226,12 +234,28 @@ function recognizeOwnWrite({ id, receipt }: NewJob, answer: Inserted | undefined
  * `EnqueueConflictError`, which is worth retrying (the whole transaction, if the caller passed a transaction). A lost
  * reply becomes `EnqueueInDoubtError`. Other errors are returned unchanged.
  *
- * @param ids - The ids of the jobs if Ratchet does the commit. Empty for jobs in the caller's transaction.
+ * @param jobs - The jobs, if Ratchet does the commit. Empty for jobs in the caller's transaction.
  */
-export function enqueueError(error: unknown, ids: readonly string[]): unknown {
+export function enqueueError(error: unknown, jobs: readonly NewJob[]): unknown {
   const kind = faultKindOf(error);
   if ((kind === 'rolled_back' && !isStatementMissing(error)) || isLockTimeout(error)) {
     return new EnqueueConflictError({ cause: error });
   }
-  return kind === 'unknown' && ids.length > 0 ? new EnqueueInDoubtError(ids, { cause: error }) : error;
+  if (kind !== 'unknown' || jobs.length === 0) return error;
+  const ids = jobs.map(({ id }) => id);
+  return new EnqueueInDoubtError(ids, { cause: error }, adviceInDoubt(jobs));
+}
+
+/** Returns advice for the jobs that `get` may not find although they were saved. */
+function adviceInDoubt(jobs: readonly NewJob[]): string | undefined {
+  if (jobs.some(({ debounce }) => debounce))
+    return (
+      'A debounced call may have been merged into a waiting job, which has another id. When the database is back, ' +
+      'repeat the call with the current payload. At worst, the job then runs once more.'
+    );
+  if (!jobs.some(({ mayDropHistory }) => mayDropHistory)) return undefined;
+  return (
+    "Check with get(id) when the database is back, but a job with history: 'drop' is not found after it has " +
+    'succeeded. An enqueue that has an idempotencyKey can be repeated safely.'
+  );
 }

@@ -105,6 +105,8 @@ export class Intake {
   readonly #keyed = new KeyedInsertQueue();
   /** Counts the jobs with a business key or idempotency key whose insert is queued or in progress in `#keyed`. */
   readonly #waiting: Backlog;
+  /** Has an entry for each `enqueueMany` that lets later calls pass while it waits for a locked key. */
+  readonly #passable = new Set<Map<string | undefined, NewJob>>();
   readonly #outstanding = new Outstanding();
   readonly #spool: Spool | undefined;
   readonly #dependents: Pick<Intake, 'flush'>[] = [];
@@ -308,10 +310,7 @@ export class Intake {
       }
       return await this.#outstanding.add(this.#insert(this.#noteUnservedLanes(jobs), canBatch));
     } catch (error) {
-      throw enqueueError(
-        error,
-        jobs.map(({ id }) => id),
-      );
+      throw enqueueError(error, jobs);
     }
   }
 
@@ -319,10 +318,7 @@ export class Intake {
     const [first] = jobs;
     const keys = keysOf(jobs);
     if (canBatch && first && keys.length === 0) return await this.#batcher.add([first]);
-    const insert = (): Promise<readonly Inserted[]> => this.#inserts.insert(jobs);
-    const inserted = await (keys.length > 0
-      ? this.#withKeysLocked(keys, jobs, insert)
-      : this.#insertUnkeyed(jobs));
+    const inserted = await (keys.length > 0 ? this.#insertKeyed(keys, jobs) : this.#insertUnkeyed(jobs));
     this.#afterCommit(jobs, inserted);
     return requireAccepted(jobs, inserted);
   }
@@ -337,17 +333,38 @@ export class Intake {
     return this.#inserts.insert(jobs);
   }
 
-  async #withKeysLocked<T>(
-    keys: readonly string[],
-    jobs: readonly NewJob[],
-    work: () => Promise<T>,
-  ): Promise<T> {
+  async #insertKeyed(keys: readonly string[], jobs: readonly NewJob[]): Promise<readonly Inserted[]> {
+    /** The debounced jobs of later calls that have passed this call, by key. */
+    const newer = new Map<string | undefined, NewJob>();
+    const insert = async (keyWaitedMs: number): Promise<readonly Inserted[]> => {
+      // The spool knows jobs by their identity, so they are not copied.
+      for (const job of jobs) Object.assign(job, { keyWaitedMs });
+      const sent =
+        newer.size > 0 ? jobs.map((job) => withNewerCall(job, newer.get(debounceKeyOf(job)))) : jobs;
+      const inserted = await this.#inserts.insert(sent);
+      this.#noteOvertaking(sent, inserted);
+      return inserted;
+    };
+    // With `replace`, a call that was passed would cancel the job of the later call.
+    const mayBePassed = jobs.length > 1 && jobs.every(({ onConflict }) => onConflict !== 'replace');
+    const stepAside = (): void => void this.#passable.add(newer);
     this.#waiting.enter(jobs);
     try {
-      return await this.#keyed.run(keys, work);
+      return await this.#keyed.run(keys, insert, mayBePassed ? stepAside : undefined);
     } finally {
+      this.#passable.delete(newer);
       this.#waiting.leave(jobs);
     }
+  }
+
+  /** Shows saved debounced jobs to the calls that have stepped aside, so that the last payload still runs last. */
+  #noteOvertaking(jobs: readonly NewJob[], inserted: readonly Inserted[]): void {
+    if (this.#passable.size === 0 || !jobs[0]?.debounce) return;
+    inserted.forEach((result, index) => {
+      const job = jobs[index];
+      if (!job || (result.outcome !== 'created' && !('mergedDueInMs' in result))) return;
+      for (const newer of this.#passable) newer.set(debounceKeyOf(job), job);
+    });
   }
 
   async #join(
@@ -421,6 +438,13 @@ function keysOf(jobs: readonly NewJob[]): string[] {
     if (idempotencyKey) keys.add(`i${idempotencyKey.key}`);
   }
   return [...keys];
+}
+
+/** Gives a debounced job the payload and the options of a later call for its key, as a merge in call order would. */
+function withNewerCall(job: NewJob, other: NewJob | undefined): NewJob {
+  if (!other || (other.calledAtMs ?? 0) <= (job.calledAtMs ?? 0)) return job;
+  const { id, idempotencyKey, parent, keyWaitedMs } = job;
+  return { ...other, id, idempotencyKey, parent, keyWaitedMs } as NewJob;
 }
 
 /** Returns the jobs that were created and still need a claim. Jobs that were inserted as claimed are excluded. */

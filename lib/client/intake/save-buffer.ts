@@ -129,10 +129,7 @@ export class SaveBuffer {
       if (this.spool) state.isSpooled = await this.spool.saveBuffered(jobs, () => this.#batcher.add(jobs));
       else await this.#batcher.add(jobs);
     } catch (cause) {
-      const error = enqueueError(
-        cause,
-        jobs.map(({ id }) => id),
-      );
+      const error = enqueueError(cause, jobs);
       this.report.unsaved(jobs, error);
       throw error;
     } finally {

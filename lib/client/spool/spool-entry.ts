@@ -28,7 +28,7 @@ export interface EntryContent {
 type StoredJob = Omit<NewJob, 'runAt'> & { readonly runAtMs?: number };
 
 export async function writeEntry({ jobs, ...content }: EntryContent, cipher: EntryCipher): Promise<string> {
-  const local = { isBuffered: undefined, mayBeSpooled: undefined, runAt: undefined };
+  const local = { isBuffered: undefined, mayBeSpooled: undefined, keyWaitedMs: undefined, runAt: undefined };
   const text = JSON.stringify({
     ...content,
     jobs: jobs.map((job) => {

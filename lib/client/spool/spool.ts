@@ -12,11 +12,12 @@ import { currentJob } from '../../jobs/current-job.js';
 import type { JobRecords } from '../../store/jobs/job-records.js';
 import type { Inserted, NewJob } from '../../store/jobs/new-job.js';
 import { leavesTrace } from '../../store/jobs/spooled-job.js';
-import { faultKindOf, isLockTimeout, isUnanswered } from '../../store/faults/store-fault.js';
+import { faultKindOf, isKeyLocked, isLockTimeout, isUnanswered } from '../../store/faults/store-fault.js';
 import { defined } from '../../support/collections/defined.js';
 import type { LineLogger } from '../../support/logging/line-logger.js';
 import { redactedMessage } from '../../support/logging/redact-error.js';
 import { inOwnContext, inTime, realTime, within } from '../../support/timing/clock.js';
+import { KEY_WAIT_PACE } from '../intake/insert-batcher.js';
 import { offeredToSpool } from '../intake/insert-retry.js';
 import { DrainQueue, type PutOutcome } from './drain-queue.js';
 import { OutageWatch } from './outage-watch.js';
@@ -54,6 +55,8 @@ export class Spool {
   #isDraining = false;
   #problem: string | undefined;
   #problemAtMs = 0;
+  /** When the database last answered an insert by saying that a key is locked. */
+  #keyLockedAtMs = -Infinity;
 
   constructor(private readonly parts: SpoolParts) {
     const { store, settings, logger } = parts;
@@ -74,12 +77,17 @@ export class Spool {
    * and a job that such an insert saves before its move could run twice if it drops its history.
    */
   withoutSpooledJobs(store: Pick<JobRecords, 'insert' | 'get'>): Pick<JobRecords, 'insert' | 'get'> {
+    const send = (jobs: readonly NewJob[]): Promise<readonly Inserted[]> =>
+      store.insert(jobs).catch((error: unknown) => {
+        if (isKeyLocked(error)) this.#keyLockedAtMs = realTime.monotonicMs();
+        throw error;
+      });
     return {
       get: (id) => store.get(id),
       insert: async (jobs) => {
         const sent = jobs.filter((job) => !this.#spooled.has(job));
-        if (sent.length === jobs.length) return await store.insert(jobs);
-        const results = sent.length > 0 ? await store.insert(sent) : [];
+        if (sent.length === jobs.length) return await send(jobs);
+        const results = sent.length > 0 ? await send(sent) : [];
         const byJob = new Map(sent.map((job, index) => [job, results[index]]));
         return jobs.map((job): Inserted => byJob.get(job) ?? { outcome: 'existing', id: job.id });
       },
@@ -186,8 +194,15 @@ export class Spool {
       (error: unknown) => (isLost = isAway(error) || describeError(error).code === 'ENQUEUE_ABANDONED'),
     );
     const waitMs = skipsWait ? 0 : this.parts.settings.afterMs * (1 + jobs.length / JOBS_PER_WAIT);
-    // After a blocked event loop, the timer fires before the reply is read.
-    if (!(await within(realTime, waitMs, answered))) await setImmediate();
+    const hasKey = jobs.some(({ idempotencyKey }) => idempotencyKey);
+    let leftMs = waitMs;
+    while (!(await within(realTime, leftMs, answered))) {
+      // After a blocked event loop, the timer fires before the reply is read.
+      await setImmediate();
+      // A call that waits for a locked key gets replies. Its silence begins with the attempt after the last reply.
+      leftMs = this.#keyLockedAtMs + KEY_WAIT_PACE.maxMs + waitMs - realTime.monotonicMs();
+      if (!hasKey || leftMs <= 0) break;
+    }
     if (isLost) this.#outage.noteLost();
     return isLost;
   }

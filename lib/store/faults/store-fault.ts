@@ -88,6 +88,25 @@ export class StoreError extends RatchetError {
   }
 }
 
+/** An open transaction holds a key of an insert that has `keyWaitedMs`. Nothing was changed. */
+export class KeyLockedError extends StoreError {
+  /** @param maxKeyWaitMs - How long the caller should keep repeating the insert. */
+  constructor(
+    readonly maxKeyWaitMs: number,
+    cause?: unknown,
+  ) {
+    const message = 'STORE_FAULT: An open transaction holds a key of the job.';
+    super('unavailable', message, (cause as Partial<StoreError> | undefined)?.sourceCode, {
+      cause,
+      reason: 'locked',
+    });
+  }
+}
+
+export function isKeyLocked(error: unknown): error is KeyLockedError {
+  return isLockTimeout(error) && 'maxKeyWaitMs' in (error as StoreError);
+}
+
 /**
  * Returns the kind of a `StoreError`, or `fatal` for any other value. The check uses the error's shape, because
  * `instanceof` fails for another realm or a second copy of the package.

@@ -60,6 +60,12 @@ export interface NewJob extends Readonly<PlainAttributes> {
    */
   readonly receipt?: NewJob['idempotencyKey'];
   /**
+   * Set if the caller waits for a key that an open transaction holds, and says how long it has waited so far. The store
+   * may then throw `KeyLockedError` instead of waiting on a connection. All jobs of an insert have the same value. A
+   * store may ignore this field, and must ignore it inside a transaction.
+   */
+  readonly keyWaitedMs?: number | undefined;
+  /**
    * The job's batch, and its position in that batch. All jobs of one insert are consecutive jobs of the same batch. The
    * insert is rejected with the outcome `fenced` if these positions are taken, or if the batch accepts no more jobs.
    * Only sent to stores with the feature `steps`.

@@ -48,7 +48,7 @@ const TIMEOUTS_MS: Record<RequestUse, number> = {
   app: 60_000,
 };
 /** A transaction does not wait for a document that another one holds, so it is repeated for this long after its first conflict. */
-const CONFLICT_RETRY_MS = 5_000;
+export const CONFLICT_RETRY_MS = 5_000;
 const CONFLICT_PACE: RetryPace = { firstMs: 2, maxMs: 100, jitter: 0.9 };
 /** A write of `awaitMajority` waits this long for the previous one, which may hang on a silent connection. */
 const BARRIER_QUEUE_MS = 1_000;

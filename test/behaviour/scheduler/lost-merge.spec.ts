@@ -1,5 +1,11 @@
 import { describe, expect, it, jest } from '@jest/globals';
-import { defineJob, type EnqueueOptions, type JobContext, type JobHandle } from 'nestjs-ratchet';
+import {
+  defineJob,
+  type EnqueueInDoubtError,
+  type EnqueueOptions,
+  type JobContext,
+  type JobHandle,
+} from 'nestjs-ratchet';
 import { StoreError } from '../../../lib/store/faults/store-fault.js';
 import type { Inserted, NewJob } from '../../../lib/store/jobs/new-job.js';
 import { connectionOf, HandlerApps } from '../../support/handler-app.js';
@@ -95,6 +101,24 @@ describe('a debounced call whose reply is lost', () => {
     const second = await scheduler.enqueue(Index, 2);
     await runNow(second);
     expect([second.created, revisions]).toEqual([true, [1, 2]]);
+  });
+
+  it('advises a repeat, and not get(id), if no reply ever arrives', async () => {
+    const { scheduler, first, revisions, runNow, insert, spy } = await boot();
+    spy.mockImplementation(async (given) => {
+      await insert(given);
+      throw lostReply();
+    });
+    const error = (await scheduler
+      .enqueue(Index, 2)
+      .catch((thrown: unknown) => thrown)) as EnqueueInDoubtError;
+    expect([error.code, await scheduler.get(error.ids[0]!)]).toEqual(['ENQUEUE_IN_DOUBT', undefined]);
+    expect(error.message).toMatch(/merged into a waiting job.*repeat the call with the current payload/);
+    expect(error.message).not.toContain('get(');
+    spy.mockRestore();
+    await scheduler.enqueue(Index, 2);
+    await runNow(first);
+    expect(revisions).toEqual([2]);
   });
 
   it('changes nothing if its first request reaches the database after the job has run', async () => {

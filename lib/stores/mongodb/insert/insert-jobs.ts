@@ -7,12 +7,12 @@ import type { ClientSession } from 'mongodb';
 import { allOrNothing, type Inserted, type NewJob } from '../../../store/jobs/new-job.js';
 import { checkKeys, refuseDisabled } from '../../../store/rules/keys.js';
 import { RECEIPT_PREFIX } from '../../../store/jobs/spooled-job.js';
-import { isLockTimeout, StoreError } from '../../../store/faults/store-fault.js';
+import { isLockTimeout, KeyLockedError, StoreError } from '../../../store/faults/store-fault.js';
 import { at } from '../../../support/input/shapes.js';
-import type { Database } from '../database.js';
+import { realTime } from '../../../support/timing/clock.js';
+import { CONFLICT_RETRY_MS, type Database } from '../database.js';
 import { CODE, codeOf } from '../faults.js';
 import { fenceOf } from '../jobs/job-document.js';
-import { LOCK_WAIT_MS } from '../jobs/change-jobs.js';
 import { isOrdered } from '../limits/job-fields.js';
 import { reserveBatchPositions } from '../steps/batches.js';
 import { readDisabled } from './disabled.js';
@@ -24,6 +24,12 @@ const MAX_SHORT_JOBS = 100;
 const MAX_SHORT_LENGTH = 1_000_000;
 /** A debounced call waits this long for a transaction that holds its key, and then creates its own job. */
 const DEBOUNCE_WAIT_MS = 2_000;
+/** A single command waits this long for a transaction that holds its business key. */
+const COMMAND_WAIT_MS = 100;
+/** After a key was locked, business keys are inserted in transactions for this long, because those never wait. */
+const LOCKED_KEY_MEMORY_MS = 1_000;
+
+const keyLockedAtMs = new WeakMap<Database, number>();
 
 /** Without `session`, the insert commits by itself. A rejected job leaves the transaction of `session` usable. */
 export async function insertJobs(
@@ -50,11 +56,18 @@ export async function insertJobs(
     const keys = await readKeys(database, own, jobs);
     return await insertWithin(database, own, jobs, { ...keys, isBusy: () => isBusy });
   };
+  const { debounce, keyWaitedMs } = first;
+  const transact = (isBusy: boolean, retryMs?: number): Promise<readonly Inserted[]> =>
+    database.transaction((own) => insert(own, isBusy), keyWaitedMs === undefined ? retryMs : 0, parent, kind);
   try {
-    return await database.transaction(insert, first.debounce && DEBOUNCE_WAIT_MS, parent, kind);
+    return await transact(false, debounce && DEBOUNCE_WAIT_MS).catch((error: unknown) => {
+      if (!debounce || !isLockTimeout(error) || (keyWaitedMs ?? Infinity) < DEBOUNCE_WAIT_MS) throw error;
+      return transact(true);
+    });
   } catch (error) {
-    if (!first.debounce || !isLockTimeout(error)) throw error;
-    return await database.transaction((own) => insert(own, true), undefined, parent, kind);
+    if (keyWaitedMs === undefined || !isLockTimeout(error)) throw error;
+    if (first.businessKey !== undefined) keyLockedAtMs.set(database, realTime.monotonicMs());
+    throw new KeyLockedError(CONFLICT_RETRY_MS, error);
   }
 }
 
@@ -73,9 +86,11 @@ async function insertAlone(database: Database, job: NewJob): Promise<boolean> {
     await database.jobs.insertOne(document);
     return true;
   }
+  if (realTime.monotonicMs() - (keyLockedAtMs.get(database) ?? -Infinity) < LOCKED_KEY_MEMORY_MS)
+    return false;
   try {
     // Unlike an insert, an upsert can name the unique index. The command then fails if that index is missing.
-    const options = { upsert: true, hint: 'heldKey', maxTimeMS: LOCK_WAIT_MS };
+    const options = { upsert: true, hint: 'heldKey', maxTimeMS: COMMAND_WAIT_MS };
     return (
       (await database.jobs.updateOne({ heldKey }, { $setOnInsert: document }, options)).upsertedCount > 0
     );

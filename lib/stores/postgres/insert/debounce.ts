@@ -1,14 +1,16 @@
 /**
  * Merges debounced jobs into the jobs that already wait for their keys, with the SQL function `merge_job` of migration
- * 18. `JobInserter` calls this file. A job that was not merged must be inserted in the same transaction, because that
+ * 20. `JobInserter` calls this file. A job that was not merged must be inserted in the same transaction, because that
  * transaction holds the lock on the job's key.
  */
+import { KeyLockedError } from '../../../store/faults/store-fault.js';
 import { debounceKeyOf, type Inserted, type NewJob } from '../../../store/jobs/new-job.js';
 import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 import { splitBySize } from '../../../support/collections/split-by-size.js';
 import { markable } from '../callers-transaction.js';
 import type { PostgresSession } from '../session.js';
 import { insertRows } from './insert-jobs.js';
+import { MAX_KEY_WAIT_MS } from './keys.js';
 
 /** The maximum total size of the payloads in one statement. */
 const MAX_BYTES = 8_000_000;
@@ -45,6 +47,7 @@ export async function mergeJobs(
   const results = new Map<string, Inserted>();
   for (const part of splitBySize(distinct, ({ payload }) => payload.length, MAX_BYTES)) {
     for (const row of await session.write(mergeEach, [session.offsetMs, insertRows(part)], transaction)) {
+      if (row['result'] === 'locked') throw new KeyLockedError(MAX_KEY_WAIT_MS);
       const [, id, dueInMs] = (row['result'] as string | null)?.split(' ') ?? [];
       if (id) results.set(row['id'] as string, { outcome: 'existing', id, mergedDueInMs: Number(dueInMs) });
     }

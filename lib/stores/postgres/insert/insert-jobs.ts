@@ -339,6 +339,7 @@ function fieldsOf(job: NewJob, payload: string, called: number | null): string {
   if (job.trace !== undefined) row += `,"trace":${text(job.trace)}`;
   if (job.limits) row += `,${permitFields(job, job.limits)}`;
   if (job.debounce?.maxWaitMs !== undefined) row += `,"max_wait_ms":${String(job.debounce.maxWaitMs)}`;
+  if (job.debounce && job.keyWaitedMs !== undefined) row += `,"waited_ms":${String(job.keyWaitedMs)}`;
   if (job.limitKey !== undefined) row += `,"limit_key":${text(job.limitKey)}`;
   // A job in a batch always gets a `parent_id`: if it has no parent job, the batch's id is used. This tells the node to
   // check whether the batch is finished when the job ends.

@@ -6,21 +6,29 @@
  * result here is `undefined`. The caller must then use the general statements of insert-jobs.ts.
  */
 import { TransactionNotActiveError } from '../../../errors/enqueue-errors.js';
-import type { StoreError } from '../../../store/faults/store-fault.js';
+import { KeyLockedError, type StoreError } from '../../../store/faults/store-fault.js';
 import type { Inserted, NewJob } from '../../../store/jobs/new-job.js';
 import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 import { realTime } from '../../../support/timing/clock.js';
 import { isInside } from '../callers-transaction.js';
 import type { PostgresSession } from '../session.js';
-import { type MakeStatement, storeClock, UNIQUE_VIOLATION } from '../sql.js';
+import { KEY_LOCK_TIMEOUT, type MakeStatement, storeClock, UNIQUE_VIOLATION } from '../sql.js';
 import { insertWithWakeup, withWakeup } from '../wakeups/insert-wakeups.js';
 import { insertRow, SENT_AT } from './insert-jobs.js';
+import { BRIEF_LOCK_MS, MAX_KEY_WAIT_MS } from './keys.js';
 import { withReceiptFence } from './receipt-fence.js';
 
 const callInsert = (schema: string, isAlone: boolean): string =>
   `${schema}.insert_job($1::jsonb, $2::float8, $3::float8, ${String(isAlone)})`;
 const callMerge = (schema: string, isAlone: boolean): string =>
   `coalesce(${schema}.merge_job($1::jsonb, $2::float8), ${callInsert(schema, isAlone)})`;
+/**
+ * Inserts a job with a brief lock timeout. `is_alone` is false, because `insert_job` would otherwise set its own timeout.
+ * The usual timeout is restored for the commit, where a wakeup waits for a lock. `coalesce` allows the call after `from`.
+ */
+const callBriefly = (schema: string): string =>
+  `coalesce((array[set_config('lock_timeout', '${BRIEF_LOCK_MS}ms', true), ${callInsert(schema, false)},
+                   set_config('lock_timeout', '${KEY_LOCK_TIMEOUT}', true)])[2])`;
 
 /** Returns the statements that make a call alone, in a transaction, and in a transaction that has a mark. */
 function statementsFor(
@@ -37,6 +45,7 @@ function statementsFor(
 }
 
 const INSERT = statementsFor('ratchet-insert-one', callInsert);
+const INSERT_BRIEFLY = statementsFor('ratchet-insert-keyed', callBriefly);
 const MERGE_OR_INSERT = statementsFor('ratchet-merge-one', callMerge);
 /**
  * Merges or inserts a job, and writes its receipt `$4` for `$5` milliseconds. The receipt's primary key rolls a repeated
@@ -50,13 +59,17 @@ receipt as (
   insert into ${schema}.idempotency_key (key, job_id, expires_at)
   select $4, case when result like 'existing %' then split_part(result, ' ', 2) else $1::jsonb ->> 'id' end::uuid,
          ${storeClock('$2')} + $5::float8 * interval '1 millisecond'
-    from sent where result is not null
+    from sent where result <> 'locked'
 )
 select result from sent`,
 });
 const insertAndWake: MakeStatement = (schema) => ({
   name: 'ratchet-insert-one-and-wake',
   text: withWakeup(schema, callInsert(schema, true)),
+});
+const insertBrieflyAndWake: MakeStatement = (schema) => ({
+  name: 'ratchet-insert-keyed-and-wake',
+  text: withWakeup(schema, callBriefly(schema)),
 });
 const markAndInsert: MakeStatement = (schema) => ({
   text: `select ${schema}.mark_and_insert_job($1::jsonb, $2::float8, $3, $4, $5, $6, $7, $8::boolean) as result,
@@ -82,8 +95,10 @@ export async function insertOne(
   // connection, so the current time is the send time there.
   const parameters = [encode(session, job), session.offsetMs, transaction ? realTime.monotonicMs() : SENT_AT];
   if (job.receipt && !transaction) return await mergeWithReceipt(session, job, parameters);
-  const { alone, inside, ifMarked } = job.debounce ? MERGE_OR_INSERT : INSERT;
-  const woken = transaction ? undefined : await insertWithWakeup(session, job, insertAndWake, parameters);
+  const isBrief = !transaction && job.keyWaitedMs !== undefined;
+  const { alone, inside, ifMarked } = job.debounce ? MERGE_OR_INSERT : isBrief ? INSERT_BRIEFLY : INSERT;
+  const waking = isBrief ? insertBrieflyAndWake : insertAndWake;
+  const woken = transaction ? undefined : await insertWithWakeup(session, job, waking, parameters);
   const plain = transaction ? inside : alone;
   const [make, values] = job.mayBeSpooled ? withReceiptFence([job], plain, parameters) : [plain, parameters];
   const [row] =
@@ -180,6 +195,7 @@ function decode(
   { id }: NewJob,
   [outcome, first = '', second, third]: readonly string[],
 ): Inserted | undefined {
+  if (outcome === 'locked') throw new KeyLockedError(MAX_KEY_WAIT_MS);
   if (outcome === 'created') return created(id, second, third === 'limited');
   if (outcome === 'existing') return { outcome, id: first, ...(second && { mergedDueInMs: Number(second) }) };
   return outcome === 'held' ? { outcome, holder: first, running: second === 'true' } : undefined;

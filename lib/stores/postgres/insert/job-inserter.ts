@@ -5,13 +5,13 @@
 import { showValue } from '../../../errors/wording.js';
 import { allOrNothing, type Inserted, type NewJob, repeatKeyOf } from '../../../store/jobs/new-job.js';
 import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
-import { StoreError } from '../../../store/faults/store-fault.js';
+import { isKeyLocked, isLockTimeout, KeyLockedError, StoreError } from '../../../store/faults/store-fault.js';
 import { splitBySize } from '../../../support/collections/split-by-size.js';
 import { realTime } from '../../../support/timing/clock.js';
 import { withCommitGuard } from '../callers-transaction.js';
 import { selectNodesThatDisable } from '../cluster/lanes.js';
 import type { PostgresSession } from '../session.js';
-import type { Row } from '../sql.js';
+import { KEY_LOCK_TIMEOUT, type Row } from '../sql.js';
 import { reserveBatchPositions } from '../steps/batches.js';
 import { ClockOrigin } from './clock-origin.js';
 import { mergeJobs } from './debounce.js';
@@ -30,13 +30,16 @@ import {
 import { created, insertOne, isInsertableAlone } from './insert-one.js';
 import {
   alignCreation,
+  BRIEF_LOCK_MS,
   claimIdempotencyKeys,
   lockHolders,
+  lockTables,
+  MAX_KEY_WAIT_MS,
   pointKeys,
   selectHolders,
   selectKeyOwners,
   selectParentClaimsHeld,
-  setKeyLockTimeout,
+  setLockTimeout,
   undoInsert,
 } from './keys.js';
 import { withReceiptFence } from './receipt-fence.js';
@@ -46,6 +49,9 @@ import { withReceiptFence } from './receipt-fence.js';
  * ends between the rejected insert and the lookup of that job.
  */
 const KEY_TRIES = 3;
+
+/** A large insert waits 1 ms longer for a lock for each this many jobs, because its rollback would waste more time. */
+const JOBS_PER_LOCK_MS = 10;
 
 /** The maximum number of jobs in one insert statement. */
 const CHUNK_JOBS = 2_000;
@@ -65,6 +71,22 @@ export class JobInserter {
   }
 
   async insert(jobs: readonly NewJob[], transaction?: StoreTransaction): Promise<readonly Inserted[]> {
+    const waitedMs = transaction ? undefined : jobs[0]?.keyWaitedMs;
+    try {
+      return await this.#insert(jobs, transaction);
+    } catch (error) {
+      if (waitedMs === undefined || !isLockTimeout(error) || isKeyLocked(error)) throw error;
+      // A locked table gives the same error, but is an outage for the spool. So the call first waits for the tables.
+      if (waitedMs === 0)
+        await this.session.transaction(async (inside) => {
+          await this.session.app(setLockTimeout, [KEY_LOCK_TIMEOUT], inside);
+          await this.session.app(lockTables, [], inside);
+        });
+      throw new KeyLockedError(MAX_KEY_WAIT_MS, error);
+    }
+  }
+
+  async #insert(jobs: readonly NewJob[], transaction?: StoreTransaction): Promise<readonly Inserted[]> {
     const [first] = jobs;
     if (!first) return [];
     if (jobs.length === 1 && isInsertableAlone(first)) {
@@ -175,7 +197,9 @@ export class JobInserter {
 
   #grouped(jobs: readonly NewJob[], transaction?: StoreTransaction): Promise<readonly Inserted[]> {
     return this.#within(transaction, async (inside) => {
-      if (!transaction) await this.session.app(setKeyLockTimeout, [], inside);
+      const briefMs = Math.min(BRIEF_LOCK_MS + Math.floor(jobs.length / JOBS_PER_LOCK_MS), MAX_KEY_WAIT_MS);
+      const timeout = jobs[0]?.keyWaitedMs === undefined ? KEY_LOCK_TIMEOUT : `${briefMs}ms`;
+      if (!transaction) await this.session.app(setLockTimeout, [timeout], inside);
       return new KeyedGroup(this, this.session, inside, jobs).insert();
     });
   }

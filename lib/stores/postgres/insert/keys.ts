@@ -3,13 +3,21 @@
  * check that parents still hold their claims. `JobInserter` is their main caller.
  */
 import { markable } from '../callers-transaction.js';
-import { KEY_LOCK_TIMEOUT, type MakeStatement, storeClock } from '../sql.js';
+import { type MakeStatement, storeClock } from '../sql.js';
 import { parentClaimsHeld } from './insert-jobs.js';
 import { STATUS } from '../job-codes.js';
 
-/** Limits how long a transaction that Ratchet started waits for a lock. */
-export const setKeyLockTimeout: MakeStatement = () => ({
-  text: `select set_config('lock_timeout', '${KEY_LOCK_TIMEOUT}', true)`,
+/** A call waits this long for a key that an open transaction holds. The SQL function `merge_job` contains this number. */
+export const MAX_KEY_WAIT_MS = 2_000;
+/** The lock timeout of an insert whose caller does the waiting. PostgreSQL has no insert that fails without any wait. */
+export const BRIEF_LOCK_MS = 3;
+
+/** Limits how long a transaction that Ratchet started waits for a lock, to `$1`. */
+export const setLockTimeout: MakeStatement = () => ({ text: `select set_config('lock_timeout', $1, true)` });
+
+/** Takes the table locks that an insert with keys needs. */
+export const lockTables: MakeStatement = (schema) => ({
+  text: `lock table ${schema}.job, ${schema}.idempotency_key in row exclusive mode`,
 });
 
 /** Checks that the jobs with the ids `$1` are all still running under the claim numbers `$2`. */

@@ -1,5 +1,6 @@
 /** Assembles migration 20 from its parts. Each part is one topic, and no two parts write the same function. */
 import { ADMIT } from './0020-admit.js';
+import { MERGE } from './0020-merge.js';
 import { KEY_NUMBERS } from './0020-key-numbers.js';
 import { PARTITIONS } from './0020-partitions.js';
 import type { Migration } from './migration.js';
@@ -13,5 +14,5 @@ export const refinements: Migration = {
   version: 20,
   name: 'refinements',
   oldestNode: 3,
-  sql: [ADMIT, PARTITIONS, KEY_NUMBERS, LANDMARK].join(''),
+  sql: [ADMIT, PARTITIONS, KEY_NUMBERS, MERGE, LANDMARK].join(''),
 };
