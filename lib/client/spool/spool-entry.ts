@@ -1,9 +1,10 @@
 /**
  * Converts the jobs of enqueue calls to an entry of the spool, and back. Entries outlive a deploy, so a change that an
- * older release cannot read needs a new `FORMAT`. No error shows the content of an entry.
+ * older release cannot read needs a new format. No error shows the content of an entry.
  */
 import { createHash } from 'node:crypto';
 import { types } from 'node:util';
+import { deflateSync, inflateSync } from 'node:zlib';
 import type { EntryCipher, EntryKey } from '../../encryption/entry-cipher.js';
 import { EntryTooNewError, InvalidEntryError } from '../../errors/spool-error.js';
 import type { NewJob } from '../../store/jobs/new-job.js';
@@ -13,7 +14,11 @@ import { isUuid } from '../../support/input/values.js';
 import { realTime } from '../../support/timing/clock.js';
 import type { ProcessOrigin } from './process-origin.js';
 
-const FORMAT = 1;
+const PLAIN_FORMAT = 1;
+/** The content is compressed and in base64. A release before this format asks for the entry to be delivered again. */
+const PACKED_FORMAT = 2;
+/** The plain format escapes each payload twice, so an entry can be several times as large. NATS accepts 1 MiB by default. */
+const MAX_PLAIN_BYTES = 1_000_000;
 
 export interface EntryContent {
   /** The instance that the jobs belong to. Receipts hold only within one database. */
@@ -36,10 +41,16 @@ export async function writeEntry({ jobs, ...content }: EntryContent, cipher: Ent
       return { ...job, ...local, calledAtMs, runAtMs: runAt?.getTime() };
     }),
   });
-  const { key, body } = jobs.every(({ isPlain }) => isPlain)
-    ? { key: undefined, body: text }
-    : await cipher.encrypt(text);
-  return JSON.stringify({ ratchetSpool: FORMAT, key, checksum: checksumOf(body), body });
+  const isPlain = jobs.every((job) => job.isPlain);
+  const wrap = async (format: number, inner: string): Promise<string> => {
+    const { key, body } = isPlain ? { key: undefined, body: inner } : await cipher.encrypt(inner);
+    return JSON.stringify({ ratchetSpool: format, key, checksum: checksumOf(body), body });
+  };
+  const plain = await wrap(PLAIN_FORMAT, text);
+  const bytes = Buffer.byteLength(plain);
+  if (bytes <= MAX_PLAIN_BYTES) return plain;
+  const packed = await wrap(PACKED_FORMAT, deflateSync(text, { level: 1 }).toString('base64'));
+  return packed.length < bytes ? packed : plain;
 }
 
 export async function readEntry(entry: unknown, cipher: EntryCipher): Promise<EntryContent> {
@@ -52,15 +63,16 @@ export async function readEntry(entry: unknown, cipher: EntryCipher): Promise<En
     checksum,
     body,
   } = isPlainObject(outer) ? outer : ({} as Record<string, unknown>);
-  if (typeof format === 'number' && format > FORMAT) {
-    const problem = `The entry has the format ${format}, but this release reads only the format ${FORMAT}.`;
+  if (typeof format === 'number' && format > PACKED_FORMAT) {
+    const problem = `The entry has the format ${format}, but this release reads only formats up to ${PACKED_FORMAT}.`;
     throw new EntryTooNewError(`SPOOL_ENTRY_TOO_NEW: ${problem} Keep the entry, and upgrade nestjs-ratchet.`);
   }
-  if (format !== FORMAT || typeof body !== 'string') throw invalid('It was not written by Ratchet.');
+  if ((format !== PLAIN_FORMAT && format !== PACKED_FORMAT) || typeof body !== 'string')
+    throw invalid('It was not written by Ratchet.');
   if (checksum !== checksumOf(body) || !(key === undefined || isKey(key))) throw invalid('It was changed.');
   const text = key ? await cipher.decrypt(key, body) : body;
   if (text === undefined) throw invalid('It cannot be decrypted, because it was changed.');
-  const content = parse(text);
+  const content = parse(format === PACKED_FORMAT ? unpack(text) : text);
   const { instance, jobs, origin, isInDoubt } = isPlainObject(content)
     ? content
     : ({} as Record<string, unknown>);
@@ -113,6 +125,14 @@ function isJob(job: unknown): job is StoredJob {
 
 function checksumOf(body: string): string {
   return createHash('sha256').update(body).digest('base64url');
+}
+
+function unpack(text: string): string {
+  try {
+    return inflateSync(Buffer.from(text, 'base64')).toString();
+  } catch {
+    throw invalid('It was changed.');
+  }
 }
 
 function parse(text: string): unknown {

@@ -1,8 +1,11 @@
 /** Runs the recipe of docs/spool.md, which is the file jetstream-spool.ts. */
+import { randomBytes } from 'node:crypto';
 import { readFileSync } from 'node:fs';
 import { expect, it, jest } from '@jest/globals';
 import { connect } from 'nats';
-import { defineJob } from 'nestjs-ratchet';
+import { defineJob, RatchetEvents } from 'nestjs-ratchet';
+import { StoreError } from '../../../lib/store/faults/store-fault.js';
+import { connectionOf, type Options } from '../../support/handler-app.js';
 import { PostgresApps } from '../../support/postgres-apps.js';
 import { createTcpProxy } from '../../support/tcp-proxy.js';
 import { until } from '../../support/until.js';
@@ -61,5 +64,72 @@ it('JetStream keeps jobs through an outage and its own restart, and each job run
     await nats.close();
     await app.close();
     await proxy.close();
+  }
+});
+
+/** Boots an app whose inserts fail, with a stream of its own. */
+async function bootFailing(stream: string, options: Options = {}) {
+  const nats = await connect({ servers: `127.0.0.1:${server.port}` });
+  const spool = await jetStreamSpool(nats, stream);
+  const { app, scheduler } = await apps.boot({}, { worker: false, spool, ...options });
+  const down = new StoreError('unavailable', 'down', undefined);
+  jest.spyOn(connectionOf(app).jobs, 'insert').mockRejectedValue(down);
+  return { nats, scheduler, down };
+}
+
+const ROWS = Array.from({ length: 26_000 }, (_, no) => ({ id: String(10_000 + no), ok: 'yes' }));
+const NOISE = Array.from(randomBytes(655_000), (byte) => String.fromCharCode(32 + (byte % 95))).join('');
+const encryption = { keys: [randomBytes(32).toString('base64')] };
+
+it.each([
+  ['with many quotes', 'QUOTES', ROWS, {}],
+  ['with many quotes, encrypted', 'SEALED', ROWS, { encryption }],
+  ['of random characters, encrypted', 'NOISE', NOISE, { encryption }],
+])('spools a job of more than 664 kB %s', async (_, stream, payload, options) => {
+  expect(JSON.stringify(payload).length).toBeGreaterThan(664_000);
+  const { nats, scheduler } = await bootFailing(stream, options);
+  const moving = moveEntries(nats, scheduler, stream);
+  try {
+    const { id, spooled } = await scheduler.enqueue(defineJob<unknown>('large'), payload);
+    expect([spooled, (await until(() => scheduler.get(id))).payload]).toEqual([true, payload]);
+  } finally {
+    await nats.close();
+    await moving;
+  }
+});
+
+it('boots after an operator has changed the stream and its consumer, and keeps those changes', async () => {
+  const nats = await connect({ servers: `127.0.0.1:${server.port}` });
+  try {
+    await Promise.all([jetStreamSpool(nats, 'TUNED'), jetStreamSpool(nats, 'TUNED')]);
+    const { streams, consumers } = await nats.jetstreamManager();
+    await streams.update('TUNED', { max_bytes: 50_000_000 });
+    await consumers.update('TUNED', 'mover', { ack_wait: 60e9 });
+    await (await jetStreamSpool(nats, 'TUNED')).put('entry', 'id');
+    expect(await streams.info('TUNED')).toMatchObject({
+      config: { max_bytes: 50_000_000 },
+      state: { messages: 1 },
+    });
+    expect((await consumers.info('TUNED', 'mover')).config.ack_wait).toBe(60e9);
+  } finally {
+    await nats.close();
+  }
+});
+
+it('restores entries in order with two movers, although a restore fails', async () => {
+  const { nats, scheduler, down } = await bootFailing('ORDER');
+  const ids: string[] = [];
+  for (let no = 0; no < 30; no += 1) ids.push((await scheduler.enqueueNamed('book', no)).id);
+  const restored: string[] = [];
+  const { app, scheduler: mover } = await apps.boot({}, { worker: false });
+  app.get(RatchetEvents).on('job.enqueued', ({ jobId }) => void restored.push(jobId));
+  jest.spyOn(mover, 'restore').mockRejectedValueOnce(down);
+  const moving = [moveEntries(nats, mover, 'ORDER'), moveEntries(nats, mover, 'ORDER')];
+  try {
+    await until(() => restored.length === 30);
+    expect(restored).toEqual(ids);
+  } finally {
+    await nats.close();
+    await Promise.all(moving);
   }
 });

@@ -1,16 +1,24 @@
-import { AckPolicy, type NatsConnection, RetentionPolicy, StorageType } from 'nats';
+import { AckPolicy, type NatsConnection, type NatsError, RetentionPolicy, StorageType } from 'nats';
 import type { JobScheduler } from 'nestjs-ratchet';
 
-/** Creates the stream, and returns the module option `spool`. Each instance needs a stream of its own. */
+/** Creates the stream if it is missing, and returns the module option `spool`. Each instance needs its own stream. */
 export async function jetStreamSpool(nats: NatsConnection, stream = 'SPOOL') {
   const { streams, consumers } = await nats.jetstreamManager();
-  const retention = RetentionPolicy.Workqueue;
-  await streams.add({ name: stream, subjects: [`${stream}.*`], storage: StorageType.File, retention });
-  await consumers.add(stream, {
-    durable_name: 'mover',
-    filter_subject: `${stream}.jobs`,
-    ack_policy: AckPolicy.Explicit,
-  });
+  // What exists is left alone, because an operator may have changed its settings.
+  const isMissing = (error: NatsError) => error.code === '404' || Promise.reject(error);
+  if (await streams.info(stream).then(() => false, isMissing)) {
+    const retention = RetentionPolicy.Workqueue;
+    await streams.add({ name: stream, subjects: [`${stream}.*`], storage: StorageType.File, retention });
+  }
+  if (await consumers.info(stream, 'mover').then(() => false, isMissing)) {
+    await consumers.add(stream, {
+      durable_name: 'mover',
+      filter_subject: `${stream}.jobs`,
+      ack_policy: AckPolicy.Explicit,
+      // The entries are restored one at a time, and so in order.
+      max_ack_pending: 1,
+    });
+  }
   const jetStream = nats.jetstream();
   return { put: (entry: string, id: string) => jetStream.publish(`${stream}.jobs`, entry, { msgID: id }) };
 }
