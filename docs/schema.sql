@@ -2596,6 +2596,8 @@ $ratchet$;
 -- Merges the given job into the last job of its key queue, if that job has never started. Returns
 --   existing <id of that job> <milliseconds until it is due>
 -- or null if the caller must insert the job, which it has to do in the same transaction.
+-- If another transaction holds the key, the function waits up to 2 seconds, and then returns null. A caller that does the
+-- waiting itself says in "waited_ms" how long it has waited. Within those 2 seconds, it gets the result "locked" instead.
 create or replace function "ratchet".merge_job(given jsonb, offset_ms float8)
 returns text language plpgsql set search_path to "ratchet", pg_temp set enable_seqscan to 'off' as $ratchet$
 declare
@@ -2641,6 +2643,10 @@ begin
       exit when target.status in (3, 2) and target.executions = 0;
     end if;
 
+    -- Most locks are short, such as that of an admission. So the first attempt of a call waits a little in any case.
+    if given ? 'waited_ms' and (given -> 'waited_ms' <> '0' or clock_timestamp() > statement_timestamp() + interval '10 milliseconds') then
+      return case when (given ->> 'waited_ms')::float8 < 2000 then 'locked' end;
+    end if;
     if clock_timestamp() > statement_timestamp() + interval '2 seconds' then return null; end if;
     perform pg_sleep(pause_s);
     pause_s := least(pause_s * 2, 0.025);

@@ -81,7 +81,7 @@ describeWithTransactions('a call whose key an open transaction holds', () => {
     expect(Math.max(...times)).toBeLessThan(2 * Math.min(...times));
   });
 
-  it.each(KINDS)('of enqueueMany delays no call for its other keys, for %s', async (kind) => {
+  it.each(KINDS)('in enqueueMany delays no call for its other keys, for %s', async (kind) => {
     const { scheduler, open, call } = await boot(kind);
     let isSettled = false;
     const many = codeOf(enqueueAll(scheduler, kind, ['key-0', 'free'])).finally(() => (isSettled = true));

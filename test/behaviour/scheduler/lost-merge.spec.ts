@@ -34,7 +34,9 @@ describe('a debounced call whose reply is lost', () => {
     };
     const first = await scheduler.enqueue(Index, 1);
     const { jobs } = connectionOf(app);
-    const insert: Insert = jobs.insert.bind(jobs);
+    const send = jobs.insert.bind(jobs);
+    // The mocks count the inserts, so the store itself must wait if the worker has just locked the job.
+    const insert: Insert = (given) => send(given.map((job) => ({ ...job, keyWaitedMs: undefined })));
     const spy = jest.spyOn(jobs, 'insert');
     /** The next insert commits, and its reply is lost. Ratchet repeats the insert after `meanwhile`. */
     const loseReply = (meanwhile: () => Promise<unknown>): void => {

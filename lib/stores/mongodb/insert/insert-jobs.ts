@@ -8,10 +8,7 @@ import { allOrNothing, type Inserted, type NewJob } from '../../../store/jobs/ne
 import { checkKeys, refuseDisabled } from '../../../store/rules/keys.js';
 import { RECEIPT_PREFIX } from '../../../store/jobs/spooled-job.js';
 import { isLockTimeout, KeyLockedError, StoreError } from '../../../store/faults/store-fault.js';
-import { at } from '../../../support/input/shapes.js';
-import { realTime } from '../../../support/timing/clock.js';
 import { CONFLICT_RETRY_MS, type Database } from '../database.js';
-import { CODE, codeOf } from '../faults.js';
 import { fenceOf } from '../jobs/job-document.js';
 import { isOrdered } from '../limits/job-fields.js';
 import { reserveBatchPositions } from '../steps/batches.js';
@@ -24,12 +21,8 @@ const MAX_SHORT_JOBS = 100;
 const MAX_SHORT_LENGTH = 1_000_000;
 /** A debounced call waits this long for a transaction that holds its key, and then creates its own job. */
 const DEBOUNCE_WAIT_MS = 2_000;
-/** A single command waits this long for a transaction that holds its business key. */
-const COMMAND_WAIT_MS = 100;
-/** After a key was locked, business keys are inserted in transactions for this long, because those never wait. */
-const LOCKED_KEY_MEMORY_MS = 1_000;
-
-const keyLockedAtMs = new WeakMap<Database, number>();
+/** Most conflicts are short, such as that with an admission. So the first attempt of a call is repeated for this long. */
+const FIRST_ATTEMPT_MS = 10;
 
 /** Without `session`, the insert commits by itself. A rejected job leaves the transaction of `session` usable. */
 export async function insertJobs(
@@ -57,8 +50,14 @@ export async function insertJobs(
     return await insertWithin(database, own, jobs, { ...keys, isBusy: () => isBusy });
   };
   const { debounce, keyWaitedMs } = first;
+  const briefMs = keyWaitedMs === 0 ? FIRST_ATTEMPT_MS : 0;
   const transact = (isBusy: boolean, retryMs?: number): Promise<readonly Inserted[]> =>
-    database.transaction((own) => insert(own, isBusy), keyWaitedMs === undefined ? retryMs : 0, parent, kind);
+    database.transaction(
+      (own) => insert(own, isBusy),
+      keyWaitedMs === undefined ? retryMs : briefMs,
+      parent,
+      kind,
+    );
   try {
     return await transact(false, debounce && DEBOUNCE_WAIT_MS).catch((error: unknown) => {
       if (!debounce || !isLockTimeout(error) || (keyWaitedMs ?? Infinity) < DEBOUNCE_WAIT_MS) throw error;
@@ -66,7 +65,6 @@ export async function insertJobs(
     });
   } catch (error) {
     if (keyWaitedMs === undefined || !isLockTimeout(error)) throw error;
-    if (first.businessKey !== undefined) keyLockedAtMs.set(database, realTime.monotonicMs());
     throw new KeyLockedError(CONFLICT_RETRY_MS, error);
   }
 }
@@ -77,33 +75,16 @@ function isLarge(jobs: readonly NewJob[]): boolean {
   return jobs.length > MAX_SHORT_JOBS || length > MAX_SHORT_LENGTH;
 }
 
-/** Inserts a job with one command. Returns false if nothing was written, and the job needs a transaction. */
+/**
+ * Inserts a job with one command. Returns false if nothing was written, and the job needs a transaction. A business key
+ * always needs one. A single command would wait for an open transaction that holds the key, even beyond its `maxTimeMS`,
+ * and a few such commands stall all writes of the server.
+ */
 async function insertAlone(database: Database, job: NewJob): Promise<boolean> {
   if (job.parent || job.batch || job.idempotencyKey || job.debounce || job.mayBeSpooled) return false;
-  if ((await readDisabled(database, [job]))(job).length > 0) return false;
-  const { heldKey, ...document } = documentOf(database, job);
-  if (heldKey === undefined) {
-    await database.jobs.insertOne(document);
-    return true;
-  }
-  if (realTime.monotonicMs() - (keyLockedAtMs.get(database) ?? -Infinity) < LOCKED_KEY_MEMORY_MS)
-    return false;
-  try {
-    // Unlike an insert, an upsert can name the unique index. The command then fails if that index is missing.
-    const options = { upsert: true, hint: 'heldKey', maxTimeMS: COMMAND_WAIT_MS };
-    return (
-      (await database.jobs.updateOne({ heldKey }, { $setOnInsert: document }, options)).upsertedCount > 0
-    );
-  } catch (error) {
-    if (codeOf(error) === CODE.duplicateKey) return false;
-    if (codeOf(error) !== CODE.timeLimit) throw error;
-    // The time limit also ends the wait for the secondaries, so the job may have been written.
-    await database.awaitMajority();
-    if (await database.jobs.findOne({ _id: job.id }, { projection: { _id: 1 } })) return true;
-    // An election has undone the insert, or the job has already ended and was deleted.
-    if (at(error, 'result', 'upserted')) throw error;
-    return false;
-  }
+  if (job.businessKey !== undefined || (await readDisabled(database, [job]))(job).length > 0) return false;
+  await database.jobs.insertOne(documentOf(database, job));
+  return true;
 }
 
 /** @param keys - The keys, which the caller has read in the same transaction. */

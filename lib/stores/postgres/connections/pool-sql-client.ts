@@ -7,7 +7,7 @@ import pg from 'pg';
 import { StoreClosedError } from '../../../errors/store-errors.js';
 import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 import type { PoolLoad } from '../../../store/nodes/node-vitals.js';
-import { isReadOnlyFault } from '../../../store/faults/store-fault.js';
+import { isLockTimeout, isReadOnlyFault } from '../../../store/faults/store-fault.js';
 import { realTime, within } from '../../../support/timing/clock.js';
 import type { Row, SqlClient, Statement, TransactionOptions } from '../sql.js';
 import { readOnlyFault, toConnectError, toStoreError } from './classify-fault.js';
@@ -98,7 +98,7 @@ export class PoolSqlClient implements SqlClient {
         client,
         session: this.#sessions.get(client) ?? (await this.#inspectSession(client)),
         openedMs: this.#open.get(client) ?? -Infinity,
-        // The connection is closed after any error, because its session or its prepared statements may be broken.
+        // The connection is closed after an error, because its session or its prepared statements may be broken.
         release: (state) => client.release(state !== 'good'),
       };
     } catch (error) {
@@ -205,7 +205,9 @@ export async function onPrimary<Connection extends Borrowed, T>(
       return result;
     } catch (error) {
       const fault = toStoreError(error);
-      if (!isReadOnlyFault(fault) && fault.kind !== 'unknown') state = 'failed';
+      // A call that waits for a key has one lock timeout after another, and must not need a new connection each time.
+      if (isLockTimeout(fault)) state = 'good';
+      else if (!isReadOnlyFault(fault) && fault.kind !== 'unknown') state = 'failed';
       if (!mayMove || !isReadOnlyFault(fault)) throw error;
     } finally {
       await connection.release(state);
