@@ -22,14 +22,17 @@ export class SpareLink implements OnModuleInit {
     private readonly spare: InstanceEntry,
     schema: string,
   ) {
-    const definition = moverDefinition(main.name, schema, spare.name);
-    this.entries = new SpareEntries(spare.name, definition, async () => {
-      await spare.created;
-      return { intake: spare.get(Intake), jobs: spare.get<StoreConnection>(ENCRYPTED_STORE).jobs };
-    });
     const restore = (entry: unknown, entryId: string): Promise<void> =>
       main.get(Restorer).restore(entry, (own) => this.entries.originOfWriter(entryId, own));
-    spare.builtInHandlers.push(moverHandler(definition, restore));
+    const ordered = moverDefinition(main.name, schema, spare.name);
+    // The spare's store decides whether entries can have a limit. The handlers are discovered after all providers exist.
+    const parts = spare.created.then(() => {
+      const { jobs, limits } = spare.get<StoreConnection>(ENCRYPTED_STORE);
+      const definition = limits ? ordered : moverDefinition(main.name, schema, spare.name, false);
+      spare.builtInHandlers.push(moverHandler(definition, restore));
+      return { intake: spare.get(Intake), jobs, definition };
+    });
+    this.entries = new SpareEntries(spare.name, parts);
   }
 
   onModuleInit(): void {

@@ -31,9 +31,9 @@ export function spoolProviders(): Provider[] {
       ['options', 'store', 'keys', 'events', 'spare', 'route'],
       ({ options: { spool, encryption }, store, keys, events, spare, route }) => {
         if (!spool) return null;
-        const put = (entry: string, ids: readonly string[]): unknown =>
+        const put = (entry: string, ids: readonly string[], name: string): unknown =>
           spare
-            ? spare.entries.put(entry, ids)
+            ? spare.entries.put(entry, ids, name)
             : awaitWork('The function spool.put', spool.put?.(entry, ids[0] ?? ''), {
                 // An Observable that is still open at the timeout is unsubscribed.
                 get signal() {
@@ -64,7 +64,7 @@ export function spoolProviders(): Provider[] {
     ),
     providerWithServices(
       Restorer,
-      ['options', 'store', 'keys', 'messages', 'events', 'features', 'route'],
+      ['options', 'store', 'keys', 'messages', 'events', 'features', 'route', 'handlers'],
       ({ options, keys, route, ...rest }) =>
         new Restorer({
           ...rest,

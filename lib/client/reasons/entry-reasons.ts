@@ -10,7 +10,7 @@ import type { ClusterFacts, JobFacts } from '../../store/operations/reason-store
 import { ENTRY_JOB_PREFIX } from '../../store/jobs/spooled-job.js';
 import type { Because, FindingDraft, Reason } from './explanation.js';
 
-const USUAL_REASONS: readonly Reason[] = ['running', 'snoozed', 'queued', 'slots_full'];
+const USUAL_REASONS: readonly Reason[] = ['running', 'snoozed', 'queued', 'slots_full', 'limit'];
 
 export function withSpoolEntry(because: Because, { job }: JobFacts): Because {
   const main = mainInstanceOf(job.name);

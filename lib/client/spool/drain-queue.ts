@@ -51,10 +51,13 @@ export class DrainQueue {
     this.#writers -= 1;
   }
 
-  /** Takes the calls for the next entry. A call is never split. */
+  /** Takes the calls for the next entry. A call is never split. An entry has one job name, because each name keeps its order. */
   #take(): QueuedCall[] {
+    this.#queue.sort((a, b) => Number(nameOf(a) > nameOf(b)) - Number(nameOf(a) < nameOf(b)));
+    const name = nameOf(this.#queue[0]);
     let [count, jobs, characters] = [0, 0, 0];
     for (const call of this.#queue) {
+      if (nameOf(call) !== name) break;
       jobs += call.jobs.length;
       for (const { payload, metadata } of call.jobs) characters += payload.length + (metadata?.length ?? 0);
       if (count > 0 && (jobs > MAX_ENTRY_JOBS || characters > MAX_ENTRY_CHARACTERS)) break;
@@ -64,4 +67,8 @@ export class DrainQueue {
     for (const { isSaved, resolve } of taken) if (isSaved()) resolve('skipped');
     return taken.filter(({ isSaved }) => !isSaved());
   }
+}
+
+function nameOf(call: BufferedCall | undefined): string {
+  return call?.jobs[0]?.name ?? '';
 }

@@ -1,6 +1,9 @@
 /**
  * Implements `JobScheduler.restore`, which moves an entry of the spool to the database. Every app has this class, because
  * the process that restores entries need not have the option `spool`.
+ *
+ * A process without a job's definition also spools jobs that must run in order. So each entry names the job that was
+ * spooled before it. The entry is restored and dated after that job, and a warning is logged if that is not possible.
  */
 import type { ClusterMessages } from '../../cluster/cluster-messages.js';
 import type { EntryCipher } from '../../encryption/entry-cipher.js';
@@ -9,9 +12,12 @@ import { EntryRefusedError } from '../../errors/spool-error.js';
 import { StoreCapabilityError } from '../../errors/store-capability-error.js';
 import type { EngineEvents } from '../../events/engine-events.js';
 import { type Feature, type FeatureGate, reservedFor } from '../../jobs/features.js';
+import type { HandlerRegistry } from '../../jobs/handler-registry.js';
 import { roundedDuration } from '../../store/findings/words.js';
 import { leavesTrace, MIN_TRACE_MS, RECEIPT_MS, type SpooledJob } from '../../store/jobs/spooled-job.js';
-import { faultKindOf, mayBeOneRow, StoreError } from '../../store/faults/store-fault.js';
+import { faultKindOf, isOutage, mayBeOneRow, StoreError } from '../../store/faults/store-fault.js';
+import type { JobRecords } from '../../store/jobs/job-records.js';
+import type { NewJob } from '../../store/jobs/new-job.js';
 import type { StoreConnection } from '../../store/store.js';
 import type { LineLogger } from '../../support/logging/line-logger.js';
 import { Throttle } from '../../support/logging/throttle.js';
@@ -28,16 +34,25 @@ export interface RestorerParts {
   readonly events: EngineEvents;
   readonly instance: string;
   readonly features: FeatureGate | null;
+  readonly handlers: Pick<HandlerRegistry, 'find'>;
   readonly logger: LineLogger;
 }
 
 /** Returns the origin of the process that wrote an entry, given the origin of this process. */
 type OriginOfWriter = (own: ProcessOrigin) => Promise<ProcessOrigin | undefined>;
 
+/** What the database knows about the job that was spooled before an entry. */
+interface PreviousJob {
+  readonly createdAtMs?: number;
+  readonly isMissing?: boolean;
+}
+
 const WARNING_GAP_MS = 10_000;
 
 export class Restorer {
   readonly #warnings = new Throttle({ clock: realTime, gapMs: WARNING_GAP_MS });
+  /** The restores in progress, by the id of their last job. */
+  readonly #running = new Map<string | undefined, Promise<void>>();
 
   constructor(private readonly parts: RestorerParts) {}
 
@@ -54,7 +69,7 @@ export class Restorer {
   }
 
   async #restore(entry: unknown, originOfWriter: OriginOfWriter | undefined): Promise<void> {
-    const { instance, store, cipher, messages, events, features } = this.parts;
+    const { instance, store, cipher } = this.parts;
     if (!store.jobs.restore)
       throw new StoreCapabilityError(store.name, 'restore()', 'receipts for the spool');
     const content = await readEntry(entry, cipher);
@@ -64,7 +79,21 @@ export class Restorer {
         `${problem} Give each instance a stream of its own, and restore with that instance's scheduler.`,
       );
     }
+    const save = store.jobs.restore.bind(store.jobs);
+    const lastId = content.jobs.at(-1)?.id;
+    const moving = this.#move(content, save, originOfWriter);
+    this.#running.set(lastId, moving);
+    await moving.finally(() => this.#running.get(lastId) === moving && this.#running.delete(lastId));
+  }
+
+  async #move(
+    content: EntryContent,
+    save: NonNullable<JobRecords['restore']>,
+    originOfWriter: OriginOfWriter | undefined,
+  ): Promise<void> {
+    const { store, messages, events, features } = this.parts;
     const own = await measureOrigin(store.jobs);
+    const previous = await this.#awaitPrevious(content);
     const nowMs = own.latestMs + realTime.monotonicMs();
     const { guessedBy } = content.origin;
     const measured =
@@ -74,21 +103,68 @@ export class Restorer {
           ? own
           : await originOfWriter?.(own);
     const origin = measured ?? content.origin;
+    const calledAtMs = content.jobs[0]?.calledAtMs ?? 0;
     // A call cannot have happened in the database's future, so such an origin is wrong by at least this much.
-    const aheadMs = Math.max(0, origin.earliestMs + (content.jobs[0]?.calledAtMs ?? 0) - nowMs);
+    const aheadMs = Math.max(0, origin.earliestMs + calledAtMs - nowMs);
+    // Each measurement has its own error, which must not date a call before the previous call. Ids break a tie.
+    const earliestMs = Math.max(
+      origin.earliestMs - aheadMs,
+      (previous.createdAtMs ?? -Infinity) + 0.5 - calledAtMs,
+    );
     const jobs = datedJobs(content.jobs, {
-      earliestMs: origin.earliestMs - aheadMs,
-      latestMs: origin.latestMs - aheadMs,
+      earliestMs,
+      latestMs: Math.max(earliestMs, origin.latestMs - aheadMs),
     });
     // `isActive` is called for its side effect, which notifies the nodes about jobs that need this feature.
     for (const { limits } of jobs)
       for (const feature of reservedFor(limits?.turns)) features?.isActive(feature as Feature);
-    const inserted = requireAccepted(jobs, await store.jobs.restore(jobs));
+    const inserted = requireAccepted(jobs, await save(jobs));
     wakeLanes(messages, jobs);
     emitEnqueued(events, jobs, inserted);
     const created = jobs.filter((_, index) => inserted[index]?.outcome === 'created');
     const example = created.find((job) => !leavesTrace([job])) ?? created[0];
-    if (example) this.#warnIfUncertain(content, example, nowMs, measured !== undefined);
+    if (!example) return;
+    this.#warnIfUncertain(content, example, nowMs, measured !== undefined);
+    if (previous.isMissing) this.#warnOutOfOrder(example, `before the earlier job ${content.previousId}`);
+    else await this.#warnIfOvertaken(created.at(-1) ?? example);
+  }
+
+  /** Waits if this process is restoring the previous entry, and then looks that entry's job up if the order can matter. */
+  async #awaitPrevious({ previousId, jobs: [first] }: EntryContent): Promise<PreviousJob> {
+    if (previousId === undefined || !first) return {};
+    // After an outage both entries are delivered again. A refused entry must not hold up the later entries.
+    await this.#running.get(previousId)?.catch((error: unknown) => {
+      if (isOutage(error)) throw error;
+    });
+    // Only a job whose definition the writer did not have can be ordered, and such a job has `mayDropHistory`.
+    if (!(this.#isOrdered(first) ?? first.mayDropHistory)) return {};
+    const { jobs } = this.parts.store;
+    const found = await jobs.get(previousId);
+    // Concurrent calls can reach the spool in any order. Their ids have the order of the calls.
+    if (found) return previousId < first.id ? { createdAtMs: found.createdAt.getTime() } : {};
+    return { isMissing: (await jobs.restoredIds?.([previousId]))?.size === 0 };
+  }
+
+  /** Returns undefined if this process does not have the job's definition. */
+  #isOrdered({ name }: NewJob): boolean | undefined {
+    const definition = this.parts.handlers.find(name)?.definition;
+    return definition && (definition.limits?.[0]?.concurrency?.order ?? 'none') !== 'none';
+  }
+
+  /** Never rejects, because the job is already saved. */
+  async #warnIfOvertaken(job: NewJob): Promise<void> {
+    if (!this.#isOrdered(job)) return;
+    const page = await this.parts.store.jobs.find({ names: [job.name] }, { limit: 1 }).catch(() => undefined);
+    const newestId = page?.jobs[0]?.id ?? '';
+    if (newestId > job.id) this.#warnOutOfOrder(job, `after the later job ${newestId}`);
+  }
+
+  #warnOutOfOrder({ id, name }: NewJob, when: string): void {
+    if (!this.#warnings.allows(`order ${name}`)) return;
+    this.parts.logger.warn(
+      `Job ${id} (${name}) was restored from the spool ${when}. If both have the same ordered or debounced key, they ` +
+        'may run out of order. Enqueue such jobs with their definition, so that they are not spooled. See "Order" in docs/spool.md.',
+    );
   }
 
   /** Logs what Ratchet could not verify about a restored job. Rejecting the entry instead would lose an accepted job. */

@@ -3,18 +3,23 @@
  * whose handler is in mover.ts. nest/spare-link.ts creates this class.
  */
 import type { JobDefinition } from '../../jobs/job-definition.js';
+import { JOB_LIMITS } from '../../jobs/job-rules.js';
 import { LIVE_STATUSES } from '../../jobs/job-status.js';
+import { permitsOf } from '../../jobs/permits.js';
 import { rankOf } from '../../jobs/priority.js';
 import type { FoundJobs, JobView } from '../../store/jobs/job-control.js';
 import type { JobRecords } from '../../store/jobs/job-records.js';
+import type { NewJob } from '../../store/jobs/new-job.js';
 import { defined } from '../../support/collections/defined.js';
 import { newId } from '../../support/randomness.js';
 import { realTime } from '../../support/timing/clock.js';
+import { InsertBatcher } from '../intake/insert-batcher.js';
 import type { Intake } from '../intake/intake.js';
-import { measureOrigin, type ProcessOrigin } from './process-origin.js';
+import { measureOrigin, type ProcessOrigin, THIS_PROCESS } from './process-origin.js';
 
 export interface SpareParts {
-  readonly intake: Pick<Intake, 'submit'>;
+  readonly definition: JobDefinition;
+  readonly intake: Pick<Intake, 'submitMany'>;
   readonly jobs: Pick<JobRecords, 'get' | 'find' | 'count' | 'now'>;
 }
 
@@ -27,19 +32,27 @@ interface EntryPayload {
 }
 
 export class SpareEntries {
+  /** Sends one insert at a time, so that the entries of concurrent calls are queued in the order of their `put`. */
+  readonly #inserts = new InsertBatcher(
+    { insert: async (jobs) => await (await this.parts).intake.submitMany(Promise.resolve(jobs), false) },
+    () => undefined,
+    { inFlight: 1 },
+  );
+
   /** @param parts - Resolves when the providers of the spare exist. */
   constructor(
     readonly instance: string,
-    private readonly definition: JobDefinition,
-    private readonly parts: () => Promise<SpareParts>,
+    private readonly parts: Promise<SpareParts>,
   ) {}
 
   /** The entry's job has an id of its own. Otherwise an action on the first spooled job could hit the whole entry. */
-  async put(entry: string, ids: readonly string[]): Promise<void> {
-    const { intake } = await this.parts();
-    const { name, version, lane } = this.definition;
+  async put(entry: string, ids: readonly string[], jobName: string): Promise<void> {
+    const { definition } = await this.parts;
+    const { name, version, lane } = definition;
     const putAtMs = realTime.monotonicMs();
-    const job = {
+    const limitKey = `${THIS_PROCESS} ${jobName}`.slice(0, JOB_LIMITS.keyLength);
+    const limits = permitsOf(definition, undefined, limitKey);
+    const job: NewJob = {
       id: newId(),
       name,
       version,
@@ -50,14 +63,15 @@ export class SpareEntries {
       tags: ids.length > 1 ? [...new Set(ids.map(timeTagOf))] : ids,
       calledAtMs: putAtMs,
       mayDropHistory: true,
-    } as const;
-    await intake.submit(job, false);
+      ...(limits && { limits, limitKey }),
+    };
+    await this.#inserts.add([job]);
   }
 
   /** Returns the job of the entry that holds the spooled job `id`, unless that entry was moved or canceled. */
   async find(id: string): Promise<JobView | undefined> {
-    const { jobs } = await this.parts();
-    const query = { names: [this.definition.name], statuses: [...LIVE_STATUSES, 'failed'] } as const;
+    const { jobs, definition } = await this.parts;
+    const query = { names: [definition.name], statuses: [...LIVE_STATUSES, 'failed'] } as const;
     for (const tag of entryTagsOf(id)) {
       let page: FoundJobs | undefined;
       do {
@@ -71,8 +85,8 @@ export class SpareEntries {
   }
 
   async count(): Promise<{ readonly waiting: number; readonly failed: number }> {
-    const { jobs } = await this.parts();
-    const names = [this.definition.name];
+    const { jobs, definition } = await this.parts;
+    const names = [definition.name];
     return {
       waiting: await jobs.count({ names, statuses: LIVE_STATUSES }),
       failed: await jobs.count({ names, statuses: ['failed'] }),
@@ -86,7 +100,7 @@ export class SpareEntries {
    * @param own - The origin of this process on the clock of the main database.
    */
   async originOfWriter(entryId: string, own: ProcessOrigin): Promise<ProcessOrigin | undefined> {
-    const { jobs } = await this.parts();
+    const { jobs } = await this.parts;
     const job = await jobs.get(entryId);
     const putAtMs = job && payloadOf(job).putAtMs;
     if (!job || putAtMs === undefined) return undefined;

@@ -16,7 +16,7 @@ import type { ProcessOrigin } from './process-origin.js';
 
 const PLAIN_FORMAT = 1;
 /** The content is compressed and in base64. A release before this format asks for the entry to be delivered again. */
-const PACKED_FORMAT = 2;
+const PACKED_FORMAT = 1.1;
 /** The plain format escapes each payload twice, so an entry can be several times as large. NATS accepts 1 MiB by default. */
 const MAX_PLAIN_BYTES = 1_000_000;
 
@@ -28,6 +28,8 @@ export interface EntryContent {
   readonly origin: ProcessOrigin;
   /** True if an insert of the jobs may have committed without a reply. */
   readonly isInDoubt: boolean;
+  /** The last job with the same name that the same process has spooled before this entry. */
+  readonly previousId?: string | undefined;
 }
 
 type StoredJob = Omit<NewJob, 'runAt'> & { readonly runAtMs?: number };
@@ -73,7 +75,7 @@ export async function readEntry(entry: unknown, cipher: EntryCipher): Promise<En
   const text = key ? await cipher.decrypt(key, body) : body;
   if (text === undefined) throw invalid('It cannot be decrypted, because it was changed.');
   const content = parse(format === PACKED_FORMAT ? unpack(text) : text);
-  const { instance, jobs, origin, isInDoubt } = isPlainObject(content)
+  const { instance, jobs, origin, isInDoubt, previousId } = isPlainObject(content)
     ? content
     : ({} as Record<string, unknown>);
   if (
@@ -91,6 +93,7 @@ export async function readEntry(entry: unknown, cipher: EntryCipher): Promise<En
     instance,
     origin,
     isInDoubt: isInDoubt === true,
+    previousId: isUuid(previousId) ? previousId : undefined,
   };
 }
 

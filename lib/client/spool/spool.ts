@@ -11,7 +11,7 @@ import type { SpoolStatus } from '../../events/ratchet-monitor.js';
 import { currentJob } from '../../jobs/current-job.js';
 import type { JobRecords } from '../../store/jobs/job-records.js';
 import type { Inserted, NewJob } from '../../store/jobs/new-job.js';
-import { leavesTrace } from '../../store/jobs/spooled-job.js';
+import { leavesTrace, RECEIPT_MS } from '../../store/jobs/spooled-job.js';
 import { faultKindOf, isKeyLocked, isLockTimeout, isUnanswered } from '../../store/faults/store-fault.js';
 import { defined } from '../../support/collections/defined.js';
 import type { LineLogger } from '../../support/logging/line-logger.js';
@@ -24,7 +24,7 @@ import { OutageWatch } from './outage-watch.js';
 import { datedJobs, writeEntry } from './spool-entry.js';
 
 export interface SpoolSettings {
-  readonly put: (entry: string, ids: readonly string[]) => unknown;
+  readonly put: (entry: string, ids: readonly string[], name: string) => unknown;
   readonly afterMs: number;
   readonly timeoutMs: number;
 }
@@ -52,6 +52,8 @@ export class Spool {
   readonly #drainQueue = new DrainQueue((calls) => this.#put(calls, true));
   readonly #spooled = new WeakSet<NewJob>();
   readonly #spooledIds = new Set<string>();
+  /** For each job name, the last job that was given to the spool. The next entry names that job, to keep the order. */
+  readonly #lastByName = new Map<string, { readonly id: string; readonly putAtMs: number } | undefined>();
   #isDraining = false;
   #problem: string | undefined;
   #problemAtMs = 0;
@@ -233,7 +235,7 @@ export class Spool {
     );
   }
 
-  /** Writes the jobs of the calls as one entry. Never rejects. */
+  /** Writes the jobs of the calls, which all have the same name, as one entry. Never rejects. */
   async #put(calls: readonly (readonly NewJob[])[], isInDoubt: boolean): Promise<PutOutcome> {
     const jobs = calls.flat();
     const { instance, settings, cipher, events, logger } = this.parts;
@@ -242,14 +244,22 @@ export class Spool {
     const ids = jobs.map(({ id }) => id);
     const numbered =
       calls.length > 1 ? calls.flatMap((call, index) => call.map((job) => ({ ...job, call: index }))) : jobs;
+    const name = jobs[0]?.name ?? '';
+    const previous = this.#lastByName.get(name);
+    const last = { id: ids.at(-1) ?? '', putAtMs: realTime.monotonicMs() };
+    this.#lastByName.set(name, last);
+    // Once its receipt has expired, a restored job would look as if it were still in the spool.
+    const previousId = previous && last.putAtMs - previous.putAtMs < RECEIPT_MS ? previous.id : undefined;
+    const content = { instance, jobs: numbered, origin, isInDoubt, previousId };
     const put = async (): Promise<unknown> =>
-      await settings.put(await writeEntry({ instance, jobs: numbered, origin, isInDoubt }, cipher), ids);
+      await settings.put(await writeEntry(content, cipher), ids, name);
     let timeout: Error | undefined;
     const timedOut = (): Error =>
       (timeout = new Error(`The entry was not stored within spool.timeout (${settings.timeoutMs} ms).`));
     try {
       await inOwnContext(() => inTime(realTime, settings.timeoutMs, put(), timedOut));
     } catch (error) {
+      if (this.#lastByName.get(name) === last) this.#lastByName.set(name, previous);
       if (this.#problem === undefined)
         logger.error(
           `The spool cannot store jobs, so enqueues depend on the database: ${redactedMessage(error)}`,

@@ -24,7 +24,7 @@ export const INSTANCE_IDENTITY = Symbol('ratchet: instance identity');
 export class InstanceEntry implements InstanceIdentity {
   readonly name: string;
   readonly group: string | undefined;
-  /** The handlers that Ratchet itself runs on this instance. Add them in a provider's factory, before the app starts. */
+  /** The handlers that Ratchet itself runs on this instance. Add them before the hooks of the modules run. */
   readonly builtInHandlers: RegisteredHandler[] = [];
   /** Resolves when Nest has created the providers of this instance. Never resolves if the boot fails. */
   readonly created: Promise<void>;

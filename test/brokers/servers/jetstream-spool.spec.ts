@@ -79,7 +79,7 @@ async function bootFailing(stream: string, options: Options = {}) {
 
 const ROWS = Array.from({ length: 26_000 }, (_, no) => ({ id: String(10_000 + no), ok: 'yes' }));
 const NOISE = Array.from(randomBytes(655_000), (byte) => String.fromCharCode(32 + (byte % 95))).join('');
-const encryption = { keys: [randomBytes(32).toString('base64')] };
+const encryption = { keys: { first: randomBytes(32) } };
 
 it.each([
   ['with many quotes', 'QUOTES', ROWS, {}],

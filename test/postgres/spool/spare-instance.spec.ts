@@ -39,13 +39,18 @@ async function stoppedProxy(): Promise<TcpProxy> {
 /** Makes the next entries look as if another process, whose clock is an hour behind, had written them. */
 function spoolAsSlowStranger(): void {
   const put = Reflect.get(SpareEntries.prototype, 'put');
-  jest.spyOn(SpareEntries.prototype, 'put').mockImplementation(function (this: SpareEntries, entry, ids) {
+  jest.spyOn(SpareEntries.prototype, 'put').mockImplementation(function (
+    this: SpareEntries,
+    entry,
+    ids,
+    name,
+  ) {
     const outer = JSON.parse(entry) as { body: string };
     const body = outer.body
       .replace(THIS_PROCESS, 'stranger')
       .replaceAll(/(?<="(?:earliest|latest)Ms":)[\d.]+/g, (ms) => String(Number(ms) - 3_600_000));
     const checksum = createHash('sha256').update(body).digest('base64url');
-    return put.call(this, JSON.stringify({ ...outer, body, checksum }), ids);
+    return put.call(this, JSON.stringify({ ...outer, body, checksum }), ids, name);
   });
 }
 

@@ -274,3 +274,16 @@ it('rejects a business key, an enqueue while put hangs, and invalid entries', as
     ...Array<string>(3).fill('SPOOL_ENTRY_INVALID'),
   ]);
 });
+
+it('spools a job with an idempotency key while its table is locked', async () => {
+  const { scheduler, entries } = await boot();
+  const client = new pg.Client(apps.database.url);
+  await client.connect();
+  try {
+    await client.query('begin; lock table ratchet.job in share mode');
+    const { spooled } = await scheduler.enqueue(Echo, 'a', { idempotencyKey: 'key' });
+    expect([spooled, entries.length]).toEqual([true, 1]);
+  } finally {
+    await client.end();
+  }
+});
