@@ -444,7 +444,7 @@ function keysOf(jobs: readonly NewJob[]): string[] {
 function withNewerCall(job: NewJob, other: NewJob | undefined): NewJob {
   if (!other || (other.calledAtMs ?? 0) <= (job.calledAtMs ?? 0)) return job;
   const { id, idempotencyKey, parent, keyWaitedMs } = job;
-  return { ...other, id, idempotencyKey, parent, keyWaitedMs } as NewJob;
+  return { ...other, id, idempotencyKey, parent, keyWaitedMs };
 }
 
 /** Returns the jobs that were created and still need a claim. Jobs that were inserted as claimed are excluded. */

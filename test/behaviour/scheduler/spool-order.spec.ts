@@ -57,7 +57,7 @@ describe('the entries in a spare instance', () => {
     const connect = spare.connect.bind(spare);
     jest
       .spyOn(spare, 'connect')
-      .mockImplementation(async (context) => ({ ...(await connect(context)), limits: undefined }) as never);
+      .mockImplementation(async (context) => ({ ...(await connect(context)), limits: undefined }));
     const { scheduler } = await bootProducer(
       { spool: { instance: 'spare' } },
       { imports: [RatchetModule.forRoot({ name: 'spare', store: spare })] },

@@ -110,9 +110,20 @@ export async function writeJobs(
   const updates = [...changes].map(([job, change]): AnyBulkWriteOperation<JobDocument> => ({
     updateOne: { filter: { _id: job._id }, update: updateOf(job, change, newRevision()) },
   }));
-  const operations = [...updates, ...[...created.values()].map((document) => ({ insertOne: { document } }))];
-  await writeInTime(database, session, operations);
+  const documents = [...created.values()];
+  const keyed = documents.find(({ heldKey }) => heldKey !== undefined);
+  const inserts = documents.map((document) =>
+    document === keyed ? insertByIndex(document) : { insertOne: { document } },
+  );
+  await writeInTime(database, session, [...updates, ...inserts]);
   return written;
+}
+
+/** Unlike an insert, an upsert can name the unique index. It then fails even if the whole collection is missing. */
+function insertByIndex({ _id, heldKey = '', ...rest }: JobDocument): AnyBulkWriteOperation<JobDocument> {
+  return {
+    updateOne: { filter: { _id, heldKey }, update: { $setOnInsert: rest }, upsert: true, hint: 'heldKey' },
+  };
 }
 
 /** Writes in several commands, and explains the failure if one transaction cannot take so many jobs. */

@@ -26,7 +26,7 @@ const definitionOf = (kind: Kind) => (kind === 'debounce' ? Index : Send);
 const codeOf = (call: Promise<unknown>): Promise<unknown> =>
   call.then(
     () => 'saved',
-    (error: { code?: string }) => error.code,
+    (error: unknown) => (error as { code?: string }).code,
   );
 
 function enqueueAll(scheduler: JobScheduler, kind: Kind, keys: string[], transaction?: AnyTransaction) {
