@@ -31,7 +31,6 @@ import type {
   JobQuery,
   JobView,
 } from '../store/jobs/job-control.js';
-import type { DefinitionTags } from '../store/jobs/definition-tags.js';
 import type { JobRecords } from '../store/jobs/job-records.js';
 import { LIMITS_LANE } from '../store/limits/limit-store.js';
 import { isLockTimeout } from '../store/faults/store-fault.js';
@@ -79,7 +78,6 @@ export class JobControl {
     /** Called when a job has ended as canceled, because that job may have been the last live job of a batch. */
     private readonly onCanceled: (jobId: string) => void,
     private readonly route?: InstanceRoute,
-    private readonly tags?: DefinitionTags,
   ) {}
 
   async cancel(id: string): Promise<boolean> {
@@ -167,8 +165,6 @@ export class JobControl {
   ): Promise<BulkOutcome | BulkPreview> {
     const query = requireSupported(this.store, call, readActionFilter(call, action.kind, filter, this.route));
     const { preview, signal } = readBulkOptions(call, options);
-    const candidates = { statuses: ACTS_ON[action.kind], ...query };
-    await (preview ? this.tags?.addBeforeRead(candidates) : this.tags?.addBeforeAction(candidates, signal));
     if (preview) return await this.#preview(action, query);
     return await inChunks(action.kind, signal, async (cursor) => {
       const step = await this.store.control(action, query, cursor);
@@ -197,7 +193,6 @@ export class JobControl {
     const query = { statuses: TERMINAL_STATUSES, ...given };
     const { preview, signal } = readBulkOptions('discard', options);
     const discardChunk = this.#discarder(query, results);
-    await (preview ? this.tags?.addBeforeRead(query) : this.tags?.addBeforeDiscard(query, signal));
     if (preview) return { matched: await this.store.count(query) };
     return await inChunks('discard', signal, discardChunk);
   }

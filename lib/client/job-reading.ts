@@ -16,9 +16,7 @@ const FIND_ALL_PAGE_SIZE = 100;
 export async function* iterateJobs(
   store: Pick<JobRecords, 'find'>,
   query: JobQuery,
-  prepare: () => Promise<void>,
 ): AsyncGenerator<JobInfo, undefined> {
-  await prepare();
   let before: string | undefined;
   for (;;) {
     const { jobs, more } = await store.find(query, defined({ limit: FIND_ALL_PAGE_SIZE, before }));

@@ -35,7 +35,6 @@ import type {
   PreviewOptions,
   RescheduleWhen,
 } from '../jobs/job-filter.js';
-import { LIVE_STATUSES } from '../jobs/job-status.js';
 import type { EngineEvents } from '../events/engine-events.js';
 import type { EncryptionSource } from '../events/encryption-status.js';
 import type { PlainJobRules } from './reasons/encryption-reasons.js';
@@ -44,7 +43,6 @@ import type { Explanation, Finding } from './reasons/explanation.js';
 import type { ExecutionView, JobQuery } from '../store/jobs/job-control.js';
 import type { JobLogLine } from '../store/jobs/job-logs.js';
 import type { NewJob } from '../store/jobs/new-job.js';
-import type { DefinitionTags } from '../store/jobs/definition-tags.js';
 import type { JobRecords } from '../store/jobs/job-records.js';
 import type { ReasonStore } from '../store/operations/reason-store.js';
 import {
@@ -98,8 +96,6 @@ export interface JobSchedulerParts {
   readonly logs: { read(id: string): Promise<readonly JobLogLine[]> };
   /** `null` if the store does not support steps, signals and batches. */
   readonly steps: StepParts | null;
-  /** Without this part, a filter by tag sees only the tags that the jobs already have. */
-  readonly tags?: DefinitionTags;
   /** Returns what this process knows about jobs that are meant to be plain or encrypted. */
   readonly plainJobRules?: () => PlainJobRules;
 }
@@ -126,14 +122,7 @@ export class JobScheduler {
   constructor(parts: JobSchedulerParts) {
     this.#parts = parts;
     const { store, messages, events, steps, maker } = parts;
-    this.#control = new JobControl(
-      store,
-      messages,
-      events,
-      (id) => steps?.waker.childEnded(id),
-      maker.route,
-      parts.tags,
-    );
+    this.#control = new JobControl(store, messages, events, (id) => steps?.waker.childEnded(id), maker.route);
   }
 
   /**
@@ -433,9 +422,7 @@ export class JobScheduler {
    */
   async find(filter?: JobFilter, options?: FindOptions): Promise<JobPage> {
     const query = this.#query('find', filter);
-    const page = defined(readPage('find', options));
-    if (page.before === undefined) await this.#tagLiveJobs(query);
-    const { jobs, more } = await this.#parts.store.find(query, page);
+    const { jobs, more } = await this.#parts.store.find(query, defined(readPage('find', options)));
     const last = jobs.at(-1);
     return { jobs: jobs.map(jobInfo), cursor: more && last ? cursorAfter(last.id) : undefined };
   }
@@ -450,8 +437,7 @@ export class JobScheduler {
    * for await (const job of scheduler.findAll({ tag: 'import-42' })) console.log(job.id, job.status);
    */
   findAll(filter?: JobFilter): AsyncIterableIterator<JobInfo> {
-    const query = this.#query('findAll', filter);
-    return iterateJobs(this.#parts.store, query, () => this.#tagLiveJobs(query));
+    return iterateJobs(this.#parts.store, this.#query('findAll', filter));
   }
 
   /**
@@ -464,9 +450,7 @@ export class JobScheduler {
    * const waiting = await scheduler.count({ lane: 'mail', status: 'pending' });
    */
   async count(filter?: JobFilter): Promise<number> {
-    const query = this.#query('count', filter);
-    await this.#parts.tags?.addBeforeRead(query);
-    return await this.#parts.store.count(query);
+    return await this.#parts.store.count(this.#query('count', filter));
   }
 
   /**
@@ -722,12 +706,6 @@ export class JobScheduler {
 
   #query(call: string, filter: JobFilter | undefined): JobQuery {
     return requireSupported(this.#parts.store, call, readFilter(call, filter, this.#parts.maker.route));
-  }
-
-  /** Leaves out the ended jobs, because one page must not cost a scan of the history. Workers have tagged nearly all of them. */
-  async #tagLiveJobs(query: JobQuery): Promise<void> {
-    const statuses = LIVE_STATUSES.filter((status) => query.statuses?.includes(status) ?? true);
-    if (statuses.length > 0) await this.#parts.tags?.addBeforeRead({ ...query, statuses });
   }
 
   #steps(call: string): StepParts {

@@ -333,8 +333,7 @@ function enqueueProviders(): Provider[] {
         // A node reports its encryption with its heartbeats, so `diagnose` asks only a process without a node directly.
         new JobScheduler({
           ...rest,
-          store: store.jobs,
-          tags: new DefinitionTags(store.jobs, handlers),
+          store: new DefinitionTags(store.jobs, handlers).inRecords(store.jobs),
           plainJobRules: () => ({
             plainNames: plainNamesOf(handlers.all()),
             encryptingInstance: plainInstance.encryptingInstance,

@@ -10,6 +10,7 @@ import type { HandlerRegistry } from '../../jobs/handler-registry.js';
 import type { JobDefinition } from '../../jobs/job-definition.js';
 import { extrasOf, withInheritedTags } from '../../jobs/job-extras.js';
 import type { StoredFailure } from '../../jobs/job-failure.js';
+import { ACTS_ON, LIVE_STATUSES } from '../../jobs/job-status.js';
 import { combineTags, derivedTags } from '../../jobs/job-tags.js';
 import { jsonText } from '../../jobs/json-writer.js';
 import { decodePayload } from '../../jobs/payload-codec.js';
@@ -22,7 +23,7 @@ import { withMembers } from '../../support/with-members.js';
 import type { LimitStore } from '../limits/limit-store.js';
 import type { ClaimedJob } from '../queue/exchange.js';
 import type { JobQueue } from '../queue/job-queue.js';
-import type { JobQuery, JobView } from './job-control.js';
+import { type JobQuery, type JobView, narrowedTo } from './job-control.js';
 import type { AddedTags, JobRecords } from './job-records.js';
 
 /** Pages are small, because every job is loaded with its payload. */
@@ -69,32 +70,55 @@ export class DefinitionTags {
     return withMembers(limits, { admit: async (request) => this.#inAnswer(await limits.admit(request)) });
   }
 
+  /** Returns job records that add the tags before the first request of a call that filters by tag. */
+  inRecords(jobs: JobRecords): JobRecords {
+    // A read only warns after a failure, because its role may be unable to write.
+    const beforeRead = (query: JobQuery): Promise<void> =>
+      this.#addToMatching(query).catch((error: unknown) => this.#warn('Some jobs', error));
+    const discard: NonNullable<JobRecords['discard']> = async (query, cursor) => {
+      if (!cursor) await this.#addToMatching(query).then(() => this.#addToFailureJobs(query));
+      return await (jobs as Required<JobRecords>).discard(query, cursor);
+    };
+    return withMembers(jobs, {
+      async find(query, page) {
+        // One page must not cost a scan of the history, and workers have tagged nearly all ended jobs.
+        if (page.before === undefined) await beforeRead(narrowedTo(LIVE_STATUSES, query));
+        return await jobs.find(query, page);
+      },
+      count: (query) => beforeRead(query).then(() => jobs.count(query)),
+      async countControllable(action, query) {
+        await beforeRead(narrowedTo(ACTS_ON[action], query));
+        return await jobs.countControllable(action, query);
+      },
+      control: async (action, query, cursor) => {
+        if (!cursor) await this.#addToMatching(narrowedTo(ACTS_ON[action.kind], query));
+        return await jobs.control(action, query, cursor);
+      },
+      get discard() {
+        return jobs.discard && discard;
+      },
+    });
+  }
+
   /** Adds the tags to the jobs that match the rest of the query. Does nothing unless the query has tags. */
-  async addBeforeAction(query: JobQuery, signal?: AbortSignal): Promise<void> {
-    if (!query.tags?.length) return;
-    const untagged = { ...query, lacksInheritedTags: true } as const;
-    for await (const jobs of this.#pages(untagged, this.#taggedNames(), signal))
+  async #addToMatching(query: JobQuery): Promise<void> {
+    if (!query.tags?.length || query.statuses?.length === 0) return;
+    for await (const jobs of this.#pages({ ...query, lacksInheritedTags: true }, this.#taggedNames()))
       await this.#add(await this.#derive(jobs), false);
   }
 
-  /** Works like `addBeforeAction`, but only warns after a failure, because the role of a reader may be unable to write. */
-  async addBeforeRead(query: JobQuery): Promise<void> {
-    await this.addBeforeAction(query).catch((error: unknown) => this.#warn('Some jobs', error));
-  }
-
   /**
-   * Also finds the failure jobs of jobs that were redriven and then dropped. Such a failure job has a copy of the payload,
+   * Lets a discard find the failure jobs of jobs that were redriven and then dropped. Such a failure job has a copy of the payload,
    * but lacks the tags of the enqueue call, and its failed job no longer leads to it.
    */
-  async addBeforeDiscard(query: JobQuery, signal?: AbortSignal): Promise<void> {
+  async #addToFailureJobs(query: JobQuery): Promise<void> {
     const { tags = [] } = query;
     if (tags.length === 0) return;
-    await this.addBeforeAction(query, signal);
     const names = this.handlers.all().flatMap(({ failureOf, definition }) => {
       const failing = failureOf && (this.handlers.find(failureOf.name)?.definition ?? failureOf);
       return failing?.history === 'drop' ? definition.name : [];
     });
-    for await (const jobs of this.#pages({ ...query, statuses: undefined }, names, signal)) {
+    for await (const jobs of this.#pages({ ...query, statuses: undefined }, names)) {
       for (const { id, payload } of jobs) {
         const failed = (payload as Partial<StoredFailure> | null)?.job;
         if (failed && tags.every((tag) => failed.tags?.includes(tag)) && !(await this.store.get(failed.id)))
@@ -155,10 +179,10 @@ export class DefinitionTags {
   }
 
   /** Yields the jobs that have one of the names, and match the query apart from its tags. */
-  async *#pages(query: JobQuery, candidates: readonly string[], signal?: AbortSignal) {
+  async *#pages(query: JobQuery, candidates: readonly string[]) {
     const names = candidates.filter((name) => query.names?.includes(name) ?? true);
     let before: string | undefined;
-    for (let hasMore = names.length > 0 && !!this.store.addTags; hasMore && !signal?.aborted;) {
+    for (let hasMore = names.length > 0 && !!this.store.addTags; hasMore;) {
       const { jobs, more } = await this.store.find(
         { ...query, names, tags: [] },
         { limit: PAGE_SIZE, before },

@@ -351,3 +351,8 @@ export interface EndedAnswer {
    */
   readonly absent: readonly string[];
 }
+
+/** Narrows a query to the statuses that an action applies to. */
+export function narrowedTo(statuses: readonly JobStatus[], query: JobQuery): JobQuery {
+  return { ...query, statuses: statuses.filter((status) => query.statuses?.includes(status) ?? true) };
+}

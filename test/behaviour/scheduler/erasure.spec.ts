@@ -24,7 +24,7 @@ const SECRET = 'ada@secret.example';
 const WORK = { tenant: 'acme', text: SECRET };
 const OTHER = { tenant: 'other', text: 'text of another tenant' };
 const tag = 'tenant:acme';
-const tags = ({ tenant }: Work) => [`tenant:${tenant.toString()}`];
+const tags = ({ tenant }: Work) => [`tenant:${tenant.trim()}`];
 const AT_ONCE = { maxRetries: 30, backoff: { type: 'fixed', delay: 1 } } as const;
 const Dropped = defineJob<Work>('dropped', { ...AT_ONCE, tags, history: 'drop', keepLogs: true });
 const Tagged = defineJob<Work>('tagged', { tags });

@@ -5,7 +5,12 @@
 import type { ClientSession } from 'mongodb';
 import { FAILURE_SUFFIX } from '../../../jobs/define-job.js';
 import { TERMINAL_STATUSES, type TerminalJobStatus } from '../../../jobs/job-status.js';
-import type { ControlCursor, DiscardStep, JobQuery } from '../../../store/jobs/job-control.js';
+import {
+  narrowedTo,
+  type ControlCursor,
+  type DiscardStep,
+  type JobQuery,
+} from '../../../store/jobs/job-control.js';
 import { isStillNeeded } from '../../../store/rules/discard.js';
 import { isLive } from '../../../store/rules/job-state.js';
 import { isLockTimeout } from '../../../store/faults/store-fault.js';
@@ -20,7 +25,7 @@ import { deleteCounting, readBatchUses } from '../steps/deleted-jobs.js';
 import { deletingDetails } from './delete-jobs.js';
 import { CHUNK_JOBS, MAX_LOCK_WAIT_MS, startOf } from './job-actions.js';
 import { HEAD } from './job-document.js';
-import { allOf, filterOf, type JobFilter, lowerCase, narrowedTo } from './job-filter.js';
+import { allOf, filterOf, type JobFilter, lowerCase } from './job-filter.js';
 import { scanJobs } from './scan-jobs.js';
 
 /** The result of one transaction. */

@@ -4,14 +4,15 @@
  */
 import type { ClientSession } from 'mongodb';
 import { ACTS_ON } from '../../../jobs/job-status.js';
-import type {
-  Canceled,
-  ControlAction,
-  ControlledJob,
-  ControlCursor,
-  ControlStep,
-  JobQuery,
-  Redriven,
+import {
+  narrowedTo,
+  type Canceled,
+  type ControlAction,
+  type ControlledJob,
+  type ControlCursor,
+  type ControlStep,
+  type JobQuery,
+  type Redriven,
 } from '../../../store/jobs/job-control.js';
 import { afterAction } from '../../../store/rules/actions.js';
 import { statusAt } from '../../../store/rules/job-state.js';
@@ -34,7 +35,7 @@ import {
 } from './change-jobs.js';
 import { noteHeld } from './held-jobs.js';
 import { HEAD } from './job-document.js';
-import { allOf, controllableFilterOf, type JobFilter, narrowedTo } from './job-filter.js';
+import { allOf, controllableFilterOf, type JobFilter } from './job-filter.js';
 import { scanJobs, scanPastHistory } from './scan-jobs.js';
 
 /** The maximum number of jobs in one step of a bulk action. */

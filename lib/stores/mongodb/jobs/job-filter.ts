@@ -12,7 +12,7 @@ import {
   LIVE_STATUSES,
   TERMINAL_STATUSES,
 } from '../../../jobs/job-status.js';
-import type { JobQuery, TimeRange } from '../../../store/jobs/job-control.js';
+import { type JobQuery, narrowedTo, type TimeRange } from '../../../store/jobs/job-control.js';
 import type { JobDocument, QueueKind } from '../documents.js';
 
 export type JobFilter = Filter<JobDocument>;
@@ -56,11 +56,6 @@ export function statusesOf({ statuses, errorGroups, limit, ended }: JobQuery): J
       (limit === undefined || (status !== 'succeeded' && status !== 'canceled')) &&
       (!(ended?.from ?? ended?.until) || TERMINAL_STATUSES.some((one) => one === status)),
   );
-}
-
-/** Narrows a query to the statuses that an action applies to. */
-export function narrowedTo(statuses: readonly JobStatus[], query: JobQuery): JobQuery {
-  return { ...query, statuses: statuses.filter((status) => query.statuses?.includes(status) ?? true) };
 }
 
 /** Returns the filter for the matching jobs that an action applies to, like `isControllable`. */

@@ -3,7 +3,7 @@
  * numbers, and workers add their counters. The work of each call is bounded, however long the history is.
  */
 import { ACTS_ON, type JobAction } from '../../../jobs/job-status.js';
-import type { JobQuery, PageRequest } from '../../../store/jobs/job-control.js';
+import { narrowedTo, type JobQuery, type PageRequest } from '../../../store/jobs/job-control.js';
 import { headlineOf } from '../../../store/rules/error-groups.js';
 import {
   type BacklogView,
@@ -19,14 +19,7 @@ import {
 } from '../../../store/operations/statistics-store.js';
 import type { Database } from '../database.js';
 import { HEAD, VIEW } from '../jobs/job-document.js';
-import {
-  allOf,
-  controllableFilterOf,
-  filterOf,
-  idPrefixAt,
-  lowerCase,
-  narrowedTo,
-} from '../jobs/job-filter.js';
+import { allOf, controllableFilterOf, filterOf, idPrefixAt, lowerCase } from '../jobs/job-filter.js';
 import { viewsOf } from '../jobs/job-views.js';
 import { type Scanned, scanPastHistory } from '../jobs/scan-jobs.js';
 import { readBacklog } from './backlog.js';

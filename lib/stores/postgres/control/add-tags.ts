@@ -31,7 +31,8 @@ export async function addTags(
 ): Promise<void> {
   const parameters = [jsonText(jobs)];
   // The handlers may be using all connections of the app's pool.
-  if (areClaimed) return void (await session.service(updateLive, parameters));
-  for (const update of UPDATES)
-    await ownTransaction(session, (inside) => session.app(update, parameters, inside));
+  if (areClaimed) await session.service(updateLive, parameters);
+  else
+    for (const update of UPDATES)
+      await ownTransaction(session, (inside) => session.app(update, parameters, inside));
 }
