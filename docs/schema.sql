@@ -115,6 +115,41 @@ create index job_suspect on "ratchet".job (lane, scheduled_at, id) where status 
 create index job_turns on "ratchet".job (bucket) where status = 1 and line is not null;
 create index job_waiting on "ratchet".job (lane, priority, scheduled_at, id) where status = 3;
 
+-- Keeps the table debounce_failure. The triggers fire at the end of the statement, when the job has arrived in its next
+-- table.
+create or replace function "ratchet".note_debounced_end()
+returns trigger language plpgsql set search_path to "ratchet", pg_temp set enable_seqscan to 'off' as $ratchet$
+begin
+  if exists (select from dead_letter d where d.id = old.id) then
+    insert into debounce_failure (job_id, line, created_at) values (old.id, old.line, old.created_at) on conflict do nothing;
+    return null;
+  end if;
+  -- A redriven job keeps its row, because the job may fail again.
+  if exists (select from job j where j.id = old.id) then return null; end if;
+  delete from debounce_failure f where f.job_id = old.id;
+  if tg_table_name <> 'job' then return null; end if;
+  if old.status <> 1 or not (exists (select from debounce_failure f where f.line = old.line and not f.is_superseded)
+                             or exists (select from job j where j.line = old.line and j.status = 2)) then
+    return null;
+  end if;
+  -- A success may leave no history, but a cancel always does.
+  if exists (select from job_history h where h.id = old.id and h.outcome = 'canceled') then return null; end if;
+  -- A paused job that has already run can still fail with its old payload.
+  insert into debounce_failure (job_id, line, created_at)
+  select j.id, j.line, j.created_at from job j where j.line = old.line and j.status = 2 and j.executions > 0
+      on conflict do nothing;
+  -- A locked row is being deleted, and an outcome must not wait for that.
+  update debounce_failure f set is_superseded = true where f.job_id = any (array(
+    select o.job_id from debounce_failure o
+     where o.line = old.line and not o.is_superseded and (o.created_at, o.job_id) < (old.created_at, old.id) for update skip locked));
+  return null;
+end
+$ratchet$;
+
+create trigger debounced_ended after delete on "ratchet".job
+  for each row when (old.line_order = 1 and (split_part(old.turns[1], E'\t'::text, 1) collate "C") ~~ '%#debounce'::text)
+  execute function "ratchet".note_debounced_end();
+
 -- Records in line_change that a job's key queue may have another first job. A trigger does this, because many
 -- statements release, pause, move and delete jobs.
 create or replace function "ratchet".note_line_change()
@@ -249,6 +284,10 @@ create index dead_letter_ended on "ratchet".dead_letter (ended_at);
 create index dead_letter_holds on "ratchet".dead_letter (line) where line_order = 2 and unblocked is null;
 create index dead_letter_key on "ratchet".dead_letter (business_key, id) where business_key is not null;
 
+create trigger debounced_deleted after delete on "ratchet".dead_letter
+  for each row when (old.line_order = 1 and (split_part(old.turns[1], E'\t'::text, 1) collate "C") ~~ '%#debounce'::text)
+  execute function "ratchet".note_debounced_end();
+
 create trigger line_freed after delete on "ratchet".dead_letter
   for each row when (old.line_order = 2)
   execute function "ratchet".note_line_change();
@@ -303,6 +342,18 @@ $ratchet$;
 create trigger reserved_job_failed after insert on "ratchet".dead_letter
   for each row when (E'#feature\tcontext'::text = any (new.turns))
   execute function "ratchet".reserve_failure_job();
+
+-- The debounced jobs that have failed, or were paused while a later job of their key ran. A row stays until its job has
+-- succeeded, was canceled or was deleted. The function note_debounced_end keeps this table.
+create table "ratchet".debounce_failure (
+  job_id uuid not null,
+  line uuid not null,
+  created_at timestamptz not null,
+  -- True once a later job of the key has succeeded. A redrive by filter then leaves the job out.
+  is_superseded boolean not null default false,
+  constraint debounce_failure_pkey primary key (job_id)
+);
+create index debounce_failure_line on "ratchet".debounce_failure (line) where not is_superseded;
 
 -- The executions that have ended and that no row of a job describes, such as a failed attempt before a retry. The table
 -- has a partition for each day, like job_history.

@@ -324,11 +324,13 @@ async function inChunks(
   let matched = 0;
   let changed = 0;
   let leftOut = 0;
+  let superseded = 0;
   let cursor: ControlCursor | undefined;
   const outcome = (aborted: boolean): BulkOutcome => ({
     matched,
     changed,
     ...(leftOut > 0 && { leftOut }),
+    ...(superseded > 0 && { superseded }),
     aborted,
   });
   do {
@@ -343,6 +345,7 @@ async function inChunks(
     matched += step.matched;
     changed += step.changed;
     leftOut += step.leftOut ?? 0;
+    superseded += step.superseded ?? 0;
     cursor = step.next;
     if (step.failure) throw new BulkInterruptedError(action, matched, changed, step.failure);
     // Yield to the event loop between requests, so that a large action does not block the process.

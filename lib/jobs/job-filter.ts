@@ -105,7 +105,7 @@ export interface MaybePreviewOptions {
   readonly signal?: AbortSignal | undefined;
 }
 
-/** The effects that a `redrive` or `cancel` would have on jobs with steps. A field is absent if its count is 0. */
+/** The effects that a `redrive` or `cancel` would have on jobs with steps or `debounce`. A field is absent if its count is 0. */
 export interface WorkflowCounts {
   /**
    * For `redrive`: the number of jobs whose steps were undone by their compensations. These jobs would run again from
@@ -118,14 +118,19 @@ export interface WorkflowCounts {
    */
   readonly toUndo?: number;
   /**
-   * For `redrive`: the number of matching child jobs that would stay in the dead letter. They are left out because
+   * For `redrive`: the number of matching jobs that would stay in the dead letter. Child jobs are left out if
    * their parent job, or a higher ancestor, has run its compensations. Redriving that job enqueues a new batch of
-   * children. To run such a child anyway, use `redrive(id)`.
+   * children. The count also includes the jobs in `superseded`. To run such a job anyway, use `redrive(id)`.
    *
    * In the result of `discard`: the number of matching jobs that were kept, because a batch, a parent job or a failure
    * handler still needs them.
    */
   readonly leftOut?: number;
+  /**
+   * For `redrive`: how many of the jobs in `leftOut` are debounced jobs with an outdated payload, because a later job of
+   * their key is live or has succeeded.
+   */
+  readonly superseded?: number;
 }
 
 /** The result of a preview. */
@@ -147,6 +152,8 @@ export interface BulkOutcome extends Pick<WorkflowCounts, 'leftOut'> {
    * - `discard` skips the jobs counted in `leftOut`.
    */
   readonly changed: number;
+  /** See {@link WorkflowCounts.superseded}. */
+  readonly superseded?: number;
   /** True if `signal` stopped the action before it had processed all jobs. */
   readonly aborted: boolean;
 }

@@ -206,7 +206,8 @@ function Confirmation({ action: wish, about, fields = [], onDone }: Question) {
     refresh();
   };
   const title = titleOf(action);
-  const warning = WARNINGS[action.kind];
+  const isOutdatedJob = !('filter' in action) && preview?.superseded;
+  const warning = isOutdatedJob ? 'This runs an outdated payload.' : WARNINGS[action.kind];
   return (
     <dialog
       ref={dialog}

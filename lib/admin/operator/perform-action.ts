@@ -186,8 +186,10 @@ export async function previewAction(
   exact: boolean,
 ): Promise<ActionOutcome> {
   const would = `Would ${WORDING[action.kind].verb}`;
-  if (!('filter' in action))
-    return { sentence: buildSentence(would, action) + (await stepsNote(services, action)) };
+  if (!('filter' in action)) {
+    const { note, ...counts } = await sideEffectsOf(services, action);
+    return { sentence: buildSentence(would, action) + note, ...counts };
+  }
   const { count, estimated } = exact ? { count: 0, estimated: false } : await estimateJobs(services, action);
   if (estimated && count < MIN_ESTIMATED_JOBS && ['cancel', 'discard'].includes(jobActionOf(action.kind)))
     return previewAction(services, action, true);
@@ -240,22 +242,24 @@ export async function performAction(
       changed,
       aborted,
       leftOut = 0,
+      superseded,
     } = (await actOnFilter(services, action, { signal })) as BulkOutcome;
     const why = LEFT_OUT_REASONS[action.kind] ?? 'whose status changed in the meantime';
     const others = matched - changed - leftOut;
     const left =
       (others > 0 ? ` Left out ${counted(others, 'job')} ${why}.` : '') +
-      leftOutNote('Left out', action.kind, leftOut);
+      leftOutNote('Left out', action.kind, { leftOut, superseded });
     return {
       sentence: (aborted ? interruptedSentence(action, changed) : doneSentence(action, changed)) + left,
       matched,
       changed,
       ...(leftOut > 0 && { leftOut }),
+      ...(superseded && { superseded }),
     };
   }
   // Query how the action affects jobs with steps before performing it. If this query ran afterwards and failed, a
   // completed action would be reported as failed.
-  const note = await stepsNote(services, action);
+  const { note } = await sideEffectsOf(services, action);
   const result = await actOnTarget(services, action);
   if (result === true) return { sentence: doneSentence(action) + note, changed: 1 };
   const { verb } = WORDING[action.kind];
@@ -279,7 +283,7 @@ export function interruptedSentence(action: Action, changed: number): string {
  * Describes what a bulk redrive or cancel would do to jobs with steps. There is one sentence for each count that is not
  * 0, and each sentence starts with a space.
  */
-function workflowNotes(kind: JobActionKind, { startOver, toUndo, leftOut }: WorkflowCounts): string {
+function workflowNotes(kind: JobActionKind, { startOver, toUndo, ...skipped }: WorkflowCounts): string {
   const note = (count: number | undefined, effect: string): string =>
     count ? ` ${counted(count, 'workflow')} would ${effect}.` : '';
   return (
@@ -290,24 +294,56 @@ function workflowNotes(kind: JobActionKind, { startOver, toUndo, leftOut }: Work
         ? 'continue an undo that failed'
         : 'be undone. This number includes running child jobs',
     ) +
-    leftOutNote('Would leave out', kind, leftOut)
+    leftOutNote('Would leave out', kind, skipped)
   );
 }
 
-function leftOutNote(verb: string, kind: JobActionKind, leftOut = 0): string {
+function leftOutNote(
+  verb: string,
+  kind: JobActionKind,
+  { leftOut = 0, superseded = 0 }: WorkflowCounts,
+): string {
   if (leftOut === 0) return '';
   if (kind === 'discard') return ` ${verb} ${counted(leftOut, 'job')} ${STILL_NEEDED}.`;
+  const note = (count: number, noun: string, why: string): string =>
+    count > 0 ? ` ${verb} ${counted(count, noun)} ${why}.` : '';
   return (
-    ` ${verb} ${counted(leftOut, 'job')} whose parent was undone, because the parent enqueues a new batch when it is redriven. ` +
-    'To run such a job anyway, redrive it by its id.'
+    note(
+      leftOut - superseded,
+      'job',
+      'whose parent was undone, because the parent enqueues a new batch when it is redriven',
+    ) +
+    note(superseded, 'debounced job', 'whose key has a later job that is live or has succeeded') +
+    ' To run such a job anyway, redrive it by its id.'
   );
+}
+
+/** Finds the unexpected effects of an action on a single target. `superseded` makes the dashboard show a warning. */
+async function sideEffectsOf(
+  services: Services,
+  action: Exclude<Action, BulkAction>,
+): Promise<{ note: string; superseded?: number }> {
+  if (action.kind !== 'redrive') return { note: await stepsNote(services, action) };
+  const { leftOut, superseded, startOver } =
+    (await services.store.countWorkflows?.('redrive', { ids: [action.id] })) ?? {};
+  if (superseded) {
+    const note =
+      ' The job is debounced, and a later job of its key is live or has succeeded. ' +
+      "So this job's older payload may overwrite newer data.";
+    return { note, superseded };
+  }
+  if (leftOut)
+    return {
+      note: " The job's parent was undone and enqueues a new batch when it is redriven, so this work may be done twice.",
+    };
+  return { note: startOver ? ' The job was undone, so it will start over from its first undone step.' : '' };
 }
 
 /**
  * Returns extra sentences for the operator if an action has an unexpected effect because of a job's steps or signals.
  */
 async function stepsNote(
-  { scheduler, steps, store }: Services,
+  { scheduler, steps }: Services,
   action: Exclude<Action, BulkAction>,
 ): Promise<string> {
   switch (action.kind) {
@@ -315,15 +351,6 @@ async function stepsNote(
       return owesUndo(await scheduler.steps(action.id, { results: 0 }))
         ? " The job's steps will be undone first, and the job stays live until then."
         : '';
-    case 'redrive': {
-      const { leftOut, startOver } = (await store.countWorkflows?.('redrive', { ids: [action.id] })) ?? {};
-      if (leftOut)
-        return (
-          " The job's parent was undone and enqueues a new batch when it is redriven, " +
-          'so this work may be done twice.'
-        );
-      return startOver ? ' The job was undone, so it will start over from its first undone step.' : '';
-    }
     case 'run_now': {
       const { waitingFor } = (await scheduler.get(action.id)) ?? {};
       const [wait] =

@@ -296,10 +296,12 @@ export interface ControlStep {
    */
   readonly changed: readonly ControlledJob[];
   /**
-   * For `redrive`, the number of matched child jobs that were skipped, because their parent job's steps have already
-   * been reversed by compensations.
+   * For `redrive`, the number of matched jobs that were skipped, because their parent job's steps have already
+   * been reversed by compensations, or because they are `superseded`.
    */
   readonly leftOut?: number;
+  /** How many of the jobs in `leftOut` are debounced, owe no undo, and have a later job of their key that is live or has succeeded. */
+  readonly superseded?: number;
   /** The cursor for the next call, or `undefined` if the bulk action is complete. */
   readonly next: ControlPlace | undefined;
   /**

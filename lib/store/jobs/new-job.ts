@@ -2,6 +2,7 @@
 import type { ResolvedBackoff } from '../../jobs/backoff.js';
 import type { DebounceTimes } from '../../jobs/debounce.js';
 import type { PlainAttributes } from '../../jobs/job-attributes.js';
+import { DEBOUNCE_SUFFIX } from '../../jobs/job-rules.js';
 import type { PriorityRank } from '../../jobs/priority.js';
 import type { JobTurns } from '../../jobs/permits.js';
 
@@ -103,8 +104,13 @@ export function isDueAtOnce({ delayMs, runAt, limits }: NewJob): boolean {
 
 /** Returns the string that all jobs of one `debounce` key share, or undefined if the job is not debounced. */
 export function debounceKeyOf({ debounce, limits }: Pick<NewJob, 'debounce' | 'limits'>): string | undefined {
-  const permit = debounce && limits?.turns[0];
-  return permit && `${permit.limit}\t${permit.key}`;
+  return debounce && debounceKeyIn(limits);
+}
+
+/** Like `debounceKeyOf`, but also for a job that was enqueued without its definition, once it has its permits. */
+export function debounceKeyIn(limits: JobTurns | undefined): string | undefined {
+  const permit = limits?.turns[0];
+  return permit?.limit.endsWith(DEBOUNCE_SUFFIX) ? `${permit.limit}\t${permit.key}` : undefined;
 }
 
 /** Returns the key by which a store recognizes a repeated insert of this job, if the job has one. */

@@ -46,6 +46,11 @@ export function hasUnfinishedUndo(records: Records): boolean {
   return hasNote(records, NOTES.undo) && !hasNote(records, NOTES.undone);
 }
 
+/** True if the failed job has compensations that have not run. Only a redrive can run them. */
+export function owesUndo(records: Records): boolean {
+  return !hasNote(records, NOTES.undone) && (hasNote(records, NOTES.undo) || hasWorkToUndo(records));
+}
+
 /** True if a redrive runs steps again that were undone. */
 export function startsOver(records: Records): boolean {
   return hasNote(records, NOTES.undone) && hasWorkToUndo(records);

@@ -6,10 +6,18 @@
  * running in two or more crashes (`suspect`) have separate streams.
  */
 import type { PriorityRank } from '../../jobs/priority.js';
+import { recurrenceOf } from '../../jobs/recurrence.js';
 import type { ClaimedJob, ClaimRef } from '../../store/queue/exchange.js';
 import type { BucketRef } from '../../store/nodes/membership.js';
-import { debounceKeyOf, type NewJob } from '../../store/jobs/new-job.js';
-import { afterClaim, claimedJobOf, compareDue, compareIds, isSuspect } from '../../store/rules/claims.js';
+import { debounceKeyIn, type NewJob } from '../../store/jobs/new-job.js';
+import {
+  afterClaim,
+  claimedJobOf,
+  compareDue,
+  compareIds,
+  isSuspect,
+  parsed,
+} from '../../store/rules/claims.js';
 import { failureJobOf } from '../../store/rules/failure-job.js';
 import { isHeld, type JobChange, type JobState } from '../../store/rules/job-state.js';
 import type { UnservedLane } from '../../store/upkeep/upkeep.js';
@@ -59,7 +67,8 @@ export class JobTable {
   readonly idempotencyKeys = new Map<string, { readonly id: string; readonly expiresAtMs: number }>();
   readonly #byId = new Map<string, MemoryJob>();
   readonly #byBusinessKey = new Map<string, MemoryJob>();
-  readonly #byDebounceKey = new Map<string, MemoryJob>();
+  /** The live and the failed jobs of each `debounce` key. */
+  readonly #byDebounceKey = new Map<string, Map<string, MemoryJob>>();
   readonly #byBucket = new Map<string, Map<string, MemoryJob>>();
   readonly #byLane = new Map<string, Map<string, Stream>>();
   readonly #watchers: JobWatcher[] = [];
@@ -83,9 +92,17 @@ export class JobTable {
     return this.#byBusinessKey.get(businessKey);
   }
 
-  /** Returns the job that was enqueued last with this `debounce` key, if that job is live. */
+  /** Returns the live job that was enqueued last with this `debounce` key. The jobs of schedules do not count. */
   lastDebounced(key: string): MemoryJob | undefined {
-    return this.#byDebounceKey.get(key);
+    return this.#debounced(key)
+      .sort(compareCreation)
+      .findLast((job) => job.isLive && !recurrenceOf(parsed(job.job.metadata)));
+  }
+
+  /** True if a later job with the same `debounce` key is live or has succeeded. */
+  isSuperseded(job: MemoryJob): boolean {
+    const ofKey = this.#debounced(debounceKeyIn(job.state.limits));
+    return job.isSuperseded || ofKey.some((other) => other.isLive && compareCreation(other, job) > 0);
   }
 
   runningIn(bucketId: string): MemoryJob[] {
@@ -111,8 +128,6 @@ export class JobTable {
     const job = new MemoryJob(deepCopy(given), now);
     this.#byId.set(job.id, job);
     this.all.add(job);
-    const debounceKey = debounceKeyOf(given);
-    if (debounceKey !== undefined) this.#byDebounceKey.set(debounceKey, job);
     this.#addToLive(job);
     this.#enqueue(job);
     for (const watcher of this.#watchers) watcher(job, undefined, { state: job.state });
@@ -134,6 +149,9 @@ export class JobTable {
     job.state = state;
     this.#enqueue(job);
     if (wasLive && !job.isLive) this.#removeFromLive(job);
+    if (state.status === 'succeeded')
+      for (const other of this.#debounced(debounceKeyIn(before.limits)))
+        other.isSuperseded ||= other.state.executions > 0 && compareCreation(other, job) < 0;
     if (!wasLive && job.isLive) this.#addToLive(job);
     if (execution) job.executions.push(undoCause ? { ...execution, beganUndo: true } : execution);
     for (const watcher of this.#watchers) watcher(job, before, change);
@@ -156,6 +174,10 @@ export class JobTable {
     for (const watcher of this.#watchers) watcher(job, job.state, undefined);
   }
 
+  #debounced(key: string | undefined): MemoryJob[] {
+    return [...(this.#byDebounceKey.get(key ?? '')?.values() ?? [])];
+  }
+
   #addToLive(job: MemoryJob): void {
     this.live.add(job);
     if (job.job.businessKey !== undefined) this.#byBusinessKey.set(job.job.businessKey, job);
@@ -163,8 +185,6 @@ export class JobTable {
 
   #removeFromLive(job: MemoryJob): void {
     this.live.delete(job);
-    const debounceKey = debounceKeyOf(job.job) ?? '';
-    if (this.#byDebounceKey.get(debounceKey) === job) this.#byDebounceKey.delete(debounceKey);
     if (job.job.businessKey !== undefined) this.#byBusinessKey.delete(job.job.businessKey);
   }
 
@@ -173,7 +193,9 @@ export class JobTable {
    * jobs (`Stream`).
    */
   #enqueue(job: MemoryJob): void {
-    const { bucketId, lane } = job.state;
+    const { bucketId, lane, limits } = job.state;
+    const debounceKey = debounceKeyIn(limits);
+    if (debounceKey) setNested(this.#byDebounceKey, debounceKey, job.id, job);
     if (bucketId !== undefined) setNested(this.#byBucket, bucketId, job.id, job);
     else if (job.isLive) {
       const key = streamKeyOf(job);
@@ -184,7 +206,9 @@ export class JobTable {
   }
 
   #dequeue(job: MemoryJob): void {
-    const { bucketId, lane } = job.state;
+    const { bucketId, lane, limits } = job.state;
+    const debounceKey = debounceKeyIn(limits);
+    if (debounceKey) deleteNested(this.#byDebounceKey, debounceKey, job.id);
     if (bucketId !== undefined) deleteNested(this.#byBucket, bucketId, job.id);
     else if (job.isLive) {
       const key = streamKeyOf(job);
@@ -218,6 +242,10 @@ export function backlogOf(
     }
   }
   return { due, oldestMs, names: [...names].sort().slice(0, MAX_NAMES) };
+}
+
+function compareCreation(one: MemoryJob, other: MemoryJob): number {
+  return one.createdAt.getTime() - other.createdAt.getTime() || compareIds(one, other);
 }
 
 function kindOf(state: JobState): Stream['kind'] {

@@ -37,7 +37,7 @@ import type { JobTable } from './job-table.js';
 import type { MemoryJob } from './memory-job.js';
 import { type MemorySession, viewOf } from './memory-session.js';
 import { retain } from './retention.js';
-import { countWorkflows, isLeftOut } from './steps/workflows.js';
+import { countWorkflows, isLeftOut, isSuperseded } from './steps/workflows.js';
 
 /**
  * The maximum number of jobs that one call of `control` changes. This cap does not apply to a redrive or to a query by
@@ -158,8 +158,15 @@ export class MemoryJobRecords implements Required<Omit<JobRecords, 'holderOf' | 
           : this.#nextChunk(action.kind, query, cursor, now);
       const taken = matched.filter((job) => action.kind !== 'redrive' || !isLeftOut(this.session.data, job));
       const leftOut = matched.length - taken.length;
+      const superseded = leftOut && matched.filter((job) => isSuperseded(this.session.data, job)).length;
       const changed = taken.flatMap((job) => actOn(this.session.data, job, action, now) ?? []);
-      return { matched: matched.length, changed, next, ...(leftOut > 0 && { leftOut }) };
+      return {
+        matched: matched.length,
+        changed,
+        next,
+        ...(leftOut > 0 && { leftOut }),
+        ...(superseded > 0 && { superseded }),
+      };
     });
   }
 

@@ -38,6 +38,8 @@ export class MemoryJob {
   executions: StoredExecution[] = [];
   log: LogTail<StoredLogLine> | undefined;
   steps: JobSteps | undefined;
+  /** True once a later job of the same `debounce` key has succeeded, after this job had run. */
+  isSuperseded = false;
   /**
    * The value of `performance.now()` when the job was enqueued. The job can receive signals that were sent after this
    * time.

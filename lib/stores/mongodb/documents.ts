@@ -35,6 +35,10 @@ export interface JobDocument extends JobState, JobInput, DerivedFields, StepFiel
   readonly closedCount?: number | undefined;
   /** When the oldest execution in `closed` ended that retention may delete. */
   readonly closedSince?: Date | undefined;
+  /** When the first execution of a debounced job ended. */
+  readonly firstRunAt?: Date | undefined;
+  /** Set if a later job of the same `debounce` key has succeeded, and was then deleted. */
+  readonly isSuperseded?: true | undefined;
   /** The error group of a failed job. */
   readonly errorGroup?: string | undefined;
   /** Set by the cancel of a running job, until the heartbeat of the job's node has fetched it. */

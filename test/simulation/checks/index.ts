@@ -40,7 +40,6 @@ const RULES: Rules = {
 
 /** Ratchet does not keep these rules yet. A spec fails when one of them is no longer violated, so that it leaves this list. */
 export const EXPECTED_FAILURES: readonly string[] = [
-  'a redrive by filter does not bring back an old debounced payload',
 ];
 
 export interface Finding extends Problem {

@@ -80,7 +80,7 @@ export const KEY_RULES: Rules = {
   },
 
   *'the last payload of a debounce key runs, and runs last'(facts) {
-    yield* findStalePayloads(facts, (job) => facts.requestsOn(job, 'redrive').length === 0);
+    yield* findStalePayloads(facts);
     for (const calls of debouncedCallsOf(facts)) {
       const last = calls.at(-1)!;
       const job = facts.job(last.jobId);
@@ -95,10 +95,17 @@ export const KEY_RULES: Rules = {
     }
   },
 
-  'a redrive by filter does not bring back an old debounced payload': (facts) =>
-    findStalePayloads(facts, (job) =>
-      facts.requestsOn(job, 'redrive').some(({ action }) => 'isByFilter' in action && action.isByFilter),
-    ),
+  *'a redrive by filter does not bring back an old debounced payload'(facts) {
+    for (const request of facts.requests('redrive')) {
+      const job = facts.job(request.jobId);
+      if (!request.action.isByFilter || request.outcome !== 'yes' || !job?.definition.debounce) continue;
+      const failure = job.endings.findLast(({ atMs }) => atMs <= request.toMs);
+      const mayOweUndo =
+        failure?.error?.startsWith('undo failed') || (failure?.steps.length && failure.crashes > 0);
+      const later = facts.jobs.find((other) => supersedes(facts, other, job, request));
+      if (later && !mayOweUndo) yield problem(`${job.label} was redriven after ${later.label}.`, job, later);
+    }
+  },
 
   *'debounced calls are merged, and the job is due after its period or its maxWait'(facts) {
     for (const calls of debouncedCallsOf(facts))
@@ -136,17 +143,33 @@ export const KEY_RULES: Rules = {
   },
 };
 
+/** True if `later` certainly follows `job` under the same key, and was live or had succeeded during the whole redrive. */
+function supersedes(facts: Facts, later: Job, job: Job, { fromMs, toMs }: Request): boolean {
+  const firstRunMs = ({ calls, endings }: Job): number =>
+    Math.min(calls[0]?.fromMs ?? Infinity, endings[0]?.atMs ?? Infinity);
+  // The job of a schedule has no key before its first claim.
+  const hasKey = firstRunMs(later) < fromMs || facts.enqueueOf(later) !== undefined;
+  return (
+    later.name === job.name &&
+    later.plan.key === job.plan.key &&
+    later.createdMs! > job.createdMs! + facts.toleranceMs &&
+    firstRunMs(later) > firstRunMs(job) &&
+    hasKey &&
+    facts.history.samples.some((sample) => sample.toMs < fromMs && sample.jobs.has(later.id)) &&
+    later.endings.every(({ status, atMs }) => status === 'succeeded' || atMs > toMs + facts.toleranceMs)
+  );
+}
+
 /** Finds the calls of a handler that got an older payload than an earlier call for the same key. */
-function* findStalePayloads(facts: Facts, appliesTo: (job: Job) => boolean): Iterable<Problem> {
+function* findStalePayloads(facts: Facts): Iterable<Problem> {
   for (const calls of debouncedCallsOf(facts))
     for (const [older, newer] of pairsOf(calls).filter(([a, b]) => a.toMs < b.fromMs)) {
       const runsOf = ({ action }: Enqueue) =>
         facts.calls.filter(([call]) => call.label === action.job.label && busySpanOf(facts, call));
       const [newerRun, newerJob] = runsOf(newer)[0] ?? [];
       const [olderRun, olderJob] = runsOf(older).at(-1) ?? [];
-      // The manual says that a paused job can run with an old payload when it is resumed.
-      if (!newerRun || !olderRun || !appliesTo(olderJob!) || facts.requestsOn(olderJob!, 'pause').length > 0)
-        continue;
+      // The manual says that a job can run with an old payload when it is resumed or redriven.
+      if (!newerRun || !olderRun || facts.requestsOn(olderJob!, 'pause', 'redrive').length > 0) continue;
       if (olderRun.fromMs > newerRun.fromMs)
         yield problem(`${olderRun.label} ran after ${newerRun.label}.`, olderJob!, newerJob!);
     }

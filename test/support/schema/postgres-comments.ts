@@ -64,6 +64,14 @@ export const SECTIONS: Sections = {
         unblocked: 'True if an operator has let the key queue continue without this job.',
       },
     },
+    debounce_failure: {
+      about:
+        'The debounced jobs that have failed, or were paused while a later job of their key ran. A row stays until its job has succeeded, was canceled or was deleted. The function note_debounced_end keeps this table.',
+      parts: {
+        is_superseded:
+          'True once a later job of the key has succeeded. A redrive by filter then leaves the job out.',
+      },
+    },
     execution: {
       about:
         'The executions that have ended and that no row of a job describes, such as a failed attempt before a retry. The table has a partition for each day, like job_history.',
@@ -373,6 +381,8 @@ export const FUNCTIONS: Readonly<Record<string, string>> = {
     'Lets one admission run at a time, until its commit. Returns false if the admission before did not end in time.',
   note_departure:
     'Records a node in the table departure when the node leaves, is declared dead, or loses its id to a new process.',
+  note_debounced_end:
+    'Keeps the table debounce_failure. The triggers fire at the end of the statement, when the job has arrived in its next table.',
   note_key_numbers:
     "Sets has_key_numbers at the commit, so that an open transaction of the app does not lock the limit's row. It runs as its owner, because the app may have switched its role by then.",
   note_line_change:

@@ -9,6 +9,7 @@ import {
   hasUnfinishedUndo,
   hasWorkToUndo,
   openBatchesOf,
+  owesUndo,
   startsOver,
 } from '../../../store/rules/workflows.js';
 import type { StepRecord } from '../../../store/steps/step-store.js';
@@ -27,12 +28,17 @@ export function markSupersededBatches({ batches }: MemoryData, job: MemoryJob): 
 }
 
 /**
- * True if a bulk redrive must skip this failed child job, because the compensations of its parent (or of another
- * ancestor) have reversed the work that it belongs to. A job that has unfinished compensations of its own is never
+ * True if a bulk redrive must skip this failed job, because it is superseded, or because the compensations of an
+ * ancestor have reversed the work that it belongs to. A job that has unfinished compensations of its own is never
  * skipped.
  */
 export function isLeftOut(data: MemoryData, job: MemoryJob): boolean {
-  return !hasUnfinishedUndo(recordsOf(job)) && isBelowSuperseded(data, job.id);
+  return isSuperseded(data, job) || (!hasUnfinishedUndo(recordsOf(job)) && isBelowSuperseded(data, job.id));
+}
+
+/** True if this failed job would bring back an old payload of its `debounce` key, and has nothing to undo. */
+export function isSuperseded(data: MemoryData, job: MemoryJob): boolean {
+  return data.jobs.isSuperseded(job) && !owesUndo(recordsOf(job));
 }
 
 export function countWorkflows(
@@ -46,6 +52,7 @@ export function countWorkflows(
     const redriven = matched.filter((job) => !isLeftOut(data, job));
     return defined({
       leftOut: matched.length - redriven.length || undefined,
+      superseded: matched.filter((job) => isSuperseded(data, job)).length || undefined,
       startOver: count(redriven, startsOver),
       toUndo: count(redriven, hasUnfinishedUndo),
     });

@@ -11,6 +11,7 @@ import { stepRange, stepsOf } from '../steps/step-documents.js';
 import { LOCK_WAIT_MS } from './change-jobs.js';
 import { HEAD } from './job-document.js';
 import { allOf, type JobFilter } from './job-filter.js';
+import { markSuperseded } from './superseded-jobs.js';
 
 /** After this long, the process that has begun a deletion has finished it or has died. */
 const ABANDONED_MS = 600_000;
@@ -65,6 +66,7 @@ export async function deletingDetails<T>(
   ids: readonly string[],
   remove: (addIds: (more: readonly string[], session: ClientSession) => Promise<unknown>) => Promise<T>,
 ): Promise<T> {
+  await markSuperseded(database, ids);
   const deletion = { _id: randomUUID(), jobIds: [...ids], at: database.now };
   await deletionsOf(database).insertOne(deletion);
   const result = await remove((more, session) => {

@@ -24,7 +24,7 @@ import type { Database } from '../database.js';
 import type { JobHead } from '../documents.js';
 import { toStoreError } from '../faults.js';
 import { keptSeats } from '../limits/job-fields.js';
-import { changeWorkflows, leftOutAmong } from '../steps/workflows.js';
+import { changeWorkflows, leftOutAmong, supersededAmong } from '../steps/workflows.js';
 import {
   type ChangedJob,
   type ChangeResult,
@@ -167,7 +167,10 @@ export async function controlStep(
     ? nextParents(cursor)
     : await nextChunk(database, { query, filter, isRedrive }, cursor, asOf);
 
-  const leftOut = isRedrive ? await leftOutAmong(database, ids) : new Set<string>();
+  const superseded = isRedrive
+    ? [...(await supersededAmong(database, { _id: { $in: ids }, status: 'failed' }))]
+    : [];
+  const leftOut = new Set(isRedrive ? [...(await leftOutAmong(database, ids)), ...superseded] : []);
   const taken = ids.filter((id) => !leftOut.has(id));
   const changed: ChangedJob[] = [];
   const failure = await actOn(database, taken, action, filter, changed).then(
@@ -178,6 +181,7 @@ export async function controlStep(
   const goesOn = next?.isScanned && !failure && ids.length + (next.deferred?.length ?? 0) <= CHUNK_JOBS;
   const rest = goesOn ? await controlStep(database, action, given, next).catch(() => undefined) : undefined;
   const leftOutCount = leftOut.size + (rest?.leftOut ?? 0);
+  const supersededCount = superseded.length + (rest?.superseded ?? 0);
   return {
     ...(failure && { failure }),
     ...rest,
@@ -185,6 +189,7 @@ export async function controlStep(
     changed: [...changed.map(controlledOf), ...(rest?.changed ?? [])],
     next: rest ? rest.next : next,
     ...(leftOutCount > 0 && { leftOut: leftOutCount }),
+    ...(supersededCount > 0 && { superseded: supersededCount }),
   };
 }
 

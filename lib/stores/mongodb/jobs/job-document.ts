@@ -6,7 +6,7 @@ import { randomBytes } from 'node:crypto';
 import type { Filter, UpdateFilter } from 'mongodb';
 import { RECURRENCE_KEYS, recurrenceOf } from '../../../jobs/recurrence.js';
 import type { ClaimedJob, ClaimRef } from '../../../store/queue/exchange.js';
-import type { NewJob } from '../../../store/jobs/new-job.js';
+import { debounceKeyIn, type NewJob } from '../../../store/jobs/new-job.js';
 import { claimedJobOf, isSuspect, parsed, plainAttributesOf } from '../../../store/rules/claims.js';
 import { errorGroupOf } from '../../../store/rules/error-groups.js';
 import {
@@ -32,6 +32,9 @@ export const HEAD = {
 } satisfies Record<LargeField, 0>;
 /** The projection that reads what `viewsOf` needs. */
 export const VIEW = { closed: 0, stepLog: 0, branches: { $slice: MAX_WAITS } };
+
+/** The `debounceKey` of a schedule's job starts with this character, so that no call is merged into that job. */
+export const SCHEDULED_KEY_PREFIX = '\t';
 
 /** A claim can ignore the size of a payload below this. */
 const SMALL_BYTES = 2_000;
@@ -92,6 +95,7 @@ export function newJobDocument(job: NewJob, now: Date, createdAt = now): JobDocu
     ...state,
     ...derivedFields({ businessKey, scheduleId }, state),
     ...(job.limits && limitFields({ ...state, name, version, priority, createdAt }, state, newRevision())),
+    ...(job.limits && debounceFields({ createdAt, scheduleId }, state)),
     ...plainAttributesOf(job),
     backoff: job.backoff,
     timeoutMs: job.timeoutMs,
@@ -164,7 +168,9 @@ export function updateOf(
   if (isLive(state) && (isStored || (job.endedAt && job.closedCount)))
     after['closedSince'] = job.closedSince ?? execution?.endedAt ?? job.endedAt;
   after['errorGroup'] = state.status === 'failed' ? errorGroupOf(job.name, state.error) : undefined;
-  if (job.limits ?? state.limits) Object.assign(after, limitFields(job, state, newRevision()));
+  if (job.limits ?? state.limits)
+    Object.assign(after, limitFields(job, state, newRevision()), debounceFields(job, state));
+  if (job.debounceKey !== undefined) after['firstRunAt'] = job.firstRunAt ?? execution?.endedAt;
 
   // An admission clears `changedQueue` without a new revision, so the job may have lost the flag since it was read.
   const changed = Object.entries(after).filter(
@@ -194,6 +200,19 @@ function derivedFields(job: Pick<JobDocument, 'businessKey' | 'scheduleId'>, sta
     heldKey: isLive(state) ? job.businessKey : undefined,
     liveScheduleId: isLive(state) ? job.scheduleId : undefined,
   };
+}
+
+/** Returns the fields by which the other jobs of a `debounce` key find this job. They stay when the job ends. */
+function debounceFields(
+  {
+    createdAt,
+    scheduleId,
+    debounceNo = createdAt.getTime(),
+  }: Pick<JobDocument, 'createdAt' | 'scheduleId' | 'debounceNo'>,
+  { limits }: JobState,
+): Pick<JobDocument, 'debounceKey' | 'debounceNo'> {
+  const key = debounceKeyIn(limits);
+  return key ? { debounceKey: scheduleId === undefined ? key : SCHEDULED_KEY_PREFIX + key, debounceNo } : {};
 }
 
 function queueOf(state: JobState): QueueKind | undefined {

@@ -11,6 +11,7 @@ import type { JobDocument, JobHead } from '../documents.js';
 import { CODE, codeOf } from '../faults.js';
 import { changeJobs, type JobRule, LOCK_WAIT_MS, readHeads } from '../jobs/change-jobs.js';
 import { newRevision } from '../jobs/job-document.js';
+import { markSuperseded } from '../jobs/superseded-jobs.js';
 import { keptSeats } from '../limits/job-fields.js';
 
 /** With `wait`, a job that a transaction holds is tried this many times. */
@@ -67,6 +68,7 @@ export async function settle(database: Database, request: ExchangeRequest): Prom
   );
   // A job whose earlier handler still hangs stores that handler's permits, so it is left to retention.
   const droppable = { _id: { $in: dropped.map(({ before }) => before._id) }, seats: { $exists: false } };
+  if (dropped.some(({ before }) => before.debounceKey)) await markSuperseded(database, droppable._id.$in);
   if (dropped.length > 0) await database.jobs.deleteMany(droppable);
 
   for (const { before } of settled) recorded.add(before._id);

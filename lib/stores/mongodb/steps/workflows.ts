@@ -12,6 +12,7 @@ import {
   hasUnfinishedUndo,
   hasWorkToUndo,
   openBatchesOf,
+  owesUndo,
   startsOver,
   undoAfterRedrive,
 } from '../../../store/rules/workflows.js';
@@ -32,6 +33,7 @@ import {
 import { newRevision, updateOf } from '../jobs/job-document.js';
 import { allOf, type JobFilter } from '../jobs/job-filter.js';
 import { SCAN_TIMEOUT } from '../jobs/scan-jobs.js';
+import { supersededIds } from '../jobs/superseded-jobs.js';
 import { LIVE } from './batches.js';
 import { firstTimerOf } from './job-changes.js';
 import { batchesOf } from './step-documents.js';
@@ -148,19 +150,31 @@ export async function leftOutAmong(database: Database, ids: readonly string[]): 
   return leftOut;
 }
 
+/** Returns those of the matching failed jobs that would bring back an old debounced payload, and have nothing to undo. */
+export async function supersededAmong(database: Database, filter: JobFilter): Promise<Set<string>> {
+  const ids = await supersededIds(database, filter);
+  if (ids.size === 0) return ids;
+  const workflows = allOf(filter, HAS_STEPS, { debounceKey: { $exists: true } });
+  for await (const [{ _id }, records] of eachWithRecords(database, workflows))
+    if (owesUndo(records)) ids.delete(_id);
+  return ids;
+}
+
 /** @param filter - Matches the jobs that the action would change. */
 export async function countWorkflows(
   database: Database,
   action: 'cancel' | 'redrive',
   filter: JobFilter,
 ): Promise<WorkflowCounts> {
-  const counts = { startOver: 0, toUndo: 0, leftOut: 0 };
+  const superseded = action === 'redrive' ? await supersededAmong(database, filter) : new Set<string>();
+  const counts = { startOver: 0, toUndo: 0, leftOut: superseded.size };
   if (action === 'redrive') {
     const isBelowSuperseded = supersededTest(database);
     for await (const [{ _id }, records] of eachWithRecords(
       database,
       allOf(filter, { $or: [HAS_STEPS, IN_BATCH] }),
     )) {
+      if (superseded.has(_id)) continue;
       if (hasUnfinishedUndo(records)) counts.toUndo += 1;
       else if (await isBelowSuperseded(_id)) counts.leftOut += 1;
       else if (startsOver(records)) counts.startOver += 1;
@@ -186,6 +200,7 @@ export async function countWorkflows(
     startOver: counts.startOver || undefined,
     toUndo: counts.toUndo || undefined,
     leftOut: counts.leftOut || undefined,
+    superseded: superseded.size || undefined,
   });
 }
 

@@ -298,6 +298,7 @@ interface ActionResult {
    */
   readonly matched: readonly string[];
   readonly leftOut: number;
+  readonly superseded: number;
   readonly deferred: NonNullable<ControlCursor['deferred']>;
   readonly changed: readonly ControlledJob[];
   readonly skipped: readonly string[];
@@ -334,13 +335,14 @@ export class BulkStep {
     }
     const source = this.#source();
     const firstAttempt = await this.#begin(source);
-    const { matched, leftOut } = firstAttempt.acted;
+    const { matched, leftOut, superseded } = firstAttempt.acted;
     const failure = await this.#finish(firstAttempt);
     return {
       matched: matched.length + leftOut,
       changed: this.#changed,
       next: this.#next(source, firstAttempt.acted),
       ...(leftOut > 0 && { leftOut }),
+      ...(superseded > 0 && { superseded }),
       ...(failure ? { failure } : {}),
     };
   }
@@ -519,7 +521,8 @@ function decodeActed(rows: readonly Row[]): ActionResult {
   const [end] = tagged('end');
   return {
     matched: idsTagged(rows, 'changed', 'skipped', 'held'),
-    leftOut: tagged('left_out').length,
+    leftOut: idsTagged(rows, 'left_out', 'superseded').length,
+    superseded: tagged('superseded').length,
     deferred: tagged('deferred').map((row) => ({ id: row['id'] as string, depth: Number(row['depth']) })),
     changed: tagged('changed').map(decodeControlled),
     skipped: idsTagged(rows, 'skipped').sort(),

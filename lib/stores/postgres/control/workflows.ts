@@ -9,7 +9,8 @@ import type { WorkflowCounts } from '../../../jobs/job-filter.js';
 import { HASHED_KEYS_MARK } from '../../../jobs/steps.js';
 import type { JobQuery } from '../../../store/jobs/job-control.js';
 import { NOTES } from '../../../store/steps/step-store.js';
-import { batchOf } from '../migrations/fragments.js';
+import { batchOf, isForDebounce } from '../migrations/fragments.js';
+import { STATUS } from '../job-codes.js';
 import { conditionOn, Parameters, tablesOf } from '../query/find-jobs.js';
 import { type PostgresSession, setForStep } from '../session.js';
 import { isInBatch } from '../steps/batches.js';
@@ -94,9 +95,31 @@ left_out as materialized (
 }
 
 /**
+ * Returns the CTE `outdated (id)`, with the failed debounced jobs that owe no undo, and whose key has a later job that is
+ * live or has succeeded. `condition` selects among the rows `d` of the dead letter. Each status has its own index.
+ */
+function outdatedAmong(schema: string, condition: string): string {
+  const hasLater = (jobs: string, status: number): string =>
+    `(select true from ${jobs} j where j.line = f.line and j.status = ${status} and (j.created_at, j.id) > (f.created_at, f.job_id) limit 1)`;
+  return `
+running as materialized (
+  select j.id, j.line, j.status, j.created_at from ${schema}.job j
+   where j.status = ${STATUS.running} and j.line is not null and ${isForDebounce('j.turns[1]')}
+),
+outdated as materialized (
+  select d.id from ${schema}.debounce_failure f join ${schema}.dead_letter d on d.id = f.job_id
+   where ${condition}
+     and (f.is_superseded or ${hasLater(`${schema}.job`, STATUS.waiting)} or ${hasLater(`${schema}.job`, STATUS.paused)} or ${hasLater('running', STATUS.running)})
+     and (d.version <= ${HASHED_KEYS_MARK} or ${hasNote(schema, 'd.id', NOTES.undone)}
+          or not (${hasNote(schema, 'd.id', NOTES.undo)} or ${hasWorkToUndo(schema, 'd.id')}))
+)`;
+}
+
+/**
  * Returns the CTEs that find the jobs which one page of a bulk redrive must skip. The CTEs read `matched (id)` and
- * produce `spared (id, tag, depth)`, with one of two tags:
+ * produce `spared (id, tag, depth)`, with one of these tags:
  *
+ * - `superseded`: the job would bring back an old debounced payload.
  * - `left_out`: the job descends from a superseded batch, so no later page redrives it either.
  * - `deferred`: the job is a parent whose failed children may be on a later page. If the parent ran now, it would find
  *   that its batch is still failed.
@@ -107,13 +130,16 @@ export function sparedByRedrive(schema: string, hasNextPage: string): string {
   const waitsForBatch = `(
     select true from ${schema}.step p join ${schema}.batch b on b.id = any (array[${batchIn('p')}])
      where p.job_id = f.id and p.kind = 'batch' and p.state <> 'succeeded' and not ${isSuperseded(schema)} limit 1)`;
-  return `
+  return `${outdatedAmong(schema, 'f.job_id = any (array(select id from matched))')},
 failed as materialized (
   select d.id, d.parent_id, d.version from ${schema}.dead_letter d
-   where d.id = any (array(select id from matched)) and (d.parent_id is not null or d.version > ${HASHED_KEYS_MARK})
+   where d.id = any (array(select id from matched except select id from outdated))
+     and (d.parent_id is not null or d.version > ${HASHED_KEYS_MARK})
 ),${leftOutOf(schema, 'failed')},
 spared as materialized (
   select id, 'left_out' as tag, 0::bigint as depth from left_out
+  union all
+  select id, 'superseded', 0 from outdated
   union all
   select f.id, 'deferred', (select count(*) from lineage l where l.batch_id = ${batchOf('f.id')}) from failed f
    where ${hasNextPage} and f.version > ${HASHED_KEYS_MARK} and f.id not in (select id from left_out) and ${waitsForBatch}
@@ -136,7 +162,7 @@ export function notedSuperseded(schema: string, redriven: string): string {
 
 /**
  * Counts the jobs that a redrive or cancel would start over, undo or leave out, for a preview of that action. The
- * matching jobs are read once. No jobs are read if the database has no steps and no batches.
+ * matching jobs are read once. No jobs are read if the database has no steps, batches or failed debounced jobs.
  */
 export async function countWorkflows(
   session: PostgresSession,
@@ -148,24 +174,35 @@ export async function countWorkflows(
   const { schema } = session;
   const parameters = new Parameters(session.offsetMs);
   const isUsed = `(exists (select from ${schema}.step) or exists (select from ${schema}.batch))`;
-  const condition = `${isUsed} and ${conditionOn(table, query, parameters)}`;
-  const text = (action === 'redrive' ? redriveCounts : cancelCounts)(schema, condition);
+  const condition = conditionOn(table, query, parameters);
+  const text =
+    action === 'redrive'
+      ? redriveCounts(schema, isUsed, condition)
+      : cancelCounts(schema, `${isUsed} and ${condition}`);
   const [row = {}] = await session.transaction(async (inside) => {
     await session.app(setForStep, ['0'], inside);
     return session.app({ text }, parameters.values, inside);
   });
   const count = (column: string): number | undefined => Number(row[column] ?? 0) || undefined;
-  return defined({ startOver: count('start_over'), toUndo: count('to_undo'), leftOut: count('left_out') });
+  return defined({
+    startOver: count('start_over'),
+    toUndo: count('to_undo'),
+    leftOut: count('left_out'),
+    superseded: count('superseded'),
+  });
 }
 
-function redriveCounts(schema: string, condition: string): string {
+function redriveCounts(schema: string, isUsed: string, condition: string): string {
   return `
-with failed as materialized (
+with ${outdatedAmong(schema, condition)},
+failed as materialized (
   select d.id, d.parent_id, d.version from ${schema}.dead_letter d
-   where (d.parent_id is not null or d.version > ${HASHED_KEYS_MARK}) and ${condition}
+   where (d.parent_id is not null or d.version > ${HASHED_KEYS_MARK}) and ${isUsed} and ${condition}
+  except select d.id, d.parent_id, d.version from outdated o join ${schema}.dead_letter d on d.id = any (array[o.id])
 ),${leftOutOf(schema, 'failed')},
 workflows as materialized (select id from failed where version > ${HASHED_KEYS_MARK} except select id from left_out)
-select (select count(*) from left_out)::text as left_out,
+select ((select count(*) from left_out) + (select count(*) from outdated))::text as left_out,
+       (select count(*) from outdated)::text as superseded,
        count(*) filter (where ${hasNote(schema, 'w.id', NOTES.undone)} and ${hasWorkToUndo(schema, 'w.id')})::text as start_over,
        count(*) filter (where ${hasUnfinishedUndo(schema, 'w.id')})::text as to_undo
   from workflows w`;

@@ -1,8 +1,9 @@
 /** Assembles migration 20 from its parts. Each part is one topic, and no two parts write the same function. */
 import { ADMIT } from './0020-admit.js';
-import { MERGE } from './0020-merge.js';
 import { KEY_NUMBERS } from './0020-key-numbers.js';
+import { MERGE } from './0020-merge.js';
 import { PARTITIONS } from './0020-partitions.js';
+import { SUPERSEDED } from './0020-superseded.js';
 import type { Migration } from './migration.js';
 
 const LANDMARK = `
@@ -14,5 +15,5 @@ export const refinements: Migration = {
   version: 20,
   name: 'refinements',
   oldestNode: 3,
-  sql: [ADMIT, PARTITIONS, KEY_NUMBERS, MERGE, LANDMARK].join(''),
+  sql: [SUPERSEDED, ADMIT, KEY_NUMBERS, MERGE, PARTITIONS, LANDMARK].join(''),
 };

@@ -120,6 +120,7 @@ const FUNCTIONS = [
   'skip_waiting_out_of_range()',
   'drop_occurrence_after_end()',
   'complete_occurrence_job()',
+  'note_debounced_end()',
   'has_migration_20()',
 ];
 

@@ -1,0 +1,64 @@
+/**
+ * Notes which failed debounced jobs a later success has superseded, as a part of migration 20. control/workflows.ts reads
+ * the notes. The history cannot answer that question, because it has no keys and may be dropped.
+ *
+ * Triggers keep the notes, so that nodes of 0.2.0 keep them too. The SQL must not change once it is released.
+ */
+import { carryGrants } from './migration.js';
+
+const isDebounced = (job: string): string =>
+  String.raw`${job}.line_order = 1 and split_part(${job}.turns[1], E'\t', 1) collate "C" like '%#debounce'`;
+
+const noteFailures = (since: string): string => `
+insert into $schema$.debounce_failure (job_id, line, created_at)
+select d.id, d.line, d.created_at from $schema$.dead_letter d where d.ended_at > ${since} and ${isDebounced('d')}
+    on conflict do nothing;`;
+
+export const SUPERSEDED = `
+create table if not exists $schema$.debounce_failure (
+  job_id uuid primary key,
+  line uuid not null,
+  created_at timestamptz not null,
+  is_superseded boolean not null default false
+);
+create index if not exists debounce_failure_line on $schema$.debounce_failure (line) where not is_superseded;
+${carryGrants(['debounce_failure'])}
+
+-- The whole dead letter is read before the triggers lock it. The jobs that fail meanwhile are added afterwards.
+${noteFailures(`'-infinity'`)}
+
+create or replace function $schema$.note_debounced_end()
+returns trigger language plpgsql set search_path to $schema$, pg_temp set enable_seqscan to 'off' as $ratchet$
+begin
+  if exists (select from dead_letter d where d.id = old.id) then
+    insert into debounce_failure (job_id, line, created_at) values (old.id, old.line, old.created_at) on conflict do nothing;
+    return null;
+  end if;
+  -- A redriven job keeps its row, because the job may fail again.
+  if exists (select from job j where j.id = old.id) then return null; end if;
+  delete from debounce_failure f where f.job_id = old.id;
+  if tg_table_name <> 'job' then return null; end if;
+  if old.status <> 1 or not (exists (select from debounce_failure f where f.line = old.line and not f.is_superseded)
+                             or exists (select from job j where j.line = old.line and j.status = 2)) then
+    return null;
+  end if;
+  -- A success may leave no history, but a cancel always does.
+  if exists (select from job_history h where h.id = old.id and h.outcome = 'canceled') then return null; end if;
+  -- A paused job that has already run can still fail with its old payload.
+  insert into debounce_failure (job_id, line, created_at)
+  select j.id, j.line, j.created_at from job j where j.line = old.line and j.status = 2 and j.executions > 0
+      on conflict do nothing;
+  -- A locked row is being deleted, and an outcome must not wait for that.
+  update debounce_failure f set is_superseded = true where f.job_id = any (array(
+    select o.job_id from debounce_failure o
+     where o.line = old.line and not o.is_superseded and (o.created_at, o.job_id) < (old.created_at, old.id) for update skip locked));
+  return null;
+end
+$ratchet$;
+
+create or replace trigger debounced_ended after delete on $schema$.job
+  for each row when (${isDebounced('old')}) execute function $schema$.note_debounced_end();
+create or replace trigger debounced_deleted after delete on $schema$.dead_letter
+  for each row when (${isDebounced('old')}) execute function $schema$.note_debounced_end();
+${noteFailures(`now() - interval '1 minute'`)}
+`;
