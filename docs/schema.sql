@@ -969,6 +969,14 @@ create table "ratchet".line (
 );
 create index line_due on "ratchet".line (stream, due_at, head);
 
+-- Says for each debounced or ordered job name where its jobs wait, as a node last declared it. A job with an orderKey
+-- joins that queue at once.
+create table "ratchet".queue_rule (
+  job_name text not null,
+  rule jsonb not null,
+  constraint queue_rule_pkey primary key (job_name)
+);
+
 -- The key queues whose first job may have changed. Enqueues and triggers insert here instead of updating the table
 -- line, so an open transaction blocks nothing. Admissions consume the rows.
 create table "ratchet".line_change (
@@ -2869,6 +2877,27 @@ begin
 end
 $ratchet$;
 
+-- Moves jobs with an orderKey into the key queues that queue_rule names. Such a job has its id as its first rate key
+-- until its first claim. The function runs with the rights of its owner, so that a role that may only enqueue needs no
+-- further grants.
+create or replace function "ratchet".place_jobs(ids uuid[])
+returns void language plpgsql security definer set search_path to "ratchet", pg_temp set enable_seqscan to 'off' as $ratchet$
+begin
+  -- The trigger line_changed notes only the queue that a job joins.
+  insert into line_change (line, name) select distinct j.line, j.name from job j where j.id = any (ids) and j.line is not null;
+  update job j
+     set (turns, rate_turns, line, line_order, scheduled_at) = (
+           select p.turn || j.turns[2:], (p.prefix || j.id) || j.rate_turns[2:],
+                  left(encode(sha256(convert_to(p.turn, 'UTF8')), 'hex'), 32)::uuid, case q.rule ->> 'order' when 'held' then 2 else 1 end,
+                  j.scheduled_at + case when starts_with(j.turns[1], p.prefix) then 0 else (q.rule ->> 'delayMs')::float8 end * interval '1 millisecond'
+             from (select l.prefix, l.prefix || case q.rule ->> 'keySource' when 'payload' then substr(j.turns[1], strpos(j.turns[1], E'\t') + 1)
+                                                     when 'limitKey' then coalesce(j.limit_key, '') else '' end as turn
+                     from (select (q.rule ->> 'limit') || E'\t' as prefix) l) p)
+    from queue_rule q
+   where j.id = any (ids) and q.job_name = j.name and j.status <> 1 and right(j.rate_turns[1], 36) = j.id::text;
+end
+$ratchet$;
+
 -- Returns how many starts the holds on a permit, and a rate of "most" starts in "span_ms", allow at "clock". Null means
 -- any number. If no start is allowed, free_at says when the next start is.
 create or replace function "ratchet".rate_room(
@@ -3415,6 +3444,8 @@ declare
   is_disabled boolean;
   is_running boolean;
   expires_in_ms bigint;
+  order_key text;
+  is_reserved boolean := false;
 begin
   new_job.name := _enqueue_text('', 'name', coalesce(to_jsonb(job_name), 'null'), 200);
   if job_name like '%#failed' or job_name like '%#recurring' then
@@ -3426,7 +3457,7 @@ begin
                                              case when nullif(options -> 'transaction', 'null') is null then 'durability' else 'transaction' end));
     end if;
     if jsonb_typeof(options) = 'object' then options := options - '{transaction,durability}'::text[]; end if;
-    options := _enqueue_object(job_name, 'options', options, '{delay,runAt,lane,priority,version,idempotencyKey,businessKey,onConflict,tags,metadata,limitKey,maxRetries,backoff,retry,timeout,expiresIn}');
+    options := _enqueue_object(job_name, 'options', options, '{delay,runAt,lane,priority,version,idempotencyKey,businessKey,onConflict,tags,metadata,limitKey,orderKey,maxRetries,backoff,retry,timeout,expiresIn}');
 
     new_job.version := _enqueue_number(job_name, 'version', nullif(options -> 'version', 'null'), 1, 2147483647);
     new_job.lane := _enqueue_text(job_name, 'lane', nullif(options -> 'lane', 'null'), 100);
@@ -3435,6 +3466,8 @@ begin
     new_job.timeout_ms := _enqueue_duration(job_name, 'timeout', nullif(options -> 'timeout', 'null'), 1);
     new_job.limit_key := _enqueue_text(job_name, 'limitKey', case when (options -> 'limitKey') @? 'strict $ ? (@ == 0 || (@.abs() >= 0.000001 && @.abs() < 1e21))'
       then to_jsonb(trim_scale((options -> 'limitKey')::numeric)::text) else nullif(options -> 'limitKey', 'null') end, 200);
+    order_key := _enqueue_text(job_name, 'orderKey', case when (options -> 'orderKey') @? 'strict $ ? (@ == 0 || (@.abs() >= 0.000001 && @.abs() < 1e21))'
+      then to_jsonb(trim_scale((options -> 'orderKey')::numeric)::text) else nullif(options -> 'orderKey', 'null') end, 200);
 
     delay_ms := _enqueue_duration(job_name, 'delay', nullif(options -> 'delay', 'null'));
     new_job.scheduled_at := _enqueue_time(job_name, 'runAt', nullif(options -> 'runAt', 'null'));
@@ -3555,18 +3588,27 @@ begin
   new_job.status := 0;
   if expires_in_ms is not null then
     if not exists (select from feature f where f.name = 'expiry' and f.activated_at is not null) then
+      is_reserved := true;
       new_job.status := 3;
       new_job.turns := array[E'#feature\t' || 'expiry'];
       new_job.line_order := 0;
       new_job.line := left(encode(sha256(convert_to(new_job.name, 'UTF8') || decode('00', 'hex') || convert_to(new_job.version::text, 'UTF8') || decode('00', 'hex') || convert_to(new_job.lane, 'UTF8') || decode('00', 'hex') || convert_to(new_job.priority::text, 'UTF8') || decode('00', 'hex') || convert_to(to_json(new_job.turns)::text, 'UTF8') || decode('00', 'hex') || convert_to('null', 'UTF8')), 'hex'), 32)::uuid;
     end if;
   end if;
+  if order_key is not null then
+    -- The job's first claim replaces this provisional permit, which has the job's id as its rate key.
+    new_job.status := 3;
+    new_job.rate_turns := (new_job.name || E'\t' || new_job.id) || new_job.turns;
+    new_job.turns := (new_job.name || E'\t' || order_key) || new_job.turns;
+    new_job.line_order := 1;
+    new_job.line := left(encode(sha256(convert_to(new_job.turns[1], 'UTF8')), 'hex'), 32)::uuid;
+  end if;
 
   if new_job.business_key is null then
     insert into job (id, name, version, lane, priority, scheduled_at, created_at, payload, max_retries, backoff, timeout_ms,
-             business_key, idempotency_key, tags, metadata, limit_key, status, line, line_order, turns)
+             business_key, idempotency_key, tags, metadata, limit_key, status, line, line_order, turns, rate_turns)
       values (new_job.id, new_job.name, new_job.version, new_job.lane, new_job.priority, new_job.scheduled_at, new_job.created_at, new_job.payload, new_job.max_retries, new_job.backoff, new_job.timeout_ms,
-             new_job.business_key, new_job.idempotency_key, new_job.tags, new_job.metadata, new_job.limit_key, new_job.status, new_job.line, new_job.line_order, new_job.turns);
+             new_job.business_key, new_job.idempotency_key, new_job.tags, new_job.metadata, new_job.limit_key, new_job.status, new_job.line, new_job.line_order, new_job.turns, new_job.rate_turns);
   else
     for attempt in 1 .. 100 loop
       if on_conflict = 'replace' then
@@ -3579,9 +3621,9 @@ begin
              parent_id, claim_seq, executions, failures, crashes, progress, 'canceled', new_job.created_at, 'superseded by ' || new_job.id from replaced;
       end if;
       insert into job (id, name, version, lane, priority, scheduled_at, created_at, payload, max_retries, backoff, timeout_ms,
-             business_key, idempotency_key, tags, metadata, limit_key, status, line, line_order, turns)
+             business_key, idempotency_key, tags, metadata, limit_key, status, line, line_order, turns, rate_turns)
       values (new_job.id, new_job.name, new_job.version, new_job.lane, new_job.priority, new_job.scheduled_at, new_job.created_at, new_job.payload, new_job.max_retries, new_job.backoff, new_job.timeout_ms,
-             new_job.business_key, new_job.idempotency_key, new_job.tags, new_job.metadata, new_job.limit_key, new_job.status, new_job.line, new_job.line_order, new_job.turns)
+             new_job.business_key, new_job.idempotency_key, new_job.tags, new_job.metadata, new_job.limit_key, new_job.status, new_job.line, new_job.line_order, new_job.turns, new_job.rate_turns)
           on conflict (business_key) where business_key is not null do nothing;
       exit when found;
       select j.id, j.status = 1 or j.undo is not null into existing_id, is_running
@@ -3606,10 +3648,15 @@ begin
     insert into job_payload (job_id, payload) values (new_job.id, job_payload);
   end if;
   if new_job.line is not null then
-    insert into line_change (line, name) values (new_job.line, new_job.name);
-    if notifies then perform _enqueue_wake('#feature', 2::smallint, false); end if;
+    if order_key is null then
+      insert into line_change (line, name) values (new_job.line, new_job.name);
+    else
+      perform place_jobs(array[new_job.id]);
+    end if;
+    if notifies and is_reserved then perform _enqueue_wake('#feature', 2::smallint, false); end if;
   end if;
-  if notifies then perform _enqueue_wake(new_job.lane, new_job.priority, new_job.scheduled_at <= clock_timestamp()); end if;
+  -- A node does not look for jobs with limits after the wakeup for a due job.
+  if notifies then perform _enqueue_wake(new_job.lane, new_job.priority, order_key is null and new_job.scheduled_at <= clock_timestamp()); end if;
   return new_job.id;
 end
 $ratchet$;

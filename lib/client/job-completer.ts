@@ -15,7 +15,7 @@ import { type JobExtras, withExtras } from '../jobs/job-extras.js';
 import { type AllTags, combineTags, derivedTags } from '../jobs/job-tags.js';
 import { jsonText } from '../jobs/json-writer.js';
 import { decodePayloadNow, encodeOptionValue } from '../jobs/payload-codec.js';
-import { needsPayloadForPermits, takesLimitKey, permitsOf } from '../jobs/permits.js';
+import { needsPayloadForPermits, takesLimitKey, permitsOf, statedPermits } from '../jobs/permits.js';
 import type { NewJob } from '../store/jobs/new-job.js';
 import { andThen, type MaybePromise } from '../support/timing/maybe-promise.js';
 
@@ -29,7 +29,7 @@ export interface JobCompleterOptions {
 }
 
 /** A job as the options of its call describe it. */
-export type DraftJob = NewJob & { readonly expiresInMs?: number };
+export type DraftJob = NewJob & { readonly expiresInMs?: number; readonly orderKey?: string };
 
 /** The context and tags that a new job inherits from its caller and its parent. */
 export interface JobOrigin {
@@ -72,8 +72,8 @@ export class JobCompleter {
     origin: JobOrigin | undefined,
     isKnown: boolean,
   ): MaybePromise<NewJob> {
-    const { name, limitKey } = draft;
-    if (this.options.refusesLimits && (definition.limits || limitKey !== undefined))
+    const { name, limitKey, orderKey } = draft;
+    if (this.options.refusesLimits && (definition.limits ?? limitKey ?? orderKey) !== undefined)
       throw new LimitsUnsupportedError(name);
     if (isKnown && limitKey !== undefined && !takesLimitKey(definition)) {
       const allowed =
@@ -84,7 +84,7 @@ export class JobCompleter {
     const needsPayload =
       typeof definition.tags === 'function' || needsPayloadForPermits(definition, limitKey);
     const decoding = needsPayload ? decodePayloadNow(definition, JSON.parse(draft.payload)) : undefined;
-    return andThen(decoding, (payload) => this.#build(definition, draft, origin, payload));
+    return andThen(decoding, (payload) => this.#build(definition, draft, origin, payload, isKnown));
   }
 
   /** Returns the tags for the jobs of a schedule, which do not pass through `complete`. */
@@ -100,9 +100,10 @@ export class JobCompleter {
     draft: DraftJob,
     origin: JobOrigin | undefined,
     payload: unknown,
+    isKnown: boolean,
   ): NewJob {
     const { debounce } = definition;
-    const { expiresInMs, ...job } = draft;
+    const { expiresInMs, orderKey, ...job } = draft;
     const derived = derivedTags(job.name, definition.tags, payload);
     const { tags, inheritedTags } = combineTags(job.tags, derived, origin?.inheritedTags);
     const extras = extrasText(origin?.context, { expiresInMs, inheritedTags });
@@ -112,7 +113,10 @@ export class JobCompleter {
     if (debounce) used.push('debounce');
     if ((expiresInMs ?? definition.expiresInMs) !== undefined) used.push('expiry');
     const inactive = used.filter((feature) => this.options.features?.isActive(feature) === false);
-    const permits = permitsOf(definition, payload, job.limitKey);
+    const permits =
+      isKnown || orderKey === undefined
+        ? permitsOf(definition, payload, job.limitKey)
+        : statedPermits(job, orderKey);
     const limits = inactive.length > 0 ? reserveFor(inactive, permits) : permits;
 
     const added: Partial<NewJob> = {

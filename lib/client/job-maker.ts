@@ -287,6 +287,8 @@ export class JobMaker {
       // `Object.assign` is faster than a spread here, because V8 is slow to add keys to an object that a spread has
       // cloned.
       const settings: Mutable<EnqueueSettings> = Object.assign({}, defaults, sameName, retry);
+      const orderKey = allow.includes('orderKey') ? input.at('orderKey') : undefined;
+      if (orderKey?.value !== undefined) settings.orderKey = readLimitKey(orderKey);
       if (delay) settings.delayMs = delay;
       if (timeout) settings.timeoutMs = timeout;
       if (expiresIn) settings.expiresInMs = expiresIn;
@@ -326,6 +328,7 @@ function isComplete(definition: JobDefinition, job: DraftJob, origin: JobOrigin 
     definition.tags ??
     definition.expiresInMs ??
     job.limitKey ??
+    job.orderKey ??
     job.expiresInMs
   );
 }

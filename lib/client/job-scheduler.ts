@@ -184,7 +184,12 @@ export class JobScheduler {
     options?: EnqueueNamedOptions<TransactionOption>,
   ): Promise<JobHandle<Result>> {
     const definition = this.#parts.maker.definitionByName(name, optionOf(name, options, 'version'));
-    return await this.#enqueue(definition, payload, options, ['transaction', 'durability', 'version']);
+    return await this.#enqueue(definition, payload, options, [
+      'transaction',
+      'durability',
+      'version',
+      'orderKey',
+    ]);
   }
 
   /**

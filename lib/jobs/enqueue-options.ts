@@ -166,6 +166,14 @@ export type EnqueueNamedOptions<Transaction = DefaultTransaction> = (
    * @defaultValue the definition's `version` if this process has the definition, and otherwise `1`
    */
   version?: number | undefined;
+  /**
+   * The key that the definition's `debounce` or ordered limit computes for this payload: a string of 1 to 200 characters,
+   * or a number. With it, the job takes its position among the jobs of that key at once. If the worker computes another
+   * key, it moves the job and logs a warning. A process that has the definition computes the key itself.
+   *
+   * @defaultValue none: the job gets its key when a node first claims it, so later jobs can overtake it
+   */
+  orderKey?: string | number | undefined;
 };
 
 /**

@@ -5,6 +5,7 @@
  */
 import { describeError } from '../errors/describe-error.js';
 import { InvalidLimitKeyError } from '../errors/limit-errors.js';
+import { showValue } from '../errors/wording.js';
 import type { JobDefinition } from './job-definition.js';
 import { DEBOUNCE_SUFFIX } from './job-rules.js';
 import { ALLOWED_KEYS, keyText, type LimitDefinition, type LimitKey, type LimitOrder } from './limits.js';
@@ -134,7 +135,7 @@ export async function permitsOfStored(
 /**
  * True if the permits that a job was stored with still cover all limits of its definition. Extra permits do no harm.
  */
-export function coversLimits(definition: JobDefinition, permits: readonly Permit[] = []): boolean {
+function coversLimits(definition: JobDefinition, permits: readonly Permit[] = []): boolean {
   return (definition.limits ?? []).every((limit) => {
     const permit = permits.find((candidate) => candidate.limit === limit.name);
     if (!permit) return false;
@@ -142,6 +143,93 @@ export function coversLimits(definition: JobDefinition, permits: readonly Permit
     const [by, rateBy] = keyFunctionsOf(limit);
     return !by === !permit.key && !rateBy === !permit.rateKey;
   });
+}
+
+/**
+ * Returns the provisional permit of a job whose enqueue has only stated its `orderKey`. The permit is a guess, which
+ * `placedPermits` improves and the job's first claim replaces. Its rate key is the job's id. That marks the permit, and
+ * keeps the first claim from using up a rate. The SQL functions `_enqueue_job` and `merge_job` know this form too.
+ */
+export function statedPermits({ id, name }: { id: string; name: string }, key: string): JobPermits {
+  return { turns: [{ limit: name, key, rateKey: id }], order: 'kept' };
+}
+
+/** Returns the job's `orderKey` until a node has checked it, and otherwise undefined. */
+export function statedKeyOf(id: string, permits: readonly Permit[] | undefined): string | undefined {
+  return permits?.[0]?.rateKey === id ? permits[0].key : undefined;
+}
+
+/** True if a claimed job must first be released with the permits that its definition requires. */
+export function lacksPermits(
+  definition: JobDefinition,
+  { id, turns }: { id: string; turns?: readonly Permit[] | undefined },
+): boolean {
+  return (
+    definition.limits !== undefined &&
+    (statedKeyOf(id, turns) !== undefined || !coversLimits(definition, turns))
+  );
+}
+
+/**
+ * Describes the ordered queues in which the jobs of one name wait.
+ *
+ * @inline
+ */
+export interface QueueRule {
+  readonly limit: string;
+  readonly order: LimitOrder;
+  /** The `period` of a debounced job, and otherwise 0. */
+  readonly delayMs: number;
+  /** Where the key comes from. With `none`, all jobs share one queue. */
+  readonly keySource: 'payload' | 'limitKey' | 'none';
+}
+
+/** Returns undefined if the definition's jobs are neither debounced nor ordered. */
+export function queueRuleOf(definition: JobDefinition): QueueRule | undefined {
+  const [first] = definition.limits ?? [];
+  if (!first?.concurrency || first.concurrency.order === 'none') return undefined;
+  const { key, order } = first.concurrency;
+  const keySource = key ? 'payload' : mayHaveOwnKey(definition, first) ? 'limitKey' : 'none';
+  return { limit: first.name, order, delayMs: definition.debounce?.periodMs ?? 0, keySource };
+}
+
+/**
+ * Moves a job with a stated key into the queue that its handler has declared. Returns the new permits and the time by
+ * which to postpone the job, or undefined if the job stays as it is. The SQL function `place_jobs` has the same rule.
+ */
+export function placedPermits(
+  {
+    id,
+    limitKey = '',
+    limits,
+  }: { id: string; limitKey?: string | undefined; limits?: JobPermits | undefined },
+  rule: QueueRule | undefined,
+): { readonly limits: JobPermits; readonly delayMs: number } | undefined {
+  const stated = statedKeyOf(id, limits?.turns);
+  if (!rule || !limits || stated === undefined) return undefined;
+  const [first, ...reservations] = limits.turns;
+  const { limit, order, delayMs, keySource } = rule;
+  const key = { payload: stated, limitKey, none: '' }[keySource];
+  return {
+    limits: { turns: [{ limit, key, rateKey: id }, ...reservations], order },
+    delayMs: first?.limit === limit ? 0 : delayMs,
+  };
+}
+
+/** Returns a warning if the job's enqueue has stated another key than the one in its computed permits. */
+export function wrongKeyWarning(
+  { id, name, turns }: { id: string; name: string; turns?: readonly Permit[] | undefined },
+  computed: JobPermits | undefined,
+): string | undefined {
+  const stated = statedKeyOf(id, turns);
+  const key = computed?.order === 'none' ? undefined : computed?.turns[0]?.key;
+  if (stated === undefined || stated === key) return undefined;
+  const problem =
+    key === undefined
+      ? 'its definition has neither debounce nor an ordered limit. The job runs as usual. Remove orderKey.'
+      : `its definition computes the key ${showValue(key)}. The job was moved to the queue of that key, so it may run ` +
+        'out of order. Pass the key that the definition computes.';
+  return `Job ${id} (${showValue(name)}) was enqueued with the orderKey ${showValue(stated)}, but ${problem}`;
 }
 
 /**

@@ -10,7 +10,7 @@ import type { RegisteredHandler } from '../jobs/handler-registry.js';
 import type { ExecutionOutcome } from '../jobs/job-status.js';
 import { keptResult } from '../jobs/payload-codec.js';
 import { payloadVersion } from '../jobs/steps.js';
-import { coversLimits, permitsOfStored } from '../jobs/permits.js';
+import { lacksPermits, permitsOfStored, wrongKeyWarning } from '../jobs/permits.js';
 import type { WorkerSettings } from '../settings/worker-settings.js';
 import type { JobInfo } from '../client/job-info.js';
 import type { ClaimedJob, Settlement } from '../store/queue/exchange.js';
@@ -22,6 +22,7 @@ import { Breakers } from '../worker/limits/breakers.js';
 import { Executor, type RunningExecution } from '../worker/execution/execution.js';
 import type { HandlerTransactions, TransactionSource } from '../worker/execution/handler-transactions.js';
 import { outcomeOf } from '../worker/execution/outcome.js';
+import { ExecutionLog } from '../worker/execution/outcome.js';
 import { MissingContext } from '../worker/limits/missing-context.js';
 import { emitLost, emitSettled, emitStarted } from '../worker/buckets/running.js';
 import type { JobSource, Settled } from './job-source.js';
@@ -163,7 +164,7 @@ export class TestExecutions {
     const { handlers, source, settings } = this.parts;
     const { id, claimSeq, name, lane, priority } = job;
     const definition = handlers.find(name)?.definition;
-    if (!definition || coversLimits(definition, job.turns)) {
+    if (!definition || !lacksPermits(definition, job)) {
       const leaving = settings.context ? undefined : this.#missingContext.settlementOf(job, definition);
       if (leaving) await source.settle(leaving);
       return leaving ? 'waits' : 'run';
@@ -174,6 +175,8 @@ export class TestExecutions {
     }));
     if (!found) return 'run';
     if (!('error' in found)) {
+      const warning = wrongKeyWarning(job, found);
+      if (warning) new ExecutionLog(job, this.parts.events.instance).warn(warning);
       await source.settle({
         id,
         claimSeq,

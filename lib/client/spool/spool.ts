@@ -10,7 +10,7 @@ import type { EngineEvents } from '../../events/engine-events.js';
 import type { SpoolStatus } from '../../events/ratchet-monitor.js';
 import { currentJob } from '../../jobs/current-job.js';
 import type { JobRecords } from '../../store/jobs/job-records.js';
-import type { Inserted, NewJob } from '../../store/jobs/new-job.js';
+import { hasStatedKey, type Inserted, type NewJob } from '../../store/jobs/new-job.js';
 import { leavesTrace, RECEIPT_MS } from '../../store/jobs/spooled-job.js';
 import { faultKindOf, isKeyLocked, isLockTimeout, isUnanswered } from '../../store/faults/store-fault.js';
 import { defined } from '../../support/collections/defined.js';
@@ -310,12 +310,15 @@ function isAway(error: unknown): boolean {
 
 /** Names what makes a call depend on the database's answer, or on its position among other calls. */
 function whyNotSpoolable(jobs: readonly NewJob[]): string | undefined {
-  for (const { name, parent, batch, businessKey, debounce, limits } of jobs) {
+  for (const job of jobs) {
+    const { name, parent, batch, businessKey, debounce, limits } = job;
     if (parent) return `the child job "${name}"`;
     if (batch) return `a batch of the job "${name}"`;
     if (businessKey !== undefined) return `the job "${name}" with a businessKey`;
     if (debounce) return `the debounced job "${name}"`;
-    if (limits && limits.order !== 'none') return `the job "${name}" with an ordered limit`;
+    // Without its `orderKey`, such a call would be spooled too, and would keep even less of its order.
+    if (limits && limits.order !== 'none' && !hasStatedKey(job))
+      return `the job "${name}" with an ordered limit`;
   }
   return undefined;
 }

@@ -4,7 +4,7 @@ import type { DebounceTimes } from '../../jobs/debounce.js';
 import type { PlainAttributes } from '../../jobs/job-attributes.js';
 import { DEBOUNCE_SUFFIX } from '../../jobs/job-rules.js';
 import type { PriorityRank } from '../../jobs/priority.js';
-import type { JobTurns } from '../../jobs/permits.js';
+import { type JobTurns, placedPermits, type QueueRule, statedKeyOf } from '../../jobs/permits.js';
 
 /** A validated job that is ready to be inserted. */
 export interface NewJob extends Readonly<PlainAttributes> {
@@ -107,10 +107,36 @@ export function debounceKeyOf({ debounce, limits }: Pick<NewJob, 'debounce' | 'l
   return debounce && debounceKeyIn(limits);
 }
 
-/** Like `debounceKeyOf`, but also for a job that was enqueued without its definition, once it has its permits. */
-export function debounceKeyIn(limits: JobTurns | undefined): string | undefined {
-  const permit = limits?.turns[0];
-  return permit?.limit.endsWith(DEBOUNCE_SUFFIX) ? `${permit.limit}\t${permit.key}` : undefined;
+/**
+ * Like `debounceKeyOf`, but also for a job that was enqueued without its definition, once it has its permits.
+ *
+ * @param live - Pass a live job, so that its provisional permit counts too. The job may turn out to be debounced, so a later
+ * call must not be merged into an earlier job.
+ */
+export function debounceKeyIn(
+  limits: JobTurns | undefined,
+  live?: Pick<NewJob, 'id' | 'name'>,
+): string | undefined {
+  const { limit = '', key, rateKey } = limits?.turns[0] ?? {};
+  if (limit === live?.name && rateKey === live.id) return `${limit}${DEBOUNCE_SUFFIX}\t${key}`;
+  return limit.endsWith(DEBOUNCE_SUFFIX) ? `${limit}\t${key}` : undefined;
+}
+
+/** True if the job was enqueued with `orderKey` instead of its definition. */
+export function hasStatedKey({ id, limits }: NewJob): boolean {
+  return statedKeyOf(id, limits?.turns) !== undefined;
+}
+
+/** Puts the jobs with a stated key into the queues that their handlers have declared. `rules` is keyed by job name. */
+export function inDeclaredQueues<Job extends NewJob>(
+  jobs: readonly Job[],
+  rules: ReadonlyMap<string, QueueRule>,
+): Job[] {
+  return jobs.map((job) => {
+    const { limits, delayMs = 0 } = placedPermits(job, rules.get(job.name)) ?? {};
+    const runAt = job.runAt && { runAt: new Date(job.runAt.getTime() + delayMs) };
+    return limits ? { ...job, ...runAt, limits, delayMs: job.delayMs + delayMs } : job;
+  });
 }
 
 /** Returns the key by which a store recognizes a repeated insert of this job, if the job has one. */

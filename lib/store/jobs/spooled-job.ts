@@ -2,8 +2,8 @@
 import type { NewJob } from './new-job.js';
 
 /**
- * A job from the spool. It has a `runAt`, and no business key, `debounce`, ordered limit, parent or batch. The store's
- * `restore` must treat a job that was recently discarded as saved.
+ * A job from the spool. It has a `runAt`, and no business key, `debounce`, parent or batch. It is only ordered if it has an
+ * `orderKey`. The store's `restore` must treat a job that was recently discarded as saved.
  */
 export interface SpooledJob extends NewJob {
   /** The time of the `enqueue` call, which becomes the job's creation time unless it is in the future. */

@@ -7,7 +7,7 @@ import type { RegisteredHandler } from '../../jobs/handler-registry.js';
 import type { JobDefinition } from '../../jobs/job-definition.js';
 import { areSameLimit, type BreakerNumbers, type LimitDefinition } from '../../jobs/limits.js';
 import type { PriorityRank } from '../../jobs/priority.js';
-import { sharedKeysOf, type Turn } from '../../jobs/permits.js';
+import { type QueueRule, queueRuleOf, sharedKeysOf, type Turn } from '../../jobs/permits.js';
 import type { ClaimedJob, ClaimRef, HandlerFilter, StreamPlace } from '../queue/exchange.js';
 import type { BucketRef } from '../nodes/membership.js';
 
@@ -35,6 +35,11 @@ export interface DeclaredLimit extends LimitNumbers {
     readonly name: string;
     readonly shared: { readonly key: boolean; readonly rateKey: boolean };
   }[];
+  /**
+   * The jobs that wait in the ordered queues of this limit, each with its name. A store may use these rules to queue the
+   * jobs that are enqueued with `orderKey`. Otherwise such a job joins its queue at its first claim.
+   */
+  readonly queues?: readonly (QueueRule & { readonly job: string })[];
   readonly breaker?: DeclaredBreaker | undefined;
 }
 
@@ -221,7 +226,7 @@ export abstract class LimitStore {
   abstract releasePermits(claims: readonly ClaimRef[]): Promise<boolean>;
   /**
    * Stores the limits that a node's code declares, and deletes limits that no node has declared for a long time. The
-   * stored limits are only for display, because each `admit` call uses the limits in its own request. The
+   * stored limits are only for display and for `queues`, because each `admit` call uses the limits in its own request. The
    * hidden limits of debounced jobs are not stored.
    */
   abstract declare(limits: readonly DeclaredLimit[]): Promise<void>;
@@ -333,6 +338,7 @@ export function declaredLimits(
       owner: string;
       breaker: DeclaredBreaker | undefined;
       jobs: DeclaredLimit['jobs'][number][];
+      queues: (QueueRule & { job: string })[];
     }
   >();
   for (const { definition, owner } of handlers) {
@@ -342,13 +348,16 @@ export function declaredLimits(
         owner,
         breaker: declaredBreaker(definition, limit),
         jobs: [],
+        queues: [],
       };
       if (!areSameLimit(first.limit, limit)) throw new DuplicateLimitError(limit.name, first.owner, owner);
       first.jobs.push({ name: definition.name, shared: sharedKeysOf(definition, limit) });
+      const queue = queueRuleOf(definition);
+      if (queue?.limit === limit.name) first.queues.push({ job: definition.name, ...queue });
       found.set(limit.name, first);
     }
   }
-  return [...found.values()].map(({ limit, breaker, jobs }) => {
+  return [...found.values()].map(({ limit, breaker, jobs, queues }) => {
     const { name, concurrency, rateLimit } = limit;
     return {
       name,
@@ -359,6 +368,7 @@ export function declaredLimits(
         rateLimit: !!(rateLimit ?? concurrency ?? limit.breaker)?.key,
       },
       jobs,
+      ...(queues.length > 0 && { queues }),
       ...(breaker && { breaker }),
     };
   });

@@ -2,6 +2,7 @@
  * Decides how idempotency keys, business keys and `debounce` keys affect the insert of new jobs. The memory store calls these rules, and
  * PostgreSQL has the same rules in SQL.
  */
+import { placedPermits, type QueueRule, statedKeyOf } from '../../jobs/permits.js';
 import { debounceKeyOf, type Inserted, type NewJob, repeatKeyOf } from '../jobs/new-job.js';
 import { ended, type JobState } from './job-state.js';
 
@@ -40,7 +41,9 @@ function checkDebounceKey(job: NewJob, targets: Map<string, string>, known: Know
   const key = debounceKeyOf(job) ?? '';
   const last = known.lastDebounced?.(key);
   const hasStarted = !last || last.state.status === 'running' || last.state.executions > 0;
-  const id = targets.get(key) ?? (hasStarted ? undefined : last.id);
+  // A stated key may be wrong, and a merge would then overwrite the payload of another key.
+  const isOpen = !hasStarted && statedKeyOf(last.id, last.state.limits?.turns) === undefined;
+  const id = targets.get(key) ?? (isOpen ? last.id : undefined);
   targets.set(key, id ?? job.id);
   return id === undefined
     ? { outcome: 'created', id: job.id }
@@ -84,6 +87,21 @@ export function refuseDisabled(
     return nodes.length > 0 ? { outcome: 'disabled', nodes } : { outcome: 'left_out' };
   });
   return rejections.some(({ outcome }) => outcome === 'disabled') ? rejections : undefined;
+}
+
+/** Returns the state of a job that was enqueued with a stated key before its handler declared `rule`, or else `undefined`. */
+export function afterDeclaration(
+  job: { readonly id: string; readonly limitKey?: string | undefined },
+  state: JobState,
+  rule: QueueRule,
+): JobState | undefined {
+  const placed = placedPermits({ ...job, limits: state.limits }, rule);
+  if (!placed || (state.status !== 'pending' && state.status !== 'paused')) return undefined;
+  return {
+    ...state,
+    limits: placed.limits,
+    scheduledAt: new Date(state.scheduledAt.getTime() + placed.delayMs),
+  };
 }
 
 export function afterReplacement(job: JobState, successorId: string, now: Date): JobState {

@@ -5,7 +5,13 @@
  */
 import { dueAfterMerge } from '../../jobs/debounce.js';
 import type { ControlAction, ControlledJob } from '../../store/jobs/job-control.js';
-import { allOrNothing, type Inserted, type NewJob, repeatKeyOf } from '../../store/jobs/new-job.js';
+import {
+  allOrNothing,
+  inDeclaredQueues,
+  type Inserted,
+  type NewJob,
+  repeatKeyOf,
+} from '../../store/jobs/new-job.js';
 import { afterAction } from '../../store/rules/actions.js';
 import { afterReplacement, checkKeys, refuseDisabled } from '../../store/rules/keys.js';
 import { planKeys } from '../../store/rules/spooled-keys.js';
@@ -20,11 +26,12 @@ import { markSupersededBatches } from './steps/workflows.js';
 /** @param isDryRun - Only returns the results, and stores nothing. */
 export function insertJobs(
   data: MemoryData,
-  given: readonly NewJob[],
+  newJobs: readonly NewJob[],
   now: Date,
   isDryRun = false,
 ): readonly Inserted[] {
   const { jobs, cluster } = data;
+  const given = inDeclaredQueues(newJobs, data.limits.queueRules);
   if (given.some(({ parent }) => parent && !jobs.held(parent)) || !data.batches.accepts(given))
     return given.map(() => ({ outcome: 'fenced' }));
   const ownerOf = (key: string): string | undefined => {

@@ -151,7 +151,8 @@ export class JobTable {
     if (wasLive && !job.isLive) this.#removeFromLive(job);
     if (state.status === 'succeeded')
       for (const other of this.#debounced(debounceKeyIn(before.limits)))
-        other.isSuperseded ||= other.state.executions > 0 && compareCreation(other, job) < 0;
+        other.isSuperseded ||=
+          (other.state.executions > 0 || other.state.status === 'paused') && compareCreation(other, job) < 0;
     if (!wasLive && job.isLive) this.#addToLive(job);
     if (execution) job.executions.push(undoCause ? { ...execution, beganUndo: true } : execution);
     for (const watcher of this.#watchers) watcher(job, before, change);
@@ -194,7 +195,7 @@ export class JobTable {
    */
   #enqueue(job: MemoryJob): void {
     const { bucketId, lane, limits } = job.state;
-    const debounceKey = debounceKeyIn(limits);
+    const debounceKey = debounceKeyIn(limits, job.isLive ? job.job : undefined);
     if (debounceKey) setNested(this.#byDebounceKey, debounceKey, job.id, job);
     if (bucketId !== undefined) setNested(this.#byBucket, bucketId, job.id, job);
     else if (job.isLive) {
@@ -207,7 +208,7 @@ export class JobTable {
 
   #dequeue(job: MemoryJob): void {
     const { bucketId, lane, limits } = job.state;
-    const debounceKey = debounceKeyIn(limits);
+    const debounceKey = debounceKeyIn(limits, job.isLive ? job.job : undefined);
     if (debounceKey) deleteNested(this.#byDebounceKey, debounceKey, job.id);
     if (bucketId !== undefined) deleteNested(this.#byBucket, bucketId, job.id);
     else if (job.isLive) {

@@ -38,7 +38,7 @@ export class MemoryJob {
   executions: StoredExecution[] = [];
   log: LogTail<StoredLogLine> | undefined;
   steps: JobSteps | undefined;
-  /** True once a later job of the same `debounce` key has succeeded, after this job had run. */
+  /** True once a later job of the same `debounce` key has succeeded, after this job had run or while it was paused. */
   isSuperseded = false;
   /**
    * The value of `performance.now()` when the job was enqueued. The job can receive signals that were sent after this

@@ -35,8 +35,11 @@ export interface JobDocument extends JobState, JobInput, DerivedFields, StepFiel
   readonly closedCount?: number | undefined;
   /** When the oldest execution in `closed` ended that retention may delete. */
   readonly closedSince?: Date | undefined;
-  /** When the first execution of a debounced job ended. */
-  readonly firstRunAt?: Date | undefined;
+  /**
+   * A later job of the same `debounce` key supersedes this job if it succeeds from this time on. That is the end of the
+   * first execution, or the creation of a job that was paused before.
+   */
+  readonly supersedableFrom?: Date | undefined;
   /** Set if a later job of the same `debounce` key has succeeded, and was then deleted. */
   readonly isSuperseded?: true | undefined;
   /** The error group of a failed job. */

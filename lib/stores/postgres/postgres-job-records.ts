@@ -4,6 +4,7 @@
  */
 import { TravelRefusedError } from '../../errors/store-errors.js';
 import type { JobRecords } from '../../store/jobs/job-records.js';
+import { hasStatedKey } from '../../store/jobs/new-job.js';
 import type { StoreTransaction } from '../../store/transactions/sql-transaction.js';
 import { addTags } from './control/add-tags.js';
 import { discardStep } from './control/discard.js';
@@ -17,6 +18,7 @@ import type { Retention } from './history/retention.js';
 import { requireStorable } from './insert/insert-jobs.js';
 import { JobInserter } from './insert/job-inserter.js';
 import { restoredIds, restoreJobs } from './insert/restore.js';
+import { withQueues } from './limits/change-limits.js';
 import { endedJobs, executionsOf, getJob, watchedJobs } from './query/by-id.js';
 import { countJobs, findPage } from './query/find-jobs.js';
 import type { PostgresSession } from './session.js';
@@ -31,15 +33,16 @@ export function postgresJobRecords(session: PostgresSession, retention: Retentio
   return {
     features: { errorGroups: true, limits: true, steps: true },
 
-    async insert(jobs, transaction) {
-      await requireStorable(session, jobs, transaction);
+    async insert(given, transaction) {
+      await requireStorable(session, given, transaction);
+      const jobs = given.some(hasStatedKey) ? await withQueues(session, given, transaction) : given;
       const answers = await session.withPartitions(() => inserter.insert(jobs, transaction), transaction);
       session.recentWrites.inserted(jobs, answers, !transaction);
       return answers;
     },
     async restore(jobs) {
       await requireStorable(session, jobs);
-      const answers = await restoreJobs(session, inserter, jobs);
+      const answers = await restoreJobs(session, inserter, await withQueues(session, jobs));
       session.recentWrites.inserted(jobs, answers, true);
       return answers;
     },

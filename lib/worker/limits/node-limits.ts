@@ -12,7 +12,14 @@ import type { JobDefinition } from '../../jobs/job-definition.js';
 import { FEATURE_LIMIT } from '../../jobs/job-rules.js';
 import { rankOf } from '../../jobs/priority.js';
 import { recurrenceOf } from '../../jobs/recurrence.js';
-import { coversLimits, type JobPermits, type Permit, permitsOfStored } from '../../jobs/permits.js';
+import {
+  type JobPermits,
+  lacksPermits,
+  type Permit,
+  permitsOfStored,
+  statedKeyOf,
+  wrongKeyWarning,
+} from '../../jobs/permits.js';
 import { payloadVersion } from '../../jobs/steps.js';
 import type { WorkerSettings } from '../../settings/worker-settings.js';
 import { Throttle } from '../../support/logging/throttle.js';
@@ -89,6 +96,7 @@ export class NodeLimits {
   readonly #freed = new Map<string, number>();
   readonly #offer: Alarm;
   readonly #warnedNames = new Throttle();
+  readonly #warnedOfWrongKey = new Throttle();
   /** Undefined if this node sets the module option `context`. */
   readonly #missingContext: MissingContext | undefined;
   readonly #reservationNews: Throttle;
@@ -245,7 +253,7 @@ export class NodeLimits {
   lacksPermits(job: ClaimedJob): boolean {
     const definition = this.#limited.get(job.name);
     // The permits of a job that cannot be decrypted are unknown. Its handler is not called, so it needs none.
-    return definition !== undefined && !job.unreadable && !coversLimits(definition, job.turns);
+    return definition !== undefined && !job.unreadable && lacksPermits(definition, job);
   }
 
   /**
@@ -257,7 +265,11 @@ export class NodeLimits {
     if (!definition) return undefined;
     const version = payloadVersion(job.version, definition.version);
     const permits = await permitsOfStored(definition, { ...job, version });
-    if (permits?.delayMs !== undefined) this.#warnOfUnmergedJob(job);
+    const warning = wrongKeyWarning(job, permits);
+    if (warning && this.#warnedOfWrongKey.allows(job.name))
+      this.parts.logger.warn(`${warning} This warning is logged only once for each job name.`);
+    if (permits?.delayMs !== undefined && statedKeyOf(job.id, job.turns) === undefined)
+      this.#warnOfUnmergedJob(job);
     return reserveFor(reservedFor(job.turns), permits);
   }
 
@@ -316,7 +328,8 @@ export class NodeLimits {
     this.parts.logger.warn(
       `A job named ${showValue(name)} was enqueued without its option debounce, for example from SQL or with ` +
         'enqueueNamed. Such jobs are not merged, so each one runs, and an older payload can run last. Unless you have ' +
-        "just added debounce, enqueue these jobs with the handler's definition. This warning is logged only once.",
+        "just added debounce, enqueue these jobs with the handler's definition, or pass the option orderKey. " +
+        'This warning is logged only once.',
     );
   }
 

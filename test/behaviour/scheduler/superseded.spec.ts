@@ -157,6 +157,21 @@ describe('a redrive of failed debounced jobs', () => {
     expect(await scheduler.redrive(FAILED)).toMatchObject({ matched: 1, changed: 0, superseded: 1 });
   });
 
+  it('leaves out a job that was paused before its first run, while the later job succeeded', async () => {
+    const { app, scheduler, broken, enqueue, untilEnded } = await boot();
+    const producer = await apps.boot({}, { worker: false });
+    await app.get(RatchetBuckets).pauseLane('default');
+    const old = await producer.scheduler.enqueueNamed('index', { key: 'a', no: 1 }, { orderKey: 'a' });
+    await scheduler.pause(old.id);
+    await enqueue('a', 2);
+    await app.get(RatchetBuckets).resumeLane('default');
+    await untilEnded();
+    broken.add('a1');
+    await scheduler.resume(old.id);
+    await untilEnded();
+    expect(await scheduler.redrive(FAILED)).toMatchObject({ matched: 1, changed: 0, superseded: 1 });
+  });
+
   it('treats jobs that were enqueued without their definition like the others', async () => {
     const { scheduler, run, runFailing, broken, untilEnded } = await boot();
     await runFailing('a', 1);

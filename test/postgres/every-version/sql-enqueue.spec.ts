@@ -1,6 +1,6 @@
 import { describe, expect, it } from '@jest/globals';
 import fc from 'fast-check';
-import { defineJob, type JobContext } from 'nestjs-ratchet';
+import { defineJob, defineLimit, type JobContext, RatchetBuckets } from 'nestjs-ratchet';
 import type pg from 'pg';
 import { z } from 'zod';
 import { decode } from '../../../lib/cluster/coordinators/coordinator-message.js';
@@ -86,7 +86,10 @@ const NOT_DURATIONS = [
 ];
 
 /** The valid and the invalid values of each option. A new option does not compile until it is here. */
-const VALUES: Record<keyof EnqueueItemOptions | 'version', [valid: unknown[], invalid: unknown[]]> = {
+const VALUES: Record<
+  keyof EnqueueItemOptions | 'orderKey' | 'version',
+  [valid: unknown[], invalid: unknown[]]
+> = {
   delay: [[0, '0', ...DURATIONS], NOT_DURATIONS],
   timeout: [DURATIONS, [0, 0.4, '0', '0s', ...NOT_DURATIONS]],
   expiresIn: [
@@ -152,6 +155,10 @@ const VALUES: Record<keyof EnqueueItemOptions | 'version', [valid: unknown[], in
   ],
   limitKey: [
     [42, -0.5, 1e20, 1e-6, 0, ...longest(JOB_LIMITS.keyLength)],
+    ['', 'x'.repeat(JOB_LIMITS.keyLength + 1), true, {}],
+  ],
+  orderKey: [
+    [42, 1e20, 'a\tb', ...longest(JOB_LIMITS.keyLength)],
     ['', 'x'.repeat(JOB_LIMITS.keyLength + 1), true, {}],
   ],
   businessKey: [longest(JOB_LIMITS.keyLength), tooLong(JOB_LIMITS.keyLength)],
@@ -555,6 +562,50 @@ describe('the SQL function enqueue', () => {
     ]);
   });
 
+  describe.each([
+    ['a debounced', { debounce: { key: () => 7, period: 100, maxWait: 100 } }],
+    ['an ordered', { concurrency: { limit: 1, key: () => 7, onFailure: 'hold' } }],
+    ['a shared ordered', { limits: [defineLimit('account', { concurrency: { limit: 1, key: () => 7 } })] }],
+  ] as const)('with the orderKey of %s key', (_, policy) => {
+    const Book = defineJob<number>('book', policy);
+    const enqueue = (n: number, options: object = { orderKey: 7 }) =>
+      apps.database.query(`select ratchet.enqueue('book', to_jsonb($1::int), $2)`, [n, options]);
+
+    it.each(['are busy', 'have never run'])(
+      'keeps the order of the calls while the workers %s',
+      async (state) => {
+        const ran: number[] = [];
+        const bootWorker = () => apps.boot({ book: [Book, (n: number) => void ran.push(n)] });
+        const { app, scheduler } = await apps.boot({}, { worker: false });
+        await app.get(RatchetBuckets).pauseLane('default');
+        if (state === 'are busy') await bootWorker();
+        await enqueue(1);
+        await scheduler.enqueue(Book, 2);
+        await enqueue(3, { orderKey: '7', expiresIn: '1h', priority: 'low' });
+        await scheduler.enqueue(Book, 4, { priority: 'high' });
+        if (state === 'have never run') await bootWorker();
+        await app.get(RatchetBuckets).resumeLane('default');
+        await until(
+          async () => (await scheduler.count({ status: 'succeeded' })) === (await scheduler.count()),
+        );
+        expect(ran).toEqual([1, 2, 3, 4]);
+        expect(apps.lines(/orderKey/)).toEqual([]);
+      },
+    );
+
+    it('wakes a worker that does not poll, which warns of a wrong key', async () => {
+      const ran: number[] = [];
+      await apps.boot({ book: [Book, (n: number) => void ran.push(n)] }, { poll: pollOption('1h') });
+      await enqueue(1);
+      await until(() => ran.length === 1);
+      await enqueue(2, { orderKey: 8 });
+      await until(() => ran.length === 2);
+      expect(apps.lines(/orderKey/)).toEqual([
+        expect.stringContaining('"8", but its definition computes the key "7"'),
+      ]);
+    });
+  });
+
   it('runs the examples in the manual, and needs only the grants that the manual lists', async () => {
     const client = await apps.database.connect();
     // Roles belong to the server, not to the test's database.
@@ -579,6 +630,7 @@ describe('the SQL function enqueue', () => {
         `revoke select on ratchet.job from ${role}; revoke all on ratchet.idempotency_key, ratchet.feature, ratchet.line_change from ${role}`,
       );
       await enqueue({});
+      await enqueue({ orderKey: 'a' });
     } finally {
       await client.query(`reset role; drop owned by ${role}; drop role ${role}`);
     }

@@ -130,7 +130,10 @@ export const KEY_RULES: Rules = {
           yield problem('The job started before its period was over.', job);
         if (!facts.isVirtual) continue;
         const next = calls[index + 1];
-        if (next?.outcome === 'yes' && next.fromMs > call.toMs && next.toMs < earliestMs)
+        const hasNamedCall = calls.some(
+          ({ action, fromMs }) => action.isNamed && fromMs <= (next?.toMs ?? 0) && fromMs >= firstMs,
+        );
+        if (!hasNamedCall && next?.outcome === 'yes' && next.fromMs > call.toMs && next.toMs < earliestMs)
           yield problem(`The call ${next.action.job.label} was not merged.`, job);
         const latestMs = (job.createdMs ?? Infinity) + maxWaitMs + facts.toleranceMs;
         if (
@@ -170,6 +173,8 @@ function* findStalePayloads(facts: Facts): Iterable<Problem> {
       const [olderRun, olderJob] = runsOf(older).at(-1) ?? [];
       // The manual says that a job can run with an old payload when it is resumed or redriven.
       if (!newerRun || !olderRun || facts.requestsOn(olderJob!, 'pause', 'redrive').length > 0) continue;
+      // No call is merged into a job with a stated key, so an operator can postpone that job behind the next one.
+      if (older.action.isNamed && facts.requestsOn(olderJob!, 'reschedule').length > 0) continue;
       if (olderRun.fromMs > newerRun.fromMs)
         yield problem(`${olderRun.label} ran after ${newerRun.label}.`, olderJob!, newerJob!);
     }

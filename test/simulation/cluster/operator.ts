@@ -111,8 +111,19 @@ export class Operator {
       more?: { transaction: AnyTransaction },
     ) => {
       const definition = definitions.get(action.definition)!;
+      const scheduler = app.get(JobScheduler);
+      const { name, lane, limits } = definition;
+      const isQueued = (limits?.[0]?.concurrency?.order ?? 'none') !== 'none';
       const { id, created } = await asTenant(job.tenant!, () =>
-        app.get(JobScheduler).enqueue(definition, payloadOf(job), { ...options, ...more }),
+        action.isNamed && isQueued
+          ? scheduler.enqueueNamed(name, payloadOf(job), {
+              lane,
+              priority: definition.priority,
+              orderKey: job.key,
+              ...options,
+              ...more,
+            })
+          : scheduler.enqueue(definition, payloadOf(job), { ...options, ...more }),
       );
       request.jobId = id;
       return created;

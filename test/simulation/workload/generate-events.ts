@@ -56,7 +56,7 @@ function generateEnqueues(choose: Choices, app: App): Enqueue[] {
       kind: 'enqueue',
       definition: definition.name,
       job: generateJob(choose, definition, `j${index + 1}`, workMs),
-      ...(choose.chance(0.3) && { node: choose.one(app.nodes).id }),
+      ...(choose.chance(0.3) ? { node: choose.one(app.nodes).id } : index % 4 === 3 && { isNamed: true }),
       ...(choose.uses('priorities', 0.7) && {
         priority: choose.one(['lowest', 'low', 'high', 'critical'] as const),
       }),

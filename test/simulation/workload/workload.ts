@@ -138,6 +138,8 @@ export interface EnqueueEvent {
   readonly priority?: JobPriority;
   readonly delayMs?: number;
   readonly idempotencyKey?: string;
+  /** The process without a worker calls `enqueueNamed`, and states the `orderKey` of a debounced or ordered job. */
+  readonly isNamed?: boolean;
   /** The caller waits for the job's result. */
   readonly isAwaited?: boolean;
   readonly businessKey?: { readonly key: string; readonly onConflict: 'reject' | 'return' | 'replace' };

@@ -231,6 +231,10 @@ export const SECTIONS: Sections = {
           'The number of executions of the first job. Null unless that job has been at a wait or is being undone.',
       },
     },
+    queue_rule: {
+      about:
+        'Says for each debounced or ordered job name where its jobs wait, as a node last declared it. A job with an orderKey joins that queue at once.',
+    },
     line_change: {
       about:
         'The key queues whose first job may have changed. Enqueues and triggers insert here instead of updating the table line, so an open transaction blocks nothing. Admissions consume the rows.',
@@ -387,6 +391,8 @@ export const FUNCTIONS: Readonly<Record<string, string>> = {
     "Sets has_key_numbers at the commit, so that an open transaction of the app does not lock the limit's row. It runs as its owner, because the app may have switched its role by then.",
   note_line_change:
     "Records in line_change that a job's key queue may have another first job. A trigger does this, because many statements release, pause, move and delete jobs.",
+  place_jobs:
+    'Moves jobs with an orderKey into the key queues that queue_rule names. Such a job has its id as its first rate key until its first claim. The function runs with the rights of its owner, so that a role that may only enqueue needs no further grants.',
   rate_room:
     'Returns how many starts the holds on a permit, and a rate of "most" starts in "span_ms", allow at "clock". Null means any number. If no start is allowed, free_at says when the next start is.',
   require_generation:

@@ -4,7 +4,7 @@
  * statistics read this table.
  */
 import { DEBOUNCE_SUFFIX } from '../../../jobs/job-rules.js';
-import { holdKeyOf, type Permit } from '../../../jobs/permits.js';
+import { holdKeyOf, type Permit, type QueueRule } from '../../../jobs/permits.js';
 import type { ClaimRef } from '../../../store/queue/exchange.js';
 import type { WaitingForLimit } from '../../../store/jobs/job-control.js';
 import type { DeclaredLimit, LimitNumbers, LimitUse } from '../../../store/limits/limit-store.js';
@@ -43,6 +43,8 @@ export interface KeptPermits extends ClaimRef {
 export class LimitTable {
   readonly byName = new Map<string, MemoryLimit>();
   readonly queues: KeyQueues;
+  /** The declared queues, by job name. */
+  readonly queueRules = new Map<string, QueueRule>();
   /**
    * `holdsMs` has the end time of each hold, and `starts` has the recent starts for each rate. Both are keyed by
    * `limitKeyId`. A hold on the empty key applies to all keys of the limit.

@@ -22,6 +22,8 @@ import {
 } from '../../../store/limits/limit-store.js';
 import { isFull } from '../../../store/rules/admission.js';
 import { breakerState } from '../../../store/rules/breaker.js';
+import type { QueueRule } from '../../../jobs/permits.js';
+import { afterDeclaration } from '../../../store/rules/keys.js';
 import { rankLimitKeys } from '../../../store/rules/limit-keys.js';
 import { ageMs } from '../cluster-table.js';
 import { deepCopy } from '../copy.js';
@@ -69,7 +71,8 @@ export class MemoryLimits extends LimitStore implements Required<Omit<LimitStore
         ({ registration }) => registration.handlers,
       );
       let hasChanged = false;
-      for (const declared of deepCopy(limits)) {
+      for (const { queues: rules = [], ...declared } of deepCopy(limits)) {
+        for (const { job, ...rule } of rules) this.#declareQueue(job, rule);
         if (isInternalLimit(declared.name)) continue;
         const known = byName.get(declared.name);
         const others = known?.jobNames.filter((name) => served.includes(name)) ?? [];
@@ -288,5 +291,16 @@ export class MemoryLimits extends LimitStore implements Required<Omit<LimitStore
       if (state.status === 'pending' && state.scheduledAt <= now) add(state.limits?.turns, 'waiting');
     }
     return counts;
+  }
+
+  /** Stores a new rule, and applies it to the jobs that were enqueued with a stated key before. */
+  #declareQueue(name: string, rule: QueueRule): void {
+    const { jobs } = this.session.data;
+    if (isDeepStrictEqual(this.#table.queueRules.get(name), rule)) return;
+    this.#table.queueRules.set(name, rule);
+    for (const job of [...jobs.live].filter(({ job }) => job.name === name)) {
+      const state = afterDeclaration(job.job, job.state, rule);
+      if (state) jobs.apply(job, { state });
+    }
   }
 }

@@ -95,7 +95,7 @@ export function newJobDocument(job: NewJob, now: Date, createdAt = now): JobDocu
     ...state,
     ...derivedFields({ businessKey, scheduleId }, state),
     ...(job.limits && limitFields({ ...state, name, version, priority, createdAt }, state, newRevision())),
-    ...(job.limits && debounceFields({ createdAt, scheduleId }, state)),
+    ...(job.limits && debounceFields({ _id: id, name, createdAt, scheduleId }, state)),
     ...plainAttributesOf(job),
     backoff: job.backoff,
     timeoutMs: job.timeoutMs,
@@ -170,7 +170,9 @@ export function updateOf(
   after['errorGroup'] = state.status === 'failed' ? errorGroupOf(job.name, state.error) : undefined;
   if (job.limits ?? state.limits)
     Object.assign(after, limitFields(job, state, newRevision()), debounceFields(job, state));
-  if (job.debounceKey !== undefined) after['firstRunAt'] = job.firstRunAt ?? execution?.endedAt;
+  if (job.debounceKey !== undefined)
+    after['supersedableFrom'] =
+      job.supersedableFrom ?? (state.status === 'paused' ? job.createdAt : execution?.endedAt);
 
   // An admission clears `changedQueue` without a new revision, so the job may have lost the flag since it was read.
   const changed = Object.entries(after).filter(
@@ -204,15 +206,14 @@ function derivedFields(job: Pick<JobDocument, 'businessKey' | 'scheduleId'>, sta
 
 /** Returns the fields by which the other jobs of a `debounce` key find this job. They stay when the job ends. */
 function debounceFields(
-  {
-    createdAt,
-    scheduleId,
-    debounceNo = createdAt.getTime(),
-  }: Pick<JobDocument, 'createdAt' | 'scheduleId' | 'debounceNo'>,
-  { limits }: JobState,
+  job: Pick<JobDocument, '_id' | 'name' | 'createdAt' | 'scheduleId' | 'debounceNo'>,
+  state: JobState,
 ): Pick<JobDocument, 'debounceKey' | 'debounceNo'> {
-  const key = debounceKeyIn(limits);
-  return key ? { debounceKey: scheduleId === undefined ? key : SCHEDULED_KEY_PREFIX + key, debounceNo } : {};
+  if (!state.limits) return {};
+  const key = debounceKeyIn(state.limits, isLive(state) ? { id: job._id, name: job.name } : undefined);
+  if (key === undefined) return { debounceKey: undefined, debounceNo: undefined };
+  const debounceKey = job.scheduleId === undefined ? key : SCHEDULED_KEY_PREFIX + key;
+  return { debounceKey, debounceNo: job.debounceNo ?? job.createdAt.getTime() };
 }
 
 function queueOf(state: JobState): QueueKind | undefined {

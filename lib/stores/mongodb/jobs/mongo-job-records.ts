@@ -21,7 +21,7 @@ import type {
 } from '../../../store/jobs/job-control.js';
 import type { LogLimits, StoredLogLine } from '../../../store/jobs/job-logs.js';
 import type { AddedTags, JobRecords } from '../../../store/jobs/job-records.js';
-import type { Inserted, NewJob } from '../../../store/jobs/new-job.js';
+import { hasStatedKey, type Inserted, type NewJob } from '../../../store/jobs/new-job.js';
 import type { SpooledJob } from '../../../store/jobs/spooled-job.js';
 import type { RetentionRequest, RetentionResult } from '../../../store/upkeep/upkeep.js';
 import type { WatchedAnswer, WatchMarks } from '../../../store/jobs/watched-jobs.js';
@@ -30,6 +30,7 @@ import { appendLogs, deleteLogs, readLogs } from '../history/job-logs.js';
 import { Retention } from '../history/retention.js';
 import { insertJobs } from '../insert/insert-jobs.js';
 import { restoredIds, restoreJobs } from '../insert/restore-jobs.js';
+import { withQueues } from '../limits/queue-rules.js';
 import { progressOfBatches } from '../steps/batches.js';
 import { countWorkflows } from '../steps/workflows.js';
 import { addTags } from './add-tags.js';
@@ -47,11 +48,19 @@ export class MongoJobRecords implements Required<Omit<JobRecords<MongoTransactio
   constructor(private readonly database: Database) {}
 
   insert(jobs: readonly NewJob[], transaction?: MongoTransaction): Promise<readonly Inserted[]> {
-    return this.database.request('app', () => insertJobs(this.database, jobs, transaction?.session));
+    const { database } = this;
+    return database.request('app', async () =>
+      insertJobs(
+        database,
+        jobs.some(hasStatedKey) ? await withQueues(database, jobs) : jobs,
+        transaction?.session,
+      ),
+    );
   }
 
   restore(jobs: readonly SpooledJob[]): Promise<readonly Inserted[]> {
-    return this.database.request('app', () => restoreJobs(this.database, jobs));
+    const { database } = this;
+    return database.request('app', async () => restoreJobs(database, await withQueues(database, jobs)));
   }
 
   restoredIds(ids: readonly string[]): Promise<ReadonlyMap<string, string>> {

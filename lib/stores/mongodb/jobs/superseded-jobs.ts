@@ -10,14 +10,17 @@ import { allOf, type JobFilter } from './job-filter.js';
 import { SCAN_TIMEOUT } from './scan-jobs.js';
 
 const DEBOUNCED: JobFilter = { debounceKey: { $exists: true } };
-const projection = { debounceKey: 1, createdAt: 1, endedAt: 1, firstRunAt: 1, isSuperseded: 1 };
+const projection = { debounceKey: 1, createdAt: 1, endedAt: 1, supersedableFrom: 1, isSuperseded: 1 };
 
 /** Returns the ids of the superseded jobs among the failed jobs that match the filter. */
 export async function supersededIds(database: Database, filter: JobFilter): Promise<Set<string>> {
   const ids = new Set<string>();
   for await (const job of database.jobs.find(allOf(filter, DEBOUNCED), { projection, ...SCAN_TIMEOUT })) {
     // A job that succeeded before this one first ran was committed earlier, even if its call came later.
-    const hasSucceeded = { status: 'succeeded', endedAt: { $gte: job.firstRunAt ?? job.endedAt } } as const;
+    const hasSucceeded = {
+      status: 'succeeded',
+      endedAt: { $gte: job.supersedableFrom ?? job.endedAt },
+    } as const;
     const later = allOf(
       othersOfKey(job, '$gt'),
       { debounceNo: { $gte: job.createdAt.getTime() } },
@@ -44,7 +47,7 @@ export async function markSuperseded(
     const filter = allOf(
       othersOfKey(job, '$lt'),
       { status: { $nin: ['succeeded', 'canceled'] }, isSuperseded: { $exists: false } },
-      { $or: [{ firstRunAt: { $lte: job.endedAt } }, { endedAt: { $lte: job.endedAt } }] },
+      { $or: [{ supersedableFrom: { $lte: job.endedAt } }, { endedAt: { $lte: job.endedAt } }] },
     );
     return { updateMany: { filter, update: { $set: { isSuperseded: true as const } }, hint: 'debounceKey' } };
   });

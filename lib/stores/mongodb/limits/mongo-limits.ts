@@ -30,6 +30,7 @@ import type { ClaimWriter } from '../queue/claims.js';
 import { Admitter } from './admission.js';
 import { limitKeyId } from './job-fields.js';
 import { LimitStates } from './limit-states.js';
+import { declareQueues } from './queue-rules.js';
 import { FIRST_HINTS, readFirstJobs } from './key-queues.js';
 import {
   changeKeys,
@@ -76,10 +77,11 @@ export class MongoLimits extends LimitStore implements Required<LimitStore> {
   override declare(limits: readonly DeclaredLimit[]): Promise<void> {
     const { database } = this;
     return database.request('service', async () => {
+      await declareQueues(database, limits);
       const served = await database.nodes.distinct('handlers');
       const operations = limits
         .filter(({ name }) => !isInternalLimit(name))
-        .map((limit) => {
+        .map(({ queues: _, ...limit }) => {
           const declared = { $literal: { ...limit, jobs: [] } };
           const others = { $setIntersection: [{ $ifNull: ['$jobNames', []] }, { $literal: served }] };
           const names = { $setUnion: [others, { $literal: limit.jobs.map(({ name }) => name) }] };

@@ -5,6 +5,10 @@
  * If a change may let a job start sooner, it must also insert a row into `line_change` with a null `line`. That row
  * makes the next claim check again all jobs that were postponed because a limit had no free permit.
  */
+import type { QueueRule } from '../../../jobs/permits.js';
+import { hasStatedKey, inDeclaredQueues, type NewJob } from '../../../store/jobs/new-job.js';
+import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
+import { STATUS } from '../job-codes.js';
 import { isoText, jsonText } from '../../../jobs/json-writer.js';
 import { isInternalLimit } from '../../../jobs/limits.js';
 import type { ClaimRef } from '../../../store/queue/exchange.js';
@@ -87,7 +91,9 @@ on conflict (name) do update
 });
 
 /** The JSON in the column `limit_rule.declared`. */
-export type StoredDeclaration = Omit<DeclaredLimit, 'name' | 'jobs'> & { readonly jobs: readonly string[] };
+export type StoredDeclaration = Omit<DeclaredLimit, 'name' | 'jobs' | 'queues'> & {
+  readonly jobs: readonly string[];
+};
 
 export async function declareLimits(
   session: PostgresSession,
@@ -95,7 +101,7 @@ export async function declareLimits(
 ): Promise<void> {
   const stored = limits
     .filter(({ name }) => !isInternalLimit(name))
-    .map(({ jobs, ...limit }) => ({
+    .map(({ jobs, queues: _, ...limit }) => ({
       ...limit,
       jobs: jobs.map(({ name }) => name).sort(),
     }));
@@ -107,6 +113,41 @@ export async function declareLimits(
     if (!isLockTimeout(error)) throw error;
     return upsert(true);
   });
+  const rules = limits.flatMap(({ queues = [] }) => queues);
+  if (rules.length > 0) await session.app(upsertQueueRules, [jsonText(rules)]);
+}
+
+/** Stores the queue rules in `$1`, and applies the new ones to the jobs that were enqueued with a stated key before. */
+const upsertQueueRules: MakeStatement = (schema) => ({
+  text: `
+with changed as (
+  insert into ${schema}.queue_rule as q (job_name, rule)
+  select r ->> 'job', r - 'job' from jsonb_array_elements($1::jsonb) r order by 1
+      on conflict (job_name) do update set rule = excluded.rule where q.rule <> excluded.rule
+  returning job_name
+)
+select ${schema}.place_jobs(array(
+         select j.id from ${schema}.job j
+          where j.status in (${STATUS.waiting}, ${STATUS.paused}) and j.name = any (c.names) and right(j.rate_turns[1], 36) = j.id::text))::text
+  from (select array_agg(job_name) as names from changed) c where c.names is not null`,
+});
+
+const selectQueueRules: MakeStatement = (schema) => ({
+  text: `select job_name, rule::text as rule from ${schema}.queue_rule where job_name = any ($1::text[])`,
+});
+
+/** Returns the jobs of an insert, with each stated key in the queue that its handler has declared. */
+export async function withQueues<Job extends NewJob>(
+  session: PostgresSession,
+  jobs: readonly Job[],
+  transaction?: StoreTransaction,
+): Promise<Job[]> {
+  const names = new Set(jobs.filter(hasStatedKey).map(({ name }) => name));
+  const rows = names.size > 0 ? await session.app(selectQueueRules, [[...names]], transaction) : [];
+  const rules = rows.map(
+    (row) => [row['job_name'] as string, JSON.parse(row['rule'] as string) as QueueRule] as const,
+  );
+  return inDeclaredQueues(jobs, new Map(rules));
 }
 
 /**

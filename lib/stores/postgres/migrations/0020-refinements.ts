@@ -2,6 +2,7 @@
 import { ADMIT } from './0020-admit.js';
 import { KEY_NUMBERS } from './0020-key-numbers.js';
 import { MERGE } from './0020-merge.js';
+import { ORDER_KEY } from './0020-order-key.js';
 import { PARTITIONS } from './0020-partitions.js';
 import { SUPERSEDED } from './0020-superseded.js';
 import type { Migration } from './migration.js';
@@ -15,5 +16,5 @@ export const refinements: Migration = {
   version: 20,
   name: 'refinements',
   oldestNode: 3,
-  sql: [SUPERSEDED, ADMIT, KEY_NUMBERS, MERGE, PARTITIONS, LANDMARK].join(''),
+  sql: [SUPERSEDED, ADMIT, KEY_NUMBERS, MERGE, ORDER_KEY, PARTITIONS, LANDMARK].join(''),
 };

@@ -44,9 +44,9 @@ begin
   end if;
   -- A success may leave no history, but a cancel always does.
   if exists (select from job_history h where h.id = old.id and h.outcome = 'canceled') then return null; end if;
-  -- A paused job that has already run can still fail with its old payload.
+  -- A paused job has let this job go first, and can still fail with its old payload.
   insert into debounce_failure (job_id, line, created_at)
-  select j.id, j.line, j.created_at from job j where j.line = old.line and j.status = 2 and j.executions > 0
+  select j.id, j.line, j.created_at from job j where j.line = old.line and j.status = 2
       on conflict do nothing;
   -- A locked row is being deleted, and an outcome must not wait for that.
   update debounce_failure f set is_superseded = true where f.job_id = any (array(

@@ -121,6 +121,7 @@ const FUNCTIONS = [
   'drop_occurrence_after_end()',
   'complete_occurrence_job()',
   'note_debounced_end()',
+  'place_jobs(uuid[])',
   'has_migration_20()',
 ];
 
