@@ -606,6 +606,15 @@ describe('the SQL function enqueue', () => {
     });
   });
 
+  it('lets every role use orderKey although the default privileges are restricted', async () => {
+    await apps.database.query('alter default privileges revoke execute on functions from public');
+    await apps.database.query(migrationSql('strict'));
+    const client = await apps.database.connect();
+    expect(
+      await selectValue(client, `has_function_privilege('public', 'strict.place_jobs(uuid[])', 'execute')`),
+    ).toBe(true);
+  });
+
   it('runs the examples in the manual, and needs only the grants that the manual lists', async () => {
     const client = await apps.database.connect();
     // Roles belong to the server, not to the test's database.
