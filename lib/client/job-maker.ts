@@ -81,6 +81,9 @@ const ENQUEUE_RULES = {
   runAt: JOB_RULES.runAt,
 } satisfies RulesFor<EnqueueItemOptions>;
 
+/** The options that `enqueueNamed` takes besides those of `ENQUEUE_RULES`. */
+export const NAMED_OPTIONS = ['transaction', 'durability', 'version', 'orderKey'];
+
 /** The number of jobs that `makeMany` validates before yielding to the event loop. */
 const JOBS_PER_TICK = 1_000;
 

@@ -68,6 +68,7 @@ import { bufferedHandles, handleOf, handlesOf, handleTo, spooledHandle } from '.
 import {
   isBuffered,
   type JobMaker,
+  NAMED_OPTIONS,
   optionOf,
   requireKeyless,
   submitOneTraced,
@@ -184,12 +185,7 @@ export class JobScheduler {
     options?: EnqueueNamedOptions<TransactionOption>,
   ): Promise<JobHandle<Result>> {
     const definition = this.#parts.maker.definitionByName(name, optionOf(name, options, 'version'));
-    return await this.#enqueue(definition, payload, options, [
-      'transaction',
-      'durability',
-      'version',
-      'orderKey',
-    ]);
+    return await this.#enqueue(definition, payload, options, NAMED_OPTIONS);
   }
 
   /**

@@ -33,7 +33,7 @@ describe('the option orderKey', () => {
     const { app, scheduler } = await apps.boot({}, { worker: false, ...options });
     const runs: string[] = [];
     const handle = ({ key, no }: Work): void => {
-      runs.push(key + no);
+      runs.push(`${key}${no}`);
       if (no < 0) throw new UnrecoverableError('The entry is invalid.');
     };
     const buckets = app.get(RatchetBuckets);
@@ -47,7 +47,7 @@ describe('the option orderKey', () => {
         scheduler.enqueueNamed('book', { key, no }, { orderKey }),
       typed: (key: string, no: number) => scheduler.enqueue(Book, { key, no }),
       /** Makes the calls while a worker runs but cannot claim. */
-      async whileBusy(calls: () => Promise<unknown>): Promise<void> {
+      whileBusy: async (calls: () => Promise<unknown>): Promise<void> => {
         await buckets.pauseLane('default');
         await bootWorker();
         await calls();

@@ -24,9 +24,9 @@ describe('a redrive of failed debounced jobs', () => {
     const indexed: string[] = [];
     const broken = new Set<string>();
     const handle = async ({ key, no }: Work, context: JobContext): Promise<void> => {
-      await act?.(key + no, context);
-      if (broken.has(key + no)) throw new UnrecoverableError('The index is down.');
-      indexed.push(key + no);
+      await act?.(`${key}${no}`, context);
+      if (broken.has(`${key}${no}`)) throw new UnrecoverableError('The index is down.');
+      indexed.push(`${key}${no}`);
     };
     const { app, scheduler } = await apps.boot({ index: [Index, handle] });
     const untilEnded = (): Promise<unknown> =>
@@ -38,7 +38,7 @@ describe('a redrive of failed debounced jobs', () => {
       return id;
     };
     const runFailing = async (key: string, no: number): Promise<string> => {
-      broken.add(key + no);
+      broken.add(`${key}${no}`);
       return await run(key, no).finally(() => broken.clear());
     };
     return { app, scheduler, indexed, broken, enqueue, run, runFailing, untilEnded };
@@ -94,7 +94,7 @@ describe('a redrive of failed debounced jobs', () => {
   });
 
   it('leaves out a job while a later job runs, but not after its cancel', async () => {
-    const [started, end] = [deferred<void>(), deferred<void>()];
+    const [started, end] = [deferred(), deferred()];
     const { scheduler, enqueue, runFailing } = await boot({}, (label) => {
       if (label !== 'a2') return undefined;
       started.resolve();

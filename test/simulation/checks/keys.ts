@@ -173,8 +173,12 @@ function* findStalePayloads(facts: Facts): Iterable<Problem> {
       const [olderRun, olderJob] = runsOf(older).at(-1) ?? [];
       // The manual says that a job can run with an old payload when it is resumed or redriven.
       if (!newerRun || !olderRun || facts.requestsOn(olderJob!, 'pause', 'redrive').length > 0) continue;
-      // No call is merged into a job with a stated key, so an operator can postpone that job behind the next one.
-      if (older.action.isNamed && facts.requestsOn(olderJob!, 'reschedule').length > 0) continue;
+      // A call with a stated key is never merged, so an operator can postpone one job behind the next.
+      if (
+        (older.action.isNamed ?? newer.action.isNamed) &&
+        facts.requestsOn(olderJob!, 'reschedule').length > 0
+      )
+        continue;
       if (olderRun.fromMs > newerRun.fromMs)
         yield problem(`${olderRun.label} ran after ${newerRun.label}.`, olderJob!, newerJob!);
     }

@@ -24,6 +24,7 @@ import { applyReport } from '../../../store/rules/breaker.js';
 import { StoreError } from '../../../store/faults/store-fault.js';
 import { ONE_BATCH } from '../commands.js';
 import type { Database, MongoTransaction } from '../database.js';
+import { defined } from '../../../support/collections/defined.js';
 import { changeJobs } from '../jobs/change-jobs.js';
 import { HEAD, newRevision } from '../jobs/job-document.js';
 import type { ClaimWriter } from '../queue/claims.js';
@@ -81,8 +82,8 @@ export class MongoLimits extends LimitStore implements Required<LimitStore> {
       const served = await database.nodes.distinct('handlers');
       const operations = limits
         .filter(({ name }) => !isInternalLimit(name))
-        .map(({ queues: _, ...limit }) => {
-          const declared = { $literal: { ...limit, jobs: [] } };
+        .map((limit) => {
+          const declared = { $literal: defined({ ...limit, jobs: [], queues: undefined }) };
           const others = { $setIntersection: [{ $ifNull: ['$jobNames', []] }, { $literal: served }] };
           const names = { $setUnion: [others, { $literal: limit.jobs.map(({ name }) => name) }] };
           const $set = {

@@ -101,8 +101,9 @@ export async function declareLimits(
 ): Promise<void> {
   const stored = limits
     .filter(({ name }) => !isInternalLimit(name))
-    .map(({ jobs, queues: _, ...limit }) => ({
+    .map(({ jobs, ...limit }) => ({
       ...limit,
+      queues: undefined,
       jobs: jobs.map(({ name }) => name).sort(),
     }));
   const upsert = (skipsLocked: boolean) =>
