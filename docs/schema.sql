@@ -134,9 +134,9 @@ begin
   end if;
   -- A success may leave no history, but a cancel always does.
   if exists (select from job_history h where h.id = old.id and h.outcome = 'canceled') then return null; end if;
-  -- A paused job that has already run can still fail with its old payload.
+  -- A paused job has let this job go first, and can still fail with its old payload.
   insert into debounce_failure (job_id, line, created_at)
-  select j.id, j.line, j.created_at from job j where j.line = old.line and j.status = 2 and j.executions > 0
+  select j.id, j.line, j.created_at from job j where j.line = old.line and j.status = 2
       on conflict do nothing;
   -- A locked row is being deleted, and an outcome must not wait for that.
   update debounce_failure f set is_superseded = true where f.job_id = any (array(
@@ -2676,8 +2676,16 @@ begin
         order by j.line desc, (case when j.line_order = 0 then j.scheduled_at when j.executions = 0 then greatest(j.scheduled_at, j.created_at) else j.created_at end) desc, j.id desc limit 1)
       union all
       (select j.* from job j where j.line = new_job.line and j.status = 2)
+      union all
+      -- A job with an orderKey waits in this provisional queue until a node has declared where the job belongs.
+      (select j.* from job j
+        where j.line = left(encode(sha256(convert_to(new_job.name || substr(new_job.turns[1], strpos(new_job.turns[1], E'\t')), 'UTF8')), 'hex'), 32)::uuid
+          and j.status = 3 and right(j.rate_turns[1], 36) = j.id::text
+        order by j.line desc, (case when j.line_order = 0 then j.scheduled_at when j.executions = 0 then greatest(j.scheduled_at, j.created_at) else j.created_at end) desc, j.id desc limit 1)
       order by created_at desc, id desc limit 1
-    ) j where j.executions = 0 and j.metadata ->> 'ratchet:schedule' is null;
+    ) j where j.executions = 0 and j.metadata ->> 'ratchet:schedule' is null
+      -- An orderKey that no node has checked yet may be wrong, and a merge would then overwrite the payload of another key.
+      and right(j.rate_turns[1], 36) is distinct from j.id::text;
 
     if last_id is null then
       -- The advisory lock keeps two calls from both creating the first job. The call that gets the lock looks once more,

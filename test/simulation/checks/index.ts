@@ -39,8 +39,7 @@ const RULES: Rules = {
 };
 
 /** Ratchet does not keep these rules yet. A spec fails when one of them is no longer violated, so that it leaves this list. */
-export const EXPECTED_FAILURES: readonly string[] = [
-];
+export const EXPECTED_FAILURES: readonly string[] = [];
 
 export interface Finding extends Problem {
   readonly rule: string;

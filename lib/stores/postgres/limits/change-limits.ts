@@ -7,7 +7,6 @@
  */
 import type { QueueRule } from '../../../jobs/permits.js';
 import { hasStatedKey, inDeclaredQueues, type NewJob } from '../../../store/jobs/new-job.js';
-import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 import { STATUS } from '../job-codes.js';
 import { isoText, jsonText } from '../../../jobs/json-writer.js';
 import { isInternalLimit } from '../../../jobs/limits.js';
@@ -129,7 +128,8 @@ with changed as (
 )
 select ${schema}.place_jobs(array(
          select j.id from ${schema}.job j
-          where j.status in (${STATUS.waiting}, ${STATUS.paused}) and j.name = any (c.names) and right(j.rate_turns[1], 36) = j.id::text))::text
+          where j.status in (${STATUS.waiting}, ${STATUS.paused}) and j.name = any (c.names) and right(j.rate_turns[1], 36) = j.id::text
+            for update of j skip locked))::text
   from (select array_agg(job_name) as names from changed) c where c.names is not null`,
 });
 

@@ -1,6 +1,7 @@
 /**
  * Replaces the SQL function `merge_job`, as a part of migration 20. Unlike in migration 18, a caller can wait for a
- * locked key outside the database. The SQL must not change once it is released.
+ * locked key outside the database, and no call is merged into or past a job with an unchecked `orderKey`. The SQL
+ * must not change once it is released.
  */
 export const MERGE = String.raw`
 -- Merges the given job into the last job of its key queue, if that job has never started. Returns
@@ -27,8 +28,16 @@ begin
         order by j.line desc, (case when j.line_order = 0 then j.scheduled_at when j.executions = 0 then greatest(j.scheduled_at, j.created_at) else j.created_at end) desc, j.id desc limit 1)
       union all
       (select j.* from job j where j.line = new_job.line and j.status = 2)
+      union all
+      -- A job with an orderKey waits in this provisional queue until a node has declared where the job belongs.
+      (select j.* from job j
+        where j.line = left(encode(sha256(convert_to(new_job.name || substr(new_job.turns[1], strpos(new_job.turns[1], E'\t')), 'UTF8')), 'hex'), 32)::uuid
+          and j.status = 3 and right(j.rate_turns[1], 36) = j.id::text
+        order by j.line desc, (case when j.line_order = 0 then j.scheduled_at when j.executions = 0 then greatest(j.scheduled_at, j.created_at) else j.created_at end) desc, j.id desc limit 1)
       order by created_at desc, id desc limit 1
-    ) j where j.executions = 0 and j.metadata ->> 'ratchet:schedule' is null;
+    ) j where j.executions = 0 and j.metadata ->> 'ratchet:schedule' is null
+      -- An orderKey that no node has checked yet may be wrong, and a merge would then overwrite the payload of another key.
+      and right(j.rate_turns[1], 36) is distinct from j.id::text;
 
     if last_id is null then
       -- The advisory lock keeps two calls from both creating the first job. The call that gets the lock looks once more,
