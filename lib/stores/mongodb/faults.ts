@@ -18,6 +18,7 @@ export const CODE = {
   namespaceNotFound: 26,
   namespaceExists: 48,
   timeLimit: 50,
+  writeConcernFailed: 64,
   immutableField: 66,
   writeConflict: 112,
   parallelInTransaction: 117,
@@ -46,7 +47,7 @@ const SERVER_GONE = Object.values({
     notMember: CODE.notMember,
   },
   ...{
-    writeConcernFailed: 64,
+    writeConcernFailed: CODE.writeConcernFailed,
     unsatisfiableWriteConcern: 100,
     noServerForReadPreference: 133,
     noMajorityYet: 134,

@@ -115,7 +115,9 @@ describe('the entries of spool.put', () => {
   });
 
   it('keep the order of their calls although each restore measures the clock with another error', async () => {
-    const { entries, ids } = await spoolCalls(2, false);
+    const { entries, ids } = await spoolCalls(3, false);
+    // The first call is dated much earlier, because it has waited for the database.
+    for (const list of [entries, ids]) list.shift();
     const { app, scheduler } = await apps.boot({}, { worker: false });
     await scheduler.restore(entries[0]!);
     const { jobs } = app.get<StoreConnection>(ENCRYPTED_STORE);

@@ -9,6 +9,7 @@ import { checkKeys, refuseDisabled } from '../../../store/rules/keys.js';
 import { RECEIPT_PREFIX } from '../../../store/jobs/spooled-job.js';
 import { isLockTimeout, KeyLockedError, StoreError } from '../../../store/faults/store-fault.js';
 import { CONFLICT_RETRY_MS, type Database } from '../database.js';
+import { CODE, codeOf } from '../faults.js';
 import { fenceOf } from '../jobs/job-document.js';
 import { isOrdered } from '../limits/job-fields.js';
 import { reserveBatchPositions } from '../steps/batches.js';
@@ -51,13 +52,26 @@ export async function insertJobs(
   };
   const { debounce, keyWaitedMs } = first;
   const briefMs = keyWaitedMs === 0 ? FIRST_ATTEMPT_MS : 0;
-  const transact = (isBusy: boolean, retryMs?: number): Promise<readonly Inserted[]> =>
-    database.transaction(
-      (own) => insert(own, isBusy),
-      keyWaitedMs === undefined ? retryMs : briefMs,
-      parent,
-      kind,
-    );
+  const transact = async (isBusy: boolean, retryMs?: number): Promise<readonly Inserted[]> => {
+    const { election } = database;
+    let results: readonly Inserted[] | undefined;
+    const work = async (own: ClientSession): Promise<readonly Inserted[]> => {
+      results = undefined;
+      return (results = await insert(own, isBusy));
+    };
+    try {
+      return await database.transaction(work, keyWaitedMs === undefined ? retryMs : briefMs, parent, kind);
+    } catch (error) {
+      // The driver waits only 10 s for the secondaries. The primary has committed, so wait on, as a plain insert does.
+      if (
+        results &&
+        codeOf(error) === CODE.writeConcernFailed &&
+        (await database.confirmWritesSince(election))
+      )
+        return results;
+      throw error;
+    }
+  };
   try {
     return await transact(false, debounce && DEBOUNCE_WAIT_MS).catch((error: unknown) => {
       if (!debounce || !isLockTimeout(error) || (keyWaitedMs ?? Infinity) < DEBOUNCE_WAIT_MS) throw error;
