@@ -208,6 +208,23 @@ describe('a breaker on a real node', () => {
     });
   });
 
+  it('lets a job of another lane be the trial after a workflow that keeps failing', async () => {
+    const Shared = defineLimit('shared', { breaker: { ...breaker, hold: 500 } });
+    const Broken = defineJob('broken', { ...quick, breaker: undefined, limits: [Shared] });
+    const Healthy = defineJob('healthy', { lane: 'other', limits: [Shared] });
+    let calls = 0;
+    const call = (): never => ((calls += 1), down());
+    const { scheduler } = await apps.boot(
+      { broken: [Broken, (_, ctx) => ctx.step('call', call)], healthy: [Healthy, () => calls] },
+      { lanes: { other: {} } },
+    );
+    await scheduler.enqueue(Broken);
+    await until(() => calls >= 2);
+    const handle = await scheduler.enqueue(Healthy);
+    const callsBefore = calls;
+    expect(await handle.result()).toBeLessThanOrEqual(callsBefore + 2);
+  });
+
   it('does not repeat the failed step of a trial while a parallel step is running', async () => {
     const Both = defineJob<Work>('both', quick);
     const executions: number[] = [];
@@ -229,7 +246,7 @@ describe('a breaker on a real node', () => {
   ])(
     'uses no retry for a compensation that began before its %s breaker opened',
     async (_, definition, limit) => {
-      const [began, outage] = [deferred<void>(), deferred<void>()];
+      const [began, outage] = [deferred(), deferred()];
       let calls = 0;
       const compensate = async (): Promise<void> => {
         began.resolve();
