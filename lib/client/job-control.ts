@@ -34,10 +34,18 @@ import type {
 import type { JobRecords } from '../store/jobs/job-records.js';
 import { LIMITS_LANE } from '../store/limits/limit-store.js';
 import { isLockTimeout } from '../store/faults/store-fault.js';
-import { requireSupported, readActionFilter, readBulkOptions, requireNamedJobs } from './job-arguments.js';
+import {
+  isSingleJob,
+  requireSupported,
+  readActionFilter,
+  readBulkOptions,
+  readJobId,
+  requireNamedJobs,
+  splitCancelOptions,
+} from './job-arguments.js';
 import type { Intake } from './intake/intake.js';
 import type { Results } from './results/result-waiter.js';
-import { changeWithin } from './transaction-option.js';
+import { changeWithin, isPassed } from './transaction-option.js';
 
 export type ControlStore = Pick<
   JobRecords,
@@ -95,8 +103,22 @@ export class JobControl {
     return true;
   }
 
+  /** Implements `JobScheduler.cancel`, whose target is an id or a filter, and whose options may have a transaction. */
+  async cancelTarget(
+    intake: Pick<Intake, 'within' | 'inTransaction'>,
+    target: unknown,
+    options: unknown,
+  ): Promise<boolean | BulkOutcome | BulkPreview> {
+    const { transaction, rest } = splitCancelOptions(options, () => intake.inTransaction());
+    const id = isSingleJob('cancel', target, rest) ? readJobId('cancel', target) : undefined;
+    if (!isPassed(transaction))
+      return id ? await this.cancel(id) : await this.bulk('cancel', { kind: 'cancel' }, target, rest);
+    const outcome = await this.#cancelWithin(intake, transaction, id ? { id } : target, rest);
+    return id ? outcome.changed > 0 : outcome;
+  }
+
   /** Cancels the jobs that match a filter with `id` or `businessKey`, as part of the caller's transaction. */
-  async cancelWithin(
+  async #cancelWithin(
     intake: Pick<Intake, 'within'>,
     transaction: unknown,
     filter: unknown,

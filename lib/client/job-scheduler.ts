@@ -4,11 +4,9 @@
  * the actions.
  */
 import type { TransactionOption } from '../jobs/transaction-types.js';
-import type { ClusterMessages } from '../cluster/cluster-messages.js';
 import { defined } from '../support/collections/defined.js';
 import { isUuid } from '../support/input/values.js';
 import { newId } from '../support/randomness.js';
-import type { Intake } from './intake/intake.js';
 import type {
   BufferedEnqueueManyOptions,
   BufferedEnqueueOptions,
@@ -35,16 +33,11 @@ import type {
   PreviewOptions,
   RescheduleWhen,
 } from '../jobs/job-filter.js';
-import type { EngineEvents } from '../events/engine-events.js';
-import type { EncryptionSource } from '../events/encryption-status.js';
-import type { PlainJobRules } from './reasons/encryption-reasons.js';
 import { diagnose, explain } from './reasons/examiner.js';
 import type { Explanation, Finding } from './reasons/explanation.js';
 import type { ExecutionView, JobQuery } from '../store/jobs/job-control.js';
 import type { JobLogLine } from '../store/jobs/job-logs.js';
 import type { NewJob } from '../store/jobs/new-job.js';
-import type { JobRecords } from '../store/jobs/job-records.js';
-import type { ReasonStore } from '../store/operations/reason-store.js';
 import {
   cursorAfter,
   readHandleTarget,
@@ -56,18 +49,16 @@ import {
   readLast,
   readPage,
   readWhen,
-  splitCancelOptions,
 } from './job-arguments.js';
-import { type ControlStore, JobControl } from './job-control.js';
+import { JobControl } from './job-control.js';
 import { type JobInfo, jobInfo, type JobPage } from './job-info.js';
 import { iterateJobs, markUndone } from './job-reading.js';
 import { sendSignal } from './signals.js';
-import { isPassed } from './transaction-option.js';
+import type { JobSchedulerParts } from './job-scheduler-parts.js';
 import type { StepParts } from './step-parts.js';
 import { bufferedHandles, handleOf, handlesOf, handleTo, spooledHandle } from './job-handle.js';
 import {
   isBuffered,
-  type JobMaker,
   NAMED_OPTIONS,
   optionOf,
   requireKeyless,
@@ -76,30 +67,8 @@ import {
   transactionOf,
 } from './job-maker.js';
 import type { JobWatch, WatchOptions } from './results/job-watch.js';
-import type { Results } from './results/result-waiter.js';
-import type { Restorer } from './spool/restorer.js';
-import type { SpoolReasons } from './spool/spool-reasons.js';
 
-/** The dependencies of a {@link JobScheduler}. `RatchetModule` provides them. */
-export interface JobSchedulerParts {
-  readonly intake: Pick<Intake, 'submit' | 'submitMany' | 'submitBuffered' | 'inTransaction' | 'within'>;
-  readonly maker: JobMaker;
-  readonly store: Pick<JobRecords, 'executions' | 'find'> & ControlStore;
-  readonly messages: Pick<ClusterMessages, 'newWork' | 'signal'>;
-  readonly events: EngineEvents;
-  readonly results: Results;
-  readonly reasons: ReasonStore;
-  readonly spoolReasons?: Pick<SpoolReasons, 'explain' | 'findings'> | null;
-  readonly spooledResults: Pick<Results, 'result'>;
-  readonly restorer: Pick<Restorer, 'restore'>;
-  /** The encryption of this process, for `diagnose`. Undefined if the process is a node. */
-  readonly encryption?: EncryptionSource | undefined;
-  readonly logs: { read(id: string): Promise<readonly JobLogLine[]> };
-  /** `null` if the store does not support steps, signals and batches. */
-  readonly steps: StepParts | null;
-  /** Returns what this process knows about jobs that are meant to be plain or encrypted. */
-  readonly plainJobRules?: () => PlainJobRules;
-}
+export type { JobSchedulerParts };
 
 /**
  * Enqueues jobs, finds them, and reports their status and results. It also cancels, pauses, redrives, reschedules
@@ -477,27 +446,14 @@ export class JobScheduler {
   cancel(id: string, options: CancelOptions | undefined): Promise<boolean>;
   cancel(filter: JobFilter, options: PreviewOptions): Promise<BulkPreview>;
   cancel(filter: JobFilter, options?: BulkOptions & CancelOptions): Promise<BulkOutcome>;
-  cancel(filter: JobFilter, options?: MaybePreviewOptions): Promise<BulkOutcome | BulkPreview>;
   cancel(target: string | JobFilter, options: CancelOptions | undefined): Promise<boolean | BulkOutcome>;
+  cancel(filter: JobFilter, options?: MaybePreviewOptions): Promise<BulkOutcome | BulkPreview>;
   cancel(target: string | JobFilter): Promise<boolean | BulkOutcome>;
   async cancel(
     target: string | JobFilter,
     options?: MaybePreviewOptions & CancelOptions,
   ): Promise<boolean | BulkOutcome | BulkPreview> {
-    const { transaction, rest } = splitCancelOptions(options, this.#inTransaction);
-    const id = isSingleJob('cancel', target, rest) ? readJobId('cancel', target) : undefined;
-    if (isPassed(transaction)) {
-      const outcome = await this.#control.cancelWithin(
-        this.#parts.intake,
-        transaction,
-        id ? { id } : target,
-        rest,
-      );
-      return id ? outcome.changed > 0 : outcome;
-    }
-    return id
-      ? await this.#control.cancel(id)
-      : await this.#control.bulk('cancel', { kind: 'cancel' }, target, rest);
+    return await this.#control.cancelTarget(this.#parts.intake, target, options);
   }
 
   /**

@@ -213,7 +213,7 @@ const run = AsyncLocalStorage.snapshot();
  * in the context of that request.
  */
 export function inOwnContext<T>(work: () => T): T {
-  return run(isolated, work) as T;
+  return run(() => isolated(work));
 }
 
 /**

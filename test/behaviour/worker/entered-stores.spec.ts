@@ -3,7 +3,7 @@ import { AsyncLocalStorage } from 'node:async_hooks';
 import { subscribe, unsubscribe } from 'node:diagnostics_channel';
 import { describe, expect, it, jest } from '@jest/globals';
 import { Injectable, Logger } from '@nestjs/common';
-import { type ChunkItem, defineJob, Job, type JobContext, RatchetEvents } from 'nestjs-ratchet';
+import { defineJob, Job, type JobContext, RatchetEvents } from 'nestjs-ratchet';
 import { lastValueFrom, tap } from 'rxjs';
 import { loggerOf } from '../../../lib/support/logging/line-logger.js';
 import { HandlerApps } from '../../support/handler-app.js';
@@ -55,7 +55,7 @@ describe('a store that is set with enterWith', () => {
     @Injectable()
     class Rows {
       @Job(Row, { chunk: { size: 2, wait: 10, key: () => (enter(), 'all') } })
-      write(_items: ChunkItem<number>[]): void {
+      write(): void {
         enter();
       }
     }
