@@ -59,7 +59,8 @@ function JobPage(story: Found) {
   const { job, explanation, executions, logs } = story;
   const refusedForAll = useContext(RefusedActions);
   const session = useAnswer('session', { id: job.id }, false).data;
-  const refused = session ? (session.refusedActions ?? []) : refusedForAll;
+  // The general list comes from example jobs, and may hide an action that the guard allows for this job.
+  const refused = refusedForAll.filter((kind) => !session?.mayAct || session.refusedActions?.includes(kind));
   return (
     <>
       <Heading
@@ -73,14 +74,13 @@ function JobPage(story: Found) {
         note={<span class="mono">{job.id}</span>}
       >
         <RefusedActions.Provider value={refused}>
-          {session?.mayAct !== false &&
-            kindsFor([job]).map((kind) => (
-              <ActionButton
-                key={kind}
-                action={{ kind, id: job.id }}
-                onDone={kind === 'discard' ? () => location.replace(linkTo('jobs')) : undefined}
-              />
-            ))}
+          {kindsFor([job]).map((kind) => (
+            <ActionButton
+              key={kind}
+              action={{ kind, id: job.id }}
+              onDone={kind === 'discard' ? () => location.replace(linkTo('jobs')) : undefined}
+            />
+          ))}
         </RefusedActions.Provider>
       </Heading>
       <section class={`notice ${toneOf(job.status)}`} aria-label="Explanation">
