@@ -1,7 +1,7 @@
 /** Runs one workload on the memory store and virtual time, and judges it. The same workload always gives the same history. */
 import { memoryStore } from '../../lib/stores/memory/index.js';
 import { VirtualTime } from '../support/virtual-time.js';
-import { check, EXPECTED_FAILURES, type Finding } from './checks/index.js';
+import { check, type Finding } from './checks/index.js';
 import { runWorkload } from './cluster/run-workload.js';
 import { type History } from './history.js';
 import { type Workload } from './workload/workload.js';
@@ -13,8 +13,6 @@ export interface Verdict {
   readonly workload: Workload;
   readonly history: History;
   readonly findings: readonly Finding[];
-  /** The violated rules that Ratchet is known not to keep. */
-  readonly expectedFailures: readonly string[];
 }
 
 export async function simulate(workload: Workload): Promise<Verdict> {
@@ -32,12 +30,5 @@ export async function simulate(workload: Workload): Promise<Verdict> {
 }
 
 export function judge(workload: Workload, history: History, isVirtual: boolean): Verdict {
-  const all = check(workload, history, isVirtual);
-  const findings = all.filter(({ rule }) => !EXPECTED_FAILURES.includes(rule));
-  return {
-    workload,
-    history,
-    findings,
-    expectedFailures: all.filter((each) => !findings.includes(each)).map(({ rule }) => rule),
-  };
+  return { workload, history, findings: check(workload, history, isVirtual) };
 }

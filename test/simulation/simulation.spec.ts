@@ -1,6 +1,5 @@
 import { readFileSync } from 'node:fs';
 import { describe, expect, it } from '@jest/globals';
-import { EXPECTED_FAILURES } from './checks/index.js';
 import { explainFailure } from './explain-failure.js';
 import { traceOf } from './report.js';
 import { simulate } from './simulate.js';
@@ -13,10 +12,11 @@ const SEEDS = [...Array.from({ length: 40 }, (_, index) => index + 1), LOST_MERG
 /** A failing seed is shrunk, which takes this many further runs. */
 const SHRINK_RUNS = 30;
 const TIMEOUT_MS = 120_000;
-/** A small workload for each rule that Ratchet does not keep yet. */
-const COUNTEREXAMPLES = JSON.parse(
-  readFileSync(new URL('counterexamples.json', import.meta.url), 'utf8'),
-) as Record<string, Workload>;
+/** Small workloads that combine features, by the rule that each puts to the test. Unlike seeds, they survive a change of the generator. */
+const HARD_CASES = JSON.parse(readFileSync(new URL('hard-cases.json', import.meta.url), 'utf8')) as Record<
+  string,
+  Workload
+>;
 
 describe('a simulated cluster', () => {
   it.each(SEEDS)(
@@ -29,11 +29,14 @@ describe('a simulated cluster', () => {
     TIMEOUT_MS,
   );
 
-  it.each(EXPECTED_FAILURES)('is expected to break the rule "%s"', async (rule) => {
-    const { findings, expectedFailures } = await simulate(COUNTEREXAMPLES[rule]!);
-    expect(findings).toEqual([]);
-    expect(expectedFailures).toContain(rule);
-  });
+  it.each(Object.entries(HARD_CASES))(
+    'keeps every rule with the saved workload for "%s"',
+    async (_, workload) => {
+      const { findings, history } = await simulate(workload);
+      expect(findings).toEqual([]);
+      expect(history.calls.length).toBeGreaterThan(0);
+    },
+  );
 
   it(
     'repeats a run exactly, also with kills, freezes and lost replies',

@@ -38,9 +38,6 @@ const RULES: Rules = {
   ...LIVENESS_RULES,
 };
 
-/** Ratchet does not keep these rules yet. A spec fails when one of them is no longer violated, so that it leaves this list. */
-export const EXPECTED_FAILURES: readonly string[] = [];
-
 export interface Finding extends Problem {
   readonly rule: string;
 }

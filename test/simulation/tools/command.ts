@@ -8,7 +8,6 @@ import { type Options, readOptions, USAGE } from './options.js';
 
 const { first, count, saved, shrinkRuns, isFull, keepsGoing } = optionsOrExit();
 const startedMs = performance.now();
-const expected = new Map<string, number>();
 let [passed, failed] = [0, 0];
 
 // An error that escapes from the engine would otherwise not name its seed.
@@ -18,7 +17,6 @@ process.on('uncaughtExceptionMonitor', () => console.log(`Seed ${seed} has crash
 for (; seed < first + count && (failed === 0 || keepsGoing); seed++) {
   const verdict = await simulate(saved ?? generateWorkload(seed));
   const [finding] = verdict.findings;
-  for (const rule of verdict.expectedFailures) expected.set(rule, (expected.get(rule) ?? 0) + 1);
   if (finding) failed++;
   else passed++;
   if (isFull || (finding && saved && shrinkRuns === 0)) console.log(report(verdict, isFull));
@@ -29,7 +27,6 @@ for (; seed < first + count && (failed === 0 || keepsGoing); seed++) {
     console.log(`Seed ${seed}: ${finding.rule}.\n${await explainFailure(verdict, shrinkRuns)}`);
 }
 
-for (const [rule, seeds] of expected) console.log(`Expected failure in ${seeds} seeds: ${rule}`);
 const what = saved ? 'The saved workload' : `The seeds from ${first} to ${seed - 1}`;
 console.log(`${what} took ${Math.round((performance.now() - startedMs) / 1_000)} s.`);
 console.log(`${passed} passed, ${failed} failed`);
