@@ -108,7 +108,9 @@ export function readEncryption(options: OptionSection): EncryptionSettings | und
 
 /** Returns a warning for each key that is clearly not random, such as a placeholder of zeros. */
 export function weakKeyWarnings(settings: EncryptionSettings | undefined): string[] {
-  return [...(settings?.keys ?? [])]
+  // The command line also passes here, but the app's own boot has already warned.
+  if (!settings || settings.isPassive) return [];
+  return [...settings.keys]
     .filter(([, key]) => new Set(key.export()).size < MIN_DIFFERENT_BYTES)
     .map(
       ([name]) =>
