@@ -174,10 +174,7 @@ function* findStalePayloads(facts: Facts): Iterable<Problem> {
       // The manual says that a job can run with an old payload when it is resumed or redriven.
       if (!newerRun || !olderRun || facts.requestsOn(olderJob!, 'pause', 'redrive').length > 0) continue;
       // A call with a stated key is never merged, so an operator can postpone one job behind the next.
-      if (
-        (older.action.isNamed ?? newer.action.isNamed) &&
-        facts.requestsOn(olderJob!, 'reschedule').length > 0
-      )
+      if (calls.some(({ action }) => action.isNamed) && facts.requestsOn(olderJob!, 'reschedule').length > 0)
         continue;
       if (olderRun.fromMs > newerRun.fromMs)
         yield problem(`${olderRun.label} ran after ${newerRun.label}.`, olderJob!, newerJob!);
