@@ -55,8 +55,22 @@ export class StepFailedError extends RatchetError {
     );
     // The stack becomes the job's stored error, whose first line is the title in lists. This error's own frames are
     // all Ratchet's, so they would show nothing of the app's code.
-    if (failure.text) this.stack = `${failure.text}\n${this.name}: ${this.message}`;
+    if (failure.text) this.stack = `${shortened(failure.text)}\n${this.name}: ${this.message}`;
   }
+}
+
+/** Leaves room for the frames and the name of the step within the default `limits.errorBytes`. */
+const MAX_PART_LENGTH = 3_000;
+
+/** Cuts an error's message and its frames separately. No word is cut, because redaction would not recognize half a secret. */
+function shortened(errorText: string): string {
+  const framesAt = errorText.search(/\n {4}at |$/);
+  const cut = (part: string): string => {
+    if (part.length <= MAX_PART_LENGTH) return part;
+    const kept = part.slice(0, MAX_PART_LENGTH);
+    return `${kept.slice(0, Math.max(kept.lastIndexOf(' '), 0))} …`;
+  };
+  return cut(errorText.slice(0, framesAt)) + cut(errorText.slice(framesAt));
 }
 
 /**

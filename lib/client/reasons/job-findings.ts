@@ -47,7 +47,8 @@ export function* jobFindings(facts: JobsFacts): Iterable<FindingDraft> {
       fix:
         `Run ${command('jobs', '--errors')} to see the errors. ` +
         (limits.length > 0
-          ? `Some of these jobs use a limit with an open circuit breaker (${listed(limits)}), so their service may still be down. Do not redrive them until the breaker has closed.`
+          ? `Some of these jobs use a limit with an open circuit breaker (${listed(limits)}), so their service may still be down. Do not redrive them until the breaker has closed. ` +
+            'If no job is waiting to be its trial, redrive a single job by its id.'
           : 'Fix the cause, and then redrive the jobs.'),
       data: { count, names, ...(limits.length > 0 && { openBreakers: limits }) },
     };

@@ -157,6 +157,16 @@ describe('a step', () => {
     await expect(job.result()).rejects.toThrow(summary);
   });
 
+  it("keeps the app's frames and the name of the step in the error of a job whose step threw a long message", async () => {
+    function chargeCard(): never {
+      throw new UnrecoverableError('declined '.repeat(1_600));
+    }
+    const { start, scheduler } = await bootFlow(apps, (ctx) => ctx.step('charge', chargeCard));
+    expect(await failureOf(scheduler, await start())).toMatch(
+      /declined …\n +at chargeCard [^]*\nStepFailedError: STEP_FAILED: step "charge" failed .*declined declined/,
+    );
+  });
+
   it('fails the job when its error leaves the handler, and a redrive continues after the last finished step', async () => {
     let isMended = false;
     const { start, done, scheduler } = await bootFlow(apps, async (ctx, did) => {
