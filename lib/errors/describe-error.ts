@@ -56,15 +56,22 @@ export function errorText(error: unknown): string {
   let cause = propertyOf(error, 'cause');
   for (let depth = 0; depth < 5 && cause !== undefined && !seen.has(cause); depth++) {
     seen.add(cause);
-    lines.push(`caused by ${errorHeadline(cause)}`);
+    lines.push(`caused by ${innerText(cause)}`);
     cause = propertyOf(cause, 'cause');
   }
   const errors = propertyOf(error, 'errors');
   if (Array.isArray(errors)) {
-    for (const inner of errors.slice(0, 5) as unknown[]) lines.push(`  holds ${errorHeadline(inner)}`);
+    for (const inner of errors.slice(0, 5) as unknown[]) lines.push(`  holds ${innerText(inner)}`);
     if (errors.length > 5) lines.push(`  and ${errors.length - 5} more`);
   }
   return lines.join('\n');
+}
+
+/** A failed step keeps its frames, because the stack of the error around it does not lead into the step. */
+function innerText(error: unknown): string {
+  const { code, stack = '' } = describeError(error);
+  const frames = code === 'STEP_FAILED' ? (stack.match(/\n {4}at .*/g) ?? []) : [];
+  return errorHeadline(error) + frames.slice(0, 10).join('');
 }
 
 /**

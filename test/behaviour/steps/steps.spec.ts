@@ -167,6 +167,24 @@ describe('a step', () => {
     );
   });
 
+  it.each<[string, (step: Promise<unknown>) => Promise<unknown>]>([
+    ['Promise.any', (step) => Promise.any([step])],
+    [
+      'another error',
+      (step) => step.catch((cause: unknown) => Promise.reject(new UnrecoverableError('no', { cause }))),
+    ],
+  ])("keeps the app's frames of a step whose error is wrapped by %s", async (_, wrap) => {
+    function chargeCard(): never {
+      throw new UnrecoverableError('card declined');
+    }
+    const { start, scheduler } = await bootFlow(apps, (ctx) => wrap(ctx.step('charge', chargeCard)), {
+      policy: { maxRetries: 0 },
+    });
+    expect(await failureOf(scheduler, await start())).toMatch(
+      /step "charge" failed .*card declined\n +at chargeCard /,
+    );
+  });
+
   it('fails the job when its error leaves the handler, and a redrive continues after the last finished step', async () => {
     let isMended = false;
     const { start, done, scheduler } = await bootFlow(apps, async (ctx, did) => {
