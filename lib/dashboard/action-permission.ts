@@ -11,7 +11,14 @@ import { statusesFor } from '../jobs/job-status.js';
 import { realTime } from '../support/timing/clock.js';
 import type { Api, Session } from './api.js';
 import type { DashboardAction, DashboardJob, Gate } from './guard.js';
-import { BLANK_JOB, type Decision, GuardInquiry, jobFacts, scheduleFacts } from './guard-inquiry.js';
+import {
+  ANY_TAGS,
+  BLANK_JOB,
+  type Decision,
+  GuardInquiry,
+  jobFacts,
+  scheduleFacts,
+} from './guard-inquiry.js';
 import { type Call, Refusal } from './http.js';
 
 /** An action that the guard has allowed. Its filter may be narrower than the filter of the request. */
@@ -155,10 +162,12 @@ export class ActionPermission {
     return mayMissJobs || refused.size === kinds.length ? [] : [...refused];
   }
 
-  /** Returns a job for each known name, and the newest jobs. The blank job stands for the names that are not known. */
+  /** Returns jobs for each known name, and the newest jobs. The blank job stands for the names that are not known. */
   async #exampleJobs(): Promise<DashboardJob[]> {
     const { statistics, jobNames } = this.lookups;
-    const jobs = ['', ...(await jobNames())].map((name) => ({ ...BLANK_JOB, name }));
+    const jobs: DashboardJob[] = ['', ...(await jobNames())].flatMap((name) =>
+      [[], ANY_TAGS].map((tags) => ({ ...BLANK_JOB, name, tags })),
+    );
     for (const filter of [{}, { status: 'failed' } as const])
       jobs.push(...(await statistics.search(filter, { limit: MAX_EXAMPLES })).jobs.map(jobFacts));
     // A failure job is only allowed if its failed job is allowed too.

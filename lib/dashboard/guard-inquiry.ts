@@ -32,6 +32,10 @@ type Field = keyof DashboardAction | keyof DashboardJob;
 
 const BLANK_ACTION: DashboardAction = { kind: 'cancel', target: '', key: '', bulk: false };
 export const BLANK_JOB: DashboardJob = { id: '', name: '', lane: '', tags: [] };
+/** The tags of an imagined job that has whichever tag a guard looks for. Use them only to choose buttons, never to allow an action. */
+export const ANY_TAGS: readonly string[] = Object.freeze(
+  Object.assign(['*'], { includes: () => true, some: () => true }),
+);
 
 export class GuardInquiry {
   /** The fields that the guard has read in any call so far. */
@@ -83,7 +87,8 @@ export class GuardInquiry {
   async #ask({ action, job }: Facts): Promise<Decision> {
     const unknownFieldsRead = new Set<Field>();
     const watch = <T extends DashboardAction | DashboardJob>(blank: T, known: Partial<T>): T => {
-      const values = structuredClone({ ...blank, ...known });
+      const given = { ...blank, ...known };
+      const values = 'tags' in given && given.tags === ANY_TAGS ? given : structuredClone(given);
       const watched = {} as T;
       for (const field of Object.keys(blank) as (keyof T & Field)[]) {
         const get = () => {

@@ -201,6 +201,8 @@ describe('a guard that decides by action and job', () => {
     ['name', ({ job }) => job?.name === 'mail.send'],
     ['lane', ({ job }) => job?.lane === 'mail'],
     ['tags', ({ job }) => job?.tags.includes('support')],
+    ['tags, for a tag that no job has yet', ({ job }) => job?.tags.includes('new team')],
+    ['tags, for a prefix that no job has yet', ({ job }) => job?.tags.some((tag) => tag.startsWith('team:'))],
     ['name, to refuse it', ({ job }) => job && job.name !== 'payment.charge'],
   ])('with a rule that reads the %s of the job', (_, allowsJob) => {
     it.each<[string, Rule]>([
