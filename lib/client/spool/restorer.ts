@@ -136,8 +136,7 @@ export class Restorer {
     await this.#running.get(previousId)?.catch((error: unknown) => {
       if (isOutage(error)) throw error;
     });
-    // Only a job whose definition the writer did not have can be ordered, and such a job has `mayDropHistory`.
-    if (!(this.#isOrdered(first) ?? first.mayDropHistory)) return {};
+    if (!this.#mayBeOrdered(first)) return {};
     const { jobs } = this.parts.store;
     const found = await jobs.get(previousId);
     // Concurrent calls can reach the spool in any order. Their ids have the order of the calls.
@@ -145,15 +144,16 @@ export class Restorer {
     return { isMissing: (await jobs.restoredIds?.([previousId]))?.size === 0 };
   }
 
-  /** Returns undefined if this process does not have the job's definition. */
-  #isOrdered({ name }: NewJob): boolean | undefined {
+  #mayBeOrdered({ name, mayDropHistory }: NewJob): boolean {
     const definition = this.parts.handlers.find(name)?.definition;
-    return definition && (definition.limits?.[0]?.concurrency?.order ?? 'none') !== 'none';
+    // Only a job whose definition the writer did not have can be ordered, and such a job has `mayDropHistory`.
+    if (!definition) return mayDropHistory === true;
+    return (definition.limits?.[0]?.concurrency?.order ?? 'none') !== 'none';
   }
 
   /** Never rejects, because the job is already saved. */
   async #warnIfOvertaken(job: NewJob): Promise<void> {
-    if (!this.#isOrdered(job)) return;
+    if (!this.#mayBeOrdered(job)) return;
     const page = await this.parts.store.jobs.find({ names: [job.name] }, { limit: 1 }).catch(() => undefined);
     const newestId = page?.jobs[0]?.id ?? '';
     if (newestId > job.id) this.#warnOutOfOrder(job, `after the later job ${newestId}`);

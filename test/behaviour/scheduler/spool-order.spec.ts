@@ -135,13 +135,16 @@ describe('the entries of spool.put', () => {
     expect(apps.lines(/out of order/)).toEqual([expect.stringContaining(`before the earlier job ${ids[0]}`)]);
   });
 
-  it('cause a warning if a later job has reached the database first', async () => {
-    const { entries } = await spoolCalls(1);
-    const { scheduler } = await apps.boot({ book: [Book, () => undefined] });
-    const { id } = await scheduler.enqueue(Book, 1);
-    await scheduler.restore(entries[0]!);
-    expect(apps.lines(/out of order/)).toEqual([expect.stringContaining(`after the later job ${id}`)]);
-  });
+  it.each(['with', 'without'])(
+    'cause a warning in a mover %s the handler, if a later job has reached the database first',
+    async (has) => {
+      const { entries } = await spoolCalls(1);
+      const { scheduler } = await apps.boot(has === 'with' ? { book: [Book, () => undefined] } : {});
+      const { id } = await scheduler.enqueue(Book, 1);
+      await scheduler.restore(entries[0]!);
+      expect(apps.lines(/out of order/)).toEqual([expect.stringContaining(`after the later job ${id}`)]);
+    },
+  );
 
   it('cause no warning for a job without an ordered limit', async () => {
     const { entries } = await spoolCalls(2);
