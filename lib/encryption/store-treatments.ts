@@ -139,6 +139,7 @@ export const STORE_TREATMENTS = {
     within: 'has no values',
     'within()': { find: 'has no values', override: 'has no values' },
     reportToBreakers: 'has no values',
+    isBreakerOpen: 'has no values',
   },
   steps: {
     load: 'worker uses',

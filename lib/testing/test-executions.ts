@@ -122,6 +122,7 @@ export class TestExecutions {
   /** The chunks of the calls of `runNext` and `drain` that are in progress. */
   readonly #gathering = new Set<TestChunks>();
   readonly #missingContext: MissingContext;
+  readonly #breakers: Breakers;
 
   /** @param runExclusive - Runs `work` under the tester's mutex, after all earlier operations have finished. */
   constructor(
@@ -133,6 +134,14 @@ export class TestExecutions {
       limits !== undefined && nodes.reservations !== undefined,
       parts.events.instance,
     );
+    this.#breakers = new Breakers({
+      events: parts.events,
+      store: {
+        reportToBreakers: (sent) => runExclusive(async () => (await limits?.reportToBreakers?.(sent)) ?? []),
+        list: (name) => runExclusive(async () => (await limits?.list(name)) ?? []),
+        keys: (...which) => runExclusive(async () => (await limits?.keys(...which)) ?? []),
+      },
+    });
   }
 
   get running(): number {
@@ -255,17 +264,8 @@ export class TestExecutions {
       // unavailable, settling the job fails too and reports it.
       reports.push(this.runExclusive(() => source.report(report)).catch(() => undefined));
     };
-    const breakers = new Breakers({
-      events: this.parts.events,
-      store: {
-        reportToBreakers: (sent) =>
-          this.runExclusive(async () => (await source.store.limits?.reportToBreakers?.(sent)) ?? []),
-        list: (name) => this.runExclusive(async () => (await source.store.limits?.list(name)) ?? []),
-        keys: (...which) => this.runExclusive(async () => (await source.store.limits?.keys(...which)) ?? []),
-      },
-    });
     const executor = new Executor({
-      breakers,
+      breakers: this.#breakers,
       settings,
       handlers: thrown.handlers,
       clock,
@@ -288,7 +288,7 @@ export class TestExecutions {
     });
     const ended = this.#ended(execution);
     const ran = await this.#ran(execution, cut, ended, { thrown, reports });
-    await breakers.sending;
+    await this.#breakers.sending;
     if (refusal) throw refusal;
     return ran;
   }

@@ -93,6 +93,7 @@ export class Traces {
       keys: 'only reads',
       startableNames: 'only reads',
       fullPermits: 'only reads',
+      isBreakerOpen: 'only reads',
     } satisfies Treatments<LimitStore, Unrecorded>);
   }
 

@@ -282,6 +282,11 @@ export abstract class LimitStore {
    * time, and mark that job with `isTrial`.
    */
   reportToBreakers?(reports: readonly BreakerReport[]): Promise<readonly BreakerChange[]>;
+  /**
+   * True if the breaker is open or half-open. `key` is the same as in a report. Must not use the app's pool, because
+   * handlers may hold all of its connections. Without this method, a worker calls `list` or `keys`.
+   */
+  isBreakerOpen?(limit: string, key: string): Promise<boolean>;
 }
 
 /** Sets the numbers of a limit, or of one of its keys. Without `numbers`, the values that were set are removed. */

@@ -140,6 +140,11 @@ export class PostgresSession {
     }
   }
 
+  /** Sends a statement like `service` in a worker, whose handlers may hold the app's whole pool, and otherwise like `app`. */
+  byWorker(make: MakeStatement, parameters: readonly unknown[]): Promise<Row[]> {
+    return this.engine.service.isOpen ? this.service(make, parameters) : this.app(make, parameters);
+  }
+
   /**
    * Sends a statement that must use index scans. A worker sends it on one of its dedicated connections, which always
    * force index scans. A process without a worker has no such connections, so it forces index scans inside a

@@ -174,6 +174,8 @@ export class Execution {
    * fires when that time is over.
    */
   #permitAlarm: Alarm | undefined;
+  /** Set if an undo under a breaker has timed out. Resolves once the breaker was read and the timeout is the outcome. */
+  #timingOut: Promise<void> | undefined;
 
   constructor(
     private readonly parts: ExecutionParts,
@@ -206,7 +208,10 @@ export class Execution {
       const hooks = handler.isBuiltIn ? { ...settings, context: undefined } : settings;
       this.hooks = new ExecutionHooks(hooks, saved, this.#context, (work) => this.#inJob(work), log);
     }
-    this.#breakers = job.turns && parts.breakers?.watch(job, definition, this.#hasRecords());
+    const replay = this.#hasRecords()
+      ? { hasCalledStep: () => this.#steps?.hasCalledStep === true }
+      : undefined;
+    this.#breakers = job.turns && parts.breakers?.watch(job, definition, replay);
     this.#outcome = new SettlementMaker(
       job,
       definition,
@@ -390,7 +395,8 @@ export class Execution {
     // Run the cleanups before the outcome is recorded. Otherwise the job's next execution could find that this
     // execution still holds a lock.
     const cleaning = this.#context.cleanUp();
-    if (cleaning) void cleaning.then(() => this.#report(how));
+    if (cleaning ?? this.#timingOut)
+      void Promise.all([cleaning, this.#timingOut]).then(() => this.#report(how));
     else this.#report(how);
   }
 
@@ -613,10 +619,12 @@ export class Execution {
         ? "the database could not record the job's steps before the timeout"
         : undefined;
     if (this.isCanceled) this.#record(this.#settlementOf({ error: timeout }));
+    else if (excuse) this.#record(this.#outage(excuse, timeout));
+    else if (!this.#breakers || !this.#steps?.isUndoing) this.#record(this.#outcome.failed(timeout));
     else
-      this.#record(
-        excuse ? this.#outage(excuse, timeout) : this.#outcome.failed(timeout, this.#steps?.isUndoing),
-      );
+      this.#timingOut = this.#outcome.undoTimedOut(timeout).then((settlement) => {
+        if (this.#state === 'open') this.#record(settlement);
+      });
     this.#stop('timeout');
   }
 

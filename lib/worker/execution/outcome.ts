@@ -62,8 +62,8 @@ type RetrySettings = Pick<Step, 'maxRetries' | 'backoff'>;
 const FALLBACK_POLICY = new DefaultRetryPolicy();
 
 /**
- * Builds the settlements of one execution. This class does no I/O and never throws, regardless of what the handler
- * returned or threw. A setting is taken from the job first, then from the job's definition, and then from the module.
+ * Builds the settlements of one execution. This class never throws, regardless of what the handler returned or threw.
+ * A setting is taken from the job first, then from the job's definition, and then from the module.
  */
 export class SettlementMaker implements StepsOutcome {
   #hasAdvanced = false;
@@ -143,16 +143,29 @@ export class SettlementMaker implements StepsOutcome {
   }
 
   /** Returns the settlement for an error or a timeout. The failed trial of a breaker is snoozed, as for an outage. */
-  failed(error: unknown, isUndoing = false): Settlement {
+  failed(error: unknown): Settlement {
+    return this.#failed(error, this.breakers?.failed(error) === true && this.job.isTrial === true, false);
+  }
+
+  /** Works like `failed` for the timeout of an undo, which is also excused if the breaker has opened while it ran. */
+  async undoTimedOut(timeout: Error): Promise<Settlement> {
+    return this.#failed(
+      timeout,
+      this.breakers?.failed(timeout) === true && (await this.breakers.isOpen()),
+      true,
+    );
+  }
+
+  #failed(error: unknown, isBreakerOpen: boolean, isUndoing: boolean): Settlement {
     const { job } = this;
-    const isTrial = this.breakers?.failed(error) && job.isTrial && this.measuresOutages;
-    const freeMs = isTrial ? this.#delayInOutageMs(error, job.outageMs ?? 0, isUndoing) : undefined;
+    const isOutage = isBreakerOpen && this.measuresOutages;
+    const freeMs = isOutage ? this.#delayInOutageMs(error, job.outageMs ?? 0, isUndoing) : undefined;
     const delayMs = freeMs ?? this.#nextDelayMs(error, this.#hasAdvanced ? 0 : job.failures);
     this.hooks?.jobFailed(error, delayMs !== undefined);
     const failure = { ...this.#claim(), error: this.errorOf(error) };
     if (delayMs === undefined) return { ...failure, outcome: 'failed' };
     const outcome = freeMs === undefined ? 'retried' : 'snoozed';
-    return { ...failure, outcome, delayMs, ...(isTrial && { outage: true }) };
+    return { ...failure, outcome, delayMs, ...(isOutage && { outage: true }) };
   }
 
   /**
@@ -166,7 +179,7 @@ export class SettlementMaker implements StepsOutcome {
     // A failed compensation leaves the job half undone, so it is also excused if the breaker has opened while it ran.
     const isBreakerOpen =
       breakers?.failed(error) === true &&
-      (this.job.isTrial === true || (isCompensation && (await breakers.isOpen())));
+      (isCompensation ? await breakers.isOpen() : this.job.isTrial === true);
     const freeMs = outage
       ? outageDelayMs(outage, outageMs, this.#backoff(step))
       : isBreakerOpen

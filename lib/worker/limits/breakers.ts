@@ -22,8 +22,11 @@ import { loggerOf } from '../../support/logging/line-logger.js';
 import { redactedMessage } from '../../support/logging/redact-error.js';
 import { inOwnContext } from '../../support/timing/clock.js';
 
+/** A node warns when this many trials of one job name have succeeded in a row without closing their breaker. */
+const MAX_EMPTY_TRIALS = 5;
+
 export interface BreakersParts {
-  readonly store: Pick<LimitStore, 'reportToBreakers' | 'list' | 'keys'>;
+  readonly store: Pick<LimitStore, 'reportToBreakers' | 'isBreakerOpen' | 'list' | 'keys'>;
   readonly events: Pick<EngineEvents, 'emit'>;
   /** Called after reports were sent, with the changes that they made to breakers. */
   readonly onSent?: (changes: readonly BreakerChange['change'][]) => void;
@@ -42,7 +45,7 @@ export interface BreakerWatch {
   ranStep(): void;
   /** Notes the outcome. An execution that was aborted has none. Nothing is reported after this call. */
   ended(settlement?: Settlement): void;
-  /** Asks the store whether one of the job's breakers is open now. */
+  /** True for a trial. For any other job, this asks the store whether one of the job's breakers is open now. */
   isOpen(): Promise<boolean>;
 }
 
@@ -50,8 +53,10 @@ export class Breakers {
   readonly #logger = loggerOf('RatchetLimits');
   #queued: BreakerReport[] = [];
   #sending: Promise<void> | undefined;
-  /** The pending reads of breakers, by limit and key. Jobs that fail together share one read. */
-  readonly #reads = new Map<string, Promise<boolean>>();
+  /** The names of the jobs that have failed in a replay without calling `ctx.step`, and so work outside steps. */
+  readonly #stepless = new Set<string>();
+  /** Counts, by job name, the trials in a row that have succeeded and proved nothing. */
+  readonly #emptyTrials = new Map<string, number>();
 
   constructor(private readonly parts: BreakersParts) {}
 
@@ -85,9 +90,13 @@ export class Breakers {
   /**
    * Returns undefined if no limit of the job has a breaker.
    *
-   * @param isReplay - True if earlier executions of the job have recorded steps.
+   * @param replay - Given if earlier executions of the job have recorded steps or waits.
    */
-  watch(job: ClaimedJob, definition: JobDefinition, isReplay = false): BreakerWatch | undefined {
+  watch(
+    job: ClaimedJob,
+    definition: JobDefinition,
+    replay?: { hasCalledStep(): boolean },
+  ): BreakerWatch | undefined {
     const targets = (definition.limits ?? []).flatMap((limit) => {
       const breaker = declaredBreaker(definition, limit);
       const permit = breaker && job.turns?.find((candidate) => candidate.limit === limit.name);
@@ -101,11 +110,17 @@ export class Breakers {
     let hasEnded = false;
     let hasFailed = false;
     let hasRunStep = false;
-    // A replay may only repeat recorded results, and a job that waits before its first step may not have called the service.
+    // A job that waits before its first step may not have called the service. A replay may only repeat recorded results,
+    // unless the handler has failed and has no steps. A handler with steps closes the breaker when one of them runs.
+    const worksOutsideSteps = (): boolean =>
+      !replay || (!replay.hasCalledStep() && (job.failures > 0 || this.#stepless.has(job.name)));
     const showsRecovery = ({ outcome, outage }: Settlement): boolean =>
-      !hasFailed && (hasRunStep ? outcome !== 'released' && !outage : outcome === 'succeeded' && !isReplay);
+      !hasFailed &&
+      (hasRunStep ? outcome !== 'released' && !outage : outcome === 'succeeded' && worksOutsideSteps());
     const report = (verdict: BreakerReport['verdict']): void => {
       owesVerdict = false;
+      if (verdict !== 'none' && (this.#emptyTrials.get(job.name) ?? 0) < MAX_EMPTY_TRIALS)
+        this.#emptyTrials.delete(job.name);
       for (const target of targets) this.#queued.push({ ...target, claim, claimedAt, verdict });
       this.#sending ??= inOwnContext(() => this.#send());
     };
@@ -114,36 +129,46 @@ export class Breakers {
       failed: (error) => {
         hasFailed = true;
         const counts = countsAsFailure(error);
+        if (counts && replay?.hasCalledStep() === false) this.#stepless.add(job.name);
         if (counts && !hasEnded) report('failed');
         return counts;
       },
       ranStep: () => void (hasRunStep = true),
       ended: (settlement) => {
         hasEnded = true;
-        if (owesVerdict) report(settlement && showsRecovery(settlement) ? 'succeeded' : 'none');
+        if (!owesVerdict) return;
+        const hasRecovered = settlement && showsRecovery(settlement);
+        if (!hasRecovered && settlement?.outcome === 'succeeded') this.#noteEmptyTrial(job.name);
+        report(hasRecovered ? 'succeeded' : 'none');
       },
-      isOpen: async () => {
-        await this.#sending;
-        return (await Promise.all(targets.map((target) => this.#isOpen(target)))).includes(true);
-      },
+      isOpen: async () =>
+        job.isTrial === true ||
+        (await inOwnContext(() => Promise.all(targets.map((target) => this.#isOpen(target))))).includes(true),
     };
   }
 
-  /** A breaker that cannot be read counts as closed, so that the usual rules for retries apply. */
-  #isOpen({ limit, key }: Pick<BreakerReport, 'limit' | 'key'>): Promise<boolean> {
+  /** A breaker that cannot be read counts as open, because one more attempt is better than a job that stays half undone. */
+  async #isOpen({ limit, key }: Pick<BreakerReport, 'limit' | 'key'>): Promise<boolean> {
     const { store } = this.parts;
-    const id = `${limit}\t${key}`;
-    const read = async (): Promise<boolean> => {
+    await this.#sending;
+    try {
+      if (store.isBreakerOpen) return await store.isBreakerOpen(limit, key);
       const [found] = await (key ? store.keys(limit, { most: 1, key }) : store.list(limit));
       return found?.breaker?.openedAt !== undefined;
-    };
-    const reading =
-      this.#reads.get(id) ??
-      inOwnContext(read)
-        .catch(() => false)
-        .finally(() => this.#reads.delete(id));
-    this.#reads.set(id, reading);
-    return reading;
+    } catch {
+      return true;
+    }
+  }
+
+  #noteEmptyTrial(name: string): void {
+    const count = (this.#emptyTrials.get(name) ?? 0) + 1;
+    this.#emptyTrials.set(name, count);
+    if (count !== MAX_EMPTY_TRIALS) return;
+    this.#logger.warn(
+      `${count} trials of job ${showValue(name)} have succeeded without running a step, so their circuit breaker stays ` +
+        'half-open and starts one job at a time. If the handler calls the service outside a step, move that call ' +
+        'into ctx.step. To close the breaker yourself, resume the limit.',
+    );
   }
 
   /**

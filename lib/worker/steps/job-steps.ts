@@ -57,6 +57,8 @@ interface RepeatableCall {
 type AnswerOf<T> = (record: StepRecord) => T;
 
 export class JobSteps {
+  /** True once the handler has called `ctx.step`, even if the result came from a record. */
+  hasCalledStep = false;
   readonly #replay: Replay;
   readonly #attempts: Attempts;
   readonly #batches: BatchSteps;
@@ -219,6 +221,7 @@ export class JobSteps {
   }
 
   step(givenName: unknown, run: unknown, options: unknown): Promise<unknown> {
+    this.hasCalledStep = true;
     return this.#call('step', givenName, 'step', (request) => {
       const { name, label, record, transaction } = request;
       const replay = this.#replay;

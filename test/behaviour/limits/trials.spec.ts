@@ -9,7 +9,7 @@ import {
   UnrecoverableError,
 } from 'nestjs-ratchet';
 import { deferred } from '../../support/engine-node.js';
-import { HandlerApps } from '../../support/handler-app.js';
+import { connectionOf, HandlerApps } from '../../support/handler-app.js';
 import { StoreKit } from '../../support/store-kit.js';
 import { ListKit } from '../../support/testing/app.js';
 import { Stage } from '../../support/testing/limited-jobs.js';
@@ -186,6 +186,71 @@ describe.each([new ListKit(), new StoreKit()])('the trials of a breaker with $na
     await trials(1, workflow);
     expect([await statusOf(id), await state()]).toEqual(['succeeded', 'half-open']);
   });
+
+  describe('that run no step', () => {
+    const afterNap = (call: Act) => async (ctx: JobContext) => {
+      await ctx.sleep('nap', '5m');
+      await call(ctx);
+    };
+
+    it.each<[string, (call: Act) => Act]>([
+      ['after a sleep', afterNap],
+      ['before a sleep', (call) => async (ctx) => (await call(ctx), ctx.sleep('nap', '5m'))],
+    ])('close the breaker if the job has failed outside steps, %s', async (_, calling) => {
+      const { enqueue, trials, state } = await boot();
+      await enqueue(Call, 'a');
+      await trials(2, calling(down));
+      expect(await state()).toBe('open');
+      await trials(2, calling(nothing));
+      expect(await state()).toBe('closed');
+    });
+
+    it('leave the breaker to a new job if the handler has steps', async () => {
+      const { drain, enqueue, trials, state } = await boot();
+      const afterStep = (call: Act) => (ctx: JobContext) => ctx.step('load', nothing).then(() => call(ctx));
+      await enqueue(Call, 'a');
+      await drain(afterStep(down));
+      expect([await trials(1, afterStep(nothing)), await state()]).toEqual(['a0', 'half-open']);
+      await enqueue(Call, 'b');
+      expect([await drain(afterStep(nothing)), await state()]).toEqual(['b0', 'closed']);
+    });
+
+    it('close the breaker if another job of the name has failed in a replay without steps', async () => {
+      const { enqueue, trials, state } = await boot();
+      await enqueue(Once, 'a', 2);
+      expect(await trials(2, afterNap(down))).toBe('a0 a1 a0');
+      expect([await trials(1, afterNap(nothing)), await state()]).toEqual(['a1', 'closed']);
+    });
+
+    it.each<[string, Act, Act]>([
+      ['before any replay', down, afterNap(nothing)],
+      ['in a step', afterNap((ctx) => ctx.step('call', down)), afterNap(nothing)],
+      [
+        'after the steps of its workflow',
+        (ctx) => ctx.step('call', nothing).then(() => afterNap(down)(ctx)),
+        afterNap(nothing),
+      ],
+      [
+        'before the steps of its workflow',
+        afterNap(down),
+        (ctx) => ctx.step('call', nothing).then(() => afterNap(nothing)(ctx)),
+      ],
+    ])('never close it, and warn once, if another job has failed %s', async (_, failing, waking) => {
+      const { stage, tester, scheduler, enqueue, state } = await boot();
+      await enqueue(Once, 'opener');
+      await scheduler.enqueueMany(Once, work('a', 12));
+      stage.act = (ctx, { key }) => (key === 'a' ? waking(ctx) : failing(ctx));
+      for (let round = 0; round < 4; round += 1) {
+        await tester.drain();
+        await tester.advance('10m');
+      }
+      expect([await scheduler.count({ status: 'succeeded' }), await state()]).toEqual([12, 'half-open']);
+      const warnings = jest.mocked(Logger.prototype).warn.mock.calls.map(([line]) => String(line));
+      expect(warnings.filter((line) => line.includes('ctx.step'))).toEqual([
+        expect.stringContaining('"once"'),
+      ]);
+    });
+  });
 });
 
 describe('a breaker on a real node', () => {
@@ -240,36 +305,86 @@ describe('a breaker on a real node', () => {
     expect(executions).toEqual([1, 2, 3]);
   });
 
-  it.each([
-    ['shared', Call, Api],
-    ['keyed', Hook, Hook],
-  ])(
-    'uses no retry for a compensation that began before its %s breaker opened',
-    async (_, definition, limit) => {
+  describe('with a compensation that began while the breaker was closed', () => {
+    /** Returns a function that lets the first call of the compensation fail, and waits for the end of the job. */
+    async function bootUndo(
+      definition: JobDefinition<Work>,
+      limit: typeof Api | typeof Hook,
+      timeout?: number,
+    ) {
       const [began, outage] = [deferred(), deferred()];
       let calls = 0;
-      const compensate = async (): Promise<void> => {
-        began.resolve();
-        if ((calls += 1) === 1) await outage.promise.then(down);
-      };
       const handler = async ({ no }: Work, ctx: JobContext) => {
+        const compensate = async (): Promise<void> => {
+          began.resolve();
+          if ((calls += 1) > 1) return;
+          await (timeout ? sleep(20_000, { signal: ctx.signal }) : outage.promise.then(down));
+        };
         if (no === 1) down();
-        await ctx.step('book', nothing, { compensate, maxRetries: 0, backoff: { type: 'none' } });
+        await ctx.step('book', nothing, { compensate, backoff: { type: 'none' } });
         ctx.cancel('declined');
       };
       const { app, scheduler } = await apps.boot({ book: [definition, handler] });
       const limits = app.get(RatchetLimits);
-      const { id } = await scheduler.enqueue(definition, { key: 'a', no: 0 });
+      const options = { maxRetries: 0, backoff: { type: 'none' }, timeout } as const;
+      const { id } = await scheduler.enqueue(definition, { key: 'a', no: 0 }, options);
       await began.promise;
-      await scheduler.enqueue(definition, { key: 'a', no: 1 });
-      await until(async () => (await limits.get(limit, { key: 'a' })).breaker?.state === 'open');
-      outage.resolve();
-      await until(async () => (await scheduler.get(id))?.status !== 'running');
-      await limits.resume(limit);
-      await until(async () => (await scheduler.get(id))?.endedAt);
-      expect([(await scheduler.get(id))?.status, calls]).toEqual(['canceled', 2]);
-    },
-  );
+      const open = async (): Promise<void> => {
+        await scheduler.enqueue(definition, { key: 'a', no: 1 });
+        await until(async () => (await limits.get(limit, { key: 'a' })).breaker?.state === 'open');
+      };
+      const fail = async () => {
+        outage.resolve();
+        await until(async () => (await scheduler.get(id))?.status !== 'running');
+        await limits.resume(limit);
+        await until(async () => (await scheduler.get(id))?.endedAt);
+        return [(await scheduler.get(id))?.status, calls];
+      };
+      return { store: connectionOf(app).limits!, open, fail };
+    }
+
+    describe.each([
+      ['shared', Call, Api],
+      ['keyed', Hook, Hook],
+    ])('and a %s breaker', (_, definition, limit) => {
+      it('uses no retry once the breaker is open, and counts no jobs to find that out', async () => {
+        const { store, open, fail } = await bootUndo(definition, limit);
+        await open();
+        const counts = [jest.spyOn(store, 'list'), jest.spyOn(store, 'keys')];
+        expect(await fail()).toEqual(['canceled', 2]);
+        expect(counts.flatMap(({ mock }): unknown[] => mock.calls)).toEqual([]);
+      });
+
+      it('uses no retry with a store that cannot read a single breaker', async () => {
+        const { store, open, fail } = await bootUndo(definition, limit);
+        Object.assign(store, { isBreakerOpen: undefined });
+        await open();
+        expect(await fail()).toEqual(['canceled', 2]);
+      });
+    });
+
+    it('uses no retry for a timeout once the breaker is open', async () => {
+      const { open, fail } = await bootUndo(Call, Api, 2_000);
+      await open();
+      expect(await fail()).toEqual(['canceled', 2]);
+    });
+
+    const Tolerant = defineJob<Work>('tolerant', { breaker: { ...breaker, failures: 5 } });
+
+    it.each([
+      ['an error', undefined],
+      ['a timeout', 1_000],
+    ])('uses a retry for %s while the breaker stays closed', async (_, timeout) => {
+      const { fail } = await bootUndo(Tolerant, Tolerant, timeout);
+      expect(await fail()).toEqual(['failed', 1]);
+    });
+
+    it('uses no retry if the breaker cannot be read', async () => {
+      const { store, fail } = await bootUndo(Tolerant, Tolerant);
+      Object.assign(store, { isBreakerOpen: () => Promise.reject(new Error('timed out')) });
+      expect(await fail()).toEqual(['canceled', 2]);
+    });
+  });
 
   it.each([
     [Call, Api, undefined],

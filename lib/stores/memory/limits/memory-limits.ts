@@ -130,6 +130,10 @@ export class MemoryLimits extends LimitStore implements Required<Omit<LimitStore
     );
   }
 
+  override isBreakerOpen(limit: string, key: string): Promise<boolean> {
+    return this.session.run(() => this.#table.breakers.openedAt(limit).has(key));
+  }
+
   override names(): Promise<readonly string[]> {
     return this.session.run(() => [...this.#table.byName.keys()].sort());
   }

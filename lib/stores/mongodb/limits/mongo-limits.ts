@@ -174,6 +174,13 @@ export class MongoLimits extends LimitStore implements Required<LimitStore> {
     return reply;
   }
 
+  override isBreakerOpen(limit: string, key: string): Promise<boolean> {
+    return this.database.request('service', async () => {
+      const found = await limitKeysOf(this.database).findOne({ _id: limitKeyId({ limit, key }) });
+      return found?.breaker?.isOpen === true;
+    });
+  }
+
   override names(): Promise<readonly string[]> {
     return this.database.request('app', async () => (await limitsOf(this.database).distinct('_id')).sort());
   }

@@ -184,10 +184,7 @@ export async function releasePermits(
   claims: readonly ClaimRef[],
 ): Promise<boolean> {
   const parameters = [claims.map(({ id }) => id), claims.map(({ claimSeq }) => claimSeq)];
-  const rows = await (session.engine.service.isOpen
-    ? session.service(deleteKeptPermits, parameters)
-    : session.app(deleteKeptPermits, parameters));
-  return rows.length > 0;
+  return (await session.byWorker(deleteKeptPermits, parameters)).length > 0;
 }
 
 /**
@@ -199,21 +196,14 @@ insert into ${schema}.limit_hold as h (turn, until) values ($2::text, ${storeClo
 on conflict (turn) do update set until = excluded.until where h.until < excluded.until`,
 });
 
-/**
- * Keeps the jobs of a limit key from starting for `forMs`. A worker uses its own connection for background work here,
- * because the calling handler may hold the last connection of the app's pool.
- */
+/** Keeps the jobs of a limit key from starting for `forMs`. */
 export async function holdLimit(
   session: PostgresSession,
   name: string,
   key: string,
   forMs: number,
 ): Promise<void> {
-  const { engine } = session;
-  const parameters = [session.offsetMs, permitText(name, key), forMs];
-  await (engine.service.isOpen
-    ? session.service(upsertHold, parameters)
-    : session.app(upsertHold, parameters));
+  await session.byWorker(upsertHold, [session.offsetMs, permitText(name, key), forMs]);
 }
 
 /** `$1` is the clock offset, and `$2` is the reports as a JSON array. */
@@ -235,10 +225,7 @@ export async function reportToBreakers(
     window_ms: breaker.windowMs,
     hold_ms: breaker.holdMs,
   }));
-  const parameters = [session.offsetMs, jsonText(stored)];
-  const rows = await (session.engine.service.isOpen
-    ? session.service(applyReports, parameters)
-    : session.app(applyReports, parameters));
+  const rows = await session.byWorker(applyReports, [session.offsetMs, jsonText(stored)]);
   return rows.map(({ no, change }) => ({ report: reports[Number(no) - 1], change }) as BreakerChange);
 }
 

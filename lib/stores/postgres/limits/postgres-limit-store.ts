@@ -13,7 +13,14 @@ import {
   reportToBreakers,
   waitingNames,
 } from './change-limits.js';
-import { findDeclared, fullPermits, limitKeys, limitNames, listLimits } from './read-limits.js';
+import {
+  findDeclared,
+  fullPermits,
+  isBreakerOpen,
+  limitKeys,
+  limitNames,
+  listLimits,
+} from './read-limits.js';
 import type { PostgresSession } from '../session.js';
 import { readBacklog } from '../statistics/backlog.js';
 
@@ -36,6 +43,7 @@ export function postgresLimitStore(session: PostgresSession): Required<LimitStor
         override: (override) => overrideNumbers(session, override, transaction),
       }),
     reportToBreakers: (reports) => reportToBreakers(session, reports),
+    isBreakerOpen: (limit, key) => isBreakerOpen(session, limit, key),
     async startableNames(lane) {
       const { startable } = await readBacklog(session.byService, session);
       return [...new Set(startable.filter((jobs) => jobs.lane === lane).map(({ name }) => name))];

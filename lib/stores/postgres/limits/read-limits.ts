@@ -283,11 +283,16 @@ export async function fullPermits(
     permits.map(({ limit, key }) => permitText(limit, key)),
     permits.map(({ concurrency }) => concurrency ?? null),
   ];
-  // A worker does not use the app's pool, because its handlers may hold all of those connections.
-  const rows = await (session.engine.service.isOpen
-    ? session.service(selectFullPermits, parameters)
-    : session.app(selectFullPermits, parameters));
+  const rows = await session.byWorker(selectFullPermits, parameters);
   return rows.flatMap(({ no }) => permits[Number(no) - 1] ?? []);
+}
+
+const selectOpenBreaker: MakeStatement = (schema) => ({
+  text: `select 1 from ${schema}.limit_breaker where turn = $1::text and is_open`,
+});
+
+export async function isBreakerOpen(session: PostgresSession, limit: string, key: string): Promise<boolean> {
+  return (await session.byWorker(selectOpenBreaker, [permitText(limit, key)])).length > 0;
 }
 
 function changedOf({ concurrency, max, durationMs }: UseRow): LimitNumbers | undefined {

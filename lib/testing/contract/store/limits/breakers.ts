@@ -65,6 +65,18 @@ export function describeBreakers({ it, expect }: Cases): void {
     expect([(await limited.admitOne()).isTrial, await stateOf(scene)]).toEqual([undefined, 'closed']);
   });
 
+  it('isBreakerOpen, if the store has it, is true until the trial of that key has succeeded', async (scene) => {
+    if (!scene.limits.isBreakerOpen) return;
+    const isOpen = async (key: string) => scene.limits.isBreakerOpen?.(LIMIT, key);
+    const limited = await Limited.declare(scene, { breaker: BREAKER });
+    await open(scene, limited);
+    await limited.insert(1);
+    scene.travel(HOUR_MS);
+    expect([await isOpen(''), await isOpen('a')]).toEqual([true, false]);
+    await report(scene, await limited.admitOne(), 'succeeded');
+    expect(await isOpen('')).toBe(false);
+  });
+
   it('a node that declares no breaker respects the hold, and afterwards starts its jobs without a trial', async (scene) => {
     const limited = await Limited.declare(scene, { concurrency: 5, breaker: BREAKER });
     await open(scene, limited);
