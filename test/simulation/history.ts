@@ -131,6 +131,7 @@ export interface BreakerEvent {
   readonly kind: 'opened' | 'closed';
   readonly limit: string;
   readonly jobId: string;
+  readonly process: string;
   readonly atMs: number;
 }
 

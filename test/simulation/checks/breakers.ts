@@ -2,9 +2,9 @@
  * Checks circuit breakers. The events of a breaker can be lost or late when a node is disturbed, so these rules judge only the
  * time before the first fault.
  */
-import { type Call, overlaps, type Span } from '../history.js';
+import { type BreakerEvent, type Call, overlaps, type Span } from '../history.js';
 import { type LimitPlan } from '../workload/workload.js';
-import { type Facts, type Job, problem, REACTION_MS, type Rules } from './facts.js';
+import { AFTERMATH_MS, type Facts, type Job, problem, REACTION_MS, type Rules } from './facts.js';
 import { pairsOf } from './lists.js';
 
 interface Breaker extends NonNullable<LimitPlan['breaker']> {
@@ -157,13 +157,66 @@ export const BREAKER_RULES: Rules = {
   },
 };
 
-/** True unless all breakers of the job were certainly closed when the call began. */
-export function mayBeTrial(facts: Facts, job: Job, { fromMs }: Call): boolean {
-  const lastEventOf = (name: string) =>
-    facts.history.breakerEvents.findLast(({ limit, atMs }) => limit === name && atMs <= fromMs);
-  return job.limits.some(
-    ({ name, breaker }) => breaker && (!facts.isCalm(0, fromMs) || lastEventOf(name)?.kind === 'opened'),
+/**
+ * True if a call that has failed may have been a trial. The breaker must have opened a hold earlier, and not closed since. The
+ * failure must also have opened the breaker again, unless that event can be missing.
+ */
+export function mayBeTrial(facts: Facts, job: Job, call: Call): boolean {
+  const { fromMs, toMs, mayBeLost } = reportsOf(facts, call);
+  return job.limits.some(({ name, breaker }) => {
+    if (!breaker) return false;
+    const events = facts.history.breakerEvents.filter(({ limit }) => limit === name);
+    const isConfirmed = events.some((event) => event.kind === 'opened' && reporterOf(facts, event) === call);
+    // Resuming a limit closes its breaker without an event.
+    const mayBeResumed = facts
+      .requests('pauseLimit')
+      .some(
+        (each) =>
+          each.isReversal && each.action.limit === name && overlaps(each, facts.claimedAfterMs(call), toMs),
+      );
+    if (!isConfirmed && !mayBeLost && !mayBeResumed) return false;
+    const spansOf = (kind: BreakerEvent['kind']): Span[] =>
+      events
+        .filter((event) => event.kind === kind)
+        .map((event) => ({ fromMs: reporterOf(facts, event)?.fromMs ?? 0, toMs: event.atMs }));
+    const closings = spansOf('closed');
+    return [...spansOf('opened'), ...unseenOpeningsOf(facts, name, breaker)].some(
+      (opening) =>
+        opening.fromMs + breaker.holdMs <= fromMs + facts.toleranceMs &&
+        !closings.some((closing) => closing.fromMs > opening.toMs && closing.toMs < fromMs),
+    );
+  });
+}
+
+/** Returns the spans in which the breaker may have opened without an event, because a disturbed node reported the last failure. */
+function unseenOpeningsOf(
+  facts: Facts,
+  name: string,
+  { failures, windowMs }: NonNullable<LimitPlan['breaker']>,
+): Span[] {
+  const failed = facts.calls
+    .filter(([call, job]) => job.definition.limits.includes(name) && countFailures(call) > 0)
+    .map(([call]) => ({ ...reportsOf(facts, call), count: countFailures(call) }));
+  return failed.filter(
+    ({ fromMs, toMs, mayBeLost }) =>
+      mayBeLost &&
+      failed.reduce((sum, each) => sum + (overlaps(each, fromMs - windowMs, toMs) ? each.count : 0), 0) >=
+        failures,
   );
+}
+
+/** Returns the time in which the call's reports can reach its breakers, and whether a report or its reply may be lost. */
+function reportsOf(facts: Facts, call: Call): Span & { readonly mayBeLost: boolean } {
+  const { fromMs, node } = call;
+  let toMs = facts.isVirtual ? facts.slotEndMs(call) + REACTION_MS : Infinity;
+  for (const fault of facts.faults(fromMs - AFTERMATH_MS, Infinity, node))
+    if (fault.fromMs <= toMs) toMs = Math.max(toMs, fault.toMs) + AFTERMATH_MS;
+  return { fromMs, toMs, mayBeLost: !facts.isCalm(fromMs, toMs, node) };
+}
+
+/** Returns the call whose report caused the event. */
+function reporterOf(facts: Facts, { jobId, process, atMs }: BreakerEvent): Call | undefined {
+  return facts.job(jobId)?.calls.findLast((call) => call.process === process && call.fromMs <= atMs);
 }
 
 function breakersOf(facts: Facts): Breaker[] {
@@ -196,7 +249,7 @@ function trialsOf(facts: Facts) {
 }
 
 /** An undo replays the handler only to find the compensations, and ignores what the handler throws afterwards. */
-function isUndo(facts: Facts, call: Call, job: Job): boolean {
+export function isUndo(facts: Facts, call: Call, job: Job): boolean {
   const executions = facts.executionsOf(job);
   const index = executions.findIndex(({ claimSeq }) => claimSeq === call.claimSeq);
   return (

@@ -47,6 +47,8 @@ export interface Job extends JobHistory {
 
 /** How long a healthy cluster may take to react on virtual time. It covers a few round trips. */
 export const REACTION_MS = 1_000;
+/** For this long after a fault, a request or its retry may still be waiting. */
+export const AFTERMATH_MS = 5_000;
 
 export class Facts {
   /** Leaves out the jobs that call failure handlers. */
@@ -210,7 +212,7 @@ export class Facts {
 
   /** True if no fault struck in the given time, or so shortly before it that a retry may still be waiting. */
   isCalm(fromMs: number, toMs: number, node?: string): boolean {
-    return this.isVirtual && this.faults(fromMs - 5_000, toMs, node).length === 0;
+    return this.isVirtual && this.faults(fromMs - AFTERMATH_MS, toMs, node).length === 0;
   }
 }
 

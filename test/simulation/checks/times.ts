@@ -1,7 +1,7 @@
 /** Checks the times of a job: its delay, its backoff, its timeout and its expiry. */
 import { type RecordedExecution } from '../history.js';
 import { priorityRank } from '../workload/workload.js';
-import { mayBeTrial } from './breakers.js';
+import { isUndo, mayBeTrial } from './breakers.js';
 import { isExpiry, livesOf } from './endings.js';
 import { type Facts, type Job, problem, REACTION_MS, type Rules } from './facts.js';
 
@@ -118,8 +118,11 @@ function earliestDueMs(facts: Facts, job: Job, claimSeq: number): number {
 /** Returns how long a failed trial is snoozed at most. An urgent job also waits for the hold, and a child may be urgent. */
 function trialWaitMs(facts: Facts, job: Job, last: RecordedExecution | undefined): number {
   const call = job.calls.find(({ claimSeq }) => claimSeq === last?.claimSeq);
-  if (last?.outcome !== 'snoozed' || !call || call.end === 'snoozed' || !mayBeTrial(facts, job, call))
-    return 0;
+  if (last?.outcome !== 'snoozed' || !call || call.end === 'snoozed') return 0;
+  // An undo that times out under an open breaker is snoozed like a trial.
+  const isTimedOutUndo =
+    call.abort?.cause === 'timeout' && job.limits.some(({ breaker }) => breaker) && isUndo(facts, call, job);
+  if (!isTimedOutUndo && !mayBeTrial(facts, job, call)) return 0;
   const enqueue = facts.enqueueOf(job);
   const mayBeUrgent = !enqueue || priorityRank(enqueue.action.priority ?? 'normal') > priorityRank('normal');
   const holdsMs = job.limits.map(({ breaker }) => (mayBeUrgent && breaker ? breaker.holdMs : 0));

@@ -207,7 +207,7 @@ export class Cluster {
     );
     for (const kind of ['opened', 'closed'] as const)
       app.get(RatchetEvents).on(`breaker.${kind}`, ({ limit, jobId }) => {
-        history.breakerEvents.push({ kind, limit, jobId, atMs: history.nowMs });
+        history.breakerEvents.push({ kind, limit, jobId, process: process.name, atMs: history.nowMs });
       });
     for (const status of ['succeeded', 'failed'] as const)
       app.get(RatchetEvents).on(`job.${status}`, ({ jobId }) => {
