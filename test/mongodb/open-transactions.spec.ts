@@ -4,9 +4,13 @@
  */
 import { afterEach, beforeEach, describe, expect, it } from '@jest/globals';
 import type { ClientSession, MongoClient } from 'mongodb';
+import { LOCK_WAIT_MS } from '../../lib/stores/mongodb/jobs/change-jobs.js';
+import { noticesOf } from '../../lib/testing/contract/job-store/subject.js';
+import { Limited } from '../../lib/testing/contract/store/limits/helpers.js';
 import { HOUR_MS, idsOf, Scene } from '../../lib/testing/contract/store/scene.js';
 import { jobAtWait, PAID, paid } from '../../lib/testing/contract/store/steps/helpers.js';
 import { OpenedSubject } from '../../lib/testing/contract/store/subject.js';
+import { until } from '../support/until.js';
 import { useMongoSubject } from './mongo-subject.js';
 
 const createSubject = useMongoSubject();
@@ -43,6 +47,54 @@ async function threeOf<Job extends { id: string }>(create: () => Promise<Job>) {
 
 const statusesOf = (jobs: readonly { id: string }[]): Promise<string[]> =>
   Promise.all(jobs.map(async (job) => (await scene.view(job)).status));
+
+describe('after one write has waited for a held job', () => {
+  /** Checks that `work` sends no write that waits for the job. */
+  async function withoutWait<T>(work: () => Promise<T>): Promise<T> {
+    const startMs = performance.now();
+    const result = await work();
+    expect(performance.now() - startMs).toBeLessThan(LOCK_WAIT_MS);
+    return result;
+  }
+
+  it('outcomes, progress, steps and heartbeats do not wait for it again', async () => {
+    const [held, other] = [await scene.node.claimOne(), await scene.node.claimOne()];
+    const settle = [held, other].map(({ id, claimSeq }) => ({ id, claimSeq, outcome: 'succeeded' as const }));
+    const ref = { id: held.id, claimSeq: held.claimSeq };
+    const holding = scene.opened.inJoinedTransaction(scene.connection, async (transaction) => {
+      await scene.jobs.cancelWithin?.({ ids: [held.id] }, transaction);
+      await scene.node.exchange({ settle: settle.slice(0, 1) });
+      expect(await withoutWait(() => scene.node.exchange({ settle }))).toMatchObject({
+        recorded: [other.id],
+        skipped: [held.id],
+        lost: [],
+      });
+      const progress = [{ ...ref, value: '1' }];
+      expect((await withoutWait(() => scene.node.exchange({ progress }))).lost).toEqual([]);
+      expect((await withoutWait(() => scene.steps.write([{ ...ref, records: [] }]))).skipped).toEqual([
+        held.id,
+      ]);
+      expect(await withoutWait(() => noticesOf(scene.node.store, scene.node.ref))).toEqual([]);
+      throw ROLLBACK;
+    });
+    await expect(holding).rejects.toThrow(ROLLBACK);
+    expect((await scene.node.exchange({ settle: settle.slice(0, 1) })).recorded).toEqual([held.id]);
+  });
+
+  it.each(['claim', 'admission'])(
+    'the next %s is due soon, and takes the job after the rollback',
+    async (kind) => {
+      const limited = kind === 'admission' && (await Limited.declare(scene, { concurrency: 5 }));
+      const [held = ''] = limited ? await limited.insert(1) : [(await scene.node.inserted()).id];
+      const claim = async () => await (limited ? limited.admit() : scene.node.exchange({ want: 1 }));
+      await whileHeld(held, async () => {
+        await claim();
+        expect((await withoutWait(claim)).nextDueInMs).toBeLessThan(LOCK_WAIT_MS);
+      });
+      await until(async () => idsOf((await claim()).claimed).includes(held));
+    },
+  );
+});
 
 describe('while an open transaction holds one job', () => {
   it('claims take the other jobs, also when the held job is the first of its lane', async () => {

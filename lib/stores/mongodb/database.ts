@@ -17,6 +17,7 @@ import type { ClientLink } from './client.js';
 import type { CollectionName } from './collections.js';
 import type { BucketDocument, JobDocument, LaneDocument, NodeDocument } from './documents.js';
 import { isConflict, isDriverError, toStoreError } from './faults.js';
+import { HeldJobs } from './jobs/held-jobs.js';
 import { requireFitServer } from './server-check.js';
 import { MAX_READINGS, ServerClock } from './server-clock.js';
 import { requireSessionShape } from './transactions/session-view.js';
@@ -86,6 +87,7 @@ export class Database {
   readonly lanes: Collection<LaneDocument>;
   watcher: ((use: RequestUse, reply: Promise<unknown>) => void) | undefined;
   readonly abandoned: AbandonedTransactions;
+  readonly held: HeldJobs = new HeldJobs(this);
   /** The id of the primary's election, as of the last `readClock`. */
   election: string | undefined;
   #isClosed = false;

@@ -33,7 +33,6 @@ import {
   MAX_ATTEMPTS,
   readHeads,
 } from './change-jobs.js';
-import { noteHeld } from './held-jobs.js';
 import { HEAD } from './job-document.js';
 import { allOf, controllableFilterOf, type JobFilter } from './job-filter.js';
 import { scanJobs, scanPastHistory } from './scan-jobs.js';
@@ -123,7 +122,7 @@ export async function cancelWithin(
 ): Promise<Pick<ControlStep, 'matched' | 'changed'>> {
   const filter = controllableFilterOf('cancel', query, database.now);
   const jobs = await database.jobs.find(filter, { ...ONE_BATCH, projection: HEAD, session }).toArray();
-  await noteHeld(database, jobs);
+  await database.held.list(jobs);
   const changed: ControlledJob[] = [];
   for (const before of jobs) {
     const change = ruleOf({ kind: 'cancel' })(before, database.now);

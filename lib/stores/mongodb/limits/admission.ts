@@ -10,13 +10,11 @@ import { FAIR_ROUND_EVERY, type Permit } from '../../../jobs/permits.js';
 import type { AdmissionAnswer, AdmissionRequest } from '../../../store/limits/limit-store.js';
 import { type Admissions, chooseAdmissions } from '../../../store/rules/admission.js';
 import { newId } from '../../../support/randomness.js';
-import { realTime } from '../../../support/timing/clock.js';
 import type { CollectionName } from '../collections.js';
 import { ONE_BATCH } from '../commands.js';
 import type { Database } from '../database.js';
 import type { JobDocument } from '../documents.js';
 import { LOCK_WAIT_MS } from '../jobs/change-jobs.js';
-import { readHeld } from '../jobs/held-jobs.js';
 import { toClaimedJob } from '../jobs/job-document.js';
 import { withinBytes } from '../queue/claim-jobs.js';
 import type { ClaimAttempt } from '../queue/claims.js';
@@ -59,8 +57,6 @@ const RESERVE_MS = 1_000;
 const MAX_ROUNDS = 5;
 /** After a large enqueue, this many admissions in a row only refresh hints, so that the first keys get no head start. */
 const MAX_CATCH_UPS = 30;
-/** For this long, admissions leave out a job that an open transaction has held. */
-const PASS_OVER_MS = 5_000;
 /** The server refuses a claim that arrives this long after its reservation, which counts for only a little longer. */
 const RESERVED_CLAIM_MS = 4_000;
 /** The server refuses any claim that arrives this long after the admission began, as after a frozen process continues. */
@@ -92,7 +88,6 @@ export class Admitter {
   #catchUps = 0;
   /** The queues whose hints have yet to be marked as stale. They stay here until that write has succeeded. */
   readonly #toMark = new Map<string, QueueHint['served']>();
-  readonly #passedOver = new Map<string, number>();
   /** The holds and breaker reports that this process has sent since the current admission began. */
   #stops: Promise<readonly LimitKey[]>[] | undefined;
 
@@ -120,6 +115,7 @@ export class Admitter {
     const wantsJobs = request.want + request.wantAhead > 0;
     if (wantsJobs && !this.#node) await this.#readNode(request);
     await this.#markQueues();
+    await database.held.checkSome();
     const { ownership, mayClaim, now, survey } = await this.#survey(request, wantsJobs);
     const uncalledIds = new Set(request.uncalledIds);
     for (const reservation of this.#unconfirmed) await reservation.confirm(now, uncalledIds);
@@ -156,7 +152,7 @@ export class Admitter {
     const nextMs = choice.hadPermits || isBehind ? nowMs : Math.min(search.nextMs, offerMs);
     const isReserving = pendingMs <= nowMs && this.#reservedUntilMs > nowMs;
     const pendingInMs = inMs(isReserving ? this.#reservedUntilMs : pendingMs);
-    return { ...empty, ...claim, nextDueInMs: inMs(nextMs), pendingInMs };
+    return { ...empty, ...claim, nextDueInMs: database.held.nextClaimInMs(inMs(nextMs)), pendingInMs };
   }
 
   async #readNode({ bucket, handlers, limits, priorityBoostMs }: AdmissionRequest): Promise<void> {
@@ -205,12 +201,10 @@ export class Admitter {
   }
 
   #createSearch(request: AdmissionRequest, states: LimitStates): CandidateSearch {
-    for (const [id, untilMs] of this.#passedOver)
-      if (untilMs < realTime.monotonicMs()) this.#passedOver.delete(id);
     return new CandidateSearch(this.database, states, {
       request,
       features: this.#node?.features ?? [],
-      passedOver: [...this.#passedOver.keys()],
+      passedOver: [...this.database.held.ids],
       isFairRound: (permits) =>
         permits.some(({ limit }) => (this.wokenInARow.get(limit) ?? 0) >= FAIR_ROUND_EVERY - 1),
     });
@@ -357,8 +351,7 @@ export class Admitter {
     );
     const rows = new Map(won.rows.map((job) => [job._id, job]));
     const held = won.isCut && jobs.find(({ _id }) => !rows.has(_id));
-    for (const id of held ? [held._id, ...(await readHeld(database))] : [])
-      this.#passedOver.set(id, realTime.monotonicMs() + PASS_OVER_MS);
+    if (held) await database.held.noteWait([held._id]);
     await reservation.keepOnly(new Set(rows.keys()));
     if (reservation.hasStarts) this.#unconfirmed.push(reservation);
     const claimed = jobs

@@ -8,12 +8,10 @@ import type { PriorityRank } from '../../../jobs/priority.js';
 import type { ClaimedJob, ExchangeAnswer, ExchangeRequest } from '../../../store/queue/exchange.js';
 import type { BucketRef } from '../../../store/nodes/membership.js';
 import { byClaimOrder, claimable, compareDue } from '../../../store/rules/claims.js';
-import { realTime } from '../../../support/timing/clock.js';
 import type { Database } from '../database.js';
 import type { JobDocument } from '../documents.js';
 import { CODE, codeOf } from '../faults.js';
 import { LOCK_WAIT_MS } from '../jobs/change-jobs.js';
-import { readHeld } from '../jobs/held-jobs.js';
 import { toClaimedJob } from '../jobs/job-document.js';
 import type { ClaimAttempt } from './claims.js';
 import { headPipelines, nextDuePipeline, prioritiesOf, type QueueEntry } from './heads.js';
@@ -30,8 +28,6 @@ const CLOCK_MARGIN_MS = 20;
 const SMALL_CLAIM_MARGIN_MS = 1_000;
 /** A claim that has won nothing is repeated at once, up to this many times in all. */
 const MAX_ROUNDS = 4;
-/** For this long, claims leave out a job that an open transaction has held. */
-const PASS_OVER_MS = 5_000;
 /** After a race for this many jobs, claims take the lane's lease. A smaller race costs less than the lease. */
 const MIN_RACE_JOBS = 8;
 /** A claim that an open transaction has blocked is repeated in this many parts. */
@@ -49,20 +45,19 @@ interface Stream {
 }
 
 export class JobClaimer {
-  /** The monotonic time until which each job is left out. */
-  readonly #passedOver = new Map<string, number>();
   readonly #streams = new Map<string, Stream>();
 
   constructor(private readonly database: Database) {}
 
   async claim(request: ExchangeRequest, attempt: ClaimAttempt): Promise<Claim> {
-    for (const [id, untilMs] of this.#passedOver)
-      if (untilMs < realTime.monotonicMs()) this.#passedOver.delete(id);
+    const { held } = this.database;
+    await held.checkSome();
     const stream = this.#streamOf(request.bucket);
     for (let round = 1; ; round += 1) {
       const release = await stream.lease.acquire();
       const { hasLost, ...claim } = await this.#claimOnce(request, attempt, stream, release).finally(release);
-      if (!hasLost || claim.claimed.length > 0 || round === MAX_ROUNDS) return claim;
+      if (!hasLost || claim.claimed.length > 0 || round === MAX_ROUNDS)
+        return { ...claim, nextDueInMs: held.nextClaimInMs(claim.nextDueInMs) };
     }
   }
 
@@ -89,7 +84,9 @@ export class JobClaimer {
       (min, row) => (isDue(row) ? min : Math.min(min, row.scheduledAt.getTime())),
       Infinity,
     );
-    const candidates = mayClaim ? rows.filter((row) => isDue(row) && !this.#passedOver.has(row._id)) : [];
+    const candidates = mayClaim
+      ? rows.filter((row) => isDue(row) && !this.database.held.ids.has(row._id))
+      : [];
     const due = inClaimOrder(candidates, now, priorityBoostMs).slice(0, wanted);
     const chosen = withinBytes(claimable(due, want));
     const untilNextMs =
@@ -122,7 +119,7 @@ export class JobClaimer {
    */
   async #readHeads(request: ExchangeRequest, stream: Stream, dueBy: Date): Promise<BucketRead<QueueEntry>> {
     const { bucket, want, wantAhead = 0, floors: cursors, suspect, expectsFew } = request;
-    const count = want + wantAhead + this.#passedOver.size + 1;
+    const count = want + wantAhead + this.database.held.ids.size + 1;
     const heads = { ...request, suspect: suspect && !expectsFew };
     let merged = prioritiesOf(bucket).filter(
       (one) => !stream.backlogs.has(one) && cursors[one] === undefined,
@@ -143,9 +140,8 @@ export class JobClaimer {
 
   async #write(jobs: readonly Entry[], send: Send): Promise<void> {
     if (await endsInTime(send(jobs))) return;
-    for (const id of await readHeld(this.database))
-      this.#passedOver.set(id, realTime.monotonicMs() + PASS_OVER_MS);
-    const others = jobs.filter(({ id }) => !this.#passedOver.has(id));
+    await this.database.held.noteWait();
+    const others = jobs.filter(({ id }) => !this.database.held.ids.has(id));
     if (others.length > 0) await this.#writeInParts(others, send);
     await this.database.awaitMajority();
   }
@@ -160,7 +156,7 @@ export class JobClaimer {
       const part = jobs.slice(index * size, (index + 1) * size);
       if (await endsInTime(send(part, { writeConcern: { w: 1 } }))) return;
       if (part.length > 1) return await this.#writeInParts(part, send);
-      for (const { id } of part) this.#passedOver.set(id, realTime.monotonicMs() + PASS_OVER_MS);
+      for (const { id } of part) this.database.held.ids.add(id);
     });
     await Promise.all(parts);
   }

@@ -6,10 +6,12 @@ import type { AnyBulkWriteOperation } from 'mongodb';
 import type { ExchangeAnswer, ExchangeRequest, Settlement } from '../../../store/queue/exchange.js';
 import { isHeld } from '../../../store/rules/job-state.js';
 import { afterOutcome } from '../../../store/rules/outcomes.js';
+import { realTime, sleep } from '../../../support/timing/clock.js';
 import type { Database } from '../database.js';
 import type { JobDocument, JobHead } from '../documents.js';
 import { CODE, codeOf } from '../faults.js';
-import { changeJobs, type JobRule, LOCK_WAIT_MS, readHeads } from '../jobs/change-jobs.js';
+import { type ChangedJob, changeJobs, type JobRule, LOCK_WAIT_MS, readHeads } from '../jobs/change-jobs.js';
+import { HELD_CHECK_MS } from '../jobs/held-jobs.js';
 import { newRevision } from '../jobs/job-document.js';
 import { markSuperseded } from '../jobs/superseded-jobs.js';
 import { keptSeats } from '../limits/job-fields.js';
@@ -34,8 +36,13 @@ export type Settled = Pick<ExchangeAnswer, 'recorded' | 'skipped' | 'lost' | 'sp
 export async function settle(database: Database, request: ExchangeRequest): Promise<Settled> {
   const { bucket, wait } = request;
   const revision = newRevision();
-  const successes = request.settle.filter(({ outcome, steps }) => outcome === 'succeeded' && !steps);
+  let held = await database.held.among([...request.settle, ...request.progress].map(({ id }) => id));
+  const successes = request.settle.filter(
+    ({ id, outcome, steps }) => outcome === 'succeeded' && !steps && !held.has(id),
+  );
   const { isComplete, deletedCount } = await writeSuccesses(database, bucket.id, successes, revision);
+  // The write may have waited for a job that only now is known to be held.
+  if (!isComplete) for (const id of await database.held.among(successes.map(({ id }) => id))) held.add(id);
   const recorded = new Set(isComplete ? successes.map(({ id }) => id) : []);
   const outcomes = new Map(request.settle.filter(({ id }) => !recorded.has(id)).map((one) => [one.id, one]));
   const reports = new Map(
@@ -55,12 +62,17 @@ export async function settle(database: Database, request: ExchangeRequest): Prom
     if (!isHeld(job, (outcome ?? report)?.claimSeq ?? '') || job.bucketId !== bucket.id) return undefined;
     return outcome ? outcomeChange(job, outcome, now) : { state: { ...job, progress: report?.value } };
   };
-  const { changed, locked } = await changeJobs(database, jobs, rule);
-  let held = locked;
-  for (let round = 1; wait && held.length > 0 && round < WAIT_ROUNDS; round += 1) {
-    const again = await changeJobs(database, held, rule);
-    changed.push(...again.changed);
-    held = again.locked;
+  const changed: ChangedJob[] = [];
+  for (let round = 1, left = jobs; ; round += 1) {
+    const free = left.filter(({ _id }) => !held.has(_id));
+    const result = await changeJobs(database, free, rule);
+    changed.push(...result.changed);
+    for (const { _id } of result.locked) held.add(_id);
+    if (result.locked.length > 0) await database.held.noteWait([...held]);
+    left = left.filter(({ _id }) => held.has(_id));
+    if (!wait || left.length === 0 || round === WAIT_ROUNDS) break;
+    await sleep(realTime, HELD_CHECK_MS);
+    held = await database.held.among([...held]);
   }
   const settled = changed.filter(({ before }) => outcomes.has(before._id));
   const dropped = settled.filter(
@@ -72,17 +84,13 @@ export async function settle(database: Database, request: ExchangeRequest): Prom
   if (dropped.length > 0) await database.jobs.deleteMany(droppable);
 
   for (const { before } of settled) recorded.add(before._id);
-  const served = new Set([
-    ...recorded,
-    ...changed.map(({ before }) => before._id),
-    ...held.map(({ _id }) => _id),
-  ]);
+  const served = new Set([...recorded, ...changed.map(({ before }) => before._id), ...held]);
   const undoing = settled
     .filter(({ change }) => change.undoCause !== undefined)
     .map(({ before }) => before._id);
   return {
     recorded: [...recorded],
-    skipped: held.map(({ _id }) => _id).filter((id) => outcomes.has(id)),
+    skipped: [...held].filter((id) => outcomes.has(id) && !recorded.has(id)),
     lost: ids.filter((id) => !served.has(id)),
     spawned: settled.flatMap(({ failureJob: job }) =>
       job ? { lane: job.lane, priority: job.priority } : [],
@@ -130,7 +138,7 @@ async function writeSuccesses(
     return { isComplete: matchedCount + deletedCount === successes.length, deletedCount };
   } catch (error) {
     if (codeOf(error) !== CODE.timeLimit) throw error;
-    await database.awaitMajority();
+    await Promise.all([database.awaitMajority(), database.held.noteWait()]);
     return { isComplete: false, deletedCount: Infinity };
   }
 }

@@ -93,10 +93,14 @@ export function writeSteps(
 export async function writeLogs(
   database: Database,
   writes: readonly LogWrite[],
-  { documents }: LargeValues,
+  values: LargeValues,
 ): Promise<Unserved> {
+  const held = [...(await database.held.among(writes.map(({ id }) => id)))];
+  const documents = values.documents.filter(({ _id }) => !held.some((jobId) => _id.startsWith(jobId)));
   if (documents.length > 0) await stepsOf(database).insertMany(documents);
-  const answer = await edit(database, await append(database, writes));
+  const free = writes.filter(({ id }) => !held.includes(id));
+  const answer = await edit(database, await append(database, free));
+  if (answer.skipped.length > 0) await database.held.noteWait(answer.skipped);
   // The values of a write that was certainly rejected would stay for ever if their job has been deleted.
   const unused = documents.filter(({ _id }) => answer.lost.some((jobId) => _id.startsWith(jobId)));
   if (unused.length > 0) {
@@ -104,7 +108,7 @@ export async function writeLogs(
     const ids = unused.map(({ _id }) => _id).filter((id) => !kept.some((jobId) => id.startsWith(jobId)));
     await stepsOf(database).deleteMany({ _id: { $in: ids } });
   }
-  return answer;
+  return { ...answer, skipped: [...answer.skipped, ...held] };
 }
 
 /** A write, with the token by which a read can tell that the write has been applied. */
