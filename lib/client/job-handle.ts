@@ -111,7 +111,15 @@ function heldError(
   job: NewJob,
   { holder, running }: Extract<Submitted, { outcome: 'held' }>,
 ): BusinessKeyHeldError {
-  return new BusinessKeyHeldError(job.businessKey ?? '', holder, running && job.onConflict === 'replace');
+  const hasFailedToReplace = running && job.onConflict === 'replace';
+  return new BusinessKeyHeldError(
+    job.businessKey ?? '',
+    holder,
+    hasFailedToReplace,
+    undefined,
+    undefined,
+    running,
+  );
 }
 
 /**

@@ -49,10 +49,13 @@ export class BusinessKeyHeldError extends RatchetError {
     readonly items?: readonly [number, number],
     /** The id of the job that could not be redriven because of the key. That job stays in the dead letter. */
     readonly redriven?: string,
+    isIrreplaceable = running,
   ) {
     super(
       `BUSINESS_KEY_HELD: businessKey ${showValue(businessKey, 200)} is ` +
-        (items ? describeDuplicateItems(items) : heldBy(holder) + describeFix(holder, running, redriven)),
+        (items
+          ? describeDuplicateItems(items)
+          : heldBy(holder) + describeFix(holder, isIrreplaceable, redriven)),
     );
   }
 }

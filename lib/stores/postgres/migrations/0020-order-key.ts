@@ -243,7 +243,7 @@ begin
         return existing_id;
       elsif found and (is_running or on_conflict is distinct from 'replace') then
         perform _enqueue_fail(job_name, format('businessKey %s is held by job %s. %s', to_json(new_job.business_key), existing_id,
-          case when on_conflict = 'replace' then 'That job is running or has steps to undo, so it cannot be replaced.'
+          case when is_running then 'That job is running or has steps to undo, so it cannot be replaced.'
                else 'To get the id of that job instead, set onConflict to "return". To cancel that job, set it to "replace".' end),
           'BUSINESS_KEY_HELD', 'unique_violation');
       elsif attempt = 100 then
