@@ -7,6 +7,7 @@ import { PLAIN_ATTRIBUTES } from '../jobs/job-attributes.js';
 import { UNREADABLE } from '../encryption/values.js';
 import { EnqueueConflictError, EnqueueInDoubtError } from '../errors/enqueue-errors.js';
 import { BatchFailedError, BatchNotFoundError, InvalidStepError } from '../errors/step-errors.js';
+import { rejectTransactions } from '../support/input/no-transaction.js';
 import { accept, type Input, isPlainObject } from '../support/input/reader.js';
 import { isAbortSignal } from '../support/input/values.js';
 import type { Intake } from './intake/intake.js';
@@ -33,6 +34,7 @@ import type { NewBatch, StepStore } from '../store/steps/step-store.js';
 import type { WaitGraph } from '../store/steps/wait-graph.js';
 import { realTime, sleep } from '../support/timing/clock.js';
 import { refuseHeldQueues } from './held-queues.js';
+import { filterRefusal } from './job-arguments.js';
 import { inherit, type JobOrigin } from './job-completer.js';
 import { type JobMaker, submitTraced } from './job-maker.js';
 import { transactionRule } from './transaction-option.js';
@@ -150,7 +152,7 @@ export class Batches implements ChildBatches {
   }
 
   handle(id: string): BatchHandle {
-    return {
+    const handle: BatchHandle = {
       ...this.#items(id),
       progress: async () =>
         (await this.parts.store.batchProgress(id)) ?? Promise.reject(new BatchNotFoundError(id)),
@@ -159,6 +161,7 @@ export class Batches implements ChildBatches {
         if (!(await this.stop(id))) throw new BatchNotFoundError(id);
       },
     };
+    return rejectTransactions(handle, ['cancel'], () => filterRefusal('batch.cancel'));
   }
 
   /**

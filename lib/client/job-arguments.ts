@@ -7,6 +7,7 @@ import { defined } from '../support/collections/defined.js';
 import { InvalidJobFilterError } from '../errors/control-errors.js';
 import { InvalidEnqueueOptionError } from '../errors/enqueue-errors.js';
 import { InvalidJobIdError } from '../errors/result-errors.js';
+import { hasTransaction } from '../support/input/no-transaction.js';
 import {
   accept,
   type Input,
@@ -218,7 +219,7 @@ export function readLast(call: string, options: unknown): number | undefined {
  */
 export function readBulkOptions(call: string, options: unknown): { preview?: boolean; signal?: AbortSignal } {
   return readArgument(call, 'options', options, (input) => {
-    if (hasTransactionOption(options))
+    if (hasTransaction(options))
       input.refuse(`cannot contain transaction, only preview and signal. ${NO_TRANSACTION}`);
     return input.orEmpty().fields({
       preview: accept.flag,
@@ -245,7 +246,7 @@ export function isSingleJob(call: string, target: unknown, options: unknown): ta
     call,
     'options',
     options,
-    hasTransactionOption(options)
+    hasTransaction(options)
       ? `cannot be combined with a job id. ${NO_TRANSACTION}`
       : 'cannot be combined with a job id. For a preview, pass the filter { id } instead of the id.',
   );
@@ -285,11 +286,6 @@ const NO_TRANSACTION =
   'Only cancel can join a transaction, for a job id or a filter with id or businessKey, and without preview. ' +
   'Call any other action after your transaction has committed.';
 
-/** True if the caller passed a `transaction` option. */
-function hasTransactionOption(options: unknown): boolean {
-  return typeof options === 'object' && options !== null && 'transaction' in options;
-}
-
 /**
  * Reads the new due time for `reschedule`. If `runAt` is set, `delayMs` is 0 and has no effect.
  *
@@ -309,7 +305,7 @@ export function readArgument<T>(call: string, path: string, value: unknown, rule
   return readInput(value, path, filterRefusal(call), rule, `${path}.`);
 }
 
-function filterRefusal(call: string): InputRefusal {
+export function filterRefusal(call: string): InputRefusal {
   return (...fault) => new InvalidJobFilterError(call, ...fault);
 }
 

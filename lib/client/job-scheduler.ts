@@ -6,6 +6,7 @@
 import type { TransactionOption } from '../jobs/transaction-types.js';
 import { defined } from '../support/collections/defined.js';
 import { isUuid } from '../support/input/values.js';
+import { rejectTransactions } from '../support/input/no-transaction.js';
 import { newId } from '../support/randomness.js';
 import type {
   BufferedEnqueueManyOptions,
@@ -41,6 +42,7 @@ import type { NewJob } from '../store/jobs/new-job.js';
 import {
   cursorAfter,
   readHandleTarget,
+  filterRefusal,
   isSingleJob,
   requireSupported,
   readBatchId,
@@ -85,6 +87,10 @@ export type { JobSchedulerParts };
  * @hideconstructor
  */
 export class JobScheduler {
+  static {
+    rejectTransactions(this.prototype, ['restore'], filterRefusal);
+  }
+
   readonly #parts: JobSchedulerParts;
   readonly #control: JobControl;
   readonly #inTransaction = (): boolean => this.#parts.intake.inTransaction();

@@ -14,6 +14,7 @@ import {
   PriorityDisabledError,
 } from '../errors/control-errors.js';
 import { counted, showValue, unknownKey } from '../errors/wording.js';
+import { rejectTransactions } from '../support/input/no-transaction.js';
 import { accept, type Input, type InputRefusal, readInput, textFault } from '../support/input/reader.js';
 import { NODE_ID_LENGTH } from '../support/input/values.js';
 import { JOB_RULES } from '../jobs/job-rules.js';
@@ -69,6 +70,11 @@ export interface RatchetBucketsParts {
  * @hideconstructor
  */
 export class RatchetBuckets {
+  static {
+    const drains = ['drainBucket', 'drainLane', 'drainNode', 'undrainNode'] as const;
+    rejectTransactions(this.prototype, ['pauseLane', 'resumeLane', ...drains], bucketRefusal);
+  }
+
   readonly #logger = loggerOf('RatchetBuckets');
 
   readonly #store: BucketStore;

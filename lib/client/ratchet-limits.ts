@@ -5,9 +5,11 @@
 import type { ClusterMessages } from '../cluster/cluster-messages.js';
 import { InvalidLimitError, LimitNotFoundError, LimitsUnsupportedError } from '../errors/limit-errors.js';
 import { showValue } from '../errors/wording.js';
+import { rejectTransactions } from '../support/input/no-transaction.js';
 import {
   accept,
   type Input,
+  type InputRefusal,
   type InputRule,
   isPlainObject,
   readInput,
@@ -100,6 +102,10 @@ const MAX_KEY_COUNT = 1_000;
  * @hideconstructor
  */
 export class RatchetLimits {
+  static {
+    rejectTransactions(this.prototype, ['pause', 'unblock'], limitRefusal);
+  }
+
   readonly #parts: RatchetLimitsParts;
   /** Each limit as it was last read, to check which of its settings have keys. */
   readonly #seen = new Map<string, LimitShape>();
@@ -349,7 +355,11 @@ function readName(call: string, limit: LimitName): string {
 }
 
 function read<T>(call: string, path: string, value: unknown, rule: InputRule<T>): T {
-  return readInput(value, path, (...fault) => new InvalidLimitError(`RatchetLimits.${call}`, ...fault), rule);
+  return readInput(value, path, limitRefusal(call), rule);
+}
+
+function limitRefusal(call: string): InputRefusal {
+  return (...fault) => new InvalidLimitError(`RatchetLimits.${call}`, ...fault);
 }
 
 function readNumbers(input: Input): LimitNumbers {

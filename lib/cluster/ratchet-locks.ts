@@ -4,6 +4,7 @@
  */
 import type { FactoryProvider, Type } from '@nestjs/common';
 import { FencingUnsupportedError, InvalidLockArgumentError } from '../errors/lock-errors.js';
+import { rejectTransactions } from '../support/input/no-transaction.js';
 import { accept, type InputRefusal, type InputRule, readInput } from '../support/input/reader.js';
 import { type FencedLeases, LockStore } from '../store/locks/lock-store.js';
 import { requirePart } from '../store/missing-part.js';
@@ -34,6 +35,10 @@ export interface LocksRegistry {
  * @hideconstructor
  */
 export class RatchetLocks {
+  static {
+    rejectTransactions(this.prototype, ['acquire', 'renew', 'release'], () => refusal);
+  }
+
   readonly #leases: FencedLeases;
 
   /**

@@ -8,8 +8,11 @@ import {
   Job,
   type JobContext,
   JobScheduler,
+  RatchetBuckets,
   RatchetEvents,
+  LockStore,
   RatchetLimits,
+  RatchetLocks,
   RecurringScheduler,
   type TransactionalJobContext,
 } from 'nestjs-ratchet';
@@ -237,10 +240,14 @@ describeWithTransactions('a cancel in a transaction', () => {
       await ctx.step('book', () => 1, { compensate: () => (isUndone = true) });
       await ctx.sleep('wait', '1h');
     };
-    const job = await scheduler.enqueue(Mail);
+    const options = { businessKey: 'trip' };
+    const job = await scheduler.enqueue(Mail, undefined, options);
     await until(async () => (await statusOf(job)) === 'waiting');
     const { handle: transaction, commit } = await begin();
     await scheduler.cancel(job.id, { transaction });
+    await expect(scheduler.enqueue(Mail, undefined, { ...options, transaction })).rejects.toThrow(
+      /BUSINESS_KEY_HELD.*cannot be replaced/,
+    );
     await commit();
     await expect(job.result()).rejects.toThrow('JOB_CANCELED');
     expect(isUndone).toBe(true);
@@ -308,6 +315,34 @@ describe('an action that cannot join a transaction', () => {
     ])
       await expect(call()).rejects.toThrow(/INVALID_JOB_FILTER.*Only cancel can join a transaction/);
     expect(await statusOf(job)).toBe('pending');
+  });
+
+  it('is rejected by every other method that writes', async () => {
+    const { app, scheduler, limits } = await boot({ worker: false });
+    const [buckets, recurring] = [app.get(RatchetBuckets), app.get(RecurringScheduler)];
+    const { id } = await scheduler.enqueue(Mail);
+    const calls: [object, Record<string, unknown[]>][] = [
+      [limits, { pause: [Api], resume: [Api], hold: [Api, '1s'], unblock: [Tenant, 'acme'] }],
+      [buckets, { pauseLane: ['a'], resumeLane: ['a'], drainLane: ['a'], moveLane: ['a', 'b'] }],
+      [buckets, { drainBucket: [id], drainNode: ['a'], undrainNode: ['a'] }],
+      [scheduler, { abandon: [id], resume: [id], redrive: [id], discard: [id], reschedule: [id, later] }],
+      [scheduler, { cancelByTag: ['a'], restore: ['entry'] }],
+      [await scheduler.enqueueBatch(Export, ['acme']), { cancel: [] }],
+      [recurring, { trigger: ['a'], cancelRecurringJobsByTag: ['a'] }],
+      [
+        new RatchetLocks(app.get(LockStore)),
+        { acquire: ['a', 'b', 1], renew: ['a', 'b', 1], release: ['a', 'b'] },
+      ],
+    ];
+    for (const [service, methods] of calls)
+      for (const [name, args] of Object.entries(methods)) {
+        const call = Reflect.get(service, name) as (...args: unknown[]) => Promise<unknown>;
+        await expect(call.call(service, ...args, { transaction: {} })).rejects.toThrow(
+          /^INVALID_.*transaction/,
+        );
+      }
+    // Nothing is paused yet, and the index and the array that `map` passes are ignored.
+    expect(await Promise.all([Api, Tenant].map(limits.pause.bind(limits)))).toEqual([true, true]);
   });
 });
 
