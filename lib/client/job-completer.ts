@@ -106,7 +106,9 @@ export class JobCompleter {
     const { expiresInMs, orderKey, ...job } = draft;
     const derived = derivedTags(job.name, definition.tags, payload);
     const { tags, inheritedTags } = combineTags(job.tags, derived, origin?.inheritedTags);
-    const extras = extrasText(origin?.context, { expiresInMs, inheritedTags });
+    // The empty list shows that the function has returned no tags. Without it, each filter by tag would load the job.
+    const none = typeof definition.tags === 'function' ? [] : undefined;
+    const extras = extrasText(origin?.context, { expiresInMs, inheritedTags: inheritedTags ?? none });
 
     const used: Feature[] = [];
     if (origin?.context !== undefined || inheritedTags) used.push('context');

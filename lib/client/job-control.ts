@@ -189,7 +189,7 @@ export class JobControl {
     const { preview, signal } = readBulkOptions(call, options);
     if (preview) return await this.#preview(action, query);
     return await inChunks(action.kind, signal, async (cursor) => {
-      const step = await this.store.control(action, query, cursor);
+      const step = await this.store.control(action, query, cursor, signal);
       this.#notify(action, step.changed);
       return { ...step, changed: step.changed.length };
     });
@@ -214,7 +214,7 @@ export class JobControl {
     );
     const query = { statuses: TERMINAL_STATUSES, ...given };
     const { preview, signal } = readBulkOptions('discard', options);
-    const discardChunk = this.#discarder(query, results);
+    const discardChunk = this.#discarder(query, results, signal);
     if (preview) return { matched: await this.store.count(query) };
     return await inChunks('discard', signal, discardChunk);
   }
@@ -224,12 +224,12 @@ export class JobControl {
    *
    * @throws StoreCapabilityError if the store cannot discard jobs.
    */
-  #discarder(query: JobQuery, results: Results): RunChunk {
+  #discarder(query: JobQuery, results: Results, signal?: AbortSignal): RunChunk {
     const discard = this.store.discard?.bind(this.store);
     if (!discard) throw new StoreCapabilityError('custom', 'scheduler.discard', 'a discard method');
     return async (cursor) => {
       if (!cursor) await results.deliverOutcomes(query.ids);
-      const step = await discard(query, cursor);
+      const step = await discard(query, cursor, signal);
       this.#wakeLimits([step]);
       return { ...step, changed: step.deleted };
     };
@@ -355,12 +355,14 @@ async function inChunks(
     ...(superseded > 0 && { superseded }),
     aborted,
   });
+  const isAbort = (error: unknown): boolean => isAborted(signal) && error === signal?.reason;
   do {
     if (isAborted(signal)) return outcome(true);
     let step: Awaited<ReturnType<RunChunk>>;
     try {
       step = await runChunk(cursor);
     } catch (error) {
+      if (isAbort(error)) return outcome(true);
       // If the first request fails, there is no progress to report, so throw the original error.
       throw cursor ? new BulkInterruptedError(action, matched, changed, { cause: error }) : error;
     }
@@ -369,6 +371,7 @@ async function inChunks(
     leftOut += step.leftOut ?? 0;
     superseded += step.superseded ?? 0;
     cursor = step.next;
+    if (step.failure && isAbort(step.failure.cause)) return outcome(true);
     if (step.failure) throw new BulkInterruptedError(action, matched, changed, step.failure);
     // Yield to the event loop between requests, so that a large action does not block the process.
     if (cursor) await new Promise(setImmediate);

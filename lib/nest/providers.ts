@@ -49,7 +49,6 @@ import { BucketStore } from '../store/buckets/bucket-store.js';
 import { LimitStore } from '../store/limits/limit-store.js';
 import { LockStore } from '../store/locks/lock-store.js';
 import { ReasonStore } from '../store/operations/reason-store.js';
-import { StatisticsStore } from '../store/operations/statistics-store.js';
 import type { StepStore } from '../store/steps/step-store.js';
 import { type Clock, realTime, SystemClock } from '../support/timing/clock.js';
 import { LogKeeper } from '../worker/execution/log-keeper.js';
@@ -101,10 +100,8 @@ export function engineProviders(ports: RatchetPorts, core: unknown): Provider[] 
     ...enqueueProviders(),
     ...spoolProviders(),
     // Statistics use real time instead of the replaceable clock, because the database uses real time too.
-    factoryProvider(
-      RatchetStatistics,
-      [StatisticsStore, InstanceRoute],
-      (store, route) => new RatchetStatistics(store, realTime, route),
+    providerWithServices(RatchetStatistics, STATISTICS_SERVICES, (given) =>
+      ratchetStatistics(given, realTime),
     ),
     ...workerProviders(ports),
     operatorProvider(),
@@ -333,7 +330,7 @@ function enqueueProviders(): Provider[] {
         // A node reports its encryption with its heartbeats, so `diagnose` asks only a process without a node directly.
         new JobScheduler({
           ...rest,
-          store: new DefinitionTags(store.jobs, handlers).inRecords(store.jobs),
+          store: new DefinitionTags(store.jobs, handlers).inRecords(),
           plainJobRules: () => ({
             plainNames: plainNamesOf(handlers.all()),
             encryptingInstance: plainInstance.encryptingInstance,
@@ -370,6 +367,7 @@ const FEATURE_SERVICES = ['store', 'options', 'handlers', 'messages'] as const;
 export const INTAKE_SERVICES = ['store', 'options', 'messages', 'events'] as const;
 export const RESULT_SERVICES = ['store', 'options', 'clock', 'events', 'messages', 'handlers'] as const;
 export const STEP_SERVICES = ['store', 'intake', 'maker', 'messages', 'events'] as const;
+export const STATISTICS_SERVICES = ['statisticsStore', 'store', 'handlers', 'route'] as const;
 export const RECURRING_SERVICES = [
   'schedules',
   'options',
@@ -409,6 +407,17 @@ export function intakeOptions({
   const context = store.transactions?.context;
   const { transaction: ambient = context?.current.bind(context), intake: buffer } = options;
   return { store: store.jobs, transactions: transactionsOf(store), messages, events, ambient, buffer };
+}
+
+export function ratchetStatistics(
+  { statisticsStore, store, handlers, route }: Services<typeof STATISTICS_SERVICES>,
+  clock: Clock,
+): RatchetStatistics {
+  return new RatchetStatistics(
+    new DefinitionTags(store.jobs, handlers).inStatistics(statisticsStore),
+    clock,
+    route,
+  );
 }
 
 export function stepParts(
@@ -474,15 +483,16 @@ function operatorProvider(): Provider {
       'store',
       'options',
       'encryption',
+      'handlers',
     ],
-    ({ store, options, bucketControl: buckets, limitControl: limits, ...rest }) =>
+    ({ store, options, handlers, bucketControl: buckets, limitControl: limits, ...rest }) =>
       new Operator({
         ...rest,
         buckets,
         limits,
         redact: options.redact,
         examination: options.encryption || options.mayLackKeys ? store.reasons?.examination : undefined,
-        store: store.jobs,
+        store: new DefinitionTags(store.jobs, handlers).inRecords(),
         steps: store.steps,
         log: store.actions,
         instance: options.engine.instance,

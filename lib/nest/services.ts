@@ -30,6 +30,7 @@ import { ClusterCoordinator } from '../store/nodes/cluster-coordinator.js';
 import { LimitStore } from '../store/limits/limit-store.js';
 import { LockStore } from '../store/locks/lock-store.js';
 import { ReasonStore } from '../store/operations/reason-store.js';
+import { StatisticsStore } from '../store/operations/statistics-store.js';
 import type { ScheduleStore } from '../store/schedules/schedule-store.js';
 import type { StoreConnection } from '../store/store.js';
 import { Clock } from '../support/timing/clock.js';
@@ -98,6 +99,7 @@ const TOKENS = {
   bucketControl: RatchetBuckets,
   limitControl: RatchetLimits,
   statistics: RatchetStatistics,
+  statisticsStore: StatisticsStore,
   worker: WORKER_PARTS as Token<WorkerParts>,
 };
 

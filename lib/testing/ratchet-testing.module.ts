@@ -33,6 +33,8 @@ import {
 } from '../nest/ports.js';
 import {
   engineProviders,
+  ratchetStatistics,
+  STATISTICS_SERVICES,
   handlersProvider,
   INTAKE_SERVICES,
   intakeOptions,
@@ -48,8 +50,6 @@ import { JobStore } from '../store/job-store.js';
 import { LimitStore } from '../store/limits/limit-store.js';
 import { LockStore } from '../store/locks/lock-store.js';
 import { missingPart } from '../store/missing-part.js';
-import { InstanceRoute } from '../jobs/instance-route.js';
-import { StatisticsStore } from '../store/operations/statistics-store.js';
 import { MemoryStore } from '../stores/memory/memory-store.js';
 import { readOption } from '../support/input/option-section.js';
 import { accept, isDate, isPlainObject } from '../support/input/reader.js';
@@ -266,10 +266,8 @@ function ownProviders(options: TestingOptionsInput): FactoryProvider[] {
       (store, messages, intake) => new RatchetLimits({ store, messages, intake }),
     ),
     // Statistics are cached for a few seconds, and that cache must expire by the tester's clock.
-    factoryProvider(
-      RatchetStatistics,
-      [StatisticsStore, Clock, InstanceRoute],
-      (store, clock, route) => new RatchetStatistics(store, clock, route),
+    providerWithServices(RatchetStatistics, [...STATISTICS_SERVICES, 'clock'], (given) =>
+      ratchetStatistics(given, given.clock),
     ),
     providerWithServices(RatchetTester, [...TESTER_SERVICES, 'debug'], (app) =>
       testerOf(app, { fires, transactionsOf: (source) => mockHandlerTransactions(app, source) }),

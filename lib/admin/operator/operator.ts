@@ -27,7 +27,7 @@ import type { EngineEvents } from '../../events/engine-events.js';
 import type { OperatorActedEvent } from '../../events/ratchet-event-map.js';
 import type { Explanation, Finding } from '../../client/reasons/explanation.js';
 import { firstLine } from '../../store/findings/words.js';
-import { readPage } from '../../client/job-arguments.js';
+import { readFilter, readPage } from '../../client/job-arguments.js';
 import type { JobInfo } from '../../client/job-info.js';
 import type {
   RecurringOccurrence,
@@ -40,7 +40,7 @@ import { newId } from '../../support/randomness.js';
 import type { SearchPage } from '../statistics/ratchet-statistics.js';
 import type { ActionLog, LoggedAction } from '../../store/operations/action-log.js';
 import type { JobLogLine } from '../../store/jobs/job-logs.js';
-import type { ExecutionView } from '../../store/jobs/job-control.js';
+import { type ExecutionView, narrowedTo } from '../../store/jobs/job-control.js';
 import type { LimitInfo, LimitKeyInfo } from '../../store/limits/limit-store.js';
 import type { DeadLetterSummary } from '../../store/operations/statistics-store.js';
 import { mapInSlices } from '../../support/timing/slices.js';
@@ -269,6 +269,12 @@ export class Operator {
 
   async jobs(filter?: JobFilter, options?: FindOptions): Promise<SearchPage> {
     return this.#redaction.of(await this.#parts.statistics.search(filter, options));
+  }
+
+  /** Returns a job that matches the filter apart from its tags, and that no node may have given its definition's tags yet. */
+  async untaggedJob(filter: JobFilter): Promise<Pick<JobInfo, 'id' | 'name'> | undefined> {
+    const query = narrowedTo(['pending', 'waiting', 'paused', 'canceled'], readFilter('find', filter));
+    return (await this.#parts.store.find({ ...query, tags: [], untagged: {} }, { limit: 1 })).jobs[0];
   }
 
   /** Works like `jobs`, and adds a short preview of each job's redacted payload. */

@@ -43,7 +43,7 @@ export interface Services {
   readonly statistics: RatchetStatistics;
   /** Absent if the store does not support steps. */
   readonly steps: Pick<StepStore, 'isAwaited'> | undefined;
-  readonly store: Pick<JobRecords, 'countWorkflows'>;
+  readonly store: Pick<JobRecords, 'countWorkflows' | 'find'>;
   /** The name of the instance that the services belong to. Undefined for the default instance. */
   readonly instance?: string | undefined;
 }

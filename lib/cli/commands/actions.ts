@@ -128,9 +128,15 @@ async function actOnJobs(call: CommandContext, kind: JobActionKind): Promise<Com
   readActionFilter(kind, action, filter);
   const app = await session.app(ACTION_APP_OPTIONS);
   const hints = [...(await laneHints(app, filter)), ...wholeLaneHints(call, { kind, filter })];
+  const operator = app.get(Operator);
+  const untagged = kind === 'discard' && filter.tag !== undefined && (await operator.untaggedJob(filter));
+  if (untagged)
+    hints.push(
+      `Some jobs, such as ${untagged.id} (${showValue(untagged.name)}), have no tags from their definition. If that definition ` +
+        'has tags, --tag misses these jobs. Cancel and discard them in an app that has their handlers.',
+    );
   if (flags.has('yes')) return { ...(await act(call, app, { kind, filter })), hints };
 
-  const operator = app.get(Operator);
   const preview = await operator.preview({ kind, filter }, { exact: true });
   const status = previewStatuses({ kind, filter });
   const { jobs } = await operator.jobs({ status, ...filter }, { limit: PREVIEW_JOB_COUNT });

@@ -1,44 +1,52 @@
 /**
  * Gives jobs the tags of their definition afterwards. A job from SQL, or from a process without its definition, is stored
- * without those tags. A worker adds them when it claims the job, and `JobScheduler` adds them before it filters by tag.
+ * without those tags. Such a job is untagged, which means that its extras have no `inheritedTags`.
  *
- * A job lacks the tags if its extras have no `inheritedTags`. Adding the tags sets that field, even to an empty list, so
- * no job is read twice.
+ * A worker stores the tags when it claims the job. Until then, each filter by tag derives the tags again. A read stores
+ * nothing, and an action stores the tags of only those jobs that it will change, so other tenants' locks do not affect it.
  */
 import { counted, showValue } from '../../errors/wording.js';
 import type { HandlerRegistry } from '../../jobs/handler-registry.js';
 import type { JobDefinition } from '../../jobs/job-definition.js';
 import { extrasOf, withInheritedTags } from '../../jobs/job-extras.js';
 import type { StoredFailure } from '../../jobs/job-failure.js';
-import { ACTS_ON, LIVE_STATUSES } from '../../jobs/job-status.js';
+import { ACTS_ON, type JobStatus } from '../../jobs/job-status.js';
 import { combineTags, derivedTags } from '../../jobs/job-tags.js';
 import { jsonText } from '../../jobs/json-writer.js';
 import { decodePayload } from '../../jobs/payload-codec.js';
 import { payloadVersion } from '../../jobs/steps.js';
+import { defined } from '../../support/collections/defined.js';
+import { throwIfAborted } from '../../support/input/values.js';
 import { loggerOf } from '../../support/logging/line-logger.js';
 import { redactedMessage } from '../../support/logging/redact-error.js';
 import { Throttle } from '../../support/logging/throttle.js';
 import { inTime, realTime } from '../../support/timing/clock.js';
 import { withMembers } from '../../support/with-members.js';
 import type { LimitStore } from '../limits/limit-store.js';
+import type { SearchedJobs, StatisticsStore } from '../operations/statistics-store.js';
 import type { ClaimedJob } from '../queue/exchange.js';
 import type { JobQueue } from '../queue/job-queue.js';
-import { type JobQuery, type JobView, narrowedTo } from './job-control.js';
+import { type JobQuery, type JobView, narrowedTo, type PageRequest } from './job-control.js';
 import type { AddedTags, JobRecords } from './job-records.js';
 
 /** Pages are small, because every job is loaded with its payload. */
 const PAGE_SIZE = 200;
+/** A call of the statistics must do a bounded amount of work, so it reads at most this many pages of untagged jobs. */
+const MAX_STATISTICS_PAGES = 10;
 /** The claims of a node wait while a payload is decoded, so an asynchronous schema must not take longer. */
 const DECODE_TIMEOUT_MS = 5_000;
 
 type StoredJob = Pick<JobView, 'id' | 'name' | 'version' | 'payload' | 'unreadable'>;
+
+const hasAll = (tags: readonly string[], { tags: wanted = [] }: JobQuery): boolean =>
+  wanted.every((tag) => tags.includes(tag));
 
 export class DefinitionTags {
   readonly #logger = loggerOf('RatchetTags');
   readonly #warnings = new Throttle({ clock: realTime, gapMs: 60_000 });
 
   constructor(
-    private readonly store: Pick<JobRecords, 'get' | 'find' | 'addTags'>,
+    private readonly store: JobRecords,
     private readonly handlers: Pick<HandlerRegistry, 'find' | 'all'>,
   ) {}
 
@@ -70,28 +78,31 @@ export class DefinitionTags {
     return withMembers(limits, { admit: async (request) => this.#inAnswer(await limits.admit(request)) });
   }
 
-  /** Returns job records that add the tags before the first request of a call that filters by tag. */
-  inRecords(jobs: JobRecords): JobRecords {
-    // A read only warns after a failure, because its role may be unable to write.
-    const beforeRead = (query: JobQuery): Promise<void> =>
-      this.#addToMatching(query).catch((error: unknown) => this.#warn('Some jobs', error));
-    const discard: NonNullable<JobRecords['discard']> = async (query, cursor) => {
-      if (!cursor) await this.#addToMatching(query).then(() => this.#addToFailureJobs(query));
-      return await (jobs as Required<JobRecords>).discard(query, cursor);
+  /** Returns job records whose filters by tag also match untagged jobs. */
+  inRecords(): JobRecords {
+    const jobs = this.store;
+    const discard: NonNullable<JobRecords['discard']> = async (query, cursor, signal) => {
+      if (!cursor) await this.#addToMatching(query, signal).then(() => this.#addToFailureJobs(query, signal));
+      return await (jobs as Required<JobRecords>).discard(query, cursor, signal);
     };
     return withMembers(jobs, {
-      async find(query, page) {
-        // One page must not cost a scan of the history, and workers have tagged nearly all ended jobs.
-        if (page.before === undefined) await beforeRead(narrowedTo(LIVE_STATUSES, query));
-        return await jobs.find(query, page);
+      find: async (query, page) => {
+        const found = await this.#search(query, page, Infinity, (...request) => this.#find(...request));
+        return { jobs: found.jobs, more: found.before !== undefined };
       },
-      count: (query) => beforeRead(query).then(() => jobs.count(query)),
-      async countControllable(action, query) {
-        await beforeRead(narrowedTo(ACTS_ON[action], query));
-        return await jobs.countControllable(action, query);
+      count: (query) => this.#count(query, (part) => jobs.count(part)),
+      countControllable: (action, query) =>
+        this.#count(query, (part) => jobs.countControllable(action, part), ACTS_ON[action]),
+      countWorkflows: async (action, query) => {
+        const counts: Partial<Record<string, number>> = { ...(await jobs.countWorkflows?.(action, query)) };
+        for await (const page of this.#untaggedMatches(narrowedTo(ACTS_ON[action], query))) {
+          const more = await jobs.countWorkflows?.(action, { ids: page.map(({ id }) => id) });
+          for (const [key, count] of Object.entries({ ...more })) counts[key] = (counts[key] ?? 0) + count;
+        }
+        return counts;
       },
-      control: async (action, query, cursor) => {
-        if (!cursor) await this.#addToMatching(narrowedTo(ACTS_ON[action.kind], query));
+      control: async (action, query, cursor, signal) => {
+        if (!cursor) await this.#addToMatching(narrowedTo(ACTS_ON[action.kind], query), signal);
         return await jobs.control(action, query, cursor);
       },
       get discard() {
@@ -100,28 +111,101 @@ export class DefinitionTags {
     });
   }
 
-  /** Adds the tags to the jobs that match the rest of the query. Does nothing unless the query has tags. */
-  async #addToMatching(query: JobQuery): Promise<void> {
-    if (!query.tags?.length || query.statuses?.length === 0) return;
-    for await (const jobs of this.#pages({ ...query, lacksInheritedTags: true }, this.#taggedNames()))
-      await this.#add(await this.#derive(jobs), false);
+  /** Returns statistics whose filters by tag also match untagged jobs. */
+  inStatistics(statistics: StatisticsStore): StatisticsStore {
+    return withMembers(statistics, {
+      search: (query, page) =>
+        this.#search(query, page, MAX_STATISTICS_PAGES, (...request) => statistics.search(...request)),
+      count: async (query, action) => {
+        const untagged = this.#untaggedFor(query);
+        const all = untagged && (await statistics.count({ ...query, tags: [], untagged }, action));
+        if (!all?.count) return await statistics.count(query, action);
+        if (all.estimated || all.count > MAX_STATISTICS_PAGES * PAGE_SIZE)
+          return { ...(await statistics.count(query, action)), estimated: true };
+        const exact = this.inRecords();
+        return {
+          count: await (action ? exact.countControllable(action, query) : exact.count(query)),
+          estimated: false,
+        };
+      },
+    });
+  }
+
+  /** Reads the untagged jobs together with the matching jobs, and reads on if that has left the page short. */
+  async #search(
+    query: JobQuery,
+    { limit, before }: PageRequest,
+    maxReads: number,
+    read: StatisticsStore['search'],
+  ): Promise<SearchedJobs> {
+    const untagged = this.#untaggedFor(query);
+    if (!untagged) return await read(query, defined({ limit, before }));
+    const jobs: JobView[] = [];
+    for (let reads = 1, request = { limit, before }; ; reads += 1) {
+      const page = await read({ ...query, untagged }, defined(request));
+      // The jobs are loaded again, because the statistics list no payloads.
+      const ids = page.jobs.flatMap(({ id, tags }) => (hasAll(tags, query) ? [] : id));
+      const derived = new Map<string, readonly string[]>();
+      for await (const loaded of this.#pages({ ids }))
+        for (const { id, tags } of await this.#derive(loaded)) derived.set(id, tags);
+      const matching = page.jobs
+        .map((job) => ({ ...job, tags: combineTags(job.tags, derived.get(job.id) ?? []).tags }))
+        .filter(({ tags }) => hasAll(tags, query));
+      if (jobs.push(...matching) > limit)
+        return { jobs: jobs.slice(0, limit), before: jobs[limit - 1]?.id, partial: false };
+      const isShort = jobs.length < limit && page.before !== undefined;
+      if (!isShort || page.partial || matching.length === page.jobs.length || reads === maxReads)
+        return { jobs, before: page.before, partial: isShort };
+      request = { limit: PAGE_SIZE, before: page.before };
+    }
+  }
+
+  /** Yields the untagged jobs that match the query only through the tags of their definition, with those tags. */
+  async *#untaggedMatches(query: JobQuery, signal?: AbortSignal): AsyncGenerator<AddedTags[]> {
+    const untagged = this.#untaggedFor(query);
+    if (!untagged) return;
+    for await (const jobs of this.#pages({ ...query, tags: [], untagged }, signal)) {
+      const lacking = jobs.filter(({ tags }) => !hasAll(tags, query));
+      const own = new Map(lacking.map(({ id, tags }) => [id, tags]));
+      const derived = await this.#derive(lacking);
+      const matches = derived.filter(({ id, tags }) => hasAll([...tags, ...(own.get(id) ?? [])], query));
+      if (matches.length > 0) yield matches;
+    }
+  }
+
+  /** Counts the untagged jobs first, so that a job which a worker tags in between is not missed. */
+  async #count(
+    query: JobQuery,
+    count: JobRecords['count'],
+    statuses?: readonly JobStatus[],
+  ): Promise<number> {
+    let total = 0;
+    for await (const jobs of this.#untaggedMatches(statuses ? narrowedTo(statuses, query) : query))
+      total += await count({ ids: jobs.map(({ id }) => id) });
+    return total + (await count(query));
+  }
+
+  /** Rejects if a matching job stays locked, because the action would otherwise pass over that job. */
+  async #addToMatching(query: JobQuery, signal: AbortSignal | undefined): Promise<void> {
+    for await (const jobs of this.#untaggedMatches(query, signal)) await this.#add(jobs, false);
   }
 
   /**
    * Lets a discard find the failure jobs of jobs that were redriven and then dropped. Such a failure job has a copy of the payload,
    * but lacks the tags of the enqueue call, and its failed job no longer leads to it.
    */
-  async #addToFailureJobs(query: JobQuery): Promise<void> {
+  async #addToFailureJobs(query: JobQuery, signal: AbortSignal | undefined): Promise<void> {
     const { tags = [] } = query;
-    if (tags.length === 0) return;
+    if (tags.length === 0 || !this.store.addTags) return;
     const names = this.handlers.all().flatMap(({ failureOf, definition }) => {
       const failing = failureOf && (this.handlers.find(failureOf.name)?.definition ?? failureOf);
-      return failing?.history === 'drop' ? definition.name : [];
+      const isWanted = query.names?.includes(definition.name) ?? true;
+      return isWanted && failing?.history === 'drop' ? definition.name : [];
     });
-    for await (const jobs of this.#pages({ ...query, statuses: undefined }, names)) {
+    for await (const jobs of this.#pages({ ...query, statuses: undefined, tags: [], names }, signal)) {
       for (const { id, payload } of jobs) {
         const failed = (payload as Partial<StoredFailure> | null)?.job;
-        if (failed && tags.every((tag) => failed.tags?.includes(tag)) && !(await this.store.get(failed.id)))
+        if (failed && hasAll(failed.tags ?? [], query) && !(await this.store.get(failed.id)))
           await this.#add([{ id, tags }], false);
       }
     }
@@ -140,7 +224,7 @@ export class DefinitionTags {
       ({ name, metadata }) => this.#definitionOf(name) && !extrasOf(metadata)?.inheritedTags,
     );
     if (lacking.length === 0) return jobs;
-    const added = (await this.#derive(lacking)).filter(({ tags }) => tags.length > 0);
+    const added = await this.#derive(lacking);
     await this.#add(added, true).catch((error: unknown) => this.#warn(counted(added.length, 'job'), error));
     const tagsById = new Map(added.map(({ id, tags }) => [id, tags]));
     return jobs.map((job) => {
@@ -178,18 +262,27 @@ export class DefinitionTags {
     if (jobs.length > 0) await this.store.addTags?.(jobs, areClaimed);
   }
 
-  /** Yields the jobs that have one of the names, and match the query apart from its tags. */
-  async *#pages(query: JobQuery, candidates: readonly string[]) {
-    const names = candidates.filter((name) => query.names?.includes(name) ?? true);
+  async *#pages(query: JobQuery, signal?: AbortSignal): AsyncGenerator<readonly JobView[]> {
+    if ([query.ids, query.names, query.statuses].some((list) => list?.length === 0)) return;
     let before: string | undefined;
-    for (let hasMore = names.length > 0 && !!this.store.addTags; hasMore;) {
-      const { jobs, more } = await this.store.find(
-        { ...query, names, tags: [] },
-        { limit: PAGE_SIZE, before },
-      );
-      yield jobs;
-      [hasMore, before] = [more, jobs.at(-1)?.id];
-    }
+    do {
+      const page = await this.#find(query, defined({ limit: PAGE_SIZE, before }));
+      yield page.jobs;
+      throwIfAborted(signal);
+      before = page.before;
+    } while (before !== undefined);
+  }
+
+  async #find(query: JobQuery, page: PageRequest): Promise<SearchedJobs> {
+    const { jobs, more } = await this.store.find(query, page);
+    return { jobs, before: more ? jobs.at(-1)?.id : undefined, partial: false };
+  }
+
+  /** Returns undefined if no untagged job can match the query. */
+  #untaggedFor(query: JobQuery): JobQuery['untagged'] {
+    if (!query.tags?.length || !this.store.addTags) return undefined;
+    const names = this.#taggedNames().filter((name) => query.names?.includes(name) ?? true);
+    return names.length > 0 ? { names } : undefined;
   }
 
   #taggedNames(): string[] {

@@ -186,8 +186,11 @@ export interface JobQuery {
   readonly lanes?: readonly string[];
   readonly priorities?: readonly PriorityRank[];
   readonly tags?: readonly string[];
-  /** Matches jobs whose extras have no `inheritedTags`. Only sent to `find`, and only to stores with `addTags`. */
-  readonly lacksInheritedTags?: true;
+  /**
+   * Matches the jobs whose extras have no `inheritedTags`, and that have one of the `names` if those are given. With `tags`,
+   * a job must match only one of the two conditions. Only sent in reads, and only to stores with `addTags`.
+   */
+  readonly untagged?: Pick<JobQuery, 'names'>;
   readonly businessKeys?: readonly string[];
   readonly parentId?: string;
   /** Matches the jobs of this batch. Only sent to stores with the feature `steps`. */

@@ -98,9 +98,14 @@ export interface JobRecords<Tx = unknown> {
   /**
    * Applies an action, such as cancel, to the next few hundred matching jobs. The result has a cursor, `next`. The
    * engine passes that cursor to the following call, until `next` is `undefined`. The store must wait only briefly for
-   * a locked job.
+   * a locked job. A call that does lengthy work may stop with the reason of `signal`.
    */
-  control(action: ControlAction, query: JobQuery, place?: ControlPlace): Promise<ControlStep>;
+  control(
+    action: ControlAction,
+    query: JobQuery,
+    place?: ControlPlace,
+    signal?: AbortSignal,
+  ): Promise<ControlStep>;
   /** Counts the jobs that {@link JobRecords.control} would change now. */
   countControllable(action: ControlAction['kind'], query: JobQuery): Promise<number>;
   /** Counts how the action would affect the matching jobs that have steps. */
@@ -110,9 +115,10 @@ export interface JobRecords<Tx = unknown> {
    * The cursor works as in {@link JobRecords.control}. `isStillNeeded` in store/rules/discard.ts says which jobs must
    * be kept. Without this method, `JobScheduler.discard` rejects.
    *
-   * If the query has tags, the last call also erases the errors, logs and steps of all jobs that no longer exist.
+   * If the query has tags, the last call also erases the errors, logs and steps of all jobs that no longer exist. If
+   * `signal` stops that work, the signal's reason is the `failure`.
    */
-  discard?(query: JobQuery, place?: ControlPlace): Promise<DiscardStep>;
+  discard?(query: JobQuery, place?: ControlPlace, signal?: AbortSignal): Promise<DiscardStep>;
   /**
    * Puts tags in front of the tags of live or ended jobs, and changes their metadata as `withInheritedTags` does. Without
    * this method, a job that was enqueued without its definition is not found by the tags of that definition.

@@ -3,12 +3,11 @@
  * `diagnose`. A query by ids, by batch or for live statuses uses an index instead of scanning all jobs.
  */
 import { batchIdOf, childId, MAX_BATCH_JOBS } from '../../jobs/batches.js';
+import { extrasOf } from '../../jobs/job-extras.js';
 import { type JobStatus, LIVE_STATUSES } from '../../jobs/job-status.js';
 import type { JobQuery, TimeRange } from '../../store/jobs/job-control.js';
-import { compareIds, parentIdOf } from '../../store/rules/claims.js';
+import { compareIds, parentIdOf, parsed } from '../../store/rules/claims.js';
 import { errorGroupOf } from '../../store/rules/error-groups.js';
-import { extrasOf } from '../../jobs/job-extras.js';
-import { parsed } from '../../store/rules/claims.js';
 import type { JobTable } from './job-table.js';
 import type { MemoryJob } from './memory-job.js';
 
@@ -43,14 +42,17 @@ export function matches(stored: MemoryJob, query: JobQuery, now: Date): boolean 
   const { job, state } = stored;
   const { tags = [], parentId, batchId, errorGroups, limit, limitKey } = query;
   const permit = state.limits?.turns.find((candidate) => candidate.limit === limit);
+  const hasTags = tags.every((tag) => job.tags.includes(tag));
   return (
     isOneOf(stored.statusAt(now), query.statuses) &&
     isOneOf(job.name, query.names) &&
     isOneOf(state.lane, query.lanes) &&
     isOneOf(job.priority, query.priorities) &&
     isOneOf(job.businessKey, query.businessKeys) &&
-    tags.every((tag) => job.tags.includes(tag)) &&
-    !(query.lacksInheritedTags && extrasOf(parsed(job.metadata))?.inheritedTags) &&
+    (query.untagged
+      ? (tags.length > 0 && hasTags) ||
+        (isOneOf(job.name, query.untagged.names) && !extrasOf(parsed(job.metadata))?.inheritedTags)
+      : hasTags) &&
     (parentId === undefined || parentIdOf(job) === parentId.toLowerCase()) &&
     (batchId === undefined || batchIdOf(job.id) === batchId) &&
     (!errorGroups ||

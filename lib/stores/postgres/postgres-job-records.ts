@@ -64,7 +64,7 @@ export function postgresJobRecords(session: PostgresSession, retention: Retentio
       session.withPartitions(() => new BulkStep(session, action, query, cursor).run()),
     countControllable: (action, query) => countControllable(session, action, query),
     countWorkflows: (action, query) => countWorkflows(session, action, query),
-    discard: (query, cursor) => discardStep(session, query, cursor),
+    discard: (query, cursor, signal) => discardStep(session, query, cursor, signal),
     addTags: (jobs, areClaimed) => addTags(session, jobs, areClaimed),
     holderOf: (id) => holderOf(session, id),
 

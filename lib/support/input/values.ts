@@ -150,6 +150,11 @@ export function isAbortSignal(value: unknown): value is AbortSignal {
   );
 }
 
+/** Works like `signal.throwIfAborted()`, which an app's polyfill may lack. */
+export function throwIfAborted(signal: AbortSignal | undefined): void {
+  if (isAborted(signal)) throw signal?.reason;
+}
+
 /** True if the signal is aborted. A signal whose `aborted` getter throws is unusable, so it also counts as aborted. */
 export function isAborted(signal: AbortSignal | undefined): boolean {
   try {

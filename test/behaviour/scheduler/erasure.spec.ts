@@ -6,9 +6,11 @@ import {
   type JobContext,
   type JobScheduler,
   OnJobFailure,
+  RatchetStatistics,
   RecurringScheduler,
   UnrecoverableError,
 } from 'nestjs-ratchet';
+import type { JobRecords } from '../../../lib/store/jobs/job-records.js';
 import { deferred } from '../../support/engine-node.js';
 import { connectionOf, HandlerApps } from '../../support/handler-app.js';
 import { pollOption } from '../../support/poll.js';
@@ -199,12 +201,71 @@ describe('a job that was enqueued without its definition', () => {
     expect(apps.lines(/filter by tag/)[0]).toContain(job.id);
   });
 
-  it('makes a discard fail, but not a count, if its tags cannot be stored', async () => {
+  it('is found by reads that write nothing, and an action writes only the matching jobs', async () => {
+    const outsider = await producer();
+    const { id } = await outsider.enqueueNamed('tagged', WORK);
+    await outsider.enqueueNamed('tagged', OTHER);
+    const { app, scheduler } = await apps.boot({ tagged: [Tagged, () => undefined] }, NO_WORKER);
+    const addTags = jest.spyOn(connectionOf(app).jobs as Required<JobRecords>, 'addTags');
+    expect(await scheduler.count({ tag })).toBe(1);
+    expect((await scheduler.find({ tag })).jobs).toMatchObject([{ id, tags: [tag] }]);
+    expect(await scheduler.cancel({ tag }, { preview: true })).toMatchObject({ matched: 1 });
+    expect(addTags).not.toHaveBeenCalled();
+    await scheduler.cancel({ tag });
+    expect(addTags.mock.calls).toEqual([[[{ id, tags: [tag] }], false]]);
+  });
+
+  it("is listed and counted once by the scheduler and the dashboard's statistics, among other jobs", async () => {
+    const outsider = await producer();
+    const { app, scheduler } = await apps.boot({ tagged: [Tagged, () => undefined] }, NO_WORKER);
+    const others = () => Promise.all([1, 2, 3].map(() => outsider.enqueueNamed('tagged', OTHER)));
+    const ids: string[] = [];
+    for (const own of [[], [tag], []]) {
+      ids.unshift((await outsider.enqueueNamed('tagged', WORK, { tags: own })).id);
+      await others();
+      ids.unshift((await scheduler.enqueue(Tagged, WORK)).id);
+    }
+    await outsider.cancel(ids.at(-1)!);
+    const statistics = app.get(RatchetStatistics);
+    expect(await statistics.count({ tag })).toEqual({ count: 6, estimated: false });
+    expect(await statistics.count({ tag }, 'cancel')).toEqual({ count: 5, estimated: false });
+    expect(await scheduler.count({ tag })).toBe(6);
+    for (const list of [scheduler.find.bind(scheduler), statistics.search.bind(statistics)]) {
+      const first = await list({ tag }, { limit: 2 });
+      const second = await list({ tag }, { limit: 4, cursor: first.cursor });
+      expect([first.jobs, second.jobs].map((jobs) => jobs.map(({ id }) => id))).toEqual([
+        ids.slice(0, 2),
+        ids.slice(2),
+      ]);
+    }
+  });
+
+  it('is no longer searched for once the signal has aborted', async () => {
+    const outsider = await producer();
+    await Promise.all(Array.from({ length: 250 }, () => outsider.enqueueNamed('tagged', OTHER)));
+    const stop = new AbortController();
+    const derive = jest.fn(() => (stop.abort(), []));
+    const Stopping = defineJob<Work>('tagged', { tags: derive });
+    const { scheduler } = await apps.boot({ tagged: [Stopping, () => undefined] }, NO_WORKER);
+    expect(await scheduler.cancel({ tag }, { signal: stop.signal })).toMatchObject({ aborted: true });
+    expect(derive.mock.calls.length).toBeLessThan(250);
+  });
+
+  it('makes a discard fail if its tags cannot be stored', async () => {
     await (await producer()).cancel((await (await producer()).enqueueNamed('tagged', WORK)).id);
     const { app, scheduler } = await apps.boot({ tagged: [Tagged, () => undefined] }, NO_WORKER);
     Object.assign(connectionOf(app).jobs, { addTags: () => Promise.reject(new Error('read only')) });
-    expect(await scheduler.count({ tag })).toBe(0);
-    expect(apps.lines(/filter by tag.*read only/)).toHaveLength(1);
+    expect(await scheduler.count({ tag })).toBe(1);
     await expect(scheduler.discard({ tag })).rejects.toThrow('read only');
   });
+});
+
+it('does not derive the tags of a job again if its function has returned none', async () => {
+  const derive = jest.fn(() => []);
+  const Bare = defineJob<Work>('bare', { tags: derive });
+  const { scheduler } = await apps.boot({ bare: [Bare, () => undefined] }, NO_WORKER);
+  const { id } = await scheduler.enqueue(Bare, WORK);
+  await scheduler.cancel({ tag });
+  expect(derive).toHaveBeenCalledTimes(1);
+  expect((await scheduler.get(id))?.metadata).toBeUndefined();
 });

@@ -5,6 +5,7 @@
  */
 import { randomUUID } from 'node:crypto';
 import type { ClientSession, Collection } from 'mongodb';
+import { throwIfAborted } from '../../../support/input/values.js';
 import type { Database } from '../database.js';
 import { deleteCounting, readBatchUses } from '../steps/deleted-jobs.js';
 import { stepRange, stepsOf } from '../steps/step-documents.js';
@@ -15,7 +16,8 @@ import { markSuperseded } from './superseded-jobs.js';
 
 /** After this long, the process that has begun a deletion has finished it or has died. */
 const ABANDONED_MS = 600_000;
-const PAGE_SIZE = 2_000;
+const PAGE_SIZE = 10_000;
+const ID_LENGTH = 36;
 /** A batch or a key queue must learn that such a job is deleted. */
 const NEEDS_TRANSACTION: JobFilter = {
   $or: [
@@ -113,24 +115,26 @@ export async function deleteDetails(database: Database, jobIds: readonly string[
  * Deletes the documents of all jobs that no longer exist. A job with `history: 'drop'` leaves some if its node dies right
  * after the success. No tag leads to those documents, so a discard by tag calls this function.
  */
-export async function deleteLeftovers(database: Database): Promise<void> {
+export async function deleteLeftovers(database: Database, signal?: AbortSignal): Promise<void> {
   for (const name of ['execution', 'log', 'step'] as const) {
-    // In these collections, each id starts with the id of the job and a space.
-    const collection = database.collection<{ _id: string }>(name);
-    const options = {
-      projection: { _id: 1 },
-      sort: { _id: 1 },
-      limit: PAGE_SIZE,
-      batchSize: PAGE_SIZE,
-    } as const;
     const deletePage = async (from: string): Promise<string | undefined> => {
-      const page = await collection.find({ _id: { $gte: from } }, options).toArray();
-      const jobIds = [...new Set(page.map(({ _id }) => _id.slice(0, _id.indexOf(' '))))];
-      await deleteDetails(database, await missingAmong(database, jobIds));
-      return page.length < PAGE_SIZE ? undefined : stepRange(jobIds.at(-1) as string).$lt;
+      // In these collections, each id starts with the id of the job and a space.
+      const owners = { $group: { _id: null, ids: { $addToSet: { $substrBytes: ['$_id', 0, ID_LENGTH] } } } };
+      const pipeline = [
+        { $match: { _id: { $gte: from } } },
+        { $sort: { _id: 1 } },
+        { $limit: PAGE_SIZE },
+        owners,
+      ];
+      const page = await database.collection(name).aggregate<{ ids: string[] }>(pipeline).next();
+      if (!page) return undefined;
+      await deleteDetails(database, await missingAmong(database, page.ids));
+      return stepRange(page.ids.sort().at(-1) as string).$lt;
     };
-    for (let from: string | undefined = ''; from !== undefined;)
+    for (let from: string | undefined = ''; from !== undefined;) {
+      throwIfAborted(signal);
       from = await database.request('app', deletePage.bind(undefined, from));
+    }
   }
 }
 

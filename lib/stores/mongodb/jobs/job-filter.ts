@@ -26,7 +26,9 @@ const NOTHING: JobFilter = { _id: { $in: [] } };
 
 export function filterOf(query: JobQuery, now: Date): JobFilter {
   const { ids, statuses, names, lanes, priorities, businessKeys, tags = [], parentId, batchId } = query;
-  const { errorGroups, limit, limitKey, created, scheduled, ended } = query;
+  const { errorGroups, limit, limitKey, created, scheduled, ended, untagged } = query;
+  const byTags: JobFilter[] = tags.length > 0 ? [{ tags: { $all: tags } }] : [];
+  if (untagged) byTags.push(allOf(filterOf(untagged, now), { metadata: { $not: /"inheritedTags":\[/ } }));
   const byKey = limitKey === undefined ? {} : { $or: [{ key: limitKey }, { rateKey: limitKey }] };
   return allOf(
     ids && { _id: { $in: lowerCase(ids) } },
@@ -36,8 +38,7 @@ export function filterOf(query: JobQuery, now: Date): JobFilter {
     lanes && { lane: { $in: lanes } },
     priorities && { priority: { $in: priorities } },
     businessKeys && { businessKey: { $in: businessKeys } },
-    tags.length > 0 && { tags: { $all: tags } },
-    query.lacksInheritedTags && { metadata: { $not: /"inheritedTags":\[/ } },
+    byTags.length > 0 && { $or: byTags },
     parentId !== undefined && { parentId: parentId.toLowerCase() },
     batchId !== undefined && idsOfBatch(batchId),
     errorGroups && { status: 'failed', errorGroup: { $in: lowerCase(errorGroups) } },

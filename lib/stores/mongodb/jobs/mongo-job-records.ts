@@ -161,10 +161,10 @@ export class MongoJobRecords implements Required<Omit<JobRecords<MongoTransactio
     );
   }
 
-  async discard(query: JobQuery, cursor?: ControlCursor): Promise<DiscardStep> {
+  async discard(query: JobQuery, cursor?: ControlCursor, signal?: AbortSignal): Promise<DiscardStep> {
     const step = await this.database.request('app', () => discardStep(this.database, query, cursor));
     if (step.next || step.failure || !query.tags?.length) return step;
-    return deleteLeftovers(this.database).then(
+    return deleteLeftovers(this.database, signal).then(
       () => step,
       (cause: unknown) => ({ ...step, failure: { cause } }),
     );

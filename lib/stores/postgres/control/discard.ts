@@ -52,6 +52,7 @@ export async function discardStep(
   session: PostgresSession,
   query: JobQuery,
   cursor: ControlCursor | undefined,
+  signal?: AbortSignal,
 ): Promise<DiscardStep> {
   if (endedTablesOf(query).length === 0) return { matched: 0, deleted: 0, leftOut: 0, next: undefined };
   const { ids, next } = await inTransaction(session, query, (transaction) => transaction.findPage(cursor));
@@ -79,7 +80,7 @@ export async function discardStep(
         waitedMs += LOCK_POLL_MS;
       }
     }
-    if (!next && query.tags?.length) await eraseLeftovers(session);
+    if (!next && query.tags?.length) await eraseLeftovers(session, signal);
   } catch (cause) {
     if (deleted.size === 0) throw cause;
     failure = { cause };

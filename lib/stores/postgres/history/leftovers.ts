@@ -4,14 +4,12 @@
  *
  * An execution loses only its errors. Its row is the proof of an outcome, which a node looks for after a failover.
  */
+import { throwIfAborted } from '../../../support/input/values.js';
 import { ownTransaction, type PostgresSession } from '../session.js';
-import type { MakeStatement } from '../sql.js';
+import { FIRST_ID, type MakeStatement } from '../sql.js';
 
-const PAGE_ROWS = 10_000;
-const FIRST_ID = '00000000-0000-0000-0000-000000000000';
+const PAGE_ROWS = 20_000;
 const HAS_ERROR = 'coalesce(error, late_error) is not null';
-const withoutErrors = (schema: string): string =>
-  `update ${schema}.execution set error = null, late_error = null`;
 
 /** Returns an SQL condition that is true if the job exists. The planner would run a join as a scan of all jobs. */
 export function isStored(schema: string, id: string): string {
@@ -23,31 +21,36 @@ export function isStored(schema: string, id: string): string {
 
 /** Erases the errors of the dropped jobs `$1`. */
 export const eraseErrors: MakeStatement = (schema) => ({
-  text: `${withoutErrors(schema)} where job_id = any ($1::uuid[]) and ${HAS_ERROR}`,
+  text: `update ${schema}.execution set error = null, late_error = null where job_id = any ($1::uuid[]) and ${HAS_ERROR}`,
 });
 
-/** Reads one page of a table after the job id `$1`. Returns the last id of the page, or no row at the end of the table. */
-const erasePage =
-  (
-    table: string,
-    hasText = 'true',
-    erase = (schema: string) => `delete from ${schema}.${table}`,
-  ): MakeStatement =>
-  (schema) => ({
-    text: `
+/**
+ * Reads one page of the three tables after the job id `$1`. Returns the page's last id, which is null at the end, and the ids
+ * of the deleted jobs. One range of the history's index rules out most ids, which is far cheaper than a lookup for each.
+ * The last job is always checked, because the page may end before its errors.
+ */
+const findDeleted: MakeStatement = (schema) => ({
+  text: `
 with page as materialized (
-  select job_id, ${hasText} as has_text from ${schema}.${table} where job_id > $1::uuid order by job_id limit ${PAGE_ROWS}
+  select job_id as id, bool_or(has_text) as has_text from (
+    select * from (select job_id, ${HAS_ERROR} as has_text from ${schema}.execution
+                   union all select job_id, true from ${schema}.job_log union all select job_id, true from ${schema}.step) t
+     where job_id > $1::uuid order by job_id limit ${PAGE_ROWS}) r
+   group by job_id
 ),
-owners as materialized (
-  select job_id as id from page where has_text union (select job_id from page order by job_id desc limit 1)
-),
-erased as (
-  ${erase(schema)} where job_id = any (array(select id from owners o where not ${isStored(schema, 'o.id')})) and ${hasText}
-)
-select id::text as last from owners order by id desc limit 1`,
-  });
+last as materialized (select id from page order by id desc limit 1)
+select (select id::text from last) as last, to_json(array(
+  select id from (select id from page where has_text or id = (select id from last) except (
+    select id from ${schema}.job_history where id > $1::uuid and id <= (select id from last) order by id limit ${2 * PAGE_ROWS})) o
+   where not ${isStored(schema, 'o.id')}))::text as deleted`,
+});
 
-const PAGES = [erasePage('execution', HAS_ERROR, withoutErrors), erasePage('job_log'), erasePage('step')];
+const deleteRows: MakeStatement = (schema) => ({
+  text: `
+with no_lines as (delete from ${schema}.job_log where job_id = any ($1::uuid[])),
+no_steps as (delete from ${schema}.step where job_id = any ($1::uuid[]))
+${eraseErrors(schema).text}`,
+});
 
 /** A triggered run of a schedule that had to wait keeps a copy of its own payload, tags and context. */
 const eraseTriggered: MakeStatement = (schema) => ({
@@ -59,10 +62,15 @@ update ${schema}.occurrence set payload = null, tags = null, extras = null
  where triggered and job_id in (select job_id from copies c where not ${isStored(schema, 'c.job_id')})`,
 });
 
-export async function eraseLeftovers(session: PostgresSession): Promise<void> {
+export async function eraseLeftovers(session: PostgresSession, signal?: AbortSignal): Promise<void> {
   const send = (statement: MakeStatement, parameters: readonly unknown[]) =>
     ownTransaction(session, (inside) => session.app(statement, parameters, inside));
-  for (const page of PAGES)
-    for (let after: unknown = FIRST_ID; after;) after = (await send(page, [after]))[0]?.['last'];
+  for (let after: unknown = FIRST_ID; after;) {
+    throwIfAborted(signal);
+    const [page] = await send(findDeleted, [after]);
+    const deleted = JSON.parse(page?.['deleted'] as string) as string[];
+    if (deleted.length > 0) await send(deleteRows, [deleted]);
+    after = page?.['last'];
+  }
   await send(eraseTriggered, []);
 }

@@ -106,11 +106,12 @@ export function conditionOn(table: JobTable, query: JobQuery, parameters: Parame
   anyOf('name', query.names, 'text');
   anyOf('lane', query.lanes, 'text');
   anyOf('priority', query.priorities, 'smallint');
-  if (query.tags && query.tags.length > 0) {
-    conditions.push(`${column('tags')} @> ${parameters.add(query.tags, 'text[]')}`);
+  const byTags = query.tags?.length ? [`${column('tags')} @> ${parameters.add(query.tags, 'text[]')}`] : [];
+  if (query.untagged) {
+    const named = conditionOn(table, query.untagged, parameters);
+    byTags.push(`${named} and ${column('metadata')} #> '{${EXTRAS_KEY},inheritedTags}' is null`);
   }
-  if (query.lacksInheritedTags)
-    conditions.push(`${column('metadata')} #> '{${EXTRAS_KEY},inheritedTags}' is null`);
+  if (byTags.length > 0) conditions.push(`(${byTags.join(' or ')})`);
   if (query.businessKeys) conditions.push(`${column('business_key')} is not null`);
   anyOf('business_key', query.businessKeys, 'text');
   if (query.parentId !== undefined) {

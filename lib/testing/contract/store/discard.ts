@@ -50,8 +50,10 @@ export function describeDiscard({ it, itWith, expect }: Cases): void {
       tags: [],
       metadata: { [EXTRAS_KEY]: { metadata: 'text', inheritedTags: [] } },
     });
-    const lacking = await jobs.find({ lacksInheritedTags: true }, { limit: 10 });
+    const lacking = await jobs.find({ untagged: {} }, { limit: 10 });
     expect(lacking.jobs.map(({ id }) => id)).toEqual([untouched.id]);
+    const either = (name: string) => jobs.count({ tags: ['b'], untagged: { names: [name] } });
+    expect([await either(untouched.name), await either('another')]).toEqual([2, 1]);
   });
 
   it('discard deletes the matching jobs that have ended, and no others', async (scene) => {
