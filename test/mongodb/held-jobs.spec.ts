@@ -3,6 +3,7 @@ import { afterAll, afterEach, beforeAll, describe, expect, it } from '@jest/glob
 import { MongoClient } from 'mongodb';
 import { mongoStore } from 'nestjs-ratchet/mongodb';
 import { FAILURE_SUFFIX } from '../../lib/jobs/define-job.js';
+import { DEBOUNCE_SUFFIX } from '../../lib/jobs/job-rules.js';
 import type { ClaimedJob } from '../../lib/store/queue/exchange.js';
 import type { AppTransaction, AppTransactions } from '../../lib/store/transactions/transactions.js';
 import { Limited } from '../../lib/testing/contract/store/limits/helpers.js';
@@ -113,6 +114,35 @@ it('waitingNames finds a name whose only job lies behind 1 000 new jobs of anoth
   await limited.insert(1_000, '', { name: 'many' });
   await limited.insert(1, '', { name: 'rare' });
   expect(await scene.limits.waitingNames(['rare', 'none', 'many'])).toEqual(['rare', 'many']);
+});
+
+describe('the success of a debounced job without history, while a transaction holds the job that it supersedes', () => {
+  it.each(['an exchange', "the handler's transaction"])('is recorded by %s', async (way) => {
+    const scene = await begin();
+    const { node, jobs, connection } = scene;
+    const shape = { name: JOB_NAME + DEBOUNCE_SUFFIX, concurrency: 1, isKeyed: true, order: 'kept' } as const;
+    const limited = await Limited.declare(scene, shape);
+    const start = () => limited.insert(1, 'a').then(() => limited.admitOne());
+    const older = await start();
+    await node.settle(older, { outcome: 'failed', error: 'no' });
+    const claim = await start();
+    const success = { id: claim.id, claimSeq: claim.claimSeq, outcome: 'succeeded', drop: true } as const;
+    await database.client.withSession(async (session) => {
+      session.startTransaction();
+      await database.db
+        .collection<{ _id: string }>('ratchet.job')
+        .updateOne({ _id: older.id }, { $set: { revision: 'held' } }, { session });
+      if (way === 'an exchange') {
+        expect(await node.exchange({ settle: [success] })).toMatchObject({ recorded: [claim.id] });
+      } else {
+        const handlers = connection.transactions!.forHandlers!;
+        const open = (await handlers.begin({ claim, owner: 'Jobs.handle', isolation: undefined }))!;
+        const ending = open.commit(() => handlers.settle(open, success)).finally(() => open.end());
+        expect(await ending).toBe('committed');
+      }
+    });
+    expect(await jobs.countWorkflows!('redrive', { ids: [older.id] })).toMatchObject({ superseded: 1 });
+  });
 });
 
 describe('a write of 60 jobs leaves most connections to the app', () => {

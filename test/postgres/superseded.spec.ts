@@ -3,6 +3,7 @@ import { defineJob, UnrecoverableError } from 'nestjs-ratchet';
 import { migrationSql } from '../../lib/stores/postgres/migrations/migration-sql.js';
 import { PostgresApps } from '../support/postgres-apps.js';
 import { until } from '../support/until.js';
+import { cli } from './cli/terminal.js';
 
 const apps = new PostgresApps();
 const Index = defineJob<number>('index', { debounce: { period: 10 }, history: 'drop' });
@@ -49,6 +50,21 @@ describe('a redrive by filter of a debounced job on PostgreSQL', () => {
     await scheduler.redrive(FAILED);
     await untilEnded();
     expect(runs).toEqual([2, 1, 1]);
+  });
+
+  it('says on the command line what it leaves out, and that a redrive by id runs an older payload', async () => {
+    const { scheduler, runs, run, untilEnded } = await boot();
+    await run(1);
+    await run(2);
+    const out = async (line: string) => (await cli(apps.database.url, line)).out;
+    const why = '1 debounced job whose key has a later job that is live or has succeeded';
+    expect(await out('redrive --name index')).toContain(`Would leave out ${why}`);
+    expect(await out('redrive --name index --yes')).toContain(`Left out ${why}`);
+    expect(runs).toEqual([1, 2]);
+    const [failed] = (await scheduler.find(FAILED)).jobs;
+    expect(await out(`redrive ${failed!.id}`)).toContain('older payload may overwrite newer data');
+    await untilEnded();
+    expect(runs).toEqual([1, 2, 1]);
   });
 
   it('leaves out a job that had failed before the migration, and forgets a discarded job', async () => {

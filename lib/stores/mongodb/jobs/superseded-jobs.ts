@@ -2,9 +2,10 @@
  * Finds the failed debounced jobs that a later job of their key has superseded, for a bulk redrive and its preview.
  * The later job itself is the evidence. So whoever deletes a succeeded job must first call `markSuperseded`.
  */
-import type { ClientSession } from 'mongodb';
 import type { Database } from '../database.js';
 import type { JobHead } from '../documents.js';
+import { CODE, codeOf } from '../faults.js';
+import { LOCK_WAIT_MS } from './change-jobs.js';
 import { SCHEDULED_KEY_PREFIX } from './job-document.js';
 import { allOf, type JobFilter } from './job-filter.js';
 import { SCAN_TIMEOUT } from './scan-jobs.js';
@@ -32,14 +33,29 @@ export async function supersededIds(database: Database, filter: JobFilter): Prom
   return ids;
 }
 
+/**
+ * Deletes succeeded jobs that keep no history. Two kinds are left to retention: a job that stores the permits of an earlier
+ * handler which still hangs, and the debounced jobs if an open transaction holds a job that they supersede.
+ */
+export async function dropSucceeded(database: Database, jobs: readonly JobHead[]): Promise<void> {
+  const ids = jobs.map(({ _id }) => _id);
+  let filter: JobFilter = { _id: { $in: ids }, seats: { $exists: false } };
+  if (jobs.some(({ debounceKey }) => debounceKey))
+    await markSuperseded(database, ids, { maxTimeMS: LOCK_WAIT_MS + ids.length }).catch((error: unknown) => {
+      if (codeOf(error) !== CODE.timeLimit) throw error;
+      filter = { ...filter, debounceKey: { $exists: false } };
+    });
+  if (ids.length > 0) await database.jobs.deleteMany(filter);
+}
+
 /** Marks the jobs that the succeeded ones among these jobs have superseded. The mark outlasts a redrive. */
 export async function markSuperseded(
   database: Database,
   ids: readonly string[],
-  session?: ClientSession,
+  options: { readonly maxTimeMS?: number } = {},
 ): Promise<void> {
   const succeeded = await database.jobs
-    .find({ _id: { $in: ids }, status: 'succeeded', ...DEBOUNCED }, { projection, hint: '_id_', session })
+    .find({ _id: { $in: ids }, status: 'succeeded', ...DEBOUNCED }, { projection, hint: '_id_' })
     .sort({ _id: 1 })
     .toArray();
   const lastOfEachKey = new Map(succeeded.map((job) => [job.debounceKey, job]));
@@ -51,7 +67,7 @@ export async function markSuperseded(
     );
     return { updateMany: { filter, update: { $set: { isSuperseded: true as const } }, hint: 'debounceKey' } };
   });
-  if (operations.length > 0) await database.jobs.bulkWrite(operations, { session });
+  if (operations.length > 0) await database.jobs.bulkWrite(operations, options);
 }
 
 /** Matches the jobs with the same `debounce` key that were created after (`$gt`) or before (`$lt`) this job. */

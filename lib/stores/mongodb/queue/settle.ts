@@ -13,7 +13,7 @@ import { CODE, codeOf } from '../faults.js';
 import { type ChangedJob, changeJobs, type JobRule, LOCK_WAIT_MS, readHeads } from '../jobs/change-jobs.js';
 import { HELD_CHECK_MS } from '../jobs/held-jobs.js';
 import { newRevision } from '../jobs/job-document.js';
-import { markSuperseded } from '../jobs/superseded-jobs.js';
+import { dropSucceeded } from '../jobs/superseded-jobs.js';
 import { keptSeats } from '../limits/job-fields.js';
 
 /** With `wait`, a job that a transaction holds is tried this many times. */
@@ -75,13 +75,10 @@ export async function settle(database: Database, request: ExchangeRequest): Prom
     held = await database.held.among([...held]);
   }
   const settled = changed.filter(({ before }) => outcomes.has(before._id));
-  const dropped = settled.filter(
-    ({ before, change }) => change.state.status === 'succeeded' && outcomes.get(before._id)?.drop,
+  const dropped = settled.flatMap(({ before, change }) =>
+    change.state.status === 'succeeded' && outcomes.get(before._id)?.drop ? before : [],
   );
-  // A job whose earlier handler still hangs stores that handler's permits, so it is left to retention.
-  const droppable = { _id: { $in: dropped.map(({ before }) => before._id) }, seats: { $exists: false } };
-  if (dropped.some(({ before }) => before.debounceKey)) await markSuperseded(database, droppable._id.$in);
-  if (dropped.length > 0) await database.jobs.deleteMany(droppable);
+  await dropSucceeded(database, dropped);
 
   for (const { before } of settled) recorded.add(before._id);
   const served = new Set([...recorded, ...changed.map(({ before }) => before._id), ...held]);

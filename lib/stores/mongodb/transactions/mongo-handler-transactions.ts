@@ -19,7 +19,7 @@ import { CODE, codeOf, driverErrorOf, hasLabel, isConflict, toStoreError } from 
 import { changeWithin, LOCK_WAIT_MS, moveOldExecutions, readHeads } from '../jobs/change-jobs.js';
 import { fenceOf, newRevision } from '../jobs/job-document.js';
 import { fatesOf } from '../queue/mongo-queue.js';
-import { markSuperseded } from '../jobs/superseded-jobs.js';
+import { dropSucceeded } from '../jobs/superseded-jobs.js';
 import { outcomeChange } from '../queue/settle.js';
 import { HandlerTransaction } from './handler-transaction.js';
 
@@ -84,9 +84,11 @@ export class MongoHandlerTransactions implements AppTransactions<MongoTransactio
         const [before] = await readHeads(database, [id], session);
         const change = before && isHeld(before, claimSeq) && outcomeChange(before, settlement, database.now);
         if (!change || !(await changeWithin(database, session, { before, change }))) return false;
-        if (drop && before.debounceKey) await markSuperseded(database, [id], session);
+        // A write to a superseded job that another transaction holds would abort the handler's transaction.
+        if (drop && outcome === 'succeeded' && before.debounceKey)
+          transaction.afterCommit(() => void dropSucceeded(database, [before]).catch(() => undefined));
         // The seat of an earlier handler that still runs is stored in the job, so retention deletes such a job later.
-        if (drop && outcome === 'succeeded')
+        else if (drop && outcome === 'succeeded')
           await database.jobs.deleteOne({ _id: id, seats: { $exists: false } }, { session });
         if (outcome === 'snoozed')
           transaction.afterCommit(() => void moveOldExecutions(database, before).catch(() => undefined));
