@@ -882,6 +882,8 @@ create index limit_key_rate on "ratchet".limit_key (turn) where rate_max is not 
 create or replace function "ratchet".note_key_numbers()
 returns trigger language plpgsql security definer set search_path to "ratchet", pg_temp as $ratchet$
 begin
+  -- Any role could attach this function to a temporary table.
+  if tg_relid <> 'limit_key'::regclass then return null; end if;
   update limit_rule set has_key_numbers = true where name = split_part(new.turn, E'\t', 1) collate "default" and not has_key_numbers;
   return null;
 end
@@ -2887,10 +2889,17 @@ $ratchet$;
 
 -- Moves jobs with an orderKey into the key queues that queue_rule names. Such a job has its id as its first rate key
 -- until its first claim. The function runs with the rights of its owner, so that a role that may only enqueue needs no
--- further grants.
+-- further grants. Such a role can move only the jobs that its open transaction has inserted.
 create or replace function "ratchet".place_jobs(ids uuid[])
 returns void language plpgsql security definer set search_path to "ratchet", pg_temp set enable_seqscan to 'off' as $ratchet$
+declare
+  own_xid constant bigint := pg_current_xact_id()::text::bigint;
 begin
+  -- Unless the session may update jobs, it may place only those that it has just inserted. No other uncommitted row is visible.
+  if not has_table_privilege(coalesce(nullif(current_setting('role'), 'none'), session_user), 'job', 'update') then
+    ids := array(select j.id from job j where j.id = any (ids)
+                    and pg_xact_status((own_xid + (j.xmin::text::bigint - own_xid)::bit(32)::integer)::text::xid8) = 'in progress');
+  end if;
   -- The trigger line_changed notes only the queue that a job joins.
   insert into line_change (line, name) select distinct j.line, j.name from job j where j.id = any (ids) and j.line is not null;
   update job j
@@ -3660,6 +3669,7 @@ begin
       insert into line_change (line, name) values (new_job.line, new_job.name);
     else
       perform place_jobs(array[new_job.id]);
+      if notifies then perform _enqueue_wake('#order:' || left(new_job.name, 40), 2::smallint, false); end if;
     end if;
     if notifies and is_reserved then perform _enqueue_wake('#feature', 2::smallint, false); end if;
   end if;

@@ -127,6 +127,7 @@ export const STORE_TREATMENTS = {
     admit: 'worker uses',
     releasePermits: 'has no values',
     declare: 'has no values',
+    forgetQueues: 'has no values',
     waitingNames: 'has no values',
     hold: 'has no values',
     names: 'has no values',

@@ -154,6 +154,11 @@ export function statedPermits({ id, name }: { id: string; name: string }, key: s
   return { turns: [{ limit: name, key, rateKey: id }], order: 'kept' };
 }
 
+/** Returns the lane of the wakeup that announces a job with an `orderKey`. The name is cut, because a lane must be short. */
+export function orderLaneOf(name: string): string {
+  return `#order:${Array.from(name).slice(0, 40).join('')}`;
+}
+
 /** Returns the job's `orderKey` until a node has checked it, and otherwise undefined. */
 export function statedKeyOf(id: string, permits: readonly Permit[] | undefined): string | undefined {
   return permits?.[0]?.rateKey === id ? permits[0].key : undefined;
@@ -191,6 +196,11 @@ export function queueRuleOf(definition: JobDefinition): QueueRule | undefined {
   const { key, order } = first.concurrency;
   const keySource = key ? 'payload' : mayHaveOwnKey(definition, first) ? 'limitKey' : 'none';
   return { limit: first.name, order, delayMs: definition.debounce?.periodMs ?? 0, keySource };
+}
+
+/** Returns the names of the handlers' jobs that are neither debounced nor ordered. */
+export function unqueuedNames(handlers: readonly { readonly definition: JobDefinition }[]): string[] {
+  return handlers.flatMap(({ definition }) => (queueRuleOf(definition) ? [] : definition.name));
 }
 
 /**

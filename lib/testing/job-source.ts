@@ -5,6 +5,7 @@
  * On its first claim, this class registers as a node, and rescues the jobs that an earlier process with the same node
  * id left running. It opens a bucket for each lane that it searches.
  */
+import { unqueuedNames } from '../jobs/permits.js';
 import { hostname } from 'node:os';
 import { LimitsUnsupportedError } from '../errors/limit-errors.js';
 import type { EngineEvents } from '../events/engine-events.js';
@@ -245,6 +246,7 @@ export class JobSource {
       await this.store.limits.declare(declared);
       this.#usesLimits = true;
     }
+    await this.store.limits?.forgetQueues?.(unqueuedNames(handlers));
     return (this.#declared = declared);
   }
 

@@ -10,7 +10,7 @@ import type { RegisteredHandler } from '../jobs/handler-registry.js';
 import type { ExecutionOutcome } from '../jobs/job-status.js';
 import { keptResult } from '../jobs/payload-codec.js';
 import { payloadVersion } from '../jobs/steps.js';
-import { lacksPermits, permitsOfStored, wrongKeyWarning } from '../jobs/permits.js';
+import { type JobPermits, lacksPermits, permitsOfStored, wrongKeyWarning } from '../jobs/permits.js';
 import type { WorkerSettings } from '../settings/worker-settings.js';
 import type { JobInfo } from '../client/job-info.js';
 import type { ClaimedJob, Settlement } from '../store/queue/exchange.js';
@@ -172,7 +172,12 @@ export class TestExecutions {
     const { handlers, source, settings } = this.parts;
     const { id, claimSeq, name, lane, priority } = job;
     const definition = handlers.find(name)?.definition;
+    const checkStatedKey = (computed?: JobPermits): void => {
+      const warning = wrongKeyWarning(job, computed);
+      if (warning) new ExecutionLog(job, this.parts.events.instance).warn(warning);
+    };
     if (!definition || !lacksPermits(definition, job)) {
+      if (definition) checkStatedKey();
       const leaving = settings.context ? undefined : this.#missingContext.settlementOf(job, definition);
       if (leaving) await source.settle(leaving);
       return leaving ? 'waits' : 'run';
@@ -183,8 +188,7 @@ export class TestExecutions {
     }));
     if (!found) return 'run';
     if (!('error' in found)) {
-      const warning = wrongKeyWarning(job, found);
-      if (warning) new ExecutionLog(job, this.parts.events.instance).warn(warning);
+      checkStatedKey(found);
       await source.settle({
         id,
         claimSeq,

@@ -11,11 +11,13 @@ import { priorityOf, rankOf } from '../../jobs/priority.js';
 import type { LineLogger } from '../../support/logging/line-logger.js';
 import type { EngineEvents } from '../../events/engine-events.js';
 import type { JobEnqueuedEvent } from '../../events/ratchet-event-map.js';
+import { orderLaneOf } from '../../jobs/permits.js';
 import { FEW_JOBS } from '../../store/queue/exchange.js';
 import { LIMITS_LANE } from '../../store/limits/limit-store.js';
 import {
   allOrNothing,
   debounceKeyOf,
+  hasStatedKey,
   type Inserted,
   isDueAtOnce,
   type NewJob,
@@ -537,4 +539,6 @@ export function wakeLanes(
       job.priority,
       behind ? { behind, ...forFew } : dueInMs > 0 ? { dueInMs } : forFew,
     );
+  for (const name of new Set(jobs.filter(hasStatedKey).map((job) => job.name)))
+    messages.newWork(orderLaneOf(name), rankOf('normal'));
 }

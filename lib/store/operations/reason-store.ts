@@ -77,7 +77,7 @@ export interface JobFacts {
     Pick<JobView, 'id' | 'status' | 'error' | 'node' | 'claimSeq' | 'pauseRequested'> &
     Pick<JobView, 'scheduledAt' | 'begunAt' | 'endedAt' | 'executions' | 'failures' | 'crashes'> &
     Pick<JobView, 'waitingFor' | 'undoing'>;
-  /** The key of a live job whose definition has `debounce`. The key is empty if all calls share one job. */
+  /** The `debounce` key of a live job, unless it is an unchecked `orderKey`. The key is empty if all calls share one job. */
   readonly debounceKey?: string | undefined;
   /** True if the job has finished undoing its steps. */
   readonly isUndone?: boolean | undefined;

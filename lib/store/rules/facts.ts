@@ -2,6 +2,7 @@
 import { reservedFor } from '../../jobs/features.js';
 import { extrasOf } from '../../jobs/job-extras.js';
 import { DEBOUNCE_SUFFIX } from '../../jobs/job-rules.js';
+import { statedKeyOf } from '../../jobs/permits.js';
 import { HASHED_KEYS_MARK } from '../../jobs/steps.js';
 import { defined } from '../../support/collections/defined.js';
 import type { JobView } from '../jobs/job-control.js';
@@ -25,10 +26,11 @@ export function workOf(
 
 /** Returns the facts that follow from the job alone. */
 export function ownFactsOf(view: JobView, state: JobState, now: Date): Omit<JobFacts, 'cluster'> {
+  const permits = statedKeyOf(view.id, state.limits?.turns) === undefined ? state.limits?.turns : undefined;
   return defined({
     now,
     job: { ...view, ...workOf(view, state) },
-    debounceKey: state.limits?.turns.find(({ limit }) => limit.endsWith(DEBOUNCE_SUFFIX))?.key,
+    debounceKey: permits?.find(({ limit }) => limit.endsWith(DEBOUNCE_SUFFIX))?.key,
     outageAt: state.outageSince,
     firstDueAt: isLive(state) ? state.firstDueAt : undefined,
     expiresInMs: extrasOf(view.metadata)?.expiresInMs,

@@ -109,6 +109,7 @@ export class Claimer extends Loop {
         if (wakeup.lane === FEATURE_LIMIT) limits.reserved.expect();
         else if (limits.isActive) this.#wakeForLimits(wakeup);
         else if (wakeup.behind) limits.reserved.checkSoon();
+        limits.noteWakeup(wakeup.lane);
       }),
       messages.onAvailability((availability) => this.#noteAvailability(availability)),
       messages.onCatchUp(() => this.wake({ behind: true })),

@@ -15,9 +15,11 @@ import { recurrenceOf } from '../../jobs/recurrence.js';
 import {
   type JobPermits,
   lacksPermits,
+  orderLaneOf,
   type Permit,
   permitsOfStored,
   statedKeyOf,
+  unqueuedNames,
   wrongKeyWarning,
 } from '../../jobs/permits.js';
 import { payloadVersion } from '../../jobs/steps.js';
@@ -174,7 +176,16 @@ export class NodeLimits {
   }
 
   async declare(): Promise<void> {
-    if (this.#declared.length > 0) await this.parts.store?.declare(this.#declared);
+    const { store, handlers } = this.parts;
+    if (this.#declared.length > 0) await store?.declare(this.#declared);
+    await store?.forgetQueues?.(unqueuedNames(handlers));
+  }
+
+  /** A job with an `orderKey` waits like a job with limits, so a node without limits must start to look for such jobs. */
+  noteWakeup(lane: string): void {
+    if (this.#hasLimits || !lane.startsWith('#') || !this.parts.store) return;
+    this.#hasLimits = this.#unlimitedNames.some((name) => orderLaneOf(name) === lane);
+    if (this.#hasLimits) this.#updateIsActive();
   }
 
   /**
@@ -203,6 +214,7 @@ export class NodeLimits {
     });
     if (this.#freed.size > 0) for (const { turns: permits } of answer.claimed) this.#count(permits, -1);
     if (mayRetake) this.#offerFreed();
+    for (const job of answer.claimed) if (!this.#limited.has(job.name)) this.#checkStatedKey(job, undefined);
     this.#busy = answer.busy ? this.#busy + 1 : 0;
     if (this.#busy === BUSY_ADMISSIONS_BEFORE_WARNING) {
       logger.warn(
@@ -265,9 +277,7 @@ export class NodeLimits {
     if (!definition) return undefined;
     const version = payloadVersion(job.version, definition.version);
     const permits = await permitsOfStored(definition, { ...job, version });
-    const warning = wrongKeyWarning(job, permits);
-    if (warning && this.#warnedOfWrongKey.allows(job.name))
-      this.parts.logger.warn(`${warning} This warning is logged only once for each job name.`);
+    this.#checkStatedKey(job, permits);
     if (permits?.delayMs !== undefined && statedKeyOf(job.id, job.turns) === undefined)
       this.#warnOfUnmergedJob(job);
     return reserveFor(reservedFor(job.turns), permits);
@@ -320,6 +330,12 @@ export class NodeLimits {
           'definition that you enqueue. This warning is logged only once.',
       );
     }
+  }
+
+  #checkStatedKey(job: ClaimedJob, computed: JobPermits | undefined): void {
+    const warning = wrongKeyWarning(job, computed);
+    if (warning && this.#warnedOfWrongKey.allows(job.name))
+      this.parts.logger.warn(`${warning} This warning is logged only once for each job name.`);
   }
 
   /** Warns that a call was not debounced. The jobs of a schedule are not calls, and are not meant to be merged. */

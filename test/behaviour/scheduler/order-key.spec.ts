@@ -189,6 +189,39 @@ describe('the option orderKey', () => {
     expect(apps.lines(/neither debounce nor an ordered limit/)).toHaveLength(1);
   });
 
+  it.each<[string, JobPolicy<Work>]>([
+    ['no limits', {}],
+    ['a limit without an order', { concurrency: 5 }],
+  ])('runs a job at once and warns if debounce was removed, which leaves %s', async (_, policy) => {
+    const debounced = await boot({ debounce: { key: byKey, period: '10m' } });
+    await (await debounced.bootWorker()).app.close();
+    const { runs, named, bootWorker } = await boot(policy);
+    await bootWorker();
+    const startMs = nowMs();
+    await named('a', 1);
+    await until(() => runs.length === 1);
+    expect(nowMs() - startMs).toBeLessThan(10_000);
+    expect(apps.lines(/neither debounce nor an ordered limit/)).toHaveLength(1);
+  });
+
+  it('runs the jobs of one key together if the definition has no limits', async () => {
+    const { named } = await boot({});
+    await named('a', 1);
+    await named('a', 2);
+    let started = 0;
+    await apps.boot({ book: [defineJob<Work>('book'), () => ((started += 1), until(() => started === 2))] });
+    await until(() => started === 2);
+  });
+
+  it('is not explained as a job into which further calls are merged', async () => {
+    const { scheduler, named, typed, bootWorker } = await boot({ debounce: { key: byKey, period: '1h' } });
+    await bootWorker();
+    const stated = await scheduler.explain((await named('a', 1)).id);
+    expect(stated).toMatchObject({ reason: 'not_due', sentence: expect.not.stringContaining('replaces') });
+    expect(stated).not.toHaveProperty('debounceKey');
+    expect(await scheduler.explain((await typed('a', 2)).id)).toMatchObject({ debounceKey: 'a' });
+  });
+
   it('is accepted in a process that has the definition, which merges the calls', async () => {
     const { bootWorker } = await boot({ debounce: { key: byKey, period: '1h' } });
     const { scheduler } = await bootWorker();

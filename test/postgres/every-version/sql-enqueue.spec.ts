@@ -10,7 +10,12 @@ import { JOB_LIMITS } from '../../../lib/jobs/job-rules.js';
 import { RECURRENCE_KEYS } from '../../../lib/jobs/recurrence.js';
 import { DEFAULTS } from '../../../lib/settings/defaults.js';
 import { STATUS, UNDO } from '../../../lib/stores/postgres/job-codes.js';
-import { migrationSql } from '../../../lib/stores/postgres/migrations/migration-sql.js';
+import { MIGRATIONS } from '../../../lib/stores/postgres/migrations/index.js';
+import {
+  migrationSql,
+  migrationTableSql,
+  stepSql,
+} from '../../../lib/stores/postgres/migrations/migration-sql.js';
 import { quoteSchema } from '../../../lib/stores/postgres/sql.js';
 import { channelOf } from '../../../lib/stores/postgres/wakeups/postgres-coordinator.js';
 import { MAX_DURATION_MS } from '../../../lib/support/input/values.js';
@@ -606,13 +611,109 @@ describe('the SQL function enqueue', () => {
     });
   });
 
-  it('lets every role use orderKey although the default privileges are restricted', async () => {
-    await apps.database.query('alter default privileges revoke execute on functions from public');
-    await apps.database.query(migrationSql('strict'));
-    const client = await apps.database.connect();
-    expect(
-      await selectValue(client, `has_function_privilege('public', 'strict.place_jobs(uuid[])', 'execute')`),
-    ).toBe(true);
+  it('wakes a worker without limits for a job with an orderKey, which it warns of', async () => {
+    const name = '📕'.repeat(100);
+    let runs = 0;
+    await apps.boot({ book: [defineJob(name), () => void (runs += 1)] }, { poll: pollOption('1h') });
+    await apps.database.query(`select ratchet.enqueue($1, options => '{"orderKey":"a"}')`, [name]);
+    await until(() => runs === 1);
+    expect(apps.lines(/neither debounce nor an ordered limit/)).toHaveLength(1);
+  });
+
+  describe('after migration 20, with the roles of 0.2.0', () => {
+    /** Calls `check` with a function that runs SQL as a role, which got `grants` while the schema was at version 19. */
+    async function withRole(
+      grants: string,
+      check: (run: (sql: string) => Promise<unknown>, role: string) => Promise<void>,
+    ): Promise<void> {
+      const client = await apps.database.connect();
+      const role = apps.database.name;
+      const steps = MIGRATIONS.slice(0, 19).map((step) => stepSql('old', step));
+      await client.query(`create schema old; ${migrationTableSql('old')}; ${steps.join('\n')}`);
+      await client.query(`create role ${role}; grant usage on schema old to ${role}`);
+      try {
+        await client.query(grants.replaceAll('$role', role));
+        await client.query(migrationSql('old', 19));
+        await client.query(`set role ${role}`);
+        await check((sql) => client.query(sql), role);
+      } finally {
+        await client.query(`reset role; drop owned by ${role} cascade; drop role ${role}`);
+      }
+    }
+    const ENQUEUE = `select old.enqueue('book', options => '{"orderKey":"a"}')`;
+    const PRODUCER = 'grant insert on old.job to $role; grant select on old.lane to $role';
+    const countChanges = async () => (await apps.database.query('select from old.line_change')).length;
+
+    it('lets a producer use orderKey under restricted default privileges, and grants nothing else', async () => {
+      const restrict = 'alter default privileges revoke execute on functions from public';
+      const revoke = 'revoke execute on all functions in schema old from public';
+      const execute = 'grant execute on all functions in schema old to $role';
+      await withRole([restrict, revoke, execute, PRODUCER].join(';'), async (run, role) => {
+        await run(`begin; ${ENQUEUE}; savepoint inner_call; ${ENQUEUE}; release inner_call; commit`);
+        expect(await countChanges()).toBe(2);
+        expect(
+          await apps.database.query(
+            `select has_function_privilege('public', 'old.place_jobs(uuid[])', 'execute') as places,
+                    has_table_privilege($1, 'old.queue_rule', 'insert') as rules,
+                    has_table_privilege($1, 'old.debounce_failure', 'insert') as failures`,
+            [role],
+          ),
+        ).toEqual([{ places: false, rules: false, failures: false }]);
+      });
+    });
+
+    it('has blocked no reads, and the writes to three tables', async () => {
+      const client = await apps.database.connect();
+      const steps = MIGRATIONS.map((step) => stepSql('old', step));
+      await client.query(`create schema old; ${migrationTableSql('old')}; ${steps.slice(0, 19).join('\n')}`);
+      await client.query(`begin; ${steps[19]}`);
+      const locks = await apps.database.query(
+        `select c.relname, l.mode from pg_locks l join pg_class c on c.oid = l.relation
+          where c.relnamespace = 'old'::regnamespace and l.mode !~ '^(AccessShare|RowShare|RowExclusive)Lock' order by 1`,
+      );
+      await client.query('rollback');
+      expect(locks).toEqual(
+        ['dead_letter', 'job', 'limit_key'].map((relname) => ({ relname, mode: 'ShareRowExclusiveLock' })),
+      );
+    });
+
+    it('lets a worker write the new tables', async () => {
+      await withRole(
+        'grant select, insert, update, delete on all tables in schema old to $role',
+        async (run) => {
+          await run(
+            `insert into old.queue_rule values ('book', '{}'); update old.queue_rule set rule = rule`,
+          );
+          await run(`insert into old.debounce_failure values (gen_random_uuid(), gen_random_uuid(), now())`);
+          await run('delete from old.queue_rule where true; delete from old.debounce_failure where true');
+        },
+      );
+    });
+
+    it("queues the job of an unprivileged role that calls a function with its owner's rights", async () => {
+      const create = `create function old.book() returns uuid language sql security definer as $$ ${ENQUEUE} $$`;
+      await withRole(create, async (run) => {
+        await run('select old.book()');
+        expect(await countChanges()).toBe(1);
+      });
+    });
+
+    it('lets a role that only reads change nothing through the functions that run as their owner', async () => {
+      await withRole('grant select on all tables in schema old to $role', async (run) => {
+        await apps.database.query(
+          `${ENQUEUE}; insert into old.limit_rule (name, declared, seen_at) values ('book', '{}', now())`,
+        );
+        await run('select from old.queue_rule, old.debounce_failure');
+        await run('select old.place_jobs(array(select id from old.job))');
+        await run(`create temp table own (turn text);
+          create trigger own after insert on own for each row execute function old.note_key_numbers();
+          insert into own values ('book')`);
+        expect([
+          await countChanges(),
+          await apps.database.query('select from old.limit_rule where has_key_numbers'),
+        ]).toEqual([1, []]);
+      });
+    });
   });
 
   it('runs the examples in the manual, and needs only the grants that the manual lists', async () => {

@@ -392,7 +392,7 @@ export const FUNCTIONS: Readonly<Record<string, string>> = {
   note_line_change:
     "Records in line_change that a job's key queue may have another first job. A trigger does this, because many statements release, pause, move and delete jobs.",
   place_jobs:
-    'Moves jobs with an orderKey into the key queues that queue_rule names. Such a job has its id as its first rate key until its first claim. The function runs with the rights of its owner, so that a role that may only enqueue needs no further grants.',
+    'Moves jobs with an orderKey into the key queues that queue_rule names. Such a job has its id as its first rate key until its first claim. The function runs with the rights of its owner, so that a role that may only enqueue needs no further grants. Such a role can move only the jobs that its open transaction has inserted.',
   rate_room:
     'Returns how many starts the holds on a permit, and a rate of "most" starts in "span_ms", allow at "clock". Null means any number. If no start is allowed, free_at says when the next start is.',
   require_generation:

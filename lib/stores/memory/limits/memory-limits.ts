@@ -91,6 +91,10 @@ export class MemoryLimits extends LimitStore implements Required<Omit<LimitStore
     });
   }
 
+  override forgetQueues(names: readonly string[]): Promise<void> {
+    return this.session.run(() => names.forEach((name) => this.#table.queueRules.delete(name)));
+  }
+
   override waitingNames(names: readonly string[]): Promise<readonly string[]> {
     return this.session.run(() => {
       const streams = [...this.#table.queues.streams.values()];

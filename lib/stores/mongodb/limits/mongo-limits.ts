@@ -31,7 +31,7 @@ import type { ClaimWriter } from '../queue/claims.js';
 import { Admitter } from './admission.js';
 import { limitKeyId } from './job-fields.js';
 import { LimitStates } from './limit-states.js';
-import { declareQueues } from './queue-rules.js';
+import { declareQueues, forgetQueues } from './queue-rules.js';
 import { FIRST_HINTS, readFirstJobs } from './key-queues.js';
 import {
   changeKeys,
@@ -97,6 +97,10 @@ export class MongoLimits extends LimitStore implements Required<LimitStore> {
       if (operations.length > 0) await limitsOf(database).bulkWrite(operations);
       await this.#deleteUnused();
     });
+  }
+
+  override forgetQueues(names: readonly string[]): Promise<void> {
+    return this.database.request('service', () => forgetQueues(this.database, names));
   }
 
   override waitingNames(names: readonly string[]): Promise<readonly string[]> {

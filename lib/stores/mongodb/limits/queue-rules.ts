@@ -32,6 +32,12 @@ export async function declareQueues(database: Database, limits: readonly Declare
   }
 }
 
+export async function forgetQueues(database: Database, names: readonly string[]): Promise<void> {
+  // A delete would wait for a majority of the replica set even if there is no rule, which is the usual case.
+  for (const name of (await readRules(database, names)).keys())
+    await rulesOf(database).deleteOne({ _id: ID_PREFIX + name });
+}
+
 /** Returns the jobs of an insert, with each stated key in the queue that its handler has declared. */
 export async function withQueues<Job extends NewJob>(
   database: Database,

@@ -133,6 +133,14 @@ select ${schema}.place_jobs(array(
   from (select array_agg(job_name) as names from changed) c where c.names is not null`,
 });
 
+const deleteQueueRules: MakeStatement = (schema) => ({
+  text: `delete from ${schema}.queue_rule where job_name = any ($1::text[])`,
+});
+
+export async function forgetQueues(session: PostgresSession, names: readonly string[]): Promise<void> {
+  await session.service(deleteQueueRules, [[...names]]);
+}
+
 const selectQueueRules: MakeStatement = (schema) => ({
   text: `select job_name, rule::text as rule from ${schema}.queue_rule where job_name = any ($1::text[])`,
 });

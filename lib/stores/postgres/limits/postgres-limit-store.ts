@@ -7,6 +7,7 @@ import { admit } from './admit.js';
 import {
   changeLimit,
   declareLimits,
+  forgetQueues,
   holdLimit,
   overrideNumbers,
   releasePermits,
@@ -29,6 +30,7 @@ export function postgresLimitStore(session: PostgresSession): Required<LimitStor
     admit: (request) => admit(session, request),
     releasePermits: (claims) => releasePermits(session, claims),
     declare: (limits) => declareLimits(session, limits),
+    forgetQueues: (names) => forgetQueues(session, names),
     waitingNames: (names) => waitingNames(session, names),
     hold: (name, key, forMs) => holdLimit(session, name, key, forMs),
     names: () => limitNames(session),

@@ -7,6 +7,8 @@ export const KEY_NUMBERS = String.raw`
 create or replace function $schema$.note_key_numbers()
 returns trigger language plpgsql security definer set search_path = $schema$, pg_temp as $ratchet$
 begin
+  -- Any role could attach this function to a temporary table.
+  if tg_relid <> 'limit_key'::regclass then return null; end if;
   update limit_rule set has_key_numbers = true where name = split_part(new.turn, E'\t', 1) collate "default" and not has_key_numbers;
   return null;
 end

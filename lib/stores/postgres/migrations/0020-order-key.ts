@@ -3,15 +3,19 @@
  * have the same rules. `_enqueue_job` differs from migration 18 only where it uses `order_key`. The SQL must not change
  * once it is released.
  */
-import { carryGrants } from './migration.js';
-
 export const ORDER_KEY = String.raw`
 create table if not exists $schema$.queue_rule (job_name text primary key, rule jsonb not null);
-${carryGrants(['queue_rule'])}
 
 create or replace function $schema$.place_jobs(ids uuid[])
 returns void language plpgsql security definer set search_path to $schema$, pg_temp set enable_seqscan to 'off' as $ratchet$
+declare
+  own_xid constant bigint := pg_current_xact_id()::text::bigint;
 begin
+  -- Unless the session may update jobs, it may place only those that it has just inserted. No other uncommitted row is visible.
+  if not has_table_privilege(coalesce(nullif(current_setting('role'), 'none'), session_user), 'job', 'update') then
+    ids := array(select j.id from job j where j.id = any (ids)
+                    and pg_xact_status((own_xid + (j.xmin::text::bigint - own_xid)::bit(32)::integer)::text::xid8) = 'in progress');
+  end if;
   -- The trigger line_changed notes only the queue that a job joins.
   insert into line_change (line, name) select distinct j.line, j.name from job j where j.id = any (ids) and j.line is not null;
   update job j
@@ -26,14 +30,6 @@ begin
    where j.id = any (ids) and q.job_name = j.name and j.status <> 1 and right(j.rate_turns[1], 36) = j.id::text;
 end
 $ratchet$;
--- A role that may call "enqueue" gets no right to a new function if the default privileges have been restricted.
-create function $schema$.grant_place_jobs() returns void language plpgsql set search_path to $schema$, pg_temp as $ratchet$
-begin
-  if not has_function_privilege('public', 'place_jobs(uuid[])', 'execute') then grant execute on function place_jobs(uuid[]) to public; end if;
-end
-$ratchet$;
-select $schema$.grant_place_jobs();
-drop function $schema$.grant_place_jobs();
 
 create or replace function $schema$._enqueue_job(job_name text, job_payload jsonb, options jsonb)
 returns uuid language plpgsql set search_path to $schema$, pg_temp set enable_seqscan to 'off' as $ratchet$
@@ -260,6 +256,7 @@ begin
       insert into line_change (line, name) values (new_job.line, new_job.name);
     else
       perform place_jobs(array[new_job.id]);
+      if notifies then perform _enqueue_wake('#order:' || left(new_job.name, 40), 2::smallint, false); end if;
     end if;
     if notifies and is_reserved then perform _enqueue_wake('#feature', 2::smallint, false); end if;
   end if;

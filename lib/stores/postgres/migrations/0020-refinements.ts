@@ -7,6 +7,24 @@ import { PARTITIONS } from './0020-partitions.js';
 import { SUPERSEDED } from './0020-superseded.js';
 import type { Migration } from './migration.js';
 
+/** Only a role that may delete jobs is a worker or an operator, so only such a role may write the new tables. */
+const GRANTS = `
+create function $schema$.carry_grants() returns void language plpgsql set search_path = $schema$, pg_temp as $ratchet$
+begin
+  execute (
+    select coalesce(string_agg(format('grant %s to %s', g.what, case a.grantee when 0 then 'public' else a.grantee::regrole::text end), ';'), '')
+      from (select coalesce(relacl, acldefault('r', relowner)) from pg_class where oid = 'job'::regclass
+            union all select coalesce(proacl, acldefault('f', proowner)) from pg_proc where oid = '_enqueue_job(text, jsonb, jsonb)'::regprocedure) o (acl), aclexplode(o.acl) a
+      join (values ('SELECT', 'select on queue_rule, debounce_failure'), ('EXECUTE', 'execute on function place_jobs(uuid[])'),
+                   ('DELETE', 'select, insert, update, delete on queue_rule, debounce_failure')) g (held, what) on g.held = a.privilege_type
+     where pg_get_userbyid(a.grantee) <> current_user
+       and not (g.held = 'EXECUTE' and has_function_privilege('public', 'place_jobs(uuid[])', 'execute')));
+end
+$ratchet$;
+select $schema$.carry_grants();
+drop function $schema$.carry_grants();
+`;
+
 const LANDMARK = `
 -- Nothing calls this function. It shows that the schema has this migration, even if the table "migration" was emptied.
 create or replace function $schema$.has_migration_20() returns boolean language sql immutable return true;
@@ -16,5 +34,5 @@ export const refinements: Migration = {
   version: 20,
   name: 'refinements',
   oldestNode: 3,
-  sql: [SUPERSEDED, ADMIT, KEY_NUMBERS, MERGE, ORDER_KEY, PARTITIONS, LANDMARK].join(''),
+  sql: [SUPERSEDED, ADMIT, KEY_NUMBERS, MERGE, ORDER_KEY, PARTITIONS, GRANTS, LANDMARK].join(''),
 };

@@ -4,8 +4,6 @@
  *
  * Triggers keep the notes, so that nodes of 0.2.0 keep them too. The SQL must not change once it is released.
  */
-import { carryGrants } from './migration.js';
-
 const isDebounced = (job: string): string =>
   String.raw`${job}.line_order = 1 and split_part(${job}.turns[1], E'\t', 1) collate "C" like '%#debounce'`;
 
@@ -22,7 +20,6 @@ create table if not exists $schema$.debounce_failure (
   is_superseded boolean not null default false
 );
 create index if not exists debounce_failure_line on $schema$.debounce_failure (line) where not is_superseded;
-${carryGrants(['debounce_failure'])}
 
 -- The whole dead letter is read before the triggers lock it. The jobs that fail meanwhile are added afterwards.
 ${noteFailures(`'-infinity'`)}

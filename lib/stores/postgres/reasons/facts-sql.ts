@@ -61,7 +61,7 @@ select ${NOW} as now,
                      (select ${RESERVED_FOR} from ${schema}.job j where j.id = v.id) as features`)} as job,
        (select true from ${schema}.step s where s.job_id = v.id and s.name = '${NOTES.undone}') as "isUndone",
        (select substr(j.turns[1], strpos(j.turns[1], E'\\t') + 1) from ${schema}.job j
-         where j.id = v.id and ${isForDebounce('j.turns[1]')}) as "debounceKey",
+         where j.id = v.id and ${isForDebounce('j.turns[1]')} and right(j.rate_turns[1], 36) is distinct from j.id::text) as "debounceKey",
        (select j.outage_since from ${schema}.job j where j.id = v.id) as "outageAt",
        (select j.first_due_at from ${schema}.job j where j.id = v.id) as "firstDueAt",
        v.metadata -> '${EXTRAS_KEY}' -> 'expiresInMs' as "expiresInMs",
