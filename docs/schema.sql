@@ -1744,8 +1744,8 @@ begin
        cross join lateral (
          select l.id, l.ctid as line_row, l.head, l.head_row, l.turns, l.rate_turns, l.served_at, l.since, l.priority, l.stream, l.due_at,
                 l.ordered and coalesce(case when has_key_numbers then (key_numbers(l.turns[1])).concurrency end, numbers[array_position(limit_names, split_part(l.turns[1], E'\t', 1))], case when (split_part(l.turns[1], E'\t', 1) collate "C" like '%#debounce') then 1 end) is not distinct from 1 as is_strict, n.most, l.resumed_after is not null
-                  and not (is_fair_round and (l.resumed_after >= 10 or (not l.ordered and l.since = l.served_at)))
-                  and not (has_open_breakers and exists (select from open_breakers(breakers, l.turns, l.rate_turns))) as goes_first
+                  and not (is_fair_round and (l.resumed_after >= 10 or (not l.ordered and l.since = l.served_at))) as goes_first,
+                has_open_breakers and exists (select from open_breakers(breakers, l.turns, l.rate_turns)) as is_trial
            from line l
           where l.stream = hashtextextended(n.name || E'\t' || lane_name collate "C", p) and l.name = n.name and l.lane = lane_name and l.priority = p % 5 and l.due_at <= clock and case when knows_hashed_keys and l.version between 2050000001 and 2097483647 and n.version <= 47483647
         then l.version - 2050000000 else l.version % 2100000000 end <= n.version and (not starts_with(l.turns[cardinality(l.turns)], E'#feature\t') or has_features(features, l.turns))
@@ -1767,10 +1767,11 @@ begin
       -- The key queues from open_lines that come first in claim order.
       select f.*, row_number() over () as rank from (
         select l.* from (
-          select l.*, case when l.goes_first then (select o.at from oldest o where o.priority = l.priority) end as first_at
+          select l.*, case when l.goes_first and not l.is_trial then (select o.at from oldest o where o.priority = l.priority) end as first_at,
+                 case when l.is_trial then (select max(t.priority) from open_lines t where t.is_trial) end as trial_priority
             from open_lines l offset 0
         ) l
-         order by l.priority + case when boost_ms = 0 then 0 else least(floor(date_part('epoch', clock - coalesce(l.first_at, l.since)) * 1000 / boost_ms), 20)::int end desc, coalesce(l.first_at, l.since), l.since, l.head
+         order by coalesce(l.trial_priority, l.priority) + case when boost_ms = 0 then 0 else least(floor(date_part('epoch', clock - coalesce(l.first_at, l.since)) * 1000 / boost_ms), 20)::int end desc, coalesce(l.first_at, l.since), l.since, l.head
          limit case when among is null then want end
       ) f
     ),
@@ -1806,7 +1807,7 @@ begin
                greatest(c.scheduled_at, f.served_at) as since, coalesce(case when c.is_resumed then f.first_at end, greatest(c.scheduled_at, f.served_at)) as fair_at, c.priority + case when boost_ms = 0 then 0 else least(floor(date_part('epoch', clock - coalesce(case when c.is_resumed then f.first_at end, greatest(c.scheduled_at, f.served_at))) * 1000 / boost_ms), 20)::int end as fair_level,
                least(c.scheduled_at, case when c.is_resumed then f.first_at end) as claim_at, case when c.is_resumed then f.first_at end is not null as goes_first
           from rooms r cross join fronts f cross join lateral (
-            select * from (select j.ctid as place, j.id, j.priority, j.scheduled_at, j.executions > 0 as ran, j.crashes >= 2 as is_suspect,
+            select * from (select j.ctid as place, j.id, coalesce(f.trial_priority, j.priority) as priority, j.scheduled_at, j.executions > 0 as ran, j.crashes >= 2 as is_suspect,
                 j.payload is null as is_large, j.name, j.version, j.turns, j.rate_turns, (j.waits is not null or j.undo is not distinct from 2) as is_resumed 
                 from job j
                where f.is_strict and j.status = 3 and j.scheduled_at <= clock and j.lane = lane_name and j.priority = any (priorities) and case when knows_hashed_keys and j.version between 2050000001 and 2097483647 and versions[array_position(handlers, j.name)] <= 47483647
@@ -1821,7 +1822,7 @@ begin
             -- From other queues, take at most as many jobs as there are free permits. Later queues contribute fewer
             -- jobs.
             select * from (
-              select j.ctid as place, j.id, j.priority, j.scheduled_at, j.executions > 0 as ran, j.crashes >= 2 as is_suspect,
+              select j.ctid as place, j.id, coalesce(f.trial_priority, j.priority) as priority, j.scheduled_at, j.executions > 0 as ran, j.crashes >= 2 as is_suspect,
                 j.payload is null as is_large, j.name, j.version, j.turns, j.rate_turns, (j.waits is not null or j.undo is not distinct from 2) as is_resumed
                 from job j
                where not f.is_strict and j.line = f.id and j.line is not null and (j.status = 3 or (j.status = 2 and j.line_order = 2)) and (case when j.line_order = 0 then j.scheduled_at when j.executions = 0 then greatest(j.scheduled_at, j.created_at) else j.created_at end) <= clock and j.status = 3 and j.scheduled_at <= clock and j.lane = lane_name and j.priority = any (priorities) and case when knows_hashed_keys and j.version between 2050000001 and 2097483647 and versions[array_position(handlers, j.name)] <= 47483647
@@ -1883,13 +1884,13 @@ begin
           select null::bigint as kind, c.id, c.priority, c.scheduled_at, c.since, c.fair_at, c.fair_level, c.goes_first, c.turns, c.rate_turns from candidates c where c.id not in (select id from crowded)
           union all
           (select distinct on (j.id) r.kind, j.id, j.priority, j.scheduled_at, j.since, case when t.is_trial then j.since else j.fair_at end,
-                  case when not t.is_trial then j.fair_level when boost_ms = 0 then j.priority
-                       else j.priority + least(floor(date_part('epoch', clock - j.since) * 1000 / boost_ms), 20)::int end,
+                  case when not t.is_trial then j.fair_level else coalesce((select max(l.priority) from open_lines l where l.is_trial), j.priority)
+                       + case when boost_ms = 0 then 0 else least(floor(date_part('epoch', clock - j.since) * 1000 / boost_ms), 20)::int end end,
                   j.goes_first and not t.is_trial, j.turns, j.rate_turns
              from rivals r cross join lateral jsonb_to_recordset(r.jobs) as j (
                id uuid, priority smallint, scheduled_at timestamptz, since timestamptz, fair_at timestamptz, fair_level int,
                goes_first boolean, turns text[], rate_turns text[], name text, version int, lane text)
-            -- would_admit gives a head start even to a woken job whose breaker is open, so it is taken away here.
+            -- would_admit ranks a job whose breaker is open like any other job, so its rank is corrected here.
             cross join lateral (select has_open_breakers and exists (select from open_breakers(breakers, j.turns, j.rate_turns)) as is_trial) t
             -- Ignore jobs that this bucket can run itself. There is no reason to leave a permit for such a job.
             where (j.lane = lane_name and j.priority = any (priorities) and case when knows_hashed_keys and j.version between 2050000001 and 2097483647 and versions[array_position(handlers, j.name)] <= 47483647
@@ -2009,8 +2010,8 @@ begin
        cross join lateral (
          select l.id, l.ctid as line_row, l.head, l.head_row, l.turns, l.rate_turns, l.served_at, l.since, l.priority, l.stream, l.due_at,
                 l.ordered and coalesce(case when has_key_numbers then (key_numbers(l.turns[1])).concurrency end, numbers[array_position(limit_names, split_part(l.turns[1], E'\t', 1))], case when (split_part(l.turns[1], E'\t', 1) collate "C" like '%#debounce') then 1 end) is not distinct from 1 as is_strict, n.most, l.resumed_after is not null
-                  and not (is_fair_round and (l.resumed_after >= 10 or (not l.ordered and l.since = l.served_at)))
-                  and not (has_open_breakers and exists (select from open_breakers(breakers, l.turns, l.rate_turns))) as goes_first
+                  and not (is_fair_round and (l.resumed_after >= 10 or (not l.ordered and l.since = l.served_at))) as goes_first,
+                has_open_breakers and exists (select from open_breakers(breakers, l.turns, l.rate_turns)) as is_trial
            from line l
           where l.stream = hashtextextended(n.name || E'\t' || lane_name collate "C", p) and l.name = n.name and l.lane = lane_name and l.priority = p % 5 and l.due_at <= clock and case when knows_hashed_keys and l.version between 2050000001 and 2097483647 and n.version <= 47483647
         then l.version - 2050000000 else l.version % 2100000000 end <= n.version and (not starts_with(l.turns[cardinality(l.turns)], E'#feature\t') or has_features(features, l.turns))
@@ -2032,10 +2033,11 @@ begin
       -- The key queues from open_lines that come first in claim order.
       select f.*, row_number() over () as rank from (
         select l.* from (
-          select l.*, case when l.goes_first then (select o.at from oldest o where o.priority = l.priority) end as first_at
+          select l.*, case when l.goes_first and not l.is_trial then (select o.at from oldest o where o.priority = l.priority) end as first_at,
+                 case when l.is_trial then (select max(t.priority) from open_lines t where t.is_trial) end as trial_priority
             from open_lines l offset 0
         ) l
-         order by l.priority + case when boost_ms = 0 then 0 else least(floor(date_part('epoch', clock - coalesce(l.first_at, l.since)) * 1000 / boost_ms), 20)::int end desc, coalesce(l.first_at, l.since), l.since, l.head
+         order by coalesce(l.trial_priority, l.priority) + case when boost_ms = 0 then 0 else least(floor(date_part('epoch', clock - coalesce(l.first_at, l.since)) * 1000 / boost_ms), 20)::int end desc, coalesce(l.first_at, l.since), l.since, l.head
          limit case when among is null then want end
       ) f
     ),
@@ -2071,7 +2073,7 @@ begin
                greatest(c.scheduled_at, f.served_at) as since, coalesce(case when c.is_resumed then f.first_at end, greatest(c.scheduled_at, f.served_at)) as fair_at, c.priority + case when boost_ms = 0 then 0 else least(floor(date_part('epoch', clock - coalesce(case when c.is_resumed then f.first_at end, greatest(c.scheduled_at, f.served_at))) * 1000 / boost_ms), 20)::int end as fair_level,
                least(c.scheduled_at, case when c.is_resumed then f.first_at end) as claim_at, case when c.is_resumed then f.first_at end is not null as goes_first
           from rooms r cross join fronts f cross join lateral (
-            select * from (select j.ctid as place, j.id, j.priority, j.scheduled_at, j.executions > 0 as ran, j.crashes >= 2 as is_suspect,
+            select * from (select j.ctid as place, j.id, coalesce(f.trial_priority, j.priority) as priority, j.scheduled_at, j.executions > 0 as ran, j.crashes >= 2 as is_suspect,
                 j.payload is null as is_large, j.name, j.version, j.turns, j.rate_turns, (j.waits is not null or j.undo is not distinct from 2) as is_resumed 
                 from job j
                where f.is_strict and j.status = 3 and j.scheduled_at <= clock and j.lane = lane_name and j.priority = any (priorities) and case when knows_hashed_keys and j.version between 2050000001 and 2097483647 and versions[array_position(handlers, j.name)] <= 47483647
@@ -2086,7 +2088,7 @@ begin
             -- From other queues, take at most as many jobs as there are free permits. Later queues contribute fewer
             -- jobs.
             select * from (
-              select j.ctid as place, j.id, j.priority, j.scheduled_at, j.executions > 0 as ran, j.crashes >= 2 as is_suspect,
+              select j.ctid as place, j.id, coalesce(f.trial_priority, j.priority) as priority, j.scheduled_at, j.executions > 0 as ran, j.crashes >= 2 as is_suspect,
                 j.payload is null as is_large, j.name, j.version, j.turns, j.rate_turns, (j.waits is not null or j.undo is not distinct from 2) as is_resumed
                 from job j
                where not f.is_strict and j.line = f.id and j.line is not null and (j.status = 3 or (j.status = 2 and j.line_order = 2)) and (case when j.line_order = 0 then j.scheduled_at when j.executions = 0 then greatest(j.scheduled_at, j.created_at) else j.created_at end) <= clock and j.status = 3 and j.scheduled_at <= clock and j.lane = lane_name and j.priority = any (priorities) and case when knows_hashed_keys and j.version between 2050000001 and 2097483647 and versions[array_position(handlers, j.name)] <= 47483647

@@ -5,7 +5,7 @@
  *
  * PostgreSQL has the same rules in the SQL functions `admit`, `rate_room` and `look_at_lines` of migrations 10, 14 and 20.
  */
-import { claimOrder, type PriorityRank } from '../../jobs/priority.js';
+import { claimOrder, PRIORITY_RANKS, type PriorityRank } from '../../jobs/priority.js';
 import { holdKeyOf, LOOP_EXECUTIONS, type Permit } from '../../jobs/permits.js';
 import type { AdmissionRequest, DeclaredLimit, HeldPermit, LimitNumbers } from '../limits/limit-store.js';
 
@@ -192,12 +192,13 @@ export function chooseAdmissions<Job extends Candidate>(
   const limited = [...heads, ...rivals].map(({ priority, since }) => ({ priority, atMs: since.atMs }));
   for (const { priority, atMs } of [...limited, ...unlimited])
     firstMs.set(priority, Math.min(atMs - WOKEN_HEAD_START_MS, firstMs.get(priority) ?? Infinity));
-  const positioned = (job: Job, position: Position): DueJob => ({
-    ...job,
-    ...(job.goesFirst && !wouldBeTrial(job)
-      ? { atMs: firstMs.get(job.priority) ?? position.atMs, id: '' }
-      : { atMs: position.atMs, id: position.id }),
-  });
+  const trialPriority = PRIORITY_RANKS.findLast((rank) =>
+    heads.some((job) => job.priority === rank && wouldBeTrial(job)),
+  );
+  const positioned = (job: Job, { atMs, id }: Position): DueJob => {
+    if (wouldBeTrial(job)) return { ...job, atMs, id, priority: trialPriority ?? job.priority };
+    return job.goesFirst ? { ...job, atMs: firstMs.get(job.priority) ?? atMs, id: '' } : { ...job, atMs, id };
+  };
   const level = ({ priority, atMs }: DueJob): number =>
     claimOrder(priority, nowMs - atMs, request.priorityBoostMs);
   const inClaimOrder = (a: DueJob, b: DueJob): number => level(b) - level(a) || byPosition(a, b);
@@ -256,8 +257,9 @@ export function chooseAdmissions<Job extends Candidate>(
 }
 
 /**
- * True if a breaker of the job is open. Such a job gets no head start. A step that fails as the trial resumes for its
- * retry, so its job would otherwise be every trial.
+ * True if a breaker of the job is open. Such jobs get no head start and share one priority, so the job that has been due
+ * the longest is the trial, and jobs that always fail cannot take every trial. The shared priority is the highest among
+ * them, because the urgent jobs wait for that trial too.
  */
 function wouldBeTrial({ quotas }: Candidate): boolean {
   return quotas.some(({ kind, capacity }) => kind === 'breaker' && capacity < Infinity);

@@ -20,7 +20,6 @@ import {
   UNTIMED_OUTAGE,
 } from '../../jobs/outage.js';
 import { encodeResult } from '../../jobs/payload-codec.js';
-import { rankOf } from '../../jobs/priority.js';
 import {
   DefaultRetryPolicy,
   type FailedExecution,
@@ -33,7 +32,7 @@ import { redactedHeadline, redactErrorText } from '../../support/logging/redact-
 import { redactSecrets } from '../../support/logging/redact-secrets.js';
 import type { WorkerSettings } from '../../settings/worker-settings.js';
 import type { ClaimedJob, Settlement } from '../../store/queue/exchange.js';
-import { wallClockMs } from '../../support/timing/clock.js';
+import { realTime, wallClockMs } from '../../support/timing/clock.js';
 import type { BreakerWatch } from '../limits/breakers.js';
 import type { ReplayEnd } from '../steps/replay.js';
 import type { FailedStep, Step, StepDelay, StepsLog, StepsOutcome } from '../steps/step.js';
@@ -59,6 +58,11 @@ const NEVER_RETRIED_CODES = new Set([
 /** The retry settings with which a step overrides the settings of its job. */
 type RetrySettings = Pick<Step, 'maxRetries' | 'backoff'>;
 
+/** How often an execution asks whether its breaker has closed, while the breaker holds the retry of a step. */
+const BREAKER_POLL_MS = 1_000;
+/** The time that parallel steps get to end, on top of the breaker's hold, before a held retry starts anyway. */
+const PARALLEL_STEPS_MS = 5_000;
+
 const FALLBACK_POLICY = new DefaultRetryPolicy();
 
 /**
@@ -69,6 +73,10 @@ export class SettlementMaker implements StepsOutcome {
   #hasAdvanced = false;
   /** The last value that the handler passed to `hold` and that could not be read as a time. */
   #unreadable: { readonly retryAfter: unknown } | undefined;
+  /** Set while an open breaker holds a retry that is due. The times are monotonic. */
+  #heldRetry: { readonly untilMs: number; askAtMs: number } | undefined;
+  /** How often this execution has retried a step although a breaker was open. */
+  #forcedRetries = 0;
 
   constructor(
     private readonly job: ClaimedJob,
@@ -179,7 +187,7 @@ export class SettlementMaker implements StepsOutcome {
     // A failed compensation leaves the job half undone, so it is also excused if the breaker has opened while it ran.
     const isBreakerOpen =
       breakers?.failed(error) === true &&
-      (isCompensation ? await breakers.isOpen() : this.job.isTrial === true);
+      (isCompensation || this.#forcedRetries > 0 ? await breakers.isOpen() : this.job.isTrial === true);
     const freeMs = outage
       ? outageDelayMs(outage, outageMs, this.#backoff(step))
       : isBreakerOpen
@@ -192,6 +200,25 @@ export class SettlementMaker implements StepsOutcome {
       isOutage: outage !== undefined || isBreakerOpen,
       isBreakerOpen,
     };
+  }
+
+  /**
+   * An open breaker holds the retry, so that the job is suspended when its parallel steps end. But those steps may be
+   * waiting for the retry's result, and would then never end. So the retry is only held for a time, which doubles.
+   */
+  async mayRetryInPlace(): Promise<boolean> {
+    const { breakers } = this;
+    const nowMs = realTime.monotonicMs();
+    const patienceMs = ((breakers?.holdMs ?? 0) + PARALLEL_STEPS_MS) * 2 ** this.#forcedRetries;
+    const held = (this.#heldRetry ??= { untilMs: nowMs + patienceMs, askAtMs: nowMs });
+    if (nowMs < held.askAtMs) return false;
+    held.askAtMs = nowMs + BREAKER_POLL_MS;
+    if (await breakers?.isOpen()) {
+      if (nowMs < held.untilMs) return false;
+      this.#forcedRetries += 1;
+    }
+    this.#heldRetry = undefined;
+    return true;
   }
 
   /**
@@ -283,9 +310,7 @@ export class SettlementMaker implements StepsOutcome {
     const maxRetries = Math.max(this.#maxRetries(step), Number(isUndoing));
     const delayMs = this.#nextDelayMs(error, 0, { maxRetries, backoff });
     if (delayMs === undefined) return undefined;
-    // An urgent job would be every trial, so it becomes due only after the next trial has started.
-    const holdMs = this.job.priority > rankOf('normal') ? (this.breakers?.holdMs ?? 0) : 0;
-    return outageDelayMs({ retryAfterMs: holdMs + Math.max(delayMs, MIN_BACKOFF_MS) }, sinceMs, backoff);
+    return outageDelayMs({ retryAfterMs: Math.max(delayMs, MIN_BACKOFF_MS) }, sinceMs, backoff);
   }
 
   #maxRetries(step?: RetrySettings): number {

@@ -415,7 +415,7 @@ export class Attempts {
       needsPermit ||
       delayMs > Math.min(node.maxPauseMs, timeoutMs * MAX_PAUSE_SHARE_OF_TIMEOUT - this.#pausedMs);
     if (!leaves) this.#pausedMs += delayMs;
-    if (needsPermit) this.waits().requirePermit(retryOf(step.name, failed.tries), next.isBreakerOpen);
+    if (needsPermit) this.waits().requirePermit(retryOf(step.name, failed.tries));
     const wait = leaves
       ? this.waits().opening(retryOf(step.name, failed.tries), [{ branch: 'time', delayMs }])
       : undefined;

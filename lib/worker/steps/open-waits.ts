@@ -7,13 +7,20 @@
  * Before the job is suspended, it must save all of its waits and then check for signals once more. If that check misses
  * a signal, the signal's sender finds the saved wait in the database and wakes the job.
  */
-import type { OpenBranch, OpenWaitsState, StepRecord, StepWrite } from '../../store/steps/step-store.js';
+import {
+  type OpenBranch,
+  type OpenWaitsState,
+  RETRY_WAIT,
+  type StepRecord,
+  type StepWrite,
+} from '../../store/steps/step-store.js';
 import { Alarm, realTime } from '../../support/timing/clock.js';
 import { LOST } from './journal.js';
 import { completeUntil, type Match, matchWaits } from './match-waits.js';
 import type { NodeSteps } from './node-steps.js';
 import { isInternal } from './records.js';
 import { Halt, type Replay, type ReplayParts, type WorkKind } from './replay.js';
+import type { StepsOutcome } from './step.js';
 import type { Branch } from './step-arguments.js';
 
 /**
@@ -43,6 +50,7 @@ const MAX_ENDINGS = 100;
 
 export interface OpenWaitsParts extends Pick<ReplayParts, 'job' | 'onAdvance'> {
   readonly node: Pick<NodeSteps, 'journal' | 'onWait'>;
+  readonly outcome: Pick<StepsOutcome, 'hasBreaker' | 'mayRetryInPlace'>;
 }
 
 interface ReadAhead {
@@ -56,7 +64,7 @@ interface ReadAhead {
 export class OpenWaits {
   readonly #waiting = new Map<string, (record: StepRecord) => void>();
   /** The waits that should only end in a later execution, because the job needs a new permit to continue. */
-  readonly #needPermit = new Map<string, { readonly isStrict: boolean }>();
+  readonly #needPermit = new Set<string>();
   readonly #poll = new Alarm(realTime);
   #isChecking = false;
   #needsCheck = false;
@@ -124,10 +132,10 @@ export class OpenWaits {
 
   /**
    * Suspends the job at this wait even if its time has already come. While other work of the handler is in progress, the
-   * wait can still end, unless `isStrict` is true.
+   * wait can still end if the job's breakers allow it.
    */
-  requirePermit(name: string, isStrict = false): void {
-    this.#needPermit.set(name, { isStrict });
+  requirePermit(name: string): void {
+    this.#needPermit.add(name);
   }
 
   advance(): void {
@@ -184,8 +192,7 @@ export class OpenWaits {
     const covered = new Set(branches.map(({ source }) => source));
     this.#readAhead = { sources, covered, taken: new Set(), expiresMs: nowMs + READ_AHEAD_MS };
     const mayLeave = isIdle && replay.isIdle && changes === replay.changes && !this.#awaitsCommit();
-    const mayEnd = mayLeave ? branches.filter(({ step }) => !this.#needPermit.has(step)) : branches;
-    const matches = matchWaits(mayEnd, sources, this.#readAhead.taken, completeUntil(sources, true));
+    const matches = matchWaits(branches, sources, this.#readAhead.taken, completeUntil(sources, true));
     if (matches.length > 0) this.#signalsAhead = Math.min(this.#signalsAhead * 4, MAX_SIGNALS_AHEAD);
     else if (mayLeave) this.#leave();
     else this.#pollLater(branches, nowMs - startedMs);
@@ -198,14 +205,23 @@ export class OpenWaits {
    */
   async #read(signalsAhead: number | undefined): Promise<OpenWaitsState> {
     const { replay } = this;
-    const { id, claimSeq } = this.parts.job;
-    const state = await this.parts.node.journal.checkWaits({ id, claimSeq, signalsAhead }, replay.isOver);
+    const { job, node, outcome } = this.parts;
+    const state = await node.journal.checkWaits(
+      { id: job.id, claimSeq: job.claimSeq, signalsAhead },
+      replay.isOver,
+    );
+    const isHeld = ({ step, came }: OpenBranch): boolean => came !== undefined && this.#needPermit.has(step);
+    const mayRetry =
+      state !== LOST && !replay.isIdle && state.branches.some(isHeld) && (await outcome.mayRetryInPlace());
     if (replay.isEnding) throw new Halt();
     if (state === LOST) return replay.lose();
+    // The permit of this execution covers only the retries that were due when it began.
+    for (const { step, came } of outcome.hasBreaker ? state.branches : [])
+      if (!came && step.startsWith(RETRY_WAIT)) this.requirePermit(step);
     const { records } = replay;
     const noOf = ({ step }: OpenBranch): number => records.get(step)?.no ?? 0;
     const branches = state.branches
-      .filter(({ step }) => records.get(step)?.state === 'open' && !this.#needPermit.get(step)?.isStrict)
+      .filter((branch) => records.get(branch.step)?.state === 'open' && (mayRetry || !isHeld(branch)))
       .sort((a, b) => noOf(a) - noOf(b) || (a.branch < b.branch ? -1 : 1));
     return { branches, sources: state.sources };
   }

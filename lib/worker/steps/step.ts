@@ -52,6 +52,8 @@ export interface StepsLog {
 export interface StepsOutcome {
   /** True if a limit of the job has a circuit breaker. */
   readonly hasBreaker: boolean;
+  /** Resolves to true if the job's breakers let a step be retried now, without a new permit. */
+  mayRetryInPlace(): Promise<boolean>;
   /** Returns the string to store for an error. */
   errorOf(error: unknown): string;
   /** Notes that a step or a compensation has run and succeeded. */

@@ -98,12 +98,13 @@ describe.each([new ListKit(), new StoreKit()])('the trials of a breaker with $na
       expect((await trials(1, calling(nothing))).match(/a\d/g)).toEqual(['a0', 'a1']);
     });
 
-    it('are not all taken by one urgent job', async () => {
-      const { enqueue, open, trials } = await boot();
+    it('take turns whatever their priority', async () => {
+      const { scheduler, enqueue, open, trials } = await boot();
       await open();
       await enqueue(Call, 'a');
-      await enqueue(Urgent, 'urgent');
-      expect(await trials(2, calling(down))).toBe('urgent0 a0');
+      await scheduler.enqueue(Call, { key: 'low', no: 0 }, { priority: 'low' });
+      await enqueue(Urgent, 'urgent', 2);
+      expect(await trials(8, calling(down))).toBe('a0 low0 urgent0 urgent1 a0 low0 urgent0 urgent1');
     });
 
     it('use retries again after 24 hours', async () => {
@@ -289,6 +290,92 @@ describe('a breaker on a real node', () => {
     const callsBefore = calls;
     expect(await handle.result()).toBeLessThanOrEqual(callsBefore + 2);
   });
+
+  it.each([
+    ['its own lane', 'default'],
+    ['another lane', 'other'],
+  ])('lets a less urgent job of %s be the trial after jobs that keep failing', async (_, lane) => {
+    const Rows = defineJob<Work>('rows', quick);
+    let calls = 0;
+    const handler = ({ key }: Work): number => (key === 'bad' ? ((calls += 1), down()) : calls);
+    const { scheduler } = await apps.boot({ rows: [Rows, handler] }, { lanes: { other: {} } });
+    for (const no of [0, 1, 2]) await scheduler.enqueue(Rows, { key: 'bad', no }, { priority: 'high' });
+    await until(() => calls >= 6);
+    const handle = await scheduler.enqueue(Rows, { key: 'good', no: 0 }, { priority: 'low', lane });
+    const callsBefore = calls;
+    expect(await handle.result()).toBeLessThanOrEqual(callsBefore + 6);
+  });
+
+  it('does not keep an urgent job waiting because the trial has a low priority', async () => {
+    const Plain = defineJob('plain');
+    const [began, gate] = [deferred(), deferred()];
+    const started: string[] = [];
+    const Rows = defineJob<Work>('rows', quick);
+    const { app, scheduler } = await apps.boot(
+      {
+        rows: [Rows, ({ key }: Work) => (key === 'bad' ? down() : void started.push(key))],
+        plain: [Plain, () => (started.push('plain'), began.resolve(), gate.promise)],
+      },
+      { concurrency: 1 },
+    );
+    await scheduler.enqueue(Rows, { key: 'bad', no: 0 }, { maxRetries: 0 });
+    await until(async () => (await app.get(RatchetLimits).get(Rows)).breaker?.state === 'half-open');
+    await scheduler.enqueue(Plain);
+    await began.promise;
+    await scheduler.enqueue(Rows, { key: 'low', no: 0 }, { priority: 'low' });
+    await scheduler.enqueue(Rows, { key: 'urgent', no: 0 }, { priority: 'critical' });
+    await scheduler.enqueue(Plain);
+    gate.resolve();
+    await until(() => started.length === 4);
+    expect(started.slice(0, 2)).toEqual(['plain', 'low']);
+  });
+
+  it.each([
+    ['this execution', 0],
+    ['an earlier execution', 300],
+  ])('holds the retry of a step that failed in %s while a parallel step runs', async (_, napMs) => {
+    const Both = defineJob<Work>('both', {
+      ...quick,
+      backoff: { type: 'fixed', delay: 1_000, jitter: 0 },
+      breaker: { ...breaker, failures: 2 },
+    });
+    let calls = 0;
+    const call = (): unknown => (calls += 1) === 1 && down();
+    const [began, ended] = [deferred(), deferred()];
+    const slow = () => (began.resolve(), sleep(2_000).then(ended.resolve));
+    const handler = ({ no }: Work, ctx: JobContext) =>
+      no === 1
+        ? down()
+        : Promise.all([ctx.step('call', call), ctx.sleep('nap', napMs).then(() => ctx.step('slow', slow))]);
+    const { app, scheduler } = await apps.boot({ both: [Both, handler] });
+    const handle = await scheduler.enqueue(Both, { key: 'a', no: 0 });
+    await began.promise;
+    await scheduler.enqueue(Both, { key: 'a', no: 1 }, { maxRetries: 0 });
+    await ended.promise;
+    await until(async () => (await scheduler.get(handle.id))?.status !== 'running');
+    expect(calls).toBe(1);
+    await app.get(RatchetLimits).resume(Both);
+    await handle.result();
+    expect(calls).toBe(2);
+  });
+
+  it.each([
+    ['stays closed', 9, 1],
+    ['opens, and uses no retry for that', 1, 2],
+  ])(
+    'retries a step whose result a parallel step awaits if the breaker %s',
+    async (_, failures, failedCalls) => {
+      const Both = defineJob('both', { ...quick, breaker: { ...quick.breaker, failures } });
+      let calls = 0;
+      const handler = (_payload: unknown, ctx: JobContext) => {
+        const first = ctx.step('call', () => ((calls += 1) > failedCalls ? 'answer' : down()));
+        return ctx.step('use', () => first);
+      };
+      const { scheduler } = await apps.boot({ both: [Both, handler] });
+      expect(await (await scheduler.enqueue(Both)).result()).toBe('answer');
+    },
+    40_000,
+  );
 
   it('does not repeat the failed step of a trial while a parallel step is running', async () => {
     const Both = defineJob<Work>('both', quick);

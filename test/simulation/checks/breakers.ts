@@ -72,6 +72,20 @@ export const BREAKER_RULES: Rules = {
       }
   },
 
+  *'an open breaker holds the retry of a step, also while a parallel step is running'(facts) {
+    for (const { name, calls, openSpans, holdMs } of breakersOf(facts))
+      for (const [call, job] of calls)
+        for (const [first, retry] of pairsOf(call.works)) {
+          // A parallel step may be waiting for the result, so a retry is not held for ever.
+          if (retry.fromMs >= call.fromMs + holdMs + 5_000) continue;
+          const isHeld = ({ fromMs, toMs }: Span): boolean =>
+            retry.fromMs > fromMs + REACTION_MS / 4 &&
+            retry.fromMs < Math.min(toMs, fromMs + holdMs) - REACTION_MS / 4;
+          if (first.at === retry.at && openSpans.some(isHeld))
+            yield problem(`"${retry.at}" was retried while ${name} was on hold.`, job);
+        }
+  },
+
   *'a breaker closes when its trial succeeds'(facts) {
     for (const { name, call, job, open } of trialsOf(facts))
       if (
@@ -126,7 +140,6 @@ export const BREAKER_RULES: Rules = {
 
   *'jobs take turns as the trial'(facts) {
     const trials = trialsOf(facts);
-    const priorityOf = (job: Job) => facts.enqueueOf(job)?.action.priority;
     for (const [index, { name, call, job }] of trials.entries()) {
       const before = trials[index - 1];
       const { debounce, chunk } = job.definition;
@@ -148,7 +161,6 @@ export const BREAKER_RULES: Rules = {
           [job, other].every(
             (each) => facts.enqueueOf(each) && facts.requestsOn(each, 'reschedule').length === 0,
           ) &&
-          priorityOf(other) === priorityOf(job) &&
           hasWaited(other),
       );
       if (skipped && samples.length > 0)

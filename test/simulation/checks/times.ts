@@ -1,6 +1,5 @@
 /** Checks the times of a job: its delay, its backoff, its timeout and its expiry. */
 import { type RecordedExecution } from '../history.js';
-import { priorityRank } from '../workload/workload.js';
 import { isUndo, mayBeTrial } from './breakers.js';
 import { isExpiry, livesOf } from './endings.js';
 import { type Facts, type Job, problem, REACTION_MS, type Rules } from './facts.js';
@@ -115,7 +114,7 @@ function earliestDueMs(facts: Facts, job: Job, claimSeq: number): number {
   return (sinceMs ?? -Infinity) + plannedWaitMs(facts, job, last);
 }
 
-/** Returns how long a failed trial is snoozed at most. An urgent job also waits for the hold, and a child may be urgent. */
+/** Returns how long a failed trial is snoozed at most. */
 function trialWaitMs(facts: Facts, job: Job, last: RecordedExecution | undefined): number {
   const call = job.calls.find(({ claimSeq }) => claimSeq === last?.claimSeq);
   if (last?.outcome !== 'snoozed' || !call || call.end === 'snoozed') return 0;
@@ -123,10 +122,7 @@ function trialWaitMs(facts: Facts, job: Job, last: RecordedExecution | undefined
   const isTimedOutUndo =
     call.abort?.cause === 'timeout' && job.limits.some(({ breaker }) => breaker) && isUndo(facts, call, job);
   if (!isTimedOutUndo && !mayBeTrial(facts, job, call)) return 0;
-  const enqueue = facts.enqueueOf(job);
-  const mayBeUrgent = !enqueue || priorityRank(enqueue.action.priority ?? 'normal') > priorityRank('normal');
-  const holdsMs = job.limits.map(({ breaker }) => (mayBeUrgent && breaker ? breaker.holdMs : 0));
-  return Math.max(job.definition.backoffMs, 100) + Math.max(...holdsMs);
+  return Math.max(job.definition.backoffMs, 100);
 }
 
 /** Returns how long the job must wait after an execution, or after its enqueue. */
