@@ -219,7 +219,11 @@ class Handler {
     }
   }
 
-  #runStep({ name, compensates, isTransactional }: StepPart, call: Call, ctx: JobContext): Promise<Result> {
+  #runStep(
+    { name, compensates, extraMs = 0, isTransactional }: StepPart,
+    call: Call,
+    ctx: JobContext,
+  ): Promise<Result> {
     const { history, service, appData } = this.world;
     const transactional = isTransactional === true && appData !== undefined;
     const work = async (
@@ -234,6 +238,7 @@ class Handler {
         at,
         signal,
         idempotencyKey,
+        extraMs,
         ...(undone && { undoes: undone.workId }),
       };
       const workId = await service.request(request, service.troubleOf(history.plans.get(call.label)!, at));

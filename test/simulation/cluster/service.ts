@@ -17,6 +17,7 @@ export interface ServiceRequest {
   readonly signal: AbortSignal;
   readonly idempotencyKey?: string;
   readonly undoes?: number;
+  readonly extraMs?: number;
 }
 
 /**
@@ -55,7 +56,7 @@ export class Service {
     if (trouble?.kind === 'crash') this.kill(process);
     const heeded = ignoresSignal ? undefined : signal;
     const aborts = this.history.calls.filter(({ label, abort }) => label === call.label && abort).length;
-    const usualMs = aborts < MAX_ABORTS ? workMs : Math.min(workMs, 10);
+    const usualMs = aborts < MAX_ABORTS ? workMs + (given.extraMs ?? 0) : Math.min(workMs, 10);
     await process.sleep(trouble?.kind === 'slow' ? trouble.forMs : usualMs, heeded);
     // A kill has already ended the work.
     work.end ??= this.#endOf(trouble, heeded);

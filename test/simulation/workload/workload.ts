@@ -88,6 +88,8 @@ export interface StepPart {
   readonly kind: 'step';
   readonly name: string;
   readonly compensates: boolean;
+  /** The step takes this much longer than the job's other steps. Only saved workloads have this. */
+  readonly extraMs?: number;
   readonly isTransactional?: boolean;
 }
 
