@@ -3,7 +3,7 @@
  * time before the first fault.
  */
 import { type BreakerEvent, type Call, overlaps, type Span } from '../history.js';
-import { type LimitPlan } from '../workload/workload.js';
+import { type LimitPlan, stepsOf } from '../workload/workload.js';
 import { AFTERMATH_MS, type Facts, type Job, problem, REACTION_MS, type Rules } from './facts.js';
 import { pairsOf } from './lists.js';
 
@@ -122,7 +122,13 @@ export const BREAKER_RULES: Rules = {
 
   *'a breaker is not closed by a replay that ran nothing'(facts) {
     for (const { name, call, job, open } of trialsOf(facts))
-      if (open.closedBy === job.id && call.end === 'returned' && call.works.length === 0)
+      if (
+        open.closedBy === job.id &&
+        call.end === 'returned' &&
+        call.works.length === 0 &&
+        job.calls.indexOf(call) > 0 &&
+        !worksOutsideSteps(facts, job, call)
+      )
         yield problem(`The breaker of ${name} closed.`, job);
   },
 
@@ -229,6 +235,16 @@ function reportsOf(facts: Facts, call: Call): Span & { readonly mayBeLost: boole
 /** Returns the call whose report caused the event. */
 function reporterOf(facts: Facts, { jobId, process, atMs }: BreakerEvent): Call | undefined {
   return facts.job(jobId)?.calls.findLast((call) => call.process === process && call.fromMs <= atMs);
+}
+
+/** True if the workflow has no steps, and one of its jobs has failed before the call. Its replays then count like plain jobs. */
+function worksOutsideSteps(facts: Facts, { definition }: Job, { fromMs }: Call): boolean {
+  return (
+    stepsOf(definition).length === 0 &&
+    facts.calls.some(
+      ([call, job]) => job.definition === definition && call.fromMs < fromMs && countFailures(call) > 0,
+    )
+  );
 }
 
 function breakersOf(facts: Facts): Breaker[] {
