@@ -3,6 +3,7 @@ import { AsyncLocalStorage } from 'node:async_hooks';
 import { setImmediate } from 'node:timers/promises';
 import { describe, expect, it } from '@jest/globals';
 import { type JobContext, type JobPolicy, RatchetRuntime, UnrecoverableError } from 'nestjs-ratchet';
+import type { BucketView } from '../../../lib/store/buckets/bucket-store.js';
 import { deferred } from '../../support/engine-node.js';
 import { HandlerApps } from '../../support/handler-app.js';
 import { StoreKit } from '../../support/store-kit.js';
@@ -75,12 +76,25 @@ describe('handler cleanup on a real node', () => {
 
   it('the pending step rejects with the abort reason when the claim is lost before its result is recorded', async () => {
     const caught = deferred<{ error: unknown; signal: AbortSignal }>();
-    // A cancel in the store itself takes the claim away, and sends no message to the node.
+    // An outcome from elsewhere takes the claim away unannounced. A cancel would leave a notice for the next heartbeat.
     const other = await apps.testStore.open();
     const { start } = await bootOnce((ctx) =>
       ctx
         .step('call', async () => {
-          await other.jobs.cancel(ctx.jobId);
+          const [{ id, lane, node }] = (await other.buckets!.buckets()) as [BucketView];
+          await other.queue.exchange({
+            bucket: { id, lane, node, epoch: 1 },
+            settle: [{ id: ctx.jobId, claimSeq: ctx.claimSeq, outcome: 'succeeded' }],
+            ...{
+              progress: [],
+              want: 0,
+              handlers: [],
+              floors: {},
+              suspect: false,
+              wait: true,
+              priorityBoostMs: 1_000,
+            },
+          });
         })
         .catch((error: unknown) => caught.resolve({ error, signal: ctx.signal })),
     );
