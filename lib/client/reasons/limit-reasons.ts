@@ -171,6 +171,7 @@ function breakerFinding({ approximate, ...breaker }: OpenBreaker, now: Date): Fi
         : 'No job is waiting.'),
     fix:
       'Check the service that the jobs call. The breaker closes when a trial job succeeds. ' +
+      'If the service is healthy, cancel the job that keeps failing as the trial. The log names that job. ' +
       `If the service works again and you cannot wait, run ${commandOn('resume-limit', limit, ...keyFlag(breaker))}.`,
     data: breaker,
   };

@@ -104,8 +104,8 @@ export class SettlementMaker implements StepsOutcome {
     this.#hasAdvanced = true;
   }
 
-  stepSucceeded(): void {
-    this.breakers?.ranStep();
+  stepSucceeded(name: string): void {
+    this.breakers?.ranStep(name);
   }
 
   succeeded(value: unknown): Settlement {
@@ -186,7 +186,7 @@ export class SettlementMaker implements StepsOutcome {
     const outage = this.#outageOf(error, wallClockMs());
     // A failed compensation leaves the job half undone, so it is also excused if the breaker has opened while it ran.
     const isBreakerOpen =
-      breakers?.failed(error) === true &&
+      breakers?.failed(error, step.name) === true &&
       (isCompensation || this.#forcedRetries > 0 ? await breakers.isOpen() : this.job.isTrial === true);
     const freeMs = outage
       ? outageDelayMs(outage, outageMs, this.#backoff(step))

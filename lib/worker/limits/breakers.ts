@@ -21,6 +21,7 @@ import { breakerKeyOf, claimedAtMs } from '../../store/rules/breaker.js';
 import { loggerOf } from '../../support/logging/line-logger.js';
 import { redactedMessage } from '../../support/logging/redact-error.js';
 import { inOwnContext } from '../../support/timing/clock.js';
+import { LocalSteps } from './local-steps.js';
 
 /** A node warns when this many trials of one job name have succeeded in a row without closing their breaker. */
 const MAX_EMPTY_TRIALS = 5;
@@ -40,9 +41,9 @@ export interface BreakerWatch {
    * Notes that the handler, or an attempt of one of its steps, has thrown or timed out. Returns true if the error counts
    * as a failure of the service.
    */
-  failed(error: unknown): boolean;
+  failed(error: unknown, step?: string): boolean;
   /** Notes that a step or a compensation has run and succeeded. */
-  ranStep(): void;
+  ranStep(name: string): void;
   /** Notes the outcome. An execution that was aborted has none. Nothing is reported after this call. */
   ended(settlement?: Settlement): void;
   /** True for a trial. For any other job, this asks the store whether one of the job's breakers is open now. */
@@ -51,6 +52,7 @@ export interface BreakerWatch {
 
 export class Breakers {
   readonly #logger = loggerOf('RatchetLimits');
+  readonly #localSteps = new LocalSteps(this.#logger);
   #queued: BreakerReport[] = [];
   #sending: Promise<void> | undefined;
   /** The names of the jobs that have failed in a replay without calling `ctx.step`, and so work outside steps. */
@@ -109,14 +111,16 @@ export class Breakers {
     let owesVerdict = job.isTrial === true;
     let hasEnded = false;
     let hasFailed = false;
-    let hasRunStep = false;
+    const holdMs = Math.max(...targets.map(({ breaker }) => breaker.holdMs));
+    /** The steps of a trial that have succeeded, and that may have called the service. */
+    const steps: string[] = [];
     // A job that waits before its first step may not have called the service. A replay may only repeat recorded results,
     // unless the handler has failed and has no steps. A handler with steps closes the breaker when one of them runs.
     const worksOutsideSteps = (): boolean =>
       !replay || (!replay.hasCalledStep() && (job.failures > 0 || this.#stepless.has(job.name)));
     const showsRecovery = ({ outcome, outage }: Settlement): boolean =>
       !hasFailed &&
-      (hasRunStep ? outcome !== 'released' && !outage : outcome === 'succeeded' && worksOutsideSteps());
+      (steps.length > 0 ? outcome !== 'released' && !outage : outcome === 'succeeded' && worksOutsideSteps());
     const report = (verdict: BreakerReport['verdict']): void => {
       owesVerdict = false;
       if (verdict !== 'none' && (this.#emptyTrials.get(job.name) ?? 0) < MAX_EMPTY_TRIALS)
@@ -125,20 +129,22 @@ export class Breakers {
       this.#sending ??= inOwnContext(() => this.#send());
     };
     return {
-      holdMs: Math.max(...targets.map(({ breaker }) => breaker.holdMs)),
-      failed: (error) => {
+      holdMs,
+      failed: (error, step) => {
         hasFailed = true;
         const counts = countsAsFailure(error);
         if (counts && replay?.hasCalledStep() === false) this.#stepless.add(job.name);
+        if (counts && step !== undefined) this.#localSteps.failed(job.name, step);
         if (counts && !hasEnded) report('failed');
         return counts;
       },
-      ranStep: () => void (hasRunStep = true),
+      ranStep: (name) => void (owesVerdict && !this.#localSteps.has(job.name, name) && steps.push(name)),
       ended: (settlement) => {
         hasEnded = true;
         if (!owesVerdict) return;
         const hasRecovered = settlement && showsRecovery(settlement);
         if (!hasRecovered && settlement?.outcome === 'succeeded') this.#noteEmptyTrial(job.name);
+        if (hasRecovered) this.#localSteps.closed(job.name, steps, holdMs);
         report(hasRecovered ? 'succeeded' : 'none');
       },
       isOpen: async () =>

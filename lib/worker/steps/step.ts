@@ -57,12 +57,12 @@ export interface StepsOutcome {
   /** Returns the string to store for an error. */
   errorOf(error: unknown): string;
   /** Notes that a step or a compensation has run and succeeded. */
-  stepSucceeded(): void;
+  stepSucceeded(name: string): void;
   /** Decides how to retry a step that threw. */
   stepDelay(error: unknown, step: FailedStep): Promise<StepDelay>;
 }
 
-export interface FailedStep extends Pick<Step, 'maxRetries' | 'backoff'> {
+export interface FailedStep extends Pick<Step, 'name' | 'maxRetries' | 'backoff'> {
   readonly failures: number;
   readonly outageMs: number;
   readonly isCompensation: boolean;

@@ -92,7 +92,8 @@ export const BREAKER_RULES: Rules = {
         facts.executionOf(call)?.outcome === 'succeeded' &&
         call.works.length > 0 &&
         countFailures(call) === 0 &&
-        open.toMs > call.toMs + REACTION_MS
+        open.toMs > call.toMs + REACTION_MS &&
+        !call.works.every(({ at }) => mayHaveMisled(facts, job, at, call.fromMs))
       )
         yield problem(`The breaker of ${name} stayed open.`, job);
   },
@@ -103,7 +104,8 @@ export const BREAKER_RULES: Rules = {
         facts.executionOf(call)?.outcome === 'waited' &&
         call.works.length > 0 &&
         countFailures(call) === 0 &&
-        open.toMs > call.toMs + REACTION_MS
+        open.toMs > call.toMs + REACTION_MS &&
+        !call.works.every(({ at }) => mayHaveMisled(facts, job, at, call.fromMs))
       )
         yield problem(`The breaker of ${name} stayed open.`, job);
   },
@@ -273,6 +275,22 @@ function trialsOf(facts: Facts) {
         .filter(([call]) => facts.wasClaimedIn(call, open))
         .map(([call, job]) => ({ name, call, job, open })),
     ),
+  );
+}
+
+/** True if this step of the job's definition has closed a breaker before, after which another of its steps has failed. */
+function mayHaveMisled(facts: Facts, { definition }: Job, step: string, beforeMs: number): boolean {
+  const calls = breakersOf(facts).flatMap(({ calls: all }) =>
+    all.filter(([, job]) => job.definition === definition),
+  );
+  const failures = calls.flatMap(([call]) =>
+    call.works.filter(({ at, end }) => at !== step && end !== 'done'),
+  );
+  return trialsOf(facts).some(
+    ({ call, job }) =>
+      job.definition === definition &&
+      call.works.some(({ at, end }) => at === step && end === 'done') &&
+      failures.some(({ toMs }) => toMs >= call.toMs && toMs <= beforeMs),
   );
 }
 
