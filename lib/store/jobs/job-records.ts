@@ -157,7 +157,11 @@ export interface JobRecords<Tx = unknown> {
   travel(offsetMs: number): void;
 }
 
-/** The tags that {@link JobRecords.addTags} adds to one job. */
+/**
+ * The tags that {@link JobRecords.addTags} adds to one job.
+ *
+ * @inline
+ */
 export interface AddedTags {
   readonly id: string;
   readonly tags: readonly string[];

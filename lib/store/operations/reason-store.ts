@@ -242,7 +242,11 @@ export interface JobsFacts {
   readonly findings?: readonly FindingDraft[];
 }
 
-/** The open circuit breakers of one limit. */
+/**
+ * The open circuit breakers of one limit.
+ *
+ * @inline
+ */
 export interface OpenBreaker {
   readonly limit: string;
   /** The names of the jobs that use the limit. */
