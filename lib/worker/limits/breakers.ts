@@ -138,7 +138,9 @@ export class Breakers {
         if (counts && !hasEnded) report('failed');
         return counts;
       },
-      ranStep: (name) => void (owesVerdict && !this.#localSteps.has(job.name, name) && steps.push(name)),
+      ranStep: (name) => {
+        if (owesVerdict && !this.#localSteps.has(job.name, name)) steps.push(name);
+      },
       ended: (settlement) => {
         hasEnded = true;
         if (!owesVerdict) return;

@@ -180,7 +180,7 @@ describe.each([new ListKit(), new StoreKit()])('the trials of a breaker with $na
     await rounds(12, order(nothing, down));
     expect(await scheduler.count({ name: 'call', status: 'failed' })).toBe(0);
     const warned = jest
-      .mocked(Logger.prototype.warn)
+      .spyOn(Logger.prototype, 'warn')
       .mock.calls.filter(([line]) => /no longer closes/.test(String(line)));
     expect(warned).toHaveLength(1);
     await rounds(3, order(nothing, nothing));

@@ -1,4 +1,5 @@
 /** Cases of `describeStoreContract` for the concurrency and rate that are set for one key of a limit. */
+import { statedPermits } from '../../../../jobs/permits.js';
 import type { LimitNumbers } from '../../../../store/limits/limit-store.js';
 import { type Cases, DAY_MS, HOUR_MS, MINUTE_MS, type Scene } from '../scene.js';
 import { required } from '../subject.js';
@@ -44,6 +45,27 @@ export function describeKeyNumbers({ it, expect }: Cases): void {
     expect(await fullKeys()).toEqual(['a', 'b']);
     await setKey(scene, 'a', { concurrency: 3 });
     expect(await fullKeys()).toEqual(['b']);
+  });
+
+  it('a declared queue postpones a job with a stated key until forgetQueues, if the store has that method', async (scene) => {
+    const { limits, jobs, node } = scene;
+    if (!limits.forgetQueues) return;
+    const { name } = node.job();
+    const queues = [
+      { job: name, limit: LIMIT, order: 'kept', delayMs: HOUR_MS, keySource: 'payload' },
+    ] as const;
+    const keyed = { concurrency: true, rateLimit: false };
+    await limits.declare([{ name: LIMIT, concurrency: 1, keyed, jobs: [], queues }]);
+    const isPostponed = async (): Promise<boolean> => {
+      const job = node.job();
+      await jobs.insert([{ ...job, limits: statedPermits(job, 'a') }]);
+      const { createdAt, scheduledAt } = await scene.view(job);
+      return scheduledAt.getTime() - createdAt.getTime() > HOUR_MS - MINUTE_MS;
+    };
+    await limits.forgetQueues(['another job']);
+    expect(await isPostponed()).toBe(true);
+    await limits.forgetQueues([name]);
+    expect(await isPostponed()).toBe(false);
   });
 
   it('a key of an ordered limit runs several jobs at once if its concurrency is raised', async (scene) => {
