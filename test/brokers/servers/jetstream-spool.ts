@@ -28,18 +28,23 @@ export async function moveEntries(nats: NatsConnection, scheduler: JobScheduler,
   const consumer = await nats.jetstream().consumers.get(stream, 'mover');
   const messages = await consumer.consume({ max_messages: 10 });
   void nats.closed().then(() => messages.stop());
-  for await (const message of messages) {
-    try {
-      await scheduler.restore(message.data).catch((error: unknown) => {
-        const { code } = error as { code?: string };
-        if (code !== 'SPOOL_ENTRY_INVALID' && code !== 'SPOOL_ENTRY_REFUSED') throw error;
-        console.error(error);
-        return nats.jetstream().publish(`${stream}.refused`, message.data);
-      });
-      message.ack();
-    } catch (error) {
-      if (!(error as { retryable?: boolean }).retryable) console.error(error);
-      if (!nats.isClosed()) message.nak(1_000);
+  try {
+    for await (const message of messages) {
+      try {
+        await scheduler.restore(message.data).catch((error: unknown) => {
+          const { code } = error as { code?: string };
+          if (code !== 'SPOOL_ENTRY_INVALID' && code !== 'SPOOL_ENTRY_REFUSED') throw error;
+          console.error(error);
+          return nats.jetstream().publish(`${stream}.refused`, message.data);
+        });
+        message.ack();
+      } catch (error) {
+        if (!(error as { retryable?: boolean }).retryable) console.error(error);
+        if (!nats.isClosed()) message.nak(1_000);
+      }
     }
+  } catch (error) {
+    // Closing the connection during a restore ends the loop with an error. The entry is delivered again later.
+    if (!nats.isClosed()) throw error;
   }
 }
