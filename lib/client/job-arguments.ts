@@ -253,7 +253,7 @@ export function isSingleJob(call: string, target: unknown, options: unknown): ta
 }
 
 /**
- * Takes `transaction` out of the options of `cancel`. `rest` is undefined if there is no other option.
+ * Separates `transaction` from the other options of `cancel`. `rest` is undefined if `transaction` is the only option.
  *
  * @throws InvalidJobFilterError
  */

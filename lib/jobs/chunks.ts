@@ -142,7 +142,7 @@ export function readChunk(input: Input): ChunkSettings {
 export function chunkSizeFor({ size, split }: ChunkSettings, failures: number, maxRetries: number): number {
   if (!split) return size;
   if (failures >= maxRetries) return 1;
-  // A first failure is often a passing fault, which is no reason for many small calls.
+  // The first retry keeps its size, because a first failure is often temporary and small chunks cost more calls.
   if (failures <= 1) return size;
   const divisor = Math.max(2, size ** (1 / (maxRetries - 1)));
   return Math.max(1, Math.floor(size / divisor ** (failures - 1)));

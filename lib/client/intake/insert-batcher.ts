@@ -216,7 +216,7 @@ export class InsertBatcher {
 
 /** The number of inserts with keys that may run at once, so that a burst of them leaves connections for the app. */
 const MAX_KEYED_INSERTS = 5;
-/** Of those inserts, this many may be repeats for a locked key. So waiting calls cannot crowd out the new calls. */
+/** The number of repeated inserts for locked keys that may run at once. The other slots stay free for new calls. */
 const MAX_REPEATED_INSERTS = 2;
 /** The pauses between the attempts of a call whose key an open transaction holds. */
 export const KEY_WAIT_PACE: RetryPace = { firstMs: 5, maxMs: 100, jitter: 0.5 };

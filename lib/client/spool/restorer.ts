@@ -41,7 +41,7 @@ export interface RestorerParts {
 /** Returns the origin of the process that wrote an entry, given the origin of this process. */
 type OriginOfWriter = (own: ProcessOrigin) => Promise<ProcessOrigin | undefined>;
 
-/** What the database knows about the job that was spooled before an entry. */
+/** The state, in the database, of the job that was spooled just before an entry. */
 interface PreviousJob {
   readonly createdAtMs?: number;
   readonly isMissing?: boolean;

@@ -4,7 +4,7 @@ import type { JobScheduler } from 'nestjs-ratchet';
 /** Creates the stream if it is missing, and returns the module option `spool`. Each instance needs its own stream. */
 export async function jetStreamSpool(nats: NatsConnection, stream = 'SPOOL') {
   const { streams, consumers } = await nats.jetstreamManager();
-  // What exists is left alone, because an operator may have changed its settings.
+  // An existing stream or consumer is not changed, because an operator may have tuned its settings.
   const isMissing = (error: NatsError) => error.code === '404' || Promise.reject(error);
   if (await streams.info(stream).then(() => false, isMissing)) {
     const retention = RetentionPolicy.Workqueue;

@@ -33,7 +33,7 @@ export async function declareQueues(database: Database, limits: readonly Declare
 }
 
 export async function forgetQueues(database: Database, names: readonly string[]): Promise<void> {
-  // A delete would wait for a majority of the replica set even if there is no rule, which is the usual case.
+  // Usually no rule exists. The read comes first, because even an empty delete waits for a majority of the replica set.
   for (const name of (await readRules(database, names)).keys())
     await rulesOf(database).deleteOne({ _id: ID_PREFIX + name });
 }
