@@ -167,13 +167,16 @@ describe('explain and diagnose', () => {
     await save(3, 'a');
     await save(2, 'b');
     await until(async () => (await scene.scheduler.count({ status: 'running' })) === 5);
-    // The node is not told that this job has become due. If the node claims the job anyway, the test tries again.
+    // The node is not told that this job has become due. If the node claims the job anyway, that job uses the last slot,
+    // so the test tries again after the job has ended.
     await until(async () => {
       const id = await scene.enqueue('work', { delay: '1h' });
       await scene.sql('update ratchet.job set scheduled_at = now() where id = $1', [id]);
       const { reason } = await scene.scheduler.explain(id);
-      expect(reason).not.toBe('slots_full');
-      return reason === 'queued';
+      const isUnclaimed = (await scene.scheduler.get(id))?.status === 'pending';
+      if (isUnclaimed) expect(reason).toBe('queued');
+      else await scene.explained(id, 'succeeded');
+      return isUnclaimed;
     });
     await save(1, 'b');
     await scene.hanging(2);
