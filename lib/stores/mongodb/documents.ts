@@ -37,7 +37,7 @@ export interface JobDocument extends JobState, JobInput, DerivedFields, StepFiel
   readonly closedSince?: Date | undefined;
   /**
    * A later job of the same `debounce` key supersedes this job if it succeeds from this time on. That is the end of the
-   * first execution, or the creation of a job that was paused before.
+   * first execution, or the creation of a job that was paused or rescheduled before.
    */
   readonly supersedableFrom?: Date | undefined;
   /** Set if a later job of the same `debounce` key has succeeded, and was then deleted. */

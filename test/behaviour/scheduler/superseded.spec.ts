@@ -10,6 +10,7 @@ import { Operator } from '../../../lib/admin/operator/operator.js';
 import { byKey, type Work } from '../limits/support.js';
 import { deferred } from '../../support/engine-node.js';
 import { connectionOf, HandlerApps } from '../../support/handler-app.js';
+import { itWithTransactions } from '../../support/test-store.js';
 import { until } from '../../support/until.js';
 
 const FAILED = { status: 'failed' } as const;
@@ -41,7 +42,7 @@ describe('a redrive of failed debounced jobs', () => {
       broken.add(`${key}${no}`);
       return await run(key, no).finally(() => broken.clear());
     };
-    return { app, scheduler, indexed, broken, enqueue, run, runFailing, untilEnded };
+    return { app, scheduler, Index, indexed, broken, enqueue, run, runFailing, untilEnded };
   }
 
   it.each(['keep', 'drop'] as const)(
@@ -171,6 +172,45 @@ describe('a redrive of failed debounced jobs', () => {
     await untilEnded();
     expect(await scheduler.redrive(FAILED)).toMatchObject({ matched: 1, changed: 0, superseded: 1 });
   });
+
+  itWithTransactions.each(['keep', 'drop'] as const)(
+    'leaves out a job if an earlier call was committed after its failure, with history: %s',
+    async (history) => {
+      const data = await apps.testStore.appData();
+      const { app, scheduler, Index, indexed, runFailing, untilEnded } = await boot({ history });
+      const transaction = await data.begin();
+      await scheduler.enqueue(Index, { key: 'a', no: 2 }, { transaction: transaction.handle });
+      await runFailing('a', 1);
+      await app.get(RatchetBuckets).pauseLane('default');
+      await transaction.commit();
+      expect(await scheduler.redrive(FAILED)).toMatchObject({ changed: 0, superseded: 1 });
+      await app.get(RatchetBuckets).resumeLane('default');
+      await untilEnded();
+      expect(await scheduler.redrive(FAILED)).toMatchObject({ changed: 0, superseded: 1 });
+      expect(indexed).toEqual(['a2']);
+    },
+  );
+
+  it.each(['keep', 'drop'] as const)(
+    'runs the last payload although a postponed earlier job has succeeded since, with history: %s',
+    async (history) => {
+      const { app, scheduler, indexed, broken, enqueue, untilEnded } = await boot({ history });
+      const producer = await apps.boot({}, { worker: false });
+      await app.get(RatchetBuckets).pauseLane('default');
+      const old = await producer.scheduler.enqueueNamed('index', { key: 'a', no: 1 }, { orderKey: 'a' });
+      await scheduler.reschedule(old.id, { delay: '1h' });
+      broken.add('a2');
+      await enqueue('a', 2);
+      await app.get(RatchetBuckets).resumeLane('default');
+      await until(async () => (await scheduler.count(FAILED)) === 1);
+      broken.clear();
+      await scheduler.reschedule(old.id, { delay: 0 });
+      await untilEnded();
+      expect(await scheduler.redrive(FAILED)).toEqual({ matched: 1, changed: 1, aborted: false });
+      await untilEnded();
+      expect(indexed).toEqual(['a1', 'a2']);
+    },
+  );
 
   it('treats jobs that were enqueued without their definition like the others', async () => {
     const { scheduler, run, runFailing, broken, untilEnded } = await boot();

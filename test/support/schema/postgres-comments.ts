@@ -70,6 +70,8 @@ export const SECTIONS: Sections = {
       parts: {
         is_superseded:
           'True once a later job of the key has succeeded. A redrive by filter then leaves the job out.',
+        was_last:
+          'True once the key has had no live job after this failure. A job without a row was then committed later, whenever it was created.',
       },
     },
     execution: {

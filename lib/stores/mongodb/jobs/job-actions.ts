@@ -51,6 +51,8 @@ export function ruleOf(action: ControlAction): JobRule {
   return (job, now) => {
     const change = afterAction(job, action, now, job.firstStepAt);
     const { node: nodeId, bucketId, claimSeq } = job;
+    if (change && action.kind === 'reschedule' && job.debounceKey !== undefined)
+      return { ...change, fields: { supersedableFrom: job.supersedableFrom ?? job.createdAt } };
     if (!change || nodeId === undefined || bucketId === undefined) return change;
     // A busy handler writes its job faster than another process can read and write it.
     const overtaking = { ...change, overtakesHandler: true };

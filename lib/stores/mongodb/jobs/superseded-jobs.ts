@@ -1,5 +1,6 @@
 /**
  * Finds the failed debounced jobs that a later job of their key has superseded, for a bulk redrive and its preview.
+ * A job is later if its call came later, or if it was committed only after the other job had run.
  * The later job itself is the evidence. So whoever deletes a succeeded job must first call `markSuperseded`.
  */
 import type { Database } from '../database.js';
@@ -11,7 +12,18 @@ import { allOf, type JobFilter } from './job-filter.js';
 import { SCAN_TIMEOUT } from './scan-jobs.js';
 
 const DEBOUNCED: JobFilter = { debounceKey: { $exists: true } };
-const projection = { debounceKey: 1, createdAt: 1, endedAt: 1, supersedableFrom: 1, isSuperseded: 1 };
+/** A job's call and its commit are assumed to be at most this far apart. By default, MongoDB ends a transaction after a minute. */
+const MAX_TRANSACTION_MS = 600_000;
+/** A key's waiting jobs are looked for among this many of its latest jobs, because the index also has the key's history. */
+const MAX_CHECKED_JOBS = 100;
+const projection = {
+  debounceKey: 1,
+  executions: 1,
+  createdAt: 1,
+  endedAt: 1,
+  supersedableFrom: 1,
+  isSuperseded: 1,
+};
 
 /** Returns the ids of the superseded jobs among the failed jobs that match the filter. */
 export async function supersededIds(database: Database, filter: JobFilter): Promise<Set<string>> {
@@ -23,8 +35,9 @@ export async function supersededIds(database: Database, filter: JobFilter): Prom
       endedAt: { $gte: job.supersedableFrom ?? job.endedAt },
     } as const;
     const later = allOf(
-      othersOfKey(job, '$gt'),
-      { debounceNo: { $gte: job.createdAt.getTime() } },
+      ofKey(job),
+      { $or: [created('$gt', job), ...committedAfter(job)] },
+      { debounceNo: { $gte: job.createdAt.getTime() - MAX_TRANSACTION_MS } },
       { $or: [{ status: { $in: ['pending', 'running', 'paused'] } }, hasSucceeded] },
     );
     const options = { projection: { _id: 1 }, hint: 'debounceKey' };
@@ -58,10 +71,12 @@ export async function markSuperseded(
     .find({ _id: { $in: ids }, status: 'succeeded', ...DEBOUNCED }, { projection, hint: '_id_' })
     .sort({ _id: 1 })
     .toArray();
-  const lastOfEachKey = new Map(succeeded.map((job) => [job.debounceKey, job]));
-  const operations = [...lastOfEachKey.values()].map((job) => {
+  const lastOfEachKey = (jobs: JobHead[]) => new Map(jobs.map((job) => [job.debounceKey, job])).values();
+  const inRunOrder = succeeded.toSorted((a, b) => Number(firstRunOf(a) ?? 0) - Number(firstRunOf(b) ?? 0));
+  const operations = [...new Set([...lastOfEachKey(succeeded), ...lastOfEachKey(inRunOrder)])].map((job) => {
     const filter = allOf(
-      othersOfKey(job, '$lt'),
+      ofKey(job),
+      { $or: [created('$lt', job), ...ranBeforeCommitOf(job)] },
       { status: { $nin: ['succeeded', 'canceled'] }, isSuperseded: { $exists: false } },
       { $or: [{ supersedableFrom: { $lte: job.endedAt } }, { endedAt: { $lte: job.endedAt } }] },
     );
@@ -70,11 +85,41 @@ export async function markSuperseded(
   if (operations.length > 0) await database.jobs.bulkWrite(operations, options);
 }
 
-/** Matches the jobs with the same `debounce` key that were created after (`$gt`) or before (`$lt`) this job. */
-function othersOfKey({ _id, createdAt, debounceKey = '' }: JobHead, comparison: '$gt' | '$lt'): JobFilter {
+/** True if another job with the same `debounce` key is pending or paused. */
+export async function sharesDebounceKey(database: Database, job: JobHead): Promise<boolean> {
+  if (job.debounceKey === undefined) return false;
+  const options = { projection: { status: 1 }, hint: 'debounceKey', limit: MAX_CHECKED_JOBS };
+  const latest = await database.jobs.find(ofKey(job), options).sort({ debounceNo: -1 }).toArray();
+  return latest.some(({ _id, status }) => _id !== job._id && (status === 'pending' || status === 'paused'));
+}
+
+function ofKey({ debounceKey = '' }: JobHead): JobFilter {
   const key = debounceKey.startsWith(SCHEDULED_KEY_PREFIX) ? debounceKey.slice(1) : debounceKey;
-  return {
-    debounceKey: { $in: [key, SCHEDULED_KEY_PREFIX + key] },
-    $or: [{ createdAt: { [comparison]: createdAt } }, { createdAt, _id: { [comparison]: _id } }],
-  };
+  return { debounceKey: { $in: [key, SCHEDULED_KEY_PREFIX + key] } };
+}
+
+/** Matches the jobs that were created after (`$gt`) or before (`$lt`) this job. */
+function created(comparison: '$gt' | '$lt', { _id, createdAt }: JobHead): JobFilter {
+  return { $or: [{ createdAt: { [comparison]: createdAt } }, { createdAt, _id: { [comparison]: _id } }] };
+}
+
+/**
+ * Returns when the job's first execution ended, or undefined if an action had moved the job before. MongoDB does not show when a
+ * job was committed. But an unmoved job can only run after a later call's job if it was not committed in time.
+ */
+function firstRunOf({ createdAt, supersedableFrom, endedAt, executions }: JobHead): Date | undefined {
+  const firstRunAt = supersedableFrom ?? (executions <= 1 ? endedAt : undefined);
+  return firstRunAt && firstRunAt > createdAt ? firstRunAt : undefined;
+}
+
+function committedAfter(job: JobHead): JobFilter[] {
+  const firstRunAt = job.supersedableFrom && firstRunOf(job);
+  const hasNotRun = { supersedableFrom: { $exists: false }, executions: { $lte: 1 } };
+  return firstRunAt ? [{ supersedableFrom: { $gt: firstRunAt } }, hasNotRun] : [];
+}
+
+function ranBeforeCommitOf(job: JobHead): JobFilter[] {
+  const firstRunAt = firstRunOf(job);
+  const isUnmoved = { $gt: ['$supersedableFrom', '$createdAt'] };
+  return firstRunAt ? [{ supersedableFrom: { $lt: firstRunAt }, $expr: isUnmoved }] : [];
 }

@@ -100,7 +100,9 @@ left_out as materialized (
  */
 function outdatedAmong(schema: string, condition: string): string {
   const hasLater = (jobs: string, status: number): string =>
-    `(select true from ${jobs} j where j.line = f.line and j.status = ${status} and (j.created_at, j.id) > (f.created_at, f.job_id) limit 1)`;
+    `(select true from ${jobs} j where j.line = f.line and j.status = ${status}
+         and ((j.created_at, j.id) > (f.created_at, f.job_id)
+              or f.was_last and not exists (select from ${schema}.debounce_failure o where o.job_id = j.id)) limit 1)`;
   return `
 running as materialized (
   select j.id, j.line, j.status, j.created_at from ${schema}.job j

@@ -17,23 +17,33 @@ create table if not exists $schema$.debounce_failure (
   job_id uuid primary key,
   line uuid not null,
   created_at timestamptz not null,
-  is_superseded boolean not null default false
+  is_superseded boolean not null default false,
+  was_last boolean not null default false
 );
-create index if not exists debounce_failure_line on $schema$.debounce_failure (line) where not is_superseded;
+create index if not exists debounce_failure_line on $schema$.debounce_failure (line, was_last) where not is_superseded;
 
 -- The whole dead letter is read before the triggers lock it. The jobs that fail meanwhile are added afterwards.
 ${noteFailures(`'-infinity'`)}
 
 create or replace function $schema$.note_debounced_end()
 returns trigger language plpgsql set search_path to $schema$, pg_temp set enable_seqscan to 'off' as $ratchet$
+declare
+  is_new boolean;
 begin
   if exists (select from dead_letter d where d.id = old.id) then
     insert into debounce_failure (job_id, line, created_at) values (old.id, old.line, old.created_at) on conflict do nothing;
+    -- If the key has no live job now, each job without a row is committed later, even if its call came first.
+    if not exists (select from job j where j.line = old.line and j.status = 3)
+       and not exists (select from job j where j.line = old.line and j.status = 2) then
+      update debounce_failure f set was_last = true where f.job_id = any (array(
+        select o.job_id from debounce_failure o where o.line = old.line and not o.is_superseded and not o.was_last for update skip locked));
+    end if;
     return null;
   end if;
   -- A redriven job keeps its row, because the job may fail again.
   if exists (select from job j where j.id = old.id) then return null; end if;
   delete from debounce_failure f where f.job_id = old.id;
+  is_new := not found;
   if tg_table_name <> 'job' then return null; end if;
   if old.status <> 1 or not (exists (select from debounce_failure f where f.line = old.line and not f.is_superseded)
                              or exists (select from job j where j.line = old.line and j.status = 2)) then
@@ -48,7 +58,8 @@ begin
   -- A locked row is being deleted, and an outcome must not wait for that.
   update debounce_failure f set is_superseded = true where f.job_id = any (array(
     select o.job_id from debounce_failure o
-     where o.line = old.line and not o.is_superseded and (o.created_at, o.job_id) < (old.created_at, old.id) for update skip locked));
+     where o.line = old.line and not o.is_superseded
+       and ((o.created_at, o.job_id) < (old.created_at, old.id) or o.was_last and is_new) for update skip locked));
   return null;
 end
 $ratchet$;
