@@ -43,6 +43,7 @@ import {
   requireNamedJobs,
   splitCancelOptions,
 } from './job-arguments.js';
+import type { DebounceOrder } from './debounce-order.js';
 import type { Intake } from './intake/intake.js';
 import type { Results } from './results/result-waiter.js';
 import { changeWithin, isPassed } from './transaction-option.js';
@@ -86,6 +87,7 @@ export class JobControl {
     /** Called when a job has ended as canceled, because that job may have been the last live job of a batch. */
     private readonly onCanceled: (jobId: string) => void,
     private readonly route?: InstanceRoute,
+    private readonly debounceOrder?: Pick<DebounceOrder, 'check'>,
   ) {}
 
   async cancel(id: string): Promise<boolean> {
@@ -191,6 +193,7 @@ export class JobControl {
     return await inChunks(action.kind, signal, async (cursor) => {
       const step = await this.store.control(action, query, cursor, signal);
       this.#notify(action, step.changed);
+      await this.debounceOrder?.check(action, step.changed);
       return { ...step, changed: step.changed.length };
     });
   }
@@ -260,6 +263,7 @@ export class JobControl {
     for (let tries = 0; tries < MAX_TRIES; tries += 1) {
       const { changed, failure } = await this.store.control(action, query);
       this.#notify(action, changed);
+      await this.debounceOrder?.check(action, changed);
       if (changed.length > 0) return 'changed';
       if (failure) throw failure.cause;
       const job = await this.store.get(id);

@@ -52,6 +52,7 @@ import {
   readPage,
   readWhen,
 } from './job-arguments.js';
+import { DebounceOrder } from './debounce-order.js';
 import { JobControl } from './job-control.js';
 import { type JobInfo, jobInfo, type JobPage } from './job-info.js';
 import { iterateJobs, markUndone } from './job-reading.js';
@@ -98,7 +99,9 @@ export class JobScheduler {
   constructor(parts: JobSchedulerParts) {
     this.#parts = parts;
     const { store, messages, events, steps, maker } = parts;
-    this.#control = new JobControl(store, messages, events, (id) => steps?.waker.childEnded(id), maker.route);
+    const onCanceled = (id: string): void => steps?.waker.childEnded(id);
+    const order = new DebounceOrder(store, parts.reasons);
+    this.#control = new JobControl(store, messages, events, onCanceled, maker.route, order);
   }
 
   /**

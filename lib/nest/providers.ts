@@ -494,6 +494,7 @@ function operatorProvider(): Provider {
         examination: options.encryption || options.mayLackKeys ? store.reasons?.examination : undefined,
         store: new DefinitionTags(store.jobs, handlers).inRecords(),
         steps: store.steps,
+        reasons: store.reasons,
         log: store.actions,
         instance: options.engine.instance,
         archiving: { archive: store.archive, examination: store.reasons?.examination },

@@ -17,11 +17,13 @@ import { statusesFor } from '../../jobs/job-status.js';
 import { defineSignal } from '../../jobs/steps.js';
 import { readActionFilter } from '../../client/job-arguments.js';
 import type { JobScheduler } from '../../client/job-scheduler.js';
+import { mayReorder, REORDER_ADVICE } from '../../client/debounce-order.js';
 import type { RatchetBuckets } from '../../client/ratchet-buckets.js';
 import type { RatchetLimits } from '../../client/ratchet-limits.js';
 import type { RecurringScheduler } from '../../client/schedules/recurring-scheduler.js';
 import type { RatchetStatistics } from '../statistics/ratchet-statistics.js';
 import type { JobRecords } from '../../store/jobs/job-records.js';
+import type { ReasonStore } from '../../store/operations/reason-store.js';
 import type { JobCount } from '../../store/operations/statistics-store.js';
 import type { StepStore } from '../../store/steps/step-store.js';
 import {
@@ -44,6 +46,7 @@ export interface Services {
   /** Absent if the store does not support steps. */
   readonly steps: Pick<StepStore, 'isAwaited'> | undefined;
   readonly store: Pick<JobRecords, 'countWorkflows' | 'find'>;
+  readonly reasons: Pick<ReasonStore, 'job'> | undefined;
   /** The name of the instance that the services belong to. Undefined for the default instance. */
   readonly instance?: string | undefined;
 }
@@ -323,6 +326,10 @@ async function sideEffectsOf(
   services: Services,
   action: Exclude<Action, BulkAction>,
 ): Promise<{ note: string; superseded?: number }> {
+  if ((action.kind === 'pause' || action.kind === 'run_now') && services.reasons) {
+    const kind = action.kind === 'pause' ? 'pause' : 'reschedule';
+    if (await mayReorder(services.reasons, kind, action.id)) return { note: ` ${REORDER_ADVICE}` };
+  }
   if (action.kind !== 'redrive') return { note: await stepsNote(services, action) };
   const { leftOut, superseded, startOver } =
     (await services.store.countWorkflows?.('redrive', { ids: [action.id] })) ?? {};

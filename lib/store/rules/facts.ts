@@ -3,9 +3,11 @@ import { reservedFor } from '../../jobs/features.js';
 import { extrasOf } from '../../jobs/job-extras.js';
 import { DEBOUNCE_SUFFIX } from '../../jobs/job-rules.js';
 import { statedKeyOf } from '../../jobs/permits.js';
+import { recurrenceOf } from '../../jobs/recurrence.js';
 import { HASHED_KEYS_MARK } from '../../jobs/steps.js';
 import { defined } from '../../support/collections/defined.js';
 import type { JobView } from '../jobs/job-control.js';
+import { debounceKeyIn } from '../jobs/new-job.js';
 import type { JobFacts, Work } from '../operations/reason-store.js';
 import { isLive, type JobState } from './job-state.js';
 
@@ -24,13 +26,25 @@ export function workOf(
   return defined({ name, version, lane, priority, hasSteps: versionMark > 0, hashedVersion, features });
 }
 
-/** Returns the facts that follow from the job alone. */
-export function ownFactsOf(view: JobView, state: JobState, now: Date): Omit<JobFacts, 'cluster'> {
+/**
+ * Returns the facts that follow from the job alone.
+ *
+ * @param sharesDebounceKey - True if another job with the same `debounce` key is pending or paused.
+ */
+export function ownFactsOf(
+  view: JobView,
+  state: JobState,
+  now: Date,
+  sharesDebounceKey: boolean,
+): Omit<JobFacts, 'cluster'> {
+  const isDebounced = isLive(state) && debounceKeyIn(state.limits) !== undefined;
   const permits = statedKeyOf(view.id, state.limits?.turns) === undefined ? state.limits?.turns : undefined;
   return defined({
     now,
     job: { ...view, ...workOf(view, state) },
     debounceKey: permits?.find(({ limit }) => limit.endsWith(DEBOUNCE_SUFFIX))?.key,
+    isUnmerged:
+      isDebounced && (sharesDebounceKey || !permits || view.executions > 0 || !!recurrenceOf(view.metadata)),
     outageAt: state.outageSince,
     firstDueAt: isLive(state) ? state.firstDueAt : undefined,
     expiresInMs: extrasOf(view.metadata)?.expiresInMs,

@@ -105,6 +105,12 @@ export class JobTable {
     return job.isSuperseded || ofKey.some((other) => other.isLive && compareCreation(other, job) > 0);
   }
 
+  /** True if another job with the same `debounce` key is pending or paused. */
+  sharesDebounceKey(job: MemoryJob): boolean {
+    const ofKey = this.#debounced(debounceKeyIn(job.state.limits));
+    return ofKey.some((other) => other !== job && other.isLive && other.state.status !== 'running');
+  }
+
   runningIn(bucketId: string): MemoryJob[] {
     return [...(this.#byBucket.get(bucketId)?.values() ?? [])];
   }

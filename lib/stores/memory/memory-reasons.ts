@@ -60,7 +60,7 @@ export class MemoryReasons extends ReasonStore implements Required<ReasonStore>,
       const { status, bucketId } = job.state;
       const owner = cluster.buckets.get(bucketId ?? '')?.ref.node;
       return defined({
-        ...ownFactsOf(view, job.state, now),
+        ...ownFactsOf(view, job.state, now, jobs.sharesDebounceKey(job)),
         isUndone: job.steps?.stored.has(NOTES.undone),
         steps: this.#stepFacts(job, view),
         lastExecution: view.status === 'pending' ? job.executions.at(-1) : undefined,

@@ -1,4 +1,5 @@
 /** Checks idempotency keys, business keys and debouncing. */
+import { REORDER_ADVICE, REORDER_WARNING_GAP_MS } from '../../../lib/client/debounce-order.js';
 import { type Request } from '../history.js';
 import { type EnqueueEvent } from '../workload/workload.js';
 import { type Facts, type Job, problem, type Problem, type Rules } from './facts.js';
@@ -171,14 +172,28 @@ function* findStalePayloads(facts: Facts): Iterable<Problem> {
         facts.calls.filter(([call]) => call.label === action.job.label && busySpanOf(facts, call));
       const [newerRun, newerJob] = runsOf(newer)[0] ?? [];
       const [olderRun, olderJob] = runsOf(older).at(-1) ?? [];
-      // The manual says that a job can run with an old payload when it is resumed or redriven.
-      if (!newerRun || !olderRun || facts.requestsOn(olderJob!, 'pause', 'redrive').length > 0) continue;
-      // A call with a stated key is never merged, so an operator can postpone one job behind the next.
-      if (calls.some(({ action }) => action.isNamed) && facts.requestsOn(olderJob!, 'reschedule').length > 0)
-        continue;
-      if (olderRun.fromMs > newerRun.fromMs)
+      // A redrive by id runs an old payload on purpose. Another rule checks a redrive by filter.
+      if (!newerRun || !olderRun || facts.requestsOn(olderJob!, 'redrive').length > 0) continue;
+      if (olderRun.fromMs > newerRun.fromMs && !wasMovedWithWarning(facts, olderJob!, newerJob!))
         yield problem(`${olderRun.label} ran after ${newerRun.label}.`, olderJob!, newerJob!);
     }
+}
+
+/** True if an operator has paused or rescheduled one of the jobs, and was warned or got no answer. */
+function wasMovedWithWarning(facts: Facts, ...jobs: Job[]): boolean {
+  const wasWarned = ({ name }: Job, { fromMs, toMs }: Request): boolean =>
+    facts.history.logs.some(
+      ({ atMs, line }) =>
+        atMs >= fromMs - REORDER_WARNING_GAP_MS &&
+        atMs <= toMs &&
+        line.includes(`("${name}")`) &&
+        line.includes(REORDER_ADVICE),
+    );
+  return jobs.some((job) =>
+    facts
+      .requestsOn(job, 'pause', 'reschedule')
+      .some((request) => request.outcome === 'unknown' || wasWarned(job, request)),
+  );
 }
 
 /** Lists the calls of `enqueue` that may have had an effect, for each debounce key, in the order in which they began. */

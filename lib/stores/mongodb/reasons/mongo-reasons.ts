@@ -25,6 +25,7 @@ import type { Database } from '../database.js';
 import type { JobDocument } from '../documents.js';
 import type { JobFilter } from '../jobs/job-filter.js';
 import { viewsOf } from '../jobs/job-views.js';
+import { sharesDebounceKey } from '../jobs/superseded-jobs.js';
 import type { MongoMigrations } from '../migrations.js';
 import { LIVE, progressOfBatches } from '../steps/batches.js';
 import { applyLog, readDocuments } from '../steps/step-log.js';
@@ -80,7 +81,7 @@ async function readJobFacts(database: Database, _id: string): Promise<JobFacts |
   const [view] = (await viewsOf(database, [job], now)) as [JobView];
   const isDue = job.status === 'pending' && job.scheduledAt <= now;
   return defined({
-    ...ownFactsOf(view, job, now),
+    ...ownFactsOf(view, job, now, isLive(job) && (await sharesDebounceKey(database, job))),
     ...(job.versionMark > 0 && (await readStepFacts(database, job, view))),
     lastExecution: view.status === 'pending' ? job.closed?.[0] : undefined,
     orphaned: job.status === 'running' && (await isOrphaned(database, job)),

@@ -1,0 +1,76 @@
+import { describe, expect, it } from '@jest/globals';
+import { defineJob } from 'nestjs-ratchet';
+import { Operator } from '../../../lib/admin/operator/operator.js';
+import { HandlerApps } from '../../support/handler-app.js';
+import { until } from '../../support/until.js';
+import { byKey, type Work } from '../limits/support.js';
+
+const WARNING = /older payload can then run last/;
+
+describe('a pause or a new due time of a debounced job', () => {
+  const apps = new HandlerApps();
+
+  /** The handler always fails, and the retry waits for an hour. */
+  async function boot() {
+    const retry = { attempts: 2, backoff: { type: 'fixed', delay: '1h' } } as const;
+    const Index = defineJob<Work>('index', { debounce: { key: byKey, period: '1h' }, retry });
+    const Sync = defineJob<Work>('sync', { concurrency: { limit: 1, key: byKey } });
+    const fail = () => Promise.reject(new Error('The index is down.'));
+    const { app, scheduler } = await apps.boot({ index: [Index, fail], sync: [Sync, fail] });
+    const producer = await apps.boot({}, { worker: false });
+    const enqueue = async (key: string, no: number) => (await scheduler.enqueue(Index, { key, no })).id;
+    const enqueueNamed = async (key: string, no: number) =>
+      (await producer.scheduler.enqueueNamed('index', { key, no }, { orderKey: key })).id;
+    return { app, scheduler, Sync, enqueue, enqueueNamed };
+  }
+
+  it('does not warn if all calls for the key are merged into that job, or if the job is only ordered', async () => {
+    const { scheduler, Sync, enqueue, enqueueNamed } = await boot();
+    await enqueueNamed('b', 1);
+    await enqueue('a', 1);
+    const id = await enqueue('a', 2);
+    for (const no of [1, 2]) await scheduler.enqueue(Sync, { key: 'a', no }, { delay: '1h' });
+    expect(await scheduler.reschedule(id, { delay: '2h' })).toBe(true);
+    expect(await scheduler.pause(id)).toBe(true);
+    expect(await scheduler.pause({ name: 'sync' })).toMatchObject({ changed: 2 });
+    expect(apps.lines(WARNING)).toEqual([]);
+  });
+
+  it('warns if the job can pass an earlier job of its key', async () => {
+    const { scheduler, enqueue, enqueueNamed } = await boot();
+    await enqueueNamed('a', 1);
+    const id = await enqueue('a', 2);
+    await scheduler.reschedule(id, { delay: '1m' });
+    expect(apps.lines(WARNING)).toEqual([expect.stringContaining(`Job ${id} ("index") was rescheduled.`)]);
+  });
+
+  it('warns if a filter postpones a job that the next call is not merged into', async () => {
+    const { scheduler, enqueue, enqueueNamed } = await boot();
+    await enqueue('b', 1);
+    const id = await enqueueNamed('a', 1);
+    await scheduler.reschedule({ name: 'index' }, { delay: '2h' });
+    expect(apps.lines(WARNING)).toEqual([expect.stringContaining(id)]);
+  });
+
+  it('warns if a job that waits for a retry is paused, but not if that job is postponed', async () => {
+    const { scheduler, enqueue } = await boot();
+    const id = await enqueue('a', 1);
+    await scheduler.reschedule(id, { delay: 0 });
+    await until(async () => (await scheduler.get(id))?.failures === 1);
+    await scheduler.reschedule(id, { delay: '2h' });
+    expect(apps.lines(WARNING)).toEqual([]);
+    await scheduler.pause(id);
+    expect(apps.lines(WARNING)).toEqual([expect.stringContaining(`Job ${id} ("index") was paused.`)]);
+  });
+
+  it('warns an operator before the action', async () => {
+    const { app, enqueue, enqueueNamed } = await boot();
+    await enqueueNamed('a', 1);
+    const [id, alone] = [await enqueue('a', 2), await enqueue('b', 1)];
+    const operator = app.get(Operator, { strict: false });
+    for (const kind of ['run_now', 'pause'] as const) {
+      expect((await operator.preview({ kind, id })).sentence).toMatch(WARNING);
+      expect((await operator.preview({ kind, id: alone })).sentence).not.toMatch(WARNING);
+    }
+  });
+});
