@@ -104,6 +104,10 @@ export class SettlementMaker implements StepsOutcome {
     this.#hasAdvanced = true;
   }
 
+  stepStarted(name: string): void {
+    this.breakers?.startedStep(name);
+  }
+
   stepSucceeded(name: string): void {
     this.breakers?.ranStep(name);
   }

@@ -20,7 +20,7 @@ import {
 import { breakerKeyOf, claimedAtMs } from '../../store/rules/breaker.js';
 import { loggerOf } from '../../support/logging/line-logger.js';
 import { redactedMessage } from '../../support/logging/redact-error.js';
-import { inOwnContext } from '../../support/timing/clock.js';
+import { inOwnContext, realTime } from '../../support/timing/clock.js';
 import { LocalSteps } from './local-steps.js';
 
 /** A node warns when this many trials of one job name have succeeded in a row without closing their breaker. */
@@ -42,6 +42,7 @@ export interface BreakerWatch {
    * as a failure of the service.
    */
   failed(error: unknown, step?: string): boolean;
+  startedStep(name: string): void;
   /** Notes that a step or a compensation has run and succeeded. */
   ranStep(name: string): void;
   /** Notes the outcome. An execution that was aborted has none. Nothing is reported after this call. */
@@ -114,6 +115,9 @@ export class Breakers {
     const holdMs = Math.max(...targets.map(({ breaker }) => breaker.holdMs));
     /** The steps of a trial that have succeeded, and that may have called the service. */
     const steps: string[] = [];
+    /** A timeout names no step, so it counts as a failure of the steps that are running. */
+    const running = new Set<string>();
+    const beganMs = realTime.monotonicMs();
     // A job that waits before its first step may not have called the service. A replay may only repeat recorded results,
     // unless the handler has failed and has no steps. A handler with steps closes the breaker when one of them runs.
     const worksOutsideSteps = (): boolean =>
@@ -134,11 +138,14 @@ export class Breakers {
         hasFailed = true;
         const counts = countsAsFailure(error);
         if (counts && replay?.hasCalledStep() === false) this.#stepless.add(job.name);
-        if (counts && step !== undefined) this.#localSteps.failed(job.name, step);
+        if (counts) this.#localSteps.failed(job.name, step === undefined ? [...running] : [step], beganMs);
+        if (step !== undefined) running.delete(step);
         if (counts && !hasEnded) report('failed');
         return counts;
       },
+      startedStep: (name) => void running.add(name),
       ranStep: (name) => {
+        running.delete(name);
         if (owesVerdict && !this.#localSteps.has(job.name, name)) steps.push(name);
       },
       ended: (settlement) => {

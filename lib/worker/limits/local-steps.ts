@@ -23,13 +23,20 @@ export class LocalSteps {
     this.#closers.set(jobName, { steps, untilMs: realTime.monotonicMs() + holdMs });
   }
 
-  /** A step that fails like the service does call the service, so a wrong conclusion lasts only until the next outage. */
-  failed(jobName: string, step: string): void {
-    this.#local.delete(keyOf(jobName, step));
+  /**
+   * A step that fails counts as a call of the service again, so a wrong conclusion lasts only until the next outage.
+   *
+   * @param beganMs - When the failed execution began. A call that hangs can fail long after the breaker has closed.
+   */
+  failed(jobName: string, failedSteps: readonly string[], beganMs: number): void {
+    const [step] = failedSteps;
+    if (step === undefined) return;
+    for (const failed of failedSteps) this.#local.delete(keyOf(jobName, failed));
     const { steps = [], untilMs = 0 } = this.#closers.get(jobName) ?? {};
     this.#closers.delete(jobName);
     const [example] = steps;
-    if (example === undefined || steps.includes(step) || realTime.monotonicMs() > untilMs) return;
+    if (example === undefined || failedSteps.some((failed) => steps.includes(failed)) || beganMs > untilMs)
+      return;
     for (const closer of steps) this.#local.add(keyOf(jobName, closer));
     this.logger.warn(
       `The step ${showValue(example)} of job ${showValue(jobName)} has closed a circuit breaker, but the step ${showValue(step)} ` +

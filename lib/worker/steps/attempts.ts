@@ -184,6 +184,7 @@ export class Attempts {
     });
     let succeeded: StepRecord;
     let hasReturned = false;
+    this.parts.outcome.stepStarted(name);
     try {
       if (settings) {
         const call = (scope: StepScope) => this.#call(step, scope, key, record).then(success);

@@ -56,6 +56,8 @@ export interface StepsOutcome {
   mayRetryInPlace(): Promise<boolean>;
   /** Returns the string to store for an error. */
   errorOf(error: unknown): string;
+  /** Notes that the function of a step or a compensation is called. */
+  stepStarted(name: string): void;
   /** Notes that a step or a compensation has run and succeeded. */
   stepSucceeded(name: string): void;
   /** Decides how to retry a step that threw. */
