@@ -35,6 +35,8 @@ const PAGE_SIZE = 200;
 const MAX_STATISTICS_PAGES = 10;
 /** The claims of a node wait while a payload is decoded, so an asynchronous schema must not take longer. */
 const DECODE_TIMEOUT_MS = 5_000;
+/** A tag contains such text if the payload lacks a field, or has a field of the wrong type. */
+const NO_VALUE = /\b(undefined|null|NaN)\b|\[object /;
 
 type StoredJob = Pick<JobView, 'id' | 'name' | 'version' | 'payload' | 'unreadable'>;
 
@@ -240,21 +242,19 @@ export class DefinitionTags {
 
   /** Leaves out the jobs whose tags cannot be derived. Never rejects. */
   async #derive(jobs: readonly StoredJob[]): Promise<AddedTags[]> {
-    const tagsOf = async ({ id, name, version, payload, unreadable }: StoredJob): Promise<AddedTags> => {
+    const late = (): Error => new Error(`The payload was not validated within ${DECODE_TIMEOUT_MS} ms.`);
+    const results = jobs.map(async (job) => {
+      const { id, name } = job;
       const definition = this.#definitionOf(name) as JobDefinition;
       if (typeof definition.tags !== 'function') return { id, tags: definition.tags ?? [] };
-      if (unreadable) throw unreadable;
-      const decoding = decodePayload(definition, payload, payloadVersion(version, definition.version));
-      const late = (): Error => new Error(`The payload was not validated within ${DECODE_TIMEOUT_MS} ms.`);
-      const decoded = await inTime(realTime, DECODE_TIMEOUT_MS, decoding, late);
-      return { id, tags: derivedTags(name, definition.tags, decoded) };
-    };
-    const results = jobs.map((job) =>
-      tagsOf(job).catch((error: unknown) => {
-        this.#warn(`Job ${job.id} (${showValue(job.name)})`, error, job.name);
+      const warn = (error: unknown): void => this.#warn(`Job ${id} (${showValue(name)})`, error, name);
+      try {
+        return { id, tags: await inTime(realTime, DECODE_TIMEOUT_MS, tagsOf(job, definition, warn), late) };
+      } catch (error) {
+        warn(error);
         return [];
-      }),
-    );
+      }
+    });
     return (await Promise.all(results)).flat();
   }
 
@@ -302,4 +302,26 @@ export class DefinitionTags {
         `Pass the option tags when you enqueue from SQL or by name. Cause: ${redactedMessage(error)}`,
     );
   }
+}
+
+/**
+ * Derives a job's tags from its payload. A payload that fails the schema is used unvalidated, because it still has a user's data.
+ * That payload must have the definition's version or pass `upcast`, because a field of another version can name another user.
+ */
+async function tagsOf(
+  job: StoredJob,
+  definition: JobDefinition,
+  warn: (error: unknown) => void,
+): Promise<readonly string[]> {
+  if (job.unreadable) throw job.unreadable;
+  const version = payloadVersion(job.version, definition.version);
+  const derive = (payload: unknown) => derivedTags(job.name, definition.tags, payload);
+  return await decodePayload(definition, job.payload, version).then(derive, async (error: unknown) => {
+    if (version > definition.version) throw error;
+    const all = derive(await decodePayload({ ...definition, schema: undefined }, job.payload, version));
+    const usable = all.filter((tag) => !NO_VALUE.test(tag));
+    if (usable.length === 0) throw error;
+    if (usable.length < all.length) warn(error);
+    return usable;
+  });
 }

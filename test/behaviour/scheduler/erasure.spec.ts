@@ -10,6 +10,7 @@ import {
   RecurringScheduler,
   UnrecoverableError,
 } from 'nestjs-ratchet';
+import { z } from 'zod';
 import type { JobRecords } from '../../../lib/store/jobs/job-records.js';
 import { deferred } from '../../support/engine-node.js';
 import { connectionOf, HandlerApps } from '../../support/handler-app.js';
@@ -199,6 +200,46 @@ describe('a job that was enqueued without its definition', () => {
     expect(await job.result()).toBe('ran');
     expect(await scheduler.count({ tag })).toBe(0);
     expect(apps.lines(/filter by tag/)[0]).toContain(job.id);
+  });
+
+  describe('and whose payload fails the schema', () => {
+    const schema = z.object({ tenant: z.string(), user: z.number(), text: z.number() });
+    const tags = ({ tenant, user }: z.infer<typeof schema>) => [`tenant:${tenant}`, `user:${user}`];
+    const Strict = defineJob('strict', { schema, tags });
+    const INVALID = { ...WORK, user: '7' };
+
+    it('is erased from the dead letter with its failure job, also by a process without the handler', async () => {
+      const outsider = await producer();
+      await outsider.enqueueNamed('strict', INVALID);
+      await apps.boot({ strict: [Strict, () => undefined] }, OPTIONS, failuresOf(Strict as never));
+      await until(async () => (await outsider.count({ status: ['failed', 'succeeded'] })) === 2);
+      expect(await outsider.count({ tag: 'user:7' })).toBe(2);
+      await erase(outsider);
+      expect(apps.lines(/filter by tag/)).toEqual([]);
+    });
+
+    it.each([undefined, null, {}])(
+      'gets no tag from a field that is %j, but its other tags',
+      async (user) => {
+        const { id } = await (await producer()).enqueueNamed('strict', { ...WORK, user });
+        const { scheduler } = await apps.boot({ strict: [Strict, () => undefined] }, NO_WORKER);
+        expect((await scheduler.find({ tag })).jobs).toMatchObject([{ id, tags: [tag] }]);
+        expect(apps.lines(/filter by tag/)[0]).toContain(id);
+      },
+    );
+
+    it('gets tags only from the form that the definition expects, because a field can change its meaning', async () => {
+      const outsider = await producer();
+      const enqueue = (version: number, owner?: string) =>
+        outsider.enqueue(defineJob<unknown>('strict', { version }), { ...INVALID, tenant: 'other', owner });
+      const { id } = await enqueue(1, 'acme');
+      await Promise.all([enqueue(1), enqueue(3)]);
+      const upcast = (old: unknown) => ({ ...INVALID, tenant: (old as { owner: string }).owner.trim() });
+      const Second = defineJob('strict', { schema, tags, version: 2, upcast: upcast as never });
+      const { scheduler } = await apps.boot({ strict: [Second, () => undefined] }, NO_WORKER);
+      expect((await scheduler.find({ tag })).jobs).toMatchObject([{ id }]);
+      expect(await scheduler.count({ tag: 'tenant:other' })).toBe(0);
+    });
   });
 
   it('is found by reads that write nothing, and an action writes only the matching jobs', async () => {
