@@ -48,6 +48,15 @@ async function threeOf<Job extends { id: string }>(create: () => Promise<Job>) {
 const statusesOf = (jobs: readonly { id: string }[]): Promise<string[]> =>
   Promise.all(jobs.map(async (job) => (await scene.view(job)).status));
 
+it('optional tags wait only briefly for a held job', async () => {
+  const { id } = await scene.node.claimOne();
+  await whileHeld(id, async () => {
+    const startMs = performance.now();
+    await scene.jobs.addTags?.([{ id, tags: ['a'] }], 'optional').catch(() => undefined);
+    expect(performance.now() - startMs).toBeLessThan(LOCK_WAIT_MS);
+  });
+});
+
 describe('after one write has waited for a held job', () => {
   /** Checks that `work` sends no write that waits for the job. */
   async function withoutWait<T>(work: () => Promise<T>): Promise<T> {

@@ -2,8 +2,8 @@
  * Gives jobs the tags of their definition afterwards. A job from SQL, or from a process without its definition, is stored
  * without those tags. Such a job is untagged, which means that its extras have no `inheritedTags`.
  *
- * A worker stores the tags when it claims the job. Until then, each filter by tag derives the tags again. A read stores
- * nothing, and an action stores the tags of only those jobs that it will change, so other tenants' locks do not affect it.
+ * Each filter by tag derives the tags again, until a claim or an action has stored them. A read stores nothing. An action
+ * needs the tags of only those jobs that it will change, so another tenant's locked job cannot make the action fail.
  */
 import { counted, showValue } from '../../errors/wording.js';
 import type { HandlerRegistry } from '../../jobs/handler-registry.js';
@@ -27,7 +27,7 @@ import type { SearchedJobs, StatisticsStore } from '../operations/statistics-sto
 import type { ClaimedJob } from '../queue/exchange.js';
 import type { JobQueue } from '../queue/job-queue.js';
 import { type JobQuery, type JobView, narrowedTo, type PageRequest } from './job-control.js';
-import type { AddedTags, JobRecords } from './job-records.js';
+import type { AddedTags, JobRecords, TagsPurpose } from './job-records.js';
 
 /** Pages are small, because every job is loaded with its payload. */
 const PAGE_SIZE = 200;
@@ -163,16 +163,39 @@ export class DefinitionTags {
   }
 
   /** Yields the untagged jobs that match the query only through the tags of their definition, with those tags. */
-  async *#untaggedMatches(query: JobQuery, signal?: AbortSignal): AsyncGenerator<AddedTags[]> {
+  async *#untaggedMatches(
+    query: JobQuery,
+    action?: { signal: AbortSignal | undefined },
+  ): AsyncGenerator<AddedTags[]> {
     const untagged = this.#untaggedFor(query);
     if (!untagged) return;
-    for await (const jobs of this.#pages({ ...query, tags: [], untagged }, signal)) {
+    for await (const jobs of this.#pages({ ...query, tags: [], untagged }, action?.signal)) {
       const lacking = jobs.filter(({ tags }) => !hasAll(tags, query));
       const own = new Map(lacking.map(({ id, tags }) => [id, tags]));
       const derived = await this.#derive(lacking);
       const matches = derived.filter(({ id, tags }) => hasAll([...tags, ...(own.get(id) ?? [])], query));
       if (matches.length > 0) yield matches;
+      if (action)
+        await this.#addToOthers(
+          lacking,
+          derived.filter((job) => !matches.includes(job)),
+        );
     }
+  }
+
+  /**
+   * Stores the tags of jobs that an action has read in vain, so that later filters skip those jobs. Never rejects. A running job
+   * is left alone, because a write could abort its handler's transaction. So is a job whose definition is newer than this process's.
+   */
+  async #addToOthers(read: readonly JobView[], others: readonly AddedTags[]): Promise<void> {
+    const leftAlone = read.flatMap(({ id, name, version, status }) => {
+      const known = (this.#definitionOf(name) as JobDefinition).version;
+      return status === 'running' || payloadVersion(version, known) > known ? id : [];
+    });
+    await this.#add(
+      others.filter(({ id }) => !leftAlone.includes(id)),
+      'optional',
+    ).catch(() => undefined);
   }
 
   /** Counts the untagged jobs first, so that a job which a worker tags in between is not missed. */
@@ -189,7 +212,7 @@ export class DefinitionTags {
 
   /** Rejects if a matching job stays locked, because the action would otherwise pass over that job. */
   async #addToMatching(query: JobQuery, signal: AbortSignal | undefined): Promise<void> {
-    for await (const jobs of this.#untaggedMatches(query, signal)) await this.#add(jobs, false);
+    for await (const jobs of this.#untaggedMatches(query, { signal })) await this.#add(jobs, 'action');
   }
 
   /**
@@ -208,7 +231,7 @@ export class DefinitionTags {
       for (const { id, payload } of jobs) {
         const failed = (payload as Partial<StoredFailure> | null)?.job;
         if (failed && hasAll(failed.tags ?? [], query) && !(await this.store.get(failed.id)))
-          await this.#add([{ id, tags }], false);
+          await this.#add([{ id, tags }], 'action');
       }
     }
   }
@@ -227,7 +250,9 @@ export class DefinitionTags {
     );
     if (lacking.length === 0) return jobs;
     const added = await this.#derive(lacking);
-    await this.#add(added, true).catch((error: unknown) => this.#warn(counted(added.length, 'job'), error));
+    await this.#add(added, 'claim').catch((error: unknown) =>
+      this.#warn(counted(added.length, 'job'), error),
+    );
     const tagsById = new Map(added.map(({ id, tags }) => [id, tags]));
     return jobs.map((job) => {
       const tags = tagsById.get(job.id);
@@ -258,8 +283,8 @@ export class DefinitionTags {
     return (await Promise.all(results)).flat();
   }
 
-  async #add(jobs: readonly AddedTags[], areClaimed: boolean): Promise<void> {
-    if (jobs.length > 0) await this.store.addTags?.(jobs, areClaimed);
+  async #add(jobs: readonly AddedTags[], purpose: TagsPurpose): Promise<void> {
+    if (jobs.length > 0) await this.store.addTags?.(jobs, purpose);
   }
 
   async *#pages(query: JobQuery, signal?: AbortSignal): AsyncGenerator<readonly JobView[]> {

@@ -123,9 +123,10 @@ export interface JobRecords<Tx = unknown> {
    * Puts tags in front of the tags of live or ended jobs, and changes their metadata as `withInheritedTags` does. Without
    * this method, a job that was enqueued without its definition is not found by the tags of that definition.
    *
-   * @param areClaimed - True if the calling node has just claimed the jobs, and waits for this call before it runs them.
+   * @param purpose - With `'claim'`, the calling node has just claimed the jobs, and waits for this call before it runs them.
+   * With `'optional'`, the tags only save later work, so the store should skip a locked job or reject, instead of waiting.
    */
-  addTags?(jobs: readonly AddedTags[], areClaimed: boolean): Promise<void>;
+  addTags?(jobs: readonly AddedTags[], purpose: TagsPurpose): Promise<void>;
   /** Returns the database session that holds a lock on the job, for error messages. */
   holderOf?(id: string): Promise<RowHolder | undefined>;
 
@@ -156,6 +157,9 @@ export interface JobRecords<Tx = unknown> {
    */
   travel(offsetMs: number): void;
 }
+
+/** @inline */
+export type TagsPurpose = 'claim' | 'action' | 'optional';
 
 /**
  * The tags that {@link JobRecords.addTags} adds to one job.

@@ -65,7 +65,7 @@ export function postgresJobRecords(session: PostgresSession, retention: Retentio
     countControllable: (action, query) => countControllable(session, action, query),
     countWorkflows: (action, query) => countWorkflows(session, action, query),
     discard: (query, cursor, signal) => discardStep(session, query, cursor, signal),
-    addTags: (jobs, areClaimed) => addTags(session, jobs, areClaimed),
+    addTags: (jobs, purpose) => addTags(session, jobs, purpose),
     holderOf: (id) => holderOf(session, id),
 
     appendLogs: (lines, limits) => appendLogs(session, lines, limits),

@@ -235,17 +235,43 @@ describe('a job that was enqueued without its definition', () => {
       const { id } = await enqueue(1, 'acme');
       await Promise.all([enqueue(1), enqueue(3)]);
       const upcast = (old: unknown) => ({ ...INVALID, tenant: (old as { owner: string }).owner.trim() });
-      const Second = defineJob('strict', { schema, tags, version: 2, upcast: upcast as never });
+      const Second = defineJob('strict', { schema, tags, version: 2, upcast });
       const { scheduler } = await apps.boot({ strict: [Second, () => undefined] }, NO_WORKER);
       expect((await scheduler.find({ tag })).jobs).toMatchObject([{ id }]);
       expect(await scheduler.count({ tag: 'tenant:other' })).toBe(0);
     });
   });
 
-  it('is found by reads that write nothing, and an action writes only the matching jobs', async () => {
+  it('is read by only the first of several actions, whichever tenant it belongs to', async () => {
+    const outsider = await producer();
+    const jobs = await Promise.all(Array.from({ length: 250 }, () => outsider.enqueueNamed('tagged', OTHER)));
+    await outsider.cancel({ id: jobs.slice(40).map(({ id }) => id) });
+    const derive = jest.fn(tags);
+    const Counting = defineJob<Work>('tagged', { tags: derive });
+    const { scheduler } = await apps.boot({ tagged: [Counting, () => undefined] }, NO_WORKER);
+    for (const tenant of ['a', 'b', 'c']) await scheduler.discard({ tag: `tenant:${tenant}` });
+    expect(await scheduler.count({ tag: 'tenant:other' })).toBe(250);
+    expect(derive).toHaveBeenCalledTimes(250);
+  });
+
+  it("does not fail another tenant's action if its tags cannot be stored", async () => {
+    await (await producer()).enqueueNamed('tagged', OTHER);
+    const { app, scheduler } = await apps.boot({ tagged: [Tagged, () => undefined] }, NO_WORKER);
+    Object.assign(connectionOf(app).jobs, { addTags: () => Promise.reject(new Error('read only')) });
+    expect(await scheduler.cancel({ tag })).toMatchObject({ matched: 0 });
+  });
+
+  it("is not given the tags of an older definition by another tenant's action", async () => {
+    const { id } = await (await producer()).enqueue(defineJob<Work>('tagged', { version: 2 }), OTHER);
+    const scheduler = await eraser();
+    await scheduler.cancel({ tag });
+    expect((await scheduler.get(id))?.tags).toEqual([]);
+  });
+
+  it('is found by reads that write nothing, and an action waits only for the matching jobs', async () => {
     const outsider = await producer();
     const { id } = await outsider.enqueueNamed('tagged', WORK);
-    await outsider.enqueueNamed('tagged', OTHER);
+    const other = await outsider.enqueueNamed('tagged', OTHER);
     const { app, scheduler } = await apps.boot({ tagged: [Tagged, () => undefined] }, NO_WORKER);
     const addTags = jest.spyOn(connectionOf(app).jobs as Required<JobRecords>, 'addTags');
     expect(await scheduler.count({ tag })).toBe(1);
@@ -253,7 +279,10 @@ describe('a job that was enqueued without its definition', () => {
     expect(await scheduler.cancel({ tag }, { preview: true })).toMatchObject({ matched: 1 });
     expect(addTags).not.toHaveBeenCalled();
     await scheduler.cancel({ tag });
-    expect(addTags.mock.calls).toEqual([[[{ id, tags: [tag] }], false]]);
+    expect(addTags.mock.calls).toEqual([
+      [[{ id, tags: [tag] }], 'action'],
+      [[{ id: other.id, tags: ['tenant:other'] }], 'optional'],
+    ]);
   });
 
   it("is listed and counted once by the scheduler and the dashboard's statistics, among other jobs", async () => {

@@ -84,6 +84,15 @@ it("is not held up by another tenant's locked job, and does not pass over its ow
   await expect(scheduler.cancel({ tag: 'tenant:other' })).rejects.toThrow(/lock/);
 });
 
+it('stores the tags of the jobs beside a locked job of another tenant', async () => {
+  const { scheduler } = await apps.boot(HANDLERS, { worker: false });
+  await enqueue({}, 3);
+  const holder = await apps.database.connect();
+  await holder.query('begin; select from ratchet.job limit 1 for update');
+  await scheduler.cancel({ tag: 'tenant:other' });
+  expect(await apps.database.query('select from ratchet.job where tags is not null')).toHaveLength(2);
+});
+
 it('says on the command line that a discard by tag cannot see the tags of a job from SQL', async () => {
   const { scheduler } = await apps.boot(HANDLERS, { worker: false });
   const hints = async (flags = '') => (await cli(apps.database.url, `discard --tag ${tag}${flags}`)).err;

@@ -1,13 +1,17 @@
 /** Adds tags to stored jobs, for `MongoJobRecords.addTags`. */
 import { withInheritedTags } from '../../../jobs/job-extras.js';
 import { combineTags } from '../../../jobs/job-tags.js';
-import type { AddedTags } from '../../../store/jobs/job-records.js';
+import type { AddedTags, TagsPurpose } from '../../../store/jobs/job-records.js';
 import { findByIds } from '../commands.js';
 import type { Database } from '../database.js';
-import { LOCK_WAIT_MS } from './change-jobs.js';
+import { LOCK_WAIT_MS, SHORT_LOCK_WAIT_MS } from './change-jobs.js';
 import { newRevision } from './job-document.js';
 
-export async function addTags(database: Database, added: readonly AddedTags[]): Promise<void> {
+export async function addTags(
+  database: Database,
+  added: readonly AddedTags[],
+  purpose: TagsPurpose,
+): Promise<void> {
   const tagsById = new Map(added.map(({ id, tags }) => [id, tags]));
   const jobs = await findByIds(database.jobs, [...tagsById.keys()], { projection: { tags: 1, metadata: 1 } });
   const operations = jobs.map(({ _id, tags: own = [], metadata }) => {
@@ -20,6 +24,8 @@ export async function addTags(database: Database, added: readonly AddedTags[]): 
     // The metadata changes only if a debounced call has replaced the job, and that call has brought its own tags.
     return { updateOne: { filter: { _id, metadata: metadata ?? { $exists: false } }, update: { $set } } };
   });
-  const options = { ordered: false, maxTimeMS: 4 * LOCK_WAIT_MS + operations.length };
+  // MongoDB cannot skip a job that a transaction holds, so an optional write gives up early.
+  const waitMs = purpose === 'optional' ? SHORT_LOCK_WAIT_MS : 4 * LOCK_WAIT_MS;
+  const options = { ordered: false, maxTimeMS: waitMs + operations.length };
   if (operations.length > 0) await database.jobs.bulkWrite(operations, options);
 }

@@ -26,7 +26,7 @@ import {
 export const LOCK_WAIT_MS = 500;
 /** After this many held jobs of one write, the other jobs get only the short wait, so that the request ends in time. */
 const MAX_AWAITED_JOBS = 100;
-const SHORT_LOCK_WAIT_MS = 50;
+export const SHORT_LOCK_WAIT_MS = 50;
 /** A job that keeps changing between the read and the write is reported as `locked` after this many attempts. */
 export const MAX_ATTEMPTS = 20;
 /** A job keeps this many closed executions in its own document, so that the document cannot grow without bound. */

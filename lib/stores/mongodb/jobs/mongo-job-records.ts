@@ -20,7 +20,7 @@ import type {
   Redriven,
 } from '../../../store/jobs/job-control.js';
 import type { LogLimits, StoredLogLine } from '../../../store/jobs/job-logs.js';
-import type { AddedTags, JobRecords } from '../../../store/jobs/job-records.js';
+import type { AddedTags, TagsPurpose, JobRecords } from '../../../store/jobs/job-records.js';
 import { hasStatedKey, type Inserted, type NewJob } from '../../../store/jobs/new-job.js';
 import type { SpooledJob } from '../../../store/jobs/spooled-job.js';
 import type { RetentionRequest, RetentionResult } from '../../../store/upkeep/upkeep.js';
@@ -170,8 +170,10 @@ export class MongoJobRecords implements Required<Omit<JobRecords<MongoTransactio
     );
   }
 
-  addTags(jobs: readonly AddedTags[], areClaimed: boolean): Promise<void> {
-    return this.database.request(areClaimed ? 'service' : 'app', () => addTags(this.database, jobs));
+  addTags(jobs: readonly AddedTags[], purpose: TagsPurpose): Promise<void> {
+    return this.database.request(purpose === 'claim' ? 'service' : 'app', () =>
+      addTags(this.database, jobs, purpose),
+    );
   }
 
   appendLogs(lines: readonly StoredLogLine[], limits: LogLimits): Promise<void> {

@@ -1,11 +1,14 @@
 /** Adds tags to stored jobs, for `JobRecords.addTags`. The metadata must change as it does in `withInheritedTags`. */
 import { EXTRAS_KEY } from '../../../jobs/job-extras.js';
 import { jsonText } from '../../../jobs/json-writer.js';
-import type { AddedTags } from '../../../store/jobs/job-records.js';
+import type { AddedTags, TagsPurpose } from '../../../store/jobs/job-records.js';
 import { ownTransaction, type PostgresSession } from '../session.js';
 import type { MakeStatement } from '../sql.js';
 
-/** `$1` is the jobs as JSON. Setting the priority fires the trigger `line_changed`, because a key queue stores the row's position. */
+/**
+ * `$1` is the jobs as JSON, and `$2` is true if locked jobs are skipped. Setting the priority fires the trigger `line_changed`,
+ * because a key queue stores the row's position.
+ */
 const updateIn =
   (table: string): MakeStatement =>
   (schema) => ({
@@ -17,7 +20,8 @@ update ${schema}.${table} j
                        then j.metadata || jsonb_build_object('${EXTRAS_KEY}', a.extras || coalesce(j.metadata -> '${EXTRAS_KEY}', '{}'))
                        else jsonb_build_object('${EXTRAS_KEY}', a.extras || jsonb_build_object('metadata', j.metadata)) end
   from (select *, jsonb_build_object('inheritedTags', tags) as extras from json_to_recordset($1::text::json) as r (id uuid, tags text[])) a
- where j.id = any (array[a.id])`,
+ where j.id = any (array[a.id])
+   and (not $2::boolean or (select true from ${schema}.${table} l where l.id = a.id limit 1 for no key update skip locked))`,
   });
 
 const updateLive = updateIn('job');
@@ -27,11 +31,11 @@ const UPDATES = [updateLive, updateIn('dead_letter'), updateIn('job_history')];
 export async function addTags(
   session: PostgresSession,
   jobs: readonly AddedTags[],
-  areClaimed: boolean,
+  purpose: TagsPurpose,
 ): Promise<void> {
-  const parameters = [jsonText(jobs)];
+  const parameters = [jsonText(jobs), purpose === 'optional'];
   // The handlers may be using all connections of the app's pool.
-  if (areClaimed) await session.service(updateLive, parameters);
+  if (purpose === 'claim') await session.service(updateLive, parameters);
   else
     for (const update of UPDATES)
       await ownTransaction(session, (inside) => session.app(update, parameters, inside));

@@ -40,8 +40,8 @@ export function describeDiscard({ it, itWith, expect }: Cases): void {
     const running = await node.claimOne({ metadata: '"text"' });
     const untouched = node.job();
     await jobs.insert([untouched]);
-    await jobs.addTags([{ id: failed.id, tags: ['a', 'b'] }], false);
-    await jobs.addTags([{ id: running.id, tags: [] }], true);
+    await jobs.addTags([{ id: failed.id, tags: ['a', 'b'] }], 'action');
+    await jobs.addTags([{ id: running.id, tags: [] }], 'claim');
     expect(await jobs.get(failed.id)).toMatchObject({
       tags: ['a', 'b', 'own'],
       metadata: { n: 1, [EXTRAS_KEY]: { inheritedTags: ['a', 'b'] } },
