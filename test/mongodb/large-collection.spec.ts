@@ -73,4 +73,21 @@ describe('MongoDB with many delayed and ended jobs', () => {
     // Statistics read a sample whose size has a limit. That limit is higher than the number of jobs in this test.
     expect(commands.filter((command) => !/"\$sample"|"\$limit":20000/.test(command))).toEqual([]);
   }, 120_000);
+
+  it('does not look up each job that has a log when a discard by tag searches for the logs of deleted jobs', async () => {
+    const { db } = (apps.testStore as unknown as { database: MongoTestDatabase }).database;
+    const { scheduler } = await apps.boot({}, { worker: false });
+    const jobs = await scheduler.enqueueMany(
+      Plain,
+      Array.from({ length: 300 }, () => ({ payload: 0 })),
+    );
+    const logs = db.collection<{ _id: string; jobId: string }>('ratchet.log');
+    await logs.insertMany(jobs.map(({ id }) => ({ _id: `${id} 1`, jobId: id })));
+    await db.collection<{ _id: string }>('ratchet.job').deleteOne({ _id: jobs[150]!.id });
+    await db.command({ profile: 1, filter: { planSummary: /DISTINCT_SCAN/, keysExamined: { $gte: 100 } } });
+    await scheduler.discard({ tag: 'tenant:acme' });
+    await db.command({ profile: 0, filter: 'unset' });
+    expect(await logs.countDocuments()).toBe(299);
+    expect(await db.collection('system.profile').countDocuments()).toBe(0);
+  });
 });

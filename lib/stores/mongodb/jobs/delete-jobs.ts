@@ -116,20 +116,22 @@ export async function deleteDetails(database: Database, jobIds: readonly string[
  * after the success. No tag leads to those documents, so a discard by tag calls this function.
  */
 export async function deleteLeftovers(database: Database, signal?: AbortSignal): Promise<void> {
+  const jobIdsIn = async (name: 'job' | 'execution' | 'log' | 'step', range: object, limit: number) => {
+    // In these collections, each id starts with the id of the job.
+    const owners = { $group: { _id: null, ids: { $addToSet: { $substrBytes: ['$_id', 0, ID_LENGTH] } } } };
+    const pipeline = [{ $match: { _id: range } }, { $sort: { _id: 1 } }, { $limit: limit }, owners];
+    return (await database.collection(name).aggregate<{ ids: string[] }>(pipeline).next())?.ids ?? [];
+  };
   for (const name of ['execution', 'log', 'step'] as const) {
     const deletePage = async (from: string): Promise<string | undefined> => {
-      // In these collections, each id starts with the id of the job and a space.
-      const owners = { $group: { _id: null, ids: { $addToSet: { $substrBytes: ['$_id', 0, ID_LENGTH] } } } };
-      const pipeline = [
-        { $match: { _id: { $gte: from } } },
-        { $sort: { _id: 1 } },
-        { $limit: PAGE_SIZE },
-        owners,
-      ];
-      const page = await database.collection(name).aggregate<{ ids: string[] }>(pipeline).next();
-      if (!page) return undefined;
-      await deleteDetails(database, await missingAmong(database, page.ids));
-      return stepRange(page.ids.sort().at(-1) as string).$lt;
+      const ids = (await jobIdsIn(name, { $gte: from }, PAGE_SIZE)).sort();
+      const last = ids.at(-1);
+      if (!last) return undefined;
+      // One range of the jobs' index rules out most ids, which is cheaper than a lookup for each.
+      const stored = new Set(await jobIdsIn('job', { $gte: ids[0], $lte: last }, 2 * PAGE_SIZE));
+      const doubtful = ids.filter((id) => !stored.has(id));
+      await deleteDetails(database, await missingAmong(database, doubtful));
+      return stepRange(last).$lt;
     };
     for (let from: string | undefined = ''; from !== undefined;) {
       throwIfAborted(signal);
