@@ -108,8 +108,8 @@ export class SettlementMaker implements StepsOutcome {
     this.breakers?.startedStep(name);
   }
 
-  stepSucceeded(name: string): void {
-    this.breakers?.ranStep(name);
+  stepSucceeded(name: string, isRetry: boolean): void {
+    this.breakers?.ranStep(name, isRetry);
   }
 
   succeeded(value: unknown): Settlement {

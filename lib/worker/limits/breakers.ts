@@ -44,7 +44,7 @@ export interface BreakerWatch {
   failed(error: unknown, step?: string): boolean;
   startedStep(name: string): void;
   /** Notes that a step or a compensation has run and succeeded. */
-  ranStep(name: string): void;
+  ranStep(name: string, isRetry: boolean): void;
   /** Notes the outcome. An execution that was aborted has none. Nothing is reported after this call. */
   ended(settlement?: Settlement): void;
   /** True for a trial. For any other job, this asks the store whether one of the job's breakers is open now. */
@@ -144,9 +144,10 @@ export class Breakers {
         return counts;
       },
       startedStep: (name) => void running.add(name),
-      ranStep: (name) => {
+      ranStep: (name, isRetry) => {
         running.delete(name);
-        if (owesVerdict && !this.#localSteps.has(job.name, name)) steps.push(name);
+        if (owesVerdict && (isRetry || !this.#localSteps.mayBeLocal(job.name, name, holdMs)))
+          steps.push(name);
       },
       ended: (settlement) => {
         hasEnded = true;

@@ -127,7 +127,7 @@ export class Attempts {
       if (wait?.state === 'open') await this.waits().ended(wait.name);
       const ended = await replay.busy(() => this.#attempt(step, kind), kind);
       if (!ended) continue;
-      if (ended.state === 'succeeded') this.parts.outcome.stepSucceeded(step.name);
+      if (ended.state === 'succeeded') this.parts.outcome.stepSucceeded(step.name, record !== undefined);
       this.onEnded(ended);
       return ended;
     }

@@ -59,7 +59,7 @@ export interface StepsOutcome {
   /** Notes that the function of a step or a compensation is called. */
   stepStarted(name: string): void;
   /** Notes that a step or a compensation has run and succeeded. */
-  stepSucceeded(name: string): void;
+  stepSucceeded(name: string, isRetry: boolean): void;
   /** Decides how to retry a step that threw. */
   stepDelay(error: unknown, step: FailedStep): Promise<StepDelay>;
 }

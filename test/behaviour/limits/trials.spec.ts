@@ -161,31 +161,37 @@ describe.each([new ListKit(), new StoreKit()])('the trials of a breaker with $na
     expect(await state()).toBe('closed');
   });
 
-  it('close the breaker only once by a local step, so that an outage undoes no workflow', async () => {
-    const { scheduler, tester, enqueue, drain, open, state } = await boot();
-    const order =
-      (reserve: () => unknown, charge: () => unknown): Act =>
-      async (ctx) => {
-        await ctx.step('reserve', reserve);
-        await ctx.sleep('nap', '1m');
-        await ctx.step('charge', charge, { maxRetries: 2 });
+  it.each<[string, (ctx: JobContext) => string]>([
+    ['fixed names', () => ''],
+    ['names that differ between jobs', ({ jobId }) => jobId],
+  ])(
+    'close the breaker only once by a local step, so that an outage undoes no workflow, with %s',
+    async (_, suffixOf) => {
+      const { scheduler, tester, enqueue, drain, open, state } = await boot();
+      const order =
+        (reserve: () => unknown, charge: () => unknown): Act =>
+        async (ctx) => {
+          await ctx.step(`reserve${suffixOf(ctx)}`, reserve);
+          await ctx.sleep('nap', '1m');
+          await ctx.step(`charge${suffixOf(ctx)}`, charge, { maxRetries: 2 });
+        };
+      const rounds = async (count: number, act: Act): Promise<void> => {
+        for (let round = 0; round < count; round += 1) {
+          await enqueue(Call, `order ${round}`);
+          for (const wait of ['10m', '1m'] as const) await tester.advance(wait).then(() => drain(act));
+        }
       };
-    const rounds = async (count: number, act: Act): Promise<void> => {
-      for (let round = 0; round < count; round += 1) {
-        await enqueue(Call, `order ${round}`);
-        for (const wait of ['10m', '1m'] as const) await tester.advance(wait).then(() => drain(act));
-      }
-    };
-    await open();
-    await rounds(12, order(nothing, down));
-    expect(await scheduler.count({ name: 'call', status: 'failed' })).toBe(0);
-    const warned = jest
-      .spyOn(Logger.prototype, 'warn')
-      .mock.calls.filter(([line]) => /no longer closes/.test(String(line)));
-    expect(warned).toHaveLength(1);
-    await rounds(3, order(nothing, nothing));
-    expect(await state()).toBe('closed');
-  });
+      await open();
+      await rounds(12, order(nothing, down));
+      expect(await scheduler.count({ name: 'call', status: 'failed' })).toBe(0);
+      const warned = jest
+        .spyOn(Logger.prototype, 'warn')
+        .mock.calls.filter(([line]) => /no longer closes/.test(String(line)));
+      expect(warned).toHaveLength(1);
+      await rounds(3, order(nothing, nothing));
+      expect(await state()).toBe('closed');
+    },
+  );
 
   it.each<[string, () => never, string]>([
     ['fails', down, 'open'],

@@ -93,7 +93,7 @@ export const BREAKER_RULES: Rules = {
         call.works.length > 0 &&
         countFailures(call) === 0 &&
         open.toMs > call.toMs + REACTION_MS &&
-        !call.works.every(({ at }) => mayHaveMisled(facts, job, at, call.fromMs))
+        !call.works.every(({ at }) => mayBeDoubted(facts, job, call, at))
       )
         yield problem(`The breaker of ${name} stayed open.`, job);
   },
@@ -105,7 +105,7 @@ export const BREAKER_RULES: Rules = {
         call.works.length > 0 &&
         countFailures(call) === 0 &&
         open.toMs > call.toMs + REACTION_MS &&
-        !call.works.every(({ at }) => mayHaveMisled(facts, job, at, call.fromMs))
+        !call.works.every(({ at }) => mayBeDoubted(facts, job, call, at))
       )
         yield problem(`The breaker of ${name} stayed open.`, job);
   },
@@ -155,6 +155,8 @@ export const BREAKER_RULES: Rules = {
         !debounce && !chunk && job.limits.every(({ concurrency, rate }) => !concurrency && !rate);
       if (before?.job !== job || before.name !== name || countFailures(before.call) === 0 || !isFree)
         continue;
+      // A trial that fails permanently keeps its due time, so that its undo starts at once.
+      if (isUndo(facts, call, job) && !isUndo(facts, before.call, job)) continue;
       const samples = facts.history.samples.filter((each) =>
         overlaps(each, before.call.fromMs, call.fromMs + 1_000),
       );
@@ -278,19 +280,27 @@ function trialsOf(facts: Facts) {
   );
 }
 
-/** True if this step of the job's definition has closed a breaker before, after which another of its steps has failed. */
-function mayHaveMisled(facts: Facts, { definition }: Job, step: string, beforeMs: number): boolean {
-  const calls = breakersOf(facts).flatMap(({ calls: all }) =>
-    all.filter(([, job]) => job.definition === definition),
+/**
+ * True if a trial of the job's definition has run a step, after which another step has failed, and if this step has not
+ * failed yet in this job or process.
+ */
+function mayBeDoubted(facts: Facts, job: Job, trial: Call, step: string): boolean {
+  const failures = breakersOf(facts)
+    .flatMap(({ calls }) => calls.filter(([, { definition }]) => definition === job.definition))
+    .flatMap(([call]) => call.works.map((work) => ({ ...work, call })))
+    .filter(({ end, toMs }) => end !== 'done' && toMs <= trial.fromMs);
+  const hasFailed = failures.some(
+    ({ at, end, call }) =>
+      at === step && end === 'error' && (call.jobId === job.id || call.process === trial.process),
   );
-  const failures = calls.flatMap(([call]) =>
-    call.works.filter(({ at, end }) => at !== step && end !== 'done'),
-  );
-  return trialsOf(facts).some(
-    ({ call, job }) =>
-      job.definition === definition &&
-      call.works.some(({ at, end }) => at === step && end === 'done') &&
-      failures.some(({ toMs }) => toMs >= call.toMs && toMs <= beforeMs),
+  const hasMisled = (call: Call): boolean =>
+    call.works.some(
+      ({ at, end }) =>
+        end === 'done' && failures.some((failure) => failure.at !== at && failure.toMs >= call.toMs),
+    );
+  return (
+    !hasFailed &&
+    trialsOf(facts).some((each) => each.job.definition === job.definition && hasMisled(each.call))
   );
 }
 
