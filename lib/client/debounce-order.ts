@@ -9,56 +9,59 @@ import type { JobRecords } from '../store/jobs/job-records.js';
 import type { ReasonStore } from '../store/operations/reason-store.js';
 import { loggerOf } from '../support/logging/line-logger.js';
 import { Throttle } from '../support/logging/throttle.js';
-import { realTime } from '../support/timing/clock.js';
 
 /** Each check is a request. So an action on more debounced jobs of one name gets the warning without a check. */
 const MAX_CHECKED_JOBS = 10;
-export const REORDER_WARNING_GAP_MS = 60_000;
 
 export const REORDER_ADVICE =
-  'The job is debounced, and other calls for its key can have separate jobs. So an older payload can then run last. ' +
+  'The job is debounced, and other calls for its key can get separate jobs, as calls from SQL do. So an older payload can then run last. ' +
   'If a newer job runs first, cancel the older job, or enqueue the latest payload again afterwards.';
 
-/** True if this action can change the order among the jobs of the job's `debounce` key. */
+type Move = Extract<ControlAction, { kind: 'reschedule' }> | { readonly kind: 'pause' };
+
+/** True if this action can change the order among the jobs of the job's `debounce` key, including future jobs. */
 export async function mayReorder(
   reasons: Pick<ReasonStore, 'job'>,
-  action: 'pause' | 'reschedule',
+  move: Move,
   id: string,
 ): Promise<boolean> {
-  const facts = await reasons.job(id);
-  // A job that has started keeps its position in the key's queue, whenever the job is due.
-  return !!facts?.isUnmerged && (action === 'pause' || facts.job.executions === 0);
+  const { job, sharesDebounceKey } = (await reasons.job(id)) ?? {};
+  if (!job || sharesDebounceKey === undefined) return false;
+  if (move.kind === 'pause') return true;
+  // A job that has run keeps its position, whenever the job is due. A running job has started only since the action.
+  if (job.executions > (job.status === 'running' ? 1 : 0)) return false;
+  return sharesDebounceKey || move.delayMs > 0 || move.runAt !== undefined;
 }
 
 export class DebounceOrder {
   readonly #logger = loggerOf('RatchetDebounce');
-  readonly #warnings = new Throttle({ clock: realTime, gapMs: REORDER_WARNING_GAP_MS });
+  readonly #warnings = new Throttle();
 
   constructor(
     private readonly store: Pick<JobRecords, 'count'>,
     private readonly reasons: Pick<ReasonStore, 'job'>,
   ) {}
 
-  /** Never rejects, because the action is already committed. */
-  async check({ kind }: ControlAction, changed: readonly ControlledJob[]): Promise<void> {
-    if (kind !== 'pause' && kind !== 'reschedule') return;
+  /**
+   * Warns once for each job name. Call this before nodes are woken, because a job that has ended has no key.
+   * Never rejects, because the action is already committed.
+   */
+  async check(action: ControlAction, changed: readonly ControlledJob[]): Promise<void> {
+    if (action.kind !== 'pause' && action.kind !== 'reschedule') return;
+    const move: Move = action.kind === 'reschedule' ? action : { kind: 'pause' };
     const limited = changed.filter((job) => job.limited);
     for (const name of new Set(limited.map((job) => job.name))) {
       const ids = limited.flatMap((job) => (job.name === name ? job.id : []));
-      const id = await this.#findReordered(kind, name, ids).catch(() => undefined);
+      const id = await this.#findReordered(move, name, ids).catch(() => undefined);
       if (id && this.#warnings.allows(name))
-        this.#logger.warn(`Job ${id} (${showValue(name)}) was ${kind}d. ${REORDER_ADVICE}`);
+        this.#logger.warn(`Job ${id} (${showValue(name)}) was ${move.kind}d. ${REORDER_ADVICE}`);
     }
   }
 
-  async #findReordered(
-    action: 'pause' | 'reschedule',
-    name: string,
-    ids: readonly string[],
-  ): Promise<string | undefined> {
+  async #findReordered(move: Move, name: string, ids: readonly string[]): Promise<string | undefined> {
     if ((await this.store.count({ ids, limit: name + DEBOUNCE_SUFFIX })) === 0) return undefined;
     for (const id of ids.slice(0, MAX_CHECKED_JOBS))
-      if (await mayReorder(this.reasons, action, id)) return id;
+      if (await mayReorder(this.reasons, move, id).catch(() => true)) return id;
     return ids[MAX_CHECKED_JOBS];
   }
 }

@@ -192,8 +192,8 @@ export class JobControl {
     if (preview) return await this.#preview(action, query);
     return await inChunks(action.kind, signal, async (cursor) => {
       const step = await this.store.control(action, query, cursor, signal);
-      this.#notify(action, step.changed);
       await this.debounceOrder?.check(action, step.changed);
+      this.#notify(action, step.changed);
       return { ...step, changed: step.changed.length };
     });
   }
@@ -262,8 +262,8 @@ export class JobControl {
     const query: JobQuery = { ids: [id] };
     for (let tries = 0; tries < MAX_TRIES; tries += 1) {
       const { changed, failure } = await this.store.control(action, query);
-      this.#notify(action, changed);
       await this.debounceOrder?.check(action, changed);
+      this.#notify(action, changed);
       if (changed.length > 0) return 'changed';
       if (failure) throw failure.cause;
       const job = await this.store.get(id);

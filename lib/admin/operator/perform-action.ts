@@ -327,8 +327,9 @@ async function sideEffectsOf(
   action: Exclude<Action, BulkAction>,
 ): Promise<{ note: string; superseded?: number }> {
   if ((action.kind === 'pause' || action.kind === 'run_now') && services.reasons) {
-    const kind = action.kind === 'pause' ? 'pause' : 'reschedule';
-    if (await mayReorder(services.reasons, kind, action.id)) return { note: ` ${REORDER_ADVICE}` };
+    const move =
+      action.kind === 'pause' ? ({ kind: 'pause' } as const) : ({ kind: 'reschedule', delayMs: 0 } as const);
+    if (await mayReorder(services.reasons, move, action.id)) return { note: ` ${REORDER_ADVICE}` };
   }
   if (action.kind !== 'redrive') return { note: await stepsNote(services, action) };
   const { leftOut, superseded, startOver } =

@@ -79,11 +79,8 @@ export interface JobFacts {
     Pick<JobView, 'waitingFor' | 'undoing'>;
   /** The `debounce` key of a live job, unless it is an unchecked `orderKey`. The key is empty if all calls share one job. */
   readonly debounceKey?: string | undefined;
-  /**
-   * True for a live debounced job if another job of its key is pending or paused, or if the next call would not be merged
-   * into this job. No call is merged into a job that has started, has an unchecked `orderKey` or belongs to a schedule.
-   */
-  readonly isUnmerged?: boolean | undefined;
+  /** Only set for a live debounced job. True if another job of its key is pending or paused. */
+  readonly sharesDebounceKey?: boolean | undefined;
   /** True if the job has finished undoing its steps. */
   readonly isUndone?: boolean | undefined;
   /**

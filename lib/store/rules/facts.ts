@@ -3,7 +3,6 @@ import { reservedFor } from '../../jobs/features.js';
 import { extrasOf } from '../../jobs/job-extras.js';
 import { DEBOUNCE_SUFFIX } from '../../jobs/job-rules.js';
 import { statedKeyOf } from '../../jobs/permits.js';
-import { recurrenceOf } from '../../jobs/recurrence.js';
 import { HASHED_KEYS_MARK } from '../../jobs/steps.js';
 import { defined } from '../../support/collections/defined.js';
 import type { JobView } from '../jobs/job-control.js';
@@ -43,8 +42,7 @@ export function ownFactsOf(
     now,
     job: { ...view, ...workOf(view, state) },
     debounceKey: permits?.find(({ limit }) => limit.endsWith(DEBOUNCE_SUFFIX))?.key,
-    isUnmerged:
-      isDebounced && (sharesDebounceKey || !permits || view.executions > 0 || !!recurrenceOf(view.metadata)),
+    sharesDebounceKey: isDebounced ? sharesDebounceKey : undefined,
     outageAt: state.outageSince,
     firstDueAt: isLive(state) ? state.firstDueAt : undefined,
     expiresInMs: extrasOf(view.metadata)?.expiresInMs,

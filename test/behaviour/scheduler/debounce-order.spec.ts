@@ -24,14 +24,13 @@ describe('a pause or a new due time of a debounced job', () => {
     return { app, scheduler, Sync, enqueue, enqueueNamed };
   }
 
-  it('does not warn if all calls for the key are merged into that job, or if the job is only ordered', async () => {
+  it('does not warn if the only job of a key is run now, or if the job is only ordered', async () => {
     const { scheduler, Sync, enqueue, enqueueNamed } = await boot();
     await enqueueNamed('b', 1);
     await enqueue('a', 1);
     const id = await enqueue('a', 2);
     for (const no of [1, 2]) await scheduler.enqueue(Sync, { key: 'a', no }, { delay: '1h' });
-    expect(await scheduler.reschedule(id, { delay: '2h' })).toBe(true);
-    expect(await scheduler.pause(id)).toBe(true);
+    expect(await scheduler.reschedule(id, { delay: 0 })).toBe(true);
     expect(await scheduler.pause({ name: 'sync' })).toMatchObject({ changed: 2 });
     expect(apps.lines(WARNING)).toEqual([]);
   });
@@ -40,15 +39,14 @@ describe('a pause or a new due time of a debounced job', () => {
     const { scheduler, enqueue, enqueueNamed } = await boot();
     await enqueueNamed('a', 1);
     const id = await enqueue('a', 2);
-    await scheduler.reschedule(id, { delay: '1m' });
+    await scheduler.reschedule(id, { delay: 0 });
     expect(apps.lines(WARNING)).toEqual([expect.stringContaining(`Job ${id} ("index") was rescheduled.`)]);
   });
 
-  it('warns if a filter postpones a job that the next call is not merged into', async () => {
-    const { scheduler, enqueue, enqueueNamed } = await boot();
-    await enqueue('b', 1);
-    const id = await enqueueNamed('a', 1);
-    await scheduler.reschedule({ name: 'index' }, { delay: '2h' });
+  it('warns once if a filter postpones a job, because a later call from SQL would pass that job', async () => {
+    const { scheduler, enqueue } = await boot();
+    const id = await enqueue('a', 1);
+    for (const delay of ['2h', '3h'] as const) await scheduler.reschedule({ name: 'index' }, { delay });
     expect(apps.lines(WARNING)).toEqual([expect.stringContaining(id)]);
   });
 
@@ -68,9 +66,8 @@ describe('a pause or a new due time of a debounced job', () => {
     await enqueueNamed('a', 1);
     const [id, alone] = [await enqueue('a', 2), await enqueue('b', 1)];
     const operator = app.get(Operator, { strict: false });
-    for (const kind of ['run_now', 'pause'] as const) {
-      expect((await operator.preview({ kind, id })).sentence).toMatch(WARNING);
-      expect((await operator.preview({ kind, id: alone })).sentence).not.toMatch(WARNING);
-    }
+    expect((await operator.preview({ kind: 'run_now', id })).sentence).toMatch(WARNING);
+    expect((await operator.preview({ kind: 'run_now', id: alone })).sentence).not.toMatch(WARNING);
+    expect((await operator.preview({ kind: 'pause', id: alone })).sentence).toMatch(WARNING);
   });
 });

@@ -62,10 +62,9 @@ select ${NOW} as now,
        (select true from ${schema}.step s where s.job_id = v.id and s.name = '${NOTES.undone}') as "isUndone",
        (select substr(j.turns[1], strpos(j.turns[1], E'\\t') + 1) from ${schema}.job j
          where j.id = v.id and ${isForDebounce('j.turns[1]')} and right(j.rate_turns[1], 36) is distinct from j.id::text) as "debounceKey",
-       (select j.executions > 0 or right(j.rate_turns[1], 36) = j.id::text or j.metadata ? '${RECURRENCE_KEYS.schedule}'
-               or exists (select from ${schema}.job o where o.line = j.line and o.status = ${STATUS.waiting} and o.id <> j.id)
+       (select exists (select from ${schema}.job o where o.line = j.line and o.status = ${STATUS.waiting} and o.id <> j.id)
                or exists (select from ${schema}.job o where o.line = j.line and o.status = ${STATUS.paused} and o.id <> j.id)
-          from ${schema}.job j where j.id = v.id and ${isForDebounce('j.turns[1]')}) as "isUnmerged",
+          from ${schema}.job j where j.id = v.id and ${isForDebounce('j.turns[1]')}) as "sharesDebounceKey",
        (select j.outage_since from ${schema}.job j where j.id = v.id) as "outageAt",
        (select j.first_due_at from ${schema}.job j where j.id = v.id) as "firstDueAt",
        v.metadata -> '${EXTRAS_KEY}' -> 'expiresInMs' as "expiresInMs",
