@@ -275,6 +275,8 @@ function trialsOf(facts: Facts) {
     openSpans.flatMap((open) =>
       calls
         .filter(([call]) => facts.wasClaimedIn(call, open))
+        // The event comes a moment after the breaker has closed, and other jobs can start in that moment.
+        .filter(([call, { id }]) => (open.closedBy ?? id) === id || call.fromMs < open.toMs - REACTION_MS / 4)
         .map(([call, job]) => ({ name, call, job, open })),
     ),
   );

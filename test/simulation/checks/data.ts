@@ -84,6 +84,10 @@ export const DATA_RULES: Rules = {
 
   *'retention deletes the jobs that have expired, and no others'(facts) {
     const { retentionMs = -Infinity, remainingIds, archivedIds } = facts.history;
+    // If a node is killed during its first cleanup, the next cleanup comes an hour later.
+    const mayBeInterrupted = facts.history.disturbances.some(
+      ({ kind, fromMs }) => kind === 'kill' && Math.abs(fromMs - retentionMs) < 1_000,
+    );
     for (const job of facts.jobs) {
       const ending = job.endings.at(-1);
       const remains = remainingIds.has(job.id);
@@ -92,7 +96,7 @@ export const DATA_RULES: Rules = {
       if (!ending || facts.wasDropped(job)) continue;
       const isExpired = ending.status !== 'failed' && ending.atMs < retentionMs - RETENTION_MS - 60_000;
       if (!remains && !isExpired) yield problem('The job was deleted too early.', job);
-      if (remains && isExpired && facts.workload.settings.retention === 'delete')
+      if (remains && isExpired && facts.workload.settings.retention === 'delete' && !mayBeInterrupted)
         yield problem('The job was not deleted.', job);
       if (
         facts.workload.settings.retention === 'archive' &&

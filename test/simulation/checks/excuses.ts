@@ -52,6 +52,7 @@ function isBehindInQueue(facts: Facts, stay: Stay): boolean {
     .some(
       (other) =>
         wasActive(other, stay) ||
+        (other.definition.debounce !== undefined && countPermits(facts, other, stay) > 0) ||
         isAhead(other, stay, holds) ||
         (holds && hasUnclearedFailure(facts, other, stay)),
     );

@@ -1,5 +1,5 @@
 /** Checks idempotency keys, business keys and debouncing. */
-import { REORDER_ADVICE, REORDER_WARNING_GAP_MS } from '../../../lib/client/debounce-order.js';
+import { REORDER_ADVICE } from '../../../lib/client/debounce-order.js';
 import { type Request } from '../history.js';
 import { type EnqueueEvent } from '../workload/workload.js';
 import { type Facts, type Job, problem, type Problem, type Rules } from './facts.js';
@@ -132,7 +132,7 @@ export const KEY_RULES: Rules = {
         if (!facts.isVirtual) continue;
         const next = calls[index + 1];
         const hasNamedCall = calls.some(
-          ({ action, fromMs }) => action.isNamed && fromMs <= (next?.toMs ?? 0) && fromMs >= firstMs,
+          ({ action, fromMs, toMs }) => action.isNamed && fromMs <= (next?.toMs ?? 0) && toMs >= firstMs,
         );
         if (!hasNamedCall && next?.outcome === 'yes' && next.fromMs > call.toMs && next.toMs < earliestMs)
           yield problem(`The call ${next.action.job.label} was not merged.`, job);
@@ -179,20 +179,16 @@ function* findStalePayloads(facts: Facts): Iterable<Problem> {
     }
 }
 
-/** True if an operator has paused or rescheduled one of the jobs, and was warned or got no answer. */
+/** True if an operator has paused or rescheduled one of the jobs, and was warned. A fault can prevent the warning. */
 function wasMovedWithWarning(facts: Facts, ...jobs: Job[]): boolean {
-  const wasWarned = ({ name }: Job, { fromMs, toMs }: Request): boolean =>
+  const wasWarned = ({ name }: Job, { toMs }: Request): boolean =>
     facts.history.logs.some(
-      ({ atMs, line }) =>
-        atMs >= fromMs - REORDER_WARNING_GAP_MS &&
-        atMs <= toMs &&
-        line.includes(`("${name}")`) &&
-        line.includes(REORDER_ADVICE),
+      ({ atMs, line }) => atMs <= toMs && line.includes(`("${name}")`) && line.includes(REORDER_ADVICE),
     );
   return jobs.some((job) =>
     facts
       .requestsOn(job, 'pause', 'reschedule')
-      .some((request) => request.outcome === 'unknown' || wasWarned(job, request)),
+      .some((request) => !facts.isCalm(request.fromMs, request.toMs) || wasWarned(job, request)),
   );
 }
 

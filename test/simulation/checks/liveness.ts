@@ -225,7 +225,7 @@ function hasFreeSlot(
   return slotsIn() < concurrency && (job.definition.lane !== 'mail' || slotsIn('mail') < mailSlots);
 }
 
-/** Lists the times in which the job took a slot of the node although no handler was called: to expire, or to wait before an undo. */
+/** Lists the times in which the job took a slot of the node although no handler was called: to expire, or for an undo. */
 function slotUsesWithoutHandler(facts: Facts, job: Job, node: string): Span[] {
   const expiries = job.endings
     .filter((ending) => isExpiry(ending) && ending.executions.at(-1)?.node?.split('.')[0] === node)
@@ -243,5 +243,11 @@ function slotUsesWithoutHandler(facts: Facts, job: Job, node: string): Span[] {
     const toMs = Math.min(call.fromMs, Math.max(earlier.toMs, ...earlier.works.map((work) => work.toMs)));
     return isUndo && fromMs < toMs ? { fromMs, toMs } : [];
   });
-  return [...expiries, ...undoWaits];
+  // An undo with nothing to compensate calls no handler. Its claim and its load each take a round trip.
+  const emptyUndos = facts
+    .executionsOf(job)
+    .filter((each) => each.outcome === 'undone' && each.node?.split('.')[0] === node)
+    .filter(({ claimSeq }) => !job.calls.some((call) => call.claimSeq === claimSeq))
+    .map(({ endedMs }) => ({ fromMs: endedMs - 10 * facts.workload.settings.latencyMs, toMs: endedMs }));
+  return [...expiries, ...undoWaits, ...emptyUndos];
 }

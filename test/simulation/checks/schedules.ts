@@ -93,14 +93,19 @@ export const SCHEDULE_RULES: Rules = {
         )
           yield problem(`Two jobs of ${job.label} were live at once.`, first, second);
       }
-      for (const { decidedAt } of occurrences.filter(({ outcome }) => outcome === 'skipped')) {
+      for (const { decidedAt, scheduledFor } of occurrences.filter(({ outcome }) => outcome === 'skipped')) {
         const atMs = facts.history.msOf(decidedAt);
         const wasBusy = jobs.some(
           (each) =>
             (each.createdMs ?? 0) <= atMs + facts.toleranceMs &&
             facts.endOf(each).toMs >= atMs - (facts.isVirtual ? 0 : 2_000),
         );
-        if (overlap !== 'skip' || !wasBusy) yield problem(`${job.label} skipped a run at ${atMs}.`, ...jobs);
+        // Overdue runs wait for each other, and keep the schedule busy also between two of their jobs.
+        const wasQueued = occurrences.some(
+          (each) => each.scheduledFor < scheduledFor && (facts.job(each.jobId)?.createdMs ?? 0) > atMs,
+        );
+        if (overlap !== 'skip' || !(wasBusy || wasQueued))
+          yield problem(`${job.label} skipped a run at ${atMs}.`, ...jobs);
       }
     }
   },
