@@ -139,6 +139,7 @@ export const BREAKER_RULES: Rules = {
       if (
         job.definition.maxRetries > 0 &&
         ['error', 'outage'].includes(call.works.at(-1)?.end ?? '') &&
+        !(call.works.at(-1)?.at === 'handler' && isUndo(facts, call, job)) &&
         call.toMs < calmUntilMs(facts) &&
         ['retried', 'failed'].includes(facts.executionOf(call)?.outcome ?? '') &&
         call.works.every(({ end }) => end !== 'unrecoverable')
@@ -313,6 +314,10 @@ export function isUndo(facts: Facts, call: Call, job: Job): boolean {
   return (
     call.works.some(({ undoes }) => undoes !== undefined) ||
     executions[index]?.outcome === 'undone' ||
+    facts.history.samples.some(({ jobs }) => {
+      const seen = jobs.get(job.id);
+      return seen?.status === 'running' && seen.claimSeq === call.claimSeq && seen.isUndoing;
+    }) ||
     (job.definition.parts !== undefined && executions[index - 1]?.outcome === 'failed')
   );
 }

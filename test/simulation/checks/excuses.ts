@@ -29,12 +29,10 @@ export function isHeldBack(facts: Facts, stay: Stay): boolean {
           ('lane' in request.action && request.action.lane === job.definition.lane) ||
           ('limit' in request.action && job.definition.limits.includes(request.action.limit))),
     );
-  // A node runs one job at a time that was in two crashes.
+  // A node runs one job at a time that was in two crashes. A job's count restarts when the job finishes a step.
+  const hadCrashes = (id: string): boolean => samples.some(({ jobs }) => (jobs.get(id)?.crashes ?? 0) >= 2);
   const isSuspect =
-    seen.crashes >= 2 &&
-    samples.some(({ jobs }) =>
-      [...jobs.values()].some(({ status, crashes }) => status === 'running' && crashes >= 2),
-    );
+    seen.crashes >= 2 && facts.jobs.some((other) => hadCrashes(other.id) && wasActive(other, stay));
   return (
     isPaused ||
     isSuspect ||

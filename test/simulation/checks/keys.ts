@@ -2,6 +2,7 @@
 import { REORDER_ADVICE } from '../../../lib/client/debounce-order.js';
 import { type Request } from '../history.js';
 import { type EnqueueEvent } from '../workload/workload.js';
+import { isUndoFailure } from './endings.js';
 import { type Facts, type Job, problem, type Problem, type Rules } from './facts.js';
 import { pairsOf } from './lists.js';
 import { busySpanOf } from './permits.js';
@@ -102,7 +103,7 @@ export const KEY_RULES: Rules = {
       if (!request.action.isByFilter || request.outcome !== 'yes' || !job?.definition.debounce) continue;
       const failure = job.endings.findLast(({ atMs }) => atMs <= request.toMs);
       const mayOweUndo =
-        failure?.error?.startsWith('undo failed') || (failure?.steps.length && failure.crashes > 0);
+        failure && (isUndoFailure(failure) || (failure.steps.length > 0 && failure.crashes > 0));
       const later = facts.jobs.find((other) => supersedes(facts, other, job, request));
       if (later && !mayOweUndo) yield problem(`${job.label} was redriven after ${later.label}.`, job, later);
     }

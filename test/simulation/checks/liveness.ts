@@ -166,7 +166,9 @@ function staysBeforeStartsOf(facts: Facts): Stay[] {
       !sample ||
       seen?.claimSeq !== call.claimSeq - 1 ||
       (mayNeedPoll && job.limits.length > 0) ||
-      job.definition.debounce
+      job.definition.debounce ||
+      // An undo is claimed earlier than its call shows, if it first waits for a step that still runs.
+      slotUsesWithoutHandler(facts, job, call.node).some((span) => overlaps(span, fromMs, toMs))
     )
       return [];
     // The sample does not show a change of the due time that came after it.
