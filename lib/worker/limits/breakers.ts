@@ -112,6 +112,7 @@ export class Breakers {
     let owesVerdict = job.isTrial === true;
     let hasEnded = false;
     let hasFailed = false;
+    let hasRunStep = false;
     const holdMs = Math.max(...targets.map(({ breaker }) => breaker.holdMs));
     /** The steps of a trial that have succeeded, and that may have called the service. */
     const steps: string[] = [];
@@ -145,6 +146,7 @@ export class Breakers {
       },
       startedStep: (name) => void running.add(name),
       ranStep: (name, isRetry) => {
+        hasRunStep = true;
         running.delete(name);
         if (owesVerdict && (isRetry || !this.#localSteps.mayBeLocal(job.name, name, holdMs)))
           steps.push(name);
@@ -153,7 +155,8 @@ export class Breakers {
         hasEnded = true;
         if (!owesVerdict) return;
         const hasRecovered = settlement && showsRecovery(settlement);
-        if (!hasRecovered && settlement?.outcome === 'succeeded') this.#noteEmptyTrial(job.name);
+        if (!hasRecovered && !hasRunStep && settlement?.outcome === 'succeeded')
+          this.#noteEmptyTrial(job.name);
         if (hasRecovered) this.#localSteps.closed(job.name, steps, holdMs);
         report(hasRecovered ? 'succeeded' : 'none');
       },
@@ -222,7 +225,7 @@ export class Breakers {
     const event = { limit, ...(key && { key }), jobId: claim.id };
     if (change === 'closed') {
       this.#logger.log(
-        `${subject} has closed, because the trial job ${claim.id} succeeded. Jobs start again.`,
+        `${subject} has closed, because the trial job ${claim.id} ran without a failure. Jobs start again.`,
       );
       events.emit('breaker_closed', event);
       return;

@@ -13,11 +13,12 @@ const MAX_FAILED_STEPS = 100;
 const DOUBT_MS = 3_600_000;
 
 interface JobSteps {
-  readonly failed: Set<string>;
+  failed: readonly string[];
   failedAtMs: number;
   hasMisled: boolean;
-  /** The steps of the last trial that closed a breaker, and until when a failure disproves them. */
-  closer?: { readonly steps: readonly string[]; readonly untilMs: number } | undefined;
+  /** The steps of the last trial that closed a breaker, and when an execution must begin for its failure to disprove those steps. */
+  closer?:
+    { readonly steps: readonly string[]; readonly fromMs: number; readonly untilMs: number } | undefined;
 }
 
 export class LocalSteps {
@@ -28,11 +29,12 @@ export class LocalSteps {
   /** True if a success at the first attempt of this step says nothing about the service. */
   mayBeLocal(jobName: string, step: string, holdMs: number): boolean {
     const { hasMisled, failed, failedAtMs } = this.#of(jobName);
-    return hasMisled && !failed.has(step) && realTime.monotonicMs() < failedAtMs + holdMs + DOUBT_MS;
+    return hasMisled && !failed.includes(step) && realTime.monotonicMs() < failedAtMs + holdMs + DOUBT_MS;
   }
 
   closed(jobName: string, steps: readonly string[], holdMs: number): void {
-    this.#of(jobName).closer = { steps, untilMs: realTime.monotonicMs() + holdMs };
+    const fromMs = realTime.monotonicMs();
+    this.#of(jobName).closer = { steps, fromMs, untilMs: fromMs + holdMs };
   }
 
   /** @param beganMs - When the failed execution began. A call that hangs can fail long after the breaker has closed. */
@@ -40,14 +42,18 @@ export class LocalSteps {
     const [step] = failedSteps;
     if (step === undefined) return;
     const known = this.#of(jobName);
-    const { steps = [], untilMs = 0 } = known.closer ?? {};
-    known.closer = undefined;
     known.failedAtMs = realTime.monotonicMs();
-    if (known.failed.size >= MAX_FAILED_STEPS) known.failed.clear();
-    for (const failed of failedSteps) known.failed.add(failed);
+    known.failed = [...without(known.failed, failedSteps), ...failedSteps].slice(-MAX_FAILED_STEPS);
+    // A call from before the breaker closed says nothing about the service now.
+    if (!known.closer || beganMs < known.closer.fromMs) return;
+    const { steps, untilMs } = known.closer;
+    known.closer = undefined;
     const [example] = steps;
     const wasWrong = beganMs <= untilMs && !failedSteps.some((failed) => steps.includes(failed));
-    if (example === undefined || !wasWrong || known.hasMisled) return;
+    if (example === undefined || !wasWrong) return;
+    // A local step can have failed too, for example in a deadlock.
+    known.failed = without(known.failed, steps);
+    if (known.hasMisled) return;
     known.hasMisled = true;
     this.logger.warn(
       `The step ${showValue(example)} of job ${showValue(jobName)} has closed a circuit breaker, but the step ${showValue(step)} ` +
@@ -57,8 +63,12 @@ export class LocalSteps {
   }
 
   #of(jobName: string): JobSteps {
-    const known = this.#byJobName.get(jobName) ?? { failed: new Set(), failedAtMs: 0, hasMisled: false };
+    const known = this.#byJobName.get(jobName) ?? { failed: [], failedAtMs: 0, hasMisled: false };
     this.#byJobName.set(jobName, known);
     return known;
   }
+}
+
+function without(steps: readonly string[], removed: readonly string[]): string[] {
+  return steps.filter((step) => !removed.includes(step));
 }

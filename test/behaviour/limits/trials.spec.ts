@@ -161,12 +161,13 @@ describe.each([new ListKit(), new StoreKit()])('the trials of a breaker with $na
     expect(await state()).toBe('closed');
   });
 
-  it.each<[string, (ctx: JobContext) => string]>([
-    ['fixed names', () => ''],
-    ['names that differ between jobs', ({ jobId }) => jobId],
+  it.each<[string, (ctx: JobContext) => string, boolean]>([
+    ['fixed names', () => '', false],
+    ['names that differ between jobs', ({ jobId }) => jobId, false],
+    ['an earlier failure of the local step', () => '', true],
   ])(
     'close the breaker only once by a local step, so that an outage undoes no workflow, with %s',
-    async (_, suffixOf) => {
+    async (_, suffixOf, hasFailedBefore) => {
       const { scheduler, tester, enqueue, drain, open, state } = await boot();
       const order =
         (reserve: () => unknown, charge: () => unknown): Act =>
@@ -181,7 +182,8 @@ describe.each([new ListKit(), new StoreKit()])('the trials of a breaker with $na
           for (const wait of ['10m', '1m'] as const) await tester.advance(wait).then(() => drain(act));
         }
       };
-      await open();
+      if (hasFailedBefore) await enqueue(Call, 'first').then(() => drain(order(down, nothing)));
+      else await open();
       await rounds(12, order(nothing, down));
       expect(await scheduler.count({ name: 'call', status: 'failed' })).toBe(0);
       const warned = jest

@@ -284,27 +284,31 @@ function trialsOf(facts: Facts) {
 }
 
 /**
- * True if a trial of the job's definition has run a step, after which another step has failed, and if this step has not
- * failed yet in this job or process.
+ * True if a step of the job's definition has closed a breaker in this process, after which another step has failed and the
+ * process has warned. A step that has failed in this job is never doubted. Nor is one that has failed in this process since it
+ * last succeeded in a trial.
  */
 function mayBeDoubted(facts: Facts, job: Job, trial: Call, step: string): boolean {
+  const hasWarned = facts.history.logs.some(
+    ({ atMs, line }) => atMs <= trial.toMs && line.includes(`"${job.name}" has closed a circuit breaker`),
+  );
   const failures = breakersOf(facts)
     .flatMap(({ calls }) => calls.filter(([, { definition }]) => definition === job.definition))
     .flatMap(([call]) => call.works.map((work) => ({ ...work, call })))
     .filter(({ end, toMs }) => end !== 'done' && toMs <= trial.fromMs);
+  const misleading = trialsOf(facts)
+    .filter((each) => each.job.definition === job.definition && each.call.process === trial.process)
+    .flatMap(({ call }) => call.works.filter(({ end }) => end === 'done'))
+    .filter(({ at, toMs }) => failures.some((failure) => failure.at !== at && failure.toMs >= toMs));
+  const hasMisledSince = (sinceMs: number): boolean =>
+    misleading.some(({ at, toMs }) => at === step && toMs >= sinceMs);
   const hasFailed = failures.some(
     ({ at, end, call }) =>
-      at === step && end === 'error' && (call.jobId === job.id || call.process === trial.process),
+      at === step &&
+      end === 'error' &&
+      (call.jobId === job.id || (call.process === trial.process && !hasMisledSince(call.fromMs))),
   );
-  const hasMisled = (call: Call): boolean =>
-    call.works.some(
-      ({ at, end }) =>
-        end === 'done' && failures.some((failure) => failure.at !== at && failure.toMs >= call.toMs),
-    );
-  return (
-    !hasFailed &&
-    trialsOf(facts).some((each) => each.job.definition === job.definition && hasMisled(each.call))
-  );
+  return hasWarned && misleading.length > 0 && !hasFailed;
 }
 
 /** An undo replays the handler only to find the compensations, and ignores what the handler throws afterwards. */
