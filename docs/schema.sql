@@ -122,6 +122,13 @@ returns trigger language plpgsql set search_path to "ratchet", pg_temp set enabl
 declare
   is_new boolean;
 begin
+  -- A job that gets its key only now may have been committed long ago. With a row, only the time of its call counts.
+  if tg_op = 'UPDATE' then
+    insert into debounce_failure (job_id, line, created_at)
+    select new.id, new.line, new.created_at where exists (select from debounce_failure f where f.line = new.line and not f.is_superseded)
+        on conflict do nothing;
+    return null;
+  end if;
   if exists (select from dead_letter d where d.id = old.id) then
     insert into debounce_failure (job_id, line, created_at) values (old.id, old.line, old.created_at) on conflict do nothing;
     -- If the key has no live job now, each job without a row is committed later, even if its call came first.
@@ -158,6 +165,10 @@ $ratchet$;
 
 create trigger debounced_ended after delete on "ratchet".job
   for each row when (old.line_order = 1 and (split_part(old.turns[1], E'\t'::text, 1) collate "C") ~~ '%#debounce'::text)
+  execute function "ratchet".note_debounced_end();
+
+create trigger debounced_keyed after update of line on "ratchet".job
+  for each row when (old.status = 1 and new.line is distinct from old.line and new.line_order = 1 and (split_part(new.turns[1], E'\t'::text, 1) collate "C") ~~ '%#debounce'::text)
   execute function "ratchet".note_debounced_end();
 
 -- Records in line_change that a job's key queue may have another first job. A trigger does this, because many
@@ -353,8 +364,9 @@ create trigger reserved_job_failed after insert on "ratchet".dead_letter
   for each row when (E'#feature\tcontext'::text = any (new.turns))
   execute function "ratchet".reserve_failure_job();
 
--- The debounced jobs that have failed, or were paused while a later job of their key ran. A row stays until its job has
--- succeeded, was canceled or was deleted. The function note_debounced_end keeps this table.
+-- The debounced jobs that have failed, were paused while a later job of their key ran, or got their key only after a
+-- job of that key had failed. A row stays until its job has succeeded, was canceled or was deleted. The function
+-- note_debounced_end keeps this table.
 create table "ratchet".debounce_failure (
   job_id uuid not null,
   line uuid not null,

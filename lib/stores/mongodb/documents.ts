@@ -37,7 +37,7 @@ export interface JobDocument extends JobState, JobInput, DerivedFields, StepFiel
   readonly closedSince?: Date | undefined;
   /**
    * A later job of the same `debounce` key supersedes this job if it succeeds from this time on. That is the end of the
-   * first execution, or the creation of a job that was paused or rescheduled before.
+   * first execution, or the creation of a job that was paused, rescheduled or redriven before, or that got its key at a claim.
    */
   readonly supersedableFrom?: Date | undefined;
   /** Set if a later job of the same `debounce` key has succeeded, and was then deleted. */

@@ -212,6 +212,24 @@ describe('a redrive of failed debounced jobs', () => {
     },
   );
 
+  it.each(['keep', 'drop'] as const)(
+    'runs the last payload although an earlier job got its key late and has succeeded since, with history: %s',
+    async (history) => {
+      const { scheduler, Index, indexed, broken, untilEnded } = await boot({ history });
+      const producer = await apps.boot({}, { worker: false });
+      const old = await producer.scheduler.enqueueNamed('index', { key: 'a', no: 1 }, { delay: '1h' });
+      broken.add('a2');
+      await producer.scheduler.enqueue(Index, { key: 'a', no: 2 });
+      await until(async () => (await scheduler.count(FAILED)) === 1);
+      broken.clear();
+      await scheduler.reschedule(old.id, { delay: 0 });
+      await untilEnded();
+      expect(await scheduler.redrive(FAILED)).toEqual({ matched: 1, changed: 1, aborted: false });
+      await untilEnded();
+      expect(indexed).toEqual(['a1', 'a2']);
+    },
+  );
+
   it('treats jobs that were enqueued without their definition like the others', async () => {
     const { scheduler, run, runFailing, broken, untilEnded } = await boot();
     await runFailing('a', 1);

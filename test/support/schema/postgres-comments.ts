@@ -66,7 +66,7 @@ export const SECTIONS: Sections = {
     },
     debounce_failure: {
       about:
-        'The debounced jobs that have failed, or were paused while a later job of their key ran. A row stays until its job has succeeded, was canceled or was deleted. The function note_debounced_end keeps this table.',
+        'The debounced jobs that have failed, were paused while a later job of their key ran, or got their key only after a job of that key had failed. A row stays until its job has succeeded, was canceled or was deleted. The function note_debounced_end keeps this table.',
       parts: {
         is_superseded:
           'True once a later job of the key has succeeded. A redrive by filter then leaves the job out.',

@@ -170,9 +170,12 @@ export function updateOf(
   after['errorGroup'] = state.status === 'failed' ? errorGroupOf(job.name, state.error) : undefined;
   if (job.limits ?? state.limits)
     Object.assign(after, limitFields(job, state, newRevision()), debounceFields(job, state));
-  if (job.debounceKey !== undefined)
-    after['supersedableFrom'] =
-      job.supersedableFrom ?? (state.status === 'paused' ? job.createdAt : execution?.endedAt);
+  const debounceKey = after['debounceKey'] ?? job.debounceKey;
+  if (debounceKey !== undefined) {
+    // Such a job can run after a later call's job, although it was committed first.
+    const isMoved = state.status === 'paused' || debounceKey !== job.debounceKey || job.endedAt !== undefined;
+    after['supersedableFrom'] = job.supersedableFrom ?? (isMoved ? job.createdAt : execution?.endedAt);
+  }
 
   // An admission clears `changedQueue` without a new revision, so the job may have lost the flag since it was read.
   const changed = Object.entries(after).filter(

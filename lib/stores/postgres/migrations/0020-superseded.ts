@@ -30,6 +30,13 @@ returns trigger language plpgsql set search_path to $schema$, pg_temp set enable
 declare
   is_new boolean;
 begin
+  -- A job that gets its key only now may have been committed long ago. With a row, only the time of its call counts.
+  if tg_op = 'UPDATE' then
+    insert into debounce_failure (job_id, line, created_at)
+    select new.id, new.line, new.created_at where exists (select from debounce_failure f where f.line = new.line and not f.is_superseded)
+        on conflict do nothing;
+    return null;
+  end if;
   if exists (select from dead_letter d where d.id = old.id) then
     insert into debounce_failure (job_id, line, created_at) values (old.id, old.line, old.created_at) on conflict do nothing;
     -- If the key has no live job now, each job without a row is committed later, even if its call came first.
@@ -66,6 +73,8 @@ $ratchet$;
 
 create or replace trigger debounced_ended after delete on $schema$.job
   for each row when (${isDebounced('old')}) execute function $schema$.note_debounced_end();
+create or replace trigger debounced_keyed after update of line on $schema$.job
+  for each row when (old.status = 1 and new.line is distinct from old.line and ${isDebounced('new')}) execute function $schema$.note_debounced_end();
 create or replace trigger debounced_deleted after delete on $schema$.dead_letter
   for each row when (${isDebounced('old')}) execute function $schema$.note_debounced_end();
 ${noteFailures(`now() - interval '1 minute'`)}
