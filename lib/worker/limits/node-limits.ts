@@ -54,6 +54,8 @@ import { ReservedJobs } from './reserved-jobs.js';
  * the other nodes are woken to use it.
  */
 const OFFER_AFTER_MS = 3;
+/** A job's creation and its due time can differ by the time that the insert took. */
+const MIN_NOTICED_DELAY_MS = 1_000;
 /**
  * At this interval, the node declares its limits to the store. It also checks for jobs that were enqueued with limits,
  * although their handler on this node has none.
@@ -99,6 +101,7 @@ export class NodeLimits {
   readonly #offer: Alarm;
   readonly #warnedNames = new Throttle();
   readonly #warnedOfWrongKey = new Throttle();
+  readonly #warnedOfDelay = new Throttle();
   /** Undefined if this node sets the module option `context`. */
   readonly #missingContext: MissingContext | undefined;
   readonly #reservationNews: Throttle;
@@ -280,6 +283,7 @@ export class NodeLimits {
     this.#checkStatedKey(job, permits);
     if (permits?.delayMs !== undefined && statedKeyOf(job.id, job.turns) === undefined)
       this.#warnOfUnmergedJob(job);
+    else if (definition.debounce) this.#checkDelay(job, definition.debounce.periodMs);
     return reserveFor(reservedFor(job.turns), permits);
   }
 
@@ -336,6 +340,18 @@ export class NodeLimits {
     const warning = wrongKeyWarning(job, computed);
     if (warning && this.#warnedOfWrongKey.allows(job.name))
       this.parts.logger.warn(`${warning} This warning is logged only once for each job name.`);
+  }
+
+  /** Only a call without the definition can combine a delay with `debounce`, so the enqueue could not reject that delay. */
+  #checkDelay({ id, name, turns, createdAt, scheduledAt, firstDueAt }: ClaimedJob, periodMs: number): void {
+    const delayMs = (firstDueAt ?? scheduledAt).getTime() - createdAt.getTime() - periodMs;
+    if (delayMs < MIN_NOTICED_DELAY_MS || statedKeyOf(id, turns) === undefined) return;
+    if (!this.#warnedOfDelay.allows(name)) return;
+    this.parts.logger.warn(
+      `Job ${id} (${showValue(name)}) was due later than the period of its option debounce. Later calls overtake such a ` +
+        'job despite its orderKey, so an older payload can run last. Do not pass delay or runAt for a debounced job. ' +
+        'This warning is logged only once for each job name.',
+    );
   }
 
   /** Warns that a call was not debounced. The jobs of a schedule are not calls, and are not meant to be merged. */
