@@ -346,7 +346,8 @@ async function tagsOf(
     const all = derive(await decodePayload({ ...definition, schema: undefined }, job.payload, version));
     const usable = all.filter((tag) => !NO_VALUE.test(tag));
     if (usable.length === 0) throw error;
-    if (usable.length < all.length) warn(error);
+    // The schema may also normalize a value, such as an address, so even a complete tag can differ from the right one.
+    warn(`The job has only the tags of its unvalidated payload. ${redactedMessage(error)}`);
     return usable;
   });
 }

@@ -215,7 +215,7 @@ describe('a job that was enqueued without its definition', () => {
       await until(async () => (await outsider.count({ status: ['failed', 'succeeded'] })) === 2);
       expect(await outsider.count({ tag: 'user:7' })).toBe(2);
       await erase(outsider);
-      expect(apps.lines(/filter by tag/)).toEqual([]);
+      expect(apps.lines(/filter by tag/)).toEqual([expect.stringContaining('unvalidated payload')]);
     });
 
     it.each([undefined, null, {}])(
