@@ -3,7 +3,7 @@ import { REORDER_ADVICE } from '../../../lib/client/debounce-order.js';
 import { type Request } from '../history.js';
 import { type EnqueueEvent } from '../workload/workload.js';
 import { isUndoFailure } from './endings.js';
-import { type Facts, type Job, problem, type Problem, type Rules } from './facts.js';
+import { AFTERMATH_MS, type Facts, type Job, problem, type Problem, type Rules } from './facts.js';
 import { pairsOf } from './lists.js';
 import { busySpanOf } from './permits.js';
 
@@ -189,7 +189,10 @@ function wasMovedWithWarning(facts: Facts, ...jobs: Job[]): boolean {
   return jobs.some((job) =>
     facts
       .requestsOn(job, 'pause', 'reschedule')
-      .some((request) => !facts.isCalm(request.fromMs, request.toMs) || wasWarned(job, request)),
+      .some(
+        (request) =>
+          facts.faults(request.fromMs - AFTERMATH_MS, request.toMs).length > 0 || wasWarned(job, request),
+      ),
   );
 }
 
