@@ -23,7 +23,7 @@ import { redactedMessage } from '../../support/logging/redact-error.js';
 import { inOwnContext, realTime } from '../../support/timing/clock.js';
 import { LocalSteps } from './local-steps.js';
 
-/** A node warns when this many trials of one job name have succeeded in a row without closing their breaker. */
+/** A node warns when this many trials of one job name have succeeded or snoozed in a row without closing their breaker. */
 const MAX_EMPTY_TRIALS = 5;
 
 export interface BreakersParts {
@@ -58,7 +58,7 @@ export class Breakers {
   #sending: Promise<void> | undefined;
   /** The names of the jobs that have failed in a replay without calling `ctx.step`, and so work outside steps. */
   readonly #stepless = new Set<string>();
-  /** Counts, by job name, the trials in a row that have succeeded and proved nothing. */
+  /** Counts, by job name, the trials in a row that have succeeded or snoozed, and proved nothing. */
   readonly #emptyTrials = new Map<string, number>();
 
   constructor(private readonly parts: BreakersParts) {}
@@ -118,7 +118,7 @@ export class Breakers {
     const steps: string[] = [];
     /** A timeout names no step, so it counts as a failure of the steps that are running. */
     const running = new Set<string>();
-    const beganMs = realTime.monotonicMs();
+    const execution = { jobName: job.name, breakers: targets, beganMs: realTime.monotonicMs() };
     // A job that waits before its first step may not have called the service. A replay may only repeat recorded results,
     // unless the handler has failed and has no steps. A handler with steps closes the breaker when one of them runs.
     const worksOutsideSteps = (): boolean =>
@@ -139,7 +139,7 @@ export class Breakers {
         hasFailed = true;
         const counts = countsAsFailure(error);
         if (counts && replay?.hasCalledStep() === false) this.#stepless.add(job.name);
-        if (counts) this.#localSteps.failed(job.name, step === undefined ? [...running] : [step], beganMs);
+        if (counts) this.#localSteps.failed(execution, step === undefined ? [...running] : [step]);
         if (step !== undefined) running.delete(step);
         if (counts && !hasEnded) report('failed');
         return counts;
@@ -155,9 +155,11 @@ export class Breakers {
         hasEnded = true;
         if (!owesVerdict) return;
         const hasRecovered = settlement && showsRecovery(settlement);
-        if (!hasRecovered && !hasRunStep && settlement?.outcome === 'succeeded')
-          this.#noteEmptyTrial(job.name);
-        if (hasRecovered) this.#localSteps.closed(job.name, steps, holdMs);
+        const hasSucceeded = settlement?.outcome === 'succeeded';
+        const hasSnoozed = settlement?.outcome === 'snoozed' && !settlement.outage;
+        if (!hasRecovered && !hasRunStep && (hasSucceeded || hasSnoozed)) this.#noteEmptyTrial(job.name);
+        // A job that has run from start to end closes the breaker whatever its steps are.
+        if (hasRecovered) this.#localSteps.closed(execution, hasSucceeded && !replay ? [] : steps, holdMs);
         report(hasRecovered ? 'succeeded' : 'none');
       },
       isOpen: async () =>
@@ -184,9 +186,10 @@ export class Breakers {
     this.#emptyTrials.set(name, count);
     if (count !== MAX_EMPTY_TRIALS) return;
     this.#logger.warn(
-      `${count} trials of job ${showValue(name)} have succeeded without running a step, so their circuit breaker stays ` +
+      `${count} trials of job ${showValue(name)} have succeeded or snoozed without running a step, so their circuit breaker stays ` +
         'half-open and starts one job at a time. If the handler calls the service outside a step, move that call ' +
-        'into ctx.step. To close the breaker yourself, resume the limit.',
+        'into ctx.step. To poll the service, use a loop of steps and ctx.sleep instead of ctx.snooze. ' +
+        'To close the breaker yourself, resume the limit.',
     );
   }
 

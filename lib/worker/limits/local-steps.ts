@@ -12,11 +12,21 @@ const MAX_FAILED_STEPS = 100;
 /** Any step counts again after this long without a failure, because the steps that have failed may never run again. */
 const DOUBT_MS = 3_600_000;
 
+/** Describes the execution that has closed a breaker, or that has failed. */
+export interface WatchedExecution {
+  readonly jobName: string;
+  readonly breakers: readonly { readonly limit: string; readonly key: string }[];
+  /** A call that hangs can fail long after the breaker has closed, so the start of its execution counts. */
+  readonly beganMs: number;
+}
+
 interface JobSteps {
   failed: readonly string[];
   failedAtMs: number;
   hasMisled: boolean;
-  /** The steps of the last trial that closed a breaker, and when an execution must begin for its failure to disprove those steps. */
+  /** The breakers that a trial of this job name has closed last. */
+  breakers: WatchedExecution['breakers'];
+  /** The steps of that trial, and when an execution must begin for its failure to disprove those steps. */
   closer?:
     { readonly steps: readonly string[]; readonly fromMs: number; readonly untilMs: number } | undefined;
 }
@@ -32,38 +42,56 @@ export class LocalSteps {
     return hasMisled && !failed.includes(step) && realTime.monotonicMs() < failedAtMs + holdMs + DOUBT_MS;
   }
 
-  closed(jobName: string, steps: readonly string[], holdMs: number): void {
+  closed({ jobName, breakers }: WatchedExecution, steps: readonly string[], holdMs: number): void {
+    const known = this.#of(jobName);
     const fromMs = realTime.monotonicMs();
-    this.#of(jobName).closer = { steps, fromMs, untilMs: fromMs + holdMs };
+    known.breakers = breakers;
+    known.closer = { steps, fromMs, untilMs: fromMs + holdMs };
   }
 
-  /** @param beganMs - When the failed execution began. A call that hangs can fail long after the breaker has closed. */
-  failed(jobName: string, failedSteps: readonly string[], beganMs: number): void {
-    const [step] = failedSteps;
-    if (step === undefined) return;
+  /** @param failedSteps - Empty if the job has failed outside its steps. */
+  failed(execution: WatchedExecution, failedSteps: readonly string[]): void {
+    const own = this.#of(execution.jobName);
+    own.failed = [...without(own.failed, failedSteps), ...failedSteps].slice(-MAX_FAILED_STEPS);
+    for (const [jobName, known] of this.#byJobName) {
+      const isOwnStep = known === own && failedSteps.length > 0;
+      if (!isOwnStep && !sharesBreaker(known, execution)) continue;
+      known.failedAtMs = realTime.monotonicMs();
+      // A call from before the breaker closed says nothing about the service now.
+      if (!known.closer || execution.beganMs < known.closer.fromMs) continue;
+      const { steps, untilMs } = known.closer;
+      // Only a failed step of the same job name can disprove a step that has failed itself.
+      if (!isOwnStep && steps.some((step) => known.failed.includes(step))) continue;
+      known.closer = undefined;
+      if (isOwnStep && steps.some((step) => failedSteps.includes(step))) continue;
+      if (steps.length === 0 || execution.beganMs > untilMs) continue;
+      const failure = isOwnStep
+        ? `the step ${showValue(failedSteps[0])}`
+        : `a job ${showValue(execution.jobName)}`;
+      this.#doubt(jobName, steps, failure);
+    }
+  }
+
+  #doubt(jobName: string, steps: readonly string[], failure: string): void {
     const known = this.#of(jobName);
-    known.failedAtMs = realTime.monotonicMs();
-    known.failed = [...without(known.failed, failedSteps), ...failedSteps].slice(-MAX_FAILED_STEPS);
-    // A call from before the breaker closed says nothing about the service now.
-    if (!known.closer || beganMs < known.closer.fromMs) return;
-    const { steps, untilMs } = known.closer;
-    known.closer = undefined;
-    const [example] = steps;
-    const wasWrong = beganMs <= untilMs && !failedSteps.some((failed) => steps.includes(failed));
-    if (example === undefined || !wasWrong) return;
     // A local step can have failed too, for example in a deadlock.
     known.failed = without(known.failed, steps);
     if (known.hasMisled) return;
     known.hasMisled = true;
     this.logger.warn(
-      `The step ${showValue(example)} of job ${showValue(jobName)} has closed a circuit breaker, but the step ${showValue(step)} ` +
-        'failed right afterwards. On this node, a step of that job no longer closes a breaker, unless that step has failed before. ' +
+      `The step ${showValue(steps[0])} of job ${showValue(jobName)} has closed a circuit breaker, but ${failure} failed right ` +
+        `afterwards. On this node, a step of ${showValue(jobName)} no longer closes a breaker, unless that step has failed before. ` +
         'To avoid this, give the breaker to a child job that only calls the service.',
     );
   }
 
   #of(jobName: string): JobSteps {
-    const known = this.#byJobName.get(jobName) ?? { failed: [], failedAtMs: 0, hasMisled: false };
+    const known = this.#byJobName.get(jobName) ?? {
+      failed: [],
+      failedAtMs: 0,
+      hasMisled: false,
+      breakers: [],
+    };
     this.#byJobName.set(jobName, known);
     return known;
   }
@@ -71,4 +99,10 @@ export class LocalSteps {
 
 function without(steps: readonly string[], removed: readonly string[]): string[] {
   return steps.filter((step) => !removed.includes(step));
+}
+
+function sharesBreaker(known: JobSteps, { breakers }: WatchedExecution): boolean {
+  return known.breakers.some((one) =>
+    breakers.some(({ limit, key }) => limit === one.limit && key === one.key),
+  );
 }

@@ -195,6 +195,43 @@ describe.each([new ListKit(), new StoreKit()])('the trials of a breaker with $na
     },
   );
 
+  it.each(KINDS)(
+    'close the breaker only once by a local step, if %s of another name calls the service',
+    async (_, calling) => {
+      const { stage, scheduler, tester, enqueue, open, state } = await boot();
+      const rounds = async (count: number, call: () => unknown): Promise<void> => {
+        stage.act = (ctx, { key }) =>
+          key === 'caller'
+            ? calling(call)(ctx)
+            : ctx.step('load', nothing).then(() => ctx.sleep('nap', '1d'));
+        for (let round = 0; round < count; round += 1) {
+          await enqueue(Once, 'workflow');
+          await tester.advance('10m');
+          await tester.drain();
+        }
+      };
+      await open();
+      await enqueue(Call, 'caller');
+      await rounds(8, down);
+      await rounds(2, nothing);
+      expect([await scheduler.count({ name: 'call', status: 'succeeded' }), await state()]).toEqual([
+        1,
+        'closed',
+      ]);
+    },
+  );
+
+  it('warn once if they keep snoozing without a step, because that never closes the breaker', async () => {
+    const { enqueue, open, trials } = await boot();
+    await open();
+    await enqueue(Call, 'a', 7);
+    await trials(1, (ctx) => ctx.snooze('1d'));
+    const warnings = jest.mocked(Logger.prototype).warn.mock.calls.map(([line]) => String(line));
+    expect(warnings.filter((line) => line.includes('half-open'))).toEqual([
+      expect.stringContaining('ctx.snooze'),
+    ]);
+  });
+
   it.each<[string, () => never, string]>([
     ['fails', down, 'open'],
     [

@@ -284,9 +284,9 @@ function trialsOf(facts: Facts) {
 }
 
 /**
- * True if a step of the job's definition has closed a breaker in this process, after which another step has failed and the
- * process has warned. A step that has failed in this job is never doubted. Nor is one that has failed in this process since it
- * last succeeded in a trial.
+ * True if a step of the job's definition has succeeded in an earlier trial of this process, and a node has warned of a wrong close.
+ * A step that has failed in this job is never doubted. A step that has failed in this process is doubted only if it has since
+ * succeeded in a trial, after which another step has failed.
  */
 function mayBeDoubted(facts: Facts, job: Job, trial: Call, step: string): boolean {
   const hasWarned = facts.history.logs.some(
@@ -296,19 +296,25 @@ function mayBeDoubted(facts: Facts, job: Job, trial: Call, step: string): boolea
     .flatMap(({ calls }) => calls.filter(([, { definition }]) => definition === job.definition))
     .flatMap(([call]) => call.works.map((work) => ({ ...work, call })))
     .filter(({ end, toMs }) => end !== 'done' && toMs <= trial.fromMs);
-  const misleading = trialsOf(facts)
+  const earlierSteps = trialsOf(facts)
     .filter((each) => each.job.definition === job.definition && each.call.process === trial.process)
-    .flatMap(({ call }) => call.works.filter(({ end }) => end === 'done'))
-    .filter(({ at, toMs }) => failures.some((failure) => failure.at !== at && failure.toMs >= toMs));
+    .flatMap(({ call }) =>
+      call.works.filter(({ end, toMs }) => end === 'done' && call !== trial && toMs <= trial.toMs),
+    );
   const hasMisledSince = (sinceMs: number): boolean =>
-    misleading.some(({ at, toMs }) => at === step && toMs >= sinceMs);
+    earlierSteps.some(
+      ({ at, toMs }) =>
+        at === step &&
+        toMs >= sinceMs &&
+        failures.some((failure) => failure.at !== at && failure.toMs >= toMs),
+    );
   const hasFailed = failures.some(
     ({ at, end, call }) =>
       at === step &&
       end === 'error' &&
       (call.jobId === job.id || (call.process === trial.process && !hasMisledSince(call.fromMs))),
   );
-  return hasWarned && misleading.length > 0 && !hasFailed;
+  return hasWarned && earlierSteps.length > 0 && !hasFailed;
 }
 
 /** An undo replays the handler only to find the compensations, and ignores what the handler throws afterwards. */

@@ -8,13 +8,17 @@ const HOUR_MS = 3_600_000;
 describe('a step that has closed a circuit breaker', () => {
   useVirtualTime();
 
-  function closeWithReserve() {
+  function closeWithReserve(failedBefore: string[] = []) {
     const warn = jest.fn();
     const steps = new LocalSteps({ warn });
-    steps.closed('order', ['reserve'], HOLD_MS);
+    const order = { jobName: 'order', breakers: [{ limit: 'api', key: 'a' }], beganMs: monotonicMs() };
+    steps.failed(order, failedBefore);
+    steps.closed(order, ['reserve'], HOLD_MS);
     return {
       warn,
-      fail: (step: string, beganMs = monotonicMs()) => steps.failed('order', [step], beganMs),
+      failOtherJob: (key: string) =>
+        steps.failed({ jobName: 'mail', breakers: [{ limit: 'api', key }], beganMs: monotonicMs() }, []),
+      fail: (step: string, beganMs = monotonicMs()) => steps.failed({ ...order, beganMs }, [step]),
       isDoubted: (step: string) => steps.mayBeLocal('order', step, HOLD_MS),
     };
   }
@@ -25,6 +29,20 @@ describe('a step that has closed a circuit breaker', () => {
     expect([isDoubted('reserve'), warn.mock.calls.length]).toEqual([false, 0]);
     fail('charge');
     expect([isDoubted('reserve'), warn.mock.calls.length]).toEqual([true, 1]);
+  });
+
+  it('is disproved by a job of another name only under the same breaker', () => {
+    const { failOtherJob, isDoubted } = closeWithReserve();
+    failOtherJob('b');
+    expect(isDoubted('reserve')).toBe(false);
+    failOtherJob('a');
+    expect(isDoubted('reserve')).toBe(true);
+  });
+
+  it('is not disproved by a job of another name if the step has failed before', () => {
+    const { warn, failOtherJob, isDoubted } = closeWithReserve(['reserve']);
+    failOtherJob('a');
+    expect([isDoubted('reserve'), warn.mock.calls.length]).toEqual([false, 0]);
   });
 
   it(
