@@ -91,6 +91,7 @@ export const BREAKER_RULES: Rules = {
       if (
         facts.executionOf(call)?.outcome === 'succeeded' &&
         call.works.length > 0 &&
+        !isUnprovenReplay(facts, job, call) &&
         countFailures(call) === 0 &&
         open.toMs > call.toMs + REACTION_MS &&
         !call.works.every(({ at }) => mayBeDoubted(facts, job, call, at))
@@ -315,6 +316,17 @@ function mayBeDoubted(facts: Facts, job: Job, trial: Call, step: string): boolea
       (call.jobId === job.id || (call.process === trial.process && !hasMisledSince(call.fromMs))),
   );
   return hasWarned && earlierSteps.length > 0 && !hasFailed;
+}
+
+/** True for a replay that has called the service only outside steps, unless the job has no steps and has used a retry. */
+function isUnprovenReplay(facts: Facts, job: Job, call: Call): boolean {
+  const earlier = job.calls.slice(0, job.calls.indexOf(call));
+  const hasUsedRetry = earlier.some((each) => facts.executionOf(each)?.outcome === 'retried');
+  return (
+    call.works.every(({ at }) => at === 'handler') &&
+    earlier.some(({ end, works }) => end === 'suspended' || works.some(({ at }) => at !== 'handler')) &&
+    !(stepsOf(job.definition).length === 0 && hasUsedRetry)
+  );
 }
 
 /** An undo replays the handler only to find the compensations, and ignores what the handler throws afterwards. */
