@@ -115,14 +115,14 @@ create index job_suspect on "ratchet".job (lane, scheduled_at, id) where status 
 create index job_turns on "ratchet".job (bucket) where status = 1 and line is not null;
 create index job_waiting on "ratchet".job (lane, priority, scheduled_at, id) where status = 3;
 
--- Keeps the table debounce_failure. The triggers fire at the end of the statement, when the job has arrived in its next
--- table.
+-- Keeps the table debounce_failure. The triggers for a delete fire at the end of the statement, when the job has
+-- arrived in its next table.
 create or replace function "ratchet".note_debounced_end()
 returns trigger language plpgsql set search_path to "ratchet", pg_temp set enable_seqscan to 'off' as $ratchet$
 declare
   is_new boolean;
 begin
-  -- A job that gets its key only now may have been committed long ago. With a row, only the time of its call counts.
+  -- A job that gets its key only now may have been committed long ago. Its row in debounce_failure keeps was_last from applying.
   if tg_op = 'UPDATE' then
     insert into debounce_failure (job_id, line, created_at)
     select new.id, new.line, new.created_at where exists (select from debounce_failure f where f.line = new.line and not f.is_superseded)

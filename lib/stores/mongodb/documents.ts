@@ -37,9 +37,14 @@ export interface JobDocument extends JobState, JobInput, DerivedFields, StepFiel
   readonly closedSince?: Date | undefined;
   /**
    * A later job of the same `debounce` key supersedes this job if it succeeds from this time on. That is the end of the
-   * first execution, or the creation of a job that was paused, rescheduled or redriven before, or that got its key at a claim.
+   * first execution, or the creation of a job that was paused or rescheduled before.
    */
   readonly supersedableFrom?: Date | undefined;
+  /**
+   * Set if later calls can overtake this debounced job, so that a late run does not prove a late commit. That holds for a job
+   * that has a delay, got its key at a claim, or was redriven without `supersedableFrom`.
+   */
+  readonly mayRunLate?: true | undefined;
   /** Set if a later job of the same `debounce` key has succeeded, and was then deleted. */
   readonly isSuperseded?: true | undefined;
   /** The error group of a failed job. */

@@ -212,6 +212,33 @@ describe('a redrive of failed debounced jobs', () => {
     },
   );
 
+  itWithTransactions.each(['keep', 'drop'] as const)(
+    'leaves out a job that got its key late if an earlier call was committed after its failure, with history: %s',
+    async (history) => {
+      const data = await apps.testStore.appData();
+      const { scheduler, Index, broken, untilEnded } = await boot({ history });
+      const producer = await apps.boot({}, { worker: false });
+      const transaction = await data.begin();
+      await scheduler.enqueue(Index, { key: 'a', no: 2 }, { transaction: transaction.handle });
+      broken.add('a1');
+      await producer.scheduler.enqueueNamed('index', { key: 'a', no: 1 });
+      await untilEnded();
+      await transaction.commit();
+      await untilEnded();
+      expect(await scheduler.redrive(FAILED)).toMatchObject({ changed: 0, superseded: 1 });
+    },
+  );
+
+  it('runs the last payload although an earlier job with an orderKey and a delay has succeeded since', async () => {
+    const { scheduler, indexed, runFailing, untilEnded } = await boot();
+    const producer = await apps.boot({}, { worker: false });
+    await producer.scheduler.enqueueNamed('index', { key: 'a', no: 1 }, { orderKey: 'a', delay: 1_500 });
+    await runFailing('a', 2);
+    await scheduler.redrive(FAILED);
+    await untilEnded();
+    expect(indexed).toEqual(['a1', 'a2']);
+  });
+
   it.each(['keep', 'drop'] as const)(
     'runs the last payload although an earlier job got its key late and has succeeded since, with history: %s',
     async (history) => {

@@ -388,7 +388,7 @@ export const FUNCTIONS: Readonly<Record<string, string>> = {
   note_departure:
     'Records a node in the table departure when the node leaves, is declared dead, or loses its id to a new process.',
   note_debounced_end:
-    'Keeps the table debounce_failure. The triggers fire at the end of the statement, when the job has arrived in its next table.',
+    'Keeps the table debounce_failure. The triggers for a delete fire at the end of the statement, when the job has arrived in its next table.',
   note_key_numbers:
     "Sets has_key_numbers at the commit, so that an open transaction of the app does not lock the limit's row. It runs as its owner, because the app may have switched its role by then.",
   note_line_change:

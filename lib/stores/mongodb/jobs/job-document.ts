@@ -78,7 +78,11 @@ export function fenceOf({ id, claimSeq }: ClaimRef): { _id: string; claimSeq: nu
   return { _id: id, claimSeq: Number(claimSeq), status: 'running' };
 }
 
-export function newJobDocument(job: NewJob, now: Date, createdAt = now): JobDocument {
+export function newJobDocument(
+  job: NewJob & Pick<JobDocument, 'mayRunLate'>,
+  now: Date,
+  createdAt = now,
+): JobDocument {
   const { id, name, version, priority, payload, metadata, businessKey, batch } = job;
   const state = newJobState(job, now);
   const bytes = payload.length + (metadata?.length ?? 0);
@@ -96,6 +100,7 @@ export function newJobDocument(job: NewJob, now: Date, createdAt = now): JobDocu
     ...derivedFields({ businessKey, scheduleId }, state),
     ...(job.limits && limitFields({ ...state, name, version, priority, createdAt }, state, newRevision())),
     ...(job.limits && debounceFields({ _id: id, name, createdAt, scheduleId }, state)),
+    ...(job.mayRunLate && { mayRunLate: true }),
     ...plainAttributesOf(job),
     backoff: job.backoff,
     timeoutMs: job.timeoutMs,
@@ -170,12 +175,12 @@ export function updateOf(
   after['errorGroup'] = state.status === 'failed' ? errorGroupOf(job.name, state.error) : undefined;
   if (job.limits ?? state.limits)
     Object.assign(after, limitFields(job, state, newRevision()), debounceFields(job, state));
-  const debounceKey = after['debounceKey'] ?? job.debounceKey;
-  if (debounceKey !== undefined) {
-    // Such a job can run after a later call's job, although it was committed first.
-    const isMoved = state.status === 'paused' || debounceKey !== job.debounceKey || job.endedAt !== undefined;
-    after['supersedableFrom'] = job.supersedableFrom ?? (isMoved ? job.createdAt : execution?.endedAt);
-  }
+  if (job.debounceKey !== undefined)
+    after['supersedableFrom'] =
+      job.supersedableFrom ?? (state.status === 'paused' ? job.createdAt : execution?.endedAt);
+  const debounceKey = after['debounceKey'];
+  if (debounceKey && (debounceKey !== job.debounceKey || (job.endedAt && !job.supersedableFrom)))
+    after['mayRunLate'] = true;
 
   // An admission clears `changedQueue` without a new revision, so the job may have lost the flag since it was read.
   const changed = Object.entries(after).filter(

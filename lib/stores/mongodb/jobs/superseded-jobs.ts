@@ -22,6 +22,7 @@ const projection = {
   createdAt: 1,
   endedAt: 1,
   supersedableFrom: 1,
+  mayRunLate: 1,
   isSuperseded: 1,
 };
 
@@ -115,11 +116,12 @@ function firstRunOf({ createdAt, supersedableFrom, endedAt, executions }: JobHea
 function committedAfter(job: JobHead): JobFilter[] {
   const firstRunAt = job.supersedableFrom && firstRunOf(job);
   const hasNotRun = { supersedableFrom: { $exists: false }, executions: { $lte: 1 } };
-  return firstRunAt ? [{ supersedableFrom: { $gt: firstRunAt } }, hasNotRun] : [];
+  if (!firstRunAt) return [];
+  return [{ mayRunLate: { $exists: false }, $or: [{ supersedableFrom: { $gt: firstRunAt } }, hasNotRun] }];
 }
 
 function ranBeforeCommitOf(job: JobHead): JobFilter[] {
-  const firstRunAt = firstRunOf(job);
+  const firstRunAt = !job.mayRunLate && firstRunOf(job);
   const isUnmoved = { $gt: ['$supersedableFrom', '$createdAt'] };
   return firstRunAt ? [{ supersedableFrom: { $lt: firstRunAt }, $expr: isUnmoved }] : [];
 }

@@ -44,12 +44,17 @@ export async function withQueues<Job extends NewJob>(
   jobs: readonly Job[],
 ): Promise<Job[]> {
   return inDeclaredQueues(
-    jobs,
+    jobs.map((job) => (hasStatedKey(job) && isDelayed(job) ? { ...job, mayRunLate: true } : job)),
     await readRules(
       database,
       jobs.filter(hasStatedKey).map(({ name }) => name),
     ),
   );
+}
+
+/** The spool gives each of its jobs a `runAt`, which is not a delay. */
+function isDelayed(job: NewJob): boolean {
+  return job.delayMs > 0 || (job.runAt !== undefined && !('acceptedAt' in job));
 }
 
 async function placeJobs(database: Database, name: string, rule: QueueRule): Promise<void> {

@@ -30,7 +30,7 @@ returns trigger language plpgsql set search_path to $schema$, pg_temp set enable
 declare
   is_new boolean;
 begin
-  -- A job that gets its key only now may have been committed long ago. With a row, only the time of its call counts.
+  -- A job that gets its key only now may have been committed long ago. Its row in debounce_failure keeps was_last from applying.
   if tg_op = 'UPDATE' then
     insert into debounce_failure (job_id, line, created_at)
     select new.id, new.line, new.created_at where exists (select from debounce_failure f where f.line = new.line and not f.is_superseded)
