@@ -26,9 +26,18 @@ interface JobSteps {
   hasMisled: boolean;
   /** The breakers that a trial of this job name has closed last. */
   breakers: WatchedExecution['breakers'];
-  /** The steps of that trial, and when an execution must begin for its failure to disprove those steps. */
-  closer?:
-    { readonly steps: readonly string[]; readonly fromMs: number; readonly untilMs: number } | undefined;
+  closer?: Closer | undefined;
+}
+
+/** Describes the last trial of a job name that has closed a breaker. */
+interface Closer {
+  readonly steps: readonly string[];
+  /** An execution must begin between these times for its failure to disprove the steps. */
+  readonly fromMs: number;
+  readonly untilMs: number;
+  /** False if the previous trial was already excused. */
+  readonly mayBeExcused: boolean;
+  isExcused?: boolean;
 }
 
 export class LocalSteps {
@@ -46,7 +55,7 @@ export class LocalSteps {
     const known = this.#of(jobName);
     const fromMs = realTime.monotonicMs();
     known.breakers = breakers;
-    known.closer = { steps, fromMs, untilMs: fromMs + holdMs };
+    known.closer = { steps, fromMs, untilMs: fromMs + holdMs, mayBeExcused: !known.closer?.isExcused };
   }
 
   /** @param failedSteps - Empty if the job has failed outside its steps. */
@@ -59,9 +68,12 @@ export class LocalSteps {
       known.failedAtMs = realTime.monotonicMs();
       // A call from before the breaker closed says nothing about the service now.
       if (!known.closer || execution.beganMs < known.closer.fromMs) continue;
-      const { steps, untilMs } = known.closer;
-      // Only a failed step of the same job name can disprove a step that has failed itself.
-      if (!isOwnStep && steps.some((step) => known.failed.includes(step))) continue;
+      const { steps, untilMs, mayBeExcused } = known.closer;
+      // A step that has failed itself probably calls the service, so a failure elsewhere is taken for chance once.
+      if (!isOwnStep && mayBeExcused && steps.some((step) => known.failed.includes(step))) {
+        known.closer.isExcused ||= execution.beganMs <= untilMs;
+        continue;
+      }
       known.closer = undefined;
       if (isOwnStep && steps.some((step) => failedSteps.includes(step))) continue;
       if (steps.length === 0 || execution.beganMs > untilMs) continue;
@@ -80,7 +92,7 @@ export class LocalSteps {
     known.hasMisled = true;
     this.logger.warn(
       `The step ${showValue(steps[0])} of job ${showValue(jobName)} has closed a circuit breaker, but ${failure} failed right ` +
-        `afterwards. On this node, a step of ${showValue(jobName)} no longer closes a breaker, unless that step has failed before. ` +
+        `afterwards. On this node, a step of ${showValue(jobName)} no longer closes a breaker, unless a failure shows that the step calls the service. ` +
         'To avoid this, give the breaker to a child job that only calls the service.',
     );
   }

@@ -287,7 +287,7 @@ function trialsOf(facts: Facts) {
 /**
  * True if a step of the job's definition has succeeded in an earlier trial of this process, and a node has warned of a wrong close.
  * A step that has failed in this job is never doubted. A step that has failed in this process is doubted only if it has since
- * succeeded in a trial, after which another step has failed.
+ * succeeded in a trial, after which a call has failed.
  */
 function mayBeDoubted(facts: Facts, job: Job, trial: Call, step: string): boolean {
   const hasWarned = facts.history.logs.some(
@@ -307,7 +307,13 @@ function mayBeDoubted(facts: Facts, job: Job, trial: Call, step: string): boolea
       ({ at, toMs }) =>
         at === step &&
         toMs >= sinceMs &&
-        failures.some((failure) => failure.at !== at && failure.toMs >= toMs),
+        facts.calls.some(
+          ([call]) =>
+            call.process === trial.process &&
+            call.fromMs >= toMs &&
+            call.fromMs < trial.toMs &&
+            call.works.some(({ end }) => end !== 'done'),
+        ),
     );
   const hasFailed = failures.some(
     ({ at, end, call }) =>

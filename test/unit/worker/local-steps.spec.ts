@@ -16,6 +16,7 @@ describe('a step that has closed a circuit breaker', () => {
     steps.closed(order, ['reserve'], HOLD_MS);
     return {
       warn,
+      closeAgain: () => steps.closed(order, ['reserve'], HOLD_MS),
       failOtherJob: (key: string) =>
         steps.failed({ jobName: 'mail', breakers: [{ limit: 'api', key }], beganMs: monotonicMs() }, []),
       fail: (step: string, beganMs = monotonicMs()) => steps.failed({ ...order, beganMs }, [step]),
@@ -39,10 +40,14 @@ describe('a step that has closed a circuit breaker', () => {
     expect(isDoubted('reserve')).toBe(true);
   });
 
-  it('is not disproved by a job of another name if the step has failed before', () => {
-    const { warn, failOtherJob, isDoubted } = closeWithReserve(['reserve']);
+  it('is disproved by jobs of another name only at its second mistake, if the step has failed before', () => {
+    const { warn, closeAgain, failOtherJob, isDoubted } = closeWithReserve(['reserve']);
+    failOtherJob('a');
     failOtherJob('a');
     expect([isDoubted('reserve'), warn.mock.calls.length]).toEqual([false, 0]);
+    closeAgain();
+    failOtherJob('a');
+    expect([isDoubted('reserve'), warn.mock.calls.length]).toEqual([true, 1]);
   });
 
   it(
