@@ -56,7 +56,7 @@ export interface RatchetEventMap {
   'limit.held': LimitHeldEvent;
   /** A failure on this node opened the circuit breaker of a limit, or a failed trial job kept the breaker open. */
   'breaker.opened': BreakerOpenedEvent;
-  /** A trial job on this node succeeded, and closed a circuit breaker. `RatchetLimits.resume` emits `limit.changed`. */
+  /** A trial job on this node ran without a failure, and closed a circuit breaker. `RatchetLimits.resume` emits `limit.changed`. */
   'breaker.closed': BreakerEvent;
   /**
    * This node created the job for an occurrence of a recurring schedule, or started a run of a schedule with scope

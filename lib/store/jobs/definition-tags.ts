@@ -272,7 +272,8 @@ export class DefinitionTags {
       const { id, name } = job;
       const definition = this.#definitionOf(name) as JobDefinition;
       if (typeof definition.tags !== 'function') return { id, tags: definition.tags ?? [] };
-      const warn = (error: unknown): void => this.#warn(`Job ${id} (${showValue(name)})`, error, name);
+      const warn = (error: unknown, problem?: string): void =>
+        this.#warn(`Job ${id} (${showValue(name)})`, error, name, problem);
       try {
         return { id, tags: await inTime(realTime, DECODE_TIMEOUT_MS, tagsOf(job, definition, warn), late) };
       } catch (error) {
@@ -320,10 +321,15 @@ export class DefinitionTags {
     return handler?.definition.tags && !handler.failureOf ? handler.definition : undefined;
   }
 
-  #warn(jobs: string, error: unknown, jobName = ''): void {
+  #warn(
+    jobs: string,
+    error: unknown,
+    jobName = '',
+    problem = 'could not be given the tags of the definition',
+  ): void {
     if (!this.#warnings.allows(jobName)) return;
     this.#logger.warn(
-      `${jobs} could not be given the tags of the definition, so a filter by tag can miss such jobs. ` +
+      `${jobs} ${problem}, so a filter by tag can miss such jobs. ` +
         `Pass the option tags when you enqueue from SQL or by name. Cause: ${redactedMessage(error)}`,
     );
   }
@@ -336,7 +342,7 @@ export class DefinitionTags {
 async function tagsOf(
   job: StoredJob,
   definition: JobDefinition,
-  warn: (error: unknown) => void,
+  warn: (error: unknown, problem: string) => void,
 ): Promise<readonly string[]> {
   if (job.unreadable) throw job.unreadable;
   const version = payloadVersion(job.version, definition.version);
@@ -347,7 +353,7 @@ async function tagsOf(
     const usable = all.filter((tag) => !NO_VALUE.test(tag));
     if (usable.length === 0) throw error;
     // The schema may also normalize a value, such as an address, so even a complete tag can differ from the right one.
-    warn(`The job has only the tags of its unvalidated payload. ${redactedMessage(error)}`);
+    warn(error, 'has only the tags of its unvalidated payload');
     return usable;
   });
 }

@@ -349,8 +349,8 @@ export class NodeLimits {
     if (!this.#warnedOfDelay.allows(name)) return;
     this.parts.logger.warn(
       `Job ${id} (${showValue(name)}) was due later than the period of its option debounce. Later calls overtake such a ` +
-        'job despite its orderKey, so an older payload can run last. Do not pass delay or runAt for a debounced job. ' +
-        'This warning is logged only once for each job name.',
+        'job despite its orderKey, so an older payload can run last. Unless you have rescheduled the job or ' +
+        'shortened the period, remove delay or runAt from the call. This warning is logged only once for each job name.',
     );
   }
 
