@@ -93,9 +93,10 @@ function mayLackPermit(facts: Facts, limit: LimitPlan, stay: Stay): boolean {
   if (rate) {
     const sinceMs =
       fromMs - rate.durationMs - (facts.isCalm(fromMs - rate.durationMs, toMs) ? 0 : UNCONFIRMED_MS);
-    const starts = jobs
-      .filter((other) => rateKeyOf(other, limit) === rateKeyOf(job, limit))
-      .reduce((sum, other) => sum + countClaims(facts, other, sinceMs, toMs), 0);
+    const ofKey = jobs.filter((other) => rateKeyOf(other, limit) === rateKeyOf(job, limit));
+    // The starts that follow a claim count as long as that claim, also if its handler is called late.
+    const firstMs = Math.min(sinceMs, ...ofKey.flatMap((other) => lateClaimsOf(other, sinceMs, toMs)));
+    const starts = ofKey.reduce((sum, other) => sum + countClaims(facts, other, firstMs, toMs), 0);
     if (starts >= rate.max) return true;
   }
   if (!breaker) return false;
@@ -114,6 +115,17 @@ function mayLackPermit(facts: Facts, limit: LimitPlan, stay: Stay): boolean {
     mayBeOpen === true &&
     jobs.some((other) => wasActive(other, since) || countClaims(facts, other, sinceMs, toMs) > 0)
   );
+}
+
+/** Returns the earliest claim time of each call in the given time that may first have waited for an aborted handler, as an undo does. */
+function lateClaimsOf({ calls }: Job, fromMs: number, toMs: number): number[] {
+  return calls.flatMap((call, index) => {
+    const earlier = calls[index - 1];
+    if (call.fromMs < fromMs || call.fromMs > toMs || earlier?.process !== call.process || !earlier.abort)
+      return [];
+    const claimMs = Math.max(earlier.abort.atMs, call.fromMs - UNCONFIRMED_MS);
+    return [earlier, ...earlier.works].some((span) => span.toMs > claimMs) ? claimMs : [];
+  });
 }
 
 function wasActive({ id, calls }: Job, { fromMs, toMs, samples }: Stay): boolean {
