@@ -6,6 +6,7 @@
  */
 import { isKeyUnavailable } from '../../errors/encryption-error.js';
 import { EnqueueConflictError, EnqueueInDoubtError } from '../../errors/enqueue-errors.js';
+import { showValue } from '../../errors/wording.js';
 import { type Inserted, type NewJob, repeatKeyOf } from '../../store/jobs/new-job.js';
 import type { JobRecords } from '../../store/jobs/job-records.js';
 import {
@@ -15,6 +16,8 @@ import {
   isStatementMissing,
   StoreError,
 } from '../../store/faults/store-fault.js';
+import { loggerOf } from '../../support/logging/line-logger.js';
+import { Throttle } from '../../support/logging/throttle.js';
 import { inTime, realTime, sleep } from '../../support/timing/clock.js';
 import { spread } from '../../support/timing/retry.js';
 
@@ -70,6 +73,9 @@ export interface UnlimitedRetry {
  * This class never splits a group of jobs (`InsertBatcher` does that), and never retries inside the app's transaction.
  */
 export class InsertRetry {
+  readonly #logger = loggerOf('RatchetIntake');
+  readonly #warnings = new Throttle();
+
   constructor(
     private readonly store: Pick<JobRecords, 'insert' | 'get'>,
     private readonly deadlineMs = DEADLINE_MS,
@@ -146,8 +152,9 @@ export class InsertRetry {
     // acceptable in each possible case:
     // - The job repeats an idempotency key, and so has no row of its own. The key prevents a duplicate.
     // - The job has `history: 'drop'`, and has already run and been deleted. At-least-once delivery allows a second
-    //   run.
+    //   run, and a warning says so.
     // - The job is debounced and was merged into a waiting job. Its receipt prevents a second merge or job.
+    for (const job of missing) if (job.mayDropHistory && !repeatKeyOf(job)) this.#warnOfSecondRun(job);
     const answers = await this.store.insert(missing);
     const inserted = new Map(missing.map((job, index) => [job.id, recognizeOwnWrite(job, answers[index])]));
     // The store skips a job (`left_out`) when another job of the same insert is rejected. In a retry, the rejection may
@@ -160,6 +167,15 @@ export class InsertRetry {
       const answer = inserted.get(id);
       return answer && (refused || answer.outcome !== 'left_out') ? answer : { outcome: 'created', id };
     });
+  }
+
+  #warnOfSecondRun({ id, name }: NewJob): void {
+    if (!this.#warnings.allows(name)) return;
+    this.#logger.warn(
+      `Job ${id} (${showValue(name)}) is sent again, because its insert got no reply and the job was not found. If the job has ` +
+        "history: 'drop', it may already have succeeded, and then runs twice. Pass an idempotencyKey to prevent that. " +
+        'This warning is logged only once for each job name.',
+    );
   }
 
   /**

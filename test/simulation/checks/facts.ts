@@ -202,6 +202,18 @@ export class Facts {
     );
   }
 
+  /** True if the job was dropped before its enqueue had an answer, and Ratchet has warned that it sends such a job again. */
+  mayBeInsertedTwice(job: Job): boolean {
+    const request = job.definition.dropsHistory && this.enqueueOf(job);
+    if (!request || request.action.idempotencyKey !== undefined) return false;
+    return (
+      job.calls.some(({ end, toMs }) => end === 'returned' && toMs <= request.toMs) &&
+      this.history.logs.some(
+        ({ atMs, line }) => atMs <= request.toMs && line.includes(`("${job.name}") is sent again`),
+      )
+    );
+  }
+
   /** Lists the faults that struck the node in the given time. Without a node, it lists the faults of all processes. */
   faults(fromMs: number, toMs: number, node?: string): Disturbance[] {
     return this.history.disturbances.filter(

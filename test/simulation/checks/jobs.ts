@@ -9,9 +9,11 @@ const claimRules: Rules = Object.fromEntries(
   Object.entries(CLAIM_RULES).map(([title, rule]) => [
     title,
     (facts: Facts) =>
-      facts.jobs.flatMap((job) =>
-        rule(claimHistoryOf(facts, job)).map((claimSeq) => problem(`See claim ${claimSeq}.`, job)),
-      ),
+      facts.jobs
+        .filter((job) => !facts.mayBeInsertedTwice(job))
+        .flatMap((job) =>
+          rule(claimHistoryOf(facts, job)).map((claimSeq) => problem(`See claim ${claimSeq}.`, job)),
+        ),
   ]),
 );
 

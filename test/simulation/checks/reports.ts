@@ -34,7 +34,10 @@ export const REPORT_RULES: Rules = {
         const events = facts.history.endEvents.filter(
           (event) => event.jobId === job.id && event.status === status,
         ).length;
-        if (events > ends || (events < ends && facts.isCalm(0, Infinity) && facts.endOf(job).toMs < Infinity))
+        if (
+          events > ends + Number(facts.mayBeInsertedTwice(job)) ||
+          (events < ends && facts.isCalm(0, Infinity) && facts.endOf(job).toMs < Infinity)
+        )
           yield problem(`The job has ${status} ${ends} times, and emitted ${events} such events.`, job);
       }
   },

@@ -1,4 +1,5 @@
 import { beforeEach, describe, expect, it, jest } from '@jest/globals';
+import { Logger } from '@nestjs/common';
 import { InsertRetry } from '../../../lib/client/intake/insert-retry.js';
 import { type Inserted } from '../../../lib/store/jobs/new-job.js';
 import { realTime } from '../../../lib/support/timing/clock.js';
@@ -49,6 +50,17 @@ describe('InsertRetry', () => {
     await expect(inserts.insert(jobs)).resolves.toEqual(jobs.map(({ id }) => ({ outcome: 'created', id })));
     expect(store.calls).toHaveLength(2);
     expect(store.rows.size).toBe(2);
+  });
+
+  it('warns if it sends a job again that may have succeeded without leaving a trace', async () => {
+    const warn = jest.spyOn(Logger.prototype, 'warn').mockImplementation(() => undefined);
+    store.judge = () => (store.calls.length === 1 ? { error: fault('unknown') } : undefined);
+    const idempotencyKey = { key: 'a', expiresInMs: 60_000 };
+    const dropped = { ...newJob(), mayDropHistory: true } as const;
+    await inserts.insert([newJob(), { ...newJob(), mayDropHistory: true, idempotencyKey }, dropped]);
+    const lines = warn.mock.calls.map(([line]) => String(line));
+    warn.mockRestore();
+    expect(lines).toEqual([expect.stringContaining(dropped.id)]);
   });
 
   it("looks the job up again when the retry fails because the job's id already exists", async () => {
