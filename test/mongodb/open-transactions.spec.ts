@@ -2,8 +2,8 @@
  * A write waits for a document that an open transaction has changed, and MongoDB has no `SKIP LOCKED`. So each write of
  * several jobs must give up on the held job in time, and still change the others.
  */
-import { afterEach, beforeEach, describe, expect, it } from '@jest/globals';
-import type { ClientSession, MongoClient } from 'mongodb';
+import { afterEach, beforeEach, describe, expect, it, jest } from '@jest/globals';
+import { type ClientSession, Collection, type MongoClient } from 'mongodb';
 import { LOCK_WAIT_MS } from '../../lib/stores/mongodb/jobs/change-jobs.js';
 import { noticesOf } from '../../lib/testing/contract/job-store/subject.js';
 import { Limited } from '../../lib/testing/contract/store/limits/helpers.js';
@@ -55,6 +55,19 @@ it('optional tags wait only briefly for a held job', async () => {
     await scene.jobs.addTags?.([{ id, tags: ['a'] }], 'optional').catch(() => undefined);
     expect(performance.now() - startMs).toBeLessThan(LOCK_WAIT_MS);
   });
+});
+
+it('optional tags are stored if the write ran out of time although no job is held', async () => {
+  const job = await scene.node.claimOne();
+  const timeLimit = Object.assign(new Error('operation exceeded time limit'), { code: 50 });
+  const write = jest.spyOn(Collection.prototype, 'bulkWrite').mockRejectedValueOnce(timeLimit);
+  try {
+    await scene.jobs.addTags?.([{ id: job.id, tags: ['a'] }], 'optional');
+    expect(write).toHaveBeenCalledTimes(2);
+  } finally {
+    write.mockRestore();
+  }
+  expect((await scene.view(job)).tags).toEqual(['a']);
 });
 
 describe('after one write has waited for a held job', () => {

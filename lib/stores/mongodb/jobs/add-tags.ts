@@ -4,6 +4,7 @@ import { combineTags } from '../../../jobs/job-tags.js';
 import type { AddedTags, TagsPurpose } from '../../../store/jobs/job-records.js';
 import { findByIds } from '../commands.js';
 import type { Database } from '../database.js';
+import { CODE, codeOf } from '../faults.js';
 import { LOCK_WAIT_MS, SHORT_LOCK_WAIT_MS } from './change-jobs.js';
 import { newRevision } from './job-document.js';
 
@@ -24,8 +25,15 @@ export async function addTags(
     // The metadata changes only if a debounced call has replaced the job, and that call has brought its own tags.
     return { updateOne: { filter: { _id, metadata: metadata ?? { $exists: false } }, update: { $set } } };
   });
-  // MongoDB cannot skip a job that a transaction holds, so an optional write gives up early.
-  const waitMs = purpose === 'optional' ? SHORT_LOCK_WAIT_MS : 4 * LOCK_WAIT_MS;
-  const options = { ordered: false, maxTimeMS: waitMs + operations.length };
-  if (operations.length > 0) await database.jobs.bulkWrite(operations, options);
+  if (operations.length === 0) return;
+  const write = async (waitMs: number): Promise<void> => {
+    await database.jobs.bulkWrite(operations, { ordered: false, maxTimeMS: waitMs + operations.length });
+  };
+  if (purpose !== 'optional') return await write(4 * LOCK_WAIT_MS);
+  // MongoDB cannot skip a job that a transaction holds, so an optional write gives up early, unless the server is only busy.
+  await write(SHORT_LOCK_WAIT_MS).catch(async (error: unknown) => {
+    if (codeOf(error) !== CODE.timeLimit || (await database.held.isAnyHeld([...tagsById.keys()])))
+      throw error;
+    await write(4 * LOCK_WAIT_MS);
+  });
 }

@@ -84,24 +84,29 @@ export class HeldJobs {
     return Math.min(dueInMs ?? Infinity, Math.max(1, this.#checkAtMs - realTime.monotonicMs()));
   }
 
-  /** A write in a transaction fails at once if the job is held. The end of the session rolls the write back. */
-  async #check(_id: string): Promise<boolean> {
+  /** A write in a transaction fails at once if a job is held. The end of the session rolls the write back. */
+  async isAnyHeld(ids: readonly string[]): Promise<boolean> {
     const { abandoned, jobs } = this.database;
     const session = abandoned.startSession('short');
     session.startTransaction(CHECK);
     try {
       await jobs
-        .updateOne({ _id }, { $inc: { claimSeq: 1 } }, { session })
+        .updateMany({ _id: { $in: ids } }, { $inc: { claimSeq: 1 } }, { session })
         .finally(() => session.endSession());
-      this.ids.delete(_id);
       return false;
     } catch (error) {
       if (!isConflict(error)) throw error;
-      this.ids.delete(_id);
-      this.ids.add(_id);
-      // The holder may be the check of a process that has died.
-      await abandoned.abort();
       return true;
     }
+  }
+
+  async #check(id: string): Promise<boolean> {
+    const isHeld = await this.isAnyHeld([id]);
+    this.ids.delete(id);
+    if (!isHeld) return false;
+    this.ids.add(id);
+    // The holder may be the check of a process that has died.
+    await this.database.abandoned.abort();
+    return true;
   }
 }
