@@ -27,15 +27,15 @@ describe('a job that is canceled through another node, without a coordinator', (
     const claimed = owner.events.next('job_started');
     const [id] = await owner.enqueue({});
     const { claimSeq } = await claimed;
-    // The first one after the statement may have been on its way already: the second one cannot.
-    const beats = owner.count('beat', 2);
     const canceled = owner.events.next('execution_aborted');
-    const told = Promise.race([canceled, beats.then(() => 'two heartbeats went by')]);
     expect(await other.jobs.cancel(id as string)).toMatchObject({
       outcome: 'canceled_running',
       node: owner.id,
       claimSeq,
     });
+    // The first heartbeat after the cancel may already have been sent, but the second must see the cancel.
+    const beats = owner.count('beat', 2);
+    const told = Promise.race([canceled, beats.then(() => 'two heartbeats went by')]);
     expect(await told).toEqual({ jobId: id, claimSeq });
     expect(await reason).toMatchObject({ code: 'JOB_ABORTED', reason: 'canceled' });
     expect(await other.jobs.get(id as string)).toMatchObject({ status: 'canceled' });

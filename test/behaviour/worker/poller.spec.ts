@@ -16,14 +16,14 @@ class Transport extends NoCoordinator {
 
 describe('the poller of a node', () => {
   const fixture = new WorkerFixture();
-  const poll = { burstMs: 10, minMs: 20, maxMs: 30, deepIdleMs: 3_600_000, deepIdleAfterMs: 200 };
+  // Each state lasts longer than a poll takes on a busy machine.
+  const poll = { burstMs: 200, minMs: 200, maxMs: 200, deepIdleMs: 3_600_000, deepIdleAfterMs: 1_500 };
 
   it('slows from burst to idle to deep idle, and leaves deep idle when the coordinator goes down', async () => {
     const transport = new Transport();
     const one = await fixture.node({
       handlers: { work: () => {} },
-      // Each state lasts longer than a look takes on a busy machine.
-      settings: { poll: { ...poll, burstMs: 200, minMs: 200, maxMs: 200, deepIdleAfterMs: 1_500 } },
+      settings: { poll },
       parts: { coordinator: transport, messages: new ClusterMessages(transport, 'one') },
     });
     const states: string[] = [];
