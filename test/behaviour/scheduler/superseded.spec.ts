@@ -1,4 +1,4 @@
-import { describe, expect, it } from '@jest/globals';
+import { describe, expect, it, jest } from '@jest/globals';
 import {
   defineJob,
   type JobContext,
@@ -11,6 +11,7 @@ import { byKey, type Work } from '../limits/support.js';
 import { deferred } from '../../support/engine-node.js';
 import { connectionOf, HandlerApps } from '../../support/handler-app.js';
 import { itWithTransactions } from '../../support/test-store.js';
+import { nowMs } from '../../support/time.js';
 import { until } from '../../support/until.js';
 
 const FAILED = { status: 'failed' } as const;
@@ -233,6 +234,21 @@ describe('a redrive of failed debounced jobs', () => {
     const { scheduler, indexed, runFailing, untilEnded } = await boot();
     const producer = await apps.boot({}, { worker: false });
     await producer.scheduler.enqueueNamed('index', { key: 'a', no: 1 }, { orderKey: 'a', delay: 1_500 });
+    await runFailing('a', 2);
+    await scheduler.redrive(FAILED);
+    await untilEnded();
+    expect(indexed).toEqual(['a1', 'a2']);
+  });
+
+  it('runs the last payload although an earlier job from the spool with a runAt has succeeded since', async () => {
+    const { scheduler, indexed, runFailing, untilEnded } = await boot();
+    const producer = await apps.boot({}, { worker: false });
+    const { jobs } = connectionOf(producer.app);
+    const [acceptedAt, runAt] = [new Date(nowMs()), new Date(nowMs() + 1_500)];
+    jest
+      .spyOn(jobs, 'insert')
+      .mockImplementationOnce((given) => jobs.restore!(given.map((job) => ({ ...job, acceptedAt, runAt }))));
+    await producer.scheduler.enqueueNamed('index', { key: 'a', no: 1 }, { orderKey: 'a', runAt });
     await runFailing('a', 2);
     await scheduler.redrive(FAILED);
     await untilEnded();

@@ -52,9 +52,9 @@ export async function withQueues<Job extends NewJob>(
   );
 }
 
-/** The spool gives each of its jobs a `runAt`, which is not a delay. */
-function isDelayed(job: NewJob): boolean {
-  return job.delayMs > 0 || (job.runAt !== undefined && !('acceptedAt' in job));
+/** The spool gives a job without a delay the time of its call as `runAt`. */
+function isDelayed({ delayMs, runAt, acceptedAt }: NewJob & { readonly acceptedAt?: Date }): boolean {
+  return delayMs > 0 || (runAt !== undefined && (!acceptedAt || runAt > acceptedAt));
 }
 
 async function placeJobs(database: Database, name: string, rule: QueueRule): Promise<void> {
