@@ -19,6 +19,7 @@ if (store === 'postgres' && hasCheapSetUp) {
     `${process.env['RATCHET_TEST_TEMPLATE']}_${process.env['JEST_WORKER_ID']}`;
   leaveOutHeartbeatThread(specPath);
 }
+if (store !== 'memory' && hasCheapSetUp) (await import('./until.js')).slowDownLongPolls();
 if (timeoutMs) jest.setTimeout(timeoutMs);
 if (hasVirtualTime) (await import('./time.js')).useVirtualTime();
 

@@ -7,7 +7,7 @@ export interface Needs {
   readonly hasVirtualTime: boolean;
   /** No other spec file runs at the same time. */
   readonly runsAlone: boolean;
-  /** On PostgreSQL, databases are used again, and nodes only get a heartbeat thread if the file needs one. */
+  /** On PostgreSQL, databases are used again, and nodes only get a heartbeat thread if the file needs one. On any server, long polls slow down. */
   readonly hasCheapSetUp: boolean;
   /** Replaces the usual timeout of a test. */
   readonly timeoutMs: number | undefined;
