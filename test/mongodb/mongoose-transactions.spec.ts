@@ -49,6 +49,7 @@ async function boot({ hasStorage = true, transactional, ...options }: Setup = {}
   return {
     connection,
     scheduler,
+    Counter,
     add,
     counts: async () => Object.fromEntries((await Counter.find()).map(({ _id, count }) => [_id, count])),
     children: async () => (await scheduler.find({ name: Child })).jobs.map(({ payload }) => payload),
@@ -256,3 +257,30 @@ describe.each([true, false])(
     });
   },
 );
+
+describe('the session of a transactional handler', () => {
+  const sessionOf = (ctx: JobContext) => (ctx as unknown as { transaction: ClientSession }).transaction;
+
+  it.each([true, false])(
+    'rejects a late save of its documents, with transactionAsyncLocalStorage %s',
+    async (hasStorage) => {
+      const { run, add, counts, Counter } = await boot({ hasStorage, transactional: true });
+      await add('credit');
+      const documents: (InstanceType<typeof Counter> | null | undefined)[] = [];
+      await run(async (ctx) => {
+        const [filter, options] = [{ _id: 'credit' }, () => ({ session: sessionOf(ctx) })];
+        documents.push(
+          await Counter.findOneAndUpdate(filter, { count: 1 }, options()),
+          await Counter.findOneAndReplace(filter, { count: 1 }, options()),
+          await Counter.findOne(filter, null, options()).clone(),
+          await Counter.find(filter, null, options()).cursor().next(),
+          await Counter.findOne(filter).session(sessionOf(ctx).setMaxListeners(20)),
+          (await Counter.create([{ _id: 'new', count: 1 }], options()))[0],
+        );
+      });
+      for (const document of documents)
+        await expect(document!.set('count', 20).save()).rejects.toMatchObject({ code: 'TRANSACTION_OVER' });
+      expect(await counts()).toEqual({ credit: 1, new: 1 });
+    },
+  );
+});

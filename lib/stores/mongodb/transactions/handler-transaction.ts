@@ -141,6 +141,8 @@ export class HandlerTransaction implements MongoTransaction, AppTransaction {
     };
     return proxySession(original, {
       ...Object.fromEntries(ENDING_METHODS.map((method) => [method, () => refuse(method)])),
+      // `await using` calls this method, which would end the session.
+      [Symbol.asyncDispose]: () => refuse('endSession'),
       // The driver reads this property when an operation begins, so a late command fails here with a clear error.
       client: () => {
         this.#requireUsable();

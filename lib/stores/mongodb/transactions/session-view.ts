@@ -7,13 +7,23 @@ import type { ClientSession, MongoClient } from 'mongodb';
 import { requireMember } from '../../../errors/private-member.js';
 import { at, hasMethods } from '../../../support/input/shapes.js';
 
-/** Returns a session that reads the given properties from their functions. Everything else goes to `session`. */
-export function proxySession(session: ClientSession, getters: Record<string, () => unknown>): ClientSession {
+/**
+ * Returns a session that reads the given properties from their functions. Everything else goes to `session`. A method
+ * that returns its session returns the view instead, because Mongoose keeps the result of `valueOf()` in its documents.
+ */
+export function proxySession(
+  session: ClientSession,
+  getters: Record<PropertyKey, () => unknown>,
+): ClientSession {
   return new Proxy(session, {
-    get(_, key) {
-      if (typeof key === 'string' && Object.hasOwn(getters, key)) return getters[key]?.();
+    get(_, key, view: ClientSession) {
+      if (Object.hasOwn(getters, key)) return getters[key]?.();
       const value: unknown = Reflect.get(session, key);
-      return typeof value === 'function' && key !== 'constructor' ? (value.bind(session) as unknown) : value;
+      if (typeof value !== 'function' || key === 'constructor') return value;
+      return (...given: unknown[]) => {
+        const result: unknown = value.apply(session, given);
+        return result === session ? view : result;
+      };
     },
     set: (_, key, value) => Reflect.set(session, key, value),
   });
