@@ -97,6 +97,19 @@ describe('a URL with weaker concerns', () => {
     expect(await (await scheduler.enqueue(Echo)).result()).toBe('hello');
   });
 
+  it("enqueues with a key and with debounce in the app's transaction for readPreference=secondaryPreferred", async () => {
+    const Index = defineJob('index', { debounce: { key: () => 'all', period: '1h' } });
+    const { client } = await connect({ readPreference: 'secondaryPreferred' });
+    const { scheduler } = await apps.boot({}, { store: mongoStore({ client }), worker: false });
+    await client.withSession((session) =>
+      session.withTransaction(async (transaction) => {
+        await scheduler.enqueue(Echo, undefined, { transaction, businessKey: 'a', idempotencyKey: 'b' });
+        await scheduler.enqueue(Index, undefined, { transaction });
+      }),
+    );
+    expect(await scheduler.count({})).toBe(2);
+  });
+
   it('still reads and writes with the concern majority on the primary', async () => {
     const { url, client, commands } = await connect({ ...weak, readPreference: 'secondaryPreferred' });
     await runJob(client, url);

@@ -52,6 +52,9 @@ export class JoinedTransaction implements MongoTransaction, JoinedCall<MongoTran
   private constructor(session: ClientSession) {
     this.#original = session;
     this.#identity = identityOf(session);
+    // A transaction inherits the read preference of the URL. It runs on the primary anyway, but the driver would refuse every read.
+    if (at(this.#identity, 'options', 'readPreference', 'mode') !== 'primary')
+      Reflect.deleteProperty(at(this.#identity, 'options') as object, 'readPreference');
     this.session = proxySession(session, { hasEnded: () => !this.isActive });
     this.uncountedSession = proxySession(session, {
       hasEnded: () => !this.isActive,
