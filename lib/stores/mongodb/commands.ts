@@ -7,6 +7,8 @@ export const ONE_BATCH = { batchSize: 1_000_000 } as const;
 const MAX_PARALLEL_WRITES = 10;
 /** The server accepts at most 1 000 pipelines in one command. */
 const PIPELINES_PER_COMMAND = 200;
+/** The free and Flex tiers of Atlas allow 50 stages in a pipeline. The other stages are left for the caller. */
+const UNIONS_PER_PIPELINE = 30;
 
 /** Returns the documents that exist, in any order. An empty list needs no command. */
 export async function findByIds<Shape extends { readonly _id: string }>(
@@ -28,10 +30,25 @@ export async function readAll<Row extends Document>(
   const rows: Row[][] = [];
   for (let start = 0; start < pipelines.length; start += PIPELINES_PER_COMMAND) {
     const [first = [], ...others] = pipelines.slice(start, start + PIPELINES_PER_COMMAND);
-    const unions = others.map((pipeline) => ({ $unionWith: { coll: collection.collectionName, pipeline } }));
+    const unions = unionStages(others.map((pipeline) => ({ coll: collection.collectionName, pipeline })));
     rows.push(await collection.aggregate<Row>([...first, ...unions], options).toArray());
   }
   return rows.flat();
+}
+
+/** Returns the stages that append the results of these pipelines in order. Many pipelines are nested into few stages. */
+export function unionStages(parts: readonly { coll: string; pipeline: readonly Document[] }[]): Document[] {
+  const size = Math.ceil(parts.length / UNIONS_PER_PIPELINE);
+  return parts.flatMap(({ coll, pipeline }, index) => {
+    if (index % size !== 0) return [];
+    const nested = unionStages(parts.slice(index + 1, index + size));
+    return { $unionWith: { coll, pipeline: [...pipeline, ...nested] } };
+  });
+}
+
+/** Returns the reply of a read, or `undefined` if the database user or the tier of Atlas does not allow that read. */
+export function unlessForbidden<Reply>(reply: Promise<Reply>): Promise<Reply | undefined> {
+  return tolerate(CODE.refusedByAtlas, tolerate(CODE.unauthorized, reply));
 }
 
 /** Returns the reply of a command, or `undefined` if the command fails with this error code. */

@@ -24,6 +24,8 @@ export const CODE = {
   parallelInTransaction: 117,
   noSuchTransaction: 251,
   transactionTooLarge: 388,
+  /** The free and Flex tiers of Atlas have this one code for everything that they refuse. */
+  refusedByAtlas: 8_000,
   duplicateKey: 11_000,
   notMember: 13_436,
   outOfDisk: 14_031,

@@ -6,6 +6,7 @@
 import type { Document } from 'mongodb';
 import { type JobStatus, LIVE_STATUSES, TERMINAL_STATUSES } from '../../../jobs/job-status.js';
 import type { JobQuery } from '../../../store/jobs/job-control.js';
+import { unionStages } from '../commands.js';
 import type { Database } from '../database.js';
 import { allOf, filterOf, idsOfBatch, type JobFilter, QUEUED, RUNNING, statusesOf } from './job-filter.js';
 
@@ -114,7 +115,7 @@ export function overRanges<Result extends Document>(
   all: readonly Document[] = [],
 ): Promise<Result[]> {
   const [first = [], ...others] = ranges.map((range) => [{ $match: range }, ...each]);
-  const unions = others.map((pipeline) => ({ $unionWith: { coll: database.nameOf('job'), pipeline } }));
+  const unions = unionStages(others.map((pipeline) => ({ coll: database.nameOf('job'), pipeline })));
   return database.jobs.aggregate<Result>([...first, ...unions, ...all], SNAPSHOT).toArray();
 }
 

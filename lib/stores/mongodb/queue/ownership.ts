@@ -7,6 +7,7 @@ import type { ExchangeAnswer } from '../../../store/queue/exchange.js';
 import type { BucketRef, BucketStatus } from '../../../store/nodes/membership.js';
 import { realTime } from '../../../support/timing/clock.js';
 import type { CollectionName } from '../collections.js';
+import { unionStages } from '../commands.js';
 import type { Database } from '../database.js';
 
 export type Ownership = Pick<ExchangeAnswer, 'owned' | 'completing' | 'paused'>;
@@ -37,9 +38,9 @@ export async function readWithBucket<Row extends Document>(
     { $match: { _id: bucket.lane, pausedAt: { $exists: true } } },
     { $project: { isLanePaused: { $literal: true } } },
   ];
-  const unions = [{ from: 'lane' as const, stages: pausedLane }, ...pipelines].map((one) => {
+  const parts = [{ from: 'lane' as const, stages: pausedLane }, ...pipelines].map((one) => {
     const { from, stages } = Array.isArray(one) ? { from: 'job' as const, stages: one } : one;
-    return { $unionWith: { coll: database.nameOf(from), pipeline: stages } };
+    return { coll: database.nameOf(from), pipeline: stages };
   });
   const own = [
     { $match: { _id: bucket.id, epoch: bucket.epoch } },
@@ -47,7 +48,7 @@ export async function readWithBucket<Row extends Document>(
   ];
   const sentAtMs = realTime.monotonicMs();
   const rows = await database.buckets
-    .aggregate<Row & Header>([...own, ...unions], { batchSize: 1_000_000 })
+    .aggregate<Row & Header>([...own, ...unionStages(parts)], { batchSize: 1_000_000 })
     .toArray();
   const header = rows[0]?.serverTime ? rows.shift() : undefined;
   if (header?.serverTime) database.clock.observe(header.serverTime, sentAtMs);

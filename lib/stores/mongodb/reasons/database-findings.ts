@@ -1,6 +1,6 @@
 /**
- * Finds problems of the collections and of the MongoDB server, for `diagnose`. A user with the role `read` may run every
- * check except the count of connections, which is left out for such a user.
+ * Finds problems of the collections and of the MongoDB server, for `diagnose`. A check that the server does not
+ * allow is left out: the count of connections for the role `read`, and long transactions on the free tier of Atlas.
  */
 import type { Document, IndexDescription } from 'mongodb';
 import { escapeControls } from '../../../errors/wording.js';
@@ -9,9 +9,8 @@ import { command } from '../../../store/findings/fixes.js';
 import { quoted, roundedDuration } from '../../../store/findings/words.js';
 import { at } from '../../../support/input/shapes.js';
 import { redactSecrets } from '../../../support/logging/redact-secrets.js';
-import { tolerate } from '../commands.js';
+import { unlessForbidden } from '../commands.js';
 import type { Database } from '../database.js';
-import { CODE } from '../faults.js';
 import type { MongoMigrations } from '../migrations.js';
 
 const CONNECTIONS_LOW_RATIO = 0.9;
@@ -63,18 +62,17 @@ export async function checkServer(database: Database): Promise<FindingDraft[]> {
   const requestedAt = clock.now();
   const hello = await database.readClock();
   const skewMs = skewMsOf(requestedAt, hello['localTime'] as Date, clock.now());
-  const status = await tolerate(
-    CODE.unauthorized,
-    database.db.command({ serverStatus: 1, metrics: 0, wiredTiger: 0 }),
+  const status = await unlessForbidden(database.db.command({ serverStatus: 1, metrics: 0, wiredTiger: 0 }));
+  const transactions = await unlessForbidden(
+    database.abandoned.find({
+      'transaction.timeOpenMicros': { $gte: LONG_TRANSACTION_MS * 1_000 },
+    }),
   );
-  const transactions = await database.abandoned.find({
-    'transaction.timeOpenMicros': { $gte: LONG_TRANSACTION_MS * 1_000 },
-  });
   return [
     ...replicationFindings(hello),
     ...connectionFindings(status),
     ...clockSkew('This process', skewMs),
-    ...transactions.map(longTransaction),
+    ...(transactions ?? []).map(longTransaction),
   ];
 }
 
