@@ -27,6 +27,7 @@ const SCHEDULES_WITHIN = {
 
 export const STORE_TREATMENTS = {
   name: 'has no values',
+  databaseName: 'has no values',
   jobs: {
     features: 'has no values',
     insert: 'client writes',

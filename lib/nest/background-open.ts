@@ -98,6 +98,7 @@ export class BackgroundOpen {
     };
     const guarded = withTreatments(store, {
       name: 'sends no request',
+      databaseName: 'sends no request',
       jobs: guard(store.jobs),
       queue: guard(store.queue),
       nodes: guard(store.nodes),

@@ -18,6 +18,7 @@ interface BootFacts extends Services<['options', 'handlers', 'nodeId', 'transact
   readonly coordinator: string;
   /** Undefined if the store does not count its connections. */
   readonly connections: ConnectionCounts | undefined;
+  readonly databaseName: string | undefined;
 }
 
 /** Logs a summary of this process at boot. Operators compare these summaries when two nodes behave differently. */
@@ -44,7 +45,7 @@ export class BootReport implements OnApplicationBootstrap {
   }
 
   line(): string {
-    const { options, handlers, nodeId, coordinator, connections, transactions } = this.facts;
+    const { options, handlers, nodeId, coordinator, connections, databaseName, transactions } = this.facts;
     const names = handlers.all().map(({ definition }) => definition.name);
     const { worker } = options.engine;
     const role =
@@ -53,7 +54,8 @@ export class BootReport implements OnApplicationBootstrap {
         : worker === 'drain'
           ? `Node ${nodeId} runs no jobs, but recovers the jobs of stopped nodes (worker: 'drain').`
           : `Node ${nodeId} has ${counted(names.length, 'handler')}${formatNames(names)}.`;
-    const uses = ` It uses the schema ${options.schema} and the coordinator ${coordinator}.`;
+    const database = databaseName === undefined ? '' : ` of the database ${showValue(databaseName, 200)}`;
+    const uses = ` It uses the schema ${options.schema}${database} and the coordinator ${coordinator}.`;
     const opens = connections
       ? ` It opens ${counted(connections.engine, 'dedicated connection')}` +
         (connections.underLoad > 0 ? `, and up to ${connections.underLoad} more under load` : '') +

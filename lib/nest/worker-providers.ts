@@ -95,6 +95,7 @@ export function workerProviders(ports: RatchetPorts): Provider[] {
           transactions,
           coordinator: coordinator.constructor.name,
           connections,
+          databaseName: store.databaseName,
         });
       },
     ),

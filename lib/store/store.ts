@@ -58,6 +58,8 @@ export interface Store {
 export interface StoreConnection<Tx = unknown> {
   /** The name of the store in error messages, such as `PostgreSQL`. */
   readonly name: string;
+  /** The database that the store has chosen, for the log line at boot. */
+  readonly databaseName?: string | undefined;
 
   readonly jobs: JobRecords<Tx>;
   readonly queue: JobQueue;

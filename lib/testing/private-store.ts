@@ -90,6 +90,7 @@ export function privateConnection(
     heartbeatThread: undefined,
     upkeep: undefined,
     repairFor: undefined,
+    databaseName: undefined,
     location: undefined,
     countConnections: undefined,
     load: undefined,

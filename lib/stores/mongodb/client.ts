@@ -10,6 +10,7 @@ import type { StoreContext } from '../../store/store.js';
 import { at, hasMethods } from '../../support/input/shapes.js';
 import { redactSecrets } from '../../support/logging/redact-secrets.js';
 import { realTime, within } from '../../support/timing/clock.js';
+import { chooseDatabase, type FormerDatabase } from './database-name.js';
 import { type MongoStoreOptions, withUrlDefault } from './options.js';
 
 /** How long a request of Ratchet's own client waits for a primary, unless the URL says otherwise. An election is shorter. */
@@ -23,20 +24,23 @@ export interface ClientLink {
   readonly isApps: boolean;
   /** Undefined for the client's default database. */
   readonly databaseName: string | undefined;
+  readonly former?: FormerDatabase;
   readonly url: string | undefined;
 }
 
 interface MongooseConnection {
-  readonly name?: string;
   getClient(): MongoClient | undefined;
   asPromise(): Promise<unknown>;
 }
 
 export async function linkClient(options: MongoStoreOptions, { nodeId }: StoreContext): Promise<ClientLink> {
-  const { client, url, database } = options;
-  if (!client)
-    return { client: await createClient(url ?? '', nodeId), isApps: false, databaseName: database, url };
-  const connection = hasMethods(client, 'getClient') ? (client as unknown as MongooseConnection) : undefined;
+  const { url } = options;
+  const client = await (options.client ? clientOfApp(options.client) : createClient(url ?? '', nodeId));
+  return { client, isApps: options.client !== undefined, url, ...chooseDatabase(options, client) };
+}
+
+async function clientOfApp(client: object): Promise<MongoClient> {
+  const connection = hasMethods(client, 'getClient') ? (client as MongooseConnection) : undefined;
   if (connection && !connection.getClient()) await connection.asPromise();
   const inner = connection ? connection.getClient() : (client as MongoClient);
   if (!inner)
@@ -48,7 +52,7 @@ export async function linkClient(options: MongoStoreOptions, { nodeId }: StoreCo
       'has the option serverApi.strict, which forbids commands that Ratchet needs, such as distinct. ' +
         'Remove "strict: true" from serverApi. The other settings of serverApi can stay.',
     );
-  return { client: inner, isApps: true, databaseName: database ?? connection?.name, url };
+  return inner;
 }
 
 async function createClient(url: string, nodeId: string): Promise<MongoClient> {

@@ -15,6 +15,7 @@ import { retry, retryDelayMs, type RetryPace } from '../../support/timing/retry.
 import { AbandonedTransactions, type TransactionKind } from './abandoned-transactions.js';
 import type { ClientLink } from './client.js';
 import type { CollectionName } from './collections.js';
+import { requireNoFormerData } from './database-name.js';
 import type { BucketDocument, JobDocument, LaneDocument, NodeDocument } from './documents.js';
 import { isConflict, isDriverError, toStoreError } from './faults.js';
 import { HeldJobs } from './jobs/held-jobs.js';
@@ -156,6 +157,11 @@ export class Database {
       throw new StoreError('unavailable', describeError(cause).message, undefined, { cause });
     });
     await requireSessionShape(this.client);
+    const { former } = this.link;
+    if (former) {
+      const db = this.client.db(former.name, DB_OPTIONS);
+      await requireNoFormerData({ ...former, db }, this.db.databaseName, this.context.schema);
+    }
     this.#hasConnected = true;
   }
 

@@ -42,6 +42,7 @@ export async function connect(options: MongoStoreOptions, context: StoreContext)
   const waitGraph = new MongoWaitGraph(database);
   const connection: StoreConnection<MongoTransaction> = {
     name: 'MongoDB',
+    databaseName: database.db.databaseName,
     migrations,
 
     queue: new MongoQueue(database, claims),

@@ -1,5 +1,6 @@
 /** Declares and checks the options of `mongoStore`. An error must not show the URL, which may contain a password. */
 import { InvalidOptionError, type OptionProblem } from '../../errors/boot-errors.js';
+import { showValue } from '../../errors/wording.js';
 import { hasMethods } from '../../support/input/shapes.js';
 
 /** The options of {@link mongoStore}. At least one of `client` and `url` is required. */
@@ -20,14 +21,27 @@ export interface MongoStoreOptions {
    * @defaultValue the database of `client`, or else the database in `url`
    */
   readonly database?: string | undefined;
+  /**
+   * Whether white space around `database` is removed, such as the line break of a secret file. Set `false` only to keep
+   * using a database that Ratchet 0.2.0 has created under such a name.
+   *
+   * @defaultValue true
+   */
+  readonly trimDatabase?: boolean | undefined;
 }
 
 export function checkOptions(given: unknown): MongoStoreOptions {
   const isObject = typeof given === 'object' && given !== null && !hasMethods(given, 'startSession');
-  const { client, url, database, ...others } = (isObject ? given : {}) as Record<string, unknown>;
+  const {
+    client,
+    url,
+    database,
+    trimDatabase = true,
+    ...others
+  } = (isObject ? given : {}) as Record<string, unknown>;
   const problems: OptionProblem[] = Object.keys(others).map((option) => ({
     option,
-    problem: 'is not an option. The options are client, url and database.',
+    problem: 'is not an option. The options are client, url, database and trimDatabase.',
   }));
   const add = (option: string, problem: string): number => problems.push({ option, problem });
   if (client === undefined && url === undefined)
@@ -42,13 +56,22 @@ export function checkOptions(given: unknown): MongoStoreOptions {
       'url',
       'names no database. Add the name after the host, as in mongodb://host/shop, or set the option database.',
     );
-  if (database !== undefined && !(typeof database === 'string' && /^[^\0 "$./\\]{1,63}$/.test(database)))
+  if (typeof trimDatabase !== 'boolean')
+    add('trimDatabase', `must be true or false, but it is ${showValue(trimDatabase)}.`);
+  if (
+    database !== undefined &&
+    !(typeof database === 'string' && isDatabaseName(trimDatabase ? database.trim() : database))
+  )
     add(
       'database',
       `must be a name of 1 to 63 characters without spaces or any of "$./\\, but it is ${JSON.stringify(database)}.`,
     );
   if (problems.length > 0) throw new InvalidOptionError(problems, undefined, 'mongoStore');
-  return { client, url: (url as string | undefined)?.trim(), database } as MongoStoreOptions;
+  return { client, url: (url as string | undefined)?.trim(), database, trimDatabase } as MongoStoreOptions;
+}
+
+export function isDatabaseName(name: string): boolean {
+  return /^[^\0 "$./\\]{1,63}$/.test(name);
 }
 
 export function isMongoUrl(url: string): boolean {

@@ -1,0 +1,73 @@
+/**
+ * Chooses the database of the store. `client.ts` calls `chooseDatabase`, and `Database.connect` calls `requireNoFormerData`.
+ * Release 0.2.0 chose another database for some options. An upgrade must not leave the jobs of that database behind unnoticed.
+ */
+import type { Db, Document, MongoClient } from 'mongodb';
+import { InvalidOptionError } from '../../errors/boot-errors.js';
+import { at } from '../../support/input/shapes.js';
+import { loggerOf } from '../../support/logging/line-logger.js';
+import type { CollectionName } from './collections.js';
+import { unlessForbidden } from './commands.js';
+import { isDatabaseName, type MongoStoreOptions } from './options.js';
+
+/** The database that 0.2.0 would have used instead. */
+export interface FormerDatabase {
+  readonly name: string;
+  /** The option with which an app keeps using that database. */
+  readonly stayOption: string;
+}
+
+const CONTENTS: readonly [string, CollectionName, Document?][] = [
+  ['live nodes', 'node', { $expr: { $gt: [{ $add: ['$heartbeatAt', '$graceMs'] }, '$$NOW'] } }],
+  ['jobs', 'job'],
+  ['schedules', 'schedule'],
+  ['idempotency keys', 'key'],
+  ['encryption keys', 'data_key'],
+];
+
+/** @param client - The driver's client, also if the option `client` is a Mongoose connection. */
+export function chooseDatabase(
+  options: MongoStoreOptions,
+  client: MongoClient,
+): { databaseName: string; former?: FormerDatabase } {
+  const { database, trimDatabase = true } = options;
+  if (database !== undefined) {
+    const databaseName = trimDatabase ? database.trim() : database;
+    if (databaseName === database || !isDatabaseName(database)) return { databaseName };
+    return { databaseName, former: { name: database, stayOption: 'trimDatabase: false' } };
+  }
+  const ofClient = client.options.dbName;
+  // A Mongoose connection gets its name only when it has connected. Until then, `$dbName` has its option `dbName`.
+  const [connected, asked] = ['name', '$dbName'].map((key) => at(options.client, key) as string | undefined);
+  const databaseName = [connected, asked].find(Boolean) ?? ofClient;
+  if (databaseName === 'test' && !asked) warnOfFallback([options.url, at(client, 's', 'url')]);
+  if (connected || databaseName === ofClient) return { databaseName };
+  return { databaseName, former: { name: ofClient, stayOption: `database: ${JSON.stringify(ofClient)}` } };
+}
+
+function warnOfFallback(urls: readonly unknown[]): void {
+  if (urls.some((url) => /^[^/]*\/\/[^/]*\/test(\?|$)/.test(String(url)))) return;
+  loggerOf('RatchetStore').warn(
+    'The client of mongoStore names no database, so Ratchet uses the database "test". Other apps on this server may ' +
+      'use that database too, and would then run your jobs. Set the option database of mongoStore. With the value ' +
+      '"test", the stored jobs stay in use.',
+  );
+}
+
+/** A database user who may not read the former database cannot have used it. */
+export async function requireNoFormerData(
+  former: FormerDatabase & { readonly db: Db },
+  databaseName: string,
+  schema: string,
+): Promise<void> {
+  for (const [content, name, filter = {}] of CONTENTS) {
+    const collection = former.db.collection(`${schema}.${name}`);
+    if (!(await unlessForbidden(collection.findOne(filter, { projection: { _id: 1 } })))) continue;
+    const chosen = JSON.stringify(databaseName);
+    const problem =
+      `would be ${chosen}, but with these options Ratchet 0.2.0 used the database ${JSON.stringify(former.name)}, ` +
+      `which holds ${content} of the schema "${schema}". To stay there, set ${former.stayOption}. ` +
+      `To leave that data behind, set database: ${chosen}.`;
+    throw new InvalidOptionError([{ option: 'database', problem }], undefined, 'mongoStore');
+  }
+}
