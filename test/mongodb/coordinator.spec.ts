@@ -143,6 +143,34 @@ describe('the coordinator of the MongoDB store', () => {
     });
   });
 
+  it('leaves one connection of a shared client to the app, until the other instance closes', async () => {
+    const first = open(await createDatabase(), { maxPoolSize: 2 });
+    const openBeside = (): ContractParty => {
+      const party = new ContractParty('other', coordinatorOn(first.client));
+      toEnd.push(() => party.coordinator.close());
+      return party;
+    };
+    await reaches(first, 'connected');
+    const second = openBeside();
+    await delivers(second, first, 'sent');
+    expect(second.coordinator.health()).toMatchObject({
+      state: 'down',
+      detail: expect.stringContaining('maxPoolSize is 2'),
+    });
+    await first.coordinator.close();
+    await reaches(openBeside(), 'connected');
+  });
+
+  it('restores the cap of a collection that was dropped, and listens again', async () => {
+    const url = await createDatabase();
+    const [sender, listener] = [open(url), open(url)];
+    await Promise.all([reaches(sender, 'connected'), reaches(listener, 'connected')]);
+    const wakeups = sender.client.db().collection('ratchet.wakeup');
+    await wakeups.drop();
+    await delivers(sender, listener, 'after');
+    expect(await wakeups.options()).toMatchObject({ ...COLLECTIONS.wakeup.options });
+  });
+
   it('delivers wakeups again after the primary was killed and another member was elected', async () => {
     const servers = await startReplicaSet({ members: 3, electionTimeoutMs: 1_000 });
     toEnd.push(() => servers.stop());

@@ -33,7 +33,7 @@ export async function countConnections(
   if (Number.isNaN(max)) return undefined;
   const isWorker = database.context.worker !== false;
   const poolSize = database.client.options.maxPoolSize || max;
-  const cursors = Number(isWorker && listens && poolSize > 1);
+  const cursors = Number(isWorker && listens);
   const threads = Number(isWorker && database.link.url !== undefined);
   return { engine: cursors + threads, underLoad: poolSize - cursors, max };
 }

@@ -64,7 +64,8 @@ export async function connect(options: MongoStoreOptions, context: StoreContext)
     coordinator: () => new MongoCoordinator(database, whenOpen),
     heartbeatThread: () => Promise.resolve(heartbeats.thread()),
     location: () => locationOf(database),
-    countConnections: (coordinator) => countConnections(database, coordinator instanceof MongoCoordinator),
+    countConnections: (coordinator) =>
+      countConnections(database, coordinator instanceof MongoCoordinator && coordinator.mayListen),
     load: () => ({ pooled: false, pool: poolLoad() }),
 
     schedules: new MongoSchedules(database),

@@ -3,7 +3,7 @@
  * capped collection `wakeup`, and every worker follows that collection with a tailable cursor. A cursor that fails is
  * never resumed. The worker opens a new one at the end of the collection, and checks the database for what it missed.
  */
-import type { Collection } from 'mongodb';
+import type { Collection, MongoClient } from 'mongodb';
 import type { BrokerLink, BrokerSend } from '../../../cluster/brokers/broker.js';
 import { Link } from '../../../cluster/brokers/link.js';
 import { BroadcastCoordinator } from '../../../cluster/coordinators/broadcast-coordinator.js';
@@ -19,12 +19,15 @@ import { at } from '../../../support/input/shapes.js';
 import { redactSecrets } from '../../../support/logging/redact-secrets.js';
 import { newId } from '../../../support/randomness.js';
 import { realTime, sleep } from '../../../support/timing/clock.js';
+import { COLLECTIONS } from '../collections.js';
 import type { Database } from '../database.js';
 
 /** Messages are only hints, so they do not wait for a majority of the members. */
 const WRITE_OPTIONS = { writeConcern: { w: 1 } } as const;
 /** How long the server keeps one request of the cursor waiting for a message. */
 const MAX_AWAIT_MS = 10_000;
+/** The coordinators whose cursors each occupy a connection of a client. Named instances can share a client. */
+const listenersByClient = new WeakMap<MongoClient, Set<MongoCoordinator>>();
 
 interface WakeupDocument {
   readonly _id: string;
@@ -36,6 +39,7 @@ export class MongoCoordinator extends BroadcastCoordinator {
   readonly #wakeups: Collection<WakeupDocument>;
   readonly #health: ConnectionHealth;
   readonly #closed = new AbortController();
+  readonly #listeners: Set<MongoCoordinator>;
   #link: Link | undefined;
 
   /** @param whenOpen - Resolves after the migrations. An earlier insert would create a collection that is not capped. */
@@ -47,6 +51,14 @@ export class MongoCoordinator extends BroadcastCoordinator {
     super();
     this.#wakeups = database.collection('wakeup');
     this.#health = new ConnectionHealth(healthToEvents(database.context.events));
+    this.#listeners = listenersByClient.get(database.client) ?? new Set();
+    listenersByClient.set(database.client, this.#listeners);
+  }
+
+  /** False if a cursor would leave no connection of the pool for queries. */
+  get mayListen(): boolean {
+    const poolSize = this.database.client.options.maxPoolSize || Infinity;
+    return this.#listeners.has(this) || this.#listeners.size + 1 < poolSize;
   }
 
   override health(): CoordinatorHealth {
@@ -55,11 +67,13 @@ export class MongoCoordinator extends BroadcastCoordinator {
 
   protected override connect(): void {
     if (this.database.context.worker === false) return;
-    if (this.database.client.options.maxPoolSize === 1) {
-      const reason = 'maxPoolSize is 1, and listening would occupy that connection';
+    if (!this.mayListen) {
+      const { maxPoolSize } = this.database.client.options;
+      const reason = `maxPoolSize is ${maxPoolSize}, and listening would occupy the last free connection`;
       this.#health.down(reason, this.#warning(reason, '. Raise maxPoolSize.'));
       return;
     }
+    this.#listeners.add(this);
     this.#health.setHealth({ state: 'connecting' });
     void this.whenOpen.then(() => this.#run());
   }
@@ -78,6 +92,7 @@ export class MongoCoordinator extends BroadcastCoordinator {
   protected override async disconnect(): Promise<void> {
     this.#closed.abort();
     this.#health.setHealth({ state: 'none', detail: 'closed' });
+    this.#listeners.delete(this);
     await this.#link?.close();
   }
 
@@ -118,7 +133,11 @@ export class MongoCoordinator extends BroadcastCoordinator {
   async #openCursor(link: BrokerLink): Promise<BrokerSend> {
     const { client } = this.database;
     const startId = newId();
-    await this.database.request('service', () => this.#wakeups.insertOne({ _id: startId }, WRITE_OPTIONS));
+    await this.database.request('service', async () => {
+      // A missing collection comes back through the insert, and gets its cap at the next attempt.
+      if (!(await this.#wakeups.isCapped().catch(() => true))) await this.#restoreCap();
+      await this.#wakeups.insertOne({ _id: startId }, WRITE_OPTIONS);
+    });
     // The wait must end before the client's limit for a silent socket. A limit of 0 means none.
     const limitMs = Math.ceil(client.options.socketTimeoutMS / 2) || Infinity;
     const cursor = this.#wakeups.find(
@@ -149,6 +168,13 @@ export class MongoCoordinator extends BroadcastCoordinator {
     };
     follow().then(link.lose, link.lose);
     return (text) => this.#wakeups.insertOne({ _id: newId(), text }, WRITE_OPTIONS);
+  }
+
+  /** A rename replaces the collection at once. After a drop, the next message of any process would create it without a cap again. */
+  async #restoreCap(): Promise<void> {
+    const name = this.database.nameOf('wakeup');
+    const capped = await this.database.db.createCollection(`${name}_new`, { ...COLLECTIONS.wakeup.options });
+    await capped.rename(name, { dropTarget: true });
   }
 
   #warning(reason: string, ending: string): string {
