@@ -378,6 +378,7 @@ export class Execution {
 
   #runHandler(): void {
     const onHandlerEnd = (how: HandlerEnd): void => {
+      if ('error' in how && this.#steps?.isUndoing) this.#breakers?.threwInUndo(how.error);
       if (this.#steps) this.#steps.handlerEnded(how, this.#context.snoozeMs !== undefined);
       else this.#end(how);
     };

@@ -42,6 +42,8 @@ export interface BreakerWatch {
    * as a failure of the service.
    */
   failed(error: unknown, step?: string): boolean;
+  /** The error of a handler that an undo replays may be old or new. So it neither counts, nor lets this trial close the breaker. */
+  threwInUndo(error: unknown): void;
   startedStep(name: string): void;
   /** Notes that a step or a compensation has run and succeeded. */
   ranStep(name: string, isRetry: boolean): void;
@@ -144,6 +146,7 @@ export class Breakers {
         if (counts && !hasEnded) report('failed');
         return counts;
       },
+      threwInUndo: (error) => void (hasFailed ||= countsAsFailure(error)),
       startedStep: (name) => void running.add(name),
       ranStep: (name, isRetry) => {
         hasRunStep = true;

@@ -149,6 +149,18 @@ describe.each([new ListKit(), new StoreKit()])('the trials of a breaker with $na
     expect((await scheduler.get(id))?.error).not.toMatch(/UndoFailed|undo failed/);
   });
 
+  it('do not close the breaker by a compensation if the replayed handler has failed again', async () => {
+    const { drain, enqueue, trials, state } = await boot();
+    const compensate = jest.fn(nothing);
+    const booking: Act = (ctx) => ctx.step('book', nothing, { compensate }).then(down);
+    await enqueue(Once, 'a');
+    await drain(booking);
+    await trials(1, booking);
+    expect([compensate.mock.calls.length, await state()]).toEqual([1, 'half-open']);
+    await enqueue(Call, 'b');
+    expect([await drain(nothing), await state()]).toEqual(['b0', 'closed']);
+  });
+
   it.each<[string, Act]>([
     ['sleeps', (ctx) => ctx.sleep('nap', '1d')],
     ['snoozes', (ctx) => ctx.snooze('1d')],
