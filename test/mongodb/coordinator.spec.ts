@@ -143,7 +143,7 @@ describe('the coordinator of the MongoDB store', () => {
     });
   });
 
-  it('leaves one connection of a shared client to the app, until the other instance closes', async () => {
+  it('leaves one connection of a shared client to the app, and does not count a closed instance', async () => {
     const first = open(await createDatabase(), { maxPoolSize: 2 });
     const openBeside = (): ContractParty => {
       const party = new ContractParty('other', coordinatorOn(first.client));
@@ -159,6 +159,14 @@ describe('the coordinator of the MongoDB store', () => {
     });
     await first.coordinator.close();
     await reaches(openBeside(), 'connected');
+  });
+
+  it('restores the cap after many messages if no worker listens', async () => {
+    const { client, coordinator } = open(await createDatabase(), { maxPoolSize: 1 });
+    const wakeups = client.db().collection('ratchet.wakeup');
+    await wakeups.drop();
+    await (coordinator as MongoCoordinator)['broadcast'](Array.from({ length: 1_000 }, () => 'hello'));
+    expect(await wakeups.isCapped()).toBe(true);
   });
 
   it('restores the cap of a collection that was dropped, and listens again', async () => {

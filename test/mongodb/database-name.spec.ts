@@ -1,5 +1,5 @@
 import { afterEach, describe, expect, it } from '@jest/globals';
-import { type Document, MongoClient } from 'mongodb';
+import { type Db, type Document, MongoClient } from 'mongodb';
 import mongoose, { type Connection } from 'mongoose';
 import { defineJob } from 'nestjs-ratchet';
 import { mongoStore, type MongoStoreOptions } from 'nestjs-ratchet/mongodb';
@@ -8,9 +8,9 @@ import { HandlerApps, type Options } from '../support/handler-app.js';
 import { changeUrl, type MongoTestDatabase } from '../support/mongodb/database.js';
 
 const Echo = defineJob('echo');
-const toDrop = new Set<string>();
+const toDrop = new Set<Db>();
 afterEach(async () => {
-  for (const name of toDrop) await database().client.db(name).dropDatabase();
+  for (const db of toDrop) await db.dropDatabase();
   toDrop.clear();
 });
 const apps = new HandlerApps();
@@ -51,7 +51,7 @@ describe.each([
   },
 ])('the database for $setUp', ({ former, options, staying, stayText }) => {
   async function leaveBehind(collection: string, document: Document = {}): Promise<void> {
-    toDrop.add(former());
+    toDrop.add(database().client.db(former()));
     await database().client.db(former()).collection(collection).insertOne(document);
   }
 
@@ -86,6 +86,17 @@ describe.each([
     expect([await count(former()), await count(ownName())]).toEqual([2, 0]);
     await enqueue({ database: ownName() });
     expect([await count(former()), await count(ownName())]).toEqual([2, 1]);
+  });
+});
+
+describe('a Mongoose connection with dbName that has opened before the boot', () => {
+  it('causes only a warning if the database of its URL holds jobs', async () => {
+    const former = database().client.db(`${ownName()}_url`);
+    toDrop.add(former);
+    await former.collection('ratchet.job').insertOne({});
+    const client = await connectLazily().asPromise();
+    await boot(() => ({ client }));
+    expect(apps.lines(/may have used the database ".*_url", which holds jobs/)).toHaveLength(1);
   });
 });
 

@@ -15,6 +15,8 @@ export interface FormerDatabase {
   readonly name: string;
   /** The option with which an app keeps using that database. */
   readonly stayOption: string;
+  /** True if 0.2.0 used that database only in boots in which Mongoose connected later than in this boot. */
+  readonly isDoubtful?: boolean;
 }
 
 const CONTENTS: readonly [string, CollectionName, Document?][] = [
@@ -41,8 +43,9 @@ export function chooseDatabase(
   const [connected, asked] = ['name', '$dbName'].map((key) => at(options.client, key) as string | undefined);
   const databaseName = [connected, asked].find(Boolean) ?? ofClient;
   if (databaseName === 'test' && !asked) warnOfFallback([options.url, at(client, 's', 'url')]);
-  if (connected || databaseName === ofClient) return { databaseName };
-  return { databaseName, former: { name: ofClient, stayOption: `database: ${JSON.stringify(ofClient)}` } };
+  if (!asked || databaseName === ofClient) return { databaseName };
+  const stayOption = `database: ${JSON.stringify(ofClient)}`;
+  return { databaseName, former: { name: ofClient, stayOption, isDoubtful: Boolean(connected) } };
 }
 
 function warnOfFallback(urls: readonly unknown[]): void {
@@ -64,10 +67,14 @@ export async function requireNoFormerData(
     const collection = former.db.collection(`${schema}.${name}`);
     if (!(await unlessForbidden(collection.findOne(filter, { projection: { _id: 1 } })))) continue;
     const chosen = JSON.stringify(databaseName);
+    const used = former.isDoubtful ? 'may have used' : 'used';
     const problem =
-      `would be ${chosen}, but with these options Ratchet 0.2.0 used the database ${JSON.stringify(former.name)}, ` +
+      `resolves to ${chosen}, but with these options Ratchet 0.2.0 ${used} the database ${JSON.stringify(former.name)}, ` +
       `which holds ${content} of the schema "${schema}". To stay there, set ${former.stayOption}. ` +
-      `To leave that data behind, set database: ${chosen}.`;
+      `To leave that data behind, set database: ${chosen}. ` +
+      "If several apps have shared that database, only one may stay, because they would run each other's jobs.";
+    if (former.isDoubtful)
+      return loggerOf('RatchetStore').warn(`The option database of mongoStore ${problem}`);
     throw new InvalidOptionError([{ option: 'database', problem }], undefined, 'mongoStore');
   }
 }

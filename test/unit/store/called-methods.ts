@@ -31,6 +31,9 @@ const PARTS: Readonly<Record<string, string>> = {
   'Transactions.forHandlers': 'AppTransactions',
 };
 
+/** These members of a connection are strings, so they have no methods to call. */
+const NAMES = ['StoreConnection.name', 'StoreConnection.databaseName'];
+
 export class CalledMethods {
   readonly #called = new Set<string>();
 
@@ -58,7 +61,7 @@ export class CalledMethods {
         const name = `${type}.${(member.name as ts.Identifier).text}`;
         if (ts.isMethodSignature(member) || ts.isMethodDeclaration(member))
           return this.#called.has(name) ? [] : [name];
-        return type === 'StoreConnection' && name !== 'StoreConnection.name' && !PARTS[name] ? [name] : [];
+        return type === 'StoreConnection' && !NAMES.includes(name) && !PARTS[name] ? [name] : [];
       });
     });
   }

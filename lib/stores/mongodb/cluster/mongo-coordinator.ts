@@ -26,6 +26,8 @@ import type { Database } from '../database.js';
 const WRITE_OPTIONS = { writeConcern: { w: 1 } } as const;
 /** How long the server keeps one request of the cursor waiting for a message. */
 const MAX_AWAIT_MS = 10_000;
+/** A sender checks the cap of the collection after this many messages, because perhaps no worker listens. */
+const MESSAGES_PER_CAP_CHECK = 1_000;
 /** The coordinators whose cursors each occupy a connection of a client. Named instances can share a client. */
 const listenersByClient = new WeakMap<MongoClient, Set<MongoCoordinator>>();
 
@@ -41,6 +43,7 @@ export class MongoCoordinator extends BroadcastCoordinator {
   readonly #closed = new AbortController();
   readonly #listeners: Set<MongoCoordinator>;
   #link: Link | undefined;
+  #uncheckedCount = 0;
 
   /** @param whenOpen - Resolves after the migrations. An earlier insert would create a collection that is not capped. */
   constructor(
@@ -87,6 +90,11 @@ export class MongoCoordinator extends BroadcastCoordinator {
       () => this.#wakeups.insertMany(documents, WRITE_OPTIONS),
       this.timing.replyMs,
     );
+    this.#uncheckedCount += texts.length;
+    if (this.#uncheckedCount < MESSAGES_PER_CAP_CHECK) return;
+    this.#uncheckedCount = 0;
+    // The messages were sent, so a failure is left to the next check.
+    await this.database.request(use, () => this.#restoreCap(), this.timing.replyMs).catch(() => undefined);
   }
 
   protected override async disconnect(): Promise<void> {
@@ -134,8 +142,7 @@ export class MongoCoordinator extends BroadcastCoordinator {
     const { client } = this.database;
     const startId = newId();
     await this.database.request('service', async () => {
-      // A missing collection comes back through the insert, and gets its cap at the next attempt.
-      if (!(await this.#wakeups.isCapped().catch(() => true))) await this.#restoreCap();
+      await this.#restoreCap();
       await this.#wakeups.insertOne({ _id: startId }, WRITE_OPTIONS);
     });
     // The wait must end before the client's limit for a silent socket. A limit of 0 means none.
@@ -172,6 +179,8 @@ export class MongoCoordinator extends BroadcastCoordinator {
 
   /** A rename replaces the collection at once. After a drop, the next message of any process would create it without a cap again. */
   async #restoreCap(): Promise<void> {
+    // A missing collection comes back through the next insert, and gets its cap at the next check.
+    if (await this.#wakeups.isCapped().catch(() => true)) return;
     const name = this.database.nameOf('wakeup');
     const capped = await this.database.db.createCollection(`${name}_new`, { ...COLLECTIONS.wakeup.options });
     await capped.rename(name, { dropTarget: true });
