@@ -297,6 +297,30 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
    * @defaultValue `'24h'`
    */
   idempotencyExpiry?: Duration | undefined;
+  /**
+   * Whether an enqueue throws if a job with another name holds its idempotency key. With `false`, the enqueue returns
+   * that other job, and logs a warning once.
+   *
+   * @defaultValue `false`, or `true` with `defaults: '0.3'`
+   */
+  strictIdempotencyKeys?: boolean | undefined;
+  /** Sets which calls join an open transaction that was not passed to them. A call opts out with `transaction: false`. */
+  joinTransactions?:
+    | {
+        /**
+         * Whether `scheduler.enqueue` and signals join the transaction of the handler or step that calls them.
+         *
+         * @defaultValue `false`, or `true` with `defaults: '0.3'`
+         */
+        handlers?: boolean | undefined;
+        /**
+         * Whether changes to schedules, `limits.set`, `limits.clear` and `cancel` join a transaction as an enqueue does.
+         *
+         * @defaultValue `false`, or `true` with `defaults: '0.3'`
+         */
+        actions?: boolean | undefined;
+      }
+    | undefined;
   /** Stores new jobs in a second place while the database is away. See docs/spool.md. */
   spool?:
     | {
@@ -435,6 +459,13 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
          * @defaultValue `'5m'`
          */
         archiveTimeout?: Duration | undefined;
+        /**
+         * Whether retention keeps expired data that is still needed: a failed workflow that owes compensations, a failed
+         * job that blocks its ordered key, and results and signals that an unfinished job can still read.
+         *
+         * @defaultValue `false`, or `true` with `defaults: '0.3'`
+         */
+        keepNeeded?: boolean | undefined;
       }
     | undefined;
   /** The sizes of Ratchet's database connection pools. */

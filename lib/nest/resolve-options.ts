@@ -41,6 +41,8 @@ export interface ResolvedOptions {
   readonly schema: string;
   readonly migrations: 'auto' | 'check' | 'off';
   readonly idempotencyExpiryMs: number;
+  readonly strictIdempotencyKeys: boolean;
+  readonly joinTransactions: { readonly handlers: boolean; readonly actions: boolean };
   /** The limits of the in-memory buffer for jobs that are enqueued with `durability: 'buffered'`. */
   readonly intake: { readonly jobs: number; readonly bytes: number };
   readonly pool: { readonly exchange: number; readonly client: number };
@@ -191,7 +193,7 @@ function read(reader: OptionSection, hasJobStore: boolean, instance: string): Re
   const encryption = mayLackKeys ? undefined : readEncryption(reader);
   const engine = readEngine(reader, worker, defaults);
   const { archive, ...retention } = reader.section('retention', (section) => ({
-    ...readRetention(section),
+    ...readRetention(section, defaults),
     archive: readArchive(section),
   }));
   return {
@@ -221,6 +223,11 @@ function read(reader: OptionSection, hasJobStore: boolean, instance: string): Re
       ) ?? DEFAULTS.schema,
     migrations: reader.oneOf('migrations', ['auto', 'check', 'off'], DEFAULTS.migrations),
     idempotencyExpiryMs: reader.duration('idempotencyExpiry', DEFAULTS.idempotencyExpiry, '1s'),
+    strictIdempotencyKeys: reader.flag('strictIdempotencyKeys', defaults.strictIdempotencyKeys),
+    joinTransactions: reader.section('joinTransactions', (section) => ({
+      handlers: section.flag('handlers', defaults.joinTransactions.handlers),
+      actions: section.flag('actions', defaults.joinTransactions.actions),
+    })),
     intake: reader.section('intake', readIntake),
     ...(reader.has('spool') && { spool: reader.section('spool', readSpool) }),
     pool: reader.section('pool', (pool) => readPool(pool, worker !== false)),
@@ -397,7 +404,7 @@ function readLimits(limits: OptionSection): WorkerSettings['limits'] {
   };
 }
 
-function readRetention(retention: OptionSection): WorkerSettings['retention'] {
+function readRetention(retention: OptionSection, defaults: Defaults): WorkerSettings['retention'] {
   return {
     historyMs: retention.duration('history', DEFAULTS.retention.history, '1h'),
     historyBytes: retention.whole(
@@ -408,6 +415,7 @@ function readRetention(retention: OptionSection): WorkerSettings['retention'] {
     ),
     executionsMs: retention.duration('executions', DEFAULTS.retention.executions, '1h'),
     deadLetterMs: retention.duration('deadLetter', DEFAULTS.retention.deadLetter, '1h'),
+    ...(retention.flag('keepNeeded', defaults.retention.keepNeeded) && { keepNeeded: true }),
   };
 }
 

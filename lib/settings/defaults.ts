@@ -30,6 +30,8 @@ export const DEFAULTS = Object.freeze({
   permitGrace: '60s',
   shutdownSignals: true,
   idempotencyExpiry: '24h',
+  strictIdempotencyKeys: false,
+  joinTransactions: Object.freeze({ handlers: false, actions: false }),
   intake: Object.freeze({ bufferedJobs: 10_000, bufferedBytes: 16_000_000 }),
   spool: Object.freeze({ after: '1s', timeout: '5s' }),
   keepLogs: false,
@@ -46,6 +48,7 @@ export const DEFAULTS = Object.freeze({
     historyBytes: 20_000_000_000,
     executions: '30d',
     deadLetter: '30d',
+    keepNeeded: false,
   }),
   pool: Object.freeze({ exchange: 1, client: 4, clientWithoutWorker: 2 }),
   enhancers: Object.freeze({ interceptors: false, guards: false }),
@@ -63,10 +66,13 @@ export const DEFAULTS = Object.freeze({
 export const VERSIONED_DEFAULTS = {
   '0.3': {
     ...DEFAULTS,
+    strictIdempotencyKeys: true,
+    joinTransactions: { handlers: true, actions: true },
     maxRetries: 12,
     drainFirst: true,
     readiness: { requireDatabase: false, requireKey: true },
     recurring: { ...DEFAULTS.recurring, retries: true },
+    retention: { ...DEFAULTS.retention, keepNeeded: true },
   },
 } as const;
 

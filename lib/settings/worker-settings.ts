@@ -79,6 +79,8 @@ export interface WorkerSettings {
     readonly historyBytes: number;
     readonly executionsMs: number;
     readonly deadLetterMs: number;
+    /** True if retention keeps expired jobs and signals while they are still needed. */
+    readonly keepNeeded?: boolean | undefined;
   };
 }
 

@@ -137,6 +137,8 @@ describe('resolveOptions', () => {
       recurringTimeZone: 'UTC',
       redact: redactSecrets,
       adoptCron: false,
+      strictIdempotencyKeys: false,
+      joinTransactions: { handlers: false, actions: false },
       drainFirst: false,
       readiness: { requireDatabase: true, requireKey: false },
       transaction: undefined,
