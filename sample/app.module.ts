@@ -26,6 +26,7 @@ export class AppModule {
         TypeOrmModule.forRoot({ type: 'postgres', url: databaseUrl, entities: [Order], synchronize: true }),
         TypeOrmModule.forFeature([Order]),
         RatchetModule.forRoot({
+          defaults: '0.3',
           dataSource: 'default',
           schema: ENGINE_SCHEMA,
           coordinator: coordinatorByUrl(),

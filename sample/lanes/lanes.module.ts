@@ -16,6 +16,7 @@ export class LanesModule {
       module: LanesModule,
       imports: [
         RatchetModule.forRoot({
+          defaults: '0.3',
           connection: databaseUrl,
           schema: LANES_SCHEMA,
           coordinator: coordinatorByUrl(),
