@@ -26,6 +26,7 @@ import {
 import type { BatchParent, ChildBatches } from '../jobs/handler-registry.js';
 import type { JobDefinition } from '../jobs/job-definition.js';
 import { keptResult } from '../jobs/payload-codec.js';
+import { hashOfJson, hashOfPayload } from '../jobs/payload-hash.js';
 import { readStepInput } from '../jobs/steps.js';
 import type { EngineEvents } from '../events/engine-events.js';
 import type { NewJob } from '../store/jobs/new-job.js';
@@ -36,13 +37,15 @@ import { realTime, sleep } from '../support/timing/clock.js';
 import { refuseHeldQueues } from './held-queues.js';
 import { filterRefusal } from './job-arguments.js';
 import { inherit, type JobOrigin } from './job-completer.js';
-import { type JobMaker, submitTraced } from './job-maker.js';
+import { type JobMaker, submitTraced, warnIfReplayed } from './job-maker.js';
 import { transactionRule } from './transaction-option.js';
 import type { Waker } from './waker.js';
 
 /** The maximum number of jobs that one insert of a batch carries. `CHUNK_BYTES` roughly caps their payloads. */
 const CHUNK_JOBS = 1_000;
 const CHUNK_BYTES = 8_000_000;
+/** A resumed batch compares at most this many evenly spread payloads, so that a huge batch still resumes quickly. */
+const MAX_COMPARED = 1_000;
 const DEFAULT_PAGE_SIZE = 100;
 const MAX_PAGE_SIZE = 1_000;
 /** `result()` polls for the end of the batch. The delay starts at this value and grows to `MAX_POLL_MS`. */
@@ -83,6 +86,7 @@ interface BatchRequest extends Pick<NewBatch, 'maxFailures' | 'failsFast'> {
   readonly options: object;
   readonly origin?: JobOrigin | undefined;
   readonly transaction: unknown;
+  readonly onDiffering?: (index: number) => void;
 }
 
 export class Batches implements ChildBatches {
@@ -103,6 +107,7 @@ export class Batches implements ChildBatches {
     const rule = transactionRule(() => intake.inTransaction());
     const transaction = intake.pin(readStepInput(given.call, 'transaction', given.transaction, rule));
     const request = { ...given, transaction, origin: this.parts.maker.originOf(definition) };
+    warnIfReplayed('enqueueBatch');
     const id = newBatchId();
     try {
       await this.#send(id, request, undefined, () => false);
@@ -118,8 +123,9 @@ export class Batches implements ChildBatches {
     definition: JobDefinition,
     payloads: unknown,
     options: unknown,
+    onDiffering: (index: number) => void,
   ): ReturnType<ChildBatches['prepare']> {
-    const request = readBatchRequest(call, definition, payloads, options, []);
+    const request = { ...readBatchRequest(call, definition, payloads, options, []), onDiffering };
     // The context is captured now, because the returned function may be called outside the handler's async context.
     const captured = this.parts.maker.originOf(definition);
     return (id, parent, isOver) =>
@@ -183,6 +189,7 @@ export class Batches implements ChildBatches {
     const { sent, status } = await intake.within(transaction, (inside) => store.openBatch(batch, inside));
     if (status !== 'sending') return true;
     this.#requireUnread(request);
+    const enqueued = await this.#sampleHashes(id, sent);
     let index = 0;
     let chunk: { payload: unknown }[] = [];
     const flush = async (): Promise<boolean> => {
@@ -195,6 +202,8 @@ export class Batches implements ChildBatches {
         const allowed = `is too long. A batch can have at most ${MAX_BATCH_JOBS} jobs.`;
         throw new InvalidStepError(call, 'payloads', index + 1, allowed);
       }
+      if (enqueued.has(index) && enqueued.get(index) !== hashOfPayload(definition, payload))
+        request.onDiffering?.(index);
       if (index++ < sent) continue;
       // Copy the payload, because a database cursor may reuse one object for every row.
       chunk.push({ payload: isPlainObject(payload) ? { ...payload } : payload });
@@ -210,6 +219,19 @@ export class Batches implements ChildBatches {
     if (chunk.length > 0 && !(await flush())) return this.#isStopped(id, transaction);
     await this.#close(id, 'sent', transaction);
     return true;
+  }
+
+  /** Returns the hashes of payloads that the batch already has, by index. Deleted jobs cannot be compared. */
+  async #sampleHashes(id: string, sent: number): Promise<Map<number | undefined, string>> {
+    if (sent === 0) return new Map();
+    const indexes = new Map<string, number>();
+    // The sample includes the last job, because a row that was added or removed shifts all later payloads.
+    for (let at = sent - 1; at >= 0; at -= Math.ceil(sent / MAX_COMPARED)) indexes.set(childId(id, at), at);
+    const { jobs } = await this.parts.jobs.find({ ids: [...indexes.keys()] }, { limit: indexes.size });
+    const readable = jobs.filter(({ unreadable, payload }) => !unreadable && payload !== undefined);
+    return new Map(
+      readable.map((job) => [indexes.get(job.id), hashOfJson(job.name, JSON.stringify(job.payload))]),
+    );
   }
 
   /**

@@ -7,11 +7,11 @@ import type { TransactionOption } from '../jobs/transaction-types.js';
 import { newId } from '../support/randomness.js';
 import type { Intake } from './intake/intake.js';
 import type { ChildEnqueueOptions, JobHandle } from '../jobs/enqueue-options.js';
-import { ChildIntake, type ParentClaim } from '../jobs/handler-registry.js';
+import { ChildIntake, type ParentClaim, type SavedChild } from '../jobs/handler-registry.js';
 import type { JobDefinition } from '../jobs/job-definition.js';
 import type { EngineEvents } from '../events/engine-events.js';
 import type { NewJob } from '../store/jobs/new-job.js';
-import { handleOf } from './job-handle.js';
+import { handleOf, handleTo } from './job-handle.js';
 import { type JobMaker, requireSaved, submitOneTraced, transactionOf } from './job-maker.js';
 import { andThen } from '../support/timing/maybe-promise.js';
 import type { Results } from './results/result-waiter.js';
@@ -35,6 +35,7 @@ export class SchedulerChildIntake extends ChildIntake {
     definition: JobDefinition,
     payload: unknown,
     options: ChildEnqueueOptions<TransactionOption>,
+    onSaved?: (child: SavedChild, payloadJson: string) => void,
   ): Promise<JobHandle> {
     const id = newId();
     const { id: parentId, claimSeq } = parent;
@@ -48,6 +49,17 @@ export class SchedulerChildIntake extends ChildIntake {
     const inserted = await submitOneTraced(this.events, validating, (job) =>
       this.intake.submit(job, transaction),
     );
-    return handleOf(this.results, await validating, inserted);
+    const job = await validating;
+    const handle = handleOf(this.results, job, inserted);
+    const { name, lane, isPlain } = job;
+    const needsCommit = inserted.within && true;
+    // A debounced job survives the rollback of a merge, so a replay could not tell whether the merge has happened.
+    if (!needsCommit || !('mergedDueInMs' in inserted))
+      onSaved?.({ id: handle.id, created: handle.created, name, lane, isPlain, needsCommit }, job.payload);
+    return handle;
+  }
+
+  override handleOf(child: SavedChild): JobHandle {
+    return handleTo(this.results, child.id, child, child.created);
   }
 }

@@ -23,7 +23,8 @@ import { realTime } from '../support/timing/clock.js';
 import type { MaybePromise } from '../support/timing/maybe-promise.js';
 import { makeDefinition } from '../jobs/define-job.js';
 import type { EnqueueItemOptions, EnqueueManyItem } from '../jobs/enqueue-options.js';
-import type { HandlerRegistry } from '../jobs/handler-registry.js';
+import { jobStorage } from '../jobs/current-job.js';
+import type { HandlerRegistry, StepsAwareContext } from '../jobs/handler-registry.js';
 import { PLAIN_ATTRIBUTES } from '../jobs/job-attributes.js';
 import type { JobDefinition } from '../jobs/job-definition.js';
 import type { JobExtras } from '../jobs/job-extras.js';
@@ -434,6 +435,11 @@ function overlay(shared: object, own: Readonly<Record<string, unknown>>): object
 export function optionOf(jobName: string, options: unknown, key: string): unknown {
   if (options === undefined || options === null) return undefined;
   return readInput(undefined, key, enqueueRefusal(jobName), () => (options as Record<string, unknown>)[key]);
+}
+
+/** Warns if the replay of a workflow repeats a call of `JobScheduler`, unless a key in `options` makes that harmless. */
+export function warnIfReplayed(method: string, options?: () => unknown): void {
+  (jobStorage.getStore()?.job as Partial<StepsAwareContext> | undefined)?.warnIfRepeated?.(method, options);
 }
 
 /**

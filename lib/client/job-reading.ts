@@ -2,7 +2,7 @@
 import type { StepInfo } from '../jobs/steps.js';
 import type { JobQuery } from '../store/jobs/job-control.js';
 import type { JobRecords } from '../store/jobs/job-records.js';
-import { NOTES } from '../store/steps/step-store.js';
+import { ENQUEUED, NOTES } from '../store/steps/step-store.js';
 import { defined } from '../support/collections/defined.js';
 import { type JobInfo, jobInfo } from './job-info.js';
 
@@ -29,7 +29,9 @@ export async function* iterateJobs(
 /** Sets `undone` on the steps whose compensation has succeeded. Each compensation is stored as a separate record. */
 export function markUndone(records: readonly StepInfo[]): StepInfo[] {
   const succeeded = new Set(records.filter(({ state }) => state === 'succeeded').map(({ name }) => name));
-  return records.map((record) =>
+  // The hashes of the children's payloads are only for replays, and would bypass the `redact` hook.
+  const shown = records.filter(({ name }) => !name.startsWith(ENQUEUED));
+  return shown.map((record) =>
     succeeded.has(`${NOTES.undo} ${record.name}`) ? { ...record, undone: true } : record,
   );
 }

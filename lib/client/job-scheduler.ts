@@ -68,6 +68,7 @@ import {
   submitOneTraced,
   submitTraced,
   transactionOf,
+  warnIfReplayed,
 } from './job-maker.js';
 import type { JobWatch, WatchOptions } from './results/job-watch.js';
 
@@ -186,6 +187,7 @@ export class JobScheduler {
     const { maker, intake, events } = this.#parts;
     const transaction = transactionOf(definition, options, this.#inTransaction);
     const buffered = isBuffered(definition, options, this.#inTransaction);
+    warnIfReplayed('enqueueMany', () => items?.[0]?.options);
     const validating = maker.makeMany(definition, items, options);
     if (buffered) return await this.#buffer(validating);
     const inserted = await submitTraced(events, validating, (jobs) => intake.submitMany(jobs, transaction));
@@ -660,6 +662,7 @@ export class JobScheduler {
     const { maker, intake, results, events } = this.#parts;
     const transaction = transactionOf(definition, options, this.#inTransaction);
     const buffered = isBuffered(definition, options, this.#inTransaction);
+    warnIfReplayed('enqueue', () => options);
     const validating = maker.make(id, definition, payload, options, allow);
     if (buffered) {
       const [handle] = await this.#buffer(Promise.resolve(validating).then((job) => [job]));

@@ -6,6 +6,7 @@ import { accept, isPlainObject, type RulesFor } from '../support/input/reader.js
 import { makeDefinition } from '../jobs/define-job.js';
 import { readStepInput, SIGNAL_RULES, type SignalDefinition, type SignalOptions } from '../jobs/steps.js';
 import { newId } from '../support/randomness.js';
+import { warnIfReplayed } from './job-maker.js';
 import type { StepParts } from './step-parts.js';
 import { transactionRule } from './transaction-option.js';
 
@@ -40,6 +41,7 @@ export function sendSignal(
     if (isPlainObject(options) && 'key' in options) rules.key(input.at('key'));
     return input.orEmpty().fields(rules);
   });
+  warnIfReplayed('signal', () => options);
   // A signal's payload gets the same validation and size limit as a job's payload.
   const checking = maker.payload({ ...PLACEHOLDER_DEFINITION, name, schema }, payload);
   checking.catch(() => undefined);

@@ -206,7 +206,9 @@ function workerTransactions(transactions: Transactions, claims: Claims): Wrapper
 function workerSteps(steps: StepStore, claims: Claims, cipher: Cipher): Wrappers['steps'] {
   const stored = (write: StepWrite): StepWrite => {
     const writer = claims.writers()(write.id);
-    return { ...write, records: write.records.map((record) => storedRecord(writer, record)) };
+    // A plain job may store the hash of a child's encrypted payload, from which a short payload could be guessed.
+    const writerOf = ({ isSecret }: StepRecord): ValueWriter => (isSecret ? cipher.outputWriter() : writer);
+    return { ...write, records: write.records.map((record) => storedRecord(writerOf(record), record)) };
   };
   const readOrReject = async <T>(convert: (reader: ValueReader) => T): Promise<T> => {
     const [value, fault] = await cipher.read((reader) => [convert(reader), reader.takeFault()] as const);

@@ -61,7 +61,7 @@ export interface ChunkMember {
   noteFailed?(): void;
 }
 
-/** An internal method of the job context, for the code that calls a handler through Nest's interceptors. */
+/** Internal methods of the job context, for `JobScheduler` and for the code that calls a handler through Nest's interceptors. */
 export interface StepsAwareContext {
   /**
    * Called when an interceptor tries to call the handler again after the handler has thrown `error`. A handler that has
@@ -69,6 +69,8 @@ export interface StepsAwareContext {
    * and returns true.
    */
   failIfItHasSteps(error: unknown): boolean;
+  /** Called for a method of `JobScheduler` that has a second effect if a replay calls it again. */
+  warnIfRepeated(method: string, options?: () => unknown): void;
 }
 
 /**
@@ -114,6 +116,15 @@ export interface ParentClaim {
   readonly extras?: JobExtras | undefined;
 }
 
+/** What a replay of the parent must know about a job from `ctx.enqueue`. */
+export interface SavedChild extends Pick<JobHandle, 'id' | 'created'> {
+  readonly name: string;
+  readonly lane: string;
+  readonly isPlain?: boolean | undefined;
+  /** True if the child was inserted in a transaction whose commit has not been seen. */
+  needsCommit?: boolean | undefined;
+}
+
 /**
  * Enqueues child jobs for `ctx.enqueue`. The insert is fenced: it happens only while the parent's claim is still held.
  */
@@ -127,7 +138,10 @@ export abstract class ChildIntake {
     definition: JobDefinition,
     payload: unknown,
     options: ChildEnqueueOptions<TransactionOption>,
+    onSaved?: (child: SavedChild, payloadJson: string) => void,
   ): Promise<JobHandle>;
+  /** Returns the handle of a child that an earlier execution has enqueued. */
+  abstract handleOf(child: SavedChild): JobHandle;
 }
 
 export type BatchParent = ParentClaim & { readonly turns?: readonly Permit[] | undefined };
@@ -137,13 +151,14 @@ export interface ChildBatches {
   /**
    * Validates the arguments of `ctx.all`, and returns a function that enqueues the child jobs. That function skips the
    * jobs that the batch `id` already has. It resolves to false if it stopped early, because the parent job lost its
-   * claim or `isOver` returned true.
+   * claim or `isOver` returned true. `onDiffering` gets the index of a skipped payload that its job does not have.
    */
   prepare(
     call: string,
     definition: JobDefinition,
     payloads: unknown,
     options: unknown,
+    onDiffering: (index: number) => void,
   ): (id: string, parent: BatchParent, isOver: () => boolean) => Promise<boolean>;
   /** Requests the cancellation of the batch's live jobs. Resolves to false if the batch was never created. */
   stop(id: string): Promise<boolean>;

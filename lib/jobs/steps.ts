@@ -83,6 +83,16 @@ export interface StepOptions<Result = unknown, Step = StepContext> extends WithR
    * in a transaction if the step is transactional.
    */
   compensate?: ((result: Recorded<Result>, step: Step) => unknown) | undefined;
+  /**
+   * Replaces `compensate` for a step that can have an effect although it fails, such as a charge whose reply times out.
+   * The undo then calls this function with `undefined` as the result. `stepIdempotencyKey` is the key that the step got.
+   */
+  compensateAlways?:
+    | ((
+        result: Recorded<Result> | undefined,
+        step: Step & { readonly stepIdempotencyKey: string },
+      ) => unknown)
+    | undefined;
 }
 
 /** The options of a step that runs in a transaction. */

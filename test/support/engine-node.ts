@@ -77,6 +77,10 @@ class TestRegistry extends HandlerRegistry {
 }
 
 class NoChildren extends ChildIntake {
+  override handleOf(): never {
+    throw new Error('This test replays no ctx.enqueue.');
+  }
+
   override enqueueChild(): Promise<never> {
     return Promise.reject(new Error('these tests enqueue no children'));
   }

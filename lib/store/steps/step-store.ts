@@ -33,6 +33,9 @@ export const STOPPED = '@stopped';
  */
 export const RETRY_WAIT = '@retry ';
 
+/** The notes that list the jobs which a handler has enqueued outside its steps have this prefix, and then a number. */
+export const ENQUEUED = '@enqueued ';
+
 /** The name of the internal signal for the end of a batch. The signal's key is the batch id. */
 export const BATCH_END = '@batch';
 
@@ -88,6 +91,8 @@ export interface StepRecord {
   readonly unloadedBytes?: number | undefined;
   /** How long the step ran. The engine sets this field when it writes the record. */
   readonly tookMs?: number | undefined;
+  /** True if encryption covers `value` even in a job with `encrypted: false`. A store ignores this field. */
+  readonly isSecret?: boolean | undefined;
 }
 
 /** One page of a job's records, sorted by name. */

@@ -15,7 +15,7 @@ import { jobStorage } from '../../jobs/current-job.js';
 import type { JobContext, JobDefinition } from '../../jobs/job-definition.js';
 import { runLazy } from '../../jobs/lazy-values.js';
 import { encodeResult } from '../../jobs/payload-codec.js';
-import { readStepInput, readStepName } from '../../jobs/steps.js';
+import { readStepInput, readStepName, type StepContext } from '../../jobs/steps.js';
 import { DEFAULTS } from '../../settings/defaults.js';
 import { wallClockMs, isolated } from '../../support/timing/clock.js';
 import {
@@ -84,14 +84,21 @@ export class DirectSteps {
     const step = readStep(call, name, run, options, undefined);
     const { compensate, transactional } = step;
     const transactionOf = (): unknown => transactional && this.transactionFor(call);
-    const json = this.#isSupplied(name)
-      ? this.#encode(name, this.options.steps?.[name])
-      : await this.#attempt(name, transactionOf(), step.run);
-    if (compensate)
-      this.#compensations.push(() =>
-        this.#attempt(`@undo ${name}`, transactionOf(), (given) => compensate(parsed(json), given)),
-      );
-    return parsed(json);
+    const key = step.compensatesFailure && { stepIdempotencyKey: `${this.context.jobId}:${name}` };
+    const owe = (json?: string): void => {
+      const undo = (given: StepContext) => compensate?.(parsed(json), { ...given, ...key });
+      this.#compensations.push(() => this.#attempt(`@undo ${name}`, transactionOf(), undo));
+    };
+    try {
+      const json = this.#isSupplied(name)
+        ? this.#encode(name, this.options.steps?.[name])
+        : await this.#attempt(name, transactionOf(), step.run);
+      if (compensate) owe(json);
+      return parsed(json);
+    } catch (error) {
+      if (step.compensatesFailure) owe();
+      throw error;
+    }
   }
 
   sleep(givenName: unknown, time: unknown): Promise<void> {

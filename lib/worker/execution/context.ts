@@ -22,7 +22,7 @@ import { type Duration, DURATION_WORDS, durationMs } from '../../support/input/v
 import type { BatchResult } from '../../jobs/batches.js';
 import { jobStorage } from '../../jobs/current-job.js';
 import type { ChildEnqueueOptions, EnqueueArgs, JobHandle } from '../../jobs/enqueue-options.js';
-import type { ChildIntake, ParentClaim, StepsAwareContext } from '../../jobs/handler-registry.js';
+import type { ChildIntake, ParentClaim, SavedChild, StepsAwareContext } from '../../jobs/handler-registry.js';
 import {
   JobContext,
   type JobDefinition,
@@ -44,6 +44,7 @@ import {
 } from '../../jobs/job-attributes.js';
 import type { ClaimedJob } from '../../store/queue/exchange.js';
 import { Alarm, type Clock, inOwnContext, isolated } from '../../support/timing/clock.js';
+import { ChildCall, MAX_CHILDREN } from '../steps/enqueued-children.js';
 import type { JobSteps, WaitResult } from '../steps/job-steps.js';
 import type { StepsContext, StepScope } from '../steps/step.js';
 import {
@@ -148,6 +149,8 @@ export class ExecutionContext
   #logger: JobLogger | undefined;
   #snoozeMs: number | undefined;
   #cleanups: Cleanups | undefined;
+  #earlyChildren: ChildCall[] | undefined;
+  #keptPayloads: { length: number } | undefined;
   #hasEnded = false;
   #hasRefusedCall = false;
   #hasWarnedOfLateSnooze = false;
@@ -399,6 +402,18 @@ export class ExecutionContext
     return steps !== undefined;
   }
 
+  warnIfRepeated(method: string, options?: () => unknown): void {
+    if (!this.currentStep()) this.#owner.steps?.warnIfRepeated(method, options);
+  }
+
+  takeEarlyChildren(): ChildCall[] | undefined {
+    return this.#earlyChildren?.splice(0);
+  }
+
+  handleOfChild(child: SavedChild): JobHandle {
+    return this.#parts.children.handleOf(child);
+  }
+
   holdProgress(): () => void {
     return this.#progress.hold();
   }
@@ -447,7 +462,19 @@ export class ExecutionContext
   ): Promise<JobHandle> {
     const stopReason = this.#stopReason();
     if (stopReason) throw stopReason;
-    return await this.#parts.children.enqueueChild(this.parent(), definition, payload, options);
+    const { children } = this.#parts;
+    const { steps, isInChunk } = this.#owner;
+    const parent = this.parent();
+    const isNeverReplayed = this.currentStep() || parent.transaction || isInChunk || this.#hasEnded;
+    if (isNeverReplayed || this.#earlyChildren?.length === MAX_CHILDREN)
+      return await children.enqueueChild(parent, definition, payload, options);
+    const kept = (this.#keptPayloads ??= { length: 0 });
+    const start = () =>
+      new ChildCall(kept, (onSaved) => children.enqueueChild(parent, definition, payload, options, onSaved));
+    if (steps) return await steps.children.enqueue(definition, payload, start);
+    const call = start();
+    (this.#earlyChildren ??= []).push(call);
+    return await call.handle;
   }
 
   /** Returns the value that the module option `context` has saved with the job of `ctx`. */

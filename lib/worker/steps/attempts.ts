@@ -18,7 +18,7 @@ import { IdempotencyKeys } from './idempotency-keys.js';
 import { isFirstWarning, type NodeSteps } from './node-steps.js';
 import type { OpenWaits } from './open-waits.js';
 import type { RecordLoader } from './record-loader.js';
-import { type AttemptNote, attemptNoteOf, needsRun, retryOf, undoOf } from './records.js';
+import { type AttemptNote, attemptNoteOf, needsRun, owedNote, retryOf, undoOf } from './records.js';
 import { Halt, type Replay, type WorkKind, type Write } from './replay.js';
 import type { Step, StepDelay, StepsContext, StepScope, StepsHooks, StepsOutcome } from './step.js';
 import { type StepTransactionParts, StepTransactions } from './step-transactions.js';
@@ -67,6 +67,8 @@ class AttemptContext implements StepContext {
 }
 
 const MAX_MESSAGE_BYTES = 2_000;
+const NOT_COMPENSATED =
+  ' (Its compensate function will not run. If a failed attempt can have an effect, use compensateAlways instead.)';
 /**
  * The share of the job's timeout that an execution may spend sleeping between the attempts of its steps. Once this
  * share is used up, the execution ends and frees its slot, and the job continues when the next attempt is due.
@@ -106,7 +108,12 @@ export class Attempts {
     return waitingCount > 0 && waitingCount === this.replay.busyCount;
   }
 
-  /** Notes that a step has called `ctx.cancel`. If the step then throws, it is not retried and not compensated. */
+  /** Returns the idempotency key of a step that has already run. */
+  keyOf(step: string): string | Promise<string> {
+    return this.#keys.keyOf(step);
+  }
+
+  /** Notes that a step has called `ctx.cancel`. If the step then throws, it fails without a retry. */
   noteCancelIn(step: string): void {
     (this.#canceling ??= new Set()).add(step);
   }
@@ -155,8 +162,9 @@ export class Attempts {
     const undo = compensates ? 'owed' : undefined;
     // Record the start of the step, so that the job knows that there may be an effect to compensate, even if the
     // process dies during the step. A transactional step does not need this, because its effect and its record commit
-    // together.
-    if (compensates && !transactional && !known) await replay.write({ records: [record], undo });
+    // together, unless its compensation must also run after a failure.
+    if (compensates && (!transactional || step.compensatesFailure) && !known)
+      await replay.write({ records: [record], undo });
     if (replay.isOver()) throw new Halt();
     const retryWaitName = retryOf(name, record.tries);
     const forget = record.tries > 0 && records.get(retryWaitName) ? [retryWaitName] : [];
@@ -369,6 +377,7 @@ export class Attempts {
     const next: StepDelay = isCancel
       ? { delayMs: undefined, isCharged: true }
       : await outcome.stepDelay(error, { ...step, failures: record.failures, outageMs, isCompensation });
+    replay.noteNewOutcome();
     if (next.isReported) {
       const stepName = isCompensation ? step.name.slice(undoOf('').length) : step.name;
       this.parts.hooks?.stepFailed(error, {
@@ -395,14 +404,17 @@ export class Attempts {
         earlier,
       });
       // Steps are numbered in the order in which they started, but a step gets a new number when it fails. A redrive
-      // can then tell which steps started after the failure and may depend on it. A step keeps its number if an earlier
-      // attempt succeeded and still needs its compensation, because the numbers also set the order of compensations.
-      const no = earlier ? record.no : replay.records.nextNo();
-      const ended = await replay.writeAnswer({ ...failed, no, state: 'failed', value }, { forget });
+      // can then tell which steps started after the failure and may depend on it. A step keeps its number if it
+      // still needs its compensation, because the numbers also set the order of compensations.
+      const no = earlier || step.compensatesFailure ? record.no : replay.records.nextNo();
+      const records = step.compensatesFailure ? [owedNote(record)] : [];
+      const ended = await replay.writeAnswer({ ...failed, no, state: 'failed', value }, { forget, records });
       if (isCancel) return ended;
+      const skipsUndo = step.compensate && !step.compensatesFailure && !step.transactional && !earlier;
       log.warn(
         `Step "${step.name}" failed permanently on attempt ${failed.failures} with ${name}: ` +
-          redactedMessage(error).slice(0, 500),
+          redactedMessage(error).slice(0, 500) +
+          (skipsUndo ? NOT_COMPENSATED : ''),
       );
       return ended;
     }

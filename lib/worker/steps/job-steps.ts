@@ -10,14 +10,15 @@ import { InvalidStepError } from '../../errors/step-errors.js';
 import type { BatchResult } from '../../jobs/batches.js';
 import type { JobDefinition } from '../../jobs/job-definition.js';
 import { readStepInput, readStepName, type StepKind } from '../../jobs/steps.js';
-import type { StepRecord } from '../../store/steps/step-store.js';
+import { ENQUEUED, type StepRecord } from '../../store/steps/step-store.js';
 import { type AttemptParts, Attempts, resultOf } from './attempts.js';
 import { BatchSteps } from './batch-steps.js';
+import { EnqueuedChildren } from './enqueued-children.js';
 import { ExecutionEndedError, WaitInTransactionError } from './errors.js';
 import type { Call, CallKind } from './handler-calls.js';
 import { OpenWaits } from './open-waits.js';
 import { RecordLoader } from './record-loader.js';
-import { CANCEL, type CancelNote, ESCAPED, isInternal, needsRun } from './records.js';
+import { CANCEL, type CancelNote, ESCAPED, isInternal, needsRun, owedNote } from './records.js';
 import { RepeatedLines } from './repeated-lines.js';
 import { Halt, type HandlerEnd, Replay, type ReplayParts, type Write } from './replay.js';
 import { type Branch, readStep } from './step-arguments.js';
@@ -66,6 +67,7 @@ export class JobSteps {
   readonly #names = new Set<string>();
   #repeatable: Map<string, RepeatableCall> | undefined;
   #waits: OpenWaits | undefined;
+  #children: EnqueuedChildren | undefined;
   /** Created when the execution resumes a job that has records, or when a large result must be fetched. */
   #loader: RecordLoader | undefined;
   /**
@@ -103,6 +105,15 @@ export class JobSteps {
         parts.onEnded(record);
       },
     );
+  }
+
+  get children(): EnqueuedChildren {
+    return (this.#children ??= new EnqueuedChildren(this.parts.context, this.#replay, this.#warnings));
+  }
+
+  warnIfRepeated(method: string, options?: () => unknown): void {
+    const { isRepeating, records, isOver } = this.#replay;
+    if (isRepeating && records.stoppedAtCall && !isOver()) this.#warnings.repeatedCall(method, options?.());
   }
 
   get isUndoing(): boolean {
@@ -151,6 +162,8 @@ export class JobSteps {
     this.#warnings.handlerContinued('error' in end ? 'threw an error' : 'returned');
     if (!this.#replay.isEnding) {
       this.#lines?.flush();
+      // A wait that lost a race stays open, so the next execution would take this one for a suspended execution.
+      if (isSnoozed && this.#replay.records.hasOpenWait) this.#children?.forgetLastCalls();
       if ('error' in end) this.#noteEscaped(failedStepsIn(end.error));
     }
     this.#replay.handlerEnded(end, 'result' in end && !isSnoozed);
@@ -232,11 +245,13 @@ export class JobSteps {
       const { name, label, record, transaction } = request;
       const replay = this.#replay;
       const step = readStep(label, name, run, options, transaction);
+      if (record?.state === 'failed' && step.compensatesFailure) this.#noteOwed(record);
       if (record && step.compensate && !record.compensates) this.#noteCompensation(record);
       this.#undo?.reached(step);
       const answer =
         record && (this.#undo ? replay.records.answerInUndo(record) : !needsRun(record) && record);
       if (answer) return this.#answerFromRecord(request, answer, resultOf);
+      if (record?.isRolledBack && replay.records.hasWaitAfter(record)) this.#warnings.rerunAfterWait(name);
       return this.#startNewWork(request, resultOf, () =>
         record?.isRolledBack
           ? replay.rerun(() => this.#attempts.run(step, 'rerun'))
@@ -295,7 +310,9 @@ export class JobSteps {
   ): Promise<BatchResult> {
     return this.#call('all', givenName, 'batch', (request) => {
       const { name, label, record } = request;
-      const send = this.parts.node.batches.prepare(label, definition, payloads, options);
+      const send = this.parts.node.batches.prepare(label, definition, payloads, options, (index) =>
+        this.#warnings.differingPayload(label, index),
+      );
       const answerOf: AnswerOf<BatchResult> = (ended) => this.#batches.resultOf(ended);
       if (record && record.state !== 'open') return this.#answerFromRecord(request, record, answerOf);
       return this.#startNewWork(request, answerOf, async () => {
@@ -313,11 +330,12 @@ export class JobSteps {
       replay.loaded(await loader.load());
       const redrive = replay.records.takeRedrive();
       if (redrive) await replay.write(redrive);
+      if (replay.records.get(`${ENQUEUED}0`)) await this.children.load();
     });
     if (replay.isEnding) return loader.close();
     const { answers, lastNo } = replay.records.recordedAnswers();
     replay.answers.expect(answers, lastNo);
-    this.#recordCount = replay.records.size;
+    this.#recordCount = replay.records.size - (this.#children?.pageCount ?? 0);
     this.#lines = new RepeatedLines(replay);
     this.#warnings.checkSize();
     const { undoCause: cause, cancelNote } = replay.records;
@@ -377,6 +395,9 @@ export class JobSteps {
       replay.changed(name, `calls ctx.${method} in place of`);
       return this.#refuse(callKind);
     }
+    for (const call of this.parts.context.takeEarlyChildren() ?? []) this.children.track(call);
+    this.#children?.save();
+    if (callKind.isWait && transaction === undefined) this.#children?.beforeWait();
     const result = answer({ ...callKind, name, label, record });
     this.#noteRepeatable(name, transaction, record, result);
     return result;
@@ -479,6 +500,7 @@ export class JobSteps {
       (this.#committing ? this.#committing.then(work) : work()).then(
         (record) => {
           this.#lines?.onNewAnswer();
+          if (record.kind !== 'changed') replay.noteNewOutcome();
           this.#warnings.answered();
           this.#warnings.checkSize();
           this.#give(call, record, answerOf);
@@ -545,6 +567,15 @@ export class JobSteps {
     this.#writeInBackground({ records: [], compensable: [record.name], undo: 'owed' });
   }
 
+  /** Records that a deploy has added `compensateAlways` to a step that had already failed. */
+  #noteOwed(record: StepRecord): void {
+    const { records } = this.#replay;
+    const note = owedNote(record);
+    if (records.get(note.name)) return;
+    records.put(note);
+    if (records.isUndoable(record)) this.#writeInBackground({ records: [note], undo: 'owed' });
+  }
+
   /** Records which failed steps the handler did not catch, so that a redrive runs those steps again. */
   #noteEscaped(names: readonly string[]): void {
     const { records, isOver } = this.#replay;
@@ -559,12 +590,7 @@ export class JobSteps {
   }
 
   #writeInBackground(write: Write): void {
-    const replay = this.#replay;
-    const writing = (): Promise<void> =>
-      replay.write(write).catch((error: unknown) => {
-        if (!(error instanceof Halt)) replay.fail(error);
-      });
-    void replay.busy(writing, 'own');
+    this.#replay.inBackground(() => this.#replay.write(write));
   }
 
   #recordLoader(): RecordLoader {

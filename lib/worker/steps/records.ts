@@ -4,7 +4,14 @@
  * instance. This file does no I/O: its methods return the changes, and the caller must save them.
  */
 import type { StepKind } from '../../jobs/steps.js';
-import { NOTES, RETRY_WAIT, type StepRecord, type StepWrite } from '../../store/steps/step-store.js';
+import { noteRecord } from '../../store/rules/workflows.js';
+import {
+  ENQUEUED,
+  NOTES,
+  RETRY_WAIT,
+  type StepRecord,
+  type StepWrite,
+} from '../../store/steps/step-store.js';
 import type { RecordedAnswer } from './answers.js';
 
 /** Returns the record name for a step's compensation. */
@@ -13,6 +20,8 @@ export const undoOf = (step: string): string => `${NOTES.undo} ${step}`;
 export const retryOf = (step: string, tries: number): string => `${RETRY_WAIT}${tries} ${step}`;
 /** Returns the name of the internal record which stores that the job is waiting for a batch of child jobs to end. */
 export const endOf = (step: string): string => `@end ${step}`;
+
+const owedOf = (step: string): string => `@owed ${step}`;
 
 /** The name of the internal record that lists the failed steps whose errors the handler did not catch. */
 export const ESCAPED = '@escaped';
@@ -69,6 +78,7 @@ export class Records {
   #lastCommitNo = 0;
   #lastAnswerNo = 0;
   #bytes = 0;
+  #stoppedAtCall = false;
 
   constructor(loaded: readonly StepRecord[]) {
     if (loaded.length === 0) return;
@@ -92,6 +102,22 @@ export class Records {
       this.put(record);
     }
     this.#expectAll();
+    this.#stoppedAtCall = this.hasOpenWait;
+  }
+
+  /** True if the previous execution got as far as a wait, or as a failed step that a redrive now runs again. */
+  get stoppedAtCall(): boolean {
+    return this.#stoppedAtCall;
+  }
+
+  /** The number of the latest record that a call of the handler has created. */
+  get lastHandlerNo(): number {
+    return Math.max(0, ...[...this.#all.values()].map((record) => (isInternal(record) ? 0 : record.no)));
+  }
+
+  /** True if the handler began a wait after the step of this record. */
+  hasWaitAfter({ no }: StepRecord): boolean {
+    return this.#names((later) => later.kind === 'wait' && !isInternal(later) && later.no > no).length > 0;
   }
 
   get size(): number {
@@ -202,12 +228,15 @@ export class Records {
 
   /**
    * Returns true if the step may need a compensation: it started after the last `ctx.commit`, and may have had an
-   * effect. A failed step counts only if an earlier attempt succeeded in a transaction that was then rolled back.
+   * effect. A failed step counts only if it has `compensateAlways`, or if an earlier attempt succeeded in a transaction
+   * that was then rolled back.
    */
   isUndoable(record: StepRecord): boolean {
     const { kind, state, no } = record;
     if (kind !== 'step' || no <= this.#lastCommitNo || isInternal(record)) return false;
-    return state !== 'failed' || attemptNoteOf(record).earlier !== undefined;
+    return (
+      state !== 'failed' || attemptNoteOf(record).earlier !== undefined || this.#all.has(owedOf(record.name))
+    );
   }
 
   /**
@@ -308,18 +337,20 @@ export class Records {
         ...failed.filter(({ kind }) => kind !== 'batch'),
         ...stopped,
       ];
-      gone.push(
-        ...toRunAgain.map(({ name }) => name),
-        ...this.#names((record) => isInternal(record) && record.name !== ROUND),
-      );
       const firstGone = Math.min(...toRunAgain.map(({ no }) => no), ...reopenedBatches.map(({ no }) => no));
       const isRestart = undoneFrom < Infinity;
+      gone.push(...toRunAgain.map(({ name }) => name));
       const forgotten = new Set(gone);
+      const owed = new Set(handlerRecords.flatMap(({ name }) => (forgotten.has(name) ? [] : owedOf(name))));
+      const isKept = ({ name }: StepRecord): boolean =>
+        name === ROUND || owed.has(name) || (name.startsWith(ENQUEUED) && !isRestart);
+      gone.push(...this.#names((record) => isInternal(record) && !isKept(record)));
+      this.#stoppedAtCall = !isRestart && (this.#stoppedAtCall || firstGone < Infinity);
       const next: Round = {
         restarts: round.restarts + (isRestart ? 1 : 0),
         optional: firstGone < Infinity ? [...round.optional, [firstGone, lastNo]] : round.optional,
         hashesAllKeys: isRestart || round.hashesAllKeys,
-        keptKeys: isRestart ? [] : round.keptKeys?.filter((name) => !forgotten.has(name)),
+        keptKeys: isRestart ? [] : round.keptKeys?.filter((name) => !gone.includes(name)),
       };
       records.push(
         ...reopenedBatches.map((record): StepRecord => ({
@@ -369,6 +400,14 @@ export class Records {
  */
 export function needsRun({ state, isRolledBack }: StepRecord): boolean {
   return state === 'open' || (state === 'succeeded' && isRolledBack === true);
+}
+
+/**
+ * Returns the note which says that a failed step must be compensated. The stores ignore failed steps when they look for
+ * owed compensations, so the note stands in for the step, with the same number.
+ */
+export function owedNote({ name, no }: StepRecord): StepRecord {
+  return { ...noteRecord(owedOf(name)), no, compensates: true };
 }
 
 function bytesOf(record: StepRecord | undefined): number {

@@ -149,6 +149,7 @@ export class Replay {
   #abortWhenIdle: Error | undefined;
   #end: ReplayEnd | undefined;
   #hasEnded = false;
+  #hasNewOutcome = false;
 
   constructor(private readonly parts: ReplayParts) {}
 
@@ -194,6 +195,17 @@ export class Replay {
   /** True while the handler is still repeating what an earlier execution has done. */
   get isCatchingUp(): boolean {
     return this.#records.firstUnreached !== undefined || this.answers.hasRecorded;
+  }
+
+  /** Like `isCatchingUp`, but also covers the code from the last recorded result to where the job had stopped. */
+  get isRepeating(): boolean {
+    const { stoppedAtCall, isUndoing } = this.#records;
+    return this.isCatchingUp || ((stoppedAtCall || isUndoing) && !this.#hasNewOutcome);
+  }
+
+  /** Notes that the app gets a result or an error that no earlier execution has seen. */
+  noteNewOutcome(): void {
+    this.#hasNewOutcome = true;
   }
 
   get busyCount(): number {
@@ -374,6 +386,12 @@ export class Replay {
     }
   }
 
+  /** Runs work that the handler does not await. If the work fails, the execution ends. */
+  inBackground(work: () => Promise<void>): void {
+    const fail = (error: unknown): void => (error instanceof Halt ? undefined : this.fail(error));
+    void this.busy(() => work().catch(fail), 'own');
+  }
+
   /**
    * Runs a step again, with its retries, because its transaction was rolled back. In the meantime, the handler is not
    * expected to reach the later recorded steps.
@@ -425,10 +443,10 @@ export class Replay {
    * Saves a step result that the handler will receive. Returns the saved record, with its position in the order of
    * results (`answerNo`).
    */
-  async writeAnswer(record: StepRecord, rest: Omit<Write, 'records'> = {}): Promise<StepRecord> {
+  async writeAnswer(record: StepRecord, rest: Partial<Write> = {}): Promise<StepRecord> {
     const numbered = this.numbered(record);
     try {
-      await this.write({ ...rest, records: [numbered] });
+      await this.write({ ...rest, records: [numbered, ...(rest.records ?? [])] });
     } catch (error) {
       this.answers.drop(numbered.answerNo);
       throw error;

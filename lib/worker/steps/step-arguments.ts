@@ -4,6 +4,7 @@
  * invalid argument.
  */
 import { types } from 'node:util';
+import { InvalidStepError } from '../../errors/step-errors.js';
 import { cleanText } from '../../errors/wording.js';
 import { accept, type Input, isDate, isPlainObject, type RulesFor } from '../../support/input/reader.js';
 import { JOB_LIMITS, JOB_RULES } from '../../jobs/job-rules.js';
@@ -34,6 +35,7 @@ const readFunction = accept.when(
 
 const STEP_RULES = {
   compensate: readFunction,
+  compensateAlways: readFunction,
   transactional: (input) => (input.value === false ? undefined : readTransactional(input)),
   maxRetries: JOB_RULES.maxRetries,
   backoff: JOB_RULES.backoff,
@@ -49,13 +51,18 @@ export function readStep(
 ): Step {
   const given =
     options === undefined ? {} : readStepInput(call, 'options', options, (input) => input.fields(STEP_RULES));
-  const { compensate, transactional, maxRetries, backoff } = given.retry
+  const { compensate, compensateAlways, transactional, maxRetries, backoff } = given.retry
     ? { ...given, ...given.retry }
     : given;
+  if (compensate && compensateAlways) {
+    const allowed = 'cannot be combined with compensateAlways, which also undoes a step that has succeeded.';
+    throw new InvalidStepError(call, 'options.compensate', compensate, allowed);
+  }
   return {
     name,
     run: readStepInput(call, 'run', run, readFunction),
-    compensate,
+    compensate: compensate ?? compensateAlways,
+    compensatesFailure: compensateAlways !== undefined,
     surroundingTransaction,
     transactional,
     maxRetries,

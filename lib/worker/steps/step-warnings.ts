@@ -2,6 +2,7 @@
  * Logs warnings about handler code that is allowed, but is probably a mistake. `JobSteps` creates one instance for each
  * execution. The warnings never change how the job runs.
  */
+import { propertyOf } from '../../errors/describe-error.js';
 import { RETRY_WAIT } from '../../store/steps/step-store.js';
 import type { AttemptParts } from './attempts.js';
 import { isFirstWarning } from './node-steps.js';
@@ -95,6 +96,41 @@ export class StepWarnings {
         'because the handler was still ' +
         'awaiting async work outside any step. That code runs again only when the job continues. Move the async work ' +
         'into a step. A wait that lost a Promise.race stays open, and can also cause this warning.',
+    );
+  }
+
+  unmatchedChild(name: string): void {
+    this.#warnOnce(
+      'unmatched child',
+      `A replay has enqueued the job "${name}", which may be a duplicate, because no recorded call of ctx.enqueue ` +
+        'has the same payload. The payload may contain a time or a random value, or the job has started over or ' +
+        'was started by older code. Move the call into ctx.step.',
+    );
+  }
+
+  repeatedCall(method: string, options: unknown): void {
+    if (propertyOf(options, method === 'signal' ? 'id' : 'idempotencyKey') !== undefined) return;
+    this.#warnOnce(
+      `repeated ${method}`,
+      `The handler calls scheduler.${method} outside any step, so every replay repeats the call. ` +
+        'Move the call into ctx.step.',
+    );
+  }
+
+  differingPayload(label: string, index: number): void {
+    this.#warnOnce(
+      'differing payload',
+      `${label} continues an interrupted batch, but its payload at index ${index} differs from the one that was ` +
+        'already enqueued. So some payloads may run twice, and others never. Supply the same payloads in the same ' +
+        'order in every execution: give the query an ORDER BY, or read the list in a step.',
+    );
+  }
+
+  rerunAfterWait(step: string): void {
+    this.#warnOnce(
+      'rerun after wait',
+      `Step "${step}" runs again after a wait, because the transaction around it was rolled back and the handler ` +
+        'caught the error. Put the transaction and its catch block inside one step.',
     );
   }
 

@@ -3,6 +3,8 @@
  * the execution that runs it. `worker/execution/` implements these interfaces, and this folder imports nothing from there.
  */
 import type { ResolvedBackoff } from '../../jobs/backoff.js';
+import type { JobHandle } from '../../jobs/enqueue-options.js';
+import type { SavedChild } from '../../jobs/handler-registry.js';
 import type { FailedAttempt } from '../../jobs/job-hooks.js';
 import type { StepContext } from '../../jobs/steps.js';
 import type { TransactionSettings } from '../../jobs/transactional.js';
@@ -15,6 +17,8 @@ export interface Step {
   readonly name: string;
   readonly run: (step: StepContext) => unknown;
   readonly compensate: Compensate | undefined;
+  /** True if `compensate` came from the option `compensateAlways`. */
+  readonly compensatesFailure: boolean;
   readonly transactional: TransactionSettings | undefined;
   readonly maxRetries: number | undefined;
   readonly backoff: ResolvedBackoff | undefined;
@@ -31,6 +35,14 @@ export interface StepScope {
   isOver: boolean;
 }
 
+/** One call of `ctx.enqueue` outside any step. */
+export interface TrackedCall {
+  /** Resolves when the call has ended. Undefined from then on. */
+  readonly pending: Promise<void> | undefined;
+  /** The child, with its payload or the hash of that payload. */
+  readonly saved: { readonly child: SavedChild; readonly json?: string; readonly hash?: string } | undefined;
+}
+
 export interface StepsContext {
   readonly signal: AbortSignal;
   /** Returns the scope of the step in which the calling code runs, or undefined outside any step of this job. */
@@ -40,6 +52,9 @@ export interface StepsContext {
   abort(reason: Error): void;
   /** Holds back `ctx.progress` reports until the returned function is called. */
   holdProgress(): () => void;
+  /** Hands over the calls of `ctx.enqueue` that came before the job's first step. */
+  takeEarlyChildren(): readonly TrackedCall[] | undefined;
+  handleOfChild(child: SavedChild): JobHandle;
 }
 
 /** Logs lines about the execution. */

@@ -93,6 +93,9 @@ export class Undo {
     this.#isJustPastCancel = false;
     this.#sawTransaction ||= surroundingTransaction !== undefined;
     if (!compensate) return;
+    // A deploy may have replaced `compensateAlways` with `compensate`, which must never be called without a result.
+    const record = this.replay.records.get(name);
+    if (record?.state === 'failed' && !attemptNoteOf(record).earlier && !step.compensatesFailure) return;
     const inCallersContext = this.parts.node.surrounding.captureContext(surroundingTransaction);
     this.#steps.set(name, { step, compensate, inCallersContext });
     this.#missing.delete(name);
@@ -148,8 +151,13 @@ export class Undo {
     const { replay } = this;
     const earlierExecutions = replay.earlierExecutions();
     if (earlierExecutions.length === 0) return;
-    await within(realTime, replay.patienceMs, Promise.all(earlierExecutions));
+    const hasEnded = await within(realTime, replay.patienceMs, Promise.all(earlierExecutions));
     this.#haltIfEnding();
+    if (hasEnded) return;
+    this.parts.log.warn(
+      'The undo starts although a step of an earlier execution is still running, so that step may take effect ' +
+        "after its compensation. Pass the step's signal to the calls that the step makes.",
+    );
   }
 
   /**
@@ -218,12 +226,17 @@ export class Undo {
       await this.#runAs(name, (step) => step);
     for (const record of records.owed()) {
       const { name } = record;
-      const { value } = attemptNoteOf(record).earlier ?? (await this.loader.withResult(record));
+      const { value } =
+        attemptNoteOf(record).earlier ??
+        (record.state === 'failed' ? {} : await this.loader.withResult(record));
       const undone = await this.#runAs(name, (step, compensate) => ({
         ...step,
         name: undoOf(name),
         compensate: undefined,
+        compensatesFailure: false,
         run: async (context) => {
+          if (step.compensatesFailure)
+            Object.assign(context, { stepIdempotencyKey: await this.attempts.keyOf(name) });
           // The return value of a compensation is not recorded.
           const subject = `The compensation of step "${name}"`;
           await runLazy(compensate(value === undefined ? undefined : JSON.parse(value), context), {

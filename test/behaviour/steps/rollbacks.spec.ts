@@ -7,7 +7,7 @@ import { HandlerApps } from '../../support/handler-app.js';
 import { ClsService } from '../../support/nestjs-cls.js';
 import { describeWithTransactions, itWithTransactions } from '../../support/test-store.js';
 import { sleep } from '../../support/time.js';
-import { aborted, milestones } from './flows.js';
+import { aborted, Child, milestones } from './flows.js';
 import { Answered, failureOf, hasLeft } from './support.js';
 import { bootTenantApp, CLS } from './tenant-app.js';
 
@@ -46,6 +46,40 @@ describeWithTransactions('the undo of a step that was rolled back', () => {
     });
     expect(await failureOf(scheduler, await startWrapped())).toContain('step "deposit" failed');
     expect(done).toEqual(['refund rest', 'refund deposit']);
+  });
+});
+
+describeWithTransactions('a replay after a rollback and a wait', () => {
+  it('enqueues again after a rollback, but not after the commit', async () => {
+    const { start, scheduler } = await bootTenantApp(apps, CLS, async (ctx, { inTransaction }) => {
+      const child = await inTransaction(async () => {
+        const handle = await ctx.enqueue(Child, 1);
+        await ctx.step('note', () => 1);
+        if (ctx.execution === 1) throw new Error('once');
+        return handle;
+      });
+      await ctx.waitForSignal('answer', Answered);
+      return child.result();
+    });
+    const flow = await start();
+    await hasLeft(scheduler, flow);
+    await scheduler.signal(Answered, { by: 'me' });
+    expect(await flow.result()).toBe(1);
+    expect(await scheduler.count({ name: 'child' })).toBe(1);
+    expect(apps.lines(/may be a duplicate/)).toEqual([]);
+  });
+
+  it('warns about a step that runs again after a wait, because its rollback was caught', async () => {
+    const { start, scheduler } = await bootTenantApp(apps, CLS, async (ctx, { inTransaction, insert }) => {
+      await inTransaction(() => ctx.step('row', () => insert('row')).then(fail)).catch(() => undefined);
+      await ctx.waitForSignal('answer', Answered);
+    });
+    const flow = await start();
+    await hasLeft(scheduler, flow);
+    expect(apps.lines(/runs again after a wait/)).toEqual([]);
+    await scheduler.signal(Answered, { by: 'me' });
+    await flow.result();
+    expect(apps.lines(/runs again after a wait/)).toHaveLength(1);
   });
 });
 

@@ -282,3 +282,20 @@ describe('the undo of a job', () => {
     expect(keys[1]).not.toBe(keys[0]);
   });
 });
+
+it('runs compensateAlways for a failed step with the key of that step, and starts over after a redrive', async () => {
+  const { start, scheduler, done } = await bootFlow(apps, async (ctx, did) => {
+    await ctx.step('charge', (step) => Promise.reject(new Error(did(step.idempotencyKey))), {
+      maxRetries: 0,
+      compensateAlways: (result, step) => did(`refund ${String(result)} ${step.stepIdempotencyKey}`),
+    });
+  });
+  const flow = await start();
+  await failureOf(scheduler, flow);
+  expect(await scheduler.redrive({ name: 'flow' }, { dryRun: true })).toMatchObject({ startOver: 1 });
+  await scheduler.redrive(flow.id);
+  await failureOf(scheduler, scheduler.handle(flow.id));
+  const [first, , second] = done;
+  expect(done).toEqual([first, `refund undefined ${first}`, second, `refund undefined ${second}`]);
+  expect(second).not.toBe(first);
+});

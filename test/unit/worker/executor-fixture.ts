@@ -30,6 +30,10 @@ export interface ChildCall {
 class Children extends ChildIntake {
   readonly calls: ChildCall[] = [];
 
+  override handleOf(): never {
+    throw new Error('This test replays no ctx.enqueue.');
+  }
+
   override enqueueChild(
     parent: ParentClaim,
     definition: JobDefinition,

@@ -1,0 +1,239 @@
+/** Checks that replays and undos neither repeat nor lose work without saying so. */
+import { afterEach, describe, expect, it, jest } from '@jest/globals';
+import {
+  defineJob,
+  defineSignal,
+  type JobContext,
+  type JobPolicy,
+  type JobScheduler,
+  UnrecoverableError,
+} from 'nestjs-ratchet';
+import { createJobContext } from 'nestjs-ratchet/testing';
+import { MemorySteps } from '../../../lib/stores/memory/steps/memory-steps.js';
+import { HandlerApps, type Options } from '../../support/handler-app.js';
+import { sleep, useVirtualTime } from '../../support/time.js';
+
+useVirtualTime();
+const apps = new HandlerApps();
+afterEach(() => void jest.restoreAllMocks());
+
+const Mail = defineJob<unknown>('mail');
+const Paid = defineSignal('paid');
+const DUPLICATE = /may be a duplicate/;
+const fail = (): Promise<string> => Promise.reject(new UnrecoverableError('no'));
+const nothing = (): void => undefined;
+type Handler = (ctx: JobContext, scheduler: JobScheduler) => Promise<unknown>;
+
+async function run(handler: Handler, policy?: JobPolicy, options?: Options) {
+  const Flow = defineJob('flow', { backoff: { type: 'none' }, ...policy });
+  const flow = (_: unknown, ctx: JobContext): Promise<unknown> => handler(ctx, scheduler);
+  const { scheduler } = await apps.boot({ flow: [Flow, flow], mail: [Mail, nothing] }, options);
+  const { id } = await scheduler.enqueue(Flow);
+  const end = () => scheduler.handle(id).result().catch(String);
+  const mails = () => scheduler.count({ name: 'mail' });
+  return { scheduler, id, mails, result: await end(), redrive: () => scheduler.redrive(id).then(end) };
+}
+
+describe('ctx.enqueue outside a step', () => {
+  it('gives each replay the same handles, whatever the order of calls and keys', async () => {
+    const seen = new Set<string>();
+    const { mails, scheduler, id } = await run(async (ctx) => {
+      const isFirst = ctx.execution === 1;
+      if (isFirst) await ctx.enqueue(Mail, 'moved');
+      const one = await ctx.enqueue(Mail, isFirst ? { a: 1, b: 2 } : { b: 2, a: 1 });
+      seen.add(JSON.stringify([one, await ctx.enqueue(Mail, { a: 1, b: 2 })]));
+      if (!isFirst) await ctx.enqueue(Mail, 'moved');
+      await ctx.sleep('one', '1s');
+      await ctx.enqueue(Mail, { a: 1, b: 2 });
+      await ctx.sleep('two', '1s');
+    });
+    expect([await mails(), seen.size]).toEqual([4, 1]);
+    expect(apps.lines(DUPLICATE)).toEqual([]);
+    expect((await scheduler.steps(id)).map(({ name }) => name)).toEqual(['one', 'two']);
+  });
+
+  it.each<[string, number, number, Handler]>([
+    [
+      'many large calls beside a wait',
+      120,
+      0,
+      (ctx) =>
+        Promise.all([
+          ...Array.from({ length: 120 }, (_, n) => ctx.enqueue(Mail, 'x'.repeat(10_000 + (n % 7)))),
+          ctx.sleep('s', '1s'),
+        ]),
+    ],
+    [
+      'a payload that changes',
+      3,
+      1,
+      async (ctx) => {
+        await ctx.enqueue(Mail, ctx.execution);
+        for (const name of 'ab') await ctx.sleep(name, '1s');
+      },
+    ],
+    [
+      'a new call that equals a skipped call',
+      2,
+      0,
+      async (ctx) => {
+        if (ctx.execution === 1) await ctx.enqueue(Mail, 1);
+        await ctx.sleep('s', '1s');
+        await ctx.enqueue(Mail, 1);
+      },
+    ],
+    [
+      'a snooze loop beside a wait that lost a race',
+      3,
+      1,
+      async (ctx) => {
+        await Promise.race([ctx.sleep('s', '1h'), ctx.step('a', nothing)]);
+        await ctx.enqueue(Mail, 1);
+        if (ctx.execution < 3) ctx.snooze('1s');
+      },
+    ],
+    [
+      'an undo, with the same call in a step and its compensation',
+      3,
+      0,
+      async (ctx) => {
+        const send = async () => void (await ctx.enqueue(Mail, 1));
+        await ctx.step('a', send, { compensate: send });
+        await send().then(fail);
+      },
+    ],
+  ])('%s: creates %i jobs and logs %i warnings', async (_, count, warnings, handler) => {
+    expect(await (await run(handler)).mails()).toBe(count);
+    expect(apps.lines(DUPLICATE)).toHaveLength(warnings);
+  });
+
+  it('enqueues anew in a retry after the last step, and then replays the newer handle', async () => {
+    const ids: string[] = [];
+    await run(async (ctx) => {
+      await ctx.step('a', nothing);
+      ids.push((await ctx.enqueue(Mail, 1)).id);
+      if (ctx.execution === 1) throw new Error('once');
+      await ctx.sleep('s', '1s');
+    });
+    expect(ids.map((id) => ids.indexOf(id))).toEqual([0, 1, 1]);
+  });
+
+  it.each([
+    ['keeps', undefined, 1],
+    ['after an undo forgets', nothing, 2],
+  ])('a redrive %s the matches', async (_, compensate, count) => {
+    const { mails, redrive } = await run(async (ctx) => {
+      await ctx.step('a', nothing, { compensate });
+      await ctx.enqueue(Mail, 1);
+      await ctx.step('b', fail);
+    });
+    await redrive();
+    expect(await mails()).toBe(count);
+    expect(apps.lines(DUPLICATE)).toEqual([]);
+  });
+
+  it('writes no record for a job without steps', async () => {
+    const write = jest.spyOn(MemorySteps.prototype, 'write');
+    await run((ctx) => ctx.enqueue(Mail, 1));
+    expect(write).not.toHaveBeenCalled();
+  });
+
+  it.each([true, false])('hides the hash in a plain parent if the app encrypts: %s', async (encrypts) => {
+    const write = jest.spyOn(MemorySteps.prototype, 'write');
+    const options = encrypts ? { encryption: { keys: { first: 'ab'.repeat(32) } } } : {};
+    const { mails } = await run(
+      (ctx) => ctx.enqueue(Mail, 1).then(() => ctx.sleep('s', '1s')),
+      { encrypted: false },
+      options,
+    );
+    expect(await mails()).toBe(1);
+    expect(JSON.stringify(write.mock.calls).includes('\\"hash\\"')).toBe(!encrypts);
+  });
+});
+
+it.each([
+  [false, 4],
+  [true, 0],
+])('replayed calls of the scheduler (protected: %s) log %i warnings', async (isSafe, count) => {
+  await run(async (ctx, scheduler) => {
+    await scheduler.enqueue(Mail, 1, isSafe ? { idempotencyKey: 'a' } : {});
+    await scheduler.signal(Paid, undefined, isSafe ? { id: 'a' } : {});
+    await scheduler.enqueueMany(Mail, [{ payload: 1, options: isSafe ? { idempotencyKey: 'b' } : {} }]);
+    const batch = async () => void (await scheduler.enqueueBatch(Mail, [1]));
+    await (isSafe ? ctx.step('batch', batch) : batch());
+    for (const name of 'ab') await ctx.sleep(name, '1s');
+  });
+  expect(apps.lines(/every replay repeats the call/)).toHaveLength(count);
+});
+
+it.each([0, 1])('an interrupted ctx.all whose payloads shift by %i logs as many warnings', async (shift) => {
+  function* payloads(isFirst: boolean) {
+    for (let n = 0; n < 1_000; n++) yield isFirst ? { n, a: 1 } : { a: 1, n: n + shift };
+    if (isFirst) throw new Error('The cursor is lost.');
+  }
+  const { result } = await run(
+    async (ctx) => (await ctx.all('all', Mail, payloads(ctx.execution === 1))).total,
+  );
+  expect(result).toBe(1_000);
+  expect(apps.lines(/differs from the one.*ORDER BY/)).toHaveLength(shift);
+});
+
+describe('compensateAlways', () => {
+  const flowOf = (undone: string[]) => async (ctx: JobContext) => {
+    const undo = (name: string) => (result: unknown) => undone.push(`${name} ${String(result)}`);
+    await ctx.step('committed', fail, { compensateAlways: undo('committed') }).catch(nothing);
+    await ctx.commit('done');
+    await ctx.step('a', () => 1, { compensateAlways: undo('a') });
+    await ctx.step('b', fail, { compensateAlways: undo('b') }).catch(nothing);
+    await ctx.step('c', fail, { compensate: undo('c') });
+  };
+
+  it('undoes succeeded and failed steps since the commit, while compensate warns', async () => {
+    const undone: string[] = [];
+    await run(flowOf(undone));
+    expect(undone).toEqual(['b undefined', 'a 1']);
+    expect(apps.lines(/use compensateAlways/)).toHaveLength(1);
+  });
+
+  it('does the same in a direct call of the handler', async () => {
+    const undone: string[] = [];
+    const ctx = createJobContext();
+    await flowOf(undone)(ctx).catch(() => ctx.undo());
+    expect(undone).toEqual(['b undefined', 'a 1']);
+  });
+
+  it('undoes a failed step to which a deploy has added it', async () => {
+    const compensateAlways = jest.fn();
+    await run(async (ctx) => {
+      await ctx.step('a', fail, ctx.execution > 1 ? { compensateAlways } : {}).catch(nothing);
+      await ctx.sleep('s', '1s').then(fail);
+    });
+    expect(compensateAlways).toHaveBeenCalledTimes(1);
+  });
+
+  it('fails the undo if a deploy has replaced it with compensate', async () => {
+    const { result } = await run((ctx) =>
+      ctx.step('a', fail, ctx.execution > 1 ? { compensate: nothing } : { compensateAlways: nothing }),
+    );
+    expect(result).toContain('undo failed');
+  });
+
+  it('cannot be combined with compensate', async () => {
+    const { result } = await run((ctx) =>
+      ctx.step('a', nothing, { compensate: nothing, compensateAlways: nothing }),
+    );
+    expect(result).toContain('cannot be combined with compensateAlways');
+  });
+});
+
+it.each([
+  [1_000, 0],
+  [8_000, 1],
+])('a step that ignores a cancel for %i ms causes %i warnings in the undo', async (ms, count) => {
+  await run(async (ctx, scheduler) => {
+    await ctx.step('a', nothing, { compensate: nothing });
+    await ctx.step('b', () => scheduler.cancel(ctx.jobId).then(() => sleep(ms)));
+  });
+  await sleep(ms);
+  expect(apps.lines(/The undo starts although/)).toHaveLength(count);
+});
