@@ -9,7 +9,7 @@ import { showValue } from '../errors/wording.js';
 import { isPlainObject } from '../support/input/reader.js';
 import { loggerOf } from '../support/logging/line-logger.js';
 import { Throttle } from '../support/logging/throttle.js';
-import { inTime, realTime } from '../support/timing/clock.js';
+import { inOwnContext, inTime, realTime } from '../support/timing/clock.js';
 import { type Call, hasLocalhostHeader, Refusal } from './http.js';
 
 /** The part of a request that Express and Fastify have in common. */
@@ -191,6 +191,23 @@ export function takesNoArgument(
   const authorize = typeof guard === 'function' ? guard : guard.authorize;
   // A function with `...args` also has length 0, so check that its source code has empty parentheses too.
   return authorize.length === 0 && /^[^(]*\(\s*\)/.test(authorize.toString());
+}
+
+/** Calls `warn` if the guard allows its first action without regard to who is asking. The guard's answers are unchanged. */
+export function withSenderCheck(guard: DashboardGuardFunction, warn: () => void): DashboardGuardFunction {
+  let isChecked = false;
+  return async (context) => {
+    if (isChecked || context.access !== 'act') return await guard(context);
+    const read = new Set<PropertyKey>();
+    const get = (_: unknown, key: PropertyKey): unknown => (read.add(key), Reflect.get(context, key));
+    const verdict = await guard(new Proxy<DashboardGuardContext>(context, { get }));
+    if (isChecked || !verdict || typeof verdict !== 'string') return verdict;
+    isChecked = true;
+    if (read.has('request') || read.has('basic')) return verdict;
+    // The guard may know the user from an `AsyncLocalStorage`. Such a guard answers differently outside the request.
+    void inOwnContext(async () => (await guard(context)) === verdict && warn()).catch(() => undefined);
+    return verdict;
+  };
 }
 
 /**

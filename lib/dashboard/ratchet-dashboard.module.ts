@@ -28,6 +28,7 @@ import {
   type Gate,
   createGate,
   takesNoArgument,
+  withSenderCheck,
   thisMachineOnly,
 } from './guard.js';
 import { InstanceRouter } from './instance-router.js';
@@ -191,14 +192,17 @@ export class RatchetDashboardModule implements NestModule {
     const made = isClass(guard) ? await this.#instanceOf(guard) : guard;
     // Validate the guard again, because `authorize` may be a field that exists only on the instance.
     readSettings({ guard: made });
-    if (takesNoArgument(made)) {
+    const warn = (problem: string): void =>
       loggerOf('RatchetDashboard').warn(
-        `The guard of the dashboard at ${fullPath} takes no argument, so it cannot see who sent a request. ` +
+        `The guard of the dashboard at ${fullPath} ${problem}, so it cannot see who sent a request. ` +
           'Anybody who gets around your proxy or middleware can read and change jobs. Let the guard read what your login has set: ' +
           'guard: ({ request }) => (request.user ?? request.raw?.user)?.email',
       );
-    }
-    return createGate(typeof made === 'function' ? made : (context) => made.authorize(context));
+    const ask: DashboardGuardFunction =
+      typeof made === 'function' ? made : (context) => made.authorize(context);
+    if (!takesNoArgument(made)) return createGate(withSenderCheck(ask, () => warn('ignores the request')));
+    warn('takes no argument');
+    return createGate(ask);
   }
 
   /** Returns the app's instance of the guard class. Creates an instance if no module provides the class. */

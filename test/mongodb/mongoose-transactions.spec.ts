@@ -4,7 +4,7 @@ import { type ClientSession } from 'mongodb';
 import { type Connection, Mongoose, Schema } from 'mongoose';
 import { defineJob, Job, type JobContext, UnrecoverableError } from 'nestjs-ratchet';
 import { mongoStore } from 'nestjs-ratchet/mongodb';
-import { deferred } from '../support/engine-node.js';
+import { captureLogs, deferred } from '../support/engine-node.js';
 import { HandlerApps, type Options } from '../support/handler-app.js';
 import { type MongoTestDatabase } from '../support/mongodb/database.js';
 
@@ -285,4 +285,21 @@ describe('the session of a transactional handler', () => {
       expect(await counts()).toEqual({ credit: 1, new: 1 });
     },
   );
+});
+
+it.each(['handler', 'step'])('warns once about a second transaction in a transactional %s', async (place) => {
+  const { run, connection, add } = await boot(place === 'handler' ? { transactional: true } : {});
+  const logs = captureLogs();
+  const warnings = () => logs.filter(({ line }) => line.includes('second transaction'));
+  const write = () => connection.transaction(async (session) => void (await add('own', session)));
+  const cleaned = deferred();
+  await run(async (ctx) => {
+    ctx.defer(() => write().finally(() => cleaned.resolve()));
+    if (place === 'step') await ctx.step('plain', write);
+  });
+  await cleaned.promise;
+  expect(warnings()).toEqual([]);
+  const twice = () => write().then(write);
+  await run((ctx) => (place === 'handler' ? twice() : ctx.step('write', twice, { transactional: true })));
+  expect(warnings()).toHaveLength(1);
 });

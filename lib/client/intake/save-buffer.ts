@@ -20,6 +20,10 @@ import { enqueueError, type InsertRetry } from './insert-retry.js';
 
 const UNBOUNDED: BacklogLimits = { jobs: Infinity, bytes: Infinity };
 
+/** The buffers that hold jobs. They share one listener for the exit, because Node reports many listeners as a leak. */
+const filledBuffers = new Set<SaveBuffer>();
+const reportExit = (): void => filledBuffers.forEach((buffer) => buffer.report.exited(buffer.jobs));
+
 /** The result of a call whose jobs were accepted into the buffer. */
 export interface Buffered {
   /** Resolves when the jobs are committed, or a drain has spooled them. An ignored rejection does not cause an `unhandledRejection`. */
@@ -56,7 +60,7 @@ export class SaveBuffer {
     /** Called after each commit. Must not throw. */
     committed: (jobs: readonly NewJob[], inserted: readonly Inserted[]) => void,
     limits: BacklogLimits,
-    private readonly report: UnsavedReport,
+    readonly report: UnsavedReport,
     private readonly spool?: Spool,
   ) {
     this.#taken = new Backlog(limits);
@@ -120,6 +124,8 @@ export class SaveBuffer {
 
   #take(jobs: readonly NewJob[]): Buffered {
     this.#taken.enter(jobs);
+    if (filledBuffers.size === 0) process.on('exit', reportExit);
+    filledBuffers.add(this);
     const state = { isSpooled: false };
     return Object.assign(state, { saved: this.#outstanding.add(this.#save(jobs, state)) });
   }
@@ -135,6 +141,8 @@ export class SaveBuffer {
     } finally {
       this.#taken.leave(jobs);
       this.#admit();
+      if (this.jobs === 0) filledBuffers.delete(this);
+      if (filledBuffers.size === 0) process.off('exit', reportExit);
     }
   }
 
@@ -226,6 +234,13 @@ export class UnsavedReport {
     this.logger.error(
       `${counted(count, 'buffered job')} could not be saved: ${list.join(', ')}${rest}. ` +
         `Ratchet will not try again. ${count > 1 ? 'Last error' : 'Error'}: ${redactedMessage(this.#lastError)}`,
+    );
+  }
+
+  exited(jobs: number): void {
+    this.logger.error(
+      `The process is exiting with ${counted(jobs, 'buffered job')} that may not have been saved. ` +
+        'Such jobs are lost. Await app.close() or handle.saved before the process exits.',
     );
   }
 

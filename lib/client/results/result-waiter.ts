@@ -54,6 +54,7 @@ import {
 } from './awaited-jobs.js';
 import { JobUpdates, type JobWatch, Watcher, type WatchOptions } from './job-watch.js';
 import { type KnownJob, LaneWaits } from './lane-waits.js';
+import { STALL_CHECK_MS, type StalledWaits } from './stalled-waits.js';
 import { WatchedBatches } from './watched-batches.js';
 
 export interface ResultWaiterParts {
@@ -72,6 +73,8 @@ export interface ResultWaiterParts {
   readonly handlers?: Pick<HandlerRegistry, 'find'>;
   /** Called the first time that any code in this process waits for a job. */
   readonly onFirstWait?: () => void;
+  /** Absent in the test kit, where a job waits until the test runs it. */
+  readonly stalls?: StalledWaits;
 }
 
 /** The job whose result is awaited, as far as its handle knows it without a database query. */
@@ -126,6 +129,7 @@ export class ResultWaiter {
   #pollInFlight: Promise<void> | undefined;
   #watchesEnded: Promise<void> | undefined;
   #failures = 0;
+  #stallCheckAtMs: number | undefined;
   #unsubscribes: (() => void)[] = [];
   #stopListeningToSignals: (() => void) | undefined;
   #closed = false;
@@ -365,6 +369,7 @@ export class ResultWaiter {
 
   /** Stops the poll timer and the event listeners when no caller is waiting any more. */
   #goIdle(): void {
+    this.#stallCheckAtMs = undefined;
     this.#nextPoll.clear();
     for (const off of this.#unsubscribes.splice(0)) off();
     this.#faults.forget('');
@@ -401,6 +406,7 @@ export class ResultWaiter {
       this.#failures = 0;
       this.#faults.worked(POLL_OPERATION);
       this.#applyReply(poll, reply, awaiters);
+      if (this.#awaited.size > 0) this.#checkForStalls();
     } catch (error) {
       if (this.#closed) return;
       this.#failures += 1;
@@ -408,6 +414,14 @@ export class ResultWaiter {
       if (this.#awaited.size > 0) this.#faults.failed(POLL_OPERATION, error, delayMs);
       this.#planner.failed(poll, this.#pacing.monotonicMs(), delayMs);
     }
+  }
+
+  #checkForStalls(): void {
+    const nowMs = this.#pacing.monotonicMs();
+    if (nowMs < (this.#stallCheckAtMs ??= nowMs + STALL_CHECK_MS)) return;
+    this.#stallCheckAtMs = undefined;
+    const hasCall = (id: string): boolean => this.#awaited.of(id).some((one) => one instanceof ResultCall);
+    void this.#parts.stalls?.check(this.#awaited.ids().filter(hasCall));
   }
 
   #snapshotAwaiters(ids: readonly string[]): PollAwaiters {

@@ -16,6 +16,7 @@ import { GuardRefusedError } from '../../errors/execution-errors.js';
 import { EnhancerUnreachableError } from '../../errors/handler-errors.js';
 import type { JobContext } from '../../jobs/job-definition.js';
 import type { EnhancerSettings } from '../../settings/worker-settings.js';
+import { EnhancerMistakes } from './enhancer-mistakes.js';
 import { subscribingCreator } from './interception.js';
 import {
   type CallMethod,
@@ -67,11 +68,12 @@ type HandlerMethod = ProviderMethod & { readonly wrapper: ProviderWrapper };
  */
 export class HandlerEnhancers {
   readonly #kinds: readonly (typeof KINDS)[number][];
+  readonly #mistakes = new EnhancerMistakes();
 
   constructor(
     private readonly creator: ExternalContextCreator,
     private readonly modules: ModulesContainer,
-    private readonly settings: EnhancerSettings,
+    readonly settings: EnhancerSettings,
   ) {
     this.#kinds = KINDS.filter(({ option }) => settings[option]);
   }
@@ -131,7 +133,7 @@ export class HandlerEnhancers {
 
   #create({ wrapper, key, owner }: HandlerMethod, instance: object, contextId?: ContextId): Call {
     const { guards, interceptors } = this.settings;
-    return subscribingCreator(this.creator, owner).create(
+    return subscribingCreator(this.creator, owner, this.#mistakes).create(
       instance,
       methodOf(instance, key),
       String(key),

@@ -9,9 +9,14 @@ import { Observable } from 'rxjs';
 import type { StepsAwareContext } from '../../jobs/handler-registry.js';
 import type { JobContext } from '../../jobs/job-definition.js';
 import { checkFinished, isObservable, type LazySource, runLazy } from '../../jobs/lazy-values.js';
+import { type Consumer, type EnhancerMistakes, withCallLog } from './enhancer-mistakes.js';
 import { handlerSource, runHandlerResult } from './invoker.js';
 
 type CallHandler = () => Promise<unknown>;
+
+interface GuardsConsumer {
+  tryActivate(...parameters: unknown[]): Promise<boolean>;
+}
 
 /** The part of Nest that chains interceptors. It has the same shape in Nest 11 and 12. */
 interface InterceptorsConsumer {
@@ -30,19 +35,44 @@ interface InterceptorsConsumer {
  * The original is not changed. Wrapping the handler method instead would change what `context.getHandler()` returns in
  * guards and interceptors.
  */
-export function subscribingCreator(creator: ExternalContextCreator, owner: string): ExternalContextCreator {
-  const { interceptorsConsumer: nest } = creator as unknown as { interceptorsConsumer: InterceptorsConsumer };
+export function subscribingCreator(
+  creator: ExternalContextCreator,
+  owner: string,
+  mistakes: EnhancerMistakes,
+): ExternalContextCreator {
+  const nest = creator as unknown as {
+    interceptorsConsumer: InterceptorsConsumer & Consumer;
+    guardsConsumer: GuardsConsumer & Consumer;
+  };
+  const guardsConsumer: GuardsConsumer = {
+    tryActivate: async (...parameters) => {
+      const consumer = withCallLog(nest.guardsConsumer);
+      const verdict = consumer.tryActivate(...parameters);
+      const isAllowed = await verdict.catch(() => false);
+      if (!isAllowed && consumer.calls.at(-1) === 'switchToHttp') mistakes.warnOfHttpGuard(owner);
+      return await verdict;
+    },
+  };
   const interceptorsConsumer: InterceptorsConsumer = {
     intercept: async (interceptors, parameters, instance, method, callHandler, type) => {
       // The context is the last parameter of every kind of handler.
       const context = parameters.at(-1) as JobContext;
       if (interceptors.length === 0) return await runHandlerResult(callHandler(), owner, context);
-      return await new Interception(owner, context).run(callHandler, (watched) =>
-        nest.intercept(interceptors, parameters, instance, method, watched, type),
+      const consumer = withCallLog(nest.interceptorsConsumer);
+      const interception = new Interception(owner, context);
+      const result = await interception.run(callHandler, (watched) =>
+        consumer.intercept(interceptors, parameters, instance, method, watched, type),
       );
+      const knowsOfJobs = consumer.calls.some((call) => call !== 'switchToHttp');
+      if (!interception.hasReturned && !knowsOfJobs && !context.signal.aborted)
+        mistakes.warnOfFalseSuccess(owner);
+      return result;
     },
   };
-  return Object.assign(Object.create(creator) as ExternalContextCreator, { interceptorsConsumer });
+  return Object.assign(Object.create(creator) as ExternalContextCreator, {
+    interceptorsConsumer,
+    guardsConsumer,
+  });
 }
 
 /**
@@ -51,6 +81,8 @@ export function subscribingCreator(creator: ExternalContextCreator, owner: strin
  * release a lock while the handler still runs.
  */
 class Interception {
+  /** True once a call of the handler has ended without an error. */
+  hasReturned = false;
   readonly #source: LazySource;
   readonly #chain = new AbortController();
   /** The number of handler calls in progress. An interceptor may call the handler more than once. */
@@ -100,6 +132,7 @@ class Interception {
     let returned: unknown;
     try {
       returned = await callHandler();
+      this.hasReturned = true;
     } catch (error) {
       this.#failure = { error };
       throw error;

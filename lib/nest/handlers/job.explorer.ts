@@ -13,6 +13,7 @@ import { differingKey } from '../../jobs/define-job.js';
 import type { RegisteredHandler } from '../../jobs/handler-registry.js';
 import { withChunks } from '../../worker/chunks/chunk-call.js';
 import { translateCron } from './adopted-cron.js';
+import { EnhancerMistakes } from './enhancer-mistakes.js';
 import type { HandlerEnhancers } from './enhancers.js';
 import { type FoundSchedule, buildSchedule, type ScheduleDefaults } from './found-schedule.js';
 import {
@@ -62,6 +63,8 @@ const DEFAULTS: ScheduleDefaults = { timeZone: 'UTC', payloadBytes: Infinity };
  * handlers for one job, or a handler that no job could reach, throw an error that names the method.
  */
 export class JobExplorer {
+  readonly #mistakes = new EnhancerMistakes();
+
   constructor(
     private readonly discovery: DiscoveryService,
     private readonly accessor: JobMetadataAccessor,
@@ -124,6 +127,9 @@ export class JobExplorer {
     if (wrapper.isTransient) throw new TransientHandlerError(location.owner, decorator);
     const adopted = cron ? this.#adopted(wrapper, location, cron, recurring) : NOTHING;
     if (!mark && !recurring) return adopted;
+    const method: unknown = Reflect.get(location.instance, location.key);
+    if (typeof method === 'function')
+      this.#mistakes.checkSkipped(location.owner, method, this.enhancers?.settings);
     const call = this.enhancers
       ? this.enhancers.call({ ...location, wrapper })
       : directCall(wrapper, location);

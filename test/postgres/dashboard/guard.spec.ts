@@ -1,5 +1,6 @@
+import { AsyncLocalStorage } from 'node:async_hooks';
 import { jest } from '@jest/globals';
-import { Injectable, Logger, Module, UnauthorizedException } from '@nestjs/common';
+import { Injectable, Logger, type MiddlewareConsumer, Module, UnauthorizedException } from '@nestjs/common';
 import {
   basicAuthGuard,
   type DashboardGuard,
@@ -105,6 +106,31 @@ describe('the guard of the dashboard', () => {
     });
     const warned = apps.logs.flatMap(({ line }) => /at \/(\w+) takes no argument/.exec(line)?.[1] ?? []);
     expect(warned.sort()).toEqual(['arrow', 'class', 'object']);
+  });
+
+  it('warns once about a guard that allows actions without regard to the sender', async () => {
+    const user = new AsyncLocalStorage<string>();
+    @Module({})
+    class Login {
+      configure(consumer: MiddlewareConsumer): void {
+        consumer
+          .apply((_: unknown, __: unknown, next: () => void) => user.run('ann', next))
+          .forRoutes('*all');
+      }
+    }
+    const guards: Record<string, DashboardGuardFunction> = {
+      blind: ({ access }) => access,
+      reading: ({ request }) => request.headers.host,
+      stored: ({ reveal }) => !reveal && user.getStore(),
+    };
+    const dashboards = Object.entries(guards).map(([path, guard]) =>
+      RatchetDashboardModule.forRoot({ path, guard }),
+    );
+    const { url } = await apps.listen({ imports: [Login, ...dashboards] });
+    for (const path of [...Object.keys(guards), 'blind'])
+      expect((await ask(`${url}/${path}/api/session`)).json).toMatchObject({ mayAct: true });
+    const warned = apps.logs.flatMap(({ line }) => /at \/(\w+) ignores the request/.exec(line)?.[1] ?? []);
+    expect(warned).toEqual(['blind']);
   });
 
   it('denies access unless the guard returns a name, and logs each kind of mistake once', async () => {

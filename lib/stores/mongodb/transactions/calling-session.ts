@@ -9,6 +9,8 @@ import { jobStorage } from '../../../jobs/current-job.js';
 import { requireMember } from '../../../errors/private-member.js';
 import type { TransactionContext } from '../../../store/transactions/transactions.js';
 import { at, hasMethods } from '../../../support/input/shapes.js';
+import { loggerOf, neverThrowing } from '../../../support/logging/line-logger.js';
+import { Throttle } from '../../../support/logging/throttle.js';
 
 type SessionStorage = AsyncLocalStorage<{ readonly session: unknown } | undefined>;
 
@@ -51,10 +53,13 @@ export function watchSessions(client: MongoClient): void {
   if (watchedClients.has(client)) return;
   watchedClients.add(client);
   const startSession = client.startSession.bind(client);
+  const warnings = new Throttle();
   client.startSession = (options) => {
     const session = startSession(options);
     const scope = session.explicit ? jobStorage.getStore() : undefined;
     if (scope && scope.step === undefined) watchSession(session, scope);
+    const outer = scope && (at(scope.step, 'transaction') ?? at(scope.job, 'transaction'));
+    if (scope && outer) warnOfSecondTransaction(session, outer, scope.job.name, warnings);
     return session;
   };
 }
@@ -63,6 +68,28 @@ export function watchSessions(client: MongoClient): void {
 export function sessionOfHandler(): ClientSession | undefined {
   const scope = jobStorage.getStore();
   return [...((scope && sessionsByScope.get(scope)) ?? [])].findLast((session) => session.inTransaction());
+}
+
+function warnOfSecondTransaction(
+  session: ClientSession,
+  outer: unknown,
+  name: string,
+  warnings: Throttle,
+): void {
+  const startTransaction = session.startTransaction.bind(session);
+  const warn = neverThrowing(() => {
+    // Reading `client` throws once the outer transaction has ended, as in `ctx.defer`. A new transaction is correct then.
+    if (at(outer, 'client') !== at(session, 'client') || !warnings.allows(name)) return;
+    loggerOf('RatchetStore').warn(
+      `Job "${name}" has started a second transaction inside a transactional handler or step. That transaction ` +
+        'commits by itself, so a retry repeats its writes. Use the session that Ratchet passes as transaction instead. ' +
+        'This warning is logged once for each job name.',
+    );
+  });
+  session.startTransaction = (options) => {
+    startTransaction(options);
+    warn();
+  };
 }
 
 function watchSession(session: ClientSession, scope: object): void {

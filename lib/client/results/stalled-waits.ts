@@ -1,0 +1,46 @@
+/**
+ * Warns when `result()` waits for a job that cannot start until somebody acts. `ResultWaiter` calls this file during
+ * long waits. An obstacle counts only if two checks in a row find it, so that a restart of the workers causes no warning.
+ */
+import type { LineLogger } from '../../support/logging/line-logger.js';
+import { Throttle } from '../../support/logging/throttle.js';
+import type { Explanation } from '../reasons/explanation.js';
+
+export const STALL_CHECK_MS = 30_000;
+/** Each checked job costs a query, so only the longest waits are checked. */
+const MAX_CHECKED_JOBS = 3;
+const OBSTACLES = new Set([
+  'no_node',
+  'no_handler',
+  'version_too_new',
+  'node_drained',
+  'paused',
+  'lane_paused',
+]);
+
+export class StalledWaits {
+  readonly #warnings = new Throttle();
+  #stalledIds = new Set<string>();
+
+  constructor(
+    private readonly explain: (id: string) => Promise<Explanation>,
+    private readonly logger: LineLogger,
+  ) {}
+
+  /** Takes the awaited jobs, with the longest wait first. Never rejects, because the poll for results reports outages. */
+  async check(ids: readonly string[]): Promise<void> {
+    const before = this.#stalledIds;
+    this.#stalledIds = new Set();
+    for (const id of ids.slice(0, MAX_CHECKED_JOBS)) {
+      const why = await this.explain(id).catch(() => undefined);
+      const isBlocked = why?.reason === 'limit' && (why.cause === 'paused' || why.cause === 'blocked');
+      if (!why || !(isBlocked || OBSTACLES.has(why.reason))) continue;
+      this.#stalledIds.add(id);
+      if (!before.has(id) || !this.#warnings.allows(why.reason)) continue;
+      this.logger.warn(
+        `result() is still waiting for job ${id}, which cannot start. ${why.sentence} ${why.fix ?? ''} ` +
+          'To limit the wait, pass the option timeout. This warning is logged once for each cause.',
+      );
+    }
+  }
+}
