@@ -9,7 +9,7 @@ import { showValue } from '../errors/wording.js';
 import { isPlainObject } from '../support/input/reader.js';
 import { loggerOf } from '../support/logging/line-logger.js';
 import { Throttle } from '../support/logging/throttle.js';
-import { inOwnContext, inTime, realTime } from '../support/timing/clock.js';
+import { inTime, realTime } from '../support/timing/clock.js';
 import { type Call, hasLocalhostHeader, Refusal } from './http.js';
 
 /** The part of a request that Express and Fastify have in common. */
@@ -194,7 +194,11 @@ export function takesNoArgument(
 }
 
 /** Calls `warn` if the guard allows its first action without regard to who is asking. The guard's answers are unchanged. */
-export function withSenderCheck(guard: DashboardGuardFunction, warn: () => void): DashboardGuardFunction {
+export function withSenderCheck(
+  guard: DashboardGuardFunction,
+  source: string,
+  warn: () => void,
+): DashboardGuardFunction {
   let isChecked = false;
   return async (context) => {
     if (isChecked || context.access !== 'act') return await guard(context);
@@ -204,8 +208,8 @@ export function withSenderCheck(guard: DashboardGuardFunction, warn: () => void)
     if (isChecked || !verdict || typeof verdict !== 'string') return verdict;
     isChecked = true;
     if (read.has('request') || read.has('basic')) return verdict;
-    // The guard may know the user from an `AsyncLocalStorage`. Such a guard answers differently outside the request.
-    void inOwnContext(async () => (await guard(context)) === verdict && warn()).catch(() => undefined);
+    // The guard may know the user from an `AsyncLocalStorage`, so only a name that is fixed in its code counts.
+    if (source.split(/['"`]/).includes(verdict)) warn();
     return verdict;
   };
 }

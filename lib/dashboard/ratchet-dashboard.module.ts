@@ -200,7 +200,9 @@ export class RatchetDashboardModule implements NestModule {
       );
     const ask: DashboardGuardFunction =
       typeof made === 'function' ? made : (context) => made.authorize(context);
-    if (!takesNoArgument(made)) return createGate(withSenderCheck(ask, () => warn('ignores the request')));
+    const source = typeof made === 'function' ? made.toString() : made.authorize.toString();
+    if (!takesNoArgument(made))
+      return createGate(withSenderCheck(ask, source, () => warn('ignores the request')));
     warn('takes no argument');
     return createGate(ask);
   }

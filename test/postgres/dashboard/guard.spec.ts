@@ -119,8 +119,8 @@ describe('the guard of the dashboard', () => {
       }
     }
     const guards: Record<string, DashboardGuardFunction> = {
-      blind: ({ access }) => access,
-      reading: ({ request }) => request.headers.host,
+      blind: ({ reveal }) => !reveal && 'admin',
+      reading: ({ request }) => request.headers.host && 'admin',
       stored: ({ reveal }) => !reveal && user.getStore(),
     };
     const dashboards = Object.entries(guards).map(([path, guard]) =>
