@@ -6,13 +6,15 @@
 import type { EncryptionStatus } from './encryption-status.js';
 import type { LaneBlockedEvent } from './ratchet-event-map.js';
 
-/** A running job that has gone an hour without a timeout or progress, or has made its schedule skip 3 runs in a row. */
+/** A job that has run for an hour without a timeout or progress, or has made its schedule skip 3 runs in a row. */
 export interface StuckJob {
   readonly jobId: string;
   readonly name: string;
   readonly lane: string;
-  /** How long the job has been running, in milliseconds. */
+  /** How long the job has been running, in milliseconds. 0 if `status` is set. */
   readonly runningMs: number;
+  /** The status of the job. Only set by a node that fires the job's schedule, and need not be running the job. */
+  readonly status?: string;
   /** The id of the schedule, if the job has made the schedule skip runs. */
   readonly schedule?: string;
 }

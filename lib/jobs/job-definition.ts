@@ -512,6 +512,11 @@ export abstract class RecurringContext<out P = unknown> extends JobContext<P> im
   abstract readonly scheduleId: string;
   /** The planned time of the previous run. `undefined` for the first run. */
   abstract readonly previous: Date | undefined;
+  /**
+   * The planned time of the latest run that had succeeded when this job was created, or `undefined` if no run had. A
+   * report that starts at this time also covers the periods of failed runs. A retry or redrive gets the same value.
+   */
+  declare readonly lastSucceeded?: Date | undefined;
   /** The number of occurrences since the previous run that were missed and will not run. */
   abstract readonly missed: number;
 }

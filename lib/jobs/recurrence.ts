@@ -45,6 +45,8 @@ export interface Recurrence {
   readonly scheduledFor: Date;
   /** The planned time of the previous run. `undefined` for the first run. */
   readonly previous: Date | undefined;
+  /** The planned time of the latest run that had succeeded when this run's job was created, if any run had. */
+  readonly lastSucceeded?: Date | undefined;
   /** The number of occurrences since the previous run that were missed and will not run. */
   readonly missed: number;
 }
@@ -61,10 +63,20 @@ export const RECURRENCE_KEYS = {
 } as const;
 
 /**
+ * The metadata key for `lastSucceeded`, with null if no run has succeeded. Without the key, `previous` applies. That is
+ * the usual case, and also the best guess for a job that an older release or a custom store has created.
+ */
+export const LAST_SUCCEEDED_KEY = 'ratchet:lastSucceeded';
+
+/**
  * A schedule's jobs are named after the schedule's id, followed by this suffix. If the method also has a `@Job`
  * decorator, that job's name is used instead.
  */
 export const RECURRING_SUFFIX = '#recurring';
+
+/** The last line of the stored error of a job whose default retries have ended early. `explain` looks for this line. */
+export const RETRIES_CAPPED =
+  'The job was not retried, because its schedule would have skipped the next run.';
 
 /** Reads the occurrence from a job's metadata. Returns undefined if no schedule created the job. */
 export function recurrenceOf(metadata: unknown): Recurrence | undefined {
@@ -75,10 +87,12 @@ export function recurrenceOf(metadata: unknown): Recurrence | undefined {
   if (typeof scheduleId !== 'string' || typeof scheduledFor !== 'string') return undefined;
   const previous = fields[RECURRENCE_KEYS.previous];
   const missed = fields[RECURRENCE_KEYS.missed];
+  const { [LAST_SUCCEEDED_KEY]: lastSucceeded = previous } = fields;
   return {
     scheduleId,
     scheduledFor: new Date(scheduledFor),
     previous: typeof previous === 'string' ? new Date(previous) : undefined,
+    ...(typeof lastSucceeded === 'string' && { lastSucceeded: new Date(lastSucceeded) }),
     missed: typeof missed === 'number' ? missed : 0,
   };
 }
@@ -89,13 +103,16 @@ export function recurrenceOf(metadata: unknown): Recurrence | undefined {
  * @param extras - The extras of the schedule's job template.
  */
 export function recurrenceMetadata(
-  { scheduleId, scheduledFor, previous, missed }: Recurrence,
+  { scheduleId, scheduledFor, previous, lastSucceeded, missed }: Recurrence,
   extras?: string,
 ): string {
   const metadata = jsonText({
     [RECURRENCE_KEYS.schedule]: scheduleId,
     [RECURRENCE_KEYS.scheduledFor]: isoText(scheduledFor),
     ...(previous ? { [RECURRENCE_KEYS.previous]: isoText(previous) } : {}),
+    ...(lastSucceeded?.getTime() !== previous?.getTime() && {
+      [LAST_SUCCEEDED_KEY]: lastSucceeded ? isoText(lastSucceeded) : null,
+    }),
     [RECURRENCE_KEYS.missed]: missed,
   });
   return extras === undefined ? metadata : withExtras(metadata, extras);

@@ -153,7 +153,7 @@ export function makeInstruments() {
     }),
     stuck: new Gauge({
       name: 'ratchet.executions.stuck',
-      help: 'Number of running jobs with no timeout or progress for an hour, or whose schedule has skipped 3 runs in a row.',
+      help: 'Number of jobs that run with no timeout or progress for an hour, or whose schedule has skipped 3 runs in a row.',
       labels: ['lane'],
     }),
     slots: new Gauge({

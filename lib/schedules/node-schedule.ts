@@ -28,6 +28,8 @@ export interface NodeRun {
 
 /** The `claimSeq` of a run with the scope `node`. The database never gives this number to a real claim. */
 const NO_CLAIM = '0';
+/** A run may hang if it has made this many runs skip, and was due at least this long ago. */
+const STUCK = { skips: 3, ms: 60_000 };
 
 export interface NodeScheduleParts {
   readonly events: EngineEvents;
@@ -51,6 +53,9 @@ export class NodeSchedule {
   readonly #runs = new Set<NodeRun>();
   readonly #waiting: DueOccurrence[] = [];
   #previous: Date | undefined;
+  #lastSucceeded: Date | undefined;
+  #skipsInRow = 0;
+  #hasWarned = false;
 
   constructor(
     readonly annotated: AnnotatedSchedule,
@@ -70,6 +75,14 @@ export class NodeSchedule {
     else {
       const reason = overlap === 'queue' ? 'queue_full' : 'overlap';
       this.parts.events.emit('schedule_skipped', { scheduleId: id, scheduledFor: occurrence.at, reason });
+      this.#skipsInRow += 1;
+      const isLong = Number(occurrence.at) - Number(this.#previous) >= STUCK.ms;
+      if (this.#skipsInRow < STUCK.skips || !isLong || this.#hasWarned) return;
+      this.#hasWarned = true;
+      this.parts.logger.warn(
+        `The schedule ${showValue(id)} (scope 'node') has skipped ${this.#skipsInRow} runs in a row, because an earlier run has not ended. ` +
+          'If the method hangs, restart this process, set a timeout, and make the method stop when ctx.signal is aborted.',
+      );
     }
   }
 
@@ -89,9 +102,11 @@ export class NodeSchedule {
       scheduleId: id,
       scheduledFor: at,
       previous: this.#previous,
+      lastSucceeded: this.#lastSucceeded,
       missed,
     });
     this.#previous = at;
+    this.#skipsInRow = 0;
     events.emit('schedule_fired', { scheduleId: id, scheduledFor: at, missed });
     const begun = run(job);
     this.#runs.add(begun);
@@ -103,6 +118,7 @@ export class NodeSchedule {
     // an outcome, and a run that timed out gets its outcome before the handler ends.
     const settlement = await Promise.race([run.settlement, run.ended.then(() => undefined)]);
     this.#report(at, settlement?.outcome ?? 'aborted', settlement?.error);
+    if (settlement?.outcome === 'succeeded' && at >= (this.#lastSucceeded ?? at)) this.#lastSucceeded = at;
     await run.ended;
     this.#runs.delete(run);
     const next = this.#waiting.shift();

@@ -120,7 +120,7 @@ function maxLateRuns(misfire: Misfire): number {
  * lists the newest of them. The newest times get one entry each, and all older ones share a single entry for their
  * range.
  */
-function missedRanges(
+export function missedRanges(
   oldest: Date | undefined,
   dropped: readonly Date[],
   count: number,

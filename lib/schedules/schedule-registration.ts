@@ -14,7 +14,9 @@ import { type AnnotatedSchedule, needsDataKey, type ScheduleSpec } from '../jobs
 import type { LineLogger } from '../support/logging/line-logger.js';
 import type { EngineEvents } from '../events/engine-events.js';
 import type { ScheduleRow, ScheduleStore, ScheduleWrite } from '../store/schedules/schedule-store.js';
+import { missedRanges, occurrencesToKeep } from './occurrence-planner.js';
 import { activateFeatures, parseExtras, requireSupport } from './template-extras.js';
+import { occurrencesUntil } from './time/occurrences.js';
 import { anchorFor, type RuleCache } from './time/recurrence-rule.js';
 
 /**
@@ -108,8 +110,43 @@ export class ScheduleRegistration {
     const written = writes.filter((_, index) => outcomes[index] === 'written');
     for (const { spec, revision } of written)
       (revision === undefined ? this.#created : this.#changed).add(spec.id);
+    for (const { spec } of written) {
+      const row = rows.get(spec.id);
+      if (row?.removedAt) await this.#reportReturn(row, row.removedAt, now);
+    }
     const others = new Set(writes.filter((write) => !written.includes(write)).map(({ spec }) => spec.id));
     return annotated.filter(({ spec }) => others.has(spec.id) && !this.#postponed.has(spec.id));
+  }
+
+  /** Only the node whose write has restored a removed schedule calls this, so the cluster warns once. */
+  async #reportReturn(row: ScheduleRow, removedAt: Date, now: Date): Promise<void> {
+    const { store, rules, until, logger, events } = this.parts;
+    if (row.paused || !row.enabled || row.scope === 'node' || row.fault !== undefined) return;
+    const { id, anchor } = row;
+    const rule = rules.of(row);
+    const first = rule.next(removedAt, anchor);
+    if (!first) return;
+    const { count, newest } = await occurrencesUntil(rule, first, now, anchor, occurrencesToKeep('skip'));
+    logger.warn(
+      `The recurring schedule ${showValue(id, 200)} is back, and has missed ${counted(count, 'run')}. It was removed at ` +
+        `${removedAt.toISOString()}, because no running node declared it. If another service uses the same schema, ` +
+        'give each service its own schema, or raise recurring.convergence in all services.',
+    );
+    const through = newest.at(-1);
+    if (!through) return;
+    const missed = missedRanges(first, newest, count);
+    // A firing without runs records the missed times. After a lost reply, a second firing would count them twice.
+    const record = async (): Promise<boolean> => {
+      const range = { since: through, before: new Date(through.getTime() + 1), limit: 1 };
+      if ((await store.occurrences({ scheduleId: id, ...range })).length > 0) return true;
+      const { revision = '', nextAt } = (await store.byIds([id])).schedules[0] ?? {};
+      if (!nextAt) return true;
+      const [fired] = await store.fire([{ id, revision, nextAt, advanceTo: nextAt, runs: [], missed }]);
+      return fired?.outcome === 'fired';
+    };
+    for (let tries = 0; tries < MAX_ATTEMPTS; tries += 1)
+      if (await until('registration of schedules', record)) break;
+    events.emit('schedule_missed', { scheduleId: id, scheduledFor: first, through, count });
   }
 
   /** Without a data key, this writes nothing, and postpones the schedules that need the key. */

@@ -40,6 +40,8 @@ export interface FireOptions {
   readonly at?: Date;
   /** The value of `ctx.previous`. @defaultValue the time of the last occurrence that became a job */
   readonly previous?: Date;
+  /** The value of `ctx.lastSucceeded`. @defaultValue the value of `ctx.previous`, if you pass any other option */
+  readonly lastSucceeded?: Date;
   /** The value of `ctx.missed`. @defaultValue `0` */
   readonly missed?: number;
 }
@@ -227,7 +229,7 @@ export class RatchetTester {
    * Enqueues a job for a recurring schedule now, even if the schedule is not due or still has a live job. Run the job
    * with `runNext` or `drain`.
    *
-   * If you pass `at`, `previous` or `missed`, the job is not recorded as an occurrence, so
+   * If you pass an option, the job is not recorded as an occurrence, so
    * `RecurringScheduler.occurrences` does not list it.
    *
    * @param scheduleId - The id of a schedule from `@Recurring` or `RecurringScheduler.create`. Its scope may be `node`.
@@ -237,11 +239,14 @@ export class RatchetTester {
    * await tester.fire('daily-digest', { at: new Date('2027-03-28T06:00:00Z'), missed: 3 });
    * expect(await tester.runNext()).toMatchObject({ outcome: 'succeeded' });
    */
-  async fire(scheduleId: string, { at, previous, missed }: FireOptions = {}): Promise<EnqueuedJob> {
+  async fire(
+    scheduleId: string,
+    { at, previous, lastSucceeded, missed }: FireOptions = {},
+  ): Promise<EnqueuedJob> {
     const id = await this.#runExclusiveWithSchedules(() =>
       this.#schedules.fire(
         scheduleId,
-        defined({ scheduledFor: at ?? undefined, previous: previous ?? undefined, missed }),
+        defined({ scheduledFor: at ?? undefined, previous: previous ?? undefined, lastSucceeded, missed }),
       ),
     );
     const job = (await this.#parts.source.jobs()).find((one) => one.id === id);

@@ -179,7 +179,7 @@ export class TestSchedules {
  */
 function occurrenceJob(
   { id: scheduleId, template }: ScheduleRow,
-  { scheduledFor, previous, missed = 0 }: Partial<Omit<Recurrence, 'scheduleId'>>,
+  { scheduledFor, previous, lastSucceeded = previous, missed = 0 }: Partial<Omit<Recurrence, 'scheduleId'>>,
   now: Date,
 ): NewJob {
   const { name, version, lane, priority, payload, backoff, timeoutMs, tags } = template;
@@ -193,7 +193,7 @@ function occurrenceJob(
     delayMs: 0,
     tags,
     metadata: recurrenceMetadata(
-      { scheduleId, scheduledFor: scheduledFor ?? now, previous, missed },
+      { scheduleId, scheduledFor: scheduledFor ?? now, previous, lastSucceeded, missed },
       template.extras,
     ),
     ...pick(template, SCHEDULE_ATTRIBUTES),

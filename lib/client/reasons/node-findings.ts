@@ -13,7 +13,7 @@ import {
   command,
   ENLARGE_POOL,
   FREE_AWAITED_JOBS,
-  FREE_STUCK_JOB,
+  freeStuckJob,
   STOP_AT_SIGNAL,
   undrain,
   UNBLOCK_EVENT_LOOP,
@@ -50,9 +50,14 @@ export function* nodeFindings(facts: NodesFacts): Iterable<FindingDraft> {
   yield* featureFindings(facts);
   yield* plainValueFindings(facts);
   yield* archiveFindings(facts);
+  const stuck = new Set<string>();
   for (const node of cluster.nodes) {
-    for (const finding of findingsOf(node, now))
+    for (const finding of findingsOf(node, now)) {
+      // Each node that has fired a blocked schedule reports the same job.
+      if (stuck.has(finding.sentence)) continue;
+      if (finding.code === 'job_stuck') stuck.add(finding.sentence);
       yield { ...finding, data: { node: node.id, ...finding.data } };
+    }
   }
   if (lostCommitsAt) {
     yield {
@@ -153,8 +158,10 @@ function* checkHeldSlots(
     yield {
       code: 'job_stuck',
       severity: 'warning',
-      sentence: `${who} has been running job ${quoted(job.name)} (${job.jobId}) for ${roundedDuration(job.runningMs)}. The job ${mayBeStuck(job)}.`,
-      fix: FREE_STUCK_JOB,
+      sentence: job.status
+        ? `Job ${quoted(job.name)} (${job.jobId}) is ${job.status}. The job ${mayBeStuck(job)}.`
+        : `${who} has been running job ${quoted(job.name)} (${job.jobId}) for ${roundedDuration(job.runningMs)}. The job ${mayBeStuck(job)}.`,
+      fix: freeStuckJob(job),
       data: { ...job },
     };
   }

@@ -5,6 +5,7 @@
  * Rules only read their arguments, and never query the store. A new feature that holds jobs back needs a rule here and
  * an entry in `ReasonData`.
  */
+import { RETRIES_CAPPED } from '../../jobs/recurrence.js';
 import { UNREADABLE } from '../../encryption/values.js';
 import { counted, nearest } from '../../errors/wording.js';
 import { listItem } from '../../support/input/list-text.js';
@@ -118,6 +119,7 @@ function ended({ job, now, isUndone, owesUndo }: JobCase): Because | undefined {
   if (status === 'canceled')
     return { reason: status, sentence: `The job was canceled ${when}.${undone}`, ...end };
   const failure = { ...end, error, failures, crashes, ...(owesUndo && { undoOwed: owesUndo }) };
+  const capped = error?.endsWith(RETRIES_CAPPED) ? ` ${RETRIES_CAPPED}` : '';
   if (hasFailedUndo(job)) {
     return {
       reason: 'failed',
@@ -130,7 +132,7 @@ function ended({ job, now, isUndone, owesUndo }: JobCase): Because | undefined {
   }
   return {
     reason: 'failed',
-    sentence: `The job failed permanently ${when}, after ${counted(executions, 'execution')}${errorSuffix(job)}.${undone}`,
+    sentence: `The job failed permanently ${when}, after ${counted(executions, 'execution')}${errorSuffix(job)}.${capped}${undone}`,
     fix:
       decryptionFix(id, error) ??
       `Fix the cause, then run ${command('redrive', id)}.${isUndone ? ' The job will then start over from its first undone step.' : ''}`,

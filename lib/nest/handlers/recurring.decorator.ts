@@ -129,7 +129,7 @@ type Writable<T> = T extends (...parameters: never) => unknown
  * export class ReportJobs {
  *   @Recurring('0 6 * * *', { id: 'daily-digest', timeZone: 'Europe/Lisbon' })
  *   async digest(ctx: RecurringContext) {
- *     await this.reports.build({ until: ctx.scheduledFor, since: ctx.previous });
+ *     await this.reports.build({ until: ctx.scheduledFor, since: ctx.lastSucceeded });
  *   }
  * }
  * ```

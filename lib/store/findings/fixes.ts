@@ -43,6 +43,11 @@ export const FREE_STUCK_JOB =
   'If the job hangs, restart its process, and give the job a `timeout`. ' +
   'If the job is only slow, call `ctx.progress`, and leave enough time between the runs of a schedule.';
 
+export const freeStuckJob = (job: { readonly jobId: string; readonly status?: string }): string =>
+  (job.status ?? 'running') === 'running'
+    ? FREE_STUCK_JOB
+    : `Run ${command('explain', job.jobId)} to see what the job waits for. Let it continue, cancel it, or set the schedule's \`overlap\` to 'allow'.`;
+
 export const AWAIT_RESCUE = "Any live node will recover this node's jobs. Start a node if none is running.";
 
 export const ENLARGE_POOL = "Increase the size of your app's connection pool, or lower `concurrency`.";

@@ -7,7 +7,7 @@ import { FAILURE_ATTRIBUTES } from '../../jobs/job-attributes.js';
 import { extrasOf } from '../../jobs/job-extras.js';
 import type { StoredFailure } from '../../jobs/job-failure.js';
 import { isoText, jsonText } from '../../jobs/json-writer.js';
-import { RECURRENCE_KEYS } from '../../jobs/recurrence.js';
+import { LAST_SUCCEEDED_KEY, RECURRENCE_KEYS } from '../../jobs/recurrence.js';
 import type { NewJob } from '../jobs/new-job.js';
 import { parsed } from './claims.js';
 import type { EnqueuedJob, JobState } from './job-state.js';
@@ -63,7 +63,7 @@ export function failureJobOf(job: EnqueuedJob, failed: JobState, id: string, lan
  * as a run of that schedule, and could block the next run.
  */
 function withoutOccurrence(metadata: object): string | undefined {
-  const keys: readonly string[] = Object.values(RECURRENCE_KEYS);
+  const keys: readonly string[] = [...Object.values(RECURRENCE_KEYS), LAST_SUCCEEDED_KEY];
   const left = Object.entries(metadata).filter(([key]) => !keys.includes(key));
   return left.length === 0 ? undefined : jsonText(Object.fromEntries(left));
 }

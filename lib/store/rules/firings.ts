@@ -28,6 +28,8 @@ export type Occurrence = Omit<OccurrenceRow, 'jobStatus'>;
 export interface FiringState extends ScheduleState {
   /** The live job that holds the schedule's business key. It may be one of the schedule's own jobs. */
   readonly keyHolderId: string | undefined;
+  /** The planned time of the schedule's latest run that has succeeded. */
+  readonly lastSucceeded?: Date | undefined;
 }
 
 export interface FiringPlan {
@@ -42,7 +44,7 @@ export interface FiringPlan {
 export function planFiring(
   { spec, lastAt }: { readonly spec: ScheduleSpec; readonly lastAt?: Date | undefined },
   decided: readonly (readonly [Run, OccurrenceDecision])[],
-  { keyHolderId, isSwitchedOff }: FiringState,
+  { keyHolderId, isSwitchedOff, lastSucceeded }: FiringState,
   now: Date,
 ): FiringPlan {
   const { id } = spec;
@@ -55,7 +57,7 @@ export function planFiring(
     const { at, jobId, missed, delayMs } = run;
     const { lane, priority, name } = spec.template;
     const isKeyFree = keyHolderId === undefined && jobs.length === 0;
-    jobs.push(jobOf(spec, run, lastAt, isKeyFree ? jobKeyOf(spec) : undefined));
+    jobs.push(jobOf(spec, run, lastAt, lastSucceeded, isKeyFree ? jobKeyOf(spec) : undefined));
     const dueInMs = Math.max(0, at.getTime() + delayMs - now.getTime());
     fired.push({ scheduleId: id, at, jobId, lane, priority, name, missed, dueInMs });
     if (!lastAt || lastAt < at) lastAt = at;
@@ -77,7 +79,13 @@ export function planFiring(
   };
 }
 
-function jobOf(spec: ScheduleSpec, run: Run, previous?: Date, businessKey?: string): NewJob {
+function jobOf(
+  spec: ScheduleSpec,
+  run: Run,
+  previous?: Date,
+  lastSucceeded?: Date,
+  businessKey?: string,
+): NewJob {
   const { at, jobId, missed, trigger } = run;
   const { name, version, lane, priority, backoff, timeoutMs } = spec.template;
   const { tags, extras } = trigger?.derived ?? spec.template;
@@ -95,7 +103,10 @@ function jobOf(spec: ScheduleSpec, run: Run, previous?: Date, businessKey?: stri
     payload: trigger?.payload ?? spec.template.payload,
     delayMs: 0,
     runAt: new Date(at.getTime() + run.delayMs),
-    metadata: recurrenceMetadata({ scheduleId: spec.id, scheduledFor: at, previous, missed }, extras),
+    metadata: recurrenceMetadata(
+      { scheduleId: spec.id, scheduledFor: at, previous, lastSucceeded, missed },
+      extras,
+    ),
   };
 }
 

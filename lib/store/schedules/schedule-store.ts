@@ -112,6 +112,8 @@ export abstract class ScheduleStore<Tx = StoreTransaction> {
 
   /** Lists the occurrences of a schedule, newest first. */
   abstract occurrences(request: OccurrencesRequest): Promise<readonly OccurrenceRow[]>;
+  /** Returns the id of any live job of the schedule. Without this method, only a running job is reported for causing skips. */
+  liveJobId?(scheduleId: string): Promise<string | undefined>;
 
   /**
    * Cleans up `@Recurring` schedules that no live node declares. Such a schedule is first marked as orphaned, and is

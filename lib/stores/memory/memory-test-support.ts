@@ -75,6 +75,7 @@ export function memoryTestSupport(session: MemorySession): Required<Omit<TestSup
             ([atMs, one]) => one.outcome === 'enqueued' && atMs <= now.getTime(),
           );
           schedule.lastAt = ranMs.sort(([one], [other]) => one - other).at(-1)?.[1].scheduledFor;
+          if (schedule.lastSucceeded && schedule.lastSucceeded > now) schedule.lastSucceeded = undefined;
         }
       }),
   };

@@ -125,7 +125,9 @@ async function rewindSchedule(
     const ran = { ...historyOf(schedule, undefined, now), outcome: 'enqueued' } as const;
     lastAt = (await occurrences.findOne(ran, { sort: { _id: -1 }, session }))?._id.at;
   }
-  const update = scheduleUpdate({ nextAt, lastAt, waiting });
+  const lastSucceeded = (schedule.lastSucceeded ?? now) > now ? undefined : schedule.lastSucceeded;
+  const laterRuns = schedule.laterRuns?.filter(({ at }) => at <= now);
+  const update = scheduleUpdate({ nextAt, lastAt, waiting, lastSucceeded, laterRuns });
   await schedulesOf(database).updateOne({ _id: plan.id }, update, { session });
 }
 

@@ -29,6 +29,7 @@ export type ContextFields<Payload = unknown> = Pick<
   | 'signal'
   | 'scheduleId'
   | 'previous'
+  | 'lastSucceeded'
   | 'missed'
 >;
 

@@ -154,6 +154,7 @@ const OPTION_RULES = {
   ),
   scheduleId: readString,
   previous: accept.date,
+  lastSucceeded: accept.date,
   missed: accept.integer(0, Number.MAX_SAFE_INTEGER),
   transaction: accept.anything,
   steps: accept.when(isPlainObject, 'an object with a result for each step name'),
@@ -202,6 +203,7 @@ class DirectContext extends JobContext implements TestJobContext {
   override readonly logger: LoggerService;
   readonly scheduleId: string;
   readonly previous: Date | undefined;
+  readonly lastSucceeded: Date | undefined;
   readonly missed: number;
   readonly recorded: CallLists = {
     progress: [],
@@ -244,8 +246,13 @@ class DirectContext extends JobContext implements TestJobContext {
     this.scheduledFor = scheduledFor;
     this.scheduleId = scheduleId ?? '';
     this.previous = previous;
+    const { lastSucceeded = previous } = options;
+    this.lastSucceeded = lastSucceeded;
     this.missed = missed;
-    this.recurrence = scheduleId === undefined ? undefined : { scheduleId, scheduledFor, previous, missed };
+    this.recurrence =
+      scheduleId === undefined
+        ? undefined
+        : { scheduleId, scheduledFor, previous, missed, ...(lastSucceeded && { lastSucceeded }) };
     this.deadline =
       options.deadline ?? (timeoutMs === undefined ? undefined : new Date(wallClockMs() + timeoutMs));
     this.signal = this.#controller.signal;

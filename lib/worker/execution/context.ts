@@ -222,6 +222,9 @@ export class ExecutionContext
   get previous(): Date | undefined {
     return this.recurrence?.previous;
   }
+  get lastSucceeded(): Date | undefined {
+    return this.recurrence?.lastSucceeded;
+  }
   get missed(): number {
     return this.recurrence?.missed ?? 0;
   }

@@ -4,22 +4,23 @@
  */
 import type { StuckJob } from '../../events/ratchet-monitor.js';
 import { recurrenceOf } from '../../jobs/recurrence.js';
-import { FREE_STUCK_JOB } from '../../store/findings/fixes.js';
+import { freeStuckJob } from '../../store/findings/fixes.js';
 import { mayBeStuck } from '../../store/findings/words.js';
 import type { ClaimedJob } from '../../store/queue/exchange.js';
-import type { ScheduleStore } from '../../store/schedules/schedule-store.js';
 import { Throttle } from '../../support/logging/throttle.js';
 import type { WorkerBucket } from '../buckets/bucket.js';
 import type { SlotHolder } from '../buckets/running.js';
-import type { NodeBasics } from '../node-basics.js';
+import {
+  MAX_READS_PER_CHECK,
+  MIN_SKIPS,
+  READ_EVERY_MS,
+  SkippedRuns,
+  type SkippedRunsParts,
+} from './skipped-runs.js';
 
 const MAX_QUIET_MS = 3_600_000;
-const MIN_SKIPS = 3;
-const READ_EVERY_MS = 60_000;
-const MAX_READS_PER_CHECK = 20;
 
-export interface StuckJobsParts extends Pick<NodeBasics, 'clock' | 'logger'> {
-  readonly schedules: Pick<ScheduleStore, 'occurrences'> | undefined;
+export interface StuckJobsParts extends SkippedRunsParts {
   readonly buckets: { readonly all: readonly WorkerBucket[] };
 }
 
@@ -27,18 +28,21 @@ export class StuckJobs {
   /** The job's age when its schedule was last read, and the schedule's id if the job has caused too many skips. */
   readonly #reads = new WeakMap<ClaimedJob, { readonly ageMs: number; readonly schedule?: string }>();
   readonly #warnings: Throttle;
+  readonly #skipped: SkippedRuns;
 
   constructor(private readonly parts: StuckJobsParts) {
     this.#warnings = new Throttle({ clock: parts.clock, gapMs: MAX_QUIET_MS });
+    this.#skipped = new SkippedRuns(parts);
   }
 
   report(): StuckJob[] {
-    return this.#holders().flatMap(({ job, ageMs, quietMs }) => {
+    const running = this.#holders().flatMap(({ job, ageMs, quietMs }) => {
       const schedule = this.#reads.get(job)?.schedule;
       if (schedule === undefined && quietMs < MAX_QUIET_MS) return [];
       const { id: jobId, name, lane } = job;
       return { jobId, name, lane, runningMs: Math.round(ageMs), ...(schedule && { schedule }) };
     });
+    return [...running, ...this.#skipped.report()];
   }
 
   async check(): Promise<void> {
@@ -47,9 +51,10 @@ export class StuckJobs {
       .filter((holder) => unreadMs(holder) >= READ_EVERY_MS && recurrenceOf(holder.job.metadata))
       .sort((one, other) => unreadMs(other) - unreadMs(one));
     for (const holder of due.slice(0, MAX_READS_PER_CHECK)) await this.#readSkips(holder);
+    await this.#skipped.check();
     for (const job of this.report()) {
       if (this.#warnings.allows(job.name))
-        this.parts.logger.warn(`Job "${job.name}" (${job.jobId}) ${mayBeStuck(job)}. ${FREE_STUCK_JOB}`);
+        this.parts.logger.warn(`Job "${job.name}" (${job.jobId}) ${mayBeStuck(job)}. ${freeStuckJob(job)}`);
     }
   }
 

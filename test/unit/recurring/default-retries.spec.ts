@@ -7,6 +7,7 @@ import {
   defineJob,
   Job,
   type JobContext,
+  JobScheduler,
   Recurring,
   type RecurringOptions,
   RecurringScheduler,
@@ -55,6 +56,7 @@ async function boot(
   );
   return {
     app,
+    explained: async () => (await app.get(JobScheduler).explain(failures[0]!.id)).sentence,
     attempts: () => failures.filter(({ id }) => id === failures[0]!.id).map(({ willRetry }) => willRetry),
     runs: () => new Set(failures.map(({ id }) => id)).size,
   };
@@ -67,10 +69,11 @@ describe('recurring.retries', () => {
     ['fails in a step', {}, (ctx) => ctx.step('send', fail), 2],
     ['is too slow to end before the next run', {}, () => sleep(4_000).then(fail), 1],
   ])('the retries of a job that %s make no run skip', async (_, schedule, work, retries) => {
-    const { attempts, runs } = await boot(schedule, {}, work);
+    const { attempts, runs, explained } = await boot(schedule, {}, work);
     await sleep(190_000);
     expect(attempts().indexOf(false)).toBe(retries);
     expect(runs()).toBe(3);
+    expect(await explained()).toContain('would have skipped the next run');
     expect(apps.lines(/not retried.*"report"/)).toHaveLength(2);
   });
 
@@ -81,9 +84,31 @@ describe('recurring.retries', () => {
     [{ maxRetries: 0 }, {}, 1],
     [{}, { defaults: undefined }, 1],
   ])('a schedule with %j in a module with %j makes %i attempts', async (schedule, options, count) => {
-    const { attempts } = await boot(schedule, options);
+    const { attempts, explained } = await boot(schedule, options);
     await sleep(400_000);
     expect(attempts()).toHaveLength(count);
+    expect(await explained()).not.toContain('would have skipped');
+  });
+
+  it.each([
+    [1, 1],
+    [0, 0],
+  ])('a slow run after %i failures causes %i warnings about the skip', async (failures, count) => {
+    await boot({}, {}, (ctx) => (ctx.failures < failures ? fail() : sleep(70_000)));
+    await sleep(330_000);
+    expect(apps.lines(/skipped its run/)).toHaveLength(count);
+  });
+
+  it('warns once about a run-time schedule that was created without the option', async () => {
+    const job = defineJob('sync');
+    const { app } = await apps.boot({ sync: [job, fail] });
+    await app.get(RecurringScheduler).create({ id: 'old', every: '10s', job });
+    await sleep(15_000);
+    await app.close();
+    expect(apps.lines(/maxRetries: 0/)).toEqual([]);
+    await apps.boot({ sync: [job, fail] }, SETTINGS);
+    await sleep(30_000);
+    expect(apps.lines(/"old" has stored maxRetries: 0/)).toHaveLength(1);
   });
 
   it('a triggered run uses all retries', async () => {

@@ -5,6 +5,7 @@ import {
   type JobScheduler,
   RatchetMonitor,
   RecurringScheduler,
+  ScheduleStore,
 } from 'nestjs-ratchet';
 import { degradations } from '../../../lib/health/health-rules.js';
 import { realTime, sleep } from '../../../lib/support/timing/clock.js';
@@ -87,6 +88,23 @@ describe('the finding job_stuck', () => {
     await passMinutes(0.5);
     expect(await found(scheduler, 'job_stuck')).toEqual([]);
   }, 120_000);
+
+  it('names a sleeping job that makes its schedule skip, even if the earlier skips are deleted', async () => {
+    const job = defineJob('nap');
+    const { app, scheduler } = await apps.boot({ nap: [job, (_, ctx) => ctx.sleep('nap', '1d')] });
+    await app.get(RecurringScheduler).create({ job, id: 'report', every: '2m' });
+    await passMinutes(7.9);
+    expect(await found(scheduler, 'job_stuck')).toEqual([]);
+    await app.get(ScheduleStore).forget(0);
+    await passMinutes(1.5);
+    expect(await found(scheduler, 'job_stuck')).toMatchObject([
+      { data: { schedule: 'report', status: 'waiting' } },
+    ]);
+    expect(apps.lines(/may be stuck/)).toEqual([expect.stringContaining('explain')]);
+    await scheduler.cancel({ name: 'nap' });
+    await passMinutes(1.5);
+    expect(await found(scheduler, 'job_stuck')).toEqual([]);
+  });
 
   it('names a job that has made its schedule skip three runs in a row', async () => {
     const job = defineJob('hang');

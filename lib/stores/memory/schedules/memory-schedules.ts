@@ -196,6 +196,12 @@ export class MemorySchedules extends ScheduleStore<unknown> implements Required<
     );
   }
 
+  override liveJobId(id: string): Promise<string | undefined> {
+    return this.session.run(
+      () => this.#findByIds([id]).flatMap((one) => [...this.#table.liveJobs(one)])[0]?.id,
+    );
+  }
+
   override sweep(windowMs: number): Promise<readonly string[]> {
     return this.session.run((now) => {
       const annotated = new Set(this.#nodes().flatMap(({ schedules = [] }) => schedules));

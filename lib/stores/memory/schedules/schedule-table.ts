@@ -24,6 +24,7 @@ export interface MemorySchedule {
   anchor: Date;
   nextAt: Date | undefined;
   lastAt: Date | undefined;
+  lastSucceeded?: Date | undefined;
   paused: boolean;
   fault: string | undefined;
   /** The number of runs that the schedule has missed, and that no job has been told about yet in `ctx.missed`. */
@@ -44,8 +45,13 @@ export class ScheduleTable {
   ) {
     jobs.watch((job, _before, change) => {
       const { metadata } = job.job;
-      const id = metadata?.includes(RECURRENCE_KEYS.schedule) && recurrenceOf(parsed(metadata))?.scheduleId;
-      if (!id) return;
+      const run = metadata?.includes(RECURRENCE_KEYS.schedule) && recurrenceOf(parsed(metadata));
+      if (!run) return;
+      const { scheduleId: id, scheduledFor: at } = run;
+      const schedule = change?.state.status === 'succeeded' ? this.byId.get(id) : undefined;
+      // A time after `lastAt` belongs to a deleted schedule with the same id, or was made up by a test.
+      if (schedule?.lastAt && at <= schedule.lastAt && at >= (schedule.lastSucceeded ?? at))
+        schedule.lastSucceeded = at;
       const live = this.#liveJobs.get(id) ?? new Set();
       if (change && isLive(change.state)) this.#liveJobs.set(id, live.add(job));
       else if (live.delete(job) && live.size === 0) this.#liveJobs.delete(id);
@@ -69,6 +75,7 @@ export class ScheduleTable {
       waiting: waiting.length,
       isKeyHeld,
       keyHolderId: holder?.id,
+      lastSucceeded: schedule.lastSucceeded,
       isSwitchedOff,
     };
   }

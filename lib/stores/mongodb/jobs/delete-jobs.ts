@@ -7,6 +7,7 @@ import { randomUUID } from 'node:crypto';
 import type { ClientSession, Collection } from 'mongodb';
 import { throwIfAborted } from '../../../support/input/values.js';
 import type { Database } from '../database.js';
+import { noteSuccesses } from '../schedules/last-success.js';
 import { deleteCounting, readBatchUses } from '../steps/deleted-jobs.js';
 import { stepRange, stepsOf } from '../steps/step-documents.js';
 import { LOCK_WAIT_MS } from './change-jobs.js';
@@ -69,6 +70,7 @@ export async function deletingDetails<T>(
   remove: (addIds: (more: readonly string[], session: ClientSession) => Promise<unknown>) => Promise<T>,
 ): Promise<T> {
   await markSuperseded(database, ids);
+  await noteSuccesses(database, ids, 10 * LOCK_WAIT_MS + ids.length);
   const deletion = { _id: randomUUID(), jobIds: [...ids], at: database.now };
   await deletionsOf(database).insertOne(deletion);
   const result = await remove((more, session) => {

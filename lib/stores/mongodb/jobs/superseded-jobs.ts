@@ -6,6 +6,7 @@
 import type { Database } from '../database.js';
 import type { JobHead } from '../documents.js';
 import { CODE, codeOf } from '../faults.js';
+import { noteSuccesses } from '../schedules/last-success.js';
 import { LOCK_WAIT_MS } from './change-jobs.js';
 import { SCHEDULED_KEY_PREFIX } from './job-document.js';
 import { allOf, type JobFilter } from './job-filter.js';
@@ -48,8 +49,9 @@ export async function supersededIds(database: Database, filter: JobFilter): Prom
 }
 
 /**
- * Deletes succeeded jobs that keep no history. Two kinds are left to retention: a job that stores the permits of an earlier
- * handler which still hangs, and the debounced jobs if an open transaction holds a job that they supersede.
+ * Deletes succeeded jobs that keep no history. Three kinds are left to retention: a job that stores the permits of an earlier
+ * handler which still hangs, the debounced jobs if an open transaction holds a job that they supersede, and the scheduled jobs
+ * if such a transaction holds a schedule.
  */
 export async function dropSucceeded(database: Database, jobs: readonly JobHead[]): Promise<void> {
   const ids = jobs.map(({ _id }) => _id);
@@ -58,6 +60,11 @@ export async function dropSucceeded(database: Database, jobs: readonly JobHead[]
     await markSuperseded(database, ids, { maxTimeMS: LOCK_WAIT_MS + ids.length }).catch((error: unknown) => {
       if (codeOf(error) !== CODE.timeLimit) throw error;
       filter = { ...filter, debounceKey: { $exists: false } };
+    });
+  if (jobs.some(({ scheduleId }) => scheduleId))
+    await noteSuccesses(database, ids, LOCK_WAIT_MS + ids.length).catch((error: unknown) => {
+      if (codeOf(error) !== CODE.timeLimit) throw error;
+      filter = { ...filter, scheduleId: { $exists: false } };
     });
   if (ids.length > 0) await database.jobs.deleteMany(filter);
 }

@@ -123,7 +123,8 @@ async function writeSuccesses(
   const operations = [...groups.values()].map(({ first, ids }): AnyBulkWriteOperation<JobDocument> => {
     const { claimSeq, drop, ranMs, result, progress } = first;
     const fence = { _id: { $in: ids }, claimSeq: Number(claimSeq), bucketId, ...SIMPLE };
-    if (drop) return { deleteMany: { filter: fence, hint: '_id_' } };
+    // A scheduled job is left to `dropSucceeded`, because its schedule must learn of the success.
+    if (drop) return { deleteMany: { filter: { ...fence, scheduleId: { $exists: false } }, hint: '_id_' } };
     const begunAt = ranMs === undefined ? undefined : new Date(endedAt.getTime() - Math.round(ranMs));
     const $set = { ...SUCCESS, endedAt, begunAt, result, progress, revision };
     const update = { $set, $unset: ENDED, ...(begunAt && { $inc: { executions: 1 } }) };

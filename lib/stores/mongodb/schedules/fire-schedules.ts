@@ -39,6 +39,7 @@ import { toStoreError } from '../faults.js';
 import { readDisabled } from '../insert/disabled.js';
 import { requireFittingJobs } from '../insert/job-size.js';
 import { newJobDocument } from '../jobs/job-document.js';
+import { successFields, withSuccesses } from './last-success.js';
 import { promotableStages } from './next-due.js';
 import {
   faultOf,
@@ -204,10 +205,11 @@ export async function triggerWithin(
   session: ClientSession,
   request: TriggerRequest,
 ): Promise<OccurrenceOutcome | undefined> {
-  const schedule = await schedulesOf(database).findOne(
+  const stored = await schedulesOf(database).findOne(
     { _id: request.id, removedAt: { $exists: false } },
     { session },
   );
+  const [schedule] = await withSuccesses(database, session, stored ? [stored] : []);
   if (!schedule) return undefined;
   if (request.payload) requireFittingJobs([{ name: schedule.template.name, payload: request.payload }]);
   const state = (await readStates(database, session, [schedule]))(schedule);
@@ -238,7 +240,8 @@ function readActiveSchedules(
   const options = { batchSize: ids.length + 1, hint: '_id_', session };
   return schedulesOf(database)
     .find({ _id: { $in: ids }, ...CREATES_JOBS }, options)
-    .toArray();
+    .toArray()
+    .then((schedules) => withSuccesses(database, session, schedules));
 }
 
 async function readStates(
@@ -269,6 +272,7 @@ async function readStates(
       waiting: schedule.waiting ?? 0,
       isKeyHeld: holder !== undefined && holder.scheduleId !== schedule._id,
       keyHolderId: holder?._id,
+      lastSucceeded: schedule.lastSucceeded,
       isSwitchedOff: disabledBy.length > 0,
       disabledBy,
     };
@@ -294,6 +298,7 @@ async function writeChanges(
       (schedule.waiting ?? 0) + (wereWaiting ? -plan.occurrences.length : plan.outcome.waiting.length);
     const update = scheduleUpdate({
       lastAt: plan.lastAt,
+      ...successFields(schedule, plan),
       waiting: waiting > 0 ? waiting : undefined,
       ...fields,
     });

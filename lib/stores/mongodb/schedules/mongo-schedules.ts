@@ -143,6 +143,11 @@ export class MongoSchedules
     return this.database.request('app', () => readOccurrences(this.database, request));
   }
 
+  override async liveJobId(liveScheduleId: string): Promise<string | undefined> {
+    const read = () => this.database.jobs.findOne({ liveScheduleId }, { projection: { _id: 1 } });
+    return (await this.database.request('service', read))?._id;
+  }
+
   /** A node that registers clears `orphanedAt`. So either the removal is dropped, or that node finds the schedule removed. */
   override sweep(windowMs: number): Promise<readonly string[]> {
     const { database } = this;

@@ -25,6 +25,10 @@ export interface ScheduleDocument extends Omit<ScheduleSpec, 'id'> {
   readonly anchor: Date;
   readonly nextAt?: Date | undefined;
   readonly lastAt?: Date | undefined;
+  /** The planned time of the latest run that is known to have succeeded. */
+  readonly lastSucceeded?: Date | undefined;
+  /** The runs after `lastSucceeded`, whose jobs may have succeeded since. Absent until this release fires the schedule. */
+  readonly laterRuns?: readonly { readonly at: Date; readonly jobId: string }[] | undefined;
   readonly paused: boolean;
   readonly fault?: string | undefined;
   readonly untold: number;

@@ -91,8 +91,8 @@ export class MongoHandlerTransactions implements AppTransactions<MongoTransactio
         const [before] = await readHeads(database, [id], session);
         const change = before && isHeld(before, claimSeq) && outcomeChange(before, settlement, database.now);
         if (!change || !(await changeWithin(database, session, { before, change }))) return false;
-        // A write to a superseded job that another transaction holds would abort the handler's transaction.
-        if (drop && outcome === 'succeeded' && before.debounceKey)
+        // A write to a superseded job or a schedule that another transaction holds would abort the handler's transaction.
+        if (drop && outcome === 'succeeded' && (before.debounceKey ?? before.scheduleId))
           transaction.afterCommit(() => void dropSucceeded(database, [before]).catch(() => undefined));
         // The seat of an earlier handler that still runs is stored in the job, so retention deletes such a job later.
         else if (drop && outcome === 'succeeded')

@@ -4,7 +4,7 @@
  */
 import { FAILURE_SUFFIX } from '../../../jobs/define-job.js';
 import { EXTRAS_KEY } from '../../../jobs/job-extras.js';
-import { RECURRENCE_KEYS } from '../../../jobs/recurrence.js';
+import { LAST_SUCCEEDED_KEY, RECURRENCE_KEYS } from '../../../jobs/recurrence.js';
 import { andColumns, FROM_FAILED_JOB } from '../job-columns.js';
 import type { PostgresSession } from '../session.js';
 import { INLINE_PAYLOAD_BYTES, type MakeStatement, storeClock } from '../sql.js';
@@ -16,7 +16,7 @@ import { withoutMark } from '../version-marks.js';
  * schedule's next run.
  */
 const METADATA = `case when d.metadata ->> '${RECURRENCE_KEYS.schedule}' is null then d.metadata
-              else nullif(d.metadata - array[${Object.values(RECURRENCE_KEYS)
+              else nullif(d.metadata - array[${[...Object.values(RECURRENCE_KEYS), LAST_SUCCEEDED_KEY]
                 .map((key) => `'${key}'`)
                 .join(', ')}], '{}'::jsonb) end`;
 

@@ -4,7 +4,7 @@
  */
 import { EXTRAS_KEY } from '../../../jobs/job-extras.js';
 import type { PriorityRank } from '../../../jobs/priority.js';
-import { RECURRENCE_KEYS, recurrenceOf } from '../../../jobs/recurrence.js';
+import { LAST_SUCCEEDED_KEY, RECURRENCE_KEYS, recurrenceOf } from '../../../jobs/recurrence.js';
 import type { FiredJob, HeldOccurrence } from '../../../store/schedules/schedule-store.js';
 import { isLockTimeout, type StoreError } from '../../../store/faults/store-fault.js';
 import { andColumns, FROM_SCHEDULE } from '../job-columns.js';
@@ -38,6 +38,8 @@ templated as materialized (
            '${RECURRENCE_KEYS.schedule}', s.id, '${RECURRENCE_KEYS.scheduledFor}', ${isoText('o.due_at')},
            '${RECURRENCE_KEYS.previous}', ${isoText('coalesce(o.previous, s.last_at)')},
            '${RECURRENCE_KEYS.missed}', o.missed))
+         || coalesce(nullif(jsonb_build_object('${LAST_SUCCEEDED_KEY}', ${schema}.last_success(s.id, ${isoText('s.last_at')})),
+                            jsonb_build_object('${LAST_SUCCEEDED_KEY}', ${isoText('coalesce(o.previous, s.last_at)')})), '{}')
          || case when coalesce(o.extras, s.extras) <> '{}' then jsonb_build_object('${EXTRAS_KEY}', coalesce(o.extras, s.extras))
                  else '{}' end as metadata
     from (${source}) o cross join lateral (select * from ${schema}.schedule where id = o.schedule_id limit 1) s

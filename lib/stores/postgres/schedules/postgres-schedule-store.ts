@@ -9,7 +9,7 @@ import { withCommitGuard } from '../callers-transaction.js';
 import { dueSchedules } from './due.js';
 import { fireSchedules } from './fire.js';
 import { Promotion } from './promote.js';
-import { listOccurrences, listSchedules, schedulesByIds } from './read.js';
+import { listOccurrences, listSchedules, schedulesByIds, selectLiveJob } from './read.js';
 import { ScheduleRemoval } from './remove.js';
 import { triggerOccurrence } from './trigger.js';
 import { writeMark, writeSchedules } from './write.js';
@@ -40,6 +40,7 @@ export function postgresScheduleStore(session: PostgresSession): ScheduleStore {
     promote: (limit, onHeld) => promotion.promote(limit, onHeld),
     trigger: (request) => triggerOccurrence(session, request),
     occurrences: (request) => listOccurrences(session, request),
+    liveJobId: async (id) => (await session.service(selectLiveJob, [id]))[0]?.['id'] as string | undefined,
     sweep: (windowMs) => removal.sweep(windowMs),
     forget: (ageMs, signal) => removal.forget(ageMs, signal),
   };

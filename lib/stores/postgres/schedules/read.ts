@@ -155,6 +155,10 @@ export async function listOccurrences(
   return (await session.read(selectOccurrences, [...parameters, session.offsetMs])).map(decodeOccurrence);
 }
 
+export const selectLiveJob: MakeStatement = (schema) => ({
+  text: `select id::text from ${schema}.job where metadata ->> '${RECURRENCE_KEYS.schedule}' = $1::text limit 1`,
+});
+
 type Stored = Omit<
   OccurrenceRow,
   'scheduledFor' | 'through' | 'decidedAt' | 'jobId' | 'jobStatus' | 'heldBy'

@@ -179,11 +179,12 @@ select (select count(*) from gone)::text as deleted, (select count(*) from old):
 });
 
 /**
- * Deletes the schedules that were removed more than `$2` ms ago, and whose removal is complete. `$1` is the clock
- * offset.
+ * Deletes the schedules that were removed more than `$2` ms ago, and whose removal is complete, and the noted successes
+ * of schedules that no longer exist. `$1` is the clock offset.
  */
 const forgetSchedules: MakeStatement = (schema) => ({
   text: `
+with notes as (delete from ${schema}.schedule_success n where not exists (select from ${schema}.schedule s where s.id = n.schedule_id))
 delete from ${schema}.schedule
  where removed_at < ${storeClock('$1')} - $2::float8 * interval '1 millisecond' and orphaned_at is null`,
 });

@@ -125,9 +125,13 @@ export function describeOverlap(bench: ScheduleBench): void {
           },
         ]);
         each.expect(await each.store.promote(10)).toEqual([]);
-        each
-          .expect(recurrenceOf((await each.jobs.get(run.jobId))?.metadata))
-          .toEqual({ scheduleId: id, scheduledFor: run.at, previous, missed: run.missed });
+        each.expect(recurrenceOf((await each.jobs.get(run.jobId))?.metadata)).toEqual({
+          scheduleId: id,
+          scheduledFor: run.at,
+          previous,
+          lastSucceeded: previous,
+          missed: run.missed,
+        });
         each.expect((await each.row(id)).lastAt).toEqual(run.at);
         previous = run.at;
       }
