@@ -292,7 +292,7 @@ it('runs compensateAlways for a failed step with the key of that step, and start
   });
   const flow = await start();
   await failureOf(scheduler, flow);
-  expect(await scheduler.redrive({ name: 'flow' }, { dryRun: true })).toMatchObject({ startOver: 1 });
+  expect(await scheduler.redrive({ name: 'flow' }, { preview: true })).toMatchObject({ startOver: 1 });
   await scheduler.redrive(flow.id);
   await failureOf(scheduler, scheduler.handle(flow.id));
   const [first, , second] = done;
