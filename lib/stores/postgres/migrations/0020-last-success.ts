@@ -2,24 +2,24 @@
  * The part of migration 20 for `ctx.lastSucceeded`. A trigger notes each success, so the note commits with the outcome, also
  * on a node of an older release. The notes are rows of their own, because the app may have locked the schedule's row.
  */
-import { SCHEDULE_KEY, STATUS } from './frozen.js';
 
-export const LAST_SUCCESS = `
+export const LAST_SUCCESS = String.raw`
 create table if not exists $schema$.schedule_success (schedule_id text, due_at text collate "C", primary key (schedule_id, due_at));
 
 create or replace function $schema$.note_run_success() returns trigger language plpgsql
 set search_path = $schema$, pg_temp set enable_seqscan = off as $ratchet$
 begin
   -- A success may leave no history, but a failure or a cancel always leaves a row.
-  insert into schedule_success select old.metadata ->> '${SCHEDULE_KEY}', old.metadata ->> 'ratchet:scheduledFor'
+  insert into schedule_success select old.metadata ->> 'ratchet:schedule', old.metadata ->> 'ratchet:scheduledFor'
    where old.metadata ->> 'ratchet:scheduledFor' <> '' and not exists (select from dead_letter d where d.id = old.id)
      and not exists (select from job_history h where h.id = old.id and h.outcome = 'canceled')
       on conflict do nothing;
   return null;
 end
 $ratchet$;
+-- The status 1 means running.
 create or replace trigger run_ended after delete on $schema$.job
-  for each row when (old.metadata ->> '${SCHEDULE_KEY}' is not null and old.status = ${STATUS.running})
+  for each row when (old.metadata ->> 'ratchet:schedule' is not null and old.status = 1)
   execute function $schema$.note_run_success();
 
 create or replace function $schema$.last_success(of_schedule text, last_run text) returns text language plpgsql
