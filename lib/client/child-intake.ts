@@ -52,14 +52,22 @@ export class SchedulerChildIntake extends ChildIntake {
     const job = await validating;
     const handle = handleOf(this.results, job, inserted);
     const { name, lane, isPlain } = job;
+    const status = handle.created ? undefined : handle.status;
     const needsCommit = inserted.within && true;
     // A debounced job survives the rollback of a merge, so a replay could not tell whether the merge has happened.
     if (!needsCommit || !('mergedDueInMs' in inserted))
-      onSaved?.({ id: handle.id, created: handle.created, name, lane, isPlain, needsCommit }, job.payload);
+      onSaved?.(
+        { id: handle.id, created: handle.created, status, name, lane, isPlain, needsCommit },
+        job.payload,
+      );
     return handle;
   }
 
   override handleOf(child: SavedChild): JobHandle {
-    return handleTo(this.results, child.id, child, child.created);
+    return handleTo(this.results, child.id, child, child.created, child.status);
+  }
+
+  override async isCommitted({ id }: SavedChild): Promise<boolean> {
+    return (await this.results.status(id)) !== undefined;
   }
 }

@@ -21,13 +21,14 @@ class AwaitableHandle implements JobHandle<never> {
   readonly id: string;
   readonly created: boolean;
   declare readonly spooled?: true;
-  readonly #results: Pick<Results, 'result' | 'status'>;
+  readonly #results: Pick<Results, 'result'>;
+  readonly #status: JobStatus | undefined;
   readonly #job: AwaitedJob;
   readonly #saved: Promise<void> | undefined;
 
   constructor(
-    results: Pick<Results, 'result' | 'status'>,
-    { id, created, spooled }: Pick<JobHandle, 'id' | 'created' | 'spooled'>,
+    results: Pick<Results, 'result'>,
+    { id, created, spooled, status }: Pick<JobHandle, 'id' | 'created' | 'spooled' | 'status'>,
     about: KnownJob | undefined,
     within: JobArrival | undefined,
     saved?: Promise<void>,
@@ -35,6 +36,7 @@ class AwaitableHandle implements JobHandle<never> {
     this.id = id;
     this.created = created;
     if (spooled) this.spooled = true;
+    this.#status = created && !spooled ? 'pending' : status;
     this.#results = results;
     this.#job = { id, about: about && { name: about.name, lane: about.lane }, within };
     this.#saved = saved;
@@ -48,8 +50,9 @@ class AwaitableHandle implements JobHandle<never> {
     return this.#results.result(this.#job, options) as Promise<never>;
   }
 
-  status(): Promise<JobStatus | undefined> {
-    return this.#results.status(this.id);
+  /** A getter keeps the status out of the JSON of a handle, and out of comparisons of handles. */
+  get status(): JobStatus | undefined {
+    return this.#status;
   }
 }
 
@@ -80,13 +83,19 @@ export function bufferedHandles(
 }
 
 /** Returns the handle for a job in the spool. `results` waits for the job's restore, and then for its result. */
-export function spooledHandle(results: Pick<Results, 'result' | 'status'>, job: NewJob): JobHandle<never> {
+export function spooledHandle(results: Pick<Results, 'result'>, job: NewJob): JobHandle<never> {
   return new AwaitableHandle(results, { id: job.id, created: true, spooled: true }, job, undefined);
 }
 
 /** Returns a handle for a job id. Pass `created: true` if the current call created the job. */
-export function handleTo(results: Results, id: string, about?: KnownJob, created = false): JobHandle<never> {
-  return new AwaitableHandle(results, { id, created }, about, undefined);
+export function handleTo(
+  results: Results,
+  id: string,
+  about?: KnownJob,
+  created = false,
+  status?: JobStatus,
+): JobHandle<never> {
+  return new AwaitableHandle(results, { id, created, status }, about, undefined);
 }
 
 /**
@@ -138,7 +147,12 @@ export function handleOf(results: Results, job: NewJob, inserted: Submitted | un
       inserted.within?.bring(inserted.id);
       return new AwaitableHandle(results, { id: inserted.id, created: true }, job, inserted.within);
     case 'existing':
-      return new AwaitableHandle(results, { id: inserted.id, created: false }, job, inserted.within);
+      return new AwaitableHandle(
+        results,
+        { id: inserted.id, created: false, status: inserted.status },
+        job,
+        inserted.within,
+      );
     case 'held':
       throw heldError(job, inserted);
     case 'fenced':

@@ -50,6 +50,7 @@ import { transactionRule } from './transaction-option.js';
 export interface JobMakerOptions extends JobCompleterOptions {
   readonly payloadBytes: number;
   readonly idempotencyExpiryMs: number;
+  readonly strictIdempotencyKeys?: boolean;
   /** The handlers of this process. `enqueueNamed` looks up a job's definition here. */
   readonly handlers?: Pick<HandlerRegistry, 'find'> & Partial<Pick<HandlerRegistry, 'findElsewhere'>>;
   /** Without a route, as in a handler that a test calls directly, the jobs of every instance are accepted. */
@@ -301,6 +302,7 @@ export class JobMaker {
       if (idempotencyKey) {
         const { key, expiresIn: expiresInMs = this.options.idempotencyExpiryMs } = idempotencyKey;
         settings.idempotencyKey = { key, expiresInMs };
+        settings.keyCheck = this.options.strictIdempotencyKeys ? 'strict' : 'report';
       }
       return settings;
     };

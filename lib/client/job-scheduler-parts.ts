@@ -24,7 +24,7 @@ export interface JobSchedulerParts {
   readonly results: Results;
   readonly reasons: ReasonStore;
   readonly spoolReasons?: Pick<SpoolReasons, 'explain' | 'findings'> | null;
-  readonly spooledResults: Pick<Results, 'result' | 'status'>;
+  readonly spooledResults: Pick<Results, 'result'>;
   readonly restorer: Pick<Restorer, 'restore'>;
   /** The encryption of this process, for `diagnose`. Undefined if the process is a node. */
   readonly encryption?: EncryptionSource | undefined;

@@ -95,7 +95,8 @@ export interface EnqueueKeys {
   onConflict?: 'reject' | 'return' | 'replace' | undefined;
   /**
    * A key of 1 to 200 characters that makes the enqueue safe to repeat. Until the key expires, another enqueue with the
-   * same key returns the first job with `created: false`, even if that job has ended.
+   * same key returns the first job with `created: false`, even if that job has ended. All job names share one set of keys.
+   * With `strictIdempotencyKeys`, a key of another job name throws `IDEMPOTENCY_KEY_HELD`.
    */
   idempotencyKey?: string | IdempotencyKey | undefined;
 }
@@ -271,13 +272,12 @@ export interface JobHandle<Result = unknown> {
    */
   result(options?: ResultOptions): Promise<Result>;
   /**
-   * Reads the job's current status, outside your transaction. Use it to learn whether a repeated idempotency key has
-   * returned a job that failed. Every handle from Ratchet has this method. It is optional only for your own test doubles.
-   *
-   * @returns `undefined` if the job is not committed yet, is still in the spool, or has been deleted.
+   * The status that the enqueue found. It is `'pending'` for a new job. For a repeated idempotency key, it is the status of
+   * the first job, unless that job has been deleted. Otherwise, as for a spooled job, it can be `undefined`. The value never
+   * changes, so use `JobScheduler.get` for the current status.
    *
    * @example
-   * if (!job.created && (await job.status?.()) === 'failed') await scheduler.redrive(job.id);
+   * if (job.status === 'failed') await scheduler.redrive(job.id);
    */
-  status?(): Promise<JobStatus | undefined>;
+  readonly status?: JobStatus | undefined;
 }

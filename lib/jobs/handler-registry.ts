@@ -117,7 +117,7 @@ export interface ParentClaim {
 }
 
 /** What a replay of the parent must know about a job from `ctx.enqueue`. */
-export interface SavedChild extends Pick<JobHandle, 'id' | 'created'> {
+export interface SavedChild extends Pick<JobHandle, 'id' | 'created' | 'status'> {
   readonly name: string;
   readonly lane: string;
   readonly isPlain?: boolean | undefined;
@@ -142,6 +142,7 @@ export abstract class ChildIntake {
   ): Promise<JobHandle>;
   /** Returns the handle of a child that an earlier execution has enqueued. */
   abstract handleOf(child: SavedChild): JobHandle;
+  abstract isCommitted(child: SavedChild): Promise<boolean>;
 }
 
 export type BatchParent = ParentClaim & { readonly turns?: readonly Permit[] | undefined };

@@ -33,6 +33,8 @@ import { publishOnChannels, RatchetEvents } from '../events/ratchet-events.js';
 import { Operator } from '../admin/operator/operator.js';
 import type { RatchetOptions } from './options.js';
 import { namingInstance, type ResolvedOptions, resolveOptions } from './resolve-options.js';
+import { explain } from '../client/reasons/examiner.js';
+import { StalledWaits } from '../client/results/stalled-waits.js';
 import { listedNodes, PortReasonStore } from '../client/reasons/port-reason-store.js';
 import { SchedulerChildIntake } from '../client/child-intake.js';
 import { FeatureActivator } from '../client/feature-activator.js';
@@ -282,11 +284,18 @@ function enqueueProviders(): Provider[] {
     providerWithServices(
       JobMaker,
       ['options', 'handlers', 'store', 'features', 'route'],
-      ({ options: { engine, idempotencyExpiryMs }, handlers, store, features, route }) =>
+      ({
+        options: { engine, idempotencyExpiryMs, strictIdempotencyKeys },
+        handlers,
+        store,
+        features,
+        route,
+      }) =>
         new JobMaker({
           route,
           payloadBytes: engine.limits.payloadBytes,
           idempotencyExpiryMs,
+          strictIdempotencyKeys,
           handlers,
           refusesLimits: !acceptsLimits(store),
           captureContext: engine.context?.capture.bind(engine.context),
@@ -295,8 +304,8 @@ function enqueueProviders(): Provider[] {
     ),
     providerWithServices(
       ResultWaiter,
-      [...RESULT_SERVICES, 'boot'],
-      ({ store, options, boot, ...rest }) =>
+      [...RESULT_SERVICES, 'boot', 'reasons'],
+      ({ store, options, boot, reasons, ...rest }) =>
         // Jobs are normally claimed only after all bootstrap hooks have finished. A hook that awaits a result would
         // deadlock, so the first wait for a result lets claiming start.
         new ResultWaiter({
@@ -304,6 +313,7 @@ function enqueueProviders(): Provider[] {
           store: store.jobs,
           settings: options.engine,
           onFirstWait: () => boot.end(),
+          stalls: new StalledWaits((id) => explain(reasons, id), loggerOf('RatchetResults')),
         }),
     ),
     providerWithServices(ReasonStore, ['store', 'buckets', 'options'], (given) => {

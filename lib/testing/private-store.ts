@@ -5,7 +5,6 @@
  */
 import { ClaimLostError } from '../errors/execution-errors.js';
 import { BusinessKeyHeldError } from '../errors/enqueue-errors.js';
-import { requireAccepted } from '../client/intake/insert-batcher.js';
 import { emitEnqueued, Intake, type IntakeOptions, type Submitted } from '../client/intake/intake.js';
 import type { Buffered } from '../client/intake/save-buffer.js';
 import type { EngineEvents } from '../events/engine-events.js';
@@ -224,6 +223,7 @@ function servedHere(store: ScheduleStore, handlers: HandlerRegistry): ScheduleSt
     promote: 'returns no rows',
     trigger: 'returns no rows',
     occurrences: 'returns no rows',
+    liveJobId: 'returns no rows',
     sweep: 'returns no rows',
     forget: 'returns no rows',
   } satisfies Treatments<ScheduleStore, 'returns no rows'>);
@@ -285,7 +285,7 @@ export class ImmediateIntake extends Intake {
     const { store, events, clock } = this.parts;
     const inserted = await store.insert(jobs);
     emitEnqueued(events, jobs, inserted, clock.now().getTime());
-    return requireAccepted(jobs, inserted);
+    return this.accept(jobs, inserted);
   }
 
   /** Returns the results that the insert would have now, and inserts the jobs when the transaction commits. */
@@ -294,7 +294,7 @@ export class ImmediateIntake extends Intake {
     const tried = jobs[0]?.batch
       ? jobs.map(({ id }): Inserted => ({ outcome: 'created', id }))
       : await this.#tryInsert(jobs, mock);
-    const results = requireAccepted(jobs, tried);
+    const results = this.accept(jobs, tried);
     if (results.every((result) => 'id' in result)) {
       mock.atCommit(async () => requireInserted(jobs, await this.#insert(jobs)));
       mock.jobs.push(...jobs.filter((_, index) => results[index]?.outcome === 'created'));

@@ -34,7 +34,9 @@ import {
   InsertBatcher,
   KeyedInsertQueue,
 } from './insert-batcher.js';
+import { EndlessDebounce } from './endless-debounce.js';
 import { enqueueError, InsertRetry } from './insert-retry.js';
+import { KeyConflicts } from './key-conflicts.js';
 import type { JoinedCall, Transactions } from '../../store/transactions/transactions.js';
 import { type Buffered, SaveBuffer, UnsavedReport } from './save-buffer.js';
 import type { TransactionEnd } from '../../store/transactions/transaction-end.js';
@@ -104,6 +106,8 @@ export class Intake {
   readonly #batcher: InsertBatcher;
   readonly #report: UnsavedReport;
   readonly #buffer: SaveBuffer;
+  readonly #endlessDebounce = new EndlessDebounce();
+  readonly #conflicts = new KeyConflicts();
   readonly #keyed = new KeyedInsertQueue();
   /** Counts the jobs with a business key or idempotency key whose insert is queued or in progress in `#keyed`. */
   readonly #waiting: Backlog;
@@ -268,6 +272,12 @@ export class Intake {
     await this.transactions.close();
   }
 
+  /** Returns the results of one call. Throws if a job was rejected for its priority or its idempotency key. */
+  protected accept(jobs: readonly NewJob[], inserted: readonly Inserted[]): readonly Accepted[] {
+    if (jobs.some(({ keyCheck }) => keyCheck)) this.#conflicts.report(jobs, inserted);
+    return requireAccepted(jobs, inserted);
+  }
+
   async #closeBuffer(): Promise<void> {
     await within(realTime, LAST_FLUSH_MS, this.#buffer.flush());
     this.#buffer.close();
@@ -322,7 +332,7 @@ export class Intake {
     if (canBatch && first && keys.length === 0) return await this.#batcher.add([first]);
     const inserted = await (keys.length > 0 ? this.#insertKeyed(keys, jobs) : this.#insertUnkeyed(jobs));
     this.#afterCommit(jobs, inserted);
-    return requireAccepted(jobs, inserted);
+    return this.accept(jobs, inserted);
   }
 
   async #insertUnkeyed(jobs: readonly NewJob[]): Promise<readonly Inserted[]> {
@@ -385,7 +395,7 @@ export class Intake {
           throw error;
         }
         // If a job is rejected here, nothing was written, and the caller's transaction remains usable.
-        return requireAccepted(jobs, inserted).map((result) => ({ ...result, within: joined.end }));
+        return this.accept(jobs, inserted).map((result) => ({ ...result, within: joined.end }));
       });
     } catch (error) {
       // The store may have sent the insert while joining, so `inTurn` itself can fail with the insert's error.
@@ -417,7 +427,10 @@ export class Intake {
     const isAnnounced = inserted.every((result) => 'announced' in result);
     const messages = isAnnounced ? this.#messages.local : this.#messages;
     wakeLanes(messages, unclaimedJobs(jobs, inserted), sinceInsertMs);
-    if (jobs[0]?.debounce) wakeLanes(this.#messages, mergedJobs(jobs, inserted), sinceInsertMs);
+    if (jobs[0]?.debounce) {
+      wakeLanes(this.#messages, mergedJobs(jobs, inserted), sinceInsertMs);
+      this.#endlessDebounce.check(jobs, inserted);
+    }
     // A replaced job may have been the first job of an ordered key, and the next job can be in any lane.
     if (inserted.some((result) => 'replacedLimited' in result))
       this.#messages.newWork(LIMITS_LANE, rankOf('normal'));
@@ -445,8 +458,8 @@ function keysOf(jobs: readonly NewJob[]): string[] {
 /** Gives a debounced job the payload and the options of a later call for its key, as a merge in call order would. */
 function withNewerCall(job: NewJob, other: NewJob | undefined): NewJob {
   if (!other || (other.calledAtMs ?? 0) <= (job.calledAtMs ?? 0)) return job;
-  const { id, idempotencyKey, parent, keyWaitedMs } = job;
-  return { ...other, id, idempotencyKey, parent, keyWaitedMs };
+  const { id, idempotencyKey, keyCheck, parent, keyWaitedMs } = job;
+  return { ...other, id, idempotencyKey, keyCheck, parent, keyWaitedMs };
 }
 
 /** Returns the jobs that were created and still need a claim. Jobs that were inserted as claimed are excluded. */

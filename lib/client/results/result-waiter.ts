@@ -147,7 +147,7 @@ export class ResultWaiter {
     this.#laneWaits = new LaneWaits(settings, pacing, this.#logger);
   }
 
-  /** Implements `JobHandle.status()`. */
+  /** Reads the status of a committed job, outside the caller's transaction. */
   async status(id: string): Promise<JobStatus | undefined> {
     return (await this.#parts.store.get(id))?.status;
   }

@@ -24,6 +24,7 @@ import { Throttle } from '../../support/logging/throttle.js';
 import { realTime } from '../../support/timing/clock.js';
 import { requireAccepted } from '../intake/insert-batcher.js';
 import { emitEnqueued, wakeLanes } from '../intake/intake.js';
+import { KeyConflicts } from '../intake/key-conflicts.js';
 import { measureOrigin, type ProcessOrigin, THIS_PROCESS } from './process-origin.js';
 import { datedJobs, type EntryContent, readEntry } from './spool-entry.js';
 
@@ -51,6 +52,7 @@ const WARNING_GAP_MS = 10_000;
 
 export class Restorer {
   readonly #warnings = new Throttle({ clock: realTime, gapMs: WARNING_GAP_MS });
+  readonly #conflicts = new KeyConflicts();
   /** The restores in progress, by the id of their last job. */
   readonly #running = new Map<string | undefined, Promise<void>>();
 
@@ -121,7 +123,16 @@ export class Restorer {
     const inserted = requireAccepted(jobs, await save(jobs));
     wakeLanes(messages, jobs);
     emitEnqueued(events, jobs, inserted);
-    const created = jobs.filter((_, index) => inserted[index]?.outcome === 'created');
+    this.#conflicts.report(jobs, inserted);
+    for (const result of inserted) {
+      if (!('error' in result) || !this.#warnings.allows(`key ${jobs[0]?.name}`)) continue;
+      this.parts.logger.error(
+        `Job ${result.id} went from the spool to the dead letter. To run it, redrive it. ${result.error}`,
+      );
+    }
+    const created = jobs.filter(
+      (_, index) => inserted[index]?.outcome === 'created' && !inserted[index].error,
+    );
     const example = created.find((job) => !leavesTrace([job])) ?? created[0];
     if (!example) return;
     this.#warnIfUncertain(content, example, nowMs, measured !== undefined);

@@ -5,7 +5,6 @@
 import { describeError } from '../../errors/describe-error.js';
 import { ResultTimeoutError } from '../../errors/result-errors.js';
 import type { ResultOptions } from '../../jobs/enqueue-options.js';
-import type { JobStatus } from '../../jobs/job-status.js';
 import type { JobRecords } from '../../store/jobs/job-records.js';
 import type { JobArrival } from '../../store/transactions/transaction-end.js';
 import { durationMs } from '../../support/input/values.js';
@@ -23,12 +22,6 @@ export class SpooledResults {
     private readonly store: Pick<JobRecords, 'restoredIds'>,
     private readonly results: Results,
   ) {}
-
-  /** Returns the status of the restored job, which is an earlier job if the idempotency key was taken. */
-  async status(id: string): Promise<JobStatus | undefined> {
-    const owners = await this.store.restoredIds?.([id]);
-    return await this.results.status(owners?.get(id) ?? id);
-  }
 
   /** Works like `Results.result`, but waits for the restore first. */
   result(job: AwaitedJob, options: unknown): Promise<unknown> {

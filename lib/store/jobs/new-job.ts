@@ -3,6 +3,7 @@ import type { ResolvedBackoff } from '../../jobs/backoff.js';
 import type { DebounceTimes } from '../../jobs/debounce.js';
 import type { PlainAttributes } from '../../jobs/job-attributes.js';
 import { DEBOUNCE_SUFFIX } from '../../jobs/job-rules.js';
+import type { JobStatus } from '../../jobs/job-status.js';
 import type { PriorityRank } from '../../jobs/priority.js';
 import { type JobTurns, placedPermits, type QueueRule, statedKeyOf } from '../../jobs/permits.js';
 
@@ -29,6 +30,11 @@ export interface NewJob extends Readonly<PlainAttributes> {
   /** Decides what happens if a live job already holds the business key. The default is `reject`. */
   readonly onConflict?: 'reject' | 'return' | 'replace';
   readonly idempotencyKey?: { readonly key: string; readonly expiresInMs: number };
+  /**
+   * Set with an idempotency key. Asks the store for the `status` and `otherName` of a result. With `strict`, a key that
+   * was taken under another job name gives the outcome `held`. A store may ignore this field.
+   */
+  readonly keyCheck?: 'report' | 'strict' | undefined;
   readonly tags: readonly string[];
   /** The metadata as JSON text. */
   readonly metadata?: string;
@@ -154,14 +160,32 @@ export type Inserted =
       /** Set if the replaced job had limits, so another job may be able to start now. */
       readonly replacedLimited?: true;
       readonly announced?: true;
+      /** Set if `restore` has put the job into the dead letter, with this error. */
+      readonly error?: string;
     }
   /**
    * An existing job is returned instead, because of the same idempotency key, `onConflict: 'return'` or `debounce`.
    * `mergedDueInMs` is set if a debounced job was merged into the existing job, and says when that job is now due.
    */
-  | { readonly outcome: 'existing'; readonly id: string; readonly mergedDueInMs?: number }
-  /** A live job holds the business key. If `running` is true, even `onConflict: 'replace'` cannot replace that job. */
-  | { readonly outcome: 'held'; readonly holder?: string; readonly running: boolean }
+  | {
+      readonly outcome: 'existing';
+      readonly id: string;
+      readonly mergedDueInMs?: number;
+      /** The status of the existing job, unless that job has been deleted. */
+      readonly status?: JobStatus;
+      /** The job name under which the idempotency key was taken, if that name is known and differs. */
+      readonly otherName?: string;
+    }
+  /**
+   * A live job holds the business key. If `running` is true, even `onConflict: 'replace'` cannot replace that job.
+   * With `otherName`, the idempotency key is held instead, under that job name.
+   */
+  | {
+      readonly outcome: 'held';
+      readonly holder?: string;
+      readonly running: boolean;
+      readonly otherName?: string;
+    }
   /** The parent's claim is no longer held. */
   | { readonly outcome: 'fenced' }
   /** All live nodes of the lane have disabled the job's priority. `nodes` lists their ids. */
@@ -171,12 +195,14 @@ export type Inserted =
 
 /**
  * Takes the result that each job would have had if it were inserted alone, and applies the all-or-nothing rule. If a
- * job's business key is taken (`held`), the jobs that would have been created become `left_out`.
+ * job's key is taken (`held`), the jobs that would have been created or merged become `left_out`.
  */
 export function allOrNothing(answers: readonly Inserted[]): readonly Inserted[] {
   if (!answers.some(({ outcome }) => outcome === 'held')) return answers;
   const createdIds = new Set(answers.flatMap((answer) => (answer.outcome === 'created' ? [answer.id] : [])));
   return answers.map((answer) =>
-    'id' in answer && createdIds.has(answer.id) ? { outcome: 'left_out' } : answer,
+    'id' in answer && (createdIds.has(answer.id) || 'mergedDueInMs' in answer)
+      ? { outcome: 'left_out' }
+      : answer,
   );
 }

@@ -2,38 +2,65 @@
  * Decides how idempotency keys, business keys and `debounce` keys affect the insert of new jobs. The memory store calls these rules, and
  * PostgreSQL has the same rules in SQL.
  */
+import type { JobStatus } from '../../jobs/job-status.js';
 import { placedPermits, type QueueRule, statedKeyOf } from '../../jobs/permits.js';
 import { debounceKeyOf, type Inserted, type NewJob, repeatKeyOf } from '../jobs/new-job.js';
 import { ended, type JobState } from './job-state.js';
+
+export interface KeyOwner {
+  readonly id: string;
+  /** The job name of the call that took the idempotency key. Older releases did not record the name. */
+  readonly name?: string | undefined;
+}
 
 /** Looks up the keys that are already stored before the insert. */
 export interface KnownKeys {
   /** Returns the live job that holds a business key. */
   holderOf(businessKey: string): { readonly id: string; readonly state: JobState } | undefined;
-  /** Returns the id of the job that has an idempotency key, unless the key has expired. */
-  ownerOf(idempotencyKey: string): string | undefined;
+  /** Returns the job that has an idempotency key, unless the key has expired. */
+  ownerOf(idempotencyKey: string): KeyOwner | undefined;
   /** Returns the live job that was enqueued last with this `debounce` key. */
   lastDebounced?(key: string): { readonly id: string; readonly state: JobState } | undefined;
 }
 
 /**
  * Returns the result for each job of one insert. Each job's keys are checked against the stored jobs, and against the
- * jobs before it in the list. If any job's business key is taken (`held`), the store must insert none of the jobs.
+ * jobs before it in the list. If any job's key is taken (`held`), the store must insert none of the jobs.
  */
 export function checkKeys(jobs: readonly NewJob[], known: KnownKeys): Inserted[] {
   const holders = new Map<string, string>();
-  const owners = new Map<string, string>();
+  const owners = new Map<string, KeyOwner>();
   const debounced = new Map<string, string>();
   return jobs.map((job) => {
     const key = repeatKeyOf(job)?.key;
     const owner = key === undefined ? undefined : (owners.get(key) ?? known.ownerOf(key));
-    if (owner !== undefined) return { outcome: 'existing', id: owner };
+    if (owner !== undefined) return repeatOf(job, owner);
     const inserted = job.debounce
       ? checkDebounceKey(job, debounced, known)
       : checkBusinessKey(job, holders, known);
-    if (key !== undefined && 'id' in inserted) owners.set(key, inserted.id);
+    if (key !== undefined && 'id' in inserted) owners.set(key, { id: inserted.id, name: job.name });
     return inserted;
   });
+}
+
+/** Returns the result for a job whose idempotency key is taken. An unknown name counts as the job's own name. */
+export function repeatOf(job: NewJob, { id, name: otherName = job.name }: KeyOwner): Inserted {
+  if (otherName === job.name || !job.keyCheck) return { outcome: 'existing', id };
+  return job.keyCheck === 'strict'
+    ? { outcome: 'held', holder: id, running: false, otherName }
+    : { outcome: 'existing', id, otherName };
+}
+
+/** Returns the ids of the existing jobs whose status an insert must report. */
+export function idsForStatus(jobs: readonly NewJob[], results: readonly Inserted[]): string[] {
+  return results.flatMap((result, at) =>
+    result.outcome === 'existing' && jobs[at]?.keyCheck ? result.id : [],
+  );
+}
+
+export function withStatus(result: Inserted, statuses: ReadonlyMap<string, JobStatus | undefined>): Inserted {
+  const status = result.outcome === 'existing' && statuses.get(result.id);
+  return status ? { ...result, status } : result;
 }
 
 /** The result has a `mergedDueInMs` of 0 if the job must be merged. The store replaces that value when it merges. */

@@ -6,16 +6,20 @@
  * leaves a note of its period, which is a further key that lasts as long as a receipt.
  */
 import { createHash } from 'node:crypto';
+import { IdempotencyKeyHeldError } from '../../errors/idempotency-error.js';
+import type { Inserted } from '../jobs/new-job.js';
 import { RECEIPT_MS, RECEIPT_PREFIX, type SpooledJob } from '../jobs/spooled-job.js';
+import { type KeyOwner, repeatOf } from './keys.js';
 
-export interface KeyRow {
-  readonly id: string;
+export interface KeyRow extends KeyOwner {
   readonly expiresAtMs: number;
 }
 
 export interface KeyPlan {
-  /** Maps the id of each duplicate to the job that owned its key at the time of the call. */
-  readonly owners: ReadonlyMap<string, string>;
+  /** The results of the jobs whose key was taken at the time of the call, by id. These jobs skip the usual insert. */
+  readonly decided: ReadonlyMap<string, Inserted & KeyOwner>;
+  /** The jobs that the store must put into the dead letter, because their key was taken under another name. */
+  readonly failed: readonly { readonly job: SpooledJob; readonly error: string }[];
   /** The keys that the store must free before the insert, because their owners belong to other periods. */
   readonly freed: readonly string[];
   /** The rows that the store must write after the insert. */
@@ -26,8 +30,8 @@ type Key = NonNullable<SpooledJob['idempotencyKey']>;
 
 /** Returns the notes that `planKeys` needs besides the rows of the jobs' own keys. */
 export function notesToRead(jobs: readonly SpooledJob[]): string[] {
-  return jobs.flatMap(({ idempotencyKey: key, acceptedAt }) =>
-    key ? notesAround(key, acceptedAt.getTime()) : [],
+  return jobs.flatMap(({ idempotencyKey: key, name, acceptedAt }) =>
+    key ? [key, failedKey(key, name)].flatMap((each) => notesAround(each, acceptedAt.getTime())) : [],
   );
 }
 
@@ -37,46 +41,62 @@ export function planKeys(
   rowOf: (key: string) => KeyRow | undefined,
   nowMs: number,
 ): KeyPlan {
-  const owners = new Map<string, string>();
+  const decided = new Map<string, Inserted & KeyOwner>();
+  const failed: KeyPlan['failed'][number][] = [];
   const written = new Map<string, KeyRow>();
   const freed: string[] = [];
-  const ownerByKey = new Map<string, string>();
-  for (const { id, idempotencyKey: key, acceptedAt } of jobs) {
+  const ownerByKey = new Map<string, KeyOwner>();
+  for (const job of jobs) {
+    const { id, name, idempotencyKey: key } = job;
     if (!key) continue;
-    const calledAtMs = acceptedAt.getTime();
+    const calledAtMs = job.acceptedAt.getTime();
     const row = rowOf(key.key);
-    const owner = ownerByKey.get(key.key) ?? ownerAt(calledAtMs, id, key, rowOf, nowMs);
-    ownerByKey.set(key.key, owner ?? id);
-    if (owner !== undefined) {
-      owners.set(id, owner);
+    const owner = ownerByKey.get(key.key) ?? ownerAt(job, key, rowOf, nowMs);
+    const result = owner && repeatOf(job, owner);
+    if (result?.outcome === 'existing') {
+      decided.set(id, result);
+      continue;
+    }
+    const note = { id, name, expiresAtMs: calledAtMs + RECEIPT_MS };
+    ownerByKey.set(key.key, note);
+    written.set(noteAt(owner ? failedKey(key, name) : key, calledAtMs), note);
+    if (owner) {
+      const error = String(new IdempotencyKeyHeldError(name, key.key, owner.id, owner.name ?? ''));
+      failed.push({ job, error });
+      decided.set(id, { outcome: 'created', id, error });
       continue;
     }
     const expiresAtMs = calledAtMs + key.expiresInMs;
     freed.push(key.key);
-    written.set(key.key, row && row.expiresAtMs > expiresAtMs ? row : { id, expiresAtMs });
-    written.set(noteAt(key, calledAtMs), { id, expiresAtMs: calledAtMs + RECEIPT_MS });
+    written.set(key.key, row && row.expiresAtMs > expiresAtMs ? row : { id, name, expiresAtMs });
   }
-  return { owners, freed, written };
+  return { decided, failed, freed, written };
 }
 
 /** Returns a job whose period overlaps the period of the call. Entries can be moved in any order, so that job may be a later one. */
 function ownerAt(
-  calledAtMs: number,
-  id: string,
+  { id, name, acceptedAt }: SpooledJob,
   key: Key,
   rowOf: (key: string) => KeyRow | undefined,
   nowMs: number,
-): string | undefined {
+): KeyOwner | undefined {
+  const calledAtMs = acceptedAt.getTime();
+  const owners = [key, failedKey(key, name)]
+    .flatMap((each) => notesAround(each, calledAtMs).flatMap((note) => rowOf(note) ?? []))
+    .filter((note) => Math.abs(note.expiresAtMs - RECEIPT_MS - calledAtMs) < key.expiresInMs);
   const row = rowOf(key.key);
   if (row) {
     const takenAtMs = row.expiresAtMs - key.expiresInMs;
     // A time in the future shows that the key was taken with a longer `expiresIn`, at an unknown time.
     if (row.id === id || takenAtMs > nowMs || Math.abs(takenAtMs - calledAtMs) < key.expiresInMs)
-      return row.id;
+      owners.unshift(row);
   }
-  return notesAround(key, calledAtMs)
-    .map(rowOf)
-    .find((note) => note && Math.abs(note.expiresAtMs - RECEIPT_MS - calledAtMs) < key.expiresInMs)?.id;
+  return owners.find((owner) => (owner.name ?? name) === name) ?? owners[0];
+}
+
+/** A dead-lettered job leaves a note for its own name, so that repeats of its call do not give more jobs to redrive. */
+function failedKey({ key, expiresInMs }: Key, name: string): Key {
+  return { key: `${name}\0${key}`, expiresInMs };
 }
 
 function notesAround(key: Key, atMs: number): string[] {

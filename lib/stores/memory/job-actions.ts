@@ -13,7 +13,15 @@ import {
   repeatKeyOf,
 } from '../../store/jobs/new-job.js';
 import { afterAction } from '../../store/rules/actions.js';
-import { afterReplacement, checkKeys, refuseDisabled } from '../../store/rules/keys.js';
+import { ended } from '../../store/rules/job-state.js';
+import {
+  afterReplacement,
+  checkKeys,
+  idsForStatus,
+  type KeyOwner,
+  refuseDisabled,
+  withStatus,
+} from '../../store/rules/keys.js';
 import { planKeys } from '../../store/rules/spooled-keys.js';
 import { controlledJobOf } from '../../store/rules/views.js';
 import { RECEIPT_MS, RECEIPT_PREFIX, type SpooledJob } from '../../store/jobs/spooled-job.js';
@@ -34,9 +42,9 @@ export function insertJobs(
   const given = inDeclaredQueues(newJobs, data.limits.queueRules);
   if (given.some(({ parent }) => parent && !jobs.held(parent)) || !data.batches.accepts(given))
     return given.map(() => ({ outcome: 'fenced' }));
-  const ownerOf = (key: string): string | undefined => {
+  const ownerOf = (key: string): KeyOwner | undefined => {
     const known = jobs.idempotencyKeys.get(key);
-    return known && known.expiresAtMs > now.getTime() ? known.id : undefined;
+    return known && known.expiresAtMs > now.getTime() ? known : undefined;
   };
   const results = checkKeys(given, {
     holderOf: (key) => jobs.holderOf(key),
@@ -53,14 +61,22 @@ export function insertJobs(
   );
   if (repeated)
     throw new StoreError('bad_row', `A job with the id ${repeated.id} already exists.`, undefined);
-  if (isDryRun) return results;
+  const withStatuses = (): Inserted[] => {
+    const statuses = new Map(idsForStatus(given, results).map((id) => [id, jobs.get(id)?.statusAt(now)]));
+    return results.map((result) => withStatus(result, statuses));
+  };
+  if (isDryRun) return withStatuses();
 
   for (const [index, job] of given.entries()) {
     const result = results[index];
     const key = repeatKeyOf(job);
     if (!result || !('id' in result)) continue;
     if (key && ownerOf(key.key) === undefined)
-      jobs.idempotencyKeys.set(key.key, { id: result.id, expiresAtMs: now.getTime() + key.expiresInMs });
+      jobs.idempotencyKeys.set(key.key, {
+        id: result.id,
+        name: job.name,
+        expiresAtMs: now.getTime() + key.expiresInMs,
+      });
     if ('mergedDueInMs' in result) results[index] = merge(data, result.id, job, now);
     if (result.outcome !== 'created') continue;
     const replaced = result.replaced && jobs.get(result.replaced);
@@ -68,7 +84,7 @@ export function insertJobs(
     const { acceptedAt = now } = job as Partial<SpooledJob>;
     jobs.add(job, acceptedAt < now ? acceptedAt : now);
   }
-  return results;
+  return withStatuses();
 }
 
 export function restoreJobs(data: MemoryData, given: readonly SpooledJob[], now: Date): readonly Inserted[] {
@@ -84,8 +100,12 @@ export function restoreJobs(data: MemoryData, given: readonly SpooledJob[], now:
   const originMs = now.getTime() - realTime.monotonicMs();
   const savedCalls = new Set(given.filter(isSaved).map(({ call }) => call));
   const unsaved = given.filter(({ call }) => !savedCalls.has(call));
-  const { owners, freed, written } = planKeys(unsaved, (key) => idempotencyKeys.get(key), now.getTime());
-  const sent = unsaved.filter(({ id }) => !owners.has(id));
+  const { decided, failed, freed, written } = planKeys(
+    unsaved,
+    (key) => idempotencyKeys.get(key),
+    now.getTime(),
+  );
+  const sent = unsaved.filter(({ id }) => !decided.has(id));
   const before = freed.map((key) => [key, idempotencyKeys.get(key)] as const);
   for (const key of freed) idempotencyKeys.delete(key);
   const dated = sent.map((job) => ({ ...job, calledAtMs: job.acceptedAt.getTime() - originMs - 1 }));
@@ -93,9 +113,13 @@ export function restoreJobs(data: MemoryData, given: readonly SpooledJob[], now:
   // A rejected entry must leave the keys as they were.
   for (const [key, row] of before) if (row) idempotencyKeys.set(key, row);
   const byId = new Map(sent.map(({ id }, index) => [id, inserted[index]]));
-  for (const [id, ownerId] of owners) byId.set(id, { outcome: 'existing', id: ownerId });
-  const results = given.map((job) => byId.get(job.id) ?? ownerOf(job));
+  const results = given.map((job) => byId.get(job.id) ?? decided.get(job.id) ?? ownerOf(job));
   if (!results.every((result) => 'id' in result)) return results;
+  for (const { job, error } of failed) {
+    const [placed = job] = inDeclaredQueues([job], data.limits.queueRules);
+    const added = data.jobs.add(placed, job.acceptedAt < now ? job.acceptedAt : now);
+    data.jobs.update(added, { ...ended(added.state, 'failed', now), error });
+  }
   for (const [key, row] of written) idempotencyKeys.set(key, row);
   const expiresAtMs = now.getTime() + RECEIPT_MS;
   given.forEach(({ id }, at) =>

@@ -19,6 +19,7 @@ import {
   parsed,
 } from '../../store/rules/claims.js';
 import { failureJobOf } from '../../store/rules/failure-job.js';
+import type { KeyRow } from '../../store/rules/spooled-keys.js';
 import { isHeld, type JobChange, type JobState } from '../../store/rules/job-state.js';
 import type { UnservedLane } from '../../store/upkeep/upkeep.js';
 import { SortedList } from '../../support/collections/sorted-list.js';
@@ -64,7 +65,7 @@ export class JobTable {
   /** The lists `all` and `live` are sorted by job id. */
   readonly all = new SortedList<MemoryJob>(compareIds);
   readonly live = new SortedList<MemoryJob>(compareIds);
-  readonly idempotencyKeys = new Map<string, { readonly id: string; readonly expiresAtMs: number }>();
+  readonly idempotencyKeys = new Map<string, KeyRow>();
   readonly #byId = new Map<string, MemoryJob>();
   readonly #byBusinessKey = new Map<string, MemoryJob>();
   /** The live and the failed jobs of each `debounce` key. */

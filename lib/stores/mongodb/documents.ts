@@ -169,6 +169,8 @@ export interface FailureHandlerDocument {
 export interface KeyDocument {
   readonly _id: string;
   readonly jobId: string;
+  /** The job name of the call that took the key. Absent if an older release has written the document. */
+  readonly name?: string | undefined;
   readonly expiresAt: Date;
   /** The notice of a job that was discarded before the heartbeat of its node had fetched the notice. */
   readonly notice?: JobDocument['notice'];

@@ -353,7 +353,7 @@ class DirectContext extends JobContext implements TestJobContext {
       id,
       created: true,
       saved: Promise.resolve(),
-      status: () => Promise.resolve('pending'),
+      status: 'pending',
       result: () => Promise.reject(new NotSuppliedError(`result() of "${name}"`, 'a worker', fix)),
     };
   }

@@ -417,6 +417,10 @@ export class ExecutionContext
     return this.#parts.children.handleOf(child);
   }
 
+  isChildCommitted(child: SavedChild): Promise<boolean> {
+    return this.#parts.children.isCommitted(child);
+  }
+
   holdProgress(): () => void {
     return this.#progress.hold();
   }

@@ -55,7 +55,7 @@ export class EnqueuedChildren {
   #writeCount = 0;
 
   constructor(
-    private readonly context: Pick<StepsContext, 'handleOfChild'>,
+    private readonly context: Pick<StepsContext, 'handleOfChild' | 'isChildCommitted'>,
     private readonly replay: Replay,
     private readonly warnings: StepWarnings,
   ) {}
@@ -151,7 +151,7 @@ export class EnqueuedChildren {
   async #confirm(): Promise<void> {
     for (const [index, page] of this.#pages.entries()) {
       const check = async (entry: Entry): Promise<void> => {
-        if (!(await this.context.handleOfChild(entry).status?.())) return;
+        if (!(await this.context.isChildCommitted(entry))) return;
         entry.needsCommit = undefined;
         this.#unsaved.add(index);
       };

@@ -55,6 +55,7 @@ export interface StepsContext {
   /** Hands over the calls of `ctx.enqueue` that came before the job's first step. */
   takeEarlyChildren(): readonly TrackedCall[] | undefined;
   handleOfChild(child: SavedChild): JobHandle;
+  isChildCommitted(child: SavedChild): Promise<boolean>;
 }
 
 /** Logs lines about the execution. */

@@ -1,4 +1,4 @@
-/** Tests `JobHandle.status()`. */
+/** Tests `JobHandle.status`. */
 import { afterAll, afterEach, beforeAll, describe, expect, it } from '@jest/globals';
 import { Injectable } from '@nestjs/common';
 import { defineJob, Job } from 'nestjs-ratchet';
@@ -20,18 +20,24 @@ describe.each([new ListKit(), new StoreKit()])('the status of a handle, with $na
   afterEach(() => kit.clear());
   afterAll(() => kit.close());
 
-  it('shows that a repeated idempotency key has returned a failed job, and follows that job', async () => {
+  it('shows that a repeated idempotency key has returned a failed job, and what becomes of that job', async () => {
     const { scheduler, tester } = await kit.boot([Jobs]);
     const enqueue = () => scheduler.enqueue(Charge, undefined, { idempotencyKey: 'charge:42' });
-    await enqueue();
-    await tester.drain();
-    const repeat = await enqueue();
-    expect([repeat.created, await repeat.status?.()]).toEqual([false, 'failed']);
-    await scheduler.redrive(repeat.id);
-    expect(await repeat.status?.()).toBe('pending');
-    await scheduler.cancel(repeat.id);
-    expect(await repeat.status?.()).toBe('canceled');
-    await scheduler.discard(repeat.id);
-    expect(await repeat.status?.()).toBeUndefined();
+    const item = { payload: undefined, options: { idempotencyKey: 'charge:42' } };
+    const statuses = async () =>
+      [await enqueue(), ...(await scheduler.enqueueMany(Charge, [item, item]))].map(({ status }) => status);
+    const { id, status } = await enqueue();
+    expect(status).toBe('pending');
+    for (const [change, expected] of [
+      [() => tester.drain(), 'failed'],
+      [() => scheduler.redrive(id), 'pending'],
+      [() => scheduler.pause(id), 'paused'],
+      [() => scheduler.cancel(id), 'canceled'],
+      [() => scheduler.discard(id), undefined],
+    ] as const) {
+      await change();
+      expect(await statuses()).toEqual([expected, expected, expected]);
+      expect(await enqueue()).toEqual({ id, created: false });
+    }
   });
 });

@@ -460,6 +460,24 @@ describe('the SQL function enqueue', () => {
     ]);
   });
 
+  it('warns of an idempotency key of another job name, unless an old node has taken the key since', async () => {
+    const { scheduler } = await apps.boot({}, { worker: false, strictIdempotencyKeys: true });
+    const client = await apps.database.connect();
+    const warnings: unknown[] = [];
+    client.on('notice', ({ message }) => warnings.push(message));
+    const bySql = (name: string) =>
+      selectValue(client, `ratchet.enqueue('${name}', '1', '{"idempotencyKey": "42"}')`);
+    const byNode = () => scheduler.enqueueNamed('ship', 1, { idempotencyKey: '42', transaction: client });
+    await client.query('begin');
+    const id = await bySql('send');
+    await expect(byNode()).rejects.toMatchObject({ code: 'IDEMPOTENCY_KEY_HELD' });
+    expect([await bySql('send'), await bySql('ship')]).toEqual([id, id]);
+    await client.query(`update ratchet.idempotency_key set expires_at = expires_at + '1 day'`);
+    expect([await bySql('ship'), (await byNode()).id]).toEqual([id, id]);
+    await client.query('commit');
+    expect(warnings).toEqual([expect.stringMatching(/^IDEMPOTENCY_KEY_HELD.*"send".*"ship:42"/)]);
+  });
+
   it('gives the jobs of one statement ascending ids and due times, and scans no table for their keys', async () => {
     const client = await apps.database.connect();
     await client.query('vacuum analyze ratchet.job, ratchet.idempotency_key');

@@ -89,6 +89,11 @@ export const SECTIONS: Sections = {
     idempotency_key: {
       about:
         'The job that each idempotency key refers to, until the key expires. Receipts are rows here too, so that a spooled job is restored only once, and a debounced call is merged only once.',
+      parts: {
+        name: 'The job name of the call that took the key.',
+        named_until:
+          'The name counts only if this equals expires_at, because a node of 0.2.0 can take an expired key without changing the name.',
+      },
     },
     failure_handler: {
       about:
@@ -231,6 +236,14 @@ export const SECTIONS: Sections = {
         due_at: 'When an admission should next consider the queue.',
         resumed_after:
           'The number of executions of the first job. Null unless that job has been at a wait or is being undone.',
+      },
+    },
+    schedule_success: {
+      about:
+        'The runs of schedules that have succeeded, for ctx.lastSucceeded. Each firing deletes all but the latest.',
+      parts: {
+        due_at:
+          "The planned time as ISO text, as in the job's metadata. A row with an empty string shows that the runs before migration 20 have been looked up.",
       },
     },
     queue_rule: {
@@ -387,6 +400,9 @@ export const FUNCTIONS: Readonly<Record<string, string>> = {
     'Lets one admission run at a time, until its commit. Returns false if the admission before did not end in time.',
   note_departure:
     'Records a node in the table departure when the node leaves, is declared dead, or loses its id to a new process.',
+  last_success:
+    'Returns the planned time of the latest run of a schedule that has succeeded. The caller must have locked the schedule.',
+  note_run_success: 'Adds a row to schedule_success if the job of a schedule has succeeded.',
   note_debounced_end:
     'Keeps the table debounce_failure. The triggers for a delete fire at the end of the statement, when the job has arrived in its next table.',
   note_key_numbers:

@@ -30,6 +30,10 @@ export interface ChildCall {
 class Children extends ChildIntake {
   readonly calls: ChildCall[] = [];
 
+  override isCommitted(): never {
+    return this.handleOf();
+  }
+
   override handleOf(): never {
     throw new Error('This test replays no ctx.enqueue.');
   }

@@ -5,7 +5,7 @@
  */
 import type { ClientSession } from 'mongodb';
 import { allOrNothing, type Inserted, type NewJob } from '../../../store/jobs/new-job.js';
-import { checkKeys, refuseDisabled } from '../../../store/rules/keys.js';
+import { checkKeys, idsForStatus, refuseDisabled, withStatus } from '../../../store/rules/keys.js';
 import { RECEIPT_PREFIX } from '../../../store/jobs/spooled-job.js';
 import { isLockTimeout, KeyLockedError, StoreError } from '../../../store/faults/store-fault.js';
 import { CONFLICT_RETRY_MS, type Database } from '../database.js';
@@ -15,7 +15,7 @@ import { isOrdered } from '../limits/job-fields.js';
 import { reserveBatchPositions } from '../steps/batches.js';
 import { readDisabled } from './disabled.js';
 import { requireFittingJobs } from './job-size.js';
-import { readKeys, type StoredKeys } from './stored-keys.js';
+import { readKeys, readStatuses, type StoredKeys } from './stored-keys.js';
 import { documentOf, writeJobs } from './write-jobs.js';
 
 const MAX_SHORT_JOBS = 100;
@@ -122,7 +122,9 @@ export async function insertWithin(
     throw new StoreError('bad_row', `The job ${restored.id} was already restored from the spool.`, undefined);
 
   if (!(await reserveBatchPositions(database, jobs, session))) return fenced(jobs);
-  return await writeJobs(database, session, jobs, results, keys);
+  const written = await writeJobs(database, session, jobs, results, keys);
+  const statuses = await readStatuses(database, session, idsForStatus(jobs, written));
+  return written.map((result) => withStatus(result, statuses));
 }
 
 function fenced(jobs: readonly NewJob[]): Inserted[] {

@@ -4,13 +4,15 @@
  */
 import type { ClientSession } from 'mongodb';
 import type { Inserted } from '../../../store/jobs/new-job.js';
+import { ended } from '../../../store/rules/job-state.js';
 import { type KeyRow, notesToRead, planKeys } from '../../../store/rules/spooled-keys.js';
 import { RECEIPT_MS, RECEIPT_PREFIX, type SpooledJob } from '../../../store/jobs/spooled-job.js';
 import type { Database } from '../database.js';
+import { changeWithin } from '../jobs/change-jobs.js';
 import { insertWithin } from './insert-jobs.js';
 import { requireFittingJobs } from './job-size.js';
 import { readKeyRows, type StoredKeys } from './stored-keys.js';
-import { writeKeyRows } from './write-jobs.js';
+import { documentOf, writeKeyRows } from './write-jobs.js';
 
 /** A discard leaves a key that consists of this prefix and the job's id. */
 export const DISCARDED_PREFIX = 'ratchet:discarded:';
@@ -55,24 +57,32 @@ async function restoreWithin(
   const unsaved = jobs.filter(({ call }) => !savedCalls.has(call));
   const rowOf = (key: string): KeyRow | undefined => {
     const row = rows.get(key);
-    return row && { id: row.jobId, expiresAtMs: row.expiresAt.getTime() };
+    return row && { id: row.jobId, name: row.name, expiresAtMs: row.expiresAt.getTime() };
   };
   const nowMs = database.now.getTime();
-  const { owners, written } = planKeys(unsaved, rowOf, nowMs);
-  const sent = unsaved.filter(({ id }) => !owners.has(id));
+  const { decided, failed, written } = planKeys(unsaved, rowOf, nowMs);
+  const sent = unsaved.filter(({ id }) => !decided.has(id));
   const inserted = await insertWithin(database, session, sent, NO_KEYS);
   const byId = new Map(sent.map(({ id }, index) => [id, inserted[index]]));
   const results = jobs.map((job): Inserted => {
     const keyOwner = job.idempotencyKey && !isSaved(job) ? rows.get(job.idempotencyKey.key) : undefined;
-    return byId.get(job.id) ?? { outcome: 'existing', id: owners.get(job.id) ?? keyOwner?.jobId ?? job.id };
+    return byId.get(job.id) ?? decided.get(job.id) ?? { outcome: 'existing', id: keyOwner?.jobId ?? job.id };
   });
   if (!results.every((result) => 'id' in result)) return results;
-  const receipts = results.map(
-    ({ id }, index) => [`${RECEIPT_PREFIX}${ids[index]}`, { id, expiresAtMs: nowMs + RECEIPT_MS }] as const,
-  );
-  const documents = [...written, ...receipts].map(([_id, { id, expiresAtMs }]) => ({
+  for (const { job, error } of failed) {
+    const before = documentOf(database, job);
+    await database.jobs.insertOne(before, { session });
+    const state = { ...ended(before, 'failed', database.now), error };
+    await changeWithin(database, session, { before, change: { state } });
+  }
+  const receipts = results.map(({ id }, index): [string, KeyRow] => [
+    `${RECEIPT_PREFIX}${ids[index]}`,
+    { id, expiresAtMs: nowMs + RECEIPT_MS },
+  ]);
+  const documents = [...written, ...receipts].map(([_id, { id, name, expiresAtMs }]) => ({
     _id,
     jobId: id,
+    name,
     expiresAt: new Date(expiresAtMs),
   }));
   await writeKeyRows(database, session, documents);

@@ -3,8 +3,9 @@
  * the last job of each `debounce` key. The inserts call this file inside their transaction, before they write.
  */
 import type { AbstractCursor, ClientSession, Collection } from 'mongodb';
+import type { JobStatus } from '../../../jobs/job-status.js';
 import { debounceKeyOf, type NewJob, repeatKeyOf } from '../../../store/jobs/new-job.js';
-import { isLive } from '../../../store/rules/job-state.js';
+import { isLive, statusAt } from '../../../store/rules/job-state.js';
 import type { KnownKeys } from '../../../store/rules/keys.js';
 import { RECEIPT_PREFIX } from '../../../store/jobs/spooled-job.js';
 import type { Database } from '../database.js';
@@ -41,6 +42,16 @@ export async function readKeyRows(
   return new Map(rows.map((row) => [row._id, row]));
 }
 
+export async function readStatuses(
+  database: Database,
+  session: ClientSession,
+  ids: readonly string[],
+): Promise<Map<string, JobStatus>> {
+  const options = { session, projection: HEAD };
+  const found = await readInParts(ids, ($in) => database.jobs.find({ _id: { $in } }, options));
+  return new Map(found.map((job) => [job._id, statusAt(job, database.now)]));
+}
+
 /** @param isOld - True if the transaction began before the enqueue, so that its snapshot may be out of date. */
 export async function readKeys(
   database: Database,
@@ -75,7 +86,7 @@ export async function readKeys(
     lastDebounced: (key) => known(lastJobs.get(key)),
     ownerOf(key) {
       const row = rows.get(key);
-      return row && row.expiresAt > now ? row.jobId : undefined;
+      return row && row.expiresAt > now ? { id: row.jobId, name: row.name } : undefined;
     },
   };
 }

@@ -100,7 +100,12 @@ export async function writeJobs(
     if (!job || !('id' in result)) return result;
     const { key, expiresInMs = 0 } = repeatKeyOf(job) ?? {};
     if (key !== undefined && keys.ownerOf(key) === undefined && !rows.has(key))
-      rows.set(key, { _id: key, jobId: result.id, expiresAt: new Date(now.getTime() + expiresInMs) });
+      rows.set(key, {
+        _id: key,
+        jobId: result.id,
+        name: job.name,
+        expiresAt: new Date(now.getTime() + expiresInMs),
+      });
     if (result.outcome === 'created') create(job, result.replaced);
     return 'mergedDueInMs' in result ? merge(job, result.id) : result;
   });

@@ -6,8 +6,10 @@
  * result here is `undefined`. The caller must then use the general statements of insert-jobs.ts.
  */
 import { TransactionNotActiveError } from '../../../errors/enqueue-errors.js';
+import type { JobStatus } from '../../../jobs/job-status.js';
 import { KeyLockedError, type StoreError } from '../../../store/faults/store-fault.js';
 import type { Inserted, NewJob } from '../../../store/jobs/new-job.js';
+import { repeatOf, withStatus } from '../../../store/rules/keys.js';
 import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 import { realTime } from '../../../support/timing/clock.js';
 import { isInside } from '../callers-transaction.js';
@@ -181,6 +183,7 @@ export function insertFirst(
 
 function encode(session: PostgresSession, job: NewJob): string {
   let more = job.onConflict ? `,"on_conflict":"${job.onConflict}"` : '';
+  if (job.keyCheck) more += ',"key_check":true';
   if (job.parent) more += `,"parent_seq":${job.parent.claimSeq},"generation":${session.generation}`;
   return insertRow(job, 0, more);
 }
@@ -192,11 +195,16 @@ export function created(id: string, replaced: string | null | undefined, hadLimi
 }
 
 function decode(
-  { id }: NewJob,
-  [outcome, first = '', second, third]: readonly string[],
+  job: NewJob,
+  [outcome, first = '', second, ...rest]: readonly string[],
 ): Inserted | undefined {
   if (outcome === 'locked') throw new KeyLockedError(MAX_KEY_WAIT_MS);
-  if (outcome === 'created') return created(id, second, third === 'limited');
+  if (outcome === 'created') return created(job.id, second, rest[0] === 'limited');
+  if (outcome === 'repeated')
+    return withStatus(
+      repeatOf(job, { id: first, name: rest.join(' ') }),
+      new Map([[first, second as JobStatus]]),
+    );
   if (outcome === 'existing') return { outcome, id: first, ...(second && { mergedDueInMs: Number(second) }) };
   return outcome === 'held' ? { outcome, holder: first, running: second === 'true' } : undefined;
 }

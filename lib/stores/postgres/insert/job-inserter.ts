@@ -4,12 +4,14 @@
  */
 import { showValue } from '../../../errors/wording.js';
 import { allOrNothing, type Inserted, type NewJob, repeatKeyOf } from '../../../store/jobs/new-job.js';
+import { idsForStatus, type KeyOwner, repeatOf, withStatus } from '../../../store/rules/keys.js';
 import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 import { isKeyLocked, isLockTimeout, KeyLockedError, StoreError } from '../../../store/faults/store-fault.js';
 import { splitBySize } from '../../../support/collections/split-by-size.js';
 import { realTime } from '../../../support/timing/clock.js';
 import { withCommitGuard } from '../callers-transaction.js';
 import { selectNodesThatDisable } from '../cluster/lanes.js';
+import { statusesOf } from '../query/by-id.js';
 import type { PostgresSession } from '../session.js';
 import { KEY_LOCK_TIMEOUT, type Row } from '../sql.js';
 import { reserveBatchPositions } from '../steps/batches.js';
@@ -300,6 +302,8 @@ interface Holder {
  */
 class KeyedGroup {
   readonly #results = new Map<string, Inserted>();
+  /** The stored owners of the idempotency keys that were taken, by the id of the new job. */
+  readonly #owners = new Map<string, KeyOwner>();
   readonly #claimedKeys: NewJob[] = [];
   readonly #insertedIds: string[] = [];
   readonly #replaceable: NewJob[] = [];
@@ -330,7 +334,11 @@ class KeyedGroup {
     if (this.#refused()) await this.#undo();
     else await this.#finish();
     if (this.#contended) throw this.#contended;
-    return allOrNothing(this.jobs.map(({ id }) => this.#results.get(id) ?? { outcome: 'created', id }));
+    const results = allOrNothing(
+      this.jobs.map(({ id }) => this.#results.get(id) ?? { outcome: 'created', id }),
+    );
+    const statuses = await statusesOf(this.session, idsForStatus(this.jobs, results), this.transaction);
+    return results.map((result) => withStatus(result, statuses));
   }
 
   /**
@@ -359,9 +367,10 @@ class KeyedGroup {
    * because the first job may itself resolve to an existing job through its business key.
    */
   #resolveRepeats(): void {
-    for (const [job, { id }] of this.#repeats) {
+    for (const [job, { id, name }] of this.#repeats) {
       const first = this.#results.get(id);
-      this.#results.set(job.id, { outcome: 'existing', id: first?.outcome === 'existing' ? first.id : id });
+      const owner = this.#owners.get(id) ?? { id: first?.outcome === 'existing' ? first.id : id, name };
+      this.#results.set(job.id, repeatOf(job, owner));
     }
   }
 
@@ -383,13 +392,15 @@ class KeyedGroup {
     const owners = new Map(
       (await this.session.app(selectKeyOwners, [keys], this.transaction)).map((row) => [
         row['key'],
-        row['id'] as string,
+        { id: row['id'] as string, name: (row['name'] as string | null) ?? undefined },
       ]),
     );
     return others.filter((job) => {
       const owner = owners.get(job.idempotencyKey?.key);
-      if (owner !== undefined) this.#results.set(job.id, { outcome: 'existing', id: owner });
-      return owner === undefined;
+      if (!owner) return true;
+      this.#owners.set(job.id, owner);
+      this.#results.set(job.id, repeatOf(job, owner));
+      return false;
     });
   }
 

@@ -12,6 +12,11 @@ export const MAX_KEY_WAIT_MS = 2_000;
 /** The lock timeout of an insert whose caller does the waiting. PostgreSQL has no insert that fails without any wait. */
 export const BRIEF_LOCK_MS = 3;
 
+/** The job name of a key. A node of 0.2.0 leaves the old name when it takes an expired key, so a name has its own expiry. */
+export const KEY_NAME = 'case when named_until = expires_at then name end';
+export const TAKE_KEY =
+  'job_id = excluded.job_id, expires_at = excluded.expires_at, name = excluded.name, named_until = excluded.named_until';
+
 /** Limits how long a transaction that Ratchet started waits for a lock, to `$1`. */
 export const setLockTimeout: MakeStatement = () => ({ text: `select set_config('lock_timeout', $1, true)` });
 
@@ -35,13 +40,14 @@ export const claimIdempotencyKeys = markable('$3', claimKeysText);
 function claimKeysText(schema: string, inside: string): string {
   return `
 with input as materialized (
-  select i.*, ${storeClock('$1')} as now from json_to_recordset($2::json) as i (id uuid, key text, key_ms float8)
+  select i.*, ${storeClock('$1')} as now from json_to_recordset($2::json) as i (id uuid, name text, key text, key_ms float8)
    where ${inside}
 ),
 claimed_keys as (
-  insert into ${schema}.idempotency_key as k (key, job_id, expires_at)
-  select i.key, i.id, i.now + i.key_ms * interval '1 millisecond' from input i where i.key is not null order by i.key
-  on conflict (key) do update set job_id = excluded.job_id, expires_at = excluded.expires_at
+  insert into ${schema}.idempotency_key as k (key, job_id, expires_at, name, named_until)
+  select i.key, i.id, e.at, i.name, e.at from input i, lateral (select i.now + i.key_ms * interval '1 millisecond') e (at)
+   where i.key is not null order by i.key
+  on conflict (key) do update set ${TAKE_KEY}
         where k.expires_at <= ${storeClock('$1')}
   returning k.job_id
 )
@@ -49,9 +55,9 @@ select job_id::text as id from claimed_keys
  union all select null where not ${inside}`;
 }
 
-/** Returns the id of the job that owns each of the idempotency keys `$1`. */
+/** Returns the id and the name of the job that owns each of the idempotency keys `$1`. */
 export const selectKeyOwners: MakeStatement = (schema) => ({
-  text: `select key, job_id::text as id from ${schema}.idempotency_key where key = any ($1::text[])`,
+  text: `select key, job_id::text as id, ${KEY_NAME} as name from ${schema}.idempotency_key where key = any ($1::text[])`,
 });
 
 /**

@@ -7,11 +7,13 @@ import { type KeyPlan, type KeyRow, notesToRead, planKeys } from '../../../store
 import { RECEIPT_MS, RECEIPT_PREFIX, type SpooledJob } from '../../../store/jobs/spooled-job.js';
 import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 import { StoreError } from '../../../store/faults/store-fault.js';
+import { failureJobs } from '../exchange/failure-jobs.js';
+import { KEPT_FOR_REDRIVE } from '../job-columns.js';
 import { discardedKey } from '../migrations/fragments.js';
 import { ownTransaction, type PostgresSession } from '../session.js';
 import { type MakeStatement, storeClock, UNIQUE_VIOLATION } from '../sql.js';
 import type { JobInserter } from './job-inserter.js';
-import { pointKeys, selectKeyOwners } from './keys.js';
+import { KEY_NAME, pointKeys, selectKeyOwners, TAKE_KEY } from './keys.js';
 
 const NIL_ID = '00000000-0000-0000-0000-000000000000';
 const FREE_KEY: KeyRow = { id: NIL_ID, expiresAtMs: 0 };
@@ -52,16 +54,30 @@ select key, '${NIL_ID}', 'epoch' from unnest($1::text[]) key order by key
 
 const selectKeyRows: MakeStatement = (schema) => ({
   text: `
-select key, job_id::text as id, (extract(epoch from expires_at) * 1000)::text as expires_ms,
+select key, job_id::text as id, ${KEY_NAME} as name, (extract(epoch from expires_at) * 1000)::text as expires_ms,
        (extract(epoch from ${storeClock('$1')}) * 1000)::text as now_ms
   from ${schema}.idempotency_key where key = any ($2::text[])`,
 });
 
 const writeKeyRows: MakeStatement = (schema) => ({
   text: `
-insert into ${schema}.idempotency_key (key, job_id, expires_at)
-select key, id, to_timestamp(ms / 1000) from unnest($1::text[], $2::uuid[], $3::float8[]) a (key, id, ms)
-    on conflict (key) do update set job_id = excluded.job_id, expires_at = excluded.expires_at`,
+insert into ${schema}.idempotency_key (key, job_id, expires_at, name, named_until)
+select key, id, to_timestamp(ms / 1000), name, case when name <> '' then to_timestamp(ms / 1000) end
+  from unnest($1::text[], $2::uuid[], $3::float8[], $4::text[]) a (key, id, ms, name)
+    on conflict (key) do update set ${TAKE_KEY}`,
+});
+
+/** Moves the new jobs `$2` to the dead letter with the errors `$3`, and enqueues the jobs of their failure handlers. */
+const moveToDeadLetter: MakeStatement = (schema) => ({
+  text: `
+with moved as (delete from ${schema}.job where id = any ($2::uuid[]) returning *),
+failed as (
+  insert into ${schema}.dead_letter (${KEPT_FOR_REDRIVE}, scheduled_at, claim_seq, ended_at, executions, failures, crashes, error)
+  select ${KEPT_FOR_REDRIVE}, scheduled_at, claim_seq, ${storeClock('$1')}, 0, 0, 0, a.error
+    from moved join unnest($2::uuid[], $3::text[]) a (id, error) using (id)
+  returning *
+),${failureJobs(schema, 'failed', storeClock('$1'))}
+select id::text as id from failure_jobs`,
 });
 
 export function restoreJobs(
@@ -83,21 +99,28 @@ export function restoreJobs(
     await pointToKeyOwners(session, skipped, inside);
     const unsaved = jobs.filter(({ call }) => !savedCalls.has(call));
     if (unsaved.length === 0) return existing;
-    const { owners, freed, written } = await lockAndPlanKeys(session, unsaved, inside);
+    const { decided, failed, freed, written } = await lockAndPlanKeys(session, unsaved, inside);
     await writeKeys(session, new Map(freed.map((key) => [key, FREE_KEY])), inside);
-    const sent = unsaved.filter(({ id }) => !owners.has(id));
+    const sent = unsaved.filter(({ id }) => !decided.has(id));
     const results = await insertUnsaved(inserter, sent, inside);
     const byId = new Map(sent.map(({ id }, index) => [id, results[index]]));
-    const all = ids.map((id): Inserted => byId.get(id) ?? { outcome: 'existing', id: owners.get(id) ?? id });
+    const all = ids.map((id): Inserted => byId.get(id) ?? decided.get(id) ?? { outcome: 'existing', id });
     if (!results.every((result) => 'id' in result)) throw new RejectedRestore(all);
-    const sentIds = sent.map(({ id }) => id);
+    const failedJobs = failed.map(({ job }) => job);
+    if (failed.length > 0) await inserter.sendPlain(failedJobs, inside);
+    const added = [...sent, ...failedJobs];
+    const addedIds = added.map(({ id }) => id);
     // The enqueue's own insert may have committed since the check above, and its job may have ended already.
-    if ((await session.app(selectEnded, [sentIds], inside)).length > 0) throw concurrentSaveError();
-    await session.app(backdate, [sentIds, sent.map(({ acceptedAt }) => acceptedAt.getTime())], inside);
+    if ((await session.app(selectEnded, [addedIds], inside)).length > 0) throw concurrentSaveError();
+    await session.app(backdate, [addedIds, added.map(({ acceptedAt }) => acceptedAt.getTime())], inside);
     await writeKeys(session, written, inside);
-    if (owners.size > 0) {
-      const receiptKeys = [...owners.keys()].map((id) => RECEIPT_PREFIX + id);
-      await session.write(pointKeys, [receiptKeys, [...owners.values()]], inside);
+    if (failed.length > 0) {
+      const columns = [failedJobs.map(({ id }) => id), failed.map(({ error }) => error)];
+      await session.app(moveToDeadLetter, [session.offsetMs, ...columns], inside);
+    }
+    if (decided.size > 0) {
+      const receiptKeys = [...decided.keys()].map((id) => RECEIPT_PREFIX + id);
+      await session.write(pointKeys, [receiptKeys, [...decided.values()].map(({ id }) => id)], inside);
     }
     return all;
   }).catch((error: unknown) => {
@@ -123,11 +146,18 @@ async function lockAndPlanKeys(
   inside: StoreTransaction,
 ): Promise<KeyPlan> {
   const keys = [...new Set(jobs.flatMap(({ idempotencyKey }) => idempotencyKey?.key ?? []))];
-  if (keys.length === 0) return { owners: new Map(), freed: [], written: new Map() };
+  if (keys.length === 0) return { decided: new Map(), failed: [], freed: [], written: new Map() };
   await session.app(lockKeys, [keys], inside);
   const rows = await session.app(selectKeyRows, [session.offsetMs, [...keys, ...notesToRead(jobs)]], inside);
   const byKey = new Map(
-    rows.map((row) => [row['key'], { id: String(row['id']), expiresAtMs: Number(row['expires_ms']) }]),
+    rows.map((row) => [
+      row['key'],
+      {
+        id: String(row['id']),
+        name: (row['name'] as string | null) ?? undefined,
+        expiresAtMs: Number(row['expires_ms']),
+      },
+    ]),
   );
   return planKeys(jobs, (key) => byKey.get(key), Number(rows[0]?.['now_ms']));
 }
@@ -143,6 +173,7 @@ async function writeKeys(
     [...rows.keys()],
     values.map(({ id }) => id),
     values.map(({ expiresAtMs }) => expiresAtMs),
+    values.map(({ name = '' }) => name),
   ];
   await session.app(writeKeyRows, columns, inside);
 }

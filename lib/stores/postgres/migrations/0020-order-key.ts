@@ -45,6 +45,7 @@ declare
   notifies boolean := true;
   micros bigint;
   existing_id uuid;
+  holder_name text;
   is_disabled boolean;
   is_running boolean;
   expires_in_ms bigint;
@@ -167,13 +168,18 @@ begin
                  || right(gen_random_uuid()::text, 17))::uuid;
 
   if new_job.idempotency_key is not null then
-    insert into idempotency_key as k (key, job_id, expires_at)
-    values (new_job.idempotency_key, new_job.id, new_job.created_at + coalesce(expiry_ms, 86400000) * interval '1 millisecond')
-        on conflict (key) do update set job_id = excluded.job_id, expires_at = excluded.expires_at
+    insert into idempotency_key as k (key, job_id, expires_at, name, named_until)
+    select new_job.idempotency_key, new_job.id, e.at, new_job.name, e.at from (select new_job.created_at + coalesce(expiry_ms, 86400000) * interval '1 millisecond') e (at)
+        on conflict (key) do update set job_id = excluded.job_id, expires_at = excluded.expires_at, name = excluded.name, named_until = excluded.named_until
      where k.expires_at <= clock_timestamp();
     if not found then
       -- The insert has locked the key's row, so the row still exists.
-      select k.job_id into strict existing_id from idempotency_key k where k.key = new_job.idempotency_key;
+      select k.job_id, case when k.named_until = k.expires_at then k.name end into strict existing_id, holder_name
+        from idempotency_key k where k.key = new_job.idempotency_key;
+      if holder_name <> new_job.name then
+        raise warning 'IDEMPOTENCY_KEY_HELD: Job % does not run, because its idempotencyKey % was already used for % (job %). All job names share one set of keys, so start the key with a prefix, as in %.',
+          to_json(new_job.name), to_json(new_job.idempotency_key), to_json(holder_name), existing_id, to_json(new_job.name || ':' || new_job.idempotency_key);
+      end if;
       return existing_id;
     end if;
   end if;

@@ -1,6 +1,8 @@
 /** Assembles migration 20 from its parts. Each part is one topic, and no two parts write the same function. */
 import { ADMIT } from './0020-admit.js';
+import { KEY_NAMES } from './0020-key-names.js';
 import { KEY_NUMBERS } from './0020-key-numbers.js';
+import { LAST_SUCCESS } from './0020-last-success.js';
 import { MERGE } from './0020-merge.js';
 import { ORDER_KEY } from './0020-order-key.js';
 import { PARTITIONS } from './0020-partitions.js';
@@ -15,8 +17,9 @@ begin
     select coalesce(string_agg(format('grant %s to %s', g.what, case a.grantee when 0 then 'public' else a.grantee::regrole::text end), ';'), '')
       from (select coalesce(relacl, acldefault('r', relowner)) from pg_class where oid = 'job'::regclass
             union all select coalesce(proacl, acldefault('f', proowner)) from pg_proc where oid = '_enqueue_job(text, jsonb, jsonb)'::regprocedure) o (acl), aclexplode(o.acl) a
-      join (values ('SELECT', 'select on queue_rule, debounce_failure'), ('EXECUTE', 'execute on function place_jobs(uuid[])'),
-                   ('DELETE', 'select, insert, update, delete on queue_rule, debounce_failure')) g (held, what) on g.held = a.privilege_type
+      join (values ('SELECT', 'select on queue_rule, debounce_failure, schedule_success'), ('EXECUTE', 'execute on function place_jobs(uuid[])'),
+                   ('DELETE', 'execute on function last_success(text, text)'),
+                   ('DELETE', 'select, insert, update, delete on queue_rule, debounce_failure, schedule_success')) g (held, what) on g.held = a.privilege_type
      where pg_get_userbyid(a.grantee) <> current_user
        and not (g.held = 'EXECUTE' and has_function_privilege('public', 'place_jobs(uuid[])', 'execute')));
 end
@@ -34,5 +37,16 @@ export const refinements: Migration = {
   version: 20,
   name: 'refinements',
   oldestNode: 3,
-  sql: [SUPERSEDED, ADMIT, KEY_NUMBERS, MERGE, ORDER_KEY, PARTITIONS, GRANTS, LANDMARK].join(''),
+  sql: [
+    SUPERSEDED,
+    ADMIT,
+    KEY_NAMES,
+    KEY_NUMBERS,
+    MERGE,
+    ORDER_KEY,
+    PARTITIONS,
+    LAST_SUCCESS,
+    GRANTS,
+    LANDMARK,
+  ].join(''),
 };

@@ -14,6 +14,7 @@ import {
   type WatchedAnswer,
   type WatchMarks,
 } from '../../../store/jobs/watched-jobs.js';
+import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 import type { ShownAttributes } from '../../../jobs/job-attributes.js';
 import { wallClockMs } from '../../../support/timing/clock.js';
 import { ATTRIBUTE_COLUMNS, SHOWN } from '../job-columns.js';
@@ -131,6 +132,25 @@ export async function statusOf(session: PostgresSession, id: string): Promise<Jo
     ({ length }) => length > 0,
   );
   return row?.['status'] as JobStatus | undefined;
+}
+
+/** `offset 0` makes the planner look up one id at a time. */
+const selectStatuses: MakeStatement = (schema) => ({
+  text: `
+select a.id::text as id, s.status from unnest($1::uuid[]) a (id), lateral (
+  select ${liveStatus('j', askedAt('$3'))} as status from ${schema}.job j where j.id = a.id
+   union all select 'failed' from ${schema}.dead_letter d where d.id = a.id
+   union all select h.outcome from ${schema}.job_history h where h.id = a.id and h.ended_at >= $2::timestamptz offset 0) s`,
+});
+
+export async function statusesOf(
+  session: PostgresSession,
+  ids: readonly string[],
+  transaction: StoreTransaction,
+): Promise<Map<string, JobStatus>> {
+  const parameters = [ids, boundsOf(ids, session.offsetMs).since, session.offsetMs];
+  const rows = ids.length > 0 ? await session.app(selectStatuses, parameters, transaction) : [];
+  return new Map(rows.map(({ id, status }) => [id as string, status as JobStatus]));
 }
 
 type Json = Record<string, unknown>;
