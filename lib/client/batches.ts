@@ -7,6 +7,8 @@ import { PLAIN_ATTRIBUTES } from '../jobs/job-attributes.js';
 import { UNREADABLE } from '../encryption/values.js';
 import { EnqueueConflictError, EnqueueInDoubtError } from '../errors/enqueue-errors.js';
 import { BatchFailedError, BatchNotFoundError, InvalidStepError } from '../errors/step-errors.js';
+import { ResultOfUncommittedError } from '../errors/result-errors.js';
+import { OwnTransaction } from '../jobs/own-transaction.js';
 import { rejectTransactions } from '../support/input/no-transaction.js';
 import { accept, type Input, isPlainObject } from '../support/input/reader.js';
 import { isAbortSignal } from '../support/input/values.js';
@@ -105,17 +107,20 @@ export class Batches implements ChildBatches {
     const { intake } = this.parts;
     const given = readBatchRequest('enqueueBatch', definition, payloads, options, ['transaction']);
     const rule = transactionRule(() => intake.inTransaction());
-    const transaction = intake.pin(readStepInput(given.call, 'transaction', given.transaction, rule));
-    const request = { ...given, transaction, origin: this.parts.maker.originOf(definition) };
-    warnIfReplayed('enqueueBatch');
-    const id = newBatchId();
-    try {
-      await this.#send(id, request, undefined, () => false);
-    } catch (error) {
-      await this.#close(id, 'stopped', request.transaction).catch(() => undefined);
-      throw error;
-    }
-    return this.handle(id);
+    const passed = readStepInput(given.call, 'transaction', given.transaction, rule);
+    return await intake.choose({ name: 'scheduler.enqueueBatch' }, passed, async (chosen) => {
+      const transaction = intake.pin(chosen);
+      const request = { ...given, transaction, origin: this.parts.maker.originOf(definition) };
+      warnIfReplayed('enqueueBatch');
+      const id = newBatchId();
+      try {
+        await this.#send(id, request, undefined, () => false);
+      } catch (error) {
+        await this.#close(id, 'stopped', request.transaction).catch(() => undefined);
+        throw error;
+      }
+      return this.handle(id);
+    });
   }
 
   prepare(
@@ -164,6 +169,7 @@ export class Batches implements ChildBatches {
         (await this.parts.store.batchProgress(id)) ?? Promise.reject(new BatchNotFoundError(id)),
       result: (options) => this.#awaitEnd(id, options),
       cancel: async () => {
+        this.parts.intake.warnCannotJoin('batch.cancel');
         if (!(await this.stop(id))) throw new BatchNotFoundError(id);
       },
     };
@@ -299,6 +305,8 @@ export class Batches implements ChildBatches {
     const { timeout = Infinity, signal } = readStepInput('batch.result', 'options', options, (input) =>
       input.orEmpty().fields(rules),
     );
+    const own = OwnTransaction.current();
+    if (own?.holds(id)) throw new ResultOfUncommittedError(id, own.jobName);
     const untilMs = realTime.monotonicMs() + timeout;
     for (let waitMs = FIRST_POLL_MS; ; waitMs = Math.min(waitMs * 1.5, MAX_POLL_MS)) {
       signal?.throwIfAborted();

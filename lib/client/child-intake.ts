@@ -22,7 +22,7 @@ import type { Results } from './results/result-waiter.js';
  */
 export class SchedulerChildIntake extends ChildIntake {
   constructor(
-    private readonly intake: Pick<Intake, 'submit' | 'inTransaction'>,
+    private readonly intake: Pick<Intake, 'submit' | 'inTransaction' | 'choose'>,
     private readonly maker: JobMaker,
     private readonly results: Results,
     private readonly events: EngineEvents,
@@ -41,26 +41,28 @@ export class SchedulerChildIntake extends ChildIntake {
     const { id: parentId, claimSeq } = parent;
     requireSaved(definition, options);
     const inTransaction = (): boolean => parent.transaction !== undefined || this.intake.inTransaction();
-    const transaction = transactionOf(definition, options, inTransaction) ?? parent.transaction;
-    const validating = andThen(
-      this.maker.make(id, definition, payload, options, ['transaction', 'durability'], parent.extras),
-      (job): NewJob => ({ ...job, parent: { id: parentId, claimSeq } }),
-    );
-    const inserted = await submitOneTraced(this.events, validating, (job) =>
-      this.intake.submit(job, transaction),
-    );
-    const job = await validating;
-    const handle = handleOf(this.results, job, inserted);
-    const { name, lane, isPlain } = job;
-    const status = handle.created ? undefined : handle.status;
-    const needsCommit = inserted.within && true;
-    // A debounced job survives the rollback of a merge, so a replay could not tell whether the merge has happened.
-    if (!needsCommit || !('mergedDueInMs' in inserted))
-      onSaved?.(
-        { id: handle.id, created: handle.created, status, name, lane, isPlain, needsCommit },
-        job.payload,
+    const given = transactionOf(definition, options, inTransaction) ?? parent.transaction;
+    return await this.intake.choose({ name: 'ctx.enqueue' }, given, async (transaction) => {
+      const validating = andThen(
+        this.maker.make(id, definition, payload, options, ['transaction', 'durability'], parent.extras),
+        (job): NewJob => ({ ...job, parent: { id: parentId, claimSeq } }),
       );
-    return handle;
+      const inserted = await submitOneTraced(this.events, validating, (job) =>
+        this.intake.submit(job, transaction),
+      );
+      const job = await validating;
+      const handle = handleOf(this.results, job, inserted);
+      const { name, lane, isPlain } = job;
+      const status = handle.created ? undefined : handle.status;
+      const needsCommit = inserted.within && true;
+      // A debounced job survives the rollback of a merge, so a replay could not tell whether the merge has happened.
+      if (!needsCommit || !('mergedDueInMs' in inserted))
+        onSaved?.(
+          { id: handle.id, created: handle.created, status, name, lane, isPlain, needsCommit },
+          job.payload,
+        );
+      return handle;
+    });
   }
 
   override handleOf(child: SavedChild): JobHandle {

@@ -88,6 +88,8 @@ export class JobControl {
     private readonly onCanceled: (jobId: string) => void,
     private readonly route?: InstanceRoute,
     private readonly debounceOrder?: Pick<DebounceOrder, 'check'>,
+    /** Absent for the engine's own actions, which belong to no transaction of the app. */
+    private readonly intake?: Pick<Intake, 'warnCannotJoin'>,
   ) {}
 
   async cancel(id: string): Promise<boolean> {
@@ -107,16 +109,33 @@ export class JobControl {
 
   /** Implements `JobScheduler.cancel`, whose target is an id or a filter, and whose options may have a transaction. */
   async cancelTarget(
-    intake: Pick<Intake, 'within' | 'inTransaction'>,
+    intake: Pick<Intake, 'within' | 'inTransaction' | 'choose'>,
     target: unknown,
     options: unknown,
   ): Promise<boolean | BulkOutcome | BulkPreview> {
     const { transaction, rest } = splitCancelOptions(options, () => intake.inTransaction());
     const id = isSingleJob('cancel', target, rest) ? readJobId('cancel', target) : undefined;
-    if (!isPassed(transaction))
-      return id ? await this.cancel(id) : await this.bulk('cancel', { kind: 'cancel' }, target, rest);
-    const outcome = await this.#cancelWithin(intake, transaction, id ? { id } : target, rest);
-    return id ? outcome.changed > 0 : outcome;
+    const filter = id ? { id } : target;
+    const given = transaction ?? (this.#canCancelJoin(filter, rest) ? undefined : false);
+    return await intake.choose({ name: 'scheduler.cancel', isAction: true }, given, async (chosen) => {
+      if (!isPassed(chosen))
+        return id ? await this.cancel(id) : await this.bulk('cancel', { kind: 'cancel' }, target, rest);
+      const outcome = await this.#cancelWithin(intake, chosen, filter, rest);
+      return id ? outcome.changed > 0 : outcome;
+    });
+  }
+
+  /** True if a cancel can join a transaction that was not passed to it. Warns if the cancel must commit separately. */
+  #canCancelJoin(filter: unknown, options: unknown): boolean {
+    const query = readActionFilter('cancel', 'cancel', filter, this.route);
+    if (readBulkOptions('cancel', options).preview) return false;
+    let fix: string | undefined;
+    if (!(query.ids ?? query.businessKeys))
+      fix = 'To join, cancel by id or businessKey. To commit separately on purpose, pass transaction: false.';
+    else if (namesCallingJob(query)) fix = 'To cancel the running job, call ctx.cancel().';
+    else if (this.store.cancelWithin) return true;
+    this.intake?.warnCannotJoin('scheduler.cancel', fix);
+    return false;
   }
 
   /** Cancels the jobs that match a filter with `id` or `businessKey`, as part of the caller's transaction. */
@@ -132,14 +151,16 @@ export class JobControl {
     requireNamedJobs(query, preview);
     refuseOwnJob(query, transaction);
     if (isAborted(signal)) return { matched: 0, changed: 0, aborted: true };
+    let waiting: Pick<BulkOutcome, 'waitingLeftOut'> = {};
     const cancel = async (inside: unknown): Promise<Pick<ControlStep, 'matched' | 'changed'>> => {
+      if (leavesOutWaiting(query.statuses)) waiting = await this.#countWaiting(query);
       if (store.cancelWithin) return await store.cancelWithin(query, inside);
       throw new StoreCapabilityError('custom', 'cancel in a transaction', 'a cancelWithin method');
     };
     const { matched, changed } = await changeWithin(intake, transaction, cancel, (step) =>
       this.#notify({ kind: 'cancel' }, step.changed),
     );
-    return { matched, changed: changed.length, aborted: false };
+    return { matched, changed: changed.length, aborted: false, ...waiting };
   }
 
   async abandon(id: string): Promise<boolean> {
@@ -148,6 +169,7 @@ export class JobControl {
   }
 
   async redrive(id: string): Promise<void> {
+    this.intake?.warnCannotJoin('scheduler.redrive');
     const redriven = await this.#withRowHeldError('redrive', id, () => this.store.redrive(id));
     switch (redriven.outcome) {
       case 'redriven':
@@ -189,6 +211,8 @@ export class JobControl {
   ): Promise<BulkOutcome | BulkPreview> {
     const query = requireSupported(this.store, call, readActionFilter(call, action.kind, filter, this.route));
     const { preview, signal } = readBulkOptions(call, options);
+    // `cancelTarget` has its own warning, which `transaction: false` turns off.
+    if (!preview && call !== 'cancel') this.intake?.warnCannotJoin(`scheduler.${call}`);
     // The count comes first, because a reschedule can turn pending jobs into waiting jobs.
     const waiting =
       leavesOutWaiting(query.statuses) && !isAborted(signal) && (await this.#countWaiting(query));
@@ -211,6 +235,7 @@ export class JobControl {
 
   /** Returns true if the job was deleted. */
   async discard(id: string, results: Results): Promise<boolean> {
+    this.intake?.warnCannotJoin('scheduler.discard');
     const discardChunk = this.#discarder({ ids: [id] }, results);
     const { matched, changed, leftOut } = await discardChunk(undefined);
     if (matched === 0 || changed > 0 || leftOut) return changed > 0;
@@ -230,6 +255,7 @@ export class JobControl {
     const { preview, signal } = readBulkOptions('discard', options);
     const discardChunk = this.#discarder(query, results, signal);
     if (preview) return { matched: await this.store.count(query) };
+    this.intake?.warnCannotJoin('scheduler.discard');
     return await inChunks('discard', signal, discardChunk);
   }
 
@@ -270,6 +296,7 @@ export class JobControl {
     id: string,
     shouldRetry: (job: JobView) => boolean,
   ): Promise<JobView | 'changed' | undefined> {
+    this.intake?.warnCannotJoin(`scheduler.${action.kind === 'cancel' ? 'abandon' : action.kind}`);
     const query: JobQuery = { ids: [id] };
     for (let tries = 0; tries < MAX_TRIES; tries += 1) {
       const { changed, failure } = await this.store.control(action, query);
@@ -395,16 +422,20 @@ async function inChunks(
 }
 
 /** The transaction of a handler or step commits only while its job is running, so that job would run again for ever. */
-function refuseOwnJob({ ids, businessKeys, statuses }: JobQuery, transaction: unknown): void {
+function refuseOwnJob(query: JobQuery, transaction: unknown): void {
   const { job, step } = jobStorage.getStore() ?? {};
-  if (!job || statuses?.includes('running') === false) return;
-  const isNamed =
-    (ids?.includes(job.jobId) ?? true) && (businessKeys?.includes(job.businessKey ?? '') ?? true);
-  if (!isNamed || ![step, job].some((owner) => at(owner, 'transaction') === transaction)) return;
+  if (!job || !namesCallingJob(query)) return;
+  if (![step, job].some((owner) => at(owner, 'transaction') === transaction)) return;
   const allowed =
     `cannot be used to cancel job ${job.jobId}, because it is that job's own transaction. ` +
     'To cancel the running job, call ctx.cancel().';
   throw new InvalidJobFilterError('cancel', 'options.transaction', undefined, allowed);
+}
+
+function namesCallingJob({ ids, businessKeys, statuses }: JobQuery): boolean {
+  const job = jobStorage.getStore()?.job;
+  if (!job || statuses?.includes('running') === false) return false;
+  return (ids?.includes(job.jobId) ?? true) && (businessKeys?.includes(job.businessKey ?? '') ?? true);
 }
 
 function isPaused(job: JobView): boolean {

@@ -16,7 +16,10 @@ import type { SpoolReasons } from './spool/spool-reasons.js';
 
 /** The dependencies of a `JobScheduler`. `RatchetModule` provides them. */
 export interface JobSchedulerParts {
-  readonly intake: Pick<Intake, 'submit' | 'submitMany' | 'submitBuffered' | 'inTransaction' | 'within'>;
+  readonly intake: Pick<
+    Intake,
+    'submit' | 'submitMany' | 'submitBuffered' | 'inTransaction' | 'within' | 'choose' | 'warnCannotJoin'
+  >;
   readonly maker: JobMaker;
   readonly store: Pick<JobRecords, 'executions' | 'find'> & ControlStore;
   readonly messages: Pick<ClusterMessages, 'newWork' | 'signal'>;

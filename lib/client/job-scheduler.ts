@@ -102,7 +102,7 @@ export class JobScheduler {
     const { store, messages, events, steps, maker } = parts;
     const onCanceled = (id: string): void => steps?.waker.childEnded(id);
     const order = new DebounceOrder(store, parts.reasons);
-    this.#control = new JobControl(store, messages, events, onCanceled, maker.route, order);
+    this.#control = new JobControl(store, messages, events, onCanceled, maker.route, order, parts.intake);
   }
 
   /**
@@ -185,15 +185,17 @@ export class JobScheduler {
     options?: EnqueueManyOptions<TransactionOption> | BufferedEnqueueManyOptions<TransactionOption>,
   ): Promise<JobHandle<Result>[]> {
     const { maker, intake, events } = this.#parts;
-    const transaction = transactionOf(definition, options, this.#inTransaction);
+    const given = transactionOf(definition, options, this.#inTransaction);
     const buffered = isBuffered(definition, options, this.#inTransaction);
     warnIfReplayed('enqueueMany', () => items?.[0]?.options);
-    const validating = maker.makeMany(definition, items, options);
-    if (buffered) return await this.#buffer(validating);
-    const inserted = await submitTraced(events, validating, (jobs) => intake.submitMany(jobs, transaction));
-    if (inserted[0]?.isSpooled)
-      return (await validating).map((job) => spooledHandle(this.#parts.spooledResults, job));
-    return handlesOf(this.#parts.results, await validating, inserted);
+    return await intake.choose({ name: 'scheduler.enqueueMany' }, given, async (transaction) => {
+      const validating = maker.makeMany(definition, items, options);
+      if (buffered) return await this.#buffer(validating);
+      const inserted = await submitTraced(events, validating, (all) => intake.submitMany(all, transaction));
+      if (inserted[0]?.isSpooled)
+        return (await validating).map((job) => spooledHandle(this.#parts.spooledResults, job));
+      return handlesOf(this.#parts.results, await validating, inserted);
+    });
   }
 
   /**
@@ -651,7 +653,7 @@ export class JobScheduler {
       : await this.#control.bulk('reschedule', { kind: 'reschedule', ...due }, target, options);
   }
 
-  async #enqueue(
+  #enqueue(
     definition: JobDefinition,
     payload: unknown,
     options: unknown,
@@ -660,17 +662,19 @@ export class JobScheduler {
     // Create the id before the first await, so that ids increase in call order.
     const id = newId();
     const { maker, intake, results, events } = this.#parts;
-    const transaction = transactionOf(definition, options, this.#inTransaction);
+    const given = transactionOf(definition, options, this.#inTransaction);
     const buffered = isBuffered(definition, options, this.#inTransaction);
     warnIfReplayed('enqueue', () => options);
-    const validating = maker.make(id, definition, payload, options, allow);
-    if (buffered) {
-      const [handle] = await this.#buffer(Promise.resolve(validating).then((job) => [job]));
-      return handle as JobHandle<never>;
-    }
-    const inserted = await submitOneTraced(events, validating, (job) => intake.submit(job, transaction));
-    if (inserted.isSpooled) return spooledHandle(this.#parts.spooledResults, await validating);
-    return handleOf(results, await validating, inserted);
+    return intake.choose({ name: 'scheduler.enqueue' }, given, async (transaction) => {
+      const validating = maker.make(id, definition, payload, options, allow);
+      if (buffered) {
+        const [handle] = await this.#buffer(Promise.resolve(validating).then((job) => [job]));
+        return handle as JobHandle<never>;
+      }
+      const inserted = await submitOneTraced(events, validating, (job) => intake.submit(job, transaction));
+      if (inserted.isSpooled) return spooledHandle(this.#parts.spooledResults, await validating);
+      return handleOf(results, await validating, inserted);
+    });
   }
 
   #query(call: string, filter: JobFilter | undefined): JobQuery {

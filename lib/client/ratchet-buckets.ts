@@ -22,6 +22,7 @@ import { JOB_PRIORITIES, type JobPriority, priorityOf, type PriorityRank, rankOf
 import { loggerOf } from '../support/logging/line-logger.js';
 import type { EngineEvents } from '../events/engine-events.js';
 import type { BucketStore, BucketView, DrainedByHand, LaneView } from '../store/buckets/bucket-store.js';
+import type { Intake } from './intake/intake.js';
 
 /** The state of a bucket in the database, as returned by {@link RatchetBuckets.list}. */
 export interface BucketInfo extends Omit<BucketView, 'priority'> {
@@ -45,6 +46,7 @@ export interface RatchetBucketsParts {
   readonly store: BucketStore;
   readonly messages: Pick<ClusterMessages, 'newWork'>;
   readonly events: EngineEvents;
+  readonly intake?: Pick<Intake, 'warnCannotJoin'>;
 }
 
 /**
@@ -80,8 +82,10 @@ export class RatchetBuckets {
   readonly #store: BucketStore;
   readonly #messages: Pick<ClusterMessages, 'newWork'>;
   readonly #events: EngineEvents;
+  readonly #intake: RatchetBucketsParts['intake'];
 
-  constructor({ store, messages, events }: RatchetBucketsParts) {
+  constructor({ store, messages, events, intake }: RatchetBucketsParts) {
+    this.#intake = intake;
     this.#store = store;
     this.#messages = messages;
     this.#events = events;
@@ -122,6 +126,7 @@ export class RatchetBuckets {
    * await buckets.pauseLane('mail');
    */
   async pauseLane(lane: string): Promise<boolean> {
+    this.#intake?.warnCannotJoin('buckets.pauseLane');
     requireLane('pauseLane', 'lane', lane);
     const changed = await this.#store.pauseLane(lane);
     this.#logger.log(
@@ -143,6 +148,7 @@ export class RatchetBuckets {
    * await buckets.resumeLane('mail');
    */
   async resumeLane(lane: string): Promise<boolean> {
+    this.#intake?.warnCannotJoin('buckets.resumeLane');
     requireLane('resumeLane', 'lane', lane);
     const changed = await this.#store.resumeLane(lane);
     this.#logger.log(
@@ -166,6 +172,7 @@ export class RatchetBuckets {
    * await buckets.drainBucket(stuck.id);
    */
   async drainBucket(id: string): Promise<boolean> {
+    this.#intake?.warnCannotJoin('buckets.drainBucket');
     const drained = await this.#store.drainBucket(id);
     if (!drained) throw new BucketNotFoundError(id);
     if (drained.moved.length === 0) this.#logger.log(`Bucket ${id} is already closing.`);
@@ -189,6 +196,7 @@ export class RatchetBuckets {
    * await buckets.drainLane('reports');
    */
   async drainLane(lane: string): Promise<number> {
+    this.#intake?.warnCannotJoin('buckets.drainLane');
     requireLane('drainLane', 'lane', lane);
     await this.#store.pauseLane(lane);
     const { moved } = await this.#store.drainLane(lane);
@@ -214,6 +222,7 @@ export class RatchetBuckets {
    * await buckets.drainNode('web-7');
    */
   async drainNode(id: string): Promise<number> {
+    this.#intake?.warnCannotJoin('buckets.drainNode');
     const drained = textFault(id, NODE_ID_LENGTH) ? undefined : await this.#store.drainNode(id);
     if (!drained) throw new NodeNotFoundError('drainNode', id);
     const { moved, changed, lanes } = drained;
@@ -236,6 +245,7 @@ export class RatchetBuckets {
    * await buckets.undrainNode('web-7');
    */
   async undrainNode(id: string): Promise<boolean> {
+    this.#intake?.warnCannotJoin('buckets.undrainNode');
     const node = textFault(id, NODE_ID_LENGTH) ? undefined : await this.#store.undrainNode(id);
     if (!node) throw new NodeNotFoundError('undrainNode', id);
     this.#logger.log(
@@ -266,6 +276,7 @@ export class RatchetBuckets {
    * await buckets.moveLane('reports', 'night', { priority: 'low' });
    */
   async moveLane(from: string, to: string, options: MoveLaneOptions = {}): Promise<number> {
+    this.#intake?.warnCannotJoin('buckets.moveLane');
     requireLane('moveLane', 'from', from);
     requireLane('moveLane', 'to', to);
     if (from === to) throw new InvalidBucketArgumentError('moveLane', 'to', to, 'a lane other than `from`');

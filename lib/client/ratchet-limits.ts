@@ -58,7 +58,7 @@ export interface LimitChangeOptions extends LimitKeyOption {
   /**
    * Makes the change part of this transaction, so that both are committed or rolled back together.
    *
-   * @defaultValue none, even if the module option `transaction` is set
+   * @defaultValue none, or with `joinTransactions.actions` the transaction that an enqueue would join
    */
   transaction?: TransactionOption | undefined;
 }
@@ -67,7 +67,7 @@ type LimitShape = Pick<LimitInfo, 'name' | 'keyed' | 'jobs'>;
 
 export interface RatchetLimitsParts {
   readonly store: LimitStore;
-  readonly intake: Pick<Intake, 'within' | 'inTransaction'>;
+  readonly intake: Pick<Intake, 'within' | 'inTransaction' | 'choose' | 'warnCannotJoin'>;
   readonly messages: Pick<ClusterMessages, 'newWork'>;
   readonly events?: Pick<EngineEvents, 'emit'>;
   /**
@@ -243,6 +243,7 @@ export class RatchetLimits {
   }
 
   async #change(call: string, limit: LimitName, change: LimitChange): Promise<boolean> {
+    if (call !== 'set' && call !== 'clear') this.#parts.intake.warnCannotJoin(`limits.${call}`);
     const name = await this.#requireKnown(call, limit);
     if (!(await this.#parts.store.change(name, change))) return false;
     this.#notifyChanged(name, change.kind, 'key' in change ? change.key : undefined);
@@ -259,12 +260,26 @@ export class RatchetLimits {
     const { store, intake } = this.#parts;
     const { key, transaction } = read(call, 'options', options, (input) => readChange(input, intake));
     const name = readName(call, limit);
+    if (transaction === undefined && !store.within) intake.warnCannotJoin(`limits.${call}`);
+    const given = transaction ?? (store.within ? undefined : false);
+    return await intake.choose({ name: `limits.${call}`, isAction: true }, given, (chosen) =>
+      this.#writeOverride(call, { limit: name, key, numbers }, chosen),
+    );
+  }
+
+  async #writeOverride(
+    call: 'set' | 'clear',
+    override: NumbersOverride,
+    transaction: unknown,
+  ): Promise<boolean> {
+    const { store, intake } = this.#parts;
+    const { limit: name, key, numbers } = override;
     const notify = (hasChanged: boolean): boolean => {
       if (hasChanged) this.#notifyChanged(name, call, key);
       return hasChanged;
     };
     if (isPassed(transaction)) {
-      const change = (inside: unknown) => this.#overrideWithin(call, { limit: name, key, numbers }, inside);
+      const change = (inside: unknown) => this.#overrideWithin(call, override, inside);
       return await changeWithin(intake, transaction, change, notify);
     }
     if (key === undefined)

@@ -45,9 +45,11 @@ export function sendSignal(
   // A signal's payload gets the same validation and size limit as a job's payload.
   const checking = maker.payload({ ...PLACEHOLDER_DEFINITION, name, schema }, payload);
   checking.catch(() => undefined);
-  return intake.within(
-    transaction,
-    async (inside) => store.signal({ name, key, id, payload: await checking }, inside),
-    waker.signaled,
+  return intake.choose({ name: 'scheduler.signal' }, transaction, (chosen) =>
+    intake.within(
+      chosen,
+      async (inside) => store.signal({ name, key, id, payload: await checking }, inside),
+      waker.signaled,
+    ),
   );
 }

@@ -23,7 +23,7 @@ export function transactionRule(isInTransaction: () => boolean): InputRule<unkno
   };
 }
 
-/** True if the option is a transaction. The calls that never join the ambient transaction by themselves ask this. */
+/** True if the option is a transaction. */
 export function isPassed(transaction: unknown): boolean {
   return transaction !== undefined && transaction !== false;
 }

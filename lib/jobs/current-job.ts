@@ -8,7 +8,12 @@ import type { JobContext } from './job-definition.js';
  * Holds the job and the step that the current code runs in. Both share one `AsyncLocalStorage`, because up to Node 22
  * each active instance slows down every promise in the process.
  */
-export const jobStorage = new AsyncLocalStorage<{ readonly job: JobContext; readonly step: unknown }>();
+export const jobStorage = new AsyncLocalStorage<{
+  readonly job: JobContext;
+  readonly step: unknown;
+  /** The `OwnTransaction` of a transactional handler or step. */
+  readonly own?: unknown;
+}>();
 
 /**
  * Returns the context of the job that the calling code runs in, at any call depth. Returns `undefined` outside a job.

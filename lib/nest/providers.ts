@@ -358,8 +358,8 @@ function enqueueProviders(): Provider[] {
     ),
     factoryProvider(
       RatchetBuckets,
-      [BucketStore, ClusterMessages, EngineEvents],
-      (store, messages, events) => new RatchetBuckets({ store, messages, events }),
+      [BucketStore, ClusterMessages, EngineEvents, Intake],
+      (store, messages, events, intake) => new RatchetBuckets({ store, messages, events, intake }),
     ),
     factoryProvider(
       RatchetLimits,
@@ -420,7 +420,15 @@ export function intakeOptions({
 }: Services<typeof INTAKE_SERVICES>): IntakeOptions {
   const context = store.transactions?.context;
   const { transaction: ambient = context?.current.bind(context), intake: buffer } = options;
-  return { store: store.jobs, transactions: transactionsOf(store), messages, events, ambient, buffer };
+  return {
+    store: store.jobs,
+    transactions: transactionsOf(store),
+    messages,
+    events,
+    ambient,
+    joins: options.joinTransactions,
+    buffer,
+  };
 }
 
 export function ratchetStatistics(

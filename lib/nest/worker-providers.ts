@@ -82,6 +82,8 @@ export function workerProviders(ports: RatchetPorts): Provider[] {
           events,
           debug,
           worker: options.engine.worker === true,
+          isHiddenFromServices:
+            options.transaction && !options.engine.context && !store.transactions?.context,
           clock: realTime,
         }),
     ),

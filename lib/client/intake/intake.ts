@@ -11,6 +11,7 @@ import { priorityOf, rankOf } from '../../jobs/priority.js';
 import type { LineLogger } from '../../support/logging/line-logger.js';
 import type { EngineEvents } from '../../events/engine-events.js';
 import type { JobEnqueuedEvent } from '../../events/ratchet-event-map.js';
+import { jobStorage } from '../../jobs/current-job.js';
 import { orderLaneOf } from '../../jobs/permits.js';
 import { FEW_JOBS } from '../../store/queue/exchange.js';
 import { LIMITS_LANE } from '../../store/limits/limit-store.js';
@@ -25,6 +26,12 @@ import {
 import { realTime, wallClockMs, within } from '../../support/timing/clock.js';
 import type { MaybePromise } from '../../support/timing/maybe-promise.js';
 import type { JobRecords } from '../../store/jobs/job-records.js';
+import {
+  type JoiningCall,
+  type JoiningWrite,
+  type JoinSettings,
+  TransactionChoice,
+} from '../transaction-choice.js';
 import { explainNotSpooled, type Spool } from '../spool/spool.js';
 import {
   requireAccepted,
@@ -66,6 +73,7 @@ export interface IntakeOptions {
   readonly transactions: Transactions;
   /** The module option `transaction`, or the store's default for it. Returns the transaction of the calling code, if any. */
   readonly ambient?: (() => unknown) | undefined;
+  readonly joins?: JoinSettings;
   /** Limits the backlog of jobs that have a business key or idempotency key and are waiting to be inserted. */
   readonly limits?: BacklogLimits;
   /**
@@ -102,6 +110,7 @@ export class Intake {
   readonly #events: EngineEvents;
   readonly #lanes: IntakeOptions['lanes'];
   readonly #ambient: IntakeOptions['ambient'];
+  readonly #choice: TransactionChoice;
   readonly #inserts: InsertRetry;
   readonly #batcher: InsertBatcher;
   readonly #report: UnsavedReport;
@@ -131,6 +140,7 @@ export class Intake {
     this.#spool = options.spool ?? undefined;
     this.#buffer = new SaveBuffer(this.#inserts, committed, options.buffer, this.#report, this.#spool);
     this.#ambient = ambient;
+    this.#choice = new TransactionChoice(() => this.ambientTransaction(), events, options.joins);
     this.transactions = transactions;
   }
 
@@ -226,11 +236,19 @@ export class Intake {
     this.#taker = taker;
   }
 
-  /**
-   * True if a call without a `transaction` option would join a transaction, through the module option `transaction`.
-   */
+  /** Runs a call of the app with the transaction that the call must use. `given` is its option `transaction`. */
+  choose<T>(call: JoiningCall, given: unknown, write: JoiningWrite<T>): Promise<T> {
+    // Outside a handler's transaction, a new job needs only the ambient transaction, which `#handleFor` finds.
+    return call.isAction || jobStorage.getStore()?.own ? this.#choice.run(call, given, write) : write(given);
+  }
+
+  warnCannotJoin(name: string, fix?: string): void {
+    this.#choice.warnCannotJoin(name, fix);
+  }
+
+  /** True if an enqueue without a `transaction` option would join a transaction. */
   inTransaction(): boolean {
-    return this.ambientTransaction() !== undefined;
+    return this.#choice.wouldJoin();
   }
 
   /** Returns the open transaction that the module option `transaction` finds for the calling code, if any. */

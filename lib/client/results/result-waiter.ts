@@ -30,6 +30,7 @@ import type { JobArrival } from '../../store/transactions/transaction-end.js';
 import type { ResultOptions } from '../../jobs/enqueue-options.js';
 import type { HandlerRegistry } from '../../jobs/handler-registry.js';
 import type { JobContext, TransactionalJobContext } from '../../jobs/job-definition.js';
+import { OwnTransaction } from '../../jobs/own-transaction.js';
 import type { JobStatus } from '../../jobs/job-status.js';
 import { loggerOf } from '../../support/logging/line-logger.js';
 import { redactedMessage } from '../../support/logging/redact-error.js';
@@ -159,7 +160,10 @@ export class ResultWaiter {
       const settings = resultSettings(options);
       const running: (JobContext & Partial<TransactionalJobContext>) | undefined = currentJob();
       if (running?.jobId === job.id) throw new ResultOfItselfError(job.id, running.name);
-      if (running && job.within?.holds(job.id, running.transaction))
+      if (
+        running &&
+        (job.within?.holds(job.id, running.transaction) || OwnTransaction.current()?.holds(job.id))
+      )
         throw new ResultOfUncommittedError(job.id, running.name);
       if (this.#closed) throw new ResultAbandonedError(job.id);
       if (settings.signal && isAborted(settings.signal)) {

@@ -56,7 +56,7 @@ import type {
 
 export interface RecurringSchedulerParts extends ScheduleControlParts {
   readonly results: Results;
-  readonly intake: Pick<Intake, 'inTransaction'>;
+  readonly intake: Pick<Intake, 'inTransaction' | 'choose' | 'warnCannotJoin'>;
 }
 
 /** The number of schedules that `listAll` fetches in one page. */
@@ -194,6 +194,7 @@ export class RecurringScheduler {
    */
   async trigger(id: string, options?: TriggerOptions): Promise<TriggeredOccurrence> {
     const read = readTrigger(id, options);
+    this.#parts.intake.warnCannotJoin('recurring.trigger');
     const occurrence = await this.#control.trigger(readId('trigger', id), read);
     if (occurrence.outcome !== 'enqueued') {
       const { at: scheduledFor, ...decided } = occurrence;
@@ -257,6 +258,7 @@ export class RecurringScheduler {
     const call = labelOf('cancelRecurringJobsByTag', tag);
     const text = readText(call, 'tag', tag, JOB_LIMITS.tagLength);
     const { pauseAnnotated = false } = readOptions(call, options, { pauseAnnotated: accept.flag });
+    this.#parts.intake.warnCannotJoin('recurring.cancelRecurringJobsByTag');
     return await this.#control.cancelByTag(call, text, pauseAnnotated);
   }
 
@@ -366,8 +368,16 @@ export class RecurringScheduler {
   }
 
   #within<T>(label: string, options: unknown, change: (control: ScheduleControl) => Promise<T>): Promise<T> {
-    const rules = { transaction: transactionRule(() => this.#parts.intake.inTransaction()) };
-    return this.#control.within(readOptions(label, options, rules).transaction, change);
+    const { intake, transactions } = this.#parts;
+    const rules = { transaction: transactionRule(() => intake.inTransaction()) };
+    const { transaction } = readOptions(label, options, rules);
+    // The label contains the schedule's id, and would cause one warning for each schedule.
+    const name = 'A method that changes a schedule';
+    if (!transactions && transaction === undefined)
+      intake.warnCannotJoin(name, 'A mock transaction cannot hold schedules. Test this with manualRatchet.');
+    return intake.choose({ name, isAction: true }, transaction, (chosen) =>
+      this.#control.within(chosen, change),
+    );
   }
 
   async *#each(filter: ListSchedulesFilter): AsyncGenerator<RecurringScheduleInfo, undefined> {

@@ -119,10 +119,7 @@ export class ScheduleControl {
     this.#report = new OccurrenceReport(parts);
   }
 
-  /**
-   * Runs a change in the caller's transaction, if one is given. The ambient transaction (module option `transaction`)
-   * is never used.
-   */
+  /** Runs a change in the caller's transaction, if one is given. */
   within<T>(transaction: unknown, change: (control: ScheduleControl) => Promise<T>): Promise<T> {
     const joined = isPassed(transaction) ? this.#parts.transactions?.join(transaction) : undefined;
     if (!joined) return change(this);

@@ -86,7 +86,7 @@ export interface ScheduleChangeOptions<Transaction = AnyTransaction> {
   /**
    * Makes the change part of this transaction, so that both are committed or rolled back together.
    *
-   * @defaultValue none, even if the module option `transaction` is set
+   * @defaultValue none, or with `joinTransactions.actions` the transaction that an enqueue would join
    */
   transaction?: Transaction | undefined;
 }

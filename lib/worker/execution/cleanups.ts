@@ -7,6 +7,7 @@ import { AsyncLocalStorage } from 'node:async_hooks';
 import { types } from 'node:util';
 import { errorText } from '../../errors/describe-error.js';
 import { runLazy } from '../../jobs/lazy-values.js';
+import { OwnTransaction } from '../../jobs/own-transaction.js';
 import { redactedHeadline } from '../../support/logging/redact-error.js';
 import { realTime, within } from '../../support/timing/clock.js';
 import type { ExecutionLog } from './outcome.js';
@@ -24,7 +25,8 @@ export class Cleanups {
    * immediately.
    */
   add(cleanup: () => unknown): void {
-    const inCallersContext = AsyncLocalStorage.snapshot();
+    // A cleanup also runs after a rollback, so its calls must not belong to the handler's transaction.
+    const inCallersContext = OwnTransaction.run(undefined, () => AsyncLocalStorage.snapshot());
     this.#pending.push(() => inCallersContext(() => this.#call(cleanup)));
     if (this.#hasRun) void this.run();
   }

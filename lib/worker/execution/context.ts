@@ -393,7 +393,7 @@ export class ExecutionContext
     let call: () => unknown = hooks ? () => hooks.aroundStep(step.transaction, work) : work;
     if (step.transaction !== undefined) call = this.#withTransaction(step.transaction, call);
     try {
-      return (await isolated(() => jobStorage.run({ job: this, step }, call))) as Awaited<T>;
+      return (await isolated(() => jobStorage.run({ job: this, step, own: step.own }, call))) as Awaited<T>;
     } finally {
       step.isOver = true;
     }

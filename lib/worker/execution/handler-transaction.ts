@@ -10,6 +10,7 @@ import {
   TransactionEndedByHandlerError,
 } from '../../errors/execution-errors.js';
 import type { DebugPoints } from '../../events/engine-events.js';
+import type { OwnTransaction } from '../../jobs/own-transaction.js';
 import type { ClaimedJob, Settlement } from '../../store/queue/exchange.js';
 import { faultKindOf, faultReasonOf, type StoreFaultKind } from '../../store/faults/store-fault.js';
 import type { StoreConnection } from '../../store/store.js';
@@ -39,6 +40,7 @@ export interface HandlerTransactionParts {
   readonly job: ClaimedJob;
   readonly owner: string;
   readonly transaction: AppTransaction;
+  readonly own: OwnTransaction;
   readonly source: AppTransactions;
   readonly store: Pick<StoreConnection, 'transactions' | 'repairFor'>;
   readonly debug: DebugPoints;
@@ -58,6 +60,10 @@ export class HandlerTransaction implements StepTransaction {
   #hasEnded = false;
 
   constructor(private readonly parts: HandlerTransactionParts) {}
+
+  get own(): OwnTransaction {
+    return this.parts.own;
+  }
 
   /** The members of the transaction that the handler's `ctx` needs. */
   get begun(): Pick<AppTransaction, 'handle' | 'manager' | 'isStrict'> {

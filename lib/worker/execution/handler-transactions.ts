@@ -22,6 +22,7 @@ import type { ClaimedJob } from '../../store/queue/exchange.js';
 import type { PoolLoad } from '../../store/nodes/node-vitals.js';
 import { isReadOnlyFault } from '../../store/faults/store-fault.js';
 import type { StoreConnection } from '../../store/store.js';
+import { OwnTransaction } from '../../jobs/own-transaction.js';
 import type { Clock } from '../../support/timing/clock.js';
 import { NodeStopping, StoreRetries } from '../node/store-retries.js';
 import type { StepTransactionSource } from '../steps/step.js';
@@ -36,6 +37,10 @@ const RESERVED_CONNECTIONS = 2;
 const MIN_POOL_SIZE = RESERVED_CONNECTIONS + 1;
 /** The minimum time between two searches of the pool for a writable connection, while all connections are read-only. */
 const SEARCH_GAP_MS = 1_000;
+const HIDDEN_FROM_SERVICES =
+  "The module option transaction is set, but context is not, so your services do not see the job's transaction. " +
+  'Their writes commit separately, and a retry repeats them. Pass ctx.transaction on in the module option context ' +
+  '(docs/recipes.md#tenants). If the job writes only through its own transaction, you need not act.';
 
 /** The members of `HandlerTransactions` that a running job needs. */
 export type TransactionSource = Pick<HandlerTransactions, 'begin' | 'mayBeStrict' | 'context'>;
@@ -49,6 +54,8 @@ export interface HandlerTransactionsParts {
   readonly clock: Clock;
   readonly events: EngineEvents;
   readonly debug: DebugPoints;
+  /** True if the app's services look for an ambient transaction, and no option gives them that of a handler. */
+  readonly isHiddenFromServices?: boolean;
 }
 
 /**
@@ -59,6 +66,7 @@ export class HandlerTransactions implements OnModuleInit, StepTransactionSource 
   readonly #source: AppTransactions | undefined;
   readonly #retries: StoreRetries;
   readonly #trouble: TransactionTrouble;
+  readonly #logger = loggerOf('RatchetTransaction');
   readonly #excusedTries = new ExcusedTries();
   readonly #open = new Map<HandlerTransaction, ClaimedJob>();
   #permits: Permits | undefined;
@@ -66,7 +74,7 @@ export class HandlerTransactions implements OnModuleInit, StepTransactionSource 
   constructor(private readonly parts: HandlerTransactionsParts) {
     this.#source = parts.store.transactions?.forHandlers;
     const { clock, events } = parts;
-    const faults = new FaultLog(clock, loggerOf('RatchetTransaction'), events);
+    const faults = new FaultLog(clock, this.#logger, events);
     this.#retries = new StoreRetries(clock, faults);
     this.#retries.moveToBackground();
     this.#trouble = new TransactionTrouble(clock, events);
@@ -130,6 +138,8 @@ export class HandlerTransactions implements OnModuleInit, StepTransactionSource 
   ): Promise<HandlerTransaction | undefined> {
     const { store, debug } = this.parts;
     const source = this.#sourceFor([{ owner, transactional }]);
+    if (!this.#permits && this.parts.isHiddenFromServices)
+      this.#logger.warn(`${owner}: ${HIDDEN_FROM_SERVICES}`);
     const permits = (this.#permits ??= new Permits(atOnceOf(source.pool)));
     await permits.take(signal);
     try {
@@ -146,6 +156,7 @@ export class HandlerTransactions implements OnModuleInit, StepTransactionSource 
         job,
         owner,
         transaction,
+        own: new OwnTransaction(transaction.handle, this.parts.events, job.name, signal),
         source,
         store,
         debug,

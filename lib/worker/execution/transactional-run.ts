@@ -11,6 +11,7 @@
  */
 import { ClaimLostError } from '../../errors/execution-errors.js';
 import type { RegisteredHandler } from '../../jobs/handler-registry.js';
+import { OwnTransaction } from '../../jobs/own-transaction.js';
 import type { Settlement } from '../../store/queue/exchange.js';
 import type { LateOutcome } from '../../store/queue/job-queue.js';
 import { isOutage } from '../../store/faults/store-fault.js';
@@ -22,6 +23,8 @@ import type { TransactionalExecutionContext } from './context.js';
 import type { HandlerTransaction } from './handler-transaction.js';
 import type { TransactionSource } from './handler-transactions.js';
 import type { Affected, Setbacks } from './setbacks.js';
+
+const warnedOfSnooze = new WeakSet<RegisteredHandler>();
 
 /** The members that a transactional run needs from its `Execution`. */
 export interface TransactionHost {
@@ -77,13 +80,14 @@ export class TransactionalRun {
     this.#transaction = transaction;
     context.enter(transaction.begun);
     if (transaction.begun.isStrict) context.holdProgress();
-    const start = (): Promise<unknown> => host.startHandler();
+    const start = (): Promise<unknown> => OwnTransaction.run(transaction.own, () => host.startHandler());
     const running = this.parts.transactions.context?.run(transaction.begun.handle, start) ?? start();
     const end: HandlerEnd = await running.then(
       (result) => ({ result }),
       (error: unknown) => ({ error }),
     );
-    if (host.isOpen() && !host.isCanceled() && 'result' in end) return this.#complete(end, transaction);
+    if (host.isOpen() && !host.isCanceled() && 'result' in end)
+      return this.#complete(end, transaction).finally(() => transaction.own.end(this.commit === 'done'));
     return this.#rollBackAndSettle(end, transaction);
   }
 
@@ -110,7 +114,8 @@ export class TransactionalRun {
     const { host, context } = this;
     const { job, outcome } = this.affected;
     let settlement = host.settlementOf(end);
-    const missed = await unlessAborted(context.signal, context.missedRefusal());
+    const calls = Promise.all([context.missedRefusal(), transaction.own.close()]);
+    const [missed] = (await unlessAborted(context.signal, calls)) ?? [];
     if (missed || !host.isOpen() || host.isCanceled())
       return this.#rollBackAndSettle(missed ?? end, transaction);
     try {
@@ -124,6 +129,7 @@ export class TransactionalRun {
       });
       this.commit = completed === 'recorded' ? 'done' : 'none';
       if (completed === 'recorded') {
+        if (settlement.outcome === 'snoozed') this.#warnOfSnooze();
         host.committed(settlement);
         return undefined;
       }
@@ -143,12 +149,23 @@ export class TransactionalRun {
     return host.settle(end);
   }
 
+  #warnOfSnooze(): void {
+    if (warnedOfSnooze.has(this.handler)) return;
+    warnedOfSnooze.add(this.handler);
+    this.affected.log.warn(
+      'The handler called ctx.snooze(), which commits its transaction, so the next execution may repeat its writes and ' +
+        'child jobs. To roll back and run again later, throw an error with retryAfter. If the handler snoozes before ' +
+        'it writes, or continues where it stopped, you need not act. This warning is logged once for each job name.',
+    );
+  }
+
   async #rollBackAndSettle(
     end: HandlerEnd,
     transaction: HandlerTransaction,
   ): Promise<LateOutcome | undefined> {
     const { host } = this;
     host.markHandlerEnded();
+    transaction.own.end(false);
     // Roll back before the failure is recorded, so that the next execution does not wait for this transaction's locks.
     await transaction.rollBack();
     this.commit = 'none';

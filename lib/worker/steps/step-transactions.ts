@@ -150,14 +150,16 @@ export class StepTransactions {
       const record = await attempt.call({
         name,
         transaction: transaction.begun.handle,
+        own: transaction.own,
         children,
         isOver: false,
       });
-      const missed = await children.missedRefusal();
+      const [missed] = await Promise.all([children.missedRefusal(), transaction.own.close()]);
       if (missed) throw missed.error;
       hasReturned = true;
       return await this.#commit(transaction, record, attempt.write);
     } catch (error) {
+      transaction.own.end(false);
       await transaction.rollBack();
       const isStopped = error instanceof Halt || this.replay.isOver();
       if (!isStopped && (await transaction.serverFault(error))) {
@@ -220,6 +222,7 @@ export class StepTransactions {
     }
     node.store.noteCommitted?.(write);
     replay.written(write);
+    transaction.own.end(true);
     return record;
   }
 }

@@ -6,6 +6,7 @@ import type { ResolvedBackoff } from '../../jobs/backoff.js';
 import type { JobHandle } from '../../jobs/enqueue-options.js';
 import type { SavedChild } from '../../jobs/handler-registry.js';
 import type { FailedAttempt } from '../../jobs/job-hooks.js';
+import type { OwnTransaction } from '../../jobs/own-transaction.js';
 import type { StepContext } from '../../jobs/steps.js';
 import type { TransactionSettings } from '../../jobs/transactional.js';
 import type { ClaimedJob } from '../../store/queue/exchange.js';
@@ -29,8 +30,9 @@ export interface Step {
 /** The async scope of one call of a step's function, including all async work that the function starts. */
 export interface StepScope {
   readonly name: string;
-  /** The step's own transaction. `transaction` and `children` are set only for a transactional step. */
+  /** The step's own transaction. `transaction`, `own` and `children` are set only for a transactional step. */
   readonly transaction?: unknown;
+  readonly own?: OwnTransaction;
   readonly children?: HandlerChildren;
   isOver: boolean;
 }
@@ -119,6 +121,7 @@ export interface StepTransactionSource {
 
 /** The open transaction of one attempt of a step. */
 export interface StepTransaction {
+  readonly own: OwnTransaction;
   readonly begun: { readonly handle: unknown };
   /** Commits with `last` as the last statement. Resolves to false if `last` did, or if the result is unknown. */
   commitWith(

@@ -53,6 +53,8 @@ export function listScheduler(
         return { saved: Promise.resolve() };
       },
       inTransaction: () => false,
+      choose: (_, given, write) => write(given),
+      warnCannotJoin: () => undefined,
       within: (transaction, work) => work(transaction),
     },
     store: {

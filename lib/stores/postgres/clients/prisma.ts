@@ -5,7 +5,7 @@
 import type { PrismaHandle } from '../../../jobs/transaction-types.js';
 import { requireMember } from '../../../errors/private-member.js';
 import { ForeignTransactionError, TransactionNotActiveError } from '../../../errors/enqueue-errors.js';
-import { accept } from '../../../support/input/reader.js';
+import { accept, isPlainObject } from '../../../support/input/reader.js';
 import type { Duration } from '../../../support/input/values.js';
 import type { WithStrings } from '../../../support/input/with-strings.js';
 import {
@@ -17,6 +17,7 @@ import {
   requireRoot,
 } from './client.js';
 import { at, hasMethods } from '../../../support/input/shapes.js';
+import { loggerOf } from '../../../support/logging/line-logger.js';
 
 /** The options of {@link fromPrisma}. */
 export interface PrismaTransactionOptions extends HandlerTransactionOptions {
@@ -79,6 +80,7 @@ export const prisma: Client = {
     if (hasMethods(tx, '$connect')) return undefined;
     const { _activeProvider: provider = 'postgresql', _engineConfig: database = {} } = tx;
     if (!provider.startsWith('postgres')) throw new ForeignTransactionError(`${provider} database`);
+    warnOfEscapingQueries(tx, database);
     const scope = at(tx, SCOPE);
     const openScopes = at(scope, 'scopeState', 'stack');
     // Only a client with savepoints has `$transaction` inside a transaction. A stand-in for a client has no version.
@@ -112,6 +114,33 @@ export const prisma: Client = {
     };
   },
 };
+
+/** The extensions that were checked, and the databases that have had their warning. Apps may extend once per request. */
+const checked = new WeakSet<object>();
+
+/**
+ * Warns about a query extension that starts transactions, as Prisma's example for row-level security does. The check
+ * reads the extension's source, because a trial query would run the app's code without its tenant.
+ */
+function warnOfEscapingQueries(tx: Prisma, database: object): void {
+  let link = at(tx, '_extensions', 'head');
+  for (; link && !checked.has(link) && !checked.has(database); link = at(link, 'previous')) {
+    checked.add(link);
+    if (!startsTransaction(at(link, 'extension', 'query'))) continue;
+    checked.add(database);
+    loggerOf('RatchetTransaction').warn(
+      'The Prisma client has a query extension that calls $transaction, as the extension for row-level security does. ' +
+        'Such queries leave your transaction, so a rollback keeps their writes and a retry repeats them. ' +
+        'For transactions, use the client without that extension (docs/clients.md#prisma-and-row-level-security).',
+    );
+  }
+}
+
+/** `hooks` is a function, or an object with hooks for each model or operation. */
+function startsTransaction(hooks: unknown): boolean {
+  if (typeof hooks === 'function') return hooks.toString().includes('$transaction');
+  return isPlainObject(hooks) && Object.values(hooks).some(startsTransaction);
+}
 
 /**
  * Creates the module option `handlerTransactions` for Prisma. `ctx.transaction` is then the `tx` of

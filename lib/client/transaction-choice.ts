@@ -1,0 +1,127 @@
+/**
+ * Decides which transaction a call uses: the one that was passed, or else the one that the module option `transaction`
+ * finds, or else that of the calling handler or step. `Intake` calls this file for the app's writes.
+ * A call that stays outside an open transaction, without `transaction: false`, must cause a warning.
+ */
+import { TransactionNotActiveError } from '../errors/enqueue-errors.js';
+import { RatchetError } from '../errors/ratchet-error.js';
+import { OwnTransaction } from '../jobs/own-transaction.js';
+import { at } from '../support/input/shapes.js';
+import { loggerOf } from '../support/logging/line-logger.js';
+
+/** The module option `joinTransactions`. */
+export interface JoinSettings {
+  readonly handlers: boolean;
+  readonly actions: boolean;
+}
+
+export interface JoiningCall {
+  /** The method as the app knows it, such as `scheduler.enqueue`. */
+  readonly name: string;
+  /** True for a change other than a new job, batch or signal. */
+  readonly isAction?: true;
+}
+
+/** Makes the writes of a call in the transaction of a handle, or separately for `false`. */
+export type JoiningWrite<T> = (transaction: unknown) => Promise<T>;
+
+const OPT_OUT = 'To commit separately on purpose, pass transaction: false.';
+const CANNOT_JOIN = 'This call cannot join a transaction, so make the call after the commit.';
+
+export class TransactionChoice {
+  readonly #logger = loggerOf('RatchetTransaction');
+  readonly #warned = new Set<string>();
+
+  /** @param instance - See `OwnTransaction.instance`. */
+  constructor(
+    private readonly ambient: () => unknown,
+    private readonly instance: object,
+    private readonly joins: JoinSettings = { handlers: false, actions: false },
+  ) {}
+
+  /** True if an enqueue without the option `transaction` would join a transaction. */
+  wouldJoin(): boolean {
+    const ambient = this.ambient();
+    const own = ownUnlessNested(ambient);
+    return own && this.#mayJoin(own) ? own.isOpen : ambient !== undefined;
+  }
+
+  /** Calls `write` in the same tick, while the caller's transaction is current, unless that transaction is committing. */
+  async run<T>(call: JoiningCall, given: unknown, write: JoiningWrite<T>): Promise<T> {
+    if (given !== undefined) {
+      const own = ownUnlessNested(given);
+      return await (own?.isOpen && this.#mayJoin(own) ? joinOwn(own, call, write) : write(given));
+    }
+    const isEnabled = !call.isAction || this.joins.actions;
+    const ambient = call.isAction ? this.#ambientOfAction(isEnabled) : this.ambient();
+    const own = ownUnlessNested(ambient);
+    if (isEnabled && own && this.#mayJoin(own)) return await joinOwn(own, call, write);
+    if (isEnabled && ambient !== undefined) return await write(ambient);
+    this.#warn(
+      call.name,
+      ambient,
+      `${this.#fixFor(call, ambient === undefined ? own : undefined)} ${OPT_OUT}`,
+    );
+    return await write(false);
+  }
+
+  /** Warns if an action that always commits separately is called inside a transaction. */
+  warnCannotJoin(name: string, fix = CANNOT_JOIN): void {
+    this.#warn(name, this.#ambientOfAction(false), fix);
+  }
+
+  #mayJoin(own: OwnTransaction): boolean {
+    return this.joins.handlers && own.instance === this.instance;
+  }
+
+  /** Apps also take actions at boot, and their option `transaction` may throw outside a request. */
+  #ambientOfAction(wouldJoin: boolean): unknown {
+    try {
+      return this.ambient();
+    } catch (error) {
+      if (wouldJoin && error instanceof RatchetError) throw error;
+      return undefined;
+    }
+  }
+
+  #fixFor({ isAction }: JoiningCall, own: OwnTransaction | undefined): string {
+    if (own && own.instance !== this.instance)
+      return 'The job belongs to another instance of Ratchet. Make the call from a child job, which runs after the commit.';
+    const options = [own && 'handlers: true', isAction && 'actions: true'].filter(Boolean).join(', ');
+    return `To join, pass the transaction, or set the module option defaults: '0.3' or joinTransactions: { ${options} }.`;
+  }
+
+  #warn(name: string, ambient: unknown, fix: string): void {
+    const own = ownUnlessNested(ambient);
+    if (own ? own.isCommitted : ambient === undefined) return;
+    const where = own ? `the transaction of job "${own.jobName}"` : 'a transaction';
+    const line = `${name} was called inside ${where}, but commits separately, so a rollback does not undo it. ${fix}`;
+    if (this.#warned.has(line)) return;
+    this.#warned.add(line);
+    this.#logger.warn(`${line} This warning is logged once.`);
+  }
+}
+
+/** Returns the transaction of the calling handler or step, unless `handle` is another transaction. */
+function ownUnlessNested(handle: unknown): OwnTransaction | undefined {
+  const own = OwnTransaction.current();
+  return handle === undefined || handle === own?.handle ? own : undefined;
+}
+
+async function joinOwn<T>(own: OwnTransaction, call: JoiningCall, write: JoiningWrite<T>): Promise<T> {
+  if (own.isOpen) {
+    const result = await own.track(write(own.handle));
+    // An enqueue returns one or more handles. The handle of a batch has no `created`, because a batch is always new.
+    for (const handle of call.isAction ? [] : [result].flat()) {
+      const id = at(handle, 'id');
+      if (typeof id === 'string' && at(handle, 'created') !== false) own.noteCreated(id);
+    }
+    return result;
+  }
+  if (!own.isAborted && (await own.committed)) return await write(false);
+  throw new TransactionNotActiveError(
+    `transaction of job "${own.jobName}"`,
+    `was rolled back or aborted, so ${call.name} has saved nothing`,
+    `Await the call inside the handler or step. ${OPT_OUT}`,
+  );
+}
