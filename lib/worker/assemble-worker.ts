@@ -464,7 +464,14 @@ function assembleBackground(
     afterMs: settings.fallbackAfterMs,
     onFault: (error) => void faults.failed('check for unserved lanes', error),
   });
-  const stuck = new StuckJobs({ clock, logger, buckets, schedules: unlessMissing(input.schedules) });
+  const stuck = new StuckJobs({
+    clock,
+    logger,
+    events,
+    jobs: store.jobs,
+    buckets,
+    schedules: unlessMissing(input.schedules),
+  });
   const blocked = new BlockedLanes({
     stuck,
     clock,
@@ -505,9 +512,15 @@ function assembleMaintenance(
   lanes: LaneWatch,
 ): Maintenance {
   const { jobs, nodes } = store;
-  const { historyMs, historyBytes, executionsMs, deadLetterMs } = settings.retention;
+  const { historyMs, historyBytes, executionsMs, deadLetterMs, keepNeeded } = settings.retention;
   const { convergenceMs } = settings.recurring;
-  const retention = { historyMs, historyBytes, executionMs: executionsMs, deadLetterMs };
+  const retention = {
+    historyMs,
+    historyBytes,
+    executionMs: executionsMs,
+    deadLetterMs,
+    ...(keepNeeded && { keepNeeded }),
+  };
   const scheduleStore = unlessMissing(schedules);
   const archiver =
     archive &&
@@ -538,6 +551,7 @@ function assembleMaintenance(
     schedules: scheduleStore && new ScheduleSweep({ store: scheduleStore, convergenceMs, historyMs, logger }),
     retention,
     archiver,
+    reasons: store.reasons,
     maxCrashRedeliveries: settings.maxCrashRedeliveries,
     onError: (task, error) => void faults.failed(task, error),
   });

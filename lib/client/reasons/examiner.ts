@@ -8,16 +8,18 @@ import { counted } from '../../errors/wording.js';
 import type { EncryptionStatus } from '../../events/encryption-status.js';
 import { isUuid } from '../../support/input/values.js';
 import type { JobRecords } from '../../store/jobs/job-records.js';
-import type { ClusterFacts, Examination, ReasonStore } from '../../store/operations/reason-store.js';
+import type { Examination, JobsFacts, ReasonStore } from '../../store/operations/reason-store.js';
 import { isLockTimeout, isUnanswered } from '../../store/faults/store-fault.js';
 import { type Explanation, type Finding, type FindingDraft, FINDING_CODES } from './explanation.js';
 import { keyFindings, plainJobFindings, type PlainJobRules } from './encryption-reasons.js';
 import { entryBacklog, withSpoolEntry } from './entry-reasons.js';
 import { withExpiry } from './expiry-reasons.js';
 import { jobFindings } from './job-findings.js';
+import { keptFindings } from './kept-findings.js';
 import { nodeFindings } from './node-findings.js';
 import { NOT_FOUND, reasonFor } from './reasons.js';
 import { withCancelReason } from './step-reasons.js';
+import { findBlockingWaits } from '../../store/findings/blocking-waits.js';
 import { firstLine } from '../../store/findings/words.js';
 
 const SEVERITIES = ['critical', 'warning', 'info'];
@@ -61,12 +63,13 @@ export async function explain(
  * @param encryption - The status of this process, if no heartbeat reports it.
  */
 export async function diagnose(
-  { examination }: ReasonStore,
+  store: ReasonStore,
   jobs: Pick<JobRecords, 'count'>,
   encryption?: EncryptionStatus,
   spool?: SpoolSource | null,
   plainJobRules?: () => PlainJobRules,
 ): Promise<readonly Finding[]> {
+  const { examination } = store;
   const own = [
     ...keyFindings('This process', encryption, 'client'),
     ...(spool ? await spool.findings() : []),
@@ -89,15 +92,16 @@ export async function diagnose(
   await check('server', () => examination.server());
   if (hasTables) {
     await check('nodes', () => examination.nodes().then(nodeFindings));
-    let cluster: ClusterFacts | undefined;
+    let facts: JobsFacts | undefined;
     await check('jobs', async () => {
-      const facts = await examination.jobs();
-      ({ cluster } = facts);
+      facts = await examination.jobs();
       return [...jobFindings(facts), ...(await entryBacklog(facts.cluster, jobs))];
     });
     await check('jobs', async () =>
-      cluster ? plainJobFindings(examination, cluster, plainJobRules?.()) : [],
+      facts ? plainJobFindings(examination, facts.cluster, plainJobRules?.()) : [],
     );
+    await check('jobs', async () => (facts ? findBlockingWaits(store, facts) : []));
+    await check('jobs', async () => (facts ? keptFindings(examination, facts) : []));
   }
   return sortBySeverity([...findings, ...own]).map(withMend);
 }

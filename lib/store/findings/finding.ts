@@ -61,6 +61,7 @@ export const FINDING_CODES = [
   'backlog_old',
   'undo_owed',
   'jobs_failed',
+  'retention_kept',
   'check_failed',
 ] as const;
 

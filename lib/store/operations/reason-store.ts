@@ -48,7 +48,29 @@ export interface Examination {
    * @param needsNoKey - Unless this is true, a store without a data key reads no job.
    */
   plainJobs?(needsNoKey: boolean): Promise<readonly JobCount[]>;
+  /** Reads what `retention.keepNeeded` keeps among the jobs that ended, and the signals that were sent, before these times. */
+  kept?(before: ExpiryTimes): Promise<KeptFacts>;
 }
+
+/**
+ * A store may stop after 1,000 failed jobs, 1,000 other jobs and 1,000 signals.
+ *
+ * @inline
+ */
+export interface KeptFacts {
+  /**
+   * - `undo`: the job has failed, and has compensations that have not run.
+   * - `order`: the job has failed, and blocks its key because of `onFailure: 'hold'`.
+   * - `result`: the job's batch is open, or its parent has steps and is live or has failed.
+   */
+  readonly jobs: readonly { readonly id: string; readonly need: 'undo' | 'order' | 'result' }[];
+  readonly signals: number;
+  /** The oldest job that is live or has failed. */
+  readonly oldestJob?: { readonly id: string; readonly createdAt: Date } | undefined;
+}
+
+/** @inline */
+export type ExpiryTimes = Readonly<Record<'history' | 'deadLetter' | 'signals', Date>>;
 
 export type JobCount = JobsFacts['failed'][number];
 

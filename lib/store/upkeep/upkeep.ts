@@ -28,6 +28,11 @@ export interface RetentionRequest {
   readonly historyBytes?: number;
   readonly executionMs: number;
   readonly deadLetterMs: number;
+  /**
+   * If true, the store keeps each expired job that has a `need` (see `KeptFacts`), with its payload, logs and steps. The
+   * age of signals then counts back from the enqueue of the oldest live or failed job, which may wait for any signal.
+   */
+  readonly keepNeeded?: boolean;
 }
 
 export interface RetentionReport {

@@ -11,6 +11,8 @@ import type { NodeVitals } from '../../store/nodes/node-vitals.js';
 import {
   type ClusterFacts,
   type Examination,
+  type ExpiryTimes,
+  type KeptFacts,
   FEATURE_WANTED_MS,
   type JobCount,
   MAX_CHECKED_FOR_PLAIN,
@@ -36,6 +38,7 @@ import { matchingJobs } from './job-queries.js';
 import type { MemoryJob } from './memory-job.js';
 import { type MemoryData, type MemorySession, viewOf } from './memory-session.js';
 import { countBacklog } from './memory-statistics.js';
+import { findNeed, findOldestJob, sourceOf } from './retention.js';
 import { isInTimeFor, topicOf } from './steps/step-table.js';
 
 export class MemoryReasons extends ReasonStore implements Required<ReasonStore>, Required<Examination> {
@@ -112,6 +115,22 @@ export class MemoryReasons extends ReasonStore implements Required<ReasonStore>,
         if (isPlain && ageMs(createdAt, now) <= RECENTLY_MS) counts.set(name, (counts.get(name) ?? 0) + 1);
       }
       return [...counts].map(([name, count]) => ({ name, count }));
+    });
+  }
+
+  kept(before: ExpiryTimes): Promise<KeptFacts> {
+    const data = this.#data;
+    return this.session.run((now) => {
+      const oldest = findOldestJob(data);
+      return {
+        jobs: [...data.jobs.all].flatMap((job) => {
+          const need = (job.state.endedAt ?? now) < before[sourceOf(job)] && findNeed(data, job);
+          return need ? { id: job.id, need } : [];
+        }),
+        signals: [...data.steps.signals.values()].flat().filter(({ at }) => at < before.signals.getTime())
+          .length,
+        oldestJob: oldest && { id: oldest.id, createdAt: oldest.createdAt },
+      };
     });
   }
 

@@ -5,6 +5,8 @@
 import { type ArchiveSource, deletableBeforeMs } from '../../store/upkeep/archive-store.js';
 import type { RetentionRequest, RetentionResult } from '../../store/upkeep/upkeep.js';
 import { DISCARD_NOTE_MS } from '../../store/jobs/watched-jobs.js';
+import { canStillRun, type Need, needOf } from '../../store/rules/needed.js';
+import { owesUndo } from '../../store/rules/workflows.js';
 import { ageMs } from './cluster-table.js';
 import type { MemoryJob } from './memory-job.js';
 import type { MemoryData } from './memory-session.js';
@@ -28,7 +30,7 @@ export function retain(data: MemoryData, request: RetentionRequest, now: Date): 
     const { status, endedAt, claimSeq } = job.state;
     // Keep the failed jobs of an open batch, because the batch still needs to count them at the end.
     const isNeededByBatch = status === 'failed' && data.batches.openIds.has(job.job.batch?.id ?? '');
-    if (!isNeededByBatch && mayDelete(job)) {
+    if (!isNeededByBatch && mayDelete(job) && !(request.keepNeeded && findNeed(data, job))) {
       jobs.delete(job);
       if (status === 'failed') deadLettersDeleted += 1;
       continue;
@@ -44,13 +46,32 @@ export function retain(data: MemoryData, request: RetentionRequest, now: Date): 
   for (const [key] of expired) jobs.idempotencyKeys.delete(key);
   for (const [id, at] of data.discardedAt) if (isOlder(at, DISCARD_NOTE_MS)) data.discardedAt.delete(id);
   data.appLocks.deleteExpired(now);
-  data.steps.retain(now);
+  data.steps.retain(request.keepNeeded ? (findOldestJob(data)?.createdAt ?? now) : now);
   data.batches.retain(request.historyMs, now);
   return {
     deadLettersDeleted,
     payloadsDeleted: 0,
     idempotencyKeysDeleted: expired.length,
   };
+}
+
+export function findNeed({ jobs, batches, limits }: MemoryData, stored: MemoryJob): Need | undefined {
+  const { job, state, steps } = stored;
+  return needOf({
+    name: job.name,
+    owesUndo: state.status === 'failed' && owesUndo(steps?.records ?? []),
+    blocksKey: limits.queues.of(stored)?.failed.has(stored) === true,
+    isInOpenBatch: batches.openIds.has(job.batch?.id ?? ''),
+    parent: jobs.get(job.parent?.id ?? '')?.state,
+  });
+}
+
+/** Returns the oldest job that can still receive signals. */
+export function findOldestJob({ jobs }: MemoryData): MemoryJob | undefined {
+  let oldest: MemoryJob | undefined;
+  for (const job of jobs.all)
+    if (canStillRun(job.state) && (!oldest || job.createdAt < oldest.createdAt)) oldest = job;
+  return oldest;
 }
 
 /** Says where a job is kept once it has ended. */

@@ -12,6 +12,9 @@ import type { RetentionRequest } from '../../store/upkeep/upkeep.js';
 import type { LockStore } from '../../store/locks/lock-store.js';
 import type { NodeRegistry } from '../../store/nodes/node-registry.js';
 import type { StoreUpkeep } from '../../store/upkeep/store-upkeep.js';
+import { findBlockingWaits } from '../../store/findings/blocking-waits.js';
+import type { ReasonStore } from '../../store/operations/reason-store.js';
+import { Throttle } from '../../support/logging/throttle.js';
 import type { Archiver } from './archiver.js';
 import { LeasedTask, type LeasedTaskParts } from './leased-task.js';
 import type { NodeBasics } from '../node-basics.js';
@@ -23,6 +26,12 @@ const HOUR_MS = 60 * MINUTE_MS;
  * slightly less than a minute, so that if this node dies, the lease has expired by the time the next run is due.
  */
 const SWEEP_LEASE_KEEP_MS = 0.9 * MINUTE_MS;
+/**
+ * A node with `retention.keepNeeded` keeps the lease until its next run. Nodes without the option, also those of older
+ * releases, would otherwise delete the needed data in between.
+ */
+const RETENTION_LEASE_KEEP_MS = 1.5 * HOUR_MS;
+const SWEEPS_PER_ORDER_CHECK = 10;
 
 /**
  * An `@OnJobFailure` handler is removed from the database when no running node has declared it for this long. The time
@@ -43,6 +52,7 @@ export interface MaintenanceParts extends Pick<NodeBasics, 'clock' | 'events' | 
   readonly retention: RetentionRequest;
   /** Undefined if this node lacks the option `retention.archive`. */
   readonly archiver: Archiver | undefined;
+  readonly reasons?: ReasonStore | undefined;
   readonly maxCrashRedeliveries: number;
   readonly onError: (task: string, error: unknown) => void;
 }
@@ -55,9 +65,12 @@ export interface MaintenanceParts extends Pick<NodeBasics, 'clock' | 'events' | 
  * - Every hour, with the option `retention.archive`: archiving, which is followed by retention.
  * - Every minute: the sweeps. They check for jobs in lanes that no node serves, running jobs whose bucket is missing,
  *   priorities that all nodes of a lane have disabled, and recurring schedules that no node declares any more.
+ *   Every tenth sweep also checks for waiting workflows that block an ordered key.
  */
 export class Maintenance {
   readonly #tasks: readonly LeasedTask[];
+  readonly #warnings = new Throttle();
+  #sweeps = 0;
 
   constructor(private readonly parts: MaintenanceParts) {
     const { node, locks, clock, events, archiver, onError } = parts;
@@ -67,6 +80,7 @@ export class Maintenance {
       name: 'ratchet:retention',
       // Daily retention would be too rare, because a burst of jobs can exceed `retention.historyBytes` within hours.
       everyMs: HOUR_MS,
+      ...(parts.retention.keepNeeded && { keepMs: RETENTION_LEASE_KEEP_MS }),
       work: (signal) =>
         runAllInOrder(
           () => this.#retain(signal),
@@ -96,6 +110,7 @@ export class Maintenance {
             () => this.#rescueOrphans(signal),
             async () => parts.buckets?.agreeOnPriorities(),
             async () => parts.schedules?.run(),
+            () => this.#warnOfBlockingWaits(),
           ),
       },
     ];
@@ -146,6 +161,14 @@ export class Maintenance {
         'maxCrashRedeliveries and went to the dead letter. On MongoDB, this can happen after a frozen node was ' +
         'declared dead, and needs no action. Otherwise, someone has deleted a bucket by hand, or this is a bug to report.',
     );
+  }
+
+  async #warnOfBlockingWaits(): Promise<void> {
+    const { reasons, logger } = this.parts;
+    this.#sweeps += 1;
+    if (this.#sweeps % SWEEPS_PER_ORDER_CHECK !== 0 || !reasons?.examination) return;
+    for (const { sentence, fix, data } of await findBlockingWaits(reasons, await reasons.examination.jobs()))
+      if (this.#warnings.allows(String(data['name']))) logger.warn(`${sentence} ${fix}`);
   }
 
   async #retain(signal: AbortSignal): Promise<void> {

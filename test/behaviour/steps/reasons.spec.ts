@@ -1,5 +1,6 @@
 import { describe, expect, it } from '@jest/globals';
 import { type JobContext, UnrecoverableError } from 'nestjs-ratchet';
+import { diagnose } from '../../../lib/client/reasons/examiner.js';
 import { HandlerApps } from '../../support/handler-app.js';
 import { StoreKit } from '../../support/store-kit.js';
 import { ListKit } from '../../support/testing/app.js';
@@ -30,6 +31,28 @@ describe.each([new ListKit(), new StoreKit()])('explain in $name', (kit) => {
       sentence: expect.stringMatching(/"answered" with key "7" was sent at .* before the job was enqueued/),
       fix: expect.stringContaining('`since`'),
     });
+  });
+});
+
+describe('a waiting workflow under an ordered limit', () => {
+  const apps = new HandlerApps();
+
+  it('is a finding once it has blocked a later job for an hour', async () => {
+    const policy = { concurrency: { limit: 1 } };
+    const { app, scheduler, start } = await bootFlow(apps, (ctx) => ctx.waitForSignal('answer', Answered), {
+      policy,
+    });
+    const first = await start();
+    await hasLeft(scheduler, first);
+    await start();
+    await app.close();
+    const { jobs, reasons } = await apps.testStore.open();
+    const blockedAfter = async (minutes: number) => {
+      jobs.travel(minutes * 60_000);
+      return (await diagnose(reasons!, jobs)).filter(({ code }) => code === 'line_blocked');
+    };
+    expect(await blockedAfter(59)).toEqual([]);
+    expect(await blockedAfter(61)).toMatchObject([{ data: { jobId: first.id, step: 'answer' } }]);
   });
 });
 

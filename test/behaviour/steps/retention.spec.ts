@@ -1,5 +1,5 @@
 import { describe, expect, it } from '@jest/globals';
-import { defineJob, type JobHandle, UnrecoverableError } from 'nestjs-ratchet';
+import { defineJob, type JobHandle, RatchetLimits, UnrecoverableError } from 'nestjs-ratchet';
 import { type StoreConnection } from '../../../lib/store/store.js';
 import { HandlerApps } from '../../support/handler-app.js';
 import { until } from '../../support/until.js';
@@ -16,6 +16,81 @@ async function stepNames(store: StoreConnection, jobs: readonly JobHandle[]): Pr
     .map(({ name }) => name)
     .toSorted();
 }
+
+describe('retention.keepNeeded', () => {
+  const KEEP = { keepNeeded: true };
+  const fail = () => Promise.reject(new UnrecoverableError('no'));
+  const kept = async ({ jobs, reasons }: StoreConnection) => {
+    const later = new Date(Number(await jobs.now()) + 2 * DAY_MS);
+    return reasons!.examination!.kept!({ history: later, deadLetter: later, signals: later });
+  };
+
+  it('keeps a failed job while it owes an undo or blocks its key', async () => {
+    const store = await apps.testStore.open();
+    const Held = defineJob<null>('held', { concurrency: { limit: 1, onFailure: 'hold' } });
+    const { app, scheduler } = await apps.boot({
+      held: [Held, fail],
+      flow: (owes: boolean, ctx) =>
+        ctx.step('charge', () => 1, { compensate: owes ? fail : () => {} }).then(fail),
+    });
+    const [owing, undone] = [
+      await scheduler.enqueueNamed('flow', true),
+      await scheduler.enqueueNamed('flow', false),
+    ];
+    const held = await scheduler.enqueue(Held, null);
+    await Promise.allSettled([owing, undone, held].map((job) => job.result()));
+
+    await retain(store, 1, { ...KEEP, deadLetterMs: 1_000 });
+    expect(await scheduler.count({ status: 'failed' })).toBe(2);
+    expect(new Set((await kept(store)).jobs)).toEqual(
+      new Set([
+        { id: owing.id, need: 'undo' },
+        { id: held.id, need: 'order' },
+      ]),
+    );
+    expect(await stepNames(store, [owing])).toContain('charge');
+
+    await app.get(RatchetLimits).unblock('held');
+    await retain(store, 1, { ...KEEP, deadLetterMs: 1_000 });
+    expect(await scheduler.count({ status: 'failed' })).toBe(1);
+    await retain(store, 1, { deadLetterMs: 1_000 });
+    expect(await scheduler.count({ status: 'failed' })).toBe(0);
+  });
+
+  it('keeps the results and signals that a waiting job reads later, and deletes them after its end', async () => {
+    const store = await apps.testStore.open();
+    const Child = defineJob<number, number>('child');
+    const { scheduler } = await apps.boot({
+      child: [Child, (n: number) => n],
+      parent: async (_, ctx) => {
+        const batch = await ctx.all('children', Child, [1, 2]);
+        await ctx.waitForSignal('wait', Answered.for('late'));
+        const results = [];
+        for await (const { result } of batch) results.push(result);
+        return [results, await ctx.waitForSignal('early', Answered)];
+      },
+    });
+    store.jobs.travel(-31 * DAY_MS);
+    await store.steps!.signal({ name: 'answered', key: '', id: 'too old', payload: '{}' });
+    store.jobs.travel(0);
+    const [parent, other] = [await scheduler.enqueueNamed('parent', null), await scheduler.enqueue(Child, 3)];
+    await Promise.all([other.result(), hasRecord(scheduler, parent.id, 'wait')]);
+    await scheduler.signal(Answered, { by: 'Ada' });
+
+    await retain(store, 40, KEEP);
+    expect(await scheduler.get(other.id)).toBeUndefined();
+    expect(await kept(store)).toMatchObject({
+      jobs: [{ need: 'result' }, { need: 'result' }],
+      signals: 1,
+      oldestJob: { id: parent.id, createdAt: expect.any(Date) },
+    });
+    await scheduler.signal(Answered, { by: 'Bob' }, { key: 'late' });
+    expect(await parent.result()).toEqual([[1, 2], { by: 'Ada' }]);
+
+    await retain(store, 40, KEEP);
+    expect([await scheduler.count({ name: 'child' }), (await kept(store)).signals]).toEqual([0, 0]);
+  });
+});
 
 describe('retention of steps, signals and batches', () => {
   it('keeps steps as long as their job', async () => {

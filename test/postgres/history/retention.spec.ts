@@ -1,5 +1,6 @@
 // @heartbeat-thread: Some of these tests count or cut the server's connections.
 import { afterAll, afterEach, beforeAll, describe, expect, it, jest } from '@jest/globals';
+import { STEPS_MARK } from '../../../lib/jobs/steps.js';
 import { clientConfigOf } from '../../../lib/stores/postgres/connections/connection-config.js';
 import { EngineConnection } from '../../../lib/stores/postgres/connections/engine-connections.js';
 import { PoolSqlClient } from '../../../lib/stores/postgres/connections/pool-sql-client.js';
@@ -74,6 +75,41 @@ async function deletedPages<T>(work: () => Promise<T>): Promise<{ reads: number;
     query.mockRestore();
   }
 }
+
+describe('retention.keepNeeded', () => {
+  it('frees the space of a day with one needed job, and deletes dead letters behind a full chunk of needed ones', async () => {
+    const ids = await finishedWithPayloads(2_100);
+    await database.query(`
+      insert into ratchet.dead_letter (id, name, version, lane, priority, scheduled_at, created_at, ended_at, executions, failures, crashes, claim_seq, line_order)
+      select md5(n::text)::uuid, 'flow', ${STEPS_MARK + 1}, 'l', 1, now(), now(), now() + n / 7 * interval '1 us', 1, 1, 0, 1, case when n <= 1050 then 2 end
+        from generate_series(1, 1100) n;
+      update ratchet.job_history set error = repeat('x', 900), parent_id = case when id = '${ids[0]}' then md5('1')::uuid end`);
+    const [day] = await database.query<{ name: string }>(
+      'select tableoid::regclass::text as name from ratchet.job_history limit 1',
+    );
+    const request = { ...AGES, historyMs: 9 * DAY_MS, historyBytes: 1_000_000, keepNeeded: true };
+    store.travel(3 * DAY_MS);
+    const report = await store.retain(request);
+    expect(report.failed).toBeUndefined();
+    expect(report.deadLettersDeleted).toBe(50);
+    expect(report.droppedForSize).toContain(day!.name.replace('ratchet.', ''));
+    expect(await store.get(ids[0]!)).toMatchObject({ payload: 'x' });
+    expect(await payloadsOf(ids)).toBe(1);
+    // A transaction in another database can delay the removal of dead rows, and a later run then frees the space.
+    await until(async () => {
+      await store.retain(request);
+      return (
+        (await database.query(`select where pg_total_relation_size('${day!.name}') < 200000`)).length > 0
+      );
+    });
+
+    await database.query('delete from ratchet.dead_letter');
+    await store.retain({ ...AGES, keepNeeded: true });
+    expect(await partitions()).not.toContain(day!.name.replace('ratchet.', ''));
+    store.travel(0);
+    await store.ensurePartitions(14);
+  });
+});
 
 describe('retention of partitions', () => {
   it('drops only the days that have fully expired', async () => {

@@ -94,8 +94,8 @@ export class StepTable {
     }
   }
 
-  retain(now: Date): void {
-    this.deleteSignals(({ at }) => at < now.getTime() - SIGNAL_RETENTION_MS);
+  retain(countedFrom: Date): void {
+    this.deleteSignals(({ at }) => at < countedFrom.getTime() - SIGNAL_RETENTION_MS);
   }
 
   /**

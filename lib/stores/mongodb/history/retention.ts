@@ -27,6 +27,7 @@ import {
   nextEnded,
 } from './expired-jobs.js';
 import { readArchiveState } from './mongo-archive.js';
+import { findOldestJob, neededAmong } from './needed.js';
 
 const CHUNK_DOCUMENTS = 1_000;
 /** A chunk fails after this long, for example if an open transaction holds one of its documents. */
@@ -66,9 +67,11 @@ export class Retention {
       }),
     );
 
-    await this.#part('signals', () =>
-      this.#deleteAll('signal', { at: { $lt: new Date(now.getTime() - SIGNAL_RETENTION_MS) } }),
-    );
+    await this.#part('signals', async () => {
+      const oldest = request.keepNeeded && (await database.request('service', () => findOldestJob(database)));
+      const countedFrom = oldest && oldest.createdAt < now ? oldest.createdAt : now;
+      await this.#deleteAll('signal', { at: { $lt: new Date(countedFrom.getTime() - SIGNAL_RETENTION_MS) } });
+    });
     await this.#part('batches', async () => {
       const endedBefore = new Date(now.getTime() - request.historyMs);
       let after: string | undefined;
@@ -102,9 +105,11 @@ export class Retention {
       const jobs = await nextEnded(database, range, CHUNK_DOCUMENTS, after);
       if (jobs.length === 0) return false;
       after = jobs.at(-1);
-      const ids = jobs.map(({ _id }) => _id);
-      this.#deleted[source] += await deleteJobs(database, ids, range);
-      this.#deleted.forSize += jobs.filter(({ endedAt }) => endedAt.getTime() >= byAgeMs).length;
+      const kept = new Set(request.keepNeeded ? (await neededAmong(database, jobs)).map(({ id }) => id) : []);
+      const unneeded = jobs.filter(({ _id }) => !kept.has(_id));
+      const ids = unneeded.map(({ _id }) => _id);
+      if (ids.length > 0) this.#deleted[source] += await deleteJobs(database, ids, range);
+      this.#deleted.forSize += unneeded.filter(({ endedAt }) => endedAt.getTime() >= byAgeMs).length;
       return true;
     });
   }

@@ -6,6 +6,8 @@ import type { FindingDraft } from '../../../store/findings/finding.js';
 import type { JobView } from '../../../store/jobs/job-control.js';
 import {
   type Examination,
+  type ExpiryTimes,
+  type KeptFacts,
   type JobCount,
   type JobFacts,
   type JobsFacts,
@@ -34,6 +36,7 @@ import { applyLog, readDocuments } from '../steps/step-log.js';
 import { NO_CLUSTER, readCluster, readNodesFacts } from './cluster-facts.js';
 import { checkSchema, checkServer } from './database-findings.js';
 import { countPlainJobs, readBlockingParents, readJobsFacts } from './jobs-facts.js';
+import { readKept } from '../history/needed.js';
 import { hasOwedUndo } from './owed-undos.js';
 
 export class MongoReasons extends ReasonStore implements Required<ReasonStore>, Required<Examination> {
@@ -66,6 +69,10 @@ export class MongoReasons extends ReasonStore implements Required<ReasonStore>, 
 
   plainJobs(needsNoKey: boolean): Promise<JobCount[]> {
     return this.database.request('app', () => countPlainJobs(this.database, needsNoKey));
+  }
+
+  kept(before: ExpiryTimes): Promise<KeptFacts> {
+    return this.database.request('app', () => readKept(this.database, before));
   }
 
   async jobs(): Promise<JobsFacts> {

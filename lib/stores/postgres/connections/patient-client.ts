@@ -99,10 +99,10 @@ export class PatientClient {
  * Sends one statement. Behind a pooler, `SETTINGS` can only be applied inside a transaction, and `CONCURRENTLY` cannot
  * run in a transaction. Such a statement therefore runs with the timeouts of the database role, and is canceled after
  * `STATEMENT_TIMEOUT_MS`. If a timeout or the cancel interrupts the statement, the next run of retention finishes the
- * work.
+ * work. The same applies to `VACUUM`, and to a script that begins with its own settings.
  */
 async function send(client: pg.Client, session: ServerSession, text: string): Promise<unknown> {
-  if (!session.pooled || !/ concurrently;?$/.test(text)) return session.query({ text });
+  if (!session.pooled || !/^(vacuum|set local) | concurrently;?$/.test(text)) return session.query({ text });
   const reply = client.query(text);
   if (!(await within(realTime, STATEMENT_TIMEOUT_MS, reply))) await cancelStatement(client);
   return reply;

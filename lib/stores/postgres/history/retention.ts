@@ -14,10 +14,11 @@ import { DISCARD_NOTE_MS } from '../../../store/jobs/watched-jobs.js';
 import { PatientClient } from '../connections/patient-client.js';
 import { batchOf } from '../migrations/fragments.js';
 import type { PostgresSession } from '../session.js';
-import { FIRST_ID, type MakeStatement, type Row, storeClock } from '../sql.js';
+import { estimatedBytes, FIRST_ID, type MakeStatement, type Row, storeClock } from '../sql.js';
 import { isInBatch } from '../steps/batches.js';
 import { findExpiredDays, type Partition, spanOf } from './expired-days.js';
 import { LOG_ROWS, STEP_ROWS } from './job-rows.js';
+import { needInDeadLetter, needInHistory, oldestJob } from './needed.js';
 import { readArchiveState } from './postgres-archive.js';
 
 /**
@@ -40,6 +41,11 @@ const ORPHAN_PAGES = 5;
 /** After finding this many dead letters that cannot be deleted, retention stops and leaves the rest to its next run. */
 const MAX_UNDELETABLE = 100;
 
+/** A partition is only rewritten if that frees about half of its size, and this many bytes. */
+const MIN_FREED_BYTES = 1_000_000;
+/** A rewrite blocks the readers of the history, so it gives up early. The index leads it past the empty pages. */
+const REWRITE_SETTINGS = `set local lock_timeout = 200; set local statement_timeout = 1500; set local enable_sort = off;`;
+
 const ROWS_OF_JOBS = [LOG_ROWS, STEP_ROWS];
 
 /** Collects the results and the failures of one run of retention. */
@@ -53,8 +59,13 @@ class Round {
     refused: [] as string[],
   };
   readonly failed: { what: string; error: unknown }[] = [];
+  /** The expired partitions that have needed jobs, and so cannot be dropped. */
+  readonly keptDays: Partition[] = [];
 
-  constructor(readonly signal: AbortSignal | undefined) {}
+  constructor(
+    readonly signal: AbortSignal | undefined,
+    readonly keepNeeded = false,
+  ) {}
 
   /**
    * Runs one part of the cleanup. A database error is recorded, and the other parts still run. Any other error, such as
@@ -111,7 +122,7 @@ export class Retention {
    */
   async retain(request: RetentionRequest, signal?: AbortSignal): Promise<RetentionReport> {
     const { session } = this;
-    const round = new Round(signal);
+    const round = new Round(signal, request.keepNeeded);
     const { report, failed } = round;
     await round.step('idempotency keys', () =>
       this.#inBatches(deleteExpiredKeys, [session.offsetMs], signal, (row) => {
@@ -135,7 +146,7 @@ export class Retention {
     );
     await round.step('waits without a job', () => this.#sweepOrphans(deleteOrphanedWaits, 0, signal));
     await round.step('signals', () =>
-      this.#inBatches(deleteFirstSignals, [session.offsetMs, SIGNAL_RETENTION_MS], signal),
+      this.#inBatches(deleteFirstSignals, [session.offsetMs, SIGNAL_RETENTION_MS, round.keepNeeded], signal),
     );
     await round.step('batches', () => this.#deleteSpentBatches(request.historyMs, signal));
     return failed.length > 0 ? { ...report, failed } : report;
@@ -154,10 +165,12 @@ export class Retention {
     const beforeMs = await this.#deletableBeforeMs('history');
     const expired = [...history.filter((partition) => spanOf(partition).untilMs <= beforeMs), ...execution];
     await this.#deletePayloadsOfDays(expired, round);
-    report.refused = expired
+    // A day whose check has failed may have needed jobs too.
+    const unneeded = expired.filter((day) => !mayKeep(day, round) || this.#emptied.has(day.name));
+    report.refused = unneeded
       .filter((partition) => !partition.ours)
       .map((partition) => this.#dropStatements(partition).join(' '));
-    const ours = expired.filter((partition) => partition.ours);
+    const ours = unneeded.filter((partition) => partition.ours);
     const partitionsDropped = await this.#dropPartitions(ours, signal);
     // Forget the dropped partitions, because a partition with the same name may be created again.
     this.#emptied = new Set([...this.#emptied].filter((name) => !partitionsDropped.includes(name)));
@@ -165,6 +178,51 @@ export class Retention {
     report.droppedForSize = forSize
       .map(({ name }) => name)
       .filter((name) => partitionsDropped.includes(name));
+    for (const day of round.keptDays) {
+      await round.step(`unneeded jobs of ${day.name}`, async () => {
+        const { deleted, keptBytes } = await this.#deleteUnneeded(day, round, 'jobs');
+        if (deleted > 0 && forSize.includes(day)) report.droppedForSize.push(day.name);
+        if (day.ours && day.bytes > 2 * keptBytes + MIN_FREED_BYTES) await this.#rewrite(day, round);
+      });
+    }
+  }
+
+  /**
+   * Deletes the unneeded jobs of a day. With `details`, only their payloads, logs and steps are deleted, because the
+   * partition can usually be dropped. That scan stops at the first needed job.
+   */
+  async #deleteUnneeded(
+    day: Partition,
+    round: Round,
+    what: 'details' | 'jobs',
+  ): Promise<{ deleted: number; keptBytes: number }> {
+    const { fromMs, untilMs } = spanOf(day);
+    const span = [fromMs, untilMs].map((ms) => new Date(ms).toISOString());
+    const total = { deleted: 0, keptBytes: 0 };
+    for (let after: unknown = FIRST_ID; after && (what === 'jobs' || total.keptBytes === 0);) {
+      round.signal?.throwIfAborted();
+      const [page] = await this.session.service(deleteUnneededPage, [after, ...span, what === 'jobs']);
+      await this.#deleteLogsAndSteps(page, round.signal);
+      round.report.payloadsDeleted += page?.['payloads'] as number;
+      total.deleted += page?.['deleted'] as number;
+      total.keptBytes += Number(page?.['kept_bytes']);
+      after = page?.['last'];
+    }
+    return total;
+  }
+
+  /**
+   * Frees the disk space of deleted jobs, which no new row of an old day would reuse. Unlike a truncate or a swap of
+   * partitions, `cluster` never hides the kept jobs from an open snapshot.
+   */
+  async #rewrite({ name }: Partition, { failed }: Round): Promise<void> {
+    const table = `${this.session.schema}.${name}`;
+    await this.#patient
+      .use(async (send) => {
+        await send(`vacuum (truncate false) ${table}`);
+        await send(`${REWRITE_SETTINGS} cluster ${table} using ${name}_id_idx`);
+      })
+      .catch((error: unknown) => failed.push({ what: `free space in ${name}`, error }));
   }
 
   /**
@@ -210,8 +268,10 @@ export class Retention {
     for (const day of days) {
       if (emptied.has(day.name)) continue;
       await round.step(`payloads of ${day.name}`, async () => {
-        round.report.payloadsDeleted += await this.#deletePayloadsOf(day, round.signal);
-        emptied.add(day.name);
+        if (!mayKeep(day, round))
+          round.report.payloadsDeleted += await this.#deletePayloadsOf(day, round.signal);
+        else if ((await this.#deleteUnneeded(day, round, 'details')).keptBytes > 0) round.keptDays.push(day);
+        if (!round.keptDays.includes(day)) emptied.add(day.name);
       });
     }
   }
@@ -269,7 +329,15 @@ export class Retention {
       await round.step('logs and steps of dead letters', () => this.#deleteLogsAndSteps(row, round.signal));
     };
     try {
-      await this.#inBatches(deleteDeadLetters, age, round.signal, finish);
+      if (!round.keepNeeded) return await this.#inBatches(deleteDeadLetters, age, round.signal, finish);
+      // Needed jobs stay at the start of the index. Without a cursor, each chunk would check all of them again.
+      for (let after: unknown = '-infinity'; after;) {
+        round.signal?.throwIfAborted();
+        const page = await this.session.service(selectNextDeadLetters, [...age, after]);
+        const ids = page.map(({ id }) => id);
+        for (const row of await this.session.service(deleteUnneededById, [...age, ids])) await finish(row);
+        after = page.length >= RETENTION_CHUNK && page.at(-1)?.['ended'];
+      }
     } catch (error) {
       if (!mayBeOneRow(error)) throw error;
       await this.#deleteAroundUndeletable(age, round, finish);
@@ -287,12 +355,13 @@ export class Retention {
     finish: (row: Row) => Promise<void>,
   ): Promise<void> {
     const kept: { id: string; error: unknown }[] = [];
+    const statement = round.keepNeeded ? deleteUnneededById : deleteDeadLettersById;
     const remove = async (ids: readonly string[]): Promise<void> => {
       const last = ids.at(-1);
       if (last === undefined || kept.length >= MAX_UNDELETABLE) return;
       round.signal?.throwIfAborted();
       try {
-        for (const row of await this.session.service(deleteDeadLettersById, [...age, ids])) await finish(row);
+        for (const row of await this.session.service(statement, [...age, ids])) await finish(row);
       } catch (error) {
         if (!mayBeOneRow(error)) throw error;
         if (ids.length > 1) {
@@ -354,6 +423,10 @@ export class Retention {
   }
 }
 
+/** No job can read from a partition whose detach has begun, so such a partition keeps nothing. */
+const mayKeep = ({ parent, attached, pending }: Partition, { keepNeeded }: Round): boolean =>
+  keepNeeded && parent === 'job_history' && attached && !pending;
+
 const owners = (schema: string, jobs: string): string =>
   ROWS_OF_JOBS.map((rows) => rows.owners(schema, jobs)).join(', ');
 
@@ -385,6 +458,15 @@ export const deleteDeadLetters = deleteOldDeadLetters(`order by ended_at limit $
 
 /** Deletes the dead letters with the ids `$4`, if they match `IS_OLD`. */
 const deleteDeadLettersById = deleteOldDeadLetters('and id = any ($4::uuid[])');
+
+const deleteUnneededById: MakeStatement = (schema) =>
+  deleteOldDeadLetters(`and id = any ($4::uuid[]) and ${needInDeadLetter(schema)} is null`)(schema);
+
+/** Lists the next dead letters that match `IS_OLD`, and ended after the time `$4`. */
+const selectNextDeadLetters: MakeStatement = (schema) => ({
+  text: `select id, to_json(ended_at) #>> '{}' as ended from ${schema}.dead_letter where ${IS_OLD} and ended_at > $4::timestamptz
+          order by ended_at fetch first ${RETENTION_CHUNK} rows with ties`,
+});
 
 /** Lists one page of the dead letters that match `IS_OLD`, starting after the id `$4`. */
 const selectOldDeadLetters: MakeStatement = (schema) => ({
@@ -428,6 +510,31 @@ select (select count(*) from page)::int as read, (select count(*) from gone)::in
        (select id from page order by id desc limit 1) as last, ${owners(schema, 'page')}`,
 });
 
+const IS_IN_DAY = 'ended_at >= $2::timestamptz and ended_at < $3::timestamptz';
+/** The approximate size of a row of the history, with its index entries. */
+const ROW_BYTES = [
+  '500',
+  ...['payload', 'result', 'error', 'progress', 'metadata', 'tags'].map(estimatedBytes),
+].join(' + ');
+
+/**
+ * Deletes the large payloads of the unneeded jobs in one page of a day, starting after the id `$1`. If `$4` is true,
+ * those jobs are deleted too.
+ */
+const deleteUnneededPage: MakeStatement = (schema) => ({
+  text: `
+with page as materialized (
+  select id, payload is null as large, case when ${needInHistory(schema)} is not null then ${ROW_BYTES} end as kept_bytes
+    from (select * from ${schema}.job_history where ${IS_IN_DAY} and id > $1::uuid order by id limit ${RETENTION_CHUNK}) d
+),
+unneeded as (select id, large from page where kept_bytes is null),
+gone as (delete from ${schema}.job_history where $4::boolean and ${IS_IN_DAY} and id = any (array(select id from unneeded)) returning 1),
+payloads as (delete from ${schema}.job_payload where job_id = any (array(select id from unneeded where large)) returning 1)
+select (select count(*) from gone)::int as deleted, (select count(*) from payloads)::int as payloads,
+       (select coalesce(sum(kept_bytes), 0) from page)::text as kept_bytes,
+       (select id from page order by id desc limit 1) as last, ${owners(schema, 'unneeded')}`,
+});
+
 /**
  * Builds a statement that deletes rows from `table` if their job exists in none of the tables `keptIn`. It scans one
  * page of rows after the job id `$1`, and considers only jobs older than `$3` milliseconds. `$2` is the clock offset.
@@ -469,12 +576,13 @@ const OLD = `${storeClock('$1')} - $2::float8 * interval '1 millisecond'`;
 /**
  * Deletes one chunk of the signals that are older than `$2` milliseconds. `$1` is the clock offset. The column `no`
  * rises with time, so the oldest signals can be found by `no`. An index on `at` would slow down the insert of every
- * signal.
+ * signal. If `$3` is true, the age counts back from the oldest job that can still receive signals.
  */
 const deleteFirstSignals: MakeStatement = (schema) => ({
   text: `
 with first as materialized (select no, at from ${schema}.signal order by no limit ${RETENTION_CHUNK}),
-gone as (delete from ${schema}.signal where no = any (array(select no from first where at < ${OLD})) returning 1)
+needed as (select "createdAt" - $2::float8 * interval '1 millisecond' as since from (${oldestJob(schema)}) j where $3::boolean),
+gone as (delete from ${schema}.signal where no = any (array(select no from first where at < least(${OLD}, (select since from needed)))) returning 1)
 select count(*)::int as deleted from gone`,
 });
 

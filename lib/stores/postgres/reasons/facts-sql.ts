@@ -18,6 +18,7 @@ import {
 import { NOTES } from '../../../store/steps/step-store.js';
 import { PENDING, pendingLanes, WAITING } from '../cluster/lanes.js';
 import { hasNote, owesUndo } from '../control/workflows.js';
+import { needInDeadLetter, needInHistory, oldestJob } from '../history/needed.js';
 import { frontOf, limitOfPermit } from '../limits/limit-facts.js';
 import { holdsLine, isForDebounce, RESERVED_PREFIX } from '../migrations/fragments.js';
 import { isAtWait, viewStatus } from '../query/live-status.js';
@@ -251,6 +252,19 @@ select ${NOW} as now, $2::text as schema,
           from generate_series(0, 3) as days) as "hasPartitions"`)}`,
   };
 };
+
+/** Selects the result of `Examination.kept`. `$2` to `$4` are its times for the history, the dead letter and signals. */
+export const selectKept: MakeStatement = (schema) => ({
+  text: `with ${CLOCK}, expired as materialized (
+  select d.id, ${needInHistory(schema)} as need from (
+    select * from ${schema}.job_history where ended_at < date_trunc('day', $2::timestamptz, 'UTC') order by id limit ${MAX_COUNTED}) d
+  union all
+  select d.id, ${needInDeadLetter(schema)} from (
+    select * from ${schema}.dead_letter where ended_at < $3::timestamptz order by ended_at limit ${MAX_COUNTED}) d
+) ${facts(`
+select ${jsonArray('select * from expired where need is not null')} as jobs, ${jsonObject(oldestJob(schema))} as "oldestJob",
+       (select count(*) from (select at from ${schema}.signal order by no limit ${MAX_COUNTED}) s where at < $4::timestamptz) as signals`)}`,
+});
 
 /**
  * Selects the result of `Examination.plainJobs`. `$2` is its argument. A payload in `job_payload` must be decompressed to

@@ -8,6 +8,8 @@ import type { StoreTransaction } from '../../../store/transactions/sql-transacti
 import {
   type ClusterFacts,
   type Examination,
+  type ExpiryTimes,
+  type KeptFacts,
   type JobCount,
   type JobFacts,
   type JobsFacts,
@@ -43,6 +45,7 @@ import {
   selectClusterFacts,
   selectJobFacts,
   selectJobsFacts,
+  selectKept,
   selectNodesFacts,
   selectPlainJobs,
   selectServerFacts,
@@ -171,6 +174,11 @@ export class PostgresReasonStore extends ReasonStore implements Required<ReasonS
 
   plainJobs(needsNoKey: boolean): Promise<JobCount[]> {
     return ownTransaction(this.session, (inside) => this.#read(selectPlainJobs, [needsNoKey], inside));
+  }
+
+  kept({ history, deadLetter, signals }: ExpiryTimes): Promise<KeptFacts> {
+    const times = [history, deadLetter, signals].map((time) => time.toISOString());
+    return ownTransaction(this.session, (inside) => this.#read(selectKept, times, inside));
   }
 
   async #steps(
