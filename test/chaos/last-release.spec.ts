@@ -11,6 +11,8 @@ const Baton = defineSignal<string>('chaos.baton');
 const Limited = defineJob<{ key: string }>('chaos.hold', {
   concurrency: { limit: 1, key: ({ key }) => key },
 });
+/** An app adopts the safer defaults in the same deploy as the new release. */
+const SAFER = { ...SOON, defaults: '0.3' };
 const LIMITED = { ...SOON, limited: true };
 
 // The fixture's client is of today, so the schema is the newest before a node starts.
@@ -35,7 +37,7 @@ function describeSideBySide(commit: string): void {
 
   it('run jobs side by side, and the new node takes over when the old node is killed', async () => {
     const old = chaos.start(SOON, 'old', { library: release.library, script: release.worker });
-    const today = chaos.start(SOON, 'new');
+    const today = chaos.start(SAFER, 'new');
     await Promise.all([old.ready(), today.ready()]);
     // Neither node has slots for all of these jobs.
     const held = await chaos.enqueue('chaos.hold', {}, 15);
@@ -119,7 +121,10 @@ function describeSideBySide(commit: string): void {
         jobs.push({ id, firstTurn: turn, fails });
       }
       const library = turn % 2 === 0 ? { library: release.library } : {};
-      const node = chaos.start({ ...SOON, turn }, 'node', { script: './relay-worker.mjs', ...library });
+      const node = chaos.start({ ...(turn === 1 ? SAFER : SOON), turn }, 'node', {
+        script: './relay-worker.mjs',
+        ...library,
+      });
       await node.ready();
       for (const { id, firstTurn } of jobs) {
         const leg = turn - firstTurn;

@@ -16,6 +16,7 @@ const { defineJob, defineSignal, Job, RatchetModule, UnrecoverableError } = awai
 const source = await new DataSource({ type: 'postgres', url }).initialize();
 
 const Relay = defineJob('chaos.relay', { backoff: { type: 'fixed', delay: '1h', jitter: 0 } });
+const Notice = defineJob('chaos.notice');
 const Baton = defineSignal('chaos.baton');
 
 async function call(ctx, name, { idempotencyKey, transaction = source }) {
@@ -43,6 +44,8 @@ async function runLeg(ctx, leg) {
 
 class Handlers {
   async relay({ legs, fails }, ctx) {
+    // Today's code records this call, and an earlier release must not take that record for a changed step.
+    await ctx.enqueue(Notice, {}, { delay: '1h' });
     const results = [];
     for (let leg = 0; leg < legs; leg += 1) results.push(await runLeg(ctx, leg));
     if (fails) throw new UnrecoverableError('failed on purpose');

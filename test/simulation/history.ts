@@ -32,6 +32,10 @@ export interface Call extends Span {
   abort?: { readonly cause: string; readonly atMs: number };
   readonly works: Work[];
   readonly marks: Mark[];
+  /** The ids that the enqueues outside steps have returned, by the name of the part. */
+  readonly notices: Record<string, string>;
+  /** For the job of a schedule, the due time of the last run that had succeeded. */
+  readonly lastSucceededMs: number | undefined;
 }
 
 /** One request to the called service, by a handler, a step or a compensation. */

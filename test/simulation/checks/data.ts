@@ -3,7 +3,7 @@ import { RETENTION_MS } from '../cluster/cluster.js';
 import { type Result } from '../cluster/handlers.js';
 import { type Call } from '../history.js';
 import { stepsOf } from '../workload/workload.js';
-import { type Facts, problem, type Rules } from './facts.js';
+import { AFTERMATH_MS, type Facts, type Job, problem, type Rules } from './facts.js';
 import { duplicatesIn } from './lists.js';
 
 /** The errors that a handler of the simulation can meet. */
@@ -82,12 +82,22 @@ export const DATA_RULES: Rules = {
     }
   },
 
+  *'a job from the scheduler commits with the writes of its transactional handler'(facts) {
+    for (const [{ notices, works, claimSeq }, job] of facts.calls) {
+      const hasCommitted = works.some(({ id }) => facts.history.committed?.includes(String(id)));
+      if ('handler' in notices && hasCommitted !== facts.history.jobs.has(notices['handler']))
+        yield problem(`Claim ${claimSeq} committed only its ${hasCommitted ? 'write' : 'job'}.`, job);
+    }
+  },
+
   *'retention deletes the jobs that have expired, and no others'(facts) {
     const { retentionMs = -Infinity, remainingIds, archivedIds } = facts.history;
     // If a node is killed during its first cleanup, the next cleanup comes an hour later.
     const mayBeInterrupted = facts.history.disturbances.some(
       ({ kind, fromMs }) => kind === 'kill' && Math.abs(fromMs - retentionMs) < 1_000,
     );
+    // Each node cleans up when it starts.
+    const lastCleanupMs = Math.max(...facts.history.disturbances.map(({ toMs }) => toMs)) + AFTERMATH_MS;
     for (const job of facts.jobs) {
       const ending = job.endings.at(-1);
       const remains = remainingIds.has(job.id);
@@ -96,7 +106,17 @@ export const DATA_RULES: Rules = {
       if (!ending || facts.wasDropped(job)) continue;
       const isExpired = ending.status !== 'failed' && ending.atMs < retentionMs - RETENTION_MS - 60_000;
       if (!remains && !isExpired) yield problem('The job was deleted too early.', job);
-      if (remains && isExpired && facts.workload.settings.retention === 'delete' && !mayBeInterrupted)
+      const { retention, saferDefaults } = facts.workload.settings;
+      const readableMs = saferDefaults ? readableUntilMs(facts, job) : -Infinity;
+      if (!remains && saferDefaults === 'all' && readableMs > lastCleanupMs)
+        yield problem('The job was deleted while its parent could read it.', job);
+      if (
+        remains &&
+        isExpired &&
+        retention === 'delete' &&
+        !mayBeInterrupted &&
+        readableMs < retentionMs - 1_000
+      )
         yield problem('The job was not deleted.', job);
       if (
         facts.workload.settings.retention === 'archive' &&
@@ -119,6 +139,14 @@ export const DATA_RULES: Rules = {
         yield problem(error.message, job);
   },
 };
+
+/** A workflow can read its children until it has ended, and again after a redrive. */
+function readableUntilMs(facts: Facts, { parentId }: Job): number {
+  const parent = facts.job(parentId);
+  if (!parent?.definition.parts) return -Infinity;
+  const hasFailed = parent.endings.at(-1)?.status === 'failed' && !facts.wasDropped(parent);
+  return hasFailed ? Infinity : facts.endOf(parent).toMs;
+}
 
 function isInMixedChunk({ history }: Facts, { slot, label }: Call): boolean {
   const tenantOf = (each: string) => history.plans.get(each)!.tenant;

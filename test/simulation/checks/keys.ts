@@ -25,6 +25,23 @@ export const KEY_RULES: Rules = {
     }
   },
 
+  *'an idempotency key of another job name is rejected, or else named in a warning'(facts) {
+    const { saferDefaults } = facts.workload.settings;
+    const hasWarned = facts.history.logs.some(({ line }) => line.includes('strictIdempotencyKeys'));
+    const keyed = facts.requests('enqueue').filter(({ action }) => action.idempotencyKey);
+    for (const { action, jobId, errorCode } of keyed) {
+      const { idempotencyKey: key, definition, businessKey } = action;
+      const job = facts.job(jobId);
+      if (job && job.name !== definition && !businessKey && (saferDefaults === 'all' || !hasWarned))
+        yield problem(`Job ${action.job.label} got a job of another name for the key ${key}.`, job);
+      const isShared = keyed.some(
+        (other) => other.action.idempotencyKey === key && other.action.definition !== definition,
+      );
+      if (errorCode === 'IDEMPOTENCY_KEY_HELD' && !(saferDefaults && isShared))
+        yield problem(`Job ${action.job.label} was rejected for the key ${key}.`);
+    }
+  },
+
   *'a child with an idempotency key is created once'(facts) {
     for (const parent of facts.jobs.filter(({ definition }) => definition.child)) {
       const children = facts.jobs.filter(({ parentId }) => parentId === parent.id);

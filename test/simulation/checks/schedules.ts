@@ -82,6 +82,33 @@ export const SCHEDULE_RULES: Rules = {
     }
   },
 
+  *'a run knows the last run that had succeeded before it was created'(facts) {
+    // Retention deletes old occurrences.
+    if (facts.workload.settings.retention) return;
+    for (const { occurrences } of schedulesOf(facts)) {
+      const runs = occurrences.flatMap(({ jobId, scheduledFor }) => {
+        const job = facts.job(jobId);
+        return job ? { job, dueMs: facts.history.msOf(scheduledFor) } : [];
+      });
+      const successes = runs.filter(
+        ({ job }) => facts.wasDropped(job) || job.endings.at(-1)?.status === 'succeeded',
+      );
+      for (const { job } of runs) {
+        const sinceMs = (job.createdMs ?? 0) - (facts.isVirtual ? facts.toleranceMs : 2_000);
+        const earlier = successes.filter((each) => facts.endOf(each.job).toMs < sinceMs);
+        for (const { lastSucceededMs: seenMs } of job.calls) {
+          const isSuccess = seenMs === undefined || successes.some(({ dueMs }) => dueMs === seenMs);
+          if (!isSuccess || earlier.some(({ dueMs }) => dueMs > (seenMs ?? -Infinity)))
+            yield problem(
+              `The run saw ${seenMs} as the last success.`,
+              job,
+              ...earlier.map((each) => each.job),
+            );
+        }
+      }
+    }
+  },
+
   *'the jobs of a schedule overlap only if the schedule allows it'(facts) {
     for (const { job, occurrences, overlap, jobs } of schedulesOf(facts)) {
       for (const [first, second] of overlap === 'allow'

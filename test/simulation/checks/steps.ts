@@ -47,6 +47,24 @@ export const STEP_RULES: Rules = {
           );
   },
 
+  *'a replay after a wait gets the job that it has enqueued, until the workflow starts over'(facts) {
+    const rounds = roundsOf(facts).map(({ job, marks }) => ({
+      job,
+      calls: new Set(marks.map(({ call }) => call)),
+    }));
+    for (const { job, calls } of rounds)
+      for (const call of calls) {
+        if (facts.executionOf(call)?.outcome !== 'waited') continue;
+        for (const later of job.calls.filter(({ claimSeq }) => claimSeq > call.claimSeq))
+          for (const [part, id] of Object.entries(call.notices))
+            if (part in later.notices && (later.notices[part] === id) !== calls.has(later))
+              yield problem(
+                `${part} gave ${id}, and in claim ${later.claimSeq} ${later.notices[part]}.`,
+                job,
+              );
+      }
+  },
+
   *'a step gives a result that it has returned'(facts) {
     for (const job of workflowsOf(facts)) {
       const done = worksOf(job.calls).filter(({ end }) => end === 'done');

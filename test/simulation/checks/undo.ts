@@ -1,6 +1,6 @@
 /** Checks compensations. An effect is identified by the idempotency key of its step, as the called service would identify it. */
 import { type Ending } from '../history.js';
-import { type StepPart, stepsOf } from '../workload/workload.js';
+import { NOTICE, type StepPart, stepsOf } from '../workload/workload.js';
 import { isUndoFailure } from './endings.js';
 import { type Facts, type Job, problem, type Rules } from './facts.js';
 import { pairsOf } from './lists.js';
@@ -13,8 +13,9 @@ export const UNDO_RULES: Rules = {
       const undoneKeys = works
         .filter(({ toMs }) => toMs <= ending.atMs + facts.toleranceMs)
         .map((undo) => undoneWorkOf(job, undo)?.idempotencyKey);
-      for (const { name } of owedStepsOf(job, ending)) {
-        const effects = works.filter(
+      for (const { name, compensatesFailure } of owedStepsOf(job, ending)) {
+        // A request that has failed may have had its effect too.
+        const effects = (compensatesFailure ? worksOf(job.calls) : works).filter(
           (work) => work.at === name && work.call.claimSeq <= ending.claimSeq && hasEffect(facts, job, work),
         );
         if (effects.some(({ idempotencyKey }) => !undoneKeys.includes(idempotencyKey)))
@@ -25,7 +26,7 @@ export const UNDO_RULES: Rules = {
 
   *'a job that fails or is canceled ends after the children of its batches'(facts) {
     for (const [job, { atMs }] of undoneEndingsOf(facts))
-      for (const child of facts.jobs.filter(({ parentId }) => parentId === job.id))
+      for (const child of facts.jobs.filter(({ parentId, name }) => parentId === job.id && name !== NOTICE))
         if (child.createdMs! < atMs && facts.firstEndMs(child) > atMs + facts.toleranceMs)
           yield problem('A child was still live.', job, child);
   },
@@ -80,7 +81,7 @@ function undoneEndingsOf(facts: Facts): [Job, Ending][] {
   );
 }
 
-/** Lists the steps with a compensation after the last commit. A step that has failed permanently is not undone. */
+/** Lists the steps with a compensation after the last commit. A step that has failed permanently is undone only on request. */
 function owedStepsOf({ definition, endings }: Job, ending: Ending): StepPart[] {
   const stateOf = (name: string) => ending.steps.find((step) => step.name === name)?.state;
   const parts = definition.parts!;
@@ -90,7 +91,8 @@ function owedStepsOf({ definition, endings }: Job, ending: Ending): StepPart[] {
   // A redrive deletes the record of a step that has failed, so a missing record says nothing in a later life.
   const isKnown = (name: string): boolean => stateOf(name) !== undefined || ending === endings[0];
   return stepsOf({ parts: parts.slice(lastCommit + 1) }).filter(
-    ({ compensates, name }) => compensates && stateOf(name) !== 'failed' && isKnown(name),
+    ({ compensates, compensatesFailure, name }) =>
+      compensates && (compensatesFailure ?? stateOf(name) !== 'failed') && isKnown(name),
   );
 }
 

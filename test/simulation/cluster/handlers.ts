@@ -1,19 +1,21 @@
 /** The handlers of the simulated app. They do what the plans say, and note in the history whatever they see. */
 import { isDeepStrictEqual } from 'node:util';
-import { type Type } from '@nestjs/common';
+import { Inject, type Type } from '@nestjs/common';
 import {
   type ChunkItem,
   Job,
   type JobContext,
   type JobDefinition,
   type JobFailedError,
+  JobScheduler,
   OnJobFailure,
   type RatchetAbort,
   type StepContext,
+  type StepOptions,
 } from '../../../lib/index.js';
 import type { AppData } from '../../support/stores/store-entry.js';
 import { type Call, type History, type Mark, type Request } from '../history.js';
-import { type DefinitionPlan, type JobPlan, type Part, type StepPart } from '../workload/workload.js';
+import { type DefinitionPlan, type JobPlan, NOTICE, type Part, type StepPart } from '../workload/workload.js';
 import { Approved, currentTenant, keyOf, type Payload, payloadOf, SECRET } from './definitions.js';
 import { type Service, ServiceError } from './service.js';
 import { type SimulatedProcess } from './simulated-process.js';
@@ -35,14 +37,20 @@ export interface Result {
 
 /** Returns a provider with one decorated method for each definition and failure handler. */
 export function handlersOf(world: World, process: SimulatedProcess, plans: readonly DefinitionPlan[]): Type {
-  class Jobs {}
+  let scheduler: JobScheduler;
+  class Jobs {
+    constructor(injected: JobScheduler) {
+      scheduler = injected;
+    }
+  }
+  Inject(JobScheduler)(Jobs, undefined, 0);
   const add = (name: string, decorator: unknown, value: (...given: never[]) => unknown): void => {
     Object.defineProperty(Jobs.prototype, name, { value });
     (decorator as MethodDecorator)(Jobs.prototype, name, { value });
   };
   for (const plan of plans) {
     const definition = world.definitions.get(plan.name)!;
-    const handler = new Handler(world, process, plan);
+    const handler = new Handler(world, process, plan, () => scheduler);
     const { chunk, isTransactional, hasFailureHandler } = plan;
     if (chunk) {
       const options = {
@@ -68,6 +76,7 @@ class Handler {
     private readonly world: World,
     private readonly process: SimulatedProcess,
     private readonly plan: DefinitionPlan,
+    private readonly scheduler: () => JobScheduler,
   ) {}
 
   async run(payload: Payload, ctx: JobContext): Promise<unknown> {
@@ -104,6 +113,8 @@ class Handler {
       failures: ctx.failures,
       works: [],
       marks: [],
+      notices: {},
+      lastSucceededMs: ctx.recurrence?.lastSucceeded && history.msOf(ctx.recurrence.lastSucceeded),
     };
     history.calls.push(call);
     history.noteJob(ctx.jobId, this.plan.name, payload.label).calls.push(call);
@@ -126,6 +137,10 @@ class Handler {
     const job = history.plans.get(call.label)!;
     try {
       for (const part of this.plan.parts ?? []) await this.#runPart(part, call, ctx);
+      if (this.plan.usesScheduler && appData) {
+        const notice = this.#planNotice(job, 'handler');
+        call.notices['handler'] = (await this.scheduler().enqueue(definitions.get(NOTICE)!, notice)).id;
+      }
       const trouble = service.troubleOf(job, 'handler');
       // A workflow calls the service only in its steps, except to get its trouble.
       const request = { process: this.process, call, at: 'handler', signal: ctx.signal };
@@ -205,6 +220,14 @@ class Handler {
         return part.timeoutMs === undefined
           ? ctx.waitForSignal(part.name, Approved.for(job.label))
           : ctx.waitForSignal(part.name, Approved.for(job.label), { timeout: part.timeoutMs });
+      case 'enqueue': {
+        const { id } = await ctx.enqueue(
+          this.world.definitions.get(NOTICE)!,
+          this.#planNotice(job, part.name),
+        );
+        if (!this.process.isKilled) call.notices[part.name] = id;
+        return undefined;
+      }
       case 'commit':
         return ctx.commit(part.name);
       case 'batch': {
@@ -220,7 +243,7 @@ class Handler {
   }
 
   #runStep(
-    { name, compensates, extraMs = 0, isTransactional }: StepPart,
+    { name, compensates, compensatesFailure, extraMs = 0, isTransactional }: StepPart,
     call: Call,
     ctx: JobContext,
   ): Promise<Result> {
@@ -229,7 +252,7 @@ class Handler {
     const work = async (
       at: string,
       step: StepContext & { transaction?: unknown },
-      undone?: Result,
+      undone?: Pick<Result, 'workId'>,
     ): Promise<Result> => {
       const { idempotencyKey, signal } = step;
       const request = {
@@ -246,8 +269,25 @@ class Handler {
       return { workId, secret: SECRET };
     };
     const compensate = (result: Result, step: StepContext) => work(`undo ${name}`, step, result);
-    const options = { ...(transactional && { transactional }), ...(compensates && { compensate }) };
+    // Without a result, the service finds the effect by the step's key.
+    const compensateAlways = (
+      result: Result | undefined,
+      step: StepContext & { stepIdempotencyKey: string },
+    ) => {
+      const works = history.jobs.get(call.jobId)!.calls.flatMap((each) => each.works);
+      const attempt = works.findLast(({ idempotencyKey }) => idempotencyKey === step.stepIdempotencyKey);
+      return work(`undo ${name}`, step, result ?? { workId: attempt?.id ?? 0 });
+    };
+    const undo: StepOptions<Result> = compensatesFailure ? { compensateAlways } : { compensate };
+    const options: StepOptions<Result> = {
+      ...(transactional && { transactional }),
+      ...(compensates && undo),
+    };
     return ctx.step(name, (step) => work(name, step), options);
+  }
+
+  #planNotice(job: JobPlan, name: string): Payload {
+    return this.#planChild({ ...job, workMs: 1 }, `${job.label}.${name}`, false);
   }
 
   #planChild({ trouble, ...parent }: JobPlan, label: string, isFirst: boolean): Payload {

@@ -17,6 +17,7 @@ import { type Observer } from './observer.js';
 /** After these errors, nothing has changed. */
 const REJECTIONS = [
   'BUSINESS_KEY_HELD',
+  'IDEMPOTENCY_KEY_HELD',
   'JOB_NOT_FAILED',
   'JOB_NOT_FOUND',
   'JOB_ROW_HELD',

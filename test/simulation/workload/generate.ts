@@ -5,6 +5,7 @@
 import { Random } from '../../support/random.js';
 import { generateDefinitions } from './generate-definitions.js';
 import { generateEvents } from './generate-events.js';
+import { varyWorkload } from './variations.js';
 import { type NodePlan, type Settings, stepsOf, type Workload } from './workload.js';
 
 /** The probability that a workload has each feature. Add a new feature of Ratchet here. */
@@ -92,7 +93,7 @@ export function generateWorkload(seed: number): Workload {
     nodes: choose.some(1, 3, (index) => generateNode(choose, index, lanes)),
     ...generateDefinitions(choose, lanes),
   };
-  return withBoundedWork({ ...app, events: generateEvents(choose, app) });
+  return varyWorkload(withBoundedWork({ ...app, events: generateEvents(choose, app) }), choose);
 }
 
 /** Speeds up the service if all jobs together would need more than `MAX_WORK_MS`, as the children of many batches can. */

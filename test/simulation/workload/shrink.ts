@@ -1,9 +1,10 @@
 /** Makes a failing workload smaller, by leaving out parts of it for as long as it still fails. */
-import { type Workload } from './workload.js';
+import { NOTICE, type Workload } from './workload.js';
 
 /** These fields may be missing, whatever else the workload has. */
 const OPTIONAL_FIELDS = [
   ...[
+    'saferDefaults',
     'hasTenants',
     'isEncrypted',
     'retention',
@@ -21,6 +22,7 @@ const OPTIONAL_FIELDS = [
     'hasFailureHandler',
     'dropsHistory',
     'isTransactional',
+    'compensatesFailure',
     'child',
     'parts',
     'ignoresSignal',
@@ -94,8 +96,9 @@ function simplificationsOf(value: unknown, name = ''): unknown[] {
 function withoutUnused(workload: Workload): Workload {
   const named = workload.events.flatMap((event) => ('definition' in event ? event.definition : []));
   const parents = workload.definitions.filter(({ name }) => named.includes(name));
-  const children = parents.flatMap(({ child, parts = [] }) => [
+  const children = parents.flatMap(({ child, usesScheduler, parts = [] }) => [
     child,
+    (usesScheduler ?? parts.some(({ kind }) => kind === 'enqueue')) && NOTICE,
     ...parts.map((part) => part.kind === 'batch' && part.definition),
   ]);
   const used = workload.definitions.filter(({ name }) => named.includes(name) || children.includes(name));

@@ -6,6 +6,9 @@
  */
 import { type JobPriority } from '../../../lib/index.js';
 
+/** The definition of the jobs that handlers enqueue without a key. */
+export const NOTICE = 'notice';
+
 export interface Workload {
   /** Also decides the delays of requests, and the engine's jitter and ids. */
   readonly seed: number;
@@ -26,6 +29,8 @@ export interface Settings {
   readonly maxCrashRedeliveries: number;
   /** The longest time that a request or its reply usually travels. */
   readonly latencyMs: number;
+  /** Says which processes have `defaults: '0.3'`. With `rolling`, the first node has it, and each other node after a restart. */
+  readonly saferDefaults?: 'all' | 'rolling';
   readonly hasTenants?: boolean;
   readonly isEncrypted?: boolean;
   /** After `durationMs`, all nodes stop for longer than jobs are kept, so that retention meets both ended and live jobs. */
@@ -78,6 +83,8 @@ export interface DefinitionPlan {
   readonly dropsHistory?: boolean;
   /** The handler writes in its own transaction, on a store that has transactions. */
   readonly isTransactional?: boolean;
+  /** The transactional handler enqueues a notice with the injected scheduler, before it calls the service. */
+  readonly usesScheduler?: boolean;
   /** The handler enqueues one job of this definition. */
   readonly child?: string;
   /** Makes the job a workflow. */
@@ -88,6 +95,8 @@ export interface StepPart {
   readonly kind: 'step';
   readonly name: string;
   readonly compensates: boolean;
+  /** The compensation also runs if the step has failed permanently. */
+  readonly compensatesFailure?: boolean;
   /** The step takes this much longer than the job's other steps. Only saved workloads have this. */
   readonly extraMs?: number;
   readonly isTransactional?: boolean;
@@ -98,6 +107,7 @@ export type Part =
   | { readonly kind: 'parallel'; readonly name: string; readonly steps: readonly StepPart[] }
   | { readonly kind: 'sleep'; readonly name: string; readonly forMs: number }
   | { readonly kind: 'signal'; readonly name: string; readonly timeoutMs?: number }
+  | { readonly kind: 'enqueue'; readonly name: string }
   | { readonly kind: 'commit'; readonly name: string }
   | {
       readonly kind: 'batch';
