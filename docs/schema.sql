@@ -207,6 +207,23 @@ create trigger line_left after delete on "ratchet".job
   for each row when (old.line is not null and old.status <> 1)
   execute function "ratchet".note_line_change();
 
+-- Adds a row to schedule_success if the job of a schedule has succeeded.
+create or replace function "ratchet".note_run_success()
+returns trigger language plpgsql set search_path to "ratchet", pg_temp set enable_seqscan to 'off' as $ratchet$
+begin
+  -- A success may leave no history, but a failure or a cancel always leaves a row.
+  insert into schedule_success select old.metadata ->> 'ratchet:schedule', old.metadata ->> 'ratchet:scheduledFor'
+   where old.metadata ->> 'ratchet:scheduledFor' <> '' and not exists (select from dead_letter d where d.id = old.id)
+     and not exists (select from job_history h where h.id = old.id and h.outcome = 'canceled')
+      on conflict do nothing;
+  return null;
+end
+$ratchet$;
+
+create trigger run_ended after delete on "ratchet".job
+  for each row when ((old.metadata ->> 'ratchet:schedule'::text) is not null and old.status = 1)
+  execute function "ratchet".note_run_success();
+
 -- Deletes the open waits of a job that has left the table job.
 create or replace function "ratchet".forget_waits()
 returns trigger language plpgsql set search_path to "ratchet", pg_temp set enable_seqscan to 'off' as $ratchet$
@@ -422,6 +439,11 @@ create table "ratchet".idempotency_key (
   key text not null,
   job_id uuid not null,
   expires_at timestamptz not null,
+  -- The job name of the call that took the key.
+  name text,
+  -- The name counts only if this equals expires_at, because a node of 0.2.0 can take an expired key without changing
+  -- the name.
+  named_until timestamptz,
   constraint idempotency_key_pkey primary key (key)
 );
 create index idempotency_key_expiry on "ratchet".idempotency_key (expires_at);
@@ -995,6 +1017,15 @@ create table "ratchet".line (
   autovacuum_vacuum_cost_delay = 0
 );
 create index line_due on "ratchet".line (stream, due_at, head);
+
+-- The runs of schedules that have succeeded, for ctx.lastSucceeded. Each firing deletes all but the latest.
+create table "ratchet".schedule_success (
+  schedule_id text not null,
+  -- The planned time as ISO text, as in the job's metadata. A row with an empty string shows that the runs before
+  -- migration 20 have been looked up.
+  due_at text collate "C" not null,
+  constraint schedule_success_pkey primary key (schedule_id, due_at)
+);
 
 -- Says for each debounced or ordered job name where its jobs wait, as a node last declared it. A job with an orderKey
 -- joins that queue at once.
@@ -2490,6 +2521,7 @@ returns boolean language sql immutable return true;
 -- Inserts one job. Returns one of these strings:
 --   created <id of the transaction or savepoint, as in xmin> [<id of the replaced job> [limited, if that job had limits]]
 --   existing <id of the job that has the key>
+--   repeated <id of the job that has the idempotency key> <its status, or nothing> <the key's job name>, only with key_check
 --   held <id of the job that has the business key> <whether that job is running>
 -- In the rare cases that this function leaves to its caller, such as a disabled priority, it writes nothing and returns null.
 -- sent_at_ms: when the statement was sent, on the same clock as the field called_us.
@@ -2504,6 +2536,8 @@ declare
   holder_id uuid;
   is_running boolean;
   writer xid;
+  holder_name text;
+  holder_status text;
 begin
   if exists (select from lane l where l.name = new_job.lane and new_job.priority = any (l.disabled)) then return null; end if;
   new_job.scheduled_at := coalesce((given ->> 'run_at')::timestamptz,
@@ -2530,12 +2564,26 @@ begin
 
   if given ? 'key' then
     new_job.idempotency_key := given ->> 'key';
-    insert into idempotency_key as k (key, job_id, expires_at)
-    values (new_job.idempotency_key, new_job.id, inserted_at + (given ->> 'key_ms')::float8 * interval '1 millisecond')
-    on conflict (key) do update set job_id = excluded.job_id, expires_at = excluded.expires_at
+    insert into idempotency_key as k (key, job_id, expires_at, name, named_until)
+    select new_job.idempotency_key, new_job.id, e.at, new_job.name, e.at from (select inserted_at + (given ->> 'key_ms')::float8 * interval '1 millisecond') e (at)
+    on conflict (key) do update set job_id = excluded.job_id, expires_at = excluded.expires_at, name = excluded.name, named_until = excluded.named_until
           where k.expires_at <= clock_timestamp() + offset_ms * interval '1 millisecond';
     if not found then
-      return (select 'existing ' || k.job_id::text from idempotency_key k where k.key = new_job.idempotency_key);
+      select k.job_id, case when k.named_until = k.expires_at then k.name else new_job.name end into holder_id, holder_name
+        from idempotency_key k where k.key = new_job.idempotency_key;
+      if holder_id is null or not given ? 'key_check' then return 'existing ' || holder_id::text; end if;
+      holder_status := (
+        select case when j.status = 1 then 'running' when j.status = 2 then 'paused'
+                    when j.scheduled_at > inserted_at then case when j.waits then 'waiting' else 'pending' end
+                    when j.status = 3 and not starts_with(j.turns[1], E'#feature\t') then 'waiting' else 'pending' end
+          from job j where j.id = holder_id
+         union all select 'failed' from dead_letter d where d.id = holder_id limit 1);
+      if holder_status is null then
+        -- A cached plan would lock every partition. This plan skips those from before the time in the job's id.
+        execute 'select outcome from job_history where id = $1 and ended_at >= $2' into holder_status using holder_id,
+          least(inserted_at, to_timestamp(('x' || left(replace(holder_id::text, '-', ''), 12))::bit(48)::bigint / 1000)) - interval '1 day';
+      end if;
+      return format('repeated %s %s %s', holder_id, holder_status, holder_name);
     end if;
   end if;
 
@@ -2594,6 +2642,32 @@ create or replace function "ratchet".key_numbers(
 returns record language plpgsql stable as $ratchet$
 begin
   select k.concurrency, k.rate_max, k.rate_ms into concurrency, rate_max, rate_ms from limit_key k where k.turn = of_turn collate "C";
+end
+$ratchet$;
+
+-- Returns the planned time of the latest run of a schedule that has succeeded. The caller must have locked the
+-- schedule.
+create or replace function "ratchet".last_success(of_schedule text, last_run text)
+returns text language plpgsql set search_path to "ratchet", pg_temp set enable_seqscan to 'off' as $ratchet$
+declare
+  latest text := coalesce(last_run, '');
+  run record;
+begin
+  insert into schedule_success values (of_schedule, '') on conflict do nothing;
+  -- The runs before the upgrade have no notes. Among them, a run whose job is no longer stored counts as succeeded.
+  if found and last_run is not null then
+    for run in select (select coalesce(j.metadata ->> 'ratchet:previous', '') from jobs j where j.id = o.job_id and j.status <> 'succeeded' limit 1) as previous
+                 from occurrence o where o.schedule_id = of_schedule and o.outcome = 'enqueued' and o.due_at <= last_run::timestamptz
+                order by o.due_at desc limit 100 loop
+      exit when run.previous is null;
+      latest := run.previous;
+    end loop;
+    insert into schedule_success values (of_schedule, latest) on conflict do nothing;
+  end if;
+  -- A time after the last run belongs to a deleted schedule with the same id, or was made up by a test.
+  select max(due_at) into latest from schedule_success where schedule_id = of_schedule and due_at <= coalesce(last_run, '');
+  delete from schedule_success where schedule_id = of_schedule and due_at > '' and due_at not between latest and coalesce(last_run, '');
+  return nullif(latest, '');
 end
 $ratchet$;
 
@@ -3485,6 +3559,7 @@ declare
   notifies boolean := true;
   micros bigint;
   existing_id uuid;
+  holder_name text;
   is_disabled boolean;
   is_running boolean;
   expires_in_ms bigint;
@@ -3607,13 +3682,18 @@ begin
                  || right(gen_random_uuid()::text, 17))::uuid;
 
   if new_job.idempotency_key is not null then
-    insert into idempotency_key as k (key, job_id, expires_at)
-    values (new_job.idempotency_key, new_job.id, new_job.created_at + coalesce(expiry_ms, 86400000) * interval '1 millisecond')
-        on conflict (key) do update set job_id = excluded.job_id, expires_at = excluded.expires_at
+    insert into idempotency_key as k (key, job_id, expires_at, name, named_until)
+    select new_job.idempotency_key, new_job.id, e.at, new_job.name, e.at from (select new_job.created_at + coalesce(expiry_ms, 86400000) * interval '1 millisecond') e (at)
+        on conflict (key) do update set job_id = excluded.job_id, expires_at = excluded.expires_at, name = excluded.name, named_until = excluded.named_until
      where k.expires_at <= clock_timestamp();
     if not found then
       -- The insert has locked the key's row, so the row still exists.
-      select k.job_id into strict existing_id from idempotency_key k where k.key = new_job.idempotency_key;
+      select k.job_id, case when k.named_until = k.expires_at then k.name end into strict existing_id, holder_name
+        from idempotency_key k where k.key = new_job.idempotency_key;
+      if holder_name <> new_job.name then
+        raise warning 'IDEMPOTENCY_KEY_HELD: Job % does not run, because its idempotencyKey % was already used for % (job %). All job names share one set of keys, so start the key with a prefix, as in %.',
+          to_json(new_job.name), to_json(new_job.idempotency_key), to_json(holder_name), existing_id, to_json(new_job.name || ':' || new_job.idempotency_key);
+      end if;
       return existing_id;
     end if;
   end if;

@@ -62,6 +62,7 @@ describe('PostgresJobStore.insert', () => {
           | 'idempotencyKey'
           | 'receipt'
           | 'keyWaitedMs'
+          | 'keyCheck'
           | 'limits'
           | 'limitKey'
           | 'mayDropHistory'

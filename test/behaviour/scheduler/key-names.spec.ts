@@ -114,7 +114,7 @@ describe('a spooled job with a key of another job name', () => {
     insert.mockRestore();
     for (const entry of [...entries, ...entries]) await scheduler.restore(entry);
     await Promise.all([
-      expect(failed!.result()).rejects.toThrow(/IDEMPOTENCY_KEY_HELD.*"order.ship:42"/),
+      expect(failed!.result()).rejects.toThrow(/IDEMPOTENCY_KEY_HELD.*order.ship:42/),
       expect(repeat.result()).rejects.toThrow(failed!.id),
       expect(sibling!.result()).resolves.toEqual([2, '43']),
       until(() => failures.length === 1),

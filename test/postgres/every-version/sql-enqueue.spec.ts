@@ -680,7 +680,7 @@ describe('the SQL function enqueue', () => {
       });
     });
 
-    it('has blocked no reads, and the writes to three tables', async () => {
+    it('has blocked the table of idempotency keys, and only the writes to three other tables', async () => {
       const client = await apps.database.connect();
       const steps = MIGRATIONS.map((step) => stepSql('old', step));
       await client.query(`create schema old; ${migrationTableSql('old')}; ${steps.slice(0, 19).join('\n')}`);
@@ -691,7 +691,10 @@ describe('the SQL function enqueue', () => {
       );
       await client.query('rollback');
       expect(locks).toEqual(
-        ['dead_letter', 'job', 'limit_key'].map((relname) => ({ relname, mode: 'ShareRowExclusiveLock' })),
+        ['dead_letter', 'idempotency_key', 'job', 'limit_key'].map((relname) => ({
+          relname,
+          mode: relname === 'idempotency_key' ? 'AccessExclusiveLock' : 'ShareRowExclusiveLock',
+        })),
       );
     });
 
