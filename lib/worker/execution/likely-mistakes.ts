@@ -3,17 +3,23 @@
  * Each warning is logged once for each definition, and never changes how the job runs.
  */
 import type { JobDefinition } from '../../jobs/job-definition.js';
+import { hasMethod } from '../../jobs/lazy-values.js';
 import type { Outage } from '../../jobs/outage.js';
-import { recurrenceOf } from '../../jobs/recurrence.js';
+import { recurrenceOf, RECURRING_SUFFIX } from '../../jobs/recurrence.js';
 import type { ClaimedJob } from '../../store/queue/exchange.js';
-import type { LineLogger } from '../../support/logging/line-logger.js';
+import { type LineLogger, neverThrowing } from '../../support/logging/line-logger.js';
 import { wallClockMs } from '../../support/timing/clock.js';
 
 type Log = Pick<LineLogger, 'warn'>;
 
 const PROCESS_STARTED_AT_MS = wallClockMs();
 const ONCE = 'This warning is logged once for each job name.';
-const warned = { version: new WeakSet<JobDefinition>(), retryAfter: new WeakSet<JobDefinition>() };
+const warned = {
+  version: new WeakSet<JobDefinition>(),
+  retryAfter: new WeakSet<JobDefinition>(),
+  retries: new WeakSet<JobDefinition>(),
+  promises: new WeakSet<JobDefinition>(),
+};
 
 /**
  * Warns if `upcast` may get a payload that already has the current format. A job does not record whether its version
@@ -37,5 +43,28 @@ export function warnOfShortRetryAfter(outage: Outage | undefined, definition: Jo
   log.warn(
     `The error has retryAfter: ${value}, which means milliseconds, so the job may run again too early. ` +
       `For seconds, write retryAfter: '${value}s'. For milliseconds, write retryAfterMs: ${value}. ${ONCE}`,
+  );
+}
+
+/** Never throws, because the result can be any value, such as a revoked proxy. */
+export const warnOfUnawaitedItems = neverThrowing((result: unknown, definition: JobDefinition, log: Log) => {
+  if (!Array.isArray(result) || warned.promises.has(definition)) return;
+  if (!result.some((item) => hasMethod(item, 'then'))) return;
+  warned.promises.add(definition);
+  log.warn(
+    'The handler returned an array of promises, which Ratchet does not await. So the job succeeds even if ' +
+      `that work fails or never runs. Wrap the array in Promise.all(). ${ONCE}`,
+  );
+});
+
+/** A schedule that was created without `recurring.retries` has stored a 0, which looks the same as a deliberate 0. */
+export function warnOfZeroRetries(job: ClaimedJob, definition: JobDefinition, log: Log): void {
+  if (job.maxRetries !== 0 || definition.maxRetries !== undefined || warned.retries.has(definition)) return;
+  const run = recurrenceOf(job.metadata);
+  if (!run || job.name.endsWith(RECURRING_SUFFIX)) return;
+  warned.retries.add(definition);
+  log.warn(
+    `The schedule "${run.scheduleId}" has stored maxRetries: 0, so recurring.retries does not apply to its jobs. ` +
+      `If you did not choose that value, create the schedule again with ifExists: 'replace'. ${ONCE}`,
   );
 }

@@ -20,6 +20,7 @@ import {
   UNTIMED_OUTAGE,
 } from '../../jobs/outage.js';
 import { encodeResult } from '../../jobs/payload-codec.js';
+import { RETRIES_CAPPED } from '../../jobs/recurrence.js';
 import {
   DefaultRetryPolicy,
   type FailedExecution,
@@ -37,7 +38,7 @@ import type { BreakerWatch } from '../limits/breakers.js';
 import type { ReplayEnd } from '../steps/replay.js';
 import type { FailedStep, Step, StepDelay, StepsLog, StepsOutcome } from '../steps/step.js';
 import { isFaultOfDatabase } from './failed-calls.js';
-import { warnOfShortRetryAfter } from './likely-mistakes.js';
+import { warnOfShortRetryAfter, warnOfUnawaitedItems, warnOfZeroRetries } from './likely-mistakes.js';
 
 export type ExecutionSettings = Pick<
   WorkerSettings,
@@ -81,6 +82,8 @@ const FALLBACK_POLICY = new DefaultRetryPolicy();
  */
 export class SettlementMaker implements StepsOutcome {
   #hasAdvanced = false;
+  /** True if the deadline of a scheduled job has refused the last retry that it was asked about. */
+  #isCapped = false;
   /** The last value that the handler passed to `hold` and that could not be read as a time. */
   #unreadable: { readonly retryAfter: unknown } | undefined;
   /** Set while an open breaker holds a retry that is due. The times are monotonic. */
@@ -134,6 +137,7 @@ export class SettlementMaker implements StepsOutcome {
   }
 
   succeeded(value: unknown): Settlement {
+    if (typeof value === 'object') warnOfUnawaitedItems(value, this.definition, this.log);
     const drop = this.definition.history === 'drop';
     const result = drop ? undefined : encodeResult(value, this.settings.limits.resultBytes);
     if (result?.replaced !== undefined)
@@ -196,7 +200,8 @@ export class SettlementMaker implements StepsOutcome {
     const delayMs = freeMs ?? this.#retryDelayMs(error, this.#hasAdvanced ? 0 : job.failures);
     this.hooks?.jobFailed(error, delayMs !== undefined);
     const failure = { ...this.#claim(), error: this.errorOf(error) };
-    if (delayMs === undefined) return { ...failure, outcome: 'failed' };
+    if (delayMs === undefined)
+      return { ...failure, error: this.#finalError(failure.error), outcome: 'failed' };
     const outcome = freeMs === undefined ? 'retried' : 'snoozed';
     return { ...failure, outcome, delayMs, ...(isOutage && { outage: true }) };
   }
@@ -295,7 +300,7 @@ export class SettlementMaker implements StepsOutcome {
         return {
           ...this.#claim(),
           outcome: 'failed',
-          error: cleanText(end.text, this.settings.limits.errorBytes),
+          error: this.#finalError(cleanText(end.text, this.settings.limits.errorBytes)),
           steps: 'final',
         };
     }
@@ -346,8 +351,15 @@ export class SettlementMaker implements StepsOutcome {
   /** Works like `#nextDelayMs`, but also ends the default retries of a scheduled job at its deadline. */
   #retryDelayMs(error: unknown, failuresBefore: number, step?: FailedStep): number | undefined {
     const delayMs = this.#nextDelayMs(error, failuresBefore, step);
+    if (this.settings.retriesScheduledJobs) warnOfZeroRetries(this.job, this.definition, this.log);
     if (delayMs === undefined || step?.isCompensation || step?.maxRetries !== undefined) return delayMs;
-    return this.deadline?.allows(delayMs) === false ? undefined : delayMs;
+    this.#isCapped = this.deadline?.allows(delayMs) === false;
+    return this.#isCapped ? undefined : delayMs;
+  }
+
+  #finalError(text: string): string {
+    if (!this.#isCapped) return text;
+    return `${cleanText(text, this.settings.limits.errorBytes - RETRIES_CAPPED.length - 1)}\n${RETRIES_CAPPED}`;
   }
 
   #nextDelayMs(error: unknown, failuresBefore: number, step?: RetrySettings): number | undefined {
