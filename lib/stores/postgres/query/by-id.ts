@@ -87,7 +87,8 @@ export async function getJob(session: PostgresSession, id: string): Promise<JobV
 
 /**
  * Reads the executions of the job `$1` that did not end before `$2`. `$3` is the number of latest executions that are
- * needed, or null for all. A job that snoozes can have any number of executions.
+ * needed, or null for all. A job that snoozes can have any number of executions. The view also has a row for a job that
+ * went from the spool to the dead letter without a claim, and that row is left out.
  */
 const selectExecutions: MakeStatement = (schema) => ({
   text: `
@@ -98,6 +99,7 @@ select to_json(v)::text as row from (
      and claim_seq >= coalesce((select e.claim_seq from ${schema}.execution e
                                  where $3::int is not null and e.job_id = $1::uuid and e.ended_at >= $2::timestamptz
                                  order by e.claim_seq desc offset $3::int limit 1), 0)
+     and (number > 0 or claim_seq > 0)
    order by executions.claim_seq, ended_at nulls last
 ) v`,
 });
