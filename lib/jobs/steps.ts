@@ -85,7 +85,8 @@ export interface StepOptions<Result = unknown, Step = StepContext> extends WithR
   compensate?: ((result: Recorded<Result>, step: Step) => unknown) | undefined;
   /**
    * Replaces `compensate` for a step that can have an effect although it fails, such as a charge whose reply times out.
-   * The undo then calls this function with `undefined` as the result. `stepIdempotencyKey` is the key that the step got.
+   * If the step has failed or was interrupted, the undo calls this function with `undefined` as the result.
+   * `stepIdempotencyKey` is the key that the step got.
    */
   compensateAlways?:
     | ((

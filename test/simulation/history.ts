@@ -38,6 +38,9 @@ export interface Call extends Span {
   readonly lastSucceededMs: number | undefined;
 }
 
+/** A compensation undoes this id if its step was interrupted before the step's first request. */
+export const NO_WORK = 0;
+
 /** One request to the called service, by a handler, a step or a compensation. */
 export interface Work extends Span {
   readonly id: number;

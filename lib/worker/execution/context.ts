@@ -44,7 +44,7 @@ import {
 } from '../../jobs/job-attributes.js';
 import type { ClaimedJob } from '../../store/queue/exchange.js';
 import { Alarm, type Clock, inOwnContext, isolated } from '../../support/timing/clock.js';
-import { ChildCall, MAX_CHILDREN } from '../steps/enqueued-children.js';
+import { ChildCall, keysOf, MAX_CHILDREN } from '../steps/enqueued-children.js';
 import type { JobSteps, WaitResult } from '../steps/job-steps.js';
 import type { StepsContext, StepScope } from '../steps/step.js';
 import {
@@ -476,9 +476,12 @@ export class ExecutionContext
     if (isNeverReplayed || this.#earlyChildren?.length === MAX_CHILDREN)
       return await children.enqueueChild(parent, definition, payload, options);
     const kept = (this.#keptPayloads ??= { length: 0 });
+    const keys = keysOf(options);
     const start = () =>
-      new ChildCall(kept, (onSaved) => children.enqueueChild(parent, definition, payload, options, onSaved));
-    if (steps) return await steps.children.enqueue(definition, payload, start);
+      new ChildCall(kept, keys, (onSaved) =>
+        children.enqueueChild(parent, definition, payload, options, onSaved),
+      );
+    if (steps) return await steps.children.enqueue(definition, payload, keys, start);
     const call = start();
     (this.#earlyChildren ??= []).push(call);
     return await call.handle;

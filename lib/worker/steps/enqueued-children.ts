@@ -5,6 +5,7 @@
  * The children are stored in internal notes, which older releases ignore. A note is a page of many children, because
  * those releases count every note towards a job's limit of steps.
  */
+import { propertyOf } from '../../errors/describe-error.js';
 import type { JobHandle } from '../../jobs/enqueue-options.js';
 import type { SavedChild } from '../../jobs/handler-registry.js';
 import type { JobDefinition } from '../../jobs/job-definition.js';
@@ -27,6 +28,7 @@ export class ChildCall implements TrackedCall {
 
   constructor(
     kept: { length: number },
+    readonly keys: string,
     send: (onSaved: (child: SavedChild, json: string) => void) => Promise<JobHandle>,
   ) {
     this.handle = send((child, json) => {
@@ -38,7 +40,15 @@ export class ChildCall implements TrackedCall {
   }
 }
 
+/** Returns the keys of a call as text. Calls with different keys ask for different jobs, even if their payloads are equal. */
+export function keysOf(options: unknown): string {
+  const given = propertyOf(options, 'idempotencyKey');
+  const keys = [propertyOf(given, 'key') ?? given, propertyOf(options, 'businessKey')];
+  return keys.map((key) => (typeof key === 'string' ? JSON.stringify(key) : '')).join();
+}
+
 interface Entry extends SavedChild {
+  /** The hash of the name and payload, followed by the call's keys. */
   readonly hash: string;
   /** Orders the call among the other calls and the job's records. */
   readonly no: number;
@@ -78,9 +88,15 @@ export class EnqueuedChildren {
     this.save();
   }
 
-  enqueue(definition: JobDefinition, payload: unknown, start: () => ChildCall): Promise<JobHandle> {
+  enqueue(
+    definition: JobDefinition,
+    payload: unknown,
+    keys: string,
+    start: () => ChildCall,
+  ): Promise<JobHandle> {
     const { isRepeating, records } = this.replay;
-    const match = isRepeating && this.#unmatched.get(hashOfPayload(definition, payload) ?? '')?.shift();
+    const match =
+      isRepeating && this.#unmatched.get(`${hashOfPayload(definition, payload) ?? ''}${keys}`)?.shift();
     if (match) return Promise.resolve(this.context.handleOfChild(match));
     if (!isRepeating && !this.#isPastReplay) {
       // A retry or a snooze runs the code after the last record anew, so later replays must get the new children.
@@ -137,13 +153,13 @@ export class EnqueuedChildren {
     });
   }
 
-  #add({ saved }: TrackedCall, no: number): void {
+  #add({ saved, keys }: TrackedCall, no: number): void {
     if (!saved) return;
     const { child, json = '', hash = hashOfJson(child.name, json) } = saved;
     const free = this.#pages.findIndex((page) => page.length < PAGE_SIZE);
     const index = free < 0 ? this.#pages.length : free;
     if (index * PAGE_SIZE >= MAX_CHILDREN) return;
-    (this.#pages[index] ??= []).push({ ...child, hash, no });
+    (this.#pages[index] ??= []).push({ ...child, hash: hash + keys, no });
     this.#unsaved.add(index);
   }
 

@@ -163,7 +163,8 @@ export class JobSteps {
     if (!this.#replay.isEnding) {
       this.#lines?.flush();
       // A wait that lost a race stays open, so the next execution would take this one for a suspended execution.
-      if (isSnoozed && this.#replay.records.hasOpenWait) this.#children?.forgetLastCalls();
+      if ((isSnoozed || 'error' in end) && this.#replay.records.hasOpenWait)
+        this.#children?.forgetLastCalls();
       if ('error' in end) this.#noteEscaped(failedStepsIn(end.error));
     }
     this.#replay.handlerEnded(end, 'result' in end && !isSnoozed);

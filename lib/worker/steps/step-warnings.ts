@@ -103,8 +103,8 @@ export class StepWarnings {
     this.#warnOnce(
       'unmatched child',
       `A replay has enqueued the job "${name}", which may be a duplicate, because no recorded call of ctx.enqueue ` +
-        'has the same payload. The payload may contain a time or a random value, or the job has started over or ' +
-        'was started by older code. Move the call into ctx.step.',
+        'has the same payload and keys. Those may contain a time or a random value, or the first call has failed, ' +
+        'or the job has started over or was started by older code. Move the call into ctx.step.',
     );
   }
 

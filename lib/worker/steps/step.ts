@@ -39,6 +39,7 @@ export interface StepScope {
 
 /** One call of `ctx.enqueue` outside any step. */
 export interface TrackedCall {
+  readonly keys: string;
   /** Resolves when the call has ended. Undefined from then on. */
   readonly pending: Promise<void> | undefined;
   /** The child, with its payload or the hash of that payload. */

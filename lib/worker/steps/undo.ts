@@ -218,17 +218,23 @@ export class Undo {
     // Two kinds of steps run again before the compensations:
     // - A step whose writes were rolled back, so that its compensation finds the rows that it expects.
     // - A step that was interrupted, so that its compensation gets a result. The step keeps its idempotency key.
+    //   `compensateAlways` needs no result, and a step that hangs again would keep all compensations from running.
     const rolledBack = owed.filter(
       ({ state, isRolledBack, wroteRows }) => state !== 'failed' && isRolledBack && wroteRows,
     );
-    const cutOff = owed.filter((record) => record.state === 'open' && !attemptNoteOf(record).earlier);
+    const cutOff = owed.filter(
+      (record) =>
+        record.state === 'open' &&
+        !attemptNoteOf(record).earlier &&
+        !this.#steps.get(record.name)?.step.compensatesFailure,
+    );
     for (const { name } of new Set([...rolledBack.reverse(), ...cutOff]))
       await this.#runAs(name, (step) => step);
     for (const record of records.owed()) {
       const { name } = record;
       const { value } =
         attemptNoteOf(record).earlier ??
-        (record.state === 'failed' ? {} : await this.loader.withResult(record));
+        (record.state === 'succeeded' ? await this.loader.withResult(record) : {});
       const undone = await this.#runAs(name, (step, compensate) => ({
         ...step,
         name: undoOf(name),

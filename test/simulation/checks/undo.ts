@@ -1,5 +1,5 @@
 /** Checks compensations. An effect is identified by the idempotency key of its step, as the called service would identify it. */
-import { type Ending } from '../history.js';
+import { type Ending, NO_WORK } from '../history.js';
 import { NOTICE, type StepPart, stepsOf } from '../workload/workload.js';
 import { isUndoFailure } from './endings.js';
 import { type Facts, type Job, problem, type Rules } from './facts.js';
@@ -50,7 +50,7 @@ export const UNDO_RULES: Rules = {
   *'compensations run in reverse order, each with the result of its step'(facts) {
     for (const { job, works } of roundsOf(facts)) {
       for (const undo of compensationsIn(works))
-        if (undo.at !== `undo ${undoneWorkOf(job, undo)?.at}`)
+        if (undo.undoes !== NO_WORK && undo.at !== `undo ${undoneWorkOf(job, undo)?.at}`)
           yield problem(`"${undo.at}" got the result of another step.`, job);
       for (const [first, second] of pairsOf(compensationsIn(works)))
         if (indexOf(job, first) < indexOf(job, second) && second.call.claimSeq >= first.call.claimSeq)

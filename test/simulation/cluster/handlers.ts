@@ -14,7 +14,7 @@ import {
   type StepOptions,
 } from '../../../lib/index.js';
 import type { AppData } from '../../support/stores/store-entry.js';
-import { type Call, type History, type Mark, type Request } from '../history.js';
+import { type Call, type History, type Mark, NO_WORK, type Request } from '../history.js';
 import { type DefinitionPlan, type JobPlan, NOTICE, type Part, type StepPart } from '../workload/workload.js';
 import { Approved, currentTenant, keyOf, type Payload, payloadOf, SECRET } from './definitions.js';
 import { type Service, ServiceError } from './service.js';
@@ -276,7 +276,7 @@ class Handler {
     ) => {
       const works = history.jobs.get(call.jobId)!.calls.flatMap((each) => each.works);
       const attempt = works.findLast(({ idempotencyKey }) => idempotencyKey === step.stepIdempotencyKey);
-      return work(`undo ${name}`, step, result ?? { workId: attempt?.id ?? 0 });
+      return work(`undo ${name}`, step, result ?? { workId: attempt?.id ?? NO_WORK });
     };
     const undo: StepOptions<Result> = compensatesFailure ? { compensateAlways } : { compensate };
     const options: StepOptions<Result> = {

@@ -93,6 +93,26 @@ describe('ctx.enqueue outside a step', () => {
       },
     ],
     [
+      'a retry beside a wait that lost a race',
+      2,
+      1,
+      async (ctx) => {
+        await Promise.race([ctx.sleep('s', '1h'), ctx.step('a', nothing)]);
+        await ctx.enqueue(Mail, 1);
+        if (ctx.execution === 1) throw new Error('once');
+      },
+    ],
+    [
+      'a replay with a further key for an equal payload',
+      2,
+      1,
+      async (ctx) => {
+        if (ctx.execution > 1) await ctx.enqueue(Mail, 1, { idempotencyKey: 'new' });
+        await ctx.enqueue(Mail, 1, { idempotencyKey: 'old' });
+        await ctx.sleep('s', '1s');
+      },
+    ],
+    [
       'an undo, with the same call in a step and its compensation',
       3,
       0,
@@ -193,6 +213,30 @@ describe('compensateAlways', () => {
     await run(flowOf(undone));
     expect(undone).toEqual(['b undefined', 'a 1']);
     expect(apps.lines(/use compensateAlways/)).toHaveLength(1);
+  });
+
+  it("undoes a step that hangs until the job's timeout, without running that step again", async () => {
+    const calls: string[] = [];
+    const { redrive } = await run(
+      async (ctx) => {
+        await ctx.step('stock', nothing, { compensate: () => calls.push('release') });
+        await ctx.step(
+          'charge',
+          ({ signal }) => {
+            calls.push('charge');
+            return new Promise((_, reject) =>
+              signal.addEventListener('abort', () => reject(new Error('aborted'))),
+            );
+          },
+          { compensateAlways: (result) => calls.push(`refund ${String(result)}`) },
+        );
+      },
+      { timeout: '1s', maxRetries: 1 },
+    );
+    const life = ['charge', 'charge', 'refund undefined', 'release'];
+    expect(calls).toEqual(life);
+    await redrive();
+    expect(calls).toEqual([...life, ...life]);
   });
 
   it('does the same in a direct call of the handler', async () => {
