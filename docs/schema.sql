@@ -210,11 +210,16 @@ create trigger line_left after delete on "ratchet".job
 -- Adds a row to schedule_success if the job of a schedule has succeeded.
 create or replace function "ratchet".note_run_success()
 returns trigger language plpgsql set search_path to "ratchet", pg_temp set enable_seqscan to 'off' as $ratchet$
+declare
+  is_canceled boolean;
 begin
+  -- A cached plan would lock every partition, and so wait for retention. This plan skips those from before the job.
+  execute 'select true from job_history where id = $1 and ended_at >= $2 and outcome = ''canceled''' into is_canceled
+    using old.id, old.created_at - interval '1 day';
   -- A success may leave no history, but a failure or a cancel always leaves a row.
   insert into schedule_success select old.metadata ->> 'ratchet:schedule', old.metadata ->> 'ratchet:scheduledFor'
    where old.metadata ->> 'ratchet:scheduledFor' <> '' and not exists (select from dead_letter d where d.id = old.id)
-     and not exists (select from job_history h where h.id = old.id and h.outcome = 'canceled')
+     and is_canceled is null
       on conflict do nothing;
   return null;
 end
@@ -2572,6 +2577,10 @@ begin
       select k.job_id, case when k.named_until = k.expires_at then k.name else new_job.name end into holder_id, holder_name
         from idempotency_key k where k.key = new_job.idempotency_key;
       if holder_id is null or not given ? 'key_check' then return 'existing ' || holder_id::text; end if;
+      -- A role that may only enqueue gets no status, because an error would abort its transaction.
+      if not (has_table_privilege('dead_letter', 'select') and has_table_privilege('job_history', 'select')) then
+        return format('repeated %s  %s', holder_id, holder_name);
+      end if;
       holder_status := (
         select case when j.status = 1 then 'running' when j.status = 2 then 'paused'
                     when j.scheduled_at > inserted_at then case when j.waits then 'waiting' else 'pending' end

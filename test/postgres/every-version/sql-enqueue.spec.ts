@@ -478,6 +478,23 @@ describe('the SQL function enqueue', () => {
     expect(warnings).toEqual([expect.stringMatching(/^IDEMPOTENCY_KEY_HELD.*"send".*"ship:42"/)]);
   });
 
+  it('shares its keys with a role that may not read ended jobs, which gets no status', async () => {
+    const { scheduler } = await apps.boot({}, { worker: false });
+    const transaction = await apps.database.connect();
+    const id = await selectValue(transaction, `ratchet.enqueue('send', '1', '{"idempotencyKey": "42"}')`);
+    await transaction.query(`begin; create role only_enqueues; grant usage on schema ratchet to only_enqueues;
+      grant all on all tables in schema ratchet to only_enqueues;
+      revoke all on ratchet.dead_letter, ratchet.job_history from only_enqueues; set local role only_enqueues`);
+    const Send = defineJob<number>('send');
+    const item = { payload: 1, options: { idempotencyKey: '42' } };
+    const handles = [
+      await scheduler.enqueue(Send, 1, { ...item.options, transaction }),
+      ...(await scheduler.enqueueMany(Send, [item, item], { transaction })),
+    ];
+    await transaction.query('rollback');
+    for (const handle of handles) expect([handle.id, handle.status]).toEqual([id, undefined]);
+  });
+
   it('gives the jobs of one statement ascending ids and due times, and scans no table for their keys', async () => {
     const client = await apps.database.connect();
     await client.query('vacuum analyze ratchet.job, ratchet.idempotency_key');

@@ -59,6 +59,10 @@ begin
       select k.job_id, case when k.named_until = k.expires_at then k.name else new_job.name end into holder_id, holder_name
         from idempotency_key k where k.key = new_job.idempotency_key;
       if holder_id is null or not given ? 'key_check' then return 'existing ' || holder_id::text; end if;
+      -- A role that may only enqueue gets no status, because an error would abort its transaction.
+      if not (has_table_privilege('dead_letter', 'select') and has_table_privilege('job_history', 'select')) then
+        return format('repeated %s  %s', holder_id, holder_name);
+      end if;
       holder_status := (
         select case when j.status = 1 then 'running' when j.status = 2 then 'paused'
                     when j.scheduled_at > inserted_at then case when j.waits then 'waiting' else 'pending' end

@@ -8,11 +8,16 @@ create table if not exists $schema$.schedule_success (schedule_id text, due_at t
 
 create or replace function $schema$.note_run_success() returns trigger language plpgsql
 set search_path = $schema$, pg_temp set enable_seqscan = off as $ratchet$
+declare
+  is_canceled boolean;
 begin
+  -- A cached plan would lock every partition, and so wait for retention. This plan skips those from before the job.
+  execute 'select true from job_history where id = $1 and ended_at >= $2 and outcome = ''canceled''' into is_canceled
+    using old.id, old.created_at - interval '1 day';
   -- A success may leave no history, but a failure or a cancel always leaves a row.
   insert into schedule_success select old.metadata ->> 'ratchet:schedule', old.metadata ->> 'ratchet:scheduledFor'
    where old.metadata ->> 'ratchet:scheduledFor' <> '' and not exists (select from dead_letter d where d.id = old.id)
-     and not exists (select from job_history h where h.id = old.id and h.outcome = 'canceled')
+     and is_canceled is null
       on conflict do nothing;
   return null;
 end

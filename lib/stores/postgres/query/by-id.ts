@@ -145,13 +145,19 @@ select a.id::text as id, s.status from unnest($1::uuid[]) a (id), lateral (
    union all select h.outcome from ${schema}.job_history h where h.id = a.id and h.ended_at >= $2::timestamptz offset 0) s`,
 });
 
+const mayReadEnded: MakeStatement = (schema) => ({
+  text: `select 1 as yes where has_table_privilege('${schema}.dead_letter', 'select') and has_table_privilege('${schema}.job_history', 'select')`,
+});
+
+/** A role that may only enqueue gets no statuses, because an error would abort its transaction. */
 export async function statusesOf(
   session: PostgresSession,
   ids: readonly string[],
   transaction: StoreTransaction,
 ): Promise<Map<string, JobStatus>> {
+  if (ids.length === 0 || (await session.app(mayReadEnded, [], transaction)).length === 0) return new Map();
   const parameters = [ids, boundsOf(ids, session.offsetMs).since, session.offsetMs];
-  const rows = ids.length > 0 ? await session.app(selectStatuses, parameters, transaction) : [];
+  const rows = await session.app(selectStatuses, parameters, transaction);
   return new Map(rows.map(({ id, status }) => [id as string, status as JobStatus]));
 }
 
