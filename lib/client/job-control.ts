@@ -17,10 +17,13 @@ import { BusinessKeyHeldError } from '../errors/enqueue-errors.js';
 import { StoreCapabilityError } from '../errors/store-capability-error.js';
 import { at } from '../support/input/shapes.js';
 import { isAborted } from '../support/input/values.js';
+import { loggerOf } from '../support/logging/line-logger.js';
+import { Throttle } from '../support/logging/throttle.js';
 import { jobStorage } from '../jobs/current-job.js';
 import type { InstanceRoute } from '../jobs/instance-route.js';
 import type { BulkOutcome, BulkPreview } from '../jobs/job-filter.js';
 import { ACTS_ON, leavesOutWaiting, TERMINAL_STATUSES } from '../jobs/job-status.js';
+import { OwnTransaction } from '../jobs/own-transaction.js';
 import { rankOf } from '../jobs/priority.js';
 import type { EngineEvents } from '../events/engine-events.js';
 import type {
@@ -80,6 +83,8 @@ const MAX_TRIES = 5;
  * causes a delay.
  */
 export class JobControl {
+  readonly #warnings = new Throttle();
+
   constructor(
     private readonly store: ControlStore,
     private readonly messages: Pick<ClusterMessages, 'newWork' | 'signal'>,
@@ -160,7 +165,22 @@ export class JobControl {
     const { matched, changed } = await changeWithin(intake, transaction, cancel, (step) =>
       this.#notify({ kind: 'cancel' }, step.changed),
     );
+    const own = OwnTransaction.current();
+    if (own && own.handle === transaction) for (const { id } of changed) own.noteHeld(id);
+    if (matched === 0) await this.#warnIfUnseen(query);
     return { matched, changed: changed.length, aborted: false, ...waiting };
+  }
+
+  /** A transaction with a snapshot cannot cancel a job that was committed after that snapshot. */
+  async #warnIfUnseen(query: JobQuery): Promise<void> {
+    const statuses = ACTS_ON.cancel.filter((status) => query.statuses?.includes(status) ?? true);
+    const count = await this.store.count({ ...query, statuses }).catch(() => 0);
+    if (count === 0 || !this.#warnings.allows()) return;
+    loggerOf('RatchetTransaction').warn(
+      'scheduler.cancel found no job in its transaction, but a matching job is live outside. Unless the transaction has ' +
+        'already canceled that job, the job is newer than its snapshot, and will run. Cancel it with transaction: false. ' +
+        'This warning is logged once.',
+    );
   }
 
   async abandon(id: string): Promise<boolean> {

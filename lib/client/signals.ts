@@ -45,7 +45,7 @@ export function sendSignal(
   // A signal's payload gets the same validation and size limit as a job's payload.
   const checking = maker.payload({ ...PLACEHOLDER_DEFINITION, name, schema }, payload);
   checking.catch(() => undefined);
-  return intake.choose({ name: 'scheduler.signal' }, transaction, (chosen) =>
+  return intake.choose({ name: 'scheduler.signal', isSignal: true }, transaction, (chosen) =>
     intake.within(
       chosen,
       async (inside) => store.signal({ name, key, id, payload: await checking }, inside),

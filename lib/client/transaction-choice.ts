@@ -20,6 +20,7 @@ export interface JoiningCall {
   readonly name: string;
   /** True for a change other than a new job, batch or signal. */
   readonly isAction?: true;
+  readonly isSignal?: true;
 }
 
 /** Makes the writes of a call in the transaction of a handle, or separately for `false`. */
@@ -110,11 +111,12 @@ function ownUnlessNested(handle: unknown): OwnTransaction | undefined {
 
 async function joinOwn<T>(own: OwnTransaction, call: JoiningCall, write: JoiningWrite<T>): Promise<T> {
   if (own.isOpen) {
+    if (call.isSignal) own.hasSignal = true;
     const result = await own.track(write(own.handle));
     // An enqueue returns one or more handles. The handle of a batch has no `created`, because a batch is always new.
     for (const handle of call.isAction ? [] : [result].flat()) {
       const id = at(handle, 'id');
-      if (typeof id === 'string' && at(handle, 'created') !== false) own.noteCreated(id);
+      if (typeof id === 'string' && at(handle, 'created') !== false) own.noteHeld(id);
     }
     return result;
   }

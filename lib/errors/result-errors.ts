@@ -188,7 +188,7 @@ export class ResultOfItselfError extends RatchetError {
 }
 
 /**
- * A transactional handler awaited a job that it had enqueued in its own transaction. That job can only run after the
+ * A transactional handler awaited a job that it had enqueued or canceled in its own transaction. That job can only end after the
  * commit, so the handler would have waited forever.
  */
 export class ResultOfUncommittedError extends RatchetError {
@@ -203,7 +203,7 @@ export class ResultOfUncommittedError extends RatchetError {
     super(
       `RESULT_OF_UNCOMMITTED: Job ${showValue(jobName, 200)} awaits job ${jobId}, which it enqueued in its own ` +
         'transaction. That job can only run after the commit. Return from the handler and await the result ' +
-        'elsewhere, or enqueue the job outside the transaction with transaction: false.',
+        'elsewhere, or enqueue the job outside the transaction with transaction: false. The same applies to a cancel.',
     );
   }
 }

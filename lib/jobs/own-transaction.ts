@@ -7,11 +7,13 @@ import { jobStorage } from './current-job.js';
 export class OwnTransaction {
   /** Resolves when the transaction has ended. The value is true only if the commit is certain. */
   readonly committed: Promise<boolean>;
+  /** True if a signal has joined, which no job can receive before the commit. */
+  hasSignal = false;
   #resolve!: (isCommitted: boolean) => void;
   #state: 'open' | 'closed' | 'committed' = 'open';
   readonly #calls = new Set<Promise<unknown>>();
-  /** The ids of the jobs and batches that will exist only after the commit. */
-  readonly #createdIds = new Set<string>();
+  /** The ids of the jobs and batches that will exist, or be canceled, only after the commit. */
+  readonly #heldIds = new Set<string>();
 
   /** @param instance - The `EngineEvents` of the job's instance. A name is not unique if a process has several apps. */
   constructor(
@@ -53,13 +55,13 @@ export class OwnTransaction {
     return call.finally(() => this.#calls.delete(call));
   }
 
-  noteCreated(id: string): void {
-    this.#createdIds.add(id);
+  noteHeld(id: string): void {
+    this.#heldIds.add(id);
   }
 
-  /** True if a handler that waited for this job or batch would keep it from ever starting. */
+  /** True if a handler that waited for this job or batch would keep it from ever ending. */
   holds(id: string): boolean {
-    return this.isOpen && this.#createdIds.has(id);
+    return this.isOpen && this.#heldIds.has(id);
   }
 
   /** Waits for the calls that have joined, and lets no more calls join. Never rejects. */
@@ -72,7 +74,7 @@ export class OwnTransaction {
 
   end(isCommitted: boolean): void {
     this.#state = isCommitted ? 'committed' : 'closed';
-    this.#createdIds.clear();
+    this.#heldIds.clear();
     this.#resolve(isCommitted);
   }
 }

@@ -110,9 +110,10 @@ export class ScheduleRegistration {
     const written = writes.filter((_, index) => outcomes[index] === 'written');
     for (const { spec, revision } of written)
       (revision === undefined ? this.#created : this.#changed).add(spec.id);
-    for (const { spec } of written) {
+    for (const { spec, nextAt } of written) {
       const row = rows.get(spec.id);
       if (row?.removedAt) await this.#reportReturn(row, row.removedAt, now);
+      else warnOfDroppedRuns(this.parts.logger, row, nextAt, now);
     }
     const others = new Set(writes.filter((write) => !written.includes(write)).map(({ spec }) => spec.id));
     return annotated.filter(({ spec }) => others.has(spec.id) && !this.#postponed.has(spec.id));
@@ -129,8 +130,8 @@ export class ScheduleRegistration {
     const { count, newest } = await occurrencesUntil(rule, first, now, anchor, occurrencesToKeep('skip'));
     logger.warn(
       `The recurring schedule ${showValue(id, 200)} is back, and has missed ${counted(count, 'run')}. It was removed at ` +
-        `${removedAt.toISOString()}, because no running node declared it. If another service uses the same schema, ` +
-        'give each service its own schema, or raise recurring.convergence in all services.',
+        `${removedAt.toISOString()}, because no running node declared it. That removal also canceled its queued runs. ` +
+        'If another service uses the same schema, give each service its own schema, or raise recurring.convergence in all services.',
     );
     const through = newest.at(-1);
     if (!through) return;
@@ -241,6 +242,20 @@ export function annotatedWrite(
   const storedAt = anchor.getTime() === keptAnchor?.getTime() ? row?.nextAt : undefined;
   const after = storedAt && storedAt <= now ? new Date(storedAt.getTime() - 1) : now;
   return { spec, revision, anchor, nextAt: rules.of(spec).next(after, anchor) };
+}
+
+/** Warns if a pause or a change has replaced an overdue time with `nextAt`, because no misfire policy applies then. */
+export function warnOfDroppedRuns(
+  logger: LineLogger,
+  row: ScheduleRow | undefined,
+  nextAt: ScheduleWrite['nextAt'],
+  now: Date,
+): void {
+  if (!row?.nextAt || row.nextAt > now || nextAt === 'keep' || (nextAt && nextAt <= now)) return;
+  logger.warn(
+    `The recurring schedule ${showValue(row.id, 200)} was paused or got new times, so its overdue runs since ` +
+      `${row.nextAt.toISOString()} are dropped. To run the schedule once, call trigger().`,
+  );
 }
 
 function datesOf({ from, until }: ScheduleSpec): unknown {

@@ -1,8 +1,10 @@
 /**
- * Warns about a deadlock: handlers that call `result()` can occupy all the slots that the awaited jobs need.
+ * Warns about a deadlock: handlers that call `result()` can occupy all the slots that the awaited jobs need, or hold
+ * back a signal that those jobs need.
  * `ResultWaiter` reports each such wait here. This file never rejects or delays a wait.
  */
 import type { JobContext } from '../../jobs/job-definition.js';
+import { OwnTransaction } from '../../jobs/own-transaction.js';
 import { type ResultWait, resultWaits } from '../../jobs/result-waits.js';
 import type { LineLogger } from '../../support/logging/line-logger.js';
 import { Throttle } from '../../support/logging/throttle.js';
@@ -40,6 +42,7 @@ export class LaneWaits {
    */
   readonly #waiting = new Map<string | typeof NODE, Map<Runner, number>>();
   readonly #pairThrottle = new Throttle();
+  readonly #signalThrottle = new Throttle();
   readonly #fullThrottle: Throttle;
 
   constructor(
@@ -55,6 +58,7 @@ export class LaneWaits {
    * is tracked.
    */
   enter(running: Runner, awaited: KnownJob | undefined): (() => void) | undefined {
+    this.#warnOfUnsentSignal(running);
     if (!awaited || this.settings.serveLanes?.includes(awaited.lane) === false) return undefined;
     const own = awaited.lane === running.lane;
     if (!own && laneSettings(this.settings, awaited.lane).reserved > 0) return undefined;
@@ -70,6 +74,15 @@ export class LaneWaits {
       leaveLane?.();
       leaveNode();
     };
+  }
+
+  #warnOfUnsentSignal({ name }: Runner): void {
+    const own = OwnTransaction.current();
+    if (!own?.isOpen || !own.hasSignal || !this.#signalThrottle.allows(name)) return;
+    this.logger.warn(
+      `Job "${name}" awaits result() after it has sent a signal in its transaction. The signal arrives only after the ` +
+        'commit, so if the awaited job needs the signal, both jobs wait for ever. Send it with transaction: false.',
+    );
   }
 
   #enter(where: string | typeof NODE, running: Runner): () => void {

@@ -2,6 +2,7 @@
  * The public service for recurring schedules, which apps, the dashboard and the command line use.
  * It validates arguments and reads from the store. All changes go through `ScheduleControl`.
  */
+import { InvalidOptionError } from '../../errors/boot-errors.js';
 import { makeDefinition } from '../../jobs/define-job.js';
 import type { JobDefinition } from '../../jobs/job-definition.js';
 import { JOB_LIMITS } from '../../jobs/job-rules.js';
@@ -17,6 +18,7 @@ import {
   type RuleSource,
   withinDates,
 } from '../../schedules/time/recurrence-rule.js';
+import { CANNOT_JOIN } from '../../store/schedules/schedule-store.js';
 import { accept } from '../../support/input/reader.js';
 import type { Intake } from '../intake/intake.js';
 import { handleTo } from '../job-handle.js';
@@ -376,7 +378,13 @@ export class RecurringScheduler {
     if (!transactions && transaction === undefined)
       intake.warnCannotJoin(name, 'A mock transaction cannot hold schedules. Test this with manualRatchet.');
     return intake.choose({ name, isAction: true }, transaction, (chosen) =>
-      this.#control.within(chosen, change),
+      this.#control.within(chosen, change).catch((error: unknown) => {
+        // A custom store without `within` rejects before anything is written.
+        const cannotJoin = error instanceof InvalidOptionError && error.problems[0]?.problem === CANNOT_JOIN;
+        if (!cannotJoin || transaction !== undefined) throw error;
+        intake.warnCannotJoin(name, 'Implement within() in your scheduleStore, or pass transaction: false.');
+        return change(this.#control);
+      }),
     );
   }
 

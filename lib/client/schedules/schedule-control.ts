@@ -34,7 +34,7 @@ import {
   templateOf,
   withOptions,
 } from '../../schedules/schedule-options.js';
-import { annotatedWrite, shownIds } from '../../schedules/schedule-registration.js';
+import { annotatedWrite, shownIds, warnOfDroppedRuns } from '../../schedules/schedule-registration.js';
 import { OccurrenceReport } from '../../schedules/schedule-reports.js';
 import {
   activateFeatures,
@@ -368,6 +368,7 @@ export class ScheduleControl {
       throw new ScheduleKeyHeldError(label, spec.businessKey ?? '', outcome.heldBy);
     if (outcome !== 'written') return undefined;
     this.#logChange(spec.id, row && row.removedAt === undefined ? 'changed' : 'created');
+    this.#target.afterCommit(() => warnOfDroppedRuns(this.#logger, row, write.nextAt, now));
     const seen = await store.byIds([spec.id]);
     const [written] = seen.schedules;
     if (written?.nextAt) this.#notifyDue(written.nextAt, seen.now);
@@ -386,6 +387,8 @@ export class ScheduleControl {
       if (!mark) return false;
       if (!(await store.mark(id, seen.row.revision, mark))) continue;
       this.#logChange(id, mark.kind);
+      if (mark.kind === 'paused')
+        this.#target.afterCommit(() => warnOfDroppedRuns(this.#logger, seen.row, undefined, seen.now));
       if (mark.kind === 'resumed' && mark.nextAt) this.#notifyDue(mark.nextAt, seen.now);
       // With `scope: 'node'`, each node runs the schedule by itself. Notify the nodes, so that they apply the change
       // without delay.

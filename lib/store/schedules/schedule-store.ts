@@ -85,9 +85,7 @@ export abstract class ScheduleStore<Tx = StoreTransaction> {
    */
   // eslint-disable-next-line @typescript-eslint/no-unused-vars
   within(transaction: Tx): Promise<SchedulesWithin> {
-    const problem =
-      'cannot join a transaction. Implement within() in your scheduleStore, or do not pass the transaction option.';
-    return Promise.reject(new InvalidOptionError([{ option: 'scheduleStore', problem }]));
+    return Promise.reject(new InvalidOptionError([{ option: 'scheduleStore', problem: CANNOT_JOIN }]));
   }
 
   /**
@@ -147,6 +145,10 @@ export interface ScheduleWrite {
    */
   readonly nextAt: Date | undefined | 'keep';
 }
+
+/** The problem with which the default `ScheduleStore.within` rejects. */
+export const CANNOT_JOIN =
+  'cannot join a transaction. Implement within() in your scheduleStore, or do not pass the transaction option.';
 
 export type WriteOutcome = 'written' | 'conflict' | { readonly heldBy: string };
 

@@ -352,6 +352,8 @@ export class SettlementMaker implements StepsOutcome {
   #retryDelayMs(error: unknown, failuresBefore: number, step?: FailedStep): number | undefined {
     const delayMs = this.#nextDelayMs(error, failuresBefore, step);
     if (this.settings.retriesScheduledJobs) warnOfZeroRetries(this.job, this.definition, this.log);
+    // The handler may have caught a capped step, and failed for another reason.
+    if (describeError(error).code !== 'STEP_FAILED') this.#isCapped = false;
     if (delayMs === undefined || step?.isCompensation || step?.maxRetries !== undefined) return delayMs;
     this.#isCapped = this.deadline?.allows(delayMs) === false;
     return this.#isCapped ? undefined : delayMs;

@@ -111,10 +111,14 @@ describeWithTransactions.each(['handler', 'step'])('a call in a transactional %s
 
   it('cannot be awaited to its result, or be buffered', async () => {
     const { scheduler, run } = await boot({ defaults: '0.3' });
+    const earlier = await scheduler.enqueue(Mail, 'a');
+    await run(kind, () => scheduler.signal(Paid, 'a').then(() => earlier.result({ timeout: 1 })));
+    expect(apps.lines(/signal arrives only after the commit/)).toHaveLength(1);
     for (const enqueue of [
       () => scheduler.enqueue(Mail, 'a'),
       () => scheduler.enqueueBatch(Mail, ['a']),
       (ctx: JobContext) => ctx.enqueue(Mail, 'a'),
+      () => scheduler.cancel(earlier.id).then(() => earlier),
     ])
       expect(await run(kind, async (ctx) => (await enqueue(ctx)).result())).toMatch('RESULT_OF_UNCOMMITTED');
     expect(await run(kind, () => scheduler.enqueue(Mail, 'a', { durability: 'buffered' }))).toMatch(
@@ -174,6 +178,18 @@ describeWithTransactions('actions in a transaction that rolls back', () => {
 });
 
 describeWithTransactions('a cancel of pending jobs in a transaction', () => {
+  it('warns if it misses a job that is newer than its snapshot', async () => {
+    const { orm, scheduler } = await boot({});
+    await orm.transaction(async (given) => {
+      const transaction = given as AnyTransaction;
+      await scheduler.cancel({ businessKey: 'none' }, { transaction });
+      expect(apps.lines(/newer than its snapshot/)).toEqual([]);
+      const { id } = await scheduler.enqueue(Mail, 'a', { transaction: false });
+      const isCanceled = await scheduler.cancel(id, { transaction });
+      expect(apps.lines(/newer than its snapshot/)).toHaveLength(isCanceled ? 0 : 1);
+    });
+  });
+
   it('reports the waiting jobs that it leaves out', async () => {
     const { orm, scheduler } = await boot({});
     const job = await scheduler.enqueueNamed('wait');

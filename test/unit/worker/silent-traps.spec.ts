@@ -1,7 +1,14 @@
 /** Tests the warnings about ordinary code that would otherwise lose work or hang without a sign. */
 import { afterEach, expect, it } from '@jest/globals';
 import { type CanActivate, Get, type NestInterceptor, UseGuards, UseInterceptors } from '@nestjs/common';
-import { defineJob, Job, JobScheduler, RatchetModule, type RatchetSettings } from 'nestjs-ratchet';
+import {
+  defineJob,
+  Job,
+  JobScheduler,
+  RatchetModule,
+  type RatchetSettings,
+  RecurringScheduler,
+} from 'nestjs-ratchet';
 import { memoryStore } from 'nestjs-ratchet/memory';
 import { catchError, of } from 'rxjs';
 import { captureLogs } from '../../support/engine-node.js';
@@ -39,6 +46,7 @@ async function boot(
   const run = async () => (await scheduler.enqueue(Work)).result().catch(() => 'failed');
   return {
     scheduler,
+    recurring: app.get(RecurringScheduler),
     runTwice: async () => [await run(), await run()],
     lines: (text: string) => logs.map(({ line }) => line).filter((line) => line.includes(text)),
   };
@@ -127,6 +135,21 @@ it(
   },
   2 * HOUR_MS,
 );
+
+it('warns if a pause or new times drop the overdue runs of a schedule', async () => {
+  const { recurring, lines } = await boot({ worker: false });
+  for (const id of ['early', 'paused', 'retimed', 'renamed'])
+    await recurring.create({ id, every: '1s', job: Work });
+  await recurring.pause('early');
+  await sleep(2_000);
+  await recurring.pause('paused');
+  await recurring.update('retimed', { every: '1h' });
+  await recurring.update('renamed', { name: 'Other' });
+  expect(lines('overdue runs')).toEqual([
+    expect.stringContaining('"paused"'),
+    expect.stringContaining('"retimed"'),
+  ]);
+});
 
 it('logs an error if the process exits before a buffered job is saved', async () => {
   const { scheduler, lines } = await boot({ worker: false });

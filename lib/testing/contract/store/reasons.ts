@@ -132,6 +132,18 @@ export function describeExamination({ it, itWith, expect }: Cases): void {
     expect(await examination.plainJobs(true)).toEqual([{ name: JOB_NAME, count: 2 }]);
   });
 
+  itWith('steps')('kept, if the store has it, lists an expired failure that owes an undo', async (scene) => {
+    const examination = examine(scene);
+    if (!examination.kept) return;
+    const job = await scene.node.claimOne();
+    await write(scene, job, { records: [step('a', 1, { compensates: true })], undo: 'owed' });
+    await scene.node.settle(job, { outcome: 'failed', error: 'no', steps: 'final' });
+    const keptAt = async (at: Date) =>
+      (await examination.kept?.({ history: at, deadLetter: at, signals: at }))?.jobs;
+    expect(await keptAt(new Date(0))).toEqual([]);
+    expect(await keptAt(new Date('2999-01-01'))).toEqual([{ id: job.id, need: 'undo' }]);
+  });
+
   it('a newly opened store has no schema findings and no critical server findings', async (scene) => {
     expect(await examine(scene).schema()).toEqual([]);
     expect((await examine(scene).server()).filter(({ severity }) => severity === 'critical')).toEqual([]);
