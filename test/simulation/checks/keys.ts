@@ -30,9 +30,16 @@ export const KEY_RULES: Rules = {
     const hasWarned = facts.history.logs.some(({ line }) => line.includes('strictIdempotencyKeys'));
     const keyed = facts.requests('enqueue').filter(({ action }) => action.idempotencyKey);
     for (const { action, jobId, errorCode } of keyed) {
-      const { idempotencyKey: key, definition, businessKey } = action;
+      const { idempotencyKey: key, definition } = action;
+      // A call that returns the holder of its business key may tie its idempotency key to that job, whatever its name.
+      const mayBeHolder = keyed.some(
+        (other) =>
+          other.action.idempotencyKey === key &&
+          other.action.definition === definition &&
+          other.action.businessKey,
+      );
       const job = facts.job(jobId);
-      if (job && job.name !== definition && !businessKey && (saferDefaults === 'all' || !hasWarned))
+      if (job && job.name !== definition && !mayBeHolder && (saferDefaults === 'all' || !hasWarned))
         yield problem(`Job ${action.job.label} got a job of another name for the key ${key}.`, job);
       const isShared = keyed.some(
         (other) => other.action.idempotencyKey === key && other.action.definition !== definition,

@@ -48,16 +48,12 @@ export const STEP_RULES: Rules = {
   },
 
   *'a replay after a wait gets the job that it has enqueued, until the workflow starts over'(facts) {
-    const rounds = roundsOf(facts).map(({ job, marks }) => ({
-      job,
-      calls: new Set(marks.map(({ call }) => call)),
-    }));
-    for (const { job, calls } of rounds)
-      for (const call of calls) {
+    for (const job of workflowsOf(facts))
+      for (const call of job.calls) {
         if (facts.executionOf(call)?.outcome !== 'waited') continue;
         for (const later of job.calls.filter(({ claimSeq }) => claimSeq > call.claimSeq))
           for (const [part, id] of Object.entries(call.notices))
-            if (part in later.notices && (later.notices[part] === id) !== calls.has(later))
+            if (part in later.notices && (later.notices[part] === id) === startsOverBetween(job, call, later))
               yield problem(
                 `${part} gave ${id}, and in claim ${later.claimSeq} ${later.notices[part]}.`,
                 job,
@@ -128,6 +124,17 @@ const hasFailed = ({ end }: Work): boolean => end === 'error' || end === 'outage
 /** Compares claims and not times, because a node that has lost its claim may still call a step that its successor has recorded. */
 function repeats({ at, call, fromMs }: WorkInCall, mark: MarkInCall): boolean {
   return at === mark.part && (call === mark.call ? fromMs > mark.atMs : call.claimSeq > mark.call.claimSeq);
+}
+
+/** A redrive starts over only after a complete undo that has compensated a step. */
+function startsOverBetween({ endings }: Job, earlier: Call, later: Call): boolean {
+  return endings.some(
+    ({ claimSeq, steps }) =>
+      claimSeq >= earlier.claimSeq &&
+      claimSeq < later.claimSeq &&
+      steps.some(({ name }) => name === '@undone') &&
+      steps.some(({ undone }) => undone),
+  );
 }
 
 /** A redrive gives a step that has failed permanently new attempts. */
