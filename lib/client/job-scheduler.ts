@@ -187,7 +187,7 @@ export class JobScheduler {
     const { maker, intake, events } = this.#parts;
     const given = transactionOf(definition, options, this.#inTransaction);
     const buffered = isBuffered(definition, options, this.#inTransaction);
-    warnIfReplayed('enqueueMany', () => items?.[0]?.options);
+    warnIfReplayed('enqueueMany', () => (items as typeof items | undefined)?.[0]?.options);
     return await intake.choose({ name: 'scheduler.enqueueMany' }, given, async (transaction) => {
       const validating = maker.makeMany(definition, items, options);
       if (buffered) return await this.#buffer(validating);

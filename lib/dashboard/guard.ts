@@ -205,7 +205,7 @@ export function withSenderCheck(
     const read = new Set<PropertyKey>();
     const get = (_: unknown, key: PropertyKey): unknown => (read.add(key), Reflect.get(context, key));
     const verdict = await guard(new Proxy<DashboardGuardContext>(context, { get }));
-    if (isChecked || !verdict || typeof verdict !== 'string') return verdict;
+    if ((isChecked as boolean) || !verdict || typeof verdict !== 'string') return verdict;
     isChecked = true;
     if (read.has('request') || read.has('basic')) return verdict;
     // The guard may know the user from an `AsyncLocalStorage`, so only a name that is fixed in its code counts.

@@ -116,7 +116,7 @@ export interface ParentClaim {
   readonly extras?: JobExtras | undefined;
 }
 
-/** What a replay of the parent must know about a job from `ctx.enqueue`. */
+/** Describes a job from `ctx.enqueue`, so that a replay of the parent can rebuild its handle. */
 export interface SavedChild extends Pick<JobHandle, 'id' | 'created' | 'status'> {
   readonly name: string;
   readonly lane: string;

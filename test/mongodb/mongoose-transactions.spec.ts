@@ -291,7 +291,10 @@ it.each(['handler', 'step'])('warns once about a second transaction in a transac
   const { run, connection, add } = await boot(place === 'handler' ? { transactional: true } : {});
   const logs = captureLogs();
   const warnings = () => logs.filter(({ line }) => line.includes('second transaction'));
-  const write = () => connection.transaction(async (session) => void (await add('own', session)));
+  const write = () =>
+    connection.transaction(async (session) => {
+      await add('own', session);
+    });
   const cleaned = deferred();
   await run(async (ctx) => {
     ctx.defer(() => write().finally(() => cleaned.resolve()));

@@ -2,6 +2,7 @@
 import { IdempotencyKeyHeldError } from '../../errors/idempotency-error.js';
 import type { Inserted, NewJob } from '../../store/jobs/new-job.js';
 import { loggerOf } from '../../support/logging/line-logger.js';
+import { redactedMessage } from '../../support/logging/redact-error.js';
 import { Throttle } from '../../support/logging/throttle.js';
 
 export class KeyConflicts {
@@ -17,7 +18,7 @@ export class KeyConflicts {
         throw new IdempotencyKeyHeldError(name, key, result.holder ?? '', result.otherName);
       if (!this.#warnings.allows(`${name}\0${result.otherName}`)) continue;
       loggerOf('RatchetIntake').warn(
-        `${new IdempotencyKeyHeldError(name, key, result.id, result.otherName).message} To make such a call throw, set ` +
+        `${redactedMessage(new IdempotencyKeyHeldError(name, key, result.id, result.otherName))} To make such a call throw, set ` +
           "defaults: '0.3' or strictIdempotencyKeys: true. This warning is logged once for these two names.",
       );
     }

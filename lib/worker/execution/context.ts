@@ -472,7 +472,8 @@ export class ExecutionContext
     const { children } = this.#parts;
     const { steps, isInChunk } = this.#owner;
     const parent = this.parent();
-    const isNeverReplayed = this.currentStep() || parent.transaction || isInChunk || this.#hasEnded;
+    const isNeverReplayed =
+      this.currentStep() !== undefined || Boolean(parent.transaction) || isInChunk || this.#hasEnded;
     if (isNeverReplayed || this.#earlyChildren?.length === MAX_CHILDREN)
       return await children.enqueueChild(parent, definition, payload, options);
     const kept = (this.#keptPayloads ??= { length: 0 });

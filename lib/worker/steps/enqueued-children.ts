@@ -76,7 +76,7 @@ export class EnqueuedChildren {
 
   /** Reads the notes of earlier executions, and forgets the children whose transaction was rolled back. */
   async load(): Promise<void> {
-    for (let page; (page = this.replay.records.valueOf(ENQUEUED + this.#pages.length));)
+    for (let page; (page = this.replay.records.valueOf(`${ENQUEUED}${this.#pages.length}`));)
       this.#pages.push(page as Entry[]);
     this.#resumedAfterNo = this.replay.records.lastHandlerNo;
     await this.#confirm();
@@ -141,7 +141,7 @@ export class EnqueuedChildren {
     const { replay } = this;
     if (this.#unsaved.size === 0 || replay.isOver()) return;
     const records = [...this.#unsaved].map((index): StepRecord => ({
-      ...replay.records.begin(ENQUEUED + index, 'note'),
+      ...replay.records.begin(`${ENQUEUED}${index}`, 'note'),
       value: JSON.stringify(this.#pages[index]),
       isSecret: this.#pages[index]?.some(({ isPlain }) => !isPlain),
     }));

@@ -12,9 +12,9 @@ import { ListKit } from '../../support/testing/app.js';
 import { until } from '../../support/until.js';
 
 const Send = defineJob<string>('send invoice');
-const Ship = defineJob<string, unknown>('order.ship');
+const Ship = defineJob<string>('order.ship');
 const Index = defineJob<string>('index', { debounce: { key: () => 'all', period: '1m' } });
-const Parent = defineJob<void, unknown>('parent', { maxRetries: 0 });
+const Parent = defineJob('parent', { maxRetries: 0 });
 const KEY = { idempotencyKey: '42' };
 const HELD = { code: 'IDEMPOTENCY_KEY_HELD' };
 const items = (...keys: string[]) => keys.map((key) => ({ payload: key, options: { idempotencyKey: key } }));
@@ -22,8 +22,10 @@ const items = (...keys: string[]) => keys.map((key) => ({ payload: key, options:
 @Injectable()
 class Jobs {
   @Job(Parent)
-  parent(_: void, ctx: JobContext): Promise<unknown> {
-    return ctx.enqueue(Ship, 'a', KEY).catch(({ code }: { code: string }) => ({ code }));
+  parent(_: unknown, ctx: JobContext): Promise<unknown> {
+    return ctx
+      .enqueue(Ship, 'a', KEY)
+      .catch((error: unknown) => ({ code: (error as { code: string }).code }));
   }
 }
 

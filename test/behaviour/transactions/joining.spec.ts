@@ -34,7 +34,13 @@ class Orders {
 
   @Job('step', { maxRetries: 0 })
   async step(_: unknown, ctx: JobContext): Promise<void> {
-    await ctx.step('order', async () => void (await body(ctx)), { transactional: true, maxRetries: 0 });
+    await ctx.step(
+      'order',
+      async () => {
+        await body(ctx);
+      },
+      { transactional: true, maxRetries: 0 },
+    );
   }
 }
 

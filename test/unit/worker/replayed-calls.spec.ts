@@ -117,7 +117,9 @@ describe('ctx.enqueue outside a step', () => {
       3,
       0,
       async (ctx) => {
-        const send = async () => void (await ctx.enqueue(Mail, 1));
+        const send = async () => {
+          await ctx.enqueue(Mail, 1);
+        };
         await ctx.step('a', send, { compensate: send });
         await send().then(fail);
       },
@@ -179,7 +181,9 @@ it.each([
     await scheduler.enqueue(Mail, 1, isSafe ? { idempotencyKey: 'a' } : {});
     await scheduler.signal(Paid, undefined, isSafe ? { id: 'a' } : {});
     await scheduler.enqueueMany(Mail, [{ payload: 1, options: isSafe ? { idempotencyKey: 'b' } : {} }]);
-    const batch = async () => void (await scheduler.enqueueBatch(Mail, [1]));
+    const batch = async () => {
+      await scheduler.enqueueBatch(Mail, [1]);
+    };
     await (isSafe ? ctx.step('batch', batch) : batch());
     for (const name of 'ab') await ctx.sleep(name, '1s');
   });

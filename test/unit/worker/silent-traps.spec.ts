@@ -66,7 +66,14 @@ it.each([
 });
 
 it.each<[string, CanActivate['canActivate'], string, number]>([
-  ['throws', (context) => context.switchToHttp().getRequest().headers.authorization, 'failed', 1],
+  [
+    'throws',
+    (context) =>
+      context.switchToHttp().getRequest<{ headers: { authorization: string } }>().headers.authorization !==
+      '',
+    'failed',
+    1,
+  ],
   ['refuses', (context) => Boolean(context.switchToHttp().getRequest()?.user), 'failed', 1],
   ['allows', (context) => Boolean(context.switchToHttp()), 'done', 0],
   ['is meant for jobs', (context) => context.getArgs()[0] === 'allowed', 'failed', 0],
