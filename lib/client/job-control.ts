@@ -19,6 +19,8 @@ import { at } from '../support/input/shapes.js';
 import { isAborted } from '../support/input/values.js';
 import { loggerOf } from '../support/logging/line-logger.js';
 import { Throttle } from '../support/logging/throttle.js';
+import { newId } from '../support/randomness.js';
+import { realTime, within } from '../support/timing/clock.js';
 import { jobStorage } from '../jobs/current-job.js';
 import type { InstanceRoute } from '../jobs/instance-route.js';
 import type { BulkOutcome, BulkPreview } from '../jobs/job-filter.js';
@@ -54,6 +56,7 @@ import { changeWithin, isPassed } from './transaction-option.js';
 export type ControlStore = Pick<
   JobRecords,
   | 'get'
+  | 'find'
   | 'count'
   | 'discard'
   | 'cancel'
@@ -76,6 +79,8 @@ type CanceledJob = Pick<ControlledJob, 'id' | 'name' | 'lane' | 'undoing'> & { r
  * locked after all tries is held by a long transaction, so the action throws `JobRowHeldError`.
  */
 const MAX_TRIES = 5;
+/** A cancel in a transaction waits only this long for a count, because the app's pool may have no further connection. */
+const SECOND_CONNECTION_MS = 2_000;
 
 /**
  * Applies an action to one job, or to all jobs that match a filter. After the commit, this class notifies this process
@@ -158,7 +163,10 @@ export class JobControl {
     if (isAborted(signal)) return { matched: 0, changed: 0, aborted: true };
     let waiting: Pick<BulkOutcome, 'waitingLeftOut'> = {};
     const cancel = async (inside: unknown): Promise<Pick<ControlStep, 'matched' | 'changed'>> => {
-      if (leavesOutWaiting(query.statuses)) waiting = await this.#countWaiting(query);
+      if (leavesOutWaiting(query.statuses)) {
+        const counting = this.#countWaiting(query);
+        if (await within(realTime, SECOND_CONNECTION_MS, counting)) waiting = await counting;
+      }
       if (store.cancelWithin) return await store.cancelWithin(query, inside);
       throw new StoreCapabilityError('custom', 'cancel in a transaction', 'a cancelWithin method');
     };
@@ -167,15 +175,19 @@ export class JobControl {
     );
     const own = OwnTransaction.current();
     if (own && own.handle === transaction) for (const { id } of changed) own.noteHeld(id);
-    if (matched === 0) await this.#warnIfUnseen(query);
+    // The check is not awaited, because open transactions may hold every connection of the app's pool.
+    if (matched === 0) this.#warnIfUnseen(query).catch(() => undefined);
     return { matched, changed: changed.length, aborted: false, ...waiting };
   }
 
   /** A transaction with a snapshot cannot cancel a job that was committed after that snapshot. */
   async #warnIfUnseen(query: JobQuery): Promise<void> {
     const statuses = ACTS_ON.cancel.filter((status) => query.statuses?.includes(status) ?? true);
-    const count = await this.store.count({ ...query, statuses }).catch(() => 0);
-    if (count === 0 || !this.#warnings.allows()) return;
+    if (statuses.length === 0) return;
+    // Ids rise with time, so a job that the caller enqueues after its cancel does not count.
+    const idAtCancel = newId();
+    const { jobs } = await this.store.find({ ...query, statuses }, { limit: 1 });
+    if (!jobs.some(({ id }) => id < idAtCancel) || !this.#warnings.allows()) return;
     loggerOf('RatchetTransaction').warn(
       'scheduler.cancel found no job in its transaction, but a matching job is live outside. Unless the transaction has ' +
         'already canceled that job, the job is newer than its snapshot, and will run. Cancel it with transaction: false. ' +

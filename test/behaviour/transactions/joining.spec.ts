@@ -192,6 +192,7 @@ describeWithTransactions('a cancel of pending jobs in a transaction', () => {
       expect(apps.lines(/newer than its snapshot/)).toEqual([]);
       const { id } = await scheduler.enqueue(Mail, 'a', { transaction: false });
       const isCanceled = await scheduler.cancel(id, { transaction });
+      await until(() => isCanceled || apps.lines(/newer than its snapshot/).length > 0);
       expect(apps.lines(/newer than its snapshot/)).toHaveLength(isCanceled ? 0 : 1);
     });
   });
