@@ -99,7 +99,7 @@ describe('a spooled job with a key of another job name', () => {
       { ship: [Ship, (text: string, ctx) => [text.length, ctx.idempotencyKey]] },
       {
         strictIdempotencyKeys: true,
-        spool: { put: async (entry) => entries.push(entry), after: 50 },
+        spool: { put: async (entry) => entries.push(entry), after: '2s' },
         encryption: { keys: { first: randomBytes(32) } },
       },
       { providers: [Failures] },
