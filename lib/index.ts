@@ -632,3 +632,4 @@ export {
   /** @deprecated Import it from `nestjs-ratchet/store`. */ type WatchMarks,
 } from './store/jobs/watched-jobs.js';
 export type { SpoolStatus } from './events/ratchet-monitor.js';
+export type { TenantId } from './jobs/tenants.js';

@@ -38,7 +38,7 @@ import type { WaitGraph } from '../store/steps/wait-graph.js';
 import { realTime, sleep } from '../support/timing/clock.js';
 import { refuseHeldQueues } from './held-queues.js';
 import { filterRefusal } from './job-arguments.js';
-import { inherit, type JobOrigin } from './job-completer.js';
+import type { JobOrigin } from './job-origin.js';
 import { type JobMaker, submitTraced, warnIfReplayed } from './job-maker.js';
 import { transactionRule } from './transaction-option.js';
 import type { Waker } from './waker.js';
@@ -134,15 +134,18 @@ export class Batches implements ChildBatches {
     // The context is captured now, because the returned function may be called outside the handler's async context.
     const captured = this.parts.maker.originOf(definition);
     return (id, parent, isOver) =>
-      this.#send(id, { ...request, origin: inherit(captured, parent.extras) }, parent, isOver).catch(
-        (error: unknown) => {
-          // Throw the underlying database error, so that the parent job treats it like any other database outage. The
-          // parent's next execution reads how many jobs were saved, and continues from there.
-          throw error instanceof EnqueueInDoubtError || error instanceof EnqueueConflictError
-            ? error.cause
-            : error;
-        },
-      );
+      this.#send(
+        id,
+        { ...request, origin: this.parts.maker.origins.inherit(captured, parent.extras) },
+        parent,
+        isOver,
+      ).catch((error: unknown) => {
+        // Throw the underlying database error, so that the parent job treats it like any other database outage. The
+        // parent's next execution reads how many jobs were saved, and continues from there.
+        throw error instanceof EnqueueInDoubtError || error instanceof EnqueueConflictError
+          ? error.cause
+          : error;
+      });
   }
 
   async stop(id: string): Promise<boolean> {

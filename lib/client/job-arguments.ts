@@ -30,6 +30,7 @@ import { type JobAction, LIVE_STATUSES, statusesFor, TERMINAL_STATUSES } from '.
 import { LIMIT_RULES, readLimitKey } from '../jobs/limits.js';
 import { rankOf } from '../jobs/priority.js';
 import { RECURRING_SUFFIX } from '../jobs/recurrence.js';
+import { readTenant } from '../jobs/tenants.js';
 import { narrowedTo, type JobQuery, type PageRequest, type TimeRange } from '../store/jobs/job-control.js';
 import type { JobRecords } from '../store/jobs/job-records.js';
 import type { KnownJob } from './results/lane-waits.js';
@@ -117,6 +118,8 @@ export function requireSupported(
   if (errorGroups && !store.features?.errorGroups) refuse('errorGroup', errorGroups, 'does not group errors');
   if (limit !== undefined && !store.features?.limits) refuse('limit', limit, 'does not support limits');
   if (batchId !== undefined && !store.features?.steps) refuse('batchId', batchId, 'does not support batches');
+  if (query.tenant !== undefined && !store.features?.tenants)
+    refuse('tenant', query.tenant, 'does not support tenants');
   if (query.started === false && !store.features?.started)
     refuse('started', false, 'does not support that condition');
   return query;
@@ -136,6 +139,7 @@ function queryOf(input: Input, forAction: boolean, route: InstanceRoute | undefi
     name: accept.oneOrMore((given) => readName(given, route)),
     lane: accept.oneOrMore(JOB_RULES.lane),
     priority: accept.oneOrMore(JOB_RULES.priority),
+    tenant: readTenant,
     tag: accept.oneOrMore(JOB_RULES.tag),
     businessKey: accept.oneOrMore(JOB_RULES.key),
     parentId: readId,
@@ -151,6 +155,7 @@ function queryOf(input: Input, forAction: boolean, route: InstanceRoute | undefi
   const { id, status, name, lane, priority, tag, businessKey, errorGroup, ...sameName } = input
     .orEmpty()
     .fields(rules, forAction ? ALL_SET : {});
+  if (isPlainObject(input.value) && 'tenant' in input.value) readTenant(input.at('tenant'));
   const { limit, limitKey } = sameName;
   if (limitKey !== undefined && limit === undefined)
     input

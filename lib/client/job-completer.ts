@@ -5,25 +5,25 @@
  * Work stays synchronous unless the payload's schema is asynchronous, so that a job can join a transaction in the tick
  * of its call.
  */
-import { types } from 'node:util';
-import { describeError } from '../errors/describe-error.js';
 import { InvalidEnqueueOptionError } from '../errors/enqueue-errors.js';
 import { LimitsUnsupportedError } from '../errors/limit-errors.js';
+import { TenantRequiredError } from '../errors/tenant-errors.js';
+import { showValue } from '../errors/wording.js';
 import { type Feature, type FeatureGate, reserveFor } from '../jobs/features.js';
 import type { JobDefinition } from '../jobs/job-definition.js';
 import { type JobExtras, withExtras } from '../jobs/job-extras.js';
-import { type AllTags, combineTags, derivedTags } from '../jobs/job-tags.js';
+import { type AllTags, combineTags, contextTags, derivedTags } from '../jobs/job-tags.js';
 import { jsonText } from '../jobs/json-writer.js';
-import { decodePayloadNow, encodeOptionValue } from '../jobs/payload-codec.js';
+import { decodePayloadNow } from '../jobs/payload-codec.js';
 import { needsPayloadForPermits, takesLimitKey, permitsOf, statedPermits } from '../jobs/permits.js';
 import type { NewJob } from '../store/jobs/new-job.js';
+import { parsed } from '../store/rules/claims.js';
 import { andThen, type MaybePromise } from '../support/timing/maybe-promise.js';
+import type { JobOrigin, OriginOptions } from './job-origin.js';
 
-export interface JobCompleterOptions {
+export interface JobCompleterOptions extends OriginOptions {
   /** True if the store does not support limits. Enqueuing a job with limits then throws. */
   readonly refusesLimits?: boolean;
-  /** The module option `context.capture`. */
-  readonly captureContext?: (() => unknown) | undefined;
   /** Undefined if the store cannot have nodes of an older release. */
   readonly features?: FeatureGate | undefined;
 }
@@ -31,34 +31,8 @@ export interface JobCompleterOptions {
 /** A job as the options of its call describe it. */
 export type DraftJob = NewJob & { readonly expiresInMs?: number; readonly orderKey?: string };
 
-/** The context and tags that a new job inherits from its caller and its parent. */
-export interface JobOrigin {
-  /** The captured context, as JSON text. */
-  readonly context: string | undefined;
-  readonly inheritedTags: readonly string[] | undefined;
-}
-
-/** The JSON of a captured context that holds nothing, such as `{ tenant: undefined }` outside a request. */
-const EMPTY_CONTEXTS: readonly (string | undefined)[] = [undefined, 'null', '{}'];
-
 export class JobCompleter {
   constructor(private readonly options: JobCompleterOptions) {}
-
-  /**
-   * Captures the caller's context. Call this before the first `await` of an enqueue. Returns undefined if the job takes
-   * over nothing.
-   *
-   * @param parent - For a child job, the extras of its parent.
-   * @throws InvalidEnqueueOptionError if `capture` throws, or returns a value that cannot be stored.
-   */
-  originOf(jobName: string, parent?: JobExtras): JobOrigin | undefined {
-    const { captureContext } = this.options;
-    const captured = captureContext && !parent?.isInChunk ? capture(jobName, captureContext) : undefined;
-    return inherit(
-      captured === undefined ? undefined : { context: captured, inheritedTags: undefined },
-      parent,
-    );
-  }
 
   /**
    * Returns the job as the store needs it.
@@ -73,6 +47,8 @@ export class JobCompleter {
     isKnown: boolean,
   ): MaybePromise<NewJob> {
     const { name, limitKey, orderKey } = draft;
+    if (definition.perTenant && origin?.tenant === undefined)
+      throw new TenantRequiredError(`The job ${showValue(name)}`);
     if (this.options.refusesLimits && (definition.limits ?? limitKey ?? orderKey) !== undefined)
       throw new LimitsUnsupportedError(name);
     if (isKnown && limitKey !== undefined && !takesLimitKey(definition)) {
@@ -88,11 +64,16 @@ export class JobCompleter {
   }
 
   /** Returns the tags for the jobs of a schedule, which do not pass through `complete`. */
-  async tagsOf(definition: JobDefinition, payloadJson: string, given: readonly string[]): Promise<AllTags> {
+  async tagsOf(
+    definition: JobDefinition,
+    payloadJson: string,
+    given: readonly string[],
+    context?: unknown,
+  ): Promise<AllTags> {
     const { name, tags } = definition;
     const payload =
       typeof tags === 'function' ? await decodePayloadNow(definition, JSON.parse(payloadJson)) : undefined;
-    return combineTags(given, derivedTags(name, tags, payload));
+    return combineTags(given, derivedTags(name, tags, payload, context));
   }
 
   #build(
@@ -104,11 +85,19 @@ export class JobCompleter {
   ): NewJob {
     const { debounce } = definition;
     const { expiresInMs, orderKey, ...job } = draft;
-    const derived = derivedTags(job.name, definition.tags, payload);
-    const { tags, inheritedTags } = combineTags(job.tags, derived, origin?.inheritedTags);
+    const hooks = this.options.context;
+    const tenant = origin?.tenant;
+    const context =
+      (definition.limits ?? definition.tags ?? hooks?.tags) ? parsed(origin?.context) : undefined;
+    const fromContext = contextTags(job.name, hooks?.tags, context);
+    const derived = derivedTags(job.name, definition.tags, payload, context);
+    // A job without its definition must pass on no tags yet, or it would never get the tags of that definition.
+    const { tags, inheritedTags } = isKnown
+      ? combineTags(job.tags, [...derived, ...fromContext], origin?.inheritedTags)
+      : combineTags([...new Set([...fromContext, ...job.tags])], derived, origin?.inheritedTags);
     // The empty list shows that the function has returned no tags. Without it, each filter by tag would load the job.
     const none = typeof definition.tags === 'function' ? [] : undefined;
-    const extras = extrasText(origin?.context, { expiresInMs, inheritedTags: inheritedTags ?? none });
+    const extras = extrasText(origin?.context, { tenant, expiresInMs, inheritedTags: inheritedTags ?? none });
 
     const used: Feature[] = [];
     if (origin?.context !== undefined || inheritedTags) used.push('context');
@@ -117,7 +106,7 @@ export class JobCompleter {
     const inactive = used.filter((feature) => this.options.features?.isActive(feature) === false);
     const permits =
       isKnown || orderKey === undefined
-        ? permitsOf(definition, payload, job.limitKey)
+        ? permitsOf(definition, payload, job.limitKey, { tenant, context })
         : statedPermits(job, orderKey);
     const limits = inactive.length > 0 ? reserveFor(inactive, permits) : permits;
 
@@ -131,16 +120,6 @@ export class JobCompleter {
   }
 }
 
-/** Adds what a child job inherits from its parent. The parent's context applies only if the caller has no context. */
-export function inherit(
-  captured: JobOrigin | undefined,
-  parent: JobExtras | undefined,
-): JobOrigin | undefined {
-  if (!parent) return captured;
-  const context = captured?.context ?? (parent.context === undefined ? undefined : jsonText(parent.context));
-  return { context, inheritedTags: parent.inheritedTags };
-}
-
 /**
  * Returns a job's extras as JSON text, or undefined if there are none.
  *
@@ -152,23 +131,4 @@ export function extrasText(
 ): string | undefined {
   const fields = [context && `"context":${context}`, jsonText(others).slice(1, -1)].filter(Boolean);
   return fields.length > 0 ? `{${fields.join()}}` : undefined;
-}
-
-function capture(jobName: string, captureContext: () => unknown): string | undefined {
-  const option = 'context.capture()';
-  let value: unknown;
-  try {
-    value = captureContext();
-  } catch (cause) {
-    const problem =
-      `cannot be stored, because the function threw: ${describeError(cause).message}. ` +
-      'Outside a request, the function must return undefined.';
-    throw new InvalidEnqueueOptionError(jobName, option, captureContext, problem, { cause });
-  }
-  if (types.isPromise(value)) {
-    value.catch(() => undefined);
-    throw new InvalidEnqueueOptionError(jobName, option, value, 'JSON. The function must not be async.');
-  }
-  const text = encodeOptionValue(jobName, value, option);
-  return EMPTY_CONTEXTS.includes(text) ? undefined : text;
 }

@@ -14,6 +14,8 @@ export interface JobInfo extends Omit<JobView, 'priority'> {
   readonly cancelReason?: string;
   /** The value that the module option `context.capture` returned when the job was enqueued. */
   readonly context?: unknown;
+  /** The job's tenant. See the module option `context.tenant`. */
+  readonly tenant?: string;
   /**
    * The `expiresIn` that was passed to the enqueue call, in milliseconds. Absent if the call had none, even if the job's
    * definition has one.
@@ -39,8 +41,8 @@ export function jobInfo(view: JobView): JobInfo {
   };
   const extras = extrasOf(view.metadata);
   if (!extras) return info;
-  const { context, expiresInMs } = extras;
-  return { ...info, metadata: ownMetadata(view.metadata), ...defined({ context, expiresInMs }) };
+  const { context, tenant, expiresInMs } = extras;
+  return { ...info, metadata: ownMetadata(view.metadata), ...defined({ context, tenant, expiresInMs }) };
 }
 
 /** Removes Ratchet's values from the failed job's metadata, of which the payload of a failure job has a copy. */

@@ -37,13 +37,10 @@ import { readRetry } from '../jobs/retry-option.js';
 import { readLimitKey } from '../jobs/limits.js';
 import type { EngineEvents } from '../events/engine-events.js';
 import type { NewJob } from '../store/jobs/new-job.js';
-import {
-  type DraftJob,
-  extrasText,
-  JobCompleter,
-  type JobCompleterOptions,
-  type JobOrigin,
-} from './job-completer.js';
+import { type DraftJob, extrasText, JobCompleter, type JobCompleterOptions } from './job-completer.js';
+import { type JobOrigin, JobOrigins } from './job-origin.js';
+import { TenantError } from '../errors/tenant-errors.js';
+import { requireTenant, type TenantId } from '../jobs/tenants.js';
 import type { InstanceRoute } from '../jobs/instance-route.js';
 import { transactionRule } from './transaction-option.js';
 
@@ -105,9 +102,27 @@ export class JobMaker {
   readonly #placeholders = new WeakSet<JobDefinition>();
 
   readonly #completer: JobCompleter;
+  readonly origins: JobOrigins;
 
   constructor(private readonly options: JobMakerOptions) {
     this.#completer = new JobCompleter(options);
+    this.origins = new JobOrigins(options);
+  }
+
+  /** The module option `context`. */
+  get context(): JobMakerOptions['context'] {
+    return this.options.context;
+  }
+
+  /** Returns a maker whose jobs belong to this tenant, whatever the caller's context says. */
+  forTenant(tenant: TenantId): JobMaker {
+    if (this.context?.tenant === undefined)
+      throw new TenantError(
+        'INVALID_TENANT',
+        "forTenant() needs the module option context.tenant, as in context: { capture, run, tenant: 'tenantId' }.",
+      );
+    requireTenant('The id for forTenant()', tenant);
+    return new JobMaker({ ...this.options, asTenant: tenant });
   }
 
   get route(): InstanceRoute | undefined {
@@ -140,7 +155,7 @@ export class JobMaker {
       this.#requireDefinition(definition);
       const { name, version } = definition;
       const settings = this.#settings(definition, options, allow);
-      const origin = this.options.captureContext || parent ? this.originOf(definition, parent) : undefined;
+      const origin = this.options.context || parent ? this.originOf(definition, parent) : undefined;
       const build = (text: string): MaybePromise<NewJob> => {
         const job = { id, name, version, payload: text, calledAtMs, ...settings };
         return isComplete(definition, job, origin) ? job : this.#complete(definition, job, origin);
@@ -162,9 +177,9 @@ export class JobMaker {
     return await encodePayload(definition, payload, this.options.payloadBytes);
   }
 
-  /** Captures what a job takes over from its caller and its parent. See `JobCompleter.originOf`. */
+  /** Captures what a job takes over from its caller and its parent. See `JobOrigins.of`. */
   originOf(definition: JobDefinition, parent?: JobExtras): JobOrigin | undefined {
-    return this.#completer.originOf(nameOf(definition), parent);
+    return this.origins.of(nameOf(definition), parent);
   }
 
   /**
@@ -176,8 +191,13 @@ export class JobMaker {
   }
 
   /** Returns the tags for the jobs of a schedule: the given tags, and those of the definition. */
-  tagsOf(definition: JobDefinition, payloadJson: string, given: readonly string[]): Promise<AllTags> {
-    return this.#completer.tagsOf(definition, payloadJson, given);
+  tagsOf(
+    definition: JobDefinition,
+    payloadJson: string,
+    given: readonly string[],
+    context?: unknown,
+  ): Promise<AllTags> {
+    return this.#completer.tagsOf(definition, payloadJson, given, context);
   }
 
   /**
@@ -332,6 +352,7 @@ function isComplete(definition: JobDefinition, job: DraftJob, origin: JobOrigin 
     origin ??
     definition.limits ??
     definition.tags ??
+    definition.perTenant ??
     definition.expiresInMs ??
     job.limitKey ??
     job.orderKey ??

@@ -104,9 +104,10 @@ export class ValueWriter {
   }
 
   #extrasFor(metadata: string): string {
-    const { expiresInMs, inheritedTags } =
+    const { tenant, expiresInMs, inheritedTags } =
       (metadata.includes(EXTRAS_KEY) ? extrasOf(JSON.parse(metadata)) : undefined) ?? {};
     return JSON.stringify({
+      tenant,
       expiresInMs,
       inheritedTags,
       encrypted: this.#key().encrypt('metadata', metadata),

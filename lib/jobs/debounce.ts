@@ -57,8 +57,12 @@ export function readDebounce(input: Input): DebounceTimes & { readonly key: Limi
 export function debounceLimit(
   jobName: string,
   key: LimitKey<unknown> | undefined,
+  perTenant?: boolean,
 ): LimitDefinition | undefined {
-  return limitOf(jobName + DEBOUNCE_SUFFIX, { concurrency: Object.freeze({ limit: 1, key, order: 'kept' }) });
+  return limitOf(jobName + DEBOUNCE_SUFFIX, {
+    concurrency: Object.freeze({ limit: 1, key, order: 'kept' }),
+    perTenant,
+  });
 }
 
 /** Returns when a job is due after a call was merged into it. The SQL function `merge_job` has the same rule. */

@@ -99,13 +99,13 @@ export function makeDefinition(givenName: unknown, givenPolicy: unknown = {}): J
         .refuse('needs a version above 1. Version 1 has no older payloads, so upcast would never be called.');
     }
     const limits = limitsOf(input, limitOf(name, policy), policy.limits ?? []);
-    const { debounce, tags } = policy;
+    const { debounce, tags, perTenant } = policy;
     if (debounce && limits.some(({ concurrency }) => concurrency?.order === 'held')) {
       input
         .at('debounce')
         .refuse("cannot be combined with a limit that has onFailure: 'hold'. Remove one of the two options.");
     }
-    if (debounce) limits.unshift(debounceLimit(name, debounce.key) as LimitDefinition);
+    if (debounce) limits.unshift(debounceLimit(name, debounce.key, perTenant) as LimitDefinition);
     return Object.freeze({
       name,
       version,
@@ -120,6 +120,7 @@ export function makeDefinition(givenName: unknown, givenPolicy: unknown = {}): J
         debounce: Object.freeze({ periodMs: debounce.periodMs, maxWaitMs: debounce.maxWaitMs }),
       }),
       ...(tags && { tags }),
+      ...(perTenant && { perTenant }),
       history: policy.history ?? 'keep',
       keepLogs: policy.keepLogs,
       ...(policy.encrypted === false && { encrypted: false }),
@@ -202,6 +203,7 @@ export function differingKey(first: JobDefinition, other: JobDefinition): keyof 
     'history',
     'keepLogs',
     'encrypted',
+    'perTenant',
     'schema',
     'upcast',
   ] as const;

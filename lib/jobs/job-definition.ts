@@ -186,6 +186,8 @@ export interface JobDefinition<In = unknown, Out = In, Result = unknown> {
   readonly keepLogs?: boolean | undefined;
   /** False if the job's values are stored plain, even with the module option `encryption`. */
   readonly encrypted?: boolean | undefined;
+  /** True if the job's keys and its own limit are separate for each tenant. */
+  readonly perTenant?: boolean | undefined;
   /** The job's own limit and the limits that it shares with other jobs. Undefined if the job has no limits. */
   readonly limits?: readonly LimitDefinition[] | undefined;
   readonly schema: StandardSchemaV1 | undefined;
@@ -263,6 +265,8 @@ export abstract class JobContext<out P = unknown> {
    */
   // This field is not abstract, so that apps' existing subclasses without the field still compile.
   declare readonly idempotencyKey?: string | undefined;
+  /** The job's tenant, always as a string. See the module option `context.tenant`. */
+  declare readonly tenant?: string | undefined;
   /** The name of the instance that runs this job, or `'default'`. Pass it to `RatchetInstances.get`. */
   declare readonly instance?: string | undefined;
   /** The id of the OpenTelemetry trace that this execution belongs to. Needs `nestjs-ratchet/metrics`. */

@@ -10,6 +10,10 @@ export const EXTRAS_KEY = 'ratchet:extras';
 export interface JobExtras {
   /** The value that the module option `context.capture` returned when the job was enqueued. */
   readonly context?: unknown;
+  /** The job's tenant. It is never encrypted, because the stores index and compare it. */
+  readonly tenant?: string;
+  /** Set if SQL's `enqueue` got the tenant as a number, so that the context which a node builds for the job has a number too. */
+  readonly isNumericTenant?: boolean;
   /** The `expiresIn` of the enqueue call. Without it, the job's definition applies. */
   readonly expiresInMs?: number;
   /** The tags that the job passes on to its children. */
@@ -49,6 +53,16 @@ export function extrasOf(metadata: unknown): JobExtras | undefined {
   if (typeof metadata !== 'object' || metadata === null) return undefined;
   const extras = (metadata as Record<string, unknown>)[EXTRAS_KEY];
   return typeof extras === 'object' && extras !== null ? extras : undefined;
+}
+
+/** Reads the tenant from a job's stored metadata. */
+export function tenantOf(metadata: unknown): string | undefined {
+  return extrasOf(metadata)?.tenant;
+}
+
+/** Like `tenantOf`, but for metadata as JSON text. */
+export function tenantInText(metadata: string | undefined): string | undefined {
+  return metadata?.includes('"tenant"') ? tenantOf(JSON.parse(metadata)) : undefined;
 }
 
 /** Returns the metadata that the app enqueued the job with. */

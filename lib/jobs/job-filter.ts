@@ -6,6 +6,7 @@ import type { Duration } from '../support/input/values.js';
 import type { JobDefinition } from './job-definition.js';
 import type { JobStatus } from './job-status.js';
 import type { JobPriority } from './priority.js';
+import type { TenantId } from './tenants.js';
 import type { TransactionOption } from './transaction-types.js';
 
 /** A single value, or a list of 1 to 10 000 values. */
@@ -45,6 +46,8 @@ export interface JobFilter {
   readonly name?: OneOrMore<string | JobDefinition> | undefined;
   readonly lane?: OneOrMore<string> | undefined;
   readonly priority?: OneOrMore<JobPriority> | undefined;
+  /** Matches the jobs of this tenant. `undefined` is always rejected, because it would match the jobs of all tenants. */
+  readonly tenant?: TenantId;
   /** Matches jobs that have this tag. If you pass a list, a job must have all of the tags. */
   readonly tag?: OneOrMore<string> | undefined;
   readonly businessKey?: OneOrMore<string> | undefined;

@@ -1,6 +1,6 @@
 /**
  * Declares the functions of the app that Ratchet calls around jobs: the module options `context` and `onError`.
- * `client/job-maker.ts` calls `capture`, and `worker/execution/hooks.ts` calls the others.
+ * `client/job-origin.ts` calls `capture`, and `worker/execution/hooks.ts` calls the others.
  */
 import type { JobContext } from './job-definition.js';
 import type { Recorded } from './recorded.js';
@@ -28,6 +28,22 @@ export interface JobContextHooks<Saved = unknown> {
    * @param next - Runs the handler, including its guards and interceptors.
    */
   run(saved: Recorded<Saved> | undefined, ctx: HookContext, next: () => Promise<unknown>): unknown;
+  /**
+   * The field of the saved context that holds the tenant, such as `'tenantId'`. Ratchet then keeps the jobs of different
+   * tenants apart. The tenant is stored unencrypted.
+   */
+  tenant?: string | undefined;
+  /**
+   * Derives tags from the saved context, such as a tag with the request id. Not called for a job without a context, or
+   * for the jobs of a schedule.
+   */
+  tags?: { tags(saved: Recorded<Saved>): readonly string[] }['tags'] | undefined;
+  /**
+   * The fields of the saved context that a schedule keeps for its jobs, besides the tenant.
+   *
+   * @defaultValue none with `tenant`, so that a schedule does not keep the request id of its creation, and otherwise all
+   */
+  keepInSchedules?: readonly string[] | undefined;
 }
 
 /** The context of the job, as `context.run` receives it. */

@@ -7,13 +7,15 @@ import { InvalidEnqueueOptionError } from '../errors/enqueue-errors.js';
 import { type Input, type InputRefusal, readInput } from '../support/input/reader.js';
 import { JOB_LIMITS, JOB_RULES } from './job-rules.js';
 
-/** A list of tags, or a function that derives the tags from the payload that the handler will receive. */
+/** A list of tags, or a function that derives the tags from the handler's payload and the saved context. */
 export type JobTags<Payload = unknown> = readonly string[] | TagsMethod<Payload>['tags'];
 
 /** The function is declared as a method, so that a policy for a specific payload stays assignable to `JobPolicy`. */
 interface TagsMethod<Payload> {
-  tags(payload: Payload): readonly string[];
+  tags(payload: Payload, context?: unknown): readonly string[];
 }
+
+type TagsFunction = TagsMethod<unknown>['tags'];
 
 export interface AllTags {
   readonly tags: readonly string[];
@@ -34,24 +36,51 @@ export function readJobTags(input: Input): JobTags {
  *
  * @throws InvalidEnqueueOptionError if the definition's function throws, or returns invalid tags.
  */
-export function derivedTags(jobName: string, tags: JobTags | undefined, payload: unknown): readonly string[] {
-  if (typeof tags !== 'function') return tags ?? [];
+export function derivedTags(
+  jobName: string,
+  tags: JobTags | undefined,
+  payload: unknown,
+  context?: unknown,
+): readonly string[] {
+  return typeof tags === 'function' ? callTags(jobName, 'definition', tags, payload, context) : (tags ?? []);
+}
+
+/** Returns the tags that the module option `context.tags` gives to a job with this context. Throws like `derivedTags`. */
+export function contextTags(
+  jobName: string,
+  tags: TagsFunction | undefined,
+  context: unknown,
+): readonly string[] {
+  return tags && context !== undefined ? callTags(jobName, 'module option context.tags', tags, context) : [];
+}
+
+function callTags(
+  jobName: string,
+  owner: 'definition' | 'module option context.tags',
+  tags: TagsFunction,
+  ...args: Parameters<TagsFunction>
+): readonly string[] {
   let value: unknown;
   try {
-    value = tags(payload);
+    value = tags(...args);
   } catch (cause) {
-    const problem = `cannot be derived, because the function of the definition threw: ${describeError(cause).message}`;
+    const problem = `cannot be derived, because the function of the ${owner} threw: ${describeError(cause).message}`;
     throw new InvalidEnqueueOptionError(jobName, 'tags', tags, problem, { cause });
   }
   // An async function returns a promise. Catch its rejection, which would otherwise be unhandled.
   if (!Array.isArray(value)) Promise.resolve(value).catch(() => undefined);
   const refusal: InputRefusal = (...fault) => new InvalidEnqueueOptionError(jobName, ...fault);
-  return readInput(value ?? null, 'tags(payload)', refusal, JOB_RULES.tags);
+  return readInput(
+    value ?? null,
+    owner === 'definition' ? 'tags(payload)' : 'context.tags(saved)',
+    refusal,
+    JOB_RULES.tags,
+  );
 }
 
 /**
  * Combines the three kinds of tags. A long chain of children could collect tags without end, so a job passes on only as
- * many tags as one call may set. The tags of the oldest ancestors are kept, because they name the tenant.
+ * many tags as one call may set. The tags of the oldest ancestors are kept, because they say whose work this is.
  */
 export function combineTags(
   given: readonly string[],

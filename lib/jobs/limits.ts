@@ -17,7 +17,8 @@ import { FEATURE_LIMIT, DEBOUNCE_SUFFIX, JOB_LIMITS } from './job-rules.js';
 
 /**
  * Returns the key by which a limit groups its jobs, such as a customer id. The limit applies to each key separately.
- * The key must be a string of 1 to 200 characters, or a number. The function receives the same payload as the handler.
+ * The key must be a string of 1 to 200 characters, or a number. The function receives the same payload as the handler,
+ * and the job's saved context, which is `undefined` if the job has none.
  */
 export type LimitKey<Payload> = KeyMethod<Payload>['key'];
 
@@ -26,7 +27,7 @@ export type LimitKey<Payload> = KeyMethod<Payload>['key'];
  * policy for a specific payload assignable to `JobPolicy`.
  */
 interface KeyMethod<Payload> {
-  key(payload: Payload): string | number | bigint;
+  key(payload: Payload, context?: unknown): string | number | bigint;
 }
 
 /**
@@ -105,6 +106,13 @@ export interface LimitPolicy<Payload = unknown> {
   rateLimit?: RateLimit<Payload> | undefined;
   /** Stops starting jobs, in the whole cluster, while too many of them fail. */
   breaker?: BreakerOptions<Payload> | undefined;
+  /**
+   * Keeps the limit separate for each tenant. In `defineJob`, this covers the job's own limit, and its idempotency,
+   * business and debounce keys. An enqueue without a tenant then throws `TENANT_REQUIRED`.
+   *
+   * @defaultValue `false`: all tenants share the limit and the keys
+   */
+  perTenant?: boolean | undefined;
 }
 
 /**
@@ -119,6 +127,7 @@ export type LimitOrder = 'none' | 'kept' | 'held';
  */
 export interface LimitDefinition<Payload = unknown> {
   readonly name: string;
+  readonly perTenant?: boolean | undefined;
   readonly concurrency:
     | { readonly limit: number; readonly key: LimitKey<Payload> | undefined; readonly order: LimitOrder }
     | undefined;
@@ -165,6 +174,7 @@ export const LIMIT_POLICY_RULES = {
   concurrency: readConcurrency,
   rateLimit: readRateLimit,
   breaker: readBreaker,
+  perTenant: accept.flag,
 } satisfies RulesFor<LimitPolicy>;
 
 const definedLimits = new WeakSet();
@@ -206,7 +216,7 @@ export function defineLimit<Payload = unknown>(
  */
 export function limitOf(
   name: string,
-  { concurrency, rateLimit, breaker }: Partial<LimitDefinition>,
+  { concurrency, rateLimit, breaker, perTenant }: Partial<LimitDefinition>,
 ): LimitDefinition | undefined {
   if (!concurrency && !rateLimit && !breaker) return undefined;
   if (breaker?.key && (concurrency ?? rateLimit)) {
@@ -215,7 +225,13 @@ export function limitOf(
       'For a different key, give the breaker a limit of its own.';
     throw new InvalidLimitError(`Limit ${JSON.stringify(name)}`, 'breaker.key', breaker.key, why);
   }
-  const limit = Object.freeze({ name, concurrency, rateLimit, ...(breaker && { breaker }) });
+  const limit = Object.freeze({
+    name,
+    concurrency,
+    rateLimit,
+    ...(breaker && { breaker }),
+    ...(perTenant && { perTenant }),
+  });
   definedLimits.add(limit);
   return limit;
 }

@@ -7,6 +7,7 @@ import { describeError } from '../errors/describe-error.js';
 import { InvalidLimitKeyError } from '../errors/limit-errors.js';
 import { showValue } from '../errors/wording.js';
 import type { JobDefinition } from './job-definition.js';
+import { extrasOf, type JobExtras } from './job-extras.js';
 import { DEBOUNCE_SUFFIX } from './job-rules.js';
 import { ALLOWED_KEYS, keyText, type LimitDefinition, type LimitKey, type LimitOrder } from './limits.js';
 import { decodePayload } from './payload-codec.js';
@@ -95,6 +96,7 @@ export function permitsOf(
   definition: JobDefinition,
   payload: unknown,
   limitKey?: string,
+  { context }: Pick<JobExtras, 'tenant' | 'context'> = {},
 ): JobPermits | undefined {
   const { limits, name } = definition;
   if (!limits) return undefined;
@@ -104,7 +106,11 @@ export function permitsOf(
     // A `limitKey` must not replace the key of `debounce`, or calls with different keys would be merged.
     const givenKey = isForDebounce(limit) ? undefined : limitKey;
     const keyBy = (keyOf: LimitKey<unknown> | undefined): string =>
-      keyOf ? (givenKey ?? callKey(name, limit.name, keyOf, payload)) : limit.name === name ? ownKey : '';
+      keyOf
+        ? (givenKey ?? callKey(name, limit.name, keyOf, payload, context))
+        : limit.name === name
+          ? ownKey
+          : '';
     const key = keyBy(by);
     return { limit: limit.name, key, rateKey: rateBy === by ? key : keyBy(rateBy) };
   });
@@ -120,6 +126,7 @@ export async function permitsOfStored(
   job: {
     payload: unknown;
     version: number;
+    metadata?: unknown;
     limitKey?: string | undefined;
     turns?: readonly Permit[] | undefined;
   },
@@ -127,7 +134,7 @@ export async function permitsOfStored(
   const { debounce } = definition;
   const needsPayload = needsPayloadForPermits(definition, job.limitKey);
   const payload = needsPayload ? await decodePayload(definition, job.payload, job.version) : undefined;
-  const permits = permitsOf(definition, payload, job.limitKey);
+  const permits = permitsOf(definition, payload, job.limitKey, extrasOf(job.metadata));
   const wasDebounced = job.turns?.[0]?.limit.endsWith(DEBOUNCE_SUFFIX);
   return permits && debounce && !wasDebounced ? { ...permits, delayMs: debounce.periodMs } : permits;
 }
@@ -281,10 +288,16 @@ function keyFunctionsOf({
   return [(concurrency ?? rateLimit ?? breaker)?.key, (rateLimit ?? concurrency ?? breaker)?.key];
 }
 
-function callKey(jobName: string, limit: string, keyOf: LimitKey<unknown>, payload: unknown): string {
+function callKey(
+  jobName: string,
+  limit: string,
+  keyOf: LimitKey<unknown>,
+  payload: unknown,
+  context: unknown,
+): string {
   let value: unknown;
   try {
-    value = keyOf(payload);
+    value = keyOf(payload, context);
   } catch (cause) {
     throw InvalidLimitKeyError.threw(jobName, limit, describeError(cause).message, cause);
   }

@@ -298,7 +298,7 @@ function enqueueProviders(): Provider[] {
           strictIdempotencyKeys,
           handlers,
           refusesLimits: !acceptsLimits(store),
-          captureContext: engine.context?.capture.bind(engine.context),
+          context: engine.context,
           features: features ?? undefined,
         }),
     ),

@@ -324,6 +324,20 @@ const CONTEXT_FUNCTIONS = {
   run: 'a function that restores the stored value, such as (saved, ctx, next) => storage.run(saved, next)',
 };
 
+const isFieldName = (value: unknown): boolean => typeof value === 'string' && value !== '';
+
+const CONTEXT_SETTINGS: Record<string, readonly [isValid: (value: unknown) => boolean, allowed: string]> = {
+  tenant: [isFieldName, "the name of a field of the saved context, such as 'tenantId'"],
+  tags: [
+    (value) => typeof value === 'function',
+    'a function that takes the saved context and returns an array of tags',
+  ],
+  keepInSchedules: [
+    (value) => Array.isArray(value) && value.every(isFieldName),
+    "an array of field names, such as ['locale']",
+  ],
+};
+
 /** Reads the option `context`, which is a plain object or a service of the app with the same two methods. */
 function readContext(reader: OptionSection): JobContextHooks | undefined {
   const given = reader.peek('context');
@@ -333,8 +347,9 @@ function readContext(reader: OptionSection): JobContextHooks | undefined {
     return undefined;
   }
   // Only a literal is checked for unknown keys, because a service has other members too.
-  if (at(given, 'constructor', 'name') === 'Object')
-    reader.section('context', (section) => Object.keys(CONTEXT_FUNCTIONS).map((key) => section.peek(key)));
+  const isLiteral = at(given, 'constructor', 'name') === 'Object';
+  const keys = Object.keys({ ...CONTEXT_FUNCTIONS, ...CONTEXT_SETTINGS });
+  if (isLiteral) reader.section('context', (section) => keys.map((key) => section.peek(key)));
   const wrong = Object.entries(CONTEXT_FUNCTIONS).filter(([key]) => !hasMethods(given, key));
   for (const [key, allowed] of wrong) reader.refuse(`context.${key}`, wrongValue(at(given, key), allowed));
   if (wrong.length > 0) return undefined;
@@ -344,7 +359,17 @@ function readContext(reader: OptionSection): JobContextHooks | undefined {
       'context.capture',
       'must return its value directly, but it is an async function. Remove async.',
     );
-  return { capture: () => hooks.capture(), run: (saved, ctx, next) => hooks.run(saved, ctx, next) };
+  const functions: JobContextHooks = {
+    capture: () => hooks.capture(),
+    run: (saved, ctx, next) => hooks.run(saved, ctx, next),
+  };
+  // A service may have a getter or a method `tenant` for its own purposes. Only a property with a field name is an option.
+  if (!isLiteral && !isFieldName(Object.getOwnPropertyDescriptor(given, 'tenant')?.value)) return functions;
+  for (const [key, [isValid, allowed]] of Object.entries(CONTEXT_SETTINGS))
+    if (given[key] !== undefined && !isValid(given[key]))
+      reader.refuse(`context.${key}`, wrongValue(given[key], allowed));
+  const { tenant, tags, keepInSchedules } = hooks;
+  return { ...functions, tenant, keepInSchedules, tags: tags && ((saved) => tags.call(hooks, saved)) };
 }
 
 function readPoll(poll: OptionSection): WorkerSettings['poll'] {

@@ -268,6 +268,8 @@ export interface JobStoreFeatures {
   readonly errorGroups?: boolean;
   /** True if the store supports the filter `started`. Otherwise a query with that filter is rejected. */
   readonly started?: boolean;
+  /** True if the store keeps tenants apart. Otherwise the module option `context.tenant` is rejected. */
+  readonly tenants?: boolean;
   /**
    * True if the store tracks how long a job has been failing because a service is down. The store must save a
    * settlement's `outage` flag, and return `outageMs` when the job is claimed again. Without this feature, an error

@@ -63,6 +63,7 @@ describe('PostgresJobStore.insert', () => {
           | 'receipt'
           | 'keyWaitedMs'
           | 'keyCheck'
+          | 'isScopeUnknown'
           | 'limits'
           | 'limitKey'
           | 'mayDropHistory'

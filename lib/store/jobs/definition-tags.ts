@@ -38,7 +38,7 @@ const DECODE_TIMEOUT_MS = 5_000;
 /** A tag contains such text if the payload lacks a field, or has a field of the wrong type. */
 const NO_VALUE = /\b(undefined|null|NaN)\b|\[object /;
 
-type StoredJob = Pick<JobView, 'id' | 'name' | 'version' | 'payload' | 'unreadable'>;
+type StoredJob = Pick<JobView, 'id' | 'name' | 'version' | 'payload' | 'metadata' | 'unreadable'>;
 
 const hasAll = (tags: readonly string[], { tags: wanted = [] }: JobQuery): boolean =>
   wanted.every((tag) => tags.includes(tag));
@@ -346,7 +346,8 @@ async function tagsOf(
 ): Promise<readonly string[]> {
   if (job.unreadable) throw job.unreadable;
   const version = payloadVersion(job.version, definition.version);
-  const derive = (payload: unknown) => derivedTags(job.name, definition.tags, payload);
+  const derive = (payload: unknown) =>
+    derivedTags(job.name, definition.tags, payload, extrasOf(job.metadata)?.context);
   return await decodePayload(definition, job.payload, version).then(derive, async (error: unknown) => {
     if (version > definition.version) throw error;
     const all = derive(await decodePayload({ ...definition, schema: undefined }, job.payload, version));

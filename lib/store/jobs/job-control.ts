@@ -187,6 +187,8 @@ export interface JobQuery {
   readonly names?: readonly string[];
   readonly lanes?: readonly string[];
   readonly priorities?: readonly PriorityRank[];
+  /** Matches the jobs whose extras have this `tenant`. Only sent to stores with the feature `tenants`. */
+  readonly tenant?: string;
   readonly tags?: readonly string[];
   /**
    * Matches the jobs whose extras have no `inheritedTags`, and that have one of the `names` if those are given. With `tags`,

@@ -41,6 +41,8 @@ export interface JobRecords<Tx = unknown> {
     readonly steps?: boolean;
     /** Enables the filter `started`. */
     readonly started?: boolean;
+    /** Enables the module option `context.tenant`, and the filter `tenant`. */
+    readonly tenants?: boolean;
   };
 
   /**

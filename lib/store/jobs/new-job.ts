@@ -35,6 +35,11 @@ export interface NewJob extends Readonly<PlainAttributes> {
    * was taken under another job name gives the outcome `held`. A store may ignore this field.
    */
   readonly keyCheck?: 'report' | 'strict' | undefined;
+  /**
+   * Set if the job has a key, and was enqueued without its definition. If the job's handler has declared `perTenant`, a
+   * store with the feature `tenants` scopes the keys to the job's tenant, or answers `tenantFault: 'missing'`.
+   */
+  readonly isScopeUnknown?: true;
   readonly tags: readonly string[];
   /** The metadata as JSON text. */
   readonly metadata?: string;
@@ -184,6 +189,8 @@ export type Inserted =
       readonly outcome: 'held';
       readonly holder?: string;
       readonly running: boolean;
+      /** Names the key that another tenant holds, or says that the job needs a tenant and has none. */
+      readonly tenantFault?: 'idempotencyKey' | 'businessKey' | 'missing';
       readonly otherName?: string;
     }
   /** The parent's claim is no longer held. */

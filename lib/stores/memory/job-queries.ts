@@ -3,7 +3,7 @@
  * `diagnose`. A query by ids, by batch or for live statuses uses an index instead of scanning all jobs.
  */
 import { batchIdOf, childId, MAX_BATCH_JOBS } from '../../jobs/batches.js';
-import { extrasOf } from '../../jobs/job-extras.js';
+import { extrasOf, tenantInText } from '../../jobs/job-extras.js';
 import { type JobStatus, LIVE_STATUSES } from '../../jobs/job-status.js';
 import type { JobQuery, TimeRange } from '../../store/jobs/job-control.js';
 import { compareIds, parentIdOf, parsed } from '../../store/rules/claims.js';
@@ -46,6 +46,7 @@ export function matches(stored: MemoryJob, query: JobQuery, now: Date): boolean 
   return (
     isOneOf(stored.statusAt(now), query.statuses) &&
     (query.started === undefined || state.executions === 0) &&
+    (query.tenant === undefined || tenantInText(job.metadata) === query.tenant) &&
     isOneOf(job.name, query.names) &&
     isOneOf(state.lane, query.lanes) &&
     isOneOf(job.priority, query.priorities) &&

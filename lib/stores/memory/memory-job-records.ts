@@ -46,7 +46,7 @@ import { countWorkflows, isLeftOut, isSuperseded } from './steps/workflows.js';
 const MAX_CHUNK_JOBS = 500;
 
 export class MemoryJobRecords implements Required<Omit<JobRecords, 'holderOf' | 'cancelWithin'>> {
-  readonly features = { errorGroups: true, limits: true, steps: true, started: true };
+  readonly features = { errorGroups: true, limits: true, steps: true, started: true, tenants: true };
   readonly #jobs: JobTable;
 
   constructor(private readonly session: MemorySession) {

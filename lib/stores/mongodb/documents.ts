@@ -81,6 +81,8 @@ interface JobInput extends Pick<
   readonly tags?: readonly string[] | undefined;
   /** The id of the parent job, or else of the batch. */
   readonly parentId?: string | undefined;
+  /** Repeats the tenant in the job's metadata, for the index. */
+  readonly tenant?: string | undefined;
   /** The schedule that created the job. */
   readonly scheduleId?: string | undefined;
   /** Set if the job is debounced. `debounceNo` rises with each call for that key, so the last job has the highest number. */

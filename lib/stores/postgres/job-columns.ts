@@ -10,6 +10,7 @@ import {
   SCHEDULE_ATTRIBUTES,
   type ShownAttributes,
 } from '../../jobs/job-attributes.js';
+import { EXTRAS_KEY } from '../../jobs/job-extras.js';
 
 interface AttributeColumn<Name> {
   readonly column: string;
@@ -43,6 +44,9 @@ export const ATTRIBUTE_COLUMNS = (Object.keys(COLUMNS) as (keyof JobAttributes)[
   name,
   ...COLUMNS[name],
 }));
+
+/** Returns SQL for the tenant of a job. The indexes on the tenant have exactly this expression. */
+export const tenantIn = (alias: string): string => `(${alias}.metadata #>> '{${EXTRAS_KEY},tenant}')`;
 
 export const columnOf = (name: keyof JobAttributes): string => COLUMNS[name].column;
 

@@ -29,7 +29,7 @@ import {
   type RecurringContext,
   type TransactionalJobContext,
 } from '../../jobs/job-definition.js';
-import { extrasOf, ownMetadata } from '../../jobs/job-extras.js';
+import { extrasOf, ownMetadata, tenantOf } from '../../jobs/job-extras.js';
 import { isInternalLimit, type JobLimit, type LimitDefinition } from '../../jobs/limits.js';
 import { type CleanJson, encodeProgress } from '../../jobs/payload-codec.js';
 import { type JobPriority, priorityOf } from '../../jobs/priority.js';
@@ -131,6 +131,7 @@ export class ExecutionContext
   /** The id of the execution's trace, if tracing is on. `Execution` sets this before it calls the handler. */
   override traceId: string | undefined = undefined;
   override readonly idempotencyKey: string | undefined;
+  override readonly tenant: string | undefined;
   override readonly instance: string;
   readonly #job: ClaimedJob;
   readonly #parts: ContextParts;
@@ -172,6 +173,7 @@ export class ExecutionContext
     this.#owner = owner;
     for (const name of CONTEXT_ATTRIBUTES) Object.assign(this, { [name]: job[name] });
     this.idempotencyKey = job.idempotencyKey;
+    this.tenant = job.metadata === undefined ? undefined : tenantOf(job.metadata);
     this.instance = parts.route?.name ?? DEFAULT_INSTANCE;
   }
 

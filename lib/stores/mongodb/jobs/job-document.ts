@@ -4,6 +4,7 @@
  */
 import { randomBytes } from 'node:crypto';
 import type { Filter, UpdateFilter } from 'mongodb';
+import { tenantInText } from '../../../jobs/job-extras.js';
 import { RECURRENCE_KEYS, recurrenceOf } from '../../../jobs/recurrence.js';
 import type { ClaimedJob, ClaimRef } from '../../../store/queue/exchange.js';
 import { debounceKeyIn, type NewJob } from '../../../store/jobs/new-job.js';
@@ -111,6 +112,7 @@ export function newJobDocument(
     limitKey: job.limitKey,
     batch,
     parentId: (job.parent ?? batch)?.id,
+    tenant: tenantInText(metadata),
     scheduleId,
     bytes: bytes > SMALL_BYTES ? bytes : undefined,
     metadata,

@@ -35,6 +35,7 @@ export function filterOf(query: JobQuery, now: Date): JobFilter {
     // Without the statuses that `limit` and `ended` imply, the server would read the whole history.
     !!(statuses ?? ended ?? limit) && statusFilterOf(statusesOf(query), now),
     query.started === false && { executions: 0 },
+    query.tenant !== undefined && { tenant: query.tenant },
     names && { name: { $in: names } },
     lanes && { lane: { $in: lanes } },
     priorities && { priority: { $in: priorities } },

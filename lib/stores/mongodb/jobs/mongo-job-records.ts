@@ -43,7 +43,7 @@ import { readBounded, readExecutions, readWatched, viewsOf } from './job-views.j
 import { findIds, SNAPSHOT } from './scan-jobs.js';
 
 export class MongoJobRecords implements Required<Omit<JobRecords<MongoTransaction>, 'holderOf'>> {
-  readonly features = { errorGroups: true, limits: true, steps: true, started: true };
+  readonly features = { errorGroups: true, limits: true, steps: true, started: true, tenants: true };
 
   constructor(private readonly database: Database) {}
 

@@ -10,7 +10,7 @@ import { EXTRAS_KEY } from '../../../jobs/job-extras.js';
 import { isoText } from '../../../jobs/json-writer.js';
 import type { FoundJobs, JobQuery, PageRequest, TimeRange } from '../../../store/jobs/job-control.js';
 import { PENDING, SUSPECT, WAITING } from '../cluster/lanes.js';
-import { SHOWN } from '../job-columns.js';
+import { SHOWN, tenantIn } from '../job-columns.js';
 import { permitText } from '../limits/stored-permits.js';
 import type { PostgresSession } from '../session.js';
 import { columnsOf, estimatedBytes } from '../sql.js';
@@ -84,7 +84,7 @@ export function tablesOf({ statuses, ended, errorGroups, limit }: JobQuery): Job
 
 /**
  * Translates the query into an SQL condition on one table. Only the filters that are set become SQL, so that the
- * planner sees which index applies. Ids and business keys have indexes, and a bound on `ended_at` skips partitions of
+ * planner sees which index applies. Ids, tenants and business keys have indexes, and a bound on `ended_at` skips partitions of
  * the history.
  */
 export function conditionOn(table: JobTable, query: JobQuery, parameters: Parameters): string {
@@ -104,6 +104,8 @@ export function conditionOn(table: JobTable, query: JobQuery, parameters: Parame
   anyOf('id', query.ids?.filter(isUuid), 'uuid');
   statusCondition(table, query, parameters, conditions);
   if (query.started === false) conditions.push(`${column('executions')} = 0`);
+  if (query.tenant !== undefined)
+    conditions.push(`${tenantIn(ALIASES[table])} = ${parameters.add(query.tenant, 'text')}`);
   anyOf('name', query.names, 'text');
   anyOf('lane', query.lanes, 'text');
   anyOf('priority', query.priorities, 'smallint');

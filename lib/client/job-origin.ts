@@ -1,0 +1,112 @@
+/**
+ * Works out what a new job takes over from its caller and its parent: the context, the tenant and the inherited tags.
+ * `JobMaker` calls this file before the first `await` of an enqueue. A job's context never names another tenant than the job's.
+ */
+import { types } from 'node:util';
+import { describeError } from '../errors/describe-error.js';
+import { InvalidEnqueueOptionError } from '../errors/enqueue-errors.js';
+import { showValue } from '../errors/wording.js';
+import type { JobExtras } from '../jobs/job-extras.js';
+import type { JobContextHooks } from '../jobs/job-hooks.js';
+import { jsonText } from '../jobs/json-writer.js';
+import { encodeOptionValue } from '../jobs/payload-codec.js';
+import { areOtherTenants, contextAs, requireTenant, tenantField, type TenantId } from '../jobs/tenants.js';
+import { parsed } from '../store/rules/claims.js';
+import { isPlainObject } from '../support/input/reader.js';
+import { loggerOf } from '../support/logging/line-logger.js';
+
+export interface OriginOptions {
+  /** The module option `context`. */
+  readonly context?: Omit<JobContextHooks, 'run'> | undefined;
+  /** The tenant of `forTenant`, which takes precedence over the caller's tenant. */
+  readonly asTenant?: TenantId | undefined;
+}
+
+export interface JobOrigin {
+  /** The captured context, as JSON text. */
+  readonly context: string | undefined;
+  readonly tenant?: string | undefined;
+  readonly inheritedTags?: readonly string[] | undefined;
+}
+
+/** The JSON of a captured context that holds nothing, such as `{ tenant: undefined }` outside a request. */
+const EMPTY_CONTEXTS: readonly (string | undefined)[] = [undefined, 'null', '{}'];
+
+export class JobOrigins {
+  #isFieldChecked = false;
+
+  constructor(private readonly options: OriginOptions) {}
+
+  /**
+   * Captures the caller's context. Returns undefined if the job takes over nothing.
+   *
+   * @param parent - For a child job, the extras of its parent.
+   * @throws InvalidEnqueueOptionError if `capture` throws, or returns a value that cannot be stored. `INVALID_TENANT`.
+   */
+  of(jobName: string, parent?: JobExtras): JobOrigin | undefined {
+    const context = parent?.isInChunk ? undefined : this.#capture(jobName);
+    return this.inherit(this.#withTenant(context, this.options.asTenant), parent);
+  }
+
+  /** Adds what a child inherits. The parent's context and tenant each apply only if the caller has none. */
+  inherit(captured: JobOrigin | undefined, parent: JobExtras | undefined): JobOrigin | undefined {
+    if (!parent || areOtherTenants(captured?.tenant, parent.tenant)) return captured;
+    const { tenant, inheritedTags } = parent;
+    const context =
+      captured?.context ?? (parent.context === undefined ? undefined : jsonText(parent.context));
+    if (captured?.tenant !== undefined || tenant === undefined)
+      return { ...captured, context, inheritedTags };
+    const spelling = tenantField(parent.context, this.options.context?.tenant) as TenantId | undefined;
+    return { context, ...this.#withTenant(context, spelling ?? tenant), tenant, inheritedTags };
+  }
+
+  #withTenant(context: string | undefined, forced: TenantId | undefined): JobOrigin | undefined {
+    const field = this.options.context?.tenant;
+    const value = forced ?? (field === undefined ? undefined : tenantField(parsed(context), field));
+    if (field === undefined || value === undefined) return context === undefined ? undefined : { context };
+    return {
+      context: forced === undefined ? context : jsonText(contextAs(forced, parsed(context), field)),
+      tenant: requireTenant(`The field ${field} of context.capture()`, value),
+    };
+  }
+
+  #capture(jobName: string): string | undefined {
+    const { context } = this.options;
+    if (!context) return undefined;
+    const option = 'context.capture()';
+    const capture = (): unknown => context.capture();
+    let value: unknown;
+    try {
+      value = capture();
+    } catch (cause) {
+      const problem =
+        `cannot be stored, because the function threw: ${describeError(cause).message}. ` +
+        'Outside a request, the function must return undefined.';
+      throw new InvalidEnqueueOptionError(jobName, option, capture, problem, { cause });
+    }
+    if (types.isPromise(value)) {
+      value.catch(() => undefined);
+      throw new InvalidEnqueueOptionError(jobName, option, value, 'JSON. The function must not be async.');
+    }
+    const text = encodeOptionValue(jobName, value, option);
+    if (EMPTY_CONTEXTS.includes(text)) return undefined;
+    if (context.tenant !== undefined) this.#checkField(jobName, value, context.tenant);
+    return text;
+  }
+
+  /** With a wrong field name, no job would have a tenant, and nothing else would show that. */
+  #checkField(jobName: string, value: unknown, field: string): void {
+    if (!isPlainObject(value)) {
+      const allowed = `an object such as { ${field}: 7 }, because the module option context.tenant names that field`;
+      throw new InvalidEnqueueOptionError(jobName, 'context.capture()', value, allowed);
+    }
+    if (this.#isFieldChecked || this.options.asTenant !== undefined) return;
+    this.#isFieldChecked = true;
+    if (field in value) return;
+    loggerOf('RatchetTenants').warn(
+      `${showValue(jobName)} has no tenant, because context.capture() returned no field ${showValue(field)}, only ` +
+        `${showValue(Object.keys(value).join(', '))}. Check the spelling in the module option context.tenant. If the call ` +
+        `really has no tenant, return { ${field}: undefined } to avoid this warning, which is logged only once.`,
+    );
+  }
+}

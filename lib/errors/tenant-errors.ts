@@ -1,0 +1,24 @@
+/** The errors about tenants. The classes are not exported from the package, so users compare the code. */
+import { RatchetError } from './ratchet-error.js';
+
+export class TenantRequiredError extends RatchetError {
+  readonly code = 'TENANT_REQUIRED';
+
+  /** @param subject - The definition that is `perTenant`, such as `The job "export"`. */
+  constructor(subject: string) {
+    super(
+      `TENANT_REQUIRED: ${subject} is perTenant, but the call has no tenant. Use forTenant(id), or make the call ` +
+        'in a context that has the field which the module option context.tenant names.',
+    );
+  }
+}
+
+export class TenantError extends RatchetError {
+  /** `TENANT_CONFLICT` means that the call would have affected another tenant. The message must not name that tenant. */
+  constructor(
+    readonly code: 'INVALID_TENANT' | 'TENANT_CONFLICT',
+    message: string,
+  ) {
+    super(`${code}: ${message}`);
+  }
+}
