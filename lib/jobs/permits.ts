@@ -11,6 +11,7 @@ import { extrasOf, type JobExtras } from './job-extras.js';
 import { DEBOUNCE_SUFFIX } from './job-rules.js';
 import { ALLOWED_KEYS, keyText, type LimitDefinition, type LimitKey, type LimitOrder } from './limits.js';
 import { decodePayload } from './payload-codec.js';
+import { scopedKey } from './tenants.js';
 
 /** A permit that a job needs at one limit. A key is an empty string if all jobs share the limit. */
 export interface Turn {
@@ -96,7 +97,7 @@ export function permitsOf(
   definition: JobDefinition,
   payload: unknown,
   limitKey?: string,
-  { context }: Pick<JobExtras, 'tenant' | 'context'> = {},
+  { tenant, context }: Pick<JobExtras, 'tenant' | 'context'> = {},
 ): JobPermits | undefined {
   const { limits, name } = definition;
   if (!limits) return undefined;
@@ -112,9 +113,16 @@ export function permitsOf(
           ? ownKey
           : '';
     const key = keyBy(by);
-    return { limit: limit.name, key, rateKey: rateBy === by ? key : keyBy(rateBy) };
+    const rateKey = rateBy === by ? key : keyBy(rateBy);
+    if (!limit.perTenant) return { limit: limit.name, key, rateKey };
+    return { limit: limit.name, key: tenantKey(tenant, key), rateKey: tenantKey(tenant, rateKey) };
   });
   return { turns: permits, order: limits[0]?.concurrency?.order ?? 'none' };
+}
+
+/** Returns the stored form of a key of a `perTenant` limit. Jobs without a tenant count as one more tenant. */
+export function tenantKey(tenant = '', key = ''): string {
+  return tenant && !key ? tenant : scopedKey(tenant, key);
 }
 
 /**
@@ -146,7 +154,7 @@ function coversLimits(definition: JobDefinition, permits: readonly Permit[] = []
   return (definition.limits ?? []).every((limit) => {
     const permit = permits.find((candidate) => candidate.limit === limit.name);
     if (!permit) return false;
-    if (mayHaveOwnKey(definition, limit)) return true;
+    if (limit.perTenant || mayHaveOwnKey(definition, limit)) return true;
     const [by, rateBy] = keyFunctionsOf(limit);
     return !by === !permit.key && !rateBy === !permit.rateKey;
   });
@@ -258,7 +266,7 @@ export function sharedKeysOf(
   limit: LimitDefinition,
 ): { readonly key: boolean; readonly rateKey: boolean } {
   const [by, rateBy] = keyFunctionsOf(limit);
-  const isFixed = !mayHaveOwnKey(definition, limit);
+  const isFixed = !limit.perTenant && !mayHaveOwnKey(definition, limit);
   return { key: isFixed && !by, rateKey: isFixed && !rateBy };
 }
 

@@ -289,6 +289,11 @@ export abstract class LimitStore {
    * handlers may hold all of its connections. Without this method, a worker calls `list` or `keys`.
    */
   isBreakerOpen?(limit: string, key: string): Promise<boolean>;
+  /**
+   * Deletes the numbers, holds, rate starts and breakers of a tenant, and what is left of the key queues of deleted jobs.
+   * Returns the number of the tenant's entries that were deleted. The call can be repeated.
+   */
+  removeTenant?(tenant: string): Promise<number>;
 }
 
 /** Sets the numbers of a limit, or of one of its keys. Without `numbers`, the values that were set are removed. */
