@@ -27,6 +27,7 @@ const FILTERS = {
   name: { value: 'LIST', isExact: true, help: 'job names' },
   lane: { value: 'LIST', isExact: true, help: 'lane names' },
   priority: { value: 'LIST', help: 'priorities: lowest, low, normal, high, critical' },
+  tenant: { value: 'ID', isExact: true, help: 'select one tenant' },
   tag: { value: 'LIST', isExact: true, help: 'tags; a job must have all of them' },
   id: { value: 'LIST', isExact: true, help: 'job ids' },
   businessKey: { value: 'KEY', isExact: true, help: 'jobs with this business key' },

@@ -28,6 +28,7 @@ const rulesAt = (nowMs: number) => ({
   name: listOf(readExact),
   lane: listOf(readExact),
   priority: listOf(wordOf(JOB_PRIORITIES), splitWords),
+  tenant: single(readExact),
   tag: listOf(readExact),
   businessKey: accept.oneOrMore(readExact),
   // The filter for a limit's name is called `under`, because `limit` already means the page size in flags and query

@@ -19,6 +19,7 @@ import { at } from '../../support/input/shapes.js';
 import { loggerOf } from '../../support/logging/line-logger.js';
 import { realTime, within } from '../../support/timing/clock.js';
 import { type CollectionPlan, FIRST_COLLECTIONS } from './0001-collections.js';
+import { TENANT_INDEXES } from './0002-tenants.js';
 import { type CollectionName, COLLECTIONS } from './collections.js';
 import { tolerate } from './commands.js';
 import type { Database } from './database.js';
@@ -52,6 +53,7 @@ const entriesOf = (plans: Plans) => Object.entries(plans) as [CollectionName, Co
 /** A released migration must never change, so add a new migration instead. */
 export const MIGRATIONS: readonly Migration[] = [
   { version: 1, name: 'collections', compatibleFrom: 1, creates: FIRST_COLLECTIONS },
+  { version: 2, name: 'tenants', compatibleFrom: 1, creates: TENANT_INDEXES },
 ];
 
 export class MongoMigrations implements Required<Migrations> {

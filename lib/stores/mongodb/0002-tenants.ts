@@ -1,0 +1,13 @@
+/**
+ * Lists the indexes that migration 2 adds. They are partial, so an app without tenants writes no entry to them. Nothing
+ * here may change once the migration is released.
+ */
+import type { CollectionPlan } from './0001-collections.js';
+
+export const TENANT_INDEXES = {
+  job: {
+    indexes: [
+      { name: 'tenant', key: { tenant: 1, _id: 1 }, partialFilterExpression: { tenant: { $exists: true } } },
+    ],
+  },
+} satisfies Record<string, CollectionPlan>;
