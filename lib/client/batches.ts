@@ -103,14 +103,14 @@ export class Batches implements ChildBatches {
    * Enqueues a batch that has no parent job. On an error the batch is stopped, so that no half-enqueued batch stays
    * open.
    */
-  async enqueue(definition: JobDefinition, payloads: unknown, options: unknown): Promise<BatchHandle> {
+  async enqueue(definition: JobDefinition, payloads: unknown, options: unknown, maker = this.parts.maker): Promise<BatchHandle> {
     const { intake } = this.parts;
     const given = readBatchRequest('enqueueBatch', definition, payloads, options, ['transaction']);
     const rule = transactionRule(() => intake.inTransaction());
     const passed = readStepInput(given.call, 'transaction', given.transaction, rule);
     return await intake.choose({ name: 'scheduler.enqueueBatch' }, passed, async (chosen) => {
       const transaction = intake.pin(chosen);
-      const request = { ...given, transaction, origin: this.parts.maker.originOf(definition) };
+      const request = { ...given, transaction, origin: maker.originOf(definition) };
       warnIfReplayed('enqueueBatch');
       const id = newBatchId();
       try {

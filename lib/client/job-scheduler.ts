@@ -71,6 +71,9 @@ import {
   warnIfReplayed,
 } from './job-maker.js';
 import type { JobWatch, WatchOptions } from './results/job-watch.js';
+import type { TenantId } from '../jobs/tenants.js';
+import { tenantMethodsOf, type TenantScheduler } from './tenant-scheduler.js';
+import { partsForTenant } from './tenant-scope.js';
 
 export type { JobSchedulerParts };
 
@@ -217,7 +220,7 @@ export class JobScheduler {
     options?: EnqueueBatchOptions<TransactionOption>,
   ): Promise<BatchHandle<Result>> {
     const { batches } = this.#steps('enqueueBatch');
-    return (await batches.enqueue(definition, payloads, options)) as BatchHandle<Result>;
+    return (await batches.enqueue(definition, payloads, options, this.#parts.maker)) as BatchHandle<Result>;
   }
 
   /**
@@ -651,6 +654,16 @@ export class JobScheduler {
     return isSingleJob('reschedule', target, options)
       ? await this.#control.reschedule(readJobId('reschedule', target), due)
       : await this.#control.bulk('reschedule', { kind: 'reschedule', ...due }, target, options);
+  }
+
+  /**
+   * Returns a scheduler that enqueues and signals as this tenant, and reads and changes only this tenant's jobs. Any
+   * other job is not found. This method does not query the database, so you can call it for each request.
+   *
+   * @throws `INVALID_TENANT` if the id is missing or empty, or if the module has no option `context.tenant`.
+   */
+  forTenant(id: TenantId): TenantScheduler {
+    return tenantMethodsOf(new JobScheduler(partsForTenant(this.#parts, id)));
   }
 
   #enqueue(
