@@ -79,6 +79,7 @@ export class FeatureActivator implements FeatureGate, OnApplicationBootstrap {
       if (isUsed && !this.#active.has(feature)) this.#wanted.add(feature);
     };
     want('context', settings.context !== undefined);
+    want('tenant', settings.context?.tenant !== undefined);
     for (const { tags, debounce, expiresInMs } of definitions) {
       want('context', tags !== undefined);
       want('debounce', debounce !== undefined);

@@ -101,6 +101,7 @@ export class JobCompleter {
 
     const used: Feature[] = [];
     if (origin?.context !== undefined || inheritedTags) used.push('context');
+    if (tenant !== undefined) used.push('tenant');
     if (debounce) used.push('debounce');
     if ((expiresInMs ?? definition.expiresInMs) !== undefined) used.push('expiry');
     const inactive = used.filter((feature) => this.options.features?.isActive(feature) === false);

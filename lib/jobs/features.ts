@@ -7,7 +7,7 @@ import { FEATURE_LIMIT } from './job-rules.js';
 import type { JobPermits, Permit } from './permits.js';
 
 /** Every node of this release registers with these features. The names are stored, so they must never change. */
-export const FEATURES = ['context', 'debounce', 'expiry', 'schedule-dates'] as const;
+export const FEATURES = ['context', 'debounce', 'expiry', 'schedule-dates', 'tenant'] as const;
 
 /**
  * Only a node with the module option `encryption` registers with this feature. Jobs are never reserved for it, because an
@@ -23,7 +23,7 @@ export const ARCHIVE_OPTION = 'archive-option';
 
 /** Returns the features that a node with these settings registers with. */
 export function featuresOf(settings: {
-  readonly context?: unknown;
+  readonly context?: { readonly tenant?: string | undefined } | undefined;
   readonly encryption?: unknown;
   readonly archives?: boolean | undefined;
 }): string[] {
@@ -32,6 +32,7 @@ export function featuresOf(settings: {
     ARCHIVE_FEATURE,
     ...(settings.archives ? [ARCHIVE_OPTION] : []),
     ...(settings.context ? [CONTEXT_OPTION] : []),
+    ...(settings.context?.tenant ? [TENANT_OPTION] : []),
     ...(settings.encryption ? [ENCRYPTION_FEATURE] : []),
   ];
 }
@@ -43,6 +44,9 @@ export type Feature = (typeof FEATURES)[number];
  * the option can always start. Such a node reserves each job with a context that it claims (worker/limits/missing-context.ts).
  */
 export const CONTEXT_OPTION = 'context-option';
+
+/** Works like `CONTEXT_OPTION`, for the module option `context.tenant` and the jobs that have a tenant. */
+export const TENANT_OPTION = 'tenant-option';
 
 /** Lets the client check whether the cluster can still have nodes that do not know a feature. */
 export interface FeatureGate {

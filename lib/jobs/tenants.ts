@@ -6,6 +6,7 @@ import { TenantError } from '../errors/tenant-errors.js';
 import { showValue } from '../errors/wording.js';
 import { type Input, isPlainObject, textFault } from '../support/input/reader.js';
 import { hasMethods } from '../support/input/shapes.js';
+import { EXTRAS_KEY, extrasOf } from './job-extras.js';
 
 /** Identifies a tenant. `7` and `'7'` are the same tenant, and an ObjectId is the same tenant as its string. */
 export type TenantId = string | number | bigint | { toHexString(): string };
@@ -73,4 +74,33 @@ export function unscoped(stored: string): { readonly tenant?: string; readonly k
 /** A call or job without a tenant is never "another tenant". */
 export function areOtherTenants(one: string | undefined, other: string | undefined): boolean {
   return one !== undefined && other !== undefined && one !== other;
+}
+
+/**
+ * Makes a stored job's tenant and context agree. A job from SQL has only the tenant, and a job from before the module
+ * option `context.tenant` was set has only the context.
+ */
+export function withTenant<Job extends { readonly metadata?: unknown }>(
+  job: Job,
+  field: string | undefined,
+): Job {
+  const extras = extrasOf(job.metadata);
+  if (!extras || field === undefined) return job;
+  const named = tenantText(tenantField(extras.context, field));
+  const { tenant = named } = extras;
+  if (tenant === undefined || named === extras.tenant) return job;
+  const context = contextAs(extras.isNumericTenant ? Number(tenant) : tenant, extras.context, field);
+  return { ...job, metadata: { ...(job.metadata as object), [EXTRAS_KEY]: { ...extras, tenant, context } } };
+}
+
+interface Scoped {
+  readonly perTenant?: boolean | undefined;
+}
+
+/** True if a job's definition, or one of its limits, is `perTenant`. */
+export function needsTenant({
+  perTenant,
+  limits = [],
+}: Scoped & { readonly limits?: readonly Scoped[] | undefined }): boolean {
+  return perTenant === true || limits.some((limit) => limit.perTenant);
 }

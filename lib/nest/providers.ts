@@ -24,6 +24,8 @@ import { NODE_ID_LENGTH } from '../support/input/values.js';
 import { Intake, type IntakeOptions } from '../client/intake/intake.js';
 import { ChildIntake, HandlerRegistry, plainNamesOf } from '../jobs/handler-registry.js';
 import { DefinitionTags } from '../store/jobs/definition-tags.js';
+import type { JobRecords } from '../store/jobs/job-records.js';
+import type { JobContextHooks } from '../jobs/job-hooks.js';
 import { DefaultRetryPolicy } from '../jobs/retry-policy.js';
 import { loggerOf } from '../support/logging/line-logger.js';
 import { redactedMessage } from '../support/logging/redact-error.js';
@@ -298,7 +300,7 @@ function enqueueProviders(): Provider[] {
           strictIdempotencyKeys,
           handlers,
           refusesLimits: !acceptsLimits(store),
-          context: engine.context,
+          context: supportedContext(engine.context, store.jobs),
           features: features ?? undefined,
         }),
     ),
@@ -344,7 +346,7 @@ function enqueueProviders(): Provider[] {
         // A node reports its encryption with its heartbeats, so `diagnose` asks only a process without a node directly.
         new JobScheduler({
           ...rest,
-          store: new DefinitionTags(store.jobs, handlers).inRecords(),
+          store: new DefinitionTags(store.jobs, handlers, options.engine.context?.tenant).inRecords(),
           plainJobRules: () => ({
             plainNames: plainNamesOf(handlers.all()),
             encryptingInstance: plainInstance.encryptingInstance,
@@ -381,7 +383,7 @@ const FEATURE_SERVICES = ['store', 'options', 'handlers', 'messages'] as const;
 export const INTAKE_SERVICES = ['store', 'options', 'messages', 'events'] as const;
 export const RESULT_SERVICES = ['store', 'options', 'clock', 'events', 'messages', 'handlers'] as const;
 export const STEP_SERVICES = ['store', 'intake', 'maker', 'messages', 'events'] as const;
-export const STATISTICS_SERVICES = ['statisticsStore', 'store', 'handlers', 'route'] as const;
+export const STATISTICS_SERVICES = ['options', 'statisticsStore', 'store', 'handlers', 'route'] as const;
 export const RECURRING_SERVICES = [
   'schedules',
   'options',
@@ -431,12 +433,23 @@ export function intakeOptions({
   };
 }
 
+/** A store that knows no tenants would merge their jobs without an error. */
+function supportedContext(
+  context: JobContextHooks | undefined,
+  jobs: JobRecords,
+): JobContextHooks | undefined {
+  if (context?.tenant === undefined || jobs.features?.tenants) return context;
+  const problem =
+    "cannot be used, because this store lacks the feature tenants. Use one of Ratchet's stores, or remove the option.";
+  throw new InvalidOptionError([{ option: 'context.tenant', problem }]);
+}
+
 export function ratchetStatistics(
-  { statisticsStore, store, handlers, route }: Services<typeof STATISTICS_SERVICES>,
+  { statisticsStore, store, handlers, route, options }: Services<typeof STATISTICS_SERVICES>,
   clock: Clock,
 ): RatchetStatistics {
   return new RatchetStatistics(
-    new DefinitionTags(store.jobs, handlers).inStatistics(statisticsStore),
+    new DefinitionTags(store.jobs, handlers, options.engine.context?.tenant).inStatistics(statisticsStore),
     clock,
     route,
   );
@@ -515,7 +528,7 @@ function operatorProvider(): Provider {
         limits,
         redact: options.redact,
         examination: options.encryption || options.mayLackKeys ? store.reasons?.examination : undefined,
-        store: new DefinitionTags(store.jobs, handlers).inRecords(),
+        store: new DefinitionTags(store.jobs, handlers, options.engine.context?.tenant).inRecords(),
         steps: store.steps,
         reasons: store.reasons,
         log: store.actions,

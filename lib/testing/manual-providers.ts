@@ -7,7 +7,7 @@ import { factoryProvider } from '../nest/ports.js';
 import { portReasons, RESULT_SERVICES } from '../nest/providers.js';
 import { providerWithServices, type Services } from '../nest/services.js';
 import { ClusterCoordinator, NoCoordinator } from '../store/nodes/cluster-coordinator.js';
-import { DefinitionTags } from '../store/jobs/definition-tags.js';
+import { ClaimedJobs } from '../store/queue/claimed-jobs.js';
 import { unlessMissing } from '../store/missing-part.js';
 import { ReasonStore } from '../store/operations/reason-store.js';
 import { Clock, realTime } from '../support/timing/clock.js';
@@ -77,9 +77,9 @@ export function testerOf(
   { shared, transactionsOf, fires }: TesterSetUp,
 ): RatchetTester {
   const { jobs, queue, nodes, testing } = app.store;
-  const tags = new DefinitionTags(jobs, app.handlers);
-  const limits = unlessMissing(app.limits) && tags.inLimits(app.limits);
-  const store = { jobs, queue: tags.inQueue(queue), nodes, testing, limits };
+  const claimed = new ClaimedJobs(jobs, app.handlers, app.options.engine.context?.tenant);
+  const limits = unlessMissing(app.limits) && claimed.inLimits(app.limits);
+  const store = { jobs, queue: claimed.inQueue(queue), nodes, testing, limits };
   const settings = app.options.engine;
   const source = new JobSource({ ...app, store, shared, settings });
   return new RatchetTester({

@@ -5,6 +5,8 @@
 import { endWaitsAtFullLimits } from '../worker/chunks/full-limits.js';
 import { hasChunk, type Chunk, Gathering, keyedOf } from '../worker/chunks/gathering.js';
 import type { HandlerRegistry } from '../jobs/handler-registry.js';
+import { withTenant } from '../jobs/tenants.js';
+import type { WorkerSettings } from '../settings/worker-settings.js';
 import type { ClaimedJob } from '../store/queue/exchange.js';
 import type { Clock } from '../support/timing/clock.js';
 import { Suspects } from '../worker/buckets/slots.js';
@@ -15,7 +17,7 @@ export interface TestChunksParts {
   readonly handlers: HandlerRegistry;
   readonly source: JobSource;
   readonly clock: Clock;
-  readonly settings: { readonly maxRetries: number };
+  readonly settings: Pick<WorkerSettings, 'maxRetries' | 'context'>;
 }
 
 export class TestChunks {
@@ -42,13 +44,20 @@ export class TestChunks {
    * Returns the ids of the waiting jobs that have the key and size of `chunk`, or `undefined` if every job of the handler fits.
    * A job of another key must not be claimed, because releasing it again would count as an execution.
    */
-  async candidatesFor({ handler, key, size }: Chunk): Promise<string[] | undefined> {
-    if (!handler.chunk.key && !handler.chunk.split) return undefined;
+  async candidatesFor({ handler, key, tenant, size }: Chunk): Promise<string[] | undefined> {
+    const field = this.parts.settings.context?.tenant;
+    if (!handler.chunk.key && !handler.chunk.split && !field) return undefined;
     const ids: string[] = [];
     for (const job of await this.parts.source.jobs()) {
       if (job.name !== handler.definition.name || !isWaitingToRun(job)) continue;
-      const keyed = await keyedOf(handler, job);
-      if (keyed && keyed.key === key && this.#gathering.sizeFor(handler, job) === size) ids.push(job.id);
+      const keyed = await keyedOf(handler, withTenant(job, field));
+      if (
+        keyed &&
+        keyed.key === key &&
+        keyed.tenant === tenant &&
+        this.#gathering.sizeFor(handler, job) === size
+      )
+        ids.push(job.id);
     }
     return ids;
   }

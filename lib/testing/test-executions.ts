@@ -132,6 +132,7 @@ export class TestExecutions {
     this.#missingContext = new MissingContext(
       limits !== undefined && nodes.reservations !== undefined,
       parts.events.instance,
+      parts.settings.context,
     );
     this.#breakers = new Breakers({
       events: parts.events,
@@ -169,7 +170,7 @@ export class TestExecutions {
    * computed, the job fails, and the failed execution is returned.
    */
   async sendToWait(job: ClaimedJob): Promise<'run' | 'waits' | RanJob> {
-    const { handlers, source, settings } = this.parts;
+    const { handlers, source } = this.parts;
     const { id, claimSeq, name, lane, priority } = job;
     const definition = handlers.find(name)?.definition;
     const checkStatedKey = (computed?: JobPermits): void => {
@@ -178,7 +179,7 @@ export class TestExecutions {
     };
     if (!definition || !lacksPermits(definition, job)) {
       if (definition) checkStatedKey();
-      const leaving = settings.context ? undefined : this.#missingContext.settlementOf(job, definition);
+      const leaving = this.#missingContext.settlementOf(job, definition);
       if (leaving) await source.settle(leaving);
       return leaving ? 'waits' : 'run';
     }

@@ -24,7 +24,7 @@ import type { LockStore } from '../store/locks/lock-store.js';
 import type { NodeRef } from '../store/nodes/membership.js';
 import { unlessMissing } from '../store/missing-part.js';
 import type { ScheduleStore } from '../store/schedules/schedule-store.js';
-import { DefinitionTags } from '../store/jobs/definition-tags.js';
+import { ClaimedJobs } from '../store/queue/claimed-jobs.js';
 import { withMembers } from '../support/with-members.js';
 import { ENTRY_JOB_PREFIX } from '../store/jobs/spooled-job.js';
 import type { StoreConnection } from '../store/store.js';
@@ -128,19 +128,19 @@ export function assembleWorker(input: WorkerInput): WorkerParts {
     clock: input.clock,
     events: input.events,
     debug: input.debug,
-    createNode: (logger) => assembleNode(withDefinitionTags(input), planNode(input, logger)),
+    createNode: (logger) => assembleNode(withCompleteJobs(input), planNode(input, logger)),
   };
 }
 
-/** Makes the store add the tags of a definition to the claimed jobs that lack them. */
-function withDefinitionTags(input: WorkerInput): WorkerInput {
+/** Makes the store add the tenant's context and the tags of a definition to the claimed jobs that lack them. */
+function withCompleteJobs(input: WorkerInput): WorkerInput {
   const { store, limits, handlers } = input;
-  const tags = new DefinitionTags(store.jobs, handlers);
-  if (!tags.areUsed) return input;
+  const claimed = new ClaimedJobs(store.jobs, handlers, input.settings.context?.tenant);
+  if (!claimed.mayBeIncomplete) return input;
   return {
     ...input,
-    store: withMembers(store, { queue: tags.inQueue(store.queue) }),
-    limits: limits && unlessMissing(limits) && tags.inLimits(limits),
+    store: withMembers(store, { queue: claimed.inQueue(store.queue) }),
+    limits: limits && unlessMissing(limits) && claimed.inLimits(limits),
   };
 }
 

@@ -1,7 +1,7 @@
 /**
  * Explains why jobs wait for newer nodes during a deploy (jobs/features.ts). Called by reasons.ts and node-findings.ts.
  */
-import { CONTEXT_OPTION, ENCRYPTION_FEATURE } from '../../jobs/features.js';
+import { CONTEXT_OPTION, ENCRYPTION_FEATURE, TENANT_OPTION } from '../../jobs/features.js';
 import { listed, nodesNamed, quoted } from '../../store/findings/words.js';
 import type { NodesFacts, Work } from '../../store/operations/reason-store.js';
 import type { Because, FindingDraft } from './explanation.js';
@@ -36,6 +36,11 @@ function wordsFor(
   features: readonly string[],
   nodes: string,
 ): { sentence: string; fix: string } {
+  if (features.includes(TENANT_OPTION))
+    return {
+      sentence: `No live node can run job ${job}, because the job has a tenant, and the module option \`context.tenant\` is not set on ${nodes}.`,
+      fix: 'Set the option `context.tenant` in every worker.',
+    };
   if (features.includes(CONTEXT_OPTION))
     return {
       sentence:

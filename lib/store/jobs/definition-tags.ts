@@ -15,6 +15,7 @@ import { combineTags, derivedTags } from '../../jobs/job-tags.js';
 import { jsonText } from '../../jobs/json-writer.js';
 import { decodePayload } from '../../jobs/payload-codec.js';
 import { payloadVersion } from '../../jobs/steps.js';
+import { withTenant } from '../../jobs/tenants.js';
 import { defined } from '../../support/collections/defined.js';
 import { throwIfAborted } from '../../support/input/values.js';
 import { loggerOf } from '../../support/logging/line-logger.js';
@@ -22,10 +23,8 @@ import { redactedMessage } from '../../support/logging/redact-error.js';
 import { Throttle } from '../../support/logging/throttle.js';
 import { inTime, realTime } from '../../support/timing/clock.js';
 import { withMembers } from '../../support/with-members.js';
-import type { LimitStore } from '../limits/limit-store.js';
 import type { SearchedJobs, StatisticsStore } from '../operations/statistics-store.js';
 import type { ClaimedJob } from '../queue/exchange.js';
-import type { JobQueue } from '../queue/job-queue.js';
 import { type JobQuery, type JobView, narrowedTo, type PageRequest } from './job-control.js';
 import type { AddedTags, JobRecords, TagsPurpose } from './job-records.js';
 
@@ -50,34 +49,12 @@ export class DefinitionTags {
   constructor(
     private readonly store: JobRecords,
     private readonly handlers: Pick<HandlerRegistry, 'find' | 'all'>,
+    private readonly tenantField?: string,
   ) {}
 
   /** True if a handler of this process has a definition with tags. */
   get areUsed(): boolean {
     return this.#taggedNames().length > 0;
-  }
-
-  /** Returns a queue whose claimed jobs have their tags. */
-  inQueue(queue: JobQueue): JobQueue {
-    const insertClaimed = queue.insertClaimed?.bind(queue);
-    return withMembers(queue, {
-      exchange: async (request) => this.#inAnswer(await queue.exchange(request)),
-      reconcile: async (request) => {
-        const answer = await queue.reconcile(request);
-        const jobs = await this.#addToClaimed(answer.strays.map(({ job }) => job));
-        return {
-          ...answer,
-          strays: answer.strays.map((stray, at) => ({ ...stray, job: jobs[at] as ClaimedJob })),
-        };
-      },
-      ...(insertClaimed && {
-        insertClaimed: async (bucket, jobs) => this.#addToClaimed(await insertClaimed(bucket, jobs)),
-      }),
-    });
-  }
-
-  inLimits(limits: LimitStore): LimitStore {
-    return withMembers(limits, { admit: async (request) => this.#inAnswer(await limits.admit(request)) });
   }
 
   /** Returns job records whose filters by tag also match untagged jobs. */
@@ -236,15 +213,8 @@ export class DefinitionTags {
     }
   }
 
-  async #inAnswer<Answer extends { readonly claimed: readonly ClaimedJob[] }>(
-    answer: Answer,
-  ): Promise<Answer> {
-    const claimed = await this.#addToClaimed(answer.claimed);
-    return claimed === answer.claimed ? answer : { ...answer, claimed };
-  }
-
   /** Never rejects, because the jobs are claimed and must run. */
-  async #addToClaimed(jobs: readonly ClaimedJob[]): Promise<readonly ClaimedJob[]> {
+  async addToClaimed(jobs: readonly ClaimedJob[]): Promise<readonly ClaimedJob[]> {
     const lacking = jobs.filter(
       ({ name, metadata }) => this.#definitionOf(name) && !extrasOf(metadata)?.inheritedTags,
     );
@@ -275,7 +245,15 @@ export class DefinitionTags {
       const warn = (error: unknown, problem?: string): void =>
         this.#warn(`Job ${id} (${showValue(name)})`, error, name, problem);
       try {
-        return { id, tags: await inTime(realTime, DECODE_TIMEOUT_MS, tagsOf(job, definition, warn), late) };
+        return {
+          id,
+          tags: await inTime(
+            realTime,
+            DECODE_TIMEOUT_MS,
+            tagsOf(withTenant(job, this.tenantField), definition, warn),
+            late,
+          ),
+        };
       } catch (error) {
         warn(error);
         return [];

@@ -5,6 +5,7 @@ import type { ChildEnqueueOptions } from '../../jobs/enqueue-options.js';
 import type { ContextAttribute } from '../../jobs/job-attributes.js';
 import type { JobDefinition, RecurringContext } from '../../jobs/job-definition.js';
 import type { SignalDefinition } from '../../jobs/steps.js';
+import type { TenantId } from '../../jobs/tenants.js';
 import type { JobLogLevel } from '../../store/jobs/job-logs.js';
 
 /** The fields of a context that a test can set. */
@@ -37,6 +38,10 @@ export type ContextFields<Payload = unknown> = Pick<
 export type TestContextOptions<Payload = unknown> = {
   readonly [Key in keyof ContextFields]?: ContextFields<Payload>[Key] | undefined;
 } & {
+  /** The job's tenant, which its children inherit. */
+  readonly tenant?: TenantId | undefined;
+  /** The job's saved context, for the items of a chunk and the functions that derive keys and tags. */
+  readonly context?: unknown;
   /** The object for `ctx.transaction`, `ctx.manager`, and the `transaction` of transactional steps. */
   readonly transaction?: unknown;
   /**

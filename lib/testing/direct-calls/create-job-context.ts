@@ -18,6 +18,7 @@ import { CONTEXT_ATTRIBUTES } from '../../jobs/job-attributes.js';
 import { JobContext, type JobDefinition } from '../../jobs/job-definition.js';
 import { JOB_RULES } from '../../jobs/job-rules.js';
 import { combineTags, derivedTags } from '../../jobs/job-tags.js';
+import { readTenant, tenantText } from '../../jobs/tenants.js';
 import { runLazy } from '../../jobs/lazy-values.js';
 import type { JobLimit, LimitDefinition } from '../../jobs/limits.js';
 import { encodeProgress } from '../../jobs/payload-codec.js';
@@ -95,25 +96,19 @@ export function createJobContext(first?: object, second?: object): TestJobContex
 export function createChunk<Payload>(
   definition: DefinitionOf<Payload>,
   payloads: readonly NoInfer<Payload>[],
-  options?: Omit<
-    TestContextOptions,
-    'jobId' | 'payload' | 'transaction' | 'steps' | 'signals' | 'batches'
-  > & {
-    /** The saved `context` of each item. */
-    readonly context?: unknown;
-  },
+  options?: Omit<TestContextOptions, 'jobId' | 'payload' | 'transaction' | 'steps' | 'signals' | 'batches'>,
 ): TestChunk<Payload> {
   readArgument('createChunk', 'definition', definition, accept.when(isDefinition, 'a job definition'));
   readArgument('createChunk', 'payloads', payloads, accept.when(Array.isArray, 'an array'));
-  const { context, ...shared } = readArgument('createChunk', 'options', options, (input) =>
-    input.orEmpty().fields({ ...OPTION_RULES, context: accept.anything }),
+  const shared = readArgument('createChunk', 'options', options, (input) =>
+    input.orEmpty().fields(OPTION_RULES),
   );
   const chunk = new DirectContext(definition, shared);
   const items = payloads.map((payload) => {
     const errors: unknown[] = [];
     return {
       payload,
-      context,
+      context: shared.context,
       ctx: new DirectContext(definition, { ...shared, payload, signal: chunk.signal }, true),
       fail: (error: unknown) => void errors.push(error),
       get error() {
@@ -132,6 +127,8 @@ const isSignal = (value: unknown): value is TestSignal =>
   isPlainObject(value) && hasMethods(value['signal'], 'for');
 
 const OPTION_RULES = {
+  tenant: readTenant,
+  context: accept.anything,
   jobId: readString,
   name: readString,
   payload: accept.anything,
@@ -216,6 +213,8 @@ class DirectContext extends JobContext implements TestJobContext {
     holds: [],
   };
   readonly #definition: JobDefinition | undefined;
+  override readonly tenant: string | undefined;
+  readonly #saved: unknown;
   readonly #isChunkItem: boolean;
   readonly #steps: DirectSteps;
   readonly #controller = new AbortController();
@@ -236,8 +235,12 @@ class DirectContext extends JobContext implements TestJobContext {
     this.lane = options.lane ?? definition?.lane ?? 'default';
     this.priority = options.priority ?? definition?.priority ?? 'normal';
     const derived =
-      options.payload === undefined ? [] : derivedTags(this.name, definition?.tags, options.payload);
+      options.payload === undefined
+        ? []
+        : derivedTags(this.name, definition?.tags, options.payload, options.context);
     this.tags = combineTags(options.tags ?? [], derived).tags;
+    this.tenant = tenantText(options.tenant);
+    this.#saved = options.context;
     this.metadata = options.metadata;
     this.businessKey = options.businessKey;
     this.idempotencyKey = options.idempotencyKey;
@@ -344,7 +347,10 @@ class DirectContext extends JobContext implements TestJobContext {
       id,
       name,
       payload: text,
-    } = await this.#maker.make(newId(), definition, payload, options, ['transaction', 'durability']);
+    } = await this.#maker.make(newId(), definition, payload, options, ['transaction', 'durability'], {
+      tenant: this.tenant,
+      context: this.#saved,
+    });
     const stored: unknown = payload === undefined ? undefined : JSON.parse(text);
     this.recorded.children.push({ id, name, payload: stored, options: options as object });
     if (transaction !== false) step?.childIds.add(id);

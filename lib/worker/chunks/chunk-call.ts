@@ -15,6 +15,7 @@ import { ExecutionContext, runInJob } from '../execution/context.js';
 import { copyOf, runInSavedContext } from '../execution/hooks.js';
 import { ExecutionLog } from '../execution/outcome.js';
 import { sharedPart, WholeChunkContext } from './chunk-context.js';
+import { contextAs, tenantField, type TenantId } from '../../jobs/tenants.js';
 import { chunkKeyOf, type HandlerWithChunk } from './gathering.js';
 
 /** One job of the call. `resolve` and `reject` settle the promise that the job's execution awaits. */
@@ -98,9 +99,18 @@ export class ChunkCall {
           onCalled();
         }
       };
-      return hooks ? runInSavedContext(hooks, saved, context, callAndTell) : callAndTell();
+      return hooks
+        ? runInSavedContext(hooks, this.#withTenant(saved, hooks.tenant), context, callAndTell)
+        : callAndTell();
     };
     void runInJob(context, () => this.#run(context, around).then(onCalled));
+  }
+
+  /** The jobs may spell their tenant differently, as `7` and `'7'`, and the shared context then lacks the tenant. */
+  #withTenant(shared: unknown, field: string | undefined): unknown {
+    const { ctx, context } = (this.#participants[0] as Participant).item;
+    if (field === undefined || ctx.tenant === undefined) return shared;
+    return contextAs(tenantField(context, field) as TenantId, shared, field);
   }
 
   /** Calls the handler in the current async context, which the execution of the only job has set up. */

@@ -27,6 +27,7 @@ export class WholeChunkContext extends JobContext implements ChunkContext {
   override readonly jobId: string;
   override readonly name: string;
   override readonly instance: string | undefined;
+  override readonly tenant: string | undefined;
   override readonly lane: string;
   override readonly priority: JobPriority;
   override readonly execution: number;
@@ -51,6 +52,7 @@ export class WholeChunkContext extends JobContext implements ChunkContext {
     this.jobId = first.jobId;
     this.name = first.name;
     this.instance = first.instance;
+    this.tenant = first.tenant;
     this.lane = first.lane;
     this.priority = first.priority;
     this.execution = first.execution;

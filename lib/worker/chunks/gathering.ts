@@ -10,6 +10,7 @@ import { extrasOf } from '../../jobs/job-extras.js';
 import { DEBOUNCE_SUFFIX } from '../../jobs/job-rules.js';
 import { keyText } from '../../jobs/limits.js';
 import { decodePayload, decodePayloadNow } from '../../jobs/payload-codec.js';
+import { unscoped } from '../../jobs/tenants.js';
 import type { ClaimedJob } from '../../store/queue/exchange.js';
 import { Alarm, type Clock, inTime, realTime } from '../../support/timing/clock.js';
 import { copyOf } from '../execution/hooks.js';
@@ -41,10 +42,11 @@ export function chunkHandlersOf(handlers: readonly RegisteredHandler[]): Map<str
   return new Map(handlers.filter(hasChunk).map((handler) => [handler.definition.name, handler]));
 }
 
-/** A job's decoded payload and its key. */
+/** A job's decoded payload, and the key and tenant that all jobs of its chunk share. */
 export interface Keyed {
   readonly payload: unknown;
   readonly key: unknown;
+  readonly tenant?: string | undefined;
 }
 
 export interface GatheredJob {
@@ -58,6 +60,7 @@ export interface GatheredJob {
 export interface Chunk {
   readonly handler: HandlerWithChunk;
   readonly key: unknown;
+  readonly tenant: string | undefined;
   /** The number of jobs that makes the chunk full. With `split`, retries gather apart in smaller chunks. */
   readonly size: number;
   /**
@@ -125,7 +128,9 @@ export class Gathering {
   add(handler: HandlerWithChunk, job: ClaimedJob, keyed: Keyed | undefined, sinceMs: number): Chunk {
     const own = this.#chunksOf(handler);
     const size = this.sizeFor(handler, job);
-    const chunk = (keyed && own.open.get(idOf({ key: keyed.key, size }))) ?? this.#open(handler, keyed, size);
+    const chunk =
+      (keyed && own.open.get(idOf({ key: keyed.key, tenant: keyed.tenant, size }))) ??
+      this.#open(handler, keyed, size);
     const bytes = (JSON.stringify(job.payload) as string | undefined)?.length ?? 0;
     chunk.jobs.push({ job, payload: keyed?.payload, bytes, sinceMs });
     own.jobs += 1;
@@ -201,6 +206,7 @@ export class Gathering {
     const chunk: Chunk = {
       handler,
       key: keyed?.key,
+      tenant: keyed?.tenant,
       size,
       isAlone: !keyed,
       openedMs: this.clock.monotonicMs(),
@@ -279,8 +285,8 @@ export class Gathering {
   }
 }
 
-function idOf({ key, size }: Pick<Chunk, 'key' | 'size'>): string {
-  return `${size} ${typeof key} ${String(key)}`;
+function idOf({ key, tenant = '', size }: Pick<Chunk, 'key' | 'tenant' | 'size'>): string {
+  return `${size} ${tenant}\0${typeof key} ${String(key)}`;
 }
 
 /**
@@ -289,8 +295,9 @@ function idOf({ key, size }: Pick<Chunk, 'key' | 'size'>): string {
  */
 function keepsOthersOut({ isTrial, turns = [] }: ClaimedJob, chunk: Chunk): boolean {
   if (isTrial) return true;
+  const ownKeys = ['', keyText(chunk.key), chunk.handler.definition.perTenant && chunk.tenant];
   return turns.some(
-    ({ limit, key }) => limit.endsWith(DEBOUNCE_SUFFIX) && ['', keyText(chunk.key)].includes(key),
+    ({ limit, key }) => limit.endsWith(DEBOUNCE_SUFFIX) && ownKeys.includes(unscoped(key).key),
   );
 }
 
@@ -309,9 +316,11 @@ export function keyedOf(
 ): Keyed | undefined | Promise<Keyed | undefined> {
   // Only a job with recorded steps has a higher version than its handler.
   if (version > definition.version || unreadable) return undefined;
+  const { context, tenant } = extrasOf(metadata) ?? {};
   const withKey = (decoded: unknown): Keyed => ({
     payload: decoded,
-    key: chunkKeyOf(definition.name, chunk, decoded, extrasOf(metadata)?.context),
+    key: chunkKeyOf(definition.name, chunk, decoded, context),
+    tenant,
   });
   try {
     const isCurrent = version === definition.version;

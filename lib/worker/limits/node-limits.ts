@@ -7,6 +7,7 @@
 import { LimitsUnsupportedError } from '../../errors/limit-errors.js';
 import { showValue } from '../../errors/wording.js';
 import { reservedFor, reserveFor } from '../../jobs/features.js';
+import { tenantOf } from '../../jobs/job-extras.js';
 import type { RegisteredHandler } from '../../jobs/handler-registry.js';
 import type { JobDefinition } from '../../jobs/job-definition.js';
 import { FEATURE_LIMIT } from '../../jobs/job-rules.js';
@@ -150,10 +151,11 @@ export class NodeLimits {
       names: store ? this.#unlimitedNames : [],
       onChange: () => this.#updateIsActive(),
     });
-    if (!parts.settings.context)
+    if (!parts.settings.context?.tenant)
       this.#missingContext = new MissingContext(
         store !== undefined && nodes.reservations !== undefined,
         events.instance,
+        parts.settings.context,
       );
     this.#reservationNews = new Throttle({ clock, gapMs: RESERVATION_NEWS_MS });
     this.#offer = new Alarm(clock);
@@ -267,6 +269,8 @@ export class NodeLimits {
    */
   lacksPermits(job: ClaimedJob): boolean {
     const definition = this.#limited.get(job.name);
+    // A node without the option cannot build the context that the key functions of a job from SQL need.
+    if (definition && this.#missingContext && tenantOf(job.metadata) !== undefined) return false;
     // The permits of a job that cannot be decrypted are unknown. Its handler is not called, so it needs none.
     return definition !== undefined && !job.unreadable && lacksPermits(definition, job);
   }

@@ -1,5 +1,6 @@
 /** Assembles migration 20 from its parts. Each part is one topic, and no two parts write the same function. */
 import { ADMIT } from './0020-admit.js';
+import { FAILURE_JOBS } from './0020-failure-jobs.js';
 import { KEY_NAMES } from './0020-key-names.js';
 import { KEY_NUMBERS } from './0020-key-numbers.js';
 import { LAST_SUCCESS } from './0020-last-success.js';
@@ -46,6 +47,7 @@ export const refinements: Migration = {
     ORDER_KEY,
     PARTITIONS,
     LAST_SUCCESS,
+    FAILURE_JOBS,
     GRANTS,
     LANDMARK,
   ].join(''),
