@@ -126,7 +126,7 @@ export class JobCompleter {
  *
  * @param context - JSON text.
  */
-export function extrasText(
+function extrasText(
   context: string | undefined,
   others: Omit<JobExtras, 'context'>,
 ): string | undefined {

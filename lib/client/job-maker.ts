@@ -37,7 +37,7 @@ import { readRetry } from '../jobs/retry-option.js';
 import { readLimitKey } from '../jobs/limits.js';
 import type { EngineEvents } from '../events/engine-events.js';
 import type { NewJob } from '../store/jobs/new-job.js';
-import { type DraftJob, extrasText, JobCompleter, type JobCompleterOptions } from './job-completer.js';
+import { type DraftJob, JobCompleter, type JobCompleterOptions } from './job-completer.js';
 import { type JobOrigin, JobOrigins } from './job-origin.js';
 import { TenantError } from '../errors/tenant-errors.js';
 import { requireTenant, type TenantId } from '../jobs/tenants.js';
@@ -180,14 +180,6 @@ export class JobMaker {
   /** Captures what a job takes over from its caller and its parent. See `JobOrigins.of`. */
   originOf(definition: JobDefinition, parent?: JobExtras): JobOrigin | undefined {
     return this.origins.of(nameOf(definition), parent);
-  }
-
-  /**
-   * Captures the caller's context for the jobs of a schedule. Call this before the first `await`. Returns `JobExtras` as
-   * JSON text, or undefined if there is no context.
-   */
-  scheduleExtras(definition: JobDefinition): string | undefined {
-    return extrasText(this.originOf(definition)?.context, {});
   }
 
   /** Returns the tags for the jobs of a schedule: the given tags, and those of the definition. */

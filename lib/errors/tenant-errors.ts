@@ -5,11 +5,12 @@ export class TenantRequiredError extends RatchetError {
   readonly code = 'TENANT_REQUIRED';
 
   /** @param subject - The definition that is `perTenant`, such as `The job "export"`. */
-  constructor(subject: string) {
-    super(
-      `TENANT_REQUIRED: ${subject} is perTenant, but the call has no tenant. Use forTenant(id), or make the call ` +
-        'in a context that has the field which the module option context.tenant names.',
-    );
+  constructor(
+    subject: string,
+    problem = 'the call has no tenant. Use forTenant(id), or make the call in a context that has the field which ' +
+      'the module option context.tenant names.',
+  ) {
+    super(`TENANT_REQUIRED: ${subject} is perTenant, but ${problem}`);
   }
 }
 

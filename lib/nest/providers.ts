@@ -385,6 +385,7 @@ export const RESULT_SERVICES = ['store', 'options', 'clock', 'events', 'messages
 export const STEP_SERVICES = ['store', 'intake', 'maker', 'messages', 'events'] as const;
 export const STATISTICS_SERVICES = ['options', 'statisticsStore', 'store', 'handlers', 'route'] as const;
 export const RECURRING_SERVICES = [
+  'store',
   'schedules',
   'options',
   'maker',
@@ -469,6 +470,7 @@ export function recurringScheduler(
   return new RecurringScheduler({
     ...rest,
     store,
+    jobs: rest.store.jobs,
     timeZone: options.recurringTimeZone,
     hasRetries: options.engine.retriesScheduledJobs,
     transactions,

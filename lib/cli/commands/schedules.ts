@@ -16,7 +16,7 @@ export const schedules: Command = {
     ['', 'list all schedules, with their last and next occurrence'],
     ['ID', 'show one schedule and the outcomes of its latest occurrences'],
   ],
-  flags: ['limit', 'cursor', 'all'],
+  flags: ['tenant', 'limit', 'cursor', 'all'],
   maxWords: 1,
   usesDefaultInstance: true,
   lookup: ({ exactWords: [id] }) => (id === undefined ? undefined : lookupOf('schedule', id)),
@@ -25,7 +25,12 @@ export const schedules: Command = {
 };
 
 async function listSchedules({ flags, session }: CommandContext): Promise<CommandResult> {
-  const options = { limit: flags.limit, after: flags.text('cursor') };
+  const tenant = flags.text('tenant');
+  const options = {
+    limit: flags.limit,
+    after: flags.text('cursor'),
+    ...(tenant !== undefined && { tenant }),
+  };
   const page = await (await session.app()).get(Operator).schedules(options);
   return {
     json: { schedules: page.schedules, cursor: page.after },
@@ -40,6 +45,7 @@ async function showSchedule(
 ): Promise<CommandResult> {
   if (flags.has('cursor'))
     misused('--cursor cannot be combined with a schedule id. To see more occurrences, raise --limit.');
+  if (flags.has('tenant')) misused('--tenant cannot be combined with a schedule id. Pass only one of them.');
   const options = { limit: flags.limit };
   const app = await session.app();
   const { schedule, occurrences } = await app.get(Operator).schedule(await scheduleIdOf(app, typed), options);
@@ -77,6 +83,9 @@ function scheduleTable(listed: readonly RecurringScheduleInfo[]): string[] {
   const hasDates = listed.some(({ from, until }) => from ?? until);
   return table(listed, {
     id: (schedule) => schedule.id,
+    ...(listed.some(({ tenant }) => tenant) && {
+      tenant: ({ tenant }: RecurringScheduleInfo) => tenant ?? '-',
+    }),
     expression: (schedule) => schedule.expression,
     'time zone': (schedule) => schedule.timeZone,
     ...(hasDates && {

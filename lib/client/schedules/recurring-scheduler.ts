@@ -3,13 +3,12 @@
  * It validates arguments and reads from the store. All changes go through `ScheduleControl`.
  */
 import { InvalidOptionError } from '../../errors/boot-errors.js';
-import { makeDefinition } from '../../jobs/define-job.js';
-import type { JobDefinition } from '../../jobs/job-definition.js';
 import { JOB_LIMITS } from '../../jobs/job-rules.js';
+import type { TenantId } from '../../jobs/tenants.js';
 import type { TransactionOption } from '../../jobs/transaction-types.js';
 import { resolveDates } from '../../schedules/schedule-dates.js';
 import { SCHEDULE_LIMITS, scheduleRefusal } from '../../schedules/schedule-options.js';
-import { parseExtras, requireExtended } from '../../schedules/template-extras.js';
+import { requireExtended } from '../../schedules/template-extras.js';
 import { preview } from '../../schedules/time/occurrences.js';
 import {
   anchorFor,
@@ -18,7 +17,8 @@ import {
   type RuleSource,
   withinDates,
 } from '../../schedules/time/recurrence-rule.js';
-import { CANNOT_JOIN } from '../../store/schedules/schedule-store.js';
+import { parsed } from '../../store/rules/claims.js';
+import { CANNOT_JOIN, type ScheduleRow } from '../../store/schedules/schedule-store.js';
 import { accept } from '../../support/input/reader.js';
 import type { Intake } from '../intake/intake.js';
 import { handleTo } from '../job-handle.js';
@@ -55,6 +55,7 @@ import type {
   TriggeredOccurrence,
   TriggerOptions,
 } from './schedule-types.js';
+import { listExactly } from './tenant-schedules.js';
 
 export interface RecurringSchedulerParts extends ScheduleControlParts {
   readonly results: Results;
@@ -72,7 +73,7 @@ const DEFAULT_PREVIEW = 10;
  *
  * The service is available once the module is initialized, also in processes with `worker: false`. A schedule that you
  * create stays in the database until you delete it, across restarts and deploys. To change a `@Recurring` schedule,
- * edit its decorator.
+ * edit its decorator. A call that would change or trigger another tenant's schedule throws `TENANT_CONFLICT`.
  *
  * @example
  * constructor(private readonly recurring: RecurringScheduler) {}
@@ -90,17 +91,15 @@ const DEFAULT_PREVIEW = 10;
  */
 export class RecurringScheduler {
   readonly #parts: RecurringSchedulerParts;
-  readonly #control: ScheduleControl;
   readonly #rules = new RuleCache();
 
   constructor(parts: RecurringSchedulerParts) {
     this.#parts = parts;
-    this.#control = new ScheduleControl(parts);
   }
 
   /**
    * Creates a schedule. Each occurrence enqueues a job with the given definition and payload. With the module option
-   * `context`, the jobs get the context of this call.
+   * `context`, the jobs get the context and the tenant of this call. See also `context.keepInSchedules`.
    *
    * @throws InvalidRecurringOptionError, InvalidRecurrenceError, InvalidTimeZoneError if an argument is invalid.
    * Nothing is written in that case. An invalid payload throws the same errors as in `enqueue`.
@@ -116,17 +115,16 @@ export class RecurringScheduler {
     options?: ScheduleChangeOptions<TransactionOption>,
   ): Promise<RecurringScheduleInfo> {
     const read = readNewSchedule(schedule);
-    const context = this.#captureContext(read.job);
-    const { row, now } = await this.#change('create', read.id, options, (control) =>
-      control.create(read, context),
-    );
-    return scheduleInfo(row, this.#rules, now);
+    const caller = this.#control(read.job.name, true, read.tenant);
+    const { row, now } = await this.#within(read.label, options, (control) => control.create(read), caller);
+    return this.#info(row, now);
   }
 
   /**
    * Changes the settings in `patch` and keeps all others. If the timing changes, the schedule is next due at the first
    * new time from now. Otherwise its next due time stays the same. If this call changes the job or the payload and
    * has a context (module option `context`), later jobs get that context. Otherwise they keep the schedule's context.
+   * The schedule's tenant never changes.
    *
    * @throws RecurringScheduleNotFoundError
    * @throws AnnotatedScheduleError if the schedule was declared with `@Recurring`.
@@ -142,13 +140,15 @@ export class RecurringScheduler {
     options?: ScheduleChangeOptions<TransactionOption>,
   ): Promise<RecurringScheduleInfo> {
     const read = readPatch(id, patch);
-    // Only a new job or payload brings a context. Other changes often come from an operator who is not the tenant.
-    const context =
-      read.payload && this.#captureContext(read.job ?? { ...makeDefinition('schedule'), name: read.label });
-    const { row, now } = await this.#change('update', id, options, (control) =>
-      control.update(id, read, context),
+    readId('update', id);
+    const caller = this.#control(read.job?.name ?? read.label, read.payload !== undefined);
+    const { row, now } = await this.#within(
+      read.label,
+      options,
+      (control) => control.update(id, read),
+      caller,
     );
-    return scheduleInfo(row, this.#rules, now);
+    return this.#info(row, now);
   }
 
   /**
@@ -197,7 +197,7 @@ export class RecurringScheduler {
   async trigger(id: string, options?: TriggerOptions): Promise<TriggeredOccurrence> {
     const read = readTrigger(id, options);
     this.#parts.intake.warnCannotJoin('recurring.trigger');
-    const occurrence = await this.#control.trigger(readId('trigger', id), read);
+    const occurrence = await this.#control(read.label).trigger(readId('trigger', id), read);
     if (occurrence.outcome !== 'enqueued') {
       const { at: scheduledFor, ...decided } = occurrence;
       return { ...decided, scheduledFor, job: undefined };
@@ -242,13 +242,13 @@ export class RecurringScheduler {
   ): Promise<boolean> {
     const call = labelOf('cancelRecurringJobByBusinessKey', businessKey);
     const key = readText(call, 'businessKey', businessKey, JOB_LIMITS.keyLength);
-    return (await this.#within(call, options, (control) => control.deleteAll({ businessKey: key }))) > 0;
+    return await this.#within(call, options, (control) => control.deleteByKey(call, key));
   }
 
   /**
    * Deletes all schedules that have this tag, in the same way as {@link RecurringScheduler.delete}. `@Recurring`
    * schedules cannot be deleted. They keep running and are listed in a warning, unless you pass `pauseAnnotated` to
-   * pause them.
+   * pause them. A caller with a tenant does not delete the schedules of other tenants.
    *
    * @returns the number of schedules that were deleted or paused.
    * @throws InvalidRecurringOptionError
@@ -261,7 +261,7 @@ export class RecurringScheduler {
     const text = readText(call, 'tag', tag, JOB_LIMITS.tagLength);
     const { pauseAnnotated = false } = readOptions(call, options, { pauseAnnotated: accept.flag });
     this.#parts.intake.warnCannotJoin('recurring.cancelRecurringJobsByTag');
-    return await this.#control.cancelByTag(call, text, pauseAnnotated);
+    return await this.#control(call).cancelByTag(call, text, pauseAnnotated);
   }
 
   /**
@@ -274,7 +274,7 @@ export class RecurringScheduler {
    */
   async get(id: string): Promise<RecurringScheduleInfo | undefined> {
     const { now, schedules } = await this.#parts.store.byIds([readId('get', id)]);
-    return schedules[0] && scheduleInfo(schedules[0], this.#rules, now);
+    return schedules[0] && this.#info(schedules[0], now);
   }
 
   /**
@@ -289,11 +289,11 @@ export class RecurringScheduler {
    */
   async list(options?: ListSchedulesOptions): Promise<RecurringSchedulePage> {
     const { limit = DEFAULT_LIMIT, ...filter } = readOptions('list', options, LIST_RULES);
-    const { store } = this.#parts;
+    const { store, maker } = this.#parts;
     if (filter.search !== undefined) requireExtended(store, 'cannot search schedules');
-    const rows = await store.list({ ...filter, limit: limit + 1 });
+    const rows = await listExactly(store, { ...filter, limit: limit + 1 }, maker.context?.tenant);
     const now = rows.some(({ until }) => until) ? await store.now() : undefined;
-    const schedules = rows.slice(0, limit).map((row) => scheduleInfo(row, this.#rules, now));
+    const schedules = rows.slice(0, limit).map((row) => this.#info(row, now));
     return { schedules, after: rows.length > limit ? schedules.at(-1)?.id : undefined };
   }
 
@@ -352,12 +352,18 @@ export class RecurringScheduler {
     const scheduleId = readId('occurrences', id);
     const rows = await store.occurrences({ scheduleId, since, before, limit });
     if (rows.length > 0 || (await store.byIds([scheduleId])).schedules.length > 0) return rows;
-    throw await this.#control.notFound('occurrences', scheduleId);
+    throw await this.#control(label).notFound('occurrences', scheduleId);
   }
 
   /** The context is captured before the first `await`, because the caller may change it while the call is pending. */
-  #captureContext(definition: JobDefinition): unknown {
-    return parseExtras(this.#parts.maker.scheduleExtras(definition)).context;
+  #control(name: string, needsContext = false, asTenant?: TenantId): ScheduleControl {
+    const maker = asTenant === undefined ? this.#parts.maker : this.#parts.maker.forTenant(asTenant);
+    const origin = needsContext || maker.context?.tenant ? maker.origins.of(name) : undefined;
+    return new ScheduleControl(this.#parts, { tenant: origin?.tenant, context: parsed(origin?.context) });
+  }
+
+  #info(row: ScheduleRow, now: Date | undefined): RecurringScheduleInfo {
+    return scheduleInfo(row, this.#rules, now, this.#parts.maker.context?.tenant);
   }
 
   #change<T>(
@@ -369,7 +375,12 @@ export class RecurringScheduler {
     return this.#within(labelOf(call, readId(call, id)), options, change);
   }
 
-  #within<T>(label: string, options: unknown, change: (control: ScheduleControl) => Promise<T>): Promise<T> {
+  #within<T>(
+    label: string,
+    options: unknown,
+    change: (control: ScheduleControl) => Promise<T>,
+    control = this.#control(label),
+  ): Promise<T> {
     const { intake, transactions } = this.#parts;
     const rules = { transaction: transactionRule(() => intake.inTransaction()) };
     const { transaction } = readOptions(label, options, rules);
@@ -378,12 +389,12 @@ export class RecurringScheduler {
     if (!transactions && transaction === undefined)
       intake.warnCannotJoin(name, 'A mock transaction cannot hold schedules. Test this with manualRatchet.');
     return intake.choose({ name, isAction: true }, transaction, (chosen) =>
-      this.#control.within(chosen, change).catch((error: unknown) => {
+      control.within(chosen, change).catch((error: unknown) => {
         // A custom store without `within` rejects before anything is written.
         const cannotJoin = error instanceof InvalidOptionError && error.problems[0]?.problem === CANNOT_JOIN;
         if (!cannotJoin || transaction !== undefined) throw error;
         intake.warnCannotJoin(name, 'Implement within() in your scheduleStore, or pass transaction: false.');
-        return change(this.#control);
+        return change(control);
       }),
     );
   }

@@ -11,6 +11,7 @@ import {
 import type { JobDefinition } from '../../jobs/job-definition.js';
 import { JOB_RULES } from '../../jobs/job-rules.js';
 import type { Overlap } from '../../jobs/recurrence.js';
+import { readTenant, type TenantId } from '../../jobs/tenants.js';
 import type { GivenDates } from '../../schedules/schedule-dates.js';
 import {
   readScheduleId,
@@ -38,6 +39,7 @@ const CHANGE_RULES = {
 const CREATE_RULES = {
   ...CHANGE_RULES,
   id: readScheduleId,
+  tenant: readTenant,
   ifExists: accept.oneOf(['reject', 'keep', 'replace']),
 };
 
@@ -56,6 +58,7 @@ export const FILTER_RULES = {
   origin: accept.oneOf(['annotation', 'api']),
   search: readSearch,
   removed: accept.flag,
+  tenant: readTenant,
 } satisfies RulesFor<ListSchedulesFilter>;
 
 export const LIST_RULES = { ...FILTER_RULES, after: readScheduleId, limit: readLimit };
@@ -79,6 +82,7 @@ export interface ReadNewSchedule {
   readonly job: JobDefinition;
   readonly payload: unknown;
   readonly businessKey: string | undefined;
+  readonly tenant?: TenantId | undefined;
   readonly ifExists: ReturnType<typeof CREATE_RULES.ifExists>;
 }
 
@@ -88,12 +92,25 @@ export function readNewSchedule(given: unknown): ReadNewSchedule {
     labelOf('create', { ...(given as { id?: unknown } | null) }.id),
   );
   return readInput(given, 'schedule', scheduleRefusal(label), (input) => {
-    const fields = input.fields(CREATE_RULES, { required: ['id', 'job'] });
+    const { tenant: text, ...fields } = input.fields(CREATE_RULES, { required: ['id', 'job'] });
+    refuseUnsetTenant(input);
+    // A number stays a number in the context of the jobs.
+    const tenant = text && (input.at('tenant').value as TenantId);
     const { id, expression, every, job, payload, businessKey, ifExists = 'reject', ...options } = fields;
     const source =
       sourceOf(input, expression, every) ??
       input.at('expression').refuse('is required unless every is given. Pass either expression or every.');
-    return { label, id, source, options: scheduleOptionsOf(options), job, payload, businessKey, ifExists };
+    return {
+      label,
+      id,
+      source,
+      options: scheduleOptionsOf(options),
+      job,
+      payload,
+      businessKey,
+      ifExists,
+      tenant,
+    };
   });
 }
 
@@ -169,7 +186,15 @@ export function readOptions<Rules extends RulesFor<Rules>>(
   given: unknown,
   rules: Rules,
 ): ReadFields<Rules> {
-  return readInput(given, 'options', scheduleRefusal(label), (input) => input.orEmpty().fields(rules));
+  return readInput(given, 'options', scheduleRefusal(label), (input) => {
+    if ('tenant' in rules) refuseUnsetTenant(input);
+    return input.orEmpty().fields(rules);
+  });
+}
+
+/** With `tenant: undefined`, a list would show the schedules of all tenants, and a new schedule would have none. */
+function refuseUnsetTenant(input: Input): void {
+  if (isPlainObject(input.value) && 'tenant' in input.value) readTenant(input.at('tenant'));
 }
 
 /**

@@ -13,16 +13,19 @@ import {
   ScheduleContendedError,
   ScheduleKeyHeldError,
 } from '../../errors/recurring-errors.js';
+import { TenantError, TenantRequiredError } from '../../errors/tenant-errors.js';
 import { counted, nearest, showValue } from '../../errors/wording.js';
 import type { Transactions } from '../../store/transactions/transactions.js';
 import { makeDefinition } from '../../jobs/define-job.js';
 import type { FeatureGate } from '../../jobs/features.js';
 import type { HandlerRegistry } from '../../jobs/handler-registry.js';
 import type { JobDefinition } from '../../jobs/job-definition.js';
+import { type JobExtras, tenantOf } from '../../jobs/job-extras.js';
 import { combineTags } from '../../jobs/job-tags.js';
 import { jsonText } from '../../jobs/json-writer.js';
 import { priorityOf } from '../../jobs/priority.js';
 import type { JobTemplate, ScheduleSpec } from '../../jobs/recurrence.js';
+import { areOtherTenants, contextAs, scopedKey, unscoped } from '../../jobs/tenants.js';
 import { loggerOf } from '../../support/logging/line-logger.js';
 import type { EngineEvents } from '../../events/engine-events.js';
 import { notifyScheduleDue } from '../../schedules/recurring-parts.js';
@@ -40,12 +43,13 @@ import {
   activateFeatures,
   givenTags,
   parseExtras,
+  refusePerTenant,
   requireSupport,
   withAdditions,
 } from '../../schedules/template-extras.js';
 import { parseRule, RuleCache } from '../../schedules/time/recurrence-rule.js';
+import type { JobRecords } from '../../store/jobs/job-records.js';
 import type {
-  ListSchedules,
   OccurrenceOutcome,
   ScheduleMark,
   ScheduleRow,
@@ -57,13 +61,16 @@ import { newId } from '../../support/randomness.js';
 import { realTime } from '../../support/timing/clock.js';
 import type { JobMaker } from '../job-maker.js';
 import { isPassed } from '../transaction-option.js';
+import { keptContext } from './kept-context.js';
 import type { ReadNewSchedule, ReadPatch, ReadTrigger } from './schedule-arguments.js';
+import { certainTenantOf, schedulePages, tenantOfSchedule } from './tenant-schedules.js';
 
 type Decided = Exclude<OccurrenceOutcome, { readonly outcome: 'disabled' }>;
 
 export interface ScheduleControlParts {
   readonly store: ScheduleStore<unknown>;
-  readonly maker: Pick<JobMaker, 'requireOwn' | 'payload' | 'scheduleExtras' | 'tagsOf'>;
+  readonly jobs: Pick<JobRecords, 'get'>;
+  readonly maker: Pick<JobMaker, 'requireOwn' | 'payload' | 'tagsOf' | 'context' | 'origins' | 'forTenant'>;
   /** Undefined if the store cannot have nodes of an older release. */
   readonly features?: FeatureGate | undefined;
   readonly messages: ClusterMessages;
@@ -91,8 +98,9 @@ interface WriteTarget {
 const MAX_TRIES = 20;
 /** When a schedule id is not found, at most this many existing ids are searched for a "did you mean" suggestion. */
 const MAX_SUGGESTION_IDS = 1_000;
-/** The number of schedules that are listed or deleted in one store call. */
-const PAGE_SIZE = 100;
+
+/** The tenant and the context of a call or of a schedule. */
+type Origin = Pick<JobExtras, 'tenant' | 'context'>;
 
 /** A schedule's row, with the store's time at which it was read. */
 interface ScheduleSnapshot {
@@ -103,17 +111,22 @@ interface ScheduleSnapshot {
 /**
  * Creates, changes and deletes schedules with optimistic locking. Each write names the revision that it is based on,
  * and is retried if another writer was faster. Nodes are notified of a new due time after the commit, because their
- * timers may have to fire earlier.
+ * timers may have to fire earlier. An instance serves one call, and never changes a schedule of another tenant.
  */
 export class ScheduleControl {
   readonly #parts: ScheduleControlParts;
   readonly #target: WriteTarget;
+  readonly #caller: Origin;
+  /** The module option `context.tenant`. */
+  readonly #field: string | undefined;
   readonly #rules = new RuleCache();
   readonly #report: OccurrenceReport;
   /** Every change is logged, so that an operator can find out why a schedule has disappeared or stopped. */
   readonly #logger = loggerOf('RatchetRecurring');
 
-  constructor(parts: ScheduleControlParts, target?: WriteTarget) {
+  constructor(parts: ScheduleControlParts, caller: Origin, target?: WriteTarget) {
+    this.#caller = caller;
+    this.#field = parts.maker.context?.tenant;
     this.#target = target ?? { store: parts.store, afterCommit: (callback) => callback() };
     this.#parts = parts;
     this.#report = new OccurrenceReport(parts);
@@ -128,7 +141,7 @@ export class ScheduleControl {
         await joined.requireOpen();
         const store = await this.#parts.store.within(joined.transaction);
         return await change(
-          new ScheduleControl(this.#parts, {
+          new ScheduleControl(this.#parts, this.#caller, {
             store,
             afterCommit: (callback) => joined.afterCommit(callback),
           }),
@@ -140,22 +153,26 @@ export class ScheduleControl {
     });
   }
 
-  /** @param context - The caller's context, or undefined if there is none. */
-  async create(request: ReadNewSchedule, context: unknown): Promise<ScheduleSnapshot> {
+  async create(request: ReadNewSchedule): Promise<ScheduleSnapshot> {
     const { store } = this.#target;
     const { id, label, ifExists } = request;
     const annotated = this.#parts.handlers.schedules().find(({ spec }) => spec.id === id);
     if (annotated) throw new RecurringScheduleExistsError(id, annotated.spec.owner ?? id);
-    const spec = await this.#specOf(request, context);
+    const given = await this.#specOf(request);
     this.#parts.events.emit('schedule_used', { scheduleId: id });
     for (let tries = 0; tries < MAX_TRIES; tries += 1) {
       const { now, schedules } = await store.byIds([id]);
       const [row] = schedules;
       if (row && row.removedAt === undefined) {
         if (row.origin === 'annotation') throw new RecurringScheduleExistsError(id, row.owner ?? id);
+        this.#requireOwn('create', row);
         if (ifExists === 'reject') throw new RecurringScheduleExistsError(id, undefined);
         if (ifExists === 'keep') return { now, row };
       }
+      // A caller without a tenant leaves a tenant's schedule with that tenant.
+      const stored = row && this.#caller.tenant === undefined ? this.#originOf(row) : {};
+      const origin = stored.tenant === undefined ? this.#caller : stored;
+      const spec = await this.#completed(label, given, request.job, origin);
       const written = await this.#write(label, spec, row, now, tries > 0);
       if (!written) continue;
       // A schedule whose `@Recurring` decorator was removed keeps its row for a while. A new schedule with the same id
@@ -167,13 +184,12 @@ export class ScheduleControl {
     throw new ScheduleContendedError('create', id, MAX_TRIES);
   }
 
-  /** @param context - The schedule's new context, or undefined to keep the stored context. */
-  async update(id: string, patch: ReadPatch, context: unknown): Promise<ScheduleSnapshot> {
+  async update(id: string, patch: ReadPatch): Promise<ScheduleSnapshot> {
     this.#parts.events.emit('schedule_used', { scheduleId: id });
     for (let tries = 0; tries < MAX_TRIES; tries += 1) {
       const { now, row } = await this.#existing('update', id);
       if (row.origin === 'annotation') throw new AnnotatedScheduleError('update', id, row.owner ?? id);
-      const spec = await this.#patched(row, patch, context);
+      const spec = await this.#patched(row, patch);
       const written = await this.#write(patch.label, spec, row, now, tries > 0);
       if (written) return written;
     }
@@ -201,7 +217,7 @@ export class ScheduleControl {
     this.#parts.events.emit('schedule_used', { scheduleId: id });
     const { template } = row;
     const text = payload && (await this.#payloadOf(label, template, payload.value, id));
-    const derived = text === undefined ? undefined : await this.#derivedFrom(text, template);
+    const derived = text === undefined ? undefined : await this.#derivedFrom(text, row);
     activateFeatures(row, this.#parts.features);
     const request = { id, jobId: newId(), ifBusy, payload: text, ...(derived && { derived }) };
     const occurrence = await this.#parts.store.trigger(request);
@@ -217,6 +233,9 @@ export class ScheduleControl {
     if (occurrence.outcome === 'enqueued') this.#report.fired([occurrence.job]);
     else if (occurrence.heldBy !== undefined) {
       this.#report.held({ scheduleId: id, at: occurrence.at, heldBy: occurrence.heldBy });
+      const tenant = tenantOfSchedule(row, this.#field) ?? this.#caller.tenant;
+      const holder = tenant && (await this.#parts.jobs.get(occurrence.heldBy));
+      if (holder && areOtherTenants(tenant, tenantOf(holder.metadata))) throw keyConflict(label, row, 'job');
     } else if (occurrence.outcome === 'skipped') {
       const reason = ifBusy === 'wait' || (!ifBusy && row.overlap === 'queue') ? 'queue_full' : 'overlap';
       const { events } = this.#parts;
@@ -235,12 +254,21 @@ export class ScheduleControl {
     return canceled.length;
   }
 
-  /** Deletes the matching schedules that were made with `create`, and returns their number. */
-  async deleteAll(filter: { readonly tag?: string; readonly businessKey?: string }): Promise<number> {
-    let count = 0;
-    for await (const rows of this.#pages({ ...filter, origin: 'api' }))
-      count += (await this.#delete(rows)).size;
-    return count;
+  /** Returns false if no schedule has the business key. The caller's own key of a `perTenant` job takes precedence. */
+  async deleteByKey(label: string, key: string): Promise<boolean> {
+    const { store } = this.#target;
+    const { tenant } = this.#caller;
+    for (const businessKey of tenant === undefined ? [key] : [scopedKey(tenant, key), key]) {
+      const rows = await store.list({ businessKey, origin: 'api', limit: 1 });
+      this.#requireOwnKey(label, rows);
+      if ((await this.#delete(rows)).size > 0) return true;
+    }
+    if (tenant !== undefined || this.#field === undefined) return false;
+    const problem = "the call has no tenant. Make the call in the tenant's context, or use delete(id).";
+    for await (const rows of schedulePages(store, { origin: 'api' }))
+      if (rows.some(({ businessKey = '' }) => businessKey !== key && unscoped(businessKey).key === key))
+        throw new TenantRequiredError(`${label}: The job of a schedule with this key`, problem);
+    return false;
   }
 
   /**
@@ -248,9 +276,18 @@ export class ScheduleControl {
    * the app would register them again at its next start.
    */
   async cancelByTag(label: string, tag: string, pauseAnnotated: boolean): Promise<number> {
-    let count = await this.deleteAll({ tag });
+    const { store } = this.#target;
+    let count = 0;
+    let hasOthers = false;
+    for await (const rows of schedulePages(store, { tag, origin: 'api' })) {
+      const own = rows.filter((row) => !this.#isOfOtherTenant(row));
+      hasOthers ||= own.length < rows.length;
+      count += (await this.#delete(own)).size;
+    }
+    if (hasOthers)
+      this.#logger.warn(`${label}: Other tenants' schedules keep running, because the call has a tenant.`);
     const staying: string[] = [];
-    for await (const rows of this.#pages({ tag, origin: 'annotation' })) {
+    for await (const rows of schedulePages(store, { tag, origin: 'annotation' })) {
       for (const { id } of rows.filter(({ paused }) => !paused)) {
         if (!pauseAnnotated) staying.push(id);
         else if (await this.pause(id)) count += 1;
@@ -270,7 +307,10 @@ export class ScheduleControl {
   async notFound(call: string, id: string): Promise<RecurringScheduleNotFoundError> {
     const { handlers } = this.#parts;
     // The list is needed only for the suggestion, so a failed query must not replace the not-found error.
-    const rows = await this.#target.store.list({ limit: MAX_SUGGESTION_IDS }).catch(() => []);
+    const rows = await this.#target.store
+      .list({ limit: MAX_SUGGESTION_IDS })
+      .then((all) => all.filter((row) => !this.#isOfOtherTenant(row)))
+      .catch(() => []);
     const ids = [...rows.map((row) => row.id), ...handlers.schedules().map(({ spec }) => spec.id)];
     const near = nearest(
       id,
@@ -279,39 +319,79 @@ export class ScheduleControl {
     return new RecurringScheduleNotFoundError(call, id, near);
   }
 
-  async *#pages(filter: Omit<ListSchedules, 'after' | 'limit'>): AsyncGenerator<readonly ScheduleRow[]> {
-    for (let after: string | undefined; ;) {
-      const rows = await this.#target.store.list({ ...filter, after, limit: PAGE_SIZE });
-      yield rows;
-      if (rows.length < PAGE_SIZE) return;
-      after = rows.at(-1)?.id;
-    }
+  #isOfOtherTenant(row: ScheduleRow): boolean {
+    const { tenant } = this.#caller;
+    return tenant !== undefined && areOtherTenants(tenant, certainTenantOf(row, this.#field));
   }
 
-  async #specOf(request: ReadNewSchedule, context: unknown): Promise<ScheduleSpec> {
+  #requireOwn(call: string, row: ScheduleRow): void {
+    if (!this.#isOfOtherTenant(row)) return;
+    throw new TenantError(
+      'TENANT_CONFLICT',
+      `${call}: The schedule ${showValue(row.id, 200)} belongs to another tenant. All tenants share the ids of ` +
+        'schedules, so put the tenant into the id.',
+    );
+  }
+
+  #requireOwnKey(label: string, [holder]: readonly ScheduleRow[]): void {
+    if (holder && this.#isOfOtherTenant(holder)) throw keyConflict(label, holder, 'schedule');
+  }
+
+  #originOf(row: ScheduleRow): Origin {
+    const tenant = tenantOfSchedule(row, this.#field);
+    const { context } = parseExtras(row.template.extras);
+    // The context is missing if it cannot be decrypted.
+    return { tenant, context: tenant && this.#field ? contextAs(tenant, context, this.#field) : context };
+  }
+
+  /**
+   * Adds the tenant, the context and the derived tags, and gives the business key the scope of the job's definition.
+   *
+   * @param derivedTags - The derived tags to keep, if the payload has not changed.
+   */
+  async #completed(
+    label: string,
+    spec: ScheduleSpec,
+    definition: JobDefinition | undefined,
+    { tenant, context: whole }: Origin,
+    derivedTags?: readonly string[],
+  ): Promise<ScheduleSpec> {
+    const { maker } = this.#parts;
+    const { template } = spec;
+    if (definition && tenant === undefined) refusePerTenant(label, definition);
+    // A stored context is not cut without the definition, whose key functions may need any field.
+    const hooks = !definition && derivedTags ? undefined : maker.context;
+    const context = await keptContext(label, definition, template.payload, whole, hooks);
+    const tags =
+      definition && !derivedTags
+        ? await maker.tagsOf(definition, template.payload, template.tags, context)
+        : combineTags(template.tags, derivedTags ?? []);
+    const completed = {
+      ...spec,
+      template: withAdditions(template, { ...tags, tenant, context, definition }),
+    };
+    if (!definition || tenant === undefined || spec.businessKey === undefined) return completed;
+    const { key } = unscoped(spec.businessKey);
+    return { ...completed, businessKey: definition.perTenant ? scopedKey(tenant, key) : key };
+  }
+
+  async #specOf(request: ReadNewSchedule): Promise<ScheduleSpec> {
     const { id, label, source, options, job, businessKey } = request;
     const rule = parseRule(source, options.timeZone ?? this.#parts.timeZone, { hashSeed: id, owner: label });
     refuseLongJitter(label, options.jitterMs, rule);
     this.#parts.maker.requireOwn(job);
     const payload = await this.#parts.maker.payload(job, request.payload);
     const identity = { id, origin: 'api', owner: undefined, scope: 'cluster', businessKey } as const;
-    const spec = scheduleSpecOf(
-      identity,
-      rule,
-      templateOf(job, payload, this.#parts.hasRetries),
-      options,
-      label,
-    );
-    const tags = await this.#parts.maker.tagsOf(job, payload, spec.template.tags);
-    return { ...spec, template: withAdditions(spec.template, { ...tags, context, definition: job }) };
+    return scheduleSpecOf(identity, rule, templateOf(job, payload, this.#parts.hasRetries), options, label);
   }
 
-  async #patched(row: ScheduleRow, patch: ReadPatch, captured: unknown): Promise<ScheduleSpec> {
+  async #patched(row: ScheduleRow, patch: ReadPatch): Promise<ScheduleSpec> {
     const { maker } = this.#parts;
     // The patched schedule would lose the stored payload or context.
     if (row.template.unreadable) throw row.template.unreadable;
     const { label, payload } = patch;
-    const { context: storedContext, inheritedTags } = parseExtras(row.template.extras);
+    const { inheritedTags } = parseExtras(row.template.extras);
+    const stored = this.#originOf(row);
     if (patch.job) maker.requireOwn(patch.job);
     const definition = patch.job ?? this.#knownDefinition(row.template);
     if (payload && !definition && inheritedTags) {
@@ -320,25 +400,32 @@ export class ScheduleControl {
         'this process does not have its handler. Pass the definition as job.';
       throw new InvalidRecurringOptionError(label, 'job', undefined, problem);
     }
+    if (patch.businessKey && !definition && stored.tenant !== undefined) {
+      const problem =
+        `is required with a new businessKey, because ${showValue(row.template.name)} may be perTenant, and this ` +
+        'process does not have its handler. Pass the definition as job, with the payload.';
+      throw new InvalidRecurringOptionError(label, 'job', undefined, problem);
+    }
     const checkedBy = definition ?? placeholderFor(row.template);
     const text = payload && (await maker.payload(checkedBy, payload.value));
     const spec = patchedSpec(row, patch, text, checkedBy.version, this.#parts.hasRetries);
-    const given = patch.options.tags ?? givenTags(row.template);
-    const tags =
-      text === undefined
-        ? combineTags(given, inheritedTags ?? [])
-        : await maker.tagsOf(checkedBy, text, given);
-    const context = captured ?? storedContext;
-    return { ...spec, template: withAdditions(spec.template, { ...tags, context, definition }) };
+    const template = { ...spec.template, tags: patch.options.tags ?? givenTags(row.template) };
+    // Only a new job or payload brings a context. Other changes often come from an operator who is not the tenant.
+    const { tenant, context } = this.#caller;
+    const origin = payload && context !== undefined && tenant === stored.tenant ? this.#caller : stored;
+    const derivedTags = payload ? undefined : (inheritedTags ?? []);
+    return await this.#completed(label, { ...spec, template }, definition, origin, derivedTags);
   }
 
   /** Returns the tags and extras for a triggered run with its own payload, or undefined if the schedule's apply. */
-  async #derivedFrom(payload: string, template: JobTemplate): Promise<TriggerRequest['derived']> {
+  async #derivedFrom(payload: string, row: ScheduleRow): Promise<TriggerRequest['derived']> {
+    const { template } = row;
     const definition = this.#knownDefinition(template);
     if (typeof definition?.tags !== 'function') return undefined;
-    const all = await this.#parts.maker.tagsOf(definition, payload, givenTags(template));
-    const { context } = parseExtras(template.extras);
-    const { tags, extras } = withAdditions(template, { ...all, context, definition });
+    if (template.unreadable) throw template.unreadable;
+    const origin = this.#originOf(row);
+    const all = await this.#parts.maker.tagsOf(definition, payload, givenTags(template), origin.context);
+    const { tags, extras } = withAdditions(template, { ...all, ...origin, definition });
     return { tags, extras };
   }
 
@@ -364,8 +451,10 @@ export class ScheduleControl {
     const write = annotatedWrite(spec, row, now, this.#rules);
     if (!write) return row && { now, row };
     const [outcome] = await store.write([write]);
-    if (typeof outcome === 'object')
-      throw new ScheduleKeyHeldError(label, spec.businessKey ?? '', outcome.heldBy);
+    if (typeof outcome === 'object') {
+      if (this.#caller.tenant) this.#requireOwnKey(label, (await store.byIds([outcome.heldBy])).schedules);
+      throw new ScheduleKeyHeldError(label, unscoped(spec.businessKey ?? '').key, outcome.heldBy);
+    }
     if (outcome !== 'written') return undefined;
     this.#logChange(spec.id, row && row.removedAt === undefined ? 'changed' : 'created');
     this.#target.afterCommit(() => warnOfDroppedRuns(this.#logger, row, write.nextAt, now));
@@ -437,8 +526,9 @@ export class ScheduleControl {
   async #existing(call: string, id: string): Promise<ScheduleSnapshot> {
     const { now, schedules } = await this.#target.store.byIds([id]);
     const [row] = schedules;
-    if (row && row.removedAt === undefined) return { now, row };
-    throw await this.notFound(call, id);
+    if (!row || row.removedAt) throw await this.notFound(call, id);
+    this.#requireOwn(call, row);
+    return { now, row };
   }
 
   async #payloadOf(label: string, template: JobTemplate, value: unknown, id: string): Promise<string> {
@@ -456,6 +546,14 @@ export class ScheduleControl {
     const known = this.#parts.handlers.find(name)?.definition;
     return known?.version === version ? known : undefined;
   }
+}
+
+function keyConflict(label: string, { businessKey }: ScheduleRow, holder: 'schedule' | 'job'): TenantError {
+  return new TenantError(
+    'TENANT_CONFLICT',
+    `${label}: A ${holder} of another tenant holds the businessKey ${showValue(businessKey, 200)}. ` +
+      'Put the tenant into the key, or set perTenant: true in the definition of the job.',
+  );
 }
 
 /** Returns a definition without a schema, for a job whose real definition this process does not have. */

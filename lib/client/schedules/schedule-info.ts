@@ -3,9 +3,11 @@ import type { ResolvedBackoff } from '../../jobs/backoff.js';
 import { SCHEDULE_ATTRIBUTES, type ScheduleAttribute } from '../../jobs/job-attributes.js';
 import { type JobPriority, priorityOf } from '../../jobs/priority.js';
 import type { Misfire, Overlap, RecurringScope } from '../../jobs/recurrence.js';
+import { unscoped } from '../../jobs/tenants.js';
 import type { RuleCache } from '../../schedules/time/recurrence-rule.js';
 import type { OccurrenceRow, ScheduleRow } from '../../store/schedules/schedule-store.js';
 import { pick } from '../../support/collections/pick.js';
+import { tenantOfSchedule } from './tenant-schedules.js';
 
 /** One occurrence of a schedule, with its outcome. */
 export type RecurringOccurrence = OccurrenceRow;
@@ -31,6 +33,8 @@ export interface RecurringScheduleInfo {
   readonly origin: 'annotation' | 'api';
   /** The class and method that have the `@Recurring` decorator, such as `ReportJobs.daily`. */
   readonly owner: string | undefined;
+  /** The tenant of the schedule and of its jobs. See the module option `context.tenant`. */
+  readonly tenant?: string | undefined;
   readonly businessKey: string | undefined;
   readonly misfire: Misfire;
   readonly overlap: Overlap;
@@ -115,8 +119,15 @@ function switchedOff({ lane, priority }: ScheduleRow['template']): string {
  * Converts the store's row to the public `RecurringScheduleInfo`.
  *
  * @param now - The store's time. It is needed only for a schedule with `until`.
+ * @param field - The module option `context.tenant`.
  */
-export function scheduleInfo(row: ScheduleRow, rules: RuleCache, now?: Date): RecurringScheduleInfo {
+export function scheduleInfo(
+  row: ScheduleRow,
+  rules: RuleCache,
+  now?: Date,
+  field?: string,
+): RecurringScheduleInfo {
+  const tenant = tenantOfSchedule(row, field);
   const nextOccurrence = nextOf(row, rules);
   const ended = row.until && now && !nextOccurrence && hasEnded(row, rules, now, row.until);
   const { template } = row;
@@ -135,7 +146,8 @@ export function scheduleInfo(row: ScheduleRow, rules: RuleCache, now?: Date): Re
     ended,
     origin: row.origin,
     owner: row.owner,
-    businessKey: row.businessKey,
+    ...(tenant !== undefined && { tenant }),
+    businessKey: row.businessKey && unscoped(row.businessKey).key,
     misfire: row.misfire,
     overlap: row.overlap,
     jitterMs: row.jitterMs,

@@ -5,6 +5,7 @@ import type { Backoff } from '../../jobs/backoff.js';
 import type { JobHandle } from '../../jobs/enqueue-options.js';
 import type { JobDefinition } from '../../jobs/job-definition.js';
 import type { Overlap } from '../../jobs/recurrence.js';
+import type { TenantId } from '../../jobs/tenants.js';
 import type { ScheduleOptions } from '../../schedules/schedule-options.js';
 import type { RuleSource } from '../../schedules/time/recurrence-rule.js';
 
@@ -41,6 +42,12 @@ export type NewRecurringSchedule<In = unknown, Out = In, Result = unknown> = Sch
      * @defaultValue none
      */
     businessKey?: string | undefined;
+    /**
+     * Creates the schedule as this tenant, for example outside a request. It needs the module option `context.tenant`.
+     *
+     * @defaultValue the caller's tenant
+     */
+    tenant?: TenantId;
     /**
      * What to do if a schedule with this id already exists:
      *
@@ -136,6 +143,8 @@ export interface ListSchedulesFilter {
   search?: string | undefined;
   /** Returns only schedules that have this tag. */
   tag?: string | undefined;
+  /** Returns only the schedules of this tenant. `undefined` is rejected. */
+  tenant?: TenantId;
   /**
    * `annotation` selects schedules declared with `@Recurring`, and `api` selects schedules made with `create`.
    *

@@ -11,7 +11,7 @@ import { combineTags, derivedTags } from '../../jobs/job-tags.js';
 import { decodePayloadNow, encodePayload, payloadText } from '../../jobs/payload-codec.js';
 import { type AnnotatedSchedule, RECURRING_SUFFIX } from '../../jobs/recurrence.js';
 import { defaultScheduleId, scheduleSpecOf, templateOf } from '../../schedules/schedule-options.js';
-import { withAdditions } from '../../schedules/template-extras.js';
+import { refusePerTenant, withAdditions } from '../../schedules/template-extras.js';
 import { parseRule } from '../../schedules/time/recurrence-rule.js';
 import type { RecurringDeclaration } from './marks.js';
 import { instanceField } from '../../jobs/instance-route.js';
@@ -76,6 +76,7 @@ export function buildSchedule(
     const allowed = `cannot be combined with @Job("${job.name}"). Set ${policyKey} in the definition of that job.`;
     throw new InvalidRecurringOptionError(owner, policyKey, declaration[policyKey], allowed);
   }
+  if (job) refusePerTenant(`@Recurring on ${owner}`, job);
   const rule = parseRule(source, options.timeZone ?? defaults.timeZone, { hashSeed: id, owner });
   const definition = job ?? definitionOf(id, declaration, defaults);
   const text = withPayloadError(owner, id, () =>

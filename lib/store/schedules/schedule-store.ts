@@ -216,6 +216,11 @@ export interface ListSchedules {
   readonly origin?: 'annotation' | 'api' | undefined;
   /** Lists only schedules whose id, name or job name contains this text, in any case. It has no wildcards. */
   readonly search?: string | undefined;
+  /**
+   * Lets the store leave out the schedules without extras, and those whose extras have another `tenant`. A store may
+   * ignore this field, because the caller checks each schedule.
+   */
+  readonly tenant?: string | undefined;
   /** If true, schedules that are marked as removed are listed too. */
   readonly removed?: boolean | undefined;
 }

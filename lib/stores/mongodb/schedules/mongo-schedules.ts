@@ -49,6 +49,7 @@ const FORGET_CHUNK = 2_000;
 
 /** Says how the commands of a call are sent: on their own, or in the app's transaction. */
 interface Scope {
+  readonly isInApp?: true;
   read<Result>(work: (session: ClientSession | undefined) => Promise<Result>): Promise<Result>;
   readonly write: <Result>(work: (session: ClientSession) => Promise<Result>) => Promise<Result>;
 }
@@ -94,7 +95,7 @@ export class MongoSchedules
 
   override within(transaction: MongoTransaction): Promise<SchedulesWithin> {
     const inside: Scope['write'] = (work) => this.database.request('app', () => work(transaction.session));
-    return Promise.resolve(schedulesIn(this.database, { read: inside, write: inside }));
+    return Promise.resolve(schedulesIn(this.database, { read: inside, write: inside, isInApp: true }));
   }
 
   override due({ node, leaseMs, limit, except = [] }: DueRequest): Promise<DueAnswer> {
@@ -255,6 +256,6 @@ function schedulesIn(database: Database, scope: Scope): SchedulesWithin {
     write: (writes) => scope.write((session) => writeSchedules(database, session, writes)),
     mark: (id, revision, mark) =>
       scope.write((session) => markSchedule(database, session, id, revision, mark)),
-    delete: (ids) => deleteSchedules(database, scope.write, ids),
+    delete: (ids) => deleteSchedules(database, scope.write, ids, !!scope.isInApp),
   };
 }

@@ -29,15 +29,19 @@ export function listFilterOf({
   origin,
   search,
   removed,
+  tenant,
 }: ListSchedules): Filter<ScheduleDocument> {
   // Escaping leaves no operator in the pattern, and no NUL, which MongoDB does not allow in one.
-  const $regex = search?.replace(
-    /[\0-\x2f\x3a-\x40\x5b-\x60\x7b-\x7f]/g,
-    (character) => `\\x{${character.charCodeAt(0).toString(16)}}`,
-  );
+  const escape = (text: string) =>
+    text.replace(
+      /[\0-\x2f\x3a-\x40\x5b-\x60\x7b-\x7f]/g,
+      (character) => `\\x{${character.charCodeAt(0).toString(16)}}`,
+    );
+  const $regex = search && escape(search);
   return {
     _id: { $gt: after },
     'template.tags': tag,
+    'template.extras': tenant && { $regex: `^(?!\\{"tenant":(?!${escape(JSON.stringify(tenant))}))` },
     businessKey,
     origin,
     removedAt: removed ? undefined : { $exists: false },

@@ -32,7 +32,7 @@ import {
 
 /** The maximum number of jobs that one step of a deletion or a removal cancels. */
 const CANCEL_CHUNK = 100;
-/** A deletion leaves further occurrences to retention. Nothing can read them, and they contain no payload. */
+/** The maximum number of occurrences that one step of a deletion deletes. */
 const MAX_DELETED_OCCURRENCES = 5_000;
 
 const WITHOUT_PAYLOAD = { 'template.payload': 0, 'template.extras': 0 };
@@ -124,20 +124,30 @@ export type InTransaction = <Result>(work: (session: ClientSession) => Promise<R
 /**
  * Cancels the jobs of schedules in steps. The step that finds no more jobs also deletes the schedules, so a job that is
  * fired meanwhile is either canceled or never created.
+ *
+ * @param isInApp - True in the app's transaction, which must stay short. Occurrences beyond the first step are then left
+ * to retention. Nothing can read them, and they contain no payload.
  */
 export async function deleteSchedules(
   database: Database,
   inTransaction: InTransaction,
   ids: readonly string[],
+  isInApp: boolean,
 ): Promise<DeletedSchedule[]> {
   const deleted = new Map<string, string[]>();
   for (let isDone = ids.length === 0; !isDone;) {
-    const { schedules, canceled } = await inTransaction(async (session) => {
+    const { schedules, canceled, hasMore } = await inTransaction(async (session) => {
       const found = await readSchedules(database, session, { _id: { $in: ids } });
       const jobs = await cancelJobs(database, session, found);
-      if (found.length > 0 && jobs.length < CANCEL_CHUNK) await deleteDocuments(database, session, found);
-      return { schedules: found, canceled: jobs };
+      const isLast = found.length > 0 && jobs.length < CANCEL_CHUNK;
+      return {
+        schedules: found,
+        canceled: jobs,
+        hasMore: isLast && (await deleteDocuments(database, session, found)),
+      };
     });
+    for (let isLeft = hasMore && !isInApp; isLeft;)
+      isLeft = await inTransaction((session) => deleteDocuments(database, session, schedules));
     for (const { _id } of schedules)
       deleted.set(_id, [
         ...(deleted.get(_id) ?? []),
@@ -148,13 +158,17 @@ export async function deleteSchedules(
   return [...deleted].map(([id, canceled]) => ({ id, canceled }));
 }
 
+/** Returns true if occurrences may be left. A repeated call spares a new schedule with the same id. */
 async function deleteDocuments(
   database: Database,
   session: ClientSession,
   schedules: readonly ScheduleDocument[],
-): Promise<void> {
+): Promise<boolean> {
   const occurrences = occurrencesOf(database);
-  await schedulesOf(database).deleteMany({ _id: { $in: schedules.map(({ _id }) => _id) } }, { session });
+  await schedulesOf(database).deleteMany(
+    { $or: schedules.map(({ _id, history }) => ({ _id, history })) },
+    { session },
+  );
   for (const schedule of schedules)
     if (schedule.waiting) await occurrences.deleteMany(waitingOf(schedule), { session });
   const options = {
@@ -168,6 +182,7 @@ async function deleteDocuments(
     .toArray();
   if (found.length > 0)
     await occurrences.deleteMany({ _id: { $in: found.map(({ _id }) => _id) } }, { session });
+  return found.length === MAX_DELETED_OCCURRENCES;
 }
 
 /** Starts or ends the time for which no node has declared the schedules. A sweep repeats what a lock has prevented. */

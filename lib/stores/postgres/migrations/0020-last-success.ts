@@ -17,7 +17,7 @@ begin
   -- A success may leave no history, but a failure or a cancel always leaves a row.
   insert into schedule_success select old.metadata ->> 'ratchet:schedule', old.metadata ->> 'ratchet:scheduledFor'
    where old.metadata ->> 'ratchet:scheduledFor' <> '' and not exists (select from dead_letter d where d.id = old.id)
-     and is_canceled is null
+     and is_canceled is null and exists (select from schedule s where s.id = old.metadata ->> 'ratchet:schedule')
       on conflict do nothing;
   return null;
 end

@@ -80,7 +80,7 @@ export async function schedulesByIds(
 /**
  * Selects one page of schedules, sorted by id. `$1` is the last id of the previous page, and `$2` is the page size.
  * `$3` to `$5` filter by tag, business key and origin unless they are null. `$6` includes removed schedules, and `$7`
- * is the text to search for, or null.
+ * is the text to search for, or null. `$8` is `ListSchedules.tenant`, or null.
  */
 const selectPage: MakeStatement = (schema) => ({
   text: `
@@ -90,6 +90,7 @@ ${shown(
     where id > coalesce($1::text, '') and ($3::text is null or $3::text = any (tags))
       and ($4::text is null or business_key = $4::text) and ($5::text is null or origin = $5::text)
       and ($6::boolean or removed_at is null)
+      and ($8::text is null or (extras is not null and coalesce(extras ->> 'tenant', $8::text) = $8::text))
       and ($7::text is null or strpos(lower(id), lower($7::text)) > 0 or strpos(lower(name), lower($7::text)) > 0
            or strpos(lower(job_name), lower($7::text)) > 0)
     order by id limit $2::int`,
@@ -110,6 +111,7 @@ export async function listSchedules(
     origin ?? null,
     removed,
     search,
+    request.tenant ?? null,
   ];
   return (await session.app(selectPage, parameters, transaction)).map(decodeSchedule);
 }

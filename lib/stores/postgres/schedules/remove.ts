@@ -33,9 +33,11 @@ with gone as (
 select count(*)::text as deleted from gone`,
 });
 
-/** Deletes the schedules with the ids in `$1`. */
+/** Deletes the schedules with the ids in `$1`, and their noted successes, because an id may name a tenant. */
 const deleteSchedules: MakeStatement = (schema) => ({
-  text: `delete from ${schema}.schedule where id = any ($1::text[])`,
+  text: `
+with notes as (delete from ${schema}.schedule_success where schedule_id = any ($1::text[]))
+delete from ${schema}.schedule where id = any ($1::text[])`,
 });
 
 /**

@@ -67,6 +67,15 @@ export function describeExtendedSchedules(bench: ScheduleBench): void {
     ]);
   });
 
+  it('a list for a tenant includes its schedules, and those that have only a context', async (each) => {
+    const tenant = 'a.*"\\😀';
+    const own = await each.createSchedule({ template: { extras: JSON.stringify({ tenant }) } });
+    const older = await each.createSchedule({ template: { extras: '{"context":{"tenant":"b"}}' } });
+    each
+      .expect((await each.store.list({ tenant, limit: 10 })).map(({ id }) => id))
+      .toEqual([own.id, older.id]);
+  });
+
   it('list searches the id, the name and the job name, in any case and without wildcards', async (each) => {
     const { id: named } = await each.createSchedule({ name: 'Weekly 100% Digest' });
     const { id: byJob } = await each.createSchedule({ template: { name: 'mail.digest' } });

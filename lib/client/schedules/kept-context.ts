@@ -1,0 +1,51 @@
+/**
+ * Cuts a context down to the fields that a schedule keeps, for `ScheduleControl`. A schedule outlives the request that
+ * has saved it, so its jobs must not carry that request's id or user for ever.
+ */
+import { InvalidRecurringOptionError } from '../../errors/recurring-errors.js';
+import type { JobDefinition } from '../../jobs/job-definition.js';
+import type { JobContextHooks } from '../../jobs/job-hooks.js';
+import { derivedTags } from '../../jobs/job-tags.js';
+import { jsonText } from '../../jobs/json-writer.js';
+import { decodePayloadNow } from '../../jobs/payload-codec.js';
+import { permitsOf } from '../../jobs/permits.js';
+import { isPlainObject } from '../../support/input/reader.js';
+
+/** @throws InvalidRecurringOptionError if the keys or tags of the job depend on a field that is not kept. */
+export async function keptContext(
+  label: string,
+  definition: JobDefinition | undefined,
+  payloadJson: string,
+  context: unknown,
+  { tenant, keepInSchedules }: Pick<JobContextHooks, 'tenant' | 'keepInSchedules'> = {},
+): Promise<unknown> {
+  if ((tenant ?? keepInSchedules) === undefined || !isPlainObject(context)) return context;
+  const isKept = (field: string) => field === tenant || keepInSchedules?.includes(field);
+  const entries = Object.entries(context).filter(([field]) => isKept(field));
+  const kept = entries.length > 0 ? Object.fromEntries(entries) : undefined;
+  if (!definition || !(definition.limits ?? definition.tags)) return kept;
+
+  const { name, tags } = definition;
+  const payload = await decodePayloadNow(definition, JSON.parse(payloadJson));
+  const derive = (saved: unknown): string =>
+    jsonText([
+      permitsOf(definition, payload, undefined, { context: saved })?.turns ?? [],
+      derivedTags(name, tags, payload, saved),
+    ]);
+  // The fields that were read go into the message. They also show that a different result is not just a random key.
+  const needed = new Set<string>();
+  const get = (_: object, field: string): unknown => {
+    if (Object.hasOwn(context, field) && !isKept(field)) needed.add(field);
+    return context[field];
+  };
+  const expected = derive(new Proxy(context, { get }));
+  try {
+    if (derive(kept) === expected || needed.size === 0) return kept;
+  } catch (error) {
+    if (needed.size === 0) throw error;
+  }
+  const problem =
+    'has a key or tag function that needs fields of the context which a schedule does not keep. ' +
+    `Add ${jsonText([...needed])} to the module option context.keepInSchedules.`;
+  throw new InvalidRecurringOptionError(label, 'job', name, problem);
+}
