@@ -16,7 +16,7 @@ import { needsTenant } from '../jobs/tenants.js';
 import type { ScheduleStore } from '../store/schedules/schedule-store.js';
 
 export interface TemplateAdditions extends AllTags {
-  readonly context: unknown;
+  readonly context?: unknown;
   readonly tenant?: string | undefined;
   /** Undefined if this process does not have the job's definition. The template then keeps its features. */
   readonly definition: JobDefinition | undefined;

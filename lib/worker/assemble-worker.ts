@@ -471,6 +471,7 @@ function assembleBackground(
     jobs: store.jobs,
     buckets,
     schedules: unlessMissing(input.schedules),
+    hasTenants: settings.context?.tenant !== undefined,
   });
   const blocked = new BlockedLanes({
     stuck,

@@ -3,7 +3,9 @@
  * schedule's state, call these functions, and write the result if the schedule is still unchanged. PostgreSQL has the same
  * rules as SQL in `fire.ts`, `promote.ts` and `trigger.ts`.
  */
+import type { JobExtras } from '../../jobs/job-extras.js';
 import type { ScheduleSpec } from '../../jobs/recurrence.js';
+import { areOtherTenants, scopedKey, unscoped } from '../../jobs/tenants.js';
 import { MOST_WAITING, type PlannedRun } from '../schedules/schedule-store.js';
 
 export interface ScheduleState {
@@ -67,6 +69,30 @@ export function jobKeyOf({
   businessKey,
 }: Pick<ScheduleSpec, 'overlap' | 'businessKey'>): string | undefined {
   return overlap === 'allow' ? undefined : businessKey;
+}
+
+type KeyedSpec = Pick<ScheduleSpec, 'overlap' | 'businessKey' | 'template'>;
+
+/** Returns the jobs' key and its twin. A schedule keeps its key when `perTenant` changes, so other jobs have the twin. */
+export function keysOf(spec: KeyedSpec): { readonly keys: readonly string[]; readonly tenant?: string } {
+  const key = jobKeyOf(spec);
+  if (key === undefined) return { keys: [] };
+  const { tenant } = JSON.parse(spec.template.extras ?? '{}') as JobExtras;
+  if (tenant === undefined) return { keys: [key] };
+  return { keys: [key, unscoped(key).tenant ? unscoped(key).key : scopedKey(tenant, key)], tenant };
+}
+
+/** Returns the job that holds a schedule's key. The twin counts only under the same job name, and not for another tenant. */
+export function keyHolderOf<Job>(
+  spec: KeyedSpec,
+  holderOf: (key: string) => Job | undefined,
+  describe: (job: Job) => { readonly name: string; readonly tenant?: string | undefined },
+): Job | undefined {
+  const { keys, tenant } = keysOf(spec);
+  const [holder, twin] = keys.map(holderOf);
+  if (holder || !twin) return holder;
+  const owner = describe(twin);
+  return owner.name === spec.template.name && !areOtherTenants(tenant, owner.tenant) ? twin : undefined;
 }
 
 /**

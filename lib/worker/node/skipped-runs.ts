@@ -4,6 +4,9 @@
  */
 import { showValue } from '../../errors/wording.js';
 import type { StuckJob } from '../../events/ratchet-monitor.js';
+import { tenantOf } from '../../jobs/job-extras.js';
+import { areOtherTenants } from '../../jobs/tenants.js';
+import { parseExtras } from '../../schedules/template-extras.js';
 import { RuleCache } from '../../schedules/time/recurrence-rule.js';
 import type { JobRecords } from '../../store/jobs/job-records.js';
 import { MOST_WAITING, type ScheduleStore } from '../../store/schedules/schedule-store.js';
@@ -17,6 +20,7 @@ export const MAX_READS_PER_CHECK = 20;
 export interface SkippedRunsParts extends Pick<NodeBasics, 'clock' | 'logger' | 'events'> {
   readonly schedules: Pick<ScheduleStore, 'occurrences' | 'byIds' | 'liveJobId'> | undefined;
   readonly jobs: Pick<JobRecords, 'get'>;
+  readonly hasTenants: boolean;
 }
 
 export class SkippedRuns {
@@ -29,7 +33,9 @@ export class SkippedRuns {
   readonly #once = new Throttle();
 
   constructor(private readonly parts: SkippedRunsParts) {
-    parts.events.on('schedule_skipped', ({ scheduleId: id, scheduledFor, reason }) => {
+    parts.events.on('schedule_skipped', ({ scheduleId: id, scheduledFor, reason, heldBy }) => {
+      // If a read fails, the next skip tries again.
+      if (heldBy && parts.hasTenants) this.#warnOfOtherTenant(id, heldBy).catch(() => undefined);
       if (!this.#watched.has(id))
         this.#watched.set(id, {
           sinceMs: parts.clock.monotonicMs(),
@@ -56,6 +62,17 @@ export class SkippedRuns {
       this.#watched.delete(id);
       if (blocker) this.#watched.set(id, { sinceMs: nowMs, blocker });
     }
+  }
+
+  async #warnOfOtherTenant(id: string, heldBy: string): Promise<void> {
+    const { schedules, jobs, logger } = this.parts;
+    const holder = tenantOf((await jobs.get(heldBy))?.metadata);
+    const { tenant } = parseExtras((await schedules?.byIds([id]))?.schedules[0]?.template.extras);
+    if (!areOtherTenants(tenant, holder) || !this.#once.allows(`tenant ${id}`)) return;
+    logger.warn(
+      `The recurring schedule ${showValue(id, 200)} skipped a run, because a job of another tenant holds its businessKey. ` +
+        'Put the tenant into the key, or set perTenant: true for the job and save the schedule again.',
+    );
   }
 
   /** Users expect a skip behind a slow run, but not behind a retry or jitter. So one such skip is enough for a warning. */

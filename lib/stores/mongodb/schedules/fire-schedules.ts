@@ -19,7 +19,8 @@ import {
 import {
   decideOccurrences,
   decidePromotion,
-  jobKeyOf,
+  keyHolderOf,
+  keysOf,
   triggerTimeMs,
 } from '../../../store/rules/occurrences.js';
 import type {
@@ -255,8 +256,9 @@ async function readStates(
   const busy = new Set(
     await database.jobs.distinct('liveScheduleId', { liveScheduleId: { $in: ids } }, { session }),
   );
-  const keys = schedules.flatMap((schedule) => jobKeyOf(schedule) ?? []);
-  const options = { projection: { heldKey: 1, scheduleId: 1 }, batchSize: keys.length + 1, session };
+  const keys = schedules.flatMap((schedule) => keysOf(schedule).keys);
+  const projection = { heldKey: 1, scheduleId: 1, name: 1, tenant: 1 };
+  const options = { projection, batchSize: keys.length + 1, session };
   const holders =
     keys.length > 0 ? await database.jobs.find({ heldKey: { $in: keys } }, options).toArray() : [];
   const byKey = new Map(holders.map((job) => [job.heldKey, job]));
@@ -265,7 +267,11 @@ async function readStates(
     schedules.map(({ template }) => template),
   );
   return (schedule) => {
-    const holder = byKey.get(jobKeyOf(schedule));
+    const holder = keyHolderOf(
+      schedule,
+      (key) => byKey.get(key),
+      (job) => job,
+    );
     const disabledBy = nodesThatDisable(schedule.template);
     return {
       hasLiveJob: busy.has(schedule._id),

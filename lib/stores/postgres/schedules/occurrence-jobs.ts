@@ -7,7 +7,7 @@ import type { PriorityRank } from '../../../jobs/priority.js';
 import { LAST_SUCCEEDED_KEY, RECURRENCE_KEYS, recurrenceOf } from '../../../jobs/recurrence.js';
 import type { FiredJob, HeldOccurrence } from '../../../store/schedules/schedule-store.js';
 import { isLockTimeout, type StoreError } from '../../../store/faults/store-fault.js';
-import { andColumns, FROM_SCHEDULE } from '../job-columns.js';
+import { andColumns, FROM_SCHEDULE, tenantIn } from '../job-columns.js';
 import { INLINE_PAYLOAD_BYTES, type Row } from '../sql.js';
 
 /** Formats a time in SQL like `Date.toISOString`, which is the format that `recurrenceOf` parses. */
@@ -104,7 +104,7 @@ export function decodeFiredJob(row: Row): FiredJob {
 /**
  * The unique index on the business keys of live jobs. A statement first checks whether a schedule's key is free, but
  * cannot see a job that takes the key concurrently. In that case, this index rejects the whole statement (see
- * `isKeyRace`).
+ * `isKeyRace`). The name of the index on the twins of keys starts with this name.
  */
 const BUSINESS_KEY_INDEX = 'job_business_key';
 
@@ -114,8 +114,14 @@ const BUSINESS_KEY_INDEX = 'job_business_key';
  */
 const KEY = `case when s.overlap <> 'allow' then s.business_key end`;
 
-const holder = (schema: string, condition = 'true'): string =>
-  `(select j.id from ${schema}.job j where j.business_key = ${KEY} and ${condition} limit 1)`;
+const TENANT = `(s.extras ->> 'tenant')`;
+
+/** SQL for the rule `keyHolderOf` in store/rules/occurrences.ts. */
+const holder = (schema: string, condition = 'true'): string => `coalesce(
+  (select j.id from ${schema}.job j where j.business_key = ${KEY} and ${condition} limit 1),
+  case when ${TENANT} is not null then (
+    select j.id from (select id, name, metadata from ${schema}.job where business_key = ${schema}.twin_key(${KEY}, ${TENANT}) limit 1) j
+     where j.name = s.job_name and coalesce(${tenantIn('j')}, ${TENANT}) = ${TENANT} and ${condition}) end)`;
 
 /** SQL for the schedule's business key if no live job holds that key, and null otherwise. */
 const freeKey = (schema: string): string => `case when ${holder(schema)} is null then ${KEY} end`;
@@ -147,6 +153,8 @@ interface ConstraintError {
  */
 export function isKeyRace(error: unknown): boolean {
   const cause = (error as Partial<StoreError> | undefined)?.cause as ConstraintError | undefined;
-  const { constraint, where = '' } = cause?.driverError ?? cause ?? {};
-  return constraint === BUSINESS_KEY_INDEX || (isLockTimeout(error) && where.includes(BUSINESS_KEY_INDEX));
+  const { constraint = '', where = '' } = cause?.driverError ?? cause ?? {};
+  return (
+    constraint.startsWith(BUSINESS_KEY_INDEX) || (isLockTimeout(error) && where.includes(BUSINESS_KEY_INDEX))
+  );
 }
