@@ -10,7 +10,7 @@ const layers = [
   ['client', 'worker', 'stores/postgres', 'stores/memory', 'stores/mongodb'],
   ['admin'],
   ['nest'],
-  ['cli', 'dashboard', 'testing', 'health', 'metrics', 'class-validator'],
+  ['cli', 'dashboard', 'testing', 'health', 'metrics', 'class-validator', 'cls'],
 ];
 /** The imports within a layer. */
 const alsoImports = { support: ['errors'], schedules: ['cluster'], cli: ['dashboard'] };

@@ -28,6 +28,7 @@ export default {
     '^nestjs-ratchet$': '<rootDir>/lib/index.ts',
     '^nestjs-ratchet/(redis|nats|amqp|stomp)$': '<rootDir>/lib/cluster/brokers/$1.ts',
     '^nestjs-ratchet/class-validator$': '<rootDir>/lib/class-validator/index.ts',
+    '^nestjs-ratchet/cls$': '<rootDir>/lib/cls/index.ts',
     '^nestjs-ratchet/dashboard$': '<rootDir>/lib/dashboard/index.ts',
     '^nestjs-ratchet/embedded$': '<rootDir>/lib/stores/postgres/embedded/index.ts',
     '^nestjs-ratchet/health$': '<rootDir>/lib/health/index.ts',

@@ -142,6 +142,11 @@ async function loads() {
     'succeeded finished',
   );
   checks.equal(
+    'cls: needs its transactional plugin only for a named connection',
+    await node('without-cls-plugin.cjs'),
+    'context INVALID_OPTION',
+  );
+  checks.equal(
     'require: every entry, the same classes',
     await node('require.cjs'),
     `true true ${manifest.version}`,

@@ -18,3 +18,4 @@ export const { ClsModule, ClsService } = await import('nestjs-cls');
 export const { ClsPluginTransactional, Transactional, TransactionHost } =
   await import('@nestjs-cls/transactional');
 export const { TransactionalAdapterTypeOrm } = await import('@nestjs-cls/transactional-adapter-typeorm');
+export const { fromCls } = await import('nestjs-ratchet/cls');

@@ -1,6 +1,7 @@
 /** The packed module by `require`: the same classes as by `import`, and every entry loads. */
 const ratchet = require('nestjs-ratchet');
 const classes = require('nestjs-ratchet/class-validator');
+const cls = require('nestjs-ratchet/cls');
 const embedded = require('nestjs-ratchet/embedded');
 const health = require('nestjs-ratchet/health');
 const memory = require('nestjs-ratchet/memory');
@@ -16,6 +17,7 @@ import('nestjs-ratchet').then((imported) => {
   const loaded = [
     ratchet.RatchetModule,
     classes.classSchema,
+    cls.fromCls().transaction,
     embedded.startEmbeddedPostgres,
     health.RatchetHealthModule,
     memory.memoryStore,

@@ -1,0 +1,99 @@
+/**
+ * Connects Ratchet to the optional peer dependency `nestjs-cls`, and to `@nestjs-cls/transactional` if that is installed.
+ *
+ * @packageDocumentation
+ *
+ * @module nestjs-ratchet/cls
+ */
+import { CLS_ID, ClsServiceManager } from 'nestjs-cls';
+import type { JobContextHooks } from '../jobs/job-hooks.js';
+import type { DefaultAmbient } from '../jobs/transaction-types.js';
+import { readOption } from '../support/input/option-section.js';
+import { accept, type Input } from '../support/input/reader.js';
+import { at, hasMethods } from '../support/input/shapes.js';
+import { loggerOf } from '../support/logging/line-logger.js';
+import { adoptTransaction, hostFinder } from './transaction-host.js';
+
+/** The options of {@link fromCls}. A key may be a path, such as `'user.id'`. */
+export interface FromClsOptions {
+  /** The key of the CLS store that holds the tenant. */
+  tenant?: string | undefined;
+  /** The other keys to save with a job, as JSON. `cls.getId()` is saved as `requestId`, or as `clsId` if you list that key. */
+  keys?: readonly string[] | undefined;
+  /** Derives tags from the saved values. See the module option `context.tags`. */
+  tags?(saved: { readonly requestId?: string; readonly [key: string]: unknown }): readonly string[];
+  /** The keys that a schedule keeps besides the tenant. Defaults to none with `tenant`, and otherwise to `keys`. */
+  keepInSchedules?: readonly string[] | undefined;
+  /** A `connectionName`, an injected `TransactionHost`, or `false` to ignore the plugin. Defaults to the unnamed connection. */
+  transactionHost?: string | { readonly tx: unknown } | false | undefined;
+}
+
+/** The key under which a CLS store holds the id of the job that the store was created for. */
+const JOB_ID = Symbol('ratchet job');
+
+/**
+ * Creates the module options `context` and `transaction`. A handler then sees the named CLS values of the enqueue call, an
+ * enqueue joins `@Transactional()`, and `txHost.tx` joins a transactional handler or step.
+ *
+ * @example RatchetModule.forRoot({ dataSource: 'default', ...fromCls({ tenant: 'tenantId', keys: ['userId'] }) })
+ * @throws InvalidOptionError if an option is invalid. If the `TransactionHost` is missing, enqueues and jobs throw this error.
+ */
+export function fromCls(options: FromClsOptions = {}): {
+  context: JobContextHooks;
+  transaction?: () => DefaultAmbient | undefined;
+} {
+  readOption(options, 'fromCls()', (input) => input.fields(RULES));
+  const { keys = [], transactionHost, ...settings } = options;
+  const { tenant, keepInSchedules = tenant === undefined ? keys : [] } = settings;
+  const names = tenant === undefined ? keys : [...keys, tenant];
+  const fields = new Map<string, string | symbol>(names.map((name) => [name, name]));
+  fields.set(fields.has('requestId') ? 'clsId' : 'requestId', CLS_ID);
+  const cls = ClsServiceManager.getClsService<Record<string | symbol, unknown>>();
+  const findHost = hostFinder(transactionHost);
+  let uncheckedTenant = tenant;
+
+  const capture = (): unknown => {
+    if (!cls.isActive()) return undefined;
+    if (uncheckedTenant !== undefined && !cls.has(JOB_ID)) {
+      if (!cls.has(uncheckedTenant)) warnOfMissingTenant(uncheckedTenant);
+      uncheckedTenant = undefined;
+    }
+    return Object.fromEntries([...fields].map(([field, key]) => [field, cls.get(key)]));
+  };
+  const run: JobContextHooks['run'] = (saved, { jobId, transaction }, next) => {
+    // A transactional step keeps every value of its handler, as any other step does.
+    const isStep = transaction !== undefined && cls.get(JOB_ID) === jobId;
+    return cls.runWith(isStep ? { ...cls.get() } : { [JOB_ID]: jobId }, () => {
+      for (const [field, key] of fields)
+        if (!isStep && at(saved, field) !== undefined) cls.set(key, at(saved, field));
+      const host = findHost?.();
+      if (host && transaction !== undefined) adoptTransaction(host, transaction);
+      return next();
+    });
+  };
+  const context = { ...settings, keepInSchedules, capture, run };
+  return findHost ? { context, transaction: () => findHost().tx as DefaultAmbient } : { context };
+}
+
+function warnOfMissingTenant(key: string): void {
+  loggerOf('RatchetTenants').warn(
+    `The CLS store has no value for "${key}", so jobs get no tenant from it. Check the spelling in fromCls({ tenant }). ` +
+      'If the request really has no tenant, set the key to null to avoid this warning, which is logged only once.',
+  );
+}
+
+const isName = (value: unknown): boolean => typeof value === 'string' && value !== '';
+
+/** The module checks the options that become part of `context`. */
+const RULES = {
+  tenant: accept.anything,
+  tags: accept.anything,
+  keepInSchedules: accept.anything,
+  keys: (input: Input) =>
+    (Array.isArray(input.value) && input.value.every(isName)) || input.refuse("an array such as ['userId']"),
+  transactionHost: (input: Input) =>
+    input.value === false ||
+    isName(input.value) ||
+    hasMethods(input.value, 'withTransaction') ||
+    input.refuse('a connectionName, a TransactionHost or false'),
+};

@@ -1,0 +1,53 @@
+/** Connects `fromCls` to `@nestjs-cls/transactional`. If the app's services cannot join a job's transaction, this file throws. */
+import { InvalidOptionError } from '../errors/boot-errors.js';
+import { requireMember } from '../errors/private-member.js';
+import { showValue } from '../errors/wording.js';
+import { at, hasMethods } from '../support/input/shapes.js';
+import { requirePlugin } from './require-plugin.cjs';
+
+type Host = { readonly tx: unknown; setTxInstance?(transaction: unknown): void };
+
+/** Returns a function that finds the host, which exists only once Nest has started. Undefined without the plugin. */
+export function hostFinder(option: Host | string | false | undefined): (() => Host) | undefined {
+  if (typeof option === 'object') return () => option;
+  if (option === false) return undefined;
+  const plugin = requirePlugin();
+  if (!plugin)
+    return option === undefined
+      ? undefined
+      : refuse('needs the package @nestjs-cls/transactional. Install it.');
+  return () => {
+    try {
+      return plugin.TransactionHost.getInstance(option);
+    } catch {
+      return refuse(
+        `is ${showValue(option)}, but no ClsPluginTransactional is registered with that connectionName. ` +
+          "Pass the connectionName of Ratchet's database, or false if the app does not use the plugin there.",
+      );
+    }
+  };
+}
+
+/** Makes `host.tx` the job's transaction in the current context. The plugin has no public method for that. */
+export function adoptTransaction(host: Host, transaction: unknown): void {
+  const client = clientOf(transaction);
+  if (typeof client === 'object' && client !== clientOf(host.tx))
+    refuse(
+      "uses another database client than the job's transaction. Give the plugin's adapter and the module option " +
+        'dataSource or handlerTransactions the same client, or pass the right connectionName or TransactionHost.',
+    );
+  host.setTxInstance?.(transaction);
+  requireMember('@nestjs-cls/transactional', 'TransactionHost.setTxInstance', host.tx === transaction);
+}
+
+/** Returns an object that a TypeORM, Kysely, Prisma, Drizzle or Knex client shares with its transactions. MongoDB rejects foreign sessions itself. */
+function clientOf(handle: unknown): unknown {
+  if (hasMethods(handle, 'getRepository')) return at(handle, 'dataSource') ?? at(handle, 'connection');
+  if (hasMethods(handle, 'getExecutor'))
+    return at((handle as { getExecutor(): unknown }).getExecutor(), 'adapter');
+  return at(handle, '_engineConfig') ?? at(handle, 'dialect') ?? at(handle, 'client', 'config');
+}
+
+function refuse(problem: string): never {
+  throw new InvalidOptionError([{ option: 'transactionHost', problem }], undefined, 'fromCls');
+}

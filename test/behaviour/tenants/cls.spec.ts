@@ -1,0 +1,97 @@
+import { describe, expect, it } from '@jest/globals';
+import { defineJob, type HookContext, JobScheduler } from 'nestjs-ratchet';
+import { HandlerApps } from '../../support/handler-app.js';
+import { captureLogs } from '../../support/engine-node.js';
+import { fromCls } from '../../support/nestjs-cls.js';
+import { itWithTransactions, STORE_ENTRY } from '../../support/test-store.js';
+import { expectServicesToJoin } from './cls-transactions.js';
+
+const { CLS_ID, ClsServiceManager } = await import('nestjs-cls');
+const cls = ClsServiceManager.getClsService<Record<string | symbol, unknown>>();
+const jobWith = (transaction?: object) => ({ jobId: '1', transaction }) as HookContext;
+
+describe('an app with fromCls', () => {
+  const apps = new HandlerApps();
+
+  it('gives a handler only the named keys and the request id', async () => {
+    const options = fromCls({
+      tenant: 'user.tenantId',
+      keys: ['locale'],
+      tags: ({ requestId }) => (requestId ? [requestId] : []),
+      transactionHost: false,
+    });
+    const read = () => ({ ...Object.fromEntries(Object.entries(cls.get())), id: cls.getId() });
+    const scheduler = (await (await apps.create(apps.module({ read }, options))).init()).get(JobScheduler);
+    const enqueue = () => scheduler.enqueue(defineJob('read'));
+
+    const job = await cls.runWith(
+      { user: { tenantId: 7, token: 'secret' }, locale: 'de', other: 1, [CLS_ID]: 'r1' },
+      enqueue,
+    );
+
+    expect(await job.result()).toEqual({ user: { tenantId: 7 }, locale: 'de', id: 'r1' });
+    const info = await scheduler.get(job.id);
+    expect(info).toMatchObject({ tenant: '7', tags: ['r1'] });
+    expect(info?.context).toEqual({ 'user.tenantId': 7, locale: 'de', requestId: 'r1' });
+    expect(await (await enqueue()).result()).toEqual({});
+  });
+
+  for (const client of STORE_ENTRY.appClients ?? [])
+    itWithTransactions(`commits and rolls back services and jobs together with ${client}`, async () => {
+      await expectServicesToJoin(apps, await apps.testStore.appOrm({ client }));
+    });
+
+  itWithTransactions('joins the transactions of a named connection', async () => {
+    await expectServicesToJoin(apps, await apps.testStore.appOrm(), 'billing');
+  });
+});
+
+describe('fromCls', () => {
+  const next = () => Promise.resolve();
+
+  it("keeps the app's own key requestId apart from cls.getId()", async () => {
+    const { context } = fromCls({ keys: ['requestId'], transactionHost: false });
+    const saved = cls.runWith({ requestId: 'own', [CLS_ID]: 'r1' }, () => context.capture());
+    expect(await context.run(saved, jobWith(), async () => [cls.get('requestId'), cls.getId()])).toEqual([
+      'own',
+      'r1',
+    ]);
+  });
+
+  it('lets no schedule keep the request id by default', () => {
+    const keys = ['locale'];
+    expect(fromCls({ keys }).context.keepInSchedules).toEqual(keys);
+    expect(fromCls({ keys, tenant: 't' }).context.keepInSchedules).toEqual([]);
+    expect(fromCls({ keys, tenant: 't', keepInSchedules: keys }).context.keepInSchedules).toEqual(keys);
+  });
+
+  it('warns once if the key of the tenant is misspelled', () => {
+    const logs = captureLogs();
+    const { context } = fromCls({ tenant: 'tenantID' });
+    cls.runWith({ tenantId: 7 }, () => [context.capture(), context.capture()]);
+    expect(logs.filter(({ line }) => line.includes('no value for "tenantID"'))).toHaveLength(1);
+  });
+
+  it('fails enqueues and jobs if the connection is not registered', () => {
+    const { context, transaction } = fromCls({ transactionHost: 'typo' });
+    expect(transaction).toThrow(/"typo", but no ClsPluginTransactional/);
+    expect(() => context.run(undefined, jobWith(), next)).toThrow('no ClsPluginTransactional');
+  });
+
+  it.each([{}, { setTxInstance: next }])(
+    'fails a job if the host does not take its transaction (%#)',
+    (members) => {
+      const transactionHost = { tx: null, withTransaction: next, ...members };
+      expect(() => fromCls({ transactionHost }).context.run(undefined, jobWith({}), next)).toThrow(
+        'UNSUPPORTED_LIBRARY',
+      );
+    },
+  );
+
+  it.each([{ keys: 'userId' }, { keys: [Symbol('user')] }, { tennant: 't' }, { transactionHost: null }])(
+    'rejects %p',
+    (options) => {
+      expect(() => fromCls(options as never)).toThrow('INVALID_OPTION');
+    },
+  );
+});

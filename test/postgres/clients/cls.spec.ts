@@ -1,0 +1,90 @@
+/**
+ * Tests `fromCls` with the clients that test/behaviour/tenants/cls.spec.ts lacks. The Prisma adapter names Prisma's generator as a
+ * peer, but never loads it. So `overrides` in package.json installs a tiny package in place of those hundred packages.
+ */
+import { afterAll, afterEach, beforeAll, describe, expect, it } from '@jest/globals';
+import { type HookContext } from 'nestjs-ratchet';
+import { DataSource } from 'typeorm';
+import { expectServicesToJoin } from '../../behaviour/tenants/cls-transactions.js';
+import { type TestDatabase } from '../../support/database.js';
+import { HandlerApps } from '../../support/handler-app.js';
+import { createMigratedDatabase } from '../../support/migrated-database.js';
+import { fromCls, TransactionHost } from '../../support/nestjs-cls.js';
+import { SOURCES, type Subject } from './set-ups.js';
+
+const { TransactionalAdapterPrisma } = await import('@nestjs-cls/transactional-adapter-prisma');
+const { TransactionalAdapterDrizzleOrm } = await import('@nestjs-cls/transactional-adapter-drizzle-orm');
+
+const cleanups: (() => Promise<unknown>)[] = [];
+afterEach(async () => {
+  for (const cleanup of cleanups.splice(0).reverse()) await cleanup();
+});
+
+async function open(name: string, url: string): Promise<Subject> {
+  const subject = await SOURCES.find((source) => source.name === name)!.open(url);
+  cleanups.push(() => subject.close());
+  return subject;
+}
+
+describe('an app with fromCls', () => {
+  const apps = new HandlerApps();
+
+  it.each<[string, unknown]>([
+    ['Prisma with $extends', new TransactionalAdapterPrisma({ prismaInjectionToken: 'client' })],
+    ['Drizzle on node-postgres', new TransactionalAdapterDrizzleOrm({ drizzleInstanceToken: 'client' })],
+  ])('commits and rolls back services and jobs together with %s', async (name, adapter) => {
+    const database = await createMigratedDatabase();
+    cleanups.push(() => database.drop());
+    await database.query('create table entry (no serial, what text)');
+    const subject = await open(name, database.url);
+    await expectServicesToJoin(apps, {
+      options: { connection: database.url, handlerTransactions: subject.source },
+      client: { provide: 'client', useValue: subject.root },
+      clsAdapter: adapter as never,
+      write: async (tx, what) =>
+        void (await subject.query(tx as never, `insert into entry (what) values ('${what}')`)),
+      committed: async () =>
+        (await database.query<{ what: string }>('select what from entry order by no')).map(
+          ({ what }) => what,
+        ),
+    });
+  });
+});
+
+describe('fromCls with an injected TransactionHost', () => {
+  let database: TestDatabase;
+  beforeAll(async () => void (database = await createMigratedDatabase()));
+  afterAll(() => database.drop());
+
+  async function expectOnlyOwnClient(transaction: unknown, own: unknown, other: unknown): Promise<void> {
+    const joins = (root: unknown) => {
+      const host = new TransactionHost({
+        connectionName: 'injected',
+        getFallbackInstance: () => root,
+      } as never);
+      const ctx = { jobId: '1', transaction } as HookContext;
+      return fromCls({ transactionHost: host }).context.run(
+        undefined,
+        ctx,
+        async () => host.tx === transaction,
+      );
+    };
+    expect(await joins(own)).toBe(true);
+    expect(() => joins(other)).toThrow('uses another database client');
+  }
+
+  it.each(['Prisma', 'Drizzle on postgres.js', 'Kysely', 'Knex'])(
+    'fails a job if the host has another client of %s',
+    async (name) => {
+      const [own, other] = [await open(name, database.url), await open(name, database.url)];
+      await own.transaction((tx) => expectOnlyOwnClient(tx, own.root, other.root));
+    },
+  );
+
+  it('fails a job if the host has another DataSource', async () => {
+    const options = { type: 'postgres', url: database.url } as const;
+    const own = await new DataSource(options).initialize();
+    cleanups.push(() => own.destroy());
+    await own.transaction((tx) => expectOnlyOwnClient(tx, own.manager, new DataSource(options).manager));
+  });
+});
