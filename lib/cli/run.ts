@@ -17,6 +17,7 @@ import { dashboard } from './commands/dashboard.js';
 import { explain, jobs } from './commands/jobs.js';
 import { LIMIT_ACTIONS, limits } from './commands/limits.js';
 import { migrate, sql } from './commands/migrations.js';
+import { removeTenant } from './commands/remove-tenant.js';
 import { rotateKey } from './commands/rotate-key.js';
 import { schedules } from './commands/schedules.js';
 import { batch, signal, steps } from './commands/steps.js';
@@ -60,6 +61,7 @@ export const COMMANDS: ReadonlyMap<string, Command> = new Map(
     signal,
     ...LIMIT_ACTIONS,
     'rotate-key': rotateKey,
+    'remove-tenant': removeTenant,
     'stop-archiving': stopArchiving,
     migrate,
     sql,

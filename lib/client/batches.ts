@@ -92,25 +92,29 @@ interface BatchRequest extends Pick<NewBatch, 'maxFailures' | 'failsFast'> {
 }
 
 export class Batches implements ChildBatches {
-  readonly #usedIterators = new WeakSet<object>();
-
   constructor(
     private readonly parts: BatchesParts,
     private readonly waker: Waker,
+    private readonly usedIterators = new WeakSet<object>(),
   ) {}
+
+  /** Returns a copy that uses the parts of one tenant. */
+  with(parts: Pick<BatchesParts, 'store' | 'maker'>): Batches {
+    return new Batches({ ...this.parts, ...parts }, this.waker, this.usedIterators);
+  }
 
   /**
    * Enqueues a batch that has no parent job. On an error the batch is stopped, so that no half-enqueued batch stays
    * open.
    */
-  async enqueue(definition: JobDefinition, payloads: unknown, options: unknown, maker = this.parts.maker): Promise<BatchHandle> {
+  async enqueue(definition: JobDefinition, payloads: unknown, options: unknown): Promise<BatchHandle> {
     const { intake } = this.parts;
     const given = readBatchRequest('enqueueBatch', definition, payloads, options, ['transaction']);
     const rule = transactionRule(() => intake.inTransaction());
     const passed = readStepInput(given.call, 'transaction', given.transaction, rule);
     return await intake.choose({ name: 'scheduler.enqueueBatch' }, passed, async (chosen) => {
       const transaction = intake.pin(chosen);
-      const request = { ...given, transaction, origin: maker.originOf(definition) };
+      const request = { ...given, transaction, origin: this.parts.maker.originOf(definition) };
       warnIfReplayed('enqueueBatch');
       const id = newBatchId();
       try {
@@ -194,7 +198,8 @@ export class Batches implements ChildBatches {
     // Create an empty list of jobs first, only to validate the options. Otherwise invalid options would leave an empty
     // batch behind.
     await this.parts.maker.makeMany(definition, [], request.options);
-    const batch = { id, name: definition.name, parentId: parent?.id, maxFailures, failsFast };
+    const tenant = request.origin?.tenant;
+    const batch = { id, name: definition.name, parentId: parent?.id, maxFailures, failsFast, tenant };
     const { sent, status } = await intake.within(transaction, (inside) => store.openBatch(batch, inside));
     if (status !== 'sending') return true;
     this.#requireUnread(request);
@@ -249,13 +254,13 @@ export class Batches implements ChildBatches {
    */
   #requireUnread({ call, payloads }: BatchRequest): void {
     if (!('next' in payloads)) return;
-    if (this.#usedIterators.has(payloads)) {
+    if (this.usedIterators.has(payloads)) {
       const allowed =
         'is an iterator that was already read. Each batch and each execution needs a new iterator, ' +
         'so call the generator function inside the handler.';
       throw new InvalidStepError(call, 'payloads', 'an iterator that was read before', allowed);
     }
-    this.#usedIterators.add(payloads);
+    this.usedIterators.add(payloads);
   }
 
   async #sendChunk(

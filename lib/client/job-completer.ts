@@ -16,7 +16,7 @@ import { type AllTags, combineTags, contextTags, derivedTags } from '../jobs/job
 import { jsonText } from '../jobs/json-writer.js';
 import { decodePayloadNow } from '../jobs/payload-codec.js';
 import { needsPayloadForPermits, takesLimitKey, permitsOf, statedPermits } from '../jobs/permits.js';
-import type { NewJob } from '../store/jobs/new-job.js';
+import { type NewJob, scopedKeysOf } from '../store/jobs/new-job.js';
 import { parsed } from '../store/rules/claims.js';
 import { andThen, type MaybePromise } from '../support/timing/maybe-promise.js';
 import type { JobOrigin, OriginOptions } from './job-origin.js';
@@ -97,7 +97,12 @@ export class JobCompleter {
       : combineTags([...new Set([...fromContext, ...job.tags])], derived, origin?.inheritedTags);
     // The empty list shows that the function has returned no tags. Without it, each filter by tag would load the job.
     const none = typeof definition.tags === 'function' ? [] : undefined;
-    const extras = extrasText(origin?.context, { tenant, expiresInMs, inheritedTags: inheritedTags ?? none });
+    const extras = extrasText(origin?.context, {
+      tenant,
+      isFromUndo: origin?.isFromUndo,
+      expiresInMs,
+      inheritedTags: inheritedTags ?? none,
+    });
 
     const used: Feature[] = [];
     if (origin?.context !== undefined || inheritedTags) used.push('context');
@@ -113,6 +118,7 @@ export class JobCompleter {
 
     const added: Partial<NewJob> = {
       tags,
+      ...(definition.perTenant && tenant !== undefined && scopedKeysOf(job, tenant)),
       ...(limits && { limits }),
       ...(extras !== undefined && { metadata: withExtras(job.metadata, extras) }),
       ...(debounce && { debounce, delayMs: debounce.periodMs }),
@@ -126,10 +132,7 @@ export class JobCompleter {
  *
  * @param context - JSON text.
  */
-function extrasText(
-  context: string | undefined,
-  others: Omit<JobExtras, 'context'>,
-): string | undefined {
+function extrasText(context: string | undefined, others: Omit<JobExtras, 'context'>): string | undefined {
   const fields = [context && `"context":${context}`, jsonText(others).slice(1, -1)].filter(Boolean);
   return fields.length > 0 ? `{${fields.join()}}` : undefined;
 }

@@ -1,5 +1,5 @@
 /**
- * Converts the store's insert results into what the caller of an enqueue gets: a `JobHandle`, or an error.
+ * Submits the jobs of an enqueue, and converts the insert results into what the caller gets: a `JobHandle`, or an error.
  * `JobScheduler`, `ctx.enqueue` and `RecurringScheduler` call this file.
  */
 import { BusinessKeyHeldError } from '../errors/enqueue-errors.js';
@@ -7,11 +7,87 @@ import { ClaimLostError } from '../errors/execution-errors.js';
 import type { Submitted } from './intake/intake.js';
 import type { Buffered } from './intake/save-buffer.js';
 import type { JobArrival } from '../store/transactions/transaction-end.js';
-import type { JobHandle, ResultOptions } from '../jobs/enqueue-options.js';
+import type { EnqueueManyItem, JobHandle, ResultOptions } from '../jobs/enqueue-options.js';
 import type { JobStatus } from '../jobs/job-status.js';
 import type { NewJob } from '../store/jobs/new-job.js';
 import type { KnownJob } from './results/lane-waits.js';
 import type { AwaitedJob, Results } from './results/result-waiter.js';
+import type { JobDefinition } from '../jobs/job-definition.js';
+import { newId } from '../support/randomness.js';
+import {
+  isBuffered,
+  requireKeyless,
+  submitOneTraced,
+  submitTraced,
+  transactionOf,
+  warnIfReplayed,
+} from './job-maker.js';
+import type { JobSchedulerParts } from './job-scheduler-parts.js';
+import { shownKey } from '../jobs/job-rules.js';
+
+/** Implements `JobScheduler.enqueue` and `enqueueNamed`. */
+export function enqueueOne(
+  parts: JobSchedulerParts,
+  definition: JobDefinition,
+  payload: unknown,
+  options: unknown,
+  allow: readonly string[] = ['transaction', 'durability'],
+): Promise<JobHandle<never>> {
+  // Create the id before the first await, so that ids increase in call order.
+  const id = newId();
+  const { maker, intake, results, events } = parts;
+  const inTransaction = (): boolean => intake.inTransaction();
+  const given = transactionOf(definition, options, inTransaction);
+  const buffered = isBuffered(definition, options, inTransaction);
+  warnIfReplayed('enqueue', () => options);
+  return intake.choose({ name: 'scheduler.enqueue' }, given, async (transaction) => {
+    const validating = maker.make(id, definition, payload, options, allow);
+    if (buffered) {
+      const [handle] = await buffer(
+        parts,
+        Promise.resolve(validating).then((job) => [job]),
+      );
+      return handle as JobHandle<never>;
+    }
+    const inserted = await submitOneTraced(events, validating, (job) => intake.submit(job, transaction));
+    if (inserted.isSpooled) return spooledHandle(parts.spooledResults, await validating);
+    return handleOf(results, await validating, inserted);
+  });
+}
+
+/** Implements `JobScheduler.enqueueMany`. */
+export async function enqueueMany(
+  parts: JobSchedulerParts,
+  definition: JobDefinition,
+  items: readonly EnqueueManyItem<unknown>[],
+  options: object | undefined,
+): Promise<JobHandle<never>[]> {
+  const { maker, intake, events } = parts;
+  const inTransaction = (): boolean => intake.inTransaction();
+  const given = transactionOf(definition, options, inTransaction);
+  const buffered = isBuffered(definition, options, inTransaction);
+  warnIfReplayed('enqueueMany', () => (items as typeof items | undefined)?.[0]?.options);
+  return await intake.choose({ name: 'scheduler.enqueueMany' }, given, async (transaction) => {
+    const validating = maker.makeMany(definition, items, options);
+    if (buffered) return await buffer(parts, validating);
+    const inserted = await submitTraced(events, validating, (all) => intake.submitMany(all, transaction));
+    if (inserted[0]?.isSpooled)
+      return (await validating).map((job) => spooledHandle(parts.spooledResults, job));
+    return handlesOf(parts.results, await validating, inserted);
+  });
+}
+
+async function buffer(
+  parts: JobSchedulerParts,
+  validating: Promise<readonly NewJob[]>,
+): Promise<JobHandle<never>[]> {
+  const keyless = validating.then((jobs) =>
+    requireKeyless(jobs).map((job) => Object.assign(job, { isBuffered: true } as const)),
+  );
+  const { intake, events } = parts;
+  const buffered = await submitTraced(events, keyless, (jobs) => intake.submitBuffered(jobs));
+  return bufferedHandles(parts.results, await keyless, buffered);
+}
 
 /**
  * Implements `JobHandle`. An app may hold a hundred thousand handles, so a handle keeps only the job's id, name and
@@ -72,24 +148,20 @@ class BufferedArrival implements JobArrival {
 }
 
 /** Returns the handles for a call with `durability: 'buffered'`. The jobs are not saved yet at this point. */
-export function bufferedHandles(
-  results: Results,
-  jobs: readonly NewJob[],
-  buffered: Buffered,
-): JobHandle<never>[] {
+function bufferedHandles(results: Results, jobs: readonly NewJob[], buffered: Buffered): JobHandle<never>[] {
   const { saved } = buffered;
   const arrival = new BufferedArrival(buffered);
   return jobs.map((job) => new AwaitableHandle(results, { id: job.id, created: true }, job, arrival, saved));
 }
 
 /** Returns the handle for a job in the spool. `results` waits for the job's restore, and then for its result. */
-export function spooledHandle(results: Pick<Results, 'result'>, job: NewJob): JobHandle<never> {
+function spooledHandle(results: Pick<Results, 'result'>, job: NewJob): JobHandle<never> {
   return new AwaitableHandle(results, { id: job.id, created: true, spooled: true }, job, undefined);
 }
 
 /** Returns a handle for a job id. Pass `created: true` if the current call created the job. */
 export function handleTo(
-  results: Results,
+  results: Pick<Results, 'result'>,
   id: string,
   about?: KnownJob,
   created = false,
@@ -115,7 +187,7 @@ export function handlesOf(
     // the list instead of a job id.
     const holderIndex = jobs.findIndex(({ id }) => id === answer.holder);
     if (holderIndex >= 0)
-      throw new BusinessKeyHeldError(job.businessKey ?? '', undefined, false, [holderIndex, index]);
+      throw new BusinessKeyHeldError(shownKey(job.businessKey) ?? '', undefined, false, [holderIndex, index]);
     throw heldError(job, answer);
   }
   return jobs.map((job, index) => handleOf(results, job, inserted[index]));
@@ -127,7 +199,7 @@ function heldError(
 ): BusinessKeyHeldError {
   const hasFailedToReplace = running && job.onConflict === 'replace';
   return new BusinessKeyHeldError(
-    job.businessKey ?? '',
+    shownKey(job.businessKey) ?? '',
     holder,
     hasFailedToReplace,
     undefined,

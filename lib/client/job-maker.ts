@@ -114,15 +114,25 @@ export class JobMaker {
     return this.options.context;
   }
 
+  /** True if `forTenant` has returned this maker. */
+  get isForTenant(): boolean {
+    return this.options.asTenant !== undefined;
+  }
+
   /** Returns a maker whose jobs belong to this tenant, whatever the caller's context says. */
   forTenant(tenant: TenantId): JobMaker {
+    this.requireTenant('forTenant', tenant);
+    return new JobMaker({ ...this.options, asTenant: tenant });
+  }
+
+  /** @throws `INVALID_TENANT` if the id is invalid, or if the module has no tenants. */
+  requireTenant(call: string, tenant: TenantId): void {
     if (this.context?.tenant === undefined)
       throw new TenantError(
         'INVALID_TENANT',
-        "forTenant() needs the module option context.tenant, as in context: { capture, run, tenant: 'tenantId' }.",
+        `${call}() needs the module option context.tenant, as in context: { capture, run, tenant: 'tenantId' }.`,
       );
-    requireTenant('The id for forTenant()', tenant);
-    return new JobMaker({ ...this.options, asTenant: tenant });
+    requireTenant(`The id for ${call}()`, tenant);
   }
 
   get route(): InstanceRoute | undefined {
@@ -253,7 +263,11 @@ export class JobMaker {
     const elsewhere = handler ? undefined : this.options.handlers?.findElsewhere?.(name);
     if (elsewhere) this.requireOwn(elsewhere);
     try {
-      const placeholder = makeDefinition(name, { version, instance: this.route?.name });
+      const placeholder = makeDefinition(name, {
+        version,
+        instance: this.route?.name,
+        perTenant: known?.perTenant,
+      });
       this.#placeholders.add(placeholder);
       return placeholder;
     } catch (error) {
@@ -316,6 +330,12 @@ export class JobMaker {
         settings.idempotencyKey = { key, expiresInMs };
         settings.keyCheck = this.options.strictIdempotencyKeys ? 'strict' : 'report';
       }
+      if (
+        (idempotencyKey ?? given.businessKey) &&
+        this.#placeholders.has(definition) &&
+        !definition.perTenant
+      )
+        settings.isScopeUnknown = true;
       return settings;
     };
     return readInput(options, path ?? 'options', enqueueRefusal(definition.name), read, prefix);

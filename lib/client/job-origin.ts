@@ -6,12 +6,14 @@ import { types } from 'node:util';
 import { describeError } from '../errors/describe-error.js';
 import { InvalidEnqueueOptionError } from '../errors/enqueue-errors.js';
 import { showValue } from '../errors/wording.js';
+import { jobStorage } from '../jobs/current-job.js';
 import type { JobExtras } from '../jobs/job-extras.js';
 import type { JobContextHooks } from '../jobs/job-hooks.js';
 import { jsonText } from '../jobs/json-writer.js';
 import { encodeOptionValue } from '../jobs/payload-codec.js';
 import { areOtherTenants, contextAs, requireTenant, tenantField, type TenantId } from '../jobs/tenants.js';
 import { parsed } from '../store/rules/claims.js';
+import { NOTES } from '../store/steps/step-store.js';
 import { isPlainObject } from '../support/input/reader.js';
 import { loggerOf } from '../support/logging/line-logger.js';
 
@@ -26,6 +28,7 @@ export interface JobOrigin {
   /** The captured context, as JSON text. */
   readonly context: string | undefined;
   readonly tenant?: string | undefined;
+  readonly isFromUndo?: true | undefined;
   readonly inheritedTags?: readonly string[] | undefined;
 }
 
@@ -51,13 +54,13 @@ export class JobOrigins {
   /** Adds what a child inherits. The parent's context and tenant each apply only if the caller has none. */
   inherit(captured: JobOrigin | undefined, parent: JobExtras | undefined): JobOrigin | undefined {
     if (!parent || areOtherTenants(captured?.tenant, parent.tenant)) return captured;
-    const { tenant, inheritedTags } = parent;
+    const { tenant, inheritedTags, isFromUndo = captured?.isFromUndo } = parent;
     const context =
       captured?.context ?? (parent.context === undefined ? undefined : jsonText(parent.context));
     if (captured?.tenant !== undefined || tenant === undefined)
-      return { ...captured, context, inheritedTags };
+      return { ...captured, context, inheritedTags, isFromUndo };
     const spelling = tenantField(parent.context, this.options.context?.tenant) as TenantId | undefined;
-    return { context, ...this.#withTenant(context, spelling ?? tenant), tenant, inheritedTags };
+    return { context, isFromUndo, ...this.#withTenant(context, spelling ?? tenant), tenant, inheritedTags };
   }
 
   #withTenant(context: string | undefined, forced: TenantId | undefined): JobOrigin | undefined {
@@ -67,6 +70,7 @@ export class JobOrigins {
     return {
       context: forced === undefined ? context : jsonText(contextAs(forced, parsed(context), field)),
       tenant: requireTenant(`The field ${field} of context.capture()`, value),
+      ...(isInCompensation() && { isFromUndo: true }),
     };
   }
 
@@ -109,4 +113,9 @@ export class JobOrigins {
         `really has no tenant, return { ${field}: undefined } to avoid this warning, which is logged only once.`,
     );
   }
+}
+
+function isInCompensation(): boolean {
+  const step = jobStorage.getStore()?.step as { readonly name?: string } | undefined;
+  return step?.name?.startsWith(`${NOTES.undo} `) ?? false;
 }

@@ -1,6 +1,6 @@
 /** Helps `JobScheduler` to read jobs: pages through the matches of `findAll`, and completes the records of `steps`. */
 import type { StepInfo } from '../jobs/steps.js';
-import type { JobQuery } from '../store/jobs/job-control.js';
+import type { JobQuery, JobView } from '../store/jobs/job-control.js';
 import type { JobRecords } from '../store/jobs/job-records.js';
 import { ENQUEUED, NOTES } from '../store/steps/step-store.js';
 import { defined } from '../support/collections/defined.js';
@@ -17,10 +17,24 @@ export async function* iterateJobs(
   store: Pick<JobRecords, 'find'>,
   query: JobQuery,
 ): AsyncGenerator<JobInfo, undefined> {
+  for await (const page of iteratePages(store, query)) for (const job of page) yield jobInfo(job);
+}
+
+export async function* iteratePages(
+  store: Pick<JobRecords, 'find'>,
+  query: JobQuery,
+): AsyncGenerator<readonly JobView[], undefined> {
+  for await (const job of iterateViews(store, query)) yield jobInfo(job);
+}
+
+export async function* iterateViews(
+  store: Pick<JobRecords, 'find'>,
+  query: JobQuery,
+): AsyncGenerator<JobView, undefined> {
   let before: string | undefined;
   for (;;) {
     const { jobs, more } = await store.find(query, defined({ limit: FIND_ALL_PAGE_SIZE, before }));
-    for (const job of jobs) yield jobInfo(job);
+    yield jobs;
     if (!more) return undefined;
     before = jobs.at(-1)?.id;
   }

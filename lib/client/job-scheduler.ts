@@ -7,7 +7,6 @@ import type { TransactionOption } from '../jobs/transaction-types.js';
 import { defined } from '../support/collections/defined.js';
 import { isUuid } from '../support/input/values.js';
 import { rejectTransactions } from '../support/input/no-transaction.js';
-import { newId } from '../support/randomness.js';
 import type {
   BufferedEnqueueManyOptions,
   BufferedEnqueueOptions,
@@ -38,7 +37,6 @@ import { diagnose, explain } from './reasons/examiner.js';
 import type { Explanation, Finding } from './reasons/explanation.js';
 import type { ExecutionView, JobQuery } from '../store/jobs/job-control.js';
 import type { JobLogLine } from '../store/jobs/job-logs.js';
-import type { NewJob } from '../store/jobs/new-job.js';
 import {
   cursorAfter,
   readHandleTarget,
@@ -59,20 +57,12 @@ import { iterateJobs, markUndone } from './job-reading.js';
 import { sendSignal } from './signals.js';
 import type { JobSchedulerParts } from './job-scheduler-parts.js';
 import type { StepParts } from './step-parts.js';
-import { bufferedHandles, handleOf, handlesOf, handleTo, spooledHandle } from './job-handle.js';
-import {
-  isBuffered,
-  NAMED_OPTIONS,
-  optionOf,
-  requireKeyless,
-  submitOneTraced,
-  submitTraced,
-  transactionOf,
-  warnIfReplayed,
-} from './job-maker.js';
+import { enqueueMany, enqueueOne, handleTo } from './job-handle.js';
+import { NAMED_OPTIONS, optionOf } from './job-maker.js';
 import type { JobWatch, WatchOptions } from './results/job-watch.js';
 import type { TenantId } from '../jobs/tenants.js';
 import { tenantMethodsOf, type TenantScheduler } from './tenant-scheduler.js';
+import type { RemoveTenantOptions, TenantRemoval } from './tenant-remover.js';
 import { partsForTenant } from './tenant-scope.js';
 
 export type { JobSchedulerParts };
@@ -98,13 +88,12 @@ export class JobScheduler {
 
   readonly #parts: JobSchedulerParts;
   readonly #control: JobControl;
-  readonly #inTransaction = (): boolean => this.#parts.intake.inTransaction();
 
   constructor(parts: JobSchedulerParts) {
-    this.#parts = parts;
     const { store, messages, events, steps, maker } = parts;
     const onCanceled = (id: string): void => steps?.waker.childEnded(id);
-    const order = new DebounceOrder(store, parts.reasons);
+    const order = parts.debounceOrder ?? new DebounceOrder(store, parts.reasons);
+    this.#parts = { ...parts, debounceOrder: order };
     this.#control = new JobControl(store, messages, events, onCanceled, maker.route, order, parts.intake);
   }
 
@@ -146,7 +135,7 @@ export class JobScheduler {
     >
   ): Promise<JobHandle<Result>> {
     const [payload, options] = args;
-    return await this.#enqueue(definition, payload, options);
+    return await enqueueOne(this.#parts, definition, payload, options);
   }
 
   /**
@@ -167,7 +156,7 @@ export class JobScheduler {
     options?: EnqueueNamedOptions<TransactionOption>,
   ): Promise<JobHandle<Result>> {
     const definition = this.#parts.maker.definitionByName(name, optionOf(name, options, 'version'));
-    return await this.#enqueue(definition, payload, options, NAMED_OPTIONS);
+    return await enqueueOne(this.#parts, definition, payload, options, NAMED_OPTIONS);
   }
 
   /**
@@ -187,18 +176,7 @@ export class JobScheduler {
     items: readonly EnqueueManyItem<NoInfer<In>>[],
     options?: EnqueueManyOptions<TransactionOption> | BufferedEnqueueManyOptions<TransactionOption>,
   ): Promise<JobHandle<Result>[]> {
-    const { maker, intake, events } = this.#parts;
-    const given = transactionOf(definition, options, this.#inTransaction);
-    const buffered = isBuffered(definition, options, this.#inTransaction);
-    warnIfReplayed('enqueueMany', () => (items as typeof items | undefined)?.[0]?.options);
-    return await intake.choose({ name: 'scheduler.enqueueMany' }, given, async (transaction) => {
-      const validating = maker.makeMany(definition, items, options);
-      if (buffered) return await this.#buffer(validating);
-      const inserted = await submitTraced(events, validating, (all) => intake.submitMany(all, transaction));
-      if (inserted[0]?.isSpooled)
-        return (await validating).map((job) => spooledHandle(this.#parts.spooledResults, job));
-      return handlesOf(this.#parts.results, await validating, inserted);
-    });
+    return await enqueueMany(this.#parts, definition, items, options);
   }
 
   /**
@@ -220,7 +198,7 @@ export class JobScheduler {
     options?: EnqueueBatchOptions<TransactionOption>,
   ): Promise<BatchHandle<Result>> {
     const { batches } = this.#steps('enqueueBatch');
-    return (await batches.enqueue(definition, payloads, options, this.#parts.maker)) as BatchHandle<Result>;
+    return (await batches.enqueue(definition, payloads, options)) as BatchHandle<Result>;
   }
 
   /**
@@ -295,7 +273,8 @@ export class JobScheduler {
   handle<Result = unknown>(...args: [id: string]): JobHandle<Result>;
   handle(...args: readonly unknown[]): JobHandle {
     const { id, about } = readHandleTarget(args, this.#parts.maker.route);
-    return handleTo(this.#parts.results, id, about);
+    const { results, scope } = this.#parts;
+    return handleTo({ result: (job, options) => results.result({ ...job, scope }, options) }, id, about);
   }
 
   /**
@@ -314,7 +293,7 @@ export class JobScheduler {
    */
   watch<Result = unknown>(id: string, options?: WatchOptions): JobWatch<Result> {
     const text = typeof id === 'string' ? id.toLowerCase() : readJobId('watch', id);
-    return this.#parts.results.watch(text, options) as JobWatch<Result>;
+    return this.#parts.results.watch(text, options, this.#parts.scope) as JobWatch<Result>;
   }
 
   /**
@@ -609,7 +588,7 @@ export class JobScheduler {
    * @throws The same errors as {@link JobScheduler.cancel}, and `STORE_UNSUPPORTED` if a custom store cannot discard.
    *
    * @example
-   * const { changed, leftOut } = await scheduler.discard({ tag: 'tenant:acme' });
+   * const { changed, leftOut } = await scheduler.discard({ tag: 'import-42' });
    */
   discard(id: string): Promise<boolean>;
   discard(filter: JobFilter, options: PreviewOptions): Promise<BulkPreview>;
@@ -666,28 +645,16 @@ export class JobScheduler {
     return tenantMethodsOf(new JobScheduler(partsForTenant(this.#parts, id)));
   }
 
-  #enqueue(
-    definition: JobDefinition,
-    payload: unknown,
-    options: unknown,
-    allow: readonly string[] = ['transaction', 'durability'],
-  ): Promise<JobHandle<never>> {
-    // Create the id before the first await, so that ids increase in call order.
-    const id = newId();
-    const { maker, intake, results, events } = this.#parts;
-    const given = transactionOf(definition, options, this.#inTransaction);
-    const buffered = isBuffered(definition, options, this.#inTransaction);
-    warnIfReplayed('enqueue', () => options);
-    return intake.choose({ name: 'scheduler.enqueue' }, given, async (transaction) => {
-      const validating = maker.make(id, definition, payload, options, allow);
-      if (buffered) {
-        const [handle] = await this.#buffer(Promise.resolve(validating).then((job) => [job]));
-        return handle as JobHandle<never>;
-      }
-      const inserted = await submitOneTraced(events, validating, (job) => intake.submit(job, transaction));
-      if (inserted.isSpooled) return spooledHandle(this.#parts.spooledResults, await validating);
-      return handleOf(results, await validating, inserted);
-    });
+  /**
+   * Deletes a tenant's schedules, cancels and discards its jobs, and then deletes its signals, keys and limit values.
+   * Undos, the jobs that they enqueue, and failure handlers are left to end. Repeat the call until `left` is 0.
+   *
+   * @throws `INVALID_TENANT`, like {@link JobScheduler.forTenant}. After a database error, repeat the call.
+   */
+  async removeTenant(id: TenantId, options?: RemoveTenantOptions): Promise<TenantRemoval> {
+    this.#parts.maker.requireTenant('removeTenant', id);
+    this.#parts.intake.warnCannotJoin('scheduler.removeTenant');
+    return await this.#parts.remover.remove(id, options);
   }
 
   #query(call: string, filter: JobFilter | undefined): JobQuery {
@@ -697,14 +664,5 @@ export class JobScheduler {
   #steps(call: string): StepParts {
     if (!this.#parts.steps) throw new StepsUnsupportedError(call);
     return this.#parts.steps;
-  }
-
-  async #buffer(validating: Promise<readonly NewJob[]>): Promise<JobHandle<never>[]> {
-    const keyless = validating.then((jobs) =>
-      requireKeyless(jobs).map((job) => Object.assign(job, { isBuffered: true } as const)),
-    );
-    const { intake, events } = this.#parts;
-    const buffered = await submitTraced(events, keyless, (jobs) => intake.submitBuffered(jobs));
-    return bufferedHandles(this.#parts.results, await keyless, buffered);
   }
 }

@@ -104,10 +104,11 @@ export class ValueWriter {
   }
 
   #extrasFor(metadata: string): string {
-    const { tenant, expiresInMs, inheritedTags } =
+    const { tenant, isFromUndo, expiresInMs, inheritedTags } =
       (metadata.includes(EXTRAS_KEY) ? extrasOf(JSON.parse(metadata)) : undefined) ?? {};
     return JSON.stringify({
       tenant,
+      isFromUndo,
       expiresInMs,
       inheritedTags,
       encrypted: this.#key().encrypt('metadata', metadata),

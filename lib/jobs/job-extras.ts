@@ -14,6 +14,8 @@ export interface JobExtras {
   readonly tenant?: string;
   /** Set if SQL's `enqueue` got the tenant as a number, so that the context which a node builds for the job has a number too. */
   readonly isNumericTenant?: boolean;
+  /** Set if a compensation enqueued this job of a tenant, or an ancestor. `removeTenant` lets such a job run. */
+  readonly isFromUndo?: true;
   /** The `expiresIn` of the enqueue call. Without it, the job's definition applies. */
   readonly expiresInMs?: number;
   /** The tags that the job passes on to its children. */
@@ -63,6 +65,14 @@ export function tenantOf(metadata: unknown): string | undefined {
 /** Like `tenantOf`, but for metadata as JSON text. */
 export function tenantInText(metadata: string | undefined): string | undefined {
   return metadata?.includes('"tenant"') ? tenantOf(JSON.parse(metadata)) : undefined;
+}
+
+/** Adds the field `tenant` to an object that describes a job. The object of a job without a tenant gets no such key. */
+export function withTenant<const T extends object>(
+  about: T,
+  tenant: string | null | undefined,
+): T & { tenant?: string } {
+  return typeof tenant === 'string' ? { ...about, tenant } : about;
 }
 
 /** Returns the metadata that the app enqueued the job with. */

@@ -47,6 +47,7 @@ import { RatchetLimits } from '../client/ratchet-limits.js';
 import { RecurringScheduler } from '../client/schedules/recurring-scheduler.js';
 import { ResultWaiter } from '../client/results/result-waiter.js';
 import { SpooledResults } from '../client/spool/spooled-results.js';
+import { TenantRemover } from '../client/tenant-remover.js';
 import { StepParts } from '../client/step-parts.js';
 import { RatchetStatistics } from '../admin/statistics/ratchet-statistics.js';
 import { BucketStore } from '../store/buckets/bucket-store.js';
@@ -324,8 +325,14 @@ function enqueueProviders(): Provider[] {
     }),
     providerWithServices(StepParts, STEP_SERVICES, (given) => stepParts(given, given.store.steps)),
     providerWithServices(
+      TenantRemover,
+      ['store', 'schedules', 'steps', 'reasons', 'results', 'maker', 'messages', 'events'],
+      (given) => new TenantRemover(given),
+    ),
+    providerWithServices(
       JobScheduler,
       [
+        'remover',
         'store',
         'intake',
         'maker',
@@ -453,6 +460,7 @@ export function ratchetStatistics(
     new DefinitionTags(store.jobs, handlers, options.engine.context?.tenant).inStatistics(statisticsStore),
     clock,
     route,
+    store.jobs,
   );
 }
 
@@ -512,6 +520,7 @@ function operatorProvider(): Provider {
   return providerWithServices(
     Operator,
     [
+      'remover',
       'scheduler',
       'recurring',
       'bucketControl',

@@ -17,6 +17,7 @@ import { Restorer } from '../client/spool/restorer.js';
 import { SpoolReasons } from '../client/spool/spool-reasons.js';
 import { Spool } from '../client/spool/spool.js';
 import { StepParts } from '../client/step-parts.js';
+import { TenantRemover } from '../client/tenant-remover.js';
 import { ClusterMessages } from '../cluster/cluster-messages.js';
 import { LaneWatch } from '../cluster/lane-watch.js';
 import { NodeIdentityProvider } from '../cluster/node-identity.js';
@@ -94,6 +95,7 @@ const TOKENS = {
   logs: LogKeeper,
   /** The service is `null` if the store does not support steps. */
   steps: StepParts as Token<StepParts | null>,
+  remover: TenantRemover,
   scheduler: JobScheduler,
   recurring: RecurringScheduler,
   bucketControl: RatchetBuckets,

@@ -29,6 +29,8 @@ import type { MemoryJobRecords } from '../stores/memory/memory-job-records.js';
 import { registerSchedules } from './job-source.js';
 import type { MockTransaction, MockTransactions } from './mock-transactions.js';
 import { TestingNeedsDatabaseError } from './testing-errors.js';
+import { shownKey } from '../jobs/job-rules.js';
+import { tenantInText } from '../jobs/job-extras.js';
 
 /**
  * Wraps the connection to the memory store. No node starts in a unit test, so the limits and the `@Recurring` schedules
@@ -128,9 +130,10 @@ async function cancelInMock(
   const { ids, businessKeys, names } = query;
   const stored = await jobs.find({ statuses: LIVE_STATUSES, ...query }, { limit: Number.MAX_SAFE_INTEGER });
   const own = mock.jobs.filter(
-    ({ id, businessKey = '', name }) =>
+    ({ id, businessKey = '', name, metadata }) =>
+      (query.tenant === undefined || tenantInText(metadata) === query.tenant) &&
       ids?.includes(id) !== false &&
-      businessKeys?.includes(businessKey) !== false &&
+      businessKeys?.includes(shownKey(businessKey)) !== false &&
       names?.includes(name) !== false,
   );
   const found = [...stored.jobs, ...own].filter(({ id }) => !mock.canceled.has(id));
@@ -184,6 +187,9 @@ function privateSteps(store: StepStore): StepStore {
     steps: 'takes no transaction',
     wake: 'takes no transaction',
     isAwaited: 'takes no transaction',
+    isAwaitedPerTenant: 'takes no transaction',
+    removeTenant: 'takes no transaction',
+    removeBatches: 'takes no transaction',
     isInUse: 'takes no transaction',
     checkBatches: 'takes no transaction',
     batch: 'takes no transaction',
@@ -328,7 +334,8 @@ export class ImmediateIntake extends Intake {
 function requireInserted(jobs: readonly NewJob[], inserted: readonly Inserted[]): void {
   for (const [index, { businessKey = '', parent }] of jobs.entries()) {
     const result = inserted[index];
-    if (result?.outcome === 'held') throw new BusinessKeyHeldError(businessKey, result.holder, false);
+    if (result?.outcome === 'held')
+      throw new BusinessKeyHeldError(shownKey(businessKey), result.holder, false);
     if (result?.outcome === 'fenced') throw new ClaimLostError(parent?.id ?? '', parent?.claimSeq ?? '');
   }
 }

@@ -109,6 +109,7 @@ export class Traces {
         this.batchIds.add(batch.id);
         return steps.openBatch(batch, transaction);
       },
+      removeBatches: 'is recorded earlier',
       closeBatch: 'is recorded earlier',
       checkBatches: 'is recorded earlier',
       write: 'belongs to a job',
@@ -125,6 +126,8 @@ export class Traces {
       isWritable: 'only reads',
       steps: 'only reads',
       isAwaited: 'only reads',
+      isAwaitedPerTenant: 'only reads',
+      removeTenant: 'only deletes',
       isInUse: 'only reads',
       batch: 'only reads',
       batchProgress: 'only reads',

@@ -16,6 +16,7 @@ export function testScheduler(
   parts: Given<JobSchedulerParts, 'intake' | 'maker' | 'store' | 'messages'>,
 ): JobScheduler {
   return new JobScheduler({
+    remover: undefined as never,
     restorer: undefined as never,
     spooledResults: noResults,
     events: new EngineEvents(),

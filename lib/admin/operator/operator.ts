@@ -53,11 +53,14 @@ import {
   type Services,
 } from './perform-action.js';
 import { type PreviewedJob, withPayloadPreviews } from './payload-preview.js';
+import type { TenantRemoval, TenantRemover } from '../../client/tenant-remover.js';
+import { tenantField, tenantText } from '../../jobs/tenants.js';
 import { Redaction } from './redaction.js';
 import { type Timeline, timelineOf } from './timeline.js';
 
 export interface OperatorParts extends Services {
   readonly events: EngineEvents;
+  readonly remover: TenantRemover;
   readonly redact: Redact;
   /** The stored list of actions. If the store has none, actions are only logged and emitted as events. */
   readonly log: ActionLog | undefined;
@@ -131,20 +134,41 @@ export class Operator {
    */
   async act(action: Action, by: Actor, signal?: AbortSignal): Promise<ActionOutcome> {
     const id = newId();
+    const tenant = await this.#tenantOf(action);
     const toEvent = (sentence: string): OperatorActedEvent => eventOf(action.kind, by, sentence);
     // Record that a bulk action has started. A failure of this write is ignored, because `#record` writes the same
     // entry again after the action, and logs a warning if that fails.
     if ('filter' in action)
-      await this.#parts.log?.record(id, toEvent(startedSentence(action))).catch(() => undefined);
+      await this.#parts.log?.record(id, toEvent(startedSentence(action)), tenant).catch(() => undefined);
     try {
       const outcome = await performAction(this.#parts, action, signal);
-      await this.#record(id, toEvent(outcome.sentence));
+      await this.#record(id, toEvent(outcome.sentence), tenant);
       return outcome;
     } catch (error) {
       if (error instanceof BulkInterruptedError)
-        await this.#record(id, toEvent(interruptedSentence(action, error.changed)));
+        await this.#record(id, toEvent(interruptedSentence(action, error.changed)), tenant);
       throw error;
     }
+  }
+
+  /** Returns the tenant that an action names, directly or through a schedule. `removeTenant` deletes such actions. */
+  async #tenantOf(action: Action): Promise<string | undefined> {
+    let target: unknown = 'filter' in action ? action.filter : action;
+    if (action.kind.endsWith('_schedule') && 'id' in action && action.id)
+      target = await this.#parts.recurring.get(action.id).catch(() => undefined);
+    return tenantText(tenantField(target, 'tenant'));
+  }
+
+  /** Removes a tenant, and records who did so. The record must not name the tenant, whose id would otherwise remain. */
+  async removeTenant(tenant: string, by: Actor): Promise<TenantRemoval & { sentence: string }> {
+    const removal = await this.#parts.remover.remove(tenant);
+    const sentence =
+      `Removed ${counted(removal.schedules, 'schedule')} and ${counted(removal.jobs, 'job')} of a tenant. ` +
+      (removal.left > 0
+        ? `${counted(removal.left, 'job is', 'jobs are')} left, so repeat this later.`
+        : 'Nothing is left.');
+    await this.#record(newId(), eventOf('remove_tenant', by, sentence));
+    return { ...removal, sentence };
   }
 
   /** Rotates the encryption key, and records who did so. */
@@ -347,11 +371,11 @@ export class Operator {
    * Logs, emits and stores a completed action. Never rejects, because an operator who saw an error would repeat the
    * action.
    */
-  async #record(id: string, act: OperatorActedEvent): Promise<void> {
+  async #record(id: string, act: OperatorActedEvent, tenant?: string): Promise<void> {
     this.#logger.log(`${showValue(act.actor, MAX_ACTOR_BYTES)} (${act.via}): ${act.sentence}`);
     this.#parts.statistics.refresh();
     this.#parts.events.emit('operator_acted', act);
-    await this.#parts.log?.record(id, act).catch((error: unknown) => {
+    await this.#parts.log?.record(id, act, tenant).catch((error: unknown) => {
       this.#logger.warn(
         `The action was performed, but it could not be recorded in operator_action: ${redactedMessage(error)}`,
       );

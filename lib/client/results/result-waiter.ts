@@ -83,6 +83,14 @@ export interface AwaitedJob {
   readonly id: string;
   readonly about?: KnownJob | undefined;
   readonly within?: JobArrival | undefined;
+  readonly scope?: JobScope | undefined;
+}
+
+/** The jobs that a caller may see. Any other job is reported as missing. */
+export interface JobScope {
+  readonly tenant: string;
+  /** Returns those of the ids whose jobs exist and belong to the tenant. */
+  ownIds(ids: readonly string[]): Promise<readonly string[]>;
 }
 
 /** The part of `ResultWaiter` that job handles and the scheduler use. */
@@ -126,6 +134,8 @@ export class ResultWaiter {
   readonly #warnedArrivals = new WeakSet<JobArrival>();
   /** The callers whose job has ended, but cannot be decrypted yet. Their timeout names the missing key. */
   readonly #keyErrors = new WeakMap<Awaiter, Error>();
+  /** The callers whose job has not been found in their scope yet. No poll may show them anything about that job. */
+  readonly #unconfirmed = new Map<Awaiter, JobScope>();
   readonly #nextPoll: Alarm;
   #pollInFlight: Promise<void> | undefined;
   #watchesEnded: Promise<void> | undefined;
@@ -185,7 +195,7 @@ export class ResultWaiter {
    *
    * @throws InvalidResultOptionError
    */
-  watch(id: string, options: unknown): JobWatch {
+  watch(id: string, options: unknown, scope?: JobScope): JobWatch {
     const settings = watchSettings(options);
     return new JobUpdates((subscriber) => {
       const untilMs = this.#pacing.monotonicMs() + (settings.appearWithin ?? APPEAR_WITHIN_MS);
@@ -199,7 +209,7 @@ export class ResultWaiter {
       if (settings.signal && isAborted(settings.signal)) return watcher.fail(abortReason(settings.signal));
       this.#watchers.set(watcher, id);
       subscriber.add(() => this.#leave(id, watcher));
-      inOwnContext(() => this.#wait({ id }, settings, watcher, () => this.#watchers.delete(watcher)));
+      inOwnContext(() => this.#wait({ id, scope }, settings, watcher, () => this.#watchers.delete(watcher)));
     }, this.#subscriberFailed);
   }
 
@@ -270,7 +280,7 @@ export class ResultWaiter {
    * @param onLeave - Called when the caller stops waiting.
    */
   #wait(
-    { id, within: arrival }: AwaitedJob,
+    { id, within: arrival, scope }: AwaitedJob,
     { timeout: timeoutMs, signal }: ResultSettings,
     awaiter: Awaiter,
     onLeave: (() => void) | undefined,
@@ -287,6 +297,7 @@ export class ResultWaiter {
       cleanups.push(this.#parts.clock.timer(timeoutMs, timeOut));
     }
     if (arrival && !arrival.isOver) cleanups.push(this.#warnIfLate(id, arrival));
+    if (scope) this.#unconfirmed.set(awaiter, scope);
     this.#awaited.add(id, awaiter, () => cleanups.forEach((cleanup) => cleanup()));
     this.#planner.add(id, this.#pacing.monotonicMs());
     this.#announcer.add(id);
@@ -360,6 +371,7 @@ export class ResultWaiter {
 
   #leave(id: string, awaiter: Awaiter): void {
     this.#awaited.remove(id, awaiter);
+    this.#unconfirmed.delete(awaiter);
     if (awaiter instanceof Watcher && !this.#isWatched(id)) this.#batches.forget(id);
     if (this.#awaited.has(id)) return;
     this.#planner.remove(id);
@@ -399,8 +411,9 @@ export class ResultWaiter {
   async #sendPoll(poll: Poll): Promise<void> {
     const { ids, everywhere } = poll;
     const { store } = this.#parts;
-    const awaiters = this.#snapshotAwaiters(ids);
     try {
+      if (this.#unconfirmed.size > 0) await this.#confirmScopes(ids);
+      const awaiters = this.#snapshotAwaiters(ids);
       const reply: EndedAnswer & Partial<WatchedAnswer> = await (awaiters.marks.size > 0
         ? store.watched(ids, everywhere, awaiters.marks)
         : store.ended(ids, everywhere));
@@ -420,6 +433,31 @@ export class ResultWaiter {
     }
   }
 
+  /** Looks for the jobs of unconfirmed callers, with one lookup for each tenant. */
+  async #confirmScopes(ids: readonly string[]): Promise<void> {
+    const groups = new Map<string, { scope: JobScope; waits: Map<Awaiter, string> }>();
+    for (const id of ids) {
+      for (const awaiter of this.#awaited.of(id)) {
+        const scope = this.#unconfirmed.get(awaiter);
+        if (!scope) continue;
+        const waits = groups.get(scope.tenant)?.waits ?? new Map<Awaiter, string>();
+        groups.set(scope.tenant, { scope, waits: waits.set(awaiter, id) });
+      }
+    }
+    for (const { scope, waits } of groups.values()) {
+      const decided = new Set([...waits.keys()].filter(({ expectsArrival }) => !expectsArrival));
+      const own = new Set(await scope.ownIds([...waits.values()]));
+      for (const [awaiter, id] of waits) {
+        if (own.has(id)) this.#unconfirmed.delete(awaiter);
+        else if (decided.has(awaiter)) this.#dismiss(id, awaiter, () => awaiter.miss(id, false));
+      }
+    }
+  }
+
+  #confirmedOf(id: string): Awaiter[] {
+    return this.#awaited.of(id).filter((awaiter) => !this.#unconfirmed.has(awaiter));
+  }
+
   #checkForStalls(): void {
     const nowMs = this.#pacing.monotonicMs();
     if (nowMs < (this.#stallCheckAtMs ??= nowMs + STALL_CHECK_MS)) return;
@@ -431,7 +469,7 @@ export class ResultWaiter {
   #snapshotAwaiters(ids: readonly string[]): PollAwaiters {
     const awaiters: PollAwaiters = { decided: new Map(), watchers: new Map(), marks: new Map() };
     for (const id of ids) {
-      const all = this.#awaited.of(id);
+      const all = this.#confirmedOf(id);
       awaiters.decided.set(
         id,
         all.filter(({ expectsArrival }) => !expectsArrival),
@@ -440,9 +478,12 @@ export class ResultWaiter {
       if (watchers.length === 0) continue;
       awaiters.watchers.set(id, watchers);
       // `mark` identifies the last job state that a watcher has seen, and the store omits a job that is still in that
-      // state. One `mark` serves all watchers of the job: the newest watcher has seen either nothing yet or the same
+      // state. One `mark` serves all watchers of the job: each watcher has seen either nothing yet or the same
       // state as the others.
-      awaiters.marks.set(id, watchers.at(-1)?.mark);
+      awaiters.marks.set(
+        id,
+        watchers.every(({ mark }) => mark !== undefined) ? watchers.at(-1)?.mark : undefined,
+      );
     }
     return awaiters;
   }
@@ -459,7 +500,7 @@ export class ResultWaiter {
       if (job ?? batch) for (const watcher of all) watcher.update(job, batch);
     }
     for (const job of ended) {
-      const calls = this.#awaited.of(job.id).filter((awaiter) => awaiter instanceof ResultCall);
+      const calls = this.#confirmedOf(job.id).filter((awaiter) => awaiter instanceof ResultCall);
       for (const [index, awaiter] of [...calls, ...(watchers.get(job.id) ?? [])].entries())
         this.#dismiss(job.id, awaiter, () => awaiter.end(job, index > 0));
     }
@@ -479,7 +520,7 @@ export class ResultWaiter {
   #withoutMissingKeys(ended: EndedAnswer['ended']): EndedAnswer['ended'] {
     return ended.filter(({ id, unreadable }) => {
       if (!unreadable || !isKeyUnavailable(unreadable)) return true;
-      for (const awaiter of this.#awaited.of(id)) this.#keyErrors.set(awaiter, unreadable);
+      for (const awaiter of this.#confirmedOf(id)) this.#keyErrors.set(awaiter, unreadable);
       return false;
     });
   }

@@ -12,8 +12,11 @@ export interface ActionLog {
    * Records an action.
    *
    * @param id - A UUID. A second call with the same id within one day replaces the first record.
+   * @param tenant - The tenant whose id or keys the sentence may contain.
    */
-  record(id: string, act: OperatorActedEvent): Promise<void>;
+  record(id: string, act: OperatorActedEvent, tenant?: string): Promise<void>;
+  /** Deletes the actions that were recorded with this tenant, and returns their number. */
+  removeTenant?(tenant: string): Promise<number>;
   /** Returns up to `limit` actions, newest first. */
   latest(limit: number): Promise<readonly LoggedAction[]>;
 }

@@ -9,6 +9,7 @@ import type {
   Moment,
   NewBatch,
   SentSignal,
+  SignalScope,
   SourceSignals,
   StepRecord,
   WaitBranch,
@@ -33,7 +34,12 @@ export function compareBranches(one: WaitBranch, other: WaitBranch): number {
   return Number(one.until ?? 0) - Number(other.until ?? 0) || (one.branch < other.branch ? -1 : 1);
 }
 
-export interface StoredSignal extends SentSignal {
+/** The rule of `SignalScope`. PostgreSQL and MongoDB have the same rule as a filter. */
+export function reaches(signal: SignalScope, { tenant, perTenant }: SignalScope): boolean {
+  return !(signal.perTenant || perTenant) || !signal.tenant || !tenant || signal.tenant === tenant;
+}
+
+export interface StoredSignal extends SentSignal, SignalScope {
   /** When this signal was first sent. For a repeated signal, this is the time of the original. */
   readonly first: Moment;
 }
@@ -124,8 +130,8 @@ export function countBatch({ sent: total }: StoredBatch, { live, failed, cancele
 }
 
 export function batchStateOf(batch: StoredBatch): BatchState {
-  const { id, name, parentId, sent, isClosed, isStopped, end } = batch;
-  const state = { id, name, parentId, sent, counts: end?.counts };
+  const { id, name, parentId, sent, isClosed, isStopped, end, tenant } = batch;
+  const state = { id, name, parentId, sent, counts: end?.counts, ...(tenant && { tenant }) };
   if (end)
     return { ...state, status: isStopped || hasTooManyFailures(batch, end.counts) ? 'failed' : 'succeeded' };
   return { ...state, status: isStopped ? 'stopping' : isClosed ? 'running' : 'sending' };

@@ -103,10 +103,20 @@ export interface RecordPage {
 }
 
 /**
+ * The tenant of a signal or of a wait. A signal reaches each wait with its name and key, unless the two have different
+ * tenants and at least one of the two is `perTenant`. A signal that does not reach a wait is no original of a repeat either.
+ */
+export interface SignalScope {
+  /** The tenant that has sent the signal, or the tenant of the waiting job. */
+  readonly tenant?: string | undefined;
+  readonly perTenant?: boolean | undefined;
+}
+
+/**
  * One event that a suspended job is waiting for: a signal with a key, a point in time, or the end of a batch of child
  * jobs.
  */
-export interface WaitBranch {
+export interface WaitBranch extends SignalScope {
   readonly step: string;
   readonly branch: string;
   readonly signal?: string;
@@ -125,6 +135,7 @@ export interface WaitBranch {
  */
 export interface StepWrite extends ClaimRef {
   readonly records: readonly StepRecord[];
+  /** A branch that is already stored only takes over `tenant` and `perTenant`. */
   readonly waits?: readonly WaitBranch[];
   /**
    * The names of the step and wait records to delete, together with the signals and timers that they wait for. None of
@@ -228,7 +239,7 @@ export interface Unserved {
   readonly skipped: readonly string[];
 }
 
-export interface NewSignal {
+export interface NewSignal extends SignalScope {
   readonly name: string;
   readonly key: string;
   readonly id: string;
@@ -262,11 +273,13 @@ export interface NewBatch {
   readonly maxFailures: number | undefined;
   /** If true, the remaining jobs are canceled as soon as `maxFailures` is exceeded. */
   readonly failsFast: boolean;
+  readonly tenant?: string | undefined;
 }
 
 export interface BatchState extends Omit<BatchProgress, keyof BatchCounts | 'live'> {
   /** The number of jobs that have been enqueued in the batch. */
   readonly sent: number;
+  readonly tenant?: string | undefined;
   /** The final counts. Undefined until the batch has ended. */
   readonly counts: BatchCounts | undefined;
 }
@@ -368,11 +381,15 @@ export abstract class StepStore<Tx = unknown> {
   abstract wake(): Promise<Woken>;
   /** Returns `true` if a job is currently waiting for this signal. */
   abstract isAwaited(signal: Pick<NewSignal, 'name' | 'key'>): Promise<boolean>;
+  /** Like `isAwaited`, but counts only `perTenant` waits: those of `signal.tenant`, or else those of any tenant. */
+  isAwaitedPerTenant?(signal: Pick<NewSignal, 'name' | 'key' | 'tenant'>): Promise<boolean>;
   /**
    * Returns `true` if any job is waiting for a signal or has yet to be woken, or if any batch of child jobs is
    * unfinished. A job that only waits for a timer does not count.
    */
   abstract isInUse(): Promise<boolean>;
+  /** Deletes all signals that this tenant has sent, and returns their number. The call may be repeated. */
+  removeTenant?(tenant: string): Promise<number>;
 
   /**
    * Creates the batch unless it exists, and returns its state. The batch's jobs are inserted separately, by
@@ -392,6 +409,8 @@ export abstract class StepStore<Tx = unknown> {
   abstract checkBatches(
     which: { readonly ids: readonly string[] } | { readonly after: string | undefined },
   ): Promise<CheckedBatches>;
+  /** Deletes the batches of a tenant that has no jobs left, and returns their number. The call may be repeated. */
+  removeBatches?(tenant: string): Promise<number>;
   abstract batch(id: string): Promise<BatchState | undefined>;
   abstract batchProgress(id: string): Promise<BatchProgress | undefined>;
 }

@@ -42,7 +42,7 @@ export class MemoryData {
   /** When each recently discarded job was discarded, by job id. */
   readonly discardedAt = new Map<string, Date>();
   /** The logged operator actions, keyed by id, oldest first. */
-  readonly actions = new Map<string, LoggedAction>();
+  readonly actions = new Map<string, { readonly action: LoggedAction; readonly tenant?: string }>();
   readonly dataKeys = new Map<string, StoredDataKey>();
   /** The id of the newest job when the first data key was added. */
   lastIdBeforeKeys = '';

@@ -10,4 +10,10 @@ export const TENANT_INDEXES = {
       { name: 'tenant', key: { tenant: 1, _id: 1 }, partialFilterExpression: { tenant: { $exists: true } } },
     ],
   },
+  signal: {
+    indexes: [{ name: 'tenant', key: { tenant: 1 }, partialFilterExpression: { tenant: { $exists: true } } }],
+  },
+  batch: {
+    indexes: [{ name: 'tenant', key: { tenant: 1 }, partialFilterExpression: { tenant: { $exists: true } } }],
+  },
 } satisfies Record<string, CollectionPlan>;

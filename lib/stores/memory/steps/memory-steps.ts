@@ -175,6 +175,28 @@ export class MemorySteps extends StepStore implements Required<Omit<StepStore, '
     return this.session.run(() => this.#data.steps.waiting.has(topicOf(name, key)));
   }
 
+  override isAwaitedPerTenant({
+    name,
+    key,
+    tenant,
+  }: Pick<NewSignal, 'name' | 'key' | 'tenant'>): Promise<boolean> {
+    return this.session.run(() =>
+      [...(this.#data.steps.waiting.get(topicOf(name, key))?.keys() ?? [])]
+        .flatMap(({ steps }) => steps?.branches ?? [])
+        .filter((wait) => wait.perTenant && wait.signal === name && wait.key === key)
+        .some((wait) => tenant === undefined || wait.tenant === tenant),
+    );
+  }
+
+  override removeTenant(tenant: string): Promise<number> {
+    return this.session.run(() => {
+      const { steps } = this.#data;
+      const before = steps.payloads.size;
+      steps.deleteSignals((signal) => signal.tenant === tenant);
+      return before - steps.payloads.size;
+    });
+  }
+
   override isInUse(): Promise<boolean> {
     const { steps, batches } = this.#data;
     return this.session.run(() => steps.waiting.size + steps.topicsToWake.size + batches.openIds.size > 0);
@@ -215,6 +237,15 @@ export class MemorySteps extends StepStore implements Required<Omit<StepStore, '
         if (state.end && parentId) steps.topicsToWake.add(topicOf(BATCH_END, id));
       }
       return { ended, stopping, next: undefined };
+    });
+  }
+
+  override removeBatches(tenant: string): Promise<number> {
+    return this.session.run(() => {
+      const { byId, openIds } = this.#data.batches;
+      const own = [...byId].filter(([, { state }]) => state.tenant === tenant);
+      for (const [id] of own) for (const table of [byId, openIds]) table.delete(id);
+      return own.length;
     });
   }
 
@@ -266,7 +297,7 @@ export class MemorySteps extends StepStore implements Required<Omit<StepStore, '
     const branches = (job.steps?.branches ?? []).map((stored): OpenBranch => {
       const { step, branch, signal, key = '', sinceMs, until, rank } = stored;
       if (signal !== undefined && signal !== BATCH_END) {
-        const source = `${topicOf(signal, key)} ${sinceMs ?? 0}`;
+        const source = `${topicOf(signal, key)} ${sinceMs ?? 0} ${stored.perTenant}`;
         wanted.set(source, { branch: stored, count: (wanted.get(source)?.count ?? 0) + 1 });
         return { step, branch, source };
       }
@@ -276,9 +307,9 @@ export class MemorySteps extends StepStore implements Required<Omit<StepStore, '
     });
     const sources = new Map<string, SourceSignals>();
     for (const [source, { branch, count }] of signalsAhead === undefined ? [] : wanted) {
-      const { signal = '', key, sinceMs = 0 } = branch;
+      const { sinceMs = 0 } = branch;
       const isInTime = (moment: Moment): boolean => isInTimeFor(job, sinceMs, moment);
-      const sent = this.#data.steps.signals.get(topicOf(signal, key)) ?? [];
+      const sent = this.#data.steps.signalsFor(branch);
       const found = signalsToTake(sent, isInTime, job.steps?.taken ?? new Set(), count + (signalsAhead ?? 0));
       if (found.signals.length > 0) sources.set(source, found);
     }

@@ -38,10 +38,10 @@ export async function openBatch(
   batch: NewBatch,
   session?: ClientSession,
 ): Promise<BatchState> {
-  const { id, name, parentId, maxFailures, failsFast } = batch;
+  const { id, name, parentId, maxFailures, failsFast, tenant } = batch;
   const update = {
     $set: { sentAt: database.now, revision: newRevision() },
-    $setOnInsert: { id, name, parentId, maxFailures, failsFast, sent: 0, isOpen: true as const },
+    $setOnInsert: { id, name, parentId, maxFailures, failsFast, tenant, sent: 0, isOpen: true as const },
   };
   const stored = await batchesOf(database).findOneAndUpdate({ _id: id }, update, {
     upsert: true,

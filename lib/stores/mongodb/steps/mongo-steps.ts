@@ -25,8 +25,8 @@ import { batchState, checkBatches, closeBatch, openBatch, progressOfBatches } fr
 import { fenceCommit, insertMarks } from './commit-marks.js';
 import { listSteps, loadPage, loadResults, loadSteps } from './load-steps.js';
 import { SignalCursors } from './signal-cursors.js';
-import { isAwaited, isInUse, sendSignal, wake } from './signals.js';
-import { stepId, stepsOf } from './step-documents.js';
+import { isAwaited, isAwaitedPerTenant, isInUse, removeSignalsOf, sendSignal, wake } from './signals.js';
+import { batchesOf, stepId, stepsOf } from './step-documents.js';
 import { checkWaits, endWaits } from './waits.js';
 import { writeSteps } from './write-steps.js';
 
@@ -137,6 +137,14 @@ export class MongoSteps
     return this.database.request('app', () => isAwaited(this.database, signal));
   }
 
+  override isAwaitedPerTenant(signal: Pick<NewSignal, 'name' | 'key' | 'tenant'>): Promise<boolean> {
+    return this.database.request('app', () => isAwaitedPerTenant(this.database, signal));
+  }
+
+  override removeTenant(tenant: string): Promise<number> {
+    return removeSignalsOf(this.database, tenant);
+  }
+
   override isInUse(): Promise<boolean> {
     return this.database.request('service', () => isInUse(this.database));
   }
@@ -151,6 +159,11 @@ export class MongoSteps
 
   override checkBatches(which: Parameters<StepStore['checkBatches']>[0]): Promise<CheckedBatches> {
     return this.database.request('service', () => checkBatches(this.database, which));
+  }
+
+  override async removeBatches(tenant: string): Promise<number> {
+    return (await this.database.request('app', () => batchesOf(this.database).deleteMany({ tenant })))
+      .deletedCount;
   }
 
   override batch(id: string): Promise<BatchState | undefined> {

@@ -15,8 +15,8 @@ const insertAction: MakeStatement = (schema) => ({
               and at < ${storeClock('$1')} - interval '90 days'),
          replaced as (
            delete from ${schema}.operator_action where id = $2 and at > ${storeClock('$1')} - interval '1 day')
-         insert into ${schema}.operator_action (at, id, via, kind, actor, sentence)
-         values (${storeClock('$1')}, $2, $3, $4, $5, $6)`,
+         insert into ${schema}.operator_action (at, id, via, kind, actor, sentence, tenant)
+         values (${storeClock('$1')}, $2, $3, $4, $5, $6, $7)`,
 });
 
 const selectLatest: MakeStatement = (schema) => ({
@@ -27,12 +27,28 @@ const selectLatest: MakeStatement = (schema) => ({
 export class PostgresActionLog implements Required<ActionLog> {
   constructor(private readonly session: PostgresSession) {}
 
-  async record(id: string, { via, kind, actor, sentence }: OperatorActedEvent): Promise<void> {
+  async record(
+    id: string,
+    { via, kind, actor, sentence }: OperatorActedEvent,
+    tenant?: string,
+  ): Promise<void> {
     const { session } = this;
     // Escape the characters that the database's encoding cannot store, as for error messages. Otherwise, an unusual
     // character in a name would keep the action from being logged.
     const texts = await session.encoding.clean([{ error: actor }, { error: sentence }], session.byApp());
-    await session.app(insertAction, [session.offsetMs, id, via, kind, ...texts.map(({ error }) => error)]);
+    await session.app(insertAction, [
+      session.offsetMs,
+      id,
+      via,
+      kind,
+      ...texts.map(({ error }) => error),
+      tenant ?? null,
+    ]);
+  }
+
+  async removeTenant(tenant: string): Promise<number> {
+    const text = `with gone as (delete from ${this.session.schema}.operator_action where tenant = $1 returning id) select id::text from gone`;
+    return (await this.session.app({ text }, [tenant])).length;
   }
 
   async latest(limit: number): Promise<readonly LoggedAction[]> {

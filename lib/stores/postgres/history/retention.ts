@@ -608,6 +608,20 @@ select (select count(*) from page)::int as read, (select id from page order by i
                   (select true from ${schema}.job_history h where ${isInBatch('h.id')} order by h.id limit 1)) is null))::text as spent`,
 });
 
+const selectBatchesOfTenant: MakeStatement = (schema) => ({
+  text: `select id::text from ${schema}.batch where tenant = $1 limit ${RETENTION_CHUNK}`,
+});
+
+/** Implements `StepStore.removeBatches`. */
+export async function removeBatches(session: PostgresSession, tenant: string): Promise<number> {
+  for (let removed = 0; ;) {
+    const ids = (await session.app(selectBatchesOfTenant, [tenant])).map(({ id }) => id);
+    if (ids.length === 0) return removed;
+    const [row] = await session.app(deleteBatches, [ids]);
+    if (Number(row?.['notes']) < RETENTION_CHUNK) removed += ids.length;
+  }
+}
+
 /**
  * Deletes the batches with the ids `$1`, and their rows in `batch_canceled`. Each call deletes one chunk of those rows.
  * The batches go last, because the rows can only be found through their batch.

@@ -7,8 +7,14 @@ import { LAST_SUCCESS } from './0020-last-success.js';
 import { MERGE } from './0020-merge.js';
 import { ORDER_KEY } from './0020-order-key.js';
 import { PARTITIONS } from './0020-partitions.js';
+import { SIGNALS } from './0020-signals.js';
 import { SUPERSEDED } from './0020-superseded.js';
+import { TENANT_KEYS } from './0020-tenant-keys.js';
+import { PAST_TENANT_INDEXES, TENANT_INDEXES } from './0020-tenant-indexes.js';
+import { TENANT_OWNERS } from './0020-tenant-owners.js';
 import type { Migration } from './migration.js';
+
+const KEY_FUNCTIONS = 'has_tenant_keys, job_owner, twin_key, take_key';
 
 /** Only a role that may delete jobs is a worker or an operator, so only such a role may write the new tables. */
 const GRANTS = `
@@ -18,9 +24,10 @@ begin
     select coalesce(string_agg(format('grant %s to %s', g.what, case a.grantee when 0 then 'public' else a.grantee::regrole::text end), ';'), '')
       from (select coalesce(relacl, acldefault('r', relowner)) from pg_class where oid = 'job'::regclass
             union all select coalesce(proacl, acldefault('f', proowner)) from pg_proc where oid = '_enqueue_job(text, jsonb, jsonb)'::regprocedure) o (acl), aclexplode(o.acl) a
-      join (values ('SELECT', 'select on queue_rule, debounce_failure, schedule_success'), ('EXECUTE', 'execute on function place_jobs(uuid[])'),
+      join (values ('SELECT', 'select on queue_rule, job_scope, debounce_failure, schedule_success'), ('EXECUTE', 'execute on function place_jobs(uuid[])'),
+                   ('INSERT', 'execute on function ${KEY_FUNCTIONS}'), ('EXECUTE', 'execute on function ${KEY_FUNCTIONS}'),
                    ('DELETE', 'execute on function last_success(text, text)'),
-                   ('DELETE', 'select, insert, update, delete on queue_rule, debounce_failure, schedule_success')) g (held, what) on g.held = a.privilege_type
+                   ('DELETE', 'select, insert, update, delete on queue_rule, job_scope, debounce_failure, schedule_success')) g (held, what) on g.held = a.privilege_type
      where pg_get_userbyid(a.grantee) <> current_user
        and not (g.held = 'EXECUTE' and has_function_privilege('public', 'place_jobs(uuid[])', 'execute')));
 end
@@ -39,15 +46,20 @@ export const refinements: Migration = {
   name: 'refinements',
   oldestNode: 3,
   sql: [
+    PAST_TENANT_INDEXES,
     SUPERSEDED,
     ADMIT,
     KEY_NAMES,
+    TENANT_KEYS,
     KEY_NUMBERS,
     MERGE,
     ORDER_KEY,
     PARTITIONS,
     LAST_SUCCESS,
     FAILURE_JOBS,
+    TENANT_INDEXES,
+    SIGNALS,
+    TENANT_OWNERS,
     GRANTS,
     LANDMARK,
   ].join(''),

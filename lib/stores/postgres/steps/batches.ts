@@ -34,20 +34,20 @@ export const isInBatch = (id: string): string =>
 const countOf = (schema: string, table: string, id = 'id'): string =>
   `(select count(*)::int from ${schema}.${table} x where ${isInBatch(`x.${id}`)})`;
 
-const STATE = `json_build_object('id', b.id, 'name', b.name, 'parentId', b.parent_id, 'sent', b.sent, 'failed', b.failed, 'canceled', b.canceled,
+const STATE = `json_build_object('id', b.id, 'name', b.name, 'parentId', b.parent_id, 'sent', b.sent, 'failed', b.failed, 'canceled', b.canceled, 'tenant', b.tenant,
          'status', case when b.ended_at is null then case when b.stopped then 'stopping' when b.closed then 'running' else 'sending' end
                         when b.stopped or b.failed + b.canceled > b.max_failures then 'failed' else 'succeeded' end)::text`;
 
 /**
  * Inserts a batch, or updates `sent_at` if the batch exists. Parameters: `$1` clock offset, `$2` id, `$3` name, `$4`
- * parent id, `$5` maximum number of failures, `$6` whether the batch fails fast.
+ * parent id, `$5` maximum number of failures, `$6` whether the batch fails fast, `$7` tenant.
  */
 const insertBatch = markable(
-  '$7',
+  '$8',
   (schema, inside) => `
 with opened as (
-  insert into ${schema}.batch as b (id, name, parent_id, max_failures, fails_fast, sent_at)
-  select $2::uuid, $3::text, $4::uuid, $5::int, $6::boolean, ${storeClock('$1')} where ${inside}
+  insert into ${schema}.batch as b (id, name, parent_id, max_failures, fails_fast, tenant, sent_at)
+  select $2::uuid, $3::text, $4::uuid, $5::int, $6::boolean, $7::text, ${storeClock('$1')} where ${inside}
   on conflict (id) do update set sent_at = excluded.sent_at
   returning b.id::text as id, ${STATE} as state
 )
@@ -59,10 +59,10 @@ export async function openBatch(
   batch: NewBatch,
   transaction?: StoreTransaction,
 ): Promise<BatchState> {
-  const { id, name, parentId = null, maxFailures = null, failsFast } = batch;
+  const { id, name, parentId = null, maxFailures = null, failsFast, tenant = null } = batch;
   const [row] = await session.write(
     insertBatch,
-    [session.offsetMs, id, name, parentId, maxFailures, failsFast],
+    [session.offsetMs, id, name, parentId, maxFailures, failsFast, tenant],
     transaction,
   );
   return decodeState(row as Row);
@@ -246,10 +246,10 @@ interface StoredState extends Omit<BatchState, 'counts' | 'parentId'> {
 }
 
 function decodeState({ state }: Row): BatchState {
-  const { failed, canceled, parentId, ...batch } = JSON.parse(state as string) as StoredState;
+  const { failed, canceled, parentId, tenant, ...batch } = JSON.parse(state as string) as StoredState;
   const counts =
     failed === null
       ? undefined
       : { total: batch.sent, succeeded: batch.sent - failed - canceled, failed, canceled };
-  return { ...batch, parentId: parentId ?? undefined, counts };
+  return { ...batch, parentId: parentId ?? undefined, counts, ...(tenant && { tenant }) };
 }

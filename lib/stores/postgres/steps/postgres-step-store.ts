@@ -3,11 +3,12 @@
  */
 import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 import type { StepStore } from '../../../store/steps/step-store.js';
+import { removeBatches } from '../history/retention.js';
 import type { PostgresSession } from '../session.js';
 import { batchProgress, batchState, checkBatches, closeBatch, openBatch } from './batches.js';
 import { loadPage, loadRecords, loadResults } from './load-records.js';
 import { isWritable, noteWithin, stepsOf, writeRecords, writeWithin } from './records.js';
-import { isAwaited, isInUse, sendSignal, wake } from './signals.js';
+import { isAwaited, isAwaitedPerTenant, isInUse, removeSignalsOf, sendSignal, wake } from './signals.js';
 import { checkWaits, endWaits } from './waits.js';
 
 export function postgresStepStore(session: PostgresSession): Required<StepStore<StoreTransaction>> {
@@ -29,11 +30,14 @@ export function postgresStepStore(session: PostgresSession): Required<StepStore<
     signal: (signal, transaction) => sendSignal(session, signal, transaction),
     wake: () => wake(session),
     isAwaited: (signal) => isAwaited(session, signal),
+    isAwaitedPerTenant: (signal) => isAwaitedPerTenant(session, signal),
+    removeTenant: (tenant) => removeSignalsOf(session, tenant),
     isInUse: () => isInUse(session),
 
     openBatch: (batch, transaction) => openBatch(session, batch, transaction),
     closeBatch: (id, how, transaction) => closeBatch(session, id, how, transaction),
     checkBatches: (which) => checkBatches(session, which),
+    removeBatches: (tenant) => removeBatches(session, tenant),
     batch: (id) => batchState(session, id),
     batchProgress: (id) => batchProgress(session, id),
   };

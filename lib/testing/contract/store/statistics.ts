@@ -321,6 +321,14 @@ export function describeActions({ it, expect }: Cases): void {
     expect(await scene.isIn(latest[1]?.at, -HOUR_MS)).toBe(true);
   });
 
+  it('removeTenant, if the log has it, deletes only the actions of that tenant', async ({ connection }) => {
+    const actions = required(connection.actions, 'actions');
+    if (!actions.removeTenant) return;
+    for (const tenant of ['a', 'ab']) await actions.record(uuidv7(), act(tenant), tenant);
+    expect(await actions.removeTenant('a')).toBe(1);
+    expect(await actions.latest(10)).toMatchObject([act('ab')]);
+  });
+
   it('recording an action again under the same id replaces the first entry', async ({
     connection,
     travel,

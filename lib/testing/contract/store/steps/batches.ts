@@ -44,6 +44,17 @@ export function describeBatches({ it, itWith, expect }: Cases): void {
     },
   );
 
+  it('with the feature tenants, removeBatches deletes only the batches of that tenant', async ({
+    jobs,
+    steps,
+  }) => {
+    if (!jobs.features?.tenants) return;
+    const [own, other] = [newBatch({ tenant: 'a' }), newBatch({ tenant: 'ab' })];
+    for (const batch of [own, other]) await steps.openBatch(batch);
+    expect(await steps.removeBatches?.('a')).toBe(1);
+    expect([await steps.batch(own.id), (await steps.batch(other.id))?.tenant]).toEqual([undefined, 'ab']);
+  });
+
   it('a repeated openBatch returns the existing batch with its number of jobs', async (scene) => {
     const batch = newBatch();
     const state = { id: batch.id, name: batch.name, status: 'sending' };

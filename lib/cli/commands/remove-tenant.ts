@@ -1,0 +1,31 @@
+/** The command `remove-tenant`, which run.ts registers. The command must only show a preview unless `--yes` is given. */
+import { Operator } from '../../admin/operator/operator.js';
+import { JobScheduler } from '../../client/job-scheduler.js';
+import { counted, showValue } from '../../errors/wording.js';
+import type { Command } from '../command.js';
+import { ACTION_APP_OPTIONS } from './actions.js';
+
+export const removeTenant: Command = {
+  summary: "Delete a tenant's schedules, jobs, signals, keys and limit values",
+  usages: [['ID --yes', 'remove the tenant; repeat this until no job is left']],
+  flags: ['yes'],
+  ownFlags: { yes: { short: 'y', help: 'confirm; without this flag, nothing is changed' } },
+  maxWords: 1,
+  async run({ exactWords: [tenant], flags, session, throwUsageError }) {
+    if (!tenant) return throwUsageError('Specify the tenant to remove.');
+    const app = await session.app(ACTION_APP_OPTIONS);
+    if (!flags.has('yes')) {
+      const jobs = await app.get(JobScheduler).count({ tenant });
+      const lines = [
+        `Would remove the tenant ${showValue(tenant)} with ${counted(jobs, 'job')}, and all its other data.`,
+        'This is a preview, and nothing was changed. Add --yes to remove the tenant.',
+      ];
+      return { json: { jobs, preview: true }, lines, exit: 'unconfirmed' };
+    }
+    const json = await app.get(Operator).removeTenant(tenant, { actor: await session.actor(), via: 'cli' });
+    const hints = json.failedUndos.map(
+      (id) => `Job ${id} has failed with an unfinished undo. Redrive or discard it.`,
+    );
+    return { json, lines: [json.sentence], hints, exit: json.left > 0 ? 'refused' : 'done' };
+  },
+};

@@ -1,0 +1,147 @@
+/**
+ * Removes a tenant, for `JobScheduler.removeTenant` and the command line. The removal keeps no state, so it can be
+ * repeated after any error. Signals, keys and limits are deleted only when no job is left, because an undo may need them.
+ */
+import type { ClusterMessages } from '../cluster/cluster-messages.js';
+import { StoreCapabilityError } from '../errors/store-capability-error.js';
+import type { EngineEvents } from '../events/engine-events.js';
+import { batchIdOf } from '../jobs/batches.js';
+import { FAILURE_SUFFIX } from '../jobs/define-job.js';
+import { extrasOf } from '../jobs/job-extras.js';
+import { LIVE_STATUSES, TERMINAL_STATUSES } from '../jobs/job-status.js';
+import { requireTenant, tenantField, tenantText } from '../jobs/tenants.js';
+import type { JobQuery, JobView } from '../store/jobs/job-control.js';
+import type { ReasonStore } from '../store/operations/reason-store.js';
+import type { ScheduleStore } from '../store/schedules/schedule-store.js';
+import type { StoreConnection } from '../store/store.js';
+import { accept, readInput } from '../support/input/reader.js';
+import { newId } from '../support/randomness.js';
+import { filterRefusal } from './job-arguments.js';
+import { JobControl } from './job-control.js';
+import type { JobMaker } from './job-maker.js';
+import { iteratePages } from './job-reading.js';
+import type { Results } from './results/result-waiter.js';
+import { removeTenantSchedules } from './schedules/tenant-schedules.js';
+import type { StepParts } from './step-parts.js';
+
+/** The options of `JobScheduler.removeTenant`. */
+export interface RemoveTenantOptions {
+  /**
+   * Also removes the jobs that were stored before `context.tenant` was turned on, and whose saved context names the
+   * tenant. This reads every job in the database. The default is false.
+   */
+  readonly scanContexts?: boolean | undefined;
+}
+
+/** What one call of `JobScheduler.removeTenant` has deleted, and what is left. */
+export interface TenantRemoval {
+  readonly schedules: number;
+  readonly jobs: number;
+  /** The number of deleted keys, signals, batches, values of limits and logged actions. They go when `left` is 0. */
+  readonly records: number;
+  /** The number of the tenant's jobs that still exist. Repeat the call later, until this is 0. */
+  readonly left: number;
+  /** The ids of the jobs in `left` that have failed before an undo was complete. Redrive or discard each of them. */
+  readonly failedUndos: readonly string[];
+}
+
+export interface TenantRemoverParts {
+  readonly store: Pick<StoreConnection, 'jobs' | 'limits' | 'actions'>;
+  readonly schedules: ScheduleStore;
+  readonly steps: StepParts | null;
+  readonly reasons: ReasonStore;
+  readonly results: Results;
+  readonly maker: Pick<JobMaker, 'context'>;
+  readonly messages: ClusterMessages;
+  readonly events: EngineEvents;
+}
+
+/** Deleting a parent frees its children for the next pass. The limit ends a call while the app keeps enqueueing. */
+const MAX_PASSES = 3;
+
+export class TenantRemover {
+  readonly #control: JobControl;
+
+  constructor(private readonly parts: TenantRemoverParts) {
+    const { store, messages, events, steps } = parts;
+    this.#control = new JobControl(store.jobs, messages, events, (id) => steps?.waker.childEnded(id));
+  }
+
+  async remove(given: unknown, options?: unknown): Promise<TenantRemoval> {
+    const { store, maker, results } = this.parts;
+    const tenant = requireTenant('The id for removeTenant()', given);
+    const { scanContexts } = readInput(options, 'options', filterRefusal('removeTenant'), (input) =>
+      input.orEmpty().fields({ scanContexts: accept.flag }),
+    );
+    if (!store.jobs.features?.tenants)
+      throw new StoreCapabilityError('custom', 'removeTenant', 'the feature tenants');
+    const pages = (query: JobQuery) => this.#pages(tenant, scanContexts ? query : { ...query, tenant });
+    const schedules = await removeTenantSchedules(this.parts.schedules, tenant, maker.context?.tenant);
+    const failedUndos = new Set<string>();
+    let jobs = 0;
+    let left = Infinity;
+    for (let pass = 0; pass < MAX_PASSES && left > failedUndos.size; pass += 1) {
+      for await (const page of pages({ statuses: LIVE_STATUSES })) {
+        const id = idsOf(page.filter((job) => !isCleanup(job)));
+        if (id.length > 0) await this.#control.bulk('removeTenant', { kind: 'cancel' }, { id }, undefined);
+      }
+      const isBusy = (await store.jobs.count({ tenant, statuses: LIVE_STATUSES })) > 0;
+      for await (const page of pages({ statuses: TERMINAL_STATUSES })) {
+        for (const job of page) if (await this.#hasFailedUndo(job)) failedUndos.add(job.id);
+        await this.#endBatches(page.filter((job) => !isFromUndo(job)));
+        // A compensation may still wait for the result of a job that it has enqueued.
+        const id = idsOf(page.filter((job) => !failedUndos.has(job.id) && !(isBusy && isFromUndo(job))));
+        const outcome =
+          id.length > 0 ? await this.#control.discardAll({ id }, undefined, results) : undefined;
+        if (outcome && 'changed' in outcome) jobs += outcome.changed;
+      }
+      left = 0;
+      for await (const page of pages({})) left += page.length;
+    }
+    const records = left === 0 ? await this.#removeRecords(tenant) : 0;
+    return { schedules, jobs, records, left, failedUndos: [...failedUndos] };
+  }
+
+  async *#pages(tenant: string, query: JobQuery): AsyncGenerator<JobView[]> {
+    const field = this.parts.maker.context?.tenant;
+    const isOwn = ({ metadata, unreadable }: JobView): boolean => {
+      const { tenant: stored, context } = extrasOf(metadata) ?? {};
+      // A job whose context cannot be decrypted might be the tenant's, so the removal must not report success.
+      if (unreadable && (stored ?? context) === undefined) throw unreadable;
+      return (stored ?? tenantText(tenantField(context, field))) === tenant;
+    };
+    for await (const page of iteratePages(this.parts.store.jobs, query)) yield page.filter(isOwn);
+  }
+
+  async #hasFailedUndo(job: JobView): Promise<boolean> {
+    if (job.status !== 'failed') return false;
+    return isFromUndo(job) || (await this.parts.reasons.job(job.id))?.owesUndo === true;
+  }
+
+  /** An open batch keeps its jobs from being discarded, and a half-sent batch would stay open for an hour. */
+  async #endBatches(jobs: readonly JobView[]): Promise<void> {
+    const { steps } = this.parts;
+    const ids = [...new Set(jobs.flatMap(({ id }) => batchIdOf(id) ?? []))];
+    if (!steps || ids.length === 0) return;
+    for (const id of ids) await steps.store.closeBatch(id, 'stopped');
+    if ((await steps.store.checkBatches({ ids })).ended.length > 0) steps.waker.signaled();
+  }
+
+  async #removeRecords(tenant: string): Promise<number> {
+    const { store, steps, results } = this.parts;
+    // This filter matches no job. But a discard by tag erases the errors, logs and steps of dropped and expired jobs.
+    await this.#control.discardAll({ id: newId(), tag: 'none' }, undefined, results);
+    let records = (await steps?.store.removeBatches?.(tenant)) ?? 0;
+    for (const part of [steps?.store, store.jobs, store.limits, store.actions])
+      records += (await part?.removeTenant?.(tenant)) ?? 0;
+    return records;
+  }
+}
+
+const idsOf = (jobs: readonly JobView[]): string[] => jobs.map(({ id }) => id);
+const isFromUndo = (job: JobView): boolean => extrasOf(job.metadata)?.isFromUndo === true;
+
+/** True if the job cleans up after other work, so that a cancel could leave a charge without its refund. */
+function isCleanup(job: JobView): boolean {
+  return job.undoing === true || isFromUndo(job) || job.name.endsWith(FAILURE_SUFFIX);
+}
