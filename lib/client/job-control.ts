@@ -5,6 +5,7 @@
  */
 import { setImmediate } from 'node:timers';
 import type { WakeupHint } from '../store/nodes/cluster-coordinator.js';
+import { withTenant } from '../jobs/job-extras.js';
 import type { ClusterMessages } from '../cluster/cluster-messages.js';
 import {
   BulkInterruptedError,
@@ -52,6 +53,9 @@ import type { DebounceOrder } from './debounce-order.js';
 import type { Intake } from './intake/intake.js';
 import type { Results } from './results/result-waiter.js';
 import { changeWithin, isPassed } from './transaction-option.js';
+import { shownKey } from '../jobs/job-rules.js';
+import { keyConflictError } from '../errors/tenant-errors.js';
+import type { KeyFilter } from './key-filter.js';
 
 export type ControlStore = Pick<
   JobRecords,
@@ -72,7 +76,7 @@ export type ControlStore = Pick<
 /**
  * A job that was just canceled. `claimSeq` is set if the job was running, and identifies the job's claim.
  */
-type CanceledJob = Pick<ControlledJob, 'id' | 'name' | 'lane' | 'undoing'> & { readonly claimSeq?: string };
+type CanceledJob = Pick<ControlledJob, 'id' | 'name' | 'lane' | 'undoing' | 'tenant' | 'claimSeq'>;
 
 /**
  * How many times an action tries to change a locked job. Each try waits briefly for the lock. A row that is still
@@ -100,19 +104,14 @@ export class JobControl {
     private readonly debounceOrder?: Pick<DebounceOrder, 'check'>,
     /** Absent for the engine's own actions, which belong to no transaction of the app. */
     private readonly intake?: Pick<Intake, 'warnCannotJoin'>,
+    /** Absent if the app has no tenants. */
+    private readonly keyFilter?: KeyFilter,
   ) {}
 
   async cancel(id: string): Promise<boolean> {
     const canceled = await this.#withRowHeldError('cancel', id, () => this.store.cancel(id));
     if (canceled.outcome !== 'canceled' && canceled.outcome !== 'canceled_running') return false;
-    const claimSeq = canceled.outcome === 'canceled_running' ? canceled.claimSeq : undefined;
-    this.#notifyCanceled({
-      id,
-      name: canceled.name,
-      lane: canceled.lane,
-      claimSeq,
-      undoing: canceled.undoing,
-    });
+    this.#notifyCanceled({ ...canceled, id });
     this.#wakeLimits([canceled]);
     return true;
   }
@@ -156,13 +155,14 @@ export class JobControl {
     options: unknown,
   ): Promise<BulkOutcome> {
     const { store } = this;
-    const query = requireSupported(store, 'cancel', readActionFilter('cancel', 'cancel', filter, this.route));
+    let query = requireSupported(store, 'cancel', readActionFilter('cancel', 'cancel', filter, this.route));
     const { preview, signal } = readBulkOptions('cancel', options);
     requireNamedJobs(query, preview);
     refuseOwnJob(query, transaction);
     if (isAborted(signal)) return { matched: 0, changed: 0, aborted: true };
     let waiting: Pick<BulkOutcome, 'waitingLeftOut'> = {};
     const cancel = async (inside: unknown): Promise<Pick<ControlStep, 'matched' | 'changed'>> => {
+      if (this.keyFilter) query = await this.keyFilter.narrow('cancel', query, inside);
       if (leavesOutWaiting(query.statuses)) {
         const counting = this.#countWaiting(query);
         if (await within(realTime, SECOND_CONNECTION_MS, counting)) waiting = await counting;
@@ -210,10 +210,17 @@ export class JobControl {
       case 'not_failed':
         throw new JobNotFailedError(id, redriven.status);
       case 'held':
-        throw new BusinessKeyHeldError(redriven.businessKey, redriven.holder, false, undefined, id);
+        throw await this.#keyHeldError(id, shownKey(redriven.businessKey), redriven.holder);
       case 'not_found':
         throw new JobNotFoundError(id);
     }
+  }
+
+  /** The error must not show the id of another tenant's job. */
+  async #keyHeldError(id: string, key: string, holder: string | undefined): Promise<Error> {
+    if (holder && (await this.keyFilter?.areOfOtherTenants(id, holder)))
+      return keyConflictError('redrive', 'businessKey', key);
+    return new BusinessKeyHeldError(key, holder, false, undefined, id);
   }
 
   /** Returns true if the job is paused, or will be paused after its current execution. */
@@ -241,10 +248,11 @@ export class JobControl {
     filter: unknown,
     options: unknown,
   ): Promise<BulkOutcome | BulkPreview> {
-    const query = requireSupported(this.store, call, readActionFilter(call, action.kind, filter, this.route));
+    let query = requireSupported(this.store, call, readActionFilter(call, action.kind, filter, this.route));
     const { preview, signal } = readBulkOptions(call, options);
     // `cancelTarget` has its own warning, which `transaction: false` turns off.
     if (!preview && call !== 'cancel') this.intake?.warnCannotJoin(`scheduler.${call}`);
+    if (this.keyFilter) query = await this.keyFilter.narrow(action.kind, query);
     // The count comes first, because a reschedule can turn pending jobs into waiting jobs.
     const waiting =
       leavesOutWaiting(query.statuses) && !isAborted(signal) && (await this.#countWaiting(query));
@@ -283,7 +291,10 @@ export class JobControl {
       'discard',
       readActionFilter('discard', 'discard', filter, this.route),
     );
-    const query = { statuses: TERMINAL_STATUSES, ...given };
+    const query = {
+      statuses: TERMINAL_STATUSES,
+      ...(this.keyFilter ? await this.keyFilter.narrow('discard', given) : given),
+    };
     const { preview, signal } = readBulkOptions('discard', options);
     const discardChunk = this.#discarder(query, results, signal);
     if (preview) return { matched: await this.store.count(query) };
@@ -389,19 +400,19 @@ export class JobControl {
     for (const { lane, priority } of streams.values()) this.messages.newWork(lane, priority, hint);
   }
 
-  #notifyCanceled({ id: jobId, name, lane, claimSeq, undoing }: CanceledJob): void {
+  #notifyCanceled({ id: jobId, name, lane, claimSeq, undoing, tenant }: CanceledJob): void {
     const { messages, events } = this;
     // If the job's handler runs in this process, it is aborted immediately. Another node learns of the cancel from a
     // coordinator message, or from a notice that it reads from the database.
     if (claimSeq !== undefined) messages.signal({ kind: 'cancel', jobId, claimSeq });
     // The canceled job stays live until its compensations have run. The node that finishes them reports the job's end.
     if (undoing) {
-      events.emit('undoing', { jobId, name, lane, cause: 'canceled' });
+      events.emit('undoing', withTenant({ jobId, name, lane, cause: 'canceled' }, tenant));
       return messages.newWork(lane, rankOf('normal'), { behind: true });
     }
     this.onCanceled(jobId);
     if (events.heard('job_canceled')) {
-      events.emit('job_canceled', { jobId, name, lane, running: claimSeq !== undefined });
+      events.emit('job_canceled', withTenant({ jobId, name, lane, running: claimSeq !== undefined }, tenant));
     }
   }
 }
@@ -464,9 +475,9 @@ function refuseOwnJob(query: JobQuery, transaction: unknown): void {
   throw new InvalidJobFilterError('cancel', 'options.transaction', undefined, allowed);
 }
 
-function namesCallingJob({ ids, businessKeys, statuses }: JobQuery): boolean {
+function namesCallingJob({ ids, businessKeys, statuses, tenant }: JobQuery): boolean {
   const job = jobStorage.getStore()?.job;
-  if (!job || statuses?.includes('running') === false) return false;
+  if (!job || statuses?.includes('running') === false || (tenant ?? job.tenant) !== job.tenant) return false;
   return (ids?.includes(job.jobId) ?? true) && (businessKeys?.includes(job.businessKey ?? '') ?? true);
 }
 

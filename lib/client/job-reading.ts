@@ -24,13 +24,6 @@ export async function* iteratePages(
   store: Pick<JobRecords, 'find'>,
   query: JobQuery,
 ): AsyncGenerator<readonly JobView[], undefined> {
-  for await (const job of iterateViews(store, query)) yield jobInfo(job);
-}
-
-export async function* iterateViews(
-  store: Pick<JobRecords, 'find'>,
-  query: JobQuery,
-): AsyncGenerator<JobView, undefined> {
   let before: string | undefined;
   for (;;) {
     const { jobs, more } = await store.find(query, defined({ limit: FIND_ALL_PAGE_SIZE, before }));

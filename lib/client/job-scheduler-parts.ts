@@ -15,6 +15,7 @@ import type { TenantRemover } from './tenant-remover.js';
 import type { JobScope, Results } from './results/result-waiter.js';
 import type { Restorer } from './spool/restorer.js';
 import type { SpoolReasons } from './spool/spool-reasons.js';
+import type { KeyFilter } from './key-filter.js';
 
 /** The dependencies of a `JobScheduler`. `RatchetModule` provides them. */
 export interface JobSchedulerParts {
@@ -23,6 +24,8 @@ export interface JobSchedulerParts {
     'submit' | 'submitMany' | 'submitBuffered' | 'inTransaction' | 'within' | 'choose' | 'warnCannotJoin'
   >;
   readonly maker: JobMaker;
+  /** Absent if the app has no tenants, and in the scheduler of `forTenant`, whose filters all have the tenant. */
+  readonly keyFilter?: KeyFilter | undefined;
   readonly store: Pick<JobRecords, 'executions' | 'find'> & ControlStore;
   readonly messages: Pick<ClusterMessages, 'newWork' | 'signal'>;
   readonly events: EngineEvents;

@@ -64,6 +64,7 @@ import type { TenantId } from '../jobs/tenants.js';
 import { tenantMethodsOf, type TenantScheduler } from './tenant-scheduler.js';
 import type { RemoveTenantOptions, TenantRemoval } from './tenant-remover.js';
 import { partsForTenant } from './tenant-scope.js';
+import { inAnyScope } from './key-filter.js';
 
 export type { JobSchedulerParts };
 
@@ -94,7 +95,16 @@ export class JobScheduler {
     const onCanceled = (id: string): void => steps?.waker.childEnded(id);
     const order = parts.debounceOrder ?? new DebounceOrder(store, parts.reasons);
     this.#parts = { ...parts, debounceOrder: order };
-    this.#control = new JobControl(store, messages, events, onCanceled, maker.route, order, parts.intake);
+    this.#control = new JobControl(
+      store,
+      messages,
+      events,
+      onCanceled,
+      maker.route,
+      order,
+      parts.intake,
+      parts.keyFilter,
+    );
   }
 
   /**
@@ -658,7 +668,12 @@ export class JobScheduler {
   }
 
   #query(call: string, filter: JobFilter | undefined): JobQuery {
-    return requireSupported(this.#parts.store, call, readFilter(call, filter, this.#parts.maker.route));
+    const query = requireSupported(
+      this.#parts.store,
+      call,
+      readFilter(call, filter, this.#parts.maker.route),
+    );
+    return this.#parts.keyFilter ? inAnyScope(query) : query;
   }
 
   #steps(call: string): StepParts {

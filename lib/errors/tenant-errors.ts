@@ -1,5 +1,6 @@
 /** The errors about tenants. The classes are not exported from the package, so users compare the code. */
 import { RatchetError } from './ratchet-error.js';
+import { showValue } from './wording.js';
 
 export class TenantRequiredError extends RatchetError {
   readonly code = 'TENANT_REQUIRED';
@@ -22,4 +23,12 @@ export class TenantError extends RatchetError {
   ) {
     super(`${code}: ${message}`);
   }
+}
+
+export function keyConflictError(subject: string, option: string, key: string): TenantError {
+  return new TenantError(
+    'TENANT_CONFLICT',
+    `${subject}: ${option} ${showValue(key, 200)} belongs to another tenant. All tenants share the keys of a job, ` +
+      'unless its definition has perTenant: true. Add that option, or use a key that is unique among all tenants.',
+  );
 }

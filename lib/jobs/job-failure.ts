@@ -13,11 +13,12 @@ import type { Backoff } from './backoff.js';
 import { definitionRefusal, FAILURE_SUFFIX, makeDefinition } from './define-job.js';
 import type { RegisteredHandler } from './handler-registry.js';
 import type { JobContext, JobDefinition } from './job-definition.js';
-import { ownMetadata } from './job-extras.js';
+import { ownMetadata, tenantOf, withTenant } from './job-extras.js';
 import { decodePayload } from './payload-codec.js';
 import { type JobPriority, priorityOf, type PriorityRank } from './priority.js';
 import type { WithRetry } from './retry-option.js';
 import { payloadVersion } from './steps.js';
+import { shownKey } from './job-rules.js';
 
 /** The settings of the job that calls an `@OnJobFailure` method. */
 export interface JobFailurePolicy extends WithRetry {
@@ -54,6 +55,8 @@ export interface FailedJob {
   readonly executions: number;
   readonly failures: number;
   readonly crashes: number;
+  /** The job's tenant. Absent if the job has none. */
+  readonly tenant?: string;
   readonly businessKey: string | undefined;
   readonly tags: readonly string[];
   /** The `metadata` that the job was enqueued with. `undefined` if it had none. */
@@ -197,12 +200,12 @@ function failureOf({ payload, error, job }: StoredFailure): JobFailure {
     payload,
     error,
     job: {
-      ...job,
+      ...withTenant(job, tenantOf(job.metadata)),
       priority: priorityOf(job.priority),
       node: job.node ?? undefined,
       createdAt: new Date(job.createdAt),
       failedAt: new Date(job.failedAt),
-      businessKey: job.businessKey ?? undefined,
+      businessKey: shownKey(job.businessKey) ?? undefined,
       tags: job.tags ?? [],
       metadata: ownMetadata(job.metadata) ?? undefined,
     },

@@ -8,6 +8,7 @@ import { wallClockMs } from '../support/timing/clock.js';
 import { readBackoff } from './backoff.js';
 import type { PlainAttributes } from './job-attributes.js';
 import { JOB_PRIORITIES } from './priority.js';
+import { SCOPE_PREFIX, unscoped } from './tenants.js';
 
 /**
  * The maximum sizes of a job's strings and numbers. A larger value is probably a mistake, and a longer string might not
@@ -43,11 +44,24 @@ export const JOB_RULES = {
   backoff: readBackoff,
   timeout: accept.positiveDuration,
   expiresIn: accept.positiveDuration,
-  key: accept.text(JOB_LIMITS.keyLength),
+  key: readKey,
   tag: accept.text(JOB_LIMITS.tagLength),
   tags: readTags,
   runAt: readRunAt,
 } satisfies Record<keyof PlainAttributes, unknown> & Record<string, unknown>;
+
+function readKey(input: Input): string {
+  const key = accept.text(JOB_LIMITS.keyLength)(input);
+  if (!key.startsWith(SCOPE_PREFIX)) return key;
+  return input.refuse(
+    'cannot start with the text that marks the keys of perTenant jobs. Add a prefix to the key.',
+  );
+}
+
+/** Returns a stored business key or idempotency key as the app gave it. */
+export function shownKey<Key extends string | null | undefined>(stored: Key): Key {
+  return stored?.startsWith(SCOPE_PREFIX) ? (unscoped(stored).key as Key) : stored;
+}
 
 function readTags(input: Input): readonly string[] {
   const { value } = input;

@@ -80,6 +80,7 @@ import { StreamEnds } from './stream-ends.js';
 import { workerProviders } from './worker-providers.js';
 import { instanceField, InstanceRoute } from '../jobs/instance-route.js';
 import { InstanceDirectory } from './instances/instance-directory.js';
+import { KeyFilter, withScopedKeys } from '../client/key-filter.js';
 
 /**
  * Returns all providers of the core module.
@@ -354,6 +355,9 @@ function enqueueProviders(): Provider[] {
         new JobScheduler({
           ...rest,
           store: new DefinitionTags(store.jobs, handlers, options.engine.context?.tenant).inRecords(),
+          keyFilter: mayHaveTenants(options)
+            ? new KeyFilter(store.jobs, () => rest.maker.origins.of('businessKey')?.tenant)
+            : undefined,
           plainJobRules: () => ({
             plainNames: plainNamesOf(handlers.all()),
             encryptingInstance: plainInstance.encryptingInstance,
@@ -452,12 +456,19 @@ function supportedContext(
   throw new InvalidOptionError([{ option: 'context.tenant', problem }]);
 }
 
+/** The command line does not know the app's option `context`. Only the command line has these two forms of `encryption`. */
+function mayHaveTenants({ engine, mayLackKeys, encryption }: Services<['options']>['options']): boolean {
+  return Boolean(engine.context?.tenant ?? mayLackKeys ?? encryption?.isPassive);
+}
+
 export function ratchetStatistics(
   { statisticsStore, store, handlers, route, options }: Services<typeof STATISTICS_SERVICES>,
   clock: Clock,
 ): RatchetStatistics {
   return new RatchetStatistics(
-    new DefinitionTags(store.jobs, handlers, options.engine.context?.tenant).inStatistics(statisticsStore),
+    new DefinitionTags(store.jobs, handlers, options.engine.context?.tenant).inStatistics(
+      mayHaveTenants(options) ? withScopedKeys(statisticsStore) : statisticsStore,
+    ),
     clock,
     route,
     store.jobs,

@@ -33,6 +33,7 @@ import type { StoreConnection } from '../store/store.js';
 import { OwnedBucket } from '../worker/buckets/owned-bucket.js';
 import type { SharedStore } from './shared-store.js';
 import type { Services } from '../nest/services.js';
+import { declaredScopes } from '../store/rules/keys.js';
 
 /** The maximum number of running jobs to read when searching for jobs that an earlier process left running. */
 const MAX_RUNNING = 1_000;
@@ -186,6 +187,8 @@ export class JobSource {
     const { schedules, handlers, events } = this.parts;
     const startedAt = await this.store.jobs.now();
     await this.#declareLimits();
+    if (this.parts.settings.context?.tenant)
+      await this.store.jobs.declareScopes?.(declaredScopes(handlers.all()));
     await registerSchedules(schedules, handlers, events);
     await this.shared?.begin(startedAt);
   }

@@ -232,6 +232,7 @@ function assembleClaiming(input: WorkerInput, { ownHandlers, runnable, lanes, lo
     faults,
     messages,
     nodes,
+    jobs: input.store.jobs,
     store: unlessMissing(input.limits),
     handlers: ownHandlers,
     settings,

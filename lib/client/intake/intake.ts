@@ -5,6 +5,7 @@
 import { setImmediate } from 'node:timers';
 import { types } from 'node:util';
 import { type ClusterMessages, forOneNode } from '../../cluster/cluster-messages.js';
+import { tenantInText, withTenant } from '../../jobs/job-extras.js';
 import { defined } from '../../support/collections/defined.js';
 import { Outstanding } from '../../support/collections/renewed-map.js';
 import { priorityOf, rankOf } from '../../jobs/priority.js';
@@ -21,6 +22,7 @@ import {
   hasStatedKey,
   type Inserted,
   isDueAtOnce,
+  mergeGroupOf,
   type NewJob,
 } from '../../store/jobs/new-job.js';
 import { realTime, wallClockMs, within } from '../../support/timing/clock.js';
@@ -290,9 +292,10 @@ export class Intake {
     await this.transactions.close();
   }
 
-  /** Returns the results of one call. Throws if a job was rejected for its priority or its idempotency key. */
+  /** Returns the results of one call. Throws if a job was rejected for its priority, its tenant or its idempotency key. */
   protected accept(jobs: readonly NewJob[], inserted: readonly Inserted[]): readonly Accepted[] {
-    if (jobs.some(({ keyCheck }) => keyCheck)) this.#conflicts.report(jobs, inserted);
+    if (jobs.some(({ keyCheck, businessKey }) => keyCheck ?? businessKey))
+      this.#conflicts.report(jobs, inserted);
     return requireAccepted(jobs, inserted);
   }
 
@@ -370,7 +373,7 @@ export class Intake {
       // The spool knows jobs by their identity, so they are not copied.
       for (const job of jobs) Object.assign(job, { keyWaitedMs });
       const sent =
-        newer.size > 0 ? jobs.map((job) => withNewerCall(job, newer.get(debounceKeyOf(job)))) : jobs;
+        newer.size > 0 ? jobs.map((job) => withNewerCall(job, newer.get(mergeGroupOf(job)))) : jobs;
       const inserted = await this.#inserts.insert(sent);
       this.#noteOvertaking(sent, inserted);
       return inserted;
@@ -393,7 +396,7 @@ export class Intake {
     inserted.forEach((result, index) => {
       const job = jobs[index];
       if (!job || (result.outcome !== 'created' && !('mergedDueInMs' in result))) return;
-      for (const newer of this.#passable) newer.set(debounceKeyOf(job), job);
+      for (const newer of this.#passable) newer.set(mergeGroupOf(job), job);
     });
   }
 
@@ -518,7 +521,10 @@ export function emitEnqueued(
     events.meter?.enqueued(job);
     if (!hasListeners) return;
     if (answer.replaced !== undefined) {
-      events.emit('job_canceled', { jobId: answer.replaced, running: false });
+      events.emit(
+        'job_canceled',
+        withTenant({ jobId: answer.replaced, running: false }, tenantInText(job.metadata)),
+      );
     }
     events.emit('enqueued', enqueuedEvent(job, nowMs));
   });
@@ -531,7 +537,16 @@ function hasEnqueueListeners(events: EngineEvents): boolean {
 function enqueuedEvent(job: NewJob, nowMs: number): JobEnqueuedEvent {
   const { id, name, lane, priority, delayMs, runAt, parent } = job;
   const dueAt = runAt ?? (delayMs > 0 ? new Date(nowMs + delayMs) : undefined);
-  return defined({ jobId: id, name, lane, priority: priorityOf(priority), dueAt, parentId: parent?.id });
+  const tenant = job.metadata && tenantInText(job.metadata);
+  return defined({
+    jobId: id,
+    name,
+    lane,
+    tenant,
+    priority: priorityOf(priority),
+    dueAt,
+    parentId: parent?.id,
+  });
 }
 
 /**

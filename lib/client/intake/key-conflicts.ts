@@ -1,19 +1,24 @@
-/** Reports the jobs whose idempotency key was taken under another job name. The intakes and `Restorer` call this file. */
+/** Reports the jobs whose key was taken under another job name or by another tenant. The intakes and `Restorer` call this file. */
 import { IdempotencyKeyHeldError } from '../../errors/idempotency-error.js';
 import type { Inserted, NewJob } from '../../store/jobs/new-job.js';
 import { loggerOf } from '../../support/logging/line-logger.js';
 import { redactedMessage } from '../../support/logging/redact-error.js';
 import { Throttle } from '../../support/logging/throttle.js';
+import { shownKey } from '../../jobs/job-rules.js';
+import { keyConflictError, TenantRequiredError } from '../../errors/tenant-errors.js';
 
 export class KeyConflicts {
   readonly #warnings = new Throttle();
 
   /** Throws if the store has rejected such a job, and warns if the store has returned the other job. */
   report(jobs: readonly NewJob[], inserted: readonly Inserted[]): void {
-    for (const [index, { name, idempotencyKey }] of jobs.entries()) {
+    for (const [index, { name, idempotencyKey, businessKey }] of jobs.entries()) {
       const result = inserted[index];
+      const fault = result?.outcome === 'held' && result.tenantFault;
+      const key = shownKey(fault === 'businessKey' ? businessKey : idempotencyKey?.key) ?? '';
+      if (fault === 'missing') throw new TenantRequiredError(`The job "${name}"`);
+      if (fault) throw keyConflictError(`Job "${name}"`, fault, key);
       if (!idempotencyKey || !result || !('otherName' in result) || !result.otherName) continue;
-      const { key } = idempotencyKey;
       if (result.outcome === 'held')
         throw new IdempotencyKeyHeldError(name, key, result.holder ?? '', result.otherName);
       if (!this.#warnings.allows(`${name}\0${result.otherName}`)) continue;

@@ -37,6 +37,8 @@ export interface JobView extends ShownAttributes {
    * execution ends the job.
    */
   readonly pauseRequested: boolean;
+  /** Only `StatisticsStore.search` must set this, because it leaves out the metadata that holds the tenant. */
+  readonly tenant?: string;
   /** Why the job is waiting. Set for the status `waiting`, unless the job ended while it was being read. */
   readonly waitingFor?: WaitingFor | undefined;
   /**
@@ -74,6 +76,8 @@ export interface StepWait {
   readonly signal?: string;
   /** The key of the signal, if it has one. */
   readonly key?: string;
+  /** The tenant that must send the signal, if the signal is `perTenant`. */
+  readonly tenant?: string;
   readonly until?: Date;
   readonly batchId?: string;
   /** Set if the step has failed and waits for a retry. `until` is the time of the next attempt. */
@@ -145,6 +149,7 @@ export type Canceled =
   /** The job was not running. `limited` is set if the job had limits, so another job may be able to start now. */
   | {
       readonly outcome: 'canceled';
+      readonly tenant?: string;
       readonly lane: string;
       readonly name: string;
       readonly limited?: true;
@@ -157,6 +162,7 @@ export type Canceled =
    */
   | {
       readonly outcome: 'canceled_running';
+      readonly tenant?: string;
       readonly lane: string;
       readonly name: string;
       readonly claimSeq: string;
@@ -196,6 +202,8 @@ export interface JobQuery {
    */
   readonly untagged?: Pick<JobQuery, 'names'>;
   readonly businessKeys?: readonly string[];
+  /** Makes `businessKeys` also match the keys of `perTenant` jobs, whatever their tenant. The condition `tenant` implies this. */
+  readonly hasScopedKeys?: true;
   readonly parentId?: string;
   /** Matches the jobs of this batch. Only sent to stores with the feature `steps`. */
   readonly batchId?: string;
@@ -280,6 +288,7 @@ export type ControlCursor = ControlPlace;
 /** A job that a bulk action has changed. */
 export interface ControlledJob {
   readonly id: string;
+  readonly tenant?: string;
   readonly name: string;
   readonly lane: string;
   readonly priority: PriorityRank;

@@ -101,6 +101,8 @@ export interface JobRecords<Tx = unknown> {
    * pass over these jobs while the transaction is open. Without this method, `cancel` rejects a transaction.
    */
   cancelWithin?(query: JobQuery, transaction: Tx): Promise<Pick<ControlStep, 'matched' | 'changed'>>;
+  /** Lists the jobs that `cancelWithin` would match, so that the engine can check their tenants without a second connection. */
+  holdersWithin?(query: JobQuery, transaction: Tx): Promise<readonly KeyedJob[]>;
   /** Moves one failed job out of the dead letter, so that it runs again. */
   redrive(id: string): Promise<Redriven>;
   /**
@@ -135,6 +137,10 @@ export interface JobRecords<Tx = unknown> {
    * With `'optional'`, the tags only save later work, so the store should skip a locked job or reject, instead of waiting.
    */
   addTags?(jobs: readonly AddedTags[], purpose: TagsPurpose): Promise<void>;
+  /** Saves what an insert with `isScopeUnknown` must know. A scope whose flags are both false is deleted. */
+  declareScopes?(scopes: readonly JobScope[]): Promise<void>;
+  /** Deletes a tenant's idempotency keys and what its debounced jobs have left. Returns the number of deleted rows. */
+  removeTenant?(tenant: string): Promise<number>;
   /** Returns the database session that holds a lock on the job, for error messages. */
   holderOf?(id: string): Promise<RowHolder | undefined>;
 
@@ -164,6 +170,22 @@ export interface JobRecords<Tx = unknown> {
    * `NODE_ENV=production`.
    */
   travel(offsetMs: number): void;
+}
+
+/** @inline */
+export interface JobScope {
+  readonly name: string;
+  /** True if the job is `perTenant`. */
+  readonly hasTenantKeys: boolean;
+  /** True if the job or one of its limits is `perTenant`. */
+  readonly needsTenant: boolean;
+}
+
+/** @inline */
+export interface KeyedJob {
+  readonly id: string;
+  readonly businessKey?: string | undefined;
+  readonly tenant?: string | undefined;
 }
 
 /** @inline */

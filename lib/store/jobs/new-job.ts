@@ -6,6 +6,8 @@ import { DEBOUNCE_SUFFIX } from '../../jobs/job-rules.js';
 import type { JobStatus } from '../../jobs/job-status.js';
 import type { PriorityRank } from '../../jobs/priority.js';
 import { type JobTurns, placedPermits, type QueueRule, statedKeyOf } from '../../jobs/permits.js';
+import { scopedKey } from '../../jobs/tenants.js';
+import { tenantInText } from '../../jobs/job-extras.js';
 
 /** A validated job that is ready to be inserted. */
 export interface NewJob extends Readonly<PlainAttributes> {
@@ -40,6 +42,8 @@ export interface NewJob extends Readonly<PlainAttributes> {
    * store with the feature `tenants` scopes the keys to the job's tenant, or answers `tenantFault: 'missing'`.
    */
   readonly isScopeUnknown?: true;
+  /** The store itself sets this, if the job has no tenant although its declared scope needs one. */
+  readonly lacksTenant?: true;
   readonly tags: readonly string[];
   /** The metadata as JSON text. */
   readonly metadata?: string;
@@ -131,6 +135,25 @@ export function debounceKeyIn(
   const { limit = '', key, rateKey } = limits?.turns[0] ?? {};
   if (limit === live?.name && rateKey === live.id) return `${limit}${DEBOUNCE_SUFFIX}\t${key}`;
   return limit.endsWith(DEBOUNCE_SUFFIX) ? `${limit}\t${key}` : undefined;
+}
+
+/** Tenants can share the queue of a `debounce` key, but jobs merge and supersede only within the group that this returns. */
+export function mergeGroup(debounceKey: string | undefined, tenant: string | undefined): string | undefined {
+  return debounceKey === undefined || tenant === undefined ? debounceKey : scopedKey(tenant, debounceKey);
+}
+
+export function mergeGroupOf(job: NewJob): string | undefined {
+  return job.debounce && mergeGroup(debounceKeyOf(job), tenantInText(job.metadata));
+}
+
+/** Returns the keys of a `perTenant` job as they are stored. */
+export function scopedKeysOf({ businessKey, idempotencyKey }: NewJob, tenant: string): Partial<NewJob> {
+  return {
+    ...(businessKey !== undefined && { businessKey: scopedKey(tenant, businessKey) }),
+    ...(idempotencyKey && {
+      idempotencyKey: { ...idempotencyKey, key: scopedKey(tenant, idempotencyKey.key) },
+    }),
+  };
 }
 
 /** True if the job was enqueued with `orderKey` instead of its definition. */

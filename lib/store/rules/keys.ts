@@ -4,47 +4,115 @@
  */
 import type { JobStatus } from '../../jobs/job-status.js';
 import { placedPermits, type QueueRule, statedKeyOf } from '../../jobs/permits.js';
-import { debounceKeyOf, type Inserted, type NewJob, repeatKeyOf } from '../jobs/new-job.js';
+import { type Inserted, mergeGroupOf, type NewJob, repeatKeyOf, scopedKeysOf } from '../jobs/new-job.js';
 import { ended, type JobState } from './job-state.js';
+import { tenantInText } from '../../jobs/job-extras.js';
+import { shownKey } from '../../jobs/job-rules.js';
+import { areOtherTenants, needsTenant, scopedKey } from '../../jobs/tenants.js';
+import type { JobScope } from '../jobs/job-records.js';
+import type { JobDefinition } from '../../jobs/job-definition.js';
 
 export interface KeyOwner {
   readonly id: string;
   /** The job name of the call that took the idempotency key. Older releases did not record the name. */
   readonly name?: string | undefined;
+  readonly tenant?: string | undefined;
 }
+
+type LiveJob = KeyOwner & { readonly state: JobState };
+/** The idempotency keys and receipts that an insert takes. */
+export type TakenKeys = Map<string, KeyOwner & { readonly expiresInMs: number }>;
 
 /** Looks up the keys that are already stored before the insert. */
 export interface KnownKeys {
   /** Returns the live job that holds a business key. */
-  holderOf(businessKey: string): { readonly id: string; readonly state: JobState } | undefined;
+  holderOf(businessKey: string): LiveJob | undefined;
   /** Returns the job that has an idempotency key, unless the key has expired. */
   ownerOf(idempotencyKey: string): KeyOwner | undefined;
-  /** Returns the live job that was enqueued last with this `debounce` key. */
-  lastDebounced?(key: string): { readonly id: string; readonly state: JobState } | undefined;
+  /** Returns the live job that was enqueued last in this `mergeGroup`. */
+  lastDebounced?(key: string): LiveJob | undefined;
 }
 
 /**
  * Returns the result for each job of one insert. Each job's keys are checked against the stored jobs, and against the
  * jobs before it in the list. If any job's key is taken (`held`), the store must insert none of the jobs.
+ *
+ * @param taken - Receives the keys that the store must write with the jobs.
  */
-export function checkKeys(jobs: readonly NewJob[], known: KnownKeys): Inserted[] {
-  const holders = new Map<string, string>();
-  const owners = new Map<string, KeyOwner>();
+export function checkKeys(
+  jobs: readonly NewJob[],
+  known: KnownKeys,
+  taken: TakenKeys = new Map(),
+): Inserted[] {
+  const holders = new Map<string, KeyOwner>();
   const debounced = new Map<string, string>();
   return jobs.map((job) => {
-    const key = repeatKeyOf(job)?.key;
-    const owner = key === undefined ? undefined : (owners.get(key) ?? known.ownerOf(key));
+    if (job.lacksTenant) return { outcome: 'held', running: false, tenantFault: 'missing' };
+    const caller = { id: job.id, name: job.name, tenant: tenantInText(job.metadata) };
+    const key = repeatKeyOf(job);
+    const owner = findOwner(caller, key?.key, (form) => taken.get(form) ?? known.ownerOf(form));
     if (owner !== undefined) return repeatOf(job, owner);
-    const inserted = job.debounce
-      ? checkDebounceKey(job, debounced, known)
-      : checkBusinessKey(job, holders, known);
-    if (key !== undefined && 'id' in inserted) owners.set(key, { id: inserted.id, name: job.name });
+    const holder = findOwner(caller, job.businessKey, (form) => holders.get(form) ?? known.holderOf(form));
+    if (caller.tenant && areOtherTenants(caller.tenant, holder?.tenant))
+      return { outcome: 'held', running: false, tenantFault: 'businessKey' };
+    const inserted = job.debounce ? checkDebounceKey(job, debounced, known) : checkBusinessKey(job, holder);
+    const isCreated = inserted.outcome === 'created';
+    if (isCreated && job.businessKey !== undefined) holders.set(job.businessKey, caller);
+    // A key that leads to a tenant's job belongs to that tenant, even if the call has no tenant.
+    const tenant = caller.tenant ?? (isCreated ? undefined : holder?.tenant);
+    if (key && 'id' in inserted)
+      taken.set(key.key, { id: inserted.id, name: job.name, tenant, expiresInMs: key.expiresInMs });
     return inserted;
   });
 }
 
+/**
+ * Returns a key's twin, which is the form that the key would have if the job's `perTenant` were switched. A key also counts
+ * as taken if its twin is taken, so that a deploy which switches `perTenant` runs no duplicate.
+ */
+export function twinKeyOf(key: string | undefined, tenant: string | undefined): string | undefined {
+  if (key === undefined || tenant === undefined) return undefined;
+  return shownKey(key) === key ? scopedKey(tenant, key) : shownKey(key);
+}
+
+/** Returns the owner of a key, or else the owner of its twin, unless that owner has another job name or tenant. */
+export function findOwner<Owner extends Omit<KeyOwner, 'id'>>(
+  { name, tenant }: Omit<KeyOwner, 'id'>,
+  key: string | undefined,
+  lookUp: (key: string) => Owner | undefined,
+): Owner | undefined {
+  const owner = key === undefined ? undefined : lookUp(key);
+  const twinKey = owner ? undefined : twinKeyOf(key, tenant);
+  const twin = twinKey === undefined ? undefined : lookUp(twinKey);
+  return twin && (twin.name ?? name) === name && !areOtherTenants(tenant, twin.tenant) ? twin : owner;
+}
+
+export function declaredScopes(handlers: readonly { readonly definition: JobDefinition }[]): JobScope[] {
+  return handlers.map(({ definition }) => ({
+    name: definition.name,
+    hasTenantKeys: definition.perTenant === true,
+    needsTenant: needsTenant(definition),
+  }));
+}
+
+/** Applies the scopes that handlers have declared to the jobs with `isScopeUnknown`. `scopes` is keyed by job name. */
+export function inDeclaredScopes<Job extends NewJob>(
+  jobs: readonly Job[],
+  scopes: ReadonlyMap<string, JobScope>,
+): Job[] {
+  return jobs.map((job) => {
+    const scope = job.isScopeUnknown && scopes.get(job.name);
+    if (!scope?.needsTenant) return job;
+    const tenant = tenantInText(job.metadata);
+    if (tenant === undefined) return { ...job, lacksTenant: true };
+    return { ...job, ...(scope.hasTenantKeys && scopedKeysOf(job, tenant)), isScopeUnknown: undefined };
+  });
+}
+
 /** Returns the result for a job whose idempotency key is taken. An unknown name counts as the job's own name. */
-export function repeatOf(job: NewJob, { id, name: otherName = job.name }: KeyOwner): Inserted {
+export function repeatOf(job: NewJob, { id, name: otherName = job.name, tenant }: KeyOwner): Inserted {
+  if (tenant && areOtherTenants(tenant, tenantInText(job.metadata)))
+    return { outcome: 'held', running: false, tenantFault: 'idempotencyKey' };
   if (otherName === job.name || !job.keyCheck) return { outcome: 'existing', id };
   return job.keyCheck === 'strict'
     ? { outcome: 'held', holder: id, running: false, otherName }
@@ -65,28 +133,27 @@ export function withStatus(result: Inserted, statuses: ReadonlyMap<string, JobSt
 
 /** The result has a `mergedDueInMs` of 0 if the job must be merged. The store replaces that value when it merges. */
 function checkDebounceKey(job: NewJob, targets: Map<string, string>, known: KnownKeys): Inserted {
-  const key = debounceKeyOf(job) ?? '';
+  const key = mergeGroupOf(job) ?? '';
   const last = known.lastDebounced?.(key);
   const hasStarted = !last || last.state.status === 'running' || last.state.executions > 0;
   // A stated key may be wrong, and a merge would then overwrite the payload of another key.
   const isOpen = !hasStarted && statedKeyOf(last.id, last.state.limits?.turns) === undefined;
-  const id = targets.get(key) ?? (isOpen ? last.id : undefined);
+  // On MongoDB, an action by release 0.2.0 moves a tenant's job into the group without a tenant.
+  const id = targets.get(key) ?? (isOpen && last.tenant === tenantInText(job.metadata) ? last.id : undefined);
   targets.set(key, id ?? job.id);
   return id === undefined
     ? { outcome: 'created', id: job.id }
     : { outcome: 'existing', id, mergedDueInMs: 0 };
 }
 
-function checkBusinessKey(job: NewJob, holders: Map<string, string>, known: KnownKeys): Inserted {
-  const { id, businessKey, onConflict } = job;
-  if (businessKey === undefined) return { outcome: 'created', id };
-  const stored = holders.has(businessKey) ? undefined : known.holderOf(businessKey);
-  const holder = holders.get(businessKey) ?? stored?.id;
+/** @param found - The holder of the job's business key. An earlier job of the same insert has no `state`. */
+function checkBusinessKey({ id, onConflict }: NewJob, found: KeyOwner | LiveJob | undefined): Inserted {
+  if (!found) return { outcome: 'created', id };
+  const stored = 'state' in found ? found : undefined;
+  const holder = found.id;
   // Like a running job, a job whose completed steps have compensations cannot be replaced.
   const running = stored?.state.status === 'running' || stored?.state.undo !== undefined;
-  if (holder === undefined || (stored && onConflict === 'replace' && !running)) {
-    holders.set(businessKey, id);
-    if (!stored) return { outcome: 'created', id };
+  if (stored && onConflict === 'replace' && !running) {
     return {
       outcome: 'created',
       id,

@@ -9,7 +9,10 @@ import { createHash } from 'node:crypto';
 import { IdempotencyKeyHeldError } from '../../errors/idempotency-error.js';
 import type { Inserted } from '../jobs/new-job.js';
 import { RECEIPT_MS, RECEIPT_PREFIX, type SpooledJob } from '../jobs/spooled-job.js';
-import { type KeyOwner, repeatOf } from './keys.js';
+import { findOwner, type KeyOwner, repeatOf, twinKeyOf } from './keys.js';
+import { tenantInText } from '../../jobs/job-extras.js';
+import { shownKey } from '../../jobs/job-rules.js';
+import { keyConflictError, TenantRequiredError } from '../../errors/tenant-errors.js';
 
 export interface KeyRow extends KeyOwner {
   readonly expiresAtMs: number;
@@ -18,7 +21,7 @@ export interface KeyRow extends KeyOwner {
 export interface KeyPlan {
   /** The results of the jobs whose key was taken at the time of the call, by id. These jobs skip the usual insert. */
   readonly decided: ReadonlyMap<string, Inserted & KeyOwner>;
-  /** The jobs that the store must put into the dead letter, because their key was taken under another name. */
+  /** The jobs that the store must put into the dead letter, because their key was taken under another name or by another tenant. */
   readonly failed: readonly { readonly job: SpooledJob; readonly error: string }[];
   /** The keys that the store must free before the insert, because their owners belong to other periods. */
   readonly freed: readonly string[];
@@ -28,11 +31,14 @@ export interface KeyPlan {
 
 type Key = NonNullable<SpooledJob['idempotencyKey']>;
 
-/** Returns the notes that `planKeys` needs besides the rows of the jobs' own keys. */
+/** Returns the notes and twin keys that `planKeys` needs besides the rows of the jobs' own keys. */
 export function notesToRead(jobs: readonly SpooledJob[]): string[] {
-  return jobs.flatMap(({ idempotencyKey: key, name, acceptedAt }) =>
-    key ? [key, failedKey(key, name)].flatMap((each) => notesAround(each, acceptedAt.getTime())) : [],
-  );
+  return jobs.flatMap((job) => {
+    const { idempotencyKey: key } = job;
+    if (!key) return [];
+    const twin = twinKeyOf(key.key, tenantInText(job.metadata));
+    return [...notesOf(job, key), ...(twin ? [twin, ...notesOf(job, { ...key, key: twin })] : [])];
+  });
 }
 
 /** @param rowOf - Returns the row of a key or a note, even if that row has expired. */
@@ -51,38 +57,56 @@ export function planKeys(
     if (!key) continue;
     const calledAtMs = job.acceptedAt.getTime();
     const row = rowOf(key.key);
-    const owner = ownerByKey.get(key.key) ?? ownerAt(job, key, rowOf, nowMs);
+    const tenant = tenantInText(job.metadata);
+    const owner = findOwner(
+      { name, tenant },
+      key.key,
+      (form) => ownerByKey.get(form) ?? ownerAt(job, { ...key, key: form }, rowOf, nowMs),
+    );
     const result = owner && repeatOf(job, owner);
     if (result?.outcome === 'existing') {
       decided.set(id, result);
       continue;
     }
-    const note = { id, name, expiresAtMs: calledAtMs + RECEIPT_MS };
+    const error = errorOf(job, shownKey(key.key), result);
+    const note = { id, name, tenant, expiresAtMs: calledAtMs + RECEIPT_MS };
     ownerByKey.set(key.key, note);
-    written.set(noteAt(owner ? failedKey(key, name) : key, calledAtMs), note);
-    if (owner) {
-      const error = String(new IdempotencyKeyHeldError(name, key.key, owner.id, owner.name ?? ''));
+    written.set(noteAt(error ? failedKey(key, job) : key, calledAtMs), note);
+    if (error) {
       failed.push({ job, error });
       decided.set(id, { outcome: 'created', id, error });
       continue;
     }
     const expiresAtMs = calledAtMs + key.expiresInMs;
     freed.push(key.key);
-    written.set(key.key, row && row.expiresAtMs > expiresAtMs ? row : { id, name, expiresAtMs });
+    written.set(key.key, row && row.expiresAtMs > expiresAtMs ? row : { ...note, expiresAtMs });
   }
   return { decided, failed, freed, written };
 }
 
+/** Returns the error that the call would have thrown if the database had been available. */
+function errorOf(
+  { name, lacksTenant }: SpooledJob,
+  key: string,
+  result: Inserted | undefined,
+): string | undefined {
+  if (lacksTenant) return String(new TenantRequiredError(`The job "${name}"`));
+  if (result?.outcome !== 'held') return undefined;
+  if (result.tenantFault) return String(keyConflictError(`Job "${name}"`, result.tenantFault, key));
+  return String(new IdempotencyKeyHeldError(name, key, result.holder ?? '', result.otherName ?? ''));
+}
+
 /** Returns a job whose period overlaps the period of the call. Entries can be moved in any order, so that job may be a later one. */
 function ownerAt(
-  { id, name, acceptedAt }: SpooledJob,
+  job: SpooledJob,
   key: Key,
   rowOf: (key: string) => KeyRow | undefined,
   nowMs: number,
 ): KeyOwner | undefined {
+  const { id, name, acceptedAt } = job;
   const calledAtMs = acceptedAt.getTime();
-  const owners = [key, failedKey(key, name)]
-    .flatMap((each) => notesAround(each, calledAtMs).flatMap((note) => rowOf(note) ?? []))
+  const owners = notesOf(job, key)
+    .flatMap((note) => rowOf(note) ?? [])
     .filter((note) => Math.abs(note.expiresAtMs - RECEIPT_MS - calledAtMs) < key.expiresInMs);
   const row = rowOf(key.key);
   if (row) {
@@ -91,16 +115,17 @@ function ownerAt(
     if (row.id === id || takenAtMs > nowMs || Math.abs(takenAtMs - calledAtMs) < key.expiresInMs)
       owners.unshift(row);
   }
-  return owners.find((owner) => (owner.name ?? name) === name) ?? owners[0];
+  return owners.find((owner) => (owner.name ?? name) === name && 'id' in repeatOf(job, owner)) ?? owners[0];
 }
 
-/** A dead-lettered job leaves a note for its own name, so that repeats of its call do not give more jobs to redrive. */
-function failedKey({ key, expiresInMs }: Key, name: string): Key {
-  return { key: `${name}\0${key}`, expiresInMs };
+/** A dead-lettered job leaves a note for its own name and tenant, so that repeats of its call do not give more jobs to redrive. */
+function failedKey({ key, expiresInMs }: Key, { name, metadata }: SpooledJob): Key {
+  return { key: [name, key, tenantInText(metadata) ?? []].flat().join('\0'), expiresInMs };
 }
 
-function notesAround(key: Key, atMs: number): string[] {
-  return [-1, 0, 1].map((periods) => noteAt(key, atMs + periods * key.expiresInMs));
+function notesOf(job: SpooledJob, key: Key): string[] {
+  const timesMs = [-1, 0, 1].map((periods) => job.acceptedAt.getTime() + periods * key.expiresInMs);
+  return [key, failedKey(key, job)].flatMap((each) => timesMs.map((atMs) => noteAt(each, atMs)));
 }
 
 /** Two calls within one multiple of `expiresIn` are always duplicates, so one note for each multiple is enough. */

@@ -4,22 +4,20 @@
  * request.
  */
 import { dueAfterMerge } from '../../jobs/debounce.js';
+import { tenantInText, withTenant } from '../../jobs/job-extras.js';
 import type { ControlAction, ControlledJob } from '../../store/jobs/job-control.js';
-import {
-  allOrNothing,
-  inDeclaredQueues,
-  type Inserted,
-  type NewJob,
-  repeatKeyOf,
-} from '../../store/jobs/new-job.js';
+import { allOrNothing, inDeclaredQueues, type Inserted, type NewJob } from '../../store/jobs/new-job.js';
 import { afterAction } from '../../store/rules/actions.js';
 import { ended } from '../../store/rules/job-state.js';
 import {
   afterReplacement,
   checkKeys,
   idsForStatus,
+  inDeclaredScopes,
   type KeyOwner,
+  type KnownKeys,
   refuseDisabled,
+  type TakenKeys,
   withStatus,
 } from '../../store/rules/keys.js';
 import { planKeys } from '../../store/rules/spooled-keys.js';
@@ -39,18 +37,20 @@ export function insertJobs(
   isDryRun = false,
 ): readonly Inserted[] {
   const { jobs, cluster } = data;
-  const given = inDeclaredQueues(newJobs, data.limits.queueRules);
+  const given = inDeclaredQueues(inDeclaredScopes(newJobs, jobs.scopes), data.limits.queueRules);
   if (given.some(({ parent }) => parent && !jobs.held(parent)) || !data.batches.accepts(given))
     return given.map(() => ({ outcome: 'fenced' }));
   const ownerOf = (key: string): KeyOwner | undefined => {
-    const known = jobs.idempotencyKeys.get(key);
-    return known && known.expiresAtMs > now.getTime() ? known : undefined;
+    const row = jobs.idempotencyKeys.get(key);
+    return row && row.expiresAtMs > now.getTime() ? row : undefined;
   };
-  const results = checkKeys(given, {
+  const known: KnownKeys = {
     holderOf: (key) => jobs.holderOf(key),
     ownerOf,
     lastDebounced: (key) => jobs.lastDebounced(key),
-  });
+  };
+  const taken: TakenKeys = new Map();
+  const results = checkKeys(given, known, taken);
   const refusal = refuseDisabled(given, results, ({ lane, priority }) => cluster.disabledBy(lane, priority));
   if (refusal) return refusal;
   if (results.some(({ outcome }) => outcome === 'held')) return allOrNothing(results);
@@ -67,16 +67,11 @@ export function insertJobs(
   };
   if (isDryRun) return withStatuses();
 
+  for (const [key, { expiresInMs, ...owner }] of taken)
+    jobs.idempotencyKeys.set(key, { ...owner, expiresAtMs: now.getTime() + expiresInMs });
   for (const [index, job] of given.entries()) {
     const result = results[index];
-    const key = repeatKeyOf(job);
     if (!result || !('id' in result)) continue;
-    if (key && ownerOf(key.key) === undefined)
-      jobs.idempotencyKeys.set(key.key, {
-        id: result.id,
-        name: job.name,
-        expiresAtMs: now.getTime() + key.expiresInMs,
-      });
     if ('mergedDueInMs' in result) results[index] = merge(data, result.id, job, now);
     if (result.outcome !== 'created') continue;
     const replaced = result.replaced && jobs.get(result.replaced);
@@ -87,8 +82,13 @@ export function insertJobs(
   return withStatuses();
 }
 
-export function restoreJobs(data: MemoryData, given: readonly SpooledJob[], now: Date): readonly Inserted[] {
-  const { idempotencyKeys } = data.jobs;
+export function restoreJobs(
+  data: MemoryData,
+  spooled: readonly SpooledJob[],
+  now: Date,
+): readonly Inserted[] {
+  const { idempotencyKeys, scopes } = data.jobs;
+  const given = inDeclaredScopes(spooled, scopes);
   const existing = ({ id }: NewJob): Inserted => ({ outcome: 'existing', id });
   if (given.some(({ id }) => idempotencyKeys.has(RECEIPT_PREFIX + id))) return given.map(existing);
   const isSaved = ({ id }: NewJob): boolean => data.jobs.get(id) !== undefined || data.discardedAt.has(id);
@@ -153,10 +153,11 @@ export function actOn(
   const { jobs, cluster } = data;
   const { id, businessKey } = job.job;
   const { bucketId } = job.state;
-  if (action.kind === 'redrive' && businessKey !== undefined && jobs.holderOf(businessKey)) return undefined;
+  if (action.kind === 'redrive' && businessKey !== undefined && jobs.holderOf(businessKey, job))
+    return undefined;
   const change = afterAction(job.state, action, now, job.steps?.firstStepAt);
   if (!change) return undefined;
-  const controlled = controlledJobOf(job.job, job.state, change);
+  const controlled = controlledJobOf(withTenant(job.job, tenantInText(job.job.metadata)), job.state, change);
   const claimSeq = String(job.state.claimSeq);
   const bucket = bucketId === undefined ? undefined : cluster.buckets.get(bucketId);
   const owner = action.kind === 'cancel' && bucket ? cluster.node(bucket.ref.node) : undefined;

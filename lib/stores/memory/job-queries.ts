@@ -10,6 +10,7 @@ import { compareIds, parentIdOf, parsed } from '../../store/rules/claims.js';
 import { errorGroupOf } from '../../store/rules/error-groups.js';
 import type { JobTable } from './job-table.js';
 import type { MemoryJob } from './memory-job.js';
+import { shownKey } from '../../jobs/job-rules.js';
 
 /**
  * Yields the matching jobs whose ids are lower than `before`, newest first. The caller must not change any job until
@@ -50,7 +51,8 @@ export function matches(stored: MemoryJob, query: JobQuery, now: Date): boolean 
     isOneOf(job.name, query.names) &&
     isOneOf(state.lane, query.lanes) &&
     isOneOf(job.priority, query.priorities) &&
-    isOneOf(job.businessKey, query.businessKeys) &&
+    (isOneOf(job.businessKey, query.businessKeys) ||
+      (!!(query.hasScopedKeys ?? query.tenant) && isOneOf(shownKey(job.businessKey), query.businessKeys))) &&
     (query.untagged
       ? (tags.length > 0 && hasTags) ||
         (isOneOf(job.name, query.untagged.names) && !extrasOf(parsed(job.metadata))?.inheritedTags)

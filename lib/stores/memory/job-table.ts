@@ -9,7 +9,7 @@ import type { PriorityRank } from '../../jobs/priority.js';
 import { recurrenceOf } from '../../jobs/recurrence.js';
 import type { ClaimedJob, ClaimRef } from '../../store/queue/exchange.js';
 import type { BucketRef } from '../../store/nodes/membership.js';
-import { debounceKeyIn, type NewJob } from '../../store/jobs/new-job.js';
+import { debounceKeyIn, mergeGroup, type NewJob } from '../../store/jobs/new-job.js';
 import {
   afterClaim,
   claimedJobOf,
@@ -26,6 +26,8 @@ import { SortedList } from '../../support/collections/sorted-list.js';
 import { newId } from '../../support/randomness.js';
 import { deepCopy } from './copy.js';
 import { MemoryJob } from './memory-job.js';
+import { findOwner, type KeyOwner } from '../../store/rules/keys.js';
+import type { JobScope } from '../../store/jobs/job-records.js';
 
 /**
  * Limits for `backlogOf`, which summarizes the due jobs. It counts at most `MAX_COUNTED` jobs in each group of similar
@@ -66,6 +68,7 @@ export class JobTable {
   readonly all = new SortedList<MemoryJob>(compareIds);
   readonly live = new SortedList<MemoryJob>(compareIds);
   readonly idempotencyKeys = new Map<string, KeyRow>();
+  readonly scopes = new Map<string, JobScope>();
   readonly #byId = new Map<string, MemoryJob>();
   readonly #byBusinessKey = new Map<string, MemoryJob>();
   /** The live and the failed jobs of each `debounce` key. */
@@ -88,9 +91,9 @@ export class JobTable {
     return job && isHeld(job.state, claimSeq) ? job : undefined;
   }
 
-  /** Returns the live job that holds a business key. */
-  holderOf(businessKey: string): MemoryJob | undefined {
-    return this.#byBusinessKey.get(businessKey);
+  /** Returns the live job that holds a business key. With `taker`, the holder of the key's twin counts too. */
+  holderOf(businessKey: string, taker: Omit<KeyOwner, 'id'> = {}): MemoryJob | undefined {
+    return findOwner(taker, businessKey, (key) => this.#byBusinessKey.get(key));
   }
 
   /** Returns the live job that was enqueued last with this `debounce` key. The jobs of schedules do not count. */
@@ -102,13 +105,13 @@ export class JobTable {
 
   /** True if a later job with the same `debounce` key is live or has succeeded. */
   isSuperseded(job: MemoryJob): boolean {
-    const ofKey = this.#debounced(debounceKeyIn(job.state.limits));
+    const ofKey = this.#debounced(debounceKeyIn(job.state.limits), job.tenant);
     return job.isSuperseded || ofKey.some((other) => other.isLive && compareCreation(other, job) > 0);
   }
 
   /** True if another job with the same `debounce` key is pending or paused. */
   sharesDebounceKey(job: MemoryJob): boolean {
-    const ofKey = this.#debounced(debounceKeyIn(job.state.limits));
+    const ofKey = this.#debounced(debounceKeyIn(job.state.limits), job.tenant);
     return ofKey.some((other) => other !== job && other.isLive && other.state.status !== 'running');
   }
 
@@ -157,7 +160,7 @@ export class JobTable {
     this.#enqueue(job);
     if (wasLive && !job.isLive) this.#removeFromLive(job);
     if (state.status === 'succeeded')
-      for (const other of this.#debounced(debounceKeyIn(before.limits)))
+      for (const other of this.#debounced(debounceKeyIn(before.limits), job.tenant))
         other.isSuperseded ||=
           (other.state.executions > 0 || other.state.status === 'paused') && compareCreation(other, job) < 0;
     if (!wasLive && job.isLive) this.#addToLive(job);
@@ -182,8 +185,8 @@ export class JobTable {
     for (const watcher of this.#watchers) watcher(job, job.state, undefined);
   }
 
-  #debounced(key: string | undefined): MemoryJob[] {
-    return [...(this.#byDebounceKey.get(key ?? '')?.values() ?? [])];
+  #debounced(key: string | undefined, tenant?: string): MemoryJob[] {
+    return [...(this.#byDebounceKey.get(mergeGroup(key, tenant) ?? '')?.values() ?? [])];
   }
 
   #addToLive(job: MemoryJob): void {
@@ -202,7 +205,7 @@ export class JobTable {
    */
   #enqueue(job: MemoryJob): void {
     const { bucketId, lane, limits } = job.state;
-    const debounceKey = debounceKeyIn(limits, job.isLive ? job.job : undefined);
+    const debounceKey = mergeGroup(debounceKeyIn(limits, job.isLive ? job.job : undefined), job.tenant);
     if (debounceKey) setNested(this.#byDebounceKey, debounceKey, job.id, job);
     if (bucketId !== undefined) setNested(this.#byBucket, bucketId, job.id, job);
     else if (job.isLive) {
@@ -215,7 +218,7 @@ export class JobTable {
 
   #dequeue(job: MemoryJob): void {
     const { bucketId, lane, limits } = job.state;
-    const debounceKey = debounceKeyIn(limits, job.isLive ? job.job : undefined);
+    const debounceKey = mergeGroup(debounceKeyIn(limits, job.isLive ? job.job : undefined), job.tenant);
     if (debounceKey) deleteNested(this.#byDebounceKey, debounceKey, job.id);
     if (bucketId !== undefined) deleteNested(this.#byBucket, bucketId, job.id);
     else if (job.isLive) {

@@ -21,7 +21,7 @@ import type {
   Redriven,
 } from '../../store/jobs/job-control.js';
 import type { LogLimits, StoredLogLine } from '../../store/jobs/job-logs.js';
-import type { AddedTags, JobRecords } from '../../store/jobs/job-records.js';
+import type { AddedTags, JobRecords, JobScope } from '../../store/jobs/job-records.js';
 import type { Inserted, NewJob } from '../../store/jobs/new-job.js';
 import { isControllable } from '../../store/rules/actions.js';
 import { canceledOf, endedJobOf } from '../../store/rules/views.js';
@@ -45,7 +45,9 @@ import { countWorkflows, isLeftOut, isSuperseded } from './steps/workflows.js';
  */
 const MAX_CHUNK_JOBS = 500;
 
-export class MemoryJobRecords implements Required<Omit<JobRecords, 'holderOf' | 'cancelWithin'>> {
+export class MemoryJobRecords implements Required<
+  Omit<JobRecords, 'holderOf' | 'cancelWithin' | 'holdersWithin'>
+> {
   readonly features = { errorGroups: true, limits: true, steps: true, started: true, tenants: true };
   readonly #jobs: JobTable;
 
@@ -144,7 +146,7 @@ export class MemoryJobRecords implements Required<Omit<JobRecords, 'holderOf' | 
       const { businessKey = '', priority } = job.job;
       return actOn(this.session.data, job, { kind: 'redrive' }, now)
         ? { outcome: 'redriven', lane: job.state.lane, priority }
-        : { outcome: 'held', holder: this.#jobs.holderOf(businessKey)?.id, businessKey };
+        : { outcome: 'held', holder: this.#jobs.holderOf(businessKey, job)?.id, businessKey };
     });
   }
 
@@ -185,6 +187,17 @@ export class MemoryJobRecords implements Required<Omit<JobRecords, 'holderOf' | 
           });
       }
     });
+  }
+
+  declareScopes(scopes: readonly JobScope[]): Promise<void> {
+    return this.session.run(() => scopes.forEach((scope) => this.#jobs.scopes.set(scope.name, { ...scope })));
+  }
+
+  removeTenant(tenant: string): Promise<number> {
+    const keys = this.#jobs.idempotencyKeys;
+    return this.session.run(
+      () => [...keys].filter(([key, row]) => row.tenant === tenant && keys.delete(key)).length,
+    );
   }
 
   countControllable(action: ControlAction['kind'], query: JobQuery): Promise<number> {

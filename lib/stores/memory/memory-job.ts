@@ -21,6 +21,7 @@ import {
 import { executionViewOf, jobViewOf } from '../../store/rules/views.js';
 import { realTime } from '../../support/timing/clock.js';
 import type { JobSteps } from './steps/job-steps.js';
+import { tenantInText } from '../../jobs/job-extras.js';
 
 export interface StoredExecution extends Execution {
   late?: { readonly outcome: string; readonly error: string | undefined; readonly at: Date };
@@ -30,6 +31,8 @@ export interface StoredExecution extends Execution {
 
 export class MemoryJob {
   readonly id: string;
+  readonly name: string;
+  readonly tenant: string | undefined;
   readonly priority: PriorityRank;
   readonly job: EnqueuedJob;
   /** Only `JobTable` may replace the state, because the table's indexes depend on it. */
@@ -48,6 +51,8 @@ export class MemoryJob {
 
   constructor(job: NewJob, now: Date) {
     this.id = job.id;
+    this.name = job.name;
+    this.tenant = tenantInText(job.metadata);
     this.calledAtMs = job.calledAtMs ?? realTime.monotonicMs();
     this.priority = job.priority;
     const copies = {

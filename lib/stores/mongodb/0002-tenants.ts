@@ -8,7 +8,18 @@ export const TENANT_INDEXES = {
   job: {
     indexes: [
       { name: 'tenant', key: { tenant: 1, _id: 1 }, partialFilterExpression: { tenant: { $exists: true } } },
+      { name: 'shownKey', key: { shownKey: 1 }, partialFilterExpression: { shownKey: { $exists: true } } },
+      // Two builds that disagree about `perTenant` store one business key in two forms, and must not both take it.
+      {
+        name: 'heldShownKey',
+        key: { shownKey: 1, tenant: 1, name: 1 },
+        partialFilterExpression: { shownKey: { $exists: true }, heldKey: { $exists: true } },
+        unique: true,
+      },
     ],
+  },
+  key: {
+    indexes: [{ name: 'tenant', key: { tenant: 1 }, partialFilterExpression: { tenant: { $exists: true } } }],
   },
   signal: {
     indexes: [{ name: 'tenant', key: { tenant: 1 }, partialFilterExpression: { tenant: { $exists: true } } }],

@@ -83,6 +83,8 @@ interface JobInput extends Pick<
   readonly parentId?: string | undefined;
   /** Repeats the tenant in the job's metadata, for the index. */
   readonly tenant?: string | undefined;
+  /** The business key of a tenant's job as the app gave it, whether or not the job is `perTenant`. */
+  readonly shownKey?: string | undefined;
   /** The schedule that created the job. */
   readonly scheduleId?: string | undefined;
   /** Set if the job is debounced. `debounceNo` rises with each call for that key, so the last job has the highest number. */
@@ -173,6 +175,7 @@ export interface KeyDocument {
   readonly jobId: string;
   /** The job name of the call that took the key. Absent if an older release has written the document. */
   readonly name?: string | undefined;
+  readonly tenant?: string | undefined;
   readonly expiresAt: Date;
   /** The notice of a job that was discarded before the heartbeat of its node had fetched the notice. */
   readonly notice?: JobDocument['notice'];

@@ -8,7 +8,7 @@ import { hasStatedKey } from '../../store/jobs/new-job.js';
 import type { StoreTransaction } from '../../store/transactions/sql-transaction.js';
 import { addTags } from './control/add-tags.js';
 import { discardStep } from './control/discard.js';
-import { BulkStep, cancelWithin, countControllable } from './control/many-jobs.js';
+import { BulkStep, cancelWithin, countControllable, holdersWithin } from './control/many-jobs.js';
 import { cancel, holderOf, redrive } from './control/one-job.js';
 import { countWorkflows } from './control/workflows.js';
 import { appendLogs, logsOf } from './history/job-logs.js';
@@ -18,6 +18,7 @@ import type { Retention } from './history/retention.js';
 import { requireStorable } from './insert/insert-jobs.js';
 import { JobInserter } from './insert/job-inserter.js';
 import { restoredIds, restoreJobs } from './insert/restore.js';
+import { declareScopes, removeKeys, withScopes } from './insert/tenant-keys.js';
 import { withQueues } from './limits/change-limits.js';
 import { endedJobs, executionsOf, getJob, watchedJobs } from './query/by-id.js';
 import { countJobs, findPage } from './query/find-jobs.js';
@@ -35,18 +36,24 @@ export function postgresJobRecords(session: PostgresSession, retention: Retentio
 
     async insert(given, transaction) {
       await requireStorable(session, given, transaction);
-      const jobs = given.some(hasStatedKey) ? await withQueues(session, given, transaction) : given;
+      const scoped = given.some((job) => job.isScopeUnknown)
+        ? await withScopes(session, given, transaction)
+        : given;
+      const jobs = given.some(hasStatedKey) ? await withQueues(session, scoped, transaction) : scoped;
       const answers = await session.withPartitions(() => inserter.insert(jobs, transaction), transaction);
       session.recentWrites.inserted(jobs, answers, !transaction);
       return answers;
     },
-    async restore(jobs) {
-      await requireStorable(session, jobs);
+    async restore(given) {
+      await requireStorable(session, given);
+      const jobs = given.some((job) => job.isScopeUnknown) ? await withScopes(session, given) : given;
       const answers = await restoreJobs(session, inserter, await withQueues(session, jobs));
       session.recentWrites.inserted(jobs, answers, true);
       return answers;
     },
     restoredIds: (ids) => restoredIds(session, ids),
+    declareScopes: (scopes) => declareScopes(session, scopes),
+    removeTenant: (tenant) => removeKeys(session, tenant),
 
     get: (id) => getJob(session, id),
     executions: (id, last) => executionsOf(session, id, last),
@@ -57,6 +64,7 @@ export function postgresJobRecords(session: PostgresSession, retention: Retentio
     progressOfBatches: (ids) => progressOfBatches(session, ids),
 
     cancel: (id) => session.withPartitions(() => cancel(session, id)),
+    holdersWithin: (query, transaction) => holdersWithin(session, query, transaction),
     cancelWithin: (query, transaction) =>
       session.withPartitions(() => cancelWithin(session, query, transaction), transaction),
     redrive: (id) => redrive(session, id),

@@ -49,6 +49,8 @@ import { Breakers } from './breakers.js';
 import { MissingContext } from './missing-context.js';
 import type { NodeBasics } from '../node-basics.js';
 import { ReservedJobs } from './reserved-jobs.js';
+import { declaredScopes } from '../../store/rules/keys.js';
+import type { JobRecords } from '../../store/jobs/job-records.js';
 
 /**
  * When this node frees a permit, it has this long to reuse the permit in its next claim. If the permit is not reused,
@@ -80,6 +82,7 @@ export interface NodeLimitsParts extends Pick<
 > {
   /** The store for limits, or `undefined` if the app's store does not support limits. */
   readonly store: LimitStore | undefined;
+  readonly jobs: Pick<JobRecords, 'declareScopes'>;
   readonly nodes: Pick<NodeRegistry, 'reservations'>;
   /** The handlers that this node runs. */
   readonly handlers: readonly RegisteredHandler[];
@@ -181,7 +184,8 @@ export class NodeLimits {
   }
 
   async declare(): Promise<void> {
-    const { store, handlers } = this.parts;
+    const { store, jobs, handlers, settings } = this.parts;
+    if (settings.context?.tenant) await jobs.declareScopes?.(declaredScopes(handlers));
     if (this.#declared.length > 0) await store?.declare(this.#declared);
     await store?.forgetQueues?.(unqueuedNames(handlers));
   }

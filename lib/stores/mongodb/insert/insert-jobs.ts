@@ -5,7 +5,13 @@
  */
 import type { ClientSession } from 'mongodb';
 import { allOrNothing, type Inserted, type NewJob } from '../../../store/jobs/new-job.js';
-import { checkKeys, idsForStatus, refuseDisabled, withStatus } from '../../../store/rules/keys.js';
+import {
+  checkKeys,
+  idsForStatus,
+  refuseDisabled,
+  type TakenKeys,
+  withStatus,
+} from '../../../store/rules/keys.js';
 import { RECEIPT_PREFIX } from '../../../store/jobs/spooled-job.js';
 import { isLockTimeout, KeyLockedError, StoreError } from '../../../store/faults/store-fault.js';
 import { CONFLICT_RETRY_MS, type Database } from '../database.js';
@@ -113,7 +119,8 @@ export async function insertWithin(
 ): Promise<readonly Inserted[]> {
   const lastDebounced: StoredKeys['lastDebounced'] = (key) =>
     keys.isBusy?.(key) ? undefined : keys.lastDebounced?.(key);
-  const results = checkKeys(jobs, { ...keys, lastDebounced });
+  const taken: TakenKeys = new Map();
+  const results = checkKeys(jobs, { ...keys, lastDebounced }, taken);
   const refusal = refuseDisabled(jobs, results, await readDisabled(database, jobs));
   if (refusal) return refusal;
   if (results.some(({ outcome }) => outcome === 'held')) return allOrNothing(results);
@@ -122,7 +129,7 @@ export async function insertWithin(
     throw new StoreError('bad_row', `The job ${restored.id} was already restored from the spool.`, undefined);
 
   if (!(await reserveBatchPositions(database, jobs, session))) return fenced(jobs);
-  const written = await writeJobs(database, session, jobs, results, keys);
+  const written = await writeJobs(database, session, jobs, results, { ...keys, taken });
   const statuses = await readStatuses(database, session, idsForStatus(jobs, written));
   return written.map((result) => withStatus(result, statuses));
 }

@@ -57,7 +57,7 @@ async function restoreWithin(
   const unsaved = jobs.filter(({ call }) => !savedCalls.has(call));
   const rowOf = (key: string): KeyRow | undefined => {
     const row = rows.get(key);
-    return row && { id: row.jobId, name: row.name, expiresAtMs: row.expiresAt.getTime() };
+    return row && { id: row.jobId, name: row.name, tenant: row.tenant, expiresAtMs: row.expiresAt.getTime() };
   };
   const nowMs = database.now.getTime();
   const { decided, failed, written } = planKeys(unsaved, rowOf, nowMs);
@@ -79,10 +79,10 @@ async function restoreWithin(
     `${RECEIPT_PREFIX}${ids[index]}`,
     { id, expiresAtMs: nowMs + RECEIPT_MS },
   ]);
-  const documents = [...written, ...receipts].map(([_id, { id, name, expiresAtMs }]) => ({
+  const documents = [...written, ...receipts].map(([_id, { id, expiresAtMs, ...owner }]) => ({
     _id,
     jobId: id,
-    name,
+    ...owner,
     expiresAt: new Date(expiresAtMs),
   }));
   await writeKeyRows(database, session, documents);

@@ -4,13 +4,14 @@
  */
 import type { AbstractCursor, ClientSession, Collection } from 'mongodb';
 import type { JobStatus } from '../../../jobs/job-status.js';
-import { debounceKeyOf, type NewJob, repeatKeyOf } from '../../../store/jobs/new-job.js';
+import { mergeGroupOf, type NewJob, repeatKeyOf } from '../../../store/jobs/new-job.js';
 import { isLive, statusAt } from '../../../store/rules/job-state.js';
-import type { KnownKeys } from '../../../store/rules/keys.js';
+import { findOwner, type KnownKeys, twinKeyOf } from '../../../store/rules/keys.js';
 import { RECEIPT_PREFIX } from '../../../store/jobs/spooled-job.js';
 import type { Database } from '../database.js';
 import type { JobHead, KeyDocument } from '../documents.js';
 import { HEAD, newRevision } from '../jobs/job-document.js';
+import { tenantInText } from '../../../jobs/job-extras.js';
 
 /** Reads outside the transaction. A read with the concern `majority` could be older than the transaction's snapshot. */
 const LATEST = { readConcern: { level: 'local' } } as const;
@@ -42,6 +43,13 @@ export async function readKeyRows(
   return new Map(rows.map((row) => [row._id, row]));
 }
 
+/** Deletes the next keys and locks of a tenant, and returns their number. */
+export async function deleteKeysOf(database: Database, tenant: string): Promise<number> {
+  const rows = await keysOf(database).find({ tenant }, { limit: COMMAND_KEYS }).toArray();
+  const filter = { _id: { $in: rows.map(({ _id }) => _id) }, tenant };
+  return rows.length && (await keysOf(database).deleteMany(filter)).deletedCount;
+}
+
 export async function readStatuses(
   database: Database,
   session: ClientSession,
@@ -59,12 +67,15 @@ export async function readKeys(
   jobs: readonly NewJob[],
   isOld = false,
 ): Promise<StoredKeys> {
+  const twinOf = (job: NewJob, key?: string) => (key && twinKeyOf(key, tenantInText(job.metadata))) ?? [];
   const names = [
+    ...jobs.flatMap((job) => twinOf(job, job.idempotencyKey?.key)),
     ...jobs.flatMap((job) => repeatKeyOf(job)?.key ?? []),
     ...jobs.flatMap(({ id, mayBeSpooled }) => (mayBeSpooled ? RECEIPT_PREFIX + id : [])),
   ];
   const rows = await readKeyRows(database, names, session);
-  const holders = await readHolders(database, { session }, jobs);
+  const businessKeys = jobs.flatMap((job) => [job.businessKey ?? [], twinOf(job, job.businessKey)].flat());
+  const holders = await readHolders(database, { session }, businessKeys);
   if (isOld) await requireCurrentHolders(database, session, holders);
   const lastJobs = await readLastDebounced(database, { session }, jobs);
   const busyKeys = new Set<string>();
@@ -76,7 +87,7 @@ export async function readKeys(
     lastJobs.set(key, latest);
   }
   const known = (job: JobHead | undefined): ReturnType<KnownKeys['holderOf']> =>
-    job && isLive(job) ? { id: job._id, state: job } : undefined;
+    job && isLive(job) ? { id: job._id, name: job.name, tenant: job.tenant, state: job } : undefined;
   const { now } = database;
   return {
     heads: new Map([...holders.values(), ...lastJobs.values()].map((job) => [job._id, job])),
@@ -86,7 +97,7 @@ export async function readKeys(
     lastDebounced: (key) => known(lastJobs.get(key)),
     ownerOf(key) {
       const row = rows.get(key);
-      return row && row.expiresAt > now ? { id: row.jobId, name: row.name } : undefined;
+      return row && row.expiresAt > now ? { id: row.jobId, name: row.name, tenant: row.tenant } : undefined;
     },
   };
 }
@@ -100,7 +111,7 @@ async function requireCurrentHolders(
   session: ClientSession,
   holders: ReadonlyMap<string, JobHead>,
 ): Promise<void> {
-  const latest = await readHolders(database, LATEST, [...holders.values()]);
+  const latest = await readHolders(database, LATEST, [...holders.keys()]);
   const outdated = [...holders].flatMap(([key, { _id, status }]) => {
     const holder = latest.get(key);
     return holder?._id !== _id || (status === 'running' && holder.status !== 'running') ? [_id] : [];
@@ -114,12 +125,23 @@ async function requireCurrentHolders(
   );
 }
 
+/** Reads who holds the twins of these jobs' business keys. The returned function gives the job that keeps a job from a redrive. */
+export async function readTwins(
+  database: Database,
+  jobs: readonly JobHead[],
+): Promise<(job: JobHead) => JobHead | undefined> {
+  const keys = jobs.flatMap((job) =>
+    job.status === 'failed' ? (twinKeyOf(job.businessKey, job.tenant) ?? []) : [],
+  );
+  const holders = await readHolders(database, LATEST, keys);
+  return (job) => findOwner(job, job.businessKey, (key) => holders.get(key));
+}
+
 async function readHolders(
   database: Database,
   scope: ReadScope,
-  jobs: readonly Pick<NewJob, 'businessKey'>[],
+  keys: readonly string[],
 ): Promise<Map<string, JobHead>> {
-  const keys = jobs.flatMap(({ businessKey }) => businessKey ?? []);
   const options = { ...scope, projection: HEAD, hint: 'heldKey' };
   const found = await readInParts(keys, ($in) =>
     database.jobs.find({ heldKey: { $exists: true, $in } }, options),
@@ -132,7 +154,7 @@ async function readLastDebounced(
   scope: ReadScope,
   jobs: readonly NewJob[],
 ): Promise<Map<string, JobHead>> {
-  const keys = [...new Set(jobs.flatMap((job) => debounceKeyOf(job) ?? []))];
+  const keys = [...new Set(jobs.flatMap((job) => mergeGroupOf(job) ?? []))];
   // In exactly this form, the server reads only one index entry for each key. With `$exists`, it reads all entries.
   const lastOfEach = [
     { $sort: { debounceKey: -1, debounceNo: -1 } },

@@ -6,8 +6,8 @@ import type { AnyBulkWriteOperation, ClientSession } from 'mongodb';
 import { counted } from '../../../errors/wording.js';
 import { dueAfterMerge } from '../../../jobs/debounce.js';
 import { PLAIN_ATTRIBUTES } from '../../../jobs/job-attributes.js';
-import { debounceKeyOf, type Inserted, type NewJob, repeatKeyOf } from '../../../store/jobs/new-job.js';
-import { afterReplacement } from '../../../store/rules/keys.js';
+import { type Inserted, mergeGroupOf, type NewJob } from '../../../store/jobs/new-job.js';
+import { afterReplacement, type TakenKeys } from '../../../store/rules/keys.js';
 import type { SpooledJob } from '../../../store/jobs/spooled-job.js';
 import { StoreError } from '../../../store/faults/store-fault.js';
 import { realTime } from '../../../support/timing/clock.js';
@@ -16,9 +16,13 @@ import type { JobDocument, JobHead, KeyDocument } from '../documents.js';
 import { CODE, codeOf } from '../faults.js';
 import { type DocumentChange, newJobDocument, newRevision, updateOf } from '../jobs/job-document.js';
 import { keysOf, type StoredKeys } from './stored-keys.js';
+import { scopedKey } from '../../../jobs/tenants.js';
+import { shownKey } from '../../../jobs/job-rules.js';
 
 /** Two transactions that create a job for one `debounce` key both write this key, so that only one of them commits. */
 const DEBOUNCE_LOCK_PREFIX = 'ratchet:debounce:';
+/** This key does the same for two transactions that take a tenant's idempotency key and its twin. */
+const TWIN_LOCK_PREFIX = 'ratchet:twin:';
 
 /** A large insert must fail before the server ends its transaction, and before the engine stops waiting for its reply. */
 const MAX_WRITE_MS = 40_000;
@@ -30,6 +34,7 @@ const MERGED_FIELDS = [
   'priority',
   'payload',
   'metadata',
+  'tenant',
   'bytes',
   ...PLAIN_ATTRIBUTES,
   'backoff',
@@ -57,25 +62,27 @@ export async function writeJobs(
   session: ClientSession,
   jobs: readonly NewJob[],
   results: readonly Inserted[],
-  keys: StoredKeys,
+  keys: StoredKeys & { readonly taken: TakenKeys },
 ): Promise<readonly Inserted[]> {
   const { now } = database;
   const created = new Map<string, JobDocument>();
   const changes = new Map<JobHead, DocumentChange>();
   const rows = new Map<string, KeyDocument>();
+  for (const [_id, { id: jobId, expiresInMs, ...owner }] of keys.taken)
+    rows.set(_id, { _id, jobId, ...owner, expiresAt: new Date(now.getTime() + expiresInMs) });
+  const lock = (_id: string, jobId: string, tenant: string | undefined): void =>
+    void rows.set(_id, { _id, jobId, tenant, expiresAt: now });
 
   const create = (job: NewJob, replacedId = ''): void => {
     const replaced = keys.heads.get(replacedId);
     if (replaced) changes.set(replaced, { state: afterReplacement(replaced, job.id, now) });
-    const debounceKey = debounceKeyOf(job);
+    const debounceKey = mergeGroupOf(job);
     const document = documentOf(database, job, now);
     if (debounceKey === undefined) return void created.set(job.id, document);
     // The time puts this job after the jobs that open transactions have created for the key.
     const debounceNo = Math.max((keys.debounceNumbers.get(debounceKey) ?? 0) + 1, now.getTime());
     created.set(job.id, { ...document, debounceKey, debounceNo });
-    if (keys.isBusy?.(debounceKey)) return;
-    const _id = DEBOUNCE_LOCK_PREFIX + debounceKey;
-    rows.set(_id, { _id, jobId: job.id, expiresAt: now });
+    if (!keys.isBusy?.(debounceKey)) lock(DEBOUNCE_LOCK_PREFIX + debounceKey, job.id, document.tenant);
   };
 
   const merge = (job: NewJob, id: string): Inserted => {
@@ -98,14 +105,8 @@ export async function writeJobs(
   const written = results.map((result, index) => {
     const job = jobs[index];
     if (!job || !('id' in result)) return result;
-    const { key, expiresInMs = 0 } = repeatKeyOf(job) ?? {};
-    if (key !== undefined && keys.ownerOf(key) === undefined && !rows.has(key))
-      rows.set(key, {
-        _id: key,
-        jobId: result.id,
-        name: job.name,
-        expiresAt: new Date(now.getTime() + expiresInMs),
-      });
+    const tenant = job.idempotencyKey && keys.taken.get(job.idempotencyKey.key)?.tenant;
+    if (tenant) lock(TWIN_LOCK_PREFIX + scopedKey(tenant, shownKey(job.idempotencyKey.key)), job.id, tenant);
     if (result.outcome === 'created') create(job, result.replaced);
     return 'mergedDueInMs' in result ? merge(job, result.id) : result;
   });

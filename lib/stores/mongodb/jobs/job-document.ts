@@ -7,7 +7,7 @@ import type { Filter, UpdateFilter } from 'mongodb';
 import { tenantInText } from '../../../jobs/job-extras.js';
 import { RECURRENCE_KEYS, recurrenceOf } from '../../../jobs/recurrence.js';
 import type { ClaimedJob, ClaimRef } from '../../../store/queue/exchange.js';
-import { debounceKeyIn, type NewJob } from '../../../store/jobs/new-job.js';
+import { debounceKeyIn, mergeGroup, type NewJob } from '../../../store/jobs/new-job.js';
 import { claimedJobOf, isSuspect, parsed, plainAttributesOf } from '../../../store/rules/claims.js';
 import { errorGroupOf } from '../../../store/rules/error-groups.js';
 import {
@@ -21,6 +21,7 @@ import { MAX_WAITS } from '../../../store/jobs/waiting-for.js';
 import type { DerivedFields, JobDocument, JobHead, LargeField, QueueKind } from '../documents.js';
 import { limitFields } from '../limits/job-fields.js';
 import { endedWaits, noteOf } from '../steps/job-changes.js';
+import { shownKey } from '../../../jobs/job-rules.js';
 
 /** The projection that reads a `JobHead`. */
 export const HEAD = {
@@ -86,6 +87,7 @@ export function newJobDocument(
 ): JobDocument {
   const { id, name, version, priority, payload, metadata, businessKey, batch } = job;
   const state = newJobState(job, now);
+  const tenant = tenantInText(metadata);
   const bytes = payload.length + (metadata?.length ?? 0);
   const scheduleId = metadata?.includes(RECURRENCE_KEYS.schedule)
     ? recurrenceOf(parsed(metadata))?.scheduleId
@@ -100,7 +102,7 @@ export function newJobDocument(
     ...state,
     ...derivedFields({ businessKey, scheduleId }, state),
     ...(job.limits && limitFields({ ...state, name, version, priority, createdAt }, state, newRevision())),
-    ...(job.limits && debounceFields({ _id: id, name, createdAt, scheduleId }, state)),
+    ...(job.limits && debounceFields({ _id: id, name, createdAt, scheduleId, tenant }, state)),
     ...(job.mayRunLate && { mayRunLate: true }),
     ...plainAttributesOf(job),
     backoff: job.backoff,
@@ -112,7 +114,8 @@ export function newJobDocument(
     limitKey: job.limitKey,
     batch,
     parentId: (job.parent ?? batch)?.id,
-    tenant: tenantInText(metadata),
+    tenant,
+    shownKey: tenant && shownKey(businessKey),
     scheduleId,
     bytes: bytes > SMALL_BYTES ? bytes : undefined,
     metadata,
@@ -216,11 +219,12 @@ function derivedFields(job: Pick<JobDocument, 'businessKey' | 'scheduleId'>, sta
 
 /** Returns the fields by which the other jobs of a `debounce` key find this job. They stay when the job ends. */
 function debounceFields(
-  job: Pick<JobDocument, '_id' | 'name' | 'createdAt' | 'scheduleId' | 'debounceNo'>,
+  job: Pick<JobDocument, '_id' | 'name' | 'createdAt' | 'scheduleId' | 'debounceNo' | 'tenant'>,
   state: JobState,
 ): Pick<JobDocument, 'debounceKey' | 'debounceNo'> {
   if (!state.limits) return {};
-  const key = debounceKeyIn(state.limits, isLive(state) ? { id: job._id, name: job.name } : undefined);
+  const live = isLive(state) ? { id: job._id, name: job.name } : undefined;
+  const key = mergeGroup(debounceKeyIn(state.limits, live), job.tenant);
   if (key === undefined) return { debounceKey: undefined, debounceNo: undefined };
   const debounceKey = job.scheduleId === undefined ? key : SCHEDULED_KEY_PREFIX + key;
   return { debounceKey, debounceNo: job.debounceNo ?? job.createdAt.getTime() };

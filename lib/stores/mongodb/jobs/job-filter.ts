@@ -14,6 +14,7 @@ import {
 } from '../../../jobs/job-status.js';
 import { type JobQuery, narrowedTo, type TimeRange } from '../../../store/jobs/job-control.js';
 import type { JobDocument, QueueKind } from '../documents.js';
+import { scopedKey } from '../../../jobs/tenants.js';
 
 export type JobFilter = Filter<JobDocument>;
 
@@ -39,7 +40,7 @@ export function filterOf(query: JobQuery, now: Date): JobFilter {
     names && { name: { $in: names } },
     lanes && { lane: { $in: lanes } },
     priorities && { priority: { $in: priorities } },
-    businessKeys && { businessKey: { $in: businessKeys } },
+    businessKeys && keyFilterOf(query),
     byTags.length > 0 && { $or: byTags },
     parentId !== undefined && { parentId: parentId.toLowerCase() },
     batchId !== undefined && idsOfBatch(batchId),
@@ -49,6 +50,12 @@ export function filterOf(query: JobQuery, now: Date): JobFilter {
     within('scheduledAt', scheduled),
     within('endedAt', ended),
   );
+}
+
+export function keyFilterOf({ businessKeys: keys = [], tenant, hasScopedKeys }: JobQuery): JobFilter {
+  if (tenant) return { businessKey: { $in: keys.flatMap((key) => [key, scopedKey(tenant, key)]) } };
+  const exact = { businessKey: { $in: keys } };
+  return hasScopedKeys ? { $or: [exact, { shownKey: { $in: keys } }] } : exact;
 }
 
 /** Returns the statuses that a matching job can have. */

@@ -20,7 +20,13 @@ import type {
   Redriven,
 } from '../../../store/jobs/job-control.js';
 import type { LogLimits, StoredLogLine } from '../../../store/jobs/job-logs.js';
-import type { AddedTags, TagsPurpose, JobRecords } from '../../../store/jobs/job-records.js';
+import type {
+  AddedTags,
+  JobRecords,
+  JobScope,
+  KeyedJob,
+  TagsPurpose,
+} from '../../../store/jobs/job-records.js';
 import { hasStatedKey, type Inserted, type NewJob } from '../../../store/jobs/new-job.js';
 import type { SpooledJob } from '../../../store/jobs/spooled-job.js';
 import type { RetentionRequest, RetentionResult } from '../../../store/upkeep/upkeep.js';
@@ -41,6 +47,8 @@ import { VIEW } from './job-document.js';
 import { allOf, controllableFilterOf, filterOf } from './job-filter.js';
 import { readBounded, readExecutions, readWatched, viewsOf } from './job-views.js';
 import { findIds, SNAPSHOT } from './scan-jobs.js';
+import { deleteKeysOf } from '../insert/stored-keys.js';
+import { declareScopes, withScopes } from '../insert/job-scopes.js';
 
 export class MongoJobRecords implements Required<Omit<JobRecords<MongoTransaction>, 'holderOf'>> {
   readonly features = { errorGroups: true, limits: true, steps: true, started: true, tenants: true };
@@ -49,18 +57,18 @@ export class MongoJobRecords implements Required<Omit<JobRecords<MongoTransactio
 
   insert(jobs: readonly NewJob[], transaction?: MongoTransaction): Promise<readonly Inserted[]> {
     const { database } = this;
-    return database.request('app', async () =>
-      insertJobs(
-        database,
-        jobs.some(hasStatedKey) ? await withQueues(database, jobs) : jobs,
-        transaction?.session,
-      ),
-    );
+    return database.request('app', async () => {
+      const scoped = jobs.some((job) => job.isScopeUnknown) ? await withScopes(database, jobs) : jobs;
+      const placed = jobs.some(hasStatedKey) ? await withQueues(database, scoped) : scoped;
+      return await insertJobs(database, placed, transaction?.session);
+    });
   }
 
   restore(jobs: readonly SpooledJob[]): Promise<readonly Inserted[]> {
     const { database } = this;
-    return database.request('app', async () => restoreJobs(database, await withQueues(database, jobs)));
+    return database.request('app', async () =>
+      restoreJobs(database, await withQueues(database, await withScopes(database, jobs))),
+    );
   }
 
   restoredIds(ids: readonly string[]): Promise<ReadonlyMap<string, string>> {
@@ -137,6 +145,23 @@ export class MongoJobRecords implements Required<Omit<JobRecords<MongoTransactio
     { session }: MongoTransaction,
   ): Promise<Pick<ControlStep, 'matched' | 'changed'>> {
     return this.database.request('app', () => cancelWithin(this.database, query, session));
+  }
+
+  holdersWithin(query: JobQuery, { session }: MongoTransaction): Promise<readonly KeyedJob[]> {
+    const { database } = this;
+    const options = { projection: { _id: 0, id: '$_id', businessKey: 1, tenant: 1 }, session };
+    return database.request('app', () =>
+      database.jobs.find<KeyedJob>(filterOf(query, database.now), options).toArray(),
+    );
+  }
+
+  declareScopes(scopes: readonly JobScope[]): Promise<void> {
+    return this.database.request('service', () => declareScopes(this.database, scopes));
+  }
+
+  async removeTenant(tenant: string): Promise<number> {
+    const count = await this.database.request('app', () => deleteKeysOf(this.database, tenant));
+    return count && count + (await this.removeTenant(tenant));
   }
 
   redrive(id: string): Promise<Redriven> {

@@ -8,7 +8,16 @@ import { type JobStatus, LIVE_STATUSES, TERMINAL_STATUSES } from '../../../jobs/
 import type { JobQuery } from '../../../store/jobs/job-control.js';
 import { unionStages } from '../commands.js';
 import type { Database } from '../database.js';
-import { allOf, filterOf, idsOfBatch, type JobFilter, QUEUED, RUNNING, statusesOf } from './job-filter.js';
+import {
+  allOf,
+  filterOf,
+  idsOfBatch,
+  type JobFilter,
+  keyFilterOf,
+  QUEUED,
+  RUNNING,
+  statusesOf,
+} from './job-filter.js';
 
 /** The number of jobs that one call of `scanJobs` examines at most. */
 const WINDOW_JOBS = 10_000;
@@ -43,7 +52,8 @@ export async function scanJobs(database: Database, scan: Scan): Promise<Scanned>
   const { query, order, cursor } = scan;
   if (query.ids) return readIds(database, scan, '_id_');
   const { range, hint } = orderedIndexOf(query);
-  const few = hint === '_id_' && !range ? await fewIds(database, query) : undefined;
+  const isWide = hint === 'tenant' ? query.statuses && !(await isSmallTenant(database, query)) : !range;
+  const few = isWide ? await fewIds(database, query) : undefined;
   if (few?.length === 0) return { ids: [], next: undefined };
   if (few) return readIds(database, scan, '_id_', { _id: { $in: few } });
   const edge = await database.jobs.findOne(allOf(range, beyond(cursor, order)), {
@@ -89,6 +99,12 @@ export async function findIds(database: Database, scan: Scan): Promise<Scanned> 
   return { ids, next: rest.next === undefined ? undefined : ids.at(-1) };
 }
 
+/** True if the query names a tenant with few jobs. For a larger tenant, the index of a status may be narrower. */
+export async function isSmallTenant({ jobs }: Database, { tenant, ids }: JobQuery): Promise<boolean> {
+  if (tenant === undefined || ids) return false;
+  return (await jobs.countDocuments({ tenant }, { hint: 'tenant', limit: FEW_JOBS })) < FEW_JOBS;
+}
+
 /** Returns the ids of all jobs in the index ranges of the query, or `undefined` if there are too many. */
 async function fewIds(database: Database, query: JobQuery): Promise<string[] | undefined> {
   const ranges = rangesOf(query, database.now);
@@ -123,10 +139,11 @@ export function overRanges<Result extends Document>(
 export function rangesOf(query: JobQuery, now: Date): JobFilter[] {
   const { ids, batchId, businessKeys, parentId, lanes, priorities, ended, limit } = query;
   if (ids ?? batchId) return [filterOf({ ids, batchId }, now)];
-  if (businessKeys) return [filterOf({ businessKeys }, now)];
+  if (businessKeys) return [keyFilterOf(query)];
   if (parentId !== undefined) return [filterOf({ parentId }, now)];
   const statuses = statusesOf(query);
-  if (!ended && statuses.length === LIVE_STATUSES.length + TERMINAL_STATUSES.length) return [{}];
+  if (!ended && statuses.length === LIVE_STATUSES.length + TERMINAL_STATUSES.length)
+    return [filterOf({ tenant: query.tenant }, now)];
   const has = (status: JobStatus): boolean => statuses.includes(status);
   const inLanes = (range: JobFilter): JobFilter =>
     allOf(range, filterOf({ lanes, priorities: lanes && priorities }, now));
@@ -148,8 +165,10 @@ export function rangesOf(query: JobQuery, now: Date): JobFilter[] {
 function orderedIndexOf(query: JobQuery): { readonly range?: JobFilter; readonly hint: string } {
   const { batchId, businessKeys, parentId } = query;
   if (batchId !== undefined) return { range: idsOfBatch(batchId), hint: '_id_' };
-  if (businessKeys?.length === 1) return { range: { businessKey: businessKeys[0] }, hint: 'businessKey' };
+  if (businessKeys?.length === 1 && !(query.hasScopedKeys ?? query.tenant))
+    return { range: { businessKey: businessKeys[0] }, hint: 'businessKey' };
   if (parentId !== undefined) return { range: { parentId: parentId.toLowerCase() }, hint: 'parentId' };
+  if (query.tenant !== undefined && !businessKeys) return { range: { tenant: query.tenant }, hint: 'tenant' };
   const statuses = statusesOf(query);
   if (!businessKeys && statuses.length > 0 && statuses.every((status) => UNUSUAL_STATUSES.includes(status)))
     return { range: { status: { $in: statuses } } as JobFilter, hint: 'unusual' };

@@ -4,6 +4,7 @@
  * wait for a locked row while it holds locks on other rows, because that could cause a deadlock.
  */
 import { isUuid } from '../../../support/input/values.js';
+import { tenantIn } from '../job-columns.js';
 import { ACTS_ON, LIVE_STATUSES } from '../../../jobs/job-status.js';
 import { isoText } from '../../../jobs/json-writer.js';
 import type { PriorityRank } from '../../../jobs/priority.js';
@@ -33,6 +34,7 @@ import { FIRST_ID, idsTagged, type Row, storeClock } from '../sql.js';
 import { canceling, flagsOf, redriving } from './one-job.js';
 import { sparedByRedrive } from './workflows.js';
 import { STATUS } from '../job-codes.js';
+import type { KeyedJob } from '../../../store/jobs/job-records.js';
 
 /**
  * The maximum number of jobs that one statement of a bulk action changes. Their rows stay locked for some tens of
@@ -171,11 +173,11 @@ taken as materialized (
 ),${locks === 'look' ? noChanges() : effects(schema, action, parameters)}
 select case when c.id is not null then 'changed' when t.id is null then coalesce(s.tag, 'skipped') else 'held' end as tag, m.id::text as id,
        c.name, c.lane, c.priority::text as priority, c.claim_seq::text as claim_seq, c.line::text as line,
-       c.is_undoing::text as undoing, s.depth::text as depth
+       c.is_undoing::text as undoing, s.depth::text as depth, ${tenantIn('t')} as tenant
   from matched m left join changed c on c.id = m.id left join taken t on t.id = m.id left join spared s on s.id = m.id
 union all
 select 'end', (select last from page)::text, to_char((select as_of from clock) at time zone 'UTC', 'YYYY-MM-DD"T"HH24:MI:SS.US"Z"'),
-       null, null, null, null, null, null`,
+       null, null, null, null, null, null, null`,
   };
 }
 
@@ -212,13 +214,15 @@ export function matching(
       last: `case when ${full} then ${lastMatched} end`,
     };
   }
+  // With a tenant, the window comes from the tenant's index, and has no jobs of other tenants.
+  const range = `${id} > ${after} and ${conditionOn(table, { tenant: query.tenant }, parameters)}`;
   return {
     matched: `
   select w.id from (
-    select ${id}, (${condition}) as hit from ${relation} where ${id} > ${after} order by ${id} limit ${window}
+    select ${id}, (${condition}) as hit from ${relation} where ${range} order by ${id} limit ${window}
   ) w where w.hit limit ${chunk}`,
     last: `case when ${full} then ${lastMatched}
-            else (select ${id} from ${relation} where ${id} > ${after} order by ${id} offset ${window} - 1 limit 1) end`,
+            else (select ${id} from ${relation} where ${range} order by ${id} offset ${window} - 1 limit 1) end`,
   };
 }
 
@@ -491,11 +495,24 @@ taken as materialized (
   select j.* from ${schema}.job j where ${conditionOn('live', query, parameters)} and ${inside} order by j.id for update of j
 ),${canceling(schema)}
 select c.id::text as id, c.name, c.lane, c.priority::text as priority, c.claim_seq::text as claim_seq, c.line::text as line,
-       c.is_undoing::text as undoing
+       c.is_undoing::text as undoing, ${tenantIn('t')} as tenant
   from taken t left join changed c on c.id = t.id`;
   const rows = await session.app({ text }, parameters.values, transaction);
   if (rows.length === 0) await requireInside(session, transaction);
   return { matched: rows.length, changed: rows.filter(({ id }) => id !== null).map(decodeControlled) };
+}
+
+export async function holdersWithin(
+  session: PostgresSession,
+  query: JobQuery,
+  transaction: StoreTransaction,
+): Promise<KeyedJob[]> {
+  const parameters = new Parameters(session.offsetMs);
+  const text = `
+select json_strip_nulls(json_build_object('id', j.id, 'businessKey', j.business_key, 'tenant', ${tenantIn('j')}))::text as job
+  from ${session.schema}.job j where ${conditionOn('live', query, parameters)}`;
+  const rows = await session.app({ text }, parameters.values, transaction);
+  return rows.map(({ job }) => JSON.parse(String(job)) as KeyedJob);
 }
 
 /** Says how to find the chunk of matching jobs that follows the id `cursor`, or the first chunk. */

@@ -4,6 +4,7 @@ import type { SpooledJob } from '../../../store/jobs/spooled-job.js';
 import { faultKindOf } from '../../../store/faults/store-fault.js';
 import { type Cases, errorOf, HOUR_MS, JOB_NAME, LANE, type Scene } from './scene.js';
 import { required } from './subject.js';
+import { withExtras } from '../../../jobs/job-extras.js';
 
 const MINUTE_KEY = { key: 'key', expiresInMs: 60_000 };
 
@@ -30,6 +31,23 @@ export function describeSpool({ it, expect }: Cases): void {
       expect(faultKindOf(await errorOf(() => scene.jobs.insert(jobs)))).toBe('bad_row');
     await errorOf(() => scene.connection.queue.insertClaimed?.(scene.node.bucket, [late]));
     expect(await scene.jobs.count({})).toBe(0);
+  });
+
+  it('gives a key the declared scope, and removeTenant frees only the keys of that tenant', async (scene) => {
+    const { jobs } = scene;
+    if (!jobs.features?.tenants) return;
+    await jobs.declareScopes?.([{ name: JOB_NAME, hasTenantKeys: true, needsTenant: true }]);
+    const call = async (tenant: string): Promise<string[]> => {
+      const metadata = withExtras(undefined, JSON.stringify({ tenant }));
+      return restore(
+        scene,
+        await spooledJob(scene, { metadata, idempotencyKey: MINUTE_KEY, isScopeUnknown: true }),
+      );
+    };
+    for (const tenant of ['a', 'ab']) await call(tenant);
+    await jobs.removeTenant?.('a');
+    expect([await call('a'), await call('ab')]).toEqual([['created'], ['existing']]);
+    expect(await jobs.count({ statuses: ['pending'] })).toBe(3);
   });
 
   it('does not restore a job that was inserted and has ended', async (scene) => {

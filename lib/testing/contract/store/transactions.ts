@@ -96,6 +96,8 @@ export function describeJoining({ it, itWith, expect }: Cases): void {
     const job = await node.inserted({ businessKey: 'key' });
     for (const end of ['rollback', 'commit'] as const)
       await joined(scene, end, async (transaction) => {
+        const holders = await jobs.holdersWithin?.({ businessKeys: ['key'] }, transaction);
+        if (holders) expect(holders).toEqual([{ id: job.id, businessKey: 'key' }]);
         const step = await jobs.cancelWithin?.({ businessKeys: ['key'] }, transaction);
         expect(step).toMatchObject({ matched: 1, changed: [{ id: job.id }] });
         const other = await node.inserted();

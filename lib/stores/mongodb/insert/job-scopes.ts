@@ -1,0 +1,44 @@
+/** Stores which jobs are `perTenant`, for the inserts that lack a job's definition. `MongoJobRecords` calls this file. */
+import type { Collection } from 'mongodb';
+import { tenantInText } from '../../../jobs/job-extras.js';
+import type { JobScope } from '../../../store/jobs/job-records.js';
+import type { NewJob } from '../../../store/jobs/new-job.js';
+import { inDeclaredScopes } from '../../../store/rules/keys.js';
+import { realTime } from '../../../support/timing/clock.js';
+import type { Database } from '../database.js';
+
+const ID_PREFIX = 'scope:';
+/** Jobs without a tenant rely on an empty result for this long, so that an app without tenants does not pay for each insert. */
+const EMPTY_FOR_MS = 10_000;
+const emptyUntilMs = new WeakMap<Database, number>();
+
+export async function declareScopes(database: Database, scopes: readonly JobScope[]): Promise<void> {
+  const stored = await readScopes(database);
+  for (const scope of scopes) {
+    const filter = { _id: ID_PREFIX + scope.name };
+    if (!scope.needsTenant && stored.has(scope.name)) await scopesOf(database).deleteOne(filter);
+    if (scope.needsTenant && stored.get(scope.name)?.hasTenantKeys !== scope.hasTenantKeys)
+      await scopesOf(database).replaceOne(filter, scope, { upsert: true });
+  }
+  emptyUntilMs.delete(database);
+}
+
+export async function withScopes<Job extends NewJob>(
+  database: Database,
+  jobs: readonly Job[],
+): Promise<readonly Job[]> {
+  const isEmpty = realTime.monotonicMs() < (emptyUntilMs.get(database) ?? 0);
+  const needsRead = jobs.some((job) => job.isScopeUnknown && (!isEmpty || tenantInText(job.metadata)));
+  return needsRead ? inDeclaredScopes(jobs, await readScopes(database)) : jobs;
+}
+
+async function readScopes(database: Database): Promise<Map<string, JobScope>> {
+  const filter = { _id: { $regex: `^${ID_PREFIX}` } };
+  const found = await scopesOf(database).find(filter).toArray();
+  emptyUntilMs.set(database, found.length > 0 ? 0 : realTime.monotonicMs() + EMPTY_FOR_MS);
+  return new Map(found.map((scope) => [scope.name, scope]));
+}
+
+function scopesOf(database: Database): Collection<JobScope & { _id: string }> {
+  return database.collection('cluster');
+}
