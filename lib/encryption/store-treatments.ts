@@ -146,6 +146,9 @@ export const STORE_TREATMENTS = {
     'within()': { find: 'has no values', override: 'has no values' },
     reportToBreakers: 'has no values',
     isBreakerOpen: 'has no values',
+    declarationOf: 'has no values',
+    queueFronts: 'has no values',
+    removeTenant: 'has no values',
   },
   steps: {
     load: 'worker uses',

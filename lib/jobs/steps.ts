@@ -118,6 +118,7 @@ export interface SignalWait<Value = unknown> {
   readonly signal: string;
   readonly key: string;
   readonly sinceMs: number;
+  readonly perTenant?: boolean | undefined;
   /** The `instance` of the signal's definition. */
   readonly instance?: string | undefined;
   /** Exists only for the compiler, and is never set at run time. */
@@ -190,6 +191,8 @@ export interface SignalDefinition<Payload = unknown> {
   readonly schema: StandardSchemaV1 | undefined;
   /** The instance or group that the signal belongs to. Undefined for the default instance. */
   readonly instance?: string | undefined;
+  /** True if the signal reaches only the jobs of the tenant that sends it. */
+  readonly perTenant?: boolean | undefined;
   /** Describes a wait for the next signal with this key. Pass the result to `ctx.waitForSignal` or `ctx.waitForAny`. */
   for(key?: string | number, options?: SignalWaitOptions): SignalWait<Payload>;
 }
@@ -228,7 +231,8 @@ export const SIGNAL_RULES = {
  * @typeParam Payload - The data that the signal carries. The data must be JSON.
  * @param options - `schema` is any Standard Schema, and validates a payload when it is sent. The waiting job receives
  * the payload as it was sent, not the schema's output. `instance` is the instance or group of the jobs that wait for
- * the signal, and defaults to the instance without a name.
+ * the signal, and defaults to the instance without a name. With `perTenant`, a signal reaches only the jobs of the
+ * tenant that sends it, and sending or waiting without a tenant throws `TENANT_REQUIRED`.
  * @throws InvalidStepError if the name or an option is invalid.
  *
  * @example
@@ -236,27 +240,33 @@ export const SIGNAL_RULES = {
  */
 export function defineSignal<Payload = void>(
   name: string,
-  options?: { schema?: StandardSchemaV1<Payload, unknown> | undefined; instance?: string | undefined },
+  options?: {
+    schema?: StandardSchemaV1<Payload, unknown> | undefined;
+    instance?: string | undefined;
+    perTenant?: boolean | undefined;
+  },
 ): SignalDefinition<Payload> {
   readStepInput('defineSignal', 'name', name, readStepName);
   const isSchema = (given: unknown): given is StandardSchemaV1 =>
     typeof (given as Partial<StandardSchemaV1> | null)?.['~standard'] === 'object';
-  const { schema, instance } = readStepInput('defineSignal', 'options', options, (input) =>
+  const { schema, instance, perTenant } = readStepInput('defineSignal', 'options', options, (input) =>
     input.orEmpty().fields({
       schema: accept.when(isSchema, 'a Standard Schema, such as a zod, valibot or arktype schema'),
       instance: readInstanceName,
+      perTenant: accept.flag,
     }),
   );
   const call = `${name}.for`;
+  const shared = { ...instanceField(instance), ...(perTenant && { perTenant }) };
   return Object.freeze({
     name,
     schema,
-    ...instanceField(instance),
+    ...shared,
     // Count the arguments, so that a key that is undefined by mistake is rejected instead of becoming a wait without a
     // key.
     for: (...given: [key?: unknown, options?: unknown]) => ({
       signal: name,
-      ...instanceField(instance),
+      ...shared,
       key: given.length === 0 ? '' : readStepInput(call, 'key', given[0], SIGNAL_RULES.key),
       sinceMs:
         readStepInput(call, 'options', given[1], (input) =>

@@ -13,7 +13,8 @@ import type { StepStore } from '../store/steps/step-store.js';
 import type { SignalRef, TestTraces } from '../store/upkeep/test-support.js';
 
 /** The reasons why a method is not recorded. The data of a job is erased together with that job. */
-type Unrecorded = 'only reads' | 'belongs to a job' | 'is recorded earlier' | 'is a lasting setting';
+type Unrecorded =
+  'only reads' | 'only deletes' | 'belongs to a job' | 'is recorded earlier' | 'is a lasting setting';
 
 export class Traces {
   readonly signals: SignalRef[] = [];
@@ -95,6 +96,8 @@ export class Traces {
       startableNames: 'only reads',
       fullPermits: 'only reads',
       isBreakerOpen: 'only reads',
+      declarationOf: 'only reads',
+      queueFronts: 'only reads',
     } satisfies Treatments<LimitStore, Unrecorded>);
   }
 

@@ -96,7 +96,15 @@ function questionFor({ verb, words: [first, second], flags }: FixCommand): Quest
         fields: NUMBER_FIELDS.filter(({ name }) => name in flags),
       };
     case 'signal':
-      return { action: { kind: 'signal', signal: first, ...key }, fields: SIGNAL_FIELDS };
+      return {
+        action: {
+          kind: 'signal',
+          signal: first,
+          ...key,
+          ...(flags['tenant'] && { tenant: flags['tenant'] }),
+        },
+        fields: SIGNAL_FIELDS,
+      };
     default:
       return undefined;
   }

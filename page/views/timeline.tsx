@@ -71,7 +71,12 @@ function Body(entry: Entry) {
           {wait.signal !== undefined && (
             <ActionButton
               label="Send signal"
-              action={{ kind: 'signal', signal: wait.signal, ...(wait.key && { key: wait.key }) }}
+              action={{
+                kind: 'signal',
+                signal: wait.signal,
+                ...(wait.key && { key: wait.key }),
+                ...(wait.tenant && { tenant: wait.tenant }),
+              }}
               fields={SIGNAL_FIELDS}
             />
           )}

@@ -25,7 +25,7 @@ import type { RatchetStatistics } from '../statistics/ratchet-statistics.js';
 import type { JobRecords } from '../../store/jobs/job-records.js';
 import type { ReasonStore } from '../../store/operations/reason-store.js';
 import type { JobCount } from '../../store/operations/statistics-store.js';
-import type { StepStore } from '../../store/steps/step-store.js';
+import { statedScopes } from '../../client/signals.js';
 import {
   type Action,
   type ActionOutcome,
@@ -35,6 +35,7 @@ import {
 } from './action.js';
 import type { LimitAction } from './limit-action.js';
 import { durationText, numbersText } from './limit-words.js';
+import { type AwaitedSignals, checkSignalScope } from './signal-action.js';
 import { owesUndo } from './timeline.js';
 
 export interface Services {
@@ -44,7 +45,7 @@ export interface Services {
   readonly limits: RatchetLimits;
   readonly statistics: RatchetStatistics;
   /** Absent if the store does not support steps. */
-  readonly steps: Pick<StepStore, 'isAwaited'> | undefined;
+  readonly steps: AwaitedSignals | undefined;
   readonly store: Pick<JobRecords, 'countWorkflows' | 'find'>;
   readonly reasons: Pick<ReasonStore, 'job'> | undefined;
   /** The name of the instance that the services belong to. Undefined for the default instance. */
@@ -390,7 +391,7 @@ async function stepsNote(
       return wait ? ` The job will still wait at step ${showValue(wait.step)}.` : '';
     }
     case 'signal': {
-      const isAwaited = await steps?.isAwaited({ name: action.signal, key: action.key ?? '' });
+      const { isAwaited } = await checkSignalScope(steps, action);
       const notAwaitedNote =
         ' No job is waiting for this signal now. If you expected a job to be waiting, ' +
         'run "explain ID" to see which signal name and key that job waits for.';
@@ -418,14 +419,16 @@ function actOnFilter(
  * @returns true, or the reason why nothing changed, as a phrase that follows the target's name ("is already paused").
  */
 async function actOnTarget(
-  { scheduler, buckets, recurring, limits, instance }: Services,
+  { scheduler, buckets, recurring, limits, steps, instance }: Services,
   action: Exclude<Action, BulkAction>,
 ): Promise<true | string> {
   if ('limit' in action) return actOnLimit(limits, action);
   switch (action.kind) {
     case 'signal': {
       const { signal, payload, key, id } = action;
-      await scheduler.signal(defineSignal<unknown>(signal, { instance }), payload, defined({ key, id }));
+      const definition = defineSignal<unknown>(signal, { instance });
+      statedScopes.set(definition, (await checkSignalScope(steps, action)).scope);
+      await scheduler.signal(definition, payload, defined({ key, id }));
       return true;
     }
     case 'pause_lane':
@@ -457,37 +460,34 @@ async function actOnTarget(
 }
 
 async function actOnLimit(limits: RatchetLimits, action: LimitAction): Promise<true | string> {
-  const { limit } = action;
+  const { limit, tenant } = action;
+  const target = defined({ key: 'key' in action ? action.key : undefined, tenant });
+  const isWhole = (target.key ?? tenant) === undefined;
   switch (action.kind) {
     case 'pause_limit':
       return (await limits.pause(limit)) || 'is already paused';
     case 'resume_limit':
       return (
-        (await limits.resume(limit, { key: action.key })) ||
-        (action.key === undefined ? 'is neither paused nor on hold' : 'has no hold of its own')
+        (await limits.resume(limit, target)) ||
+        (isWhole ? 'is neither paused nor on hold' : 'has no hold of its own')
       );
     case 'hold_limit':
-      await limits.hold(limit, action.durationMs, { key: action.key });
+      await limits.hold(limit, action.durationMs, target);
       return true;
     case 'set_limit': {
       const { concurrency, rateLimit: rate } = action.numbers;
       const rateLimit = rate && { max: rate.max, duration: rate.durationMs };
-      return (
-        (await limits.set(limit, { concurrency, rateLimit }, defined({ key: action.key }))) ||
-        'already has these values'
-      );
+      return (await limits.set(limit, { concurrency, rateLimit }, target)) || 'already has these values';
     }
     case 'clear_limit':
       return (
-        (await limits.clear(limit, defined({ key: action.key }))) ||
-        (action.key === undefined
-          ? 'already uses the values that are set in your code'
-          : 'has no values of its own')
+        (await limits.clear(limit, target)) ||
+        (isWhole ? 'already uses the values that are set in your code' : 'has no values of its own')
       );
     case 'unblock_limit':
       return (
-        (await limits.unblock(limit, action.key)) ||
-        (action.key === undefined
+        (await limits.unblock(limit, target)) ||
+        (isWhole
           ? 'has no blocked queue for jobs without a key. To unblock the jobs of a key, specify that key'
           : 'is not blocked by a failed job')
       );
@@ -517,7 +517,7 @@ const KEY_EFFECTS: Partial<Record<Action['kind'], string>> = {
 };
 
 function buildSentence(verb: string, action: Action, jobs?: number): string {
-  const isOneKey = 'key' in action && action.key !== undefined;
+  const isOneKey = ('key' in action && action.key !== undefined) || ('limit' in action && !!action.tenant);
   const effect = (isOneKey ? KEY_EFFECTS[action.kind] : undefined) ?? WORDING[action.kind].effect;
   return `${verb} ${describeTarget(action, jobs)}${describeAmount(action)}.${effect ? ` ${effect}` : ''}`;
 }
@@ -533,11 +533,13 @@ function describeTarget(action: Action, jobs = 0): string {
   // The signal's payload is left out, because these sentences are logged.
   if (action.kind === 'signal') {
     const key = action.key === undefined ? 'without a key' : `for key ${showValue(action.key)}`;
-    return `${thing} ${showValue(action.signal)} ${key}${action.id === undefined ? '' : `, id ${showValue(action.id)}`}`;
+    const tenant = action.tenant === undefined ? '' : ` of tenant ${showValue(action.tenant)}`;
+    return `${thing} ${showValue(action.signal)}${tenant} ${key}${action.id === undefined ? '' : `, id ${showValue(action.id)}`}`;
   }
   if ('limit' in action) {
     const key = 'key' in action && action.key !== undefined ? `key ${showValue(action.key)} of ` : '';
-    return `${key}${thing} ${showValue(action.limit)}`;
+    const tenant = action.tenant === undefined ? '' : `tenant ${showValue(action.tenant)} of `;
+    return `${key}${tenant}${thing} ${showValue(action.limit)}`;
   }
   const name = 'lane' in action ? action.lane : action.id;
   return `${thing} ${thing === 'job' ? name : showValue(name)}`;

@@ -1,19 +1,63 @@
-/** The type and the validation of the action with which an operator sends a signal. Called by `readAction`. */
+/** Validates the action with which an operator sends a signal. Called by `readAction` and perform-action.ts. */
+import { TenantError } from '../../errors/tenant-errors.js';
+import { showValue } from '../../errors/wording.js';
 import { findInexactNumber } from '../../support/input/json-numbers.js';
 import type { Input } from '../../support/input/reader.js';
 import { readStepName, SIGNAL_RULES } from '../../jobs/steps.js';
+import { readTenant } from '../../jobs/tenants.js';
+import type { SignalScope, StepStore } from '../../store/steps/step-store.js';
+
+/** No tenant can have this name, so a signal of this sender reaches no `perTenant` wait. */
+const OPERATOR = '\u001foperator';
+
+export type AwaitedSignals = Pick<StepStore, 'isAwaited' | 'isAwaitedPerTenant'>;
 
 export interface SignalAction {
   readonly kind: 'signal';
   readonly signal: string;
   readonly key?: string;
   readonly id?: string;
+  readonly tenant?: string;
   readonly payload?: unknown;
 }
 
 export function parseSignalAction(input: Input): SignalAction {
   const rules = { signal: readStepName, key: SIGNAL_RULES.key, id: SIGNAL_RULES.key, payload: readPayload };
-  return { kind: 'signal', ...input.fields(rules, { also: ['kind'], required: ['signal'] }) };
+  return {
+    kind: 'signal',
+    ...input.fields({ ...rules, tenant: readTenant }, { also: ['kind'], required: ['signal'] }),
+  };
+}
+
+/**
+ * An operator has no definition, so the waiting jobs show whether the signal is `perTenant`. If no job waits yet, a signal
+ * without a tenant is kept from later `perTenant` waits. It would otherwise end the waits of all tenants.
+ *
+ * @throws `TENANT_CONFLICT` if the jobs wait in the other scope.
+ */
+export async function checkSignalScope(
+  steps: AwaitedSignals | undefined,
+  { signal: name, key = '', tenant }: SignalAction,
+): Promise<{ readonly scope: SignalScope; readonly isAwaited: boolean | undefined }> {
+  const refuse = (problem: string): never => {
+    throw new TenantError('TENANT_CONFLICT', `The signal ${showValue(name)} ${problem}`);
+  };
+  const isAwaited = await steps?.isAwaited({ name, key });
+  const isPerTenant = await steps?.isAwaitedPerTenant?.({ name, key });
+  if (tenant === undefined) {
+    if (isPerTenant) refuse('is perTenant. Name the tenant with --tenant ID.');
+    return { scope: !isAwaited && isPerTenant === false ? { tenant: OPERATOR } : {}, isAwaited };
+  }
+  if (isPerTenant === undefined) refuse('cannot have a tenant in this store. Leave out --tenant.');
+  if (isAwaited && !isPerTenant)
+    refuse(
+      'is not perTenant for the jobs that wait for it. Leave out --tenant to send it to the jobs of all tenants. ' +
+        'If the signal has become perTenant since the job began to wait, run "run-now ID" first.',
+    );
+  return {
+    scope: { tenant, perTenant: true },
+    isAwaited: await steps?.isAwaitedPerTenant?.({ name, key, tenant }),
+  };
 }
 
 /** A string is parsed as JSON that the operator typed. Any other value has already been parsed. */

@@ -159,11 +159,11 @@ function undoOf({ value, beganAt }: StepInfo, { job, records, redaction }: Sourc
 }
 
 function branchesOf({ name: step, value, beganAt }: StepInfo): StepWait[] {
-  const branches = value as (Pick<WaitBranch, 'signal' | 'key' | 'delayMs'> & { until?: string })[];
-  return branches.map(({ signal, key, delayMs = 0, until }) =>
+  const branches = value as (Omit<WaitBranch, 'until'> & { until?: string })[];
+  return branches.map(({ signal, key, delayMs = 0, until, tenant, perTenant }) =>
     signal === undefined
       ? { step, until: new Date(until ?? beganAt.getTime() + delayMs) }
-      : { step, signal, ...(key && { key }) },
+      : { step, signal, ...(key && { key }), ...(perTenant && { tenant }) },
   );
 }
 

@@ -54,12 +54,13 @@ export const signal: Command = {
   usages: [
     ['NAME', 'send the signal; for example shipment.delivered --key 42 --payload \'{"signedBy":"Ann"}\''],
   ],
-  flags: ['key', 'id', 'payload'],
+  flags: ['key', 'id', 'payload', 'tenant'],
   ownFlags: {
     key: {
       value: 'KEY',
       help: 'send to the jobs that wait with this key (default: the jobs that wait without a key)',
     },
+    tenant: { value: 'ID', isExact: true, help: 'the tenant, if the signal is perTenant' },
     id: { value: 'ID', help: 'an id for deduplication; signals with the same key and id count only once' },
   },
   maxWords: 1,
@@ -72,8 +73,15 @@ export const signal: Command = {
     } = call;
     if (!name) misused('Specify the name of the signal.');
     const [key, id, payload] = [flags.text('key'), flags.text('id'), flags.text('payload')];
-    const action = readAction({ kind: 'signal', signal: name, key, id, payload });
-    const hints = [name, key].flatMap((text) =>
+    const action = readAction({
+      kind: 'signal',
+      signal: name,
+      key,
+      id,
+      payload,
+      tenant: flags.text('tenant'),
+    });
+    const hints = [name, key, flags.text('tenant')].flatMap((text) =>
       text?.endsWith('\r')
         ? `${showValue(text)} ends with a carriage return, and the signal was sent with it. ` +
           'Check whether your script has Windows line endings.'

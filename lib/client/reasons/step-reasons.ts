@@ -96,7 +96,7 @@ function batch(facts: JobFacts, waits: readonly StepWait[]): Held | undefined {
 function signal(facts: JobFacts, waits: readonly StepWait[], timers: readonly Timer[]): Held | undefined {
   const wait = waits.find((one) => one.signal !== undefined);
   if (wait?.signal === undefined) return undefined;
-  const { step, signal: name, key } = wait;
+  const { step, signal: name, key, tenant } = wait;
   const { now } = facts;
   const { beganAt: since, countsFromAt } = recordOf(facts, wait) ?? {};
   const others = waits.filter((one) => one.step === step && one.signal !== undefined).length - 1;
@@ -105,7 +105,9 @@ function signal(facts: JobFacts, waits: readonly StepWait[], timers: readonly Ti
   const keptFrom = new Date(now.getTime() - SIGNAL_RETENTION_MS);
   const removedBefore = countsFromAt && countsFromAt < keptFrom ? keptFrom : undefined;
   const early = facts.steps?.earlySignal;
-  const keyFlag = key === undefined ? [] : key.startsWith('-') ? [`--key=${key}`] : ['--key', key];
+  const flags = Object.entries({ key, tenant }).flatMap(([flag, value]) =>
+    value === undefined ? [] : value.startsWith('-') ? `--${flag}=${value}` : [`--${flag}`, value],
+  );
   const clauses = [
     `${hasWaited(since, now)} at step ${quoted(step)} for signal ${quoted(name)}`,
     key !== undefined && ` with key ${quoted(key)}`,
@@ -121,7 +123,7 @@ function signal(facts: JobFacts, waits: readonly StepWait[], timers: readonly Ti
     reason: 'signal',
     sentence: `${clauses.filter(Boolean).join('')}.`,
     fix:
-      `Wait, or send the signal with ${commandOn('signal', name, ...keyFlag, '--payload', 'JSON')}.` +
+      `Wait, or send the signal with ${commandOn('signal', name, ...flags, '--payload', 'JSON')}.` +
       (early ? ' To receive early signals in future jobs, set or raise the option `since` of the wait.' : ''),
     step,
     since,

@@ -92,6 +92,8 @@ export interface WaitingForLimit {
    * longest.
    */
   readonly limit: string;
+  /** The tenant that `key` belongs to. Under a `perTenant` limit without keys, `key` is the tenant itself. */
+  readonly tenant?: string;
   /** The job's key under this limit, or `undefined` if the limit has no keys. */
   readonly key: string | undefined;
   /**

@@ -4,7 +4,7 @@
  */
 import { FEATURE_LIMIT } from '../../jobs/job-rules.js';
 import type { LimitOrder } from '../../jobs/limits.js';
-import { holdKeyOf, type Permit } from '../../jobs/permits.js';
+import { holdKeyOf, type Permit, shownKey } from '../../jobs/permits.js';
 import type { StepWait, WaitingAtStep, WaitingForLimit } from './job-control.js';
 import { BATCH_END, type WaitBranch } from '../steps/step-store.js';
 
@@ -114,7 +114,8 @@ function because(
   return {
     reason: 'limit',
     limit,
-    key: key || undefined,
+    key: undefined,
+    ...shownKey(key),
     cause,
     behind: behind.slice(0, MAX_BEHIND),
     until,
@@ -136,14 +137,14 @@ const INTERNAL_WAIT_PREFIX = /^@(?:(retry) \d+|end) /;
  * @param branches - The signals, timers and batches of child jobs that the job is waiting for, in the order in which it
  * began to wait. A timer must have its `until` set.
  */
-export function waitingAtStep(
-  branches: readonly Pick<WaitBranch, 'step' | 'signal' | 'key' | 'until'>[],
-): WaitingAtStep {
-  const waits = branches.slice(0, MAX_WAITS).map(({ step: name, signal, key, until }): StepWait => {
-    const step = name.replace(INTERNAL_WAIT_PREFIX, '');
-    if (signal === BATCH_END) return { step, batchId: key };
-    if (signal !== undefined) return { step, signal, ...(key && { key }) };
-    return { step, until, ...(INTERNAL_WAIT_PREFIX.exec(name)?.[1] && { retry: true }) };
-  });
+export function waitingAtStep(branches: readonly Omit<WaitBranch, 'branch'>[]): WaitingAtStep {
+  const waits = branches
+    .slice(0, MAX_WAITS)
+    .map(({ step: name, signal, key, until, tenant, perTenant }): StepWait => {
+      const step = name.replace(INTERNAL_WAIT_PREFIX, '');
+      if (signal === BATCH_END) return { step, batchId: key };
+      if (signal !== undefined) return { step, signal, ...(key && { key }), ...(perTenant && { tenant }) };
+      return { step, until, ...(INTERNAL_WAIT_PREFIX.exec(name)?.[1] && { retry: true }) };
+    });
   return { reason: 'step', waits };
 }

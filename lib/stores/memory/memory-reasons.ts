@@ -39,7 +39,7 @@ import type { MemoryJob } from './memory-job.js';
 import { type MemoryData, type MemorySession, viewOf } from './memory-session.js';
 import { countBacklog } from './memory-statistics.js';
 import { findNeed, findOldestJob, sourceOf } from './retention.js';
-import { isInTimeFor, topicOf } from './steps/step-table.js';
+import { isInTimeFor } from './steps/step-table.js';
 
 export class MemoryReasons extends ReasonStore implements Required<ReasonStore>, Required<Examination> {
   override readonly examination: Examination = this;
@@ -256,9 +256,10 @@ export class MemoryReasons extends ReasonStore implements Required<ReasonStore>,
   }
 
   #findEarlySignal(job: MemoryJob): StepFacts['earlySignal'] {
-    for (const { step, signal = '', key = '', sinceMs = 0 } of job.steps?.branches ?? []) {
-      const sent = this.#data.steps.signals.get(topicOf(signal, key));
-      const early = sent?.findLast((moment) => !isInTimeFor(job, sinceMs, moment));
+    for (const wait of job.steps?.branches ?? []) {
+      const { step, signal = '', key = '', sinceMs = 0 } = wait;
+      const sent = this.#data.steps.signalsFor(wait);
+      const early = sent.findLast((moment) => !isInTimeFor(job, sinceMs, moment));
       if (early) return { step, signal, key, sentAt: new Date(early.at) };
     }
     return undefined;

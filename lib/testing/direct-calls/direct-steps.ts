@@ -24,6 +24,7 @@ import {
   readSignalBranches,
   readStep,
   readTimer,
+  requireTenantFor,
 } from '../../worker/steps/step-arguments.js';
 import { encodeStepValue } from '../../worker/steps/step-value.js';
 import { NotSuppliedError } from '../testing-errors.js';
@@ -253,6 +254,7 @@ export class DirectSteps {
 
   /** Ends a wait with the first matching signal of the test, or else with its earliest timer. */
   #firstOf(call: string, branches: readonly Branch[]): { readonly key: string; readonly value: unknown } {
+    requireTenantFor(branches, this.context.tenant);
     for (const [index, { signal, key, payload }] of this.#signals.entries()) {
       const match = branches.find(
         (branch) => branch.signal === signal.name && (key === undefined || String(key) === branch.key),

@@ -21,9 +21,10 @@ import { RecordLoader } from './record-loader.js';
 import { CANCEL, type CancelNote, ESCAPED, isInternal, needsRun, owedNote } from './records.js';
 import { RepeatedLines } from './repeated-lines.js';
 import { Halt, type HandlerEnd, Replay, type ReplayParts, type Write } from './replay.js';
-import { type Branch, readStep } from './step-arguments.js';
+import { type Branch, readStep, requireTenantFor } from './step-arguments.js';
 import { StepWarnings } from './step-warnings.js';
 import { Undo } from './undo.js';
+import { tenantOf } from '../../jobs/job-extras.js';
 
 /** A warning is logged when a job has this many step records, because they are all read each time the job resumes. */
 const MANY_RECORDS = 1_000;
@@ -272,6 +273,8 @@ export class JobSteps {
       const branches = branchesOf(label);
       const answerOf: AnswerOf<T> = (ended) => result(resultOf(ended) as Parameters<WaitResult<T>>[0]);
       if (record?.state === 'succeeded') return this.#answerFromRecord(request, record, answerOf);
+      // A wait that began before its signal became `perTenant` continues, even without a tenant.
+      if (!record) requireTenantFor(branches, tenantOf(this.parts.job.metadata));
       this.#warnings.waitsFor(name, branches);
       return this.#startNewWork(request, answerOf, () => this.#openWaits().wait(name, branches, 'new'));
     });

@@ -7,12 +7,15 @@
  * Before the job is suspended, it must save all of its waits and then check for signals once more. If that check misses
  * a signal, the signal's sender finds the saved wait in the database and wakes the job.
  */
+import { tenantOf } from '../../jobs/job-extras.js';
 import {
+  BATCH_END,
   type OpenBranch,
   type OpenWaitsState,
   RETRY_WAIT,
   type StepRecord,
   type StepWrite,
+  type WaitBranch,
 } from '../../store/steps/step-store.js';
 import { Alarm, realTime } from '../../support/timing/clock.js';
 import { LOST } from './journal.js';
@@ -65,6 +68,10 @@ export class OpenWaits {
   readonly #waiting = new Map<string, (record: StepRecord) => void>();
   /** The waits that should only end in a later execution, because the job needs a new permit to continue. */
   readonly #needPermit = new Set<string>();
+  /** For a job with a tenant, the branches that this execution has passed for each wait. */
+  readonly #given = new Map<string, readonly Branch[]>();
+  /** The waits whose stored tenant and `perTenant` are known to be current. */
+  readonly #scoped = new Set<string>();
   readonly #poll = new Alarm(realTime);
   #isChecking = false;
   #needsCheck = false;
@@ -91,8 +98,12 @@ export class OpenWaits {
    *
    * @throws Halt if the execution ends before the wait is saved.
    */
-  async wait(name: string, branches: readonly Branch[], kind: WorkKind): Promise<StepRecord> {
+  async wait(name: string, given: readonly Branch[], kind: WorkKind): Promise<StepRecord> {
     const { replay } = this;
+    const tenant = tenantOf(this.parts.job.metadata);
+    const branches = tenant === undefined ? given : withScope(given, tenant);
+    if (tenant !== undefined) this.#given.set(name, given);
+    this.#scoped.delete(name);
     if (!replay.records.get(name))
       await replay.busy(() => replay.write(this.opening(name, branches, branches)), kind);
     this.parts.node.onWait();
@@ -215,6 +226,11 @@ export class OpenWaits {
       state !== LOST && !replay.isIdle && state.branches.some(isHeld) && (await outcome.mayRetryInPlace());
     if (replay.isEnding) throw new Halt();
     if (state === LOST) return replay.lose();
+    const updates = this.#scopeUpdates(state.branches);
+    if (updates.records.length > 0) {
+      await replay.busy(() => replay.write(updates), 'own');
+      return await this.#read(signalsAhead);
+    }
     // The permit of this execution covers only the retries that were due when it began.
     for (const { step, came } of outcome.hasBreaker ? state.branches : [])
       if (!came && step.startsWith(RETRY_WAIT)) this.requirePermit(step);
@@ -224,6 +240,28 @@ export class OpenWaits {
       .filter((branch) => records.get(branch.step)?.state === 'open' && (mayRetry || !isHeld(branch)))
       .sort((a, b) => noOf(a) - noOf(b) || (a.branch < b.branch ? -1 : 1));
     return { branches, sources: state.sources };
+  }
+
+  /**
+   * A wait may have been saved before the job's tenant was known, or by a build in which `perTenant` was different. Returns
+   * the write that updates such waits. The write is part of a check, so that no wait can end in the meantime.
+   */
+  #scopeUpdates(open: readonly OpenBranch[]): Required<Pick<StepWrite, 'records' | 'waits'>> {
+    const tenant = tenantOf(this.parts.job.metadata);
+    const updates = { records: [] as StepRecord[], waits: [] as WaitBranch[] };
+    if (tenant === undefined) return updates;
+    for (const { step, source } of open) {
+      const record = this.replay.records.get(step);
+      if (source === undefined || record?.state !== 'open' || this.#scoped.has(step)) continue;
+      this.#scoped.add(step);
+      const stored = JSON.parse(record.value ?? '[]') as Branch[];
+      const branches = withScope(stored, tenant, this.#given.get(step));
+      const value = JSON.stringify(branches);
+      if (value === JSON.stringify(stored)) continue;
+      updates.records.push({ ...record, value });
+      updates.waits.push(...branches.flatMap((branch) => (branch.tenant ? { step, ...branch } : [])));
+    }
+    return updates;
   }
 
   #awaitsCommit(): boolean {
@@ -278,7 +316,17 @@ export class OpenWaits {
       records.putWritten(ended);
       if (!isInternal(record)) onAdvance();
       this.#waiting.delete(step);
+      this.#given.delete(step);
       resolve?.(ended);
     }
   }
+}
+
+/** Gives each signal the job's tenant, and the `perTenant` that the same signal has in `current`. */
+function withScope(branches: readonly Branch[], tenant: string, current: readonly Branch[] = []): Branch[] {
+  return branches.map((branch) => {
+    if (branch.signal === undefined || branch.signal === BATCH_END) return branch;
+    const { perTenant } = current.find(({ signal }) => signal === branch.signal) ?? branch;
+    return { ...branch, tenant, perTenant };
+  });
 }

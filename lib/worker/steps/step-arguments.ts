@@ -5,6 +5,7 @@
  */
 import { types } from 'node:util';
 import { InvalidStepError } from '../../errors/step-errors.js';
+import { TenantRequiredError } from '../../errors/tenant-errors.js';
 import { cleanText } from '../../errors/wording.js';
 import { accept, type Input, isDate, isPlainObject, type RulesFor } from '../../support/input/reader.js';
 import { JOB_LIMITS, JOB_RULES } from '../../jobs/job-rules.js';
@@ -133,6 +134,11 @@ export function readSignalBranches(
   ];
 }
 
+export function requireTenantFor(branches: readonly Branch[], tenant: string | undefined): void {
+  const scoped = tenant === undefined && branches.find(({ perTenant }) => perTenant);
+  if (scoped) throw new TenantRequiredError(`The signal ${JSON.stringify(scoped.signal)}`);
+}
+
 const WRONG_SIGNAL_FIX =
   'A job receives only the signals of its own instance, so give the signal the same option instance as the job.';
 
@@ -140,11 +146,11 @@ function readWait(input: Input, route: InstanceRoute | undefined): Omit<Branch, 
   const given = (isPlainObject(input.value) ? input.value : {}) as Partial<
     SignalDefinition & SignalWait & TimerWait
   >;
-  const { signal, key, sinceMs, delayMs, until, instance } =
+  const { signal, key, sinceMs, delayMs, until, instance, perTenant } =
     typeof given.for === 'function' ? { ...given, ...given.for() } : given;
   if (typeof signal === 'string' && typeof key === 'string' && typeof sinceMs === 'number') {
     route?.requireOwn(`The signal ${JSON.stringify(signal)}`, instance, WRONG_SIGNAL_FIX);
-    return { signal, key, sinceMs };
+    return { signal, key, sinceMs, ...(perTenant && { perTenant }) };
   }
   if (isDate(until)) return { until };
   return typeof delayMs === 'number'

@@ -39,6 +39,7 @@ describe('the command line and steps', () => {
     expect(await out('signal answered --key 7')).toContain(
       'The signal has no payload. No job is waiting for this signal now',
     );
+    expect((await ratchet('signal answered --key 007 --tenant a')).err).toContain('Leave out --tenant');
     const sent = await out('signal answered --key 007 --id e1 --payload {"by":"annabel"}');
     expect(sent).toContain('Sent signal "answered" for key "007", id "e1"');
     expect(sent).not.toContain('No job is waiting');

@@ -290,12 +290,19 @@ export const SECTIONS: Sections = {
     },
     step_wait: {
       about: 'What the open waits of live jobs wait for: a signal, the end of a batch, or a time.',
+      parts: {
+        tenant: 'The tenant of a job that waits for a signal, or the empty string.',
+        step_wait_of_tenants: 'Lets a global signal wake the jobs of all tenants in the order of their ids.',
+      },
     },
     signal: {
       about:
         'The signals that were sent, so that a job also finds a signal that arrived before its wait began.',
       parts: {
         id: "Not unique, because a second sender would have to wait for the first sender's transaction. A job skips the repeats.",
+        tenant: 'The tenant that has sent the signal, or the empty string.',
+        per_tenant:
+          'If this is true here or in step_wait, the signal does not reach the wait of another tenant.',
       },
     },
     signal_news: {

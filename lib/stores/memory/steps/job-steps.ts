@@ -80,13 +80,17 @@ export class JobSteps {
 
   /**
    * Stores the events that the job waits for, such as a signal or a timer. Each event is called a branch. A branch that
-   * already exists stays unchanged, so its timer does not restart.
+   * already exists only takes over the tenant and `perTenant`, so its timer does not restart.
    */
   open(branches: readonly WaitBranch[], now: Date): void {
     const rank = realTime.monotonicMs();
     for (const branch of branches) {
       const known = this.waits.get(branch.step) ?? [];
-      if (known.some((one) => one.branch === branch.branch)) continue;
+      const same = known.find((one) => one.branch === branch.branch);
+      if (same) {
+        Object.assign(same, { tenant: branch.tenant, perTenant: branch.perTenant });
+        continue;
+      }
       const until =
         branch.until ?? (branch.delayMs === undefined ? undefined : new Date(now.getTime() + branch.delayMs));
       this.waits.set(branch.step, [...known, { ...branch, until, rank }].sort(compareBranches));

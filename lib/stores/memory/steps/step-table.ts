@@ -5,7 +5,7 @@
  */
 import { SIGNAL_RETENTION_MS } from '../../../jobs/steps.js';
 import type { ControlAction } from '../../../store/jobs/job-control.js';
-import type { StoredSignal } from '../../../store/rules/waits.js';
+import { reaches, type StoredSignal } from '../../../store/rules/waits.js';
 import { undoAfterRedrive } from '../../../store/rules/workflows.js';
 import {
   type Moment,
@@ -24,6 +24,9 @@ import { JobSteps } from './job-steps.js';
  * the end of a batch of child jobs.
  */
 export const topicOf = (name: string, key = ''): string => JSON.stringify([name, key]);
+
+/** A wait is also listed under its tenant, or under no tenant, so that a `perTenant` signal wakes no other tenant's jobs. */
+const tenantTopicOf = (topic: string, tenant = ''): string => `${topic} ${tenant}`;
 
 export const identityOf = ({ name, key, id }: Omit<NewSignal, 'payload'>): string =>
   JSON.stringify([name, key, id]);
@@ -75,11 +78,22 @@ export class StepTable {
     const moment = { at: now.getTime(), rank: realTime.monotonicMs() };
     const first = this.#originals.get(identity) ?? moment;
     const sent = this.signals.get(topic) ?? [];
-    sent.push({ ...moment, ref, identity, first });
+    const { tenant, perTenant } = signal;
+    sent.push({ ...moment, ref, identity, first, tenant, perTenant });
     this.signals.set(topic, sent);
     this.#originals.set(identity, first);
     this.payloads.set(ref, { payload: signal.payload, identity });
-    this.topicsToWake.add(topic);
+    if (perTenant) this.topicsToWake.add(tenantTopicOf(topic, tenant)).add(tenantTopicOf(topic));
+    else this.topicsToWake.add(topic);
+  }
+
+  /** Returns the signals that reach a wait, earliest first. */
+  signalsFor(wait: WaitBranch): readonly StoredSignal[] {
+    const sent = this.signals.get(topicOf(wait.signal ?? '', wait.key)) ?? [];
+    if (wait.tenant === undefined) return sent;
+    const own = sent.filter((signal) => reaches(signal, wait));
+    const originals = new Map(own.toReversed().map((signal) => [signal.identity, signal]));
+    return own.map((signal) => ({ ...signal, first: originals.get(signal.identity) ?? signal }));
   }
 
   deleteSignals(shouldDelete: (signal: StoredSignal) => boolean): void {
@@ -136,13 +150,15 @@ export class StepTable {
   }
 
   #count(job: MemoryJob, step: string, by: number): void {
-    for (const { signal, key } of job.steps?.waits.get(step) ?? []) {
+    for (const { signal, key, tenant } of job.steps?.waits.get(step) ?? []) {
       if (signal === undefined) continue;
-      const topic = topicOf(signal, key);
-      const jobs = this.waiting.get(topic) ?? new Map<MemoryJob, number>();
-      const count = (jobs.get(job) ?? 0) + by;
-      if (count > 0) this.waiting.set(topic, jobs.set(job, count));
-      else if (jobs.delete(job) && jobs.size === 0) this.waiting.delete(topic);
+      const shared = topicOf(signal, key);
+      for (const topic of [shared, tenantTopicOf(shared, tenant)]) {
+        const jobs = this.waiting.get(topic) ?? new Map<MemoryJob, number>();
+        const count = (jobs.get(job) ?? 0) + by;
+        if (count > 0) this.waiting.set(topic, jobs.set(job, count));
+        else if (jobs.delete(job) && jobs.size === 0) this.waiting.delete(topic);
+      }
     }
   }
 }

@@ -31,7 +31,7 @@ import { viewsOf } from '../jobs/job-views.js';
 import { sharesDebounceKey } from '../jobs/superseded-jobs.js';
 import type { MongoMigrations } from '../migrations.js';
 import { LIVE, progressOfBatches } from '../steps/batches.js';
-import { signalsOf } from '../steps/step-documents.js';
+import { reaching, signalsOf } from '../steps/step-documents.js';
 import { applyLog, readDocuments } from '../steps/step-log.js';
 import { NO_CLUSTER, readCluster, readNodesFacts } from './cluster-facts.js';
 import { checkSchema, checkServer } from './database-findings.js';
@@ -158,9 +158,9 @@ async function findEarlySignal(
   { branches = [], createdAt }: JobDocument,
 ): Promise<StepFacts['earlySignal']> {
   const awaited = branches.filter(({ topic }) => topic).slice(0, MAX_CHECKED_SIGNALS);
-  for (const { step, signal = '', key = '', topic = '', sinceMs = 0 } of awaited) {
+  for (const { step, signal = '', key = '', topic = '', sinceMs = 0, ...scope } of awaited) {
     const early = await signalsOf(database).findOne(
-      { topic, at: { $lt: new Date(createdAt.getTime() - sinceMs) } },
+      { topic, at: { $lt: new Date(createdAt.getTime() - sinceMs) }, ...reaching(scope) },
       { projection: { at: 1 }, sort: { at: -1 }, hint: 'topic' },
     );
     if (early) return { step, signal, key, sentAt: early.at };

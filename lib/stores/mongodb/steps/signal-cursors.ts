@@ -4,8 +4,9 @@
  * unchanged, which the server counts in the index. Cursors are not stored: without one, a check reads from the start.
  */
 import { SIGNAL_RETENTION_MS } from '../../../jobs/steps.js';
+import type { SignalScope } from '../../../store/steps/step-store.js';
 import type { Database } from '../database.js';
-import { type SignalDocument, signalsOf } from './step-documents.js';
+import { reaching, type SignalDocument, signalsOf } from './step-documents.js';
 
 /** For fewer signals, the read that all jobs share is cheaper than the commands for a cursor. */
 const MIN_SKIPPED = 32;
@@ -13,7 +14,7 @@ const MAX_CURSORS = 10_000;
 /** A deleted signal could hide a late one in the count, so a cursor expires this long before its oldest signal. */
 const RETENTION_MARGIN_MS = 3_600_000;
 
-interface Reader {
+interface Reader extends SignalScope {
   readonly job: { readonly _id: string };
   readonly topic: string;
   readonly sinceMs: number;
@@ -44,8 +45,12 @@ export class SignalCursors {
   }
 
   /** Call this after the read from the cursor. A signal of that read could otherwise overtake an earlier signal. */
-  async isValid({ topic, sinceMs }: Reader, { at, skipped, expiresAtMs }: SignalCursor): Promise<boolean> {
-    const filter = { topic, at: { $gte: new Date(sinceMs), $lt: at } };
+  async isValid(reader: Reader, { at, skipped, expiresAtMs }: SignalCursor): Promise<boolean> {
+    const filter = {
+      topic: reader.topic,
+      at: { $gte: new Date(reader.sinceMs), $lt: at },
+      ...reaching(reader),
+    };
     const count = await signalsOf(this.database).countDocuments(filter, { hint: 'topic' });
     return count === skipped && this.database.now.getTime() < expiresAtMs;
   }
@@ -68,6 +73,6 @@ export class SignalCursors {
   }
 }
 
-function keyOf({ job, topic, sinceMs }: Reader): string {
-  return `${job._id} ${topic} ${sinceMs}`;
+function keyOf({ job, topic, sinceMs, tenant, perTenant }: Reader): string {
+  return `${job._id} ${topic} ${sinceMs} ${perTenant} ${tenant}`;
 }

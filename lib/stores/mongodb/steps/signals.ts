@@ -2,11 +2,12 @@
  * Sends signals, and wakes the jobs that wait for signals or batches. `MongoSteps` calls this file. A signal or an ended
  * batch carries a pending `wake` until its jobs have been woken, so the periodic sweep wakes them if the sender dies.
  */
-import type { AnyBulkWriteOperation, ClientSession } from 'mongodb';
+import type { AnyBulkWriteOperation, ClientSession, Document } from 'mongodb';
 import { showValue } from '../../../errors/wording.js';
 import { StoreError } from '../../../store/faults/store-fault.js';
 import { isAtWait } from '../../../store/rules/job-state.js';
 import type { NewSignal, Woken } from '../../../store/steps/step-store.js';
+import { groupBy } from '../../../support/collections/group-by.js';
 import { newId } from '../../../support/randomness.js';
 import { realTime, sleep } from '../../../support/timing/clock.js';
 import type { Database } from '../database.js';
@@ -18,6 +19,7 @@ import { batchesOf, identityOf, type PendingWake, signalsOf, topicOf } from './s
 /** One call of `wake` handles at most this many pending wakes, and about this many jobs. */
 const MAX_WAKES = 200;
 const MAX_JOBS = 500;
+const MAX_REMOVED = 1_000;
 /** A job that an open transaction holds must not delay the other jobs for long. */
 const WAKE_LOCK_WAIT_MS = 50;
 /**
@@ -41,9 +43,20 @@ export async function sendSignal(
 ): Promise<void> {
   requireFittingSignal(signal);
   const _id = newId();
-  const { name, key, id, payload } = signal;
+  const { name, key, id, payload, tenant, perTenant } = signal;
   const topic = topicOf(name, key);
-  const fields = { name, key, id, topic, identity: identityOf(signal), payload, wake: { id: _id, topic } };
+  const pending = { id: _id, topic, ...(perTenant && { tenant }) };
+  const fields = {
+    name,
+    key,
+    id,
+    topic,
+    identity: identityOf(signal),
+    payload,
+    tenant,
+    perTenant,
+    wake: pending,
+  };
   // The time is the server's own. An estimate could be earlier than the enqueue of a job that must receive the signal.
   const update = [
     {
@@ -100,8 +113,11 @@ async function writeWakes(
   kept: readonly StoredWake[],
 ): Promise<void> {
   const isOwn = (pending: StoredWake): boolean => pending.source === source;
-  const operations: AnyBulkWriteOperation[] = kept.filter(isOwn).map(({ id, topic, after }) => ({
-    updateOne: { filter: { 'wake.id': id }, update: { $set: { wake: { id: newId(), topic, after } } } },
+  const operations: AnyBulkWriteOperation[] = kept.filter(isOwn).map(({ id, topic, tenant, after }) => ({
+    updateOne: {
+      filter: { 'wake.id': id },
+      update: { $set: { wake: { id: newId(), topic, tenant, after } } },
+    },
   }));
   const ids = cleared.filter(isOwn).map(({ id }) => id);
   if (ids.length > 0)
@@ -120,6 +136,25 @@ export async function isAwaited(
     (await database.jobs.findOne({ 'branches.topic': topicOf(name, key) }, { projection: { _id: 1 } })) !==
     null
   );
+}
+
+export async function isAwaitedPerTenant(
+  database: Database,
+  { name, key, tenant }: Pick<NewSignal, 'name' | 'key' | 'tenant'>,
+): Promise<boolean> {
+  const topic = topicOf(name, key);
+  const branches = { $elemMatch: { topic, perTenant: true, ...(tenant && { tenant }) } };
+  return (await database.jobs.countDocuments({ 'branches.topic': topic, branches }, { limit: 1 })) > 0;
+}
+
+/** Each chunk is a request of its own, so that many signals do not run into the time limit of a request. */
+export async function removeSignalsOf(database: Database, tenant: string): Promise<number> {
+  const { deletedCount } = await database.request('app', async () => {
+    const signals = signalsOf(database);
+    const found = await signals.find({ tenant }, { projection: { _id: 1 }, limit: MAX_REMOVED }).toArray();
+    return await signals.deleteMany({ _id: { $in: found.map(({ _id }) => _id) } });
+  });
+  return deletedCount === 0 ? 0 : deletedCount + (await removeSignalsOf(database, tenant));
 }
 
 export async function isInUse(database: Database): Promise<boolean> {
@@ -154,18 +189,27 @@ function readWakes(database: Database): Promise<StoredWake[]> {
     .toArray();
 }
 
+/** Returns the filter for the jobs that these wakes concern. */
+function wokenBy(wakes: readonly PendingWake[]): Document {
+  const topics = { 'branches.topic': { $in: wakes.map(({ topic }) => topic) } };
+  if (wakes.every(({ tenant }) => tenant === undefined)) return topics;
+  const $or = [...groupBy(wakes, ({ topic }) => topic)].map(([topic, own]) => {
+    const tenants = own.map(({ tenant }) => tenant);
+    return tenants.includes(undefined) ? { topic } : { topic, tenant: { $in: [null, ...tenants] } };
+  });
+  return { ...topics, branches: { $elemMatch: { $or } } };
+}
+
 /** Finds the jobs for all wakes with one read. If the jobs are too many, the wakes are taken one by one, each from its cursor. */
 async function findWaiting(database: Database, all: readonly StoredWake[]) {
   const options = { projection: HEAD, hint: 'branches.topic', limit: MAX_JOBS, batchSize: MAX_JOBS };
-  const shared = await database.jobs
-    .find({ 'branches.topic': { $in: all.map(({ topic }) => topic) } }, options)
-    .toArray();
+  const shared = await database.jobs.find(wokenBy(all), options).toArray();
   if (shared.length < MAX_JOBS) return { jobs: shared, done: all, unfinished: [] };
   const jobs = new Map<string, JobHead>();
   const done: StoredWake[] = [];
   const unfinished: { readonly pending: StoredWake; readonly last: string }[] = [];
   for (const pending of all) {
-    const filter = { 'branches.topic': pending.topic, _id: { $gt: pending.after ?? '' } };
+    const filter = { ...wokenBy([pending]), _id: { $gt: pending.after ?? '' } };
     const page = await database.jobs.find(filter, { ...options, sort: { _id: 1 } }).toArray();
     for (const job of page) jobs.set(job._id, job);
     const last = page[MAX_JOBS - 1]?._id;

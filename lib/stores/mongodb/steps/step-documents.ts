@@ -6,8 +6,9 @@
  * entries to the collection `step`. A record is therefore its document in `step`, plus the later entries of the log.
  */
 import { createHash } from 'node:crypto';
-import type { Collection } from 'mongodb';
+import type { Collection, Document } from 'mongodb';
 import type { StoredBatch } from '../../../store/rules/waits.js';
+import type { SignalScope } from '../../../store/steps/step-store.js';
 import type { Database } from '../database.js';
 import type { StoredRecord } from './step-fields.js';
 
@@ -30,11 +31,13 @@ export interface PendingWake {
   /** A UUIDv7, so that the oldest wake comes first. */
   readonly id: string;
   readonly topic: string;
+  /** Set for a `perTenant` signal, which wakes no job of another tenant. */
+  readonly tenant?: string | undefined;
   /** The id of the last job that was woken, if one call could not wake all jobs. */
   readonly after?: string | undefined;
 }
 
-export interface SignalDocument {
+export interface SignalDocument extends SignalScope {
   readonly _id: string;
   readonly name: string;
   readonly key: string;
@@ -79,6 +82,14 @@ export function stepRange(jobId: string, part?: StepPart): { $gte: string; $lt: 
 /** Identifies what a job can wait for: a signal with its key, or the end of a batch. */
 export function topicOf(name: string, key = ''): string {
   return digest([name, key]);
+}
+
+/** Returns the filter for the signals that reach a wait. See `SignalScope`. */
+export function reaching({ tenant, perTenant }: SignalScope): Document {
+  if (tenant === undefined) return {};
+  return perTenant
+    ? { tenant: { $in: [null, tenant] } }
+    : { $or: [{ perTenant: { $ne: true } }, { tenant }] };
 }
 
 export function identityOf({ name, key, id }: Pick<SignalDocument, 'name' | 'key' | 'id'>): string {

@@ -8,6 +8,7 @@ import {
   BATCH_END,
   type OpenBranch,
   type OpenWaitsState,
+  type SignalScope,
   type SourceSignals,
   type StepStore,
   type WaitCheck,
@@ -21,6 +22,7 @@ import type { SignalCursors } from './signal-cursors.js';
 import {
   batchesOf,
   type LogEntry,
+  reaching,
   type SignalDocument,
   signalsOf,
   stepId,
@@ -38,7 +40,7 @@ const MAX_CURSOR_SIGNALS = 50_000;
 type ListedSignal = Pick<SignalDocument, '_id' | 'topic' | 'identity' | 'at'>;
 
 /** The signals of one name and key that a job asks for. */
-interface SignalRequest {
+interface SignalRequest extends SignalScope {
   readonly job: JobDocument;
   readonly source: string;
   readonly topic: string;
@@ -63,12 +65,14 @@ export async function checkWaits(
     const job = jobs.get(id);
     if (!job || signalsAhead === undefined) return [];
     return [...groupBy(job.branches ?? [], sourceOf)].flatMap(([source, branches]) => {
-      const [{ topic = '', sinceMs = 0 }] = branches as [StoredBranch];
+      const [{ topic = '', sinceMs = 0, tenant, perTenant }] = branches as [StoredBranch];
       if (source === undefined) return [];
       return {
         job,
         source,
         topic,
+        tenant,
+        perTenant,
         sinceMs: job.createdAt.getTime() - sinceMs,
         count: branches.length + signalsAhead,
       };
@@ -128,8 +132,8 @@ export async function endWaits(
   return { ...unserved, values };
 }
 
-function sourceOf({ signal, topic, sinceMs = 0 }: StoredBranch): string | undefined {
-  return signal === undefined || signal === BATCH_END ? undefined : `${topic} ${sinceMs}`;
+function sourceOf({ signal, topic, sinceMs = 0, perTenant }: StoredBranch): string | undefined {
+  return signal === undefined || signal === BATCH_END ? undefined : `${topic} ${sinceMs} ${perTenant}`;
 }
 
 async function endsOf(database: Database, ids: readonly string[]): Promise<Map<string, Date | undefined>> {
@@ -138,7 +142,7 @@ async function endsOf(database: Database, ids: readonly string[]): Promise<Map<s
 }
 
 /**
- * A source with a cursor has a read of its own, so a job could see a signal and miss an earlier one of another source.
+ * Each cursor and each scope has its own read, so a job could see a signal and miss an earlier one of another source.
  * Such a job is read again, up to the latest signal of the first read. The next check finds the signals after that.
  */
 async function findSignalsInOrder(
@@ -148,7 +152,11 @@ async function findSignalsInOrder(
 ): ReturnType<typeof findSignals> {
   const startedMs = database.now.getTime();
   const readApart = [...groupBy(requests, ({ job }) => job).values()]
-    .filter((own) => own.length > 1 && own.some((request) => cursors.has(request)))
+    .filter(
+      (own) =>
+        own.length > 1 &&
+        own.some((request) => cursors.has(request) || request.perTenant !== own[0]?.perTenant),
+    )
     .flat();
   const found = await findSignals(database, cursors, requests);
   const again = readApart.filter(({ job }) => found.has(job._id));
@@ -181,13 +189,25 @@ async function findSignals(
     if (signals) add(request, signals);
     else requests.push(request);
   });
-  if (requests.length === 0) return found;
+  const byScope = groupBy(requests, ({ tenant = '', perTenant }) => `${perTenant} ${tenant}`);
+  await fewAtATime([...byScope.values()], (group) => findShared(database, cursors, group, add));
+  return found;
+}
+
+/** Finds the signals for requests that have the same scope, and no cursor. */
+async function findShared(
+  database: Database,
+  cursors: SignalCursors,
+  requests: readonly SignalRequest[],
+  add: (request: SignalRequest, signals: SourceSignals) => void,
+): Promise<void> {
+  const [scope = {}] = requests;
   const topics = [...new Set(requests.map(({ topic }) => topic))];
   const sinceMs = requests.reduce((earliest, request) => Math.min(earliest, request.sinceMs), Infinity);
   const limit = SHARED_SIGNALS + 2 * topics.length;
-  const shared = await listSignals(database, topics, sinceMs, limit);
+  const shared = await listSignals(database, scope, topics, sinceMs, limit);
   const cutAt = shared[limit - 1]?.topic;
-  const byTopic = groupBy(await withOriginals(database, shared), ({ topic }) => topic);
+  const byTopic = groupBy(await withOriginals(database, scope, shared), ({ topic }) => topic);
   const listedByTopic = groupBy(shared, ({ topic }) => topic);
   const takenByJob = new Map<JobDocument, Set<string>>();
   for (const request of requests) {
@@ -200,17 +220,17 @@ async function findSignals(
     const take = (): SourceSignals => signalsToTake(sent, ({ at }) => at >= fromMs, taken, count);
     let listed = (listedByTopic.get(topic) ?? []).filter(({ at }) => at.getTime() >= fromMs);
     for (let max = count + taken.size; !isWhole && !take().isCut; max *= 4) {
-      listed = await listSignals(database, [topic], fromMs, max);
+      listed = await listSignals(database, scope, [topic], fromMs, max);
       isWhole = listed.length < max;
       sent = await withOriginals(
         database,
+        scope,
         listed.filter(({ identity }) => !taken.has(identity)),
       );
     }
     cursors.advance(request, listed, taken);
     add(request, take());
   }
-  return found;
 }
 
 /** Returns `undefined` if the request has no valid cursor. */
@@ -224,7 +244,7 @@ async function findFromCursor(
   if (!cursor) return undefined;
   // The job may have received all signals of the previous read, and those come first.
   for (let max = 2 * count + 1; max <= MAX_CURSOR_SIGNALS; max *= 4) {
-    const listed = await listSignals(database, [topic], cursor.at.getTime(), max);
+    const listed = await listSignals(database, request, [topic], cursor.at.getTime(), max);
     const [taken, isValid] = await Promise.all([
       takenSignals(database, job, listed),
       cursors.isValid(request, cursor),
@@ -233,6 +253,7 @@ async function findFromCursor(
     if (!isValid || !taken.has(listed[0]?.identity ?? '')) break;
     const sent = await withOriginals(
       database,
+      request,
       listed.filter(({ identity }) => !taken.has(identity)),
     );
     const signals = signalsToTake(sent, ({ at }) => at >= sinceMs, taken, count);
@@ -243,14 +264,15 @@ async function findFromCursor(
   return undefined;
 }
 
-/** Reads only the index, because the payloads may be large. */
+/** For a job without a tenant, reads only the index, because the payloads may be large. */
 function listSignals(
   database: Database,
+  scope: SignalScope,
   topics: readonly string[],
   sinceMs: number,
   limit: number,
 ): Promise<ListedSignal[]> {
-  const filter = { topic: { $in: topics }, at: { $gte: new Date(sinceMs) } };
+  const filter = { topic: { $in: topics }, at: { $gte: new Date(sinceMs) }, ...reaching(scope) };
   const order = { topic: 1, at: 1, _id: 1 } as const;
   const options = {
     projection: { ...order, identity: 1 },
@@ -265,11 +287,12 @@ function listSignals(
 /** Adds when each signal was first sent. A signal that was sent before a job existed stays too early when it is repeated. */
 async function withOriginals(
   database: Database,
+  scope: SignalScope,
   signals: readonly ListedSignal[],
 ): Promise<(StoredSignal & { readonly topic: string })[]> {
   if (signals.length === 0) return [];
   const pipeline = [
-    { $match: { identity: { $in: signals.map(({ identity }) => identity) } } },
+    { $match: { identity: { $in: signals.map(({ identity }) => identity) }, ...reaching(scope) } },
     { $sort: { identity: 1, at: 1 } },
     { $group: { _id: '$identity', at: { $first: '$at' } } },
   ];

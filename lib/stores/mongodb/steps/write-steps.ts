@@ -275,7 +275,7 @@ function bytesOf({ entries }: LogWrite): number {
   }, 0);
 }
 
-/** A branch that the job already has stays unchanged, so that a repeated write does not restart its timer. */
+/** A branch that the job already has keeps its time, so that a repeated write does not restart its timer. */
 function branchesAfter(
   known: readonly StoredBranch[],
   { id, waits = [], unawait = [] }: LogWrite,
@@ -290,6 +290,11 @@ function branchesAfter(
     const own = byStep.get(given.step) ?? [];
     if (!own.some(({ branch }) => branch === given.branch))
       byStep.set(given.step, [...own, storedBranchOf(given, now)].sort(compareBranches));
+    else if (given.tenant !== undefined)
+      byStep.set(
+        given.step,
+        own.map((one) => (one.branch === given.branch ? storedBranchOf(given, now) : one)),
+      );
   }
   const branches = [...byStep.values()].flat();
   if (waits.length > 0 && Buffer.byteLength(JSON.stringify(branches)) > MAX_BRANCH_BYTES) {
@@ -302,10 +307,11 @@ function branchesAfter(
 }
 
 function storedBranchOf(
-  { step, branch, signal, key, sinceMs, delayMs, until }: WaitBranch,
+  { step, branch, signal, key, sinceMs, delayMs, until, tenant, perTenant }: WaitBranch,
   now: Date,
 ): StoredBranch {
-  if (signal !== undefined) return { step, branch, signal, key, sinceMs, topic: topicOf(signal, key) };
+  if (signal !== undefined)
+    return { step, branch, signal, key, sinceMs, tenant, perTenant, topic: topicOf(signal, key) };
   return { step, branch, until: until ?? new Date(now.getTime() + Math.ceil(delayMs ?? 0)) };
 }
 

@@ -68,14 +68,14 @@ select json_strip_nulls(to_json(f))::text as facts from (
 ) f
 union all
 select json_strip_nulls(json_build_object('id', j.id, 'branches', (select coalesce(json_agg(b), '[]') from (
-         select w.step, w.signal, w.key, w.until
+         select w.step, w.signal, w.key, w.until, w.tenant, w.per_tenant as "perTenant"
            from ${schema}.step_wait w left join ${schema}.step s on s.job_id = j.id and s.name = w.step
           where w.job_id = j.id order by s.no, w.step, w.until nulls first, w.branch limit ${MAX_WAITS}) b)))::text
   from ${schema}.job j where j.id = any ($2::uuid[]) and j.waits and (j.line is null or ${isAtWait('j', NOW)})`;
 
 interface StoredWaits {
   readonly id: string;
-  readonly branches: readonly (Pick<WaitBranch, 'step' | 'signal' | 'key'> & { readonly until?: string })[];
+  readonly branches: readonly (Omit<WaitBranch, 'branch' | 'until'> & { readonly until?: string })[];
 }
 
 interface StoredFacts extends Omit<WaitingFacts, 'permits' | 'order'> {

@@ -4,6 +4,7 @@
  * never with the number of jobs. So jobs are read only by id, or from the start of an index up to a limit.
  */
 import { EXTRAS_KEY } from '../../../jobs/job-extras.js';
+import { tenantIn } from '../job-columns.js';
 import { RECURRENCE_KEYS } from '../../../jobs/recurrence.js';
 import { HASHED_KEYS_MARK } from '../../../jobs/steps.js';
 import { ENVELOPE_PREFIX } from '../../../store/data-keys/data-key-store.js';
@@ -26,6 +27,7 @@ import { type MakeStatement, storeClock } from '../sql.js';
 import { isInBatch } from '../steps/batches.js';
 import { hasMark, isInHashedRange, withoutMark } from '../version-marks.js';
 import { STATUS } from '../job-codes.js';
+import { reaches } from '../steps/waits.js';
 
 /**
  * The maximum number of pending and waiting jobs that `diagnose` reads. The lanes and priorities that have jobs share
@@ -74,7 +76,7 @@ select ${NOW} as now,
           from ${schema}.job j where j.id = v.id and ${isForDebounce('j.turns[1]')}) as "sharesDebounceKey",
        (select j.outage_since from ${schema}.job j where j.id = v.id) as "outageAt",
        (select j.first_due_at from ${schema}.job j where j.id = v.id) as "firstDueAt",
-       v.metadata -> '${EXTRAS_KEY}' -> 'expiresInMs' as "expiresInMs",
+       v.metadata -> '${EXTRAS_KEY}' -> 'expiresInMs' as "expiresInMs", ${tenantIn('v')} as tenant,
        case when shown.status = 'pending' and v.executions > 0 then ${jsonObject(`
          select e.outcome, e.node from ${schema}.execution e
           where e.job_id = v.id and e.ended_at >= $3::timestamptz and e.claim_seq >= v.claim_seq - 1 and e.number = v.executions
@@ -112,7 +114,7 @@ select ${jsonArray(`
          select w.step, w.signal, w.key, s.at as "sentAt"
            from (select * from ${schema}.step_wait w where w.job_id = $2::uuid and w.since is not null
                   order by w.step, w.branch limit ${MAX_CHECKED_SIGNALS}) w
-          cross join lateral (select s.at from ${schema}.signal s where s.name = w.signal and s.key = w.key and s.at < w.since
+          cross join lateral (select s.at from ${schema}.signal s where s.name = w.signal and s.key = w.key and s.at < w.since and ${reaches('s')}
                                order by s.at desc, s.no desc limit 1) s limit 1`)} as "earlySignal",
        ${jsonObject(`select s.began_at as "beganAt", s.value ->> 'error' as error
                 from ${schema}.step s where s.job_id = $2::uuid and s.name = '${NOTES.undo}'`)} as undo,

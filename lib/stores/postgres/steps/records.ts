@@ -102,7 +102,8 @@ with clock as materialized (select ${storeClock('$1')} as now${standstill} ${ins
       ? ''
       : `
 branches as materialized (
-  select * from json_to_recordset($7::json) as w (id uuid, step text, branch text, signal text, key text, since float8, delay float8, until timestamptz)
+  select * from json_to_recordset($7::json) as w (id uuid, step text, branch text, signal text, key text, since float8, delay float8, until timestamptz,
+         tenant text, "perTenant" boolean)
 ),`
   }
 held as materialized (
@@ -132,12 +133,16 @@ recorded as (
       ? ''
       : `,
 awaited as (
-  insert into ${schema}.step_wait (job_id, step, branch, signal, key, since, until)
+  insert into ${schema}.step_wait (job_id, step, branch, signal, key, since, until, tenant, per_tenant)
   select w.id, w.step, w.branch, w.signal, w.key, (select j.created_at from ${schema}.job j where j.id = w.id) - ${ms('w.since')},
-         coalesce(w.until, c.now + ${ms('w.delay')})
+         coalesce(w.until, c.now + ${ms('w.delay')}), coalesce(w.tenant, ''), w."perTenant" is true
     from clock c cross join branches w
    where w.id in (select id from held) is true
   on conflict do nothing
+),
+scoped as (
+  update ${schema}.step_wait s set tenant = w.tenant, per_tenant = w."perTenant" is true from branches w
+   where w.tenant is not null and s.job_id = any (array[w.id]) and s.step = w.step and s.branch = w.branch and w.id in (select id from held) is true
 ),
 gone as materialized (select f.* from json_to_recordset($8::json) as f (id uuid, name text, stays boolean) where f.id in (select id from held) is true),
 forgotten as (delete from ${schema}.step s using gone f where s.job_id = any (array[f.id]) and s.name = f.name and s.took is null and not f.stays),

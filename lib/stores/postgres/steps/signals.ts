@@ -16,23 +16,25 @@ import { STATUS } from '../job-codes.js';
  */
 const MAX_SIGNALS = 200;
 const MAX_JOBS_PER_SIGNAL = 500;
+const MAX_REMOVED = 1_000;
 
 /**
  * Builds the statement that inserts a signal, and a row in `signal_news` for `wake` to process. Parameters: `$1` clock
- * offset, `$2` name, `$3` key, `$4` id, `$5` payload. `$6` is the unique value that identifies the caller's transaction
- * (`mark`), if it has one.
+ * offset, `$2` name, `$3` key, `$4` id, `$5` payload, `$6` tenant, `$7` perTenant. `$8` is the unique value that
+ * identifies the caller's transaction (`mark`), if it has one.
  */
 const insertText = (schema: string, inside: string): string => `
 with sent as (
-  insert into ${schema}.signal (name, key, id, payload, at) select $2::text, $3::text, $4::text, $5::text::json, ${storeClock('$1')} where ${inside}
-  returning name, key
+  insert into ${schema}.signal (name, key, id, payload, tenant, per_tenant, at)
+  select $2::text, $3::text, $4::text, $5::text::json, $6::text, $7::boolean, ${storeClock('$1')} where ${inside}
+  returning name, key, case when per_tenant then tenant else '' end as tenant
 ),
-told as (insert into ${schema}.signal_news (signal, key) select name, key from sent)
+told as (insert into ${schema}.signal_news (signal, key, tenant) select name, key, tenant from sent)
 select null::text as id where not exists (select from sent)`;
 
 const insertSignal: MarkableStatement = {
   plain: (schema) => ({ name: 'ratchet-signal', text: insertText(schema, 'true') }),
-  marked: (schema) => ({ text: insertText(schema, isInside('$6')) }),
+  marked: (schema) => ({ text: insertText(schema, isInside('$8')) }),
 };
 
 export async function sendSignal(
@@ -40,14 +42,23 @@ export async function sendSignal(
   signal: NewSignal,
   transaction?: StoreTransaction,
 ): Promise<void> {
-  const { name, key, id, payload } = signal;
+  const { name, key, id, payload, tenant = '', perTenant = false } = signal;
   await session.encoding.require(
     [signal],
-    () => [name, { name, key, id, payload }],
+    () => [name, { name, key, id, payload, tenant }],
     session.byApp(transaction),
   );
-  await session.write(insertSignal, [session.offsetMs, name, key, id, payload], transaction);
+  await session.write(
+    insertSignal,
+    [session.offsetMs, name, key, id, payload, tenant, perTenant],
+    transaction,
+  );
 }
+
+/** Selects the next jobs that wait for the news `n`. Each condition of `wakeJobs` is one range of an index. */
+const nextWaiting = (schema: string, condition: string): string => `
+    (select w.job_id from ${schema}.step_wait w where w.signal = n.signal and w.key = n.key and ${condition}
+        and w.job_id > coalesce(n.after, '${FIRST_ID}') order by w.signal, w.key, w.job_id limit ${MAX_JOBS_PER_SIGNAL})`;
 
 /**
  * Wakes the jobs that wait for the signals in `signal_news`. `$1` is the clock offset.
@@ -63,12 +74,14 @@ const wakeJobs: MakeStatement = (schema) => ({
   text: `
 with clock as materialized (select ${storeClock('$1')} as now, set_config('synchronous_commit', 'off', true)),
 news as materialized (
-  select n.ctid as place, n.signal, n.key, n.after from ${schema}.signal_news n order by n.at limit ${MAX_SIGNALS} for update skip locked
+  select n.ctid as place, n.signal, n.key, n.tenant, n.after from ${schema}.signal_news n order by n.at limit ${MAX_SIGNALS} for update skip locked
 ),
 waiting as materialized (
   select n.place, w.job_id from news n cross join lateral (
-    select w.job_id from ${schema}.step_wait w where w.signal = n.signal and w.key = n.key and w.job_id > coalesce(n.after, '${FIRST_ID}')
-     order by w.signal, w.key, w.job_id limit ${MAX_JOBS_PER_SIGNAL}) w
+    ${nextWaiting(schema, `w.tenant = ''`)}
+    union all ${nextWaiting(schema, `n.tenant <> '' and w.tenant = n.tenant`)}
+    union all ${nextWaiting(schema, `n.tenant = '' and w.tenant <> ''`)}
+    order by job_id limit ${MAX_JOBS_PER_SIGNAL}) w
 ),
 held as materialized (
   select j.id, j.status, j.waits and j.scheduled_at > c.now as sleeps, j.lane, j.priority, j.line is null as is_plain
@@ -120,6 +133,30 @@ export async function isAwaited(
   { name, key }: Pick<NewSignal, 'name' | 'key'>,
 ): Promise<boolean> {
   return (await session.app(selectAwaited, [name, key])).length > 0;
+}
+
+const selectAwaitedPerTenant: MakeStatement = (schema) => ({
+  text: `select true from ${schema}.step_wait w
+          where w.signal = $1::text and w.key = $2::text and w.per_tenant and $3::text in ('', w.tenant) limit 1`,
+});
+
+export async function isAwaitedPerTenant(
+  session: PostgresSession,
+  { name, key, tenant = '' }: Pick<NewSignal, 'name' | 'key' | 'tenant'>,
+): Promise<boolean> {
+  return (await session.app(selectAwaitedPerTenant, [name, key, tenant])).length > 0;
+}
+
+const deleteOfTenant: MakeStatement = (schema) => ({
+  text: `
+with news as (delete from ${schema}.signal_news where tenant = $1::text)
+delete from ${schema}.signal
+ where no = any (array(select no from ${schema}.signal where tenant = $1::text and tenant <> '' limit ${MAX_REMOVED})) returning true`,
+});
+
+export async function removeSignalsOf(session: PostgresSession, tenant: string): Promise<number> {
+  const { length } = await session.app(deleteOfTenant, [tenant]);
+  return length === 0 ? 0 : length + (await removeSignalsOf(session, tenant));
 }
 
 const selectInUse: MakeStatement = (schema) => ({

@@ -24,7 +24,11 @@ const IDENTITY = `s.name || E'\\t' || s.key || E'\\t' || s.id`;
 
 const micros = (time: string): string => `(date_part('epoch', ${time}) * 1000000)::bigint`;
 const IS_SIGNAL = `w.signal <> '${BATCH_END}'`;
-const SOURCE = `w.signal || E'\\t' || w.key || E'\\t' || ${micros('w.since')}`;
+const SOURCE = `w.signal || E'\\t' || w.key || E'\\t' || ${micros('w.since')} || w.per_tenant`;
+
+/** SQL condition: the signal with this alias reaches the wait `w`. See `SignalScope`. */
+export const reaches = (signal: string): string =>
+  `(not (${signal}.per_tenant or w.per_tenant) or w.tenant = '' or ${signal}.tenant in ('', w.tenant))`;
 
 /**
  * Selects the signals and timers that the given jobs are waiting for, and the signals that each job has not received
@@ -48,14 +52,14 @@ select g.id,
                  case when ${IS_SIGNAL} then ${SOURCE} end))
           from ${schema}.step_wait w where w.job_id = g.id) as branches,
        (select json_agg(json_build_array(${SOURCE}, f.found = w.branches + g.ahead, f.signals))
-          from (select w.signal, w.key, w.since, count(*) as branches from ${schema}.step_wait w
-                 where g.ahead >= 0 and w.job_id = g.id and (${IS_SIGNAL}) is true group by w.signal, w.key, w.since) w
+          from (select w.signal, w.key, w.since, w.tenant, w.per_tenant, count(*) as branches from ${schema}.step_wait w
+                 where g.ahead >= 0 and w.job_id = g.id and (${IS_SIGNAL}) is true group by w.signal, w.key, w.since, w.tenant, w.per_tenant) w
          cross join lateral (
            select count(*) as found, json_agg(json_build_array(s.no::text, s.identity, ${micros('s.at')}) order by s.at, s.no) as signals
              from (select s.no, s.at, ${IDENTITY} as identity from ${schema}.signal s
-                    where s.name = w.signal and s.key = w.key and s.at >= w.since
+                    where s.name = w.signal and s.key = w.key and s.at >= w.since and ${reaches('s')}
                       and case when ${IDENTITY} not in (select t.took from ${schema}.step t where t.job_id = g.id and t.took is not null)
-                               then (select true from ${schema}.signal e where e.name = s.name and e.key = s.key and e.id = s.id and e.at < w.since
+                               then (select true from ${schema}.signal e where e.name = s.name and e.key = s.key and e.id = s.id and e.at < w.since and ${reaches('e')}
                                       order by e.name, e.key, e.id, e.at limit 1) is null end
                     order by s.name, s.key, s.at, s.no limit w.branches + g.ahead) s
          ) f where f.found > 0) as sources

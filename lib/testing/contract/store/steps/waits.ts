@@ -113,6 +113,20 @@ export function describeWaits({ it, expect }: Cases): void {
     expect(await recordsOf(scene, job)).toMatchObject([{ name: 'a' }, { name: 'c' }]);
   });
 
+  it('a perTenant wait gets no signal of another tenant, and removeTenant deletes what a tenant sent', async (scene) => {
+    const { steps } = scene;
+    if (!scene.jobs.features?.tenants) return;
+    const job = await scene.node.claimOne();
+    await openWait(scene, job, [PAID]);
+    await openWait(scene, job, [{ ...PAID, tenant: 'a', perTenant: true }]);
+    for (const tenant of ['a', 'b']) {
+      expect(await steps.isAwaitedPerTenant?.(paid({ tenant }))).toBe(tenant === 'a');
+      for (const perTenant of [true, false]) await steps.signal(paid({ tenant, perTenant }));
+    }
+    expect((await signalsOf(scene, job)).length).toBe(2);
+    expect([await steps.removeTenant?.('a'), await signalsOf(scene, job)]).toEqual([2, []]);
+  });
+
   it('isAwaited and isInUse are true only while a live job waits for a signal', async (scene) => {
     const { steps } = scene;
     expect([await steps.isAwaited(paid()), await steps.isInUse()]).toEqual([false, false]);
