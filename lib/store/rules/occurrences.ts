@@ -5,7 +5,6 @@
  */
 import type { JobExtras } from '../../jobs/job-extras.js';
 import type { ScheduleSpec } from '../../jobs/recurrence.js';
-import { areOtherTenants, scopedKey, unscoped } from '../../jobs/tenants.js';
 import { MOST_WAITING, type PlannedRun } from '../schedules/schedule-store.js';
 
 export interface ScheduleState {
@@ -71,28 +70,9 @@ export function jobKeyOf({
   return overlap === 'allow' ? undefined : businessKey;
 }
 
-type KeyedSpec = Pick<ScheduleSpec, 'overlap' | 'businessKey' | 'template'>;
-
-/** Returns the jobs' key and its twin. A schedule keeps its key when `perTenant` changes, so other jobs have the twin. */
-export function keysOf(spec: KeyedSpec): { readonly keys: readonly string[]; readonly tenant?: string } {
-  const key = jobKeyOf(spec);
-  if (key === undefined) return { keys: [] };
-  const { tenant } = JSON.parse(spec.template.extras ?? '{}') as JobExtras;
-  if (tenant === undefined) return { keys: [key] };
-  return { keys: [key, unscoped(key).tenant ? unscoped(key).key : scopedKey(tenant, key)], tenant };
-}
-
-/** Returns the job that holds a schedule's key. The twin counts only under the same job name, and not for another tenant. */
-export function keyHolderOf<Job>(
-  spec: KeyedSpec,
-  holderOf: (key: string) => Job | undefined,
-  describe: (job: Job) => { readonly name: string; readonly tenant?: string | undefined },
-): Job | undefined {
-  const { keys, tenant } = keysOf(spec);
-  const [holder, twin] = keys.map(holderOf);
-  if (holder || !twin) return holder;
-  const owner = describe(twin);
-  return owner.name === spec.template.name && !areOtherTenants(tenant, owner.tenant) ? twin : undefined;
+/** Describes a schedule's jobs for `findOwner`. A schedule keeps its key when `perTenant` changes, so the twin matters. */
+export function takerOf({ template: { name, extras } }: Pick<ScheduleSpec, 'template'>) {
+  return { name, tenant: extras && (JSON.parse(extras) as JobExtras).tenant };
 }
 
 /**

@@ -27,12 +27,18 @@ const context = { ...hooks, tenant: 'org', keepInSchedules: ['plan'], tags: () =
 const as = <T>(org: unknown, work: () => T): T => storage.run({ org, plan: 'pro', requestId: 'r1' }, work);
 const field = (name: string) => (_: unknown, saved: unknown) => String((saved as Saved | undefined)?.[name]);
 
-const Digest = defineJob<string | undefined>('digest', {
+const Digest = defineJob<string>('digest', {
   maxRetries: 0,
   tags: (_, saved) => [field('plan')(_, saved)],
 });
 const Own = defineJob('own', { perTenant: true });
-const yearly = { id: 'digest', expression: '@yearly', job: Digest, ifExists: 'replace' } as const;
+const yearly = {
+  id: 'digest',
+  expression: '@yearly',
+  job: Digest,
+  payload: 'first',
+  ifExists: 'replace',
+} as const;
 const conflict = (fix: string) => ({ code: 'TENANT_CONFLICT', message: expect.stringContaining(fix) });
 const REQUIRED = { code: 'TENANT_REQUIRED' };
 
@@ -42,7 +48,7 @@ async function boot(options: Options = { worker: false }) {
   const failures: unknown[] = [];
   class Digests {
     @Job(Digest)
-    send(payload: string | undefined, { tenant, tags }: JobContext): unknown {
+    send(payload: string, { tenant, tags }: JobContext): unknown {
       if (payload === 'fail') throw new Error('failed');
       return { tenant, tags, saved: storage.getStore() };
     }
@@ -134,12 +140,12 @@ describe('the schedule of a tenant', () => {
       defineJob('tagged', { tags: (_, saved) => [key(_, saved)] }),
       defineJob('debounced', { debounce: { key, period: '1s' } }),
     ])
-      await expect(as(7, () => recurring.create({ ...yearly, job }))).rejects.toThrow(
+      await expect(as(7, () => recurring.create({ ...yearly, job, payload: undefined }))).rejects.toThrow(
         'Add ["requestId"] to the module option context.keepInSchedules',
       );
     const limits = [defineLimit('api', { concurrency: 1, perTenant: true })];
     for (const job of [Own, defineJob('limited', { limits })])
-      await expect(recurring.create({ ...yearly, job })).rejects.toMatchObject(REQUIRED);
+      await expect(recurring.create({ ...yearly, job, payload: undefined })).rejects.toMatchObject(REQUIRED);
     for (const tenant of [undefined, null, ''] as never[]) {
       await expect(recurring.create({ ...yearly, tenant })).rejects.toThrow('tenant');
       await expect(recurring.list({ tenant })).rejects.toThrow('tenant');
@@ -158,7 +164,9 @@ describe('the schedule of a tenant', () => {
     const { recurring, scheduler } = await boot();
     const businessKey = 'k';
     for (const id of ['a', 'b'])
-      expect(await recurring.create({ ...yearly, id, tenant: id, job: Own, businessKey })).toMatchObject({
+      expect(
+        await recurring.create({ ...yearly, id, tenant: id, job: Own, payload: undefined, businessKey }),
+      ).toMatchObject({
         businessKey,
       });
     const { id: heldBy } = await as('a', () => scheduler.enqueue(Own, undefined, { businessKey }));
@@ -171,13 +179,13 @@ describe('the schedule of a tenant', () => {
     await recurring.update('a', { job: defineJob('own') });
     expect(await recurring.trigger('a')).toMatchObject({ outcome: 'skipped', heldBy });
     await scheduler.cancel(heldBy);
-    await as('b', () => scheduler.enqueue(Digest, undefined, { businessKey }));
+    await as('b', () => scheduler.enqueue(Digest, 'manual', { businessKey }));
     await expect(recurring.trigger('a')).rejects.toMatchObject(conflict('perTenant'));
   });
 
   it("logs a run that is skipped for another tenant's job", async () => {
     const { recurring, scheduler } = await boot({});
-    await as('b', () => scheduler.enqueue(Digest, undefined, { businessKey: 'k', delay: '1d' }));
+    await as('b', () => scheduler.enqueue(Digest, 'manual', { businessKey: 'k', delay: '1d' }));
     await recurring.create({ ...yearly, expression: '* * * * * *', tenant: 'a', businessKey: 'k' });
     await until(() => apps.lines(/skipped a run.*another tenant/).length > 0);
   });

@@ -2,12 +2,11 @@
  * Holds the recurring schedules of one schema in the memory store, with the occurrences and live jobs of each schedule.
  * `MemorySchedules` does most of the reads and writes.
  */
-import { tenantInText } from '../../../jobs/job-extras.js';
 import { RECURRENCE_KEYS, recurrenceOf } from '../../../jobs/recurrence.js';
 import { parsed } from '../../../store/rules/claims.js';
 import type { FiringState, Occurrence, Run } from '../../../store/rules/firings.js';
 import { isLive } from '../../../store/rules/job-state.js';
-import { decidePromotion, keyHolderOf } from '../../../store/rules/occurrences.js';
+import { decidePromotion, jobKeyOf, takerOf } from '../../../store/rules/occurrences.js';
 import type { ScheduleSpec } from '../../../store/schedules/schedule-store.js';
 import type { ClusterTable } from '../cluster-table.js';
 import type { JobTable } from '../job-table.js';
@@ -67,11 +66,8 @@ export class ScheduleTable {
   stateOf(schedule: MemorySchedule): FiringState {
     const { spec, waiting } = schedule;
     const live = this.liveJobs(schedule);
-    const holder = keyHolderOf(
-      spec,
-      (key) => this.jobs.holderOf(key),
-      ({ job }) => ({ name: job.name, tenant: tenantInText(job.metadata) }),
-    );
+    const key = jobKeyOf(spec);
+    const holder = key === undefined ? undefined : this.jobs.holderOf(key, takerOf(spec));
     const isKeyHeld = holder !== undefined && !live.has(holder);
     const isSwitchedOff = this.cluster.disabledBy(spec.template.lane, spec.template.priority).length > 0;
     return {

@@ -16,11 +16,12 @@ import {
   triggerOutcomeOf,
   untoldAfter,
 } from '../../../store/rules/firings.js';
+import { findOwner, twinKeyOf } from '../../../store/rules/keys.js';
 import {
   decideOccurrences,
   decidePromotion,
-  keyHolderOf,
-  keysOf,
+  jobKeyOf,
+  takerOf,
   triggerTimeMs,
 } from '../../../store/rules/occurrences.js';
 import type {
@@ -256,7 +257,10 @@ async function readStates(
   const busy = new Set(
     await database.jobs.distinct('liveScheduleId', { liveScheduleId: { $in: ids } }, { session }),
   );
-  const keys = schedules.flatMap((schedule) => keysOf(schedule).keys);
+  const keys = schedules.flatMap((schedule) => {
+    const key = jobKeyOf(schedule);
+    return key === undefined ? [] : [key, twinKeyOf(key, takerOf(schedule).tenant) ?? []].flat();
+  });
   const projection = { heldKey: 1, scheduleId: 1, name: 1, tenant: 1 };
   const options = { projection, batchSize: keys.length + 1, session };
   const holders =
@@ -267,11 +271,8 @@ async function readStates(
     schedules.map(({ template }) => template),
   );
   return (schedule) => {
-    const holder = keyHolderOf(
-      schedule,
-      (key) => byKey.get(key),
-      (job) => job,
-    );
+    const key = jobKeyOf(schedule);
+    const holder = key === undefined ? undefined : findOwner(takerOf(schedule), key, (one) => byKey.get(one));
     const disabledBy = nodesThatDisable(schedule.template);
     return {
       hasLiveJob: busy.has(schedule._id),

@@ -116,7 +116,7 @@ const KEY = `case when s.overlap <> 'allow' then s.business_key end`;
 
 const TENANT = `(s.extras ->> 'tenant')`;
 
-/** SQL for the rule `keyHolderOf` in store/rules/occurrences.ts. */
+/** SQL for the rule `findOwner` in store/rules/keys.ts. */
 const holder = (schema: string, condition = 'true'): string => `coalesce(
   (select j.id from ${schema}.job j where j.business_key = ${KEY} and ${condition} limit 1),
   case when ${TENANT} is not null then (
