@@ -15,7 +15,13 @@ import { type JobExtras, withExtras } from '../jobs/job-extras.js';
 import { type AllTags, combineTags, contextTags, derivedTags } from '../jobs/job-tags.js';
 import { jsonText } from '../jobs/json-writer.js';
 import { decodePayloadNow } from '../jobs/payload-codec.js';
-import { needsPayloadForPermits, takesLimitKey, permitsOf, statedPermits } from '../jobs/permits.js';
+import {
+  mayHaveOwnKey,
+  needsPayloadForPermits,
+  takesLimitKey,
+  permitsOf,
+  statedPermits,
+} from '../jobs/permits.js';
 import { type NewJob, scopedKeysOf } from '../store/jobs/new-job.js';
 import { parsed } from '../store/rules/claims.js';
 import { andThen, type MaybePromise } from '../support/timing/maybe-promise.js';
@@ -49,6 +55,16 @@ export class JobCompleter {
     const { name, limitKey, orderKey } = draft;
     if (definition.perTenant && origin?.tenant === undefined)
       throw new TenantRequiredError(`The job ${showValue(name)}`);
+    for (const limit of definition.limits ?? []) {
+      if (!limit.perTenant) continue;
+      if (origin?.tenant === undefined)
+        throw new TenantRequiredError(`The limit ${showValue(limit.name)} of the job ${showValue(name)}`);
+      if (limitKey === undefined || limit.breaker?.scope !== 'all' || !mayHaveOwnKey(definition, limit))
+        continue;
+      const why =
+        "cannot be combined with perTenant and breaker.scope: 'all'. Give the breaker a limit of its own.";
+      throw new InvalidEnqueueOptionError(name, 'limitKey', limitKey, why);
+    }
     if (this.options.refusesLimits && (definition.limits ?? limitKey ?? orderKey) !== undefined)
       throw new LimitsUnsupportedError(name);
     if (isKnown && limitKey !== undefined && !takesLimitKey(definition)) {

@@ -53,7 +53,7 @@ import type { DebounceOrder } from './debounce-order.js';
 import type { Intake } from './intake/intake.js';
 import type { Results } from './results/result-waiter.js';
 import { changeWithin, isPassed } from './transaction-option.js';
-import { shownKey } from '../jobs/job-rules.js';
+import { bareKey } from '../jobs/job-rules.js';
 import { keyConflictError } from '../errors/tenant-errors.js';
 import type { KeyFilter } from './key-filter.js';
 
@@ -210,7 +210,7 @@ export class JobControl {
       case 'not_failed':
         throw new JobNotFailedError(id, redriven.status);
       case 'held':
-        throw await this.#keyHeldError(id, shownKey(redriven.businessKey), redriven.holder);
+        throw await this.#keyHeldError(id, bareKey(redriven.businessKey), redriven.holder);
       case 'not_found':
         throw new JobNotFoundError(id);
     }

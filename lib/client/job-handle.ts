@@ -23,7 +23,7 @@ import {
   warnIfReplayed,
 } from './job-maker.js';
 import type { JobSchedulerParts } from './job-scheduler-parts.js';
-import { shownKey } from '../jobs/job-rules.js';
+import { bareKey } from '../jobs/job-rules.js';
 
 /** Implements `JobScheduler.enqueue` and `enqueueNamed`. */
 export function enqueueOne(
@@ -187,7 +187,7 @@ export function handlesOf(
     // the list instead of a job id.
     const holderIndex = jobs.findIndex(({ id }) => id === answer.holder);
     if (holderIndex >= 0)
-      throw new BusinessKeyHeldError(shownKey(job.businessKey) ?? '', undefined, false, [holderIndex, index]);
+      throw new BusinessKeyHeldError(bareKey(job.businessKey) ?? '', undefined, false, [holderIndex, index]);
     throw heldError(job, answer);
   }
   return jobs.map((job, index) => handleOf(results, job, inserted[index]));
@@ -199,7 +199,7 @@ function heldError(
 ): BusinessKeyHeldError {
   const hasFailedToReplace = running && job.onConflict === 'replace';
   return new BusinessKeyHeldError(
-    shownKey(job.businessKey) ?? '',
+    bareKey(job.businessKey) ?? '',
     holder,
     hasFailedToReplace,
     undefined,

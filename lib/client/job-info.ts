@@ -6,7 +6,7 @@ import type { StoredFailure } from '../jobs/job-failure.js';
 import { type JobPriority, priorityOf } from '../jobs/priority.js';
 import type { JobView } from '../store/jobs/job-control.js';
 import { defined } from '../support/collections/defined.js';
-import { shownKey } from '../jobs/job-rules.js';
+import { bareKey } from '../jobs/job-rules.js';
 
 /** The current state of a job. The job may be live, in the history, or in the dead letter. */
 export interface JobInfo extends Omit<JobView, 'priority'> {
@@ -37,7 +37,7 @@ export function jobInfo(view: JobView): JobInfo {
   const info = {
     ...view,
     ...failurePayloadOf(view),
-    businessKey: shownKey(view.businessKey),
+    businessKey: bareKey(view.businessKey),
     priority: priorityOf(view.priority),
     ...defined({ cancelReason: cancelReasonOf(view.error) }),
   };
@@ -54,7 +54,7 @@ function failurePayloadOf(view: JobView): Pick<JobView, 'payload'> | undefined {
     return undefined;
   const job = {
     ...failure.job,
-    businessKey: shownKey(failure.job.businessKey),
+    businessKey: bareKey(failure.job.businessKey),
     metadata: ownMetadata(failure.job.metadata) ?? null,
   };
   return { payload: { ...failure, job } };

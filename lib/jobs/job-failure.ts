@@ -18,7 +18,7 @@ import { decodePayload } from './payload-codec.js';
 import { type JobPriority, priorityOf, type PriorityRank } from './priority.js';
 import type { WithRetry } from './retry-option.js';
 import { payloadVersion } from './steps.js';
-import { shownKey } from './job-rules.js';
+import { bareKey } from './job-rules.js';
 
 /** The settings of the job that calls an `@OnJobFailure` method. */
 export interface JobFailurePolicy extends WithRetry {
@@ -205,7 +205,7 @@ function failureOf({ payload, error, job }: StoredFailure): JobFailure {
       node: job.node ?? undefined,
       createdAt: new Date(job.createdAt),
       failedAt: new Date(job.failedAt),
-      businessKey: shownKey(job.businessKey) ?? undefined,
+      businessKey: bareKey(job.businessKey) ?? undefined,
       tags: job.tags ?? [],
       metadata: ownMetadata(job.metadata) ?? undefined,
     },

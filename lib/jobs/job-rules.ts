@@ -59,7 +59,7 @@ function readKey(input: Input): string {
 }
 
 /** Returns a stored business key or idempotency key as the app gave it. */
-export function shownKey<Key extends string | null | undefined>(stored: Key): Key {
+export function bareKey<Key extends string | null | undefined>(stored: Key): Key {
   return stored?.startsWith(SCOPE_PREFIX) ? (unscoped(stored).key as Key) : stored;
 }
 

@@ -29,7 +29,7 @@ import type { MemoryJobRecords } from '../stores/memory/memory-job-records.js';
 import { registerSchedules } from './job-source.js';
 import type { MockTransaction, MockTransactions } from './mock-transactions.js';
 import { TestingNeedsDatabaseError } from './testing-errors.js';
-import { shownKey } from '../jobs/job-rules.js';
+import { bareKey } from '../jobs/job-rules.js';
 import { tenantInText } from '../jobs/job-extras.js';
 
 /**
@@ -133,7 +133,7 @@ async function cancelInMock(
     ({ id, businessKey = '', name, metadata }) =>
       (query.tenant === undefined || tenantInText(metadata) === query.tenant) &&
       ids?.includes(id) !== false &&
-      businessKeys?.includes(shownKey(businessKey)) !== false &&
+      businessKeys?.includes(bareKey(businessKey)) !== false &&
       names?.includes(name) !== false,
   );
   const found = [...stored.jobs, ...own].filter(({ id }) => !mock.canceled.has(id));
@@ -335,7 +335,7 @@ function requireInserted(jobs: readonly NewJob[], inserted: readonly Inserted[])
   for (const [index, { businessKey = '', parent }] of jobs.entries()) {
     const result = inserted[index];
     if (result?.outcome === 'held')
-      throw new BusinessKeyHeldError(shownKey(businessKey), result.holder, false);
+      throw new BusinessKeyHeldError(bareKey(businessKey), result.holder, false);
     if (result?.outcome === 'fenced') throw new ClaimLostError(parent?.id ?? '', parent?.claimSeq ?? '');
   }
 }

@@ -4,7 +4,7 @@ import type { Inserted, NewJob } from '../../store/jobs/new-job.js';
 import { loggerOf } from '../../support/logging/line-logger.js';
 import { redactedMessage } from '../../support/logging/redact-error.js';
 import { Throttle } from '../../support/logging/throttle.js';
-import { shownKey } from '../../jobs/job-rules.js';
+import { bareKey } from '../../jobs/job-rules.js';
 import { keyConflictError, TenantRequiredError } from '../../errors/tenant-errors.js';
 
 export class KeyConflicts {
@@ -15,7 +15,7 @@ export class KeyConflicts {
     for (const [index, { name, idempotencyKey, businessKey }] of jobs.entries()) {
       const result = inserted[index];
       const fault = result?.outcome === 'held' && result.tenantFault;
-      const key = shownKey(fault === 'businessKey' ? businessKey : idempotencyKey?.key) ?? '';
+      const key = bareKey(fault === 'businessKey' ? businessKey : idempotencyKey?.key) ?? '';
       if (fault === 'missing') throw new TenantRequiredError(`The job "${name}"`);
       if (fault) throw keyConflictError(`Job "${name}"`, fault, key);
       if (!idempotencyKey || !result || !('otherName' in result) || !result.otherName) continue;

@@ -3,11 +3,11 @@
  * PostgreSQL has the same rules in SQL.
  */
 import type { JobStatus } from '../../jobs/job-status.js';
-import { placedPermits, type QueueRule, statedKeyOf } from '../../jobs/permits.js';
+import { type PlacedJob, placedPermits, type QueueRule, statedKeyOf } from '../../jobs/permits.js';
 import { type Inserted, mergeGroupOf, type NewJob, repeatKeyOf, scopedKeysOf } from '../jobs/new-job.js';
 import { ended, type JobState } from './job-state.js';
 import { tenantInText } from '../../jobs/job-extras.js';
-import { shownKey } from '../../jobs/job-rules.js';
+import { bareKey } from '../../jobs/job-rules.js';
 import { areOtherTenants, needsTenant, scopedKey } from '../../jobs/tenants.js';
 import type { JobScope } from '../jobs/job-records.js';
 import type { JobDefinition } from '../../jobs/job-definition.js';
@@ -72,7 +72,7 @@ export function checkKeys(
  */
 export function twinKeyOf(key: string | undefined, tenant: string | undefined): string | undefined {
   if (key === undefined || tenant === undefined) return undefined;
-  return shownKey(key) === key ? scopedKey(tenant, key) : shownKey(key);
+  return bareKey(key) === key ? scopedKey(tenant, key) : bareKey(key);
 }
 
 /** Returns the owner of a key, or else the owner of its twin, unless that owner has another job name or tenant. */
@@ -184,11 +184,7 @@ export function refuseDisabled(
 }
 
 /** Returns the state of a job that was enqueued with a stated key before its handler declared `rule`, or else `undefined`. */
-export function afterDeclaration(
-  job: { readonly id: string; readonly limitKey?: string | undefined },
-  state: JobState,
-  rule: QueueRule,
-): JobState | undefined {
+export function afterDeclaration(job: PlacedJob, state: JobState, rule: QueueRule): JobState | undefined {
   const placed = placedPermits({ ...job, limits: state.limits }, rule);
   if (!placed || (state.status !== 'pending' && state.status !== 'paused')) return undefined;
   return {

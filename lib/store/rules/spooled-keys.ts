@@ -11,7 +11,7 @@ import type { Inserted } from '../jobs/new-job.js';
 import { RECEIPT_MS, RECEIPT_PREFIX, type SpooledJob } from '../jobs/spooled-job.js';
 import { findOwner, type KeyOwner, repeatOf, twinKeyOf } from './keys.js';
 import { tenantInText } from '../../jobs/job-extras.js';
-import { shownKey } from '../../jobs/job-rules.js';
+import { bareKey } from '../../jobs/job-rules.js';
 import { keyConflictError, TenantRequiredError } from '../../errors/tenant-errors.js';
 
 export interface KeyRow extends KeyOwner {
@@ -68,7 +68,7 @@ export function planKeys(
       decided.set(id, result);
       continue;
     }
-    const error = errorOf(job, shownKey(key.key), result);
+    const error = errorOf(job, bareKey(key.key), result);
     const note = { id, name, tenant, expiresAtMs: calledAtMs + RECEIPT_MS };
     ownerByKey.set(key.key, note);
     written.set(noteAt(error ? failedKey(key, job) : key, calledAtMs), note);

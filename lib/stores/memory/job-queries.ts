@@ -10,7 +10,8 @@ import { compareIds, parentIdOf, parsed } from '../../store/rules/claims.js';
 import { errorGroupOf } from '../../store/rules/error-groups.js';
 import type { JobTable } from './job-table.js';
 import type { MemoryJob } from './memory-job.js';
-import { shownKey } from '../../jobs/job-rules.js';
+import { bareKey } from '../../jobs/job-rules.js';
+import { shownKey } from '../../jobs/permits.js';
 
 /**
  * Yields the matching jobs whose ids are lower than `before`, newest first. The caller must not change any job until
@@ -52,7 +53,7 @@ export function matches(stored: MemoryJob, query: JobQuery, now: Date): boolean 
     isOneOf(state.lane, query.lanes) &&
     isOneOf(job.priority, query.priorities) &&
     (isOneOf(job.businessKey, query.businessKeys) ||
-      (!!(query.hasScopedKeys ?? query.tenant) && isOneOf(shownKey(job.businessKey), query.businessKeys))) &&
+      (!!(query.hasScopedKeys ?? query.tenant) && isOneOf(bareKey(job.businessKey), query.businessKeys))) &&
     (query.untagged
       ? (tags.length > 0 && hasTags) ||
         (isOneOf(job.name, query.untagged.names) && !extrasOf(parsed(job.metadata))?.inheritedTags)
@@ -62,7 +63,8 @@ export function matches(stored: MemoryJob, query: JobQuery, now: Date): boolean 
     (!errorGroups ||
       (state.status === 'failed' && errorGroups.includes(errorGroupOf(job.name, state.error)))) &&
     (limit === undefined ||
-      (permit !== undefined && [undefined, permit.key, permit.rateKey].includes(limitKey))) &&
+      (permit !== undefined &&
+        [undefined, shownKey(permit.key).key, shownKey(permit.rateKey).key].includes(limitKey))) &&
     isWithin(job.createdAt, query.created) &&
     isWithin(state.scheduledAt, query.scheduled) &&
     isWithin(state.endedAt, query.ended)

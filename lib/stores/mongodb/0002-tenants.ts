@@ -8,12 +8,12 @@ export const TENANT_INDEXES = {
   job: {
     indexes: [
       { name: 'tenant', key: { tenant: 1, _id: 1 }, partialFilterExpression: { tenant: { $exists: true } } },
-      { name: 'shownKey', key: { shownKey: 1 }, partialFilterExpression: { shownKey: { $exists: true } } },
+      { name: 'bareKey', key: { bareKey: 1 }, partialFilterExpression: { bareKey: { $exists: true } } },
       // Two builds that disagree about `perTenant` store one business key in two forms, and must not both take it.
       {
-        name: 'heldShownKey',
-        key: { shownKey: 1, tenant: 1, name: 1 },
-        partialFilterExpression: { shownKey: { $exists: true }, heldKey: { $exists: true } },
+        name: 'heldBareKey',
+        key: { bareKey: 1, tenant: 1, name: 1 },
+        partialFilterExpression: { bareKey: { $exists: true }, heldKey: { $exists: true } },
         unique: true,
       },
     ],

@@ -84,7 +84,7 @@ interface JobInput extends Pick<
   /** Repeats the tenant in the job's metadata, for the index. */
   readonly tenant?: string | undefined;
   /** The business key of a tenant's job as the app gave it, whether or not the job is `perTenant`. */
-  readonly shownKey?: string | undefined;
+  readonly bareKey?: string | undefined;
   /** The schedule that created the job. */
   readonly scheduleId?: string | undefined;
   /** Set if the job is debounced. `debounceNo` rises with each call for that key, so the last job has the highest number. */

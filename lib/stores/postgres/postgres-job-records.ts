@@ -3,6 +3,7 @@
  * postgres-job-store.ts calls this file.
  */
 import { TravelRefusedError } from '../../errors/store-errors.js';
+import { tenantInText } from '../../jobs/job-extras.js';
 import type { JobRecords } from '../../store/jobs/job-records.js';
 import { hasStatedKey } from '../../store/jobs/new-job.js';
 import type { StoreTransaction } from '../../store/transactions/sql-transaction.js';
@@ -36,7 +37,8 @@ export function postgresJobRecords(session: PostgresSession, retention: Retentio
 
     async insert(given, transaction) {
       await requireStorable(session, given, transaction);
-      const scoped = given.some((job) => job.isScopeUnknown)
+      // The insert itself checks a job without a tenant, so apps without tenants pay no further statement.
+      const scoped = given.some((job) => job.isScopeUnknown && tenantInText(job.metadata))
         ? await withScopes(session, given, transaction)
         : given;
       const jobs = given.some(hasStatedKey) ? await withQueues(session, scoped, transaction) : scoped;

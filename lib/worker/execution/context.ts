@@ -63,7 +63,7 @@ import { JobLogger } from './job-logger.js';
 import type { KeptLog } from './log-keeper.js';
 import type { ExecutionLog } from './outcome.js';
 import { DEFAULT_INSTANCE, type InstanceRoute } from '../../jobs/instance-route.js';
-import { shownKey } from '../../jobs/job-rules.js';
+import { bareKey } from '../../jobs/job-rules.js';
 
 /**
  * Pauses one key of a limit, such as one customer, for `forMs` milliseconds. During that time, the limit lets no job
@@ -173,7 +173,7 @@ export class ExecutionContext
     this.#keptLog = kept;
     this.#owner = owner;
     for (const name of CONTEXT_ATTRIBUTES) Object.assign(this, { [name]: job[name] });
-    this.idempotencyKey = job.idempotencyKey && shownKey(job.idempotencyKey);
+    this.idempotencyKey = job.idempotencyKey && bareKey(job.idempotencyKey);
     this.tenant = job.metadata === undefined ? undefined : tenantOf(job.metadata);
     this.instance = parts.route?.name ?? DEFAULT_INSTANCE;
   }
@@ -206,7 +206,7 @@ export class ExecutionContext
     return (this.#metadata ??= ownMetadata(this.#job.metadata));
   }
   override get businessKey(): string | undefined {
-    return shownKey(this.#job.businessKey);
+    return bareKey(this.#job.businessKey);
   }
   override get scheduledFor(): Date {
     return this.recurrence?.scheduledFor ?? this.#job.scheduledAt;

@@ -19,6 +19,7 @@ import {
   orderLaneOf,
   type Permit,
   permitsOfStored,
+  shownKey,
   statedKeyOf,
   unqueuedNames,
   wrongKeyWarning,
@@ -51,6 +52,7 @@ import type { NodeBasics } from '../node-basics.js';
 import { ReservedJobs } from './reserved-jobs.js';
 import { declaredScopes } from '../../store/rules/keys.js';
 import type { JobRecords } from '../../store/jobs/job-records.js';
+import { TwinQueues } from './twin-queues.js';
 
 /**
  * When this node frees a permit, it has this long to reuse the permit in its next claim. If the permit is not reused,
@@ -108,6 +110,8 @@ export class NodeLimits {
   readonly #warnedOfDelay = new Throttle();
   /** Undefined if this node sets the module option `context`. */
   readonly #missingContext: MissingContext | undefined;
+  /** Undefined without the module option `context.tenant`. */
+  readonly #twins: TwinQueues | undefined;
   readonly #reservationNews: Throttle;
   /**
    * The claims that have ended, but whose permits must still be released in the database. A request to release the
@@ -160,6 +164,8 @@ export class NodeLimits {
         events.instance,
         parts.settings.context,
       );
+    if (parts.settings.context?.tenant !== undefined && store?.queueFronts)
+      this.#twins = new TwinQueues(store, this.#limited);
     this.#reservationNews = new Throttle({ clock, gapMs: RESERVATION_NEWS_MS });
     this.#offer = new Alarm(clock);
     this.#task = new PeriodicTask({
@@ -232,6 +238,7 @@ export class NodeLimits {
           'Otherwise, find the session that holds the lock. On PostgreSQL, it is an advisory lock in pg_locks.',
       );
     }
+    if (this.#twins) await this.#twins.check(answer.claimed);
     return { ...answer, ...NO_OUTCOMES };
   }
 
@@ -272,6 +279,7 @@ export class NodeLimits {
    * the job was created by a schedule, by name, by an older release, or before a deploy changed its limits.
    */
   lacksPermits(job: ClaimedJob): boolean {
+    if (this.#twins?.detours.has(job)) return true;
     const definition = this.#limited.get(job.name);
     // A node without the option cannot build the context that the key functions of a job from SQL need.
     if (definition && this.#missingContext && tenantOf(job.metadata) !== undefined) return false;
@@ -285,7 +293,8 @@ export class NodeLimits {
    */
   async permitsFor(job: ClaimedJob): Promise<JobPermits | undefined> {
     const definition = this.#limited.get(job.name);
-    if (!definition) return undefined;
+    const detour = this.#twins?.detours.get(job);
+    if (!definition || detour) return detour;
     const version = payloadVersion(job.version, definition.version);
     const permits = await permitsOfStored(definition, { ...job, version });
     this.#checkStatedKey(job, permits);
@@ -313,7 +322,8 @@ export class NodeLimits {
     try {
       await store?.hold(name, key, forMs);
       messages.newWork(LIMITS_LANE, rankOf('normal'), { behind: true });
-      events.emit('limit_held', { limit: name, ...(key && { key }), forMs });
+      const { perTenant } = this.#declared.find((limit) => limit.name === name) ?? {};
+      events.emit('limit_held', { limit: name, ...shownKey(key, perTenant), forMs });
     } finally {
       this.#holdsInFlight -= 1;
       wake();

@@ -18,7 +18,7 @@ import { until } from '../../support/until.js';
 const storage = new AsyncLocalStorage<unknown>();
 const context = {
   capture: () => storage.getStore(),
-  run: (saved: unknown, work: () => Promise<unknown>) => storage.run(saved, work),
+  run: (saved: unknown, _job: unknown, work: () => Promise<unknown>) => storage.run(saved, work),
   tenant: 'tenantId',
 };
 const as = <T>(tenantId: string | number | undefined, work: () => T): T => storage.run({ tenantId }, work);

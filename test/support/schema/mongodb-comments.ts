@@ -13,6 +13,8 @@ export const SECTIONS: Sections = {
         endedAt: 'Finds ended jobs, for retention and for the latest failures.',
         heldKey: 'Lets only one live job hold a business key.',
         businessKey: 'Finds the live and ended jobs with a business key.',
+        bareKey: 'Finds the jobs of all tenants with a business key, also if the jobs are `perTenant`.',
+        heldBareKey: 'Lets a tenant hold a business key only once while a deploy switches `perTenant`.',
         parentId: 'Finds the children of a job.',
         tenant: 'Finds the jobs of a tenant.',
         liveScheduleId: 'Finds the live jobs of a schedule.',
@@ -43,6 +45,7 @@ export const SECTIONS: Sections = {
       about:
         'The job that each idempotency key refers to, until the key expires. The receipts of the spool and of debounced calls, and the notes about discarded jobs are here too.',
       parts: {
+        tenant: 'Finds the keys of a tenant, to remove them.',
         expiresAt: 'Finds expired keys, for retention.',
         'notice.nodeId':
           'Lets a heartbeat find the running jobs of its node that were canceled and then discarded.',
@@ -71,7 +74,7 @@ export const SECTIONS: Sections = {
     lane: { about: 'Says which lanes are paused.' },
     cluster: {
       about:
-        'One document with the active features, and with the counters for the epochs of nodes and the fencing tokens of locks. Each debounced or ordered job name also has a document "queue:<name>", which says where a job with an orderKey waits.',
+        'One document with the active features, and with the counters for the epochs of nodes and the fencing tokens of locks. Each debounced or ordered job name also has a document "queue:<name>", which says where a job with an orderKey waits. A job name that needs a tenant has a document "scope:<name>".',
     },
     feature: { about: 'The features that a process has tried to activate, with the time of the last try.' },
     lease: {

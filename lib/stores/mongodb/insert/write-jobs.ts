@@ -17,7 +17,7 @@ import { CODE, codeOf } from '../faults.js';
 import { type DocumentChange, newJobDocument, newRevision, updateOf } from '../jobs/job-document.js';
 import { keysOf, type StoredKeys } from './stored-keys.js';
 import { scopedKey } from '../../../jobs/tenants.js';
-import { shownKey } from '../../../jobs/job-rules.js';
+import { bareKey } from '../../../jobs/job-rules.js';
 
 /** Two transactions that create a job for one `debounce` key both write this key, so that only one of them commits. */
 const DEBOUNCE_LOCK_PREFIX = 'ratchet:debounce:';
@@ -106,7 +106,7 @@ export async function writeJobs(
     const job = jobs[index];
     if (!job || !('id' in result)) return result;
     const tenant = job.idempotencyKey && keys.taken.get(job.idempotencyKey.key)?.tenant;
-    if (tenant) lock(TWIN_LOCK_PREFIX + scopedKey(tenant, shownKey(job.idempotencyKey.key)), job.id, tenant);
+    if (tenant) lock(TWIN_LOCK_PREFIX + scopedKey(tenant, bareKey(job.idempotencyKey.key)), job.id, tenant);
     if (result.outcome === 'created') create(job, result.replaced);
     return 'mergedDueInMs' in result ? merge(job, result.id) : result;
   });

@@ -21,7 +21,7 @@ import { MAX_WAITS } from '../../../store/jobs/waiting-for.js';
 import type { DerivedFields, JobDocument, JobHead, LargeField, QueueKind } from '../documents.js';
 import { limitFields } from '../limits/job-fields.js';
 import { endedWaits, noteOf } from '../steps/job-changes.js';
-import { shownKey } from '../../../jobs/job-rules.js';
+import { bareKey } from '../../../jobs/job-rules.js';
 
 /** The projection that reads a `JobHead`. */
 export const HEAD = {
@@ -115,7 +115,7 @@ export function newJobDocument(
     batch,
     parentId: (job.parent ?? batch)?.id,
     tenant,
-    shownKey: tenant && shownKey(businessKey),
+    bareKey: tenant && bareKey(businessKey),
     scheduleId,
     bytes: bytes > SMALL_BYTES ? bytes : undefined,
     metadata,

@@ -14,7 +14,7 @@ import {
 } from '../../../jobs/job-status.js';
 import { type JobQuery, narrowedTo, type TimeRange } from '../../../store/jobs/job-control.js';
 import type { JobDocument, QueueKind } from '../documents.js';
-import { scopedKey } from '../../../jobs/tenants.js';
+import { scopedKey, SCOPE_PREFIX } from '../../../jobs/tenants.js';
 
 export type JobFilter = Filter<JobDocument>;
 
@@ -30,7 +30,11 @@ export function filterOf(query: JobQuery, now: Date): JobFilter {
   const { errorGroups, limit, limitKey, created, scheduled, ended, untagged } = query;
   const byTags: JobFilter[] = tags.length > 0 ? [{ tags: { $all: tags } }] : [];
   if (untagged) byTags.push(allOf(filterOf(untagged, now), { metadata: { $not: /"inheritedTags":\[/ } }));
-  const byKey = limitKey === undefined ? {} : { $or: [{ key: limitKey }, { rateKey: limitKey }] };
+  // The key of a `perTenant` limit is stored behind its tenant.
+  const key = limitKey && {
+    $regex: `^(${SCOPE_PREFIX}[^\\x1f]*\\x1f)?${limitKey.replace(/[$(-+.?[-^{|}]/g, '\\$&')}\\z`,
+  };
+  const byKey = limitKey === undefined ? {} : { $or: [{ key }, { rateKey: key }] };
   return allOf(
     ids && { _id: { $in: lowerCase(ids) } },
     // Without the statuses that `limit` and `ended` imply, the server would read the whole history.
@@ -55,7 +59,7 @@ export function filterOf(query: JobQuery, now: Date): JobFilter {
 export function keyFilterOf({ businessKeys: keys = [], tenant, hasScopedKeys }: JobQuery): JobFilter {
   if (tenant) return { businessKey: { $in: keys.flatMap((key) => [key, scopedKey(tenant, key)]) } };
   const exact = { businessKey: { $in: keys } };
-  return hasScopedKeys ? { $or: [exact, { shownKey: { $in: keys } }] } : exact;
+  return hasScopedKeys ? { $or: [exact, { bareKey: { $in: keys } }] } : exact;
 }
 
 /** Returns the statuses that a matching job can have. */
