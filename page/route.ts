@@ -20,10 +20,12 @@ function readRoute(): { view: string; query: Query } {
   return { view, query: withOffsets(filled(Object.fromEntries(new URLSearchParams(search)))) };
 }
 
-/** Returns the query without the keys whose value is missing or blank. */
+/** Returns the query without the keys whose value is missing or blank. A tenant can consist of spaces. */
 export function filled(query: Query): Record<string, string> {
   return Object.fromEntries(
-    Object.entries(query).filter((entry): entry is [string, string] => !!entry[1]?.trim()),
+    Object.entries(query).filter(
+      (entry): entry is [string, string] => !!(entry[0] === 'tenant' ? entry[1] : entry[1]?.trim()),
+    ),
   );
 }
 

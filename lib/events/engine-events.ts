@@ -72,6 +72,7 @@ export interface EngineEventMap {
     readonly jobId: string;
     readonly name: string;
     readonly lane: string;
+    readonly tenant?: string;
     /** The node that ran the job last, or an empty string if that is unknown. */
     readonly node: string;
     readonly claimSeq: string;
@@ -163,6 +164,7 @@ export interface EngineEventMap {
     readonly jobId: string;
     readonly name: string;
     readonly lane: string;
+    readonly tenant?: string;
     readonly step: string;
     readonly failed: boolean;
     readonly error: string | undefined;

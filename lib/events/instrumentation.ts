@@ -35,6 +35,8 @@ export interface JobMeter {
 
 export interface TracedJob extends MeasuredJob {
   readonly id: string;
+  /** Holds the tenant. A new job has JSON text here, and a claimed job has the parsed value. */
+  readonly metadata?: unknown;
   /** The trace context of the enqueue call. Only the tracer reads it. */
   trace?: string | undefined;
 }

@@ -142,6 +142,8 @@ export interface LimitChangedEvent {
   readonly limit: string;
   /** The method of `RatchetLimits` that was called. */
   readonly change: 'pause' | 'resume' | 'set' | 'clear' | 'unblock';
+  /** The tenant, if the limit is `perTenant`. */
+  readonly tenant?: string;
   /** The key that was passed to the method. Absent if the call had no key. */
   readonly key?: string;
 }
@@ -157,6 +159,8 @@ export interface LimitHeldEvent {
    * the limit.
    */
   readonly key?: string;
+  /** The tenant, if the limit is `perTenant`. */
+  readonly tenant?: string;
   /** The requested length of the hold, in milliseconds. A longer hold may already be in effect. */
   readonly forMs: number;
 }
@@ -169,6 +173,8 @@ export interface BreakerEvent {
   readonly limit: string;
   /** The limit key that the breaker belongs to. Absent if all jobs of the limit share the breaker. */
   readonly key?: string;
+  /** The tenant, if the limit is `perTenant`. */
+  readonly tenant?: string;
   /** The job whose failure or success changed the breaker. */
   readonly jobId: string;
 }
@@ -205,6 +211,8 @@ export interface JobEvent {
   /** The name of the job's definition. */
   readonly name: string;
   readonly lane: string;
+  /** The job's tenant. Absent if the job has none. */
+  readonly tenant?: string;
 }
 
 /** The fields that identify one execution of a job in an event. */
@@ -386,6 +394,8 @@ export interface JobCanceledEvent {
   /** The name of the job's definition. Absent if the job was replaced by an enqueue with `onConflict: 'replace'`. */
   readonly name?: string;
   readonly lane?: string;
+  /** The job's tenant, if it has one. For a replaced job, this is the tenant of the job that has replaced it. */
+  readonly tenant?: string;
   /** True if the job was canceled from outside while it ran. The node that ran the job then emits `job.lost`. */
   readonly running: boolean;
   /** The reason that the job's handler passed to `ctx.cancel`. Absent in every other case. */

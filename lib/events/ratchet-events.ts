@@ -300,8 +300,16 @@ function onOutcome(
   });
 }
 
-function executionOf({ jobId, name, lane, node, claimSeq, execution }: ExecutionEvent): ExecutionEvent {
-  return { jobId, name, lane, node, claimSeq, execution };
+function executionOf({
+  jobId,
+  name,
+  lane,
+  node,
+  claimSeq,
+  execution,
+  tenant,
+}: ExecutionEvent): ExecutionEvent {
+  return { jobId, name, lane, node, claimSeq, execution, ...(tenant && { tenant }) };
 }
 
 /** Returns the duration in milliseconds. Only an execution that was released before it finished has no duration. */

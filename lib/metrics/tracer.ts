@@ -7,6 +7,7 @@
  */
 import type * as Api from '@opentelemetry/api';
 import { describeError, errorText } from '../errors/describe-error.js';
+import { tenantInText, tenantOf } from '../jobs/job-extras.js';
 import type { LineLogger } from '../support/logging/line-logger.js';
 import { redactedMessage } from '../support/logging/redact-error.js';
 import { Throttle } from '../support/logging/throttle.js';
@@ -81,7 +82,7 @@ export class SpanTracer implements JobTracer {
       const carried = this.#extract(job.trace);
       const sender = api.trace.getSpanContext(carried);
       if (sender && !isSampled(sender) && !links) return this.#traceOf(job, carried, sender.traceId);
-      const attributes = attributesOf('process', job, this.parts.attributes);
+      const attributes = attributesOf('process', job, tenantOf(job.metadata), this.parts.attributes);
       attributes['messaging.message.id'] = job.id;
       attributes['ratchet.execution'] = job.executions;
       const options = {
@@ -107,7 +108,8 @@ export class SpanTracer implements JobTracer {
     if (!first) return;
     let span = api.trace.getSpan(caller);
     if (!span || isSampled(span.spanContext())) {
-      const attributes = attributesOf('send', first, this.parts.attributes);
+      const tenant = tenantInText(first.metadata as string | undefined);
+      const attributes = attributesOf('send', first, tenant, this.parts.attributes);
       if (jobs.length === 1) attributes['messaging.message.id'] = first.id;
       else attributes['messaging.batch.message_count'] = jobs.length;
       if (jobs.some(({ lane }) => lane !== first.lane)) attributes['ratchet.lane'] = undefined;
@@ -223,9 +225,11 @@ function isSampled({ traceFlags }: Api.SpanContext): boolean {
 function attributesOf(
   operation: 'send' | 'process',
   { name, lane }: TracedJob,
+  tenant: string | undefined,
   fixed: Api.Attributes | undefined,
 ): Api.Attributes {
   const attributes = messagingAttributes(operation, name, lane);
   attributes['messaging.operation.type'] = operation;
+  if (tenant !== undefined) attributes['ratchet.tenant'] = tenant;
   return fixed ? { ...attributes, ...fixed } : attributes;
 }

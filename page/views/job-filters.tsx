@@ -1,5 +1,5 @@
 /** The filter form of the Jobs view. The filter is stored in the URL, so submitting the form navigates to a new URL. */
-import { useLayoutEffect, useState } from 'preact/hooks';
+import { useLayoutEffect, useRef, useState } from 'preact/hooks';
 import { isUuid } from '../../lib/support/input/values.js';
 import { JOB_PRIORITIES } from '../../lib/jobs/priority.js';
 import type { FilterKey } from '../../lib/admin/operator/filter-text.js';
@@ -11,6 +11,7 @@ import { filled, linkTo, type Query, queryText } from '../route.js';
 import { NameField } from './name-field.js';
 
 const FIELDS: readonly { key: FilterKey; label: string; hint?: string }[] = [
+  { key: 'tenant', label: 'Tenant' },
   { key: 'lane', label: 'Lane' },
   { key: 'priority', label: 'Priority' },
   { key: 'tag', label: 'Tag' },
@@ -35,6 +36,9 @@ export function JobFilters({ filter, seen }: { filter: Query; seen: Suggestions 
     priority: JOB_PRIORITIES,
     createdFrom: ['15m', '1h', '24h', '7d'],
   };
+  // An app without tenants gets no field for them. Once shown, the field stays, so that it keeps the focus.
+  const hasTenants = useRef(false);
+  hasTenants.current ||= !!(filter['tenant'] ?? seen.tenant?.length);
   const others = Object.entries(filter).filter(
     ([key]) => key !== 'status' && key !== 'name' && !FIELDS.some((field) => field.key === key),
   );
@@ -57,8 +61,8 @@ export function JobFilters({ filter, seen }: { filter: Query; seen: Suggestions 
           onInput={(name) => setTyped({ ...typed, name })}
           onPick={(name) => search({ ...typed, name })}
         />
-        {FIELDS.map(({ key, label, hint }) => (
-          <label class={filter[key] ? undefined : 'unused'}>
+        {FIELDS.filter(({ key }) => key !== 'tenant' || hasTenants.current).map(({ key, label, hint }) => (
+          <label key={key} class={filter[key] ? undefined : 'unused'}>
             {label}
             <input
               list={`${key}-values`}

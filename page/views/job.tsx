@@ -202,6 +202,7 @@ function Details({ job, explanation }: Found) {
           Failures: job.failures,
           'Max retries': job.maxRetries,
           Crashes: job.crashes || undefined,
+          Tenant: job.tenant && jobs(job.tenant, { tenant: job.tenant }),
           'Business key': job.businessKey && jobs(job.businessKey, { businessKey: job.businessKey }),
           Tags: job.tags[0] && <Tags tags={job.tags} link={(tag) => linkTo('jobs', { tag: literal(tag) })} />,
           Parent: job.parentId && <JobLink id={job.parentId} />,

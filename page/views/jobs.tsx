@@ -75,7 +75,14 @@ export function Jobs({ query }: ViewProps) {
         title="Jobs"
         note={`Newest jobs first. All times, including those in filters, are in ${TIME_ZONE}.`}
       />
-      <JobFilters filter={filter} seen={{ lane: seen((job) => [job.lane]), tag: seen((job) => job.tags) }} />
+      <JobFilters
+        filter={filter}
+        seen={{
+          lane: seen((job) => [job.lane]),
+          tag: seen((job) => job.tags),
+          tenant: page.data?.jobs.flatMap(({ tenant }) => tenant ?? []),
+        }}
+      />
       <StatusTabs filter={filter} counts={counts} />
       {filter['batch'] && <Batch id={filter['batch']} />}
       <Card>
@@ -187,6 +194,15 @@ function List({
         columns={[
           useContext(MayAct) && checkboxes,
           { title: 'Job', kind: 'main', cell: (job) => <Summary job={job} filter={filter} /> },
+          page.jobs.some(({ tenant }) => tenant) && {
+            title: 'Tenant',
+            cell: ({ tenant }) =>
+              tenant && (
+                <a href={linkTo('jobs', { ...filter, tenant })}>
+                  <Name text={tenant} />
+                </a>
+              ),
+          },
           ...COLUMNS,
         ]}
       />

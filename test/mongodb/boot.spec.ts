@@ -4,6 +4,7 @@ import { MongoClient } from 'mongodb';
 import { defineJob, Job, JobScheduler, RatchetModule, type RatchetModuleOptions } from 'nestjs-ratchet';
 import { mongoStore } from 'nestjs-ratchet/mongodb';
 import { standaloneContext } from '../../lib/store/standalone-context.js';
+import { MIGRATIONS } from '../../lib/stores/mongodb/migrations.js';
 import { COLLECTIONS } from '../../lib/stores/mongodb/collections.js';
 import { Database } from '../../lib/stores/mongodb/database.js';
 import { Apps } from '../support/module/app.js';
@@ -81,7 +82,7 @@ describe('the boot on a replica set', () => {
     return network;
   }
 
-  it('creates each collection and index when twenty nodes start at once, and records the migration once', async () => {
+  it('creates each collection and index when twenty nodes start at once, and records each migration once', async () => {
     const url = changeUrl(serverUrl(), { database: databaseName('twenty') });
     const db = (await connect(url)).db();
     // This is what a process with migrations: 'off' leaves behind after its first wakeup.
@@ -94,7 +95,7 @@ describe('the boot on a replica set', () => {
       await connection.open().finally(() => connection.disconnect?.());
     };
     await Promise.all(Array.from({ length: 20 }, open));
-    expect(lines.filter((line) => line.includes('applied migration'))).toHaveLength(1);
+    expect(lines.filter((line) => line.includes('applied migration'))).toHaveLength(MIGRATIONS.length);
     expect(await db.collections()).toHaveLength(Object.keys(COLLECTIONS).length);
     expect(await db.collection('ratchet.job').indexes()).toHaveLength(COLLECTIONS.job.indexes!.length + 1);
     expect(await db.collection('ratchet.wakeup').isCapped()).toBe(true);

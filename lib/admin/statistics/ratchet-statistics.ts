@@ -15,6 +15,7 @@ import {
   readArgument,
   readFilter,
   readPage,
+  requireSupported,
 } from '../../client/job-arguments.js';
 import { type JobInfo, jobInfo } from '../../client/job-info.js';
 import {
@@ -28,6 +29,8 @@ import {
   TALLY_SLOTS,
   TALLY_STEPS_MS,
 } from '../../store/operations/statistics-store.js';
+import type { JobQuery } from '../../store/jobs/job-control.js';
+import type { JobRecords } from '../../store/jobs/job-records.js';
 import type { Clock } from '../../support/timing/clock.js';
 import { QueryCache } from './query-cache.js';
 
@@ -93,10 +96,17 @@ const ACTIONS = Object.keys(ACTS_ON) as JobAction[];
  */
 export class RatchetStatistics {
   readonly #store: StatisticsStore;
+  readonly #jobs: Pick<JobRecords, 'features'> | undefined;
   readonly #cache: QueryCache;
   readonly #route: InstanceRoute | undefined;
 
-  constructor(store: StatisticsStore, clock: Clock, route?: InstanceRoute) {
+  constructor(
+    store: StatisticsStore,
+    clock: Clock,
+    route?: InstanceRoute,
+    jobs?: Pick<JobRecords, 'features'>,
+  ) {
+    this.#jobs = jobs;
     this.#route = route;
     this.#store = store;
     this.#cache = new QueryCache(clock);
@@ -145,7 +155,7 @@ export class RatchetStatistics {
    */
   async search(filter?: JobFilter, options?: FindOptions): Promise<SearchPage> {
     const { jobs, before, partial } = await this.#store.search(
-      readFilter('search', filter, this.#route),
+      this.#supported('search', readFilter('search', filter, this.#route)),
       readPage('search', options),
     );
     return { jobs: jobs.map(jobInfo), cursor: before && cursorAfter(before), partial };
@@ -158,9 +168,17 @@ export class RatchetStatistics {
    * @throws InvalidJobFilterError
    */
   async count(filter?: JobFilter, action?: JobAction): Promise<JobCount> {
-    if (action === undefined) return await this.#store.count(readFilter('count', filter, this.#route));
+    if (action === undefined)
+      return await this.#store.count(this.#supported('count', readFilter('count', filter, this.#route)));
     readArgument('count', 'action', action, accept.oneOf(ACTIONS));
-    return await this.#store.count(readActionFilter(action, action, filter, this.#route), action);
+    const query = readActionFilter(action, action, filter, this.#route);
+    return await this.#store.count(this.#supported('count', query), action);
+  }
+
+  /** A store that does not know tenants would ignore that condition, and return the jobs of all tenants. */
+  #supported(call: string, query: JobQuery): JobQuery {
+    if (this.#jobs) requireSupported(this.#jobs, call, { tenant: query.tenant });
+    return query;
   }
 
   /** @internal Returns the small payloads of these jobs, not yet redacted, for the dashboard's list. */

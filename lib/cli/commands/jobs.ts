@@ -172,6 +172,7 @@ export function readIdArgument(
 function jobFacts(job: JobInfo): string[] {
   return facts({
     name: job.name,
+    tenant: job.tenant,
     status: statusOf(job),
     'waits for': waitsFor(job),
     'earliest start': job.waitingFor?.until,
@@ -198,6 +199,7 @@ export function jobTable(listed: readonly JobInfo[]): string[] {
   return table(listed, {
     id: (job) => job.id,
     name: (job) => job.name,
+    tenant: (job) => job.tenant,
     status: statusOf,
     lane: (job) => job.lane,
     priority: (job) => job.priority,

@@ -3,6 +3,7 @@
  * A buffered job must never be lost silently, so `UnsavedReport` reports every job that could not be saved.
  */
 import { Outstanding } from '../../support/collections/renewed-map.js';
+import { tenantInText, withTenant } from '../../jobs/job-extras.js';
 import { describeError } from '../../errors/describe-error.js';
 import { isKeyUnavailable } from '../../errors/encryption-error.js';
 import { EnqueueAbandonedError } from '../../errors/enqueue-errors.js';
@@ -211,8 +212,11 @@ export class UnsavedReport {
     for (const { name } of jobs) this.#counts.set(name, (this.#counts.get(name) ?? 0) + 1);
     if (this.events.heard('unsaved')) {
       const text = describeError(error).message;
-      for (const { id, name, lane } of jobs)
-        this.events.emit('unsaved', { jobId: id, name, lane, error: text });
+      for (const { id, name, lane, metadata } of jobs)
+        this.events.emit(
+          'unsaved',
+          withTenant({ jobId: id, name, lane, error: text }, tenantInText(metadata)),
+        );
     }
     if (this.#nextLine.isSet) return;
     const waitMs = this.#loggedAtMs + LOG_INTERVAL_MS - realTime.monotonicMs();

@@ -53,7 +53,7 @@ export async function explain(
   const facts = isUuid(id) ? await store.job(id.toLowerCase()) : undefined;
   if (!facts) return { id, ...withMend(NOT_FOUND) };
   const because = withExpiry(withCancelReason(withSpoolEntry(reasonFor(facts), facts), facts), facts);
-  return defined({ id: facts.job.id, status: facts.job.status, ...withMend(because) });
+  return defined({ id: facts.job.id, status: facts.job.status, tenant: facts.tenant, ...withMend(because) });
 }
 
 /**

@@ -187,6 +187,8 @@ export type Because<R extends Reason = Reason> = {
 export type Explanation = Because & {
   readonly id: string;
   readonly status?: JobStatus;
+  /** The job's tenant. Absent if the job has none. */
+  readonly tenant?: string;
   /** For a job with `expiresIn` that waits to start, the time after which it fails instead. */
   readonly expiresAt?: Date;
 };

@@ -4,6 +4,7 @@
  * some node can run is always reported as `queued`.
  */
 import type { HandlerRegistry } from '../../jobs/handler-registry.js';
+import { tenantOf } from '../../jobs/job-extras.js';
 import type { BucketStore } from '../../store/buckets/bucket-store.js';
 import type { JobRecords } from '../../store/jobs/job-records.js';
 import type { NodeRegistry } from '../../store/nodes/node-registry.js';
@@ -47,7 +48,11 @@ export class PortReasonStore extends ReasonStore {
     return {
       now,
       job: { ...job, ...defined({ hasSteps: own?.job.hasSteps }) },
-      ...defined({ firstDueAt: own?.firstDueAt, expiresInMs: own?.expiresInMs }),
+      ...defined({
+        firstDueAt: own?.firstDueAt,
+        expiresInMs: own?.expiresInMs,
+        tenant: tenantOf(job.metadata),
+      }),
       ...defined({ owesUndo: own?.owesUndo, steps: earlySignal && { records: [], earlySignal } }),
       lastExecution,
       cycle: waitGraph && (await findCycleOf(waitGraph, job)),

@@ -20,7 +20,7 @@ import { makeDefinition } from '../../jobs/define-job.js';
 import type { FeatureGate } from '../../jobs/features.js';
 import type { HandlerRegistry } from '../../jobs/handler-registry.js';
 import type { JobDefinition } from '../../jobs/job-definition.js';
-import { type JobExtras, tenantOf } from '../../jobs/job-extras.js';
+import { type JobExtras, tenantOf, withTenant } from '../../jobs/job-extras.js';
 import { combineTags } from '../../jobs/job-tags.js';
 import { jsonText } from '../../jobs/json-writer.js';
 import { priorityOf } from '../../jobs/priority.js';
@@ -505,9 +505,11 @@ export class ScheduleControl {
     const deleted = rows.length > 0 ? await this.#target.store.delete([...templates.keys()]) : [];
     this.#target.afterCommit(() => {
       for (const { id, canceled } of deleted) {
-        const { name, lane } = templates.get(id) ?? {};
+        const { name, lane, extras = '{}' } = templates.get(id) ?? {};
+        const { tenant } = JSON.parse(extras) as JobExtras;
         const about = name === undefined || lane === undefined ? {} : { name, lane };
-        for (const jobId of canceled) events.emit('job_canceled', { jobId, ...about, running: false });
+        for (const jobId of canceled)
+          events.emit('job_canceled', withTenant({ jobId, ...about, running: false }, tenant));
       }
       const ids = deleted.map(({ id }) => id);
       if (ids.length === 0) return;

@@ -4,6 +4,7 @@
  */
 import { setImmediate } from 'node:timers/promises';
 import type { EntryCipher } from '../../encryption/entry-cipher.js';
+import { tenantInText, withTenant } from '../../jobs/job-extras.js';
 import { describeError } from '../../errors/describe-error.js';
 import { NotSpooledError, SpoolUnavailableError } from '../../errors/spool-error.js';
 import type { EngineEvents } from '../../events/engine-events.js';
@@ -275,7 +276,8 @@ export class Spool {
       if (this.#spooledIds.size <= MAX_REMEMBERED_IDS) break;
       this.#spooledIds.delete(oldest);
     }
-    for (const { id, name, lane } of jobs) events.emit('spooled', { jobId: id, name, lane });
+    for (const { id, name, lane, metadata } of jobs)
+      events.emit('spooled', withTenant({ jobId: id, name, lane }, tenantInText(metadata)));
     return 'stored';
   }
 }

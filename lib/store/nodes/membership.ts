@@ -235,6 +235,7 @@ export interface DeadNode extends NodeRef {
  */
 export interface BuriedJob {
   readonly id: string;
+  readonly tenant?: string;
   readonly name: string;
   readonly lane: string;
   /** The claim that was lost in the last crash. */

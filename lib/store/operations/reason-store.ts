@@ -125,6 +125,7 @@ export interface JobFacts {
   readonly outageAt?: Date;
   /** When the job was first due, if a retry, a snooze or a crash has moved its due time since. */
   readonly firstDueAt?: Date;
+  readonly tenant?: string | undefined;
   /** The `expiresIn` of the enqueue call. */
   readonly expiresInMs?: number;
   /** True if the job is `running`, but the process that claimed it is no longer registered or has lost the bucket. */

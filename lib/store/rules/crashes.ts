@@ -3,6 +3,7 @@
  * PostgreSQL has the same rule as SQL in `cluster/rescue.ts`, and the error texts here must match that SQL exactly.
  */
 import type { BuriedJob, RescueReport } from '../nodes/membership.js';
+import { withTenant } from '../../jobs/job-extras.js';
 import { ended, executionOf, type JobChange, type JobState, released, undoing } from './job-state.js';
 import { postponed } from './outcomes.js';
 
@@ -43,6 +44,7 @@ export function afterCrash(job: JobState, maxCrashRedeliveries: number, now: Dat
 export interface RescuedJob {
   readonly id: string;
   readonly name: string;
+  readonly tenant?: string | undefined;
   readonly before: JobState;
   readonly change: JobChange;
 }
@@ -51,7 +53,7 @@ export interface RescuedJob {
 export function summarizeRescue(jobs: readonly RescuedJob[]): Omit<RescueReport, 'buckets'> {
   const counts = { recovered: 0, failed: 0, unbegun: 0 };
   const buried: BuriedJob[] = [];
-  for (const { id, name, before, change } of jobs) {
+  for (const { id, name, tenant, before, change } of jobs) {
     const { status, lane, error = '', executions, failures, crashes } = change.state;
     if (status === 'failed') counts.failed += 1;
     else if (before.begunAt) counts.recovered += 1;
@@ -59,7 +61,7 @@ export function summarizeRescue(jobs: readonly RescuedJob[]): Omit<RescueReport,
     if (status !== 'failed' && !change.undoCause) continue;
     const claim = { id, name, lane, claimSeq: String(before.claimSeq), node: before.node ?? null };
     buried.push({
-      ...claim,
+      ...withTenant(claim, tenant),
       error,
       executions,
       failures,

@@ -1,6 +1,6 @@
 /** Builds the facts about one job for `explain` and `diagnose`. The memory store and the MongoDB store call these functions. */
 import { reservedFor } from '../../jobs/features.js';
-import { extrasOf } from '../../jobs/job-extras.js';
+import { extrasOf, tenantOf } from '../../jobs/job-extras.js';
 import { DEBOUNCE_SUFFIX } from '../../jobs/job-rules.js';
 import { statedKeyOf } from '../../jobs/permits.js';
 import { HASHED_KEYS_MARK } from '../../jobs/steps.js';
@@ -45,6 +45,7 @@ export function ownFactsOf(
     sharesDebounceKey: isDebounced ? sharesDebounceKey : undefined,
     outageAt: state.outageSince,
     firstDueAt: isLive(state) ? state.firstDueAt : undefined,
+    tenant: tenantOf(view.metadata),
     expiresInMs: extrasOf(view.metadata)?.expiresInMs,
   });
 }

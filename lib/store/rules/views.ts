@@ -3,6 +3,7 @@
  * MongoDB store call these functions with the job that they have read.
  */
 import type { Canceled, ControlledJob, EndedJob, ExecutionView, JobView } from '../jobs/job-control.js';
+import { defined } from '../../support/collections/defined.js';
 import { parsed, shownAttributesOf } from './claims.js';
 import { type EnqueuedJob, type Execution, type JobChange, type JobState, statusAt } from './job-state.js';
 
@@ -55,7 +56,7 @@ export function endedJobOf(id: string, name: string, state: JobState): EndedJob 
 
 /** Describes a job that an action has changed. */
 export function controlledJobOf(
-  { id, name, priority }: Pick<EnqueuedJob, 'id' | 'name' | 'priority'>,
+  { id, name, priority, tenant }: Pick<ControlledJob, 'id' | 'name' | 'priority' | 'tenant'>,
   before: JobState,
   change: JobChange,
 ): ControlledJob {
@@ -64,6 +65,7 @@ export function controlledJobOf(
     name,
     lane: before.lane,
     priority,
+    ...(tenant && { tenant }),
     ...(before.status === 'running' && { claimSeq: String(before.claimSeq) }),
     ...(before.limits && { limited: true }),
     ...(change.undoCause !== undefined && { undoing: true }),
@@ -72,8 +74,8 @@ export function controlledJobOf(
 
 /** Returns the result of a cancel that has changed the job. `node` was running the job, if any node was. */
 export function canceledOf(changed: ControlledJob, node: string | undefined): Canceled {
-  const { lane, name, claimSeq, limited, undoing } = changed;
-  const canceled = { lane, name, ...(limited && { limited }), ...(undoing && { undoing }) };
+  const { lane, name, claimSeq, limited, undoing, tenant } = changed;
+  const canceled = defined({ lane, name, tenant, limited, undoing });
   if (claimSeq === undefined) return { outcome: 'canceled', ...canceled };
   return { outcome: 'canceled_running', ...canceled, claimSeq, node };
 }

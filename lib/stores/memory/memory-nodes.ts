@@ -3,6 +3,7 @@
  * close buckets, and rescue the jobs of dead nodes.
  */
 import { NodeCordonedError } from '../../errors/control-errors.js';
+import { tenantInText } from '../../jobs/job-extras.js';
 import { NodeDeposedError } from '../../errors/store-errors.js';
 import { FAILURE_SUFFIX } from '../../jobs/define-job.js';
 import { ENCRYPTION_FEATURE, reservedFor } from '../../jobs/features.js';
@@ -329,7 +330,7 @@ export class MemoryNodes implements Required<NodeRegistry> {
         const before = job.state;
         const change = afterCrash(before, maxCrashRedeliveries, now);
         this.#jobs.apply(job, change);
-        return { id: job.id, name: job.job.name, before, change };
+        return { id: job.id, name: job.job.name, tenant: tenantInText(job.job.metadata), before, change };
       });
     for (const { ref } of buckets) this.#cluster.buckets.delete(ref.id);
     return summarizeRescue(rescued);

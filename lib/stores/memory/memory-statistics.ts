@@ -3,6 +3,7 @@
  * `RatchetStatistics` reads the backlog, time series and dead-letter summary. All numbers are exact.
  */
 import type { JobAction } from '../../jobs/job-status.js';
+import { tenantOf, withTenant } from '../../jobs/job-extras.js';
 import type { JobQuery, PageRequest } from '../../store/jobs/job-control.js';
 import type { JobRecords } from '../../store/jobs/job-records.js';
 import type { DeclaredLimit } from '../../store/limits/limit-store.js';
@@ -88,7 +89,11 @@ export class MemoryStatistics
   override async search(query: JobQuery, page: PageRequest): Promise<SearchedJobs> {
     const { jobs, more } = await this.jobs.find(query, page);
     return {
-      jobs: jobs.map((job) => ({ ...job, ...OMITTED_FIELDS, error: job.error && headlineOf(job.error) })),
+      jobs: jobs.map((job) => ({
+        ...withTenant(job, tenantOf(job.metadata)),
+        ...OMITTED_FIELDS,
+        error: job.error && headlineOf(job.error),
+      })),
       before: more ? jobs.at(-1)?.id : undefined,
       partial: false,
     };

@@ -10,6 +10,7 @@ import { at, hasMethods } from '../input/shapes.js';
 export interface LogFields {
   readonly jobId: string;
   readonly jobName: string;
+  readonly tenant?: string;
   readonly execution: number | undefined;
 }
 

@@ -4,6 +4,7 @@
  * bucket to a single node.
  */
 import { counted } from '../../errors/wording.js';
+import { withTenant } from '../../jobs/job-extras.js';
 import type { LineLogger } from '../../support/logging/line-logger.js';
 import { Throttle } from '../../support/logging/throttle.js';
 import type { EngineEvents } from '../../events/engine-events.js';
@@ -156,14 +157,9 @@ export function describeRescued({ recovered, failed, unbegun = 0 }: Counts): str
 export function emitRescued(events: EngineEvents, { buried = [], ...counts }: RescueReport): void {
   events.emit('rescued', counts);
   for (const { id, executions, node, undoing, ...job } of buried) {
+    const { name, lane, error, tenant } = job;
     if (undoing)
-      events.emit('undoing', {
-        jobId: id,
-        name: job.name,
-        lane: job.lane,
-        cause: 'failed',
-        error: job.error,
-      });
+      events.emit('undoing', withTenant({ jobId: id, name, lane, cause: 'failed', error }, tenant));
     else events.emit('job_failed_in_rescue', { ...job, jobId: id, execution: executions, node: node ?? '' });
   }
 }

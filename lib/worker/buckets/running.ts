@@ -5,6 +5,7 @@
  * Each claim must get at most one outcome, and a slot stays taken until the handler has ended.
  */
 import type { JobContextHooks } from '../../jobs/job-hooks.js';
+import { tenantOf, withTenant } from '../../jobs/job-extras.js';
 import { defined } from '../../support/collections/defined.js';
 import { RenewedMap } from '../../support/collections/renewed-map.js';
 import { cancelReasonOf } from '../../jobs/cancel-reason.js';
@@ -369,20 +370,23 @@ export function emitSettled(
     );
   }
   const { id: jobId, name, lane } = job;
+  const tenant = job.metadata ? tenantOf(job.metadata) : undefined;
   const isCancel = settlement.steps === 'canceled';
   if (isCancel) {
-    const canceled = { jobId, name, lane, ...defined({ reason: cancelReasonOf(error) }) };
+    const canceled = defined({ jobId, name, lane, tenant, reason: cancelReasonOf(error) });
     if (beginsUndo) events.emit('undoing', { ...canceled, cause: 'canceled' });
     else events.emit('job_canceled', { ...canceled, running: false });
-  } else if (beginsUndo) events.emit('undoing', { jobId, name, lane, cause: 'failed', error: error ?? '' });
+  } else if (beginsUndo)
+    events.emit('undoing', withTenant({ jobId, name, lane, cause: 'failed', error: error ?? '' }, tenant));
   if (!job.metadata || beginsUndo || (outcome !== 'succeeded' && outcome !== 'failed' && !isCancel)) return;
   const scheduleId = recurrenceOf(job.metadata)?.scheduleId;
   if (scheduleId !== undefined) events.emit('schedule_job_ended', { scheduleId, jobId });
 }
 
 function eventOf(
-  { id, name, lane, claimSeq, executions }: JobFacts,
+  { id, name, lane, claimSeq, executions: execution, metadata }: JobFacts,
   bucket: Holder,
 ): ExecutionEvent & { bucket: string } {
-  return { jobId: id, name, lane, node: bucket.node.id, claimSeq, execution: executions, bucket: bucket.id };
+  const event = { jobId: id, name, lane, node: bucket.node.id, claimSeq, execution, bucket: bucket.id };
+  return metadata ? withTenant(event, tenantOf(metadata)) : event;
 }

@@ -227,8 +227,8 @@ const LATE_FAIL =
   'fail() has no effect, because it was called after the handler of the chunk had ended. ' +
   'Await everything that the handler starts.';
 
-function logOf({ jobId, name, instance }: JobContext): ExecutionLog {
-  return new ExecutionLog({ id: jobId, name }, instance);
+function logOf({ jobId, name, tenant, instance }: JobContext): ExecutionLog {
+  return new ExecutionLog({ id: jobId, name, tenant }, instance);
 }
 
 /**

@@ -48,7 +48,7 @@ export class WholeChunkContext extends JobContext implements ChunkContext {
     super();
     const first = jobs[0] as JobContext;
     this.#jobs = jobs;
-    this.#log = new ExecutionLog({ id: first.jobId, name: first.name }, first.instance);
+    this.#log = new ExecutionLog({ id: first.jobId, name: first.name, tenant: first.tenant }, first.instance);
     this.jobId = first.jobId;
     this.name = first.name;
     this.instance = first.instance;

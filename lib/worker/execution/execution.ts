@@ -13,7 +13,7 @@ import { isKeyUnavailable } from '../../errors/encryption-error.js';
 import { StepsUnsupportedError } from '../../errors/step-errors.js';
 import { hasRealLimit } from '../../jobs/features.js';
 import type { RegisteredHandler } from '../../jobs/handler-registry.js';
-import { extrasOf } from '../../jobs/job-extras.js';
+import { extrasOf, tenantOf, withTenant } from '../../jobs/job-extras.js';
 import { decodePayload } from '../../jobs/payload-codec.js';
 import { type ResultWait, resultWaits } from '../../jobs/result-waits.js';
 import { HASHED_KEYS_MARK, MAX_STEPS_VERSION, payloadVersion } from '../../jobs/steps.js';
@@ -333,8 +333,9 @@ export class Execution {
         this.#advancedMs = clock.monotonicMs();
         const failed = state === 'failed';
         events.meter?.stepEnded(job, failed);
-        if (events.heard('step'))
-          events.emit('step', { jobId: job.id, name: job.name, lane: job.lane, step, failed, error, tookMs });
+        if (!events.heard('step')) return;
+        const event = { jobId: job.id, name: job.name, lane: job.lane, step, failed, error, tookMs };
+        events.emit('step', withTenant(event, tenantOf(job.metadata)));
       },
       onEnd: (end) => this.#end(end),
     });
@@ -593,6 +594,10 @@ export class Execution {
     if ('error' in end) return this.#inJob(() => this.#threw(end.error));
     const { snoozeMs } = this.#context;
     return snoozeMs === undefined ? this.#outcome.succeeded(end.result) : this.#outcome.snoozed(snoozeMs);
+  }
+
+  isPerTenant(limit: string): boolean {
+    return this.handler.definition.limits?.find(({ name }) => name === limit)?.perTenant === true;
   }
 
   backoffInsteadOf(retryAfter: unknown): number {

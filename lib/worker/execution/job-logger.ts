@@ -29,15 +29,16 @@ export class JobLogger extends Logger {
       jobId,
       execution,
       traceId,
+      tenant,
       instance = DEFAULT_INSTANCE,
-    }: Pick<JobContext, 'name' | 'jobId' | 'execution' | 'traceId' | 'instance'>,
+    }: Pick<JobContext, 'name' | 'jobId' | 'execution' | 'traceId' | 'tenant' | 'instance'>,
     scope: string,
     kept: KeptLog | undefined,
     unlessRepeated = (write: () => void): void => write(),
   ) {
     const context = instance === DEFAULT_INSTANCE ? 'RatchetJob' : `RatchetJob:${instance}`;
     super(`${context} ${name} ${jobId} execution=${execution} ${scope}${traceId ? ` trace=${traceId}` : ''}`);
-    this.#job = { id: jobId, name, executions: execution };
+    this.#job = { id: jobId, name, executions: execution, tenant };
     this.#traceId = traceId;
     this.#keptLog = kept;
     this.#unlessRepeated = unlessRepeated;

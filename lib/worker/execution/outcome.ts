@@ -4,6 +4,7 @@
  * for lines about one execution.
  */
 import { describeError, errorText } from '../../errors/describe-error.js';
+import { tenantOf, withTenant } from '../../jobs/job-extras.js';
 import { failedStepPrefix } from '../../errors/step-errors.js';
 import { cleanText, showValue } from '../../errors/wording.js';
 import { MAX_DURATION_MS } from '../../support/input/values.js';
@@ -430,12 +431,14 @@ export function logFailure(
   else if (outcome === 'retried') log.debug(`The job will be retried in ${delayMs} ms. ${which}`);
 }
 
-export type LoggedJob = Pick<ClaimedJob, 'id' | 'name'> & { readonly executions?: number };
+export type LoggedJob = Pick<ClaimedJob, 'id' | 'name'> &
+  Partial<Pick<ClaimedJob, 'executions' | 'metadata'>> & { readonly tenant?: string | undefined };
 
-/** Calls `write`, and adds the job's id, name and execution to the lines of structured loggers. Never throws. */
-export const logAbout = neverThrowing(({ id, name, executions }: LoggedJob, write: () => void): void =>
-  withLogFields({ jobId: id, jobName: name, execution: executions }, write),
-);
+/** Calls `write`, and adds the job's id, name, execution and tenant to the lines of structured loggers. Never throws. */
+export const logAbout = neverThrowing((job: LoggedJob, write: () => void): void => {
+  const fields = { jobId: job.id, jobName: job.name, execution: job.executions };
+  withLogFields(withTenant(fields, job.tenant ?? tenantOf(job.metadata)), write);
+});
 
 /** Logs the worker's own lines about one execution. Each line starts with the job's name and id. */
 export class ExecutionLog implements StepsLog {

@@ -42,7 +42,7 @@ function report(job: JobContext, reason: unknown): void {
   // handler.
   if (['EXECUTION_ENDED', 'JOB_ABORTED'].includes(describeError(reason).code ?? '')) return;
   const [logger] = watchers;
-  logAbout({ id: job.jobId, name: job.name, executions: job.execution }, () =>
+  logAbout({ id: job.jobId, name: job.name, executions: job.execution, tenant: job.tenant }, () =>
     logger?.error(
       `Job "${job.name}" (${job.jobId}): A promise that the handler did not await was rejected. ` +
         'This does not change the outcome of the job. Await the promise, or catch its error. ' +

@@ -21,6 +21,19 @@ describe('a dashboard on its own server', () => {
   });
   afterEach(() => served.close());
 
+  it("lists and cancels one tenant's jobs without the option context, and rejects an empty tenant", async () => {
+    const producer = await apps.listen({
+      ratchet: { context: { tenant: 'id', capture: () => undefined, run: (_, __, next) => next() } },
+    });
+    const scheduler = producer.app.get(JobScheduler);
+    for (const tenant of ['a,b', 'a']) await scheduler.forTenant(tenant).enqueue(Send, {});
+    expect((await api('jobs?tenant=a,b')).json).toMatchObject({ jobs: [{ tenant: 'a,b' }] });
+    expect((await api('jobs?tenant=')).status).toBe(400);
+    for (const tenant of ['a,b', 'a'])
+      for (const kind of ['cancel', 'discard'])
+        expect((await api('actions', { kind, filter: { tenant } })).json).toMatchObject({ changed: 1 });
+  });
+
   it('requires its token and a local Host header, and fails to start on a port that is in use', async () => {
     const { origin, port } = new URL(served.url);
     expect(served.url).toMatch(/^http:\/\/127\.0\.0\.1:\d+\/[0-9a-f]{32}\/$/);

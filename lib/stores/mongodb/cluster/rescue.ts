@@ -164,8 +164,10 @@ export class Rescue {
     const change = async (jobs: readonly JobHead[]): Promise<void> => {
       try {
         const { changed, locked, refused } = await this.#request(() => changeJobs(this.database, jobs, rule));
-        for (const { before, change } of changed)
-          progress.rescued.push({ id: before._id, name: before.name, before: { ...before, node }, change });
+        for (const { before, change } of changed) {
+          const { _id: id, name, tenant } = before;
+          progress.rescued.push({ id, name, tenant, before: { ...before, node }, change });
+        }
         progress.stuck.push(...[...locked, ...refused].map(({ _id }) => _id));
       } catch (error) {
         if (!mayBeOneRow(error)) throw error;

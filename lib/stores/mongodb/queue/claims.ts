@@ -5,13 +5,15 @@
  */
 import type { UpdateFilter } from 'mongodb';
 import type { BucketRef } from '../../../store/nodes/membership.js';
+import { tenantInText } from '../../../jobs/job-extras.js';
+import { tolerate } from '../commands.js';
 import { released } from '../../../store/rules/job-state.js';
 import { isOutage, StoreError } from '../../../store/faults/store-fault.js';
 import { realTime } from '../../../support/timing/clock.js';
 import type { Database } from '../database.js';
 import type { JobDocument, JobHead } from '../documents.js';
 import { CODE, codeOf, writeErrorsOf } from '../faults.js';
-import { changeJobs } from '../jobs/change-jobs.js';
+import { changeJobs, LOCK_WAIT_MS } from '../jobs/change-jobs.js';
 import { HEAD, newRevision } from '../jobs/job-document.js';
 import { type BucketRead, type Pipeline, readWithBucket } from './ownership.js';
 
@@ -110,6 +112,7 @@ export class ClaimWriter {
     try {
       await Promise.allSettled(this.#underWay);
       const jobs = await read();
+      if (jobs.some(hasStaleTenant)) await this.#repairTenants(jobs);
       for (const { _id, claimToken = '' } of jobs) this.#failedClaims.get(claimToken)?.reconciledIds.add(_id);
       return jobs;
     } finally {
@@ -139,6 +142,7 @@ export class ClaimWriter {
     ];
     const read = await readWithBucket<JobDocument>(this.database, bucket, [won, ...(veto?.pipelines ?? [])]);
     const jobs = read.rows.filter((row) => row.claimToken);
+    if (jobs.some(hasStaleTenant)) await this.#repairTenants(jobs);
     const foundIds = new Set(read.rows.filter((row) => !row.claimToken).map(({ _id }) => _id));
     const refused = new Set(jobs.filter((job) => !read.mayClaim || veto?.applies(job, foundIds)));
     // The failure makes the worker look for the jobs, and later claims try the release again.
@@ -149,6 +153,17 @@ export class ClaimWriter {
         undefined,
       );
     return { ...read, rows: jobs.filter((job) => !refused.has(job)), isCut };
+  }
+
+  /** A node of 0.2.0 writes a job's metadata without the field `tenant`, for example when it fires a schedule. */
+  async #repairTenants(jobs: readonly JobDocument[]): Promise<void> {
+    const repairs = jobs.filter(hasStaleTenant).map(({ _id, metadata, claimToken }) => {
+      const tenant = tenantInText(metadata);
+      const update = tenant === undefined ? { $unset: { tenant: true as const } } : { $set: { tenant } };
+      return { updateOne: { filter: { _id, claimToken }, update } };
+    });
+    const maxTimeMS = LOCK_WAIT_MS + 2 * repairs.length;
+    await tolerate(CODE.timeLimit, this.database.jobs.bulkWrite(repairs, { maxTimeMS }));
   }
 
   async #releaseLateClaims({ id: bucketId }: BucketRef): Promise<void> {
@@ -178,6 +193,9 @@ export class ClaimWriter {
     return locked.length === 0;
   }
 }
+
+const hasStaleTenant = ({ tenant, metadata }: JobDocument): boolean =>
+  tenant !== (metadata && tenantInText(metadata));
 
 /** An earlier command of the request has written, so the worker must not take the failure to mean that nothing changed. */
 function asUnknown(error: StoreError): StoreError {

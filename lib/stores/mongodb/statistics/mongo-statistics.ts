@@ -3,6 +3,7 @@
  * numbers, and workers add their counters. The work of each call is bounded, however long the history is.
  */
 import { ACTS_ON, type JobAction } from '../../../jobs/job-status.js';
+import { withTenant } from '../../../jobs/job-extras.js';
 import { narrowedTo, type JobQuery, type PageRequest } from '../../../store/jobs/job-control.js';
 import { headlineOf } from '../../../store/rules/error-groups.js';
 import {
@@ -70,7 +71,10 @@ export class MongoStatistics
         .toArray();
       const views = await viewsOf(database, jobs, now);
       return {
-        jobs: views.map((view) => ({ ...view, error: view.error && headlineOf(view.error) })),
+        jobs: views.map((view, index) => ({
+          ...withTenant(view, jobs[index]?.tenant),
+          error: view.error && headlineOf(view.error),
+        })),
         before: next,
         partial: next !== undefined && ids.length < page.limit,
       };

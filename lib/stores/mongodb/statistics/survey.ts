@@ -13,7 +13,7 @@ import { headlineOf } from '../../../store/rules/error-groups.js';
 import type { Database } from '../database.js';
 import type { JobDocument } from '../documents.js';
 import { allOf, type JobFilter } from '../jobs/job-filter.js';
-import { overRanges, rangesOf } from '../jobs/scan-jobs.js';
+import { isSmallTenant, overRanges, rangesOf } from '../jobs/scan-jobs.js';
 
 /** Up to this many jobs are read without sampling. */
 const EXACT_JOBS = 10_000;
@@ -34,7 +34,8 @@ export async function estimateCount(
   query: JobQuery,
   filter: JobFilter,
 ): Promise<JobCount> {
-  const { ids, weight } = await sampleOf(database, rangesOf(query, database.now));
+  const narrowest = (await isSmallTenant(database, query)) ? { tenant: query.tenant } : query;
+  const { ids, weight } = await sampleOf(database, rangesOf(narrowest, database.now));
   const count = await database.jobs.countDocuments(allOf({ _id: { $in: ids } }, filter), { hint: '_id_' });
   return { count: Math.round(count * weight), estimated: weight > 1 };
 }

@@ -13,11 +13,12 @@ import type {
   RescueReport,
   RescueRequest,
 } from '../../../store/nodes/membership.js';
+import { withTenant } from '../../../jobs/job-extras.js';
 import { faultKindOf, isLockTimeout, mayBeOneRow } from '../../../store/faults/store-fault.js';
 import { failureJobs } from '../exchange/failure-jobs.js';
 import { marksOf, orphanedMarks } from '../exchange/start-marks.js';
 import { ensurePartitions } from '../history/partitions.js';
-import { KEPT_FOR_REDRIVE } from '../job-columns.js';
+import { KEPT_FOR_REDRIVE, tenantIn } from '../job-columns.js';
 import type { PostgresSession } from '../session.js';
 import { columnsOf, type MakeStatement, storeClock } from '../sql.js';
 import { notedUndo } from '../steps/records.js';
@@ -239,7 +240,8 @@ export class Rescue {
       total.failed += row?.['failed'] as number;
       total.unbegun += row?.['unbegun'] as number;
       const buried = row?.['buried'] as string | null | undefined;
-      if (buried) total.buried.push(...(JSON.parse(buried) as BuriedJob[]));
+      for (const { tenant, ...job } of JSON.parse(buried ?? '[]') as BuriedJob[])
+        total.buried.push(withTenant(job, tenant));
     } catch (error) {
       if (!mayBeOneRow(error)) throw error;
       if (ids.length === 1) {
@@ -496,7 +498,7 @@ undoing as (
          claim_seq = j.claim_seq + 1, undo = ${UNDO.begun}, failures = 0, crashes = 0, last_error = ${overBudget('j')}, executions = j.executions + t.counts
     from taken t cross join clock c
    where j.id = t.id and t.begun_at is not null and j.crashes >= $3::int and j.undo = ${UNDO.owed}
-  returning j.id, j.claim_seq - 1 as claim_seq, j.executions, t.begun_at, j.last_error, j.name, j.lane
+  returning j.id, j.claim_seq - 1 as claim_seq, j.executions, t.begun_at, j.last_error, j.name, j.lane, j.metadata
 ),
 ${notedUndo(schema, 'undoing', `json_build_object('error', u.last_error, 'crashed', true)`, '(select now from clock)')},
 unbegun as (
@@ -520,9 +522,9 @@ select ((select count(*) from back) + (select count(*) from undoing))::int as re
        (select count(*) from unbegun)::int as unbegun,
        (select json_agg(b.job) from (
           select json_build_object('id', f.id, 'name', f.name, 'lane', f.lane, 'claimSeq', f.claim_seq::text, 'node', f.node,
-                   'error', f.error, 'executions', f.executions, 'failures', f.failures, 'crashes', f.crashes) as job from fallen f
+                   'error', f.error, 'executions', f.executions, 'failures', f.failures, 'crashes', f.crashes, 'tenant', ${tenantIn('f')}) as job from fallen f
           union all
           select json_build_object('id', u.id, 'name', u.name, 'lane', u.lane, 'claimSeq', u.claim_seq::text, 'node', $4::text,
-                   'error', u.last_error, 'executions', u.executions, 'failures', 0, 'crashes', 0, 'undoing', true) from undoing u
+                   'error', u.last_error, 'executions', u.executions, 'failures', 0, 'crashes', 0, 'undoing', true, 'tenant', ${tenantIn('u')}) from undoing u
         ) b)::text as buried`;
 }

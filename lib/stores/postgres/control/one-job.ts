@@ -3,14 +3,15 @@
  * action has the same effect on one job as on many.
  */
 import type { RowHolder } from '../../../errors/control-errors.js';
+import { withTenant } from '../../../jobs/job-extras.js';
 import { isUuid } from '../../../support/input/values.js';
 import type { PriorityRank } from '../../../jobs/priority.js';
 import { HASHED_KEYS_MARK } from '../../../jobs/steps.js';
-import type { Canceled, Redriven } from '../../../store/jobs/job-control.js';
+import type { Canceled, ControlledJob, Redriven } from '../../../store/jobs/job-control.js';
 import { startTimeOf } from '../exchange/start-marks.js';
 import { notedLines } from '../insert/insert-jobs.js';
 import { selectHolders } from '../insert/keys.js';
-import { KEPT, KEPT_FOR_REDRIVE } from '../job-columns.js';
+import { KEPT, KEPT_FOR_REDRIVE, tenantIn } from '../job-columns.js';
 import { statusOf } from '../query/by-id.js';
 import type { PostgresSession } from '../session.js';
 import { notedCancels } from '../steps/batches.js';
@@ -103,9 +104,14 @@ with clock as materialized (
 ),
 taken as materialized (select j.* from ${schema}.job j cross join clock where j.id = $2::uuid for update of j),${canceling(schema)}
 select c.lane, c.name, (c.claim_seq is not null)::text as running, c.claim_seq::text as claim_seq, c.node, c.line::text as line,
-       c.is_undoing::text as undoing
+       c.is_undoing::text as undoing, (select ${tenantIn('t')} from taken t) as tenant
   from changed c`,
 });
+
+/** Returns SQL for the id of the live job that holds the twin of the business key of `d` (see `findOwner`). */
+const twinHolder = (schema: string): string =>
+  `(select t.id from ${schema}.job t where t.business_key = ${schema}.twin_key(d.business_key, ${tenantIn('d')})
+       and t.name = d.name and (${tenantIn('t')} <> ${tenantIn('d')}) is not true)`;
 
 /**
  * Returns the CTEs that redrive jobs by moving rows from the dead letter back to the live table, due immediately and
@@ -127,8 +133,9 @@ revived as (
   select ${columnsOf('d', KEPT_FOR_REDRIVE)}, c.now, d.claim_seq + 1, d.executions, d.progress, d.error,
          case when d.line is null then ${STATUS.pending} else ${STATUS.waiting} end
     from taken d cross join clock c
+   where d.business_key is null or ${twinHolder(schema)} is null
    order by d.business_key, d.id
-  on conflict (business_key) where business_key is not null do nothing
+  on conflict do nothing
   returning id, name, version, lane, priority, line
 ),
 ${notedLines(schema, 'revived')},
@@ -156,7 +163,7 @@ with clock as materialized (select ${storeClock('$1')} as now, set_config('lock_
 taken as materialized (
   select d.* from ${schema}.dead_letter d cross join clock where d.id = $2::uuid for update of d
 ),${redriving(schema)}
-select d.lane, d.priority::text as priority, d.business_key, (exists (select from changed))::text as revived from taken d`,
+select d.lane, d.priority::text as priority, d.business_key, ${twinHolder(schema)}::text as twin, (exists (select from changed))::text as revived from taken d`,
 });
 
 /**
@@ -193,9 +200,19 @@ export async function cancel(session: PostgresSession, id: string): Promise<Canc
   return { outcome: 'canceled_running', ...job, claimSeq: row['claim_seq'] as string, node };
 }
 
-/** Reads the flags `limited` and `undoing` from a row with the columns `line` and `undoing`. */
-export function flagsOf({ line, undoing }: Row): { readonly limited?: true; readonly undoing?: true } {
-  return { ...(line !== null && { limited: true }), ...(undoing === 'true' && { undoing: true }) };
+/** Reads the optional fields of a changed job from a row with the columns `line`, `undoing` and `tenant`. */
+export function flagsOf({
+  line,
+  undoing,
+  tenant,
+}: Row): Pick<ControlledJob, 'limited' | 'undoing' | 'tenant'> {
+  return withTenant(
+    {
+      ...(line !== null && { limited: true as const }),
+      ...(undoing === 'true' && { undoing: true as const }),
+    },
+    tenant as string | null,
+  );
 }
 
 /** Moves a job from the dead letter back to the live table, so that it runs again. */
@@ -215,7 +232,11 @@ export async function redrive(session: PostgresSession, id: string): Promise<Red
   }
   const businessKey = row['business_key'] as string;
   const [holder] = await session.app(selectHolders, [[businessKey]]);
-  return { outcome: 'held', holder: holder?.['id'] as string | undefined, businessKey };
+  return {
+    outcome: 'held',
+    holder: (holder?.['id'] ?? row['twin'] ?? undefined) as string | undefined,
+    businessKey,
+  };
 }
 
 /** Returns the database session that has locked the job's row, or `undefined` if no such session is found. */

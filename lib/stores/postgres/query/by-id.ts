@@ -190,6 +190,7 @@ export function decodeJob(row: Row): JobView {
     claimSeq: v['claim_seq'] as string,
     ...decodeAttributes(v),
     pauseRequested: v['pause_requested'] as boolean,
+    ...(typeof v['tenant'] === 'string' && { tenant: v['tenant'] }),
     ...(v['undoing'] === true && { undoing: true }),
   };
 }

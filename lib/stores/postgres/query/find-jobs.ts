@@ -8,9 +8,10 @@ import { LIVE_STATUSES, type LiveJobStatus } from '../../../jobs/job-status.js';
 import { childId, MAX_BATCH_JOBS } from '../../../jobs/batches.js';
 import { EXTRAS_KEY } from '../../../jobs/job-extras.js';
 import { isoText } from '../../../jobs/json-writer.js';
+import { scopedKey } from '../../../jobs/tenants.js';
 import type { FoundJobs, JobQuery, PageRequest, TimeRange } from '../../../store/jobs/job-control.js';
 import { PENDING, SUSPECT, WAITING } from '../cluster/lanes.js';
-import { SHOWN, tenantIn } from '../job-columns.js';
+import { bareKey, SHOWN, tenantIn } from '../job-columns.js';
 import { permitText } from '../limits/stored-permits.js';
 import type { PostgresSession } from '../session.js';
 import { columnsOf, estimatedBytes } from '../sql.js';
@@ -116,7 +117,22 @@ export function conditionOn(table: JobTable, query: JobQuery, parameters: Parame
   }
   if (byTags.length > 0) conditions.push(`(${byTags.join(' or ')})`);
   if (query.businessKeys) conditions.push(`${column('business_key')} is not null`);
-  anyOf('business_key', query.businessKeys, 'text');
+  const { businessKeys: keys, tenant } = query;
+  if (tenant !== undefined)
+    anyOf(
+      'business_key',
+      keys?.flatMap((key) => [key, scopedKey(tenant, key)]),
+      'text',
+    );
+  else if (keys && query.hasScopedKeys) {
+    const [key, wanted] = [column('business_key'), parameters.add(keys, 'text[]')];
+    // The partial indexes on bare keys apply only if the query repeats their conditions.
+    const isIndexed =
+      table === 'live'
+        ? `${tenantIn(ALIASES.live)} is not null`
+        : String.raw`starts_with(${key}, E'\x1ftenant\x1f')`;
+    conditions.push(`(${key} = any (${wanted}) or ${isIndexed} and ${bareKey(key)} = any (${wanted}))`);
+  } else anyOf('business_key', keys, 'text');
   if (query.parentId !== undefined) {
     conditions.push(
       isUuid(query.parentId) ? `${column('parent_id')} = ${parameters.add(query.parentId, 'uuid')}` : 'false',
@@ -145,7 +161,9 @@ export function conditionOn(table: JobTable, query: JobQuery, parameters: Parame
       `${column('line')} is not null`,
       query.limitKey === undefined
         ? `exists (select from unnest(${column('turns')}) as turn where starts_with(turn, ${permit}))`
-        : `${permit} = any (${column('turns')} || ${column('rate_turns')})`,
+        : // The key of a `perTenant` limit is stored behind its tenant.
+          `exists (select from unnest(${column('turns')} || ${column('rate_turns')}) as turn
+                    where ${permit} = case when strpos(turn, chr(31)) = 0 then turn else regexp_replace(turn, E'\\t\\037tenant\\037[^\\037]*\\037', E'\\t') end)`,
     );
   }
   return conditions.length === 0 ? 'true' : conditions.join(' and ');
@@ -254,17 +272,21 @@ export function findJobs(
   const parameters = new Parameters(offsetMs);
   const limit = parameters.add(page.limit + 1, 'bigint');
   const before = page.before === undefined ? undefined : parameters.add(page.before, 'uuid');
+  // The planner has no statistics about tenants. If it sees a limit above the few rows that it expects, it sorts all jobs
+  // of a huge tenant. A subquery hides the limit, and the planner then reads the tenant's index in order.
+  const tableLimit = query.tenant === undefined ? limit : `(select ${limit})`;
   const branches = tables.map((table) => {
     const alias = ALIASES[table];
     return `(select ${columnsOf(alias, SHARED)}, ${OTHERS_OF[table](parameters)}
      from ${tableOf(schema, table)}
     where ${conditionOn(table, query, parameters)}${before ? ` and ${alias}.id < ${before}` : ''}
-    order by ${alias}.id desc limit ${limit})`;
+    order by ${alias}.id desc limit ${tableLimit})`;
   });
   const most = parameters.add(page.limit, 'bigint');
   const large =
     form === 'brief'
-      ? `null::jsonb as metadata, null::jsonb as progress, null::jsonb as result, ${headline('g.error')} as error, null::jsonb as payload`
+      ? `null::jsonb as metadata, null::jsonb as progress, null::jsonb as result, ${headline('g.error')} as error, null::jsonb as payload,
+         ${tenantIn('g')} as tenant`
       : `g.metadata, g.progress, g.result, g.error,
          coalesce(g.payload, (select p.payload from ${schema}.job_payload p where p.job_id = g.id)) as payload`;
   return {

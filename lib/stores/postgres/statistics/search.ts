@@ -91,7 +91,7 @@ async function searchWindow(
 /**
  * Builds a query that scans a limited range of ids in one table, newest first, and stops when the page is full. It
  * returns rows `(id, hit, edge)`. `hit` marks a match, and `edge` marks the last row of the range, if the scan gets
- * that far.
+ * that far. With a tenant, the range has only that tenant's jobs.
  */
 function windowOf(
   source: string,
@@ -107,7 +107,7 @@ function windowOf(
     select ${id}, (${conditionOn(table, query, parameters)}) as hit,
            row_number() over (order by ${id} desc rows unbounded preceding) = ${rows} as edge
       from ${source}
-     where ${table === 'history' ? conditionOn(table, daysOf(query), parameters) : 'true'}
+     where ${conditionOn(table, { tenant: query.tenant, ...(table === 'history' && daysOf(query)) }, parameters)}
            ${before === undefined ? '' : `and ${id} < ${parameters.add(before, 'uuid')}`}
      order by ${id} desc limit ${rows}
   ) w where hit or edge limit ${limit + 1})`;
@@ -163,22 +163,23 @@ function readBudgetOf({ errorGroups }: JobQuery): ReadBudget {
  */
 async function fewRows(
   ask: RunQuery,
-  { schema, offsetMs }: PostgresSession,
+  session: PostgresSession,
   table: JobTable,
   query: JobQuery,
   parameters: Parameters,
 ): Promise<string | undefined> {
+  const { schema, offsetMs } = session;
   const select = (columns: string, ranges: readonly string[]): string =>
     ranges
       .map((range) => `select ${columns} from ${tableOf(schema, table)} where ${range}`)
       .join(' union all ');
   // Jobs that wait for a signal, a batch or a timer look like delayed jobs in the index on due times. So they are found
   // through the table `step_wait` instead.
-  const { ids, businessKeys, statuses = [] } = query;
+  const { ids, businessKeys, tenant, statuses = [] } = query;
   const byWaits =
     table === 'live' &&
     !ids &&
-    !businessKeys &&
+    !(businessKeys ?? tenant) &&
     statuses.includes('waiting') &&
     !statuses.includes('pending');
   if (!ids) {
@@ -187,7 +188,9 @@ async function fewRows(
     if (ranges === '') return undefined;
     const waits = byWaits ? ` union all select 1 from ${schema}.step_wait` : '';
     const beyond = await ask({ text: `${ranges}${waits} offset ${FEW_ROWS} limit 1` }, probed.values);
-    if (beyond.length > 0) return undefined;
+    // Another index may still narrow the search among the jobs of a large tenant.
+    if (beyond.length > 0)
+      return tenant && fewRows(ask, session, table, { ...query, tenant: undefined }, parameters);
   }
   const ranges = indexRanges(table, query, parameters);
   if (byWaits) {
@@ -206,6 +209,7 @@ function indexRanges(table: JobTable, query: JobQuery, parameters: Parameters): 
   const on = (part: JobQuery): string => conditionOn(table, part, parameters);
   if (ids) return [on({ ids })];
   if (businessKeys) return [on({ businessKeys })];
+  if (query.tenant !== undefined) return [on({ tenant: query.tenant })];
   if (table === 'dead' && ended) return [on({ ended })];
   const wants = (status: JobStatus): boolean => statuses?.includes(status) ?? true;
   // A job with limits is never stored as pending, so a filter by limit can skip the indexes of pending jobs.

@@ -9,6 +9,7 @@ import {
   type SeriesPoint,
   TALLY_STEPS_MS,
 } from '../../../store/operations/statistics-store.js';
+import { withExtras } from '../../../jobs/job-extras.js';
 import { Limited } from './limits/helpers.js';
 import {
   type Cases,
@@ -20,6 +21,7 @@ import {
   LANE,
   MINUTE_MS,
   type Scene,
+  registrationOf,
 } from './scene.js';
 import { jobAtWait, PAID } from './steps/helpers.js';
 import { required } from './subject.js';
@@ -30,6 +32,20 @@ export function describeStatistics({ it, itWith, expect }: Cases): void {
     expect(await statistics.deadLetter()).toEqual({ total: 0, estimated: false, groups: [] });
     expect(await statistics.search({}, { limit: 10 })).toEqual({ jobs: [], partial: false });
     expect(await statistics.count({})).toEqual({ count: 0, estimated: false });
+  });
+
+  it("with the feature tenants, search, cancel and a rescue name a job's tenant", async (scene) => {
+    const { jobs, node, statistics } = scene;
+    if (!jobs.features?.tenants) return;
+    const metadata = withExtras(undefined, '{"tenant":"a"}');
+    const named = { tenant: 'a' };
+    await (await scene.peer({ id: 'crashing' })).node.claimOne({ metadata });
+    const restarted = await scene.connection.nodes.registerNode(registrationOf({ id: 'crashing' }));
+    expect((await scene.connection.nodes.rescueOwn(restarted, 0)).buried).toMatchObject([named]);
+    expect(await jobs.cancel((await node.inserted({ metadata })).id)).toMatchObject(named);
+    await jobs.insert([node.job(), node.job({ metadata })]);
+    expect((await jobs.control({ kind: 'cancel' }, named)).changed).toMatchObject([named]);
+    expect((await statistics.search(named, { limit: 10 })).jobs).toMatchObject([named, named, named]);
   });
 
   it('backlog counts live jobs by state, and returns the age of the oldest due job', async (scene) => {
