@@ -9,6 +9,7 @@ import { batchIdOf } from '../jobs/batches.js';
 import type { BatchParent } from '../jobs/handler-registry.js';
 import type { NewJob } from '../store/jobs/new-job.js';
 import type { WaitGraph } from '../store/steps/wait-graph.js';
+import { shownKey } from '../jobs/permits.js';
 
 /**
  * Throws if a child job and one of its ancestors have the same key for an ordered limit, because the two jobs would
@@ -31,7 +32,7 @@ export async function refuseHeldQueues(
       `different from the key of ${relative} at the limit "${held.limit}". ` +
       'The two jobs would wait for each other in the same ordered queue. ' +
       'Change the key, or set ordered: false on the limit.';
-    throw new InvalidStepError(call, 'limit key of a child', held.key, allowed);
+    throw new InvalidStepError(call, 'limit key of a child', shownKey(held.key).key ?? '', allowed);
   };
   const [own] = parent.turns ?? [];
   if (own) refuse(own, 'its parent');

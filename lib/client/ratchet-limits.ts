@@ -28,11 +28,15 @@ import {
   type LimitKeyInfo,
   type LimitNumbers,
   LIMITS_LANE,
+  type LimitShape,
   type LimitStore,
   type NumbersOverride,
 } from '../store/limits/limit-store.js';
 import type { Intake } from './intake/intake.js';
 import { changeWithin, isPassed, transactionRule } from './transaction-option.js';
+import { type LimitTarget, storedKeyOf } from './limit-target.js';
+import { shownKey, tenantKey } from '../jobs/permits.js';
+import { readTenant, type TenantId } from '../jobs/tenants.js';
 
 /** Identifies a limit: its name, the result of `defineLimit`, or the definition of a job that has its own limit. */
 export type LimitName = string | { readonly name: string };
@@ -51,6 +55,8 @@ export interface LimitOverride {
 /** Selects one key of a limit, such as a customer id. */
 export interface LimitKeyOption {
   key?: string | number | bigint | undefined;
+  /** Selects one tenant of a `perTenant` limit. An empty value throws, and so does a limit that is not `perTenant`. */
+  tenant?: TenantId;
 }
 
 /** The options of {@link RatchetLimits.set} and {@link RatchetLimits.clear}. */
@@ -62,8 +68,6 @@ export interface LimitChangeOptions extends LimitKeyOption {
    */
   transaction?: TransactionOption | undefined;
 }
-
-type LimitShape = Pick<LimitInfo, 'name' | 'keyed' | 'jobs'>;
 
 export interface RatchetLimitsParts {
   readonly store: LimitStore;
@@ -77,12 +81,20 @@ export interface RatchetLimitsParts {
   readonly handlers?: Pick<HandlerRegistry, 'all'>;
 }
 
-const readKeyOption = (input: Input) => input.orEmpty().fields({ key: readLimitKey });
+const TARGET_RULES = { key: readLimitKey, tenant: readTenant };
+
+/** A tenant that is `undefined` by mistake must not select all tenants. */
+function targetOptions(input: Input): Input {
+  if (isPlainObject(input.value) && 'tenant' in input.value) readTenant(input.at('tenant'));
+  return input.orEmpty();
+}
+
+const readKeyOption = (input: Input): LimitTarget => targetOptions(input).fields(TARGET_RULES);
 
 /** A key that is `undefined` by mistake, such as a missing customer id, must not change the limit for all keys. */
 function readChange(input: Input, intake: RatchetLimitsParts['intake']) {
   const transaction = transactionRule(() => intake.inTransaction());
-  const options = input.orEmpty().fields({ key: readLimitKey, transaction });
+  const options = targetOptions(input).fields({ ...TARGET_RULES, transaction });
   if (options.key === undefined && isPlainObject(input.value) && 'key' in input.value)
     input.at('key').refuse('is undefined. Pass a key, or leave out the option to change the whole limit.');
   return options;
@@ -107,7 +119,7 @@ export class RatchetLimits {
   }
 
   readonly #parts: RatchetLimitsParts;
-  /** Each limit as it was last read, to check which of its settings have keys. */
+  /** Each limit as it was last read from a store without `declarationOf`, to check which of its settings have keys. */
   readonly #seen = new Map<string, LimitShape>();
 
   /** @internal Inject this service instead of constructing it. */
@@ -128,11 +140,12 @@ export class RatchetLimits {
    * the values that were set for the key.
    */
   async get(limit: LimitName, options?: LimitKeyOption): Promise<LimitInfo> {
-    const { key } = read('get', 'options', options, readKeyOption);
+    const target = read('get', 'options', options, readKeyOption);
     const name = await this.#requireKnown('get', limit);
     const { store } = this.#parts;
     const [info] = await store.list(name);
     if (!info) throw new LimitNotFoundError(name, []);
+    const key = storedKeyOf('get', info, target);
     const [ofKey] = key === undefined ? [] : await store.keys(name, { most: 1, key });
     if (!ofKey) return info;
     const { running, waiting, approximate, heldUntil, nextFreeAt, changed } = ofKey;
@@ -160,10 +173,12 @@ export class RatchetLimits {
     limit: LimitName,
     options?: LimitKeyOption & { limit?: number | undefined },
   ): Promise<readonly LimitKeyInfo[]> {
-    const { key, limit: most = DEFAULT_KEY_COUNT } = read('keys', 'options', options, (input) =>
-      input.orEmpty().fields({ key: readLimitKey, limit: accept.integer(1, MAX_KEY_COUNT) }),
+    const { limit: most = DEFAULT_KEY_COUNT, ...target } = read('keys', 'options', options, (input) =>
+      targetOptions(input).fields({ ...TARGET_RULES, limit: accept.integer(1, MAX_KEY_COUNT) }),
     );
-    return await this.#parts.store.keys(await this.#requireKnown('keys', limit), { most, key });
+    const { name, shape } = await this.#find('keys', limit);
+    const keys = await this.#parts.store.keys(name, { most, key: storedKeyOf('keys', shape, target) });
+    return keys.map((info) => ({ ...info, key: '', ...shownUnder(shape, info.key) }));
   }
 
   /**
@@ -181,8 +196,7 @@ export class RatchetLimits {
    * @param options - `key`: affects only the hold and breaker of this key. A pause or a hold of the whole limit stays in effect.
    */
   async resume(limit: LimitName, options?: LimitKeyOption): Promise<boolean> {
-    const { key } = read('resume', 'options', options, readKeyOption);
-    return await this.#change('resume', limit, { kind: 'resume', key });
+    return await this.#release('resume', limit, read('resume', 'options', options, readKeyOption));
   }
 
   /**
@@ -194,9 +208,10 @@ export class RatchetLimits {
    */
   async hold(limit: LimitName, duration: Duration, options?: LimitKeyOption): Promise<void> {
     const forMs = read('hold', 'duration', duration, LIMIT_RULES.hold);
-    const { key = '' } = read('hold', 'options', options, readKeyOption);
-    const name = await this.#requireKnown('hold', limit);
-    if (key && !holdsByKey(await this.get(name))) {
+    const target = read('hold', 'options', options, readKeyOption);
+    const { name, shape } = await this.#find('hold', limit);
+    const key = storedKeyOf('hold', shape, target, ['rateLimit']) ?? '';
+    if (key && !holdsByKey(shape ?? (await this.get(name)))) {
       const why =
         `cannot be used, because the limit ${showValue(name)} has no keys for its rate or its concurrency. ` +
         'Leave key out to hold the whole limit.';
@@ -204,7 +219,7 @@ export class RatchetLimits {
     }
     await this.#parts.store.hold(name, key, forMs);
     this.#wakeNodes();
-    this.#parts.events?.emit('limit_held', { limit: name, ...(key && { key }), forMs });
+    this.#parts.events?.emit('limit_held', { limit: name, ...shownUnder(shape, key), forMs });
   }
 
   /**
@@ -215,7 +230,7 @@ export class RatchetLimits {
    *
    * @example
    * await limits.set('stripe', { concurrency: 5, rateLimit: { max: 10, duration: '1s' } });
-   * await limits.set('tenant', { concurrency: 50 }, { key: customer.id, transaction });
+   * await limits.set('plan', { concurrency: 50 }, { tenant: customer.id, transaction });
    */
   async set(limit: LimitName, numbers: LimitOverride, options?: LimitChangeOptions): Promise<boolean> {
     return await this.#override('set', limit, read('set', 'numbers', numbers, readNumbers), options);
@@ -235,18 +250,38 @@ export class RatchetLimits {
    * With `onFailure: 'hold'`, a failed job blocks the later jobs that have the same key. This method lets those jobs
    * run. The failed job stays in the dead letter. Returns false if no failed job was blocking them.
    *
-   * @param key - The key of the blocked jobs. Omit it for a limit without keys.
+   * @param key - The key of the blocked jobs. Omit it for a limit without keys. For a `perTenant` limit, pass
+   * `{ tenant, key }`.
    */
-  async unblock(limit: LimitName, key?: string | number): Promise<boolean> {
-    const text = key === undefined ? '' : read('unblock', 'key', key, readLimitKey);
-    return await this.#change('unblock', limit, { kind: 'unblock', key: text });
+  async unblock(limit: LimitName, key?: string | number | LimitKeyOption): Promise<boolean> {
+    const target = read('unblock', 'key', key, (input) =>
+      key === undefined || isPlainObject(key) ? readKeyOption(input) : { key: readLimitKey(input) },
+    );
+    return await this.#release('unblock', limit, target);
+  }
+
+  async #release(kind: 'resume' | 'unblock', limit: LimitName, target: LimitTarget): Promise<boolean> {
+    if (kind === 'resume' && !(target.key ?? target.tenant)) return await this.#change(kind, limit, { kind });
+    this.#parts.intake.warnCannotJoin(`limits.${kind}`);
+    const { name, shape } = await this.#find(kind, limit);
+    const release = async (key = ''): Promise<boolean> => {
+      const hasChanged = await this.#parts.store.change(name, { kind, key });
+      if (hasChanged) this.#notifyChanged(name, kind, shownUnder(shape, key));
+      return hasChanged;
+    };
+    // Jobs from before `perTenant` was turned on or off can be stopped in the other scope.
+    const { tenant, key } = target;
+    if (shape?.perTenant && !tenant && ((await release(key)) || (await release(tenantKey(tenant, key)))))
+      return true;
+    if (!shape?.perTenant && tenant && key && (await release(tenantKey(tenant, key)))) return true;
+    return await release(storedKeyOf(kind, shape, target, [kind === 'resume' ? 'rateLimit' : 'concurrency']));
   }
 
   async #change(call: string, limit: LimitName, change: LimitChange): Promise<boolean> {
     if (call !== 'set' && call !== 'clear') this.#parts.intake.warnCannotJoin(`limits.${call}`);
     const name = await this.#requireKnown(call, limit);
     if (!(await this.#parts.store.change(name, change))) return false;
-    this.#notifyChanged(name, change.kind, 'key' in change ? change.key : undefined);
+    this.#notifyChanged(name, change.kind);
     return true;
   }
 
@@ -258,46 +293,53 @@ export class RatchetLimits {
     options: unknown,
   ): Promise<boolean> {
     const { store, intake } = this.#parts;
-    const { key, transaction } = read(call, 'options', options, (input) => readChange(input, intake));
+    const { transaction, ...target } = read(call, 'options', options, (input) => readChange(input, intake));
     const name = readName(call, limit);
     if (transaction === undefined && !store.within) intake.warnCannotJoin(`limits.${call}`);
     const given = transaction ?? (store.within ? undefined : false);
     return await intake.choose({ name: `limits.${call}`, isAction: true }, given, (chosen) =>
-      this.#writeOverride(call, { limit: name, key, numbers }, chosen),
+      this.#writeOverride(call, { limit: name, ...target, numbers }, chosen),
     );
   }
 
   async #writeOverride(
     call: 'set' | 'clear',
-    override: NumbersOverride,
+    override: NumbersOverride & LimitTarget,
     transaction: unknown,
   ): Promise<boolean> {
     const { store, intake } = this.#parts;
-    const { limit: name, key, numbers } = override;
+    const { limit: name, key, tenant, numbers } = override;
     const notify = (hasChanged: boolean): boolean => {
-      if (hasChanged) this.#notifyChanged(name, call, key);
+      if (hasChanged) this.#notifyChanged(name, call, override);
       return hasChanged;
     };
     if (isPassed(transaction)) {
       const change = (inside: unknown) => this.#overrideWithin(call, override, inside);
       return await changeWithin(intake, transaction, change, notify);
     }
-    if (key === undefined)
+    if ((key ?? tenant) === undefined)
       return await this.#change(call, name, numbers ? { kind: 'set', numbers } : { kind: 'clear' });
-    await this.#requireKnown(call, name);
+    let { shape } = await this.#find(call, name);
     if (!store.changeKey) throw new LimitsUnsupportedError(`RatchetLimits.${call}`, 'values for single keys');
-    if (numbers) {
+    if (numbers && !shape) {
       // Reading a limit counts its jobs. That is too slow for an app that sets the values of thousands of keys.
       const known = this.#seen.get(name);
-      const info = known && !sharedSetting(known, numbers) ? known : await this.get(name);
-      this.#seen.set(name, info);
-      requireKeyed(info, key, numbers);
+      shape = known && !sharedSetting(known, numbers) ? known : await this.get(name);
+      this.#seen.set(name, shape);
     }
-    return notify(await store.changeKey(name, key, numbers));
+    // Values from before `perTenant` was turned on or off stay in the other scope, and must be removable.
+    const isLeftover = !numbers && key && !tenant !== !shape?.perTenant;
+    if (isLeftover && (await store.changeKey(name, tenant ? tenantKey(tenant, key) : key, undefined)))
+      return notify(true);
+    return notify(await store.changeKey(name, overriddenKey(call, shape, override) ?? '', numbers));
   }
 
-  async #overrideWithin(call: string, override: NumbersOverride, transaction: unknown): Promise<boolean> {
-    const { limit: name, key, numbers } = override;
+  async #overrideWithin(
+    call: string,
+    override: NumbersOverride & LimitTarget,
+    transaction: unknown,
+  ): Promise<boolean> {
+    const { limit: name, numbers } = override;
     const joined = await this.#parts.store.within?.(transaction);
     if (!joined) throw new LimitsUnsupportedError(`RatchetLimits.${call}`, 'changes in a transaction');
     // A limit of this process's handlers is declared outside the transaction, so that no worker waits for the commit.
@@ -307,17 +349,30 @@ export class RatchetLimits {
         'cannot be changed in this transaction, whose snapshot is older than the limit. Run the transaction again.';
       throw new InvalidLimitError(`RatchetLimits.${call}`, 'limit', name, why);
     }
-    if (key !== undefined && numbers) requireKeyed(info, key, numbers);
-    return await joined.override(override);
+    return await joined.override({ limit: name, key: overriddenKey(call, info, override), numbers });
   }
 
-  #notifyChanged(limit: string, change: LimitChange['kind'], key: string | undefined): void {
+  #notifyChanged(limit: string, change: LimitChange['kind'], { key, tenant }: LimitTarget = {}): void {
     this.#wakeNodes();
-    this.#parts.events?.emit('limit_changed', { limit, change, ...(key && { key }) });
+    this.#parts.events?.emit('limit_changed', {
+      limit,
+      change,
+      ...(key && { key }),
+      ...(tenant && { tenant }),
+    });
   }
 
   #wakeNodes(): void {
     this.#parts.messages.newWork(LIMITS_LANE, rankOf('normal'), { behind: true });
+  }
+
+  /** Like `#requireKnown`, but also returns the declaration, if the store can read that without counting jobs. */
+  async #find(call: string, limit: LimitName): Promise<{ name: string; shape: LimitShape | undefined }> {
+    const { store } = this.#parts;
+    const name = readName(call, limit);
+    const shape = await store.declarationOf?.(name);
+    if (!shape) await this.#requireKnown(call, name);
+    return { name, shape: shape ?? (await store.declarationOf?.(name)) };
   }
 
   async #requireKnown(call: string, limit: LimitName): Promise<string> {
@@ -342,8 +397,8 @@ export class RatchetLimits {
  * True if `hold` can be called for a single key of this limit. This is always true for a limit that is declared inside
  * a job's definition, because the enqueue option `limitKey` can give such jobs a key.
  */
-function holdsByKey({ keyed, jobs, name }: LimitInfo): boolean {
-  return keyed.rateLimit || keyed.concurrency || jobs.includes(name);
+function holdsByKey({ keyed, jobs, name, perTenant }: LimitShape): boolean {
+  return perTenant === true || keyed.rateLimit || keyed.concurrency || jobs.includes(name);
 }
 
 /** Returns one of the given settings that all keys of the limit share, if there is one. */
@@ -353,10 +408,20 @@ function sharedSetting({ name, keyed, jobs }: LimitShape, numbers: LimitNumbers)
   return (['concurrency', 'rateLimit'] as const).find((setting) => numbers[setting] && !keyed[setting]);
 }
 
-/** Rejects a value for one key if all keys share that setting, because the value would have no effect. */
-function requireKeyed(limit: LimitShape, key: string, numbers: LimitNumbers): void {
-  const shared = sharedSetting(limit, numbers);
-  if (!shared) return;
+function shownUnder(limit: LimitShape | undefined, stored: string): ReturnType<typeof shownKey> {
+  return shownKey(stored, limit?.perTenant && !(limit.keyed.concurrency && limit.keyed.rateLimit));
+}
+
+/** Returns the stored key. Rejects a value for one key if all keys share that setting, because it would have no effect. */
+function overriddenKey(
+  call: string,
+  limit: LimitShape | undefined,
+  { numbers = {}, ...target }: NumbersOverride & LimitTarget,
+): string | undefined {
+  const settings = (['concurrency', 'rateLimit'] as const).filter((setting) => numbers[setting]);
+  const key = storedKeyOf(call, limit, target, settings);
+  const shared = key && limit && !limit.perTenant && sharedSetting(limit, numbers);
+  if (!shared) return key;
   const why =
     `cannot be used, because all jobs share the ${shared} of the limit ${showValue(limit.name)}. ` +
     `Give ${shared} a key function, or leave key out to change the whole limit.`;

@@ -127,8 +127,8 @@ function readsOf({
       })),
     ),
     limits: routeWithParams([], () => shared.get('limits', () => operator.limits())),
-    limit: routeWithParams(['name', 'key', 'limit'], ({ name = '', key, limit }) =>
-      operator.limit(name, { key, limit: limitOf(limit) }),
+    limit: routeWithParams(['name', 'key', 'tenant', 'limit'], ({ name = '', key, tenant, limit }) =>
+      operator.limit(name, { key, tenant, limit: limitOf(limit) }),
     ),
     'dead-letter': routeWithParams([], () => operator.deadLetter()),
     jobs: (query: URLSearchParams) => {

@@ -14,6 +14,7 @@ import {
 } from '../support/input/reader.js';
 import { type Duration, DURATION_FORMS } from '../support/input/values.js';
 import { FEATURE_LIMIT, DEBOUNCE_SUFFIX, JOB_LIMITS } from './job-rules.js';
+import { SCOPE_PREFIX } from './tenants.js';
 
 /**
  * Returns the key by which a limit groups its jobs, such as a customer id. The limit applies to each key separately.
@@ -225,6 +226,13 @@ export function limitOf(
       'For a different key, give the breaker a limit of its own.';
     throw new InvalidLimitError(`Limit ${JSON.stringify(name)}`, 'breaker.key', breaker.key, why);
   }
+  // An open breaker puts the rate key on hold. A hold on anything wider would stop the other tenants too.
+  const hasRateKey = (rateLimit ?? concurrency)?.key !== undefined;
+  if (perTenant && (hasRateKey ? breaker?.scope === 'all' : breaker?.scope === 'key' && concurrency?.key)) {
+    const why =
+      'cannot be combined with perTenant and the keys of this limit. Give the breaker a perTenant limit of its own.';
+    throw new InvalidLimitError(`Limit ${JSON.stringify(name)}`, 'breaker.scope', breaker?.scope, why);
+  }
   const limit = Object.freeze({
     name,
     concurrency,
@@ -257,8 +265,9 @@ export function readLimits(input: Input): readonly LimitDefinition[] {
  * different payloads.
  */
 export function areSameLimit(first: LimitDefinition, other: LimitDefinition): boolean {
-  const text = ({ concurrency, rateLimit, breaker }: LimitDefinition): string =>
+  const text = ({ concurrency, rateLimit, breaker, perTenant }: LimitDefinition): string =>
     [
+      perTenant,
       concurrency && [concurrency.limit, concurrency.order, !concurrency.key].join(),
       rateLimit && [rateLimit.max, rateLimit.durationMs, !rateLimit.key].join(),
       breaker && [breaker.failures, breaker.windowMs, breaker.holdMs, breaker.scope, !breaker.key].join(),
@@ -337,7 +346,8 @@ export interface HoldOptions {
    * - `'key'`: the jobs that have the same key as this job. The key of the limit's `rateLimit` is used if there is one,
    *   and otherwise the key of its `concurrency`. A limit without any key uses the key of the job's other limits,
    *   provided that exactly one of them has a key.
-   * - `'all'`: every job under the limit.
+   * - `'all'`: every job under the limit. Under a `perTenant` limit, every job of this job's tenant. That throws if the
+   *   limit is held separately for each key.
    *
    * @defaultValue `'all'` if the limit has a rate without a key, and otherwise `'key'`
    */
@@ -369,7 +379,9 @@ export function readLimitKey(input: Input): string {
 /** Converts a limit key to a string. Returns undefined if the value is not a valid key. */
 export function keyText(value: unknown): string | undefined {
   const text = typeof value === 'bigint' || Number.isFinite(value) ? String(value) : value;
-  return textFault(text, JOB_LIMITS.keyLength) ? undefined : (text as string);
+  return textFault(text, JOB_LIMITS.keyLength) || (text as string).startsWith(SCOPE_PREFIX)
+    ? undefined
+    : (text as string);
 }
 
 export const ALLOWED_KEYS =

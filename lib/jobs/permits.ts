@@ -7,11 +7,11 @@ import { describeError } from '../errors/describe-error.js';
 import { InvalidLimitKeyError } from '../errors/limit-errors.js';
 import { showValue } from '../errors/wording.js';
 import type { JobDefinition } from './job-definition.js';
-import { extrasOf, type JobExtras } from './job-extras.js';
+import { extrasOf, type JobExtras, tenantInText, tenantOf } from './job-extras.js';
 import { DEBOUNCE_SUFFIX } from './job-rules.js';
 import { ALLOWED_KEYS, keyText, type LimitDefinition, type LimitKey, type LimitOrder } from './limits.js';
 import { decodePayload } from './payload-codec.js';
-import { scopedKey } from './tenants.js';
+import { SCOPE_PREFIX, scopedKey, unscoped } from './tenants.js';
 
 /** A permit that a job needs at one limit. A key is an empty string if all jobs share the limit. */
 export interface Turn {
@@ -126,18 +126,28 @@ export function tenantKey(tenant = '', key = ''): string {
 }
 
 /**
+ * Splits a stored key into the parts that users see, and leaves out the empty parts.
+ *
+ * @param isTenant - True if a key that is not scoped is a tenant, as under a `perTenant` limit without a key function.
+ */
+export function shownKey(stored = '', isTenant = false): { readonly key?: string; readonly tenant?: string } {
+  const plain = isTenant ? { tenant: stored, key: '' } : { tenant: '', key: stored };
+  const { tenant, key } = stored.startsWith(SCOPE_PREFIX) ? unscoped(stored) : plain;
+  return { ...(tenant && { tenant }), ...(key && { key }) };
+}
+
+/** Returns the value with its stored key in the form that users see. */
+export function withShownKey<T extends { readonly key?: string | undefined }>(value: T): T {
+  return value.key ? { ...value, key: undefined, ...shownKey(value.key) } : value;
+}
+
+/**
  * Like `permitsOf`, but for a stored job, whose payload must be decoded first. Rejects if the decoding or a key function
  * fails.
  */
 export async function permitsOfStored(
   definition: JobDefinition,
-  job: {
-    payload: unknown;
-    version: number;
-    metadata?: unknown;
-    limitKey?: string | undefined;
-    turns?: readonly Permit[] | undefined;
-  },
+  job: StoredJob & { payload: unknown; version: number },
 ): Promise<JobPermits | undefined> {
   const { debounce } = definition;
   const needsPayload = needsPayloadForPermits(definition, job.limitKey);
@@ -150,14 +160,29 @@ export async function permitsOfStored(
 /**
  * True if the permits that a job was stored with still cover all limits of its definition. Extra permits do no harm.
  */
-function coversLimits(definition: JobDefinition, permits: readonly Permit[] = []): boolean {
+function coversLimits(definition: JobDefinition, { turns = [], limitKey, metadata }: StoredJob): boolean {
+  const tenant = tenantOf(metadata);
   return (definition.limits ?? []).every((limit) => {
-    const permit = permits.find((candidate) => candidate.limit === limit.name);
+    const permit = turns.find((candidate) => candidate.limit === limit.name);
     if (!permit) return false;
-    if (limit.perTenant || mayHaveOwnKey(definition, limit)) return true;
+    const hasOwnKey = mayHaveOwnKey(definition, limit);
+    const covers = (keyOf: LimitKey<unknown> | undefined, key: string): boolean => {
+      if (limit.perTenant)
+        return keyOf
+          ? key.startsWith(scopedKey(tenant ?? ''))
+          : key === tenantKey(tenant, hasOwnKey ? limitKey : '');
+      const wasPerTenant = key !== limitKey && (key.startsWith(SCOPE_PREFIX) || (!keyOf && key === tenant));
+      return !wasPerTenant && (hasOwnKey || !keyOf === !key);
+    };
     const [by, rateBy] = keyFunctionsOf(limit);
-    return !by === !permit.key && !rateBy === !permit.rateKey;
+    return covers(by, permit.key) && covers(rateBy, permit.rateKey);
   });
+}
+
+interface StoredJob {
+  readonly metadata?: unknown;
+  readonly limitKey?: string | undefined;
+  readonly turns?: readonly Permit[] | undefined;
 }
 
 /**
@@ -180,13 +205,10 @@ export function statedKeyOf(id: string, permits: readonly Permit[] | undefined):
 }
 
 /** True if a claimed job must first be released with the permits that its definition requires. */
-export function lacksPermits(
-  definition: JobDefinition,
-  { id, turns }: { id: string; turns?: readonly Permit[] | undefined },
-): boolean {
+export function lacksPermits(definition: JobDefinition, job: StoredJob & { id: string }): boolean {
   return (
     definition.limits !== undefined &&
-    (statedKeyOf(id, turns) !== undefined || !coversLimits(definition, turns))
+    (statedKeyOf(job.id, job.turns) !== undefined || !coversLimits(definition, job))
   );
 }
 
@@ -202,6 +224,8 @@ export interface QueueRule {
   readonly delayMs: number;
   /** Where the key comes from. With `none`, all jobs share one queue. */
   readonly keySource: 'payload' | 'limitKey' | 'none';
+  /** True if each tenant has its own queues. */
+  readonly perTenant?: boolean;
 }
 
 /** Returns undefined if the definition's jobs are neither debounced nor ordered. */
@@ -210,7 +234,8 @@ export function queueRuleOf(definition: JobDefinition): QueueRule | undefined {
   if (!first?.concurrency || first.concurrency.order === 'none') return undefined;
   const { key, order } = first.concurrency;
   const keySource = key ? 'payload' : mayHaveOwnKey(definition, first) ? 'limitKey' : 'none';
-  return { limit: first.name, order, delayMs: definition.debounce?.periodMs ?? 0, keySource };
+  const rule = { limit: first.name, order, delayMs: definition.debounce?.periodMs ?? 0, keySource } as const;
+  return first.perTenant ? { ...rule, perTenant: true } : rule;
 }
 
 /** Returns the names of the handlers' jobs that are neither debounced nor ordered. */
@@ -218,23 +243,26 @@ export function unqueuedNames(handlers: readonly { readonly definition: JobDefin
   return handlers.flatMap(({ definition }) => (queueRuleOf(definition) ? [] : definition.name));
 }
 
+/** A store passes the job's tenant, or else its metadata as JSON text. */
+export type PlacedJob = { readonly id: string } & Partial<
+  Record<'limitKey' | 'tenant' | 'metadata', string | undefined>
+>;
+
 /**
  * Moves a job with a stated key into the queue that its handler has declared. Returns the new permits and the time by
  * which to postpone the job, or undefined if the job stays as it is. The SQL function `place_jobs` has the same rule.
  */
 export function placedPermits(
-  {
-    id,
-    limitKey = '',
-    limits,
-  }: { id: string; limitKey?: string | undefined; limits?: JobPermits | undefined },
+  job: PlacedJob & { limits?: JobPermits | undefined },
   rule: QueueRule | undefined,
 ): { readonly limits: JobPermits; readonly delayMs: number } | undefined {
+  const { id, limitKey = '', limits } = job;
   const stated = statedKeyOf(id, limits?.turns);
   if (!rule || !limits || stated === undefined) return undefined;
   const [first, ...reservations] = limits.turns;
   const { limit, order, delayMs, keySource } = rule;
-  const key = { payload: stated, limitKey, none: '' }[keySource];
+  const own = { payload: shownKey(stated).key ?? '', limitKey, none: '' }[keySource];
+  const key = rule.perTenant ? tenantKey(job.tenant ?? tenantInText(job.metadata), own) : own;
   return {
     limits: { turns: [{ limit, key, rateKey: id }, ...reservations], order },
     delayMs: first?.limit === limit ? 0 : delayMs,
@@ -246,8 +274,8 @@ export function wrongKeyWarning(
   { id, name, turns }: { id: string; name: string; turns?: readonly Permit[] | undefined },
   computed: JobPermits | undefined,
 ): string | undefined {
-  const stated = statedKeyOf(id, turns);
-  const key = computed?.order === 'none' ? undefined : computed?.turns[0]?.key;
+  const stored = [statedKeyOf(id, turns), computed?.order === 'none' ? undefined : computed?.turns[0]?.key];
+  const [stated, key] = stored.map((one) => one && (shownKey(one).key ?? ''));
   if (stated === undefined || stated === key) return undefined;
   const problem =
     key === undefined
@@ -280,7 +308,8 @@ export function sortLimits(limits: readonly LimitDefinition[]): LimitDefinition[
   return limits.toSorted((a, b) => rank(a) - rank(b));
 }
 
-function mayHaveOwnKey(definition: JobDefinition, limit: LimitDefinition): boolean {
+/** True if the limit gets its key only from the enqueue option `limitKey`. */
+export function mayHaveOwnKey(definition: JobDefinition, limit: LimitDefinition): boolean {
   return limit.name === definition.name && !hasKeyFunction(definition);
 }
 

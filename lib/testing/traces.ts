@@ -88,6 +88,7 @@ export class Traces {
       change: 'is a lasting setting',
       changeKey: 'is a lasting setting',
       within: 'is a lasting setting',
+      removeTenant: 'is a lasting setting',
       forgetQueues: 'is a lasting setting',
       waitingNames: 'only reads',
       names: 'only reads',

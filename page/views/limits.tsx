@@ -2,7 +2,13 @@
  * The list of all limits, and the view of a single limit with its keys. Both show the numbers of running and waiting
  * jobs, and buttons for actions.
  */
-import { breakerText, numbersText, rateText, statesOf } from '../../lib/admin/operator/limit-words.js';
+import {
+  breakerText,
+  numbersText,
+  rateText,
+  scopeText,
+  statesOf,
+} from '../../lib/admin/operator/limit-words.js';
 import { type Answer, useAnswer } from '../api.js';
 import { count, NONE } from '../format.js';
 import { ActionButton } from '../parts/actions.js';
@@ -29,9 +35,9 @@ export function Limits() {
   );
 }
 
-export function Limit({ query: { name, key } }: ViewProps) {
+export function Limit({ query: { name, key, tenant } }: ViewProps) {
   return (
-    <Loaded from={useAnswer('limit', { name, key })}>
+    <Loaded from={useAnswer('limit', { name, key, tenant })}>
       {({ limit, keys }) => (
         <>
           <Heading
@@ -51,8 +57,8 @@ export function Limit({ query: { name, key } }: ViewProps) {
             <LimitTable limits={[limit]} />
           </Card>
           <Card
-            title={key === undefined ? 'Busiest keys' : 'Selected key'}
-            aside={<KeySearch key={key} limit={limit.name} shown={key} />}
+            title={(key ?? tenant) === undefined ? 'Busiest keys' : 'Selected key'}
+            aside={<KeySearch key={JSON.stringify([tenant, key])} info={limit} shown={key} tenant={tenant} />}
           >
             <KeyTable info={limit} keys={keys} />
           </Card>
@@ -63,10 +69,10 @@ export function Limit({ query: { name, key } }: ViewProps) {
 }
 
 function LimitTable({ limits }: { limits: readonly Row[] }) {
-  const each = (number: string | number | undefined, isKeyed: boolean) => (
+  const each = (number: string | number | undefined, scope: string) => (
     <>
       {number ?? NONE}
-      {number !== undefined && isKeyed && <small>per key</small>}
+      {number !== undefined && scope && <small>{scope}</small>}
     </>
   );
   return (
@@ -99,8 +105,16 @@ function LimitTable({ limits }: { limits: readonly Row[] }) {
           title: 'Status',
           cell: (limit) => <States states={statesOf(limit)} />,
         },
-        { title: 'Concurrency', kind: 'number', cell: (one) => each(one.concurrency, one.keyed.concurrency) },
-        { title: 'Rate', kind: 'number', cell: (one) => each(rateText(one.rateLimit), one.keyed.rateLimit) },
+        {
+          title: 'Concurrency',
+          kind: 'number',
+          cell: (one) => each(one.concurrency, scopeText(one.keyed.concurrency, one.perTenant)),
+        },
+        {
+          title: 'Rate',
+          kind: 'number',
+          cell: (one) => each(rateText(one.rateLimit), scopeText(one.keyed.rateLimit, one.perTenant)),
+        },
         ...columnsOfUse<Row>(({ name }) => ({ under: name })),
         { title: 'Actions', kind: 'buttons', cell: (limit) => <LimitActions limit={limit} /> },
       ]}
@@ -176,17 +190,28 @@ function columnsOfUse<Use extends Row | KeyRow>(filterOf: (row: Use) => Query): 
   ];
 }
 
-function KeySearch({ limit, shown }: { limit: string; shown: string | undefined }) {
+function KeySearch({ info, shown, tenant }: { info: Row } & Record<'shown' | 'tenant', string | undefined>) {
+  const limit = info.name;
   const submit = (event: Event): void => {
     event.preventDefault();
-    const key = new FormData(event.currentTarget as HTMLFormElement).get('key') as string;
-    location.assign(linkTo('limit', { name: limit, key }));
+    const form = new FormData(event.currentTarget as HTMLFormElement);
+    const text = (field: string) => (form.get(field) ?? '') as string;
+    location.assign(linkTo('limit', { name: limit, key: text('key'), tenant: text('tenant') }));
   };
   return (
     <form class="row" role="search" onSubmit={submit}>
+      {info.perTenant && (
+        <input
+          name="tenant"
+          aria-label="Tenant"
+          placeholder="Tenant"
+          autocomplete="off"
+          defaultValue={tenant}
+        />
+      )}
       <input name="key" aria-label="Key" placeholder="Key" autocomplete="off" defaultValue={shown} />
       <button>Search</button>
-      {shown !== undefined && (
+      {(shown ?? tenant) !== undefined && (
         <a class="button" href={linkTo('limit', { name: limit })}>
           All keys
         </a>
@@ -199,22 +224,28 @@ function KeyTable({ info, keys }: { info: Row; keys: readonly KeyRow[] }) {
   const { name: limit, keyed } = info;
   // A job's own limit has no key function if its keys come from the enqueue option `limitKey`.
   const takesAny = !keyed.concurrency && !keyed.rateLimit;
-  const fieldsOf = ({ changed }: KeyRow) =>
+  const fieldsOf = ({ key, changed }: KeyRow) =>
     numberFields({
       concurrency: changed?.concurrency ?? info.concurrency,
       rateLimit: changed?.rateLimit ?? info.rateLimit,
-    }).filter(({ name }) => takesAny || keyed[name === 'rate' ? 'rateLimit' : name]);
+    }).filter(({ name }) => takesAny || keyed[name === 'rate' ? 'rateLimit' : name] === !!key);
   return (
     <Table
       rows={keys}
-      keyOf={({ key }) => key}
+      keyOf={({ key, tenant }) => JSON.stringify([tenant, key])}
       columns={[
         {
           title: 'Key',
           kind: 'main',
-          cell: ({ key, heldBy, changed }) => (
+          cell: ({ key, tenant, heldBy, changed }) => (
             <>
-              {key ? <Name text={key} /> : <span class="muted">Jobs without a key</span>}
+              {tenant ? (
+                <Name text={key ? `${key} of tenant ${tenant}` : `Tenant ${tenant}`} />
+              ) : key ? (
+                <Name text={key} />
+              ) : (
+                <span class="muted">Jobs without a key</span>
+              )}
               {changed && <small>Own values: {numbersText(changed)}</small>}
               {heldBy && (
                 <small>
@@ -228,24 +259,26 @@ function KeyTable({ info, keys }: { info: Row; keys: readonly KeyRow[] }) {
           title: 'Status',
           cell: (row) => <States states={statesOf(row).filter((state) => state !== 'active')} />,
         },
-        ...columnsOfUse<KeyRow>(({ key }) => ({ under: limit, limitKey: key })),
+        ...columnsOfUse<KeyRow>(({ key, tenant }) => ({ under: limit, tenant, limitKey: key })),
         {
           title: 'Actions',
           kind: 'buttons',
           cell: (row) => {
-            const { key, heldBy, heldUntil, breaker, changed } = row;
+            const { key, tenant, heldBy, heldUntil, breaker, changed } = row;
+            const target = { limit, key: key || undefined, tenant };
+            const isOne = !!(tenant ?? key);
             return (
               <>
-                {heldBy && <ActionButton action={{ kind: 'unblock_limit', limit, key: key || undefined }} />}
-                {key && (heldUntil ?? breaker) && (
+                {heldBy && <ActionButton action={{ kind: 'unblock_limit', ...target }} />}
+                {isOne && (heldUntil ?? breaker) && (
                   <ActionButton
                     label={breaker && 'Close breaker'}
-                    action={{ kind: 'resume_limit', limit, key }}
+                    action={{ kind: 'resume_limit', ...target }}
                   />
                 )}
-                {key && <ActionButton action={{ kind: 'hold_limit', limit, key }} fields={HOLD_FIELDS} />}
-                {key && <ActionButton action={{ kind: 'set_limit', limit, key }} fields={fieldsOf(row)} />}
-                {changed && <ActionButton action={{ kind: 'clear_limit', limit, key }} />}
+                {isOne && <ActionButton action={{ kind: 'hold_limit', ...target }} fields={HOLD_FIELDS} />}
+                {isOne && <ActionButton action={{ kind: 'set_limit', ...target }} fields={fieldsOf(row)} />}
+                {changed && <ActionButton action={{ kind: 'clear_limit', ...target }} />}
               </>
             );
           },

@@ -6,6 +6,7 @@ import type { Input } from '../../support/input/reader.js';
 import { durationMs } from '../../support/input/values.js';
 import { LIMIT_RULES, readLimitKey } from '../../jobs/limits.js';
 import type { LimitNumbers } from '../../store/limits/limit-store.js';
+import { readTenant } from '../../jobs/tenants.js';
 
 export const LIMIT_KINDS = [
   'pause_limit',
@@ -17,11 +18,11 @@ export const LIMIT_KINDS = [
 ] as const;
 
 /** The fields that `readAction` accepts for actions on limits. */
-export const LIMIT_FIELDS = ['limit', 'key', 'duration', 'concurrency', 'rate'] as const;
+export const LIMIT_FIELDS = ['limit', 'key', 'tenant', 'duration', 'concurrency', 'rate'] as const;
 
 export type LimitActionKind = (typeof LIMIT_KINDS)[number];
 
-export type LimitAction = { readonly limit: string } & (
+export type LimitAction = { readonly limit: string; readonly tenant?: string } & (
   | { readonly kind: 'pause_limit' }
   | { readonly kind: 'hold_limit'; readonly durationMs: number; readonly key?: string }
   | { readonly kind: 'set_limit'; readonly numbers: LimitNumbers; readonly key?: string }
@@ -42,13 +43,13 @@ export function parseLimitAction(kind: LimitActionKind, input: Input): LimitActi
   const form = { also: ['kind', 'limit'] };
   switch (kind) {
     case 'hold_limit': {
-      const rules = { duration: readHold, key: readLimitKey };
+      const rules = { duration: readHold, key: readLimitKey, tenant: readTenant };
       const { duration, ...key } = input.fields(rules, { ...form, required: ['duration'] });
       return { kind, limit, durationMs: duration, ...key };
     }
     case 'set_limit': {
       const { concurrency, rate, ...key } = input.fields(
-        { concurrency: readCount, rate: readRate, key: readLimitKey },
+        { concurrency: readCount, rate: readRate, key: readLimitKey, tenant: readTenant },
         form,
       );
       if (!concurrency && !rate)
@@ -58,7 +59,7 @@ export function parseLimitAction(kind: LimitActionKind, input: Input): LimitActi
     case 'resume_limit':
     case 'clear_limit':
     case 'unblock_limit':
-      return { kind, limit, ...input.fields({ key: readLimitKey }, form) };
+      return { kind, limit, ...input.fields({ key: readLimitKey, tenant: readTenant }, form) };
     default:
       input.object(form.also);
       return { kind, limit };

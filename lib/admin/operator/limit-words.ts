@@ -41,6 +41,12 @@ export function rateText(rate: LimitNumbers['rateLimit']): string | undefined {
   return rate && `${rate.max}/${durationText(rate.durationMs)}`;
 }
 
+/** Says what a number of a limit applies to, such as `per tenant and key`. The text is empty if all jobs share the number. */
+export function scopeText(isKeyed: boolean, perTenant: boolean | undefined): string {
+  const parts = [perTenant && 'tenant', isKeyed && 'key'].filter(Boolean).join(' and ');
+  return parts && `per ${parts}`;
+}
+
 export function numbersText({ concurrency, rateLimit }: LimitNumbers): string {
   return [concurrency && `concurrency ${concurrency}`, rateLimit && `rate ${rateText(rateLimit)}`]
     .filter(Boolean)

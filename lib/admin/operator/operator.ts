@@ -57,6 +57,7 @@ import type { TenantRemoval, TenantRemover } from '../../client/tenant-remover.j
 import { tenantField, tenantText } from '../../jobs/tenants.js';
 import { Redaction } from './redaction.js';
 import { type Timeline, timelineOf } from './timeline.js';
+import { defined } from '../../support/collections/defined.js';
 
 export interface OperatorParts extends Services {
   readonly events: EngineEvents;
@@ -361,10 +362,14 @@ export class Operator {
    */
   async limit(
     name: string,
-    options?: { readonly key?: string | undefined; readonly limit?: number | undefined },
+    options?: {
+      readonly key?: string | undefined;
+      readonly tenant?: string | undefined;
+      readonly limit?: number | undefined;
+    },
   ): Promise<LimitDetails> {
     const { limits } = this.#parts;
-    return { limit: await limits.get(name), keys: await limits.keys(name, options) };
+    return { limit: await limits.get(name), keys: await limits.keys(name, defined({ ...options })) };
   }
 
   /**

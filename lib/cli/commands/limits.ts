@@ -5,7 +5,7 @@
 import { LimitNotFoundError } from '../../errors/limit-errors.js';
 import { readAction } from '../../admin/operator/action.js';
 import type { LimitActionText } from '../../admin/operator/limit-action.js';
-import { breakerText, numbersText, rateText, statesOf } from '../../admin/operator/limit-words.js';
+import { breakerText, numbersText, rateText, scopeText, statesOf } from '../../admin/operator/limit-words.js';
 import { Operator } from '../../admin/operator/operator.js';
 import { asPositional } from '../../store/findings/fixes.js';
 import type { LimitInfo, LimitKeyInfo, LimitUse } from '../../store/limits/limit-store.js';
@@ -20,7 +20,7 @@ export const limits: Command = {
     ['NAME', 'show one limit and its 20 busiest keys; --limit changes that number'],
     ['NAME --key KEY', 'show one key of the limit'],
   ],
-  flags: ['key', 'limit', 'all'],
+  flags: ['key', 'tenant', 'limit', 'all'],
   usesDefaultInstance: true,
   maxWords: 1,
   run: (call) => (call.exactWords[0] === undefined ? listLimits(call) : showLimit(call, call.exactWords[0])),
@@ -31,7 +31,7 @@ async function listLimits({
   session,
   throwUsageError: misused,
 }: CommandContext): Promise<CommandResult> {
-  if (flags.has('key') || flags.has('limit'))
+  if (flags.has('key') || flags.has('tenant') || flags.has('limit'))
     misused('Specify the name of the limit whose keys you want to see.');
   const all = await (await session.app()).get(Operator).limits();
   return {
@@ -41,10 +41,10 @@ async function listLimits({
 }
 
 async function showLimit({ flags, session }: CommandContext, typed: string): Promise<CommandResult> {
-  const options = { key: flags.text('key'), limit: flags.limit };
+  const options = { ...targetOf(flags), limit: flags.limit };
   const operator = (await session.app()).get(Operator);
   const { limit, keys } = await withLimitName(typed, (name) => operator.limit(name, options));
-  const keyFlags = options.key === undefined ? [] : [`--limit-key=${options.key}`];
+  const keyFlags = asFlags({ tenant: options.tenant, 'limit-key': options.key });
   return {
     json: { limit, keys },
     lines: paragraphs(
@@ -57,7 +57,7 @@ async function showLimit({ flags, session }: CommandContext, typed: string): Pro
         breaker: limit.breaker && breakerText(limit.breaker),
         'breaker open since': limit.breaker?.openedAt,
       }),
-      section(options.key === undefined ? 'Busiest keys' : 'Key', keyTable(keys)),
+      section((options.key ?? options.tenant) === undefined ? 'Busiest keys' : 'Key', keyTable(keys)),
     ),
     hints:
       limit.waiting > 0
@@ -69,6 +69,14 @@ async function showLimit({ flags, session }: CommandContext, typed: string): Pro
   };
 }
 
+const targetOf = (flags: CommandContext['flags']) => ({
+  key: flags.text('key'),
+  tenant: flags.text('tenant'),
+});
+
+const asFlags = (values: Record<string, string | undefined>): string[] =>
+  Object.entries(values).flatMap(([flag, value]) => (value === undefined ? [] : `--${flag}=${value}`));
+
 const USE_COLUMNS: Readonly<Record<string, (use: LimitUse) => Cell>> = {
   running: (use) => use.running,
   waiting: (use) => `${use.approximate ? '~' : ''}${use.waiting}`,
@@ -77,19 +85,20 @@ const USE_COLUMNS: Readonly<Record<string, (use: LimitUse) => Cell>> = {
 };
 
 export function limitTable(listed: readonly LimitInfo[]): string[] {
-  const each = (number: string | number | undefined, isKeyed: boolean): Cell =>
-    number !== undefined && isKeyed ? `${number} per key` : number;
+  const each = (number: string | number | undefined, scope: string): Cell =>
+    number !== undefined && scope ? `${number} ${scope}` : number;
   return table(listed, {
     limit: (limit) => limit.name,
     state: (limit) => statesOf(limit).join(', '),
-    concurrency: (limit) => each(limit.concurrency, limit.keyed.concurrency),
-    rate: (limit) => each(rateText(limit.rateLimit), limit.keyed.rateLimit),
+    concurrency: (limit) => each(limit.concurrency, scopeText(limit.keyed.concurrency, limit.perTenant)),
+    rate: (limit) => each(rateText(limit.rateLimit), scopeText(limit.keyed.rateLimit, limit.perTenant)),
     ...USE_COLUMNS,
   });
 }
 
 function keyTable(keys: readonly LimitKeyInfo[]): string[] {
   return table(keys, {
+    ...(keys.some(({ tenant }) => tenant) && { tenant: ({ tenant }: LimitKeyInfo) => tenant }),
     key: (keyInfo) => keyInfo.key || '(none)',
     ...USE_COLUMNS,
     'blocked by': (keyInfo) => keyInfo.heldBy,
@@ -114,9 +123,9 @@ export const LIMIT_ACTIONS: Readonly<Record<string, Command>> = {
       ['NAME', 'end the pause and all holds, and close all circuit breakers of the limit'],
       ['NAME --key KEY', 'end only the hold on that key, and close its breaker'],
     ],
-    flags: ['key', 'yes'],
+    flags: ['key', 'tenant', 'yes'],
     maxWords: 1,
-    run: (call) => actOnLimit(call, { kind: 'resume_limit', key: call.flags.text('key') }),
+    run: (call) => actOnLimit(call, { kind: 'resume_limit', ...targetOf(call.flags) }),
   },
   'hold-limit': {
     summary: 'Put a limit on hold, so that no job under it starts for a given time',
@@ -124,14 +133,14 @@ export const LIMIT_ACTIONS: Readonly<Record<string, Command>> = {
       ['NAME DURATION', 'hold the limit for a duration such as 30s; an existing longer hold is kept'],
       ['NAME DURATION --key KEY', 'hold only the jobs with that key'],
     ],
-    flags: ['key', 'yes'],
+    flags: ['key', 'tenant', 'yes'],
     // A duration may be typed as several arguments without quotes, such as `1 hour 30 minutes`.
     maxWords: Infinity,
     run(call) {
       const duration =
         call.words.slice(1).join(' ') ||
         call.throwUsageError('Specify the name of a limit and a duration, such as 30s.');
-      return actOnLimit(call, { kind: 'hold_limit', duration, key: call.flags.text('key') }, 'resume-limit');
+      return actOnLimit(call, { kind: 'hold_limit', duration, ...targetOf(call.flags) }, 'resume-limit');
     },
   },
   'set-limit': {
@@ -140,7 +149,7 @@ export const LIMIT_ACTIONS: Readonly<Record<string, Command>> = {
       ['NAME [--concurrency N] [--rate RATE]', 'override the values in your code until you run clear-limit'],
       ['NAME --key KEY [--concurrency N] [--rate RATE]', 'give that key its own values'],
     ],
-    flags: ['concurrency', 'rate', 'key', 'yes'],
+    flags: ['concurrency', 'rate', 'key', 'tenant', 'yes'],
     // A rate may be typed as several arguments without quotes, such as `--rate 100 / 1m`.
     maxWords: Infinity,
     run(call) {
@@ -150,7 +159,7 @@ export const LIMIT_ACTIONS: Readonly<Record<string, Command>> = {
       const rate = flags.has('rate') ? [flags.text('rate'), ...words.slice(1)].join(' ') : undefined;
       return actOnLimit(
         call,
-        { kind: 'set_limit', concurrency: flags.text('concurrency'), rate, key: flags.text('key') },
+        { kind: 'set_limit', concurrency: flags.text('concurrency'), rate, ...targetOf(flags) },
         'clear-limit',
       );
     },
@@ -161,9 +170,9 @@ export const LIMIT_ACTIONS: Readonly<Record<string, Command>> = {
       ['NAME', 'use the concurrency and rate from your code again; keys keep their own values'],
       ['NAME --key KEY', 'remove the own values of that key'],
     ],
-    flags: ['key', 'yes'],
+    flags: ['key', 'tenant', 'yes'],
     maxWords: 1,
-    run: (call) => actOnLimit(call, { kind: 'clear_limit', key: call.flags.text('key') }),
+    run: (call) => actOnLimit(call, { kind: 'clear_limit', ...targetOf(call.flags) }),
   },
   'unblock-limit': {
     summary: 'Unblock the jobs that wait behind a failed job under a limit',
@@ -171,9 +180,9 @@ export const LIMIT_ACTIONS: Readonly<Record<string, Command>> = {
       ['NAME --key KEY', 'unblock the jobs with that key; the failed job stays in the dead letter'],
       ['NAME', 'unblock a limit that has no keys'],
     ],
-    flags: ['key', 'yes'],
+    flags: ['key', 'tenant', 'yes'],
     maxWords: 1,
-    run: (call) => actOnLimit(call, { kind: 'unblock_limit', key: call.flags.text('key') }),
+    run: (call) => actOnLimit(call, { kind: 'unblock_limit', ...targetOf(call.flags) }),
   },
 };
 
@@ -191,24 +200,22 @@ async function actOnLimit(
   const app = await session.app(ACTION_APP_OPTIONS);
   return withLimitName(typed, async (limit) => {
     const action = readAction({ ...request, limit });
-    const keyFlags = request.key === undefined ? [] : [`--key=${request.key}`];
+    const keyFlags = asFlags({ tenant: request.tenant, key: request.key });
     const hints = undo
       ? [`To undo this, run: ${session.suggest(undo, ...keyFlags, ...asPositional(limit))}`]
       : [];
     if (action.kind === 'set_limit') {
-      const { numbers, key } = action;
-      const { limit: info, keys } = await app.get(Operator).limit(limit, { key, limit: 1 });
+      const { numbers, key, tenant } = action;
+      const isWhole = (key ?? tenant) === undefined;
+      const { limit: info, keys } = await app.get(Operator).limit(limit, { key, tenant, limit: 1 });
       const { keyed } = info;
-      const concurrency = (key === undefined ? undefined : keys[0]?.changed?.concurrency) ?? info.concurrency;
+      const concurrency = (isWhole ? undefined : keys[0]?.changed?.concurrency) ?? info.concurrency;
       if (concurrency === 1 && (numbers.concurrency ?? 1) > 1 && !call.flags.has('yes'))
         misused(
           'With a concurrency above 1, the jobs of this limit will no longer run in order. ' +
             'Add --yes to confirm the change.',
         );
-      if (
-        key === undefined &&
-        ((numbers.concurrency && keyed.concurrency) ?? (numbers.rateLimit && keyed.rateLimit))
-      )
+      if (isWhole && ((numbers.concurrency && keyed.concurrency) ?? (numbers.rateLimit && keyed.rateLimit)))
         hints.unshift(
           'This limit applies to each key separately. ' +
             `To see its keys, run: ${session.suggest('limits', ...asPositional(limit))}`,

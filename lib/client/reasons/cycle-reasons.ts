@@ -9,10 +9,12 @@ import type { WaitCycle, WaitLink } from '../../store/steps/wait-graph.js';
 import type { Because, FindingDraft } from './explanation.js';
 import { limitNamed } from './limit-reasons.js';
 import { command } from '../../store/findings/fixes.js';
+import { withShownKey } from '../../jobs/permits.js';
 
 const MAX_DESCRIBED_LINKS = 6;
 
-export function withCycle(because: Because, { job, cycle }: JobFacts): Because {
+export function withCycle(because: Because, { job, cycle: stored }: JobFacts): Because {
+  const cycle = stored?.map(withShownKey);
   if (!cycle || (because.reason !== 'batch' && because.reason !== 'limit')) return because;
   const where = cycle.some(({ jobId }) => jobId === job.id) ? 'is one of several' : 'is held up by';
   return {
@@ -26,7 +28,7 @@ export function withCycle(because: Because, { job, cycle }: JobFacts): Because {
 }
 
 export function* cycleFindings({ cycles = [] }: JobsFacts): Iterable<FindingDraft> {
-  for (const cycle of cycles) {
+  for (const cycle of cycles.map((links) => links.map(withShownKey))) {
     const { limit, key, waitsFor: jobId } = linkToBreak(cycle) ?? {};
     yield {
       code: 'line_blocked',

@@ -11,8 +11,9 @@ import type { JobFacts, JobsFacts, OpenBreaker } from '../../store/operations/re
 import type { Because, FindingDraft } from './explanation.js';
 import { command, commandOn } from '../../store/findings/fixes.js';
 import { msBetween, quoted, roundedDuration } from '../../store/findings/words.js';
+import { withShownKey } from '../../jobs/permits.js';
 
-type LimitAndKey = Pick<WaitingForLimit, 'limit' | 'key'>;
+type LimitAndKey = Pick<WaitingForLimit, 'limit' | 'key' | 'tenant'>;
 
 /**
  * Explains why a limit holds the job back. Returns `undefined` if the job's limits would let it start, so that the next
@@ -140,8 +141,8 @@ export function* limitFindings({
       data: { limit, pausedAt, count },
     };
   }
-  for (const breaker of openBreakers) yield breakerFinding(breaker, now);
-  for (const line of blockedLines) {
+  for (const breaker of openBreakers.map(withShownKey)) yield breakerFinding(breaker, now);
+  for (const line of blockedLines.map(withShownKey)) {
     yield {
       code: 'line_blocked',
       severity: 'warning',
@@ -180,7 +181,10 @@ function breakerFinding({ approximate, ...breaker }: OpenBreaker, now: Date): Fi
 export const limitNamed = ({ limit, key }: LimitAndKey): string =>
   `${key === undefined ? '' : `key ${quoted(key)} of `}limit ${quoted(limit)}`;
 
-const keyFlag = ({ key }: LimitAndKey): string[] => (key === undefined ? [] : [`--key=${key}`]);
+const keyFlag = ({ key, tenant }: LimitAndKey): string[] =>
+  Object.entries({ tenant, key }).flatMap(([flag, value]) =>
+    value === undefined ? [] : `--${flag}=${value}`,
+  );
 
 const ownNumbersAdvice = (line: LimitAndKey, ...setting: string[]): string =>
   line.key === undefined

@@ -55,6 +55,7 @@ import {
   quoted,
   roundedDuration,
 } from '../../store/findings/words.js';
+import { shownKey } from '../../jobs/permits.js';
 
 type WorkCase = Candidates & { readonly job: Work; readonly cluster: ClusterFacts; readonly now: Date };
 type JobCase = Candidates & JobFacts;
@@ -217,7 +218,8 @@ function atStep(context: JobCase): Because | undefined {
 }
 
 function delayed(context: JobCase): Because | undefined {
-  const { job, now, lastExecution, outageAt, debounceKey } = context;
+  const { job, now, lastExecution, outageAt } = context;
+  const debounceKey = context.debounceKey && shownKey(context.debounceKey).key;
   const { scheduledAt: dueAt, error, failures, crashes } = job;
   const dueInMs = msBetween(now, dueAt);
   if (dueInMs <= 0 || job.status === 'waiting') return undefined;

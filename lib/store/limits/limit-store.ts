@@ -25,6 +25,8 @@ export interface LimitNumbers {
 /** A limit as the code of one node declares it. */
 export interface DeclaredLimit extends LimitNumbers {
   readonly name: string;
+  /** True if the limit is separate for each tenant. */
+  readonly perTenant?: boolean | undefined;
   /** Whether the concurrency and the rate are counted per key, using a key function. */
   readonly keyed: { readonly concurrency: boolean; readonly rateLimit: boolean };
   /**
@@ -176,6 +178,8 @@ export interface LimitInfo extends LimitNumbers, LimitUse {
   /** The names of the jobs that use the limit. */
   readonly jobs: readonly string[];
   readonly keyed: DeclaredLimit['keyed'];
+  /** True if the limit is separate for each tenant. */
+  readonly perTenant?: boolean | undefined;
   /** The values that are declared in the code. */
   readonly declared: LimitNumbers;
   /** The values that were set at run time. They override `declared`. */
@@ -189,6 +193,8 @@ export interface LimitInfo extends LimitNumbers, LimitUse {
 
 /** The current state of one key of a limit. */
 export interface LimitKeyInfo extends LimitUse {
+  /** The tenant, if the limit is `perTenant`. */
+  readonly tenant?: string;
   readonly key: string;
   /** The id of the failed or paused job that blocks the other jobs of this key, because of `onFailure: 'hold'`. */
   readonly heldBy: string | undefined;
@@ -196,6 +202,26 @@ export interface LimitKeyInfo extends LimitUse {
   readonly changed?: LimitNumbers | undefined;
   /** The state of the key's own circuit breaker. Undefined unless that breaker is open or half-open. */
   readonly breaker?: BreakerState | undefined;
+}
+
+/** @inline */
+export type LimitShape = Pick<LimitInfo, 'name' | 'keyed' | 'jobs' | 'perTenant'>;
+
+/**
+ * A job at the front of an ordered key queue.
+ *
+ * @inline
+ */
+export interface QueuedEntry {
+  /** The name of the limit, a tab and the key. */
+  readonly queue: string;
+  readonly id: string;
+  /** The job's position as a time, which for a running job is its position before the claim. A failed job has 0. */
+  readonly atMs: number;
+  readonly isRunning: boolean;
+  /** True if the job waits, is due, and has been claimed before. */
+  readonly isReleased: boolean;
+  readonly limitKey?: string | undefined;
 }
 
 /** A change to a limit at run time. */
@@ -294,6 +320,13 @@ export abstract class LimitStore {
    * Returns the number of the tenant's entries that were deleted. The call can be repeated.
    */
   removeTenant?(tenant: string): Promise<number>;
+  /** Returns a declared limit without counting its jobs. A store with tenants needs this method. */
+  declarationOf?(name: string): Promise<LimitShape | undefined>;
+  /**
+   * Returns the running jobs of these ordered queues, and the job that is first in each queue or blocks it, from one
+   * snapshot. Must not use the app's pool. Without this method, a deploy that changes `perTenant` can reorder jobs.
+   */
+  queueFronts?(queues: readonly Pick<Turn, 'limit' | 'key'>[]): Promise<readonly QueuedEntry[]>;
 }
 
 /** Sets the numbers of a limit, or of one of its keys. Without `numbers`, the values that were set are removed. */
@@ -306,7 +339,7 @@ export interface NumbersOverride {
 /** The methods that {@link LimitStore.within} offers inside a transaction. */
 export interface LimitsWithin {
   /** Returns a declared limit. Must not need a second connection, because the app's pool may have none left. */
-  find(name: string): Promise<Pick<LimitInfo, 'name' | 'keyed' | 'jobs'> | undefined>;
+  find(name: string): Promise<LimitShape | undefined>;
   /** Works like `change` or `changeKey`, and takes effect at the commit. Returns `false` if nothing changes. */
   override(override: NumbersOverride): Promise<boolean>;
 }
@@ -382,6 +415,7 @@ export function declaredLimits(
       jobs,
       ...(queues.length > 0 && { queues }),
       ...(breaker && { breaker }),
+      ...(limit.perTenant && { perTenant: true }),
     };
   });
 }
@@ -395,6 +429,6 @@ export function declaredBreaker(
   const { failures, windowMs, holdMs, scope } = limit.breaker;
   const shared = sharedKeysOf(definition, limit);
   const numbers = { failures, windowMs, holdMs };
-  if (scope !== 'all' && !shared.rateKey) return { ...numbers, scope: 'rateKey' };
+  if (limit.perTenant || (scope !== 'all' && !shared.rateKey)) return { ...numbers, scope: 'rateKey' };
   return { ...numbers, scope: scope === 'key' && !shared.key ? 'key' : 'all' };
 }

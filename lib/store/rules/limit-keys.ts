@@ -1,8 +1,10 @@
 /**
- * Chooses and orders the keys that `LimitStore.keys` lists. The memory store and MongoDB call this file, and PostgreSQL
- * has the same order in SQL.
+ * Chooses and orders the keys that `LimitStore.keys` lists, and describes the jobs for `queueFronts`. The memory store and
+ * MongoDB call this file, and PostgreSQL has the same rules in SQL.
  */
-import type { LimitUse } from '../limits/limit-store.js';
+import type { LimitUse, QueuedEntry } from '../limits/limit-store.js';
+import { orderedPositionMs } from './admission.js';
+import type { JobState } from './job-state.js';
 
 /**
  * Returns the busiest keys first. Among idle keys, those that need attention come first, and the key decides all other
@@ -26,4 +28,23 @@ export function rankLimitKeys<Counts extends Pick<LimitUse, 'running' | 'waiting
         (a.key < b.key ? -1 : 1),
     )
     .slice(0, which.most);
+}
+
+export function queuedEntry(
+  { id, limitKey, createdAt }: Pick<QueuedEntry, 'id' | 'limitKey'> & { readonly createdAt: Date },
+  { status, limits, executions, begunAt, scheduledAt, claimSeq }: JobState,
+  now: Date,
+): QueuedEntry {
+  const isRunning = status === 'running';
+  const earlierRuns = executions - Number(isRunning && !!begunAt);
+  const atMs = status === 'failed' ? 0 : orderedPositionMs(earlierRuns, createdAt, scheduledAt);
+  const isReleased = status === 'pending' && claimSeq > 0 && scheduledAt <= now;
+  return {
+    queue: `${limits?.turns[0]?.limit}\t${limits?.turns[0]?.key}`,
+    id,
+    atMs,
+    isRunning,
+    isReleased,
+    limitKey,
+  };
 }

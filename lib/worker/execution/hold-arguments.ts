@@ -9,12 +9,13 @@ import { accept, type InputRefusal, readInput, type RulesFor } from '../../suppo
 import { durationMs } from '../../support/input/values.js';
 import { type HoldOptions, YEAR_MS } from '../../jobs/limits.js';
 import { MAX_OUTAGE_MS, waitMsOf } from '../../jobs/outage.js';
-import { holdKeyOf, type Permit } from '../../jobs/permits.js';
+import { holdKeyOf, type Permit, shownKey } from '../../jobs/permits.js';
 import { redactSecrets } from '../../support/logging/redact-secrets.js';
 import { wallClockMs } from '../../support/timing/clock.js';
 import type { ExecutionLog } from './outcome.js';
 
 export interface HoldFallback {
+  isPerTenant(limit: string): boolean;
   /**
    * Returns how many milliseconds to hold the limit if the handler passed an unreadable duration, such as a malformed
    * `Retry-After` header.
@@ -55,10 +56,21 @@ export function readHold(
   readInput(duration, 'duration', refusal, readDuration);
   const { scope } = readInput(options, 'options', refusal, (input) => input.orEmpty().fields(HOLD_RULES));
 
+  // A store holds either one rate key or the whole limit, and no job may stop the other tenants.
+  const perTenant = scope !== undefined && fallback.isPerTenant(permit.limit);
+  const [key, rateKey] = [permit.key, permit.rateKey].map(
+    (stored) => perTenant && shownKey(stored, true).key,
+  );
+  if (scope === 'all' ? rateKey : key && !rateKey) {
+    const why =
+      `cannot be used, because this perTenant limit is held for ${rateKey ? 'each key' : 'a whole tenant'}. ` +
+      `Leave scope out, or hold a second perTenant limit ${rateKey ? 'without' : 'with'} a key.`;
+    throw new InvalidLimitError(call, 'options.scope', scope, why);
+  }
   const target =
     scope === 'key'
       ? keyedTarget(permit, permits, call, log)
-      : { limit: permit.limit, key: scope === 'all' ? '' : permit.rateKey };
+      : { limit: permit.limit, key: scope === 'all' && !perTenant ? '' : permit.rateKey };
 
   const askedMs = waitMsOf(duration, wallClockMs());
   if (askedMs === undefined) {

@@ -22,6 +22,7 @@ import { loggerOf } from '../../support/logging/line-logger.js';
 import { redactedMessage } from '../../support/logging/redact-error.js';
 import { inOwnContext, realTime } from '../../support/timing/clock.js';
 import { LocalSteps } from './local-steps.js';
+import { shownKey } from '../../jobs/permits.js';
 
 /** A node warns when this many trials of one job name have succeeded or snoozed in a row without closing their breaker. */
 const MAX_EMPTY_TRIALS = 5;
@@ -56,6 +57,7 @@ export interface BreakerWatch {
 export class Breakers {
   readonly #logger = loggerOf('RatchetLimits');
   readonly #localSteps = new LocalSteps(this.#logger);
+  readonly #perTenantLimits = new Set<string>();
   #queued: BreakerReport[] = [];
   #sending: Promise<void> | undefined;
   /** The names of the jobs that have failed in a replay without calling `ctx.step`, and so work outside steps. */
@@ -103,6 +105,7 @@ export class Breakers {
     replay?: { hasCalledStep(): boolean },
   ): BreakerWatch | undefined {
     const targets = (definition.limits ?? []).flatMap((limit) => {
+      if (limit.perTenant) this.#perTenantLimits.add(limit.name);
       const breaker = declaredBreaker(definition, limit);
       const permit = breaker && job.turns?.find((candidate) => candidate.limit === limit.name);
       return breaker && permit ? [{ limit: limit.name, key: breakerKeyOf(breaker, permit), breaker }] : [];
@@ -227,8 +230,10 @@ export class Breakers {
   #announce({ report: { limit, key, breaker, claim }, change }: BreakerChange): void {
     if (change === 'freed') return;
     const { events } = this.parts;
-    const subject = `The circuit breaker of ${key ? `key ${showValue(key)} of ` : ''}limit ${showValue(limit)}`;
-    const event = { limit, ...(key && { key }), jobId: claim.id };
+    const shown = shownKey(key, this.#perTenantLimits.has(limit));
+    const owners = Object.entries(shown).map(([kind, value]) => `${kind} ${showValue(value)} of `);
+    const subject = `The circuit breaker of ${owners.reverse().join('')}limit ${showValue(limit)}`;
+    const event = { limit, ...shown, jobId: claim.id };
     if (change === 'closed') {
       this.#logger.log(
         `${subject} has closed, because the trial job ${claim.id} ran without a failure. Jobs start again.`,

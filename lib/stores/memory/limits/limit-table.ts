@@ -170,6 +170,11 @@ export class LimitTable {
     ];
   }
 
+  /** Returns the ids of the running jobs that hold a permit for this key. */
+  holdersOf(limit: string, key: string): string[] {
+    return [...(this.#holders.get(limitKeyId(limit, key)) ?? [])];
+  }
+
   stillKept(now: Date): KeptPermits[] {
     const statusOf = (bucketId: string): string => this.cluster.buckets.get(bucketId)?.status ?? '';
     return this.kept.filter(
@@ -213,10 +218,7 @@ export class LimitTable {
           (one, other) => one.until.getTime() - other.until.getTime(),
         );
         const keptBy = kept.map(({ id }) => id).sort();
-        const holders = [
-          ...(this.#holders.get(limitKeyId(permit.limit, permit.key)) ?? []),
-          ...keptBy,
-        ].sort();
+        const holders = [...this.holdersOf(permit.limit, permit.key), ...keptBy].sort();
         return {
           ...permit,
           ...numbers,

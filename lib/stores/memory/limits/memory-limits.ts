@@ -18,19 +18,22 @@ import {
   type LimitInfo,
   type LimitKeyInfo,
   type LimitNumbers,
+  type LimitShape,
   LimitStore,
+  type QueuedEntry,
 } from '../../../store/limits/limit-store.js';
 import { isFull } from '../../../store/rules/admission.js';
 import { breakerState } from '../../../store/rules/breaker.js';
 import type { QueueRule } from '../../../jobs/permits.js';
 import { afterDeclaration } from '../../../store/rules/keys.js';
-import { rankLimitKeys } from '../../../store/rules/limit-keys.js';
+import { queuedEntry, rankLimitKeys } from '../../../store/rules/limit-keys.js';
 import { ageMs } from '../cluster-table.js';
 import { deepCopy } from '../copy.js';
 import type { MemorySession } from '../memory-session.js';
 import { admit } from './admission.js';
 import { blockerOf, limitKeyId } from './key-queues.js';
 import type { LimitTable, MemoryLimit } from './limit-table.js';
+import { scopedKey } from '../../../jobs/tenants.js';
 
 /**
  * A limit that no node has declared for this long is deleted, unless the limit is paused or was changed at run time.
@@ -138,6 +141,43 @@ export class MemoryLimits extends LimitStore implements Required<Omit<LimitStore
     return this.session.run(() => this.#table.breakers.openedAt(limit).has(key));
   }
 
+  override declarationOf(name: string): Promise<LimitShape | undefined> {
+    return this.session.run(() => {
+      const limit = this.#table.byName.get(name);
+      return limit && deepCopy({ ...limit.declared, jobs: limit.jobNames });
+    });
+  }
+
+  override queueFronts(queues: readonly Pick<Permit, 'limit' | 'key'>[]): Promise<readonly QueuedEntry[]> {
+    return this.session.run((now) =>
+      queues.flatMap(({ limit, key }) => {
+        const queue = this.#table.queues.ordered(limit, key);
+        const first = queue && (blockerOf(queue) ?? queue.jobs.first?.job);
+        const running = this.#table.holdersOf(limit, key).map((id) => this.session.data.jobs.get(id));
+        return [first, ...running].flatMap((one) =>
+          one ? queuedEntry({ ...one.job, createdAt: one.createdAt }, one.state, now) : [],
+        );
+      }),
+    );
+  }
+
+  override removeTenant(tenant: string): Promise<number> {
+    return this.session.run(() => {
+      const { byName, holdsMs, starts, breakers, queues, kept } = this.#table;
+      let count = 0;
+      for (const [name, { declared, changedKeys }] of byName)
+        for (const map of [changedKeys, holdsMs, starts, breakers.byId]) {
+          const prefix = map === changedKeys ? '' : limitKeyId(name, '');
+          for (const id of map.keys())
+            if (id.startsWith(prefix + scopedKey(tenant)) || (declared.perTenant && id === prefix + tenant))
+              count += Number(map.delete(id));
+        }
+      this.#table.kept = kept.filter(({ id }) => this.session.data.jobs.get(id));
+      queues.relistAll();
+      return count;
+    });
+  }
+
   override names(): Promise<readonly string[]> {
     return this.session.run(() => [...this.#table.byName.keys()].sort());
   }
@@ -151,6 +191,7 @@ export class MemoryLimits extends LimitStore implements Required<Omit<LimitStore
           name: declared.name,
           jobs: [...jobNames],
           keyed: declared.keyed,
+          ...(declared.perTenant && { perTenant: true }),
           changed,
           changedKeys: changedKeys.size || undefined,
           pausedAt,
@@ -194,7 +235,7 @@ export class MemoryLimits extends LimitStore implements Required<Omit<LimitStore
       return rankLimitKeys({ needAttention, others }, which, countsOf).map((use) => {
         const { key } = use;
         const queue = queues.ordered(limit, use.key);
-        const rateKey = keyed?.concurrency && !keyed.rateLimit ? '' : key;
+        const rateKey = keyed?.concurrency && !keyed.rateLimit && !declared?.perTenant ? '' : key;
         const times = this.#table.timesOf({ limit, key, rateKey }, now);
         return {
           ...use,

@@ -81,10 +81,7 @@ export async function readFirstJobs(
     { $project: { permits: '$seats.permit' } },
   ];
   const pipeline = [
-    { $match: { keyQueue: { $in: queueIds } } },
-    { $sort: IN_QUEUE_ORDER },
-    { $group: { _id: '$keyQueue', first: { $first: '$$ROOT' } } },
-    { $replaceWith: '$first' },
+    ...headsOf(queueIds),
     { $project: QUEUED_PROJECTION },
     ...(ordered.length > 0 ? [{ $unionWith: { coll: database.nameOf('job'), pipeline: running } }] : []),
   ];
@@ -97,6 +94,16 @@ export async function readFirstJobs(
     heads: new Map(rows.filter(({ permits }) => !permits).map((job) => [job.keyQueue, job])),
     busy: new Set(rows.flatMap(({ permits = [] }) => permits)),
   };
+}
+
+/** Returns the pipeline for the first job of each queue. */
+export function headsOf(queueIds: readonly string[]): Document[] {
+  return [
+    { $match: { keyQueue: { $in: queueIds } } },
+    { $sort: IN_QUEUE_ORDER },
+    { $group: { _id: '$keyQueue', first: { $first: '$$ROOT' } } },
+    { $replaceWith: '$first' },
+  ];
 }
 
 /** Returns the pipeline for the first jobs of a queue that match `filter`. */

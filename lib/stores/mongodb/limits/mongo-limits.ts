@@ -16,7 +16,9 @@ import {
   type LimitInfo,
   type LimitKeyInfo,
   type LimitNumbers,
+  type LimitShape,
   LimitStore,
+  type QueuedEntry,
   type LimitsWithin,
 } from '../../../store/limits/limit-store.js';
 import { isFull } from '../../../store/rules/admission.js';
@@ -29,10 +31,10 @@ import { changeJobs } from '../jobs/change-jobs.js';
 import { HEAD, newRevision } from '../jobs/job-document.js';
 import type { ClaimWriter } from '../queue/claims.js';
 import { Admitter } from './admission.js';
-import { limitKeyId } from './job-fields.js';
+import { type LimitKey, limitKeyId } from './job-fields.js';
 import { LimitStates } from './limit-states.js';
 import { declareQueues, forgetQueues } from './queue-rules.js';
-import { FIRST_HINTS, readFirstJobs } from './key-queues.js';
+import { FIRST_HINTS, headsOf, readFirstJobs, REFRESH_BATCH, refreshHints } from './key-queues.js';
 import {
   changeKeys,
   hintsOf,
@@ -45,6 +47,9 @@ import { addOverride, applyOverrides, changedFields } from './pending-overrides.
 import { listKeys, listLimits, readStartable } from './read-limits.js';
 import { contendersOf } from './rivals.js';
 import { freeKeptSeats } from './seats.js';
+import { scopedKey } from '../../../jobs/tenants.js';
+import { queuedEntry } from '../../../store/rules/limit-keys.js';
+import type { JobHead } from '../documents.js';
 
 /** A limit that no node has declared for this long is deleted, unless the limit is paused or was changed at run time. */
 const FORGET_AFTER_MS = 7 * 86_400_000;
@@ -185,6 +190,51 @@ export class MongoLimits extends LimitStore implements Required<LimitStore> {
     });
   }
 
+  override async declarationOf(name: string): Promise<LimitShape | undefined> {
+    const limit = await this.database.request('app', () => limitsOf(this.database).findOne({ _id: name }));
+    return limit ? { ...limit.declared, jobs: limit.jobNames } : undefined;
+  }
+
+  override queueFronts(queues: readonly LimitKey[]): Promise<readonly QueuedEntry[]> {
+    const { database } = this;
+    const ids = queues.map(limitKeyId);
+    const pipeline = [{ $match: { 'seats.permit': { $in: ids }, status: 'running' } }];
+    const stages = [
+      ...headsOf(ids),
+      { $unionWith: { coll: database.nameOf('job'), pipeline } },
+      { $project: HEAD },
+    ];
+    return database.request('service', async () => {
+      const jobs = database.jobs.aggregate<JobHead>(stages, {
+        ...ONE_BATCH,
+        readConcern: { level: 'snapshot' },
+      });
+      return (await jobs.toArray()).map((job) => queuedEntry({ ...job, id: job._id }, job, database.now));
+    });
+  }
+
+  override removeTenant(tenant: string): Promise<number> {
+    const { database } = this;
+    return this.#afterOverrides(async () => {
+      const states = await LimitStates.read(database);
+      let count = 0;
+      for (const { _id: limit, declared } of states.limits.values()) {
+        const prefix = limitKeyId({ limit, key: scopedKey(tenant) });
+        // The character after the separator of a scoped key is the space.
+        const $or: Filter<LimitKeyDocument>[] = [{ _id: { $gte: prefix, $lt: `${prefix.slice(0, -1)} ` } }];
+        if (declared.perTenant) $or.push({ _id: limitKeyId({ limit, key: tenant }) });
+        const { deletedCount } = await limitKeysOf(database).deleteMany({ $or });
+        if (deletedCount > 0)
+          await limitsOf(database).updateOne({ _id: limit }, { $set: { version: newRevision() } });
+        count += deletedCount;
+      }
+      // The hints of deleted jobs hold their keys until the next admission, and no worker may be running.
+      const stale = await hintsOf(database).find({ isStale: true }).toArray();
+      while (stale.length > 0) await refreshHints(database, states, [], stale.splice(0, REFRESH_BATCH), []);
+      return count;
+    });
+  }
+
   override names(): Promise<readonly string[]> {
     return this.database.request('app', async () => (await limitsOf(this.database).distinct('_id')).sort());
   }
@@ -245,10 +295,7 @@ export class MongoLimits extends LimitStore implements Required<LimitStore> {
       );
     this.#overriding.add(transaction);
     return Promise.resolve({
-      find: async (name) => {
-        const limit = await database.request('app', () => limitsOf(database).findOne({ _id: name }));
-        return limit ? { name, keyed: limit.declared.keyed, jobs: limit.jobNames } : undefined;
-      },
+      find: (name) => this.declarationOf(name),
       override: (override) =>
         database.request('app', () => addOverride(database, transaction.session, override)),
     });

@@ -59,7 +59,7 @@ function isDelayed({ delayMs, runAt, acceptedAt }: NewJob & { readonly acceptedA
 
 async function placeJobs(database: Database, name: string, rule: QueueRule): Promise<void> {
   const place: JobRule = (job) => {
-    const state = afterDeclaration({ id: job._id, limitKey: job.limitKey }, job, rule);
+    const state = afterDeclaration({ id: job._id, limitKey: job.limitKey, tenant: job.tenant }, job, rule);
     return state && !isDeepStrictEqual(state.limits, job.limits) ? { state } : undefined;
   };
   const isStated = { $eq: [{ $first: '$limits.turns.rateKey' }, '$_id'] };

@@ -151,6 +151,7 @@ export async function listLimits(database: Database, name: string | undefined): 
       name: limit,
       jobs: jobNames,
       keyed: declared.keyed,
+      ...(declared.perTenant && { perTenant: true }),
       changed,
       changedKeys: (await countKeys({ changed: { $exists: true } })) || undefined,
       pausedAt,
@@ -199,7 +200,7 @@ export async function listKeys(
     ...open,
     ...blocked.map((job) => job.keyQueue.slice(prefix.length)),
   ]);
-  const isRateShared = declared?.keyed.concurrency && !declared.keyed.rateLimit;
+  const isRateShared = declared?.keyed.concurrency && !declared.keyed.rateLimit && !declared.perTenant;
   const permitOf = (key: string): Permit => ({ limit, key, rateKey: isRateShared ? '' : key });
   const busiest = rankLimitKeys({ needAttention, others: [...seen, ...changed] }, which, countsOf);
   const permits = busiest.map(({ key }) => permitOf(key));

@@ -26,6 +26,7 @@ import { holdsLine, isOfLimit } from '../migrations/fragments.js';
 import type { PostgresSession } from '../session.js';
 import { type MakeStatement, storeClock } from '../sql.js';
 import { orderedLine, permitText } from './stored-permits.js';
+import { scopedKey } from '../../../jobs/tenants.js';
 
 /**
  * A limit is deleted if no node has declared it for this long, unless the limit is paused or was changed at run time.
@@ -349,6 +350,51 @@ export async function overrideNumbers(
     ? writeInside(session, make, parameters, 1, transaction)
     : session.app(make, parameters));
   return rows.length > 0;
+}
+
+const REMOVAL_ROWS = 1_000;
+
+/**
+ * Each statement deletes rows of the tenant `$1`, whose scoped keys start with `$2`. The character after the separator of
+ * a scoped key is the space. One statement for each table keeps a removal from deadlocking with a breaker's report.
+ */
+const DELETE_OF_TENANT = ['limit_key', 'limit_hold', 'limit_breaker', 'limit_start'].map(
+  (table): MakeStatement =>
+    (schema) => ({
+      text: `
+with changed as (
+  delete from ${schema}.${table} where ctid = any (array(
+    select t.ctid from ${schema}.limit_rule r join ${schema}.${table} t
+        on (t.turn >= r.name || E'\\t' || $2::text and t.turn < r.name || E'\\t' || left($2::text, -1) || ' ')
+        or (t.turn = r.name || E'\\t' || $1::text and r.declared -> 'perTenant' is not null) limit ${REMOVAL_ROWS})) returning 1),
+${noteChange(schema, 'changed')}
+select 1 from changed`,
+    }),
+);
+
+/** Deletes the rows that still hold the keys of deleted jobs. The next admission restores each queue that has other jobs. */
+const deleteOrphanedKeys: MakeStatement = (schema) => ({
+  text: `
+with kept as (
+  delete from ${schema}.kept_permit k where not exists (select from ${schema}.jobs j where j.id = k.job_id offset 0)
+),
+gone as (
+  delete from ${schema}.line where id = any (array(
+    select l.id from ${schema}.line l where not exists (select from ${schema}.job j where j.id = l.head offset 0)
+     limit ${REMOVAL_ROWS} for update of l skip locked)) returning id, name
+)
+insert into ${schema}.line_change (line, name) select id, name from gone returning 1`,
+});
+
+export async function removeTenant(session: PostgresSession, tenant: string): Promise<number> {
+  const repeat = async (statement: MakeStatement, parameters: string[]): Promise<number> => {
+    const { length } = await session.app(statement, parameters);
+    return length < REMOVAL_ROWS ? length : length + (await repeat(statement, parameters));
+  };
+  let count = 0;
+  for (const statement of DELETE_OF_TENANT) count += await repeat(statement, [tenant, scopedKey(tenant)]);
+  await repeat(deleteOrphanedKeys, []);
+  return count;
 }
 
 function columnsOf({ concurrency, rateLimit }: LimitNumbers): (number | null)[] {

@@ -11,6 +11,7 @@ import {
   holdLimit,
   overrideNumbers,
   releasePermits,
+  removeTenant,
   reportToBreakers,
   waitingNames,
 } from './change-limits.js';
@@ -21,6 +22,7 @@ import {
   limitKeys,
   limitNames,
   listLimits,
+  queueFronts,
 } from './read-limits.js';
 import type { PostgresSession } from '../session.js';
 import { readBacklog } from '../statistics/backlog.js';
@@ -33,6 +35,9 @@ export function postgresLimitStore(session: PostgresSession): Required<LimitStor
     forgetQueues: (names) => forgetQueues(session, names),
     waitingNames: (names) => waitingNames(session, names),
     hold: (name, key, forMs) => holdLimit(session, name, key, forMs),
+    declarationOf: (name) => findDeclared(session, name),
+    queueFronts: (queues) => queueFronts(session, queues),
+    removeTenant: (tenant) => removeTenant(session, tenant),
     names: () => limitNames(session),
     list: (name) => listLimits(session, name),
     keys: (name, which) => limitKeys(session, name, which),

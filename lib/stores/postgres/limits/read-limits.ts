@@ -9,6 +9,7 @@ import type {
   LimitKeyInfo,
   LimitNumbers,
   LimitUse,
+  QueuedEntry,
 } from '../../../store/limits/limit-store.js';
 import { breakerState } from '../../../store/rules/breaker.js';
 import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
@@ -30,7 +31,9 @@ import {
   sharedPermit,
   permitHolders,
 } from './limit-facts.js';
-import { orderedLineOf, permitText } from './stored-permits.js';
+import { orderedLine, orderedLineOf, permitText } from './stored-permits.js';
+import type { Permit } from '../../../jobs/permits.js';
+import { STATUS } from '../job-codes.js';
 
 /** When the jobs that wait for limits are counted, at most this many of the limits' per-key queues are read. */
 const MAX_KEY_QUEUES = 12_000;
@@ -68,7 +71,7 @@ const selectDeclared: MakeStatement = (schema) => ({
 export async function findDeclared(
   session: PostgresSession,
   name: string,
-  transaction: StoreTransaction,
+  transaction?: StoreTransaction,
 ): Promise<(StoredDeclaration & { readonly name: string }) | undefined> {
   const [row] = await session.app(selectDeclared, [name], transaction);
   return row && { ...(JSON.parse(row['declared'] as string) as StoredDeclaration), name };
@@ -183,6 +186,7 @@ export async function listLimits(session: PostgresSession, name?: string): Promi
       name: row.name,
       jobs,
       keyed,
+      ...(row.declared.perTenant && { perTenant: true }),
       concurrency: changed?.concurrency ?? concurrency,
       rateLimit: changed?.rateLimit ?? rateLimit,
       declared: { concurrency, rateLimit },
@@ -213,7 +217,7 @@ const selectKeys: MakeStatement = (schema) => {
     select k.turn from unnest(j.turns, j.rate_turns) as t (turn, rate_turn),
            unnest(array[t.turn, nullif(nullif(t.rate_turn, t.turn), ${shared})]) as k (turn)
      where starts_with(k.turn, ${shared})`;
-  const ratePermit = `case when ${isKeyed('concurrency')} and not ${isKeyed('rateLimit')} then ${shared} else k.turn end`;
+  const ratePermit = `case when ${isKeyed('concurrency')} and not ${isKeyed('rateLimit')} and r.declared -> 'perTenant' is null then ${shared} else k.turn end`;
   return {
     text: `
 with recursive ${counting(schema, subjects, orderedLineOf(asked))},
@@ -285,6 +289,34 @@ export async function fullPermits(
   ];
   const rows = await session.byWorker(selectFullPermits, parameters);
   return rows.flatMap(({ no }) => permits[Number(no) - 1] ?? []);
+}
+
+/** Lists the running, first and blocking jobs of the ordered queues `$2`. `$1` is the clock offset. */
+const selectQueueFronts: MakeStatement = (schema) => ({
+  text: `
+select json_strip_nulls(json_build_object('queue', turn, 'id', id, 'atMs', date_part('epoch', place) * 1000, 'limitKey', limit_key,
+                                          'isRunning', is_running, 'isReleased', is_released))::text as row from (
+  select j.turns[1] as turn, j.id, j.limit_key, true as is_running, false as is_released,
+         greatest(j.created_at, case when j.executions = (j.begun_at is not null)::int then j.scheduled_at end) as place
+    from (select * from ${schema}.job r where r.status = ${STATUS.running} and r.line is not null order by r.bucket offset 0) j
+   where j.line = any ($2::uuid[])
+  union all
+  select f.* from unnest($2::uuid[]) as l (line) cross join lateral (
+    (select j.turns[1], j.id, j.limit_key, false, j.claim_seq > 0 and ${isWaiting('j', NOW)}, ${positionOf('j')} from ${schema}.job j
+      where j.line = l.line and ${standsInLine('j')} order by j.line, ${positionOf('j')}, j.id limit 1)
+    union all
+    (select d.turns[1], d.id, d.limit_key, false, false, to_timestamp(0) from ${schema}.dead_letter d
+      where d.line = l.line and ${holdsLine('d')} order by d.line limit 1)) f
+) e`,
+});
+
+export async function queueFronts(
+  session: PostgresSession,
+  queues: readonly Pick<Permit, 'limit' | 'key'>[],
+): Promise<QueuedEntry[]> {
+  const lines = queues.map(({ limit, key }) => orderedLine(limit, key));
+  const rows = await session.byWorker(selectQueueFronts, [session.offsetMs, lines]);
+  return rows.map(({ row }) => JSON.parse(row as string) as QueuedEntry);
 }
 
 const selectOpenBreaker: MakeStatement = (schema) => ({

@@ -1,6 +1,6 @@
 /**
  * Adds the enqueue option `orderKey`, as a part of migration 20. `statedPermits` and `placedPermits` in jobs/permits.ts
- * have the same rules. `_enqueue_job` differs from migration 18 only where it uses `order_key`. The SQL must not change
+ * have the same rules. `_enqueue_job` also gets the option `tenant` (see 0020-tenant-keys.ts). The SQL must not change
  * once it is released.
  */
 export const ORDER_KEY = String.raw`
@@ -23,9 +23,11 @@ begin
            select p.turn || j.turns[2:], (p.prefix || j.id) || j.rate_turns[2:],
                   left(encode(sha256(convert_to(p.turn, 'UTF8')), 'hex'), 32)::uuid, case q.rule ->> 'order' when 'held' then 2 else 1 end,
                   j.scheduled_at + case when starts_with(j.turns[1], p.prefix) then 0 else (q.rule ->> 'delayMs')::float8 end * interval '1 millisecond'
-             from (select l.prefix, l.prefix || case q.rule ->> 'keySource' when 'payload' then substr(j.turns[1], strpos(j.turns[1], E'\t') + 1)
-                                                     when 'limitKey' then coalesce(j.limit_key, '') else '' end as turn
-                     from (select (q.rule ->> 'limit') || E'\t' as prefix) l) p)
+             from (select l.prefix, l.prefix || case when q.rule -> 'perTenant' is null then l.key when l.key = '' and l.tenant <> '' then l.tenant
+                                                     else E'\x1ftenant\x1f' || l.tenant || E'\x1f' || l.key end as turn
+                     from (select (q.rule ->> 'limit') || E'\t' as prefix, coalesce(j.metadata #>> '{ratchet:extras,tenant}', '') as tenant,
+                                  case q.rule ->> 'keySource' when 'payload' then regexp_replace(j.turns[1], E'^[^\t]*\t(\x1ftenant\x1f[^\x1f]*\x1f)?', '')
+                                       when 'limitKey' then coalesce(j.limit_key, '') else '' end as key) l) p)
     from queue_rule q
    where j.id = any (ids) and q.job_name = j.name and j.status <> 1 and right(j.rate_turns[1], 36) = j.id::text;
 end
@@ -51,6 +53,11 @@ declare
   expires_in_ms bigint;
   order_key text;
   is_reserved boolean := false;
+  own_tenant text;
+  is_scoped constant boolean := has_tenant_keys(job_name);
+  scope text := '';
+  holder_tenant text;
+  tenant_conflict constant text := '%s %s is held by another tenant. To give each tenant its own keys, set perTenant: true in the job''s definition, and start a worker with that definition.';
 begin
   new_job.name := _enqueue_text('', 'name', coalesce(to_jsonb(job_name), 'null'), 200);
   if job_name like '%#failed' or job_name like '%#recurring' then
@@ -62,7 +69,7 @@ begin
                                              case when nullif(options -> 'transaction', 'null') is null then 'durability' else 'transaction' end));
     end if;
     if jsonb_typeof(options) = 'object' then options := options - '{transaction,durability}'::text[]; end if;
-    options := _enqueue_object(job_name, 'options', options, '{delay,runAt,lane,priority,version,idempotencyKey,businessKey,onConflict,tags,metadata,limitKey,orderKey,maxRetries,backoff,retry,timeout,expiresIn}');
+    options := _enqueue_object(job_name, 'options', options, '{delay,runAt,lane,priority,version,idempotencyKey,businessKey,onConflict,tags,metadata,limitKey,orderKey,maxRetries,backoff,retry,timeout,expiresIn,tenant}');
 
     new_job.version := _enqueue_number(job_name, 'version', nullif(options -> 'version', 'null'), 1, 2147483647);
     new_job.lane := _enqueue_text(job_name, 'lane', nullif(options -> 'lane', 'null'), 100);
@@ -114,6 +121,16 @@ begin
     else
       new_job.idempotency_key := _enqueue_text(job_name, 'idempotencyKey', given, 200);
     end if;
+    if starts_with(new_job.business_key, E'\x1ftenant\x1f') or starts_with(new_job.idempotency_key, E'\x1ftenant\x1f') then
+      perform _enqueue_fail(job_name, format('A key cannot start with %s, which Ratchet reserves. Choose another key.', to_json(E'\x1ftenant\x1f'::text)));
+    end if;
+
+    given := options -> 'tenant';
+    if given is not null then
+      own_tenant := case when given @? 'strict $ ? (@ == @.floor() && @.abs() <= 9007199254740991)' then trim_scale(given::numeric)::text
+                         else _enqueue_text(job_name, 'tenant', given, 200) end;
+      if strpos(own_tenant, E'\x1f') > 0 then perform _enqueue_reject(job_name, 'tenant', given, 'a string without U+001F'); end if;
+    end if;
 
     new_job.metadata := nullif(options -> 'metadata', 'null');
     if _enqueue_measure(job_name, 'metadata', new_job.metadata, 16000, 'INVALID_ENQUEUE_OPTION') > 16000 then
@@ -128,8 +145,9 @@ begin
       perform _enqueue_fail(job_name, 'metadata cannot have the key "ratchet:extras", which Ratchet reserves. Choose another key.');
     end if;
     expires_in_ms := _enqueue_duration(job_name, 'expiresIn', nullif(options -> 'expiresIn', 'null'), 1);
-    if expires_in_ms is not null then
-      given := jsonb_build_object('expiresInMs', expires_in_ms);
+    if expires_in_ms is not null or own_tenant is not null then
+      given := jsonb_strip_nulls(jsonb_build_object('expiresInMs', expires_in_ms, 'tenant', own_tenant,
+                                                    'isNumericTenant', nullif(jsonb_typeof(options -> 'tenant') = 'number', false)));
       if jsonb_typeof(new_job.metadata) = 'object' and new_job.metadata <> '{}' then
         new_job.metadata := new_job.metadata || jsonb_build_object('ratchet:extras', given);
       else
@@ -137,6 +155,11 @@ begin
         new_job.metadata := jsonb_build_object('ratchet:extras', given);
       end if;
     end if;
+  end if;
+  if is_scoped is not null and own_tenant is null then
+    perform _enqueue_fail(job_name, 'The job or one of its limits is perTenant, but the call has no tenant. Pass the option tenant.', 'TENANT_REQUIRED');
+  elsif is_scoped then
+    scope := twin_key('', own_tenant);
   end if;
 
   setting := nullif(current_setting('ratchet.payload_bytes', true), '');
@@ -168,14 +191,11 @@ begin
                  || right(gen_random_uuid()::text, 17))::uuid;
 
   if new_job.idempotency_key is not null then
-    insert into idempotency_key as k (key, job_id, expires_at, name, named_until)
-    select new_job.idempotency_key, new_job.id, e.at, new_job.name, e.at from (select new_job.created_at + coalesce(expiry_ms, 86400000) * interval '1 millisecond') e (at)
-        on conflict (key) do update set job_id = excluded.job_id, expires_at = excluded.expires_at, name = excluded.name, named_until = excluded.named_until
-     where k.expires_at <= clock_timestamp();
-    if not found then
-      -- The insert has locked the key's row, so the row still exists.
-      select k.job_id, case when k.named_until = k.expires_at then k.name end into strict existing_id, holder_name
-        from idempotency_key k where k.key = new_job.idempotency_key;
+    select k.id, k.name, k.tenant into existing_id, holder_name, holder_tenant
+      from take_key(scope || new_job.idempotency_key, new_job.id, new_job.name, own_tenant, new_job.created_at + coalesce(expiry_ms, 86400000) * interval '1 millisecond', 0) k;
+    if holder_tenant <> own_tenant then
+      perform _enqueue_fail(job_name, format(tenant_conflict, 'idempotencyKey', to_json(new_job.idempotency_key)), 'TENANT_CONFLICT', 'unique_violation');
+    elsif existing_id is not null then
       if holder_name <> new_job.name then
         raise warning 'IDEMPOTENCY_KEY_HELD: Job % does not run, because its idempotencyKey % was already used for % (job %). All job names share one set of keys, so start the key with a prefix, as in %.',
           to_json(new_job.name), to_json(new_job.idempotency_key), to_json(holder_name), existing_id, to_json(new_job.name || ':' || new_job.idempotency_key);
@@ -183,6 +203,8 @@ begin
       return existing_id;
     end if;
   end if;
+  new_job.idempotency_key := scope || new_job.idempotency_key;
+  new_job.business_key := scope || new_job.business_key;
 
   is_disabled := exists (select from lane l where l.name = new_job.lane and new_job.priority = any (l.disabled));
   -- A duplicate adds nothing to the lane, so only its business key decides what happens.
@@ -196,11 +218,13 @@ begin
       ('{lowest,low,normal,high,critical}'::text[])[new_job.priority + 1], to_json(new_job.lane)), 'PRIORITY_DISABLED', 'object_not_in_prerequisite_state');
   end if;
   new_job.status := 0;
-  if expires_in_ms is not null then
-    if not exists (select from feature f where f.name = 'expiry' and f.activated_at is not null) then
+  if expires_in_ms is not null or own_tenant is not null then
+    select array_agg(E'#feature\t' || u.name order by u.name) into new_job.turns
+      from (values ('expiry', expires_in_ms::text), ('tenant', own_tenant)) u (name, value)
+     where u.value is not null and not exists (select from feature f where f.name = u.name and f.activated_at is not null);
+    if new_job.turns is not null then
       is_reserved := true;
       new_job.status := 3;
-      new_job.turns := array[E'#feature\t' || 'expiry'];
       new_job.line_order := 0;
       new_job.line := left(encode(sha256(convert_to(new_job.name, 'UTF8') || decode('00', 'hex') || convert_to(new_job.version::text, 'UTF8') || decode('00', 'hex') || convert_to(new_job.lane, 'UTF8') || decode('00', 'hex') || convert_to(new_job.priority::text, 'UTF8') || decode('00', 'hex') || convert_to(to_json(new_job.turns)::text, 'UTF8') || decode('00', 'hex') || convert_to('null', 'UTF8')), 'hex'), 32)::uuid;
     end if;
@@ -221,36 +245,44 @@ begin
              new_job.business_key, new_job.idempotency_key, new_job.tags, new_job.metadata, new_job.limit_key, new_job.status, new_job.line, new_job.line_order, new_job.turns, new_job.rate_turns);
   else
     for attempt in 1 .. 100 loop
-      if on_conflict = 'replace' then
+      select j.id, j.status = 1 or j.undo is not null, o.tenant into existing_id, is_running, holder_tenant
+        from job j, job_owner(j.id) o
+       -- A stricter transaction may see a holder that has ended, so the insert comes first if no twin or replacement is involved.
+       where (attempt > 1 or on_conflict = 'replace' or j.business_key <> new_job.business_key)
+         and j.business_key in (new_job.business_key, twin_key(new_job.business_key, own_tenant))
+         and (j.business_key = new_job.business_key or o.name = new_job.name and (o.tenant <> own_tenant) is not true)
+       order by j.business_key <> new_job.business_key limit 1;
+      if holder_tenant <> own_tenant then
+        perform _enqueue_fail(job_name, format(tenant_conflict, 'businessKey', options -> 'businessKey'), 'TENANT_CONFLICT', 'unique_violation');
+      elsif found and on_conflict = 'replace' and not is_running then
         with replaced as (
-          delete from job j where j.business_key = new_job.business_key and j.status <> 1 and j.undo is null returning j.*
+          delete from job j where j.id = existing_id and j.status <> 1 and j.undo is null returning j.*
         )
         insert into job_history (id, name, version, lane, priority, scheduled_at, created_at, payload, max_retries, business_key, tags, metadata,
              parent_id, claim_seq, executions, failures, crashes, progress, outcome, ended_at, error)
         select id, name, version, lane, priority, scheduled_at, created_at, payload, max_retries, business_key, tags, metadata,
              parent_id, claim_seq, executions, failures, crashes, progress, 'canceled', new_job.created_at, 'superseded by ' || new_job.id from replaced;
-      end if;
-      insert into job (id, name, version, lane, priority, scheduled_at, created_at, payload, max_retries, backoff, timeout_ms,
-             business_key, idempotency_key, tags, metadata, limit_key, status, line, line_order, turns, rate_turns)
-      values (new_job.id, new_job.name, new_job.version, new_job.lane, new_job.priority, new_job.scheduled_at, new_job.created_at, new_job.payload, new_job.max_retries, new_job.backoff, new_job.timeout_ms,
-             new_job.business_key, new_job.idempotency_key, new_job.tags, new_job.metadata, new_job.limit_key, new_job.status, new_job.line, new_job.line_order, new_job.turns, new_job.rate_turns)
-          on conflict (business_key) where business_key is not null do nothing;
-      exit when found;
-      select j.id, j.status = 1 or j.undo is not null into existing_id, is_running
-        from job j where j.business_key = new_job.business_key;
-      if found and on_conflict = 'return' then
+      elsif found and on_conflict = 'return' then
         if new_job.idempotency_key is not null then
-          update idempotency_key k set job_id = existing_id where k.key = new_job.idempotency_key;
+          update idempotency_key k set job_id = existing_id, tenant = coalesce(own_tenant, holder_tenant) where k.key = new_job.idempotency_key;
         end if;
         return existing_id;
-      elsif found and (is_running or on_conflict is distinct from 'replace') then
-        perform _enqueue_fail(job_name, format('businessKey %s is held by job %s. %s', to_json(new_job.business_key), existing_id,
+      elsif found then
+        perform _enqueue_fail(job_name, format('businessKey %s is held by job %s. %s', options -> 'businessKey', existing_id,
           case when is_running then 'That job is running or has steps to undo, so it cannot be replaced.'
                else 'To get the id of that job instead, set onConflict to "return". To cancel that job, set it to "replace".' end),
           'BUSINESS_KEY_HELD', 'unique_violation');
-      elsif attempt = 100 then
+      else
+        insert into job (id, name, version, lane, priority, scheduled_at, created_at, payload, max_retries, backoff, timeout_ms,
+               business_key, idempotency_key, tags, metadata, limit_key, status, line, line_order, turns, rate_turns)
+        values (new_job.id, new_job.name, new_job.version, new_job.lane, new_job.priority, new_job.scheduled_at, new_job.created_at, new_job.payload, new_job.max_retries, new_job.backoff, new_job.timeout_ms,
+               new_job.business_key, new_job.idempotency_key, new_job.tags, new_job.metadata, new_job.limit_key, new_job.status, new_job.line, new_job.line_order, new_job.turns, new_job.rate_turns)
+            on conflict do nothing;
+        exit when found;
+      end if;
+      if attempt = 100 then
         perform _enqueue_fail(job_name, format('Other jobs kept taking and freeing the businessKey %s. Run the transaction again.',
-          to_json(new_job.business_key)), 'ENQUEUE_CONFLICT', 'serialization_failure');
+          options -> 'businessKey'), 'ENQUEUE_CONFLICT', 'serialization_failure');
       end if;
     end loop;
   end if;

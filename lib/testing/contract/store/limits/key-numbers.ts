@@ -1,9 +1,9 @@
 /** Cases of `describeStoreContract` for the concurrency and rate that are set for one key of a limit. */
-import { statedPermits } from '../../../../jobs/permits.js';
+import { statedPermits, tenantKey } from '../../../../jobs/permits.js';
 import type { LimitNumbers } from '../../../../store/limits/limit-store.js';
 import { type Cases, DAY_MS, HOUR_MS, MINUTE_MS, type Scene } from '../scene.js';
 import { required } from '../subject.js';
-import { LIMIT, Limited } from './helpers.js';
+import { LIMIT, Limited, limitOf } from './helpers.js';
 
 export function describeKeyNumbers({ it, expect }: Cases): void {
   const setKey = ({ limits }: Scene, key: string, numbers?: LimitNumbers): Promise<boolean> =>
@@ -30,6 +30,33 @@ export function describeKeyNumbers({ it, expect }: Cases): void {
     });
     expect([await setKey(scene, 'b'), await setKey(scene, 'b')]).toEqual([true, false]);
     expect(await limited.admitIds()).toEqual([b[1]]);
+  });
+
+  it('removeTenant, if the store has it, deletes only the keys that the declaration gives to the tenant', async (scene) => {
+    const { limits } = scene;
+    if (!limits.removeTenant) return;
+    const [ownKey, otherKey] = [tenantKey('a', 'k'), tenantKey('ab', 'k')];
+    for (const perTenant of [undefined, true]) {
+      await limits.declare([{ ...limitOf({ concurrency: 2 }), perTenant }]);
+      expect((await limits.declarationOf?.(LIMIT))?.perTenant).toBe(perTenant);
+      for (const key of ['a', ownKey, otherKey]) await setKey(scene, key, { concurrency: 1 });
+      await limits.hold(LIMIT, ownKey, HOUR_MS);
+      expect([(await limits.removeTenant('a')) > 0, await limits.removeTenant('a')]).toEqual([true, 0]);
+      const keys = await limits.keys(LIMIT, { most: 9 });
+      expect(keys.map(({ key }) => key)).toEqual(perTenant ? [otherKey] : [otherKey, 'a']);
+    }
+  });
+
+  it('queueFronts, if the store has it, lists the running job and the first job of a queue', async (scene) => {
+    if (!scene.limits.queueFronts) return;
+    const limited = await Limited.declare(scene, { concurrency: 1, order: 'kept' });
+    const [running, first] = await limited.insert(3);
+    await limited.admitIds();
+    const entries = await scene.limits.queueFronts([{ limit: LIMIT, key: '' }]);
+    expect(entries.map(({ id, isRunning }) => `${id} ${isRunning}`).sort()).toEqual([
+      `${running} true`,
+      `${first} false`,
+    ]);
   });
 
   it('fullPermits, if the store has it, lists the keys that have used up the concurrency that applies to them', async (scene) => {

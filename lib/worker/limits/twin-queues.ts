@@ -1,0 +1,72 @@
+/**
+ * Keeps ordered and debounced jobs in order while a deploy turns `perTenant` on or off. The jobs of one tenant and key then
+ * wait in two key queues, the global queue and the tenant's, which are each other's twin. `NodeLimits` calls this after
+ * each admission. A job that would overtake a job of its twin queue is released behind that job, and returns with it.
+ */
+import type { JobDefinition } from '../../jobs/job-definition.js';
+import { tenantOf } from '../../jobs/job-extras.js';
+import { type JobPermits, lacksPermits, queueRuleOf, shownKey, tenantKey } from '../../jobs/permits.js';
+import type { LimitStore, QueuedEntry } from '../../store/limits/limit-store.js';
+import type { ClaimedJob } from '../../store/queue/exchange.js';
+import { byPosition } from '../../store/rules/admission.js';
+import { groupBy } from '../../support/collections/group-by.js';
+
+/** A queue whose concurrency was raised at run time keeps no order, and would return a released job again and again. */
+const MAX_RELEASES = 20;
+const MAX_REMEMBERED_JOBS = 10_000;
+
+export class TwinQueues {
+  /** The claimed jobs that must not start, and the permits to release them with. */
+  readonly detours = new WeakMap<ClaimedJob, JobPermits>();
+  readonly #released = new Map<string, { readonly count: number; readonly forId: string | undefined }>();
+
+  constructor(
+    private readonly store: LimitStore,
+    private readonly definitions: ReadonlyMap<string, JobDefinition>,
+  ) {}
+
+  /** Fills `detours`. Never rejects: if the queues cannot be read, the jobs return to the front of their own queues. */
+  async check(claimed: readonly ClaimedJob[]): Promise<void> {
+    const cases = claimed.flatMap((job) => this.#queuesOf(job) ?? []);
+    if (cases.length === 0) return;
+    const entries = await this.store
+      .queueFronts?.(cases.flatMap(({ own, twin }) => [own, twin]))
+      .catch(() => []);
+    const byQueue = groupBy(entries ?? [], ({ queue }) => queue);
+    if (this.#released.size > MAX_REMEMBERED_JOBS) this.#released.clear();
+    for (const { job, own, twin, others, rule } of cases) {
+      const inOwn = byQueue.get(`${own.limit}\t${own.key}`) ?? [];
+      // A `limitKey` can equal a tenant by chance, and the two queues are then not twins.
+      const isUnrelated = ({ limitKey }: QueuedEntry): boolean =>
+        rule.keySource === 'limitKey' && limitKey !== job.limitKey;
+      const inTwin = (byQueue.get(`${twin.limit}\t${twin.key}`) ?? []).filter((one) => !isUnrelated(one));
+      const self = inOwn.find(({ id }) => id === job.id);
+      const isEarlier = (one: QueuedEntry): boolean => !!self && byPosition(one, self) < 0;
+      const { count = 0, forId } = this.#released.get(job.id) ?? {};
+      // A later job that is claimed usually yields to this job. If it is still there at the next check, it had started.
+      const running = inTwin.find(({ id, isRunning }) => isRunning && !claimed.some((one) => one.id === id));
+      const joins = inTwin.some(isEarlier) || (running !== undefined && running.id === forId);
+      // An earlier job may have arrived from the twin queue since this job was claimed.
+      const arrived = inOwn.find((one) => one.isReleased && isEarlier(one) && one.id !== forId);
+      const awaited = arrived ?? (forId === undefined ? running : undefined);
+      if (count < MAX_RELEASES && (joins || awaited || !self)) {
+        this.#released.set(job.id, { count: count + 1, forId: joins ? undefined : awaited?.id });
+        this.detours.set(job, { turns: [joins ? twin : own, ...others], order: rule.order });
+      } else this.#released.delete(job.id);
+    }
+  }
+
+  #queuesOf(job: ClaimedJob) {
+    const definition = this.definitions.get(job.name);
+    const rule = definition && queueRuleOf(definition);
+    const [own, ...others] = job.turns ?? [];
+    if (!rule || own?.limit !== rule.limit || job.unreadable || lacksPermits(definition, job))
+      return undefined;
+    const tenant = tenantOf(job.metadata);
+    if (tenant === undefined && !rule.perTenant) return undefined;
+    const twinOf = (key: string) =>
+      rule.perTenant ? (shownKey(key, true).key ?? '') : tenantKey(tenant, key);
+    const twin = { limit: own.limit, key: twinOf(own.key), rateKey: twinOf(own.rateKey) };
+    return { job, own, twin, others, rule };
+  }
+}
