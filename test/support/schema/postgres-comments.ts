@@ -91,8 +91,9 @@ export const SECTIONS: Sections = {
         'The job that each idempotency key refers to, until the key expires. Receipts are rows here too, so that a spooled job is restored only once, and a debounced call is merged only once.',
       parts: {
         name: 'The job name of the call that took the key.',
+        tenant: 'The tenant of the call that took the key, or else of the job that the key refers to.',
         named_until:
-          'The name counts only if this equals expires_at, because a node of 0.2.0 can take an expired key without changing the name.',
+          'The name and the tenant count only if this equals expires_at, because a node of 0.2.0 can take an expired key without changing the name.',
       },
     },
     failure_handler: {
@@ -244,6 +245,13 @@ export const SECTIONS: Sections = {
       parts: {
         due_at:
           "The planned time as ISO text, as in the job's metadata. A row with an empty string shows that the runs before migration 20 have been looked up.",
+      },
+    },
+    job_scope: {
+      about:
+        'The job names that need a tenant, as a worker last declared them. An enqueue without the definition reads this table.',
+      parts: {
+        has_tenant_keys: 'True if the job is perTenant. False if only one of its limits is perTenant.',
       },
     },
     queue_rule: {
@@ -423,6 +431,14 @@ export const FUNCTIONS: Readonly<Record<string, string>> = {
   require_generation:
     'Raises an error if the generation that the caller has checked is no longer the current generation.',
   skip_waiting_out_of_range: 'Skips the waiting occurrences that lie outside the new dates of a schedule.',
+  has_tenant_keys:
+    'Reads job_scope with the rights of its owner, for a role that may only enqueue. Returns null if the job needs no tenant.',
+  job_owner:
+    'Returns the name and tenant of a live job. The function runs as its owner, because a role that may only enqueue cannot read the metadata of jobs.',
+  take_key:
+    'Takes an idempotency key, and returns nulls. If the key or its twin is taken, the function returns the owner instead.',
+  twin_key:
+    "Returns the form that a tenant's key would have if perTenant were switched on or off. Returns null without a tenant.",
   unstorable_points:
     'Returns those of the Unicode code points that the encoding of the database cannot store.',
   uuid_at: 'Returns a UUIDv7 for a time, for the jobs that a statement creates.',

@@ -11,6 +11,7 @@ import type { JobQuery } from '../../../store/jobs/job-control.js';
 import { NOTES } from '../../../store/steps/step-store.js';
 import { batchOf, isForDebounce } from '../migrations/fragments.js';
 import { STATUS } from '../job-codes.js';
+import { tenantIn } from '../job-columns.js';
 import { conditionOn, Parameters, tablesOf } from '../query/find-jobs.js';
 import { type PostgresSession, setForStep } from '../session.js';
 import { isInBatch } from '../steps/batches.js';
@@ -104,12 +105,12 @@ left_out as materialized (
  */
 function outdatedAmong(schema: string, condition: string): string {
   const hasLater = (jobs: string, status: number): string =>
-    `(select true from ${jobs} j where j.line = f.line and j.status = ${status}
+    `(select true from ${jobs} j where j.line = f.line and j.status = ${status} and ${tenantIn('j')} is not distinct from f.tenant
          and ((j.created_at, j.id) > (f.created_at, f.job_id)
               or f.was_last and not exists (select from ${schema}.debounce_failure o where o.job_id = j.id)) limit 1)`;
   return `
 running as materialized (
-  select j.id, j.line, j.status, j.created_at from ${schema}.job j
+  select j.id, j.line, j.status, j.created_at, j.metadata from ${schema}.job j
    where j.status = ${STATUS.running} and j.line is not null and ${isForDebounce('j.turns[1]')}
 ),
 outdated as materialized (

@@ -4,7 +4,7 @@
  * transaction holds the lock on the job's key.
  */
 import { KeyLockedError } from '../../../store/faults/store-fault.js';
-import { debounceKeyOf, type Inserted, type NewJob } from '../../../store/jobs/new-job.js';
+import { mergeGroupOf, type Inserted, type NewJob } from '../../../store/jobs/new-job.js';
 import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 import { splitBySize } from '../../../support/collections/split-by-size.js';
 import { markable } from '../callers-transaction.js';
@@ -31,7 +31,7 @@ export interface MergedJobs {
   readonly toInsert: readonly NewJob[];
 }
 
-/** Merges the debounced jobs of one call. Among jobs with the same key, the last payload and the first id are kept. */
+/** Merges the debounced jobs of one call. Among jobs with the same key and tenant, the last payload and the first id are kept. */
 export async function mergeJobs(
   session: PostgresSession,
   jobs: readonly NewJob[],
@@ -39,7 +39,7 @@ export async function mergeJobs(
 ): Promise<MergedJobs> {
   const byKey = new Map<string | undefined, NewJob>();
   for (const job of jobs) {
-    const key = debounceKeyOf(job);
+    const key = mergeGroupOf(job);
     byKey.set(key, { ...job, id: byKey.get(key)?.id ?? job.id });
   }
   // Keys are locked in a fixed order, so that two calls do not wait for each other until both give up.
@@ -54,7 +54,7 @@ export async function mergeJobs(
   }
   const toInsert = distinct.filter(({ id }) => !results.has(id));
   for (const job of jobs) {
-    const firstId = byKey.get(debounceKeyOf(job))?.id ?? job.id;
+    const firstId = byKey.get(mergeGroupOf(job))?.id ?? job.id;
     if (firstId !== job.id) results.set(job.id, results.get(firstId) ?? { outcome: 'existing', id: firstId });
   }
   return { results, toInsert };

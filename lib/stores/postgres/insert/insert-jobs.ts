@@ -2,6 +2,7 @@
  * Builds the variants of the statement that inserts jobs, and encodes the jobs as the JSON parameter of that statement.
  * `JobInserter` chooses and sends the variant. The handling of keys must match store/rules/keys.ts.
  */
+import { tenantInText } from '../../../jobs/job-extras.js';
 import { isoText, jsonText } from '../../../jobs/json-writer.js';
 import { type NewJob, repeatKeyOf } from '../../../store/jobs/new-job.js';
 import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
@@ -109,7 +110,7 @@ function insertText(schema: string, variant: InsertVariant): string {
     `${checked ? 'input' : 'given'} as materialized (
   select i.*, clock.now, clock.origin
     from clock cross join json_to_recordset($2::json) as i (${GIVEN_TYPED}, id uuid, lane text, delay_ms float8,
-         run_at timestamptz, called_us float8, payload jsonb, large boolean, business_key text, key text${runs ? ', ids uuid[], traces text[], calls_us float8[]' : ''}${limited ? `, ${PERMIT_COLUMNS_TYPED}, limit_key text` : ''})
+         run_at timestamptz, called_us float8, payload jsonb, large boolean, business_key text, held_key text, key text${runs ? ', ids uuid[], traces text[], calls_us float8[]' : ''}${limited ? `, ${PERMIT_COLUMNS_TYPED}, limit_key text` : ''})
    ${fenced ? `where ${parentClaimsHeld(schema, '$3', '$4')}` : ''}
 )`,
     ...(checked
@@ -128,7 +129,7 @@ function insertText(schema: string, variant: InsertVariant): string {
     from input i
     ${kind === 'replace' ? 'left join holders h on h.successor = i.id' : ''}
    ${order}
-  ${byKey ? 'on conflict (business_key) where business_key is not null do nothing' : ''}
+  ${byKey ? 'on conflict do nothing' : ''}
   returning id${limited ? ', line, name' : ''}
 )`,
     ...(limited ? [notedLines(schema, 'created')] : []),
@@ -212,7 +213,7 @@ export function parentClaimsHeld(schema: string, ids: string, sequences: string)
 function supersede(schema: string): string {
   return `holders as (
   delete from ${schema}.job j using input i
-   where j.business_key = i.business_key and j.status <> ${STATUS.running} and j.undo is null
+   where j.business_key = i.held_key and j.status <> ${STATUS.running} and j.undo is null
   returning j.*, i.id as successor, i.now
 ),
 superseded as (
@@ -319,7 +320,10 @@ export function isLarge(job: NewJob): boolean {
   );
 }
 
-function fieldsOf(job: NewJob, payload: string, called: number | null): string {
+/** `heldKey` is the business key of the job to replace, which may be the twin of the new job's key. */
+export type ReplacingJob = NewJob & { readonly heldKey?: string };
+
+function fieldsOf(job: ReplacingJob, payload: string, called: number | null): string {
   const text: (value: string) => string = JSON.stringify;
   let row =
     `"id":"${job.id}","name":${text(job.name)},"version":${String(job.version)},"lane":${text(job.lane)},` +
@@ -334,6 +338,7 @@ function fieldsOf(job: NewJob, payload: string, called: number | null): string {
   if (job.backoff) row += `,"backoff":${jsonText(job.backoff)}`;
   if (job.timeoutMs !== undefined) row += `,"timeout_ms":${String(job.timeoutMs)}`;
   if (job.businessKey !== undefined) row += `,"business_key":${text(job.businessKey)}`;
+  if (job.heldKey !== undefined) row += `,"held_key":${text(job.heldKey)}`;
   if (job.tags.length > 0) row += `,"tags":${jsonText(job.tags)}`;
   if (job.metadata !== undefined) row += `,"metadata":${job.metadata}`;
   if (job.trace !== undefined) row += `,"trace":${text(job.trace)}`;
@@ -411,17 +416,18 @@ refused as materialized (
 }
 
 /**
- * Returns the ids of the jobs that are rejected because their priority is disabled. `$1` is the clock offset, and `$2`
- * the jobs from `refusableRows`.
+ * Returns the ids of the jobs that are rejected because their priority is disabled, or because they lack a tenant. `$1`
+ * is the clock offset, and `$2` the jobs from `refusableRows`.
  */
 export const selectRefused: MakeStatement = (schema) => ({
   text: `
 with given as materialized (
   select i.*, ${storeClock('$1')} as now
-    from json_to_recordset($2::json) as i (id uuid, lane text, priority smallint, key text, business_key text)
+    from json_to_recordset($2::json) as i (id uuid, lane text, priority smallint, key text, business_key text, unscoped_name text)
 ),
 ${refusedJobs(schema, ['idempotency', 'business'])}
-select id::text as id from refused`,
+select id::text as id, null as lacks_tenant from refused
+ union all select id::text, 'true' from given where unscoped_name is not null and ${schema}.has_tenant_keys(unscoped_name) is not null`,
 });
 
 /**
@@ -436,6 +442,7 @@ export function refusableRows(jobs: readonly NewJob[]): string {
       priority: job.priority,
       key: repeatKeyOf(job)?.key,
       business_key: job.onConflict === 'replace' ? undefined : job.businessKey,
+      unscoped_name: job.isScopeUnknown && !tenantInText(job.metadata) ? job.name : undefined,
     })),
   );
 }

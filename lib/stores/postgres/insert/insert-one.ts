@@ -183,6 +183,7 @@ export function insertFirst(
 
 function encode(session: PostgresSession, job: NewJob): string {
   let more = job.onConflict ? `,"on_conflict":"${job.onConflict}"` : '';
+  if (job.isScopeUnknown) more += ',"is_scope_unknown":true';
   if (job.keyCheck) more += ',"key_check":true';
   if (job.parent) more += `,"parent_seq":${job.parent.claimSeq},"generation":${session.generation}`;
   return insertRow(job, 0, more);

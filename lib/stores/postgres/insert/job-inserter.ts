@@ -3,8 +3,17 @@
  * which uses `KeyedGroup` for several jobs with keys. A call inserts either all of its jobs or none.
  */
 import { showValue } from '../../../errors/wording.js';
+import { tenantInText } from '../../../jobs/job-extras.js';
+import { bareKey } from '../../../jobs/job-rules.js';
 import { allOrNothing, type Inserted, type NewJob, repeatKeyOf } from '../../../store/jobs/new-job.js';
-import { idsForStatus, type KeyOwner, repeatOf, withStatus } from '../../../store/rules/keys.js';
+import {
+  findOwner,
+  idsForStatus,
+  type KeyOwner,
+  repeatOf,
+  twinKeyOf,
+  withStatus,
+} from '../../../store/rules/keys.js';
 import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 import { isKeyLocked, isLockTimeout, KeyLockedError, StoreError } from '../../../store/faults/store-fault.js';
 import { splitBySize } from '../../../support/collections/split-by-size.js';
@@ -26,6 +35,7 @@ import {
   isOrdered,
   parentParameters,
   refusableRows,
+  type ReplacingJob,
   selectRefused,
   SENT_AT,
 } from './insert-jobs.js';
@@ -37,11 +47,13 @@ import {
   lockHolders,
   lockTables,
   MAX_KEY_WAIT_MS,
+  ownerIn,
   pointKeys,
   selectHolders,
   selectKeyOwners,
   selectParentClaimsHeld,
   setLockTimeout,
+  takeTenantKeys,
   undoInsert,
 } from './keys.js';
 import { withReceiptFence } from './receipt-fence.js';
@@ -212,6 +224,13 @@ export class JobInserter {
     transaction: StoreTransaction | undefined,
   ): Promise<readonly Inserted[] | undefined> {
     if (rows.length === 0) return undefined;
+    const lacking = new Set(rows.filter((row) => row['lacks_tenant']).map(({ id }) => id));
+    if (lacking.size > 0)
+      return jobs.map(({ id }) =>
+        lacking.has(id)
+          ? { outcome: 'held', running: false, tenantFault: 'missing' }
+          : { outcome: 'left_out' },
+      );
     const refused = new Set(rows.map(({ id }) => id as string));
     const switchedOff = new Set(jobs.filter(({ id }) => refused.has(id)).map(streamOf));
     const nodes = new Map<string, readonly string[]>();
@@ -266,7 +285,7 @@ function contended(kind: 'business' | 'idempotency', key: string | undefined): S
   return new StoreError(
     'rolled_back',
     `STORE_FAULT: The job was not enqueued, because other jobs kept taking and freeing the ${kind} key ` +
-      `${showValue(key, 200)}. Try again.`,
+      `${showValue(key && bareKey(key), 200)}. Try again.`,
     undefined,
   );
 }
@@ -287,9 +306,17 @@ function chunks(jobs: readonly NewJob[]): NewJob[][] {
   return splitBySize(jobs, ({ payload }) => payload.length, CHUNK_BYTES, CHUNK_JOBS);
 }
 
-interface Holder {
-  readonly id: string;
+interface Holder extends KeyOwner {
   readonly running: boolean;
+  readonly key: string;
+}
+
+function asOwner({ id, name, metadata }: NewJob): KeyOwner {
+  return { id, name, tenant: tenantInText(metadata) };
+}
+
+function isOfOtherTenant({ tenant }: KeyOwner, job: NewJob): boolean {
+  return tenant !== undefined && tenant !== (tenantInText(job.metadata) ?? tenant);
 }
 
 /**
@@ -304,9 +331,11 @@ class KeyedGroup {
   readonly #results = new Map<string, Inserted>();
   /** The stored owners of the idempotency keys that were taken, by the id of the new job. */
   readonly #owners = new Map<string, KeyOwner>();
+  /** The jobs whose business key a new job did not get, by the id of the new job. */
+  readonly #conflicts = new Map<string, KeyOwner>();
   readonly #claimedKeys: NewJob[] = [];
   readonly #insertedIds: string[] = [];
-  readonly #replaceable: NewJob[] = [];
+  readonly #replaceable: ReplacingJob[] = [];
   /** The jobs that repeat an idempotency key within this call, each paired with the first job that has the key. */
   readonly #repeats: (readonly [job: NewJob, first: NewJob])[] = [];
 
@@ -330,7 +359,8 @@ class KeyedGroup {
     const refusal = await this.inserter.refusal(this.jobs, this.transaction);
     if (refusal) return refusal;
     await this.#claimKeys();
-    await this.#insertByBusinessKey(this.#dropDuplicates());
+    await this.#takeBusinessKeys();
+    this.#resolveRepeats();
     if (this.#refused()) await this.#undo();
     else await this.#finish();
     if (this.#contended) throw this.#contended;
@@ -346,6 +376,8 @@ class KeyedGroup {
    * others get that job's id.
    */
   async #claimKeys(): Promise<void> {
+    if (this.jobs.some((job) => job.idempotencyKey && tenantInText(job.metadata)))
+      return this.#claimTenantKeys();
     const first = new Map<string, NewJob>();
     for (const job of this.jobs) {
       const idempotencyKey = repeatKeyOf(job);
@@ -362,14 +394,36 @@ class KeyedGroup {
     this.#resolveRepeats();
   }
 
+  /** The database also finds the repeats within this call, because a repeat may use the twin of the first job's key. */
+  async #claimTenantKeys(): Promise<void> {
+    const jobs = new Map<unknown, NewJob>();
+    for (const job of this.jobs) {
+      const idempotencyKey = repeatKeyOf(job);
+      if (idempotencyKey) jobs.set(job.id, { ...job, idempotencyKey, payload: 'null' });
+    }
+    const parameters = [this.session.offsetMs, insertRows([...jobs.values()])];
+    for (const row of await this.session.write(takeTenantKeys, parameters, this.transaction)) {
+      const job = jobs.get(row['job']) as NewJob;
+      const first = jobs.get(row['id']);
+      if (row['is_new'] === 'true') this.#claimedKeys.push(job);
+      else this.#results.set(job.id, repeatOf(job, ownerIn(row)));
+      if (first && !this.#results.has(first.id) && first !== job) this.#repeats.push([job, first]);
+    }
+  }
+
   /**
    * Gives each job that repeats an idempotency key the id of the first job with that key. This runs again at the end,
    * because the first job may itself resolve to an existing job through its business key.
    */
   #resolveRepeats(): void {
-    for (const [job, { id, name }] of this.#repeats) {
+    for (const [job, winner] of this.#repeats) {
+      const { id, name, tenant = this.#conflicts.get(id)?.tenant } = asOwner(winner);
       const first = this.#results.get(id);
-      const owner = this.#owners.get(id) ?? { id: first?.outcome === 'existing' ? first.id : id, name };
+      const owner = this.#owners.get(id) ?? {
+        id: first?.outcome === 'existing' ? first.id : id,
+        name,
+        tenant,
+      };
       this.#results.set(job.id, repeatOf(job, owner));
     }
   }
@@ -392,7 +446,7 @@ class KeyedGroup {
     const owners = new Map(
       (await this.session.app(selectKeyOwners, [keys], this.transaction)).map((row) => [
         row['key'],
-        { id: row['id'] as string, name: (row['name'] as string | null) ?? undefined },
+        ownerIn(row),
       ]),
     );
     return others.filter((job) => {
@@ -405,19 +459,31 @@ class KeyedGroup {
   }
 
   /**
-   * Returns the first job for each business key. A later job with the same key gets the first job's id if it has
-   * `onConflict: 'return'`, and is rejected otherwise.
+   * Inserts the first job for each business key. A later job with the same key conflicts with the first job, or with the
+   * job that the first job has resolved to.
    */
-  #dropDuplicates(): NewJob[] {
-    const first = new Map<string, NewJob>();
+  async #takeBusinessKeys(): Promise<void> {
+    const first = new Map<string, NewJob & KeyOwner>();
+    const duplicates = new Map<NewJob, KeyOwner>();
     for (const job of this.jobs) {
       if (job.businessKey === undefined || this.#results.has(job.id)) continue;
-      const winner = first.get(job.businessKey);
-      if (!winner) first.set(job.businessKey, job);
-      else if (job.onConflict === 'return') this.#results.set(job.id, { outcome: 'existing', id: winner.id });
-      else this.#results.set(job.id, { outcome: 'held', holder: winner.id, running: false });
+      const owner = asOwner(job);
+      const winner = findOwner(owner, job.businessKey, (key) => first.get(key));
+      if (winner) duplicates.set(job, winner);
+      else first.set(job.businessKey, { ...owner, ...job });
     }
-    return [...first.values()];
+    await this.#insertByBusinessKey([...first.values()]);
+    for (const [job, winner] of duplicates)
+      this.#recordConflict(job, this.#conflicts.get(winner.id) ?? winner);
+  }
+
+  #recordConflict(job: NewJob, holder: KeyOwner & Partial<Holder>): void {
+    const { id, running = false } = holder;
+    this.#conflicts.set(job.id, holder);
+    if (isOfOtherTenant(holder, job))
+      this.#results.set(job.id, { outcome: 'held', running: false, tenantFault: 'businessKey' });
+    else if (job.onConflict === 'return') this.#results.set(job.id, { outcome: 'existing', id });
+    else this.#results.set(job.id, { outcome: 'held', holder: id, running });
   }
 
   async #insertByBusinessKey(jobs: readonly NewJob[]): Promise<void> {
@@ -438,14 +504,23 @@ class KeyedGroup {
    * inserted now.
    */
   async #setReplaceableAside(jobs: readonly NewJob[]): Promise<NewJob[]> {
-    const replacing = jobs.filter((job) => job.onConflict === 'replace');
-    if (replacing.length === 0) return [...jobs];
-    const holders = await this.#holders(replacing, true);
-    return jobs.filter((job) => {
-      const holder = job.onConflict === 'replace' ? holders.get(job.businessKey) : undefined;
+    // No index rejects a twin without a tenant, and another tenant's job must not be locked. So a tenant looks first.
+    const found = await this.#holders(jobs.filter(({ metadata }) => tenantInText(metadata)));
+    for (const [job, holder] of found) {
+      if (job.onConflict !== 'replace' || holder.running || isOfOtherTenant(holder, job))
+        this.#recordConflict(job, holder);
+    }
+    const open = jobs.filter(({ id }) => !this.#results.has(id));
+    const replacing = open.filter((job) => job.onConflict === 'replace');
+    const holders = await this.#holders(
+      replacing,
+      replacing.map((job) => found.get(job)?.key ?? job.businessKey),
+    );
+    return open.filter((job) => {
+      const holder = holders.get(job);
       if (!holder) return true;
-      if (holder.running) this.#results.set(job.id, { outcome: 'held', holder: holder.id, running: true });
-      else this.#replaceable.push(job);
+      if (holder.running || isOfOtherTenant(holder, job)) this.#recordConflict(job, holder);
+      else this.#replaceable.push({ ...job, heldKey: holder.key });
       return false;
     });
   }
@@ -460,30 +535,39 @@ class KeyedGroup {
     const ours = new Set(rows.map((row) => row['id'] as string));
     this.#insertedIds.push(...ours);
     const others = jobs.filter(({ id }) => !ours.has(id));
-    if (others.length === 0) return [];
-    const holders = await this.#holders(others, false);
+    const holders = await this.#holders(others);
     return others.filter((job) => {
-      const holder = holders.get(job.businessKey);
+      const holder = holders.get(job);
       if (!holder || job.onConflict === 'replace') return true;
-      this.#results.set(
-        job.id,
-        job.onConflict === 'return'
-          ? { outcome: 'existing', id: holder.id }
-          : { outcome: 'held', holder: holder.id, running: holder.running },
-      );
+      this.#recordConflict(job, holder);
       return false;
     });
   }
 
-  async #holders(jobs: readonly NewJob[], lock: boolean): Promise<Map<string | undefined, Holder>> {
-    const keys = jobs.map((job) => job.businessKey);
-    const rows = await this.session.app(lock ? lockHolders : selectHolders, [keys], this.transaction);
-    return new Map(
-      rows.map((row) => [
-        row['business_key'] as string,
-        { id: row['id'] as string, running: row['running'] === 'true' },
-      ]),
-    );
+  /** Returns the holder of each job's business key or its twin. With `keysToLock`, only those keys are looked up. */
+  async #holders(jobs: readonly NewJob[], keysToLock?: readonly unknown[]): Promise<Map<NewJob, Holder>> {
+    const holders = new Map<NewJob, Holder>();
+    if (jobs.length === 0) return holders;
+    const twinOf = (job: NewJob) => twinKeyOf(job.businessKey, tenantInText(job.metadata));
+    const keys = keysToLock ?? jobs.flatMap((job) => [job.businessKey, twinOf(job) ?? []].flat());
+    const byKey = new Map<string | undefined, Holder>();
+    for (const row of await this.session.app(
+      keysToLock ? lockHolders : selectHolders,
+      [keys],
+      this.transaction,
+    )) {
+      const key = row['business_key'] as string;
+      byKey.set(key, { ...ownerIn(row), key, running: row['running'] === 'true' });
+    }
+    for (const job of jobs) {
+      const owner = asOwner(job);
+      const holder = findOwner(owner, job.businessKey, (key) => byKey.get(key));
+      const twin = byKey.get(twinOf(job));
+      // If both forms of the key are held, replacing one job would not free the key.
+      const isHeldTwice = twin !== holder && twin?.name === job.name && twin.tenant === owner.tenant;
+      if (holder) holders.set(job, { ...holder, running: holder.running || isHeldTwice });
+    }
+    return holders;
   }
 
   /**
@@ -497,6 +581,9 @@ class KeyedGroup {
         const id = row['id'] as string;
         this.#results.set(id, created(id, row['replaced'] as string | null, row['limited'] === 'true'));
       }
+      // The lock on a twin does not keep another transaction from taking the key itself.
+      const lost = this.#replaceable.find(({ id }) => !this.#results.has(id));
+      if (lost) throw contended('business', lost.businessKey);
     }
     const rest = this.jobs.filter((job) => job.businessKey === undefined && !this.#results.has(job.id));
     const unmerged = rest.some(({ debounce }) => debounce) ? await this.#merge(rest) : rest;
@@ -530,12 +617,13 @@ class KeyedGroup {
   async #pointKeys(): Promise<void> {
     const moved = this.#claimedKeys.flatMap((job) => {
       const result = this.#results.get(job.id);
-      return result?.outcome === 'existing' ? [{ key: job.idempotencyKey?.key, id: result.id }] : [];
+      const tenant = this.#conflicts.get(job.id)?.tenant ?? '';
+      return result?.outcome === 'existing' ? [{ key: job.idempotencyKey?.key, id: result.id, tenant }] : [];
     });
     if (moved.length === 0) return;
     await this.session.write(
       pointKeys,
-      [moved.map(({ key }) => key), moved.map(({ id }) => id)],
+      [moved.map(({ key }) => key), moved.map(({ id }) => id), moved.map(({ tenant }) => tenant)],
       this.transaction,
     );
   }

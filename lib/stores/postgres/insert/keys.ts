@@ -3,19 +3,27 @@
  * check that parents still hold their claims. `JobInserter` is their main caller.
  */
 import { markable } from '../callers-transaction.js';
-import { type MakeStatement, storeClock } from '../sql.js';
+import { type MakeStatement, type Row, storeClock } from '../sql.js';
 import { parentClaimsHeld } from './insert-jobs.js';
 import { STATUS } from '../job-codes.js';
+import { bareKey, tenantIn } from '../job-columns.js';
+import type { KeyOwner } from '../../../store/rules/keys.js';
 
 /** A call waits this long for a key that an open transaction holds. The SQL function `merge_job` contains this number. */
 export const MAX_KEY_WAIT_MS = 2_000;
 /** The lock timeout of an insert whose caller does the waiting. PostgreSQL has no insert that fails without any wait. */
 export const BRIEF_LOCK_MS = 3;
 
-/** The job name of a key. A node of 0.2.0 leaves the old name when it takes an expired key, so a name has its own expiry. */
-export const KEY_NAME = 'case when named_until = expires_at then name end';
+/** The columns of a key's owner. A node of 0.2.0 leaves the old name and tenant when it takes an expired key, so they have their own expiry. */
+export const KEY_OWNER = `job_id::text as id, case when named_until = expires_at then name end as name,
+       case when named_until = expires_at then tenant end as tenant`;
 export const TAKE_KEY =
-  'job_id = excluded.job_id, expires_at = excluded.expires_at, name = excluded.name, named_until = excluded.named_until';
+  'job_id = excluded.job_id, expires_at = excluded.expires_at, name = excluded.name, named_until = excluded.named_until, tenant = excluded.tenant';
+
+export function ownerIn(row: Row): KeyOwner {
+  const { name, tenant } = row as Record<string, string | null>;
+  return { id: row['id'] as string, name: name ?? undefined, tenant: tenant ?? undefined };
+}
 
 /** Limits how long a transaction that Ratchet started waits for a lock, to `$1`. */
 export const setLockTimeout: MakeStatement = () => ({ text: `select set_config('lock_timeout', $1, true)` });
@@ -55,20 +63,36 @@ select job_id::text as id from claimed_keys
  union all select null where not ${inside}`;
 }
 
+/**
+ * Like `claimIdempotencyKeys`, but for jobs with tenants. Returns the key's owner for each job. A bare key comes before
+ * its twin, as in `take_key`, so that two inserts cannot deadlock.
+ */
+export const takeTenantKeys = markable(
+  '$3',
+  (schema, inside) => `
+with input as materialized (
+  select i.* from json_to_recordset($2::json) as i (id uuid, name text, key text, key_ms float8, metadata jsonb)
+   where ${inside} order by ${bareKey('i.key')}, length(i.key), i.key, i.id
+)
+select i.id::text as job, coalesce(k.id, i.id)::text as id, k.name, k.tenant, (k.id is null)::text as is_new
+  from input i, ${schema}.take_key(i.key, i.id, i.name, ${tenantIn('i')}, ${storeClock('$1')} + i.key_ms * interval '1 millisecond', $1::float8) k
+ union all select null, null, null, null, null where not ${inside}`,
+);
+
 /** Returns the id and the name of the job that owns each of the idempotency keys `$1`. */
 export const selectKeyOwners: MakeStatement = (schema) => ({
-  text: `select key, job_id::text as id, ${KEY_NAME} as name from ${schema}.idempotency_key where key = any ($1::text[])`,
+  text: `select key, ${KEY_OWNER} from ${schema}.idempotency_key where key = any ($1::text[])`,
 });
 
 /**
- * Links the idempotency keys `$1` to the jobs `$2`. This is needed when an enqueue returned an existing job with the
+ * Links the idempotency keys `$1` to the jobs `$2` of the tenants `$3`. This is needed when an enqueue returned an existing job with the
  * same business key. A repeated enqueue with the same idempotency key must return that job too.
  */
-export const pointKeys = markable('$3', pointKeysText);
+export const pointKeys = markable('$4', pointKeysText);
 
 function pointKeysText(schema: string, inside: string): string {
-  return `update ${schema}.idempotency_key k set job_id = p.id
-           from unnest($1::text[], $2::uuid[]) as p (key, id) where k.key = p.key and ${inside}`;
+  return `update ${schema}.idempotency_key k set job_id = p.id, tenant = coalesce(k.tenant, nullif(p.tenant, ''))
+           from unnest($1::text[], $2::uuid[], $3::text[]) as p (key, id, tenant) where k.key = p.key and ${inside}`;
 }
 
 /**
@@ -76,7 +100,7 @@ function pointKeysText(schema: string, inside: string): string {
  * because, like a running job, it cannot be replaced.
  */
 export const selectHolders: MakeStatement = (schema) => ({
-  text: `select business_key, id::text as id, (status = ${STATUS.running} or undo is not null)::text as running
+  text: `select business_key, id::text as id, name, ${tenantIn('job')} as tenant, (status = ${STATUS.running} or undo is not null)::text as running
            from ${schema}.job where business_key = any ($1::text[])`,
 });
 

@@ -8,12 +8,12 @@ import { RECEIPT_MS, RECEIPT_PREFIX, type SpooledJob } from '../../../store/jobs
 import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 import { StoreError } from '../../../store/faults/store-fault.js';
 import { failureJobs } from '../exchange/failure-jobs.js';
-import { KEPT_FOR_REDRIVE } from '../job-columns.js';
+import { bareKey, KEPT_FOR_REDRIVE } from '../job-columns.js';
 import { discardedKey } from '../migrations/fragments.js';
 import { ownTransaction, type PostgresSession } from '../session.js';
 import { type MakeStatement, storeClock, UNIQUE_VIOLATION } from '../sql.js';
 import type { JobInserter } from './job-inserter.js';
-import { KEY_NAME, pointKeys, selectKeyOwners, TAKE_KEY } from './keys.js';
+import { KEY_OWNER, ownerIn, pointKeys, selectKeyOwners, TAKE_KEY } from './keys.js';
 
 const NIL_ID = '00000000-0000-0000-0000-000000000000';
 const FREE_KEY: KeyRow = { id: NIL_ID, expiresAtMs: 0 };
@@ -47,23 +47,23 @@ update ${schema}.job j set created_at = least(j.created_at, to_timestamp(a.ms / 
 /** Locks the idempotency keys `$1`. A missing key gets an expired row, so that a concurrent insert waits for it too. */
 const lockKeys: MakeStatement = (schema) => ({
   text: `
-insert into ${schema}.idempotency_key as k (key, job_id, expires_at)
-select key, '${NIL_ID}', 'epoch' from unnest($1::text[]) key order by key
+insert into ${schema}.idempotency_key as k (key, job_id, expires_at, tenant)
+select key, '${NIL_ID}', 'epoch', case when key <> ${bareKey('key')} then split_part(key, chr(31), 3) end from unnest($1::text[]) key order by key
     on conflict (key) do update set job_id = k.job_id`,
 });
 
 const selectKeyRows: MakeStatement = (schema) => ({
   text: `
-select key, job_id::text as id, ${KEY_NAME} as name, (extract(epoch from expires_at) * 1000)::text as expires_ms,
+select key, ${KEY_OWNER}, (extract(epoch from expires_at) * 1000)::text as expires_ms,
        (extract(epoch from ${storeClock('$1')}) * 1000)::text as now_ms
   from ${schema}.idempotency_key where key = any ($2::text[])`,
 });
 
 const writeKeyRows: MakeStatement = (schema) => ({
   text: `
-insert into ${schema}.idempotency_key (key, job_id, expires_at, name, named_until)
-select key, id, to_timestamp(ms / 1000), name, case when name <> '' then to_timestamp(ms / 1000) end
-  from unnest($1::text[], $2::uuid[], $3::float8[], $4::text[]) a (key, id, ms, name)
+insert into ${schema}.idempotency_key (key, job_id, expires_at, name, named_until, tenant)
+select key, id, to_timestamp(ms / 1000), name, case when name <> '' then to_timestamp(ms / 1000) end, nullif(tenant, '')
+  from unnest($1::text[], $2::uuid[], $3::float8[], $4::text[], $5::text[]) a (key, id, ms, name, tenant)
     on conflict (key) do update set ${TAKE_KEY}`,
 });
 
@@ -113,14 +113,20 @@ export function restoreJobs(
     // The enqueue's own insert may have committed since the check above, and its job may have ended already.
     if ((await session.app(selectEnded, [addedIds], inside)).length > 0) throw concurrentSaveError();
     await session.app(backdate, [addedIds, added.map(({ acceptedAt }) => acceptedAt.getTime())], inside);
-    await writeKeys(session, written, inside);
+    // The insert may have found a key's twin that was taken after the plan was made.
+    const repeats = new Map(
+      [...decided, ...sent.map(({ id }, at) => [id, results[at] ?? { id }] as const)].flatMap(
+        ([id, result]) => (result.id === id ? [] : [[id, result.id]]),
+      ),
+    );
+    await writeKeys(session, new Map([...written].filter(([, { id }]) => !repeats.has(id))), inside);
     if (failed.length > 0) {
       const columns = [failedJobs.map(({ id }) => id), failed.map(({ error }) => error)];
       await session.app(moveToDeadLetter, [session.offsetMs, ...columns], inside);
     }
-    if (decided.size > 0) {
-      const receiptKeys = [...decided.keys()].map((id) => RECEIPT_PREFIX + id);
-      await session.write(pointKeys, [receiptKeys, [...decided.values()].map(({ id }) => id)], inside);
+    if (repeats.size > 0) {
+      const receiptKeys = [...repeats.keys()].map((id) => RECEIPT_PREFIX + id);
+      await session.write(pointKeys, [receiptKeys, [...repeats.values()], []], inside);
     }
     return all;
   }).catch((error: unknown) => {
@@ -150,14 +156,7 @@ async function lockAndPlanKeys(
   await session.app(lockKeys, [keys], inside);
   const rows = await session.app(selectKeyRows, [session.offsetMs, [...keys, ...notesToRead(jobs)]], inside);
   const byKey = new Map(
-    rows.map((row) => [
-      row['key'],
-      {
-        id: String(row['id']),
-        name: (row['name'] as string | null) ?? undefined,
-        expiresAtMs: Number(row['expires_ms']),
-      },
-    ]),
+    rows.map((row) => [row['key'], { ...ownerIn(row), expiresAtMs: Number(row['expires_ms']) }]),
   );
   return planKeys(jobs, (key) => byKey.get(key), Number(rows[0]?.['now_ms']));
 }
@@ -174,6 +173,7 @@ async function writeKeys(
     values.map(({ id }) => id),
     values.map(({ expiresAtMs }) => expiresAtMs),
     values.map(({ name = '' }) => name),
+    values.map(({ tenant = '' }) => tenant),
   ];
   await session.app(writeKeyRows, columns, inside);
 }
@@ -188,7 +188,7 @@ async function pointToKeyOwners(
   const rows = await session.app(selectKeyOwners, [jobs.map((job) => job.idempotencyKey?.key)], inside);
   const ownerByKey = new Map(rows.map((row) => [row['key'], row['id']]));
   const owners = jobs.map(({ id, idempotencyKey }) => ownerByKey.get(idempotencyKey?.key) ?? id);
-  await session.write(pointKeys, [jobs.map(({ id }) => RECEIPT_PREFIX + id), owners], inside);
+  await session.write(pointKeys, [jobs.map(({ id }) => RECEIPT_PREFIX + id), owners, []], inside);
 }
 
 export async function restoredIds(

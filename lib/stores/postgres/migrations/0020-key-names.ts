@@ -10,7 +10,7 @@ alter table $schema$.idempotency_key add column if not exists name text, add col
 --   existing <id of the job that has the key>
 --   repeated <id of the job that has the idempotency key> <its status, or nothing> <the key's job name>, only with key_check
 --   held <id of the job that has the business key> <whether that job is running>
--- In the rare cases that this function leaves to its caller, such as a disabled priority, it writes nothing and returns null.
+-- In the rare cases that this function leaves to its caller, such as a disabled priority or another tenant's key, it writes nothing and returns null.
 -- sent_at_ms: when the statement was sent, on the same clock as the field called_us.
 -- is_alone: true if the statement is a transaction of its own.
 -- Sequential scans are off, because a plan that was made for an empty table would otherwise stay in use as the table grows.
@@ -25,6 +25,8 @@ declare
   writer xid;
   holder_name text;
   holder_status text;
+  holder_tenant text;
+  own_tenant text;
 begin
   if exists (select from lane l where l.name = new_job.lane and new_job.priority = any (l.disabled)) then return null; end if;
   new_job.scheduled_at := coalesce((given ->> 'run_at')::timestamptz,
@@ -48,17 +50,19 @@ begin
     if not found then return null; end if;
   end if;
   if is_alone and given ?| '{key,business_key}' then perform set_config('lock_timeout', '2s', true); end if;
+  if given ? 'is_scope_unknown' and has_tenant_keys(new_job.name) is not null then return null; end if;
+  own_tenant := new_job.metadata #>> '{ratchet:extras,tenant}';
+  if own_tenant is not null and new_job.business_key is not null then
+    if exists (select from job j where j.business_key = twin_key(new_job.business_key, own_tenant)) then return null; end if;
+  end if;
 
   if given ? 'key' then
     new_job.idempotency_key := given ->> 'key';
-    insert into idempotency_key as k (key, job_id, expires_at, name, named_until)
-    select new_job.idempotency_key, new_job.id, e.at, new_job.name, e.at from (select inserted_at + (given ->> 'key_ms')::float8 * interval '1 millisecond') e (at)
-    on conflict (key) do update set job_id = excluded.job_id, expires_at = excluded.expires_at, name = excluded.name, named_until = excluded.named_until
-          where k.expires_at <= clock_timestamp() + offset_ms * interval '1 millisecond';
-    if not found then
-      select k.job_id, case when k.named_until = k.expires_at then k.name else new_job.name end into holder_id, holder_name
-        from idempotency_key k where k.key = new_job.idempotency_key;
-      if holder_id is null or not given ? 'key_check' then return 'existing ' || holder_id::text; end if;
+    select k.id, coalesce(k.name, new_job.name), k.tenant into holder_id, holder_name, holder_tenant
+      from take_key(new_job.idempotency_key, new_job.id, new_job.name, own_tenant, inserted_at + (given ->> 'key_ms')::float8 * interval '1 millisecond', offset_ms) k;
+    if holder_id is not null then
+      if holder_tenant <> own_tenant then return null; end if;
+      if not given ? 'key_check' then return 'existing ' || holder_id::text; end if;
       -- A role that may only enqueue gets no status, because an error would abort its transaction.
       if not (has_table_privilege('dead_letter', 'select') and has_table_privilege('job_history', 'select')) then
         return format('repeated %s  %s', holder_id, holder_name);
@@ -90,6 +94,7 @@ begin
   else
     if given ->> 'on_conflict' = 'replace' then
       delete from job j where j.business_key = new_job.business_key and j.status <> 1 and j.undo is null
+         and (j.metadata #>> '{ratchet:extras,tenant}' <> own_tenant) is not true
       returning j.* into replaced;
       if found then
         insert into job_history (id, name, version, lane, priority, scheduled_at, created_at, payload, max_retries, business_key, tags, metadata,
@@ -101,14 +106,14 @@ begin
     insert into job (id, name, version, lane, priority, status, scheduled_at, created_at, payload, max_retries, backoff,
       timeout_ms, business_key, idempotency_key, tags, metadata, parent_id, trace, line, line_order, turns, rate_turns, limit_key)
     values (new_job.id, new_job.name, new_job.version, new_job.lane, new_job.priority, new_job.status, new_job.scheduled_at, new_job.created_at, new_job.payload, new_job.max_retries, new_job.backoff,
-      new_job.timeout_ms, new_job.business_key, new_job.idempotency_key, new_job.tags, new_job.metadata, new_job.parent_id, new_job.trace, new_job.line, new_job.line_order, new_job.turns, new_job.rate_turns, new_job.limit_key) on conflict (business_key) where business_key is not null do nothing
+      new_job.timeout_ms, new_job.business_key, new_job.idempotency_key, new_job.tags, new_job.metadata, new_job.parent_id, new_job.trace, new_job.line, new_job.line_order, new_job.turns, new_job.rate_turns, new_job.limit_key) on conflict do nothing
     returning xmin into writer;
     if not found then
-      select j.id, j.status = 1 or j.undo is not null into holder_id, is_running
-        from job j where j.business_key = new_job.business_key;
+      select j.id, j.status = 1 or j.undo is not null, j.metadata #>> '{ratchet:extras,tenant}' into holder_id, is_running, holder_tenant
+        from job j where j.business_key = new_job.business_key and (j.metadata #>> '{ratchet:extras,tenant}' <> own_tenant) is not true;
       if found and given ->> 'on_conflict' = 'return' then
         -- A repeated call with the same idempotency key must return the existing job too.
-        if given ? 'key' then update idempotency_key k set job_id = holder_id where k.key = new_job.idempotency_key; end if;
+        if given ? 'key' then update idempotency_key k set job_id = holder_id, tenant = coalesce(own_tenant, holder_tenant) where k.key = new_job.idempotency_key; end if;
         return 'existing ' || holder_id::text;
       end if;
       if given ? 'key' then delete from idempotency_key k where k.key = new_job.idempotency_key; end if;

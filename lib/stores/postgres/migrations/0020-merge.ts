@@ -4,7 +4,7 @@
  * must not change once it is released.
  */
 export const MERGE = String.raw`
--- Merges the given job into the last job of its key queue, if that job has never started. Returns
+-- Merges the given job into its tenant's last job in its key queue, if that job has never started. Returns
 --   existing <id of that job> <milliseconds until it is due>
 -- or null if the caller must insert the job, which it has to do in the same transaction.
 -- If another transaction holds the key, the function waits up to 2 seconds, and then returns null. A caller that does the
@@ -13,6 +13,7 @@ create or replace function $schema$.merge_job(given jsonb, offset_ms float8)
 returns text language plpgsql set search_path to $schema$, pg_temp set enable_seqscan to 'off' as $ratchet$
 declare
   new_job job := jsonb_populate_record(null::job, given);
+  own_tenant constant text := new_job.metadata #>> '{ratchet:extras,tenant}';
   key_locks integer := coalesce(nullif(current_setting('ratchet.debounce_locks', true), ''), '0');
   has_key_lock boolean := false;
   pause_s float8 := 0.001;
@@ -24,15 +25,15 @@ begin
   if exists (select from lane l where l.name = new_job.lane and new_job.priority = any (l.disabled)) then return null; end if;
   loop
     select j.id into last_id from (
-      (select j.* from job j where j.line = new_job.line and j.status = 3
+      (select j.* from job j where j.line = new_job.line and j.status = 3 and j.metadata #>> '{ratchet:extras,tenant}' is not distinct from own_tenant
         order by j.line desc, (case when j.line_order = 0 then j.scheduled_at when j.executions = 0 then greatest(j.scheduled_at, j.created_at) else j.created_at end) desc, j.id desc limit 1)
       union all
-      (select j.* from job j where j.line = new_job.line and j.status = 2)
+      (select j.* from job j where j.line = new_job.line and j.status = 2 and j.metadata #>> '{ratchet:extras,tenant}' is not distinct from own_tenant)
       union all
       -- A job with an orderKey waits in this provisional queue until a node has declared where the job belongs.
       (select j.* from job j
         where j.line = left(encode(sha256(convert_to(new_job.name || substr(new_job.turns[1], strpos(new_job.turns[1], E'\t')), 'UTF8')), 'hex'), 32)::uuid
-          and j.status = 3 and right(j.rate_turns[1], 36) = j.id::text
+          and j.status = 3 and right(j.rate_turns[1], 36) = j.id::text and j.metadata #>> '{ratchet:extras,tenant}' is not distinct from own_tenant
         order by j.line desc, (case when j.line_order = 0 then j.scheduled_at when j.executions = 0 then greatest(j.scheduled_at, j.created_at) else j.created_at end) desc, j.id desc limit 1)
       order by created_at desc, id desc limit 1
     ) j where j.executions = 0 and j.metadata ->> 'ratchet:schedule' is null
@@ -43,7 +44,7 @@ begin
       -- The advisory lock keeps two calls from both creating the first job. The call that gets the lock looks once more,
       -- because the previous holder may just have committed a job.
       if has_key_lock or key_locks >= 50 then return null; end if;
-      has_key_lock := pg_try_advisory_xact_lock(hashtextextended(new_job.line::text, 'job'::regclass::oid::bigint));
+      has_key_lock := pg_try_advisory_xact_lock(hashtextextended(concat(new_job.line, own_tenant), 'job'::regclass::oid::bigint));
       if has_key_lock then
         perform set_config('ratchet.debounce_locks', (key_locks + 1)::text, true);
         continue;

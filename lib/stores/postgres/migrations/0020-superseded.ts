@@ -1,6 +1,7 @@
 /**
  * Notes which failed debounced jobs a later success has superseded, as a part of migration 20. control/workflows.ts reads
- * the notes. The history cannot answer that question, because it has no keys and may be dropped.
+ * the notes. The history cannot answer that question, because it has no keys and may be dropped. Only
+ * jobs with the same tenant supersede each other.
  *
  * Triggers keep the notes, so that nodes of 0.2.0 keep them too. The SQL must not change once it is released.
  */
@@ -8,8 +9,8 @@ const isDebounced = (job: string): string =>
   String.raw`${job}.line_order = 1 and split_part(${job}.turns[1], E'\t', 1) collate "C" like '%#debounce'`;
 
 const noteFailures = (since: string): string => `
-insert into $schema$.debounce_failure (job_id, line, created_at)
-select d.id, d.line, d.created_at from $schema$.dead_letter d where d.ended_at > ${since} and ${isDebounced('d')}
+insert into $schema$.debounce_failure (job_id, line, created_at, tenant)
+select d.id, d.line, d.created_at, d.metadata #>> '{ratchet:extras,tenant}' from $schema$.dead_letter d where d.ended_at > ${since} and ${isDebounced('d')}
     on conflict do nothing;`;
 
 export const SUPERSEDED = `
@@ -18,7 +19,8 @@ create table if not exists $schema$.debounce_failure (
   line uuid not null,
   created_at timestamptz not null,
   is_superseded boolean not null default false,
-  was_last boolean not null default false
+  was_last boolean not null default false,
+  tenant text
 );
 create index if not exists debounce_failure_line on $schema$.debounce_failure (line, was_last) where not is_superseded;
 
@@ -28,22 +30,23 @@ ${noteFailures(`'-infinity'`)}
 create or replace function $schema$.note_debounced_end()
 returns trigger language plpgsql set search_path to $schema$, pg_temp set enable_seqscan to 'off' as $ratchet$
 declare
+  own_tenant constant text := old.metadata #>> '{ratchet:extras,tenant}';
   is_new boolean;
 begin
   -- A job that gets its key only now may have been committed long ago. Its row in debounce_failure keeps was_last from applying.
   if tg_op = 'UPDATE' then
-    insert into debounce_failure (job_id, line, created_at)
-    select new.id, new.line, new.created_at where exists (select from debounce_failure f where f.line = new.line and not f.is_superseded)
+    insert into debounce_failure (job_id, line, created_at, tenant)
+    select new.id, new.line, new.created_at, own_tenant where exists (select from debounce_failure f where f.line = new.line and f.tenant is not distinct from own_tenant and not f.is_superseded)
         on conflict do nothing;
     return null;
   end if;
   if exists (select from dead_letter d where d.id = old.id) then
-    insert into debounce_failure (job_id, line, created_at) values (old.id, old.line, old.created_at) on conflict do nothing;
+    insert into debounce_failure (job_id, line, created_at, tenant) values (old.id, old.line, old.created_at, own_tenant) on conflict do nothing;
     -- If the key has no live job now, each job without a row is committed later, even if its call came first.
-    if not exists (select from job j where j.line = old.line and j.status = 3)
-       and not exists (select from job j where j.line = old.line and j.status = 2) then
+    if not exists (select from job j where j.line = old.line and j.status = 3 and j.metadata #>> '{ratchet:extras,tenant}' is not distinct from own_tenant)
+       and not exists (select from job j where j.line = old.line and j.status = 2 and j.metadata #>> '{ratchet:extras,tenant}' is not distinct from own_tenant) then
       update debounce_failure f set was_last = true where f.job_id = any (array(
-        select o.job_id from debounce_failure o where o.line = old.line and not o.is_superseded and not o.was_last for update skip locked));
+        select o.job_id from debounce_failure o where o.line = old.line and o.tenant is not distinct from own_tenant and not o.is_superseded and not o.was_last for update skip locked));
     end if;
     return null;
   end if;
@@ -53,19 +56,19 @@ begin
   is_new := not found;
   if tg_table_name <> 'job' then return null; end if;
   if old.status <> 1 or not (exists (select from debounce_failure f where f.line = old.line and not f.is_superseded)
-                             or exists (select from job j where j.line = old.line and j.status = 2)) then
+                             or exists (select from job j where j.line = old.line and j.status = 2 and j.metadata #>> '{ratchet:extras,tenant}' is not distinct from own_tenant)) then
     return null;
   end if;
   -- A success may leave no history, but a cancel always does.
   if exists (select from job_history h where h.id = old.id and h.outcome = 'canceled') then return null; end if;
   -- A paused job has let this job go first, and can still fail with its old payload.
-  insert into debounce_failure (job_id, line, created_at)
-  select j.id, j.line, j.created_at from job j where j.line = old.line and j.status = 2
+  insert into debounce_failure (job_id, line, created_at, tenant)
+  select j.id, j.line, j.created_at, own_tenant from job j where j.line = old.line and j.status = 2 and j.metadata #>> '{ratchet:extras,tenant}' is not distinct from own_tenant
       on conflict do nothing;
   -- A locked row is being deleted, and an outcome must not wait for that.
   update debounce_failure f set is_superseded = true where f.job_id = any (array(
     select o.job_id from debounce_failure o
-     where o.line = old.line and not o.is_superseded
+     where o.line = old.line and o.tenant is not distinct from own_tenant and not o.is_superseded
        and ((o.created_at, o.job_id) < (old.created_at, old.id) or o.was_last and is_new) for update skip locked));
   return null;
 end

@@ -131,7 +131,10 @@ export function conditionOn(table: JobTable, query: JobQuery, parameters: Parame
       table === 'live'
         ? `${tenantIn(ALIASES.live)} is not null`
         : String.raw`starts_with(${key}, E'\x1ftenant\x1f')`;
-    conditions.push(`(${key} = any (${wanted}) or ${isIndexed} and ${bareKey(key)} = any (${wanted}))`);
+    // The planner ignores the statistics of a partial index. It would expect one match in 200 rows, and read the table in
+    // id order. Each repetition of the comparison divides that estimate by 200.
+    const isWanted = ` and ${bareKey(key)} = any (${wanted})`.repeat(3);
+    conditions.push(`(${key} = any (${wanted}) or ${isIndexed}${isWanted})`);
   } else anyOf('business_key', keys, 'text');
   if (query.parentId !== undefined) {
     conditions.push(

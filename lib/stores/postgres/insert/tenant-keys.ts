@@ -1,0 +1,74 @@
+/**
+ * Saves which jobs are `perTenant`, for the calls that lack the definition, and removes the keys of a tenant.
+ * `postgresJobRecords` calls this file.
+ */
+import type { JobScope } from '../../../store/jobs/job-records.js';
+import type { NewJob } from '../../../store/jobs/new-job.js';
+import { jsonText } from '../../../jobs/json-writer.js';
+import { inDeclaredScopes } from '../../../store/rules/keys.js';
+import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
+import type { PostgresSession } from '../session.js';
+import type { MakeStatement } from '../sql.js';
+
+const KEYS_PER_DELETE = 5_000;
+
+const writeScopes: MakeStatement = (schema) => ({
+  text: `
+with given as (select * from json_to_recordset($1::json) g (name text, "hasTenantKeys" boolean, "needsTenant" boolean)),
+gone as (delete from ${schema}.job_scope where job_name in (select name from given where not "needsTenant"))
+insert into ${schema}.job_scope (job_name, has_tenant_keys) select name, "hasTenantKeys" from given where "needsTenant" order by 1
+    on conflict (job_name) do update set has_tenant_keys = excluded.has_tenant_keys`,
+});
+
+const selectScopes: MakeStatement = (schema) => ({
+  text: `select name, ${schema}.has_tenant_keys(name)::text as scoped from unnest($1::text[]) name`,
+});
+
+/** A key that a node of 0.2.0 has taken over belongs to another call now, so that key only loses the tenant. */
+const deleteKeys: MakeStatement = (schema) => ({
+  text: `
+with own as materialized (
+  select key, expires_at > named_until as is_taken_over from ${schema}.idempotency_key where tenant = $1 limit ${KEYS_PER_DELETE} for update
+),
+kept as (update ${schema}.idempotency_key set tenant = null where key = any (array(select key from own where is_taken_over))),
+gone as (
+  delete from ${schema}.idempotency_key where key = any (array(select key from own where is_taken_over is not true)) returning expires_at
+)
+select (select count(*) from own)::text as found, count(*)::text as deleted from gone where expires_at > 'epoch'`,
+});
+
+/** A trigger usually deletes these rows with their jobs, but not if a job has lost its `debounce` key. */
+const deleteDebounceNotes: MakeStatement = (schema) => ({
+  text: `
+delete from ${schema}.debounce_failure f where f.tenant = $1 and not exists (select from ${schema}.job j where j.id = f.job_id)
+   and not exists (select from ${schema}.dead_letter d where d.id = f.job_id)`,
+});
+
+export async function declareScopes(session: PostgresSession, scopes: readonly JobScope[]): Promise<void> {
+  await session.service(writeScopes, [jsonText(scopes)]);
+}
+
+/** Returns the jobs of an insert, with the scopes that their handlers have declared. */
+export async function withScopes<Job extends NewJob>(
+  session: PostgresSession,
+  jobs: readonly Job[],
+  transaction?: StoreTransaction,
+): Promise<Job[]> {
+  const rows = await session.app(selectScopes, [[...new Set(jobs.map(({ name }) => name))]], transaction);
+  const scopes = rows.map(({ name, scoped }) => ({
+    name: name as string,
+    hasTenantKeys: scoped === 'true',
+    needsTenant: scoped !== null,
+  }));
+  return inDeclaredScopes(jobs, new Map(scopes.map((scope) => [scope.name, scope])));
+}
+
+export async function removeKeys(session: PostgresSession, tenant: string): Promise<number> {
+  await session.app(deleteDebounceNotes, [tenant]);
+  let deleted = 0;
+  for (;;) {
+    const [row] = await session.app(deleteKeys, [tenant]);
+    deleted += Number(row?.['deleted']);
+    if (Number(row?.['found']) < KEYS_PER_DELETE) return deleted;
+  }
+}

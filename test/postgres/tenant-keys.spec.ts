@@ -1,0 +1,189 @@
+/** Covers what only PostgreSQL has: the SQL function `enqueue`, restricted roles, and keys that open transactions hold. */
+import { describe, expect, it } from '@jest/globals';
+import { defineJob, type JobContext } from 'nestjs-ratchet';
+import type pg from 'pg';
+import { findJobs } from '../../lib/stores/postgres/query/find-jobs.js';
+import { connectionOf } from '../support/handler-app.js';
+import { PostgresApps } from '../support/postgres-apps.js';
+import { until } from '../support/until.js';
+
+const apps = new PostgresApps();
+const context = {
+  capture: () => undefined,
+  run: <T>(_: unknown, _ctx: unknown, next: () => T) => next(),
+  tenant: 'tenantId',
+};
+const Global = defineJob<number>('bill');
+const Scoped = defineJob<number>('bill', { perTenant: true });
+const KEYS = [
+  ['an idempotency key', (key: string) => ({ idempotencyKey: key })],
+  ['a business key', (key: string) => ({ businessKey: key, onConflict: 'return' as const })],
+] as const;
+
+async function enqueue(client: pg.Client, options: object): Promise<string> {
+  return (await client.query<{ id: string }>(`select ratchet.enqueue('bill', '1', $1) as id`, [options]))
+    .rows[0]!.id;
+}
+
+async function bootProducer() {
+  const { app, scheduler } = await apps.boot({}, { worker: false, context });
+  const { jobs } = connectionOf(app);
+  const declare = (isScoped: boolean) =>
+    jobs.declareScopes!([{ name: 'bill', hasTenantKeys: isScoped, needsTenant: isScoped }]);
+  return { scheduler, jobs, declare, client: await apps.database.connect() };
+}
+
+const isBlocked = async () =>
+  (
+    await apps.database.query(
+      `select from pg_stat_activity where datname = current_database() and wait_event = 'transactionid'`,
+    )
+  ).length > 0;
+
+describe('the option tenant of the SQL function enqueue', () => {
+  it('reserves the job for new nodes, runs it as the tenant, and is required once a perTenant handler has started', async () => {
+    const client = await apps.database.connect();
+    await enqueue(client, { tenant: 7, metadata: [1], expiresIn: '1h' });
+    expect(await apps.database.query('select turns from ratchet.job')).toEqual([
+      { turns: ['#feature\texpiry', '#feature\ttenant'] },
+    ]);
+    const seen: unknown[] = [];
+    function run<T>(saved: unknown, _ctx: unknown, next: () => T): T {
+      seen.push(saved);
+      return next();
+    }
+    await apps.boot(
+      { bill: [Scoped, (_: number, ctx: JobContext) => void seen.push(ctx.tenant, ctx.metadata)] },
+      { context: { ...context, run } },
+    );
+    await until(() => seen.includes('7'));
+    expect(seen).toEqual([{ tenantId: 7 }, '7', [1]]);
+    await expect(enqueue(client, {})).rejects.toThrow(/^TENANT_REQUIRED.*option tenant/);
+  });
+
+  it('rejects an invalid tenant, and a key that looks like the stored key of a tenant', async () => {
+    const client = await apps.database.connect();
+    for (const tenant of [null, '', 1.5, 2 ** 53, true, [7], {}, 'a\u001fb', 'x'.repeat(201)])
+      await expect(enqueue(client, { tenant })).rejects.toThrow(/^INVALID_ENQUEUE_OPTION.*tenant must be/);
+    for (const [, keyed] of KEYS)
+      await expect(enqueue(client, keyed('\u001ftenant\u001fa\u001fk'))).rejects.toThrow(/cannot start with/);
+  });
+
+  it.each(KEYS)(
+    'keeps %s apart while perTenant is switched, for a role that only enqueues',
+    async (_, keyed) => {
+      const { scheduler, declare, client } = await bootProducer();
+      // Every server has this role, and the grants end with the test's database.
+      await client.query(`grant usage on schema ratchet to pg_monitor; grant select on ratchet.lane, ratchet.feature to pg_monitor;
+      grant insert on ratchet.job, ratchet.line_change to pg_monitor; grant select, insert, update on ratchet.idempotency_key to pg_monitor;
+      grant select (id, business_key, status, undo) on ratchet.job to pg_monitor; set role pg_monitor`);
+      const call = (tenant: unknown, key = 'k') => enqueue(client, { tenant, ...keyed(key) });
+      const first = await call(7);
+      expect([await call('7'), await call(undefined)]).toEqual([first, first]);
+      await expect(call("🙂'%")).rejects.toThrow(/^TENANT_CONFLICT\D*perTenant: true\D*$/);
+
+      await declare(true);
+      expect(await call(7)).toBe(first);
+      const [second, third] = [await call("🙂'%"), await call("🙂'%", 'new')];
+      expect((await scheduler.forTenant("🙂'%").enqueue(Scoped, 1, keyed('k'))).id).toBe(second);
+      await declare(false);
+      expect(await call("🙂'%", 'new')).toBe(third);
+      expect(await scheduler.count()).toBe(3);
+    },
+  );
+
+  it("replaces only the tenant's own job, and lets no call without a tenant lead to that job", async () => {
+    const { scheduler, declare, client } = await bootProducer();
+    const replace = (tenant: string) => enqueue(client, { tenant, businessKey: 'k', onConflict: 'replace' });
+    const first = await replace('a');
+    await expect(replace('b')).rejects.toThrow(/^TENANT_CONFLICT/);
+    await enqueue(client, { businessKey: 'k', onConflict: 'return', idempotencyKey: 'i' });
+    await expect(enqueue(client, { tenant: 'b', idempotencyKey: 'i' })).rejects.toThrow(/^TENANT_CONFLICT/);
+    await declare(true);
+    await replace('b');
+    expect(await scheduler.count({ status: 'canceled' })).toBe(0);
+    await replace('a');
+    expect(await scheduler.get(first)).toMatchObject({ status: 'canceled' });
+    await expect(enqueue(client, { tenant: 'a', businessKey: 'k' })).rejects.toThrow(
+      /businessKey "k" is held by job/,
+    );
+  });
+
+  it('forgets the tenant of an idempotency key that a node of 0.2.0 has taken over', async () => {
+    const { jobs, client } = await bootProducer();
+    const id = await enqueue(client, { tenant: 'acme', idempotencyKey: 'k' });
+    await client.query(
+      `update ratchet.idempotency_key set expires_at = expires_at + '1 day' where key = 'k'`,
+    );
+    expect(await enqueue(client, { tenant: 'b', idempotencyKey: 'k' })).toBe(id);
+    await jobs.removeTenant!('acme');
+    expect(await apps.database.query('select key, tenant from ratchet.idempotency_key')).toEqual([
+      { key: 'k', tenant: null },
+    ]);
+  });
+});
+
+describe.each(KEYS)('%s that an open transaction holds', (_, keyed) => {
+  it.each([1, 2])(
+    'gives one job to the builds with and without perTenant, in calls of %i jobs',
+    async (length) => {
+      const { scheduler, client } = await bootProducer();
+      const other = await apps.database.connect();
+      for (const [key, early, late] of [
+        ['on', Global, Scoped],
+        ['off', Scoped, Global],
+      ] as const) {
+        const items = Array.from({ length }, () => ({ payload: 1, options: keyed(key) }));
+        const call = async (job: typeof Global, transaction: pg.Client) => {
+          await transaction.query('begin');
+          return (await scheduler.forTenant('a').enqueueMany(job, items, { transaction })).map(
+            ({ id }) => id,
+          );
+        };
+        const ids = await call(early, client);
+        const repeated = call(late, other);
+        await until(isBlocked);
+        await client.query('commit');
+        expect(await repeated).toEqual(ids);
+        await other.query('commit');
+      }
+      expect(await scheduler.count()).toBe(2);
+    },
+  );
+
+  it("does not delay another tenant's own key, and rejects its global key without aborting its transaction", async () => {
+    const { scheduler, client } = await bootProducer();
+    const transaction = await apps.database.connect();
+    await Promise.all([client.query('begin'), transaction.query('begin')]);
+    await enqueue(client, { tenant: 'a', ...keyed('k') });
+    await scheduler.forTenant('b').enqueue(Scoped, 1, { ...keyed('k'), transaction });
+    const rejected = scheduler
+      .forTenant('c')
+      .enqueue(Global, 1, { ...keyed('k'), transaction })
+      .catch((error: unknown) => error);
+    await until(isBlocked);
+    await client.query('commit');
+    expect(await rejected).toMatchObject({ code: 'TENANT_CONFLICT' });
+    await transaction.query('commit');
+    expect(await scheduler.count()).toBe(2);
+  });
+});
+
+it('finds the business key of any tenant without reading the other jobs', async () => {
+  const { declare, client } = await bootProducer();
+  await declare(true);
+  await enqueue(client, { tenant: 'a', businessKey: 'k' });
+  const columns =
+    'name, version, lane, priority, scheduled_at, created_at, metadata, claim_seq, executions, failures, crashes';
+  await client.query(`insert into ratchet.job_history (${columns}, id, business_key, outcome, ended_at)
+    select ${columns}, gen_random_uuid(), business_key || n, 'succeeded', now() from ratchet.job, generate_series(1, 20000) n;
+    analyze ratchet.job_history`);
+  const { text, parameters } = findJobs(
+    'ratchet',
+    { businessKeys: ['k'], hasScopedKeys: true },
+    { limit: 1 },
+  )!;
+  const plan = JSON.stringify((await client.query(`explain analyze ${text}`, [...parameters])).rows);
+  expect(plan).toContain('regexp_replace_idx');
+  expect(plan).not.toMatch(/Removed by Filter: \d\d/);
+});
