@@ -178,7 +178,7 @@ export class Execution {
   constructor(
     private readonly parts: ExecutionParts,
     readonly job: ClaimedJob,
-    private readonly handler: RegisteredHandler,
+    readonly handler: RegisteredHandler,
     private readonly listener: ExecutionListener,
   ) {
     const { clock, settings, retryPolicy } = parts;
@@ -594,10 +594,6 @@ export class Execution {
     if ('error' in end) return this.#inJob(() => this.#threw(end.error));
     const { snoozeMs } = this.#context;
     return snoozeMs === undefined ? this.#outcome.succeeded(end.result) : this.#outcome.snoozed(snoozeMs);
-  }
-
-  isPerTenant(limit: string): boolean {
-    return this.handler.definition.limits?.find(({ name }) => name === limit)?.perTenant === true;
   }
 
   backoffInsteadOf(retryAfter: unknown): number {

@@ -7,6 +7,7 @@ import { InvalidLimitError } from '../../errors/limit-errors.js';
 import { showValue } from '../../errors/wording.js';
 import { accept, type InputRefusal, readInput, type RulesFor } from '../../support/input/reader.js';
 import { durationMs } from '../../support/input/values.js';
+import type { JobDefinition } from '../../jobs/job-definition.js';
 import { type HoldOptions, YEAR_MS } from '../../jobs/limits.js';
 import { MAX_OUTAGE_MS, waitMsOf } from '../../jobs/outage.js';
 import { holdKeyOf, type Permit, shownKey } from '../../jobs/permits.js';
@@ -15,7 +16,7 @@ import { wallClockMs } from '../../support/timing/clock.js';
 import type { ExecutionLog } from './outcome.js';
 
 export interface HoldFallback {
-  isPerTenant(limit: string): boolean;
+  readonly handler: { readonly definition: JobDefinition };
   /**
    * Returns how many milliseconds to hold the limit if the handler passed an unreadable duration, such as a malformed
    * `Retry-After` header.
@@ -57,7 +58,8 @@ export function readHold(
   const { scope } = readInput(options, 'options', refusal, (input) => input.orEmpty().fields(HOLD_RULES));
 
   // A store holds either one rate key or the whole limit, and no job may stop the other tenants.
-  const perTenant = scope !== undefined && fallback.isPerTenant(permit.limit);
+  const { limits } = fallback.handler.definition;
+  const perTenant = scope && limits?.find(({ name }) => name === permit.limit)?.perTenant;
   const [key, rateKey] = [permit.key, permit.rateKey].map(
     (stored) => perTenant && shownKey(stored, true).key,
   );

@@ -66,8 +66,8 @@ describe('a perTenant limit', () => {
       /TENANT_REQUIRED.*"plan".*forTenant/,
     );
     for (const tenant of [undefined, null, ''] as never[]) {
-      await expect(limits.set(Plan, two, { tenant })).rejects.toThrow('options.tenant');
-      await expect(limits.hold(Plan, '1h', { tenant })).rejects.toThrow('options.tenant');
+      await expect(limits.set(Plan, two, { tenant })).rejects.toThrow('tenant must be');
+      await expect(limits.hold(Plan, '1h', { tenant })).rejects.toThrow('tenant must be');
     }
     await expect(limits.set(Book, two, { tenant: 'a' })).rejects.toThrow('perTenant: true');
     await expect(limits.set(Plan, two, { tenant: 'a', key: 'k' })).rejects.toThrow('Pass only tenant');
@@ -150,7 +150,9 @@ describe('a perTenant limit', () => {
     );
     await book('a');
     const recurring = app.get(RecurringScheduler);
-    await as('b', () => recurring.schedule('nightly', Book, { key: 'k', no: 0 }, { cron: '0 0 29 2 *' }));
+    await as('b', () =>
+      recurring.create({ id: 'nightly', job: Book, payload: { key: 'k', no: 0 }, cron: '0 0 29 2 *' }),
+    );
     await recurring.trigger('nightly');
     await until(() => runs === 2);
     for (const { mock } of [ofLimit, ofDebounce])
