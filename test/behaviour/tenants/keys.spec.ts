@@ -244,7 +244,7 @@ describe('the spooled jobs of tenants', () => {
   it('are restored as the database would have decided, and a refused job goes to the dead letter', async () => {
     const entries: string[] = [];
     const direct = await boot({ charge: [Scoped, () => undefined] });
-    const { scheduler, call } = await bootSpooling({ put: (entry) => void entries.push(entry) });
+    const { scheduler, call } = await bootSpooling({ put: (entry) => Promise.resolve(entries.push(entry)) });
     const key = { idempotencyKey: 'k', delay: '1h' } as const;
     await direct.call('a', Global, key);
     await call('a', Scoped, key);
