@@ -27,4 +27,4 @@ export const TENANT_INDEXES = {
   batch: {
     indexes: [{ name: 'tenant', key: { tenant: 1 }, partialFilterExpression: { tenant: { $exists: true } } }],
   },
-} satisfies Record<string, CollectionPlan>;
+} as const satisfies Record<string, CollectionPlan>;

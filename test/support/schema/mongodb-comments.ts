@@ -163,6 +163,7 @@ export const SECTIONS: Sections = {
     batch: {
       about: 'The batches of jobs.',
       parts: {
+        tenant: 'Finds the batches of a tenant, to remove them.',
         isOpen: 'Lists the batches that have not ended.',
         parentId: 'Finds the batches of a job.',
         'wake.id': 'Finds the ended batches whose waiting jobs have yet to be woken.',

@@ -208,7 +208,7 @@ function indexRanges(table: JobTable, query: JobQuery, parameters: Parameters): 
   const { ids, businessKeys, ended, statuses, lanes, priorities } = query;
   const on = (part: JobQuery): string => conditionOn(table, part, parameters);
   if (ids) return [on({ ids })];
-  if (businessKeys) return [on({ businessKeys })];
+  if (businessKeys) return [on({ businessKeys, tenant: query.tenant, hasScopedKeys: query.hasScopedKeys })];
   if (query.tenant !== undefined) return [on({ tenant: query.tenant })];
   if (table === 'dead' && ended) return [on({ ended })];
   const wants = (status: JobStatus): boolean => statuses?.includes(status) ?? true;
