@@ -96,6 +96,7 @@ alter table "ratchet".job add constraint job_status_check check (status = any (a
 -- Finds the jobs of a bucket. The index is partial, so that the statement that records an outcome cannot use it.
 create index job_bucket on "ratchet".job (bucket) where status = 1;
 create unique index job_business_key on "ratchet".job (business_key) where business_key is not null;
+create unique index job_business_key_twin on "ratchet".job (regexp_replace(business_key, '^tenant[^]*'::text, ''::text), (metadata #>> '{ratchet:extras,tenant}'::text[]), name) where business_key is not null and (metadata #>> '{ratchet:extras,tenant}'::text[]) is not null;
 -- A claim reads one range for each priority. Delayed jobs lie behind that range, and cost nothing.
 create index job_claim on "ratchet".job (lane, priority, scheduled_at, id) where status = 0 and crashes < 2;
 -- The jobs of each key queue, in their order.
@@ -111,6 +112,7 @@ create index job_paused_line on "ratchet".job (line) where status = 2 and line i
 create index job_recurring on "ratchet".job ((metadata ->> 'ratchet:schedule'::text)) where (metadata ->> 'ratchet:schedule'::text) is not null;
 -- Jobs that were running in two or more crashes are claimed one at a time, so that they cannot harm other jobs.
 create index job_suspect on "ratchet".job (lane, scheduled_at, id) where status = 0 and crashes >= 2;
+create index job_tenant on "ratchet".job ((metadata #>> '{ratchet:extras,tenant}'::text[]), id) where (metadata #>> '{ratchet:extras,tenant}'::text[]) is not null;
 -- The permits in use are counted from these rows and from kept_permit.
 create index job_turns on "ratchet".job (bucket) where status = 1 and line is not null;
 create index job_waiting on "ratchet".job (lane, priority, scheduled_at, id) where status = 3;
@@ -120,22 +122,23 @@ create index job_waiting on "ratchet".job (lane, priority, scheduled_at, id) whe
 create or replace function "ratchet".note_debounced_end()
 returns trigger language plpgsql set search_path to "ratchet", pg_temp set enable_seqscan to 'off' as $ratchet$
 declare
+  own_tenant constant text := old.metadata #>> '{ratchet:extras,tenant}';
   is_new boolean;
 begin
   -- A job that gets its key only now may have been committed long ago. Its row in debounce_failure keeps was_last from applying.
   if tg_op = 'UPDATE' then
-    insert into debounce_failure (job_id, line, created_at)
-    select new.id, new.line, new.created_at where exists (select from debounce_failure f where f.line = new.line and not f.is_superseded)
+    insert into debounce_failure (job_id, line, created_at, tenant)
+    select new.id, new.line, new.created_at, own_tenant where exists (select from debounce_failure f where f.line = new.line and f.tenant is not distinct from own_tenant and not f.is_superseded)
         on conflict do nothing;
     return null;
   end if;
   if exists (select from dead_letter d where d.id = old.id) then
-    insert into debounce_failure (job_id, line, created_at) values (old.id, old.line, old.created_at) on conflict do nothing;
+    insert into debounce_failure (job_id, line, created_at, tenant) values (old.id, old.line, old.created_at, own_tenant) on conflict do nothing;
     -- If the key has no live job now, each job without a row is committed later, even if its call came first.
-    if not exists (select from job j where j.line = old.line and j.status = 3)
-       and not exists (select from job j where j.line = old.line and j.status = 2) then
+    if not exists (select from job j where j.line = old.line and j.status = 3 and j.metadata #>> '{ratchet:extras,tenant}' is not distinct from own_tenant)
+       and not exists (select from job j where j.line = old.line and j.status = 2 and j.metadata #>> '{ratchet:extras,tenant}' is not distinct from own_tenant) then
       update debounce_failure f set was_last = true where f.job_id = any (array(
-        select o.job_id from debounce_failure o where o.line = old.line and not o.is_superseded and not o.was_last for update skip locked));
+        select o.job_id from debounce_failure o where o.line = old.line and o.tenant is not distinct from own_tenant and not o.is_superseded and not o.was_last for update skip locked));
     end if;
     return null;
   end if;
@@ -145,19 +148,19 @@ begin
   is_new := not found;
   if tg_table_name <> 'job' then return null; end if;
   if old.status <> 1 or not (exists (select from debounce_failure f where f.line = old.line and not f.is_superseded)
-                             or exists (select from job j where j.line = old.line and j.status = 2)) then
+                             or exists (select from job j where j.line = old.line and j.status = 2 and j.metadata #>> '{ratchet:extras,tenant}' is not distinct from own_tenant)) then
     return null;
   end if;
   -- A success may leave no history, but a cancel always does.
   if exists (select from job_history h where h.id = old.id and h.outcome = 'canceled') then return null; end if;
   -- A paused job has let this job go first, and can still fail with its old payload.
-  insert into debounce_failure (job_id, line, created_at)
-  select j.id, j.line, j.created_at from job j where j.line = old.line and j.status = 2
+  insert into debounce_failure (job_id, line, created_at, tenant)
+  select j.id, j.line, j.created_at, own_tenant from job j where j.line = old.line and j.status = 2 and j.metadata #>> '{ratchet:extras,tenant}' is not distinct from own_tenant
       on conflict do nothing;
   -- A locked row is being deleted, and an outcome must not wait for that.
   update debounce_failure f set is_superseded = true where f.job_id = any (array(
     select o.job_id from debounce_failure o
-     where o.line = old.line and not o.is_superseded
+     where o.line = old.line and o.tenant is not distinct from own_tenant and not o.is_superseded
        and ((o.created_at, o.job_id) < (old.created_at, old.id) or o.was_last and is_new) for update skip locked));
   return null;
 end
@@ -219,7 +222,7 @@ begin
   -- A success may leave no history, but a failure or a cancel always leaves a row.
   insert into schedule_success select old.metadata ->> 'ratchet:schedule', old.metadata ->> 'ratchet:scheduledFor'
    where old.metadata ->> 'ratchet:scheduledFor' <> '' and not exists (select from dead_letter d where d.id = old.id)
-     and is_canceled is null
+     and is_canceled is null and exists (select from schedule s where s.id = old.metadata ->> 'ratchet:schedule')
       on conflict do nothing;
   return null;
 end
@@ -278,8 +281,10 @@ create table "ratchet".job_history (
   error text
 ) partition by range (ended_at);
 alter table "ratchet".job_history replica identity full;
+create index job_history_bare_key on "ratchet".job_history (regexp_replace(business_key, '^tenant[^]*'::text, ''::text)) where starts_with(business_key, 'tenant'::text);
 create index job_history_id on "ratchet".job_history (id);
 create index job_history_key on "ratchet".job_history (business_key, id) where business_key is not null;
+create index job_history_tenant on "ratchet".job_history ((metadata #>> '{ratchet:extras,tenant}'::text[]), id) where (metadata #>> '{ratchet:extras,tenant}'::text[]) is not null;
 
 -- The jobs that have failed permanently. A row keeps all that a redrive needs. The table job explains most columns.
 create table "ratchet".dead_letter (
@@ -323,9 +328,11 @@ create table "ratchet".dead_letter (
   unblocked boolean,
   constraint dead_letter_pkey primary key (id)
 );
+create index dead_letter_bare_key on "ratchet".dead_letter (regexp_replace(business_key, '^tenant[^]*'::text, ''::text)) where starts_with(business_key, 'tenant'::text);
 create index dead_letter_ended on "ratchet".dead_letter (ended_at);
 create index dead_letter_holds on "ratchet".dead_letter (line) where line_order = 2 and unblocked is null;
 create index dead_letter_key on "ratchet".dead_letter (business_key, id) where business_key is not null;
+create index dead_letter_tenant on "ratchet".dead_letter ((metadata #>> '{ratchet:extras,tenant}'::text[]), id) where (metadata #>> '{ratchet:extras,tenant}'::text[]) is not null;
 
 create trigger debounced_deleted after delete on "ratchet".dead_letter
   for each row when (old.line_order = 1 and (split_part(old.turns[1], E'\t'::text, 1) collate "C") ~~ '%#debounce'::text)
@@ -371,10 +378,12 @@ create trigger redriven after delete on "ratchet".dead_letter
 -- failure.
 create or replace function "ratchet".reserve_failure_job()
 returns trigger language plpgsql set search_path to "ratchet", pg_temp as $ratchet$
+declare
+  permit constant text := case when E'#feature\ttenant' = any (new.turns) then E'#feature\ttenant' else E'#feature\tcontext' end;
 begin
   update job j
-     set status = 3, turns = array[E'#feature\tcontext'], line_order = 0,
-         line = left(encode(sha256(convert_to(concat_ws(E'\t', j.name, j.lane, j.priority, E'#feature\tcontext'), 'UTF8')), 'hex'), 32)::uuid
+     set status = 3, turns = array[permit], line_order = 0,
+         line = left(encode(sha256(convert_to(concat_ws(E'\t', j.name, j.lane, j.priority, permit), 'UTF8')), 'hex'), 32)::uuid
    where j.status = 0 and j.crashes < 2 and j.lane = (select h.lane from failure_handler h where h.job_name = new.name)
      and j.priority = new.priority and j.scheduled_at >= new.ended_at
      and j.parent_id = new.id and j.name = new.name || '#failed';
@@ -383,7 +392,7 @@ end
 $ratchet$;
 
 create trigger reserved_job_failed after insert on "ratchet".dead_letter
-  for each row when (E'#feature\tcontext'::text = any (new.turns))
+  for each row when (new.turns && array[E'#feature\tcontext'::text, E'#feature\ttenant'::text])
   execute function "ratchet".reserve_failure_job();
 
 -- The debounced jobs that have failed, were paused while a later job of their key ran, or got their key only after a
@@ -398,6 +407,7 @@ create table "ratchet".debounce_failure (
   -- True once the key has had no live job after this failure. A job without a row was then committed later, whenever it
   -- was created.
   was_last boolean not null default false,
+  tenant text,
   constraint debounce_failure_pkey primary key (job_id)
 );
 create index debounce_failure_line on "ratchet".debounce_failure (line, was_last) where not is_superseded;
@@ -446,12 +456,15 @@ create table "ratchet".idempotency_key (
   expires_at timestamptz not null,
   -- The job name of the call that took the key.
   name text,
-  -- The name counts only if this equals expires_at, because a node of 0.2.0 can take an expired key without changing
-  -- the name.
+  -- The name and the tenant count only if this equals expires_at, because a node of 0.2.0 can take an expired key
+  -- without changing the name.
   named_until timestamptz,
+  -- The tenant of the call that took the key, or else of the job that the key refers to.
+  tenant text,
   constraint idempotency_key_pkey primary key (key)
 );
 create index idempotency_key_expiry on "ratchet".idempotency_key (expires_at);
+create index idempotency_key_tenant on "ratchet".idempotency_key (tenant) where tenant is not null;
 
 -- The names of the jobs that have an @OnJobFailure handler. The statement that dead-letters such a job also inserts the
 -- job "<name>#failed" into this lane.
@@ -1032,6 +1045,14 @@ create table "ratchet".schedule_success (
   constraint schedule_success_pkey primary key (schedule_id, due_at)
 );
 
+-- The job names that need a tenant, as a worker last declared them. An enqueue without the definition reads this table.
+create table "ratchet".job_scope (
+  job_name text not null,
+  -- True if the job is perTenant. False if only one of its limits is perTenant.
+  has_tenant_keys boolean not null,
+  constraint job_scope_pkey primary key (job_name)
+);
+
 -- Says for each debounced or ordered job name where its jobs wait, as a node last declared it. A job with an orderKey
 -- joins that queue at once.
 create table "ratchet".queue_rule (
@@ -1182,13 +1203,18 @@ create table "ratchet".step_wait (
   key text collate "C",
   since timestamptz,
   until timestamptz,
+  -- The tenant of a job that waits for a signal, or the empty string.
+  tenant text collate "C" not null default ''::text,
+  per_tenant boolean not null default false,
   constraint step_wait_pkey primary key (job_id, step, branch)
 ) with (
   autovacuum_vacuum_scale_factor = 0.02,
   autovacuum_vacuum_threshold = 1000,
   autovacuum_vacuum_cost_delay = 0
 );
-create index step_wait_signal on "ratchet".step_wait (signal, key, job_id) where signal is not null;
+-- Lets a global signal wake the jobs of all tenants in the order of their ids.
+create index step_wait_of_tenants on "ratchet".step_wait (signal, key, job_id) where tenant <> ''::text;
+create index step_wait_signal on "ratchet".step_wait (signal, key, tenant, job_id) where signal is not null;
 
 -- The signals that were sent, so that a job also finds a signal that arrived before its wait began.
 create table "ratchet".signal (
@@ -1199,10 +1225,15 @@ create table "ratchet".signal (
   id text not null,
   payload json not null,
   at timestamptz not null,
+  -- The tenant that has sent the signal, or the empty string.
+  tenant text collate "C" not null default ''::text,
+  -- If this is true here or in step_wait, the signal does not reach the wait of another tenant.
+  per_tenant boolean not null default false,
   constraint signal_pkey primary key (no)
 );
 create index signal_of_key on "ratchet".signal (name, key, at, no);
 create index signal_repeats on "ratchet".signal (name, key, id, at);
+create index signal_tenant on "ratchet".signal (tenant) where tenant <> ''::text;
 
 -- The signals and the ends of batches whose waiting jobs have yet to be woken.
 create table "ratchet".signal_news (
@@ -1210,7 +1241,8 @@ create table "ratchet".signal_news (
   signal text collate "C" not null,
   key text collate "C" not null,
   -- The last job that was woken, if one statement could not wake all jobs.
-  after uuid
+  after uuid,
+  tenant text collate "C" not null default ''::text
 ) with (
   autovacuum_vacuum_scale_factor = 0.02,
   autovacuum_vacuum_threshold = 1000,
@@ -1238,10 +1270,12 @@ create table "ratchet".batch (
   ended_at timestamptz,
   failed integer,
   canceled integer,
+  tenant text,
   constraint batch_pkey primary key (id)
 );
 create index batch_of_parent on "ratchet".batch (parent_id) where ended_at is null and parent_id is not null;
 create index batch_open on "ratchet".batch (id) where ended_at is null;
+create index batch_tenant on "ratchet".batch (tenant) where tenant is not null;
 
 -- The canceled jobs of batches. job_history has no index that separates them from the jobs that have succeeded.
 create table "ratchet".batch_canceled (
@@ -1348,6 +1382,7 @@ create table "ratchet".operator_action (
   via text not null,
   kind text not null,
   sentence text not null,
+  tenant text,
   constraint operator_action_pkey primary key (at, id)
 );
 
@@ -2523,12 +2558,21 @@ $ratchet$;
 create or replace function "ratchet".has_migration_20()
 returns boolean language sql immutable return true;
 
+-- Reads job_scope with the rights of its owner, for a role that may only enqueue. Returns null if the job needs no
+-- tenant.
+create or replace function "ratchet".has_tenant_keys(name text)
+returns boolean language plpgsql stable security definer set search_path to "ratchet", pg_temp as $ratchet$
+begin
+  return (select s.has_tenant_keys from job_scope s where s.job_name = name);
+end
+$ratchet$;
+
 -- Inserts one job. Returns one of these strings:
 --   created <id of the transaction or savepoint, as in xmin> [<id of the replaced job> [limited, if that job had limits]]
 --   existing <id of the job that has the key>
 --   repeated <id of the job that has the idempotency key> <its status, or nothing> <the key's job name>, only with key_check
 --   held <id of the job that has the business key> <whether that job is running>
--- In the rare cases that this function leaves to its caller, such as a disabled priority, it writes nothing and returns null.
+-- In the rare cases that this function leaves to its caller, such as a disabled priority or another tenant's key, it writes nothing and returns null.
 -- sent_at_ms: when the statement was sent, on the same clock as the field called_us.
 -- is_alone: true if the statement is a transaction of its own.
 -- Sequential scans are off, because a plan that was made for an empty table would otherwise stay in use as the table grows.
@@ -2543,6 +2587,8 @@ declare
   writer xid;
   holder_name text;
   holder_status text;
+  holder_tenant text;
+  own_tenant text;
 begin
   if exists (select from lane l where l.name = new_job.lane and new_job.priority = any (l.disabled)) then return null; end if;
   new_job.scheduled_at := coalesce((given ->> 'run_at')::timestamptz,
@@ -2566,17 +2612,19 @@ begin
     if not found then return null; end if;
   end if;
   if is_alone and given ?| '{key,business_key}' then perform set_config('lock_timeout', '2s', true); end if;
+  if given ? 'is_scope_unknown' and has_tenant_keys(new_job.name) is not null then return null; end if;
+  own_tenant := new_job.metadata #>> '{ratchet:extras,tenant}';
+  if own_tenant is not null and new_job.business_key is not null then
+    if exists (select from job j where j.business_key = twin_key(new_job.business_key, own_tenant)) then return null; end if;
+  end if;
 
   if given ? 'key' then
     new_job.idempotency_key := given ->> 'key';
-    insert into idempotency_key as k (key, job_id, expires_at, name, named_until)
-    select new_job.idempotency_key, new_job.id, e.at, new_job.name, e.at from (select inserted_at + (given ->> 'key_ms')::float8 * interval '1 millisecond') e (at)
-    on conflict (key) do update set job_id = excluded.job_id, expires_at = excluded.expires_at, name = excluded.name, named_until = excluded.named_until
-          where k.expires_at <= clock_timestamp() + offset_ms * interval '1 millisecond';
-    if not found then
-      select k.job_id, case when k.named_until = k.expires_at then k.name else new_job.name end into holder_id, holder_name
-        from idempotency_key k where k.key = new_job.idempotency_key;
-      if holder_id is null or not given ? 'key_check' then return 'existing ' || holder_id::text; end if;
+    select k.id, coalesce(k.name, new_job.name), k.tenant into holder_id, holder_name, holder_tenant
+      from take_key(new_job.idempotency_key, new_job.id, new_job.name, own_tenant, inserted_at + (given ->> 'key_ms')::float8 * interval '1 millisecond', offset_ms) k;
+    if holder_id is not null then
+      if holder_tenant <> own_tenant then return null; end if;
+      if not given ? 'key_check' then return 'existing ' || holder_id::text; end if;
       -- A role that may only enqueue gets no status, because an error would abort its transaction.
       if not (has_table_privilege('dead_letter', 'select') and has_table_privilege('job_history', 'select')) then
         return format('repeated %s  %s', holder_id, holder_name);
@@ -2608,6 +2656,7 @@ begin
   else
     if given ->> 'on_conflict' = 'replace' then
       delete from job j where j.business_key = new_job.business_key and j.status <> 1 and j.undo is null
+         and (j.metadata #>> '{ratchet:extras,tenant}' <> own_tenant) is not true
       returning j.* into replaced;
       if found then
         insert into job_history (id, name, version, lane, priority, scheduled_at, created_at, payload, max_retries, business_key, tags, metadata,
@@ -2619,14 +2668,14 @@ begin
     insert into job (id, name, version, lane, priority, status, scheduled_at, created_at, payload, max_retries, backoff,
       timeout_ms, business_key, idempotency_key, tags, metadata, parent_id, trace, line, line_order, turns, rate_turns, limit_key)
     values (new_job.id, new_job.name, new_job.version, new_job.lane, new_job.priority, new_job.status, new_job.scheduled_at, new_job.created_at, new_job.payload, new_job.max_retries, new_job.backoff,
-      new_job.timeout_ms, new_job.business_key, new_job.idempotency_key, new_job.tags, new_job.metadata, new_job.parent_id, new_job.trace, new_job.line, new_job.line_order, new_job.turns, new_job.rate_turns, new_job.limit_key) on conflict (business_key) where business_key is not null do nothing
+      new_job.timeout_ms, new_job.business_key, new_job.idempotency_key, new_job.tags, new_job.metadata, new_job.parent_id, new_job.trace, new_job.line, new_job.line_order, new_job.turns, new_job.rate_turns, new_job.limit_key) on conflict do nothing
     returning xmin into writer;
     if not found then
-      select j.id, j.status = 1 or j.undo is not null into holder_id, is_running
-        from job j where j.business_key = new_job.business_key;
+      select j.id, j.status = 1 or j.undo is not null, j.metadata #>> '{ratchet:extras,tenant}' into holder_id, is_running, holder_tenant
+        from job j where j.business_key = new_job.business_key and (j.metadata #>> '{ratchet:extras,tenant}' <> own_tenant) is not true;
       if found and given ->> 'on_conflict' = 'return' then
         -- A repeated call with the same idempotency key must return the existing job too.
-        if given ? 'key' then update idempotency_key k set job_id = holder_id where k.key = new_job.idempotency_key; end if;
+        if given ? 'key' then update idempotency_key k set job_id = holder_id, tenant = coalesce(own_tenant, holder_tenant) where k.key = new_job.idempotency_key; end if;
         return 'existing ' || holder_id::text;
       end if;
       if given ? 'key' then delete from idempotency_key k where k.key = new_job.idempotency_key; end if;
@@ -2640,6 +2689,15 @@ begin
     if given ? 'large' then insert into job_payload (job_id, payload) values (new_job.id, given -> 'payload'); end if;
   end if;
   return concat_ws(' ', 'created', writer, replaced.id, case when replaced.line is not null then 'limited' end);
+end
+$ratchet$;
+
+-- Returns the name and tenant of a live job. The function runs as its owner, because a role that may only enqueue
+-- cannot read the metadata of jobs.
+create or replace function "ratchet".job_owner(job_id uuid, out name text, out tenant text)
+returns record language plpgsql stable security definer set search_path to "ratchet", pg_temp set enable_seqscan to 'off' as $ratchet$
+begin
+  select j.name, j.metadata #>> '{ratchet:extras,tenant}' into name, tenant from job j where j.id = job_id;
 end
 $ratchet$;
 
@@ -2764,7 +2822,7 @@ begin
 end
 $ratchet$;
 
--- Merges the given job into the last job of its key queue, if that job has never started. Returns
+-- Merges the given job into its tenant's last job in its key queue, if that job has never started. Returns
 --   existing <id of that job> <milliseconds until it is due>
 -- or null if the caller must insert the job, which it has to do in the same transaction.
 -- If another transaction holds the key, the function waits up to 2 seconds, and then returns null. A caller that does the
@@ -2773,6 +2831,7 @@ create or replace function "ratchet".merge_job(given jsonb, offset_ms float8)
 returns text language plpgsql set search_path to "ratchet", pg_temp set enable_seqscan to 'off' as $ratchet$
 declare
   new_job job := jsonb_populate_record(null::job, given);
+  own_tenant constant text := new_job.metadata #>> '{ratchet:extras,tenant}';
   key_locks integer := coalesce(nullif(current_setting('ratchet.debounce_locks', true), ''), '0');
   has_key_lock boolean := false;
   pause_s float8 := 0.001;
@@ -2784,15 +2843,15 @@ begin
   if exists (select from lane l where l.name = new_job.lane and new_job.priority = any (l.disabled)) then return null; end if;
   loop
     select j.id into last_id from (
-      (select j.* from job j where j.line = new_job.line and j.status = 3
+      (select j.* from job j where j.line = new_job.line and j.status = 3 and j.metadata #>> '{ratchet:extras,tenant}' is not distinct from own_tenant
         order by j.line desc, (case when j.line_order = 0 then j.scheduled_at when j.executions = 0 then greatest(j.scheduled_at, j.created_at) else j.created_at end) desc, j.id desc limit 1)
       union all
-      (select j.* from job j where j.line = new_job.line and j.status = 2)
+      (select j.* from job j where j.line = new_job.line and j.status = 2 and j.metadata #>> '{ratchet:extras,tenant}' is not distinct from own_tenant)
       union all
       -- A job with an orderKey waits in this provisional queue until a node has declared where the job belongs.
       (select j.* from job j
         where j.line = left(encode(sha256(convert_to(new_job.name || substr(new_job.turns[1], strpos(new_job.turns[1], E'\t')), 'UTF8')), 'hex'), 32)::uuid
-          and j.status = 3 and right(j.rate_turns[1], 36) = j.id::text
+          and j.status = 3 and right(j.rate_turns[1], 36) = j.id::text and j.metadata #>> '{ratchet:extras,tenant}' is not distinct from own_tenant
         order by j.line desc, (case when j.line_order = 0 then j.scheduled_at when j.executions = 0 then greatest(j.scheduled_at, j.created_at) else j.created_at end) desc, j.id desc limit 1)
       order by created_at desc, id desc limit 1
     ) j where j.executions = 0 and j.metadata ->> 'ratchet:schedule' is null
@@ -2803,7 +2862,7 @@ begin
       -- The advisory lock keeps two calls from both creating the first job. The call that gets the lock looks once more,
       -- because the previous holder may just have committed a job.
       if has_key_lock or key_locks >= 50 then return null; end if;
-      has_key_lock := pg_try_advisory_xact_lock(hashtextextended(new_job.line::text, 'job'::regclass::oid::bigint));
+      has_key_lock := pg_try_advisory_xact_lock(hashtextextended(concat(new_job.line, own_tenant), 'job'::regclass::oid::bigint));
       if has_key_lock then
         perform set_config('ratchet.debounce_locks', (key_locks + 1)::text, true);
         continue;
@@ -3017,9 +3076,11 @@ begin
            select p.turn || j.turns[2:], (p.prefix || j.id) || j.rate_turns[2:],
                   left(encode(sha256(convert_to(p.turn, 'UTF8')), 'hex'), 32)::uuid, case q.rule ->> 'order' when 'held' then 2 else 1 end,
                   j.scheduled_at + case when starts_with(j.turns[1], p.prefix) then 0 else (q.rule ->> 'delayMs')::float8 end * interval '1 millisecond'
-             from (select l.prefix, l.prefix || case q.rule ->> 'keySource' when 'payload' then substr(j.turns[1], strpos(j.turns[1], E'\t') + 1)
-                                                     when 'limitKey' then coalesce(j.limit_key, '') else '' end as turn
-                     from (select (q.rule ->> 'limit') || E'\t' as prefix) l) p)
+             from (select l.prefix, l.prefix || case when q.rule -> 'perTenant' is null then l.key when l.key = '' and l.tenant <> '' then l.tenant
+                                                     else E'\x1ftenant\x1f' || l.tenant || E'\x1f' || l.key end as turn
+                     from (select (q.rule ->> 'limit') || E'\t' as prefix, coalesce(j.metadata #>> '{ratchet:extras,tenant}', '') as tenant,
+                                  case q.rule ->> 'keySource' when 'payload' then regexp_replace(j.turns[1], E'^[^\t]*\t(\x1ftenant\x1f[^\x1f]*\x1f)?', '')
+                                       when 'limitKey' then coalesce(j.limit_key, '') else '' end as key) l) p)
     from queue_rule q
    where j.id = any (ids) and q.job_name = j.name and j.status <> 1 and right(j.rate_turns[1], 36) = j.id::text;
 end
@@ -3127,6 +3188,47 @@ begin
     using errcode = 'RTG01';
 end
 $ratchet$;
+
+-- Takes an idempotency key, and returns nulls. If the key or its twin is taken, the function returns the owner instead.
+create or replace function "ratchet".take_key(
+  new_key text, new_id uuid, new_name text, new_tenant text, expiry timestamptz, offset_ms float8, out id uuid,
+  out name text, out tenant text
+)
+returns record language plpgsql set search_path to "ratchet", pg_temp set enable_seqscan to 'off' as $ratchet$
+declare
+  twin idempotency_key;
+begin
+  insert into idempotency_key as k (key, job_id, expires_at, name, named_until, tenant) values (new_key, new_id, expiry, new_name, expiry, new_tenant)
+      on conflict (key) do update set job_id = new_id, expires_at = expiry, name = new_name, named_until = expiry, tenant = new_tenant
+   where k.expires_at <= clock_timestamp() + offset_ms * interval '1 millisecond';
+  if not found then
+    -- The insert has locked the key's row, so the row still exists.
+    select k.job_id, case when k.named_until = k.expires_at then k.name end, case when k.named_until = k.expires_at then k.tenant end
+      into strict id, name, tenant from idempotency_key k where k.key = new_key;
+    return;
+  end if;
+  if new_tenant is null then return; end if;
+
+  if starts_with(new_key, E'\x1ftenant\x1f') then
+    select k.* into twin from idempotency_key k where k.key = twin_key(new_key, new_tenant);
+  else
+    -- Both forms write the scoped row, so one open transaction waits for the other. Retention deletes this expired row.
+    insert into idempotency_key as k (key, job_id, expires_at, tenant) values (twin_key(new_key, new_tenant), '00000000-0000-0000-0000-000000000000', 'epoch', new_tenant)
+        on conflict (key) do update set job_id = k.job_id returning k.* into twin;
+  end if;
+  if twin.expires_at > clock_timestamp() + offset_ms * interval '1 millisecond' then
+    if twin.named_until is distinct from twin.expires_at then twin.name := null; twin.tenant := null; end if;
+    if twin.name <> new_name or twin.tenant <> new_tenant then return; end if;
+    -- The new row expires instead of being deleted, because a role that only enqueues may not delete.
+    update idempotency_key k set job_id = twin.job_id, expires_at = 'epoch' where k.key = new_key;
+    select twin.job_id, twin.name, twin.tenant into id, name, tenant;
+  end if;
+end
+$ratchet$;
+
+-- Returns the form that a tenant's key would have if perTenant were switched on or off. Returns null without a tenant.
+create or replace function "ratchet".twin_key(key text, tenant text)
+returns text language sql immutable return case when starts_with(key, 'tenant'::text) then substr(key, (length(tenant) + 10)) else ((('tenant'::text || tenant) || ''::text) || key) end;
 
 -- Returns those of the Unicode code points that the encoding of the database cannot store.
 create or replace function "ratchet".unstorable_points(points integer[])
@@ -3574,6 +3676,11 @@ declare
   expires_in_ms bigint;
   order_key text;
   is_reserved boolean := false;
+  own_tenant text;
+  is_scoped constant boolean := has_tenant_keys(job_name);
+  scope text := '';
+  holder_tenant text;
+  tenant_conflict constant text := '%s %s is held by another tenant. To give each tenant its own keys, set perTenant: true in the job''s definition, and start a worker with that definition.';
 begin
   new_job.name := _enqueue_text('', 'name', coalesce(to_jsonb(job_name), 'null'), 200);
   if job_name like '%#failed' or job_name like '%#recurring' then
@@ -3585,7 +3692,7 @@ begin
                                              case when nullif(options -> 'transaction', 'null') is null then 'durability' else 'transaction' end));
     end if;
     if jsonb_typeof(options) = 'object' then options := options - '{transaction,durability}'::text[]; end if;
-    options := _enqueue_object(job_name, 'options', options, '{delay,runAt,lane,priority,version,idempotencyKey,businessKey,onConflict,tags,metadata,limitKey,orderKey,maxRetries,backoff,retry,timeout,expiresIn}');
+    options := _enqueue_object(job_name, 'options', options, '{delay,runAt,lane,priority,version,idempotencyKey,businessKey,onConflict,tags,metadata,limitKey,orderKey,maxRetries,backoff,retry,timeout,expiresIn,tenant}');
 
     new_job.version := _enqueue_number(job_name, 'version', nullif(options -> 'version', 'null'), 1, 2147483647);
     new_job.lane := _enqueue_text(job_name, 'lane', nullif(options -> 'lane', 'null'), 100);
@@ -3637,6 +3744,16 @@ begin
     else
       new_job.idempotency_key := _enqueue_text(job_name, 'idempotencyKey', given, 200);
     end if;
+    if starts_with(new_job.business_key, E'\x1ftenant\x1f') or starts_with(new_job.idempotency_key, E'\x1ftenant\x1f') then
+      perform _enqueue_fail(job_name, format('A key cannot start with %s, which Ratchet reserves. Choose another key.', to_json(E'\x1ftenant\x1f'::text)));
+    end if;
+
+    given := options -> 'tenant';
+    if given is not null then
+      own_tenant := case when given @? 'strict $ ? (@ == @.floor() && @.abs() <= 9007199254740991)' then trim_scale(given::numeric)::text
+                         else _enqueue_text(job_name, 'tenant', given, 200) end;
+      if strpos(own_tenant, E'\x1f') > 0 then perform _enqueue_reject(job_name, 'tenant', given, 'a string without U+001F'); end if;
+    end if;
 
     new_job.metadata := nullif(options -> 'metadata', 'null');
     if _enqueue_measure(job_name, 'metadata', new_job.metadata, 16000, 'INVALID_ENQUEUE_OPTION') > 16000 then
@@ -3651,8 +3768,9 @@ begin
       perform _enqueue_fail(job_name, 'metadata cannot have the key "ratchet:extras", which Ratchet reserves. Choose another key.');
     end if;
     expires_in_ms := _enqueue_duration(job_name, 'expiresIn', nullif(options -> 'expiresIn', 'null'), 1);
-    if expires_in_ms is not null then
-      given := jsonb_build_object('expiresInMs', expires_in_ms);
+    if expires_in_ms is not null or own_tenant is not null then
+      given := jsonb_strip_nulls(jsonb_build_object('expiresInMs', expires_in_ms, 'tenant', own_tenant,
+                                                    'isNumericTenant', nullif(jsonb_typeof(options -> 'tenant') = 'number', false)));
       if jsonb_typeof(new_job.metadata) = 'object' and new_job.metadata <> '{}' then
         new_job.metadata := new_job.metadata || jsonb_build_object('ratchet:extras', given);
       else
@@ -3660,6 +3778,11 @@ begin
         new_job.metadata := jsonb_build_object('ratchet:extras', given);
       end if;
     end if;
+  end if;
+  if is_scoped is not null and own_tenant is null then
+    perform _enqueue_fail(job_name, 'The job or one of its limits is perTenant, but the call has no tenant. Pass the option tenant.', 'TENANT_REQUIRED');
+  elsif is_scoped then
+    scope := twin_key('', own_tenant);
   end if;
 
   setting := nullif(current_setting('ratchet.payload_bytes', true), '');
@@ -3691,14 +3814,11 @@ begin
                  || right(gen_random_uuid()::text, 17))::uuid;
 
   if new_job.idempotency_key is not null then
-    insert into idempotency_key as k (key, job_id, expires_at, name, named_until)
-    select new_job.idempotency_key, new_job.id, e.at, new_job.name, e.at from (select new_job.created_at + coalesce(expiry_ms, 86400000) * interval '1 millisecond') e (at)
-        on conflict (key) do update set job_id = excluded.job_id, expires_at = excluded.expires_at, name = excluded.name, named_until = excluded.named_until
-     where k.expires_at <= clock_timestamp();
-    if not found then
-      -- The insert has locked the key's row, so the row still exists.
-      select k.job_id, case when k.named_until = k.expires_at then k.name end into strict existing_id, holder_name
-        from idempotency_key k where k.key = new_job.idempotency_key;
+    select k.id, k.name, k.tenant into existing_id, holder_name, holder_tenant
+      from take_key(scope || new_job.idempotency_key, new_job.id, new_job.name, own_tenant, new_job.created_at + coalesce(expiry_ms, 86400000) * interval '1 millisecond', 0) k;
+    if holder_tenant <> own_tenant then
+      perform _enqueue_fail(job_name, format(tenant_conflict, 'idempotencyKey', to_json(new_job.idempotency_key)), 'TENANT_CONFLICT', 'unique_violation');
+    elsif existing_id is not null then
       if holder_name <> new_job.name then
         raise warning 'IDEMPOTENCY_KEY_HELD: Job % does not run, because its idempotencyKey % was already used for % (job %). All job names share one set of keys, so start the key with a prefix, as in %.',
           to_json(new_job.name), to_json(new_job.idempotency_key), to_json(holder_name), existing_id, to_json(new_job.name || ':' || new_job.idempotency_key);
@@ -3706,6 +3826,8 @@ begin
       return existing_id;
     end if;
   end if;
+  new_job.idempotency_key := scope || new_job.idempotency_key;
+  new_job.business_key := scope || new_job.business_key;
 
   is_disabled := exists (select from lane l where l.name = new_job.lane and new_job.priority = any (l.disabled));
   -- A duplicate adds nothing to the lane, so only its business key decides what happens.
@@ -3719,11 +3841,13 @@ begin
       ('{lowest,low,normal,high,critical}'::text[])[new_job.priority + 1], to_json(new_job.lane)), 'PRIORITY_DISABLED', 'object_not_in_prerequisite_state');
   end if;
   new_job.status := 0;
-  if expires_in_ms is not null then
-    if not exists (select from feature f where f.name = 'expiry' and f.activated_at is not null) then
+  if expires_in_ms is not null or own_tenant is not null then
+    select array_agg(E'#feature\t' || u.name order by u.name) into new_job.turns
+      from (values ('expiry', expires_in_ms::text), ('tenant', own_tenant)) u (name, value)
+     where u.value is not null and not exists (select from feature f where f.name = u.name and f.activated_at is not null);
+    if new_job.turns is not null then
       is_reserved := true;
       new_job.status := 3;
-      new_job.turns := array[E'#feature\t' || 'expiry'];
       new_job.line_order := 0;
       new_job.line := left(encode(sha256(convert_to(new_job.name, 'UTF8') || decode('00', 'hex') || convert_to(new_job.version::text, 'UTF8') || decode('00', 'hex') || convert_to(new_job.lane, 'UTF8') || decode('00', 'hex') || convert_to(new_job.priority::text, 'UTF8') || decode('00', 'hex') || convert_to(to_json(new_job.turns)::text, 'UTF8') || decode('00', 'hex') || convert_to('null', 'UTF8')), 'hex'), 32)::uuid;
     end if;
@@ -3744,36 +3868,44 @@ begin
              new_job.business_key, new_job.idempotency_key, new_job.tags, new_job.metadata, new_job.limit_key, new_job.status, new_job.line, new_job.line_order, new_job.turns, new_job.rate_turns);
   else
     for attempt in 1 .. 100 loop
-      if on_conflict = 'replace' then
+      select j.id, j.status = 1 or j.undo is not null, o.tenant into existing_id, is_running, holder_tenant
+        from job j, job_owner(j.id) o
+       -- A stricter transaction may see a holder that has ended, so the insert comes first if no twin or replacement is involved.
+       where (attempt > 1 or on_conflict = 'replace' or j.business_key <> new_job.business_key)
+         and j.business_key in (new_job.business_key, twin_key(new_job.business_key, own_tenant))
+         and (j.business_key = new_job.business_key or o.name = new_job.name and (o.tenant <> own_tenant) is not true)
+       order by j.business_key <> new_job.business_key limit 1;
+      if holder_tenant <> own_tenant then
+        perform _enqueue_fail(job_name, format(tenant_conflict, 'businessKey', options -> 'businessKey'), 'TENANT_CONFLICT', 'unique_violation');
+      elsif found and on_conflict = 'replace' and not is_running then
         with replaced as (
-          delete from job j where j.business_key = new_job.business_key and j.status <> 1 and j.undo is null returning j.*
+          delete from job j where j.id = existing_id and j.status <> 1 and j.undo is null returning j.*
         )
         insert into job_history (id, name, version, lane, priority, scheduled_at, created_at, payload, max_retries, business_key, tags, metadata,
              parent_id, claim_seq, executions, failures, crashes, progress, outcome, ended_at, error)
         select id, name, version, lane, priority, scheduled_at, created_at, payload, max_retries, business_key, tags, metadata,
              parent_id, claim_seq, executions, failures, crashes, progress, 'canceled', new_job.created_at, 'superseded by ' || new_job.id from replaced;
-      end if;
-      insert into job (id, name, version, lane, priority, scheduled_at, created_at, payload, max_retries, backoff, timeout_ms,
-             business_key, idempotency_key, tags, metadata, limit_key, status, line, line_order, turns, rate_turns)
-      values (new_job.id, new_job.name, new_job.version, new_job.lane, new_job.priority, new_job.scheduled_at, new_job.created_at, new_job.payload, new_job.max_retries, new_job.backoff, new_job.timeout_ms,
-             new_job.business_key, new_job.idempotency_key, new_job.tags, new_job.metadata, new_job.limit_key, new_job.status, new_job.line, new_job.line_order, new_job.turns, new_job.rate_turns)
-          on conflict (business_key) where business_key is not null do nothing;
-      exit when found;
-      select j.id, j.status = 1 or j.undo is not null into existing_id, is_running
-        from job j where j.business_key = new_job.business_key;
-      if found and on_conflict = 'return' then
+      elsif found and on_conflict = 'return' then
         if new_job.idempotency_key is not null then
-          update idempotency_key k set job_id = existing_id where k.key = new_job.idempotency_key;
+          update idempotency_key k set job_id = existing_id, tenant = coalesce(own_tenant, holder_tenant) where k.key = new_job.idempotency_key;
         end if;
         return existing_id;
-      elsif found and (is_running or on_conflict is distinct from 'replace') then
-        perform _enqueue_fail(job_name, format('businessKey %s is held by job %s. %s', to_json(new_job.business_key), existing_id,
+      elsif found then
+        perform _enqueue_fail(job_name, format('businessKey %s is held by job %s. %s', options -> 'businessKey', existing_id,
           case when is_running then 'That job is running or has steps to undo, so it cannot be replaced.'
                else 'To get the id of that job instead, set onConflict to "return". To cancel that job, set it to "replace".' end),
           'BUSINESS_KEY_HELD', 'unique_violation');
-      elsif attempt = 100 then
+      else
+        insert into job (id, name, version, lane, priority, scheduled_at, created_at, payload, max_retries, backoff, timeout_ms,
+               business_key, idempotency_key, tags, metadata, limit_key, status, line, line_order, turns, rate_turns)
+        values (new_job.id, new_job.name, new_job.version, new_job.lane, new_job.priority, new_job.scheduled_at, new_job.created_at, new_job.payload, new_job.max_retries, new_job.backoff, new_job.timeout_ms,
+               new_job.business_key, new_job.idempotency_key, new_job.tags, new_job.metadata, new_job.limit_key, new_job.status, new_job.line, new_job.line_order, new_job.turns, new_job.rate_turns)
+            on conflict do nothing;
+        exit when found;
+      end if;
+      if attempt = 100 then
         perform _enqueue_fail(job_name, format('Other jobs kept taking and freeing the businessKey %s. Run the transaction again.',
-          to_json(new_job.business_key)), 'ENQUEUE_CONFLICT', 'serialization_failure');
+          options -> 'businessKey'), 'ENQUEUE_CONFLICT', 'serialization_failure');
       end if;
     end loop;
   end if;

@@ -64,6 +64,7 @@ describe('PostgresJobStore.insert', () => {
           | 'keyWaitedMs'
           | 'keyCheck'
           | 'isScopeUnknown'
+          | 'lacksTenant'
           | 'limits'
           | 'limitKey'
           | 'mayDropHistory'

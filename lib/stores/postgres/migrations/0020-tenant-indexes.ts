@@ -5,11 +5,12 @@ const BY_TENANT = `(${TENANT}, id) where ${TENANT} is not null`;
 const BY_BARE_KEY = String.raw`(regexp_replace(business_key, E'^\x1ftenant\x1f[^\x1f]*\x1f', '')) where starts_with(business_key, E'\x1ftenant\x1f')`;
 
 /** No job ends in a past day, so this part reads most of the history while nodes keep working. It must be the first part. */
-export const PAST_TENANT_INDEXES = `
+export const PAST_TENANT_INDEXES = String.raw`
 create function $schema$.index_past_days() returns void language plpgsql set search_path = $schema$, pg_temp as $ratchet$
 begin
   execute (
-    select coalesce(string_agg(format($index$create index if not exists %I on %I ${BY_TENANT}; create index if not exists %I on %2$I ${BY_BARE_KEY}$index$,
+    select coalesce(string_agg(format($index$create index if not exists %I on %I ((metadata #>> '{ratchet:extras,tenant}'), id) where (metadata #>> '{ratchet:extras,tenant}') is not null;
+             create index if not exists %I on %2$I (regexp_replace(business_key, E'^\x1ftenant\x1f[^\x1f]*\x1f', '')) where starts_with(business_key, E'\x1ftenant\x1f')$index$,
                                       c.relname || '_expr_id_idx', c.relname, c.relname || '_regexp_replace_idx'), ';'), '')
       from pg_inherits i join pg_class c on c.oid = i.inhrelid
      where i.inhparent = 'job_history'::regclass and c.relname < 'job_history_' || to_char(now() at time zone 'UTC', 'YYYYMMDD'));
