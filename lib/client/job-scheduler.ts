@@ -263,6 +263,7 @@ export class JobScheduler {
     const { results } = readStepInput('steps', 'options', options, (input) =>
       input.orEmpty().fields({ results: accept.integer(0, 2 ** 31 - 1) }),
     );
+    if (!isUuid(id)) return [];
     return markUndone((await this.#parts.steps?.store.steps(id, results)) ?? []);
   }
 
