@@ -170,7 +170,7 @@ export class TestExecutions {
    * computed, the job fails, and the failed execution is returned.
    */
   async sendToWait(job: ClaimedJob): Promise<'run' | 'waits' | RanJob> {
-    const { handlers, source } = this.parts;
+    const { handlers, source, settings } = this.parts;
     const { id, claimSeq, name, lane, priority } = job;
     const definition = handlers.find(name)?.definition;
     const checkStatedKey = (computed?: JobPermits): void => {

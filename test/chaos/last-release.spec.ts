@@ -49,6 +49,20 @@ function describeSideBySide(commit: string): void {
     expect(await chaos.judge(held)).toEqual([]);
   }, 60_000);
 
+  it("keep a tenant's job from the old node, which would run it without its tenant", async () => {
+    await chaos.start(SOON, 'old', { library: release.library, script: release.worker }).ready();
+    const [row] = await chaos.database.query(
+      `select ratchet.enqueue('chaos.hold', '{}', '{"tenant": 7}') as id`,
+    );
+    const later = await chaos.enqueue('chaos.hold', {}, 1);
+    await chaos.go(later[0]!);
+    await chaos.ended(later);
+    expect(await chaos.scheduler.explain(row!['id'] as string)).toMatchObject({
+      reason: 'version_too_new',
+      lacksFeatures: expect.arrayContaining(['tenant']),
+    });
+  }, 60_000);
+
   it('share a limit: the old node respects the permit that a canceled handler on the new node still holds', async () => {
     const { scheduler } = chaos;
     // The canceled handler fills the new node, so only the old node can start the other jobs.

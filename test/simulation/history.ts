@@ -26,7 +26,9 @@ export interface Call extends Span {
   readonly isPayloadIntact: boolean;
   /** The job's failures before this call. */
   readonly failures: number;
+  /** The tenant of the app's context, and the tenant that `ctx` shows. */
   readonly tenant: string | undefined;
+  readonly ownTenant: string | undefined;
   end?: 'returned' | 'threw' | 'snoozed' | 'canceled' | 'suspended' | 'killed';
   error?: { readonly name: string; readonly code: string | undefined; readonly message: string };
   abort?: { readonly cause: string; readonly atMs: number };
@@ -127,6 +129,14 @@ export interface FailureCall {
   readonly tenant: string | undefined;
 }
 
+/** One attempt of a tenant to read, change or remove a job. */
+export interface Probe {
+  readonly jobId: string;
+  readonly tenant: string;
+  readonly method: string;
+  readonly hasReached: boolean;
+}
+
 /** One call of `result()`. */
 export interface AwaitedResult extends Span {
   readonly jobId: string;
@@ -148,6 +158,7 @@ export class History {
   readonly plans = new Map<string, JobPlan>();
   readonly jobs = new Map<string, JobHistory>();
   readonly calls: Call[] = [];
+  readonly probes: Probe[] = [];
   readonly failureCalls: FailureCall[] = [];
   readonly requests: Request[] = [];
   readonly disturbances: Disturbance[] = [];

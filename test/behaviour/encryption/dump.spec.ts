@@ -242,7 +242,7 @@ async function writeInTransaction(app: INestApplicationContext, data: AppData): 
 async function crash(id: string): Promise<void> {
   const other = new OtherProcess(await apps.testStore.open());
   const { nodes } = other.connection;
-  const features = featuresOf({ context: true, encryption: true });
+  const features = featuresOf({ context: {}, encryption: true });
   const registration = { id: 'dying', host: 'test', pid: 1, version: '0', lanes: [], handlers: [], features };
   const node = await nodes.registerNode(registration);
   await other.claimFor(await nodes.openBucket(node, 'default'), id);

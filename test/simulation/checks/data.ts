@@ -148,7 +148,7 @@ function readableUntilMs(facts: Facts, { parentId }: Job): number {
   return hasFailed ? Infinity : facts.endOf(parent).toMs;
 }
 
-function isInMixedChunk({ history }: Facts, { slot, label }: Call): boolean {
+export function isInMixedChunk({ history }: Facts, { slot, label }: Call): boolean {
   const tenantOf = (each: string) => history.plans.get(each)!.tenant;
   for (let index = slot; history.calls[index]?.slot === slot; index++)
     if (tenantOf(history.calls[index]!.label) !== tenantOf(label)) return true;

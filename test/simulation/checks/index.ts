@@ -15,12 +15,14 @@ import { NODE_RULES } from './nodes.js';
 import { REPORT_RULES } from './reports.js';
 import { SCHEDULE_RULES } from './schedules.js';
 import { STEP_RULES } from './steps.js';
+import { TENANT_RULES } from './tenants.js';
 import { TIME_RULES } from './times.js';
 import { UNDO_RULES } from './undo.js';
 import { WAIT_RULES } from './waits.js';
 
 const RULES: Rules = {
   ...DATA_RULES,
+  ...TENANT_RULES,
   ...JOB_RULES,
   ...FAILURE_RULES,
   ...TIME_RULES,

@@ -181,6 +181,7 @@ function supersedes(facts: Facts, later: Job, job: Job, { fromMs, toMs }: Reques
   return (
     later.name === job.name &&
     later.plan.key === job.plan.key &&
+    (!facts.workload.settings.tenancy || later.plan.tenant === job.plan.tenant) &&
     later.createdMs! > job.createdMs! + facts.toleranceMs &&
     firstRunMs(later) > firstRunMs(job) &&
     hasKey &&
@@ -220,13 +221,13 @@ function wasMovedWithWarning(facts: Facts, ...jobs: Job[]): boolean {
   );
 }
 
-/** Lists the calls of `enqueue` that may have had an effect, for each debounce key, in the order in which they began. */
+/** Lists the calls of `enqueue` that may have had an effect, for each debounce key and tenant, in the order in which they began. */
 function debouncedCallsOf(facts: Facts): Enqueue[][] {
   const groups = new Map<string, Enqueue[]>();
   for (const request of facts.requests('enqueue')) {
     const { definition, job } = request.action;
     if (!facts.workload.definitions.find(({ name }) => name === definition)?.debounce) continue;
-    const key = `${definition} ${job.key}`;
+    const key = `${definition} ${job.key} ${facts.workload.settings.tenancy && job.tenant}`;
     if (request.jobId ?? request.outcome === 'unknown')
       groups.set(key, [...(groups.get(key) ?? []), request]);
   }

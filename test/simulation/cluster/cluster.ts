@@ -14,7 +14,7 @@ import { Random } from '../../support/random.js';
 import type { AppData } from '../../support/stores/store-entry.js';
 import { type Disturbance, type History } from '../history.js';
 import { type Fault, type NodePlan, type Workload } from '../workload/workload.js';
-import { type Context, contexts, defineJobs, SECRET } from './definitions.js';
+import { approvalOf, type Context, contexts, defineJobs, SECRET } from './definitions.js';
 import { handlersOf, type World } from './handlers.js';
 import { remoteStore } from './remote-store.js';
 import { Service } from './service.js';
@@ -58,7 +58,13 @@ export class Cluster {
       const machine = this.#machine(process.node);
       if (machine.up?.process === process) this.track(this.#restart(machine, 'kill', restartMs));
     });
-    this.world = { history, service, definitions: defineJobs(workload), appData };
+    this.world = {
+      history,
+      service,
+      definitions: defineJobs(workload),
+      approval: approvalOf(workload),
+      appData,
+    };
     this.#machines = [undefined, ...workload.nodes].map((plan, index) => ({
       id: plan?.id ?? 'web',
       network: new Network(new Random(workload.seed * 8 + index), workload.settings.latencyMs),
@@ -250,13 +256,14 @@ export class Cluster {
     handlers?: ReturnType<typeof handlersOf>,
     process?: SimulatedProcess,
   ) {
-    const { hasTenants, isEncrypted } = this.workload.settings;
+    const { hasTenants, tenancy, isEncrypted } = this.workload.settings;
     const options = {
       ...own,
       shutdownSignals: false,
       ...(isEncrypted && { encryption: { keys: { first: ENCRYPTION_KEY }, current: 'first' } }),
-      ...(hasTenants && {
+      ...((hasTenants ?? tenancy) && {
         context: {
+          ...(tenancy && { tenant: 'tenantId', keepInSchedules: ['tenant'] }),
           capture: () => contexts.getStore(),
           run: (saved: Context | undefined, ctx: JobContext, next: () => unknown) => {
             const { restoreMs } = this.workload.definitions.find(({ name }) => name === ctx.name) ?? {};

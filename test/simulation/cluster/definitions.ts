@@ -1,6 +1,7 @@
 /** Turns the plans of a workload into Ratchet's definitions, with the public API only. */
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { defineJob, defineLimit, defineSignal, type JobDefinition } from '../../../lib/index.js';
+import { bareKey } from '../workload/tenancy.js';
 import { type DefinitionPlan, type JobPlan, type LimitPlan, type Workload } from '../workload/workload.js';
 
 /** Every value that belongs to the app contains this text, so that a readable value can be found in a request. */
@@ -14,18 +15,23 @@ export interface Payload {
 
 /** The app's context. The nested object shows whether Ratchet ever mixes the contexts of two jobs. */
 export interface Context {
+  readonly tenantId?: string;
   readonly tenant?: { readonly id?: string; readonly plan: string };
 }
 
 export const contexts = new AsyncLocalStorage<Context | undefined>();
-export const Approved = defineSignal<{ id: string; label: string; secret: string }>('approved');
+
+export function approvalOf({ settings }: Workload) {
+  const perTenant = settings.tenancy === 'perTenant';
+  return defineSignal<{ id: string; label: string; secret: string }>('approved', { perTenant });
+}
 
 export function payloadOf({ label, key }: JobPlan): Payload {
   return { label, key, secret: `${SECRET} of ${label}` };
 }
 
 export function asTenant<T>(id: string, work: () => T): T {
-  return contexts.run({ tenant: { id, plan: SECRET } }, work);
+  return contexts.run({ tenantId: id, tenant: { id, plan: SECRET } }, work);
 }
 
 /** Returns `nobody` for a context that has a tenant without an id, which no caller ever had. */
@@ -48,19 +54,22 @@ export function defineJobs({ limits, definitions }: Workload): Map<string, JobDe
 }
 
 export const keyOf = ({ key }: Payload): string => key;
+const bareKeyOf = ({ key }: Payload): string => bareKey(key);
 
-function settingsOf({ concurrency, rate, breaker }: LimitPlan) {
+function settingsOf({ concurrency, rate, breaker, perTenant }: LimitPlan) {
+  const key = perTenant ? bareKeyOf : keyOf;
   return {
+    perTenant,
     ...(concurrency && {
       concurrency: {
         limit: concurrency.limit,
-        ...(concurrency.hasKey && { key: keyOf }),
+        ...(concurrency.hasKey && { key }),
         ...(concurrency.limit === 1 && { ordered: concurrency.isOrdered }),
         ...(concurrency.holdsOnFailure && { onFailure: 'hold' as const }),
       },
     }),
     ...(rate && {
-      rateLimit: { max: rate.max, duration: rate.durationMs, ...(rate.hasKey && { key: keyOf }) },
+      rateLimit: { max: rate.max, duration: rate.durationMs, ...(rate.hasKey && { key }) },
     }),
     ...(breaker && {
       breaker: {
@@ -82,8 +91,10 @@ function policyOf({
   expiresInMs,
   debounce,
   dropsHistory,
+  perTenant,
 }: DefinitionPlan) {
   return {
+    perTenant,
     lane,
     maxRetries,
     backoff: {
@@ -93,7 +104,13 @@ function policyOf({
     },
     ...(timeoutMs && { timeout: timeoutMs }),
     ...(expiresInMs && { expiresIn: expiresInMs }),
-    ...(debounce && { debounce: { key: keyOf, period: debounce.periodMs, maxWait: debounce.maxWaitMs } }),
+    ...(debounce && {
+      debounce: {
+        key: perTenant ? bareKeyOf : keyOf,
+        period: debounce.periodMs,
+        maxWait: debounce.maxWaitMs,
+      },
+    }),
     ...(dropsHistory && { history: 'drop' as const }),
   };
 }

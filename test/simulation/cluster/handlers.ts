@@ -16,7 +16,7 @@ import {
 import type { AppData } from '../../support/stores/store-entry.js';
 import { type Call, type History, type Mark, NO_WORK, type Request } from '../history.js';
 import { type DefinitionPlan, type JobPlan, NOTICE, type Part, type StepPart } from '../workload/workload.js';
-import { Approved, currentTenant, keyOf, type Payload, payloadOf, SECRET } from './definitions.js';
+import { type approvalOf, currentTenant, keyOf, type Payload, payloadOf, SECRET } from './definitions.js';
 import { type Service, ServiceError } from './service.js';
 import { type SimulatedProcess } from './simulated-process.js';
 
@@ -25,6 +25,7 @@ export interface World {
   readonly history: History;
   readonly service: Service;
   readonly definitions: ReadonlyMap<string, JobDefinition<Payload>>;
+  readonly approval: ReturnType<typeof approvalOf>;
   /** Only a store with transactions has this. */
   readonly appData: AppData | undefined;
 }
@@ -110,6 +111,7 @@ class Handler {
       ...{ jobId: ctx.jobId, claimSeq: Number(ctx.claimSeq), label: payload.label, node, process, slot },
       isPayloadIntact: isDeepStrictEqual({ ...payload }, payloadOf(history.plans.get(payload.label)!)),
       tenant: currentTenant(),
+      ownTenant: ctx.tenant,
       failures: ctx.failures,
       works: [],
       marks: [],
@@ -218,8 +220,8 @@ class Handler {
         return ctx.sleep(part.name, part.forMs);
       case 'signal':
         return part.timeoutMs === undefined
-          ? ctx.waitForSignal(part.name, Approved.for(job.label))
-          : ctx.waitForSignal(part.name, Approved.for(job.label), { timeout: part.timeoutMs });
+          ? ctx.waitForSignal(part.name, this.world.approval.for(job.label))
+          : ctx.waitForSignal(part.name, this.world.approval.for(job.label), { timeout: part.timeoutMs });
       case 'enqueue': {
         const { id } = await ctx.enqueue(
           this.world.definitions.get(NOTICE)!,

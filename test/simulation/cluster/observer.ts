@@ -6,6 +6,8 @@ import { retry } from '../../../lib/support/timing/retry.js';
 import { type Ending, type History, type JobHistory, type JobSnapshot, type Sample } from '../history.js';
 import { type Workload } from '../workload/workload.js';
 import { type Payload } from './definitions.js';
+import { otherTenant } from '../workload/tenancy.js';
+import { probeAsStranger, probeAtEnd } from './tenant-probes.js';
 
 export const FAILURE_SUFFIX = '#failed';
 const LIVE = ['pending', 'waiting', 'running', 'paused'] as const;
@@ -42,12 +44,15 @@ export class Observer {
   /** Notes the final state of everything. */
   async finish(): Promise<void> {
     const { history } = this;
-    for (const info of await this.#find({})) {
+    const remaining = await this.#find({});
+    for (const info of remaining) {
       history.remainingIds.add(info.id);
       await this.#noteEnding(info);
     }
     for (const [id, schedule] of history.schedules)
       schedule.occurrences = await this.app.get(RecurringScheduler).occurrences(id, { limit: 200 });
+    const keptIds = remaining.flatMap((info) => (info.endedAt && !this.#isDropped(info) ? info.id : []));
+    if (this.workload.settings.tenancy) await probeAtEnd(this.#scheduler, history, keptIds);
   }
 
   async #check(): Promise<Sample> {
@@ -60,6 +65,10 @@ export class Observer {
     history.samples.push(sample);
     for (const info of await this.#find({ ended: { from: new Date(history.originMs + sinceMs) } }))
       await this.#noteEnding(info);
+    const fresh =
+      this.workload.settings.tenancy &&
+      live.find(({ id }) => history.probes.every(({ jobId }) => jobId !== id));
+    if (fresh) await probeAsStranger(this.#scheduler, history, fresh.id, otherTenant(fresh.tenant));
     return sample;
   }
 
@@ -95,16 +104,20 @@ export class Observer {
     };
   }
 
+  /** MongoDB shows the remains of a dropped job for a moment. */
+  #isDropped({ name, status }: JobInfo): boolean {
+    return (
+      status === 'succeeded' &&
+      this.workload.definitions.some((each) => each.dropsHistory && each.name === name)
+    );
+  }
+
   async #noteEnding(info: JobInfo): Promise<void> {
     const { history } = this;
     const { endings } = this.#jobOf(info);
     const { id, status, failures, crashes, result, error, endedAt } = info;
     const claimSeq = Number(info.claimSeq);
-    // MongoDB shows the remains of a dropped job for a moment.
-    const isDropped = this.workload.definitions.some(
-      ({ name, dropsHistory }) => dropsHistory && name === info.name,
-    );
-    if (isDropped && status === 'succeeded') return;
+    if (this.#isDropped(info)) return;
     if (!endedAt || endings.some((each) => each.claimSeq === claimSeq && each.status === status)) return;
     const executions = (await this.#scheduler.executions(id)).map((each) => ({
       claimSeq: Number(each.claimSeq),

@@ -9,15 +9,17 @@ import {
 } from '../../../lib/index.js';
 import { realTime, sleep } from '../../../lib/support/timing/clock.js';
 import { type AwaitedResult, type History, type Request } from '../history.js';
+import { bareKey, otherTenant, TENANTS } from '../workload/tenancy.js';
 import { type Action, type EnqueueEvent, type ScheduleEvent, type Workload } from '../workload/workload.js';
 import { type Cluster } from './cluster.js';
-import { Approved, asTenant, payloadOf, SECRET } from './definitions.js';
+import { asTenant, type Payload, payloadOf, SECRET } from './definitions.js';
 import { type Observer } from './observer.js';
 
 /** After these errors, nothing has changed. */
 const REJECTIONS = [
   'BUSINESS_KEY_HELD',
   'IDEMPOTENCY_KEY_HELD',
+  'TENANT_CONFLICT',
   'JOB_NOT_FAILED',
   'JOB_NOT_FOUND',
   'JOB_ROW_HELD',
@@ -49,13 +51,8 @@ export class Operator {
         return this.#schedule(action);
       case 'redrive':
         return this.#redrive(action);
-      case 'signal': {
-        const { label, id } = action;
-        const payload = { id, label, secret: SECRET };
-        return this.#send(action, (app) =>
-          app.get(JobScheduler).signal(Approved, payload, { key: label, id }),
-        );
-      }
+      case 'signal':
+        return this.#signal(action);
       case 'cancel':
       case 'pause':
       case 'reschedule':
@@ -67,12 +64,14 @@ export class Operator {
         await this.#send(action, (app) => app.get(RatchetLimits).pause(action.limit));
         return this.#reverse(action, (app) => app.get(RatchetLimits).resume(action.limit));
       case 'unblock':
-        return this.#send(action, (app) => app.get(RatchetLimits).unblock(action.limit, action.key));
+        return this.#send(action, (app) =>
+          app.get(RatchetLimits).unblock(action.limit, this.#scopeOf(action.limit, action.key)),
+        );
       case 'holdLimit':
         return this.#send(action, (app) => app.get(RatchetLimits).hold(action.limit, action.forMs));
       case 'setLimit': {
         const { limit, concurrency, key } = action;
-        const scope = key === undefined ? undefined : { key };
+        const scope = this.#scopeOf(limit, key);
         await this.#send(action, (app) => app.get(RatchetLimits).set(limit, { concurrency }, scope));
         return this.#reverse(action, (app) => app.get(RatchetLimits).clear(limit, scope));
       }
@@ -83,9 +82,13 @@ export class Operator {
   async unblockJobs(): Promise<void> {
     const { app } = this.cluster.appOf();
     const { jobs } = await app.get(JobScheduler).find({ status: 'waiting' }, { limit: 1_000 });
-    for (const { id, waitingFor, scheduledAt } of jobs) {
+    for (const { id, waitingFor, scheduledAt, payload } of jobs) {
       if (waitingFor?.reason === 'limit' && waitingFor.cause === 'blocked') {
-        await this.act({ kind: 'unblock', limit: waitingFor.limit, key: waitingFor.key });
+        await this.act({
+          kind: 'unblock',
+          limit: waitingFor.limit,
+          key: waitingFor.key && (payload as Payload).key,
+        });
       } else if (
         waitingFor?.reason === 'step' &&
         waitingFor.waits[0]?.signal &&
@@ -97,14 +100,40 @@ export class Operator {
     }
   }
 
+  /** Another tenant sends a `perTenant` signal with the same key and id first, which must have no effect. */
+  #signal(action: Extract<Action, { kind: 'signal' }>): Promise<Request> {
+    const { label, id } = action;
+    const signal = this.cluster.world.approval;
+    const plans = this.workload.events.flatMap((event) => ('job' in event ? event.job : []));
+    const { tenant = TENANTS[0]! } =
+      this.history.plans.get(label) ?? plans.find((plan) => plan.label === label) ?? {};
+    const payload = { id, label, secret: SECRET };
+    const options = { key: label, id };
+    return this.#send(action, async (app) => {
+      const scheduler = app.get(JobScheduler);
+      if (!signal.perTenant)
+        return asTenant(otherTenant(tenant), () => scheduler.signal(signal, payload, options));
+      await scheduler
+        .forTenant(otherTenant(tenant))
+        .signal(signal, { ...payload, label: 'foreign' }, options);
+      return scheduler.forTenant(tenant).signal(signal, payload, options);
+    });
+  }
+
+  #scopeOf(limit: string, key: string | undefined): { key: string; tenant?: string } | undefined {
+    if (!key) return undefined;
+    const isPerTenant = this.workload.limits.some(({ name, perTenant }) => name === limit && perTenant);
+    return isPerTenant ? { key: bareKey(key), tenant: key.split('/')[0]! } : { key };
+  }
+
   async #enqueue(action: EnqueueEvent): Promise<void> {
     const { job, priority, delayMs, idempotencyKey, businessKey } = action;
     const { appData, definitions } = this.cluster.world;
     const options = {
       ...(priority && { priority }),
       ...(delayMs && { delay: delayMs }),
-      ...(idempotencyKey && { idempotencyKey }),
-      ...(businessKey && { businessKey: businessKey.key, onConflict: businessKey.onConflict }),
+      ...(idempotencyKey && { idempotencyKey: bareKey(idempotencyKey) }),
+      ...(businessKey && { businessKey: bareKey(businessKey.key), onConflict: businessKey.onConflict }),
     };
     const enqueue = async (
       app: INestApplicationContext,
@@ -120,7 +149,7 @@ export class Operator {
           ? scheduler.enqueueNamed(name, payloadOf(job), {
               lane,
               priority: definition.priority,
-              orderKey: job.key,
+              orderKey: limits?.[0]?.perTenant ? bareKey(job.key) : job.key,
               ...options,
               ...more,
             })
@@ -196,8 +225,11 @@ export class Operator {
     await this.#insist(action, create, false);
     history.schedules.set(job.label, { firstDueMs, occurrences: [] });
     if (!action.isRenamed) return;
-    const rename: Send = (app) =>
-      asTenant('admin', () => app.get(RecurringScheduler).update(job.label, { name: 'Renamed' }));
+    const rename: Send = (app) => {
+      const send = () => app.get(RecurringScheduler).update(job.label, { name: 'Renamed' });
+      // With the option, only a caller without a tenant may change another tenant's schedule.
+      return this.workload.settings.tenancy && job.tenant ? send() : asTenant('admin', send);
+    };
     await this.#insist(action, rename, true);
   }
 

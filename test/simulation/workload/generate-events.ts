@@ -12,12 +12,12 @@ import {
   type Trouble,
   type Workload,
 } from './workload.js';
+import { TENANTS } from './tenancy.js';
 
 type App = Omit<Workload, 'events'>;
 type Enqueue = EnqueueEvent & { readonly atMs: number };
 
 const KEYS = ['a', 'b', 'c'];
-const TENANTS = ['acme', 'globex', 'initech'];
 
 export function generateEvents(choose: Choices, app: App): Event[] {
   const enqueues = generateEnqueues(choose, app);

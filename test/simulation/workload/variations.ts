@@ -3,6 +3,7 @@
  * last, so that these choices do not change which jobs and faults a seed has.
  */
 import { type Random } from '../../support/random.js';
+import { varyTenancy } from './tenancy.js';
 import { type DefinitionPlan, NOTICE, type Part, type StepPart, type Workload } from './workload.js';
 
 const NOTICE_PLAN: DefinitionPlan = {
@@ -31,7 +32,7 @@ export function varyWorkload(workload: Workload, choose: Random): Workload {
     ...(definition.parts && { parts: definition.parts.flatMap(varyPart) }),
     ...(definition.isTransactional && saferDefaults === 'all' && { usesScheduler: true }),
   }));
-  return {
+  const varied = {
     ...workload,
     settings: { ...workload.settings, ...(saferDefaults && { saferDefaults }) },
     definitions: [...definitions, NOTICE_PLAN],
@@ -41,4 +42,5 @@ export function varyWorkload(workload: Workload, choose: Random): Workload {
         : event,
     ),
   };
+  return varyTenancy(varied, choose);
 }

@@ -32,6 +32,8 @@ export interface Settings {
   /** Says which processes have `defaults: '0.3'`. With `rolling`, the first node has it, and each other node after a restart. */
   readonly saferDefaults?: 'all' | 'rolling';
   readonly hasTenants?: boolean;
+  /** Sets the module option `context.tenant`. With `perTenant`, the signal and most definitions are separate for each tenant. */
+  readonly tenancy?: 'sharedKeys' | 'perTenant';
   readonly isEncrypted?: boolean;
   /** After `durationMs`, all nodes stop for longer than jobs are kept, so that retention meets both ended and live jobs. */
   readonly retention?: 'delete' | 'archive' | undefined;
@@ -48,6 +50,7 @@ export interface NodePlan {
 /** A limit with the name of a definition is that definition's own limit. Every key is the `key` of the payload. */
 export interface LimitPlan {
   readonly name: string;
+  readonly perTenant?: boolean;
   readonly concurrency?: {
     readonly limit: number;
     readonly hasKey: boolean;
@@ -79,6 +82,7 @@ export interface DefinitionPlan {
     readonly hasKey: boolean;
     readonly splits?: boolean;
   };
+  readonly perTenant?: boolean;
   readonly hasFailureHandler?: boolean;
   readonly dropsHistory?: boolean;
   /** The handler writes in its own transaction, on a store that has transactions. */

@@ -1,0 +1,49 @@
+/**
+ * Checks that the module option `context.tenant` keeps tenants apart. `data.ts` checks the context that a job runs in, and
+ * `waits.ts` notices the signals that the operator sends as another tenant.
+ */
+import { isInMixedChunk } from './data.js';
+import { problem, type Rules } from './facts.js';
+
+export const TENANT_RULES: Rules = {
+  *'a job knows its tenant, and its chunk has no other tenant'(facts) {
+    if (!facts.workload.settings.tenancy) return;
+    for (const [call, job] of facts.calls) {
+      if (call.ownTenant !== job.plan.tenant) yield problem(`ctx.tenant was ${call.ownTenant}.`, job);
+      if (isInMixedChunk(facts, call)) yield problem('The chunk has several tenants.', job);
+    }
+  },
+
+  *"a call never returns, replaces or merges with another tenant's job"(facts) {
+    if (!facts.workload.settings.tenancy) return;
+    for (const { action, jobId } of facts.requests('enqueue')) {
+      const replaced = facts.jobs.find(({ endings }) => endings.at(-1)?.error === `superseded by ${jobId}`);
+      for (const job of [facts.job(jobId), replaced])
+        if (job && job.plan.tenant !== action.job.tenant)
+          yield problem(`The call ${action.job.label} of ${action.job.tenant} affected the job.`, job);
+    }
+  },
+
+  *'a call has a tenant conflict only if another tenant uses its global key'(facts) {
+    const actions = facts.requests('enqueue').map(({ action }) => action);
+    for (const { action, errorCode } of facts.requests('enqueue')) {
+      if (errorCode !== 'TENANT_CONFLICT') continue;
+      const hasRival = actions.some(
+        ({ job, idempotencyKey = '', businessKey = { key: '' } }) =>
+          job.tenant !== action.job.tenant &&
+          (idempotencyKey === action.idempotencyKey || businessKey.key === action.businessKey?.key),
+      );
+      if (!hasRival) yield problem(`Job ${action.job.label} was refused for a key of its own tenant.`);
+    }
+  },
+
+  *'a tenant sees and changes its own jobs, and no others'(facts) {
+    for (const { jobId, tenant, method, hasReached } of facts.history.probes) {
+      const job = facts.history.jobs.get(jobId)!;
+      if (hasReached !== (facts.history.plans.get(job.label)!.tenant === tenant))
+        yield problem(
+          `${method} of ${tenant} ${hasReached ? 'reached' : 'missed'} ${job.name} ${job.label}.`,
+        );
+    }
+  },
+};
