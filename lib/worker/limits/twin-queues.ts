@@ -11,14 +11,17 @@ import type { ClaimedJob } from '../../store/queue/exchange.js';
 import { byPosition } from '../../store/rules/admission.js';
 import { groupBy } from '../../support/collections/group-by.js';
 
-/** A queue whose concurrency was raised at run time keeps no order, and would return a released job again and again. */
+/**
+ * A job is released at most this often behind the same job. A queue whose concurrency was raised at run time keeps no
+ * order, and would return the released job again and again.
+ */
 const MAX_RELEASES = 20;
 const MAX_REMEMBERED_JOBS = 10_000;
 
 export class TwinQueues {
   /** The claimed jobs that must not start, and the permits to release them with. */
   readonly detours = new WeakMap<ClaimedJob, JobPermits>();
-  readonly #released = new Map<string, { readonly count: number; readonly forId: string | undefined }>();
+  readonly #released = new Map<string, { count: number; forId?: string; behindId?: string }>();
 
   constructor(
     private readonly store: LimitStore,
@@ -42,15 +45,17 @@ export class TwinQueues {
       const inTwin = (byQueue.get(`${twin.limit}\t${twin.key}`) ?? []).filter((one) => !isUnrelated(one));
       const self = inOwn.find(({ id }) => id === job.id);
       const isEarlier = (one: QueuedEntry): boolean => !!self && byPosition(one, self) < 0;
-      const { count = 0, forId } = this.#released.get(job.id) ?? {};
+      const behindId = inTwin.find(isEarlier)?.id;
+      const { forId, ...before } = this.#released.get(job.id) ?? { count: 0 };
+      const count = before.behindId === behindId ? before.count : 0;
       // A later job that is claimed usually yields to this job. If it is still there at the next check, it had started.
       const running = inTwin.find(({ id, isRunning }) => isRunning && !claimed.some((one) => one.id === id));
-      const joins = inTwin.some(isEarlier) || (running !== undefined && running.id === forId);
+      const joins = behindId !== undefined || (running !== undefined && running.id === forId);
       // An earlier job may have arrived from the twin queue since this job was claimed.
       const arrived = inOwn.find((one) => one.isReleased && isEarlier(one) && one.id !== forId);
       const awaited = arrived ?? (forId === undefined ? running : undefined);
       if (count < MAX_RELEASES && (joins || awaited || !self)) {
-        this.#released.set(job.id, { count: count + 1, forId: joins ? undefined : awaited?.id });
+        this.#released.set(job.id, { count: count + 1, behindId, forId: joins ? undefined : awaited?.id });
         this.detours.set(job, { turns: [joins ? twin : own, ...others], order: rule.order });
       } else this.#released.delete(job.id);
     }

@@ -151,7 +151,7 @@ describe('a perTenant limit', () => {
     await book('a');
     const recurring = app.get(RecurringScheduler);
     await as('b', () =>
-      recurring.create({ id: 'nightly', job: Book, payload: { key: 'k', no: 0 }, cron: '0 0 29 2 *' }),
+      recurring.create({ id: 'nightly', job: Book, payload: { key: 'k', no: 0 }, expression: '0 0 29 2 *' }),
     );
     await recurring.trigger('nightly');
     await until(() => runs === 2);

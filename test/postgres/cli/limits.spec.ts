@@ -7,6 +7,7 @@ import { type TestDatabase } from '../../support/database.js';
 import { createMigratedDatabase } from '../../support/migrated-database.js';
 import { until } from '../../support/until.js';
 import { cli } from './terminal.js';
+import { connectionOf } from '../../support/handler-app.js';
 
 interface Order {
   user: string;
@@ -179,6 +180,27 @@ describe('the command line and limits', () => {
     const [, fix] = /nestjs-ratchet (unblock-limit [^`]+)`/.exec(await out(`explain ${next}`))!;
     expect(await out(fix!)).toContain('Unblocked key "fay" of limit "charge"');
     await ended(app, next);
+  });
+
+  it('changes one tenant of a perTenant limit, and rejects --tenant for a global limit', async () => {
+    const keyed = { concurrency: false, rateLimit: false };
+    await connectionOf(app).limits?.declare([
+      {
+        name: 'plan',
+        concurrency: 2,
+        perTenant: true,
+        keyed,
+        jobs: [{ name: 'export', shared: { key: false, rateKey: false } }],
+      },
+    ]);
+    expect(await out('set-limit plan --tenant acme --concurrency 9')).toContain(
+      'tenant "acme" of limit "plan"',
+    );
+    expect(await out('limits plan --tenant acme')).toMatch(/2 per tenant.*acme.*concurrency 9/s);
+    expect(await ratchet('hold-limit stripe 1m --tenant acme')).toMatchObject({
+      code: 2,
+      err: saying('perTenant'),
+    });
   });
 
   it('rejects an unknown limit, and --key for a limit without keys', async () => {
