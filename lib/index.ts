@@ -192,7 +192,7 @@ export type { ArchivedJob, ArchiveJobs } from './nest/archive-option.js';
 export type { JobInfo, JobPage } from './client/job-info.js';
 export { JobScheduler } from './client/job-scheduler.js';
 export type { RemoveTenantOptions, TenantRemoval } from './client/tenant-remover.js';
-export type { TenantScheduler } from './client/tenant-scheduler.js';
+export type { TenantScheduler } from './client/job-scheduler.js';
 export type {
   JobState,
   JobUpdate,

@@ -61,12 +61,14 @@ import { enqueueMany, enqueueOne, handleTo } from './job-handle.js';
 import { NAMED_OPTIONS, optionOf } from './job-maker.js';
 import type { JobWatch, WatchOptions } from './results/job-watch.js';
 import type { TenantId } from '../jobs/tenants.js';
-import { tenantMethodsOf, type TenantScheduler } from './tenant-scheduler.js';
 import type { RemoveTenantOptions, TenantRemoval } from './tenant-remover.js';
-import { partsForTenant } from './tenant-scope.js';
+import { partsForTenant, tenantMethodsOf } from './tenant-scope.js';
 import { inAnyScope } from './key-filter.js';
 
 export type { JobSchedulerParts };
+
+/** The methods of {@link JobScheduler} for one tenant. `JobScheduler.forTenant` returns this. */
+export type TenantScheduler = Omit<JobScheduler, 'diagnose' | 'restore' | 'forTenant' | 'removeTenant'>;
 
 /**
  * Enqueues jobs, finds them, and reports their status and results. It also cancels, pauses, redrives, reschedules

@@ -124,3 +124,19 @@ class TenantScope implements JobScope {
     });
   }
 }
+
+/** A new method of `JobScheduler` is not available to tenants until it is listed here. */
+// prettier-ignore
+const METHODS = [
+  'enqueue', 'enqueueNamed', 'enqueueMany', 'enqueueBatch', 'signal',
+  'get', 'handle', 'watch', 'batch', 'steps', 'executions', 'logs', 'explain', 'find', 'findAll', 'count',
+  'cancel', 'cancelByTag', 'abandon', 'pause', 'resume', 'redrive', 'reschedule', 'discard',
+] as const;
+
+type Method = (typeof METHODS)[number];
+
+export function tenantMethodsOf<All extends Record<Method, (...args: never[]) => unknown>>(
+  scoped: All,
+): Pick<All, Method> {
+  return Object.fromEntries(METHODS.map((name) => [name, scoped[name].bind(scoped)])) as Pick<All, Method>;
+}
