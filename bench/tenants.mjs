@@ -107,7 +107,11 @@ async function mongodb() {
     stop: () => client.close().finally(() => servers.stop()),
     empty: () => db.dropDatabase(),
     start: (options, onRun) =>
-      startApp(undefined, { ...options, store: mongoStore({ client, database: 'tenants' }) }, onRun),
+      startApp(
+        undefined,
+        { ...options, store: mongoStore({ client, url: servers.url, database: 'tenants' }) },
+        onRun,
+      ),
     async fill(scheduler) {
       await scheduler.cancel((await scheduler.enqueue(Noop, {})).id);
       const model = await jobs.findOneAndDelete({});
@@ -119,7 +123,7 @@ async function mongodb() {
           tenant: String(tenantId),
           metadata: JSON.stringify({ 'ratchet:extras': { context: { tenantId }, tenant: String(tenantId) } }),
         }));
-        await jobs.insertMany(copies, { writeConcern: { w: 1 } });
+        await jobs.insertMany(copies, { writeConcern: { w: 'majority' } });
       }
     },
     async readBy(work) {
