@@ -265,7 +265,7 @@ function describe(action: Action): DashboardAction {
 }
 
 function readsMoreThanName(inquiry: GuardInquiry): boolean {
-  return (['id', 'lane', 'tags'] as const).some((field) => inquiry.hasRead(field));
+  return (['id', 'lane', 'tags', 'tenant'] as const).some((field) => inquiry.hasRead(field));
 }
 
 function targetOf(action: Action): string | undefined {

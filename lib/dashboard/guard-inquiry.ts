@@ -31,7 +31,7 @@ export type Decision =
 type Field = keyof DashboardAction | keyof DashboardJob;
 
 const BLANK_ACTION: DashboardAction = { kind: 'cancel', target: '', key: '', bulk: false };
-export const BLANK_JOB: DashboardJob = { id: '', name: '', lane: '', tags: [] };
+export const BLANK_JOB: DashboardJob = { id: '', name: '', lane: '', tags: [], tenant: undefined };
 /** The tags of an imagined job that has whichever tag a guard looks for. Use them only to choose buttons, never to allow an action. */
 export const ANY_TAGS: readonly string[] = Object.freeze(
   Object.assign(['*'], { includes: () => true, some: () => true }),
@@ -125,15 +125,17 @@ export function jobFacts({
   name,
   lane,
   tags,
+  tenant,
   parentId,
 }: DashboardJob & KnownJob): DashboardJob & KnownJob {
-  return { id, name, lane, tags, parentId };
+  return { id, name, lane, tags, tenant, parentId };
 }
 
 /** Returns the facts about the job that a schedule creates. */
 export function scheduleFacts(schedule: {
   readonly job: Pick<DashboardJob, 'name' | 'lane'>;
   readonly tags: readonly string[];
+  readonly tenant?: string | undefined;
 }): DashboardJob {
-  return jobFacts({ ...schedule.job, id: undefined, tags: schedule.tags });
+  return jobFacts({ ...schedule.job, id: undefined, tags: schedule.tags, tenant: schedule.tenant });
 }

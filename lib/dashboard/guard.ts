@@ -62,6 +62,7 @@ export interface DashboardJob {
   readonly name: string;
   readonly lane: string;
   readonly tags: readonly string[];
+  readonly tenant?: string | undefined;
 }
 
 /**
