@@ -697,22 +697,56 @@ describe('the SQL function enqueue', () => {
       });
     });
 
-    it('has blocked the table of idempotency keys, and only the writes to three other tables', async () => {
+    async function connectToSchema19() {
       const client = await apps.database.connect();
-      const steps = MIGRATIONS.map((step) => stepSql('old', step));
-      await client.query(`create schema old; ${migrationTableSql('old')}; ${steps.slice(0, 19).join('\n')}`);
-      await client.query(`begin; ${steps[19]}`);
-      const locks = await apps.database.query(
-        `select c.relname, l.mode from pg_locks l join pg_class c on c.oid = l.relation
-          where c.relnamespace = 'old'::regnamespace and l.mode !~ '^(AccessShare|RowShare|RowExclusive)Lock' order by 1`,
-      );
+      const steps = MIGRATIONS.slice(0, 19).map((step) => stepSql('old', step));
+      await client.query(`create schema old; ${migrationTableSql('old')}; ${steps.join('\n')}`);
+      return client;
+    }
+
+    it('has blocked the tables that get columns, and only the writes to four other tables, all from one point on', async () => {
+      const client = await connectToSchema19();
+      await client.query('select old.ensure_partitions(1)');
+      // A table's strongest lock is the only lock that matters.
+      const readLocks = () =>
+        apps.database.query(
+          `select mode, array_agg(distinct name order by name) as tables from (
+             select distinct on (c.oid) regexp_replace(c.relname, '[0-9]{8}', 'DAY') as name, l.mode
+               from pg_locks l join pg_class c on c.oid = l.relation join pg_database d on d.oid = l.database
+              where d.datname = current_database() and c.relnamespace = 'old'::regnamespace and c.relkind !~* 'i'
+                and l.mode !~ '^(AccessShare|RowShare|RowExclusive)Lock'
+              order by c.oid, array_position('{AccessExclusiveLock,ExclusiveLock,ShareRowExclusiveLock,ShareLock}', l.mode)
+           ) l group by 1 order by 1`,
+        );
+      const locks = [];
+      await client.query('begin');
+      for (const part of stepSql('old', MIGRATIONS[19]!).split(/(select \S+lock_for_migration\(\);)/)) {
+        await client.query(part);
+        locks.push(await readLocks());
+      }
       await client.query('rollback');
-      expect(locks).toEqual(
-        ['dead_letter', 'idempotency_key', 'job', 'limit_key'].map((relname) => ({
-          relname,
-          mode: relname === 'idempotency_key' ? 'AccessExclusiveLock' : 'ShareRowExclusiveLock',
-        })),
-      );
+      const all = [
+        {
+          mode: 'AccessExclusiveLock',
+          tables: ['batch', 'idempotency_key', 'operator_action', 'signal', 'signal_news', 'step_wait'],
+        },
+        { mode: 'ShareLock', tables: ['job_history', 'job_history_DAY'] },
+        { mode: 'ShareRowExclusiveLock', tables: ['dead_letter', 'job', 'limit_key'] },
+      ];
+      expect(locks).toEqual([[{ mode: 'ShareLock', tables: ['job_history_DAY'] }], all, all]);
+    });
+
+    it.each([
+      ['job', 'signal'],
+      ['signal', 'job'],
+    ])('has not deadlocked with a transaction that writes %s and then %s', async (first, second) => {
+      const client = await connectToSchema19();
+      const app = await apps.database.connect();
+      await app.query(`begin; delete from old.${first} where false`);
+      const migrated = client.query(migrationSql('old', 19));
+      await apps.database.somebodyWaits();
+      await Promise.all([migrated, app.query(`delete from old.${second} where false; commit`)]);
+      expect(await apps.database.query('select from old.migration where version = 20')).toHaveLength(1);
     });
 
     it('lets a worker write the new tables', async () => {

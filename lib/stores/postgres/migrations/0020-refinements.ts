@@ -4,11 +4,12 @@ import { FAILURE_JOBS } from './0020-failure-jobs.js';
 import { KEY_NAMES } from './0020-key-names.js';
 import { KEY_NUMBERS } from './0020-key-numbers.js';
 import { LAST_SUCCESS } from './0020-last-success.js';
+import { LOCKS } from './0020-locks.js';
 import { MERGE } from './0020-merge.js';
 import { ORDER_KEY } from './0020-order-key.js';
 import { PARTITIONS } from './0020-partitions.js';
 import { SIGNALS } from './0020-signals.js';
-import { SUPERSEDED } from './0020-superseded.js';
+import { SUPERSEDED, SUPERSEDED_TRIGGERS } from './0020-superseded.js';
 import { TENANT_KEYS } from './0020-tenant-keys.js';
 import { PAST_TENANT_INDEXES, TENANT_INDEXES } from './0020-tenant-indexes.js';
 import { TENANT_OWNERS } from './0020-tenant-owners.js';
@@ -48,6 +49,8 @@ export const refinements: Migration = {
   sql: [
     PAST_TENANT_INDEXES,
     SUPERSEDED,
+    LOCKS,
+    SUPERSEDED_TRIGGERS,
     ADMIT,
     KEY_NAMES,
     TENANT_KEYS,

@@ -73,9 +73,9 @@ begin
   return null;
 end
 $ratchet$;
+`;
 
--- A later part alters this table. An enqueue locks it before the table job, so the opposite order would deadlock.
-lock table $schema$.idempotency_key in access exclusive mode;
+export const SUPERSEDED_TRIGGERS = `
 create or replace trigger debounced_ended after delete on $schema$.job
   for each row when (${isDebounced('old')}) execute function $schema$.note_debounced_end();
 create or replace trigger debounced_keyed after update of line on $schema$.job
