@@ -2,6 +2,7 @@ import { expect, it } from '@jest/globals';
 import { defineJob, type JobContextHooks, RatchetStatistics } from 'nestjs-ratchet';
 import { HandlerApps } from '../support/handler-app.js';
 import { type MongoTestDatabase } from '../support/mongodb/database.js';
+import { until } from '../support/until.js';
 
 const apps = new HandlerApps();
 const Work = defineJob<number>('work');
@@ -46,4 +47,16 @@ it('adds the field tenant when it claims a job that a node of 0.2.0 has written 
   await apps.boot({ work: [Work, () => undefined] }, { context });
   await (await scheduler.enqueue(Work, 2)).result();
   expect((await scheduler.find({ tenant: 'acme' })).jobs).toMatchObject([{ id: job.id }]);
+});
+
+it('adds the field tenant to an ended job of a node of 0.2.0 before the feature becomes active', async () => {
+  const db = database();
+  const { scheduler } = await apps.boot({}, { context, worker: false });
+  const job = await scheduler.forTenant('$acme').enqueue(Work, 1, { businessKey: 'a' });
+  await scheduler.cancel(job.id);
+  await db.collection('ratchet.job').updateMany({}, { $unset: { tenant: true, bareKey: true } });
+  await db.collection('ratchet.cluster').updateMany({}, { $set: { activeFeatures: [] } });
+  await apps.boot({}, { context, worker: false });
+  await until(async () => (await db.collection('ratchet.job').countDocuments({ bareKey: 'a' })) === 1);
+  expect(await scheduler.removeTenant('$acme')).toMatchObject({ jobs: 1, left: 0 });
 });

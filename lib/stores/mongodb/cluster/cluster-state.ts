@@ -8,6 +8,7 @@ import { FEATURE_LIMIT } from '../../../jobs/job-rules.js';
 import type { FeatureState, Reservations } from '../../../store/nodes/membership.js';
 import { ageMs, RESERVING_MS } from '../../../store/rules/nodes.js';
 import type { Database } from '../database.js';
+import { repairNewJobs } from '../jobs/repair-tenants.js';
 
 const ID = 'cluster';
 
@@ -50,6 +51,8 @@ export async function activateFeatures(
     const ready = states.filter(
       (one) => inactive.includes(one.name) && !one.isActive && one.lackedBy.length === 0,
     );
+    const tenants = states.find(({ name, isActive }) => name === 'tenant' && !isActive);
+    if (tenants && inactive.includes('tenant')) await repairNewJobs(database, ready.includes(tenants));
     if (ready.length === 0)
       return states.map(({ name, isActive, lackedBy }) => ({ name, isActive, lackedBy }));
     await cluster(database).updateOne(

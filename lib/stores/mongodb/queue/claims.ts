@@ -13,8 +13,9 @@ import { realTime } from '../../../support/timing/clock.js';
 import type { Database } from '../database.js';
 import type { JobDocument, JobHead } from '../documents.js';
 import { CODE, codeOf, writeErrorsOf } from '../faults.js';
-import { changeJobs, LOCK_WAIT_MS } from '../jobs/change-jobs.js';
+import { changeJobs } from '../jobs/change-jobs.js';
 import { HEAD, newRevision } from '../jobs/job-document.js';
+import { repairTenants } from '../jobs/repair-tenants.js';
 import { type BucketRead, type Pipeline, readWithBucket } from './ownership.js';
 
 /** For this long after a claim has failed, its write may still arrive. Linux stops resending TCP data after about 15 minutes. */
@@ -155,15 +156,8 @@ export class ClaimWriter {
     return { ...read, rows: jobs.filter((job) => !refused.has(job)), isCut };
   }
 
-  /** A node of 0.2.0 writes a job's metadata without the field `tenant`, for example when it fires a schedule. */
   async #repairTenants(jobs: readonly JobDocument[]): Promise<void> {
-    const repairs = jobs.filter(hasStaleTenant).map(({ _id, metadata, claimToken }) => {
-      const tenant = tenantInText(metadata);
-      const update = tenant === undefined ? { $unset: { tenant: true as const } } : { $set: { tenant } };
-      return { updateOne: { filter: { _id, claimToken }, update } };
-    });
-    const maxTimeMS = LOCK_WAIT_MS + 2 * repairs.length;
-    await tolerate(CODE.timeLimit, this.database.jobs.bulkWrite(repairs, { maxTimeMS }));
+    await tolerate(CODE.timeLimit, repairTenants(this.database, jobs.filter(hasStaleTenant)));
   }
 
   async #releaseLateClaims({ id: bucketId }: BucketRef): Promise<void> {
