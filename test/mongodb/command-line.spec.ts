@@ -11,7 +11,7 @@ import {
 } from 'nestjs-ratchet';
 import { mongoStore } from 'nestjs-ratchet/mongodb';
 import { withUrlDefault } from '../../lib/stores/mongodb/options.js';
-import { cli } from '../postgres/cli/terminal.js';
+import { cli } from '../support/terminal.js';
 import { Apps } from '../support/module/app.js';
 import { borrowDatabase, type MongoTestDatabase } from '../support/mongodb/database.js';
 import { until } from '../support/until.js';

@@ -5,7 +5,7 @@ import mongoose, { type Connection } from 'mongoose';
 import { defineJob, type JobDefinition, type JobScheduler } from 'nestjs-ratchet';
 import { mongoStore } from 'nestjs-ratchet/mongodb';
 import { z } from 'zod';
-import { cli } from '../postgres/cli/terminal.js';
+import { cli } from '../support/terminal.js';
 import { snippetsOf, writeSnippets } from '../unit/docs/markdown.js';
 import { HandlerApps } from '../support/handler-app.js';
 import { type MongoTestDatabase } from '../support/mongodb/database.js';

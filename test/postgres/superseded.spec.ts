@@ -3,7 +3,7 @@ import { defineJob, UnrecoverableError } from 'nestjs-ratchet';
 import { migrationSql } from '../../lib/stores/postgres/migrations/migration-sql.js';
 import { PostgresApps } from '../support/postgres-apps.js';
 import { until } from '../support/until.js';
-import { cli } from './cli/terminal.js';
+import { cli } from '../support/terminal.js';
 
 const apps = new PostgresApps();
 const Index = defineJob<number>('index', { debounce: { period: 10 }, history: 'drop' });

@@ -29,7 +29,7 @@ import { basicAuthGuard, RatchetDashboardModule } from 'nestjs-ratchet/dashboard
 import { RatchetHealthIndicator, RatchetHealthModule } from 'nestjs-ratchet/health';
 import { z } from 'zod';
 import { measured, reaches } from '../behaviour/metrics/scrape.js';
-import { cli } from '../postgres/cli/terminal.js';
+import { cli } from '../support/terminal.js';
 import { deferred } from '../support/engine-node.js';
 import { PostgresApps } from '../support/postgres-apps.js';
 import { createTcpProxy } from '../support/tcp-proxy.js';

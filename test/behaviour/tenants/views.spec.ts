@@ -14,7 +14,7 @@ import {
   RecurringScheduler,
   UnrecoverableError,
 } from 'nestjs-ratchet';
-import { cli } from '../../postgres/cli/terminal.js';
+import { cli } from '../../support/terminal.js';
 import { connectionOf, HandlerApps } from '../../support/handler-app.js';
 import { TEST_STORE } from '../../support/test-store.js';
 import { until } from '../../support/until.js';

@@ -23,7 +23,7 @@ import { compileFolder } from '../../support/compile.mjs';
 import { type TestDatabase } from '../../support/database.js';
 import { createMigratedDatabase } from '../../support/migrated-database.js';
 import { until } from '../../support/until.js';
-import { cli, type Ran } from './terminal.js';
+import { cli, type Ran } from '../../support/terminal.js';
 
 interface Mail {
   to?: string;

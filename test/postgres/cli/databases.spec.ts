@@ -6,7 +6,7 @@ import { migrationTableSql, stepSql } from '../../../lib/stores/postgres/migrati
 import { Apps } from '../../support/module/app.js';
 import { admin, createTestDatabase, type TestDatabase } from '../../support/database.js';
 import { createTcpProxy } from '../../support/tcp-proxy.js';
-import { cli } from './terminal.js';
+import { cli } from '../../support/terminal.js';
 
 const apps = new Apps();
 let database: TestDatabase;

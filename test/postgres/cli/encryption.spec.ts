@@ -20,7 +20,7 @@ import { Apps, ended } from '../../support/module/app.js';
 import { admin, type TestDatabase } from '../../support/database.js';
 import { createMigratedDatabase } from '../../support/migrated-database.js';
 import { until } from '../../support/until.js';
-import { cli } from './terminal.js';
+import { cli } from '../../support/terminal.js';
 
 const [OLD, NEW] = ['11', '22'].map((byte) => byte.repeat(32)) as [string, string];
 const Send = defineJob<{ to: string; password?: string; fails?: true }>('send', { maxRetries: 0 });

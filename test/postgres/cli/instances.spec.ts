@@ -16,7 +16,7 @@ import { type TestDatabase } from '../../support/database.js';
 import { createMigratedDatabase } from '../../support/migrated-database.js';
 import { createTcpProxy } from '../../support/tcp-proxy.js';
 import { until } from '../../support/until.js';
-import { cli } from './terminal.js';
+import { cli } from '../../support/terminal.js';
 
 const apps = new Apps();
 const folder = mkdtempSync(join(tmpdir(), 'ratchet-instances-'));

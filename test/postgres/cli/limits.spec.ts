@@ -6,7 +6,7 @@ import { Apps, ended } from '../../support/module/app.js';
 import { type TestDatabase } from '../../support/database.js';
 import { createMigratedDatabase } from '../../support/migrated-database.js';
 import { until } from '../../support/until.js';
-import { cli } from './terminal.js';
+import { cli } from '../../support/terminal.js';
 import { connectionOf } from '../../support/handler-app.js';
 
 interface Order {

@@ -1,6 +1,6 @@
 import { expect, it } from '@jest/globals';
 import { PostgresApps } from '../../support/postgres-apps.js';
-import { cli } from './terminal.js';
+import { cli } from '../../support/terminal.js';
 
 const apps = new PostgresApps();
 

@@ -4,7 +4,7 @@ import { Operator } from '../../../lib/admin/operator/operator.js';
 import { Answered, bootFlow, failureOf, hasLeft } from '../../behaviour/steps/support.js';
 import { PostgresApps } from '../../support/postgres-apps.js';
 import { until } from '../../support/until.js';
-import { cli } from './terminal.js';
+import { cli } from '../../support/terminal.js';
 
 const apps = new PostgresApps();
 const ratchet = (line: string | string[]) => cli(apps.database.url, line);

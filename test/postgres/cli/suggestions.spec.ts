@@ -13,7 +13,7 @@ import {
 } from 'nestjs-ratchet';
 import { hasLeft } from '../../behaviour/steps/support.js';
 import { PostgresApps } from '../../support/postgres-apps.js';
-import { cli } from './terminal.js';
+import { cli } from '../../support/terminal.js';
 
 const apps = new PostgresApps();
 const ratchet = (line: string | string[]) => cli(apps.database.url, line);

@@ -12,7 +12,7 @@ import {
   UnrecoverableError,
 } from 'nestjs-ratchet';
 import { Operator } from '../../../lib/admin/operator/operator.js';
-import { cli } from '../cli/terminal.js';
+import { cli } from '../../support/terminal.js';
 import { Answered, bootFlow, failureOf, hasLeft } from '../../behaviour/steps/support.js';
 import { PostgresApps } from '../../support/postgres-apps.js';
 import { until } from '../../support/until.js';

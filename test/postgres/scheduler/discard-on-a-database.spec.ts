@@ -2,7 +2,7 @@ import { describe, expect, it } from '@jest/globals';
 import { Injectable } from '@nestjs/common';
 import { defineJob, defineSignal, type JobContext, OnJobFailure, RecurringScheduler } from 'nestjs-ratchet';
 import { MAX_DETAIL_ROWS } from '../../../lib/stores/postgres/control/discard.js';
-import { cli } from '../cli/terminal.js';
+import { cli } from '../../support/terminal.js';
 import { deferred } from '../../support/engine-node.js';
 import { connectionOf } from '../../support/handler-app.js';
 import { PostgresApps } from '../../support/postgres-apps.js';

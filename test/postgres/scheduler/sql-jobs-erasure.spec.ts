@@ -6,7 +6,7 @@ import { pollOption } from '../../support/poll.js';
 import { PostgresApps } from '../../support/postgres-apps.js';
 import { dump } from '../../support/stores/postgres-dump.js';
 import { until } from '../../support/until.js';
-import { cli } from '../cli/terminal.js';
+import { cli } from '../../support/terminal.js';
 
 const apps = new PostgresApps();
 const SECRET = 'ada@secret.example';

@@ -2,7 +2,7 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, it } from '@jest/globals';
-import { cli } from '../../postgres/cli/terminal.js';
+import { cli } from '../../support/terminal.js';
 
 const URL = 'postgres://app:a=b@db/shop?sslmode=require';
 const home = process.cwd();

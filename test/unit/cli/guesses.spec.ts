@@ -1,5 +1,5 @@
 import { describe, expect, it } from '@jest/globals';
-import { cli } from '../../postgres/cli/terminal.js';
+import { cli } from '../../support/terminal.js';
 
 describe('a command or flag from another queue tool', () => {
   it.each([

@@ -7,7 +7,7 @@ import { safeLines } from '../../../lib/cli/text.js';
 import { shellWord } from '../../../lib/errors/wording.js';
 import { SCHEMA_VERSION } from '../../../lib/stores/postgres/migrations/index.js';
 import { readPage } from '../docs/markdown.js';
-import { cli } from '../../postgres/cli/terminal.js';
+import { cli } from '../../support/terminal.js';
 
 describe('the command line without a database', () => {
   it.each([...COMMANDS.keys()])('has help for %s', async (name) => {

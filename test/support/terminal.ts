@@ -1,4 +1,4 @@
-import { run, type Terminal } from '../../../lib/cli/run.js';
+import { run, type Terminal } from '../../lib/cli/run.js';
 
 export interface Ran {
   code: number;
