@@ -224,6 +224,17 @@ describe('a guard that decides by action and job', () => {
     });
   });
 
+  it("protects a tenant's job, by id and by filter", async () => {
+    const context = { capture: () => undefined, run: () => undefined, tenant: 'tenantId' };
+    const { scheduler, support, allow } = await open({ ratchet: { ...inMemory().ratchet, context } });
+    const { id } = await scheduler.forTenant('bank').enqueue(Mail, {});
+    await scheduler.forTenant('shop').enqueue(Mail, {});
+    allow(({ job }) => job?.tenant === 'shop');
+    for (const target of [{ id }, { filter: { name: 'mail.send' } }, { filter: { tenant: 'bank' } }])
+      expect((await support('actions', { kind: 'cancel', ...target })).status).toBe(403);
+    expect((await support('preview', { kind: 'cancel', filter: { tenant: 'shop' } })).status).toBe(200);
+  });
+
   it('keeps a button that no known job is allowed, if the rule checks the kind first', async () => {
     const { scheduler, support, allow } = await open(inMemory());
     await scheduler.enqueue(Mail, {});
