@@ -261,7 +261,7 @@ export abstract class JobContext<out P = unknown> {
   abstract readonly businessKey: string | undefined;
   /**
    * The idempotency key that the job was enqueued with, even if the key has expired. Pass it to APIs that accept such a
-   * key.
+   * key. Two tenants can have the same key for a `perTenant` job, so combine that key with `tenant`.
    */
   // This field is not abstract, so that apps' existing subclasses without the field still compile.
   declare readonly idempotencyKey?: string | undefined;

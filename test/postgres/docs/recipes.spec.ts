@@ -22,7 +22,7 @@ class NoteJobs {
   @Job(SaveNote, { transactional: true })
   async save({ fails }: { fails: boolean }): Promise<void> {
     const { ClsServiceManager } = await import('nestjs-cls');
-    const tenant = ClsServiceManager.getClsService().get<string>('tenant');
+    const tenant = ClsServiceManager.getClsService().get<string>('tenantId');
     const manager = TransactionHost.getInstance().tx as DataSource['manager'];
     await manager.query('insert into note values ($1)', [tenant]);
     if (fails) throw new Error('not this one');
@@ -49,7 +49,7 @@ describe('the recipe for tenants', () => {
       await app.init();
       const saveAs = async (tenant: string, fails: boolean): Promise<unknown> => {
         const enqueue = () => app.get(JobScheduler).enqueue(SaveNote, { fails });
-        return (await app.get(ClsService).runWith({ tenant } as never, enqueue)).result();
+        return (await app.get(ClsService).runWith({ tenantId: tenant } as never, enqueue)).result();
       };
       await saveAs('acme', false);
       await expect(saveAs('globex', true)).rejects.toThrow('not this one');
