@@ -69,7 +69,13 @@ export {
   type ChunkOptions,
 } from './jobs/chunks.js';
 export type { DebounceOptions, DebounceTimes } from './jobs/debounce.js';
-export type { FailedAttempt, HookContext, JobContextHooks, JobErrorHook } from './jobs/job-hooks.js';
+export type {
+  FailedAttempt,
+  HookContext,
+  JobContextHooks,
+  JobContextOptions,
+  JobErrorHook,
+} from './jobs/job-hooks.js';
 export type { JobTags } from './jobs/job-tags.js';
 export type { RetryOptions } from './jobs/retry-option.js';
 export { defineJob } from './jobs/define-job.js';

@@ -11,7 +11,7 @@ import { TenantRequiredError } from '../errors/tenant-errors.js';
 import { showValue } from '../errors/wording.js';
 import { type Feature, type FeatureGate, reserveFor } from '../jobs/features.js';
 import type { JobDefinition } from '../jobs/job-definition.js';
-import { type JobExtras, withExtras } from '../jobs/job-extras.js';
+import { type JobExtras, type SavedOrigin, withExtras } from '../jobs/job-extras.js';
 import { type AllTags, combineTags, contextTags, derivedTags } from '../jobs/job-tags.js';
 import { jsonText } from '../jobs/json-writer.js';
 import { decodePayloadNow } from '../jobs/payload-codec.js';
@@ -84,12 +84,12 @@ export class JobCompleter {
     definition: JobDefinition,
     payloadJson: string,
     given: readonly string[],
-    context?: unknown,
+    origin?: SavedOrigin,
   ): Promise<AllTags> {
     const { name, tags } = definition;
     const payload =
       typeof tags === 'function' ? await decodePayloadNow(definition, JSON.parse(payloadJson)) : undefined;
-    return combineTags(given, derivedTags(name, tags, payload, context));
+    return combineTags(given, derivedTags(name, tags, payload, origin));
   }
 
   #build(
@@ -106,7 +106,7 @@ export class JobCompleter {
     const context =
       (definition.limits ?? definition.tags ?? hooks?.tags) ? parsed(origin?.context) : undefined;
     const fromContext = contextTags(job.name, hooks?.tags, context);
-    const derived = derivedTags(job.name, definition.tags, payload, context);
+    const derived = derivedTags(job.name, definition.tags, payload, { tenant, context });
     // A job without its definition must pass on no tags yet, or it would never get the tags of that definition.
     const { tags, inheritedTags } = isKnown
       ? combineTags(job.tags, [...derived, ...fromContext], origin?.inheritedTags)
@@ -132,8 +132,10 @@ export class JobCompleter {
         : statedPermits(job, orderKey);
     const limits = inactive.length > 0 ? reserveFor(inactive, permits) : permits;
 
+    const tenantField = (debounce ?? job.businessKey ?? job.idempotencyKey) && this.options.context?.tenant;
     const added: Partial<NewJob> = {
       tags,
+      ...(tenantField && { tenantField }),
       ...(definition.perTenant && tenant !== undefined && scopedKeysOf(job, tenant)),
       ...(limits && { limits }),
       ...(extras !== undefined && { metadata: withExtras(job.metadata, extras) }),

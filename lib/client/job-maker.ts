@@ -193,13 +193,8 @@ export class JobMaker {
   }
 
   /** Returns the tags for the jobs of a schedule: the given tags, and those of the definition. */
-  tagsOf(
-    definition: JobDefinition,
-    payloadJson: string,
-    given: readonly string[],
-    context?: unknown,
-  ): Promise<AllTags> {
-    return this.#completer.tagsOf(definition, payloadJson, given, context);
+  tagsOf(...args: Parameters<JobCompleter['tagsOf']>): Promise<AllTags> {
+    return this.#completer.tagsOf(...args);
   }
 
   /**
@@ -309,7 +304,7 @@ export class JobMaker {
     if (options === undefined) return defaults;
     const prefix = path ? `${path}.` : '';
     const read = (input: Input): EnqueueSettings => {
-      const given = input.fields(ENQUEUE_RULES, { also: allow, onUnknown: refuseSession });
+      const given = input.fields(ENQUEUE_RULES, { also: allow, onUnknown: refuseWithHint });
       const { delay, timeout, expiresIn, retry, metadata, idempotencyKey, ...sameName } = given;
       if (given.runAt && delay !== undefined)
         input.at('runAt').refuse('cannot be combined with delay. Pass only one of them.');
@@ -387,9 +382,10 @@ function refuseForDebounce(input: Input, given: Partial<Record<keyof typeof ENQU
 }
 
 /** Mongoose and the MongoDB driver call their option `session`. */
-function refuseSession(input: Input, key: string): void {
+function refuseWithHint(input: Input, key: string): void {
   if (key === 'session')
     input.refuse('is not a known key. To enqueue in a transaction, pass transaction: session.');
+  if (key === 'tenant') input.refuse('is not a known key. Use scheduler.forTenant(id).enqueue(…).');
 }
 
 function enqueueRefusal(jobName: string): InputRefusal {

@@ -7,11 +7,19 @@ import { describeError } from '../errors/describe-error.js';
 import { InvalidEnqueueOptionError } from '../errors/enqueue-errors.js';
 import { showValue } from '../errors/wording.js';
 import { jobStorage } from '../jobs/current-job.js';
+import { FAILURE_SUFFIX } from '../jobs/define-job.js';
 import type { JobExtras } from '../jobs/job-extras.js';
-import type { JobContextHooks } from '../jobs/job-hooks.js';
+import type { JobContextOptions } from '../jobs/job-hooks.js';
 import { jsonText } from '../jobs/json-writer.js';
 import { encodeOptionValue } from '../jobs/payload-codec.js';
-import { areOtherTenants, contextAs, requireTenant, tenantField, type TenantId } from '../jobs/tenants.js';
+import {
+  areOtherTenants,
+  contextAs,
+  requireTenant,
+  tenantField,
+  type TenantId,
+  tenantText,
+} from '../jobs/tenants.js';
 import { parsed } from '../store/rules/claims.js';
 import { NOTES } from '../store/steps/step-store.js';
 import { isPlainObject } from '../support/input/reader.js';
@@ -19,7 +27,7 @@ import { loggerOf } from '../support/logging/line-logger.js';
 
 export interface OriginOptions {
   /** The module option `context`. */
-  readonly context?: Omit<JobContextHooks, 'run'> | undefined;
+  readonly context?: Omit<JobContextOptions, 'run'> | undefined;
   /** The tenant of `forTenant`, which takes precedence over the caller's tenant. */
   readonly asTenant?: TenantId | undefined;
 }
@@ -70,7 +78,7 @@ export class JobOrigins {
     return {
       context: forced === undefined ? context : jsonText(contextAs(forced, parsed(context), field)),
       tenant: requireTenant(`The field ${field} of context.capture()`, value),
-      ...(isInCompensation() && { isFromUndo: true }),
+      ...(isInCleanup() && { isFromUndo: true }),
     };
   }
 
@@ -92,6 +100,10 @@ export class JobOrigins {
       value.catch(() => undefined);
       throw new InvalidEnqueueOptionError(jobName, option, value, 'JSON. The function must not be async.');
     }
+    // JSON has no ObjectId and no bigint, so such a tenant is saved as its string.
+    const id = context.tenant && tenantField(value, context.tenant);
+    if (context.tenant && (typeof id === 'object' || typeof id === 'bigint'))
+      value = { ...(value as object), [context.tenant]: tenantText(id) ?? id };
     const text = encodeOptionValue(jobName, value, option);
     if (EMPTY_CONTEXTS.includes(text)) return undefined;
     if (context.tenant !== undefined) this.#checkField(jobName, value, context.tenant);
@@ -115,7 +127,8 @@ export class JobOrigins {
   }
 }
 
-function isInCompensation(): boolean {
+function isInCleanup(): boolean {
+  if (jobStorage.getStore()?.job.name.endsWith(FAILURE_SUFFIX)) return true;
   const step = jobStorage.getStore()?.step as { readonly name?: string } | undefined;
   return step?.name?.startsWith(`${NOTES.undo} `) ?? false;
 }

@@ -36,7 +36,10 @@ import type { Intake } from './intake/intake.js';
 import { changeWithin, isPassed, transactionRule } from './transaction-option.js';
 import { type LimitTarget, storedKeyOf } from './limit-target.js';
 import { shownKey, tenantKey } from '../jobs/permits.js';
-import { readTenant, type TenantId } from '../jobs/tenants.js';
+import type { JobMaker } from './job-maker.js';
+import { loggerOf } from '../support/logging/line-logger.js';
+import { Throttle } from '../support/logging/throttle.js';
+import { readTenant, tenantField, type TenantId } from '../jobs/tenants.js';
 
 /** Identifies a limit: its name, the result of `defineLimit`, or the definition of a job that has its own limit. */
 export type LimitName = string | { readonly name: string };
@@ -73,6 +76,7 @@ export interface RatchetLimitsParts {
   readonly store: LimitStore;
   readonly intake: Pick<Intake, 'within' | 'inTransaction' | 'choose' | 'warnCannotJoin'>;
   readonly messages: Pick<ClusterMessages, 'newWork'>;
+  readonly maker?: Pick<JobMaker, 'context'>;
   readonly events?: Pick<EngineEvents, 'emit'>;
   /**
    * The job handlers of this process. A limit that they use can be changed even before any worker has stored it in the
@@ -121,6 +125,7 @@ export class RatchetLimits {
   readonly #parts: RatchetLimitsParts;
   /** Each limit as it was last read from a store without `declarationOf`, to check which of its settings have keys. */
   readonly #seen = new Map<string, LimitShape>();
+  readonly #warnings = new Throttle();
 
   /** @internal Inject this service instead of constructing it. */
   constructor(parts: RatchetLimitsParts) {
@@ -217,6 +222,7 @@ export class RatchetLimits {
         'Leave key out to hold the whole limit.';
       throw new InvalidLimitError('RatchetLimits.hold', 'options.key', key, why);
     }
+    if (!key) await this.#warnOfAllTenants('hold', name, shape);
     await this.#parts.store.hold(name, key, forMs);
     this.#wakeNodes();
     this.#parts.events?.emit('limit_held', { limit: name, ...shownUnder(shape, key), forMs });
@@ -280,6 +286,7 @@ export class RatchetLimits {
   async #change(call: string, limit: LimitName, change: LimitChange): Promise<boolean> {
     if (call !== 'set' && call !== 'clear') this.#parts.intake.warnCannotJoin(`limits.${call}`);
     const name = await this.#requireKnown(call, limit);
+    await this.#warnOfAllTenants(call, name);
     if (!(await this.#parts.store.change(name, change))) return false;
     this.#notifyChanged(name, change.kind);
     return true;
@@ -349,7 +356,24 @@ export class RatchetLimits {
         'cannot be changed in this transaction, whose snapshot is older than the limit. Run the transaction again.';
       throw new InvalidLimitError(`RatchetLimits.${call}`, 'limit', name, why);
     }
+    if (!(override.key ?? override.tenant)) await this.#warnOfAllTenants(call, name, info);
     return await joined.override({ limit: name, key: overriddenKey(call, info, override), numbers });
+  }
+
+  async #warnOfAllTenants(call: string, name: string, shape?: LimitShape): Promise<void> {
+    const context = this.#parts.maker?.context;
+    try {
+      if (!context?.tenant || tenantField(context.capture(), context.tenant) === undefined) return;
+    } catch {
+      // A change of a limit needs no context, so a `capture` that throws outside a request must not fail it.
+      return;
+    }
+    const { perTenant } = shape ?? (await this.#parts.store.declarationOf?.(name)) ?? {};
+    if (!perTenant || !this.#warnings.allows(`${call} ${name}`)) return;
+    loggerOf('RatchetTenants').warn(
+      `limits.${call}(${showValue(name)}) was called in one tenant's context, but affects all tenants. For one tenant, ` +
+        `pass { tenant } to limits.${call === 'pause' ? 'hold' : call}. This warning is logged only once.`,
+    );
   }
 
   #notifyChanged(limit: string, change: LimitChange['kind'], { key, tenant }: LimitTarget = {}): void {

@@ -18,7 +18,7 @@ const PLACEHOLDER_DEFINITION = makeDefinition('signal');
 export const statedScopes = new WeakMap<SignalDefinition, SignalScope>();
 
 export function sendSignal(
-  { store, intake, maker, waker }: StepParts,
+  { store, intake, maker, waker, onPerTenant }: StepParts,
   signal: unknown,
   payload: unknown,
   options: unknown,
@@ -48,6 +48,7 @@ export function sendSignal(
     return input.orEmpty().fields(rules);
   });
   const scope = statedScopes.get(definition) ?? scopeOf(definition, maker);
+  if (definition.perTenant) onPerTenant();
   warnIfReplayed('signal', () => options);
   // A signal's payload gets the same validation and size limit as a job's payload.
   const checking = maker.payload({ ...PLACEHOLDER_DEFINITION, name, schema }, payload);

@@ -5,6 +5,11 @@
 import type { Intake } from './intake/intake.js';
 import type { StepStore } from '../store/steps/step-store.js';
 import type { ClusterMessages } from '../cluster/cluster-messages.js';
+import { TENANT_OPTION } from '../jobs/features.js';
+import { nodesNamed } from '../store/findings/words.js';
+import type { ReasonStore } from '../store/operations/reason-store.js';
+import { loggerOf } from '../support/logging/line-logger.js';
+import { inOwnContext } from '../support/timing/clock.js';
 import { Batches, type BatchesParts } from './batches.js';
 import { JobControl } from './job-control.js';
 import type { JobMaker } from './job-maker.js';
@@ -17,7 +22,11 @@ export class StepParts {
   readonly waker: Waker;
   readonly batches: Batches;
 
-  constructor(parts: BatchesParts, messages: ClusterMessages) {
+  constructor(
+    parts: BatchesParts,
+    messages: ClusterMessages,
+    readonly onPerTenant: () => void,
+  ) {
     const { store, jobs, intake, maker, events } = parts;
     const control = new JobControl(jobs, messages, events, (id) => this.waker.childEnded(id));
     this.store = store;
@@ -26,4 +35,21 @@ export class StepParts {
     this.waker = new Waker(store, messages, control);
     this.batches = new Batches(parts, this.waker);
   }
+}
+
+/** Returns the function to call when a `perTenant` signal is sent or awaited. It checks the nodes once, in the background. */
+export function tenantNodesCheck(reasons: ReasonStore | undefined): () => void {
+  let checking: Promise<unknown> | undefined;
+  const check = async (): Promise<void> => {
+    const nodes = (await reasons?.examination?.nodes())?.cluster.nodes ?? [];
+    const ids = nodes.flatMap(({ id, silent, features }) =>
+      silent || features?.includes(TENANT_OPTION) ? [] : id,
+    );
+    if (ids.length === 0) return;
+    loggerOf('RatchetTenants').warn(
+      `A perTenant signal is in use, but the module option context.tenant is not set on ${nodesNamed(ids)}. Such a node can ` +
+        "give one tenant's signal to another tenant's job. Deploy context.tenant to every process before you add perTenant.",
+    );
+  };
+  return () => void (checking ??= inOwnContext(check).catch(() => (checking = undefined)));
 }

@@ -93,13 +93,13 @@ class TenantScope implements JobScope {
     };
   }
 
-  steps({ store: all, intake, waker, batches }: StepParts, maker: StepParts['maker']): StepParts {
+  steps({ store: all, batches, ...shared }: StepParts, maker: StepParts['maker']): StepParts {
     const store: StepParts['store'] = withMembers(all, {
       steps: async (id, results) => ((await this.owns(id)) ? all.steps(id, results) : []),
       batch: (id) => all.batch(id).then((batch) => (batch?.tenant === this.tenant ? batch : undefined)),
       batchProgress: async (id) => (await store.batch(id)) && all.batchProgress(id),
     });
-    return { store, intake, maker, waker, batches: batches.with({ store, maker }) };
+    return { ...shared, store, maker, batches: batches.with({ store, maker }) };
   }
 
   /** A cycle that passes through another tenant's job is left out, because its links have ids and keys. */

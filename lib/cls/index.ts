@@ -6,26 +6,32 @@
  * @module nestjs-ratchet/cls
  */
 import { CLS_ID, ClsServiceManager } from 'nestjs-cls';
-import type { JobContextHooks } from '../jobs/job-hooks.js';
+import { type JobContextOptions, optionalTransactions } from '../jobs/job-hooks.js';
+import { Throttle } from '../support/logging/throttle.js';
 import type { DefaultAmbient } from '../jobs/transaction-types.js';
+import { redactedMessage } from '../support/logging/redact-error.js';
 import { readOption } from '../support/input/option-section.js';
 import { accept, type Input } from '../support/input/reader.js';
 import { at, hasMethods } from '../support/input/shapes.js';
 import { loggerOf } from '../support/logging/line-logger.js';
 import { adoptTransaction, hostFinder } from './transaction-host.js';
 
+type SavedValues = { readonly requestId?: string; readonly [key: string]: unknown };
+
 /** The options of {@link fromCls}. A key may be a path, such as `'user.id'`. */
-export interface FromClsOptions {
+export interface FromClsOptions<Saved = SavedValues> {
   /** The key of the CLS store that holds the tenant. */
   tenant?: string | undefined;
   /** The other keys to save with a job, as JSON. `cls.getId()` is saved as `requestId`, or as `clsId` if you list that key. */
   keys?: readonly string[] | undefined;
   /** Derives tags from the saved values. See the module option `context.tags`. */
-  tags?(saved: { readonly requestId?: string; readonly [key: string]: unknown }): readonly string[];
+  tags?(saved: Saved): readonly string[];
   /** The keys that a schedule keeps besides the tenant. Defaults to none with `tenant`, and otherwise to `keys`. */
   keepInSchedules?: readonly string[] | undefined;
   /** A `connectionName`, an injected `TransactionHost`, or `false` to ignore the plugin. Defaults to the unnamed connection. */
   transactionHost?: string | { readonly tx: unknown } | false | undefined;
+  /** Resolves the proxy providers before each job that has saved values. Defaults to true, as in `ClsMiddleware`. */
+  resolveProxyProviders?: boolean | undefined;
 }
 
 /** The key under which a CLS store holds the id of the job that the store was created for. */
@@ -38,20 +44,31 @@ const JOB_ID = Symbol('ratchet job');
  * @example RatchetModule.forRoot({ dataSource: 'default', ...fromCls({ tenant: 'tenantId', keys: ['userId'] }) })
  * @throws InvalidOptionError if an option is invalid. If the `TransactionHost` is missing, enqueues and jobs throw this error.
  */
-export function fromCls(options: FromClsOptions = {}): {
-  context: JobContextHooks;
+export function fromCls<Saved = SavedValues>(
+  options: FromClsOptions<Saved> = {},
+): {
+  context: JobContextOptions;
   transaction?: () => DefaultAmbient | undefined;
 } {
   readOption(options, 'fromCls()', (input) => input.fields(RULES));
-  const { keys = [], transactionHost, ...settings } = options;
+  const { keys = [], transactionHost, resolveProxyProviders = true, ...settings } = options;
   const { tenant, keepInSchedules = tenant === undefined ? keys : [] } = settings;
   const names = tenant === undefined ? keys : [...keys, tenant];
   const fields = new Map<string, string | symbol>(names.map((name) => [name, name]));
   fields.set(fields.has('requestId') ? 'clsId' : 'requestId', CLS_ID);
   const cls = ClsServiceManager.getClsService<Record<string | symbol, unknown>>();
   const findHost = hostFinder(transactionHost);
+  const warnings = new Throttle();
   let uncheckedTenant = tenant;
 
+  // A provider that needs the request must not fail the jobs that never use it.
+  const warnOfProxy = (error: unknown): void => {
+    if (!warnings.allows('proxy')) return;
+    loggerOf('RatchetContext').warn(
+      `A job runs without all CLS proxy providers, because one failed: ${redactedMessage(error)}. Add the keys that it ` +
+        'needs to fromCls({ keys }), or set resolveProxyProviders: false. This warning is logged only once.',
+    );
+  };
   const capture = (): unknown => {
     if (!cls.isActive()) return undefined;
     if (uncheckedTenant !== undefined && !cls.has(JOB_ID)) {
@@ -60,7 +77,7 @@ export function fromCls(options: FromClsOptions = {}): {
     }
     return Object.fromEntries([...fields].map(([field, key]) => [field, cls.get(key)]));
   };
-  const run: JobContextHooks['run'] = (saved, { jobId, transaction }, next) => {
+  const run: JobContextOptions['run'] = (saved, { jobId, transaction }, next) => {
     // A transactional step keeps every value of its handler, as any other step does.
     const isStep = transaction !== undefined && cls.get(JOB_ID) === jobId;
     return cls.runWith(isStep ? { ...cls.get() } : { [JOB_ID]: jobId }, () => {
@@ -68,11 +85,14 @@ export function fromCls(options: FromClsOptions = {}): {
         if (!isStep && at(saved, field) !== undefined) cls.set(key, at(saved, field));
       const host = findHost?.();
       if (host && transaction !== undefined) adoptTransaction(host, transaction);
-      return next();
+      if (isStep || saved === undefined || !resolveProxyProviders) return next();
+      return cls.proxy.resolve().catch(warnOfProxy).then(next);
     });
   };
   const context = { ...settings, keepInSchedules, capture, run };
-  return findHost ? { context, transaction: () => findHost().tx as DefaultAmbient } : { context };
+  const transaction = () => findHost?.()?.tx as DefaultAmbient | undefined;
+  optionalTransactions.add(transaction);
+  return findHost ? { context, transaction } : { context };
 }
 
 function warnOfMissingTenant(key: string): void {
@@ -88,6 +108,7 @@ const isName = (value: unknown): boolean => typeof value === 'string' && value !
 const RULES = {
   tenant: accept.anything,
   tags: accept.anything,
+  resolveProxyProviders: accept.flag,
   keepInSchedules: accept.anything,
   keys: (input: Input) =>
     (Array.isArray(input.value) && input.value.every(isName)) || input.refuse("an array such as ['userId']"),

@@ -8,7 +8,7 @@ import { requirePlugin } from './require-plugin.cjs';
 type Host = { readonly tx: unknown; setTxInstance?(transaction: unknown): void };
 
 /** Returns a function that finds the host, which exists only once Nest has started. Undefined without the plugin. */
-export function hostFinder(option: Host | string | false | undefined): (() => Host) | undefined {
+export function hostFinder(option: Host | string | false | undefined): (() => Host | undefined) | undefined {
   if (typeof option === 'object') return () => option;
   if (option === false) return undefined;
   const plugin = requirePlugin();
@@ -17,11 +17,15 @@ export function hostFinder(option: Host | string | false | undefined): (() => Ho
       ? undefined
       : refuse('needs the package @nestjs-cls/transactional. Install it.');
   return () => {
+    // The package may be installed although the app registers no plugin.
+    if (option === undefined && plugin.TransactionHost._instanceMap?.size === 0) return undefined;
     try {
       return plugin.TransactionHost.getInstance(option);
     } catch {
       return refuse(
-        `is ${showValue(option)}, but no ClsPluginTransactional is registered with that connectionName. ` +
+        (option === undefined
+          ? 'is required, because the app has no ClsPluginTransactional without a connectionName. '
+          : `is ${showValue(option)}, but no ClsPluginTransactional is registered with that connectionName. `) +
           "Pass the connectionName of Ratchet's database, or false if the app does not use the plugin there.",
       );
     }

@@ -14,7 +14,7 @@ export interface JobExtras {
   readonly tenant?: string;
   /** Set if SQL's `enqueue` got the tenant as a number, so that the context which a node builds for the job has a number too. */
   readonly isNumericTenant?: boolean;
-  /** Set if a compensation enqueued this job of a tenant, or an ancestor. `removeTenant` lets such a job run. */
+  /** Set if an undo or a failure handler enqueued this tenant's job, or an ancestor. `removeTenant` lets it run. */
   readonly isFromUndo?: true;
   /** The `expiresIn` of the enqueue call. Without it, the job's definition applies. */
   readonly expiresInMs?: number;
@@ -55,6 +55,13 @@ export function extrasOf(metadata: unknown): JobExtras | undefined {
   if (typeof metadata !== 'object' || metadata === null) return undefined;
   const extras = (metadata as Record<string, unknown>)[EXTRAS_KEY];
   return typeof extras === 'object' && extras !== null ? extras : undefined;
+}
+
+export type SavedOrigin = Pick<JobExtras, 'tenant' | 'context'>;
+
+/** Returns the second argument of a key or tag function. A function from 0.2.0 such as `(p, field = 'id') => …` expects none. */
+export function contextFor({ length }: { length: number }, { tenant, context }: SavedOrigin = {}): unknown {
+  return tenant === undefined && length === 1 ? undefined : context;
 }
 
 /** Reads the tenant from a job's stored metadata. */

@@ -28,6 +28,10 @@ export interface JobContextHooks<Saved = unknown> {
    * @param next - Runs the handler, including its guards and interceptors.
    */
   run(saved: Recorded<Saved> | undefined, ctx: HookContext, next: () => Promise<unknown>): unknown;
+}
+
+/** The module option `context` with its settings. A service with {@link JobContextHooks} may use these names otherwise. */
+export interface JobContextOptions<Saved = unknown> extends JobContextHooks<Saved> {
   /**
    * The field of the saved context that holds the tenant, such as `'tenantId'`. Ratchet then keeps the jobs of different
    * tenants apart. The tenant is stored unencrypted.
@@ -45,6 +49,9 @@ export interface JobContextHooks<Saved = unknown> {
    */
   keepInSchedules?: readonly string[] | undefined;
 }
+
+/** The functions that `fromCls` made for the module option `transaction`. A store without transactions ignores them. */
+export const optionalTransactions = new WeakSet<object>();
 
 /** The context of the job, as `context.run` receives it. */
 export type HookContext = JobContext & {

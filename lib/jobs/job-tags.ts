@@ -5,6 +5,7 @@
 import { describeError } from '../errors/describe-error.js';
 import { InvalidEnqueueOptionError } from '../errors/enqueue-errors.js';
 import { type Input, type InputRefusal, readInput } from '../support/input/reader.js';
+import { contextFor, type SavedOrigin } from './job-extras.js';
 import { JOB_LIMITS, JOB_RULES } from './job-rules.js';
 
 /** A list of tags, or a function that derives the tags from the handler's payload and the saved context. */
@@ -40,9 +41,10 @@ export function derivedTags(
   jobName: string,
   tags: JobTags | undefined,
   payload: unknown,
-  context?: unknown,
+  origin?: SavedOrigin,
 ): readonly string[] {
-  return typeof tags === 'function' ? callTags(jobName, 'definition', tags, payload, context) : (tags ?? []);
+  if (typeof tags !== 'function') return tags ?? [];
+  return callTags(jobName, 'definition', tags, payload, contextFor(tags, origin));
 }
 
 /** Returns the tags that the module option `context.tags` gives to a job with this context. Throws like `derivedTags`. */

@@ -7,7 +7,7 @@ import { describeError } from '../errors/describe-error.js';
 import { InvalidLimitKeyError } from '../errors/limit-errors.js';
 import { showValue } from '../errors/wording.js';
 import type { JobDefinition } from './job-definition.js';
-import { extrasOf, type JobExtras, tenantInText, tenantOf } from './job-extras.js';
+import { contextFor, extrasOf, type SavedOrigin, tenantInText, tenantOf } from './job-extras.js';
 import { DEBOUNCE_SUFFIX } from './job-rules.js';
 import { ALLOWED_KEYS, keyText, type LimitDefinition, type LimitKey, type LimitOrder } from './limits.js';
 import { decodePayload } from './payload-codec.js';
@@ -97,7 +97,7 @@ export function permitsOf(
   definition: JobDefinition,
   payload: unknown,
   limitKey?: string,
-  { tenant, context }: Pick<JobExtras, 'tenant' | 'context'> = {},
+  { tenant, context }: SavedOrigin = {},
 ): JobPermits | undefined {
   const { limits, name } = definition;
   if (!limits) return undefined;
@@ -108,7 +108,7 @@ export function permitsOf(
     const givenKey = isForDebounce(limit) ? undefined : limitKey;
     const keyBy = (keyOf: LimitKey<unknown> | undefined): string =>
       keyOf
-        ? (givenKey ?? callKey(name, limit.name, keyOf, payload, context))
+        ? (givenKey ?? callKey(name, limit.name, keyOf, payload, contextFor(keyOf, { tenant, context })))
         : limit.name === name
           ? ownKey
           : '';

@@ -10,7 +10,7 @@ import type { Duration } from '../support/input/values.js';
 import type { WithStrings } from '../support/input/with-strings.js';
 import type { Backoff } from '../jobs/backoff.js';
 import type { EncryptionOptions } from '../encryption/encryption-options.js';
-import type { JobContextHooks, JobErrorHook } from '../jobs/job-hooks.js';
+import type { JobContextHooks, JobContextOptions, JobErrorHook } from '../jobs/job-hooks.js';
 import type { WithRetry } from '../jobs/retry-option.js';
 import type { JobPriority } from '../jobs/priority.js';
 import type { ArchiveJobs } from './archive-option.js';
@@ -595,7 +595,7 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
    *   run: (tenant, ctx, next) => tenants.run(tenant, next),
    * }
    */
-  context?: JobContextHooks | undefined;
+  context?: JobContextHooks | JobContextOptions | undefined;
   /**
    * Encrypts payloads, metadata, context, results, progress, errors, kept logs, steps and signals in the database. Every
    * process of the app needs this option. Read docs/security.md before you turn it on.

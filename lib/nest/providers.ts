@@ -25,7 +25,7 @@ import { Intake, type IntakeOptions } from '../client/intake/intake.js';
 import { ChildIntake, HandlerRegistry, plainNamesOf } from '../jobs/handler-registry.js';
 import { DefinitionTags } from '../store/jobs/definition-tags.js';
 import type { JobRecords } from '../store/jobs/job-records.js';
-import type { JobContextHooks } from '../jobs/job-hooks.js';
+import { type JobContextOptions, optionalTransactions } from '../jobs/job-hooks.js';
 import { DefaultRetryPolicy } from '../jobs/retry-policy.js';
 import { loggerOf } from '../support/logging/line-logger.js';
 import { redactedMessage } from '../support/logging/redact-error.js';
@@ -48,7 +48,7 @@ import { RecurringScheduler } from '../client/schedules/recurring-scheduler.js';
 import { ResultWaiter } from '../client/results/result-waiter.js';
 import { SpooledResults } from '../client/spool/spooled-results.js';
 import { TenantRemover } from '../client/tenant-remover.js';
-import { StepParts } from '../client/step-parts.js';
+import { StepParts, tenantNodesCheck } from '../client/step-parts.js';
 import { RatchetStatistics } from '../admin/statistics/ratchet-statistics.js';
 import { BucketStore } from '../store/buckets/bucket-store.js';
 import { LimitStore } from '../store/limits/limit-store.js';
@@ -356,7 +356,11 @@ function enqueueProviders(): Provider[] {
           ...rest,
           store: new DefinitionTags(store.jobs, handlers, options.engine.context?.tenant).inRecords(),
           keyFilter: mayHaveTenants(options)
-            ? new KeyFilter(store.jobs, () => rest.maker.origins.of('businessKey')?.tenant)
+            ? new KeyFilter(
+                store.jobs,
+                () => rest.maker.origins.of('businessKey')?.tenant,
+                rest.maker.context?.tenant,
+              )
             : undefined,
           plainJobRules: () => ({
             plainNames: plainNamesOf(handlers.all()),
@@ -376,9 +380,9 @@ function enqueueProviders(): Provider[] {
     ),
     factoryProvider(
       RatchetLimits,
-      [LimitStore, ClusterMessages, HandlerRegistry, EngineEvents, Intake],
-      (store, messages, handlers, events, intake) =>
-        new RatchetLimits({ store, messages, handlers, events, intake }),
+      [LimitStore, ClusterMessages, HandlerRegistry, EngineEvents, Intake, JobMaker],
+      (store, messages, handlers, events, intake, maker) =>
+        new RatchetLimits({ store, messages, handlers, events, intake, maker }),
     ),
     factoryProvider(
       ChildIntake,
@@ -433,13 +437,14 @@ export function intakeOptions({
   events,
 }: Services<typeof INTAKE_SERVICES>): IntakeOptions {
   const context = store.transactions?.context;
-  const { transaction: ambient = context?.current.bind(context), intake: buffer } = options;
+  const { transaction = context?.current.bind(context), intake: buffer } = options;
+  const isOptional = transaction && optionalTransactions.has(transaction);
   return {
     store: store.jobs,
     transactions: transactionsOf(store),
     messages,
     events,
-    ambient,
+    ambient: isOptional ? store.transactions && (() => transaction() ?? context?.current()) : transaction,
     joins: options.joinTransactions,
     buffer,
   };
@@ -447,9 +452,9 @@ export function intakeOptions({
 
 /** A store that knows no tenants would merge their jobs without an error. */
 function supportedContext(
-  context: JobContextHooks | undefined,
+  context: JobContextOptions | undefined,
   jobs: JobRecords,
-): JobContextHooks | undefined {
+): JobContextOptions | undefined {
   if (context?.tenant === undefined || jobs.features?.tenants) return context;
   const problem =
     "cannot be used, because this store lacks the feature tenants. Use one of Ratchet's stores, or remove the option.";
@@ -476,10 +481,12 @@ export function ratchetStatistics(
 }
 
 export function stepParts(
-  { store: { jobs, waitGraph }, ...rest }: Services<typeof STEP_SERVICES>,
+  { store: { jobs, waitGraph, reasons }, ...rest }: Services<typeof STEP_SERVICES>,
   steps: StepStore | undefined,
 ): StepParts | null {
-  return steps && waitGraph ? new StepParts({ ...rest, store: steps, jobs, waitGraph }, rest.messages) : null;
+  return steps && waitGraph
+    ? new StepParts({ ...rest, store: steps, jobs, waitGraph }, rest.messages, tenantNodesCheck(reasons))
+    : null;
 }
 
 export function recurringScheduler(

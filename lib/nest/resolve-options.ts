@@ -15,7 +15,7 @@ import { OptionSection } from '../support/input/option-section.js';
 import { accept, type InputRefusal, isPlainObject, readInput } from '../support/input/reader.js';
 import { zoneName } from '../support/input/zone-name.js';
 import { readBackoff } from '../jobs/backoff.js';
-import type { JobContextHooks, JobErrorHook } from '../jobs/job-hooks.js';
+import type { JobContextOptions, JobErrorHook } from '../jobs/job-hooks.js';
 import { JOB_LIMITS } from '../jobs/job-rules.js';
 import { readRetry } from '../jobs/retry-option.js';
 import { type Redact, redactSecrets } from '../support/logging/redact-secrets.js';
@@ -339,7 +339,7 @@ const CONTEXT_SETTINGS: Record<string, readonly [isValid: (value: unknown) => bo
 };
 
 /** Reads the option `context`, which is a plain object or a service of the app with the same two methods. */
-function readContext(reader: OptionSection): JobContextHooks | undefined {
+function readContext(reader: OptionSection): JobContextOptions | undefined {
   const given = reader.peek('context');
   if (given === undefined) return undefined;
   if (!isPlainObject(given)) {
@@ -353,13 +353,13 @@ function readContext(reader: OptionSection): JobContextHooks | undefined {
   const wrong = Object.entries(CONTEXT_FUNCTIONS).filter(([key]) => !hasMethods(given, key));
   for (const [key, allowed] of wrong) reader.refuse(`context.${key}`, wrongValue(at(given, key), allowed));
   if (wrong.length > 0) return undefined;
-  const hooks = given as unknown as JobContextHooks;
+  const hooks = given as unknown as JobContextOptions;
   if (types.isAsyncFunction(at(hooks, 'capture')))
     reader.refuse(
       'context.capture',
       'must return its value directly, but it is an async function. Remove async.',
     );
-  const functions: JobContextHooks = {
+  const functions: JobContextOptions = {
     capture: () => hooks.capture(),
     run: (saved, ctx, next) => hooks.run(saved, ctx, next),
   };

@@ -5,6 +5,7 @@
 import type { Provider } from '@nestjs/common';
 import { ModuleRef, ModulesContainer } from '@nestjs/core';
 import { InvalidOptionError } from '../errors/boot-errors.js';
+import { optionalTransactions } from '../jobs/job-hooks.js';
 import { withInstanceName } from '../errors/instance-error.js';
 import { LimitsUnsupportedError } from '../errors/limit-errors.js';
 import { StoreCapabilityError } from '../errors/store-capability-error.js';
@@ -178,7 +179,7 @@ async function connect(
  */
 async function open(store: StoreConnection, options: ResolvedOptions): Promise<StoreConnection> {
   try {
-    if (options.transaction && !store.transactions)
+    if (options.transaction && !store.transactions && !optionalTransactions.has(options.transaction))
       throw new StoreCapabilityError(store.name, 'the module option transaction', 'transactions');
     if (options.handlerTransactions && !store.transactions?.forHandlers)
       throw new StoreCapabilityError(

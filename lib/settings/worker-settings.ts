@@ -3,7 +3,7 @@
  * options. The types live here so that lower layers can use them without importing lib/nest.
  */
 import type { ResolvedBackoff } from '../jobs/backoff.js';
-import type { JobContextHooks, JobErrorHook } from '../jobs/job-hooks.js';
+import type { JobContextOptions, JobErrorHook } from '../jobs/job-hooks.js';
 import type { JobPriority } from '../jobs/priority.js';
 
 /** The module options that the worker needs, with defaults filled in and durations in milliseconds. */
@@ -62,7 +62,7 @@ export interface WorkerSettings {
   /** True if the process has the module option `encryption`. */
   readonly encryption?: boolean | undefined;
   /** The module option `context`. Its functions are bound, so they can be passed on alone. */
-  readonly context?: JobContextHooks | undefined;
+  readonly context?: JobContextOptions | undefined;
   readonly onError?: JobErrorHook | undefined;
   readonly limits: {
     readonly payloadBytes: number;

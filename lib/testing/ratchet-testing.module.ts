@@ -6,6 +6,8 @@
 import { type DynamicModule, type FactoryProvider, Module, type Provider } from '@nestjs/common';
 import { ModulesContainer } from '@nestjs/core';
 import { RatchetStatistics } from '../admin/statistics/ratchet-statistics.js';
+import { optionalTransactions } from '../jobs/job-hooks.js';
+import { JobMaker } from '../client/job-maker.js';
 import { Intake } from '../client/intake/intake.js';
 import { LaneWatch } from '../cluster/lane-watch.js';
 import { RatchetLimits } from '../client/ratchet-limits.js';
@@ -199,6 +201,7 @@ const MODULE_ONLY_OPTIONS: readonly string[] = [
 function resolveTestingOptions(options: TestingOptionsInput, clock: Clock): ResolvedOptions {
   const settings: Record<string, unknown> = {};
   for (const [key, value] of Object.entries<unknown>(options)) {
+    if (optionalTransactions.has(value as object)) continue;
     if (DATABASE_OPTIONS.includes(key) && value !== undefined) {
       throw new TestingNeedsDatabaseError(`RatchetTestingModule.forRoot: ${key}`);
     }
@@ -262,8 +265,8 @@ function ownProviders(options: TestingOptionsInput): FactoryProvider[] {
     // the test asserts.
     factoryProvider(
       RatchetLimits,
-      [LimitStore, ClusterMessages, Intake],
-      (store, messages, intake) => new RatchetLimits({ store, messages, intake }),
+      [LimitStore, ClusterMessages, Intake, JobMaker],
+      (store, messages, intake, maker) => new RatchetLimits({ store, messages, intake, maker }),
     ),
     // Statistics are cached for a few seconds, and that cache must expire by the tester's clock.
     providerWithServices(RatchetStatistics, [...STATISTICS_SERVICES, 'clock'], (given) =>

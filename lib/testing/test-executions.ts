@@ -7,6 +7,7 @@ import { setImmediate } from 'node:timers';
 import { errorText } from '../errors/describe-error.js';
 import { cleanText } from '../errors/wording.js';
 import type { RegisteredHandler } from '../jobs/handler-registry.js';
+import { tenantOf, withTenant } from '../jobs/job-extras.js';
 import type { ExecutionOutcome } from '../jobs/job-status.js';
 import { keptResult } from '../jobs/payload-codec.js';
 import { payloadVersion } from '../jobs/steps.js';
@@ -37,6 +38,8 @@ export interface RanJob<Payload = unknown, Result = unknown> {
   readonly id: string;
   readonly name: string;
   readonly lane: string;
+  /** The job's tenant, if it has one. */
+  readonly tenant?: string;
   /** The payload as it was enqueued, after conversion to JSON and back. */
   readonly payload: Payload;
   /** The number of this execution. The first execution is 1. */
@@ -442,7 +445,7 @@ function ranJob(
   return {
     id: job.id,
     name: job.name,
-    lane: job.lane,
+    ...withTenant({ lane: job.lane }, tenantOf(job.metadata)),
     payload: job.payload,
     execution: job.executions,
     outcome,

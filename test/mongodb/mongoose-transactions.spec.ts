@@ -7,6 +7,7 @@ import { mongoStore } from 'nestjs-ratchet/mongodb';
 import { captureLogs, deferred } from '../support/engine-node.js';
 import { HandlerApps, type Options } from '../support/handler-app.js';
 import { type MongoTestDatabase } from '../support/mongodb/database.js';
+import { fromCls } from '../support/nestjs-cls.js';
 
 const apps = new HandlerApps();
 const connections: Connection[] = [];
@@ -67,16 +68,20 @@ function failOnce(ctx: JobContext): void {
 }
 
 describe("Mongoose's transactionAsyncLocalStorage", () => {
-  it('makes an enqueue join connection.transaction()', async () => {
-    const { connection, scheduler, children } = await boot();
-    await connection.transaction(() => scheduler.enqueue(Child, 'committed'));
-    const failing = connection.transaction(async () => {
-      await scheduler.enqueue(Child, 'rolled back');
-      throw new Error('out of stock');
-    });
-    await expect(failing).rejects.toThrow('out of stock');
-    expect(await children()).toEqual(['committed']);
-  });
+  it.each([false, true])(
+    'makes an enqueue join connection.transaction(), with fromCls %s',
+    async (hasCls) => {
+      const transactionHost = { tx: null, withTransaction: () => undefined };
+      const { connection, scheduler, children } = await boot(hasCls ? fromCls({ transactionHost }) : {});
+      await connection.transaction(() => scheduler.enqueue(Child, 'committed'));
+      const failing = connection.transaction(async () => {
+        await scheduler.enqueue(Child, 'rolled back');
+        throw new Error('out of stock');
+      });
+      await expect(failing).rejects.toThrow('out of stock');
+      expect(await children()).toEqual(['committed']);
+    },
+  );
 
   it.each<[string, Setup]>([
     ['the setting is off', { hasStorage: false }],

@@ -1,12 +1,12 @@
 import { expect, it } from '@jest/globals';
-import { defineJob, type JobContextHooks, RatchetStatistics } from 'nestjs-ratchet';
+import { defineJob, type JobContextOptions, RatchetStatistics } from 'nestjs-ratchet';
 import { HandlerApps } from '../support/handler-app.js';
 import { type MongoTestDatabase } from '../support/mongodb/database.js';
 import { until } from '../support/until.js';
 
 const apps = new HandlerApps();
 const Work = defineJob<number>('work');
-const context: JobContextHooks = {
+const context: JobContextOptions = {
   tenant: 'tenantId',
   capture: () => undefined,
   run: (_, __, next) => next(),

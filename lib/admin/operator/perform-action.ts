@@ -394,7 +394,8 @@ async function stepsNote(
       const { isAwaited } = await checkSignalScope(steps, action);
       const notAwaitedNote =
         ' No job is waiting for this signal now. If you expected a job to be waiting, ' +
-        'run "explain ID" to see which signal name and key that job waits for.';
+        'run "explain ID" to see which signal name and key that job waits for.' +
+        (action.tenant ? '' : ' Without --tenant, the signal will not reach a later perTenant wait.');
       return (
         (action.payload === undefined ? ' The signal has no payload.' : '') +
         (isAwaited === false ? notAwaitedNote : '')

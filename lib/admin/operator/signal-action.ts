@@ -1,14 +1,11 @@
 /** Validates the action with which an operator sends a signal. Called by `readAction` and perform-action.ts. */
-import { TenantError } from '../../errors/tenant-errors.js';
+import { TenantError, TenantRequiredError } from '../../errors/tenant-errors.js';
 import { showValue } from '../../errors/wording.js';
 import { findInexactNumber } from '../../support/input/json-numbers.js';
 import type { Input } from '../../support/input/reader.js';
 import { readStepName, SIGNAL_RULES } from '../../jobs/steps.js';
 import { readTenant } from '../../jobs/tenants.js';
-import type { SignalScope, StepStore } from '../../store/steps/step-store.js';
-
-/** No tenant can have this name, so a signal of this sender reaches no `perTenant` wait. */
-const OPERATOR = '\u001foperator';
+import { OPERATOR, type SignalScope, type StepStore } from '../../store/steps/step-store.js';
 
 export type AwaitedSignals = Pick<StepStore, 'isAwaited' | 'isAwaitedPerTenant'>;
 
@@ -33,7 +30,7 @@ export function parseSignalAction(input: Input): SignalAction {
  * An operator has no definition, so the waiting jobs show whether the signal is `perTenant`. If no job waits yet, a signal
  * without a tenant is kept from later `perTenant` waits. It would otherwise end the waits of all tenants.
  *
- * @throws `TENANT_CONFLICT` if the jobs wait in the other scope.
+ * @throws `TENANT_REQUIRED` or `TENANT_CONFLICT` if the jobs wait in the other scope.
  */
 export async function checkSignalScope(
   steps: AwaitedSignals | undefined,
@@ -45,7 +42,8 @@ export async function checkSignalScope(
   const isAwaited = await steps?.isAwaited({ name, key });
   const isPerTenant = await steps?.isAwaitedPerTenant?.({ name, key });
   if (tenant === undefined) {
-    if (isPerTenant) refuse('is perTenant. Name the tenant with --tenant ID.');
+    if (isPerTenant)
+      throw new TenantRequiredError(`The signal ${showValue(name)}`, 'no tenant is named. Add --tenant ID.');
     return { scope: !isAwaited && isPerTenant === false ? { tenant: OPERATOR } : {}, isAwaited };
   }
   if (isPerTenant === undefined) refuse('cannot have a tenant in this store. Leave out --tenant.');

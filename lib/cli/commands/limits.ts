@@ -113,9 +113,13 @@ export const LIMIT_ACTIONS: Readonly<Record<string, Command>> = {
   'pause-limit': {
     summary: 'Pause a limit, so that no job under it starts',
     usages: [['NAME', 'pause the limit on all nodes until you resume it; running jobs continue']],
-    flags: ['yes'],
+    flags: ['tenant', 'yes'],
+    ownFlags: { tenant: { value: 'ID', help: 'not supported; use hold-limit to stop one tenant' } },
     maxWords: 1,
-    run: (call) => actOnLimit(call, { kind: 'pause_limit' }, 'resume-limit'),
+    run: (call) =>
+      call.flags.has('tenant')
+        ? call.throwUsageError('A pause stops all tenants. Use: hold-limit NAME DURATION --tenant ID')
+        : actOnLimit(call, { kind: 'pause_limit' }, 'resume-limit'),
   },
   'resume-limit': {
     summary: 'Resume a limit that is paused, on hold or stopped by its breaker',

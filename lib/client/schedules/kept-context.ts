@@ -4,11 +4,12 @@
  */
 import { InvalidRecurringOptionError } from '../../errors/recurring-errors.js';
 import type { JobDefinition } from '../../jobs/job-definition.js';
-import type { JobContextHooks } from '../../jobs/job-hooks.js';
+import type { JobContextOptions } from '../../jobs/job-hooks.js';
 import { derivedTags } from '../../jobs/job-tags.js';
 import { jsonText } from '../../jobs/json-writer.js';
 import { decodePayloadNow } from '../../jobs/payload-codec.js';
 import { permitsOf } from '../../jobs/permits.js';
+import { tenantField, tenantText } from '../../jobs/tenants.js';
 import { isPlainObject } from '../../support/input/reader.js';
 
 /** @throws InvalidRecurringOptionError if the keys or tags of the job depend on a field that is not kept. */
@@ -17,7 +18,7 @@ export async function keptContext(
   definition: JobDefinition | undefined,
   payloadJson: string,
   context: unknown,
-  { tenant, keepInSchedules }: Pick<JobContextHooks, 'tenant' | 'keepInSchedules'> = {},
+  { tenant, keepInSchedules }: Pick<JobContextOptions, 'tenant' | 'keepInSchedules'> = {},
 ): Promise<unknown> {
   if ((tenant ?? keepInSchedules) === undefined || !isPlainObject(context)) return context;
   const isKept = (field: string) => field === tenant || keepInSchedules?.includes(field);
@@ -27,10 +28,11 @@ export async function keptContext(
 
   const { name, tags } = definition;
   const payload = await decodePayloadNow(definition, JSON.parse(payloadJson));
+  const owner = tenantText(tenantField(context, tenant));
   const derive = (saved: unknown): string =>
     jsonText([
-      permitsOf(definition, payload, undefined, { context: saved })?.turns ?? [],
-      derivedTags(name, tags, payload, saved),
+      permitsOf(definition, payload, undefined, { tenant: owner, context: saved })?.turns ?? [],
+      derivedTags(name, tags, payload, { tenant: owner, context: saved }),
     ]);
   // The fields that were read go into the message. They also show that a different result is not just a random key.
   const needed = new Set<string>();

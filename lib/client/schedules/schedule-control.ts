@@ -230,16 +230,17 @@ export class ScheduleControl {
     this.#logger.debug(
       `Recurring schedule ${showValue(id, 200)} was triggered, with the outcome "${occurrence.outcome}".`,
     );
+    const about = withTenant({ scheduleId: id }, tenantOfSchedule(row, undefined));
     if (occurrence.outcome === 'enqueued') this.#report.fired([occurrence.job]);
     else if (occurrence.heldBy !== undefined) {
-      this.#report.held({ scheduleId: id, at: occurrence.at, heldBy: occurrence.heldBy });
+      this.#report.held({ ...about, at: occurrence.at, heldBy: occurrence.heldBy });
       const tenant = tenantOfSchedule(row, this.#field) ?? this.#caller.tenant;
       const holder = tenant && (await this.#parts.jobs.get(occurrence.heldBy));
       if (holder && areOtherTenants(tenant, tenantOf(holder.metadata))) throw keyConflict(label, row, 'job');
     } else if (occurrence.outcome === 'skipped') {
       const reason = ifBusy === 'wait' || (!ifBusy && row.overlap === 'queue') ? 'queue_full' : 'overlap';
       const { events } = this.#parts;
-      events.emit('schedule_skipped', { scheduleId: id, scheduledFor: occurrence.at, reason });
+      events.emit('schedule_skipped', { ...about, scheduledFor: occurrence.at, reason });
     }
     return occurrence;
   }
@@ -364,7 +365,7 @@ export class ScheduleControl {
     const context = await keptContext(label, definition, template.payload, whole, hooks);
     const tags =
       definition && !derivedTags
-        ? await maker.tagsOf(definition, template.payload, template.tags, context)
+        ? await maker.tagsOf(definition, template.payload, template.tags, { tenant, context })
         : combineTags(template.tags, derivedTags ?? []);
     const completed = {
       ...spec,
@@ -424,7 +425,7 @@ export class ScheduleControl {
     if (typeof definition?.tags !== 'function') return undefined;
     if (template.unreadable) throw template.unreadable;
     const origin = this.#originOf(row);
-    const all = await this.#parts.maker.tagsOf(definition, payload, givenTags(template), origin.context);
+    const all = await this.#parts.maker.tagsOf(definition, payload, givenTags(template), origin);
     const { tags, extras } = withAdditions(template, { ...all, ...origin, definition });
     return { tags, extras };
   }

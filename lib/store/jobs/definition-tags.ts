@@ -15,7 +15,7 @@ import { combineTags, derivedTags } from '../../jobs/job-tags.js';
 import { jsonText } from '../../jobs/json-writer.js';
 import { decodePayload } from '../../jobs/payload-codec.js';
 import { payloadVersion } from '../../jobs/steps.js';
-import { withTenant } from '../../jobs/tenants.js';
+import { alignTenant } from '../../jobs/tenants.js';
 import { defined } from '../../support/collections/defined.js';
 import { throwIfAborted } from '../../support/input/values.js';
 import { loggerOf } from '../../support/logging/line-logger.js';
@@ -250,7 +250,7 @@ export class DefinitionTags {
           tags: await inTime(
             realTime,
             DECODE_TIMEOUT_MS,
-            tagsOf(withTenant(job, this.tenantField), definition, warn),
+            tagsOf(alignTenant(job, this.tenantField), definition, warn),
             late,
           ),
         };
@@ -325,7 +325,7 @@ async function tagsOf(
   if (job.unreadable) throw job.unreadable;
   const version = payloadVersion(job.version, definition.version);
   const derive = (payload: unknown) =>
-    derivedTags(job.name, definition.tags, payload, extrasOf(job.metadata)?.context);
+    derivedTags(job.name, definition.tags, payload, extrasOf(job.metadata));
   return await decodePayload(definition, job.payload, version).then(derive, async (error: unknown) => {
     if (version > definition.version) throw error;
     const all = derive(await decodePayload({ ...definition, schema: undefined }, job.payload, version));

@@ -102,6 +102,9 @@ export interface RecordPage {
   readonly next: string | undefined;
 }
 
+/** No tenant can have this name, so a signal of this sender reaches no `perTenant` wait. A store need not index it. */
+export const OPERATOR = '\u001foperator';
+
 /**
  * The tenant of a signal or of a wait. A signal reaches each wait with its name and key, unless the two have different
  * tenants and at least one of the two is `perTenant`. A signal that does not reach a wait is no original of a repeat either.

@@ -19,10 +19,13 @@ export const TENANT_INDEXES = {
     ],
   },
   key: {
-    indexes: [{ name: 'tenant', key: { tenant: 1 }, partialFilterExpression: { tenant: { $exists: true } } }],
+    indexes: [
+      { name: 'bareKey', key: { bareKey: 1 }, partialFilterExpression: { bareKey: { $exists: true } } },
+      { name: 'tenant', key: { tenant: 1 }, partialFilterExpression: { tenant: { $exists: true } } },
+    ],
   },
   signal: {
-    indexes: [{ name: 'tenant', key: { tenant: 1 }, partialFilterExpression: { tenant: { $exists: true } } }],
+    indexes: [{ name: 'tenant', key: { tenant: 1 }, partialFilterExpression: { tenant: { $gt: '' } } }],
   },
   batch: {
     indexes: [{ name: 'tenant', key: { tenant: 1 }, partialFilterExpression: { tenant: { $exists: true } } }],

@@ -234,12 +234,12 @@ class DirectContext extends JobContext implements TestJobContext {
     this.instance = definition?.instance ?? 'default';
     this.lane = options.lane ?? definition?.lane ?? 'default';
     this.priority = options.priority ?? definition?.priority ?? 'normal';
+    this.tenant = tenantText(options.tenant);
     const derived =
       options.payload === undefined
         ? []
-        : derivedTags(this.name, definition?.tags, options.payload, options.context);
+        : derivedTags(this.name, definition?.tags, options.payload, { ...options, tenant: this.tenant });
     this.tags = combineTags(options.tags ?? [], derived).tags;
-    this.tenant = tenantText(options.tenant);
     this.#saved = options.context;
     this.metadata = options.metadata;
     this.businessKey = options.businessKey;

@@ -4,7 +4,7 @@
  *
  * Each claim must get at most one outcome, and a slot stays taken until the handler has ended.
  */
-import type { JobContextHooks } from '../../jobs/job-hooks.js';
+import type { JobContextOptions } from '../../jobs/job-hooks.js';
 import { tenantOf, withTenant } from '../../jobs/job-extras.js';
 import { defined } from '../../support/collections/defined.js';
 import { RenewedMap } from '../../support/collections/renewed-map.js';
@@ -162,7 +162,7 @@ export class RunningJobs implements ExecutionListener {
   }
 
   /** Takes one slot, starts an execution for each job of the chunk, and calls the handler once for all of them. */
-  startChunk({ handler, jobs, size, isAlone }: Chunk, hooks: JobContextHooks | undefined): void {
+  startChunk({ handler, jobs, size, isAlone }: Chunk, hooks: JobContextOptions | undefined): void {
     const { executor, events, clock, tally } = this.parts;
     const nowMs = clock.monotonicMs();
     if (isAlone) {

@@ -8,7 +8,7 @@ import { counted } from '../../errors/wording.js';
 import type { ChunkItem } from '../../jobs/chunks.js';
 import type { ChunkHandler, RegisteredHandler } from '../../jobs/handler-registry.js';
 import type { JobContext } from '../../jobs/job-definition.js';
-import type { JobContextHooks } from '../../jobs/job-hooks.js';
+import type { JobContextOptions } from '../../jobs/job-hooks.js';
 import type { ClaimedJob } from '../../store/queue/exchange.js';
 import { Throttle } from '../../support/logging/throttle.js';
 import { ExecutionContext, runInJob } from '../execution/context.js';
@@ -85,7 +85,7 @@ export class ChunkCall {
    *
    * @param onCalled - Is told at least once that the handler has been called, or will never be called.
    */
-  start(hooks: JobContextHooks | undefined, onCalled = (): void => undefined): void {
+  start(hooks: JobContextOptions | undefined, onCalled = (): void => undefined): void {
     if (this.#participants.length === 0) return onCalled();
     const context = this.#newContext();
     const saved = hooks && sharedPart(this.#participants.map(({ item }) => item.context));
@@ -240,7 +240,8 @@ export function withChunks<Handler extends RegisteredHandler>(plain: Handler, ch
     ...plain,
     chunk,
     invoke: (payload: unknown, context: JobContext) => {
-      chunkKeyOf(plain.definition.name, chunk, payload, ExecutionContext.savedWith(context));
+      const origin = { tenant: context.tenant, context: ExecutionContext.savedWith(context) };
+      chunkKeyOf(plain.definition.name, chunk, payload, origin);
       const call = new ChunkCall(handler);
       const outcome = call.join(payload, context);
       call.startAlone();

@@ -6,7 +6,7 @@ import { types } from 'node:util';
 import { describeError } from '../../errors/describe-error.js';
 import { type ChunkSettings, chunkSizeFor } from '../../jobs/chunks.js';
 import type { ChunkHandler, RegisteredHandler } from '../../jobs/handler-registry.js';
-import { extrasOf } from '../../jobs/job-extras.js';
+import { contextFor, extrasOf, type SavedOrigin } from '../../jobs/job-extras.js';
 import { DEBOUNCE_SUFFIX } from '../../jobs/job-rules.js';
 import { keyText } from '../../jobs/limits.js';
 import { decodePayload, decodePayloadNow } from '../../jobs/payload-codec.js';
@@ -319,7 +319,7 @@ export function keyedOf(
   const { context, tenant } = extrasOf(metadata) ?? {};
   const withKey = (decoded: unknown): Keyed => ({
     payload: decoded,
-    key: chunkKeyOf(definition.name, chunk, decoded, context),
+    key: chunkKeyOf(definition.name, chunk, decoded, { tenant, context }),
     tenant,
   });
   try {
@@ -345,11 +345,11 @@ export function chunkKeyOf(
   jobName: string,
   { key: keyOf }: ChunkSettings,
   payload: unknown,
-  saved: unknown,
+  origin: SavedOrigin,
 ): unknown {
   let key: unknown;
   try {
-    key = keyOf?.(payload, copyOf(saved));
+    key = keyOf?.(payload, copyOf(contextFor(keyOf, origin)));
   } catch (cause) {
     throw new InvalidChunkKeyError(jobName, `threw an error: ${describeError(cause).message}`, { cause });
   }

@@ -7,7 +7,7 @@
 import { CONTEXT_OPTION, hasRealLimit, reservedFor, reserveFor, TENANT_OPTION } from '../../jobs/features.js';
 import type { JobDefinition } from '../../jobs/job-definition.js';
 import { extrasOf } from '../../jobs/job-extras.js';
-import type { JobContextHooks } from '../../jobs/job-hooks.js';
+import type { JobContextOptions } from '../../jobs/job-hooks.js';
 import type { LimitOrder } from '../../jobs/limits.js';
 import type { ClaimedJob, Settlement } from '../../store/queue/exchange.js';
 import { Throttle } from '../../support/logging/throttle.js';
@@ -35,7 +35,7 @@ export class MissingContext {
   constructor(
     private readonly canReserve: boolean,
     private readonly instance: string | undefined,
-    private readonly hooks: JobContextHooks | undefined,
+    private readonly hooks: JobContextOptions | undefined,
   ) {}
 
   /** Returns the settlement that leaves the job to other nodes, or undefined if the job may run here. */

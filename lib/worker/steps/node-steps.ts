@@ -22,6 +22,7 @@ export interface NodeSteps {
    * waiting job, so the node must then check periodically for such signals.
    */
   readonly onWait: () => void;
+  readonly onPerTenant: () => void;
   /** The executions that have work in progress (see `Replay.busy`). */
   readonly busy: RenewedMap<Replay, true>;
   /**
@@ -50,6 +51,7 @@ export function nodeSteps(
     readonly batches: ChildBatches;
     readonly intake: AmbientIntake;
     readonly waker: { readonly used: () => void };
+    readonly onPerTenant: () => void;
   },
   pace: Pick<NodeSteps, 'maxPauseMs' | 'graceMs'> = { maxPauseMs: 1_000, graceMs: 5_000 },
 ): NodeSteps {
@@ -61,6 +63,7 @@ export function nodeSteps(
     surrounding: new SurroundingTransactions(intake, store),
     largeReplays: new LargeReplays(),
     onWait: waker.used,
+    onPerTenant: parts.onPerTenant,
     busy: new RenewedMap(),
     warnings: new Set(),
     ...pace,

@@ -52,7 +52,7 @@ const COMMIT_MS = 1_000;
 const MAX_ENDINGS = 100;
 
 export interface OpenWaitsParts extends Pick<ReplayParts, 'job' | 'onAdvance'> {
-  readonly node: Pick<NodeSteps, 'journal' | 'onWait'>;
+  readonly node: Pick<NodeSteps, 'journal' | 'onWait' | 'onPerTenant'>;
   readonly outcome: Pick<StepsOutcome, 'hasBreaker' | 'mayRetryInPlace'>;
 }
 
@@ -107,6 +107,7 @@ export class OpenWaits {
     if (!replay.records.get(name))
       await replay.busy(() => replay.write(this.opening(name, branches, branches)), kind);
     this.parts.node.onWait();
+    if (given.some(({ perTenant }) => perTenant)) this.parts.node.onPerTenant();
     return this.ended(name);
   }
 

@@ -18,7 +18,6 @@ describe('an app with fromCls', () => {
       tenant: 'user.tenantId',
       keys: ['locale'],
       tags: ({ requestId }) => (requestId ? [requestId] : []),
-      transactionHost: false,
     });
     const read = () => ({ ...Object.fromEntries(Object.entries(cls.get())), id: cls.getId() });
     const scheduler = (await (await apps.create(apps.module({ read }, options))).init()).get(JobScheduler);

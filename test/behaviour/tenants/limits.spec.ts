@@ -4,7 +4,7 @@ import {
   defineJob,
   defineLimit,
   type JobContext,
-  type JobContextHooks,
+  type JobContextOptions,
   type JobPolicy,
   RatchetBuckets,
   RatchetLimits,
@@ -21,7 +21,7 @@ interface Saved {
 }
 
 const storage = new AsyncLocalStorage<unknown>();
-const context: JobContextHooks = {
+const context: JobContextOptions = {
   capture: () => storage.getStore(),
   run: (saved, _ctx, next) => storage.run(saved, next),
   tenant: 'tenantId',

@@ -1,6 +1,6 @@
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { afterAll, afterEach, beforeAll, describe, expect, it } from '@jest/globals';
-import { currentJob, defineJob, type JobContextHooks } from 'nestjs-ratchet';
+import { currentJob, defineJob, type JobContextOptions } from 'nestjs-ratchet';
 import { createChunk, createJobContext } from 'nestjs-ratchet/testing';
 import { chunkHandler, type Row, rows } from '../handlers/chunk-handler.js';
 import { type Work } from '../limits/support.js';
@@ -16,7 +16,7 @@ interface Saved {
 }
 
 const storage = new AsyncLocalStorage<unknown>();
-const context: JobContextHooks = {
+const context: JobContextOptions = {
   capture: () => storage.getStore(),
   run: (saved, _ctx, next) => storage.run(saved, next),
   tenant: 'tenantId',

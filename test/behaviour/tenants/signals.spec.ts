@@ -4,6 +4,8 @@ import { defineSignal } from 'nestjs-ratchet';
 import { readAction } from '../../../lib/admin/operator/action.js';
 import { performAction, type Services } from '../../../lib/admin/operator/perform-action.js';
 import { connectionOf, HandlerApps } from '../../support/handler-app.js';
+import { captureLogs } from '../../support/engine-node.js';
+import { until } from '../../support/until.js';
 import { bootFlow, failureOf, hasLeft } from '../steps/support.js';
 
 const apps = new HandlerApps();
@@ -114,6 +116,14 @@ describe('a perTenant signal', () => {
     expect(await scheduler.handle(a.id).result()).toEqual(['of a']);
   });
 
+  it.each(['sent', 'awaited'])('warns if it is %s while a node lacks context.tenant', async (use) => {
+    const logs = captureLogs();
+    await apps.boot({ other: () => 0 });
+    const { scheduler, waiting } = await boot(Scoped);
+    await (use === 'sent' ? scheduler.forTenant(A).signal(Scoped, 'x') : waiting(A));
+    await until(() => logs.some(({ line }) => line.includes('before you add perTenant')));
+  });
+
   it("is never confused with a global signal by an operator's action", async () => {
     const { app, scheduler, build, waiting } = await boot(Global);
     const services = { scheduler, steps: connectionOf(app).steps } as Services;
@@ -126,11 +136,11 @@ describe('a perTenant signal', () => {
 
     build.signal = Scoped;
     const job = await as('a', () => scheduler.enqueueNamed('flow', undefined, { delay: '1h' }));
-    expect((await act('3')).sentence).toContain('No job is waiting');
+    expect((await act('3')).sentence).toMatch(/No job is waiting.*not reach a later perTenant wait/);
     await scheduler.reschedule(job.id, { delay: 0 });
     await hasLeft(scheduler, job);
     expect(JSON.stringify(await scheduler.explain(job.id))).toContain(`--key ${KEY} --tenant a --payload`);
-    await expect(act('4')).rejects.toThrow('--tenant ID');
+    await expect(act('4')).rejects.toThrow(/TENANT_REQUIRED.*--tenant ID/);
     expect((await act('5', 'b')).sentence).toContain('No job is waiting');
     await as('admin', () => act('6', 'a'));
     expect(await job.result()).toEqual([6]);

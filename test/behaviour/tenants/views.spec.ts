@@ -5,7 +5,7 @@ import { type Attributes, INVALID_SPAN_CONTEXT, trace, type Tracer } from '@open
 import {
   defineJob,
   type JobContext,
-  type JobContextHooks,
+  type JobContextOptions,
   type JobFailure,
   OnJobFailure,
   type RatchetEvent,
@@ -23,7 +23,7 @@ import { measured, scrape } from '../metrics/scrape.js';
 const ACME = `acme, 'a%" $x`;
 const Work = defineJob('work', { backoff: { type: 'fixed', delay: 1 } });
 const storage = new AsyncLocalStorage<unknown>();
-const context: JobContextHooks = {
+const context: JobContextOptions = {
   tenant: 'tenantId',
   capture: () => storage.getStore(),
   run: (saved, _, next) => storage.run(saved, next),

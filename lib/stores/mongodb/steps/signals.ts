@@ -6,7 +6,7 @@ import type { AnyBulkWriteOperation, ClientSession, Document } from 'mongodb';
 import { showValue } from '../../../errors/wording.js';
 import { StoreError } from '../../../store/faults/store-fault.js';
 import { isAtWait } from '../../../store/rules/job-state.js';
-import type { NewSignal, Woken } from '../../../store/steps/step-store.js';
+import { OPERATOR, type NewSignal, type Woken } from '../../../store/steps/step-store.js';
 import { groupBy } from '../../../support/collections/group-by.js';
 import { newId } from '../../../support/randomness.js';
 import { realTime, sleep } from '../../../support/timing/clock.js';
@@ -53,7 +53,8 @@ export async function sendSignal(
     topic,
     identity: identityOf(signal),
     payload,
-    tenant,
+    // The index `tenant` leaves out the empty string.
+    tenant: tenant === OPERATOR ? '' : tenant,
     perTenant,
     wake: pending,
   };

@@ -151,7 +151,7 @@ const deleteOfTenant: MakeStatement = (schema) => ({
   text: `
 with news as (delete from ${schema}.signal_news where tenant = $1::text)
 delete from ${schema}.signal
- where no = any (array(select no from ${schema}.signal where tenant = $1::text and tenant <> '' limit ${MAX_REMOVED})) returning true`,
+ where no = any (array(select no from ${schema}.signal where tenant = $1::text and tenant <> '' and ascii(tenant) <> 31 limit ${MAX_REMOVED})) returning true`,
 });
 
 export async function removeSignalsOf(session: PostgresSession, tenant: string): Promise<number> {

@@ -1,0 +1,116 @@
+import { afterEach, describe, expect, it } from '@jest/globals';
+import { Test, type TestingModule } from '@nestjs/testing';
+import { ObjectId } from 'mongodb';
+import { defineJob, defineLimit, type JobContextHooks, JobScheduler, RatchetLimits } from 'nestjs-ratchet';
+import { RatchetTester, RatchetTestingModule, type RatchetTestingOptions } from 'nestjs-ratchet/testing';
+import { type Work } from '../limits/support.js';
+import { captureLogs } from '../../support/engine-node.js';
+import { ClsModule, fromCls, TransactionHost } from '../../support/nestjs-cls.js';
+import { Stage } from '../../support/testing/limited-jobs.js';
+
+interface Saved {
+  tenantId: string;
+}
+
+const cls = (await import('nestjs-cls')).ClsServiceManager.getClsService<Record<string, unknown>>();
+const Plan = defineLimit('plan', { perTenant: true, concurrency: 2 });
+const Export = defineJob<Work>('export', { limits: [Plan] });
+const keyOf = (payload: Work, field: 'key' = 'key') => payload[field];
+const Released = defineJob<Work>('released', {
+  debounce: { key: keyOf, period: '1s' },
+  tags: (payload: Work, field: 'key' = 'key') => [payload[field]],
+});
+const work = { key: 'k', no: 0 };
+
+describe('the first use of tenants', () => {
+  let app: TestingModule | undefined;
+  afterEach(async () => await app?.close());
+
+  async function boot(
+    options: RatchetTestingOptions = fromCls({
+      tenant: 'tenantId',
+      tags: (saved: Saved) => [saved.tenantId],
+    }),
+  ) {
+    const stage = new Stage();
+    const useFactory = () => ({
+      id: String(cls.get('tenantId')),
+      size: (cls.get('tenantId') as string).trim().length,
+    });
+    const imports = [
+      ClsModule.forRoot(),
+      ClsModule.forFeatureAsync({ provide: 'account', useFactory }),
+      RatchetTestingModule.forRoot(options),
+    ];
+    app = await Test.createTestingModule({
+      imports,
+      providers: stage.providers([Export, Released]),
+    }).compile();
+    await app.init();
+    stage.act = () => app?.get<{ id: string }>('account').id;
+    return {
+      scheduler: app.get(JobScheduler),
+      limits: app.get(RatchetLimits),
+      tester: RatchetTester.of(app),
+    };
+  }
+
+  it('saves an ObjectId or a bigint as a string, which the test kit and proxy providers see', async () => {
+    const { scheduler, tester } = await boot();
+    for (const tenantId of [new ObjectId(), 2n ** 60n]) {
+      const tenant = tenantId.toString();
+      await cls.runWith({ tenantId }, () => scheduler.enqueue(Export, work));
+      expect(await tester.enqueued()).toMatchObject([{ tenant, tags: [tenant] }]);
+      expect(await tester.runNext()).toMatchObject({ tenant, result: tenant });
+    }
+    await expect(scheduler.enqueue(Released, work, { tenant: 'a' } as never)).rejects.toThrow('forTenant');
+  });
+
+  it('warns and runs the job if a proxy provider fails', async () => {
+    const { scheduler, tester } = await boot(fromCls({ tenant: 'tenantId' }));
+    const logs = captureLogs();
+    await scheduler.forTenant(7).enqueue(Export, work);
+    expect((await tester.runNext()).outcome).toBe('succeeded');
+    expect(logs.filter(({ line }) => line.includes('resolveProxyProviders'))).toHaveLength(1);
+  });
+
+  it("warns if a tenant's request changes a limit for all tenants", async () => {
+    const { limits } = await boot();
+    const logs = captureLogs();
+    const warnings = () => logs.filter(({ line }) => line.includes('pass { tenant }'));
+    await limits.set(Plan, { concurrency: 3 });
+    await cls.runWith({ tenantId: 'a' }, async () => {
+      await limits.set(Plan, { concurrency: 4 }, { tenant: 'a' });
+      expect(warnings()).toEqual([]);
+      await Promise.all([
+        limits.set(Plan, { concurrency: 5 }),
+        limits.clear(Plan),
+        limits.hold(Plan, '1s'),
+        limits.pause(Plan),
+      ]);
+    });
+    expect(warnings()).toHaveLength(4);
+  });
+
+  it('leaves alone the member tenant of a service, and the default of a second parameter', async () => {
+    class Service implements JobContextHooks {
+      capture = () => this.tenant();
+      run: JobContextHooks['run'] = (_saved, _ctx, next) => next();
+      private tenant() {
+        return { id: 1 };
+      }
+    }
+    const { scheduler, tester } = await boot({ context: new Service() });
+    for (const key of ['a', 'b']) await scheduler.enqueue(Released, { key, no: 0 });
+    expect(await tester.enqueued()).toMatchObject([{ tags: ['a'] }, { tags: ['b'] }]);
+  });
+
+  it('asks for the connectionName if the plugin has only named connections', () => {
+    Reflect.construct(TransactionHost, [{ connectionName: 'billing' }]);
+    try {
+      expect(fromCls().transaction).toThrow(/transactionHost.*is required/s);
+    } finally {
+      (Reflect.get(TransactionHost, '_instanceMap') as Map<symbol, unknown>).clear();
+    }
+  });
+});
