@@ -660,7 +660,7 @@ export class JobScheduler {
 
   /**
    * Deletes a tenant's schedules, cancels and discards its jobs, and then deletes its signals, keys and limit values.
-   * Undos, the jobs that they enqueue, and failure handlers are left to end. Repeat the call until `left` is 0.
+   * Undos, failure handlers and the jobs that they enqueue are left to end. Repeat the call until `left` is 0.
    *
    * @throws `INVALID_TENANT`, like {@link JobScheduler.forTenant}. After a database error, repeat the call.
    */

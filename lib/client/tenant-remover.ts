@@ -7,6 +7,7 @@ import { StoreCapabilityError } from '../errors/store-capability-error.js';
 import type { EngineEvents } from '../events/engine-events.js';
 import { batchIdOf } from '../jobs/batches.js';
 import { FAILURE_SUFFIX } from '../jobs/define-job.js';
+import { describeInstance } from '../jobs/instance-route.js';
 import { extrasOf } from '../jobs/job-extras.js';
 import { LIVE_STATUSES, TERMINAL_STATUSES } from '../jobs/job-status.js';
 import { requireTenant, tenantField, tenantText } from '../jobs/tenants.js';
@@ -15,6 +16,7 @@ import type { ReasonStore } from '../store/operations/reason-store.js';
 import type { ScheduleStore } from '../store/schedules/schedule-store.js';
 import type { StoreConnection } from '../store/store.js';
 import { accept, readInput } from '../support/input/reader.js';
+import { loggerOf } from '../support/logging/line-logger.js';
 import { newId } from '../support/randomness.js';
 import { filterRefusal } from './job-arguments.js';
 import { JobControl } from './job-control.js';
@@ -41,69 +43,135 @@ export interface TenantRemoval {
   readonly records: number;
   /** The number of the tenant's jobs that still exist. Repeat the call later, until this is 0. */
   readonly left: number;
-  /** The ids of the jobs in `left` that have failed before an undo was complete. Redrive or discard each of them. */
+  /** The ids of up to 10 of the jobs in `left`, for `explain`. */
+  readonly leftIds: readonly string[];
+  /** The ids of the jobs in `left` whose undo or failure handler has failed. Redrive or discard each of them. */
   readonly failedUndos: readonly string[];
+  /**
+   * The limits without `perTenant` in which a key that equals the tenant's id has its own numbers, a hold or an open
+   * breaker. These stay, because the key may mean something else. The list is empty until `left` is 0.
+   */
+  readonly globalLimits: readonly string[];
 }
 
 export interface TenantRemoverParts {
-  readonly store: Pick<StoreConnection, 'jobs' | 'limits' | 'actions'>;
+  readonly store: Pick<StoreConnection, 'jobs' | 'limits' | 'actions' | 'nodes'>;
   readonly schedules: ScheduleStore;
   readonly steps: StepParts | null;
   readonly reasons: ReasonStore;
   readonly results: Results;
-  readonly maker: Pick<JobMaker, 'context'>;
+  readonly maker: Pick<JobMaker, 'context' | 'route'>;
   readonly messages: ClusterMessages;
   readonly events: EngineEvents;
 }
 
 /** Deleting a parent frees its children for the next pass. The limit ends a call while the app keeps enqueueing. */
 const MAX_PASSES = 3;
+const MAX_LEFT_IDS = 10;
+/** A node tries only once to record that a canceled handler has ended, so the wait for that record needs a limit. */
+const HANDLER_WAIT_MS = 600_000;
 
 export class TenantRemover {
   readonly #control: JobControl;
+  #hasWarned = false;
 
   constructor(private readonly parts: TenantRemoverParts) {
     const { store, messages, events, steps } = parts;
     this.#control = new JobControl(store.jobs, messages, events, (id) => steps?.waker.childEnded(id));
   }
 
-  async remove(given: unknown, options?: unknown): Promise<TenantRemoval> {
-    const { store, maker, results } = this.parts;
+  /** @param field - Replaces the module option `context.tenant`, which the command line does not have. */
+  async remove(
+    given: unknown,
+    options?: unknown,
+    field = this.parts.maker.context?.tenant,
+  ): Promise<TenantRemoval> {
+    const { store, results } = this.parts;
     const tenant = requireTenant('The id for removeTenant()', given);
     const { scanContexts } = readInput(options, 'options', filterRefusal('removeTenant'), (input) =>
       input.orEmpty().fields({ scanContexts: accept.flag }),
     );
     if (!store.jobs.features?.tenants)
       throw new StoreCapabilityError('custom', 'removeTenant', 'the feature tenants');
-    const pages = (query: JobQuery) => this.#pages(tenant, scanContexts ? query : { ...query, tenant });
-    const schedules = await removeTenantSchedules(this.parts.schedules, tenant, maker.context?.tenant);
+    this.#warnOfOtherInstances();
+    const pages = (query: JobQuery) =>
+      this.#pages(tenant, field, scanContexts ? query : { ...query, tenant });
+    const schedules = await removeTenantSchedules(this.parts.schedules, tenant, field);
     const failedUndos = new Set<string>();
     let jobs = 0;
     let left = Infinity;
+    let leftIds: string[] = [];
     for (let pass = 0; pass < MAX_PASSES && left > failedUndos.size; pass += 1) {
       for await (const page of pages({ statuses: LIVE_STATUSES })) {
         const id = idsOf(page.filter((job) => !isCleanup(job)));
         if (id.length > 0) await this.#control.bulk('removeTenant', { kind: 'cancel' }, { id }, undefined);
       }
       const isBusy = (await store.jobs.count({ tenant, statuses: LIVE_STATUSES })) > 0;
+      // A discard of a failed job would also delete the failed job of its failure handler.
+      const kept = new Set<string | undefined>();
+      for await (const page of pages({ statuses: [...LIVE_STATUSES, 'failed'] }))
+        for (const job of page.filter(isFailureJob)) kept.add(job.parentId);
       for await (const page of pages({ statuses: TERMINAL_STATUSES })) {
         for (const job of page) if (await this.#hasFailedUndo(job)) failedUndos.add(job.id);
+        for await (const id of this.#stillRunning(page)) kept.add(id);
         await this.#endBatches(page.filter((job) => !isFromUndo(job)));
         // A compensation may still wait for the result of a job that it has enqueued.
-        const id = idsOf(page.filter((job) => !failedUndos.has(job.id) && !(isBusy && isFromUndo(job))));
+        if (isBusy) for (const job of page.filter(isFromUndo)) kept.add(job.id);
+        const id = idsOf(page).filter((one) => !failedUndos.has(one) && !kept.has(one));
         const outcome =
           id.length > 0 ? await this.#control.discardAll({ id }, undefined, results) : undefined;
         if (outcome && 'changed' in outcome) jobs += outcome.changed;
       }
-      left = 0;
-      for await (const page of pages({})) left += page.length;
+      [left, leftIds] = [0, []];
+      for await (const page of pages({})) {
+        left += page.length;
+        leftIds = [...leftIds, ...idsOf(page)].slice(0, MAX_LEFT_IDS);
+      }
     }
     const records = left === 0 ? await this.#removeRecords(tenant) : 0;
-    return { schedules, jobs, records, left, failedUndos: [...failedUndos] };
+    const globalLimits = left === 0 ? await this.#globalLimitsWith(tenant) : [];
+    return { schedules, jobs, records, left, leftIds, failedUndos: [...failedUndos], globalLimits };
   }
 
-  async *#pages(tenant: string, query: JobQuery): AsyncGenerator<JobView[]> {
-    const field = this.parts.maker.context?.tenant;
+  #warnOfOtherInstances(): void {
+    const { route } = this.parts.maker;
+    if (!route || route.all.length < 2 || this.#hasWarned) return;
+    this.#hasWarned = true;
+    const others = route.all.flatMap(({ name }) => (name === route.name ? [] : describeInstance(name)));
+    loggerOf('RatchetTenants').warn(
+      `removeTenant() covers only ${describeInstance(route.name)}. If tenants also have data in ` +
+        `${others.join(' or ')}, call it there too. This warning is logged only once.`,
+    );
+  }
+
+  /** Yields the ids of the canceled jobs whose handlers have not ended, and so could still enqueue jobs. */
+  async *#stillRunning(page: readonly JobView[]): AsyncGenerator<string> {
+    const { store } = this.parts;
+    const [nodes, now] = await Promise.all([store.nodes.nodes(), store.jobs.now()]);
+    const isRecent = (at?: Date): at is Date => Number(now) - Number(at) < HANDLER_WAIT_MS;
+    for (const job of page) {
+      if (job.status !== 'canceled' || job.claimSeq === '0' || !isRecent(job.endedAt)) continue;
+      for (const { outcome, error, lateAt, endedAt, node: nodeId } of await store.jobs.executions(job.id)) {
+        // A canceled execution has an error only if its handler has ended with `ctx.cancel`.
+        if (outcome !== 'canceled' || error !== undefined || lateAt || !isRecent(endedAt)) continue;
+        const node = nodes.find(({ id, startedAt }) => id === nodeId && startedAt <= endedAt);
+        if (node && (node.running > 0 || node.heartbeatAt <= endedAt)) yield job.id;
+      }
+    }
+  }
+
+  async #globalLimitsWith(key: string): Promise<string[]> {
+    const { limits } = this.parts.store;
+    const names: string[] = [];
+    for (const { name, keyed, perTenant } of (await limits?.list()) ?? []) {
+      if (perTenant || !(keyed.concurrency || keyed.rateLimit)) continue;
+      const [state] = (await limits?.keys(name, { most: 1, key })) ?? [];
+      if (state?.changed ?? state?.heldUntil ?? state?.breaker) names.push(name);
+    }
+    return names;
+  }
+
+  async *#pages(tenant: string, field: string | undefined, query: JobQuery): AsyncGenerator<JobView[]> {
     const isOwn = ({ metadata, unreadable }: JobView): boolean => {
       const { tenant: stored, context } = extrasOf(metadata) ?? {};
       // A job whose context cannot be decrypted might be the tenant's, so the removal must not report success.
@@ -115,7 +183,7 @@ export class TenantRemover {
 
   async #hasFailedUndo(job: JobView): Promise<boolean> {
     if (job.status !== 'failed') return false;
-    return isFromUndo(job) || (await this.parts.reasons.job(job.id))?.owesUndo === true;
+    return isFromUndo(job) || isFailureJob(job) || (await this.parts.reasons.job(job.id))?.owesUndo === true;
   }
 
   /** An open batch keeps its jobs from being discarded, and a half-sent batch would stay open for an hour. */
@@ -139,9 +207,10 @@ export class TenantRemover {
 }
 
 const idsOf = (jobs: readonly JobView[]): string[] => jobs.map(({ id }) => id);
+const isFailureJob = (job: JobView): boolean => job.name.endsWith(FAILURE_SUFFIX);
 const isFromUndo = (job: JobView): boolean => extrasOf(job.metadata)?.isFromUndo === true;
 
 /** True if the job cleans up after other work, so that a cancel could leave a charge without its refund. */
 function isCleanup(job: JobView): boolean {
-  return job.undoing === true || isFromUndo(job) || job.name.endsWith(FAILURE_SUFFIX);
+  return job.undoing === true || isFromUndo(job) || isFailureJob(job);
 }

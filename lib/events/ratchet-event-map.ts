@@ -90,6 +90,8 @@ export interface OccurrenceEvent {
   /** The name of the instance. Absent for the default instance. */
   readonly instance?: string;
   readonly scheduleId: string;
+  /** The tenant that is stored with the schedule, if any. */
+  readonly tenant?: string;
   /** The time for which the occurrence was planned. */
   readonly scheduledFor: Date;
 }

@@ -261,7 +261,7 @@ export class DueRound {
       await debug.reach('recurring.fired', firings[0]?.id ?? '');
       for (const outcome of outcomes) {
         const firing = byId.get(outcome.id);
-        if (firing) this.#handleOutcome(firing, outcome, findings);
+        if (firing) this.#handleOutcome(firing, outcome, findings, templates.get(firing.id));
       }
     } catch (error) {
       if (faultKindOf(error) === 'unknown')
@@ -270,11 +270,11 @@ export class DueRound {
     }
   }
 
-  #handleOutcome(firing: Firing, outcome: FiringOutcome, findings: Findings): void {
+  #handleOutcome(firing: Firing, outcome: FiringOutcome, findings: Findings, template?: JobTemplate): void {
     const { id, revision } = firing;
     switch (outcome.outcome) {
       case 'fired':
-        this.#parts.report.decided(firing, outcome);
+        this.#parts.report.decided(firing, outcome, template);
         this.#missed.note(id, missedCount(firing));
         this.#refused.note(id, outcome.refused?.length ?? 0);
         break;

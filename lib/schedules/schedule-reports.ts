@@ -4,6 +4,7 @@
  */
 
 import { cleanText, counted, showValue } from '../errors/wording.js';
+import { withTenant } from '../jobs/job-extras.js';
 import type { PriorityRank } from '../jobs/priority.js';
 import type { JobTemplate } from '../jobs/recurrence.js';
 import type { LineLogger } from '../support/logging/line-logger.js';
@@ -18,6 +19,7 @@ import type {
 } from '../store/schedules/schedule-store.js';
 import type { Clock } from '../support/timing/clock.js';
 import type { RecurringParts } from './recurring-parts.js';
+import { parseExtras } from './template-extras.js';
 
 /**
  * Reports what happened to occurrences, after the store has committed it. It wakes the nodes for new jobs, and emits
@@ -30,8 +32,11 @@ export class OccurrenceReport {
   fired(jobs: readonly FiredJob[]): void {
     const streams = new Map<string, FiredJob>();
     for (const job of jobs) {
-      const { scheduleId, at, jobId, missed } = job;
-      this.parts.events.emit('schedule_fired', { scheduleId, scheduledFor: at, jobId, missed });
+      const { scheduleId, at: scheduledFor, jobId, missed, tenant } = job;
+      this.parts.events.emit(
+        'schedule_fired',
+        withTenant({ scheduleId, scheduledFor, jobId, missed }, tenant),
+      );
       const stream = `${job.priority}${job.lane}`;
       const earliest = streams.get(stream);
       if (!earliest || job.dueInMs < earliest.dueInMs) streams.set(stream, job);
@@ -46,38 +51,36 @@ export class OccurrenceReport {
   decided(
     firing: Firing,
     { jobs, skipped, refused = [], held = [] }: FiringOutcome & { readonly outcome: 'fired' },
+    template?: JobTemplate,
   ): void {
     this.fired(jobs);
-    const scheduleId = firing.id;
+    const about = withTenant({ scheduleId: firing.id }, parseExtras(template?.extras).tenant);
     const [first] = firing.missed;
     const last = firing.missed.at(-1);
     if (first && last) {
       const count = missedCount(firing);
       this.parts.events.emit('schedule_missed', {
-        scheduleId,
+        ...about,
         scheduledFor: first.from,
         through: last.to,
         count,
       });
     }
-    for (const occurrence of held) this.held(occurrence);
+    for (const occurrence of held) this.held({ ...occurrence, ...about });
     for (const at of refused) {
-      this.parts.events.emit('schedule_skipped', {
-        scheduleId,
-        scheduledFor: at,
-        reason: 'priority_disabled',
-      });
+      this.parts.events.emit('schedule_skipped', { ...about, scheduledFor: at, reason: 'priority_disabled' });
     }
     for (const at of skipped) {
       const run = firing.runs.find((each) => each.at.getTime() === at.getTime());
       const reason = run?.ifBusy === 'wait' ? 'queue_full' : 'overlap';
-      this.parts.events.emit('schedule_skipped', { scheduleId, scheduledFor: at, reason });
+      this.parts.events.emit('schedule_skipped', { ...about, scheduledFor: at, reason });
     }
   }
 
   /** Reports an occurrence that was skipped because another job held the schedule's business key. */
-  held({ scheduleId, at, heldBy }: HeldOccurrence): void {
-    this.parts.events.emit('schedule_skipped', { scheduleId, scheduledFor: at, reason: 'key_held', heldBy });
+  held({ scheduleId, at, heldBy, tenant }: HeldOccurrence): void {
+    const about = withTenant({ scheduleId }, tenant);
+    this.parts.events.emit('schedule_skipped', { ...about, scheduledFor: at, reason: 'key_held', heldBy });
   }
 
   /**

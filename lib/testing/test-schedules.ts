@@ -78,10 +78,7 @@ export class TestSchedules {
         const waits = schedules.map(({ nextAt }) => nextAt.getTime() - now.getTime());
         return { fired, nextInMs: waits.length > 0 ? Math.min(...waits) : undefined };
       }
-      await this.#fire(
-        store,
-        due.map((schedule) => this.#plan(schedule, now)),
-      );
+      await this.#fire(store, due, now);
     }
   }
 
@@ -156,12 +153,13 @@ export class TestSchedules {
     return { id, revision, nextAt, advanceTo: at, runs, missed: [] };
   }
 
-  async #fire(store: ScheduleStore, firings: readonly Firing[]): Promise<void> {
+  async #fire(store: ScheduleStore, due: readonly Timed[], now: Date): Promise<void> {
+    const firings = due.map((schedule) => this.#plan(schedule, now));
     const outcomes = await store.fire(firings);
     outcomes.forEach((outcome, index) => {
       const firing = firings[index];
       if (outcome.outcome === 'failed') throw outcome.error;
-      if (firing && outcome.outcome === 'fired') this.#report.decided(firing, outcome);
+      if (firing && outcome.outcome === 'fired') this.#report.decided(firing, outcome, due[index]?.template);
     });
   }
 

@@ -161,13 +161,18 @@ export class Operator {
   }
 
   /** Removes a tenant, and records who did so. The record must not name the tenant, whose id would otherwise remain. */
-  async removeTenant(tenant: string, by: Actor): Promise<TenantRemoval & { sentence: string }> {
-    const removal = await this.#parts.remover.remove(tenant);
+  async removeTenant(
+    tenant: string,
+    by: Actor,
+    field?: string,
+  ): Promise<TenantRemoval & { sentence: string }> {
+    const removal = await this.#parts.remover.remove(tenant, { scanContexts: field !== undefined }, field);
+    const { schedules, jobs, records, left } = removal;
     const sentence =
-      `Removed ${counted(removal.schedules, 'schedule')} and ${counted(removal.jobs, 'job')} of a tenant. ` +
-      (removal.left > 0
-        ? `${counted(removal.left, 'job is', 'jobs are')} left, so repeat this later.`
-        : 'Nothing is left.');
+      schedules + jobs + records + left === 0
+        ? 'Found nothing to remove for a tenant.'
+        : `Removed ${counted(schedules, 'schedule')}, ${counted(jobs, 'job')} and ${counted(records, 'other record')} of a tenant.` +
+          (left > 0 ? ` ${counted(left, 'job is', 'jobs are')} left, so repeat this later.` : '');
     await this.#record(newId(), eventOf('remove_tenant', by, sentence));
     return { ...removal, sentence };
   }

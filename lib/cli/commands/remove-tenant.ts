@@ -8,24 +8,33 @@ import { ACTION_APP_OPTIONS } from './actions.js';
 export const removeTenant: Command = {
   summary: "Delete a tenant's schedules, jobs, signals, keys and limit values",
   usages: [['ID --yes', 'remove the tenant; repeat this until no job is left']],
-  flags: ['yes'],
+  flags: ['yes', 'tenantField'],
   ownFlags: { yes: { short: 'y', help: 'confirm; without this flag, nothing is changed' } },
   maxWords: 1,
   async run({ exactWords: [tenant], flags, session, throwUsageError }) {
     if (!tenant) return throwUsageError('Specify the tenant to remove.');
     const app = await session.app(ACTION_APP_OPTIONS);
+    const field = flags.text('tenantField');
+    const scope =
+      field === undefined
+        ? 'Jobs and schedules from before the option context.tenant are not checked. Add --tenant-field NAME for those.'
+        : `The removal also covers older jobs and schedules whose context has this id in ${showValue(field)}.`;
     if (!flags.has('yes')) {
       const jobs = await app.get(JobScheduler).count({ tenant });
       const lines = [
-        `Would remove the tenant ${showValue(tenant)} with ${counted(jobs, 'job')}, and all its other data.`,
+        `Would remove the tenant ${showValue(tenant)} with ${counted(jobs, 'job')}, and its other data.`,
+        scope,
         'This is a preview, and nothing was changed. Add --yes to remove the tenant.',
       ];
       return { json: { jobs, preview: true }, lines, exit: 'unconfirmed' };
     }
-    const json = await app.get(Operator).removeTenant(tenant, { actor: await session.actor(), via: 'cli' });
-    const hints = json.failedUndos.map(
-      (id) => `Job ${id} has failed with an unfinished undo. Redrive or discard it.`,
-    );
-    return { json, lines: [json.sentence], hints, exit: json.left > 0 ? 'refused' : 'done' };
+    const by = { actor: await session.actor(), via: 'cli' } as const;
+    const json = await app.get(Operator).removeTenant(tenant, by, field);
+    const hints = [
+      ...json.leftIds.map((id) => `Job ${id} is left.`),
+      ...json.failedUndos.map((id) => `Job ${id} has failed to undo or clean up. Redrive or discard it.`),
+      ...json.globalLimits.map((name) => `The global limit ${showValue(name)} keeps a key with this id.`),
+    ];
+    return { json, lines: [json.sentence, scope], hints, exit: json.left > 0 ? 'refused' : 'done' };
   },
 };

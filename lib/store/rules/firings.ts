@@ -4,6 +4,7 @@
  * must write all parts of a `FiringPlan` atomically.
  */
 import { SCHEDULE_ATTRIBUTES } from '../../jobs/job-attributes.js';
+import { type JobExtras, withTenant } from '../../jobs/job-extras.js';
 import { recurrenceMetadata, type ScheduleDates, type ScheduleSpec } from '../../jobs/recurrence.js';
 import type { NewJob } from '../jobs/new-job.js';
 import type {
@@ -52,6 +53,10 @@ export function planFiring(
     decided.filter(([, decision]) => decision === wanted).map(([run]) => run);
   const timesOf = (wanted: OccurrenceDecision): Date[] => runsThatAre(wanted).map(({ at }) => at);
   const jobs: NewJob[] = [];
+  const about = withTenant(
+    { scheduleId: id },
+    (JSON.parse(spec.template.extras ?? '{}') as JobExtras).tenant,
+  );
   const fired: FiredJob[] = [];
   for (const run of runsThatAre('enqueued')) {
     const { at, jobId, missed, delayMs } = run;
@@ -59,10 +64,10 @@ export function planFiring(
     const isKeyFree = keyHolderId === undefined && jobs.length === 0;
     jobs.push(jobOf(spec, run, lastAt, lastSucceeded, isKeyFree ? jobKeyOf(spec) : undefined));
     const dueInMs = Math.max(0, at.getTime() + delayMs - now.getTime());
-    fired.push({ scheduleId: id, at, jobId, lane, priority, name, missed, dueInMs });
+    fired.push({ ...about, at, jobId, lane, priority, name, missed, dueInMs });
     if (!lastAt || lastAt < at) lastAt = at;
   }
-  const held = timesOf('held').map((at) => ({ scheduleId: id, at, heldBy: keyHolderId ?? '' }));
+  const held = timesOf('held').map((at) => ({ ...about, at, heldBy: keyHolderId ?? '' }));
   return {
     occurrences: decided.map(([run, decision]) => [run, occurrenceOf(run, decision, now, keyHolderId)]),
     jobs,

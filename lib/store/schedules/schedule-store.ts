@@ -313,6 +313,7 @@ export interface MissedRange {
 
 /** A job that was created for an occurrence. */
 export interface FiredJob {
+  readonly tenant?: string;
   readonly scheduleId: string;
   readonly at: Date;
   readonly jobId: string;
@@ -327,6 +328,7 @@ export interface FiredJob {
 
 /** An occurrence that was skipped because another job held the business key of its schedule. */
 export interface HeldOccurrence {
+  readonly tenant?: string;
   readonly scheduleId: string;
   readonly at: Date;
   /** The id of the job that held the business key. */

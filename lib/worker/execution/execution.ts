@@ -423,7 +423,9 @@ export class Execution {
   #report(how: ReplayEnd): void {
     if (!('left' in how)) return this.#notifyEnded(this.#settleHandlerEnd(how));
     if (this.#state === 'open') this.#record(this.#settlementOfLeft(how));
-    this.#notifyEnded(undefined);
+    // `removeTenant` waits for the late outcome of a canceled job.
+    const error = this.#state === 'cut' && tenantOf(this.job.metadata) ? this.#abortReason : undefined;
+    this.#notifyEnded(error && this.#lateOutcomeOf({ error }));
   }
 
   #notifyEnded(late: LateOutcome | undefined): void {

@@ -10,6 +10,7 @@ import type { JobQueue } from '../../store/queue/job-queue.js';
 import type { StoreConnection } from '../../store/store.js';
 import { defined } from '../../support/collections/defined.js';
 import { describeError } from '../../errors/describe-error.js';
+import { tenantOf } from '../../jobs/job-extras.js';
 import type { ExchangeAnswer, Settlement } from '../../store/queue/exchange.js';
 import { faultKindOf, isServerFault, mayBeOneRow } from '../../store/faults/store-fault.js';
 import type { Repair } from '../../store/upkeep/store-upkeep.js';
@@ -271,7 +272,8 @@ export class Recorder extends Loop {
     // The job never started, so there is no lost execution to report.
     if (!job.begun && beganMs === undefined) return;
     emitLost(events, job, 'claim', bucket.ref);
-    if (late ?? settlement.outcome !== 'released')
+    // `removeTenant` must also learn of a workflow that has noticed its cancel through a rejected step.
+    if (late ?? (settlement.outcome !== 'released' || (!outcome.isHandlerRunning && tenantOf(job.metadata))))
       lateOutcomes.record(late ?? toLateOutcome(settlement), 'lost');
   }
 

@@ -7,6 +7,7 @@ import {
   type JobContext,
   type JobScheduler,
   OnJobFailure,
+  RatchetEvents,
   RatchetLimits,
   RecurringScheduler,
   UnrecoverableError,
@@ -24,7 +25,15 @@ const HOOKS: NonNullable<Options['context']> = {
   run: (saved, _, next) => storage.run(saved, next),
 };
 const OPTIONS: Options = { poll: pollOption('100ms'), context: { ...HOOKS, tenant: 'tenantId' } };
-const NOTHING = { schedules: 0, jobs: 0, records: 0, left: 0, failedUndos: [] };
+const NOTHING = {
+  schedules: 0,
+  jobs: 0,
+  records: 0,
+  left: 0,
+  leftIds: [],
+  failedUndos: [],
+  globalLimits: [],
+};
 const BY = { actor: 'ann', via: 'cli' } as const;
 const LATER = { delay: '1h' } as const;
 
@@ -60,6 +69,25 @@ const removeAcme = (scheduler: JobScheduler) =>
   until(async () => (await scheduler.removeTenant('acme')).left === 0);
 const waiting = (scheduler: JobScheduler, id: string) =>
   until(async () => (await scheduler.explain(id)).reason === 'sleeping');
+
+it("the events of a tenant's schedule name the tenant", async () => {
+  const { app } = await apps.boot({ flow: [Flow, key] }, OPTIONS);
+  const tenants: unknown[] = [];
+  for (const name of ['schedule.fired', 'schedule.skipped'] as const)
+    app.get(RatchetEvents).on(name, ({ tenant }) => void tenants.push(tenant));
+  const recurring = app.get(RecurringScheduler);
+  await recurring.create({
+    id: 'tick',
+    every: '1s',
+    job: Echo,
+    payload: '',
+    tenant: 'acme',
+    overlap: 'skip',
+  });
+  await recurring.trigger('tick');
+  await until(() => tenants.length >= 2);
+  expect(new Set(tenants)).toEqual(new Set(['acme']));
+});
 
 describe('removeTenant', () => {
   it('leaves no value of a tenant that has used every feature, and keeps all of another tenant', async () => {
@@ -141,12 +169,22 @@ describe('removeTenant', () => {
     await waiting(scheduler, job.id);
     expect(await scheduler.removeTenant('acme')).toMatchObject({ left: 1, records: 0 });
     await expect(job.result()).rejects.toThrow('JOB_FAILED');
-    expect(await scheduler.removeTenant('acme')).toEqual({ ...NOTHING, left: 1, failedUndos: [job.id] });
+    expect(await scheduler.removeTenant('acme')).toEqual({
+      ...NOTHING,
+      left: 1,
+      leftIds: [job.id],
+      failedUndos: [job.id],
+    });
 
     isBroken = false;
     await scheduler.redrive(job.id);
     await expect(job.result()).rejects.toThrow('JOB_CANCELED');
-    expect(await scheduler.removeTenant('acme')).toEqual({ ...NOTHING, jobs: 1, left: 1 });
+    expect(await scheduler.removeTenant('acme')).toEqual({
+      ...NOTHING,
+      jobs: 1,
+      left: 1,
+      leftIds: [expect.any(String)],
+    });
     await scheduler.reschedule({ name: Echo }, { delay: 0 });
     await removeAcme(scheduler);
     expect(refund).toHaveBeenCalledTimes(1);
@@ -162,8 +200,10 @@ describe('removeTenant', () => {
     };
     const { app, scheduler } = await apps.boot({ echo: [Echo, stubborn] }, OPTIONS);
     const recordLate = jest.spyOn(connectionOf(app).queue, 'recordLate');
-    await scheduler.forTenant('acme').enqueue(Echo, 'secret of acme');
+    const { id } = await scheduler.forTenant('acme').enqueue(Echo, 'secret of acme');
     await started.promise;
+    await scheduler.cancel(id);
+    await scheduler.discard(id);
     await removeAcme(scheduler);
     mayEnd.resolve();
     await (
@@ -171,6 +211,56 @@ describe('removeTenant', () => {
     ).value;
     await app.close();
     expect(await tracesOfAcme()).toEqual([]);
+  });
+
+  it.each(['handler', 'step'])(
+    'waits for a canceled %s, and removes the job that it enqueues',
+    async (kind) => {
+      const [started, mayEnd] = [deferred<AbortSignal>(), deferred()];
+      const work = async (ctx: JobContext) => {
+        started.resolve(ctx.signal);
+        await mayEnd.promise;
+        await scheduler.enqueue(Echo, 'acme', LATER);
+      };
+      const flow = (_: string, ctx: JobContext) =>
+        kind === 'step' ? ctx.step('work', () => work(ctx)) : work(ctx);
+      const scheduler: JobScheduler = (await apps.boot({ flow: [Flow, flow] }, OPTIONS)).scheduler;
+      const { id } = await scheduler.forTenant('acme').enqueue(Flow, '');
+      const signal = await started.promise;
+      expect(await scheduler.removeTenant('acme')).toMatchObject({ left: 1, leftIds: [id] });
+      await until(() => signal.aborted);
+      mayEnd.resolve();
+      await until(async () => (await scheduler.executions(id))[0]?.lateOutcome);
+      expect(await scheduler.removeTenant('acme')).toMatchObject({ jobs: 2, left: 0 });
+    },
+  );
+
+  it('keeps a failed failure handler and the job that it has enqueued', async () => {
+    @Injectable()
+    class Refunds {
+      @OnJobFailure(Flow)
+      async handle(text: string, _: unknown, ctx: JobContext): Promise<void> {
+        await ctx.enqueue(Echo, text, LATER);
+        await fail(text);
+      }
+    }
+    const { scheduler } = await apps.boot({ flow: [Flow, fail] }, OPTIONS, { providers: [Refunds] });
+    await scheduler.forTenant('acme').enqueue(Flow, 'order');
+    const { id } = await until(
+      async () => (await scheduler.find({ name: 'flow#failed', status: 'failed' })).jobs[0],
+    );
+    expect(await scheduler.removeTenant('acme')).toMatchObject({ left: 3, failedUndos: [id] });
+    await scheduler.discard(id);
+    expect(await scheduler.removeTenant('acme')).toMatchObject({ left: 1, failedUndos: [] });
+    expect((await scheduler.find()).jobs).toMatchObject([{ name: 'echo', status: 'pending' }]);
+  });
+
+  it('reports a global limit that has numbers for a key that equals the tenant', async () => {
+    const Keyed = defineJob<string>('keyed', { concurrency: { limit: 1, key } });
+    const { app, scheduler } = await apps.boot({ keyed: [Keyed, key] }, OPTIONS);
+    await app.get(RatchetLimits).set(Keyed, { concurrency: 3 }, { key: '7' });
+    expect(await scheduler.removeTenant(7)).toEqual({ ...NOTHING, globalLimits: ['keyed'] });
+    expect(await scheduler.removeTenant(77)).toEqual(NOTHING);
   });
 
   it('removes jobs from before the option only with scanContexts', async () => {

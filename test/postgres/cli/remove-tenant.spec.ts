@@ -1,4 +1,5 @@
 import { expect, it } from '@jest/globals';
+import { defineJob, RecurringScheduler } from 'nestjs-ratchet';
 import { PostgresApps } from '../../support/postgres-apps.js';
 import { cli } from '../../support/terminal.js';
 
@@ -22,4 +23,13 @@ it('remove-tenant shows a preview, and removes only that tenant with --yes', asy
   expect(await scheduler.count({ status: 'pending' })).toBe(2);
   expect(await ratchet('remove-tenant acme --yes')).toMatchObject({ code: 0 });
   expect((await scheduler.find()).jobs).toMatchObject([{ tenant: 'other' }]);
+
+  const { app, scheduler: before } = await apps.boot(
+    {},
+    { worker: false, context: { capture: () => ({ org: 'old' }), run: (_, __, next) => next() } },
+  );
+  await before.enqueueNamed('job');
+  await app.get(RecurringScheduler).create({ id: 'old', every: '30d', job: defineJob('job') });
+  expect((await ratchet('remove-tenant old --yes')).out).toMatch(/Found nothing.*--tenant-field/s);
+  expect((await ratchet('remove-tenant old --yes --tenant-field org')).out).toContain('1 schedule, 1 job');
 });

@@ -2,7 +2,7 @@
  * The SQL that turns occurrences into jobs, and the decoders for its results. fire.ts, promote.ts and trigger.ts share
  * this file. It also handles a schedule's business key, which only one live job may hold.
  */
-import { EXTRAS_KEY } from '../../../jobs/job-extras.js';
+import { EXTRAS_KEY, tenantInText, withTenant } from '../../../jobs/job-extras.js';
 import type { PriorityRank } from '../../../jobs/priority.js';
 import { LAST_SUCCEEDED_KEY, RECURRENCE_KEYS, recurrenceOf } from '../../../jobs/recurrence.js';
 import type { FiredJob, HeldOccurrence } from '../../../store/schedules/schedule-store.js';
@@ -72,9 +72,16 @@ select 'job' as tag, j.id::text as id, j.metadata::text as occurrence, j.lane, j
 /**
  * Builds a result row that does not describe a job, but has the same columns as `SELECT_JOBS`. The row has a `tag` that
  * says what it reports, the schedule id and a time. It can also name the job that holds the schedule's business key.
+ * The column `name` holds the schedule's tenant.
  */
-export const selectOther = (tag: string, id: string, at = 'null::timestamptz', heldBy = 'null'): string =>
-  `select ${tag}, ${id}, (extract(epoch from ${at}) * 1000)::bigint::text, null, null, null, null, ${heldBy}::text`;
+export const selectOther = (
+  tag: string,
+  id: string,
+  at = 'null::timestamptz',
+  heldBy = 'null',
+  tenant = 'null',
+): string =>
+  `select ${tag}, ${id}, (extract(epoch from ${at}) * 1000)::bigint::text, null, ${tenant}, null, null, ${heldBy}::text`;
 
 export const dateOf = (row: Row): Date => new Date(Number(row['occurrence']));
 
@@ -84,13 +91,14 @@ export const dateOf = (row: Row): Date => new Date(Number(row['occurrence']));
  */
 export function decodeHeld(row: Row): HeldOccurrence | undefined {
   const heldBy = row['held_by'] as string | null;
-  return heldBy === null ? undefined : { scheduleId: row['id'] as string, at: dateOf(row), heldBy };
+  if (heldBy === null) return undefined;
+  return withTenant({ scheduleId: row['id'] as string, at: dateOf(row), heldBy }, row['name'] as string);
 }
 
 export function decodeFiredJob(row: Row): FiredJob {
   const occurrence = recurrenceOf(JSON.parse(row['occurrence'] as string));
   return {
-    scheduleId: occurrence?.scheduleId ?? '',
+    ...withTenant({ scheduleId: occurrence?.scheduleId ?? '' }, tenantInText(row['occurrence'] as string)),
     at: occurrence?.scheduledFor ?? new Date(Number.NaN),
     missed: occurrence?.missed ?? 0,
     jobId: row['id'] as string,

@@ -48,13 +48,13 @@ export const promote: MakeStatement = (schema) => ({
   text: `
 with clock as materialized (select ${storeClock('$1')} as now),
 seen as materialized (
-  select s.id, s.revision, s.job_seq, ${keyHeldBy(schema)} as held_by, ${IS_CHECKED} as is_checked
+  select s.id, s.revision, s.job_seq, ${keyHeldBy(schema)} as held_by, ${IS_CHECKED} as is_checked, s.extras ->> 'tenant' as tenant
     from (select p.schedule_id from (${promotableSchedules(schema)}) p
            where $3::text[] is null or p.schedule_id = any ($3::text[]) limit $2::int) p
    cross join lateral (select * from ${schema}.schedule where id = p.schedule_id limit 1) s
 ),
 locked as materialized (
-  select n.id, n.held_by, n.is_checked from seen n join ${schema}.schedule s on s.id = any (array[n.id])
+  select n.id, n.tenant, n.held_by, n.is_checked from seen n join ${schema}.schedule s on s.id = any (array[n.id])
    where s.revision = n.revision and s.job_seq = n.job_seq
      for update of s skip locked
 ),
@@ -64,14 +64,14 @@ oldest as materialized (
   ) o where l.held_by is null
 ),
 kept_off as materialized (
-  select l.id, l.held_by, o.due_at from locked l cross join lateral (
+  select l.id, l.tenant, l.held_by, o.due_at from locked l cross join lateral (
     select due_at from ${schema}.occurrence where schedule_id = l.id and outcome = 'waiting' order by due_at limit ${String(MOST_WAITING)}
   ) o where l.held_by is not null
 ),
 skipped as (
   update ${schema}.occurrence o set outcome = 'skipped', held_by = x.held_by, job_id = null, payload = null, decided_at = c.now
     from kept_off x cross join clock c where o.schedule_id = any (array[x.id]) and o.due_at = any (array[x.due_at])
-  returning o.schedule_id, o.due_at, o.held_by, o.missed
+  returning o.schedule_id, o.due_at, o.held_by, o.missed, x.tenant
 ),
 made as (
   update ${schema}.occurrence o set outcome = 'enqueued', decided_at = c.now, is_checked = x.is_checked
@@ -86,7 +86,7 @@ advanced as (
     ) m where s.id = any (array[m.schedule_id])
 )
 ${SELECT_JOBS}
-union all ${selectOther("'skipped'", 'k.schedule_id', 'k.due_at', 'k.held_by')} from skipped k
+union all ${selectOther("'skipped'", 'k.schedule_id', 'k.due_at', 'k.held_by', 'k.tenant')} from skipped k
 union all ${selectOther("'held'", 'null')} where (select count(*) from locked) < (select count(*) from seen)`,
 });
 
