@@ -6,7 +6,7 @@ import { keyConflictError, TenantRequiredError } from '../errors/tenant-errors.j
 import { showValue } from '../errors/wording.js';
 import { tenantOf } from '../jobs/job-extras.js';
 import { type JobAction, statusesFor } from '../jobs/job-status.js';
-import { areOtherTenants, scopedKey, unscoped } from '../jobs/tenants.js';
+import { areOtherTenants, contextTenant, scopedKey, unscoped } from '../jobs/tenants.js';
 import { type JobQuery, narrowedTo } from '../store/jobs/job-control.js';
 import type { JobRecords, KeyedJob } from '../store/jobs/job-records.js';
 import { iteratePages } from './job-reading.js';
@@ -17,6 +17,7 @@ export class KeyFilter {
   constructor(
     private readonly store: Pick<JobRecords, 'get' | 'find' | 'holdersWithin'>,
     private readonly callerTenant: () => string | undefined,
+    private readonly tenantField?: string,
   ) {}
 
   /** @throws `TENANT_CONFLICT` for another tenant's key, and `TENANT_REQUIRED` for a `perTenant` key without a tenant. */
@@ -38,25 +39,31 @@ export class KeyFilter {
       jobs.push(job);
     }
     if (!tenant) return query;
+    const isForeign = (job: KeyedJob) => areOtherTenants(tenant, this.#ownerOf(job));
     const found = new Set(jobs.map(({ businessKey }) => businessKey));
     // If the caller has a `perTenant` job with the key, the call means that job, and not another tenant's global key.
-    for (const { tenant: owner, businessKey = '' } of jobs)
-      if (areOtherTenants(tenant, owner) && !found.has(scopedKey(tenant, businessKey)))
+    for (const { businessKey = '' } of jobs.filter(isForeign))
+      if (!found.has(scopedKey(tenant, businessKey)))
         throw keyConflictError(action, 'businessKey', businessKey);
     if (jobs.every((job) => job.tenant)) return { ...query, tenant };
-    return { ...searched, ids: jobs.flatMap((job) => (areOtherTenants(tenant, job.tenant) ? [] : job.id)) };
+    return { ...searched, ids: jobs.flatMap((job) => (isForeign(job) ? [] : job.id)) };
   }
 
   async areOfOtherTenants(...ids: [string, string]): Promise<boolean> {
     const [one, other] = await Promise.all(ids.map((id) => this.store.get(id)));
-    return areOtherTenants(tenantOf(one?.metadata), tenantOf(other?.metadata));
+    return areOtherTenants(this.#ownerOf(one), this.#ownerOf(other));
+  }
+
+  #ownerOf({ metadata, tenant = tenantOf(metadata) }: Pick<KeyedJob, 'metadata' | 'tenant'> = {}) {
+    return tenant ?? contextTenant(metadata, this.tenantField);
   }
 
   async *#find(query: JobQuery, transaction: unknown): AsyncGenerator<KeyedJob> {
     if (transaction && this.store.holdersWithin)
       return yield* await this.store.holdersWithin(query, transaction);
     for await (const page of iteratePages(this.store, query))
-      for (const { id, businessKey, metadata } of page) yield { id, businessKey, tenant: tenantOf(metadata) };
+      for (const { id, businessKey, metadata } of page)
+        yield { id, businessKey, metadata, tenant: tenantOf(metadata) };
   }
 }
 

@@ -49,6 +49,11 @@ export function tenantField(context: unknown, field: string | undefined): unknow
   return hasField ? (context[field] ?? undefined) : undefined;
 }
 
+/** Returns the tenant in a job's saved context. A job from before the option `context.tenant` has its tenant only there. */
+export function contextTenant(metadata: unknown, field: string | undefined): string | undefined {
+  return tenantText(tenantField(extrasOf(metadata)?.context, field));
+}
+
 /** Returns a context that names this tenant. The values of another tenant's context are dropped. */
 export function contextAs(tenant: TenantId, context: unknown, field: string): object {
   const current = tenantField(context, field);
@@ -80,13 +85,13 @@ export function areOtherTenants(one: string | undefined, other: string | undefin
  * Makes a stored job's tenant and context agree. A job from SQL has only the tenant, and a job from before the module
  * option `context.tenant` was set has only the context.
  */
-export function withTenant<Job extends { readonly metadata?: unknown }>(
+export function alignTenant<Job extends { readonly metadata?: unknown }>(
   job: Job,
   field: string | undefined,
 ): Job {
   const extras = extrasOf(job.metadata);
   if (!extras || field === undefined) return job;
-  const named = tenantText(tenantField(extras.context, field));
+  const named = contextTenant(job.metadata, field);
   const { tenant = named } = extras;
   if (tenant === undefined || named === extras.tenant) return job;
   const context = contextAs(extras.isNumericTenant ? Number(tenant) : tenant, extras.context, field);

@@ -5,7 +5,7 @@
 import { endWaitsAtFullLimits } from '../worker/chunks/full-limits.js';
 import { hasChunk, type Chunk, Gathering, keyedOf } from '../worker/chunks/gathering.js';
 import type { HandlerRegistry } from '../jobs/handler-registry.js';
-import { withTenant } from '../jobs/tenants.js';
+import { alignTenant } from '../jobs/tenants.js';
 import type { WorkerSettings } from '../settings/worker-settings.js';
 import type { ClaimedJob } from '../store/queue/exchange.js';
 import type { Clock } from '../support/timing/clock.js';
@@ -50,7 +50,7 @@ export class TestChunks {
     const ids: string[] = [];
     for (const job of await this.parts.source.jobs()) {
       if (job.name !== handler.definition.name || !isWaitingToRun(job)) continue;
-      const keyed = await keyedOf(handler, withTenant(job, field));
+      const keyed = await keyedOf(handler, alignTenant(job, field));
       if (
         keyed &&
         keyed.key === key &&

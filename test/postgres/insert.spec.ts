@@ -65,6 +65,7 @@ describe('PostgresJobStore.insert', () => {
           | 'keyCheck'
           | 'isScopeUnknown'
           | 'lacksTenant'
+          | 'tenantField'
           | 'limits'
           | 'limitKey'
           | 'mayDropHistory'

@@ -61,6 +61,19 @@ describe('the option tenant of the SQL function enqueue', () => {
     await expect(enqueue(client, {})).rejects.toThrow(/^TENANT_REQUIRED.*option tenant/);
   });
 
+  it.each(['select 1', 'vacuum analyze'])(
+    'may be left out, and the scopes are then checked by index, after %s on empty tables',
+    async (first) => {
+      const client = await apps.database.connect();
+      await client.query(first);
+      await client.query(`begin; select ratchet.is_held_in_scope('bill', 'k', 'k', now())`);
+      const { rows } = await client.query(`select relname from pg_class
+      where relnamespace = 'ratchet'::regnamespace and relkind = 'i' and pg_stat_get_xact_numscans(oid) > 0 order by 1`);
+      await client.query('commit');
+      expect(rows).toEqual([{ relname: 'idempotency_key_twin' }, { relname: 'job_business_key_twin' }]);
+    },
+  );
+
   it('rejects an invalid tenant, and a key that looks like the stored key of a tenant', async () => {
     const client = await apps.database.connect();
     for (const tenant of [null, '', 1.5, 2 ** 53, true, [7], {}, 'a\u001fb', 'x'.repeat(201)])
@@ -88,6 +101,7 @@ describe('the option tenant of the SQL function enqueue', () => {
       expect((await scheduler.forTenant("🙂'%").enqueue(Scoped, 1, keyed('k'))).id).toBe(second);
       await declare(false);
       expect(await call("🙂'%", 'new')).toBe(third);
+      await expect(call(undefined, 'new')).rejects.toThrow(/^TENANT_REQUIRED/);
       expect(await scheduler.count()).toBe(3);
     },
   );

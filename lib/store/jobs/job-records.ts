@@ -138,7 +138,7 @@ export interface JobRecords<Tx = unknown> {
    */
   addTags?(jobs: readonly AddedTags[], purpose: TagsPurpose): Promise<void>;
   /** Saves what an insert with `isScopeUnknown` must know. A scope whose flags are both false is deleted. */
-  declareScopes?(scopes: readonly JobScope[]): Promise<void>;
+  declareScopes?(scopes: readonly DeclaredScope[]): Promise<void>;
   /** Deletes a tenant's idempotency keys and what its debounced jobs have left. Returns the number of deleted rows. */
   removeTenant?(tenant: string): Promise<number>;
   /** Returns the database session that holds a lock on the job, for error messages. */
@@ -173,7 +173,7 @@ export interface JobRecords<Tx = unknown> {
 }
 
 /** @inline */
-export interface JobScope {
+export interface DeclaredScope {
   readonly name: string;
   /** True if the job is `perTenant`. */
   readonly hasTenantKeys: boolean;
@@ -186,6 +186,7 @@ export interface KeyedJob {
   readonly id: string;
   readonly businessKey?: string | undefined;
   readonly tenant?: string | undefined;
+  readonly metadata?: unknown;
 }
 
 /** @inline */

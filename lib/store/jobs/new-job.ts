@@ -44,6 +44,8 @@ export interface NewJob extends Readonly<PlainAttributes> {
   readonly isScopeUnknown?: true;
   /** The store itself sets this, if the job has no tenant although its declared scope needs one. */
   readonly lacksTenant?: true;
+  /** The option `context.tenant`. If the job that has this job's key has no tenant, this field of its context counts. */
+  readonly tenantField?: string;
   readonly tags: readonly string[];
   /** The metadata as JSON text. */
   readonly metadata?: string;

@@ -256,8 +256,11 @@ export abstract class LimitStore {
    * hidden limits of debounced jobs are not stored.
    */
   abstract declare(limits: readonly DeclaredLimit[]): Promise<void>;
-  /** Deletes the `queues` that were declared for these job names, whose definitions have neither debounce nor an order. */
-  forgetQueues?(names: readonly string[]): Promise<void>;
+  /**
+   * Deletes the `queues` that were declared for these job names, whose definitions have neither debounce nor an order.
+   * Also deletes what `declareScopes` has saved for `unscopedNames`, so that an app without tenants needs no further request.
+   */
+  forgetQueues?(names: readonly string[], unscopedNames?: readonly string[]): Promise<void>;
   /** Returns the job names from `names` for which at least one job is waiting for a limit. */
   abstract waitingNames(names: readonly string[]): Promise<readonly string[]>;
   /**

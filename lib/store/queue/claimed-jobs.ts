@@ -11,7 +11,7 @@ import type { ClaimedJob } from './exchange.js';
 import type { JobQueue } from './job-queue.js';
 import { showValue } from '../../errors/wording.js';
 import { tenantOf } from '../../jobs/job-extras.js';
-import { needsTenant, withTenant } from '../../jobs/tenants.js';
+import { needsTenant, alignTenant } from '../../jobs/tenants.js';
 import { loggerOf } from '../../support/logging/line-logger.js';
 import { Throttle } from '../../support/logging/throttle.js';
 
@@ -67,7 +67,7 @@ export class ClaimedJobs {
 
   /** The tenant comes first, because the function that derives the tags gets the context. */
   #complete(claimed: readonly ClaimedJob[]): Promise<readonly ClaimedJob[]> {
-    const jobs = claimed.map((job) => withTenant(job, this.field));
+    const jobs = claimed.map((job) => alignTenant(job, this.field));
     for (const job of jobs) if (tenantOf(job.metadata) === undefined) this.#warnIfTenantIsNeeded(job);
     return this.#tags.addToClaimed(jobs);
   }

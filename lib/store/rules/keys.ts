@@ -8,8 +8,8 @@ import { type Inserted, mergeGroupOf, type NewJob, repeatKeyOf, scopedKeysOf } f
 import { ended, type JobState } from './job-state.js';
 import { tenantInText } from '../../jobs/job-extras.js';
 import { bareKey } from '../../jobs/job-rules.js';
-import { areOtherTenants, needsTenant, scopedKey } from '../../jobs/tenants.js';
-import type { JobScope } from '../jobs/job-records.js';
+import { areOtherTenants, contextTenant, needsTenant, scopedKey } from '../../jobs/tenants.js';
+import type { DeclaredScope } from '../jobs/job-records.js';
 import type { JobDefinition } from '../../jobs/job-definition.js';
 
 export interface KeyOwner {
@@ -19,12 +19,19 @@ export interface KeyOwner {
   readonly tenant?: string | undefined;
 }
 
-type LiveJob = KeyOwner & { readonly state: JobState };
+type LiveJob = KeyOwner & { readonly state: JobState; readonly createdAt?: Date };
 /** The idempotency keys and receipts that an insert takes. */
 export type TakenKeys = Map<string, KeyOwner & { readonly expiresInMs: number }>;
 
+export interface KnownTenants {
+  /** Includes every tenant in whose scope a key of the new jobs without a tenant is held. */
+  readonly tenants?: ReadonlySet<string | undefined>;
+  /** Returns the metadata of a key's job that has no tenant, as JSON text. */
+  metadataOf?(id: string): string | undefined;
+}
+
 /** Looks up the keys that are already stored before the insert. */
-export interface KnownKeys {
+export interface KnownKeys extends KnownTenants {
   /** Returns the live job that holds a business key. */
   holderOf(businessKey: string): LiveJob | undefined;
   /** Returns the job that has an idempotency key, unless the key has expired. */
@@ -47,12 +54,25 @@ export function checkKeys(
   const holders = new Map<string, KeyOwner>();
   const debounced = new Map<string, string>();
   return jobs.map((job) => {
-    if (job.lacksTenant) return { outcome: 'held', running: false, tenantFault: 'missing' };
+    if (
+      job.lacksTenant ||
+      isHeldInScope(job, job.idempotencyKey?.key, known, (form) => known.ownerOf(form)) ||
+      isHeldInScope(job, job.businessKey, known, (form) => known.holderOf(form))
+    )
+      return { outcome: 'held', running: false, tenantFault: 'missing' };
     const caller = { id: job.id, name: job.name, tenant: tenantInText(job.metadata) };
     const key = repeatKeyOf(job);
-    const owner = findOwner(caller, key?.key, (form) => taken.get(form) ?? known.ownerOf(form));
+    const owner = findOwner(
+      caller,
+      key?.key,
+      (form) => taken.get(form) ?? seenBy(job, known.ownerOf(form), known),
+    );
     if (owner !== undefined) return repeatOf(job, owner);
-    const holder = findOwner(caller, job.businessKey, (form) => holders.get(form) ?? known.holderOf(form));
+    const holder = findOwner(
+      caller,
+      job.businessKey,
+      (form) => holders.get(form) ?? seenBy(job, known.holderOf(form), known),
+    );
     if (caller.tenant && areOtherTenants(caller.tenant, holder?.tenant))
       return { outcome: 'held', running: false, tenantFault: 'businessKey' };
     const inserted = job.debounce ? checkDebounceKey(job, debounced, known) : checkBusinessKey(job, holder);
@@ -64,6 +84,32 @@ export function checkKeys(
       taken.set(key.key, { id: inserted.id, name: job.name, tenant, expiresInMs: key.expiresInMs });
     return inserted;
   });
+}
+
+/** True if the job has no tenant, and its name holds the key in a tenant's scope. The job may then be a duplicate. */
+export function isHeldInScope(
+  { name, metadata }: NewJob,
+  key: string | undefined,
+  { tenants }: KnownTenants,
+  lookUp: (key: string) => KeyOwner | undefined,
+): boolean {
+  if (key === undefined || !tenants?.size || tenantInText(metadata)) return false;
+  return [...tenants].some((tenant) => tenant && lookUp(scopedKey(tenant, key))?.name === name);
+}
+
+/** Gives an owner without a tenant the tenant of its job's context. */
+export function seenBy(job: NewJob, owner: KeyOwner | undefined, known: KnownTenants): KeyOwner | undefined {
+  const metadata = job.tenantField && owner && !owner.tenant && known.metadataOf?.(owner.id);
+  return metadata ? { ...owner, tenant: contextTenant(JSON.parse(metadata), job.tenantField) } : owner;
+}
+
+/** Returns the `debounce` keys that the job may have if `perTenant` were switched. `tenantKey` stores an empty key as the tenant. */
+export function twinDebounceKeys({ debounce, limits, metadata }: NewJob): { key: string; group: string }[] {
+  const [permit, tenant] = [limits?.turns[0], debounce && tenantInText(metadata)];
+  if (!permit || !tenant) return [];
+  return [permit.key ? twinKeyOf(permit.key, tenant) : tenant, ...(permit.key === tenant ? [''] : [])]
+    .map((twin) => `${permit.limit}\t${twin}`)
+    .map((key) => ({ key, group: scopedKey(tenant, key) }));
 }
 
 /**
@@ -87,7 +133,7 @@ export function findOwner<Owner extends Omit<KeyOwner, 'id'>>(
   return twin && (twin.name ?? name) === name && !areOtherTenants(tenant, twin.tenant) ? twin : owner;
 }
 
-export function declaredScopes(handlers: readonly { readonly definition: JobDefinition }[]): JobScope[] {
+export function declaredScopes(handlers: readonly { readonly definition: JobDefinition }[]): DeclaredScope[] {
   return handlers.map(({ definition }) => ({
     name: definition.name,
     hasTenantKeys: definition.perTenant === true,
@@ -98,7 +144,7 @@ export function declaredScopes(handlers: readonly { readonly definition: JobDefi
 /** Applies the scopes that handlers have declared to the jobs with `isScopeUnknown`. `scopes` is keyed by job name. */
 export function inDeclaredScopes<Job extends NewJob>(
   jobs: readonly Job[],
-  scopes: ReadonlyMap<string, JobScope>,
+  scopes: ReadonlyMap<string, DeclaredScope>,
 ): Job[] {
   return jobs.map((job) => {
     const scope = job.isScopeUnknown && scopes.get(job.name);
@@ -139,7 +185,11 @@ function checkDebounceKey(job: NewJob, targets: Map<string, string>, known: Know
   // A stated key may be wrong, and a merge would then overwrite the payload of another key.
   const isOpen = !hasStarted && statedKeyOf(last.id, last.state.limits?.turns) === undefined;
   // On MongoDB, an action by release 0.2.0 moves a tenant's job into the group without a tenant.
-  const id = targets.get(key) ?? (isOpen && last.tenant === tenantInText(job.metadata) ? last.id : undefined);
+  const isOwn = isOpen && seenBy(job, last, known)?.tenant === tenantInText(job.metadata);
+  // A later job in the twin queue would run its older payload after the merged one.
+  const twins = twinDebounceKeys(job).flatMap(({ group }) => known.lastDebounced?.(group) ?? []);
+  const isLast = isOwn && twins.every(({ createdAt }) => Number(createdAt) < Number(last.createdAt));
+  const id = targets.get(key) ?? (isLast ? last.id : undefined);
   targets.set(key, id ?? job.id);
   return id === undefined
     ? { outcome: 'created', id: job.id }

@@ -9,7 +9,15 @@ import { createHash } from 'node:crypto';
 import { IdempotencyKeyHeldError } from '../../errors/idempotency-error.js';
 import type { Inserted } from '../jobs/new-job.js';
 import { RECEIPT_MS, RECEIPT_PREFIX, type SpooledJob } from '../jobs/spooled-job.js';
-import { findOwner, type KeyOwner, repeatOf, twinKeyOf } from './keys.js';
+import {
+  findOwner,
+  isHeldInScope,
+  type KeyOwner,
+  type KnownTenants,
+  repeatOf,
+  seenBy,
+  twinKeyOf,
+} from './keys.js';
 import { tenantInText } from '../../jobs/job-extras.js';
 import { bareKey } from '../../jobs/job-rules.js';
 import { keyConflictError, TenantRequiredError } from '../../errors/tenant-errors.js';
@@ -46,7 +54,9 @@ export function planKeys(
   jobs: readonly SpooledJob[],
   rowOf: (key: string) => KeyRow | undefined,
   nowMs: number,
+  known: KnownTenants = {},
 ): KeyPlan {
+  const heldRow = (key: string) => ((rowOf(key)?.expiresAtMs ?? 0) > nowMs ? rowOf(key) : undefined);
   const decided = new Map<string, Inserted & KeyOwner>();
   const failed: KeyPlan['failed'][number][] = [];
   const written = new Map<string, KeyRow>();
@@ -61,14 +71,15 @@ export function planKeys(
     const owner = findOwner(
       { name, tenant },
       key.key,
-      (form) => ownerByKey.get(form) ?? ownerAt(job, { ...key, key: form }, rowOf, nowMs),
+      (form) => ownerByKey.get(form) ?? seenBy(job, ownerAt(job, { ...key, key: form }, rowOf, nowMs), known),
     );
     const result = owner && repeatOf(job, owner);
     if (result?.outcome === 'existing') {
       decided.set(id, result);
       continue;
     }
-    const error = errorOf(job, bareKey(key.key), result);
+    const isAmbiguous = isHeldInScope(job, key.key, known, heldRow);
+    const error = errorOf(isAmbiguous ? { ...job, lacksTenant: true } : job, bareKey(key.key), result);
     const note = { id, name, tenant, expiresAtMs: calledAtMs + RECEIPT_MS };
     ownerByKey.set(key.key, note);
     written.set(noteAt(error ? failedKey(key, job) : key, calledAtMs), note);

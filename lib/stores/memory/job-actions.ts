@@ -47,6 +47,8 @@ export function insertJobs(
   const known: KnownKeys = {
     holderOf: (key) => jobs.holderOf(key),
     ownerOf,
+    tenants: jobs.tenants,
+    metadataOf: jobs.metadataOf,
     lastDebounced: (key) => jobs.lastDebounced(key),
   };
   const taken: TakenKeys = new Map();
@@ -104,6 +106,7 @@ export function restoreJobs(
     unsaved,
     (key) => idempotencyKeys.get(key),
     now.getTime(),
+    data.jobs,
   );
   const sent = unsaved.filter(({ id }) => !decided.has(id));
   const before = freed.map((key) => [key, idempotencyKeys.get(key)] as const);

@@ -27,7 +27,7 @@ import { newId } from '../../support/randomness.js';
 import { deepCopy } from './copy.js';
 import { MemoryJob } from './memory-job.js';
 import { findOwner, type KeyOwner } from '../../store/rules/keys.js';
-import type { JobScope } from '../../store/jobs/job-records.js';
+import type { DeclaredScope } from '../../store/jobs/job-records.js';
 
 /**
  * Limits for `backlogOf`, which summarizes the due jobs. It counts at most `MAX_COUNTED` jobs in each group of similar
@@ -68,7 +68,9 @@ export class JobTable {
   readonly all = new SortedList<MemoryJob>(compareIds);
   readonly live = new SortedList<MemoryJob>(compareIds);
   readonly idempotencyKeys = new Map<string, KeyRow>();
-  readonly scopes = new Map<string, JobScope>();
+  readonly scopes = new Map<string, DeclaredScope>();
+  readonly tenants = new Set<string>();
+  readonly metadataOf = (id: string): string | undefined => this.get(id)?.job.metadata;
   readonly #byId = new Map<string, MemoryJob>();
   readonly #byBusinessKey = new Map<string, MemoryJob>();
   /** The live and the failed jobs of each `debounce` key. */
@@ -138,6 +140,7 @@ export class JobTable {
     const job = new MemoryJob(deepCopy(given), now);
     this.#byId.set(job.id, job);
     this.all.add(job);
+    if (job.tenant) this.tenants.add(job.tenant);
     this.#addToLive(job);
     this.#enqueue(job);
     for (const watcher of this.#watchers) watcher(job, undefined, { state: job.state });

@@ -21,7 +21,7 @@ import type {
   Redriven,
 } from '../../store/jobs/job-control.js';
 import type { LogLimits, StoredLogLine } from '../../store/jobs/job-logs.js';
-import type { AddedTags, JobRecords, JobScope } from '../../store/jobs/job-records.js';
+import type { AddedTags, JobRecords, DeclaredScope } from '../../store/jobs/job-records.js';
 import type { Inserted, NewJob } from '../../store/jobs/new-job.js';
 import { isControllable } from '../../store/rules/actions.js';
 import { canceledOf, endedJobOf } from '../../store/rules/views.js';
@@ -189,12 +189,13 @@ export class MemoryJobRecords implements Required<
     });
   }
 
-  declareScopes(scopes: readonly JobScope[]): Promise<void> {
+  declareScopes(scopes: readonly DeclaredScope[]): Promise<void> {
     return this.session.run(() => scopes.forEach((scope) => this.#jobs.scopes.set(scope.name, { ...scope })));
   }
 
   removeTenant(tenant: string): Promise<number> {
     const keys = this.#jobs.idempotencyKeys;
+    this.#jobs.tenants.delete(tenant);
     return this.session.run(
       () => [...keys].filter(([key, row]) => row.tenant === tenant && keys.delete(key)).length,
     );

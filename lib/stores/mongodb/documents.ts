@@ -176,6 +176,8 @@ export interface KeyDocument {
   /** The job name of the call that took the key. Absent if an older release has written the document. */
   readonly name?: string | undefined;
   readonly tenant?: string | undefined;
+  /** The key without its scope. Only the key of a `perTenant` job has this field. */
+  readonly bareKey?: string;
   readonly expiresAt: Date;
   /** The notice of a job that was discarded before the heartbeat of its node had fetched the notice. */
   readonly notice?: JobDocument['notice'];

@@ -49,7 +49,7 @@ export const ATTRIBUTE_COLUMNS = (Object.keys(COLUMNS) as (keyof JobAttributes)[
 export const tenantIn = (alias: string): string => `(${alias}.metadata #>> '{${EXTRAS_KEY},tenant}')`;
 
 /** Returns SQL for a stored key without its tenant. The indexes on such keys have exactly this expression. */
-export const bareKey = (key: string): string =>
+export const bareKeyIn = (key: string): string =>
   String.raw`regexp_replace(${key}, E'^\x1ftenant\x1f[^\x1f]*\x1f', '')`;
 
 export const columnOf = (name: keyof JobAttributes): string => COLUMNS[name].column;

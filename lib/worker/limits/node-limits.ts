@@ -193,7 +193,8 @@ export class NodeLimits {
     const { store, jobs, handlers, settings } = this.parts;
     if (settings.context?.tenant) await jobs.declareScopes?.(declaredScopes(handlers));
     if (this.#declared.length > 0) await store?.declare(this.#declared);
-    await store?.forgetQueues?.(unqueuedNames(handlers));
+    const unscopedNames = settings.context?.tenant ? [] : handlers.map(({ definition }) => definition.name);
+    await store?.forgetQueues?.(unqueuedNames(handlers), unscopedNames);
   }
 
   /** A job with an `orderKey` waits like a job with limits, so a node without limits must start to look for such jobs. */

@@ -232,6 +232,61 @@ describe('the debounced calls of tenants', () => {
   });
 });
 
+describe('a deploy that turns tenants on or off', () => {
+  const before = { context: { capture: context.capture, run: context.run } };
+
+  it('keeps the keys of an earlier job for the tenant of its context', async () => {
+    const old = await boot({ charge: [Global, () => undefined] }, before);
+    const { scheduler, call } = await boot();
+    for (const kind of KINDS) {
+      const key = { ...keyed(kind, 'k'), delay: '1h' } as const;
+      const { id } = await old.call(7, Global, key);
+      await expect(call('b', Global, key)).rejects.toMatchObject(CONFLICT);
+      for (const job of [Global, Scoped]) expect((await call(7, job, key)).id).toBe(id);
+      expect((await call('b', Scoped, key)).created).toBe(true);
+    }
+    await (await old.call(7, Global, { idempotencyKey: 'ended' })).result();
+    await expect(call('b', Global, { idempotencyKey: 'ended' })).rejects.toMatchObject(CONFLICT);
+
+    const replace = { businessKey: 'r', onConflict: 'replace', delay: '1h' } as const;
+    const cancel = (tenant: string) => as(tenant, () => scheduler.cancel({ businessKey: 'r' }));
+    await old.call(7, Global, replace);
+    await expect(call('b', Global, replace)).rejects.toMatchObject(CONFLICT);
+    await expect(cancel('b')).rejects.toMatchObject(CONFLICT);
+    await call('b', Scoped, replace);
+    expect([(await cancel('b')).changed, (await cancel('7')).changed]).toEqual([1, 1]);
+
+    await old.call(7, Index);
+    for (const isNew of [true, false]) expect((await call(undefined, Index)).created).toBe(isNew);
+  });
+
+  it('refuses a call without a tenant while its job name holds the key for a tenant', async () => {
+    const [old, { scheduler, call }] = [await boot(undefined, before), await boot()];
+    for (const kind of KINDS) {
+      const key = keyed(kind, 'k');
+      await call('a', Scoped, key);
+      await expect(old.call('a', Global, key)).rejects.toMatchObject(REQUIRED);
+      await expect(scheduler.enqueueNamed('charge', '', key)).rejects.toMatchObject(REQUIRED);
+      expect((await call(undefined, Other, key)).created).toBe(true);
+    }
+  });
+
+  it('needs no tenant any more once a worker without the option has started', async () => {
+    const { app } = await boot({ charge: [Scoped, () => undefined] });
+    await app.close();
+    await boot({ charge: [Global, () => undefined] }, before);
+    const { scheduler } = await boot();
+    expect((await scheduler.enqueueNamed('charge', '', { idempotencyKey: 'k' })).created).toBe(true);
+  });
+
+  it('merges no debounced call past a later job of the other build', async () => {
+    const { call } = await boot();
+    for (const debounce of [{ period: '1h' }, { period: '1h', key: () => 7 }] as const)
+      for (const perTenant of [false, true, false, true])
+        expect((await call('a', defineJob<string>('sync', { debounce, perTenant }))).created).toBe(true);
+  });
+});
+
 describe('the spooled jobs of tenants', () => {
   async function bootSpooling(spool: Options['spool'], more?: Parameters<HandlerApps['boot']>[2]) {
     const booted = await boot(undefined, { spool }, more);
@@ -260,6 +315,21 @@ describe('the spooled jobs of tenants', () => {
       ['d', undefined],
       [undefined, 'TENANT_REQUIRED'],
     ]);
+  });
+
+  it('go to the dead letter if their key is held in a scope, or by an earlier job of another tenant', async () => {
+    const entries: string[] = [];
+    const old = await boot(undefined, { context: { capture: context.capture, run: context.run } });
+    const direct = await boot();
+    const { call } = await bootSpooling({ put: (entry) => Promise.resolve(entries.push(entry)) });
+    await direct.call('a', Scoped, { idempotencyKey: 'scoped' });
+    await old.call('a', Global, { idempotencyKey: 'earlier' });
+    await call(undefined, Global, { idempotencyKey: 'scoped' });
+    await call('b', Global, { idempotencyKey: 'earlier' });
+    for (const entry of entries) await direct.scheduler.restore(entry);
+    expect((await direct.scheduler.find({ status: 'failed' })).jobs).toMatchObject(
+      [CONFLICT, REQUIRED].map(({ code }) => ({ error: expect.stringContaining(code) })),
+    );
   });
 
   it('keep their tenants and their equal keys in a spare instance', async () => {

@@ -45,6 +45,7 @@ export const SECTIONS: Sections = {
       about:
         'The job that each idempotency key refers to, until the key expires. The receipts of the spool and of debounced calls, and the notes about discarded jobs are here too.',
       parts: {
+        bareKey: 'Finds the `perTenant` keys that a call without a tenant may repeat.',
         tenant: 'Finds the keys of a tenant, to remove them.',
         expiresAt: 'Finds expired keys, for retention.',
         'notice.nodeId':

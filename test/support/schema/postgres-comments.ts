@@ -433,6 +433,10 @@ export const FUNCTIONS: Readonly<Record<string, string>> = {
   skip_waiting_out_of_range: 'Skips the waiting occurrences that lie outside the new dates of a schedule.',
   has_tenant_keys:
     'Reads job_scope with the rights of its owner, for a role that may only enqueue. Returns null if the job needs no tenant.',
+  context_tenant:
+    "Returns a field of a job's saved context. A job from before the option context.tenant has its tenant only there.",
+  is_held_in_scope:
+    "True if this job name holds one of the keys in any tenant's scope. The function runs as its owner, for a role that may only enqueue.",
   job_owner:
     'Returns the name and tenant of a live job. The function runs as its owner, because a role that may only enqueue cannot read the metadata of jobs.',
   take_key:

@@ -94,8 +94,11 @@ export class MemoryLimits extends LimitStore implements Required<Omit<LimitStore
     });
   }
 
-  override forgetQueues(names: readonly string[]): Promise<void> {
-    return this.session.run(() => names.forEach((name) => this.#table.queueRules.delete(name)));
+  override forgetQueues(names: readonly string[], unscopedNames: readonly string[] = []): Promise<void> {
+    return this.session.run(() => {
+      for (const name of names) this.#table.queueRules.delete(name);
+      for (const name of unscopedNames) this.session.data.jobs.scopes.delete(name);
+    });
   }
 
   override waitingNames(names: readonly string[]): Promise<readonly string[]> {

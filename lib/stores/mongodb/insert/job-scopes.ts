@@ -1,21 +1,21 @@
 /** Stores which jobs are `perTenant`, for the inserts that lack a job's definition. `MongoJobRecords` calls this file. */
 import type { Collection } from 'mongodb';
 import { tenantInText } from '../../../jobs/job-extras.js';
-import type { JobScope } from '../../../store/jobs/job-records.js';
+import type { DeclaredScope } from '../../../store/jobs/job-records.js';
 import type { NewJob } from '../../../store/jobs/new-job.js';
 import { inDeclaredScopes } from '../../../store/rules/keys.js';
 import { realTime } from '../../../support/timing/clock.js';
 import type { Database } from '../database.js';
 
-const ID_PREFIX = 'scope:';
+export const SCOPE_ID_PREFIX = 'scope:';
 /** Jobs without a tenant rely on an empty result for this long, so that an app without tenants does not pay for each insert. */
 const EMPTY_FOR_MS = 10_000;
 const emptyUntilMs = new WeakMap<Database, number>();
 
-export async function declareScopes(database: Database, scopes: readonly JobScope[]): Promise<void> {
+export async function declareScopes(database: Database, scopes: readonly DeclaredScope[]): Promise<void> {
   const stored = await readScopes(database);
   for (const scope of scopes) {
-    const filter = { _id: ID_PREFIX + scope.name };
+    const filter = { _id: SCOPE_ID_PREFIX + scope.name };
     if (!scope.needsTenant && stored.has(scope.name)) await scopesOf(database).deleteOne(filter);
     if (scope.needsTenant && stored.get(scope.name)?.hasTenantKeys !== scope.hasTenantKeys)
       await scopesOf(database).replaceOne(filter, scope, { upsert: true });
@@ -32,13 +32,13 @@ export async function withScopes<Job extends NewJob>(
   return needsRead ? inDeclaredScopes(jobs, await readScopes(database)) : jobs;
 }
 
-async function readScopes(database: Database): Promise<Map<string, JobScope>> {
-  const filter = { _id: { $regex: `^${ID_PREFIX}` } };
+async function readScopes(database: Database): Promise<Map<string, DeclaredScope>> {
+  const filter = { _id: { $regex: `^${SCOPE_ID_PREFIX}` } };
   const found = await scopesOf(database).find(filter).toArray();
   emptyUntilMs.set(database, found.length > 0 ? 0 : realTime.monotonicMs() + EMPTY_FOR_MS);
   return new Map(found.map((scope) => [scope.name, scope]));
 }
 
-function scopesOf(database: Database): Collection<JobScope & { _id: string }> {
+function scopesOf(database: Database): Collection<DeclaredScope & { _id: string }> {
   return database.collection('cluster');
 }

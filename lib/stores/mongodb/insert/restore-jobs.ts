@@ -11,7 +11,7 @@ import type { Database } from '../database.js';
 import { changeWithin } from '../jobs/change-jobs.js';
 import { insertWithin } from './insert-jobs.js';
 import { requireFittingJobs } from './job-size.js';
-import { readKeyRows, type StoredKeys } from './stored-keys.js';
+import { readKeyRows, readTenants, type StoredKeys } from './stored-keys.js';
 import { documentOf, writeKeyRows } from './write-jobs.js';
 
 /** A discard leaves a key that consists of this prefix and the job's id. */
@@ -49,7 +49,7 @@ async function restoreWithin(
     ...jobs.flatMap(({ idempotencyKey }) => idempotencyKey?.key ?? []),
     ...notesToRead(jobs),
   ];
-  const rows = await readKeyRows(database, keys, session);
+  const rows = await readKeyRows(database, keys, session, jobs);
   if (ids.some((id) => rows.has(RECEIPT_PREFIX + id))) return ids.map((id) => ({ outcome: 'existing', id }));
   const stored = new Set(await database.jobs.distinct('_id', { _id: { $in: ids } }, { session }));
   const isSaved = ({ id }: SpooledJob): boolean => stored.has(id) || rows.has(DISCARDED_PREFIX + id);
@@ -60,7 +60,8 @@ async function restoreWithin(
     return row && { id: row.jobId, name: row.name, tenant: row.tenant, expiresAtMs: row.expiresAt.getTime() };
   };
   const nowMs = database.now.getTime();
-  const { decided, failed, written } = planKeys(unsaved, rowOf, nowMs);
+  const known = await readTenants(database, session, unsaved, [...rows.values()]);
+  const { decided, failed, written } = planKeys(unsaved, rowOf, nowMs, known);
   const sent = unsaved.filter(({ id }) => !decided.has(id));
   const inserted = await insertWithin(database, session, sent, NO_KEYS);
   const byId = new Map(sent.map(({ id }, index) => [id, inserted[index]]));

@@ -6,12 +6,19 @@ import type { AbstractCursor, ClientSession, Collection } from 'mongodb';
 import type { JobStatus } from '../../../jobs/job-status.js';
 import { mergeGroupOf, type NewJob, repeatKeyOf } from '../../../store/jobs/new-job.js';
 import { isLive, statusAt } from '../../../store/rules/job-state.js';
-import { findOwner, type KnownKeys, twinKeyOf } from '../../../store/rules/keys.js';
+import {
+  findOwner,
+  type KnownKeys,
+  type KnownTenants,
+  twinDebounceKeys,
+  twinKeyOf,
+} from '../../../store/rules/keys.js';
 import { RECEIPT_PREFIX } from '../../../store/jobs/spooled-job.js';
 import type { Database } from '../database.js';
 import type { JobHead, KeyDocument } from '../documents.js';
 import { HEAD, newRevision } from '../jobs/job-document.js';
 import { tenantInText } from '../../../jobs/job-extras.js';
+import { SCOPE_PREFIX } from '../../../jobs/tenants.js';
 
 /** Reads outside the transaction. A read with the concern `majority` could be older than the transaction's snapshot. */
 const LATEST = { readConcern: { level: 'local' } } as const;
@@ -33,14 +40,36 @@ export function keysOf(database: Database): Collection<KeyDocument> {
   return database.collection<KeyDocument>('key');
 }
 
-/** Returns the documents of these keys, including expired ones. */
+/** Returns the documents of these keys, including expired ones. The key of a job without a tenant is read in all scopes. */
 export async function readKeyRows(
   database: Database,
   keys: readonly string[],
   session?: ClientSession,
+  jobs: readonly NewJob[] = [],
 ): Promise<Map<string, KeyDocument>> {
-  const rows = await readInParts(keys, ($in) => keysOf(database).find({ _id: { $in } }, { session }));
+  const bare = new Set(jobs.map((job) => !tenantInText(job.metadata) && job.idempotencyKey?.key));
+  const rows = await readInParts(keys, ($in) => {
+    const [exact, scoped] = [{ _id: { $in } }, { bareKey: { $in: $in.filter((key) => bare.has(key)) } }];
+    return keysOf(database).find(scoped.bareKey.$in.length > 0 ? { $or: [exact, scoped] } : exact, {
+      session,
+    });
+  });
   return new Map(rows.map((row) => [row._id, row]));
+}
+
+/** Sends a command only if the app has tenants, and one of the keys' owners has none. */
+export async function readTenants(
+  database: Database,
+  session: ClientSession,
+  jobs: readonly NewJob[],
+  owners: readonly (Pick<KeyDocument, '_id' | 'tenant'> & { readonly jobId?: string })[],
+): Promise<KnownTenants> {
+  const unknown = jobs.some((job) => job.tenantField) ? owners.filter(({ tenant }) => !tenant) : [];
+  const ids = unknown.map(({ _id, jobId = _id }) => jobId);
+  const options = { session, projection: { metadata: 1 } };
+  const found = await readInParts(ids, ($in) => database.jobs.find({ _id: { $in } }, options));
+  const byId = new Map(found.map((job) => [job._id, job.metadata]));
+  return { tenants: new Set(owners.map(({ tenant }) => tenant)), metadataOf: (id) => byId.get(id) };
 }
 
 /** Deletes the next keys and locks of a tenant, and returns their number. */
@@ -73,9 +102,9 @@ export async function readKeys(
     ...jobs.flatMap((job) => repeatKeyOf(job)?.key ?? []),
     ...jobs.flatMap(({ id, mayBeSpooled }) => (mayBeSpooled ? RECEIPT_PREFIX + id : [])),
   ];
-  const rows = await readKeyRows(database, names, session);
+  const rows = await readKeyRows(database, names, session, jobs);
   const businessKeys = jobs.flatMap((job) => [job.businessKey ?? [], twinOf(job, job.businessKey)].flat());
-  const holders = await readHolders(database, { session }, businessKeys);
+  const holders = await readHolders(database, { session }, businessKeys, jobs);
   if (isOld) await requireCurrentHolders(database, session, holders);
   const lastJobs = await readLastDebounced(database, { session }, jobs);
   const busyKeys = new Set<string>();
@@ -87,10 +116,14 @@ export async function readKeys(
     lastJobs.set(key, latest);
   }
   const known = (job: JobHead | undefined): ReturnType<KnownKeys['holderOf']> =>
-    job && isLive(job) ? { id: job._id, name: job.name, tenant: job.tenant, state: job } : undefined;
+    job && isLive(job)
+      ? { id: job._id, name: job.name, tenant: job.tenant, createdAt: job.createdAt, state: job }
+      : undefined;
   const { now } = database;
+  const heads = [...holders.values(), ...lastJobs.values()];
   return {
-    heads: new Map([...holders.values(), ...lastJobs.values()].map((job) => [job._id, job])),
+    ...(await readTenants(database, session, jobs, [...rows.values(), ...heads])),
+    heads: new Map(heads.map((job) => [job._id, job])),
     debounceNumbers: new Map([...lastJobs].map(([key, job]) => [key, job.debounceNo ?? 0])),
     isBusy: (key) => busyKeys.has(key),
     holderOf: (key) => known(holders.get(key)),
@@ -141,11 +174,17 @@ async function readHolders(
   database: Database,
   scope: ReadScope,
   keys: readonly string[],
+  jobs: readonly NewJob[] = [],
 ): Promise<Map<string, JobHead>> {
-  const options = { ...scope, projection: HEAD, hint: 'heldKey' };
-  const found = await readInParts(keys, ($in) =>
-    database.jobs.find({ heldKey: { $exists: true, $in } }, options),
-  );
+  const options = { ...scope, projection: HEAD };
+  const bare = new Set(jobs.map((job) => !tenantInText(job.metadata) && job.businessKey));
+  const found = await readInParts(keys, ($in) => {
+    const exact = { heldKey: { $exists: true, $in } };
+    const bareKey = { $in: $in.filter((key) => bare.has(key)) };
+    if (bareKey.$in.length === 0) return database.jobs.find(exact, { ...options, hint: 'heldKey' });
+    const scoped = { bareKey, heldKey: { $exists: true, $regex: `^${SCOPE_PREFIX}` } };
+    return database.jobs.find({ $or: [exact, scoped] }, options);
+  });
   return new Map(found.map((job) => [job.heldKey ?? '', job]));
 }
 
@@ -154,7 +193,8 @@ async function readLastDebounced(
   scope: ReadScope,
   jobs: readonly NewJob[],
 ): Promise<Map<string, JobHead>> {
-  const keys = [...new Set(jobs.flatMap((job) => mergeGroupOf(job) ?? []))];
+  const twins = jobs.flatMap(twinDebounceKeys).map(({ group }) => group);
+  const keys = [...new Set(jobs.flatMap((job) => mergeGroupOf(job) ?? []).concat(twins))];
   // In exactly this form, the server reads only one index entry for each key. With `$exists`, it reads all entries.
   const lastOfEach = [
     { $sort: { debounceKey: -1, debounceNo: -1 } },

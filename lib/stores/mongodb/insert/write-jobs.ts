@@ -163,8 +163,9 @@ export async function writeKeyRows(
   rows: readonly KeyDocument[],
 ): Promise<void> {
   if (rows.length === 0) return;
-  const operations = rows.map(({ _id, ...replacement }) => ({
-    replaceOne: { filter: { _id }, replacement, upsert: true },
-  }));
+  const operations = rows.map(({ _id, ...row }) => {
+    const replacement = bareKey(_id) === _id ? row : { ...row, bareKey: bareKey(_id) };
+    return { replaceOne: { filter: { _id }, replacement, upsert: true } };
+  });
   await keysOf(database).bulkWrite(operations, { session });
 }

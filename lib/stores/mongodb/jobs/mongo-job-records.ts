@@ -23,7 +23,7 @@ import type { LogLimits, StoredLogLine } from '../../../store/jobs/job-logs.js';
 import type {
   AddedTags,
   JobRecords,
-  JobScope,
+  DeclaredScope,
   KeyedJob,
   TagsPurpose,
 } from '../../../store/jobs/job-records.js';
@@ -149,13 +149,16 @@ export class MongoJobRecords implements Required<Omit<JobRecords<MongoTransactio
 
   holdersWithin(query: JobQuery, { session }: MongoTransaction): Promise<readonly KeyedJob[]> {
     const { database } = this;
-    const options = { projection: { _id: 0, id: '$_id', businessKey: 1, tenant: 1 }, session };
+    const options = { projection: { _id: 0, id: '$_id', businessKey: 1, tenant: 1, metadata: 1 }, session };
     return database.request('app', () =>
-      database.jobs.find<KeyedJob>(filterOf(query, database.now), options).toArray(),
+      database.jobs
+        .find<KeyedJob & { metadata?: string }>(filterOf(query, database.now), options)
+        .map((job): KeyedJob => (job.metadata ? { ...job, metadata: JSON.parse(job.metadata) } : job))
+        .toArray(),
     );
   }
 
-  declareScopes(scopes: readonly JobScope[]): Promise<void> {
+  declareScopes(scopes: readonly DeclaredScope[]): Promise<void> {
     return this.database.request('service', () => declareScopes(this.database, scopes));
   }
 

@@ -104,8 +104,8 @@ export class MongoLimits extends LimitStore implements Required<LimitStore> {
     });
   }
 
-  override forgetQueues(names: readonly string[]): Promise<void> {
-    return this.database.request('service', () => forgetQueues(this.database, names));
+  override forgetQueues(names: readonly string[], unscopedNames: readonly string[] = []): Promise<void> {
+    return this.database.request('service', () => forgetQueues(this.database, names, unscopedNames));
   }
 
   override waitingNames(names: readonly string[]): Promise<readonly string[]> {

@@ -10,6 +10,7 @@ import type { DeclaredLimit } from '../../../store/limits/limit-store.js';
 import { afterDeclaration } from '../../../store/rules/keys.js';
 import type { Database } from '../database.js';
 import type { JobHead } from '../documents.js';
+import { SCOPE_ID_PREFIX } from '../insert/job-scopes.js';
 import { changeJobs, type JobRule } from '../jobs/change-jobs.js';
 import { HEAD } from '../jobs/job-document.js';
 
@@ -32,10 +33,17 @@ export async function declareQueues(database: Database, limits: readonly Declare
   }
 }
 
-export async function forgetQueues(database: Database, names: readonly string[]): Promise<void> {
+export async function forgetQueues(
+  database: Database,
+  names: readonly string[],
+  unscopedNames: readonly string[],
+): Promise<void> {
+  const $in = names
+    .map((name) => ID_PREFIX + name)
+    .concat(unscopedNames.map((name) => SCOPE_ID_PREFIX + name));
   // Usually no rule exists. The read comes first, because even an empty delete waits for a majority of the replica set.
-  for (const name of (await readRules(database, names)).keys())
-    await rulesOf(database).deleteOne({ _id: ID_PREFIX + name });
+  for (const { _id } of await rulesOf(database).find({ _id: { $in } }).toArray())
+    await rulesOf(database).deleteOne({ _id });
 }
 
 /** Returns the jobs of an insert, with each stated key in the queue that its handler has declared. */

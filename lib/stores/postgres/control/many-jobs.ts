@@ -509,7 +509,7 @@ export async function holdersWithin(
 ): Promise<KeyedJob[]> {
   const parameters = new Parameters(session.offsetMs);
   const text = `
-select json_strip_nulls(json_build_object('id', j.id, 'businessKey', j.business_key, 'tenant', ${tenantIn('j')}))::text as job
+select json_strip_nulls(json_build_object('id', j.id, 'businessKey', j.business_key, 'tenant', ${tenantIn('j')}, 'metadata', j.metadata))::text as job
   from ${session.schema}.job j where ${conditionOn('live', query, parameters)}`;
   const rows = await session.app({ text }, parameters.values, transaction);
   return rows.map(({ job }) => JSON.parse(String(job)) as KeyedJob);

@@ -231,7 +231,7 @@ export async function redrive(session: PostgresSession, id: string): Promise<Red
     };
   }
   const businessKey = row['business_key'] as string;
-  const [holder] = await session.app(selectHolders, [[businessKey]]);
+  const [holder] = await session.app(selectHolders, [[businessKey], null]);
   return {
     outcome: 'held',
     holder: (holder?.['id'] ?? row['twin'] ?? undefined) as string | undefined,

@@ -5,6 +5,7 @@
 import { tenantInText } from '../../../jobs/job-extras.js';
 import { isoText, jsonText } from '../../../jobs/json-writer.js';
 import { type NewJob, repeatKeyOf } from '../../../store/jobs/new-job.js';
+import { twinDebounceKeys } from '../../../store/rules/keys.js';
 import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 import { realTime } from '../../../support/timing/clock.js';
 import { isInside } from '../callers-transaction.js';
@@ -345,6 +346,9 @@ function fieldsOf(job: ReplacingJob, payload: string, called: number | null): st
   if (job.limits) row += `,${permitFields(job, job.limits)}`;
   if (job.debounce?.maxWaitMs !== undefined) row += `,"max_wait_ms":${String(job.debounce.maxWaitMs)}`;
   if (job.debounce && job.keyWaitedMs !== undefined) row += `,"waited_ms":${String(job.keyWaitedMs)}`;
+  if (job.tenantField) row += `,"tenant_field":${text(job.tenantField)}`;
+  if (job.tenantField && job.debounce)
+    row += `,"twin_keys":${jsonText(twinDebounceKeys(job).map(({ key }) => key))}`;
   if (job.limitKey !== undefined) row += `,"limit_key":${text(job.limitKey)}`;
   // A job in a batch always gets a `parent_id`: if it has no parent job, the batch's id is used. This tells the node to
   // check whether the batch is finished when the job ends.
@@ -423,11 +427,12 @@ export const selectRefused: MakeStatement = (schema) => ({
   text: `
 with given as materialized (
   select i.*, ${storeClock('$1')} as now
-    from json_to_recordset($2::json) as i (id uuid, lane text, priority smallint, key text, business_key text, unscoped_name text)
+    from json_to_recordset($2::json) as i (id uuid, lane text, priority smallint, key text, business_key text, unscoped_name text, is_scope_unknown boolean, bare_key text)
 ),
 ${refusedJobs(schema, ['idempotency', 'business'])}
 select id::text as id, null as lacks_tenant from refused
- union all select id::text, 'true' from given where unscoped_name is not null and ${schema}.has_tenant_keys(unscoped_name) is not null`,
+ union all select id::text, 'true' from given where unscoped_name is not null
+   and (is_scope_unknown and ${schema}.has_tenant_keys(unscoped_name) is not null or ${schema}.is_held_in_scope(unscoped_name, key, bare_key, now))`,
 });
 
 /**
@@ -442,7 +447,10 @@ export function refusableRows(jobs: readonly NewJob[]): string {
       priority: job.priority,
       key: repeatKeyOf(job)?.key,
       business_key: job.onConflict === 'replace' ? undefined : job.businessKey,
-      unscoped_name: job.isScopeUnknown && !tenantInText(job.metadata) ? job.name : undefined,
+      unscoped_name:
+        (job.idempotencyKey ?? job.businessKey) && !tenantInText(job.metadata) ? job.name : undefined,
+      is_scope_unknown: job.isScopeUnknown,
+      bare_key: job.businessKey,
     })),
   );
 }

@@ -5,6 +5,7 @@
 import { showValue } from '../../../errors/wording.js';
 import { tenantInText } from '../../../jobs/job-extras.js';
 import { bareKey } from '../../../jobs/job-rules.js';
+import { areOtherTenants } from '../../../jobs/tenants.js';
 import { allOrNothing, type Inserted, type NewJob, repeatKeyOf } from '../../../store/jobs/new-job.js';
 import {
   findOwner,
@@ -315,10 +316,6 @@ function asOwner({ id, name, metadata }: NewJob): KeyOwner {
   return { id, name, tenant: tenantInText(metadata) };
 }
 
-function isOfOtherTenant({ tenant }: KeyOwner, job: NewJob): boolean {
-  return tenant !== undefined && tenant !== (tenantInText(job.metadata) ?? tenant);
-}
-
 /**
  * Inserts the jobs of one enqueue call when they have idempotency, business or `debounce` keys. It runs inside a transaction,
  * and inserts either all jobs or none. Each instance is used for one call only.
@@ -480,7 +477,7 @@ class KeyedGroup {
   #recordConflict(job: NewJob, holder: KeyOwner & Partial<Holder>): void {
     const { id, running = false } = holder;
     this.#conflicts.set(job.id, holder);
-    if (isOfOtherTenant(holder, job))
+    if (holder.tenant && areOtherTenants(holder.tenant, asOwner(job).tenant))
       this.#results.set(job.id, { outcome: 'held', running: false, tenantFault: 'businessKey' });
     else if (job.onConflict === 'return') this.#results.set(job.id, { outcome: 'existing', id });
     else this.#results.set(job.id, { outcome: 'held', holder: id, running });
@@ -507,7 +504,11 @@ class KeyedGroup {
     // No index rejects a twin without a tenant, and another tenant's job must not be locked. So a tenant looks first.
     const found = await this.#holders(jobs.filter(({ metadata }) => tenantInText(metadata)));
     for (const [job, holder] of found) {
-      if (job.onConflict !== 'replace' || holder.running || isOfOtherTenant(holder, job))
+      if (
+        job.onConflict !== 'replace' ||
+        holder.running ||
+        (holder.tenant && areOtherTenants(holder.tenant, asOwner(job).tenant))
+      )
         this.#recordConflict(job, holder);
     }
     const open = jobs.filter(({ id }) => !this.#results.has(id));
@@ -519,7 +520,8 @@ class KeyedGroup {
     return open.filter((job) => {
       const holder = holders.get(job);
       if (!holder) return true;
-      if (holder.running || isOfOtherTenant(holder, job)) this.#recordConflict(job, holder);
+      if (holder.running || (holder.tenant && areOtherTenants(holder.tenant, asOwner(job).tenant)))
+        this.#recordConflict(job, holder);
       else this.#replaceable.push({ ...job, heldKey: holder.key });
       return false;
     });
@@ -553,7 +555,7 @@ class KeyedGroup {
     const byKey = new Map<string | undefined, Holder>();
     for (const row of await this.session.app(
       keysToLock ? lockHolders : selectHolders,
-      [keys],
+      [keys, jobs.find((job) => job.tenantField)?.tenantField ?? null],
       this.transaction,
     )) {
       const key = row['business_key'] as string;

@@ -6,7 +6,7 @@ import { markable } from '../callers-transaction.js';
 import { type MakeStatement, type Row, storeClock } from '../sql.js';
 import { parentClaimsHeld } from './insert-jobs.js';
 import { STATUS } from '../job-codes.js';
-import { bareKey, tenantIn } from '../job-columns.js';
+import { bareKeyIn, tenantIn } from '../job-columns.js';
 import type { KeyOwner } from '../../../store/rules/keys.js';
 
 /** A call waits this long for a key that an open transaction holds. The SQL function `merge_job` contains this number. */
@@ -21,8 +21,8 @@ export const TAKE_KEY =
   'job_id = excluded.job_id, expires_at = excluded.expires_at, name = excluded.name, named_until = excluded.named_until, tenant = excluded.tenant';
 
 export function ownerIn(row: Row): KeyOwner {
-  const { name, tenant } = row as Record<string, string | null>;
-  return { id: row['id'] as string, name: name ?? undefined, tenant: tenant ?? undefined };
+  const { name, tenant, context_tenant: ofContext } = row as Record<string, string | null>;
+  return { id: row['id'] as string, name: name ?? undefined, tenant: tenant ?? ofContext ?? undefined };
 }
 
 /** Limits how long a transaction that Ratchet started waits for a lock, to `$1`. */
@@ -71,11 +71,11 @@ export const takeTenantKeys = markable(
   '$3',
   (schema, inside) => `
 with input as materialized (
-  select i.* from json_to_recordset($2::json) as i (id uuid, name text, key text, key_ms float8, metadata jsonb)
-   where ${inside} order by ${bareKey('i.key')}, length(i.key), i.key, i.id
+  select i.* from json_to_recordset($2::json) as i (id uuid, name text, key text, key_ms float8, metadata jsonb, tenant_field text)
+   where ${inside} order by ${bareKeyIn('i.key')}, length(i.key), i.key, i.id
 )
 select i.id::text as job, coalesce(k.id, i.id)::text as id, k.name, k.tenant, (k.id is null)::text as is_new
-  from input i, ${schema}.take_key(i.key, i.id, i.name, ${tenantIn('i')}, ${storeClock('$1')} + i.key_ms * interval '1 millisecond', $1::float8) k
+  from input i, ${schema}.take_key(i.key, i.id, i.name, ${tenantIn('i')}, ${storeClock('$1')} + i.key_ms * interval '1 millisecond', $1::float8, i.tenant_field) k
  union all select null, null, null, null, null where not ${inside}`,
 );
 
@@ -97,10 +97,10 @@ function pointKeysText(schema: string, inside: string): string {
 
 /**
  * Returns the live jobs that hold the business keys `$1`. A job that has compensations to run is reported as running,
- * because, like a running job, it cannot be replaced.
+ * because, like a running job, it cannot be replaced. `$2` is the `tenantField` of the new jobs.
  */
 export const selectHolders: MakeStatement = (schema) => ({
-  text: `select business_key, id::text as id, name, ${tenantIn('job')} as tenant, (status = ${STATUS.running} or undo is not null)::text as running
+  text: `select business_key, id::text as id, name, coalesce(${tenantIn('job')}, ${schema}.context_tenant(id, $2)) as tenant, (status = ${STATUS.running} or undo is not null)::text as running
            from ${schema}.job where business_key = any ($1::text[])`,
 });
 

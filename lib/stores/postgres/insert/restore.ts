@@ -8,7 +8,7 @@ import { RECEIPT_MS, RECEIPT_PREFIX, type SpooledJob } from '../../../store/jobs
 import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 import { StoreError } from '../../../store/faults/store-fault.js';
 import { failureJobs } from '../exchange/failure-jobs.js';
-import { bareKey, KEPT_FOR_REDRIVE } from '../job-columns.js';
+import { bareKeyIn, KEPT_FOR_REDRIVE } from '../job-columns.js';
 import { discardedKey } from '../migrations/fragments.js';
 import { ownTransaction, type PostgresSession } from '../session.js';
 import { type MakeStatement, storeClock, UNIQUE_VIOLATION } from '../sql.js';
@@ -48,15 +48,18 @@ update ${schema}.job j set created_at = least(j.created_at, to_timestamp(a.ms / 
 const lockKeys: MakeStatement = (schema) => ({
   text: `
 insert into ${schema}.idempotency_key as k (key, job_id, expires_at, tenant)
-select key, '${NIL_ID}', 'epoch', case when key <> ${bareKey('key')} then split_part(key, chr(31), 3) end from unnest($1::text[]) key order by key
+select key, '${NIL_ID}', 'epoch', case when key <> ${bareKeyIn('key')} then split_part(key, chr(31), 3) end from unnest($1::text[]) key order by key
     on conflict (key) do update set job_id = k.job_id`,
 });
 
+/** Reads the keys `$2`, and the keys `$3` in the scope of any tenant. `$4` is the `tenantField` of the jobs. */
 const selectKeyRows: MakeStatement = (schema) => ({
   text: `
 select key, ${KEY_OWNER}, (extract(epoch from expires_at) * 1000)::text as expires_ms,
-       (extract(epoch from ${storeClock('$1')}) * 1000)::text as now_ms
-  from ${schema}.idempotency_key where key = any ($2::text[])`,
+       (extract(epoch from ${storeClock('$1')}) * 1000)::text as now_ms,
+       case when expires_at > 'epoch' and (tenant is null or named_until <> expires_at) then ${schema}.context_tenant(job_id, $4) end as context_tenant
+  from ${schema}.idempotency_key
+ where key = any ($2::text[]) or ${bareKeyIn('key')} = any ($3::text[]) and strpos(key, E'\\x1ftenant\\x1f') = 1`,
 });
 
 const writeKeyRows: MakeStatement = (schema) => ({
@@ -154,11 +157,14 @@ async function lockAndPlanKeys(
   const keys = [...new Set(jobs.flatMap(({ idempotencyKey }) => idempotencyKey?.key ?? []))];
   if (keys.length === 0) return { decided: new Map(), failed: [], freed: [], written: new Map() };
   await session.app(lockKeys, [keys], inside);
-  const rows = await session.app(selectKeyRows, [session.offsetMs, [...keys, ...notesToRead(jobs)]], inside);
+  const field = jobs.find((job) => job.tenantField)?.tenantField ?? null;
+  const parameters = [session.offsetMs, [...keys, ...notesToRead(jobs)], keys, field];
+  const rows = await session.app(selectKeyRows, parameters, inside);
   const byKey = new Map(
     rows.map((row) => [row['key'], { ...ownerIn(row), expiresAtMs: Number(row['expires_ms']) }]),
   );
-  return planKeys(jobs, (key) => byKey.get(key), Number(rows[0]?.['now_ms']));
+  const tenants = new Set([...byKey.values()].map(({ tenant }) => tenant));
+  return planKeys(jobs, (key) => byKey.get(key), Number(rows[0]?.['now_ms']), { tenants });
 }
 
 async function writeKeys(

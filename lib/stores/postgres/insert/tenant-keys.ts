@@ -2,7 +2,7 @@
  * Saves which jobs are `perTenant`, for the calls that lack the definition, and removes the keys of a tenant.
  * `postgresJobRecords` calls this file.
  */
-import type { JobScope } from '../../../store/jobs/job-records.js';
+import type { DeclaredScope } from '../../../store/jobs/job-records.js';
 import type { NewJob } from '../../../store/jobs/new-job.js';
 import { jsonText } from '../../../jobs/json-writer.js';
 import { inDeclaredScopes } from '../../../store/rules/keys.js';
@@ -44,7 +44,10 @@ delete from ${schema}.debounce_failure f where f.tenant = $1 and not exists (sel
    and not exists (select from ${schema}.dead_letter d where d.id = f.job_id)`,
 });
 
-export async function declareScopes(session: PostgresSession, scopes: readonly JobScope[]): Promise<void> {
+export async function declareScopes(
+  session: PostgresSession,
+  scopes: readonly DeclaredScope[],
+): Promise<void> {
   await session.service(writeScopes, [jsonText(scopes)]);
 }
 

@@ -135,11 +135,16 @@ select ${schema}.place_jobs(array(
 });
 
 const deleteQueueRules: MakeStatement = (schema) => ({
-  text: `delete from ${schema}.queue_rule where job_name = any ($1::text[])`,
+  text: `with scopes as (delete from ${schema}.job_scope where job_name = any ($2::text[]))
+delete from ${schema}.queue_rule where job_name = any ($1::text[])`,
 });
 
-export async function forgetQueues(session: PostgresSession, names: readonly string[]): Promise<void> {
-  await session.service(deleteQueueRules, [[...names]]);
+export async function forgetQueues(
+  session: PostgresSession,
+  names: readonly string[],
+  unscopedNames: readonly string[],
+): Promise<void> {
+  await session.service(deleteQueueRules, [[...names], [...unscopedNames]]);
 }
 
 const selectQueueRules: MakeStatement = (schema) => ({

@@ -32,7 +32,7 @@ export function postgresLimitStore(session: PostgresSession): Required<LimitStor
     admit: (request) => admit(session, request),
     releasePermits: (claims) => releasePermits(session, claims),
     declare: (limits) => declareLimits(session, limits),
-    forgetQueues: (names) => forgetQueues(session, names),
+    forgetQueues: (names, unscopedNames = []) => forgetQueues(session, names, unscopedNames),
     waitingNames: (names) => waitingNames(session, names),
     hold: (name, key, forMs) => holdLimit(session, name, key, forMs),
     declarationOf: (name) => findDeclared(session, name),

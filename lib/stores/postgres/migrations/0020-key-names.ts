@@ -54,12 +54,14 @@ begin
   own_tenant := new_job.metadata #>> '{ratchet:extras,tenant}';
   if own_tenant is not null and new_job.business_key is not null then
     if exists (select from job j where j.business_key = twin_key(new_job.business_key, own_tenant)) then return null; end if;
+  elsif own_tenant is null and given ?| '{key,business_key}' then
+    if is_held_in_scope(new_job.name, given ->> 'key', new_job.business_key, inserted_at) then return null; end if;
   end if;
 
   if given ? 'key' then
     new_job.idempotency_key := given ->> 'key';
     select k.id, coalesce(k.name, new_job.name), k.tenant into holder_id, holder_name, holder_tenant
-      from take_key(new_job.idempotency_key, new_job.id, new_job.name, own_tenant, inserted_at + (given ->> 'key_ms')::float8 * interval '1 millisecond', offset_ms) k;
+      from take_key(new_job.idempotency_key, new_job.id, new_job.name, own_tenant, inserted_at + (given ->> 'key_ms')::float8 * interval '1 millisecond', offset_ms, given ->> 'tenant_field') k;
     if holder_id is not null then
       if holder_tenant <> own_tenant then return null; end if;
       if not given ? 'key_check' then return 'existing ' || holder_id::text; end if;
@@ -94,7 +96,7 @@ begin
   else
     if given ->> 'on_conflict' = 'replace' then
       delete from job j where j.business_key = new_job.business_key and j.status <> 1 and j.undo is null
-         and (j.metadata #>> '{ratchet:extras,tenant}' <> own_tenant) is not true
+         and (coalesce(j.metadata #>> '{ratchet:extras,tenant}', j.metadata #> '{ratchet:extras,context}' ->> (given ->> 'tenant_field')) <> own_tenant) is not true
       returning j.* into replaced;
       if found then
         insert into job_history (id, name, version, lane, priority, scheduled_at, created_at, payload, max_retries, business_key, tags, metadata,
@@ -110,7 +112,7 @@ begin
     returning xmin into writer;
     if not found then
       select j.id, j.status = 1 or j.undo is not null, j.metadata #>> '{ratchet:extras,tenant}' into holder_id, is_running, holder_tenant
-        from job j where j.business_key = new_job.business_key and (j.metadata #>> '{ratchet:extras,tenant}' <> own_tenant) is not true;
+        from job j where j.business_key = new_job.business_key and (coalesce(j.metadata #>> '{ratchet:extras,tenant}', j.metadata #> '{ratchet:extras,context}' ->> (given ->> 'tenant_field')) <> own_tenant) is not true;
       if found and given ->> 'on_conflict' = 'return' then
         -- A repeated call with the same idempotency key must return the existing job too.
         if given ? 'key' then update idempotency_key k set job_id = holder_id, tenant = coalesce(own_tenant, holder_tenant) where k.key = new_job.idempotency_key; end if;

@@ -38,7 +38,16 @@ begin
       order by created_at desc, id desc limit 1
     ) j where j.executions = 0 and j.metadata ->> 'ratchet:schedule' is null
       -- An orderKey that no node has checked yet may be wrong, and a merge would then overwrite the payload of another key.
-      and right(j.rate_turns[1], 36) is distinct from j.id::text;
+      and right(j.rate_turns[1], 36) is distinct from j.id::text
+      -- A job from before the option context.tenant has its tenant only in its context.
+      and (own_tenant is not null or j.metadata #> '{ratchet:extras,context}' ->> (given ->> 'tenant_field') is null);
+    -- A later job in the twin queue would run its older payload after the merged one.
+    if last_id is not null and given ? 'twin_keys' then
+      perform from jsonb_array_elements_text(given -> 'twin_keys') k, lateral (
+        select from job t where t.line = left(encode(sha256(convert_to(k, 'UTF8')), 'hex'), 32)::uuid and t.status = 3
+           and (t.metadata #>> '{ratchet:extras,tenant}' = own_tenant and t.created_at >= (select j.created_at from job j where j.id = last_id)) is true limit 1) t;
+      if found then last_id := null; end if;
+    end if;
 
     if last_id is null then
       -- The advisory lock keeps two calls from both creating the first job. The call that gets the lock looks once more,

@@ -158,6 +158,9 @@ begin
   end if;
   if is_scoped is not null and own_tenant is null then
     perform _enqueue_fail(job_name, 'The job or one of its limits is perTenant, but the call has no tenant. Pass the option tenant.', 'TENANT_REQUIRED');
+  elsif own_tenant is null and coalesce(new_job.idempotency_key, new_job.business_key) is not null
+        and is_held_in_scope(job_name, new_job.idempotency_key, new_job.business_key, clock_timestamp()) then
+    perform _enqueue_fail(job_name, 'A perTenant job of this name holds the key, but the call has no tenant. Pass the option tenant.', 'TENANT_REQUIRED');
   elsif is_scoped then
     scope := twin_key('', own_tenant);
   end if;

@@ -15,7 +15,7 @@ import { PAST_TENANT_INDEXES, TENANT_INDEXES } from './0020-tenant-indexes.js';
 import { TENANT_OWNERS } from './0020-tenant-owners.js';
 import type { Migration } from './migration.js';
 
-const KEY_FUNCTIONS = 'has_tenant_keys, job_owner, twin_key, take_key';
+const KEY_FUNCTIONS = 'has_tenant_keys, job_owner, is_held_in_scope, context_tenant, twin_key, take_key';
 
 /** Only a role that may delete jobs is a worker or an operator, so only such a role may write the new tables. */
 const GRANTS = `

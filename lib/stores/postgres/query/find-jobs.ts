@@ -11,7 +11,7 @@ import { isoText } from '../../../jobs/json-writer.js';
 import { scopedKey } from '../../../jobs/tenants.js';
 import type { FoundJobs, JobQuery, PageRequest, TimeRange } from '../../../store/jobs/job-control.js';
 import { PENDING, SUSPECT, WAITING } from '../cluster/lanes.js';
-import { bareKey, SHOWN, tenantIn } from '../job-columns.js';
+import { bareKeyIn, SHOWN, tenantIn } from '../job-columns.js';
 import { permitText } from '../limits/stored-permits.js';
 import type { PostgresSession } from '../session.js';
 import { columnsOf, estimatedBytes } from '../sql.js';
@@ -133,7 +133,7 @@ export function conditionOn(table: JobTable, query: JobQuery, parameters: Parame
         : String.raw`starts_with(${key}, E'\x1ftenant\x1f')`;
     // The planner ignores the statistics of a partial index. It would expect one match in 200 rows, and read the table in
     // id order. Each repetition of the comparison divides that estimate by 200.
-    const isWanted = ` and ${bareKey(key)} = any (${wanted})`.repeat(3);
+    const isWanted = ` and ${bareKeyIn(key)} = any (${wanted})`.repeat(3);
     conditions.push(`(${key} = any (${wanted}) or ${isIndexed}${isWanted})`);
   } else anyOf('business_key', keys, 'text');
   if (query.parentId !== undefined) {
