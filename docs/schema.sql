@@ -465,6 +465,7 @@ create table "ratchet".idempotency_key (
 );
 create index idempotency_key_expiry on "ratchet".idempotency_key (expires_at);
 create index idempotency_key_tenant on "ratchet".idempotency_key (tenant) where tenant is not null;
+create index idempotency_key_twin on "ratchet".idempotency_key (regexp_replace(key, '^tenant[^]*'::text, ''::text)) where strpos(key, 'tenant'::text) = 1;
 
 -- The names of the jobs that have an @OnJobFailure handler. The statement that dead-letters such a job also inserts the
 -- job "<name>#failed" into this lane.
@@ -1233,7 +1234,7 @@ create table "ratchet".signal (
 );
 create index signal_of_key on "ratchet".signal (name, key, at, no);
 create index signal_repeats on "ratchet".signal (name, key, id, at);
-create index signal_tenant on "ratchet".signal (tenant) where tenant <> ''::text;
+create index signal_tenant on "ratchet".signal (tenant) where tenant <> ''::text and ascii(tenant) <> 31;
 
 -- The signals and the ends of batches whose waiting jobs have yet to be woken.
 create table "ratchet".signal_news (
@@ -2410,6 +2411,22 @@ begin
 end
 $ratchet$;
 
+-- Returns a field of a job's saved context. A job from before the option context.tenant has its tenant only there.
+create or replace function "ratchet".context_tenant(job_id uuid, field text)
+returns text language plpgsql stable strict set search_path to "ratchet", pg_temp set enable_seqscan to 'off' as $ratchet$
+declare
+  saved jsonb;
+begin
+  select j.metadata into saved from job j where j.id = job_id;
+  if not found and has_table_privilege('dead_letter', 'select') and has_table_privilege('job_history', 'select') then
+    -- As in insert_job, this plan skips the partitions from before the time in the job's id.
+    execute 'select metadata from dead_letter where id = $1 union all select metadata from job_history where id = $1 and ended_at >= $2' into saved
+      using job_id, least(now(), to_timestamp(('x' || left(replace(job_id::text, '-', ''), 12))::bit(48)::bigint / 1000)) - interval '1 day';
+  end if;
+  return nullif(saved #> '{ratchet:extras,context}' ->> field, '');
+end
+$ratchet$;
+
 -- Enqueues a job from SQL, and returns its id. See enqueueing-from-sql.md.
 create or replace function "ratchet".enqueue(name text, payload json, options anycompatible default null::jsonb)
 returns uuid language plpgsql set search_path to "ratchet", pg_temp as $ratchet$
@@ -2616,12 +2633,14 @@ begin
   own_tenant := new_job.metadata #>> '{ratchet:extras,tenant}';
   if own_tenant is not null and new_job.business_key is not null then
     if exists (select from job j where j.business_key = twin_key(new_job.business_key, own_tenant)) then return null; end if;
+  elsif own_tenant is null and given ?| '{key,business_key}' then
+    if is_held_in_scope(new_job.name, given ->> 'key', new_job.business_key, inserted_at) then return null; end if;
   end if;
 
   if given ? 'key' then
     new_job.idempotency_key := given ->> 'key';
     select k.id, coalesce(k.name, new_job.name), k.tenant into holder_id, holder_name, holder_tenant
-      from take_key(new_job.idempotency_key, new_job.id, new_job.name, own_tenant, inserted_at + (given ->> 'key_ms')::float8 * interval '1 millisecond', offset_ms) k;
+      from take_key(new_job.idempotency_key, new_job.id, new_job.name, own_tenant, inserted_at + (given ->> 'key_ms')::float8 * interval '1 millisecond', offset_ms, given ->> 'tenant_field') k;
     if holder_id is not null then
       if holder_tenant <> own_tenant then return null; end if;
       if not given ? 'key_check' then return 'existing ' || holder_id::text; end if;
@@ -2656,7 +2675,7 @@ begin
   else
     if given ->> 'on_conflict' = 'replace' then
       delete from job j where j.business_key = new_job.business_key and j.status <> 1 and j.undo is null
-         and (j.metadata #>> '{ratchet:extras,tenant}' <> own_tenant) is not true
+         and (coalesce(j.metadata #>> '{ratchet:extras,tenant}', j.metadata #> '{ratchet:extras,context}' ->> (given ->> 'tenant_field')) <> own_tenant) is not true
       returning j.* into replaced;
       if found then
         insert into job_history (id, name, version, lane, priority, scheduled_at, created_at, payload, max_retries, business_key, tags, metadata,
@@ -2672,7 +2691,7 @@ begin
     returning xmin into writer;
     if not found then
       select j.id, j.status = 1 or j.undo is not null, j.metadata #>> '{ratchet:extras,tenant}' into holder_id, is_running, holder_tenant
-        from job j where j.business_key = new_job.business_key and (j.metadata #>> '{ratchet:extras,tenant}' <> own_tenant) is not true;
+        from job j where j.business_key = new_job.business_key and (coalesce(j.metadata #>> '{ratchet:extras,tenant}', j.metadata #> '{ratchet:extras,context}' ->> (given ->> 'tenant_field')) <> own_tenant) is not true;
       if found and given ->> 'on_conflict' = 'return' then
         -- A repeated call with the same idempotency key must return the existing job too.
         if given ? 'key' then update idempotency_key k set job_id = holder_id, tenant = coalesce(own_tenant, holder_tenant) where k.key = new_job.idempotency_key; end if;
@@ -2689,6 +2708,21 @@ begin
     if given ? 'large' then insert into job_payload (job_id, payload) values (new_job.id, given -> 'payload'); end if;
   end if;
   return concat_ws(' ', 'created', writer, replaced.id, case when replaced.line is not null then 'limited' end);
+end
+$ratchet$;
+
+-- True if this job name holds one of the keys in any tenant's scope. The function runs as its owner, for a role that
+-- may only enqueue.
+create or replace function "ratchet".is_held_in_scope(
+  job_name text, bare_key text, bare_business_key text, held_at timestamptz
+)
+returns boolean language plpgsql stable security definer set search_path to "ratchet", pg_temp set enable_seqscan to 'off' set plan_cache_mode to 'force_generic_plan' as $ratchet$
+begin
+  -- "is true" keeps the planner from choosing another index while a table is empty.
+  return exists (select from idempotency_key k where regexp_replace(k.key, E'^\x1ftenant\x1f[^\x1f]*\x1f', '') = bare_key and strpos(k.key, E'\x1ftenant\x1f') = 1
+                    and (k.name = job_name and k.expires_at > held_at) is true)
+      or exists (select from job j where regexp_replace(j.business_key, E'^\x1ftenant\x1f[^\x1f]*\x1f', '') = bare_business_key
+                    and j.metadata #>> '{ratchet:extras,tenant}' is not null and j.business_key <> bare_business_key and (j.name = job_name) is true);
 end
 $ratchet$;
 
@@ -2856,7 +2890,16 @@ begin
       order by created_at desc, id desc limit 1
     ) j where j.executions = 0 and j.metadata ->> 'ratchet:schedule' is null
       -- An orderKey that no node has checked yet may be wrong, and a merge would then overwrite the payload of another key.
-      and right(j.rate_turns[1], 36) is distinct from j.id::text;
+      and right(j.rate_turns[1], 36) is distinct from j.id::text
+      -- A job from before the option context.tenant has its tenant only in its context.
+      and (own_tenant is not null or j.metadata #> '{ratchet:extras,context}' ->> (given ->> 'tenant_field') is null);
+    -- A later job in the twin queue would run its older payload after the merged one.
+    if last_id is not null and given ? 'twin_keys' then
+      perform from jsonb_array_elements_text(given -> 'twin_keys') k, lateral (
+        select from job t where t.line = left(encode(sha256(convert_to(k, 'UTF8')), 'hex'), 32)::uuid and t.status = 3
+           and (t.metadata #>> '{ratchet:extras,tenant}' = own_tenant and t.created_at >= (select j.created_at from job j where j.id = last_id)) is true limit 1) t;
+      if found then last_id := null; end if;
+    end if;
 
     if last_id is null then
       -- The advisory lock keeps two calls from both creating the first job. The call that gets the lock looks once more,
@@ -3191,8 +3234,8 @@ $ratchet$;
 
 -- Takes an idempotency key, and returns nulls. If the key or its twin is taken, the function returns the owner instead.
 create or replace function "ratchet".take_key(
-  new_key text, new_id uuid, new_name text, new_tenant text, expiry timestamptz, offset_ms float8, out id uuid,
-  out name text, out tenant text
+  new_key text, new_id uuid, new_name text, new_tenant text, expiry timestamptz, offset_ms float8,
+  tenant_field text default null::text, out id uuid, out name text, out tenant text
 )
 returns record language plpgsql set search_path to "ratchet", pg_temp set enable_seqscan to 'off' as $ratchet$
 declare
@@ -3205,6 +3248,7 @@ begin
     -- The insert has locked the key's row, so the row still exists.
     select k.job_id, case when k.named_until = k.expires_at then k.name end, case when k.named_until = k.expires_at then k.tenant end
       into strict id, name, tenant from idempotency_key k where k.key = new_key;
+    tenant := coalesce(tenant, context_tenant(id, tenant_field));
     return;
   end if;
   if new_tenant is null then return; end if;
@@ -3218,7 +3262,7 @@ begin
   end if;
   if twin.expires_at > clock_timestamp() + offset_ms * interval '1 millisecond' then
     if twin.named_until is distinct from twin.expires_at then twin.name := null; twin.tenant := null; end if;
-    if twin.name <> new_name or twin.tenant <> new_tenant then return; end if;
+    if twin.name <> new_name or coalesce(twin.tenant, context_tenant(twin.job_id, tenant_field)) <> new_tenant then return; end if;
     -- The new row expires instead of being deleted, because a role that only enqueues may not delete.
     update idempotency_key k set job_id = twin.job_id, expires_at = 'epoch' where k.key = new_key;
     select twin.job_id, twin.name, twin.tenant into id, name, tenant;
@@ -3781,6 +3825,9 @@ begin
   end if;
   if is_scoped is not null and own_tenant is null then
     perform _enqueue_fail(job_name, 'The job or one of its limits is perTenant, but the call has no tenant. Pass the option tenant.', 'TENANT_REQUIRED');
+  elsif own_tenant is null and coalesce(new_job.idempotency_key, new_job.business_key) is not null
+        and is_held_in_scope(job_name, new_job.idempotency_key, new_job.business_key, clock_timestamp()) then
+    perform _enqueue_fail(job_name, 'A perTenant job of this name holds the key, but the call has no tenant. Pass the option tenant.', 'TENANT_REQUIRED');
   elsif is_scoped then
     scope := twin_key('', own_tenant);
   end if;
