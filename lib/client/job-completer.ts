@@ -7,7 +7,7 @@
  */
 import { InvalidEnqueueOptionError } from '../errors/enqueue-errors.js';
 import { LimitsUnsupportedError } from '../errors/limit-errors.js';
-import { TenantRequiredError } from '../errors/tenant-errors.js';
+import { TenantRequiredError } from '../errors/tenant-error.js';
 import { showValue } from '../errors/wording.js';
 import { type Feature, type FeatureGate, reserveFor } from '../jobs/features.js';
 import type { JobDefinition } from '../jobs/job-definition.js';

@@ -54,7 +54,7 @@ import type { Intake } from './intake/intake.js';
 import type { Results } from './results/result-waiter.js';
 import { changeWithin, isPassed } from './transaction-option.js';
 import { bareKey } from '../jobs/job-rules.js';
-import { keyConflictError } from '../errors/tenant-errors.js';
+import { keyConflictError } from '../errors/tenant-error.js';
 import type { KeyFilter } from './key-filter.js';
 
 export type ControlStore = Pick<

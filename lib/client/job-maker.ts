@@ -39,7 +39,7 @@ import type { EngineEvents } from '../events/engine-events.js';
 import type { NewJob } from '../store/jobs/new-job.js';
 import { type DraftJob, JobCompleter, type JobCompleterOptions } from './job-completer.js';
 import { type JobOrigin, JobOrigins } from './job-origin.js';
-import { TenantError } from '../errors/tenant-errors.js';
+import { InvalidTenantError } from '../errors/tenant-error.js';
 import { requireTenant, type TenantId } from '../jobs/tenants.js';
 import type { InstanceRoute } from '../jobs/instance-route.js';
 import { transactionRule } from './transaction-option.js';
@@ -128,8 +128,7 @@ export class JobMaker {
   /** @throws `INVALID_TENANT` if the id is invalid, or if the module has no tenants. */
   requireTenant(call: string, tenant: TenantId): void {
     if (this.context?.tenant === undefined)
-      throw new TenantError(
-        'INVALID_TENANT',
+      throw new InvalidTenantError(
         `${call}() needs the module option context.tenant, as in context: { capture, run, tenant: 'tenantId' }.`,
       );
     requireTenant(`The id for ${call}()`, tenant);

@@ -8,6 +8,7 @@ import { InvalidEnqueueOptionError } from '../errors/enqueue-errors.js';
 import { showValue } from '../errors/wording.js';
 import { jobStorage } from '../jobs/current-job.js';
 import { FAILURE_SUFFIX } from '../jobs/define-job.js';
+import type { StepsAwareContext } from '../jobs/handler-registry.js';
 import type { JobExtras } from '../jobs/job-extras.js';
 import type { JobContextOptions } from '../jobs/job-hooks.js';
 import { jsonText } from '../jobs/json-writer.js';
@@ -128,7 +129,9 @@ export class JobOrigins {
 }
 
 function isInCleanup(): boolean {
-  if (jobStorage.getStore()?.job.name.endsWith(FAILURE_SUFFIX)) return true;
+  const job: ({ readonly name: string } & Partial<StepsAwareContext>) | undefined =
+    jobStorage.getStore()?.job;
+  if (job && (job.name.endsWith(FAILURE_SUFFIX) || job.isFromUndo?.())) return true;
   const step = jobStorage.getStore()?.step as { readonly name?: string } | undefined;
   return step?.name?.startsWith(`${NOTES.undo} `) ?? false;
 }

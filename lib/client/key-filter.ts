@@ -2,7 +2,7 @@
  * Decides which jobs an action's filter `businessKey` means in an app with tenants. `JobControl` calls this file before it
  * acts. The returned query cannot match another tenant's job, even if that tenant takes the key after the check.
  */
-import { keyConflictError, TenantRequiredError } from '../errors/tenant-errors.js';
+import { keyConflictError, TenantRequiredError } from '../errors/tenant-error.js';
 import { showValue } from '../errors/wording.js';
 import { tenantOf } from '../jobs/job-extras.js';
 import { type JobAction, statusesFor } from '../jobs/job-status.js';

@@ -6,7 +6,7 @@ import { accept, isPlainObject, type RulesFor } from '../support/input/reader.js
 import { makeDefinition } from '../jobs/define-job.js';
 import { readStepInput, SIGNAL_RULES, type SignalDefinition, type SignalOptions } from '../jobs/steps.js';
 import { newId } from '../support/randomness.js';
-import { TenantError, TenantRequiredError } from '../errors/tenant-errors.js';
+import { TenantConflictError, TenantRequiredError } from '../errors/tenant-error.js';
 import type { SignalScope } from '../store/steps/step-store.js';
 import { type JobMaker, warnIfReplayed } from './job-maker.js';
 import type { StepParts } from './step-parts.js';
@@ -66,8 +66,7 @@ export function sendSignal(
 function scopeOf({ name, perTenant }: SignalDefinition, maker: JobMaker): SignalScope | undefined {
   const subject = `The signal ${JSON.stringify(name)}`;
   if (maker.isForTenant && !perTenant)
-    throw new TenantError(
-      'TENANT_CONFLICT',
+    throw new TenantConflictError(
       `${subject} would reach the jobs of all tenants. Define it with perTenant: true, or send it without forTenant().`,
     );
   const tenant = maker.context?.tenant === undefined ? undefined : maker.origins.of(name)?.tenant;

@@ -4,7 +4,7 @@
  * values are computed when the schedule is written.
  */
 import { InvalidOptionError } from '../errors/boot-errors.js';
-import { TenantRequiredError } from '../errors/tenant-errors.js';
+import { TenantRequiredError } from '../errors/tenant-error.js';
 import { showValue } from '../errors/wording.js';
 import { type Feature, type FeatureGate, FEATURES } from '../jobs/features.js';
 import type { JobDefinition } from '../jobs/job-definition.js';

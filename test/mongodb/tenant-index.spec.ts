@@ -60,3 +60,22 @@ it('adds the field tenant to an ended job of a node of 0.2.0 before the feature 
   await until(async () => (await db.collection('ratchet.job').countDocuments({ bareKey: 'a' })) === 1);
   expect(await scheduler.removeTenant('$acme')).toMatchObject({ jobs: 1, left: 0 });
 });
+
+it('checks the keys of a call without a tenant, and reads no other key', async () => {
+  const db = database();
+  const { scheduler } = await apps.boot({}, { context, worker: false });
+  const keys = (key: string) => ({ businessKey: key, idempotencyKey: key });
+  const keyed = items(200).map(({ payload }) => ({ payload, options: keys(`old ${payload}`) }));
+  // The server caches its plans while the collections are almost empty.
+  for (const key of ['a', 'b', 'c']) await scheduler.enqueue(Work, 1, keys(key));
+  await scheduler.enqueueMany(Work, keyed);
+  await scheduler.forTenant('acme').enqueueMany(defineJob<number>('own', { perTenant: true }), keyed);
+
+  await db.command({
+    profile: 1,
+    filter: { $or: [{ docsExamined: { $gt: 60 } }, { keysExamined: { $gt: 60 } }] },
+  });
+  for (const key of ['d', 'e']) expect((await scheduler.enqueue(Work, 1, keys(key))).created).toBe(true);
+  await db.command({ profile: 0, filter: 'unset' });
+  expect(await db.collection('system.profile').distinct('command')).toEqual([]);
+});

@@ -155,7 +155,7 @@ export class Operator {
   /** Returns the tenant that an action names, directly or through a schedule. `removeTenant` deletes such actions. */
   async #tenantOf(action: Action): Promise<string | undefined> {
     let target: unknown = 'filter' in action ? action.filter : action;
-    if (action.kind.endsWith('_schedule') && 'id' in action && action.id)
+    if (action.kind.split('_')[1] === 'schedule' && 'id' in action && action.id)
       target = await this.#parts.recurring.get(action.id).catch(() => undefined);
     return tenantText(tenantField(target, 'tenant'));
   }

@@ -1,5 +1,5 @@
 /** Validates the action with which an operator sends a signal. Called by `readAction` and perform-action.ts. */
-import { TenantError, TenantRequiredError } from '../../errors/tenant-errors.js';
+import { TenantConflictError, TenantRequiredError } from '../../errors/tenant-error.js';
 import { showValue } from '../../errors/wording.js';
 import { findInexactNumber } from '../../support/input/json-numbers.js';
 import type { Input } from '../../support/input/reader.js';
@@ -37,7 +37,7 @@ export async function checkSignalScope(
   { signal: name, key = '', tenant }: SignalAction,
 ): Promise<{ readonly scope: SignalScope; readonly isAwaited: boolean | undefined }> {
   const refuse = (problem: string): never => {
-    throw new TenantError('TENANT_CONFLICT', `The signal ${showValue(name)} ${problem}`);
+    throw new TenantConflictError(`The signal ${showValue(name)} ${problem}`);
   };
   const isAwaited = await steps?.isAwaited({ name, key });
   const isPerTenant = await steps?.isAwaitedPerTenant?.({ name, key });

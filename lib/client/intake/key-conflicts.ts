@@ -5,7 +5,7 @@ import { loggerOf } from '../../support/logging/line-logger.js';
 import { redactedMessage } from '../../support/logging/redact-error.js';
 import { Throttle } from '../../support/logging/throttle.js';
 import { bareKey } from '../../jobs/job-rules.js';
-import { keyConflictError, TenantRequiredError } from '../../errors/tenant-errors.js';
+import { keyConflictError, TenantRequiredError } from '../../errors/tenant-error.js';
 
 export class KeyConflicts {
   readonly #warnings = new Throttle();

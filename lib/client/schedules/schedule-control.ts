@@ -13,7 +13,7 @@ import {
   ScheduleContendedError,
   ScheduleKeyHeldError,
 } from '../../errors/recurring-errors.js';
-import { TenantError, TenantRequiredError } from '../../errors/tenant-errors.js';
+import { TenantConflictError, TenantRequiredError } from '../../errors/tenant-error.js';
 import { counted, nearest, showValue } from '../../errors/wording.js';
 import type { Transactions } from '../../store/transactions/transactions.js';
 import { makeDefinition } from '../../jobs/define-job.js';
@@ -327,8 +327,7 @@ export class ScheduleControl {
 
   #requireOwn(call: string, row: ScheduleRow): void {
     if (!this.#isOfOtherTenant(row)) return;
-    throw new TenantError(
-      'TENANT_CONFLICT',
+    throw new TenantConflictError(
       `${call}: The schedule ${showValue(row.id, 200)} belongs to another tenant. All tenants share the ids of ` +
         'schedules, so put the tenant into the id.',
     );
@@ -551,9 +550,8 @@ export class ScheduleControl {
   }
 }
 
-function keyConflict(label: string, { businessKey }: ScheduleRow, holder: 'schedule' | 'job'): TenantError {
-  return new TenantError(
-    'TENANT_CONFLICT',
+function keyConflict(label: string, { businessKey }: ScheduleRow, holder: 'schedule' | 'job'): Error {
+  return new TenantConflictError(
     `${label}: A ${holder} of another tenant holds the businessKey ${showValue(businessKey, 200)}. ` +
       'Put the tenant into the key, or set perTenant: true in the definition of the job.',
   );

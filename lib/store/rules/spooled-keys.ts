@@ -20,7 +20,7 @@ import {
 } from './keys.js';
 import { tenantInText } from '../../jobs/job-extras.js';
 import { bareKey } from '../../jobs/job-rules.js';
-import { keyConflictError, TenantRequiredError } from '../../errors/tenant-errors.js';
+import { keyConflictError, TenantRequiredError } from '../../errors/tenant-error.js';
 
 export interface KeyRow extends KeyOwner {
   readonly expiresAtMs: number;

@@ -491,6 +491,10 @@ export class ExecutionContext
     return await call.handle;
   }
 
+  isFromUndo(): boolean {
+    return extrasOf(this.#job.metadata)?.isFromUndo === true;
+  }
+
   /** Returns the value that the module option `context` has saved with the job of `ctx`. */
   static savedWith(ctx: JobContext): unknown {
     return #job in ctx ? extrasOf(ctx.#job.metadata)?.context : undefined;

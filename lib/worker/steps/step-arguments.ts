@@ -5,7 +5,7 @@
  */
 import { types } from 'node:util';
 import { InvalidStepError } from '../../errors/step-errors.js';
-import { TenantRequiredError } from '../../errors/tenant-errors.js';
+import { TenantRequiredError } from '../../errors/tenant-error.js';
 import { cleanText } from '../../errors/wording.js';
 import { accept, type Input, isDate, isPlainObject, type RulesFor } from '../../support/input/reader.js';
 import { JOB_LIMITS, JOB_RULES } from '../../jobs/job-rules.js';

@@ -51,10 +51,9 @@ describe('fromCls', () => {
   it("keeps the app's own key requestId apart from cls.getId()", async () => {
     const { context } = fromCls({ keys: ['requestId'], transactionHost: false });
     const saved = cls.runWith({ requestId: 'own', [CLS_ID]: 'r1' }, () => context.capture());
-    expect(await context.run(saved, jobWith(), async () => [cls.get('requestId'), cls.getId()])).toEqual([
-      'own',
-      'r1',
-    ]);
+    expect(
+      await context.run(saved, jobWith(), async (): Promise<unknown> => [cls.get('requestId'), cls.getId()]),
+    ).toEqual(['own', 'r1']);
   });
 
   it('lets no schedule keep the request id by default', () => {

@@ -97,7 +97,7 @@ describe('removeTenant', () => {
     };
     const flow = async (text: string, ctx: JobContext) => {
       await ctx.all('all', Echo, [text]);
-      await ctx.step(text, () => text, { compensate: () => ctx.logger.log(text) });
+      await ctx.step(text, () => text, { compensate: () => void ctx.logger.log(text) });
       await ctx.waitForSignal('scoped', Scoped.for(text));
       await ctx.sleep('sleep', '1h');
     };
@@ -156,8 +156,9 @@ describe('removeTenant', () => {
     let isBroken = true;
     const refund = jest.fn();
     const flow = async (text: string, ctx: JobContext) => {
-      const compensate = async () =>
-        void (await (isBroken ? fail(text) : scheduler.enqueue(Echo, text, LATER)));
+      const compensate = async () => {
+        await (isBroken ? fail(text) : scheduler.enqueue(Echo, text, LATER));
+      };
       await ctx.step('charge', () => text, { compensate });
       await ctx.sleep('sleep', '1h');
     };

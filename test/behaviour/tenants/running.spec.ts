@@ -87,7 +87,22 @@ describe('the tenant of a running job', () => {
     for (const tenantId of ['', { id: 7 }, 1.5, true, 'x'.repeat(201)])
       await expect(enqueue({ tenantId })).rejects.toMatchObject({ code: 'INVALID_TENANT' });
     await expect(enqueue('acme')).rejects.toThrow('an object such as { tenantId: 7 }');
-    await expect(scheduler.find({ tenant: undefined as never })).rejects.toThrow('tenant must be');
+    await expect(scheduler.find({ tenant: undefined })).rejects.toThrow('tenant must be');
+  });
+
+  it("keeps an undo's job from being removed, and also what that job enqueues through the scheduler", async () => {
+    const stage = new Stage();
+    const { tester, scheduler } = await kit.boot(stage.providers([Mail]), { context });
+    stage.act = async (ctx, { key }) => {
+      if (key === 'refund') await scheduler.enqueue(Mail, work('receipt'), { delay: '1h' });
+      if (key !== 'order') return;
+      await ctx.step('charge', () => 1, { compensate: () => scheduler.enqueue(Mail, work('refund')) });
+      ctx.cancel('Out of stock.');
+    };
+    await scheduler.forTenant(7).enqueue(Mail, work('order'));
+    await tester.drain();
+    await scheduler.removeTenant(7);
+    expect((await scheduler.find({ status: 'pending' })).jobs).toMatchObject([{ payload: work('receipt') }]);
   });
 
   it('can be given to a handler that a test calls directly', async () => {

@@ -58,9 +58,13 @@ async function boot(options: Options = { worker: false }) {
       failures.push(tenant);
     }
   }
-  const { app, scheduler } = await apps.boot({}, { context, ...options } as Options, {
-    providers: [Digests],
-  });
+  const { app, scheduler } = await apps.boot(
+    {},
+    { context, ...options },
+    {
+      providers: [Digests],
+    },
+  );
   return { app, scheduler, failures, recurring: app.get(RecurringScheduler) };
 }
 
@@ -155,9 +159,7 @@ describe('the schedule of a tenant', () => {
       @Recurring('@yearly')
       run(): void {}
     }
-    await expect(apps.boot({}, { context } as Options, { providers: [Declared] })).rejects.toMatchObject(
-      REQUIRED,
-    );
+    await expect(apps.boot({}, { context }, { providers: [Declared] })).rejects.toMatchObject(REQUIRED);
   });
 
   it('has a business key in the scope of its job', async () => {
@@ -193,7 +195,7 @@ describe('the schedule of a tenant', () => {
   it('is protected, listed and removed even if it is older than the option', async () => {
     const encryption = new FakeKms();
     const tenant = 'a.*"\t';
-    const old = await boot({ worker: false, encryption, context: hooks } as Options);
+    const old = await boot({ worker: false, encryption, context: hooks });
     for (const id of ['old', 'saved']) await as(tenant, () => old.recurring.create({ ...yearly, id }));
     await as('b', () => old.recurring.create(yearly));
     const { app, recurring } = await boot({ worker: false, encryption });

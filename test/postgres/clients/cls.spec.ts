@@ -41,8 +41,9 @@ describe('an app with fromCls', () => {
       options: { connection: database.url, handlerTransactions: subject.source },
       client: { provide: 'client', useValue: subject.root },
       clsAdapter: adapter as never,
-      write: async (tx, what) =>
-        void (await subject.query(tx as never, `insert into entry (what) values ('${what}')`)),
+      write: async (tx, what) => {
+        await subject.query(tx as never, `insert into entry (what) values ('${what}')`);
+      },
       committed: async () =>
         (await database.query<{ what: string }>('select what from entry order by no')).map(
           ({ what }) => what,

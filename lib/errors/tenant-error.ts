@@ -15,19 +15,25 @@ export class TenantRequiredError extends RatchetError {
   }
 }
 
-export class TenantError extends RatchetError {
-  /** `TENANT_CONFLICT` means that the call would have affected another tenant. The message must not name that tenant. */
-  constructor(
-    readonly code: 'INVALID_TENANT' | 'TENANT_CONFLICT',
-    message: string,
-  ) {
-    super(`${code}: ${message}`);
+export class InvalidTenantError extends RatchetError {
+  readonly code = 'INVALID_TENANT';
+
+  constructor(message: string) {
+    super(`INVALID_TENANT: ${message}`);
   }
 }
 
-export function keyConflictError(subject: string, option: string, key: string): TenantError {
-  return new TenantError(
-    'TENANT_CONFLICT',
+/** The call would have affected another tenant. The message must not name that tenant. */
+export class TenantConflictError extends RatchetError {
+  readonly code = 'TENANT_CONFLICT';
+
+  constructor(message: string) {
+    super(`TENANT_CONFLICT: ${message}`);
+  }
+}
+
+export function keyConflictError(subject: string, option: string, key: string): TenantConflictError {
+  return new TenantConflictError(
     `${subject}: ${option} ${showValue(key, 200)} belongs to another tenant. All tenants share the keys of a job, ` +
       'unless its definition has perTenant: true. Add that option, or use a key that is unique among all tenants.',
   );
