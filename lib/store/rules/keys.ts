@@ -5,6 +5,7 @@
 import type { JobStatus } from '../../jobs/job-status.js';
 import { type PlacedJob, placedPermits, type QueueRule, statedKeyOf } from '../../jobs/permits.js';
 import { type Inserted, mergeGroupOf, type NewJob, repeatKeyOf, scopedKeysOf } from '../jobs/new-job.js';
+import { compareIds } from './claims.js';
 import { ended, type JobState } from './job-state.js';
 import { tenantInText } from '../../jobs/job-extras.js';
 import { bareKey } from '../../jobs/job-rules.js';
@@ -188,7 +189,9 @@ function checkDebounceKey(job: NewJob, targets: Map<string, string>, known: Know
   const isOwn = isOpen && seenBy(job, last, known)?.tenant === tenantInText(job.metadata);
   // A later job in the twin queue would run its older payload after the merged one.
   const twins = twinDebounceKeys(job).flatMap(({ group }) => known.lastDebounced?.(group) ?? []);
-  const isLast = isOwn && twins.every(({ createdAt }) => Number(createdAt) < Number(last.createdAt));
+  const isLast =
+    isOwn &&
+    twins.every((twin) => (Number(twin.createdAt) - Number(last.createdAt) || compareIds(twin, last)) < 0);
   const id = targets.get(key) ?? (isLast ? last.id : undefined);
   targets.set(key, id ?? job.id);
   return id === undefined

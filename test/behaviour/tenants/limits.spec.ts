@@ -178,7 +178,8 @@ describe('a perTenant limit', () => {
       };
       await Promise.all(workers.map((perTenant) => boot({ ...policy, perTenant }, handle)));
       await allEnded(handles);
-      expect(seen).toEqual((policy.debounce ? [4, 5] : [0, 1, 2, 3, 4, 5]).flatMap((no) => [no, no]));
+      // A call is not merged past a later job of the other build.
+      expect(seen).toEqual((policy.debounce ? [1, 3, 4, 5] : [0, 1, 2, 3, 4, 5]).flatMap((no) => [no, no]));
     });
 
     it('makes a resumed job wait for a later job that runs in the other scope', async () => {
