@@ -115,7 +115,7 @@ export class JobCompleter {
     const none = typeof definition.tags === 'function' ? [] : undefined;
     const extras = extrasText(origin?.context, {
       tenant,
-      isFromUndo: origin?.isFromUndo,
+      cleanupDepth: origin?.cleanupDepth,
       expiresInMs,
       inheritedTags: inheritedTags ?? none,
     });

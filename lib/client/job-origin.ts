@@ -37,7 +37,7 @@ export interface JobOrigin {
   /** The captured context, as JSON text. */
   readonly context: string | undefined;
   readonly tenant?: string | undefined;
-  readonly isFromUndo?: true | undefined;
+  readonly cleanupDepth?: number | undefined;
   readonly inheritedTags?: readonly string[] | undefined;
 }
 
@@ -63,13 +63,14 @@ export class JobOrigins {
   /** Adds what a child inherits. The parent's context and tenant each apply only if the caller has none. */
   inherit(captured: JobOrigin | undefined, parent: JobExtras | undefined): JobOrigin | undefined {
     if (!parent || areOtherTenants(captured?.tenant, parent.tenant)) return captured;
-    const { tenant, inheritedTags, isFromUndo = captured?.isFromUndo } = parent;
+    const { tenant, inheritedTags } = parent;
+    const cleanupDepth = captured?.cleanupDepth ?? (parent.cleanupDepth && parent.cleanupDepth + 1);
     const context =
       captured?.context ?? (parent.context === undefined ? undefined : jsonText(parent.context));
     if (captured?.tenant !== undefined || tenant === undefined)
-      return { ...captured, context, inheritedTags, isFromUndo };
+      return { ...captured, context, inheritedTags, cleanupDepth };
     const spelling = tenantField(parent.context, this.options.context?.tenant) as TenantId | undefined;
-    return { context, isFromUndo, ...this.#withTenant(context, spelling ?? tenant), tenant, inheritedTags };
+    return { context, cleanupDepth, ...this.#withTenant(context, spelling ?? tenant), tenant, inheritedTags };
   }
 
   #withTenant(context: string | undefined, forced: TenantId | undefined): JobOrigin | undefined {
@@ -79,7 +80,7 @@ export class JobOrigins {
     return {
       context: forced === undefined ? context : jsonText(contextAs(forced, parsed(context), field)),
       tenant: requireTenant(`The field ${field} of context.capture()`, value),
-      ...(isInCleanup() && { isFromUndo: true }),
+      cleanupDepth: cleanupDepthOfCall(),
     };
   }
 
@@ -128,10 +129,10 @@ export class JobOrigins {
   }
 }
 
-function isInCleanup(): boolean {
-  const job: ({ readonly name: string } & Partial<StepsAwareContext>) | undefined =
-    jobStorage.getStore()?.job;
-  if (job && (job.name.endsWith(FAILURE_SUFFIX) || job.isFromUndo?.())) return true;
-  const step = jobStorage.getStore()?.step as { readonly name?: string } | undefined;
-  return step?.name?.startsWith(`${NOTES.undo} `) ?? false;
+function cleanupDepthOfCall(): number | undefined {
+  const { job, step } = jobStorage.getStore() ?? {};
+  if ((step as { readonly name?: string } | undefined)?.name?.startsWith(`${NOTES.undo} `)) return 1;
+  const own = (job as Partial<StepsAwareContext> | undefined)?.cleanupDepth?.();
+  if (own !== undefined) return own + 1;
+  return job?.name.endsWith(FAILURE_SUFFIX) ? 1 : undefined;
 }

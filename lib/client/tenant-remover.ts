@@ -67,6 +67,8 @@ export interface TenantRemoverParts {
 
 /** Deleting a parent frees its children for the next pass. The limit ends a call while the app keeps enqueueing. */
 const MAX_PASSES = 3;
+/** A failure handler may restart a job that enqueues itself for ever, so only the first jobs of a chain count as cleanup. */
+const MAX_CLEANUP_DEPTH = 3;
 const MAX_LEFT_IDS = 10;
 /** A node tries only once to record that a canceled handler has ended, so the wait for that record needs a limit. */
 const HANDLER_WAIT_MS = 600_000;
@@ -163,8 +165,8 @@ export class TenantRemover {
   async #globalLimitsWith(key: string): Promise<string[]> {
     const { limits } = this.parts.store;
     const names: string[] = [];
-    for (const { name, keyed, perTenant } of (await limits?.list()) ?? []) {
-      if (perTenant || !(keyed.concurrency || keyed.rateLimit)) continue;
+    for (const { name, keyed, perTenant, jobs } of (await limits?.list()) ?? []) {
+      if (perTenant || !(keyed.concurrency || keyed.rateLimit || jobs.includes(name))) continue;
       const [state] = (await limits?.keys(name, { most: 1, key })) ?? [];
       if (state?.changed ?? state?.heldUntil ?? state?.breaker) names.push(name);
     }
@@ -208,7 +210,8 @@ export class TenantRemover {
 
 const idsOf = (jobs: readonly JobView[]): string[] => jobs.map(({ id }) => id);
 const isFailureJob = (job: JobView): boolean => job.name.endsWith(FAILURE_SUFFIX);
-const isFromUndo = (job: JobView): boolean => extrasOf(job.metadata)?.isFromUndo === true;
+const isFromUndo = (job: JobView): boolean =>
+  (extrasOf(job.metadata)?.cleanupDepth ?? Infinity) <= MAX_CLEANUP_DEPTH;
 
 /** True if the job cleans up after other work, so that a cancel could leave a charge without its refund. */
 function isCleanup(job: JobView): boolean {

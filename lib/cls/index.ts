@@ -86,7 +86,11 @@ export function fromCls<Saved = SavedValues>(
       const host = findHost?.();
       if (host && transaction !== undefined) adoptTransaction(host, transaction);
       if (isStep || saved === undefined || !resolveProxyProviders) return next();
-      return cls.proxy.resolve().catch(warnOfProxy).then(next);
+      // Older versions of nestjs-cls have this method under another name.
+      const older = cls as unknown as { proxy?: unknown; resolveProxyProviders(): Promise<void> };
+      return (older.proxy ? cls.proxy.resolve() : older.resolveProxyProviders())
+        .catch(warnOfProxy)
+        .then(next);
     });
   };
   const context = { ...settings, keepInSchedules, capture, run };

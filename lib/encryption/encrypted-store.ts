@@ -52,6 +52,7 @@ function forReading(store: StoreConnection, cipher: Cipher): StoreConnection {
 }
 
 function readableJobs(jobs: JobRecords, cipher: Cipher): Readers['jobs'] {
+  const holdersWithin = jobs.holdersWithin?.bind(jobs);
   return {
     async get(id) {
       const job = await jobs.get(id);
@@ -61,6 +62,15 @@ function readableJobs(jobs: JobRecords, cipher: Cipher): Readers['jobs'] {
       const found = await jobs.find(query, page);
       return cipher.read((reader) => ({ ...found, jobs: found.jobs.map((job) => readJobView(reader, job)) }));
     },
+    holdersWithin:
+      holdersWithin &&
+      (async (...request) => {
+        const holders = await holdersWithin(...request);
+        // Only a job without a stored tenant needs its context.
+        return cipher.read((reader) =>
+          holders.map((job) => (job.tenant ? job : { ...job, metadata: reader.metadata(job.metadata) })),
+        );
+      }),
     async executions(...request) {
       const executions = await jobs.executions(...request);
       return cipher.read((reader) => executions.map((execution) => readExecution(reader, execution)));

@@ -50,7 +50,7 @@ export const STORE_TREATMENTS = {
     addTags: 'has no values',
     declareScopes: 'has no values',
     removeTenant: 'has no values',
-    holdersWithin: 'has no values',
+    holdersWithin: 'client reads',
     holderOf: 'has no values',
     appendLogs: 'worker uses',
     logs: 'client reads',

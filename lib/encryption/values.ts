@@ -104,11 +104,11 @@ export class ValueWriter {
   }
 
   #extrasFor(metadata: string): string {
-    const { tenant, isFromUndo, expiresInMs, inheritedTags } =
+    const { tenant, cleanupDepth, expiresInMs, inheritedTags } =
       (metadata.includes(EXTRAS_KEY) ? extrasOf(JSON.parse(metadata)) : undefined) ?? {};
     return JSON.stringify({
       tenant,
-      isFromUndo,
+      cleanupDepth,
       expiresInMs,
       inheritedTags,
       encrypted: this.#key().encrypt('metadata', metadata),

@@ -71,8 +71,8 @@ export interface StepsAwareContext {
   failIfItHasSteps(error: unknown): boolean;
   /** Called for a method of `JobScheduler` that has a second effect if a replay calls it again. */
   warnIfRepeated(method: string, options?: () => unknown): void;
-  /** True if the job continues the work of an undo or a failure handler. See `JobExtras.isFromUndo`. */
-  isFromUndo(): boolean;
+  /** See `JobExtras.cleanupDepth`. */
+  cleanupDepth(): number | undefined;
 }
 
 /**

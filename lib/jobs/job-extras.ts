@@ -14,8 +14,8 @@ export interface JobExtras {
   readonly tenant?: string;
   /** Set if SQL's `enqueue` got the tenant as a number, so that the context which a node builds for the job has a number too. */
   readonly isNumericTenant?: boolean;
-  /** Set if an undo or a failure handler enqueued this tenant's job, or an ancestor. `removeTenant` lets it run. */
-  readonly isFromUndo?: true;
+  /** 1 if an undo or a failure handler enqueued this tenant's job, 2 for the jobs of such a job, and so on. `removeTenant` reads this. */
+  readonly cleanupDepth?: number;
   /** The `expiresIn` of the enqueue call. Without it, the job's definition applies. */
   readonly expiresInMs?: number;
   /** The tags that the job passes on to its children. */

@@ -107,7 +107,7 @@ export const OPERATOR = '\u001foperator';
 
 /**
  * The tenant of a signal or of a wait. A signal reaches each wait with its name and key, unless the two have different
- * tenants and at least one of the two is `perTenant`. A signal that does not reach a wait is no original of a repeat either.
+ * tenants and at least one of the two is `perTenant`. Only signals that reach the wait count as repeats of each other.
  */
 export interface SignalScope {
   /** The tenant that has sent the signal, or the tenant of the waiting job. */

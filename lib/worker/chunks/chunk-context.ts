@@ -12,6 +12,7 @@ import type { ChunkContext } from '../../jobs/chunks.js';
 import { CONTEXT_ATTRIBUTES } from '../../jobs/job-attributes.js';
 import { JobContext } from '../../jobs/job-definition.js';
 import { isObjectLiteral } from '../../jobs/lazy-values.js';
+import type { StepsAwareContext } from '../../jobs/handler-registry.js';
 import type { JobPriority } from '../../jobs/priority.js';
 import type { Recurrence } from '../../jobs/recurrence.js';
 import { redactedHeadline } from '../../support/logging/redact-error.js';
@@ -115,6 +116,12 @@ export class WholeChunkContext extends JobContext implements ChunkContext {
   cleanUp(): Promise<void> | undefined {
     this.#hasEnded = true;
     return this.#cleanups?.run();
+  }
+
+  /** See `JobExtras.cleanupDepth`. */
+  cleanupDepth(): number | undefined {
+    const depths = this.#jobs.flatMap((job) => (job as Partial<StepsAwareContext>).cleanupDepth?.() ?? []);
+    return depths.length > 0 ? Math.min(...depths) : undefined;
   }
 
   override progress(): never {

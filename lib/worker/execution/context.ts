@@ -491,8 +491,8 @@ export class ExecutionContext
     return await call.handle;
   }
 
-  isFromUndo(): boolean {
-    return extrasOf(this.#job.metadata)?.isFromUndo === true;
+  cleanupDepth(): number | undefined {
+    return extrasOf(this.#job.metadata)?.cleanupDepth;
   }
 
   /** Returns the value that the module option `context` has saved with the job of `ctx`. */

@@ -165,6 +165,17 @@ describe('the keys of tenants', () => {
     expect(await scheduler.forTenant('b').cancel(key)).toMatchObject({ changed: 1 });
   });
 
+  itWithTransactions('of an earlier, encrypted job are safe from a cancel in a transaction', async () => {
+    const encryption = { keys: { first: 'ab'.repeat(32) } };
+    const data = await apps.testStore.appData();
+    const old = await boot(undefined, { encryption, context: { ...context, tenant: undefined } });
+    await old.call('b', Global, { businessKey: 'k' });
+    const { scheduler } = await boot(undefined, { encryption });
+    const open = await data.begin();
+    const cancel = as('a', () => scheduler.cancel({ businessKey: 'k' }, { transaction: open.handle }));
+    await expect(cancel.finally(() => open.rollback())).rejects.toMatchObject(CONFLICT);
+  });
+
   itWithTransactions('are checked by a cancel in a transaction, which also sees its own jobs', async () => {
     const data = await apps.testStore.appData();
     const { scheduler, call } = await boot();

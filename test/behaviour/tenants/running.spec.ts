@@ -105,6 +105,19 @@ describe('the tenant of a running job', () => {
     expect((await scheduler.find({ status: 'pending' })).jobs).toMatchObject([{ payload: work('receipt') }]);
   });
 
+  it('is removed although an undo has started an endless chain of jobs', async () => {
+    const stage = new Stage();
+    const { tester, scheduler } = await kit.boot(stage.providers([Mail]), { context });
+    stage.act = async (ctx, { key }) => {
+      if (key === 'poll') return ctx.enqueue(Mail, work('poll')).then(() => true);
+      await ctx.step('charge', () => 1, { compensate: () => scheduler.enqueue(Mail, work('poll')) });
+      return ctx.cancel('Out of stock.');
+    };
+    await scheduler.forTenant(7).enqueue(Mail, work('order'));
+    for (let run = 0; run < 6; run++) await tester.runNext();
+    expect(await scheduler.removeTenant(7)).toMatchObject({ left: 0 });
+  });
+
   it('can be given to a handler that a test calls directly', async () => {
     const Own = defineJob('own', { perTenant: true });
     const ctx = createJobContext(Mail, { tenant: 7 });
