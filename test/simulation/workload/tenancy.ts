@@ -19,7 +19,11 @@ export function varyTenancy(workload: Workload, choose: Random): Workload {
   const settings = { ...workload.settings, tenancy };
   if (tenancy === 'sharedKeys') return { ...workload, settings };
 
-  const limits = workload.limits.map((limit) => (hasOnlyKeys(limit) ? { ...limit, perTenant: true } : limit));
+  // A handler holds its limit for all keys, which a `perTenant` limit with keys rejects.
+  const hasHold = workload.events.some((event) => 'job' in event && event.job.trouble?.holdsLimit);
+  const limits = workload.limits.map((limit) =>
+    hasOnlyKeys(limit) && !hasHold ? { ...limit, perTenant: true } : limit,
+  );
   // The option of a definition also applies to its own limit.
   const isPerTenant = (name: string): boolean =>
     limits.every((limit) => limit.name !== name || limit.perTenant);
