@@ -377,8 +377,8 @@ describe('large enqueues', () => {
       if (commandName === 'find') keyCounts.push(JSON.stringify(command).split(/"[bi]\d+"/).length - 1);
     });
     await connectionOf(app).jobs.insert(jobsOf(2_001));
-    // A read names each of its 2 000 keys twice: as a global key, and as the key of any tenant.
-    expect(keyCounts.filter((count) => count > 0)).toEqual([4_000, 2, 4_000, 2]);
+    // A read names each of its 2 000 idempotency keys twice: as a global key, and as the key of any tenant.
+    expect(keyCounts.filter((count) => count > 0)).toEqual([4_000, 2, 2_000, 1]);
   });
 
   it('merges the calls for many debounce keys without a command for each key', async () => {

@@ -178,13 +178,19 @@ async function readHolders(
 ): Promise<Map<string, JobHead>> {
   const options = { ...scope, projection: HEAD };
   const bare = new Set(jobs.map((job) => !tenantInText(job.metadata) && job.businessKey));
-  const found = await readInParts(keys, ($in) => {
-    const exact = { heldKey: { $exists: true, $in } };
-    const bareKey = { $in: $in.filter((key) => bare.has(key)) };
-    if (bareKey.$in.length === 0) return database.jobs.find(exact, { ...options, hint: 'heldKey' });
-    const scoped = { bareKey, heldKey: { $exists: true, $regex: `^${SCOPE_PREFIX}` } };
-    return database.jobs.find({ $or: [exact, scoped] }, options);
-  });
+  const anyScope = keys.some((key) => bare.has(key)) ? [new RegExp(`^${SCOPE_PREFIX}`)] : [];
+  // This read also shows whether any `perTenant` key is held, so an app without such keys needs no second read.
+  let found = await readInParts(keys, (part) =>
+    database.jobs.find(
+      { heldKey: { $exists: true, $in: [...part, ...anyScope] } },
+      { ...options, hint: 'heldKey', limit: part.length + 1 },
+    ),
+  );
+  if (found.some(({ heldKey = '' }) => anyScope[0]?.test(heldKey)))
+    found = await readInParts(keys, ($in) => {
+      const scoped = { bareKey: { $in: $in.filter((key) => bare.has(key)) }, heldKey: { $exists: true } };
+      return database.jobs.find({ $or: [{ heldKey: { $exists: true, $in } }, scoped] }, options);
+    });
   return new Map(found.map((job) => [job.heldKey ?? '', job]));
 }
 
