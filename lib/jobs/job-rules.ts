@@ -44,19 +44,11 @@ export const JOB_RULES = {
   backoff: readBackoff,
   timeout: accept.positiveDuration,
   expiresIn: accept.positiveDuration,
-  key: readKey,
+  key: accept.textWithoutPrefix(JOB_LIMITS.keyLength, SCOPE_PREFIX, 'marks the keys of perTenant jobs'),
   tag: accept.text(JOB_LIMITS.tagLength),
   tags: readTags,
   runAt: readRunAt,
 } satisfies Record<keyof PlainAttributes, unknown> & Record<string, unknown>;
-
-function readKey(input: Input): string {
-  const key = accept.text(JOB_LIMITS.keyLength)(input);
-  if (!key.startsWith(SCOPE_PREFIX)) return key;
-  return input.refuse(
-    'cannot start with the text that marks the keys of perTenant jobs. Add a prefix to the key.',
-  );
-}
 
 /** Returns a stored business key or idempotency key as the app gave it. */
 export function bareKey<Key extends string | null | undefined>(stored: Key): Key {

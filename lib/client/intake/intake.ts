@@ -294,8 +294,7 @@ export class Intake {
 
   /** Returns the results of one call. Throws if a job was rejected for its priority, its tenant or its idempotency key. */
   protected accept(jobs: readonly NewJob[], inserted: readonly Inserted[]): readonly Accepted[] {
-    if (jobs.some(({ keyCheck, businessKey }) => keyCheck ?? businessKey))
-      this.#conflicts.report(jobs, inserted);
+    if (inserted.some(({ outcome }) => outcome !== 'created')) this.#conflicts.report(jobs, inserted);
     return requireAccepted(jobs, inserted);
   }
 

@@ -190,6 +190,7 @@ export const accept = {
   when,
   flagOr,
   text,
+  textWithoutPrefix,
   integer,
   oneOf,
   durationIn,
@@ -294,6 +295,16 @@ export function isPlainObject(value: unknown): value is Record<string, unknown> 
  */
 export function isDate(value: unknown): value is Date {
   return Object.prototype.toString.call(value) === '[object Date]';
+}
+
+function textWithoutPrefix(maxLength: number, prefix: string, purpose: string): InputRule<string> {
+  const read = text(maxLength);
+  return (input) => {
+    const value = read(input);
+    return value.startsWith(prefix)
+      ? input.refuse(`cannot start with the text that ${purpose}. Add a prefix of your own.`)
+      : value;
+  };
 }
 
 /** True if every store can save the string unchanged. Databases reject NUL characters and unpaired surrogates. */

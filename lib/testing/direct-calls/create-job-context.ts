@@ -96,7 +96,13 @@ export function createJobContext(first?: object, second?: object): TestJobContex
 export function createChunk<Payload>(
   definition: DefinitionOf<Payload>,
   payloads: readonly NoInfer<Payload>[],
-  options?: Omit<TestContextOptions, 'jobId' | 'payload' | 'transaction' | 'steps' | 'signals' | 'batches'>,
+  options?: Omit<
+    TestContextOptions,
+    'jobId' | 'payload' | 'transaction' | 'steps' | 'signals' | 'batches'
+  > & {
+    /** The saved `context` of each item. */
+    readonly context?: unknown;
+  },
 ): TestChunk<Payload> {
   readArgument('createChunk', 'definition', definition, accept.when(isDefinition, 'a job definition'));
   readArgument('createChunk', 'payloads', payloads, accept.when(Array.isArray, 'an array'));

@@ -1,4 +1,4 @@
-import { afterEach, describe, expect, it } from '@jest/globals';
+import { afterEach, beforeEach, describe, expect, it } from '@jest/globals';
 import { Test, type TestingModule } from '@nestjs/testing';
 import { ObjectId } from 'mongodb';
 import { defineJob, defineLimit, type JobContextHooks, JobScheduler, RatchetLimits } from 'nestjs-ratchet';
@@ -24,6 +24,9 @@ const work = { key: 'k', no: 0 };
 
 describe('the first use of tenants', () => {
   let app: TestingModule | undefined;
+  // The plugin keeps its hosts in a static map, which spec files share.
+  const forgetHosts = () => (Reflect.get(TransactionHost, '_instanceMap') as Map<symbol, unknown>).clear();
+  beforeEach(forgetHosts);
   afterEach(async () => await app?.close());
 
   async function boot(
@@ -110,7 +113,7 @@ describe('the first use of tenants', () => {
     try {
       expect(fromCls().transaction).toThrow(/transactionHost.*is required/s);
     } finally {
-      (Reflect.get(TransactionHost, '_instanceMap') as Map<symbol, unknown>).clear();
+      forgetHosts();
     }
   });
 });

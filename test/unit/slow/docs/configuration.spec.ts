@@ -45,7 +45,7 @@ function optionPaths(file: string, typeName: string): Set<string> {
       .getProperties()
       .filter((property) =>
         property.declarations?.every((node) =>
-          /\/lib\/(nest\/options|stores\/postgres\/options|nest\/ports|jobs\/backoff|jobs\/retry-option)/.test(
+          /\/lib\/(nest\/options|stores\/postgres\/options|nest\/ports|jobs\/backoff|jobs\/job-hooks|jobs\/retry-option)/.test(
             node.getSourceFile().fileName,
           ),
         ),

@@ -12,6 +12,7 @@ import {
   type Snippet,
   type SnippetFile,
 } from '../../docs/markdown.js';
+import '../../../support/nestjs-cls.js';
 import { migrationSnippets } from './migration.js';
 
 const TSGO = join(ROOT, 'node_modules/@typescript/native-preview/bin/tsgo');
