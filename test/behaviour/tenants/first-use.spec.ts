@@ -38,7 +38,7 @@ describe('the first use of tenants', () => {
     const stage = new Stage();
     const useFactory = () => ({
       id: String(cls.get('tenantId')),
-      size: (cls.get('tenantId') as string).trim().length,
+      size: (cls.get()['tenantId'] as string).trim().length,
     });
     const imports = [
       ClsModule.forRoot(),
