@@ -35,7 +35,7 @@ export interface RemoveTenantOptions {
   readonly scanContexts?: boolean | undefined;
 }
 
-/** What one call of `JobScheduler.removeTenant` has deleted, and what is left. */
+/** The result of `JobScheduler.removeTenant`, which counts the deleted data and the remaining jobs. */
 export interface TenantRemoval {
   readonly schedules: number;
   readonly jobs: number;
