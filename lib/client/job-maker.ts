@@ -35,6 +35,7 @@ import { rankOf } from '../jobs/priority.js';
 import { RECURRING_SUFFIX } from '../jobs/recurrence.js';
 import { readRetry } from '../jobs/retry-option.js';
 import { readLimitKey } from '../jobs/limits.js';
+import type { JobOverrides } from '../settings/job-overrides.js';
 import type { EngineEvents } from '../events/engine-events.js';
 import type { NewJob } from '../store/jobs/new-job.js';
 import { type DraftJob, JobCompleter, type JobCompleterOptions } from './job-completer.js';
@@ -50,6 +51,7 @@ export interface JobMakerOptions extends JobCompleterOptions {
   readonly strictIdempotencyKeys?: boolean;
   /** The handlers of this process. `enqueueNamed` looks up a job's definition here. */
   readonly handlers?: Pick<HandlerRegistry, 'find'> & Partial<Pick<HandlerRegistry, 'findElsewhere'>>;
+  readonly overrides?: JobOverrides;
   /** Without a route, as in a handler that a test calls directly, the jobs of every instance are accepted. */
   readonly route?: InstanceRoute;
 }

@@ -12,7 +12,7 @@ import type { AnnotatedSchedule } from './recurrence.js';
 import type { TransactionSettings } from './transactional.js';
 import type { Permit } from './permits.js';
 
-/** A decorated method that was discovered at boot and is ready to be called. */
+/** A decorated method, or a function from `RatchetHandlers`, that is ready to be called. */
 export interface RegisteredHandler {
   readonly definition: JobDefinition;
   /** The class and method name for logs and errors, such as `InvoiceJobs.send`. */
@@ -76,10 +76,26 @@ export interface StepsAwareContext {
 }
 
 /**
- * Gives the engine the handlers and schedules that were discovered. The registry is filled at module init, and is
- * read-only afterwards.
+ * Follows the handlers that are added or removed after `HandlerRegistry.watch`. The registry calls `added` and `removed`
+ * in the tick of the change, and the app's call waits for their promises, which must not reject.
+ */
+export interface HandlerWatcher {
+  /** Throws if this process cannot run the handler, which is then not added. */
+  check?(handler: RegisteredHandler): void;
+  added?(handler: RegisteredHandler): Promise<void> | void;
+  removed?(handler: RegisteredHandler): Promise<void> | void;
+}
+
+/**
+ * Gives the engine the handlers and schedules of this process. Handlers can come and go at any time, so code that keeps
+ * anything derived from `all()` must call `watch`.
  */
 export abstract class HandlerRegistry {
+  protected readonly watchers: HandlerWatcher[] = [];
+
+  watch(watcher: HandlerWatcher): void {
+    this.watchers.push(watcher);
+  }
   abstract find(name: string): RegisteredHandler | undefined;
   /** Returns the handlers that run stored jobs. The methods of schedules with scope `node` are not included. */
   abstract all(): readonly RegisteredHandler[];

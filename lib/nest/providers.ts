@@ -243,6 +243,7 @@ export function handlersProvider(Registry = DiscoveredHandlers): FactoryProvider
         timeZone,
         payloadBytes: engine.limits.payloadBytes,
         hasRetries: engine.retriesScheduledJobs,
+        overrides: options.overrides,
       };
       // If guards and interceptors are both off, handlers are called directly, without Nest's context creator.
       const enhancers =
@@ -289,7 +290,7 @@ function enqueueProviders(): Provider[] {
       JobMaker,
       ['options', 'handlers', 'store', 'features', 'route'],
       ({
-        options: { engine, idempotencyExpiryMs, strictIdempotencyKeys },
+        options: { engine, idempotencyExpiryMs, strictIdempotencyKeys, overrides },
         handlers,
         store,
         features,
@@ -301,6 +302,7 @@ function enqueueProviders(): Provider[] {
           idempotencyExpiryMs,
           strictIdempotencyKeys,
           handlers,
+          overrides: overrides.jobs,
           refusesLimits: !acceptsLimits(store),
           context: supportedContext(engine.context, store.jobs),
           features: features ?? undefined,

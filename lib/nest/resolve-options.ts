@@ -23,6 +23,8 @@ import type { Store } from '../store/store.js';
 import { readDatabase } from '../stores/postgres/database-choice.js';
 import { PostgresStore } from '../stores/postgres/lazy-store.js';
 import { DEFAULTS, type Defaults, type DefaultsVersion, VERSIONED_DEFAULTS } from '../settings/defaults.js';
+import { JobOverrides } from '../settings/job-overrides.js';
+import { readScheduleOverrides, type ScheduleOverrides } from '../schedules/schedule-overrides.js';
 import { defaultBufferSize, readLanes } from '../settings/lanes.js';
 import { type ArchiveSettings, readArchive } from './archive-option.js';
 import { refuseGenerator } from './await-work.js';
@@ -61,6 +63,7 @@ export interface ResolvedOptions {
   readonly mayLackKeys?: true;
   /** The time zone for schedules that do not set their own. */
   readonly recurringTimeZone: string;
+  readonly overrides: { readonly jobs: JobOverrides; readonly schedules: ScheduleOverrides };
   /** True if `@Cron` methods are turned into recurring schedules. */
   readonly adoptCron: boolean;
   readonly drainFirst: boolean;
@@ -209,6 +212,10 @@ function read(reader: OptionSection, hasJobStore: boolean, instance: string): Re
     ...(encryption && { encryption }),
     ...(archive && { archive }),
     ...(mayLackKeys && { mayLackKeys }),
+    overrides: reader.section('overrides', (section) => ({
+      jobs: new JobOverrides(),
+      schedules: section.section('schedules', readScheduleOverrides),
+    })),
     store: readStore(reader, hasJobStore, instance),
     nodeId: reader.text(
       'nodeId',

@@ -13,6 +13,7 @@ import { type AnnotatedSchedule, RECURRING_SUFFIX } from '../../jobs/recurrence.
 import { defaultScheduleId, scheduleSpecOf, templateOf } from '../../schedules/schedule-options.js';
 import { refusePerTenant, withAdditions } from '../../schedules/template-extras.js';
 import { parseRule } from '../../schedules/time/recurrence-rule.js';
+import type { ResolvedOptions } from '../resolve-options.js';
 import type { RecurringDeclaration } from './marks.js';
 import { instanceField } from '../../jobs/instance-route.js';
 
@@ -22,6 +23,7 @@ export interface ScheduleDefaults {
   readonly payloadBytes: number;
   /** The module option `recurring.retries`. */
   readonly hasRetries?: boolean | undefined;
+  readonly overrides?: ResolvedOptions['overrides'];
 }
 
 /** The method on which a declaration was found. */

@@ -33,6 +33,12 @@ export interface NodeRegistry {
   /** Registers a node again after it was declared dead. Returns `undefined` if another process has taken its id. */
   returnNode(node: NodeRegistration): Promise<NodeRef | undefined>;
   /**
+   * Replaces the `lanes`, `handlers`, `disabled` and `profile` of a registered node, and declares its `failureHandlers`.
+   * The node keeps its epoch, state and buckets. Does not change a node whose epoch differs. Without this method, an app
+   * cannot add handlers after its node has started.
+   */
+  updateNode?(ref: NodeRef, node: NodeRegistration): Promise<void>;
+  /**
    * Records a heartbeat of a node. The reply says which of the node's jobs were canceled, and describes the state of
    * the cluster. Should take only one round trip.
    */

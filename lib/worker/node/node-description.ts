@@ -1,0 +1,47 @@
+/** Describes a node for its registration. Other nodes, `explain` and `diagnose` know only this about the node's code. */
+import { featuresOf } from '../../jobs/features.js';
+import { plainNamesOf, type RegisteredHandler } from '../../jobs/handler-registry.js';
+import { failureHandlersOf } from '../../jobs/job-failure.js';
+import type { AnnotatedSchedule } from '../../jobs/recurrence.js';
+import { disabledPriorities, type ServedLane } from '../../settings/lanes.js';
+import type { WorkerSettings } from '../../settings/worker-settings.js';
+import type { NodeRegistration } from '../../store/nodes/membership.js';
+
+export type NodeDescription = Omit<NodeRegistration, 'id' | 'host' | 'pid' | 'process' | 'cordoned'>;
+
+/** Returns the data with which a node registers: its lanes, handlers, schedules, features and capacity. */
+export function describeNode(
+  version: string,
+  settings: WorkerSettings,
+  lanes: readonly ServedLane[],
+  handlers: readonly RegisteredHandler[],
+  schedules: readonly AnnotatedSchedule[],
+): NodeDescription {
+  const expiries = handlers.flatMap(({ definition: { name, expiresInMs } }) =>
+    expiresInMs === undefined ? [] : [[name, expiresInMs] as const],
+  );
+  const { keepNeeded, historyMs, deadLetterMs } = settings.retention;
+  const chunked = handlers.flatMap(({ chunk, definition }) => (chunk ? definition.name : []));
+  return {
+    version,
+    lanes: lanes.map(({ lane }) => lane),
+    handlers: handlers.map(({ definition }) => definition.name),
+    failureHandlers: failureHandlersOf(handlers),
+    schedules: schedules.map(({ spec }) => spec.id),
+    disabled: disabledPriorities(lanes),
+    graceMs: settings.heartbeat.graceMs,
+    features: featuresOf(settings),
+    profile: {
+      steps: true,
+      hashedKeys: true,
+      permitGraceMs: settings.permitGraceMs,
+      versions: handlers.map(({ definition }) => definition.version),
+      ...(expiries.length > 0 && { expiresInMs: Object.fromEntries(expiries) }),
+      ...(chunked.length > 0 && { chunked }),
+      ...(settings.encryption && { plainNames: plainNamesOf(handlers) }),
+      ...(keepNeeded && { keepsNeededAfter: { historyMs, deadLetterMs } }),
+      slots: settings.concurrency,
+      lanes: lanes.map(({ lane, concurrency, reserved }) => ({ lane, concurrency, reserved })),
+    },
+  };
+}
