@@ -40,6 +40,7 @@ export const NEWER_MEMBERS: Record<Exclude<PartMember, keyof JobStore>, string> 
   declareScopes: 'a call without the definition of a perTenant job uses global keys',
   removeTenant: "a removed tenant's idempotency keys stay until they expire",
   holdersWithin: 'a cancel by businessKey in a transaction needs a second connection if the app has tenants',
+  updateNode: 'RatchetHandlers rejects new handlers after the node has started',
   activateFeatures: 'no jobs are reserved during a rolling upgrade',
   reservations: 'nothing, because no jobs are reserved',
   isInProcess: 'nothing, because no jobs are reserved',

@@ -23,6 +23,7 @@ export const OWNERS: ReadonlyMap<PropertyKey, 'queue' | 'nodes'> = new Map(
     watchFailovers: 'queue',
     registerNode: 'nodes',
     returnNode: 'nodes',
+    updateNode: 'nodes',
     beat: 'nodes',
     nodes: 'nodes',
     setNodeState: 'nodes',

@@ -16,7 +16,7 @@ import { type Departure, MAX_COUNTED } from '../../store/operations/reason-store
 import { ageMs, isSameNode } from '../../store/rules/nodes.js';
 
 export interface MemoryNode extends NodeRef {
-  readonly registration: NodeRegistration;
+  registration: NodeRegistration;
   readonly startedAt: Date;
   state: 'running' | 'draining';
   /** When an operator drained the node manually. */

@@ -65,6 +65,16 @@ export class MemoryNodes implements Required<NodeRegistry> {
     });
   }
 
+  updateNode(ref: NodeRef, registration: NodeRegistration): Promise<void> {
+    return this.session.run((now) => {
+      const node = this.#cluster.node(ref);
+      if (!node) return;
+      const { lanes, handlers, disabled, profile } = registration;
+      node.registration = defined({ ...node.registration, lanes, handlers, disabled, profile });
+      this.#declareFailureHandlers(registration, now);
+    });
+  }
+
   beat(request: BeatRequest): Promise<BeatAnswer> {
     return this.session.run((now) => {
       const { schedules } = this.session.data;
@@ -277,6 +287,11 @@ export class MemoryNodes implements Required<NodeRegistry> {
     return this.session.run(() => ({ buckets: 0, recovered: 0, failed: 0 }));
   }
 
+  #declareFailureHandlers({ failureHandlers = [] }: NodeRegistration, now: Date): void {
+    for (const { jobName, lane } of failureHandlers)
+      this.#cluster.failureHandlers.set(jobName, { lane, seenAt: now });
+  }
+
   #register(registration: NodeRegistration, now: Date): NodeRef {
     const cluster = this.#cluster;
     const needed = new Set([...cluster.features].flatMap(([name, { isActive }]) => (isActive ? name : [])));
@@ -284,8 +299,7 @@ export class MemoryNodes implements Required<NodeRegistry> {
     checkFeatures(registration, needed);
     cluster.lastEpoch += 1;
     const ref = { id: registration.id, epoch: String(cluster.lastEpoch) };
-    for (const { jobName, lane } of registration.failureHandlers ?? [])
-      cluster.failureHandlers.set(jobName, { lane, seenAt: now });
+    this.#declareFailureHandlers(registration, now);
     for (const id of registration.schedules ?? []) {
       const schedule = this.session.data.schedules.byId.get(id);
       if (schedule) schedule.orphanedAt = undefined;

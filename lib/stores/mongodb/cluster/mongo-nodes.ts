@@ -40,6 +40,7 @@ import {
   listNodes,
   registerNode,
   returnNode,
+  updateNode,
 } from './node-documents.js';
 import { Rescue } from './rescue.js';
 
@@ -59,6 +60,10 @@ export class MongoNodes implements Required<Omit<NodeRegistry, 'isInProcess'>> {
 
   returnNode(node: NodeRegistration): Promise<NodeRef | undefined> {
     return this.#request(returnNode, node);
+  }
+
+  updateNode(ref: NodeRef, node: NodeRegistration): Promise<void> {
+    return this.#request(updateNode, ref, node);
   }
 
   beat(request: BeatRequest): Promise<BeatAnswer> {

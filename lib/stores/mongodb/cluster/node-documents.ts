@@ -52,26 +52,45 @@ export async function returnNode(database: Database, node: NodeRegistration): Pr
   return own ? confirm(database, node, own.epoch) : undefined;
 }
 
+export async function updateNode(database: Database, ref: NodeRef, node: NodeRegistration): Promise<void> {
+  const { matchedCount } = await database.nodes.updateOne(filterOfNode(ref), {
+    $set: changeableFieldsOf(node),
+  });
+  if (matchedCount > 0) await declareFailureHandlers(database, node);
+}
+
+function changeableFieldsOf({ lanes, handlers, profile, disabled = {} }: NodeRegistration) {
+  return {
+    lanes,
+    handlers,
+    profile: profile && JSON.stringify(profile),
+    disabled: Object.entries(disabled).map(([lane, priorities]) => ({ lane, priorities })),
+  };
+}
+
+async function declareFailureHandlers(database: Database, node: NodeRegistration): Promise<void> {
+  const handlers = (node.failureHandlers ?? []).map(({ jobName, lane }) => ({
+    updateOne: { filter: { _id: jobName }, update: { $set: { lane, seenAt: database.now } }, upsert: true },
+  }));
+  if (handlers.length > 0) await failureHandlers(database).bulkWrite(handlers);
+}
+
 /** Checks that the node may register, records its failure handlers, and returns its document with a new epoch. */
 async function prepare(database: Database, node: NodeRegistration): Promise<NodeDocument> {
-  const { id, disabled = {}, profile, cordoned, ...others } = node;
+  const { id, cordoned, ...others } = node;
   const [{ epochs, activeFeatures }, dataKey] = await Promise.all([
     countUp(database, 'epochs'),
     database.collection('data_key').findOne({}, { projection: { _id: 1 } }),
   ]);
   checkFeatures(node, [...activeFeatures, ...(dataKey ? [ENCRYPTION_FEATURE] : [])]);
-  const handlers = (node.failureHandlers ?? []).map(({ jobName, lane }) => ({
-    updateOne: { filter: { _id: jobName }, update: { $set: { lane, seenAt: database.now } }, upsert: true },
-  }));
-  if (handlers.length > 0) await failureHandlers(database).bulkWrite(handlers);
+  await declareFailureHandlers(database, node);
   const { now } = database;
   return {
     ...others,
     _id: id,
     epoch: String(epochs),
     epochNumber: epochs,
-    profile: profile && JSON.stringify(profile),
-    disabled: Object.entries(disabled).map(([lane, priorities]) => ({ lane, priorities })),
+    ...changeableFieldsOf(node),
     state: 'running',
     startedAt: now,
     heartbeatAt: now,

@@ -59,10 +59,7 @@ export async function returnNode(
  * node and keeps the schedule, or the node later sees that the schedule was removed.
  */
 const registerText = (schema: string, onConflict: string): string => `
-with failure_handlers as (
-  insert into ${schema}.failure_handler as h (job_name, lane, seen_at)
-  select f.name, f.lane, ${storeClock('$1')} from unnest($8::text[], $9::text[]) as f (name, lane) order by f.name
-  on conflict (job_name) do update set lane = excluded.lane, seen_at = excluded.seen_at
+with failure_handlers as (${declareFailureHandlers(schema)}
 ),
 kept_schedules as (
   update ${schema}.schedule set orphaned_at = null
@@ -96,9 +93,41 @@ function registerParameters(node: NodeRegistration, offsetMs: number): unknown[]
     jsonText(node.disabled ?? {}),
     node.cordoned ?? false,
     node.buffers ?? false,
-    node.profile ? jsonText({ ...node.profile, process: node.process }) : null,
+    profileOf(node),
     [...(node.features ?? [])],
   ];
+}
+
+const profileOf = ({ profile, process }: NodeRegistration): string | null =>
+  profile ? jsonText({ ...profile, process }) : null;
+
+/** Declares failure handlers for the job names `$8`, in the lanes `$9`. `$1` is the clock offset. */
+const declareFailureHandlers = (schema: string, where = ''): string => `
+  insert into ${schema}.failure_handler as h (job_name, lane, seen_at)
+  select f.name, f.lane, ${storeClock('$1')} from unnest($8::text[], $9::text[]) as f (name, lane)${where} order by f.name
+  on conflict (job_name) do update set lane = excluded.lane, seen_at = excluded.seen_at`;
+
+/** Leaves `epoch` out of the update, because its triggers would record a departure and check the features again. */
+const updateDescription: MakeStatement = (schema) => ({
+  text: `
+with updated as (
+  update ${schema}.node set lanes = $4::text[], handlers = $5::text[], disabled = $6::jsonb, profile = $7::jsonb
+   where id = $2 and epoch = $3::bigint returning id
+)${declareFailureHandlers(schema, ' where exists (select from updated)')}`,
+});
+
+export async function updateNode(
+  session: PostgresSession,
+  ref: NodeRef,
+  node: NodeRegistration,
+): Promise<void> {
+  const { lanes, handlers, disabled = {}, failureHandlers = [] } = node;
+  await session.service(updateDescription, [
+    ...[session.offsetMs, ref.id, ref.epoch, [...lanes], [...handlers], jsonText(disabled), profileOf(node)],
+    failureHandlers.map(({ jobName }) => jobName),
+    failureHandlers.map(({ lane }) => lane),
+  ]);
+  await agreeOnPriorities(session);
 }
 
 const updateState: MakeStatement = (schema) => ({

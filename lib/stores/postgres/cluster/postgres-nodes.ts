@@ -8,7 +8,7 @@ import { fallbackNeeded, openFallback, starving } from './fallback.js';
 import { activateFeatures, reservations } from './features.js';
 import { sendBeat } from './heartbeat.js';
 import { findUnservedLanes } from './lanes.js';
-import { listNodes, registerNode, removeNode, returnNode, setNodeState } from './nodes.js';
+import { listNodes, registerNode, removeNode, returnNode, setNodeState, updateNode } from './nodes.js';
 import { Rescue } from './rescue.js';
 
 export type PostgresNodes = Required<Omit<NodeRegistry, 'isInProcess'>>;
@@ -19,6 +19,7 @@ export function postgresNodes(session: PostgresSession, failovers: FailoverCheck
   return {
     registerNode: (node) => failovers.register(() => registerNode(session, node)),
     returnNode: (node) => failovers.register(() => returnNode(session, node)),
+    updateNode: (ref, node) => updateNode(session, ref, node),
     beat: (request) => sendBeat(session, request),
     nodes: () => listNodes(session),
     setNodeState: (node, state) => setNodeState(session, node, state),
