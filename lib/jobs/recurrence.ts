@@ -177,6 +177,9 @@ export interface ScheduleSpec extends ScheduleDates {
   readonly businessKey: string | undefined;
 }
 
+/** The expression of a decorated schedule that has no valid expression in this process. This value is never stored. */
+export const NO_EXPRESSION = '';
+
 /** A validated schedule that a method in this process declares with a decorator. */
 export interface AnnotatedSchedule {
   readonly spec: ScheduleSpec;
@@ -191,6 +194,12 @@ export interface AnnotatedSchedule {
   readonly jobName: string;
   /** False if the method receives only the context, without a payload. */
   readonly takesPayload: boolean;
+  /** The schedule's entry in the module option `overrides.schedules`. `spec` already has these values. */
+  readonly override?: {
+    readonly expression?: unknown;
+    readonly timeZone?: string | undefined;
+    readonly enabled?: boolean | undefined;
+  };
   /** Present if the schedule comes from a `@Cron` decorator of @nestjs/schedule, through the option `adoptCron`. */
   readonly adopted?: {
     /** True if the `@Cron` decorator has no time zone, so the time zone of the process applies. */

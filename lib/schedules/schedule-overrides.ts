@@ -1,9 +1,83 @@
+/**
+ * Reads the module option `overrides.schedules`, and combines it with the arguments of a decorator. `buildSchedule`
+ * calls this at boot. An expression is only checked then, because a disabled schedule needs no valid expression.
+ */
+import { InvalidOptionError } from '../errors/boot-errors.js';
+import { InvalidRecurrenceError } from '../errors/recurring-errors.js';
+import { type AnnotatedSchedule, NO_EXPRESSION } from '../jobs/recurrence.js';
 import type { OptionSection } from '../support/input/option-section.js';
+import { accept } from '../support/input/reader.js';
+import { zoneName } from '../support/input/zone-name.js';
+import { type ReadScheduleOptions, refuseLongJitter, SCHEDULE_RULES } from './schedule-options.js';
+import { parseRule, type RuleSource, type StoredRule } from './time/recurrence-rule.js';
 
-export interface ScheduleOverride {}
-export type ScheduleOverrides = ReadonlyMap<string, object>;
+/** Settings that replace those of a `@Recurring`, or of an adopted `@Cron`. `undefined` keeps the decorator's value. */
+export interface ScheduleOverride {
+  /** A cron expression, an alias such as `'@daily'`, or an interval such as `'@every 15s'` or `{ every: '15s' }`. */
+  expression?: string | { readonly every: number | string } | undefined;
+  /** An IANA time zone, such as `'Europe/Lisbon'`. */
+  timeZone?: string | undefined;
+  /**
+   * With `false` or `'false'`, the schedule needs no valid expression. A schedule with the scope `cluster` keeps running
+   * while another live node enables it.
+   */
+  enabled?: boolean | string | undefined;
+}
+
+type ReadOverride = NonNullable<AnnotatedSchedule['override']>;
+export type ScheduleOverrides = ReadonlyMap<string, ReadOverride>;
 
 /** Reads the module option `overrides.schedules`. */
 export function readScheduleOverrides(schedules: OptionSection): ScheduleOverrides {
-  return new Map(schedules.keys().map((id) => [id, {}]));
+  const read = (schedule: OptionSection): ReadOverride => ({
+    expression: schedule.peek('expression'),
+    timeZone: schedule.get('timeZone', SCHEDULE_RULES.timeZone),
+    enabled: schedule.get('enabled', accept.flagOr([], 'true or false')),
+  });
+  return new Map(schedules.keys().map((id) => [id, schedules.section(id, read)]));
 }
+
+/**
+ * Returns the expression and the time zone of a decorated schedule, with the override applied.
+ *
+ * @throws InvalidRecurrenceError, InvalidTimeZoneError, InvalidRecurringOptionError
+ */
+export function resolveRule(
+  { id, owner, source }: { readonly id: string; readonly owner: string; readonly source: RuleSource },
+  options: ReadScheduleOptions & { readonly timeZone: string },
+  override: ReadOverride = {},
+): StoredRule {
+  const originOf = (key: keyof ReadOverride): string =>
+    override[key] === undefined ? owner : `${optionName(id, key)} (for ${owner})`;
+  const timeZone = zoneName(override.timeZone ?? options.timeZone, originOf('timeZone'));
+  const { expression = source, enabled = options.enabled ?? true } = override;
+  if (source === NO_EXPRESSION && expression === NO_EXPRESSION) return { expression, timeZone };
+  try {
+    const origin = originOf('expression');
+    const rule = parseRule(expression as RuleSource, timeZone, { hashSeed: id, owner: origin });
+    if (enabled) refuseLongJitter(origin, options.jitterMs, rule);
+    return rule;
+  } catch (error) {
+    if (enabled || !(error instanceof InvalidRecurrenceError)) throw error;
+    return { expression: NO_EXPRESSION, timeZone };
+  }
+}
+
+/**
+ * Only a process that runs schedules calls this, so that other processes boot without the configuration.
+ *
+ * @throws InvalidOptionError if an enabled schedule has no expression.
+ */
+export function requireExpressions(annotated: readonly AnnotatedSchedule[]): void {
+  const problems = annotated
+    .filter(({ spec }) => spec.enabled && spec.expression === NO_EXPRESSION)
+    .map(({ spec: { id, owner = id } }) => ({
+      option: optionName(id, 'expression'),
+      problem:
+        `must be set, because the decorator on ${owner} has no expression. Use a value such as "0 6 * * *" or ` +
+        `"@every 15s", or set ${optionName(id, 'enabled')} to false.`,
+    }));
+  if (problems.length > 0) throw new InvalidOptionError(problems);
+}
+
+const optionName = (id: string, key: string): string => `overrides.schedules.${id}.${key}`;

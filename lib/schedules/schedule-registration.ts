@@ -10,11 +10,17 @@ import { ScheduleIdTakenError, ScheduleRegistrationError } from '../errors/recur
 import { counted, showValue } from '../errors/wording.js';
 import type { FeatureGate } from '../jobs/features.js';
 import { SCHEDULE_ATTRIBUTES } from '../jobs/job-attributes.js';
-import { type AnnotatedSchedule, needsDataKey, type ScheduleSpec } from '../jobs/recurrence.js';
+import {
+  type AnnotatedSchedule,
+  needsDataKey,
+  NO_EXPRESSION,
+  type ScheduleSpec,
+} from '../jobs/recurrence.js';
 import type { LineLogger } from '../support/logging/line-logger.js';
 import type { EngineEvents } from '../events/engine-events.js';
 import type { ScheduleRow, ScheduleStore, ScheduleWrite } from '../store/schedules/schedule-store.js';
 import { missedRanges, occurrencesToKeep } from './occurrence-planner.js';
+import { requireExpressions } from './schedule-overrides.js';
 import { activateFeatures, parseExtras, requireSupport } from './template-extras.js';
 import { occurrencesUntil } from './time/occurrences.js';
 import { anchorFor, type RuleCache } from './time/recurrence-rule.js';
@@ -58,6 +64,7 @@ export class ScheduleRegistration {
   /** @throws ScheduleIdTakenError, ScheduleRegistrationError, or any error that `until` throws. */
   async register(annotated: readonly AnnotatedSchedule[]): Promise<void> {
     if (annotated.length === 0) return;
+    requireExpressions(annotated);
     for (const { spec } of annotated) if (spec.scope === 'cluster') requireSupport(this.parts.store, spec);
     let left = annotated;
     for (let tries = 0; left.length > 0; tries += 1) {
@@ -215,6 +222,8 @@ export function shownIds(ids: readonly string[], maxLength?: number): string {
  * The next due time is kept unless the schedule's timing has changed. So a deploy never triggers a run, and occurrences
  * that were missed during a deploy or an outage are handled at the next firing. A schedule that was removed, disabled
  * or broken starts from its next due time after `now`. A paused schedule stays paused.
+ *
+ * A disabled schedule without an expression keeps the stored expression. If there is none, the schedule is not stored.
  */
 export function annotatedWrite(
   spec: ScheduleSpec,
@@ -222,6 +231,10 @@ export function annotatedWrite(
   now: Date,
   rules: RuleCache,
 ): ScheduleWrite | undefined {
+  if (spec.expression === NO_EXPRESSION) {
+    if (!row?.expression) return undefined;
+    return annotatedWrite({ ...spec, expression: row.expression, timeZone: row.timeZone }, row, now, rules);
+  }
   const isIntact = row !== undefined && row.fault === undefined && row.removedAt === undefined;
   if (isIntact && !row.template.unreadable && isDeepStrictEqual(comparable(spec), comparable(row)))
     return undefined;

@@ -12,7 +12,8 @@ import { decodePayloadNow, encodePayload, payloadText } from '../../jobs/payload
 import { type AnnotatedSchedule, RECURRING_SUFFIX } from '../../jobs/recurrence.js';
 import { defaultScheduleId, scheduleSpecOf, templateOf } from '../../schedules/schedule-options.js';
 import { refusePerTenant, withAdditions } from '../../schedules/template-extras.js';
-import { parseRule } from '../../schedules/time/recurrence-rule.js';
+import { resolveRule } from '../../schedules/schedule-overrides.js';
+import { pick } from '../../support/collections/pick.js';
 import type { ResolvedOptions } from '../resolve-options.js';
 import type { RecurringDeclaration } from './marks.js';
 import { instanceField } from '../../jobs/instance-route.js';
@@ -25,6 +26,8 @@ export interface ScheduleDefaults {
   readonly hasRetries?: boolean | undefined;
   readonly overrides?: ResolvedOptions['overrides'];
 }
+
+const POLICY_KEYS = ['lane', 'priority', 'maxRetries', 'backoff', 'timeoutMs'] as const;
 
 /** The method on which a declaration was found. */
 interface DeclaredOn {
@@ -79,24 +82,31 @@ export function buildSchedule(
     throw new InvalidRecurringOptionError(owner, policyKey, declaration[policyKey], allowed);
   }
   if (job) refusePerTenant(`@Recurring on ${owner}`, job);
-  const rule = parseRule(source, options.timeZone ?? defaults.timeZone, { hashSeed: id, owner });
-  const definition = job ?? definitionOf(id, declaration, defaults);
+  const override = defaults.overrides?.schedules.get(id);
+  const timeZone = options.timeZone ?? defaults.timeZone;
+  const rule = resolveRule({ id, owner, source }, { ...options, timeZone }, override);
+  const withOverrides = (given: JobDefinition): JobDefinition =>
+    defaults.overrides?.jobs.apply(given) ?? given;
+  const definition = withOverrides(job ?? definitionOf(id, declaration, defaults));
+  // The decorator's options replace those of the definition, and `overrides.jobs` replaces both.
+  const keys = POLICY_KEYS.filter((key) => options[key] !== undefined);
+  const policy = pick(withOverrides({ ...definition, ...pick(options, keys) }), keys);
   const text = withPayloadError(owner, id, () =>
     payloadText(definition, payload?.value, defaults.payloadBytes),
   );
   // If the method has no `@Job`, Ratchet generates a definition with the retry and timeout settings. The settings are
   // not copied into each job, so a deploy that changes them also affects jobs that are already waiting.
   const jobOptions = job
-    ? options
-    : { ...options, maxRetries: undefined, backoff: undefined, timeoutMs: undefined };
+    ? policy
+    : { ...policy, maxRetries: undefined, backoff: undefined, timeoutMs: undefined };
   const spec = scheduleSpecOf(
     { id, origin: 'annotation', owner, scope, businessKey: undefined },
     rule,
     templateOf(definition, text, defaults.hasRetries),
-    jobOptions,
+    { ...options, ...jobOptions, enabled: override?.enabled ?? options.enabled },
   );
   const takesPayload = job !== undefined || payload !== undefined;
-  const schedule = { spec, method, jobName: definition.name, takesPayload };
+  const schedule = { spec, method, jobName: definition.name, takesPayload, ...(override && { override }) };
   return {
     schedule,
     definition,

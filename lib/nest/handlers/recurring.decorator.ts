@@ -3,10 +3,10 @@
  * metadata that `JobExplorer` finds at boot.
  */
 import { JobDecoratorMisplacedError } from '../../errors/handler-errors.js';
-import { accept, readInput, type RulesFor } from '../../support/input/reader.js';
+import { accept, isPlainObject, readInput, type RulesFor } from '../../support/input/reader.js';
 import type { ChunkContext, ChunkItem } from '../../jobs/chunks.js';
 import type { JobDefinition, RecurringContext, TransactionalJobContext } from '../../jobs/job-definition.js';
-import type { RecurringScope } from '../../jobs/recurrence.js';
+import { NO_EXPRESSION, type RecurringScope } from '../../jobs/recurrence.js';
 import {
   readScheduleId,
   refuseLongJitter,
@@ -16,6 +16,7 @@ import {
   scheduleRefusal,
 } from '../../schedules/schedule-options.js';
 import { parseRule, type RuleSource } from '../../schedules/time/recurrence-rule.js';
+import { zoneName } from '../../support/input/zone-name.js';
 import { decoratedMethod, RECURRING_MARK, type RecurringDeclaration, type RecurringMark } from './marks.js';
 import { readInstanceName } from '../../jobs/instance-route.js';
 
@@ -106,6 +107,23 @@ type Writable<T> = T extends (...parameters: never) => unknown
     : T;
 
 /**
+ * Runs a provider method with a payload, on the schedule that the module option `overrides.schedules[id]` sets. A worker
+ * does not boot if the schedule is enabled and has no expression there.
+ */
+export function Recurring<const P>(
+  options: RecurringPayloadOptions<P> & { id: string },
+): RecurringDecorator<
+  | RecurringPayloadHandler<GivenPayload<P>>
+  | ((items: ChunkItem<GivenPayload<P>>[], chunk: ChunkContext) => unknown)
+>;
+/**
+ * Runs a provider method on the schedule that the module option `overrides.schedules[id]` sets. A worker does not boot
+ * if the schedule is enabled and has no expression there.
+ */
+export function Recurring(
+  options: RecurringOptions & { id: string; payload?: never },
+): RecurringDecorator<RecurringHandler>;
+/**
  * Runs a provider method on a schedule. Each occurrence runs once in the whole cluster, however many nodes there are.
  * The next due time is stored in the database.
  *
@@ -153,10 +171,17 @@ export function Recurring(
   expression: RuleSource,
   options?: RecurringOptions & { payload?: never },
 ): RecurringDecorator<RecurringHandler>;
-export function Recurring(expression: RuleSource, options?: RecurringOptions): RecurringDecorator<never> {
+export function Recurring(
+  first: RuleSource | RecurringOptions,
+  options?: RecurringOptions,
+): RecurringDecorator<never> {
   return (target, key, descriptor) => {
     const { owner, method } = decoratedMethod('@Recurring', { target, key, descriptor });
-    const declaration = readRecurring(owner, expression, options);
+    const hasOnlyOptions =
+      options === undefined && isPlainObject(first) && 'id' in first && !('every' in first);
+    const declaration = hasOnlyOptions
+      ? readRecurring(owner, undefined, first)
+      : readRecurring(owner, { source: first as RuleSource }, options);
     const earlier = Reflect.getOwnMetadata(RECURRING_MARK, method) as RecurringMark | undefined;
     if (declaration.id === undefined && earlier?.declarations.some(({ id }) => id === undefined)) {
       throw new JobDecoratorMisplacedError(
@@ -198,9 +223,14 @@ const JOB_ONLY_OPTIONS = [
  * expression invalid.
  *
  * @param owner - The class and the method, such as `ReportJobs.daily`.
+ * @param timing - Undefined if the decorator leaves the expression to the configuration.
  * @throws InvalidRecurringOptionError, InvalidRecurrenceError, InvalidTimeZoneError
  */
-function readRecurring(owner: string, source: RuleSource, given: object | undefined): RecurringDeclaration {
+function readRecurring(
+  owner: string,
+  timing: { readonly source: RuleSource } | undefined,
+  given: object | undefined,
+): RecurringDeclaration {
   return readInput(given, 'options', scheduleRefusal(owner), (input) => {
     const fields = input.orEmpty().fields(RECURRING_RULES);
     const { id, scope = 'cluster', payload, keepLogs, encrypted, instance, ...options } = fields;
@@ -212,8 +242,14 @@ function readRecurring(owner: string, source: RuleSource, given: object | undefi
           "cannot be combined with scope 'node', because each node then calls the method without creating a job.",
         );
     }
-    const rule = parseRule(source, options.timeZone ?? 'UTC', { hashSeed: id ?? owner, owner });
-    refuseLongJitter(owner, options.jitter, rule);
+    const timeZone = zoneName(options.timeZone ?? 'UTC', owner);
+    if (timing && options.enabled !== false)
+      refuseLongJitter(
+        owner,
+        options.jitter,
+        parseRule(timing.source, timeZone, { hashSeed: id ?? owner, owner }),
+      );
+    const source = timing?.source ?? NO_EXPRESSION;
     return {
       source: typeof source === 'string' ? source : { every: source.every },
       id,
