@@ -52,6 +52,12 @@ export { type Redact, type RedactContext, redactSecrets } from './support/loggin
 
 export { Job, OnJobFailure } from './nest/handlers/job.decorator.js';
 export {
+  type HandledPayload,
+  type HandlerRegistration,
+  type HandlerTypes,
+  RatchetHandlers,
+} from './nest/handlers/ratchet-handlers.js';
+export {
   type GivenPayload,
   type PayloadFor,
   payloadFor,

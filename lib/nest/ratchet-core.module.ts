@@ -15,6 +15,9 @@ import { RatchetStatistics } from '../admin/statistics/ratchet-statistics.js';
 import { type InstanceIdentity, InstanceRoute } from '../jobs/instance-route.js';
 import { AppBoot } from '../worker/node/app-boot.js';
 import { RatchetRuntime } from '../worker/runtime.js';
+import { HandlerRegistry } from '../jobs/handler-registry.js';
+import type { DiscoveredHandlers } from './handlers/invoker.js';
+import { RatchetHandlers } from './handlers/ratchet-handlers.js';
 import { reportingBootFailure } from './instances/boot-failure.js';
 import { noteConfiguredName } from './instances/configured-names.js';
 import { INSTANCE_IDENTITY, InstanceDirectory } from './instances/instance-directory.js';
@@ -31,6 +34,7 @@ export const CORE_EXPORTS = [
   RecurringScheduler,
   RatchetBuckets,
   RatchetLimits,
+  RatchetHandlers,
   RatchetEncryption,
   Operator,
   RatchetEvents,
@@ -85,7 +89,13 @@ export function instanceMetadata(
   extraProviders: readonly Provider[] = [],
 ): Required<Omit<ModuleMetadata, 'controllers'>> {
   const { name } = identity;
-  const own = [...engine, ...linkProviders(name)].map(reportingBootFailure);
+  // `RatchetHandlers` needs neither the store nor the worker, so the app's replacements for their parts can inject it.
+  const handlers = factoryProvider(
+    RatchetHandlers,
+    [HandlerRegistry, InstanceRoute],
+    (registry, route) => new RatchetHandlers(registry as DiscoveredHandlers, route),
+  );
+  const own = [...engine, handlers, ...linkProviders(name)].map(reportingBootFailure);
   const tokens = new Set([RATCHET_OPTIONS, ...own.map(tokenOf)]);
   return {
     imports: [DiscoveryModule, RatchetInstancesModule],

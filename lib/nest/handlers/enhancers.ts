@@ -85,17 +85,24 @@ export class HandlerEnhancers {
    */
   call(host: HandlerMethod): CallMethod {
     this.#requireReachable(host);
-    const isStatic = host.wrapper.isDependencyTreeStatic();
-    const extra = [...this.#scopedGlobals(), ...(isStatic ? this.#transientEnhancers(host.wrapper) : [])];
-    const call =
-      isStatic && extra.length === 0 ? this.#sharedCall(host) : this.#perExecutionCall(host, isStatic, extra);
+    let call: CallMethod | undefined;
     return async (parameters, context) => {
+      // The scope is read at the first call, for the same reason as in `directCall`.
+      call ??= this.#callInScope(host);
       try {
         return await call(parameters, context);
       } catch (error) {
         throw isRefusal(error) ? new GuardRefusedError(host.owner, { cause: error }) : error;
       }
     };
+  }
+
+  #callInScope(host: HandlerMethod): CallMethod {
+    const isStatic = host.wrapper.isDependencyTreeStatic();
+    const extra = [...this.#scopedGlobals(), ...(isStatic ? this.#transientEnhancers(host.wrapper) : [])];
+    return isStatic && extra.length === 0
+      ? this.#sharedCall(host)
+      : this.#perExecutionCall(host, isStatic, extra);
   }
 
   /**

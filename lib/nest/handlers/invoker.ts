@@ -5,13 +5,17 @@
 import { types } from 'node:util';
 import type { OnModuleInit } from '@nestjs/common';
 import { type ContextId, ContextIdFactory, type DiscoveryService, ModuleRef } from '@nestjs/core';
-import { HandlerRegistry, type RegisteredHandler } from '../../jobs/handler-registry.js';
+import { InvalidOptionError } from '../../errors/boot-errors.js';
+import { DuplicateHandlerError } from '../../errors/handler-errors.js';
+import { differingKey } from '../../jobs/define-job.js';
+import { HandlerRegistry, type HandlerWatcher, type RegisteredHandler } from '../../jobs/handler-registry.js';
 import type { JobContext, JobDefinition } from '../../jobs/job-definition.js';
 import { type JobFailure, readFailure } from '../../jobs/job-failure.js';
 import { type LazySource, runLazy } from '../../jobs/lazy-values.js';
 import type { AnnotatedSchedule } from '../../jobs/recurrence.js';
 import { redactSecrets } from '../../support/logging/redact-secrets.js';
 import { declaredLimits } from '../../store/limits/limit-store.js';
+import type { JobMark } from './marks.js';
 
 /** The handlers and schedules that discovery found in the app. */
 export interface Discovered {
@@ -25,21 +29,43 @@ export interface Discovered {
    * @throws RecurringPayloadError
    */
   readonly verify: () => Promise<void>;
+  /** False if Nest has created a provider since the scan. */
+  readonly isCurrent: () => boolean;
+}
+
+/** The validated arguments of a decorator, or of a call of `RatchetHandlers`. */
+export interface HandlerSpec extends Omit<JobMark, 'owner'> {
+  /** Returns the current definition of `failureOf`. A job that is known by name may get its definition later. */
+  readonly findFailing?: () => JobDefinition | undefined;
+}
+
+interface HandlerSource {
+  explore(): Discovered;
+  buildFunction(owner: string, spec: HandlerSpec, run: object): RegisteredHandler;
 }
 
 /**
  * The registry of the handlers and `@Recurring` schedules of this process. Discovery runs in `onModuleInit`, when all
  * providers exist. The worker starts later, at bootstrap.
  *
- * A module that is initialized earlier may enqueue a job by name in its own hook. Until `onModuleInit`, each lookup
- * therefore scans the providers that exist at that moment, and the result is not cached.
+ * A provider may register a handler or enqueue a job by name earlier. Until `onModuleInit`, a lookup therefore scans the
+ * providers again if Nest has created more of them.
  */
 export class DiscoveredHandlers extends HandlerRegistry implements OnModuleInit {
+  readonly #handlers = new Map<string, RegisteredHandler>();
+  /** The handlers that use each limit, by the name of the limit. */
+  readonly #limitUsers = new Map<string, Set<RegisteredHandler>>();
+  /** The handlers that came from the last scan. The next scan replaces them. */
+  readonly #scanned = new Set<RegisteredHandler>();
+  /** The jobs whose decorated methods were unregistered. A later scan must not add these methods again. */
+  readonly #unregistered = new Set<string>();
+  #all: readonly RegisteredHandler[] | undefined;
   #discovered: Discovered | undefined;
+  #isInitialized = false;
 
   /** @param check - Runs once all providers exist, and throws if the app must not boot. */
   constructor(
-    private readonly explorer: { explore(): Discovered },
+    private readonly explorer: HandlerSource,
     private readonly check: () => void = () => undefined,
   ) {
     super();
@@ -47,14 +73,14 @@ export class DiscoveredHandlers extends HandlerRegistry implements OnModuleInit 
 
   async onModuleInit(): Promise<void> {
     this.check();
-    this.#discovered = this.explorer.explore();
-    // This call is only a check. `declaredLimits` throws if two limits have the same name but different settings.
-    declaredLimits(this.all());
-    await this.#discovered.verify();
+    const { verify } = this.#scan();
+    this.#isInitialized = true;
+    await verify();
   }
 
   override find(name: string): RegisteredHandler | undefined {
-    return this.#current().handlers.get(name);
+    this.#current();
+    return this.#handlers.get(name);
   }
 
   override findElsewhere(name: string): JobDefinition | undefined {
@@ -62,24 +88,113 @@ export class DiscoveredHandlers extends HandlerRegistry implements OnModuleInit 
   }
 
   override all(): readonly RegisteredHandler[] {
-    return [...this.#current().handlers.values()].filter(({ ofNode }) => !ofNode);
+    this.#current();
+    return (this.#all ??= [...this.#handlers.values()].filter(({ ofNode }) => !ofNode));
   }
 
   override schedules(): readonly AnnotatedSchedule[] {
     return this.#current().schedules;
   }
 
-  /**
-   * Discovers the handlers for a lookup that comes before `onModuleInit`. The test kit overrides this to cache the
-   * result.
-   */
-  protected discoverEarly(): Discovered {
-    return this.explorer.explore();
+  /** Adds a function as a handler in this tick, and resolves when the watchers have followed. */
+  async addFunction(owner: string, spec: HandlerSpec, run: object): Promise<RegisteredHandler> {
+    this.#current();
+    const handler = this.explorer.buildFunction(owner, spec, run);
+    this.#add(handler, this.watchers);
+    await Promise.all(this.watchers.map(async (watcher) => watcher.added?.(handler)));
+    return handler;
+  }
+
+  /** Removes a handler in this tick. Resolves to false if the handler was already removed. */
+  async remove(handler: RegisteredHandler): Promise<boolean> {
+    const { name } = handler.definition;
+    if (this.#handlers.get(name) !== handler) return false;
+    const schedule = this.#discovered?.schedules.find(({ jobName }) => jobName === name);
+    if (schedule || handler.isBuiltIn) {
+      const reason = schedule
+        ? `the schedule "${schedule.spec.id}" of ${handler.owner} needs its handler. Pause that schedule instead.`
+        : 'its handler is part of Ratchet. Unregister only the jobs of the app.';
+      const problem = `cannot be "${name}", because ${reason}`;
+      throw new InvalidOptionError([{ option: 'job', problem }], undefined, 'RatchetHandlers.unregister');
+    }
+    if (this.#scanned.has(handler)) this.#unregistered.add(name);
+    this.#delete(handler);
+    await Promise.all(this.watchers.map(async (watcher) => watcher.removed?.(handler)));
+    return true;
+  }
+
+  /** Every handler enters the registry here. All checks come first, so that a refused handler changes nothing. */
+  #add(handler: RegisteredHandler, checkers: readonly HandlerWatcher[]): void {
+    const { name, limits = [] } = handler.definition;
+    const earlier = this.#handlers.get(name);
+    if (earlier) throw duplicateHandlerError(earlier, handler);
+    const others = limits.flatMap((limit) => this.#limitUsers.get(limit.name)?.values().next().value ?? []);
+    // This call is only a check. `declaredLimits` throws if two limits have the same name but different settings.
+    declaredLimits([...others, handler]);
+    for (const checker of checkers) checker.check?.(handler);
+    this.#handlers.set(name, handler);
+    for (const limit of limits)
+      this.#limitUsers.set(
+        limit.name,
+        (this.#limitUsers.get(limit.name) ?? new Set<RegisteredHandler>()).add(handler),
+      );
+    this.#all = undefined;
+  }
+
+  #delete(handler: RegisteredHandler): void {
+    this.#handlers.delete(handler.definition.name);
+    this.#scanned.delete(handler);
+    for (const { name } of handler.definition.limits ?? []) {
+      const users = this.#limitUsers.get(name);
+      if (users?.delete(handler) && users.size === 0) this.#limitUsers.delete(name);
+    }
+    this.#all = undefined;
+  }
+
+  #scan(): Discovered {
+    const found = this.explorer.explore();
+    for (const handler of this.#scanned) this.#delete(handler);
+    for (const [name, handler] of found.handlers) {
+      if (this.#unregistered.has(name)) continue;
+      // The watchers check all handlers together at boot, so that one error can name every method concerned.
+      this.#add(handler, []);
+      this.#scanned.add(handler);
+    }
+    return (this.#discovered = found);
   }
 
   #current(): Discovered {
-    return this.#discovered ?? this.discoverEarly();
+    const last = this.#discovered;
+    return last && (this.#isInitialized || last.isCurrent()) ? last : this.#scan();
   }
+}
+
+/** Where a handler or a schedule was declared. Only a decorated method has a `host`, which names its module. */
+interface Located {
+  readonly owner: string;
+  readonly host?: string;
+}
+
+export function describeLocation({ owner, host }: Located, other: Located): string {
+  return host !== undefined && owner === other.owner ? `${owner} (in ${host})` : owner;
+}
+
+export function duplicateHandlerError(
+  earlier: RegisteredHandler,
+  later: RegisteredHandler,
+): DuplicateHandlerError {
+  const one = earlier.failureOf ?? earlier.definition;
+  const other = later.failureOf ?? later.definition;
+  const differs = differingKey(one, other);
+  return new DuplicateHandlerError(
+    one.name,
+    describeLocation(earlier, later),
+    describeLocation(later, earlier),
+    {
+      hint: differs && `and the two definitions of that name differ in ${String(differs)}`,
+      ofFailure: later.failureOf !== undefined,
+    },
+  );
 }
 
 /** Nest's record of a provider, with the scope, the module and the instance. */
@@ -103,10 +218,14 @@ type Method = (...parameters: unknown[]) => unknown;
 
 /** Returns a function that calls the method directly, without the app's guards and interceptors. */
 export function directCall(wrapper: ProviderWrapper, { instance, key, owner }: ProviderMethod): CallMethod {
-  const call = wrapper.isDependencyTreeStatic()
-    ? callOnInstance(instance, key)
-    : callOnScopedInstance(wrapper, key);
-  return (parameters, context) => runHandlerResult(call(parameters, context), owner, context);
+  let call: CallMethod | undefined;
+  return (parameters, context) => {
+    // Nest caches this answer. A scan may run before Nest knows the provider's dependencies, so a scan must not ask.
+    call ??= wrapper.isDependencyTreeStatic()
+      ? callOnInstance(instance, key)
+      : callOnScopedInstance(wrapper, key);
+    return runHandlerResult(call(parameters, context), owner, context);
+  };
 }
 
 /**
@@ -200,11 +319,11 @@ const DECODE_TIMEOUT_MS = 10_000;
  * Returns the `invoke` function for an `@OnJobFailure` method, which passes the payload and the error of the failed
  * job.
  *
- * @param failureOf - The definition of the job that failed.
+ * @param failureOf - Returns the definition of the job that failed.
  * @param definition - The definition of the failure handler's own job.
  */
 export function failureInvoke(
-  failureOf: JobDefinition,
+  failureOf: () => JobDefinition,
   definition: Pick<JobDefinition, 'timeoutMs'>,
   call: CallMethod,
 ): RegisteredHandler['invoke'] {
@@ -217,7 +336,7 @@ export function failureInvoke(
       payload,
       error,
       decodeError: unread,
-    } = await readFailure(failureOf, failure as JobFailure, decodeTimeoutMs);
+    } = await readFailure(failureOf(), failure as JobFailure, decodeTimeoutMs);
     if (unread !== undefined) {
       warn(
         context,

@@ -3,13 +3,8 @@
  * this at boot. A mistake in how a handler is declared must fail here, and not later when a job runs.
  */
 import type { DiscoveryService } from '@nestjs/core';
-import {
-  DuplicateHandlerError,
-  JobDecoratorMisplacedError,
-  TransientHandlerError,
-} from '../../errors/handler-errors.js';
+import { JobDecoratorMisplacedError, TransientHandlerError } from '../../errors/handler-errors.js';
 import { DuplicateScheduleError } from '../../errors/recurring-errors.js';
-import { differingKey } from '../../jobs/define-job.js';
 import type { RegisteredHandler } from '../../jobs/handler-registry.js';
 import { withChunks } from '../../worker/chunks/chunk-call.js';
 import { translateCron } from './adopted-cron.js';
@@ -18,9 +13,12 @@ import type { HandlerEnhancers } from './enhancers.js';
 import { type FoundSchedule, buildSchedule, type ScheduleDefaults } from './found-schedule.js';
 import {
   type CallMethod,
+  describeLocation,
   directCall,
   type Discovered,
+  duplicateHandlerError,
   failureInvoke,
+  type HandlerSpec,
   jobInvoke,
   type ProviderMethod,
   type ProviderWrapper,
@@ -55,6 +53,11 @@ interface FoundOnMethod {
   readonly elsewhere?: JobDefinition | undefined;
 }
 
+/** Holds a function from `RatchetHandlers` as a method. Guards and interceptors get this class from `getClass()`. */
+class FunctionHandler {
+  constructor(readonly run: object) {}
+}
+
 const NOTHING: FoundOnMethod = { schedules: [], handlers: [] };
 const DEFAULTS: ScheduleDefaults = { timeZone: 'UTC', payloadBytes: Infinity };
 
@@ -64,6 +67,7 @@ const DEFAULTS: ScheduleDefaults = { timeZone: 'UTC', payloadBytes: Infinity };
  */
 export class JobExplorer {
   readonly #mistakes = new EnhancerMistakes();
+  #singleton: ProviderWrapper | undefined;
 
   constructor(
     private readonly discovery: DiscoveryService,
@@ -80,7 +84,10 @@ export class JobExplorer {
     const handlers = new Map<string, FoundHandler>();
     const schedules = new Map<string, Scheduled>();
     const elsewhere = new Map<string, JobDefinition>();
-    for (const wrapper of [...this.discovery.getProviders(), ...this.discovery.getControllers()]) {
+    const wrappers = [...this.discovery.getProviders(), ...this.discovery.getControllers()];
+    const instances = wrappers.map(({ instance }): unknown => instance);
+    const builtInCount = this.builtIn.length;
+    for (const wrapper of wrappers) {
       for (const found of this.#methodsOf(wrapper)) {
         for (const scheduled of found.schedules) addSchedule(schedules, scheduled);
         for (const handler of found.handlers) addHandler(handlers, handler);
@@ -95,7 +102,41 @@ export class JobExplorer {
       verify: async () => {
         for (const { verify } of all) await verify();
       },
+      isCurrent: () =>
+        builtInCount === this.builtIn.length &&
+        wrappers.every(({ instance }, at) => Object.is(instance, instances[at])),
     };
+  }
+
+  /** Builds the handler for a function from `RatchetHandlers`. */
+  buildFunction(owner: string, spec: HandlerSpec, run: object): RegisteredHandler {
+    // Nest applies global guards and interceptors on behalf of a provider. A function has none, so a singleton stands in.
+    this.#singleton ??= this.discovery.getProviders().find(({ instance }) => instance === this.discovery);
+    const method = { owner, instance: new FunctionHandler(run), key: 'run' };
+    return this.#build(owner, spec, this.#callOf(this.#singleton as ProviderWrapper, method));
+  }
+
+  #callOf(wrapper: ProviderWrapper, location: ProviderMethod): CallMethod {
+    const method: unknown = Reflect.get(location.instance, location.key);
+    if (typeof method === 'function')
+      this.#mistakes.checkSkipped(location.owner, method, this.enhancers?.settings);
+    return this.enhancers ? this.enhancers.call({ ...location, wrapper }) : directCall(wrapper, location);
+  }
+
+  /** Builds the handler of a job or of its failures, for a decorated method and for a function alike. */
+  #build(owner: string, spec: HandlerSpec, call: CallMethod): RegisteredHandler {
+    const { definition: declared, transactional, chunk, findFailing } = spec;
+    const configured = (job: JobDefinition): JobDefinition => this.defaults.overrides?.jobs.apply(job) ?? job;
+    const failureOf = spec.failureOf && configured(spec.failureOf);
+    // A failure handler that shares the lane of its job follows the job into a configured lane.
+    const lane = failureOf && declared.lane === spec.failureOf?.lane ? failureOf.lane : declared.lane;
+    const definition = configured(lane === declared.lane ? declared : Object.freeze({ ...declared, lane }));
+    const invoke = failureOf
+      ? failureInvoke(() => findFailing?.() ?? failureOf, definition, call)
+      : jobInvoke(call);
+    const handler = { owner, definition, failureOf, transactional, invoke };
+    // The items take the place of the payload, so the method is called like any other handler.
+    return chunk ? withChunks(handler, { ...chunk, call: invoke }) : handler;
   }
 
   #methodsOf(wrapper: ProviderWrapper): FoundOnMethod[] {
@@ -127,26 +168,13 @@ export class JobExplorer {
     if (wrapper.isTransient) throw new TransientHandlerError(location.owner, decorator);
     const adopted = cron ? this.#adopted(wrapper, location, cron, recurring) : NOTHING;
     if (!mark && !recurring) return adopted;
-    const method: unknown = Reflect.get(location.instance, location.key);
-    if (typeof method === 'function')
-      this.#mistakes.checkSkipped(location.owner, method, this.enhancers?.settings);
-    const call = this.enhancers
-      ? this.enhancers.call({ ...location, wrapper })
-      : directCall(wrapper, location);
+    const call = this.#callOf(wrapper, location);
     const { schedules, handlers } = recurring ? this.#recurring(location, recurring, mark, call) : adopted;
     if (!mark) return { schedules, handlers };
-    const { definition, failureOf, transactional, chunk } = mark;
-    const handler: FoundHandler = {
-      ...location,
-      definition,
-      failureOf,
-      transactional,
-      invoke: failureOf ? failureInvoke(failureOf, definition, call) : jobInvoke(call),
+    return {
+      schedules,
+      handlers: [...handlers, { ...location, ...this.#build(location.owner, mark, call) }],
     };
-    if (!chunk) return { schedules, handlers: [...handlers, handler] };
-    // The items take the place of the payload, so the method is called like any other handler.
-    const chunked = withChunks(handler, { ...chunk, call: jobInvoke(call) });
-    return { schedules, handlers: [...handlers, chunked] };
   }
 
   #recurring(
@@ -234,25 +262,6 @@ function addHandler(handlers: Map<string, FoundHandler>, handler: FoundHandler):
  */
 function isSameMethod(one: MethodLocation, other: MethodLocation): boolean {
   return one.instance === other.instance && one.key === other.key;
-}
-
-function describeLocation({ owner, host }: MethodLocation, other: MethodLocation): string {
-  return owner === other.owner ? `${owner} (in ${host})` : owner;
-}
-
-function duplicateHandlerError(earlier: FoundHandler, later: FoundHandler): DuplicateHandlerError {
-  const one = earlier.failureOf ?? earlier.definition;
-  const other = later.failureOf ?? later.definition;
-  const differs = differingKey(one, other);
-  return new DuplicateHandlerError(
-    one.name,
-    describeLocation(earlier, later),
-    describeLocation(later, earlier),
-    {
-      hint: differs && `and the two definitions of that name differ in ${String(differs)}`,
-      ofFailure: later.failureOf !== undefined,
-    },
-  );
 }
 
 /**

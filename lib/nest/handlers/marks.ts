@@ -119,7 +119,7 @@ export function markMethod(
  * Checks a definition at run time. JavaScript callers can pass anything, and a circular import can leave it
  * `undefined`.
  */
-function isDefinition(value: unknown): value is JobDefinition {
+export function isDefinition(value: unknown): value is JobDefinition {
   return typeof value === 'object' && value !== null && 'name' in value && 'version' in value;
 }
 
