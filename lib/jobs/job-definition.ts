@@ -236,6 +236,7 @@ export type JobDecorator<Out, Result, Context = JobContext<Out>> = <
  *
  * @typeParam P - The payload that the handler receives.
  */
+// eslint-disable-next-line @typescript-eslint/no-unsafe-declaration-merging -- see the interface below
 export abstract class JobContext<out P = unknown> {
   abstract readonly jobId: string;
   /** The name of the job's definition. */
@@ -457,6 +458,22 @@ export abstract class JobContext<out P = unknown> {
     throw new StepsUnsupportedError('ctx.cancel', NEEDS_RATCHET_CONTEXT);
   }
   /* eslint-enable @typescript-eslint/no-unused-vars */
+}
+
+// These fields are optional, so that the contexts that apps have written still compile. They are in an interface,
+// because a getter cannot override a field of a class.
+// eslint-disable-next-line @typescript-eslint/no-unused-vars
+export interface JobContext<out P = unknown> {
+  /** When the job was enqueued. For a debounced job, this is the time of the first call. Ratchet always sets it. */
+  readonly createdAt?: Date;
+  /** The `maxRetries` that applies to this job, wherever it was configured. Ratchet always sets it. */
+  readonly maxRetries?: number;
+  /**
+   * True if a plain `Error` that is thrown now would not lead to another attempt. Inside a step, this refers to the
+   * attempts of that step. The value can change while the handler runs, so read it where you handle the error. Reading
+   * it calls the `RetryPolicy` with a placeholder error. Ratchet always sets it.
+   */
+  readonly isLastAttempt?: boolean;
 }
 
 const NEEDS_RATCHET_CONTEXT =
