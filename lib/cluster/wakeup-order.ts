@@ -89,6 +89,12 @@ export class WakeupOrder {
     });
   }
 
+  /** Forgets all lanes, because the node's abilities have changed. The old groups stop waiting for this node. */
+  leaveAll(): void {
+    this.announce(() => false);
+    this.#lanes.clear();
+  }
+
   /** Notes a wakeup, and returns how many milliseconds this node should wait before it claims. */
   woken(wakeup: Wakeup): number {
     const state = this.#lanes.get(wakeup.lane);

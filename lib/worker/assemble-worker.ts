@@ -9,24 +9,20 @@ import { LaneWatch } from '../cluster/lane-watch.js';
 import { WakeupOrder } from '../cluster/wakeup-order.js';
 import type { FeatureGate } from '../jobs/features.js';
 import { failureHandlersOf } from '../jobs/job-failure.js';
-import type { RegisteredHandler } from '../jobs/handler-registry.js';
 import { rankOf } from '../jobs/priority.js';
 import type { AnnotatedSchedule } from '../jobs/recurrence.js';
 import { NodeRecurring } from '../schedules/node-recurring.js';
 import { ScheduleSweep } from '../schedules/schedule-registration.js';
-import { lanesOfNode, type ServedLane } from '../settings/lanes.js';
 import type { BucketStore } from '../store/buckets/bucket-store.js';
 import { FaultLog } from '../store/faults/fault-log.js';
-import type { HandlerFilter } from '../store/queue/exchange.js';
 import type { JobQueue } from '../store/queue/job-queue.js';
 import type { LimitStore } from '../store/limits/limit-store.js';
 import type { LockStore } from '../store/locks/lock-store.js';
 import type { NodeRef } from '../store/nodes/membership.js';
 import { unlessMissing } from '../store/missing-part.js';
 import type { ScheduleStore } from '../store/schedules/schedule-store.js';
-import { ClaimedJobs } from '../store/queue/claimed-jobs.js';
+import { ClaimedJobs, ClaimSource } from '../store/queue/claimed-jobs.js';
 import { withMembers } from '../support/with-members.js';
-import { ENTRY_JOB_PREFIX } from '../store/jobs/spooled-job.js';
 import type { StoreConnection } from '../store/store.js';
 import type { StoreUpkeep } from '../store/upkeep/store-upkeep.js';
 import type { EncryptionSource } from '../events/encryption-status.js';
@@ -37,7 +33,6 @@ import { KeyedMutex } from '../support/timing/keyed-mutex.js';
 import { type BucketParts, WorkerBucket } from './buckets/bucket.js';
 import { FallbackBuckets } from './buckets/fallback-buckets.js';
 import { Rescuer } from './buckets/rescuer.js';
-import { chunkHandlersOf, type HandlerWithChunk } from './chunks/gathering.js';
 import { Claimer } from './claiming/claimer.js';
 import type { Breakers } from './limits/breakers.js';
 import type { HoldLimit } from './execution/context.js';
@@ -50,6 +45,8 @@ import { Maintenance } from './maintenance/maintenance.js';
 import { NodeLimits } from './limits/node-limits.js';
 import { BackgroundTasks } from './node/background-tasks.js';
 import { BlockedLanes } from './node/blocked-lanes.js';
+import { HandlerChanges } from './node/handler-changes.js';
+import { ServedHandlers } from './node/served-handlers.js';
 import { StuckJobs } from './node/stuck-jobs.js';
 import { NodeBuckets } from './node/node-buckets.js';
 import type { NodeCounters } from './node/node-counters.js';
@@ -91,18 +88,14 @@ export interface WorkerInput extends Omit<WorkerParts, 'createNode'> {
   readonly archive: Pick<ArchiverParts, 'write' | 'timeoutMs'> | undefined;
   /** The version of this package. */
   readonly version: string;
-  readonly createExecutor: (holdLimit: HoldLimit, breakers: Breakers | undefined) => Executor;
+  readonly createExecutor: (holdLimit: HoldLimit, breakers: Pick<Breakers, 'watch'>) => Executor;
   readonly createBeater: () => Promise<Beater>;
 }
 
 /** The handlers, schedules and lanes of a node, and the logs that the node's parts share. */
 interface NodePlan {
-  readonly ownHandlers: readonly RegisteredHandler[];
-  /** The names and versions of `ownHandlers`. */
-  readonly runnable: readonly HandlerFilter[];
-  readonly chunkHandlers: ReadonlyMap<string, HandlerWithChunk>;
+  readonly served: ServedHandlers;
   readonly annotated: readonly AnnotatedSchedule[];
-  readonly lanes: readonly ServedLane[];
   readonly logger: LineLogger;
   readonly faults: FaultLog;
 }
@@ -129,35 +122,14 @@ export function assembleWorker(input: WorkerInput): WorkerParts {
     clock: input.clock,
     events: input.events,
     debug: input.debug,
-    createNode: (logger) => assembleNode(withCompleteJobs(input), planNode(input, logger)),
-  };
-}
-
-/** Makes the store add the tenant's context and the tags of a definition to the claimed jobs that lack them. */
-function withCompleteJobs(input: WorkerInput): WorkerInput {
-  const { store, limits, handlers } = input;
-  const claimed = new ClaimedJobs(store.jobs, handlers, input.settings.context?.tenant);
-  if (!claimed.mayBeIncomplete) return input;
-  return {
-    ...input,
-    store: withMembers(store, { queue: claimed.inQueue(store.queue) }),
-    limits: limits && unlessMissing(limits) && claimed.inLimits(limits),
+    createNode: (logger) => assembleNode(input, planNode(input, logger)),
   };
 }
 
 function planNode({ settings, handlers, clock, events }: WorkerInput, logger: LineLogger): NodePlan {
-  // A node with `worker: 'drain'` only rescues the jobs of stopped nodes, so it announces no handlers.
-  const runsJobs = settings.worker === true;
-  const ownHandlers = runsJobs ? handlers.all() : [];
-  // Entries of a spool wait in their slots during an outage, so they must leave slots for the other jobs of the spare.
-  const movers = ownHandlers.filter(({ definition }) => definition.name.startsWith(ENTRY_JOB_PREFIX));
-  const entryLane = movers.length < ownHandlers.length ? movers[0]?.definition.lane : undefined;
   return {
-    ownHandlers,
-    runnable: ownHandlers.map(({ definition: { name, version } }) => ({ name, version })),
-    chunkHandlers: chunkHandlersOf(ownHandlers),
-    annotated: runsJobs ? handlers.schedules() : [],
-    lanes: lanesOfNode(settings, runsJobs ? handlers.lanes() : [], entryLane),
+    served: new ServedHandlers(handlers, settings),
+    annotated: settings.worker === true ? handlers.schedules() : [],
     logger,
     faults: new FaultLog(clock, logger, events),
   };
@@ -165,10 +137,12 @@ function planNode({ settings, handlers, clock, events }: WorkerInput, logger: Li
 
 function assembleNode(input: WorkerInput, plan: NodePlan): WorkerNode {
   const { store, settings, messages, clock, events, debug, transactions, coordinator, encryption } = input;
-  const { lanes, chunkHandlers, logger, faults } = plan;
+  const { served, logger, faults } = plan;
   const claiming = assembleClaiming(input, plan);
-  const { claimer, limits } = claiming;
-  const executor = input.createExecutor((name, key, forMs) => limits.hold(name, key, forMs), limits.breakers);
+  const { claimer, limits, source, slots } = claiming;
+  const executor = input.createExecutor((name, key, forMs) => limits.hold(name, key, forMs), {
+    watch: (...execution) => limits.breakers?.watch(...execution),
+  });
   const recording = assembleRecording(input, plan, claiming);
   const { registration, retries, buckets } = assembleMembership(input, plan, {
     members: claiming.members,
@@ -179,6 +153,22 @@ function assembleNode(input: WorkerInput, plan: NodePlan): WorkerNode {
   });
   const recurring = assembleRecurring(input, plan, executor);
   const rescuer = assembleRescuer(input, plan);
+  const changes = new HandlerChanges({
+    clock,
+    logger,
+    registry: input.handlers,
+    store,
+    drainTimeoutMs: settings.drainTimeoutMs,
+    served,
+    source,
+    registration,
+    retries,
+    limits,
+    slots,
+    buckets,
+    claimer,
+  });
+  if (settings.worker === true) input.handlers.watch(changes);
   const node: WorkerNode = new WorkerNode({
     clock,
     events,
@@ -188,7 +178,8 @@ function assembleNode(input: WorkerInput, plan: NodePlan): WorkerNode {
     messages,
     nodes: store.nodes,
     settings,
-    lanes,
+    served,
+    changes,
     registration,
     retries,
     buckets,
@@ -209,7 +200,7 @@ function assembleNode(input: WorkerInput, plan: NodePlan): WorkerNode {
         settings,
         coordinator,
         executor,
-        chunkHandlers,
+        served,
         transactions,
         encryption,
       }),
@@ -222,9 +213,12 @@ function assembleNode(input: WorkerInput, plan: NodePlan): WorkerNode {
 }
 
 /** Builds the claimer, which is the loop that fills the buckets with jobs, and the parts that it consults. */
-function assembleClaiming(input: WorkerInput, { ownHandlers, runnable, lanes, logger, faults }: NodePlan) {
+function assembleClaiming(input: WorkerInput, { served, logger, faults }: NodePlan) {
   const { settings, handlers, messages, clock, events, debug } = input;
-  const { queue, nodes } = input.store;
+  const { nodes, jobs } = input.store;
+  const exchanger = withSafeExchanges(input.store.queue);
+  const claimed = new ClaimedJobs(jobs, handlers, settings.context?.tenant);
+  const source = new ClaimSource(exchanger, unlessMissing(input.limits), claimed);
   const wake = (): void => claimer.wake();
   const limits = new NodeLimits({
     clock,
@@ -233,20 +227,19 @@ function assembleClaiming(input: WorkerInput, { ownHandlers, runnable, lanes, lo
     faults,
     messages,
     nodes,
-    jobs: input.store.jobs,
+    jobs,
     store: unlessMissing(input.limits),
-    handlers: ownHandlers,
+    source,
     settings,
     wake,
   });
+  limits.setHandlers(served.all);
+  const slots = new NodeSlots(settings.concurrency, served.lanes);
   const suspects = new Suspects(wake);
-  const exchanger = exchangerOf(queue);
   // `NodeBuckets` adds and removes the buckets, and the loops read this set.
   const members = new Set<WorkerBucket>();
-  const orphanedClaims = new OrphanedClaims({ clock, events, debug, logger, faults, queue }, members);
+  const orphanedClaims = new OrphanedClaims({ clock, events, debug, logger, faults, source }, members);
   const wakeupOrder = new WakeupOrder(messages, clock);
-  for (const { lane, buckets: served } of lanes)
-    wakeupOrder.serve(lane, [JSON.stringify(served), ...runnable.map((handler) => JSON.stringify(handler))]);
   const claimer = new Claimer(
     {
       clock,
@@ -255,9 +248,8 @@ function assembleClaiming(input: WorkerInput, { ownHandlers, runnable, lanes, lo
       logger,
       faults,
       messages,
-      queue,
-      exchanger,
-      handlers,
+      source,
+      served,
       limits,
       suspects,
       orphanedClaims,
@@ -265,7 +257,7 @@ function assembleClaiming(input: WorkerInput, { ownHandlers, runnable, lanes, lo
     },
     members,
   );
-  return { claimer, limits, suspects, exchanger, orphanedClaims, members };
+  return { claimer, limits, source, slots, suspects, exchanger, orphanedClaims, members };
 }
 
 /** Builds the recorder, which is the loop that writes the outcomes of jobs. */
@@ -308,8 +300,8 @@ function bucketPartsOf(
     tally,
     waker,
   }: WorkerInput,
-  { runnable, chunkHandlers, lanes, logger, faults }: NodePlan,
-  { claimer, limits, suspects }: Claiming,
+  { served, logger, faults }: NodePlan,
+  { claimer, limits, suspects, slots }: Claiming,
   { recorder, lateOutcomes }: Recording,
   executor: Executor,
 ): BucketParts {
@@ -320,24 +312,21 @@ function bucketPartsOf(
     messages,
     settings,
     queue,
-    runnable,
-    slots: new NodeSlots(settings.concurrency, lanes),
+    served,
+    slots,
     limits,
     claimer,
     recorder,
     running: { clock, events, executor, suspects, limits, lateOutcomes, tally, waker },
-    cursors: { clock, events, debug, logger, faults, queue, runnable, passedOver: new Throttle() },
-    chunks:
-      chunkHandlers.size > 0
-        ? { clock, faults, settings, queue, limits, limitStore, chunkHandlers }
-        : undefined,
+    cursors: { clock, events, debug, logger, faults, queue, served, passedOver: new Throttle() },
+    chunks: { clock, faults, settings, queue, limits, limitStore, served },
   };
 }
 
 /** Builds the parts that register the node in the cluster and keep its buckets open. */
 function assembleMembership(
   { store: { nodes }, settings, identity, version, messages, clock, events }: WorkerInput,
-  { ownHandlers, annotated, lanes, logger, faults }: NodePlan,
+  { served, annotated, logger, faults }: NodePlan,
   {
     members,
     claimer,
@@ -360,7 +349,7 @@ function assembleMembership(
     store: nodes,
     retries,
     id: identity.nodeId(),
-    description: describeNode(version, settings, lanes, ownHandlers, annotated),
+    describe: () => describeNode(version, settings, served.lanes, served.all, annotated),
     isDrainedByHand: (): boolean => buckets.isDrainedByHand,
     onRenamed: (ref) => node().renamed(ref),
   });
@@ -372,7 +361,7 @@ function assembleMembership(
       faults,
       messages,
       nodes,
-      lanes,
+      served,
       registration,
       retries,
       claimer,
@@ -416,7 +405,6 @@ function assembleRescuer(
   { store, settings, handlers, messages, clock, events }: WorkerInput,
   { logger, faults }: NodePlan,
 ): Rescuer {
-  const failureLanes = failureHandlersOf(handlers.all()).map(({ lane }) => lane);
   // One wakeup for each lane is enough, because a wakeup reaches the jobs of all priorities in the lane.
   const wakeLanes = (names: readonly string[]): void => {
     for (const lane of new Set(names)) messages.newWork(lane, rankOf('normal'), { behind: true });
@@ -424,7 +412,7 @@ function assembleRescuer(
   // When the jobs of a dead node are rescued, some may move to the dead letter. That can enqueue jobs for their failure
   // handlers. The `rescued` event does not say in which lanes, so wake the lanes of all failure handlers.
   events.on('rescued', ({ failed }) => {
-    if (failed > 0) wakeLanes(failureLanes);
+    if (failed > 0) wakeLanes(failureHandlersOf(handlers.all()).map(({ lane }) => lane));
   });
   return new Rescuer({
     clock,
@@ -453,7 +441,7 @@ function assembleBackground(
   },
 ): BackgroundTasks {
   const { store, settings, handlers, messages, clock, events } = input;
-  const { runnable, lanes, logger, faults } = plan;
+  const { served, logger, faults } = plan;
   const laneWatch = new LaneWatch({ store: store.nodes, settings, handlers, clock, logger });
   const fallback = new FallbackBuckets({
     clock,
@@ -461,7 +449,7 @@ function assembleBackground(
     logger,
     store: store.nodes,
     host: buckets,
-    handlers: runnable,
+    served,
     lanes: laneWatch,
     afterMs: settings.fallbackAfterMs,
     onFault: (error) => void faults.failed('check for unserved lanes', error),
@@ -487,7 +475,7 @@ function assembleBackground(
     settings,
     handlers,
     limits,
-    lanes,
+    served,
     buckets,
   });
   const upkeep = store.upkeep?.(clock, logger);
@@ -496,7 +484,7 @@ function assembleBackground(
     createMaintenance: (node) => assembleMaintenance(input, plan, node, upkeep, laneWatch),
     upkeep,
     recurring,
-    fallback: runnable.length > 0 ? fallback : undefined,
+    fallback,
     awaitedEnds: new AwaitedEnds({ messages, events, clock }),
     blocked,
     stuck,
@@ -561,12 +549,12 @@ function assembleMaintenance(
 }
 
 /**
- * Returns the object that sends `exchange` requests, which claim jobs or record their outcomes. One loop claims and
+ * Returns the queue that sends `exchange` requests, which claim jobs or record their outcomes. One loop claims and
  * another records, and they do not wait for each other. So a mutex sends the requests one at a time, unless the store
  * has the feature `concurrentExchanges`.
  */
-function exchangerOf(queue: JobQueue): Pick<JobQueue, 'exchange'> {
+function withSafeExchanges(queue: JobQueue): JobQueue {
   if (queue.features?.concurrentExchanges) return queue;
   const mutex = new KeyedMutex();
-  return { exchange: (request) => mutex.run(queue, () => queue.exchange(request)) };
+  return withMembers(queue, { exchange: (request) => mutex.run(queue, () => queue.exchange(request)) });
 }

@@ -358,7 +358,13 @@ export class RatchetRuntime
     if (this.#state !== 'starting') return;
     this.#state = 'running';
     this.#bootWaitMs = 0;
-    this.#parts.boot.whenOver(() => node.serve(), this.#parts.clock, this.#logger);
+    this.#parts.boot.whenOver(() => this.#serve(node), this.#parts.clock, this.#logger);
+  }
+
+  /** The lanes are logged only now, because the app's bootstrap hooks can register handlers. */
+  #serve(node: WorkerNode): void {
+    if (this.#state !== 'running') return;
+    node.serve();
     const lanes = node.lanes.map(({ lane }) => lane);
     if (this.#parts.settings.worker === 'drain') {
       this.#logger.log(
@@ -369,10 +375,10 @@ export class RatchetRuntime
     }
     if (lanes.length === 0) {
       // Schedules with the scope `node` run without a lane, so a node that has only such schedules needs no warning.
-      if (this.#parts.handlers.schedules().length > 0) return;
+      if (this.#parts.handlers.schedules().length + this.#parts.handlers.all().length > 0) return;
       this.#logger.warn(
         `Node ${node.ref?.id ?? ''} has no @Job handler. It can enqueue jobs, but does not run any. ` +
-          "To run jobs here, add the class with the @Job methods to a module's providers.",
+          "To run jobs here, add the class with the @Job methods to a module's providers, or use RatchetHandlers.",
       );
       return;
     }

@@ -84,3 +84,24 @@ export class ClaimedJobs {
     );
   }
 }
+
+/** The parts of the store from which a node claims jobs. They are wrapped only once a handler needs that, to keep claims fast. */
+export class ClaimSource {
+  #isWrapped = false;
+
+  constructor(
+    public queue: JobQueue,
+    public limits: LimitStore | undefined,
+    private readonly claimed: ClaimedJobs,
+  ) {
+    this.update();
+  }
+
+  /** Must be called before the node claims for a new handler. */
+  update(): void {
+    if (this.#isWrapped || !this.claimed.mayBeIncomplete) return;
+    this.#isWrapped = true;
+    this.queue = this.claimed.inQueue(this.queue);
+    this.limits &&= this.claimed.inLimits(this.limits);
+  }
+}

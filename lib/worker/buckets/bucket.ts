@@ -10,13 +10,7 @@
 
 import { setImmediate } from 'node:timers';
 import type { WorkerSettings } from '../../settings/worker-settings.js';
-import type {
-  ClaimedJob,
-  ClaimRef,
-  ExchangeAnswer,
-  ExchangeRequest,
-  HandlerFilter,
-} from '../../store/queue/exchange.js';
+import type { ClaimedJob, ClaimRef, ExchangeAnswer, ExchangeRequest } from '../../store/queue/exchange.js';
 import type { JobQueue } from '../../store/queue/job-queue.js';
 import type { OwnedBucket } from './owned-bucket.js';
 import type { WakeupHint } from '../../store/nodes/cluster-coordinator.js';
@@ -30,11 +24,12 @@ import type { Loop } from '../../support/timing/loop.js';
 import { JobBuffer } from '../claiming/buffer.js';
 import { BucketChunks, type BucketChunksParts } from '../chunks/bucket-chunks.js';
 import type { NodeLimits } from '../limits/node-limits.js';
-import { Outbox } from '../recording/outbox.js';
+import { type JobFacts, Outbox } from '../recording/outbox.js';
 import { Admissions, Poll, type PollSituation } from '../claiming/poll.js';
 import { releaseOf, RunningJobs, type RunningParts } from './running.js';
 import type { BucketSlots, NodeSlots } from './slots.js';
 import { StreamCursors, type StreamCursorsParts } from '../claiming/stream-cursors.js';
+import type { ServedHandlers } from '../node/served-handlers.js';
 import type { NodeBasics } from '../node-basics.js';
 
 /**
@@ -64,15 +59,14 @@ const TIME_SLICE_MS = 5;
 export interface BucketParts extends Pick<NodeBasics, 'clock' | 'events' | 'faults' | 'messages'> {
   readonly settings: WorkerSettings;
   readonly queue: Pick<JobQueue, 'features'>;
-  readonly runnable: readonly HandlerFilter[];
+  readonly served: ServedHandlers;
   readonly slots: NodeSlots;
   readonly limits: NodeLimits;
   readonly claimer: Pick<Loop, 'trigger' | 'triggerIn'>;
   readonly recorder: Pick<Loop, 'trigger'>;
   readonly running: RunningParts;
   readonly cursors: StreamCursorsParts;
-  /** Undefined if no handler of the node has the option `chunk`. */
-  readonly chunks: BucketChunksParts | undefined;
+  readonly chunks: BucketChunksParts;
 }
 
 export interface BucketOptions {
@@ -91,10 +85,10 @@ export class WorkerBucket {
   readonly slots: BucketSlots;
   readonly poll: Poll;
   readonly admissions: Admissions = new Admissions(this);
-  readonly cursors: StreamCursors;
+  cursors: StreamCursors;
   readonly buffer: JobBuffer;
-  /** Undefined if no handler of the node has the option `chunk`. */
-  readonly chunks: BucketChunks | undefined;
+  /** Undefined until a handler of the node has the option `chunk`. */
+  chunks: BucketChunks | undefined;
   readonly running: RunningJobs;
   readonly outbox = new Outbox();
   readonly claimFailures: FailureStreak;
@@ -111,11 +105,16 @@ export class WorkerBucket {
   #idleEmitted = false;
   /** True if a job of this bucket will be due again, for example for a retry, and no other node knows when. */
   #hasUnsharedDueTime = false;
+  /** True once a handler was removed. The bucket may then be unable to run its own retries. */
+  #hasLostHandler = false;
   /**
    * The claim request that is waiting for its reply. `slots` is the number of slots reserved for it. `canceled` lists
-   * the jobs that were canceled meanwhile, as a map from job id to `claimSeq`.
+   * the jobs that were canceled meanwhile, as a map from job id to `claimSeq`. `withdrawn` names the handlers that were
+   * removed meanwhile, whose successors may have another version or other limits.
    */
-  #request: { slots: number; readonly canceled: Map<string, string | undefined> } | undefined;
+  #request:
+    | { slots: number; readonly canceled: Map<string, string | undefined>; withdrawn?: Set<string> }
+    | undefined;
   readonly #mayStartChunk = (nowMs: number): boolean => this.#mayStart() && nowMs < this.#beginTimeSlice();
 
   constructor(
@@ -145,7 +144,7 @@ export class WorkerBucket {
       onSlotFree: (tookMs, nowMs) => this.#slotFree(tookMs, nowMs),
       onDueIn: (delayMs) => this.dueAgain(delayMs),
     });
-    if (parts.chunks) this.chunks = new BucketChunks(parts.chunks, this);
+    if (parts.served.chunkHandlers.size > 0) this.chunks = new BucketChunks(parts.chunks, this);
     this.claimFailures = new FailureStreak(parts.faults, `claims of ${ref.id}`);
     this.recordFailures = new FailureStreak(parts.faults, `outcomes of ${ref.id}`);
   }
@@ -253,14 +252,11 @@ export class WorkerBucket {
 
   /** Builds a request for this bucket. Fields that the caller leaves out claim nothing and record nothing. */
   request(fields: Partial<ExchangeRequest>): ExchangeRequest {
-    const {
-      runnable: handlers,
-      settings: { priorityBoostMs },
-    } = this.parts;
+    const { served, settings } = this.parts;
     return {
       bucket: this.ref,
-      handlers,
-      priorityBoostMs,
+      handlers: served.runnable,
+      priorityBoostMs: settings.priorityBoostMs,
       settle: [],
       progress: [],
       want: 0,
@@ -328,17 +324,44 @@ export class WorkerBucket {
   /** Takes newly claimed jobs. Jobs claimed for a free slot start at once, and jobs claimed ahead go to the buffer. */
   accept(jobs: readonly ClaimedJob[]): void {
     const nowMs = this.parts.clock.monotonicMs();
-    const { limits } = this.parts;
-    const canceled = this.#request?.canceled;
+    const { limits, served } = this.parts;
+    const { canceled, withdrawn } = this.#request ?? {};
     for (const job of jobs) {
       if (canceled?.has(job.id) && (canceled.get(job.id) ?? job.claimSeq) === job.claimSeq)
         this.#dropCanceled(job);
-      else if (this.hasEnded) this.releaseUnstarted([job]);
+      else if (this.hasEnded || !served.claimable.has(job.name) || withdrawn?.has(job.name))
+        this.releaseUnstarted([job]);
       else if (limits.isActive && limits.lacksPermits(job)) void this.#releaseToWaitForLimits(job);
       else if (job.metadata !== undefined && this.#leaveToOthers(job)) this.parts.recorder.trigger();
       else if (!job.begun) this.buffer.add(job, nowMs);
       else if (!this.chunks?.gather(job, nowMs)) this.running.start(job, 0);
     }
+  }
+
+  /** Claims from the oldest job again, because the cursors may have skipped the jobs of a new handler. */
+  followHandlers(): void {
+    if (this.hasEnded) return;
+    const { served, chunks, cursors } = this.parts;
+    if (served.chunkHandlers.size > 0) this.chunks ??= new BucketChunks(chunks, this);
+    this.cursors.stop();
+    this.cursors = new StreamCursors(cursors, this.ref, () => this.wake());
+    this.wake();
+  }
+
+  /** Leaves the jobs of a removed handler to the other nodes, unless those jobs have started. */
+  withdraw(name: string): void {
+    if (this.hasEnded) return;
+    if (this.#request) (this.#request.withdrawn ??= new Set()).add(name);
+    this.#hasLostHandler = true;
+    this.chunks?.forget(name);
+    this.releaseUnstarted(this.takeUnstarted((job) => job.name === name));
+    // The other nodes do not know when the retries of this bucket are due.
+    this.#wakeOtherNodes({ behind: true });
+  }
+
+  /** Returns the jobs that are running, or whose outcomes are not written yet. */
+  unrecordedJobs(): JobFacts[] {
+    return [...this.running.jobs(), ...this.outbox.claims()];
   }
 
   /** Removes and returns the jobs that wait in the buffer or for their chunk, or those that `which` selects. */
@@ -380,7 +403,7 @@ export class WorkerBucket {
   dueAgain(delayMs: number | undefined): void {
     const hint = delayMs === undefined ? { behind: true } : { dueInMs: delayMs };
     this.wake(hint);
-    if (delayMs === undefined || this.hasEnded) this.#wakeOtherNodes(hint);
+    if (delayMs === undefined || this.hasEnded || this.#hasLostHandler) this.#wakeOtherNodes(hint);
     else this.#hasUnsharedDueTime = true;
   }
 

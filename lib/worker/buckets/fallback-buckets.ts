@@ -3,7 +3,6 @@
  * periodic check. The store allows only one fallback bucket for each lane in the whole cluster.
  */
 import type { LineLogger } from '../../support/logging/line-logger.js';
-import type { HandlerFilter } from '../../store/queue/exchange.js';
 import type { NodeRef } from '../../store/nodes/membership.js';
 import type { StarvingAnswer } from '../../store/upkeep/upkeep.js';
 import type { NodeRegistry } from '../../store/nodes/node-registry.js';
@@ -11,6 +10,7 @@ import { PeriodicTask } from '../../support/timing/periodic-task.js';
 import { spread } from '../../support/timing/retry.js';
 import type { LaneWatch } from '../../cluster/lane-watch.js';
 import { OwnedBucket } from './owned-bucket.js';
+import type { ServedHandlers } from '../node/served-handlers.js';
 import type { NodeBasics } from '../node-basics.js';
 
 /**
@@ -42,7 +42,7 @@ export interface FallbackBucketsParts extends Pick<NodeBasics, 'clock' | 'events
   readonly store: Pick<NodeRegistry, 'starving' | 'openFallback' | 'fallbackNeeded' | 'setBucketStatus'>;
   readonly host: FallbackHost;
   /** The names and versions of the jobs that this node can run. */
-  readonly handlers: readonly HandlerFilter[];
+  readonly served: Pick<ServedHandlers, 'runnable'>;
   readonly lanes: LaneWatch;
   /** A lane is starving when no bucket serves jobs that have been due for this long. */
   readonly afterMs: number;
@@ -93,13 +93,14 @@ export class FallbackBuckets {
   }
 
   async #check(): Promise<void> {
-    const { store, host, handlers, lanes, afterMs, events } = this.parts;
+    const { store, host, served, lanes, afterMs, events } = this.parts;
     const node = this.#node;
     if (!node) return;
     // Errors are caught for each bucket and lane, so that one failure does not skip the rest of the check.
     const failed = (error: unknown): void => this.#failed(error);
     for (const bucket of host.buckets) await this.#retireIfUnneeded(bucket).catch(failed);
-    const answer = await store.starving({ node, handlers, afterMs, known: host.known });
+    if (served.runnable.length === 0) return;
+    const answer = await store.starving({ node, handlers: served.runnable, afterMs, known: host.known });
     const { now, still } = lanes.starving(answer);
     for (const lane of still) await this.#open(node, lane, answer).catch(failed);
     events.emit('fallback_looked', { node: node.id, starving: now });
@@ -121,9 +122,9 @@ export class FallbackBuckets {
   }
 
   async #retireIfUnneeded(bucket: OwnedBucket): Promise<void> {
-    const { store, host, handlers } = this.parts;
+    const { store, host, served } = this.parts;
     const { id } = bucket.ref;
-    const need = await store.fallbackNeeded({ bucket: bucket.ref, handlers });
+    const need = await store.fallbackNeeded({ bucket: bucket.ref, handlers: served.runnable });
     // A bucket with running jobs does not count as idle, because those jobs may come back for a retry.
     const idleChecks = need === 'idle' && !host.isBusy(bucket) ? (this.#idleChecks.get(id) ?? 0) + 1 : 0;
     this.#idleChecks.set(id, idleChecks);

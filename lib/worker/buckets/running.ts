@@ -140,6 +140,10 @@ export class RunningJobs implements ExecutionListener {
     });
   }
 
+  jobs(): ClaimedJob[] {
+    return [...this.#claims.keys()].map(({ job }) => job);
+  }
+
   /** Returns the claims that this node still holds and that have no outcome yet. */
   heldClaims(): ClaimRef[] {
     return [...this.#claims.keys()].filter((execution) => this.#isHeld(execution)).map(({ job }) => job);

@@ -79,9 +79,16 @@ export class NodeSlots {
     readonly capacity: number,
     lanes: readonly LaneSlots[],
   ) {
-    for (const { lane, concurrency, reserved } of lanes) {
-      this.#lanes.set(lane, new Lane(concurrency, reserved));
-      this.#unusedReserved += reserved;
+    this.setLanes(lanes);
+  }
+
+  /** Adds lanes, or changes their concurrency. A lane's reservation comes from the module options, and never changes. */
+  setLanes(lanes: readonly LaneSlots[]): void {
+    for (const { lane: name, concurrency, reserved } of lanes) {
+      const lane = this.#lanes.get(name) ?? new Lane(concurrency, reserved);
+      if (!this.#lanes.has(name)) this.#unusedReserved += reserved;
+      lane.concurrency = concurrency;
+      this.#lanes.set(name, lane);
     }
   }
 
@@ -219,7 +226,7 @@ class Lane {
   active = 0;
 
   constructor(
-    readonly concurrency: number,
+    public concurrency: number,
     readonly reserved: number,
   ) {}
 

@@ -13,6 +13,7 @@ import type { JobQueue } from '../../store/queue/job-queue.js';
 import { Alarm, type Clock, inOwnContext } from '../../support/timing/clock.js';
 import type { JobBuffer } from '../claiming/buffer.js';
 import type { Admissions } from '../claiming/poll.js';
+import type { ServedHandlers } from '../node/served-handlers.js';
 import type { NodeLimits } from '../limits/node-limits.js';
 import type { RunningJobs } from '../buckets/running.js';
 import { type BucketSlots, Suspects } from '../buckets/slots.js';
@@ -41,7 +42,7 @@ export interface BucketChunksParts {
   readonly queue: Pick<JobQueue, 'features'>;
   readonly limits: Pick<NodeLimits, 'mayAdmit'>;
   readonly limitStore: Pick<LimitStore, 'fullPermits'> | undefined;
-  readonly chunkHandlers: ReadonlyMap<string, HandlerWithChunk>;
+  readonly served: Pick<ServedHandlers, 'chunkHandlers'>;
 }
 
 /** The members of `WorkerBucket` that its chunks use. */
@@ -142,7 +143,7 @@ export class BucketChunks {
 
   /** Takes a claimed job for a chunk. Returns false if the caller must start the job by itself. */
   gather(job: ClaimedJob, sinceMs: number): boolean {
-    const handler = this.parts.chunkHandlers.get(job.name);
+    const handler = this.parts.served.chunkHandlers.get(job.name);
     if (!handler || this.mustRunAlone(job)) return false;
     const hasPermits = job.turns !== undefined;
     const countsAgainstRate = this.bucket.admissions.isUnconfirmed(job.id);
@@ -171,6 +172,12 @@ export class BucketChunks {
     const decoding = [...this.#decoding.keys()].filter(which);
     for (const job of decoding) this.#decoding.delete(job);
     return [...this.#gathering.takeJobs(which), ...decoding];
+  }
+
+  /** Sends no more fills for a handler. */
+  forget(name: string): void {
+    for (const handler of this.#promising.keys())
+      if (handler.definition.name === name) this.#promising.delete(handler);
   }
 
   /** Notes that the buffer or an ordinary claim has had the chance to use a slot. */

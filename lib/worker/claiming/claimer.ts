@@ -8,9 +8,8 @@
 import { setImmediate } from 'node:timers';
 import type { WakeupOrder } from '../../cluster/wakeup-order.js';
 import { FEATURE_LIMIT } from '../../jobs/job-rules.js';
-import type { HandlerRegistry } from '../../jobs/handler-registry.js';
 import type { Availability, Wakeup, WakeupHint } from '../../store/nodes/cluster-coordinator.js';
-import type { JobQueue } from '../../store/queue/job-queue.js';
+import type { ClaimSource } from '../../store/queue/claimed-jobs.js';
 import { redactedMessage } from '../../support/logging/redact-error.js';
 import { Throttle } from '../../support/logging/throttle.js';
 import {
@@ -29,6 +28,7 @@ import type { FillRequest } from '../chunks/bucket-chunks.js';
 import type { NodeLimits } from '../limits/node-limits.js';
 import { Suspects } from '../buckets/slots.js';
 import type { OrphanedClaims } from './orphaned-claims.js';
+import type { ServedHandlers } from '../node/served-handlers.js';
 import type { NodeBasics } from '../node-basics.js';
 
 /**
@@ -51,9 +51,8 @@ export interface ClaimerParts extends Pick<
   NodeBasics,
   'clock' | 'events' | 'debug' | 'logger' | 'faults' | 'messages'
 > {
-  readonly queue: Pick<JobQueue, 'insertClaimed' | 'features'>;
-  readonly exchanger: Pick<JobQueue, 'exchange'>;
-  readonly handlers: HandlerRegistry;
+  readonly source: Pick<ClaimSource, 'queue'>;
+  readonly served: ServedHandlers;
   readonly limits: NodeLimits;
   readonly suspects: Suspects;
   readonly orphanedClaims: OrphanedClaims;
@@ -88,13 +87,24 @@ export class Claimer extends Loop {
   #limitChanges = 0;
   readonly #insertWarning = new Throttle();
   readonly #exchange = (request: ExchangeRequest): Promise<ExchangeAnswer> =>
-    this.parts.exchanger.exchange(request);
+    this.parts.source.queue.exchange(request);
 
   constructor(
     private readonly parts: ClaimerParts,
     private readonly buckets: ReadonlySet<WorkerBucket>,
   ) {
     super(parts.clock, (error) => void parts.faults.failed('worker loop', error));
+    this.followHandlers();
+  }
+
+  /** Starts to claim for the node's current handlers. */
+  followHandlers(): void {
+    const { served, wakeupOrder } = this.parts;
+    const handlers = served.runnable.map((handler) => JSON.stringify(handler));
+    wakeupOrder.leaveAll();
+    for (const { lane, buckets } of served.lanes)
+      wakeupOrder.serve(lane, [JSON.stringify(buckets), ...handlers]);
+    for (const bucket of this.buckets) bucket.followHandlers();
   }
 
   /** Subscribes to wakeups and cancellations, from this process and from other nodes. */
@@ -156,7 +166,7 @@ export class Claimer extends Loop {
    * if the node cannot start all of them now. Rejects only if the result of the commit is unknown.
    */
   insertClaimed(jobs: readonly NewJob[]): Promise<boolean> | undefined {
-    const bucket = this.parts.queue.insertClaimed && this.#bucketFor(jobs);
+    const bucket = this.parts.source.queue.insertClaimed && this.#bucketFor(jobs);
     return bucket && inOwnContext(() => this.#insertClaimed(bucket, jobs));
   }
 
@@ -289,9 +299,9 @@ export class Claimer extends Loop {
    * the store whether an admission is needed. With `skip`, the claim ignores these jobs.
    */
   #planAdmission({ admissions }: WorkerBucket): 'send' | 'check' | 'skip' {
-    const { limits, clock, queue } = this.parts;
+    const { limits, clock, source } = this.parts;
     if (!limits.isActive || !limits.mayAdmit || !admissions.maySend) return 'skip';
-    return admissions.isDue(clock.monotonicMs()) || !queue.features?.admissionCheck ? 'send' : 'check';
+    return admissions.isDue(clock.monotonicMs()) || !source.queue.features?.admissionCheck ? 'send' : 'check';
   }
 
   /** Applies the reply to the exchange of a claim. `sent` is what the admission, if there was one, has left to ask for. */
@@ -468,7 +478,7 @@ export class Claimer extends Loop {
    * if its lane may have waiting jobs or a poll is due, because the new jobs could then overtake older ones.
    */
   #bucketFor(jobs: readonly NewJob[]): WorkerBucket | undefined {
-    const { handlers, clock } = this.parts;
+    const { served, clock } = this.parts;
     const nowMs = clock.monotonicMs();
     const laneBuckets = [...this.buckets].filter(
       ({ ref, state }) => ref.lane === jobs[0]?.lane && state === 'serving',
@@ -481,12 +491,11 @@ export class Claimer extends Loop {
     )
       return undefined;
     const runsNow = ({ name, version, delayMs, runAt, limits, batch }: NewJob): boolean => {
-      const handler = handlers.find(name);
+      const handler = served.claimable.get(name);
       return (
         delayMs === 0 &&
         !runAt &&
         handler !== undefined &&
-        !handler.ofNode &&
         !limits &&
         !batch &&
         !handler.definition.limits &&
@@ -507,11 +516,11 @@ export class Claimer extends Loop {
   }
 
   async #insertClaimed(bucket: WorkerBucket, jobs: readonly NewJob[]): Promise<boolean> {
-    const { queue, clock, logger } = this.parts;
+    const { source, clock, logger } = this.parts;
     let claimed: readonly ClaimedJob[] = [];
     bucket.beginRequest(jobs.length, false);
     try {
-      claimed = (await queue.insertClaimed?.(bucket.ref, jobs)) ?? [];
+      claimed = (await source.queue.insertClaimed?.(bucket.ref, jobs)) ?? [];
       return claimed.length > 0;
     } catch (error) {
       const kind = faultKindOf(error);

@@ -5,7 +5,7 @@
  */
 
 import { counted } from '../../errors/wording.js';
-import type { JobQueue } from '../../store/queue/job-queue.js';
+import type { ClaimSource } from '../../store/queue/claimed-jobs.js';
 import type { ReconcileAnswer, ReconcileRequest } from '../../store/queue/exchange.js';
 import { PeriodicTask } from '../../support/timing/periodic-task.js';
 import type { WorkerBucket } from '../buckets/bucket.js';
@@ -17,7 +17,7 @@ export interface OrphanedClaimsParts extends Pick<
   NodeBasics,
   'clock' | 'events' | 'debug' | 'logger' | 'faults'
 > {
-  readonly queue: Pick<JobQueue, 'reconcile'>;
+  readonly source: Pick<ClaimSource, 'queue'>;
 }
 
 export class OrphanedClaims {
@@ -78,10 +78,10 @@ export class OrphanedClaims {
     who: string,
     unsettled: ReconcileRequest['unsettled'] = [],
   ): Promise<ReconcileAnswer> {
-    const { queue, debug } = this.parts;
+    const { source, debug } = this.parts;
     await debug.reach('reconcile.sending', who);
     const known = buckets.flatMap((bucket) => bucket.knownClaims());
-    const answer = await queue.reconcile({ buckets: buckets.map(({ ref }) => ref), known, unsettled });
+    const answer = await source.queue.reconcile({ buckets: buckets.map(({ ref }) => ref), known, unsettled });
     await debug.reach('reconcile.answered', who);
     for (const bucket of buckets) if (answer.deposed.includes(bucket.ref.id)) bucket.lose();
     return answer;

@@ -13,7 +13,6 @@ import type {
   ClaimedJob,
   ExchangeRequest,
   ForeignStream,
-  HandlerFilter,
   ProbeAnswer,
   StreamCursor,
 } from '../../store/queue/exchange.js';
@@ -22,6 +21,7 @@ import type { BucketRef } from '../../store/nodes/membership.js';
 import type { Throttle } from '../../support/logging/throttle.js';
 import { Alarm } from '../../support/timing/clock.js';
 import { Suspects } from '../buckets/slots.js';
+import type { ServedHandlers } from '../node/served-handlers.js';
 import type { NodeBasics } from '../node-basics.js';
 
 /**
@@ -348,7 +348,7 @@ export interface StreamCursorsParts extends Pick<
   'clock' | 'events' | 'debug' | 'logger' | 'faults'
 > {
   readonly queue: Pick<JobQueue, 'probe' | 'foreign'>;
-  readonly runnable: readonly HandlerFilter[];
+  readonly served: Pick<ServedHandlers, 'runnable'>;
   /** All buckets share this throttle, so that each job name without a handler is logged only once for each lane. */
   readonly passedOver: Throttle;
 }
@@ -455,12 +455,12 @@ export class StreamCursors {
   }
 
   async #probe(): Promise<void> {
-    const { queue, runnable: handlers, events, debug, faults } = this.parts;
+    const { queue, served, events, debug, faults } = this.parts;
     const { id: bucket, lane } = this.bucket;
     if (!queue.probe) return;
     const probe = this.#cursors.beginProbe();
     try {
-      const answer = await queue.probe({ lane, handlers, streams: probe.streams });
+      const answer = await queue.probe({ lane, handlers: served.runnable, streams: probe.streams });
       await debug.reach('probe.answered', bucket);
       if (this.#stopped) return;
       const changes = this.#cursors.probed(probe, answer, this.#nowMs());
@@ -485,7 +485,7 @@ export class StreamCursors {
   }
 
   async #scan(): Promise<void> {
-    const { queue, runnable: handlers, faults } = this.parts;
+    const { queue, served, faults } = this.parts;
     const { lane, priority } = this.bucket;
     this.#scanAlarm.clear();
     this.#pendingScan = undefined;
@@ -498,7 +498,7 @@ export class StreamCursors {
       const cursors = { ...this.#cursors.inUse().floors, ...from };
       const streams = await queue.foreign({
         lane,
-        handlers,
+        handlers: served.runnable,
         floors: cursors,
         ...(priority === undefined ? {} : { priority }),
       });

@@ -3,7 +3,6 @@
  * calls this for jobs with limits. The store counts the failures of all nodes, and decides when a breaker opens or
  * closes. A job that succeeds sends nothing, unless it is a trial.
  */
-import { LimitsUnsupportedError } from '../../errors/limit-errors.js';
 import { RatchetError } from '../../errors/ratchet-error.js';
 import { counted, showValue } from '../../errors/wording.js';
 import type { EngineEvents } from '../../events/engine-events.js';
@@ -66,25 +65,6 @@ export class Breakers {
   readonly #emptyTrials = new Map<string, number>();
 
   constructor(private readonly parts: BreakersParts) {}
-
-  /**
-   * Returns undefined if none of the definitions has a breaker.
-   *
-   * @throws LimitsUnsupportedError if the store does not support breakers.
-   */
-  static for(
-    handlers: readonly { readonly definition: JobDefinition; readonly owner: string }[],
-    {
-      store,
-      events,
-      onSent,
-    }: Omit<BreakersParts, 'store'> & { readonly store: BreakersParts['store'] | undefined },
-  ): Breakers | undefined {
-    const user = handlers.find(({ definition }) => definition.limits?.some(({ breaker }) => breaker));
-    if (!user) return undefined;
-    if (!store?.reportToBreakers) throw new LimitsUnsupportedError(user.owner, 'circuit breakers');
-    return new Breakers({ store, events, onSent });
-  }
 
   /**
    * Resolves when all reports have been sent, or is undefined if there are none. Until then, the node must not claim

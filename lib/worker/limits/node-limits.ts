@@ -42,6 +42,7 @@ import {
   LIMITS_LANE,
   type LimitStore,
 } from '../../store/limits/limit-store.js';
+import type { ClaimSource } from '../../store/queue/claimed-jobs.js';
 import type { NodeRegistry } from '../../store/nodes/node-registry.js';
 import { Alarm, inOwnContext } from '../../support/timing/clock.js';
 import { PeriodicTask } from '../../support/timing/periodic-task.js';
@@ -86,8 +87,7 @@ export interface NodeLimitsParts extends Pick<
   readonly store: LimitStore | undefined;
   readonly jobs: Pick<JobRecords, 'declareScopes'>;
   readonly nodes: Pick<NodeRegistry, 'reservations'>;
-  /** The handlers that this node runs. */
-  readonly handlers: readonly RegisteredHandler[];
+  readonly source: Pick<ClaimSource, 'limits'>;
   readonly settings: Pick<WorkerSettings, 'context'>;
   /** Wakes all buckets of the node, so that they claim again. */
   readonly wake: () => void;
@@ -95,12 +95,13 @@ export interface NodeLimitsParts extends Pick<
 
 export class NodeLimits {
   /** True if each claim of this node also looks for jobs with limits, or for reserved jobs. */
-  isActive: boolean;
+  isActive = false;
   readonly reserved: ReservedJobs;
-  /** Undefined if no limit has a circuit breaker. */
-  readonly breakers: Breakers | undefined;
+  /** Undefined until a limit has a circuit breaker. */
+  breakers: Breakers | undefined;
   readonly #task: PeriodicTask;
-  readonly #declared: readonly DeclaredLimit[];
+  #handlers: readonly RegisteredHandler[] = [];
+  #declared: readonly DeclaredLimit[] = [];
   readonly #limited = new Map<string, JobDefinition>();
   /** Counts, by limit and key, the permits that this node has freed and not taken again. */
   readonly #freed = new Map<string, number>();
@@ -120,42 +121,21 @@ export class NodeLimits {
   readonly #toRelease: ClaimRef[] = [];
   readonly #stop = new AbortController();
   /** The job names whose handlers on this node have no limits. */
-  readonly #unlimitedNames: readonly string[];
+  #unlimitedNames: readonly string[] = [];
   /** True once this node has a handler with limits, or has found jobs with limits. */
-  #hasLimits: boolean;
+  #hasLimits = false;
+  #isChecking = false;
   #holdsInFlight = 0;
   #busy = 0;
 
-  /**
-   * @throws LimitsUnsupportedError if a handler has limits, but the store does not support them.
-   * @throws DuplicateLimitError if two different limits have the same name.
-   */
   constructor(private readonly parts: NodeLimitsParts) {
-    const { handlers, store, nodes, clock, events, faults, messages } = parts;
-    for (const { definition, owner } of handlers) {
-      if (definition.limits && !store) throw new LimitsUnsupportedError(owner);
-      if (definition.limits) this.#limited.set(definition.name, definition);
-    }
-    this.#declared = declaredLimits(handlers);
-    this.breakers = Breakers.for(handlers, {
-      store,
-      events,
-      onSent: (changes) => {
-        // `behind` makes nodes release their unstarted jobs. After a freed trial, that could release the next trial.
-        const behind = changes.some((change) => change !== 'freed');
-        if (changes.length > 0) messages.newWork(LIMITS_LANE, rankOf('normal'), { behind });
-        parts.wake();
-      },
-    });
-    this.#unlimitedNames = handlers.flatMap(({ definition }) => (definition.limits ? [] : definition.name));
-    this.#hasLimits = this.#declared.length > 0;
-    this.isActive = this.#hasLimits;
+    const { store, nodes, clock, events, faults, messages } = parts;
     this.reserved = new ReservedJobs({
       clock,
       faults,
       messages,
       nodes,
-      names: store ? this.#unlimitedNames : [],
+      names: () => (store ? this.#unlimitedNames : []),
       onChange: () => this.#updateIsActive(),
     });
     if (!parts.settings.context?.tenant)
@@ -179,18 +159,66 @@ export class NodeLimits {
     });
   }
 
+  /** @throws LimitsUnsupportedError if the handler has limits or breakers, but the store does not support them. */
+  requireSupport({ definition, owner }: RegisteredHandler): void {
+    const { store } = this.parts;
+    if (definition.limits && !store) throw new LimitsUnsupportedError(owner);
+    if (!store?.reportToBreakers && definition.limits?.some(({ breaker }) => breaker))
+      throw new LimitsUnsupportedError(owner, 'circuit breakers');
+  }
+
+  /**
+   * Sets the handlers that this node runs.
+   *
+   * @throws The error of `requireSupport`, or DuplicateLimitError if two different limits have the same name.
+   */
+  setHandlers(handlers: readonly RegisteredHandler[]): void {
+    const { store, events, messages, wake } = this.parts;
+    for (const handler of handlers) this.requireSupport(handler);
+    this.#declared = declaredLimits(handlers);
+    this.#handlers = handlers;
+    this.#limited.clear();
+    for (const { definition } of handlers)
+      if (definition.limits) this.#limited.set(definition.name, definition);
+    this.#unlimitedNames = handlers.flatMap(({ definition }) => (definition.limits ? [] : definition.name));
+    this.#hasLimits ||= this.#declared.length > 0;
+    this.isActive ||= this.#hasLimits;
+    if (!store || !this.#declared.some(({ breaker }) => breaker)) return;
+    this.breakers ??= new Breakers({
+      store,
+      events,
+      onSent: (changes) => {
+        // `behind` makes nodes release their unstarted jobs. After a freed trial, that could release the next trial.
+        const behind = changes.some((change) => change !== 'freed');
+        if (changes.length > 0) messages.newWork(LIMITS_LANE, rankOf('normal'), { behind });
+        wake();
+      },
+    });
+  }
+
+  /** Looks for jobs of new handlers that wait for permits, because a node without limits would not claim those jobs. */
+  checkNow(): void {
+    if (!this.#isChecking || this.#hasLimits) return;
+    void Promise.all([this.reserved.check(), this.#checkForUnknownLimits()]).catch(
+      (error: unknown) => this.#isChecking && this.parts.faults.failed('check of limits', error),
+    );
+  }
+
   startChecks(): void {
+    this.#isChecking = true;
     // A node with limits finds reserved jobs anyway.
     if (!this.#hasLimits) this.reserved.start();
     this.#task.startNow();
   }
 
   async stopChecks(): Promise<void> {
+    this.#isChecking = false;
     await Promise.all([this.reserved.stop(), this.#task.stop()]);
   }
 
   async declare(): Promise<void> {
-    const { store, jobs, handlers, settings } = this.parts;
+    const { store, jobs, settings } = this.parts;
+    const handlers = this.#handlers;
     if (settings.context?.tenant) await jobs.declareScopes?.(declaredScopes(handlers));
     if (this.#declared.length > 0) await store?.declare(this.#declared);
     const unscopedNames = settings.context?.tenant ? [] : handlers.map(({ definition }) => definition.name);
@@ -219,10 +247,10 @@ export class NodeLimits {
     request: ExchangeRequest,
     options: Pick<AdmissionRequest, 'alone' | 'uncalledIds'>,
   ): Promise<AdmissionAnswer & ExchangeAnswer> {
-    const { store, logger } = this.parts;
-    if (!store) throw new LimitsUnsupportedError('admission');
+    const { source, logger } = this.parts;
+    if (!source.limits) throw new LimitsUnsupportedError('admission');
     const mayRetake = this.#freed.size > 0;
-    const answer = await store.admit({
+    const answer = await source.limits.admit({
       ...request,
       wantAhead: request.wantAhead ?? 0,
       limits: this.#declared,

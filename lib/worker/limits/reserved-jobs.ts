@@ -17,8 +17,8 @@ const LINGER_MS = 60_000;
 
 export interface ReservedJobsParts extends Pick<NodeBasics, 'clock' | 'faults' | 'messages'> {
   readonly nodes: Pick<NodeRegistry, 'reservations'>;
-  /** The job names whose handlers on this node have no limits. */
-  readonly names: readonly string[];
+  /** Returns the job names whose handlers on this node have no limits. */
+  readonly names: () => readonly string[];
   /** Called when `areExpected` has changed. */
   readonly onChange: () => void;
 }
@@ -57,7 +57,7 @@ export class ReservedJobs {
 
   /** Notes that some process is reserving jobs right now. */
   expect(): void {
-    if (this.parts.names.length === 0) return;
+    if (this.parts.names().length === 0) return;
     this.#seenAtMs = this.parts.clock.monotonicMs();
     this.#set(true);
   }
@@ -75,7 +75,7 @@ export class ReservedJobs {
   /** Updates `areExpected` from the store. */
   async check(): Promise<void> {
     const { nodes, names, clock } = this.parts;
-    const found = names.length > 0 ? await nodes.reservations?.(names) : undefined;
+    const found = names().length > 0 ? await nodes.reservations?.(names()) : undefined;
     this.#usesFeatures = found !== undefined && found !== 'unused';
     if (found === 'likely') this.expect();
     else if (clock.monotonicMs() - this.#seenAtMs >= LINGER_MS) this.#set(false);

@@ -20,8 +20,7 @@ export interface BackgroundTasksParts {
   readonly createMaintenance: (node: NodeRef) => Maintenance;
   readonly upkeep: Pick<StoreUpkeep, 'report'> | undefined;
   readonly recurring: Pick<NodeRecurring, 'startAs' | 'stop'> | undefined;
-  /** Undefined if the node has no handlers. */
-  readonly fallback: FallbackBuckets | undefined;
+  readonly fallback: FallbackBuckets;
   readonly awaitedEnds: AwaitedEnds;
   readonly blocked: BlockedLanes;
   readonly stuck: Pick<StuckJobs, 'report'>;
@@ -58,7 +57,7 @@ export class BackgroundTasks {
     this.#maintenance = createMaintenance(node);
     this.#maintenance.start();
     recurring?.startAs(node);
-    fallback?.startChecks(node);
+    fallback.startChecks(node);
     awaitedEnds.start();
     blocked.task.start();
     limits.startChecks();

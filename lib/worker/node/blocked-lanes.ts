@@ -16,6 +16,7 @@ import type { WorkerBucket } from '../buckets/bucket.js';
 import type { NodeLimits } from '../limits/node-limits.js';
 import type { SlotHolder } from '../buckets/running.js';
 import type { LaneSlots } from '../buckets/slots.js';
+import type { ServedHandlers } from './served-handlers.js';
 import type { NodeBasics } from '../node-basics.js';
 import type { StuckJobs } from './stuck-jobs.js';
 
@@ -29,7 +30,7 @@ export interface BlockedLanesParts extends Pick<NodeBasics, 'clock' | 'events' |
   readonly jobs: Pick<JobRecords, 'now' | 'find'>;
   readonly bucketStore: Pick<BucketStore, 'lanes'> | undefined;
   readonly limitStore: Pick<LimitStore, 'startableNames'> | undefined;
-  readonly lanes: readonly LaneSlots[];
+  readonly served: Pick<ServedHandlers, 'lanes'>;
   readonly buckets: { readonly all: readonly WorkerBucket[] };
   readonly settings: WorkerSettings;
   readonly handlers: HandlerRegistry;
@@ -45,7 +46,7 @@ export interface BlockedLanesParts extends Pick<NodeBasics, 'clock' | 'events' |
 export class BlockedLanes {
   readonly task: PeriodicTask;
   /** The lanes that were blocked at the last check. */
-  readonly #blocked = new Set<LaneSlots>();
+  readonly #blocked = new Set<string>();
 
   constructor(private readonly parts: BlockedLanesParts) {
     this.task = new PeriodicTask({
@@ -60,17 +61,17 @@ export class BlockedLanes {
    * Returns the blocked lanes. A lane is left out as soon as it has a free slot, without waiting for the next check.
    */
   report(): readonly LaneBlockedEvent[] {
-    return [...this.#blocked].flatMap((lane) => {
-      const holders = this.#blockers(lane);
+    return this.parts.served.lanes.flatMap((lane) => {
+      const holders = this.#blocked.has(lane.lane) ? this.#blockers(lane) : [];
       return holders.length > 0 ? [this.#eventOf(lane, holders)] : [];
     });
   }
 
   async #check(): Promise<void> {
-    for (const lane of this.parts.lanes) {
+    for (const lane of this.parts.served.lanes) {
       const holders = this.#blockers(lane);
-      if (holders.length === 0 || !(await this.#hasDueWork(lane, holders))) this.#blocked.delete(lane);
-      else if (!this.#blocked.has(lane)) this.#reportBlocked(lane, holders);
+      if (holders.length === 0 || !(await this.#hasDueWork(lane, holders))) this.#blocked.delete(lane.lane);
+      else if (!this.#blocked.has(lane.lane)) this.#reportBlocked(lane, holders);
     }
     await this.parts.stuck.check();
   }
@@ -85,7 +86,7 @@ export class BlockedLanes {
       .filter((holder) => holder.ageMs >= BLOCKED_AFTER_MS || this.#awaitedBy([holder], lane).length > 0);
     const oldInLane = (name: string): SlotHolder[] => old.filter(({ job }) => job.lane === name);
     if (oldInLane(lane).length >= concurrency) return oldInLane(lane);
-    const keptForOthers = this.parts.lanes
+    const keptForOthers = this.parts.served.lanes
       .filter((other) => other.lane !== lane)
       .reduce((sum, other) => sum + Math.max(0, other.reserved - oldInLane(other.lane).length), 0);
     return old.length + keptForOthers >= this.parts.settings.concurrency ? old : [];
@@ -128,7 +129,7 @@ export class BlockedLanes {
   #reportBlocked(lane: LaneSlots, holders: readonly SlotHolder[]): void {
     const { events, logger } = this.parts;
     const blocked = this.#eventOf(lane, holders);
-    this.#blocked.add(lane);
+    this.#blocked.add(lane.lane);
     events.emit('lane_blocked', blocked);
     logger.warn(
       `Lane "${lane.lane}" is blocked. Jobs are due, but no slot has become free ` +

@@ -9,7 +9,7 @@ import type { FallbackHost } from '../buckets/fallback-buckets.js';
 import { OwnedBucket } from '../buckets/owned-bucket.js';
 import { describeError } from '../../errors/describe-error.js';
 import { Throttle } from '../../support/logging/throttle.js';
-import type { PlannedBucket, ServedLane } from '../../settings/lanes.js';
+import type { PlannedBucket } from '../../settings/lanes.js';
 import type { BucketRef, NodeRef } from '../../store/nodes/membership.js';
 import { Alarm, Waiters } from '../../support/timing/clock.js';
 import type { BucketOptions, WorkerBucket } from '../buckets/bucket.js';
@@ -17,6 +17,7 @@ import type { Claimer } from '../claiming/claimer.js';
 import type { Recorder } from '../recording/recorder.js';
 import type { StoreRetries } from './store-retries.js';
 import type { OtherProcess, Registration } from './registration.js';
+import type { ServedHandlers } from './served-handlers.js';
 import type { NodeBasics } from '../node-basics.js';
 
 /**
@@ -30,7 +31,7 @@ export interface NodeBucketsParts extends Pick<
   'clock' | 'events' | 'logger' | 'faults' | 'messages'
 > {
   readonly nodes: Pick<NodeRegistry, 'openBucket' | 'setBucketStatus'>;
-  readonly lanes: readonly ServedLane[];
+  readonly served: Pick<ServedHandlers, 'lanes'>;
   readonly registration: Registration;
   readonly retries: StoreRetries;
   readonly claimer: Claimer;
@@ -52,6 +53,7 @@ interface PlanEntry extends PlannedBucket {
  * removed once it is idle.
  */
 export class NodeBuckets implements FallbackHost {
+  readonly #plan = new Map<string, PlanEntry>();
   /**
    * The buckets that are open in the store but claim no jobs, because the app is still booting or the node is shutting
    * down.
@@ -93,14 +95,27 @@ export class NodeBuckets implements FallbackHost {
     return this.#drainedByHand;
   }
 
+  get isStopped(): boolean {
+    return this.#state === 'stopped';
+  }
+
   /**
-   * Opens the node's configured buckets. On a drained node, the buckets are opened in the background after the undrain.
-   * Rejects if the node stops, or if an error that retrying cannot fix occurs during the app's startup.
+   * Opens the buckets of the node's new lanes, and retires those of the lanes that the node no longer serves. On a
+   * drained node, the buckets are opened in the background after the undrain. Rejects if the node stops, or if an error
+   * that retrying cannot fix occurs during the app's startup.
    */
-  async openAll(): Promise<void> {
-    for (const { lane, planned, bufferSize } of this.parts.lanes) {
-      for (const [index, bucket] of planned.entries())
-        await this.#fill({ ...bucket, bufferSize, name: `${lane} ${index}` });
+  async followLanes(): Promise<void> {
+    const { lanes } = this.parts.served;
+    const names = new Set(lanes.map(({ lane }) => lane));
+    for (const [name, { lane }] of this.#plan) if (!names.has(lane)) this.#plan.delete(name);
+    for (const { row, isFallback } of this.all) if (!isFallback && !names.has(row.ref.lane)) this.retire(row);
+    for (const { lane, planned, bufferSize } of lanes) {
+      for (const [index, bucket] of planned.entries()) {
+        const entry = { ...bucket, bufferSize, name: `${lane} ${index}` };
+        if (this.#plan.has(entry.name)) continue;
+        this.#plan.set(entry.name, entry);
+        await this.#fill(entry);
+      }
     }
   }
 
@@ -181,7 +196,7 @@ export class NodeBuckets implements FallbackHost {
     const bucket = this.all.find((member) => member.row === row);
     if (!bucket || bucket.hasEnded) return;
     bucket.finish();
-    // Mark this fallback bucket as `completing`. As long as the store shows it as `active`, no other node would open a
+    // Mark this bucket as `completing`. As long as the store shows it as `active`, no other node would open a
     // fallback bucket for the same jobs.
     const complete = async (): Promise<unknown> => row.status !== 'active' || row.moveTo('completing');
     const completed = retries.logFailure(
@@ -247,6 +262,8 @@ export class NodeBuckets implements FallbackHost {
     this.members.add(bucket);
     if (this.#state === 'serving') bucket.hold(this.#held);
     else bucket.finish();
+    // The lane's last handler may have been removed while the bucket was being opened.
+    if (entry && this.#plan.get(entry.name) !== entry) this.retire(row);
   }
 
   #ended(bucket: WorkerBucket, how: 'lost' | 'drained', entry: PlanEntry | undefined): void {
@@ -305,7 +322,7 @@ export class NodeBuckets implements FallbackHost {
    * drained.
    */
   #whenUndrained(): Promise<void> {
-    const { messages, logger, clock, lanes, registration, beatNow } = this.parts;
+    const { messages, logger, clock, served, registration, beatNow } = this.parts;
     if (this.#state === 'leaving' || this.#state === 'stopped') return Promise.resolve();
     if (this.#drainedLine.allows()) {
       logger.warn(
@@ -314,7 +331,7 @@ export class NodeBuckets implements FallbackHost {
       );
     }
     this.#unregister ??= messages.onWakeup((wakeup) => {
-      if (this.#checkAlarm.isSet || !lanes.some(({ lane }) => lane === wakeup.lane)) return;
+      if (this.#checkAlarm.isSet || !served.lanes.some(({ lane }) => lane === wakeup.lane)) return;
       this.#checkAlarm.set(Math.max(0, this.#checkedMs + CHECK_EVERY_MS - clock.monotonicMs()), () => {
         this.#checkedMs = clock.monotonicMs();
         beatNow();

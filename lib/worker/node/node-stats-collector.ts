@@ -13,7 +13,7 @@ import type { BeatVitals } from '../../store/nodes/membership.js';
 import type { NodeVitals, PoolLoad } from '../../store/nodes/node-vitals.js';
 import { type Clock, realTime } from '../../support/timing/clock.js';
 import type { Executor } from '../execution/execution.js';
-import type { HandlerWithChunk } from '../chunks/gathering.js';
+import type { ServedHandlers } from './served-handlers.js';
 import type { HandlerTransactions } from '../execution/handler-transactions.js';
 import type { SlotHolder } from '../buckets/running.js';
 import { appListensFor } from './shutdown.js';
@@ -43,7 +43,7 @@ export interface NodeStatsCollectorParts {
   readonly settings: WorkerSettings;
   readonly coordinator: ClusterCoordinator;
   readonly executor: Executor;
-  readonly chunkHandlers: ReadonlyMap<string, HandlerWithChunk>;
+  readonly served: Pick<ServedHandlers, 'chunkHandlers'>;
   readonly encryption: EncryptionSource | undefined;
   readonly clock: Clock;
 }
@@ -71,14 +71,14 @@ export class NodeStatsCollector {
     const { state, broker, detail = 'no reason given' } = coordinatorHealth(coordinator);
     const long = (counts: (holder: SlotHolder) => boolean): SlotHolder[] =>
       holders.filter((holder) => holder.ageMs >= LONG_JOB_MS && counts(holder)).slice(0, MAX_LONG_JOBS);
-    const chunks = [...this.parts.chunkHandlers].map(([name, { chunk }]) => ({
+    const chunks = [...this.parts.served.chunkHandlers].map(([name, { chunk }]) => ({
       name,
       size: chunk.size,
       waitMs: chunk.waitMs,
     }));
     const encryption = this.parts.encryption?.status();
     const isChunkCall = ({ job, aborted }: SlotHolder): boolean =>
-      !aborted && this.parts.chunkHandlers.has(job.name);
+      !aborted && this.parts.served.chunkHandlers.has(job.name);
     const upMs = Math.round(clock.monotonicMs() - this.#beganMs);
     const vitals: NodeVitals = {
       pooled: load?.pooled ?? false,

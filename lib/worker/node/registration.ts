@@ -17,7 +17,7 @@ export type OtherProcess = { readonly host: string; readonly pid: number } | und
 
 export interface RegistrationParts extends Pick<NodeBasics, 'events' | 'logger'> {
   readonly id: string;
-  readonly description: NodeDescription;
+  readonly describe: () => NodeDescription;
   /** Returns true if an operator has drained this node. The node stays drained when it registers again. */
   readonly isDrainedByHand: () => boolean;
   readonly store: NodeRegistry;
@@ -57,6 +57,11 @@ export class Registration {
   async register(): Promise<NodeRef> {
     this.#node = await this.#register(this.parts.id);
     return this.#node;
+  }
+
+  /** Writes the node's current description. */
+  async update(): Promise<void> {
+    if (this.#node) await this.parts.store.updateNode?.(this.#node, this.#registrationOf(this.#node.id));
   }
 
   /**
@@ -115,13 +120,13 @@ export class Registration {
   }
 
   #registrationOf(id: string): NodeRegistration {
-    const { description, isDrainedByHand } = this.parts;
+    const { describe, isDrainedByHand } = this.parts;
     return {
       id,
       host: hostname(),
       pid: process.pid,
       process: this.#process,
-      ...description,
+      ...describe(),
       cordoned: isDrainedByHand(),
     };
   }

@@ -29,6 +29,8 @@ import type { NodeBuckets } from './node-buckets.js';
 import type { Registration } from './registration.js';
 import { bucketSnapshot, laneSnapshot, type NodeReport } from './snapshot.js';
 import type { NodeStatsCollector } from './node-stats-collector.js';
+import type { HandlerChanges } from './handler-changes.js';
+import type { ServedHandlers } from './served-handlers.js';
 import type { NodeBasics } from '../node-basics.js';
 
 /**
@@ -50,7 +52,8 @@ export interface WorkerNodeParts extends Pick<
 > {
   readonly nodes: Pick<NodeRegistry, 'rescueOwn' | 'setNodeState' | 'removeNode'>;
   readonly settings: WorkerSettings;
-  readonly lanes: readonly ServedLane[];
+  readonly served: Pick<ServedHandlers, 'lanes'>;
+  readonly changes: HandlerChanges;
   readonly registration: Registration;
   readonly retries: StoreRetries;
   readonly buckets: NodeBuckets;
@@ -76,7 +79,6 @@ export interface WorkerNodeParts extends Pick<
  * `NodeBuckets`.
  */
 export class WorkerNode {
-  readonly lanes: readonly ServedLane[];
   #beater: Beater | undefined;
   #heartbeat: Heartbeat | undefined;
   #unregister: (() => void) | undefined;
@@ -85,10 +87,13 @@ export class WorkerNode {
 
   constructor(private readonly parts: WorkerNodeParts) {
     const { events, logger } = parts;
-    this.lanes = parts.lanes;
     events.on('bucket', ({ bucket, lane, from, to }) =>
       logger.debug?.(`Bucket ${bucket} of lane "${lane}" changed its status from ${from} to ${to}.`),
     );
+  }
+
+  get lanes(): readonly ServedLane[] {
+    return this.parts.served.lanes;
   }
 
   /** The node's current id and epoch. Undefined until the node is registered. */
@@ -183,6 +188,7 @@ export class WorkerNode {
   stopClaims(): void {
     this.#state = 'leaving';
     this.parts.retries.stop();
+    this.parts.changes.close();
     this.parts.buckets.stopClaims();
   }
 
@@ -297,6 +303,7 @@ export class WorkerNode {
       bucket.afterFailover(({ id, claimSeq }) => wentBackInTime || releasedSeqs.get(id) === claimSeq);
     this.parts.transactions.abandonAll();
     events.emit('failover', { wentBackInTime, released: released.length });
+    if (wentBackInTime) this.parts.changes.restore();
     if (!wentBackInTime || this.#state !== 'serving') return;
     // Declare the limits and schedules again, because the commits that declared them at startup may have been lost.
     void retries.logFailure(
@@ -309,6 +316,7 @@ export class WorkerNode {
   /** Switches the heartbeat, background tasks and schedules to the node's new id or epoch. */
   renamed(node: NodeRef): void {
     this.#heartbeat?.rename(node);
+    this.parts.changes.restore();
     if (this.#state === 'serving') this.parts.background.startAs(node);
     else if (this.#state !== 'ready') return;
     this.#restoreSchedules();
@@ -344,9 +352,10 @@ export class WorkerNode {
     }
     await retries.until('declaration of limits', () => this.parts.limits.declare());
     await this.parts.recurring?.register(retries.until, node);
-    await this.parts.buckets.openAll();
+    await this.parts.buckets.followLanes();
     retries.throwIfStopped();
     retries.moveToBackground();
+    this.parts.changes.open();
     this.#state = 'ready';
   }
 

@@ -231,7 +231,7 @@ export class Outbox {
     return this.#fresh.length === this.#size && this.#progress.size === 0 ? this.#fresh : [];
   }
 
-  claims(): ClaimRef[] {
+  claims(): JobFacts[] {
     const batches = [...this.#separate, ...this.#sent].flatMap(({ outcomes }) => outcomes);
     return [
       ...this.#fresh,

@@ -141,7 +141,7 @@ describe('the activation in the background', () => {
       activate,
       clock,
       settings: { worker: true },
-      handlers: { all: () => [] },
+      handlers: { watch: () => undefined, all: () => [] },
       connectsLazily: true,
       messages: { newWork() {} },
       logger: { log() {}, error() {}, warn: (line: unknown) => void warnings.push(line) },
@@ -198,7 +198,13 @@ describe("a node's search for reserved jobs", () => {
       store.checks += 1;
       return Promise.resolve(store.found);
     };
-    const parts = { clock, messages: { connected }, nodes: { reservations }, names: ['a'], onChange() {} };
+    const parts = {
+      clock,
+      messages: { connected },
+      nodes: { reservations },
+      names: () => ['a'],
+      onChange() {},
+    };
     const reserved = new ReservedJobs(parts as unknown as ReservedJobsParts);
     reserved.start();
     const pass = async (seconds: number): Promise<void> => {

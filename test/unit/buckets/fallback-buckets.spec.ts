@@ -91,7 +91,7 @@ describe('FallbackBuckets', () => {
       clock,
       events,
       host,
-      handlers: [{ name: 'mail.send', version: 1 }],
+      served: { runnable: [{ name: 'mail.send', version: 1 }] },
       afterMs: 150_000,
       logger: { log: (line) => lines.push(line) },
       lanes: laneWatch({ logger: { warn: (line) => lines.push(line) } }),

@@ -244,7 +244,11 @@ describe('StreamCursors', () => {
   it('does not scan again for each late commit, while its claims skip no jobs', async () => {
     let scans = 0;
     const foreign = () => ((scans += 1), Promise.resolve([]));
-    const parts = { clock: new FakeClock(), queue: { foreign } } as unknown as StreamCursorsParts;
+    const parts = {
+      clock: new FakeClock(),
+      queue: { foreign },
+      served: { runnable: [] },
+    } as unknown as StreamCursorsParts;
     const cursors = new StreamCursors(parts, { lane: 'default' } as BucketRef, () => {});
     for (let wakeup = 0; wakeup < 3; wakeup += 1) {
       cursors.behind();

@@ -1,0 +1,187 @@
+/**
+ * Lets a running node follow the handlers that the app registers and unregisters. The registry calls this. After a
+ * change, the node must be like a node that has started with the same handlers.
+ *
+ * A removal stops claims at once. An addition is first declared to the store, because a job that fails before the store
+ * knows its failure handler never gets that handler's call.
+ */
+import { setImmediate } from 'node:timers';
+import { StoreCapabilityError } from '../../errors/store-capability-error.js';
+import { counted, showValue } from '../../errors/wording.js';
+import { currentJob } from '../../jobs/current-job.js';
+import { FAILURE_SUFFIX } from '../../jobs/define-job.js';
+import type { HandlerRegistry, HandlerWatcher, RegisteredHandler } from '../../jobs/handler-registry.js';
+import type { ClaimSource } from '../../store/queue/claimed-jobs.js';
+import type { StoreConnection } from '../../store/store.js';
+import { Alarm, inOwnContext, sleep, Waiters, within } from '../../support/timing/clock.js';
+import type { NodeSlots } from '../buckets/slots.js';
+import type { Claimer } from '../claiming/claimer.js';
+import type { NodeLimits } from '../limits/node-limits.js';
+import type { NodeBasics } from '../node-basics.js';
+import type { NodeBuckets } from './node-buckets.js';
+import type { Registration } from './registration.js';
+import type { ServedHandlers } from './served-handlers.js';
+import type { StoreRetries } from './store-retries.js';
+
+const DECLARATION = 'registration of handlers';
+/** The app waits at most this long for a declaration, so that an outage cannot block its startup. */
+const MAX_WAIT_MS = 5_000;
+/** A failed request can still reach the database after a newer one. So the node declares again after this time. */
+const REPEAT_AFTER_FAULT_MS = 60_000;
+/** A removal polls the node's memory for the end of its jobs, so that other jobs pay nothing for this wait. */
+const END_POLL_MS = 10;
+
+export interface HandlerChangesParts extends Pick<NodeBasics, 'clock' | 'logger'> {
+  readonly registry: Pick<HandlerRegistry, 'find'>;
+  readonly store: Pick<StoreConnection, 'name' | 'nodes'>;
+  readonly drainTimeoutMs: number;
+  readonly served: ServedHandlers;
+  readonly source: ClaimSource;
+  readonly registration: Registration;
+  readonly retries: StoreRetries;
+  readonly limits: NodeLimits;
+  readonly slots: NodeSlots;
+  readonly buckets: NodeBuckets;
+  readonly claimer: Claimer;
+}
+
+export class HandlerChanges implements HandlerWatcher {
+  readonly #repeat: Alarm;
+  /** The handlers that the store is known to have. */
+  #declared: ReadonlySet<RegisteredHandler>;
+  /** The calls that wait for the next declaration. */
+  #waiters = new Waiters();
+  #declaring: Promise<void> | undefined;
+  #updatingClaims: Promise<void> | undefined;
+  #hasEverChanged = false;
+  #isOutdated = false;
+  #isOverdue = false;
+  #isOpen = false;
+
+  constructor(private readonly parts: HandlerChangesParts) {
+    this.#declared = new Set(parts.served.all);
+    this.#repeat = new Alarm(parts.clock, { background: true });
+  }
+
+  check(handler: RegisteredHandler): void {
+    const { store, limits } = this.parts;
+    limits.requireSupport(handler);
+    if (store.nodes.updateNode) return;
+    const feature = 'a handler that is registered later than onModuleInit';
+    throw new StoreCapabilityError(store.name, feature, 'the method updateNode');
+  }
+
+  added(): Promise<void> {
+    return this.#changed();
+  }
+
+  async removed({ definition: { name } }: RegisteredHandler): Promise<void> {
+    const { served, buckets, registry } = this.parts;
+    // A job whose own handler is gone must not wait, because it could wait for itself, or for a job that waits for it.
+    const caller = currentJob();
+    const mayWait = !caller || registry.find(caller.name) !== undefined;
+    served.claimable.delete(name);
+    for (const bucket of buckets.all) inOwnContext(() => bucket.withdraw(name));
+    await Promise.all([this.#changed(), mayWait && this.#whenJobsEnded(name)]);
+  }
+
+  /** Declares the changes that were made while the node was opening, and follows all later changes. */
+  open(): void {
+    this.#isOpen = true;
+    this.restore();
+  }
+
+  /** Declares the handlers again, because the store may have lost a change. */
+  restore(): void {
+    if (this.#hasEverChanged) void this.#changed();
+  }
+
+  close(): void {
+    this.#isOpen = false;
+    this.#repeat.clear();
+    this.#waiters.notify();
+  }
+
+  /** Handles all changes of one tick together. Never rejects. */
+  #changed(): Promise<void> {
+    this.#isOutdated = this.#hasEverChanged = true;
+    if (!this.#isOpen) return Promise.resolve();
+    inOwnContext(() => {
+      this.#updatingClaims ??= Promise.resolve().then(() => this.#updateClaims());
+      this.#declaring ??= this.#updatingClaims.then(() => this.#declareUntilCurrent());
+    });
+    return this.#waiters.wait(this.#isOverdue);
+  }
+
+  async #declareUntilCurrent(): Promise<void> {
+    const { clock, retries } = this.parts;
+    while (this.#isOutdated && this.#isOpen) {
+      const waiters = this.#waiters;
+      this.#waiters = new Waiters();
+      this.#isOutdated = false;
+      const declaration = retries.logFailure(DECLARATION, this.#declare());
+      this.#isOverdue = !(await within(clock, MAX_WAIT_MS, declaration));
+      waiters.notify();
+      if (this.#isOverdue) this.#waiters.notify();
+      await declaration;
+      this.#isOverdue = false;
+      // The caller continues before the first claim, because its next line may register the job's failure handler.
+      await new Promise(setImmediate);
+      this.#declared = new Set(this.parts.served.all);
+      this.#updateClaims();
+    }
+    this.#declaring = undefined;
+  }
+
+  async #declare(): Promise<void> {
+    const { served, source, limits, slots, registration, retries, buckets } = this.parts;
+    served.readRegistry();
+    source.update();
+    limits.setHandlers(served.all);
+    slots.setLanes(served.lanes);
+    await retries.until(DECLARATION, async () => {
+      await registration.update().catch((error: unknown) => {
+        this.#repeat.set(REPEAT_AFTER_FAULT_MS, () => this.restore());
+        throw error;
+      });
+      // The limits come second, because the store keeps a limit's job names while some node lists those names.
+      await limits.declare();
+    });
+    await buckets.followLanes();
+  }
+
+  #updateClaims(): void {
+    const { served, registry, claimer, limits } = this.parts;
+    this.#updatingClaims = undefined;
+    const handlers = [...this.#declared].filter((handler) => {
+      const { name } = handler.definition;
+      return (
+        registry.find(name) === handler && this.#declared.has(registry.find(name + FAILURE_SUFFIX) ?? handler)
+      );
+    });
+    const hasNew = handlers.some(({ definition }) => !served.claimable.has(definition.name));
+    if (!this.#isOpen || (!hasNew && handlers.length === served.runnable.length)) return;
+    served.claimFor(handlers);
+    claimer.followHandlers();
+    if (hasNew) limits.checkNow();
+  }
+
+  /** Waits until the running jobs with this name have ended and are recorded, for at most the drain timeout. */
+  async #whenJobsEnded(name: string): Promise<void> {
+    const { buckets, clock, logger, drainTimeoutMs } = this.parts;
+    const unrecorded = () => buckets.all.flatMap((bucket) => bucket.unrecordedJobs());
+    const awaited = new Set(
+      unrecorded().flatMap((job) => (job.name === name ? `${job.id} ${job.claimSeq}` : [])),
+    );
+    const untilMs = clock.monotonicMs() + drainTimeoutMs;
+    for (let left = awaited.size; left > 0 && !buckets.isStopped;) {
+      if (clock.monotonicMs() >= untilMs)
+        return logger.warn(
+          `The handler of ${showValue(name)} was unregistered, but ${counted(left, 'job has', 'jobs have')} not ended ` +
+            `within drainTimeout (${drainTimeoutMs} ms). unregister() stops waiting, and does not abort any job.`,
+        );
+      await sleep(clock, END_POLL_MS);
+      left = unrecorded().filter(({ id, claimSeq }) => awaited.has(`${id} ${claimSeq}`)).length;
+    }
+  }
+}

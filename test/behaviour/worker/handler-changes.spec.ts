@@ -1,0 +1,150 @@
+import { describe, expect, it, jest } from '@jest/globals';
+import {
+  defineJob,
+  RatchetBuckets,
+  RatchetHandlers,
+  RatchetLimits,
+  RatchetMonitor,
+  RatchetRuntime,
+  UnrecoverableError,
+} from 'nestjs-ratchet';
+import { StoreError } from '../../../lib/store/faults/store-fault.js';
+import { Waiters } from '../../../lib/support/timing/clock.js';
+import { connectionOf, HandlerApps, type Options } from '../../support/handler-app.js';
+import { until } from '../../support/until.js';
+import { allEnded } from '../limits/support.js';
+
+const apps = new HandlerApps();
+const Late = defineJob<number>('late', { lane: 'late' });
+const numbers = (count: number) => Array.from({ length: count }, (_, payload) => ({ payload }));
+
+/** No poll comes within a test, so only the change of a handler or a wakeup can start a job. */
+async function boot(options: Options = {}) {
+  const { app, scheduler } = await apps.boot(
+    { early: () => 1 },
+    { poll: { min: '5m', max: '5m', deepIdle: '5m', burst: '5m' }, ...options },
+  );
+  const lanes = async () => (await app.get(RatchetBuckets).list()).map(({ lane }) => lane).toSorted();
+  return { app, scheduler, lanes, handlers: app.get(RatchetHandlers), runtime: app.get(RatchetRuntime) };
+}
+
+describe('a handler that is registered on a running node', () => {
+  it('opens its lane, takes the waiting jobs, and closes the lane when it is unregistered', async () => {
+    const { scheduler, handlers, lanes } = await boot();
+    const job = await scheduler.enqueue(Late, 2);
+    await handlers.register(Late, (n) => n * 2);
+    expect([await lanes(), await job.result()]).toEqual([['default', 'late'], 4]);
+    await handlers.unregister(Late);
+    await until(async () => (await lanes()).join() === 'default');
+  });
+
+  it('takes the jobs that the node has learned to skip, as the first handler with chunks', async () => {
+    const { scheduler, handlers } = await boot();
+    const Skipped = defineJob<number>('skipped');
+    const [oldest] = await scheduler.enqueueMany(Skipped, numbers(300));
+    await (await scheduler.enqueueNamed('early', null, { delay: 1 })).result();
+    await handlers.register(Skipped, (items) => items.map(() => items.length), {
+      chunk: { size: 300, wait: '1m' },
+    });
+    expect(await oldest!.result()).toBe(300);
+  });
+
+  it('applies its limit, breaker and tags to jobs that were enqueued by name', async () => {
+    const { app, scheduler, handlers } = await boot();
+    const job = await scheduler.enqueueNamed('guarded', null);
+    const policy = {
+      concurrency: 1,
+      breaker: { failures: 1, window: '1m', hold: '1h' },
+      maxRetries: 0,
+      tags: ['own'],
+    } as const;
+    await handlers.register(
+      'guarded',
+      () => Promise.reject(Object.assign(new Error('down'), { status: 503 })),
+      policy,
+    );
+    await until(async () => (await app.get(RatchetLimits).get('guarded')).breaker?.state === 'open');
+    expect((await scheduler.get(job.id))?.tags).toEqual(['own']);
+  });
+
+  it('runs the jobs that wait for a limit which the handler does not have', async () => {
+    const { scheduler, handlers } = await boot();
+    const job = await scheduler.enqueue(defineJob('once-limited', { concurrency: 1 }), undefined);
+    await handlers.register('once-limited', () => 'ran');
+    expect(await job.result()).toBe('ran');
+  });
+
+  it('claims nothing until the store knows the failure handler from the next line', async () => {
+    const { app, scheduler, handlers } = await boot();
+    const job = await scheduler.enqueue(Late, 7);
+    const failed: number[] = [];
+    await handlers.register(Late, () => Promise.reject(new UnrecoverableError('no')));
+    const refusal = new StoreError('unavailable', 'down');
+    jest.spyOn(connectionOf(app).nodes, 'updateNode').mockRejectedValueOnce(refusal as never);
+    await handlers.registerFailureHandler(Late, (n) => void failed.push(n));
+    await expect(job.result()).rejects.toThrow('no');
+    await until(() => failed.join() === '7');
+  });
+
+  it('is declared in one request with the other handlers of its tick', async () => {
+    const { app, handlers } = await boot();
+    const update = jest.spyOn(connectionOf(app).nodes, 'updateNode');
+    await Promise.all(numbers(50).map(({ payload }) => handlers.register(`queue-${payload}`, () => 1)));
+    expect(update).toHaveBeenCalledTimes(1);
+    expect((await app.get(RatchetMonitor).nodes())[0]?.handlers).toHaveLength(51);
+  });
+});
+
+describe('a handler that is unregistered', () => {
+  it('finishes its running job before the call resolves, and starts no other job', async () => {
+    const { scheduler, handlers, runtime } = await boot({ concurrency: 1 });
+    const gate = new Waiters();
+    const started: number[] = [];
+    // The quick jobs make the node claim ahead.
+    await handlers.register(Late, () => gate.wait(started.push(1) !== 60));
+    const jobs = await scheduler.enqueueMany(Late, numbers(100));
+    await until(() => started.length === 60);
+    const stopping = handlers.unregister(Late);
+    await until(async () => (await scheduler.count({ status: 'pending' })) === 40);
+    expect(runtime.running).toBe(1);
+    gate.notify();
+    await stopping;
+    expect([started.length, await scheduler.count({ status: 'succeeded' })]).toEqual([60, 60]);
+
+    await handlers.register(Late, () => 1);
+    await allEnded(jobs);
+  });
+
+  it('leaves the retry of its running job to another node', async () => {
+    const [one, other] = [await boot(), await boot()];
+    const Retried = defineJob('retried', { maxRetries: 1, backoff: { type: 'fixed', delay: 50 } });
+    const gate = new Waiters();
+    await one.handlers.register(Retried, () => gate.wait().then(() => Promise.reject(new Error('again'))));
+    const job = await one.scheduler.enqueue(Retried, undefined);
+    await until(() => one.runtime.running === 1);
+    const stopping = one.handlers.unregister(Retried);
+    await other.handlers.register(Retried, () => 'other');
+    await (await other.scheduler.enqueue(Retried, undefined)).result();
+    gate.notify();
+    await stopping;
+    expect(await job.result()).toBe('other');
+  });
+
+  it('does not wait for the job that has called unregister', async () => {
+    const { scheduler, handlers } = await boot({ drainTimeout: '1h' });
+    await handlers.register(Late, () => handlers.unregister(Late));
+    expect(await (await scheduler.enqueue(Late, 1)).result()).toBe(true);
+  });
+
+  it('stops waiting after the drain timeout, and still records the job', async () => {
+    const { scheduler, handlers, runtime } = await boot({ drainTimeout: 200 });
+    const gate = new Waiters();
+    await handlers.register(Late, () => gate.wait().then(() => 'slow'));
+    const job = await scheduler.enqueue(Late, 1);
+    await until(() => runtime.running === 1);
+    await handlers.unregister(Late);
+    expect(apps.lines(/"late" was unregistered, but 1 job has not ended/)).toHaveLength(1);
+    gate.notify();
+    expect(await job.result()).toBe('slow');
+  });
+});
