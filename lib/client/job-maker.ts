@@ -146,6 +146,14 @@ export class JobMaker {
     this.route?.requireOwnJob(definition, fix);
   }
 
+  /** Checks that the argument is a definition, and returns it with the module option `overrides` applied. */
+  overridden(definition: JobDefinition): JobDefinition {
+    this.#requireDefinition(definition);
+    const { overrides } = this.options;
+    if (!overrides || overrides.isEmpty || this.#placeholders.has(definition)) return definition;
+    return overrides.apply(definition);
+  }
+
   /**
    * Builds a single job. The result is a promise only if the schema is asynchronous or an argument is invalid, so that
    * the job can usually be sent into a transaction in the same tick. This method never throws, but rejects the promise.
@@ -155,7 +163,7 @@ export class JobMaker {
    */
   make(
     id: string,
-    definition: JobDefinition,
+    original: JobDefinition,
     payload: unknown,
     options: unknown,
     allow: readonly string[],
@@ -163,7 +171,7 @@ export class JobMaker {
   ): MaybePromise<NewJob> {
     const calledAtMs = realTime.monotonicMs();
     try {
-      this.#requireDefinition(definition);
+      const definition = this.overridden(original);
       const { name, version } = definition;
       const settings = this.#settings(definition, options, allow);
       const origin = this.options.context || parent ? this.originOf(definition, parent) : undefined;
@@ -204,7 +212,7 @@ export class JobMaker {
    * @param batch - Set if the jobs belong to a batch. `first` is the index of the first job within that batch.
    */
   async makeMany(
-    definition: JobDefinition,
+    original: JobDefinition,
     items: readonly EnqueueManyItem<unknown>[],
     shared: object | undefined,
     batch?: {
@@ -215,7 +223,7 @@ export class JobMaker {
     },
   ): Promise<NewJob[]> {
     const calledAtMs = batch?.calledAtMs ?? realTime.monotonicMs();
-    this.#requireDefinition(definition);
+    const definition = this.overridden(original);
     const { name, version } = definition;
     const origin = batch ? batch.origin : this.originOf(definition);
     const given = itemsOf(name, items);
@@ -258,8 +266,12 @@ export class JobMaker {
     // The name of a job that another instance of this process runs must not bypass the routing.
     const elsewhere = handler ? undefined : this.options.handlers?.findElsewhere?.(name);
     if (elsewhere) this.requireOwn(elsewhere);
+    // The other overrides need the real definition, so the node that runs the job applies them.
+    const { lane, priority } = this.options.overrides?.byJob.get(name) ?? {};
     try {
       const placeholder = makeDefinition(name, {
+        lane,
+        priority,
         version,
         instance: this.route?.name,
         perTenant: known?.perTenant,

@@ -56,7 +56,7 @@ export const DEFAULT_BACKOFF: Readonly<ResolvedBackoff> = Object.freeze({
 
 const DEFAULT_FACTOR = 2;
 
-const BACKOFF_RULES = {
+export const BACKOFF_RULES = {
   type: accept.nullOr(accept.oneOf(['none', 'fixed', 'exponential'], "'none', 'fixed' or 'exponential'")),
   delay: accept.duration,
   factor: numberIn(1, 100),

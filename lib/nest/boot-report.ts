@@ -6,14 +6,15 @@ import type { OnApplicationBootstrap } from '@nestjs/common';
 import { DynamicHeartbeatCalculator } from '../worker/heartbeat/dynamic-heartbeat-calculator.js';
 import { type EncryptionSettings, weakKeyWarnings } from '../encryption/encryption-options.js';
 import { counted, escapeControls, showValue } from '../errors/wording.js';
-import type { AnnotatedSchedule } from '../jobs/recurrence.js';
+import { type AnnotatedSchedule, NO_EXPRESSION } from '../jobs/recurrence.js';
 import type { ConnectionCounts } from '../store/store.js';
 import { loggerOf } from '../support/logging/line-logger.js';
 import { laneNameWarnings, servedOnlyLine } from '../settings/lanes.js';
 import { PACKAGE_VERSION } from './boot-checks.js';
+import { overridesLine, unusedOverrideWarnings, watchProducers } from './override-report.js';
 import type { Services } from './services.js';
 
-interface BootFacts extends Services<['options', 'handlers', 'nodeId', 'transactions']> {
+interface BootFacts extends Services<['options', 'handlers', 'nodeId', 'transactions', 'boot', 'events']> {
   /** The class name of the coordinator. */
   readonly coordinator: string;
   /** Undefined if the store does not count its connections. */
@@ -28,12 +29,22 @@ export class BootReport implements OnApplicationBootstrap {
   constructor(private readonly facts: BootFacts) {}
 
   onApplicationBootstrap(): void {
+    const { options, boot, events } = this.facts;
+    watchProducers(options.overrides.jobs, events, this.#logger);
+    // The bootstrap hooks of other modules can still register handlers.
+    boot.afterHooks(() => this.#report());
+  }
+
+  #report(): void {
     this.#logger.log(this.line());
     const { options, handlers } = this.facts;
+    const overridden = overridesLine(options.overrides);
+    if (overridden) this.#logger.log(overridden);
     if (options.engine.worker === true) {
       const only = servedOnlyLine(options.engine, handlers.lanes());
       if (only) this.#logger.log(only);
       for (const line of laneNameWarnings(options.engine, handlers.lanes())) this.#logger.warn(line);
+      for (const line of unusedOverrideWarnings(options.overrides, handlers)) this.#logger.warn(line);
     }
     if (options.engine.worker !== false && options.engine.heartbeat.baseIsGiven) {
       const adjusted = new DynamicHeartbeatCalculator(options.engine.heartbeat).adjustment();
@@ -94,10 +105,10 @@ const MAX_ADOPTED_SHOWN = 20;
 function adoptedLine(schedules: readonly AnnotatedSchedule[], worker: boolean | 'drain'): string {
   const adopted = schedules.filter((schedule) => schedule.adopted);
   if (adopted.length === 0) return 'adoptCron is enabled, but no method in this app has a @Cron decorator.';
-  const shown = adopted.slice(0, MAX_ADOPTED_SHOWN).map(({ spec, adopted: adoption }) => {
+  const shown = adopted.slice(0, MAX_ADOPTED_SHOWN).map(({ spec, adopted: adoption, override }) => {
     const { id, owner, expression, timeZone, enabled } = spec;
     const method = owner === undefined || owner === id ? '' : `${owner}, `;
-    const zone = `${timeZone}${adoption?.zoneOfProcess ? ' as the time zone of this process' : ''}`;
+    const zone = `${timeZone}${adoption?.zoneOfProcess && !override?.timeZone ? ' as the time zone of this process' : ''}`;
     return `${showValue(id, 200)} (${method}${showValue(expression)}, ${zone}${enabled ? '' : ', disabled'})`;
   });
   const more = adopted.length > MAX_ADOPTED_SHOWN ? `, and ${adopted.length - MAX_ADOPTED_SHOWN} more` : '';
@@ -112,6 +123,7 @@ function adoptedLine(schedules: readonly AnnotatedSchedule[], worker: boolean | 
 /** Returns a warning for each adopted `@Cron` whose expression probably does not mean what its author intended. */
 function adoptedCronWarnings(schedules: readonly AnnotatedSchedule[]): string[] {
   return schedules
+    .filter(({ spec, override }) => override?.expression === undefined && spec.expression !== NO_EXPRESSION)
     .filter(
       ({ spec, adopted }) => adopted && adopted.text !== spec.expression && !adopted.text.startsWith('@'),
     )

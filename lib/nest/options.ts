@@ -13,6 +13,8 @@ import type { EncryptionOptions } from '../encryption/encryption-options.js';
 import type { JobContextHooks, JobContextOptions, JobErrorHook } from '../jobs/job-hooks.js';
 import type { WithRetry } from '../jobs/retry-option.js';
 import type { JobPriority } from '../jobs/priority.js';
+import type { ScheduleOverride } from '../schedules/schedule-overrides.js';
+import type { JobOverride, LimitOverride } from '../settings/job-overrides.js';
 import type { ArchiveJobs } from './archive-option.js';
 import type { Store } from '../store/store.js';
 import type { Redact } from '../support/logging/redact-secrets.js';
@@ -155,6 +157,23 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
    * @defaultValue none
    */
   timeout?: Duration | undefined;
+  /**
+   * Replaces settings from your code, by name. Each value may be a string from the environment, and `undefined` keeps
+   * the value from your code. Give every process of the app the same overrides. See "Overrides" in docs/configuration.md.
+   *
+   * @example
+   * overrides: { jobs: { 'mail.send': { timeout: process.env.MAIL_TIMEOUT } } }
+   */
+  overrides?:
+    | {
+        /** The settings of jobs, by the job name that the dashboard shows. */
+        jobs?: Record<string, JobOverride | undefined> | undefined;
+        /** The numbers of shared limits, by the name that `defineLimit` got. */
+        limits?: Record<string, LimitOverride | undefined> | undefined;
+        /** The settings of `@Recurring` schedules, by schedule id. */
+        schedules?: Record<string, ScheduleOverride | undefined> | undefined;
+      }
+    | undefined;
   /**
    * An overdue job rises by one priority level after each period of this length, so that low priorities do not starve.
    * The value must be at least `'1s'`. `0` turns the boost off.

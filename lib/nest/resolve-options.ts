@@ -199,10 +199,15 @@ function read(reader: OptionSection, hasJobStore: boolean, instance: string): Re
     ...readRetention(section, defaults),
     archive: readArchive(section),
   }));
+  const overrides = reader.section('overrides', (section) => ({
+    jobs: JobOverrides.read(section, engine.backoff),
+    schedules: section.section('schedules', readScheduleOverrides),
+  }));
   return {
     engine: {
       ...engine,
       retention,
+      ...(!overrides.jobs.isEmpty && { overriddenLimits: overrides.jobs.limitNames() }),
       ...(archive && { archives: true }),
       ...instanceField(instance),
       ...(encryption && { encryption: true }),
@@ -212,10 +217,7 @@ function read(reader: OptionSection, hasJobStore: boolean, instance: string): Re
     ...(encryption && { encryption }),
     ...(archive && { archive }),
     ...(mayLackKeys && { mayLackKeys }),
-    overrides: reader.section('overrides', (section) => ({
-      jobs: new JobOverrides(),
-      schedules: section.section('schedules', readScheduleOverrides),
-    })),
+    overrides,
     store: readStore(reader, hasJobStore, instance),
     nodeId: reader.text(
       'nodeId',

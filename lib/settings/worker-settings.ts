@@ -51,6 +51,8 @@ export interface WorkerSettings {
    * cancel.
    */
   readonly permitGraceMs: number;
+  /** The names of the limits that have numbers in the module option `overrides`. */
+  readonly overriddenLimits?: readonly string[];
   /** If true, SIGTERM and SIGINT start a drain, unless other code listens to these signals. */
   readonly shutdownSignals: boolean;
   readonly recurring: {

@@ -18,6 +18,7 @@ export class AppBoot {
   #drain: (() => Promise<void>) | undefined;
   #over = false;
   #onOver: (() => void) | undefined;
+  readonly #afterHooks: (() => void)[] = [];
   readonly #reminders: (() => void)[] = [];
 
   /**
@@ -76,6 +77,17 @@ export class AppBoot {
     if (!this.#onOver) return;
     this.forgetReminders();
     this.#onOver();
+  }
+
+  /** Calls `report` after the last bootstrap hook, even if a hook has let jobs run earlier. */
+  afterHooks(report: () => void): void {
+    this.#afterHooks.push(report);
+  }
+
+  /** Called when the last bootstrap hook has finished. */
+  endHooks(): void {
+    for (const report of this.#afterHooks.splice(0)) report();
+    this.end();
   }
 
   /** Makes the app's shutdown begin with `drain`. */

@@ -1,0 +1,91 @@
+/**
+ * Logs what the module option `overrides` sets, and warns about entries that have no effect. `BootReport` calls this
+ * after the last bootstrap hook, because a hook can register handlers.
+ */
+import { nearest, showValue } from '../errors/wording.js';
+import type { EngineEvents } from '../events/engine-events.js';
+import type { HandlerRegistry } from '../jobs/handler-registry.js';
+import { type JobOverrides, pathOf } from '../settings/job-overrides.js';
+import { defined } from '../support/collections/defined.js';
+import type { LineLogger } from '../support/logging/line-logger.js';
+import type { ResolvedOptions } from './resolve-options.js';
+
+type Overrides = ResolvedOptions['overrides'];
+
+const MAX_SHOWN = 20;
+
+/** Returns undefined if nothing is overridden. */
+export function overridesLine(overrides: Overrides): string | undefined {
+  const all = entriesOf(overrides).map(
+    ({ kind, name, keys }) => `${kind} ${showValue(name, 200)} (${keys.join(', ')})`,
+  );
+  const more = all.length > MAX_SHOWN ? `, and ${all.length - MAX_SHOWN} more` : '';
+  return all.length > 0
+    ? `The option overrides has settings for: ${all.slice(0, MAX_SHOWN).join(', ')}${more}.`
+    : undefined;
+}
+
+export function unusedOverrideWarnings(overrides: Overrides, handlers: HandlerRegistry): string[] {
+  const definitions = handlers.all().flatMap(({ definition, isBuiltIn }) => (isBuiltIn ? [] : definition));
+  const schedules = handlers.schedules();
+  const ofNode = new Set(schedules.flatMap(({ spec, jobName }) => (spec.scope === 'node' ? jobName : [])));
+  const known = {
+    job: new Set([...definitions.map(({ name }) => name), ...ofNode]),
+    limit: new Set(definitions.flatMap(({ limits = [] }) => limits.map(({ name }) => name))),
+    schedule: new Set(schedules.map(({ spec }) => spec.id)),
+  };
+  const hintFor = (kind: keyof typeof known, name: string): string => {
+    const schedule = schedules.find(({ spec, jobName }) => name === (kind === 'job' ? spec.id : jobName));
+    if (kind === 'job' && schedule)
+      return ` That is the id of a schedule, whose job is named ${showValue(schedule.jobName, 300)}.`;
+    if (kind === 'job' && handlers.findElsewhere(name))
+      return ' That job belongs to another instance. Move the entry there.';
+    if (kind === 'job' && known.limit.has(name))
+      return ' That is a limit. Move the entry to overrides.limits.';
+    if (kind === 'limit' && known.job.has(name)) return ' That is a job. Move the entry to overrides.jobs.';
+    const near = schedule?.spec.id ?? nearest(name, [...known[kind]]);
+    return near === undefined ? '' : ` Did you mean ${showValue(near, 300)}?`;
+  };
+  return entriesOf(overrides).flatMap(({ kind, name, keys }) => {
+    const path = pathOf(`${kind}s`, name);
+    if (kind === 'job' && ofNode.has(name) && keys.some((key) => key !== 'timeout'))
+      return `${path} is for a schedule with the scope 'node', which creates no jobs. Only timeout applies, so remove the other settings.`;
+    if (known[kind].has(name)) return [];
+    const hint = hintFor(kind, name);
+    return kind === 'schedule'
+      ? `${path} matches no @Recurring schedule of this node, so it has no effect here.${hint}`
+      : `${path} matches no ${kind} that this node has a handler for so far.${hint} ` +
+          'If the handler is registered later or runs on other nodes, you can ignore this warning.';
+  });
+}
+
+/** Warns once for each name if a job starts with the lane or priority that an override should have replaced. */
+export function watchProducers(
+  { byJob, rerouted }: JobOverrides,
+  events: EngineEvents,
+  logger: LineLogger,
+): void {
+  const watched = new Map([...byJob].filter(([, { lane, priority }]) => lane ?? priority));
+  if (watched.size === 0) return;
+  events.on('job_started', (job) => {
+    for (const key of ['lane', 'priority'] as const) {
+      const wanted = watched.get(job.name)?.[key] ?? job[key];
+      if (job[key] === wanted || job[key] !== rerouted.get(job.name)?.[key]) continue;
+      watched.delete(job.name);
+      logger.warn(
+        `Job ${job.jobId} runs with the ${key} ${showValue(job[key])}, although ${pathOf('jobs', job.name)}.${key} is ` +
+          `${showValue(wanted)}. A job gets its ${key} when it is enqueued, so give the same overrides to every process ` +
+          `that enqueues it. If the job is older than the override, or its call chose the ${key}, you can ignore this warning.`,
+      );
+    }
+  });
+}
+
+function entriesOf({ jobs, schedules }: Overrides) {
+  const maps = { job: jobs.byJob, limit: jobs.byLimit, schedule: schedules };
+  return (['job', 'limit', 'schedule'] as const)
+    .flatMap((kind) =>
+      [...maps[kind]].map(([name, given]) => ({ kind, name, keys: Object.keys(defined(given)) })),
+    )
+    .filter(({ keys }) => keys.length > 0);
+}
