@@ -8,7 +8,7 @@ import type { ClusterMessages } from '../cluster/cluster-messages.js';
 import type { WaitingFeature } from '../events/ratchet-monitor.js';
 import type { Feature, FeatureGate } from '../jobs/features.js';
 import { FEATURE_LIMIT } from '../jobs/job-rules.js';
-import type { HandlerRegistry } from '../jobs/handler-registry.js';
+import type { HandlerRegistry, RegisteredHandler } from '../jobs/handler-registry.js';
 import { rankOf } from '../jobs/priority.js';
 import type { WorkerSettings } from '../settings/worker-settings.js';
 import { listed, nodesNamed } from '../store/findings/words.js';
@@ -33,7 +33,7 @@ const CLIENT_RETRY_MS = 15_000;
 export interface FeatureActivatorParts {
   readonly activate: (names: readonly string[]) => Promise<readonly FeatureState[]>;
   readonly settings: Pick<WorkerSettings, 'worker' | 'context'>;
-  readonly handlers: Pick<HandlerRegistry, 'all'>;
+  readonly handlers: Pick<HandlerRegistry, 'all' | 'watch'>;
   /** True if the app's start must send no request to the database unless a feature is in use. */
   readonly connectsLazily: boolean;
   readonly messages: Pick<ClusterMessages, 'newWork'>;
@@ -51,11 +51,20 @@ export class FeatureActivator implements FeatureGate, OnApplicationBootstrap {
   readonly #reservations: Throttle;
   readonly #faultWarning = new Throttle();
   #attempt: Promise<void> | undefined;
+  #hasBooted = false;
   #isClosed = false;
 
   constructor(private readonly parts: FeatureActivatorParts) {
     this.#retry = new Alarm(parts.clock, { background: true });
     this.#reservations = new Throttle({ clock: parts.clock, gapMs: MIN_GAP_MS });
+    parts.handlers.watch({
+      added: async (handler) => {
+        if (!this.#hasBooted) return;
+        const wantedBefore = this.#wanted.size;
+        this.#wantFeaturesOf(handler);
+        if (this.#wanted.size > wantedBefore) await within(parts.clock, MAX_WAIT_MS, this.#tryNow());
+      },
+    });
   }
 
   isActive(feature: Feature): boolean {
@@ -74,17 +83,10 @@ export class FeatureActivator implements FeatureGate, OnApplicationBootstrap {
    */
   async onApplicationBootstrap(): Promise<void> {
     const { settings, handlers, connectsLazily, clock } = this.parts;
-    const definitions = handlers.all().map(({ definition }) => definition);
-    const want = (feature: Feature, isUsed: boolean): void => {
-      if (isUsed && !this.#active.has(feature)) this.#wanted.add(feature);
-    };
-    want('context', settings.context !== undefined);
-    want('tenant', settings.context?.tenant !== undefined);
-    for (const { tags, debounce, expiresInMs } of definitions) {
-      want('context', tags !== undefined);
-      want('debounce', debounce !== undefined);
-      want('expiry', expiresInMs !== undefined);
-    }
+    this.#hasBooted = true;
+    this.#want('context', settings.context !== undefined);
+    this.#want('tenant', settings.context?.tenant !== undefined);
+    for (const handler of handlers.all()) this.#wantFeaturesOf(handler);
     if (this.#wanted.size > 0 || !connectsLazily) await within(clock, MAX_WAIT_MS, this.#tryNow());
   }
 
@@ -92,6 +94,16 @@ export class FeatureActivator implements FeatureGate, OnApplicationBootstrap {
     this.#isClosed = true;
     this.#retry.clear();
     if (this.#attempt && this.#wanted.size > 0) await within(this.parts.clock, MAX_WAIT_MS, this.#attempt);
+  }
+
+  #wantFeaturesOf({ definition: { tags, debounce, expiresInMs } }: RegisteredHandler): void {
+    this.#want('context', tags !== undefined);
+    this.#want('debounce', debounce !== undefined);
+    this.#want('expiry', expiresInMs !== undefined);
+  }
+
+  #want(feature: Feature, isUsed: boolean): void {
+    if (isUsed && !this.#active.has(feature)) this.#wanted.add(feature);
   }
 
   /** Starts an attempt, unless one is in progress. Never rejects. */

@@ -4,7 +4,7 @@
  */
 import type { OnApplicationBootstrap } from '@nestjs/common';
 import { counted, listOf, nearest, showValue } from '../errors/wording.js';
-import type { HandlerRegistry } from '../jobs/handler-registry.js';
+import type { HandlerRegistry, RegisteredHandler } from '../jobs/handler-registry.js';
 import { JOB_PRIORITIES, priorityOf } from '../jobs/priority.js';
 import { guardedLogger, type LineLogger } from '../support/logging/line-logger.js';
 import { Throttle } from '../support/logging/throttle.js';
@@ -36,7 +36,7 @@ export interface LaneWatchParts {
   readonly store: Pick<NodeRegistry, 'nodes' | 'unservedLanes'>;
   readonly settings: WorkerSettings;
   /** The registered handlers. They are only read after Nest has discovered all of them. */
-  readonly handlers: Pick<HandlerRegistry, 'all' | 'lanes'>;
+  readonly handlers: Pick<HandlerRegistry, 'all' | 'lanes' | 'watch'>;
   readonly clock: Pick<Clock, 'monotonicMs'>;
   readonly logger: Pick<LineLogger, 'warn'>;
 }
@@ -58,7 +58,7 @@ export class LaneWatch implements OnApplicationBootstrap {
    * The lanes that this process serves, plus the lanes of all nodes at the last check. This is a plain field for speed,
    * because every enqueue reads it.
    */
-  served: ReadonlySet<string> = new Set();
+  served = new Set<string>();
   readonly #parts: LaneWatchParts;
   #knowsOwn = false;
   #nodes = 0;
@@ -87,14 +87,24 @@ export class LaneWatch implements OnApplicationBootstrap {
    * would otherwise go unnoticed.
    */
   onApplicationBootstrap(): void {
-    const owners = new Map<string, string[]>();
-    for (const { definition, owner } of this.#parts.handlers.all())
-      owners.set(definition.lane, [...(owners.get(definition.lane) ?? []), owner]);
+    const { handlers } = this.#parts;
+    // An enqueue during the boot may have read the lanes before all handlers were registered.
+    for (const lane of this.#ownLanes()) this.served.add(lane);
+    this.#checkHandlers(handlers.all());
+    handlers.watch({
+      added: (handler) => {
+        for (const lane of this.#ownLanes([handler.definition.lane])) this.served.add(lane);
+        this.#checkHandlers([handler]);
+      },
+    });
+  }
+
+  #checkHandlers(handlers: readonly RegisteredHandler[]): void {
+    const owners = new Map<string, Set<string>>();
+    for (const { definition, owner } of handlers)
+      owners.set(definition.lane, (owners.get(definition.lane) ?? new Set<string>()).add(owner));
     for (const [lane, names] of owners) {
-      this.#checkLane(
-        lane,
-        `Lane ${showValue(lane)} is set in the job definition of ${listed([...new Set(names)])}`,
-      );
+      this.#checkLane(lane, `Lane ${showValue(lane)} is set in the job definition of ${listed([...names])}`);
     }
   }
 
@@ -168,9 +178,11 @@ export class LaneWatch implements OnApplicationBootstrap {
     else this.#checking = this.#readNodes().finally(() => (this.#checking = undefined));
   }
 
-  #ownLanes(): readonly string[] {
+  #ownLanes(ofHandlers?: readonly string[]): readonly string[] {
     const { settings, handlers } = this.#parts;
-    return settings.worker === true ? lanesOfNode(settings, handlers.lanes()).map(({ lane }) => lane) : [];
+    return settings.worker === true
+      ? lanesOfNode(settings, ofHandlers ?? handlers.lanes()).map(({ lane }) => lane)
+      : [];
   }
 
   #hasJustChecked(): boolean {

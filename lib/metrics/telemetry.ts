@@ -132,13 +132,11 @@ export class Telemetry
   }
 
   onApplicationBootstrap(): void {
-    for (const { instance, meter } of this.#measured)
-      meter.reserveSeries(
-        instance
-          .get(HandlerRegistry)
-          .all()
-          .map(({ definition }) => definition),
-      );
+    for (const { instance, meter } of this.#measured) {
+      const handlers = instance.get(HandlerRegistry);
+      meter.reserveSeries(handlers.all().map(({ definition }) => definition));
+      handlers.watch({ added: ({ definition }) => meter.reserveSeries([definition]) });
+    }
   }
 
   /**

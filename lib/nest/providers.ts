@@ -221,12 +221,8 @@ export function ratchetEvents(engine: EngineEvents, clock: Clock = realTime): Ra
   return new RatchetEvents(engine, report, (error) => report('events$', error));
 }
 
-/**
- * Returns the provider that discovers the app's handlers.
- *
- * @param Registry - The class of the registry. The test kit passes its own subclass.
- */
-export function handlersProvider(Registry = DiscoveredHandlers): FactoryProvider {
+/** Returns the provider that discovers the app's handlers. */
+export function handlersProvider(): FactoryProvider {
   return factoryProvider(
     HandlerRegistry,
     [
@@ -258,7 +254,7 @@ export function handlersProvider(Registry = DiscoveredHandlers): FactoryProvider
         route,
         builtInHandlers,
       );
-      return new Registry(explorer, () => {
+      return new DiscoveredHandlers(explorer, () => {
         if (adoptCron) refuseLocalCron(modules);
       });
     },

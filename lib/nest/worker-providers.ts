@@ -89,10 +89,12 @@ export function workerProviders(ports: RatchetPorts): Provider[] {
     ),
     providerWithServices(
       BootReport,
-      ['options', 'store', 'handlers', 'nodeId', 'coordinator', 'transactions'],
-      async ({ options, store, handlers, nodeId, coordinator, transactions }) => {
+      ['options', 'store', 'handlers', 'nodeId', 'coordinator', 'transactions', 'boot', 'events'],
+      async ({ options, store, handlers, nodeId, coordinator, transactions, boot, events }) => {
         const connections = await store.countConnections?.(coordinator);
         return new BootReport({
+          boot,
+          events,
           options,
           handlers,
           nodeId,
@@ -230,6 +232,7 @@ function ratchetMonitor(
 }
 
 function nodeInfo({ state, graceMs: ownMs = 0, ...node }: NodeView, graceMs: number): NodeInfo {
+  Reflect.deleteProperty(node, 'scheduleSettings');
   if (node.heartbeatAgeMs > Math.max(graceMs, ownMs)) return { ...node, status: 'stale' };
   return { ...node, status: state === 'draining' ? 'draining' : 'alive' };
 }

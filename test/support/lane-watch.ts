@@ -7,7 +7,7 @@ export function laneWatch(parts: Partial<LaneWatchParts> & Pick<LaneWatchParts, 
   return new LaneWatch({
     store: { nodes: async () => [], unservedLanes: async () => [] },
     settings: resolveOptions({ dataSource: 'none' }).engine,
-    handlers: { all: () => [], lanes: () => [] },
+    handlers: { watch: () => undefined, all: () => [], lanes: () => [] },
     clock: new FakeClock(),
     ...parts,
   });

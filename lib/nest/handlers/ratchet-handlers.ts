@@ -11,11 +11,12 @@ import type {
   JobContext,
   JobDefinition,
   JobPolicy,
-  Observed,
   PayloadOf,
   TransactionalJobContext,
 } from '../../jobs/job-definition.js';
 import { failureDefinition, type JobFailureHandler, type JobFailurePolicy } from '../../jobs/job-failure.js';
+import type { Observed } from '../../jobs/lazy-values.js';
+import type { DeclaredTransaction } from '../../jobs/transaction-types.js';
 import type { JobOptions, Transactional } from '../../jobs/transactional.js';
 import { isPlainObject } from '../../support/input/reader.js';
 import type { DiscoveredHandlers, HandlerSpec } from './invoker.js';
@@ -71,15 +72,11 @@ export class RatchetHandlers {
     },
   ): Promise<HandlerRegistration<HandlerTypes<Job, Payload>['definition']>>;
   /** Registers a function that runs in a transaction, as `@Job` does with `transactional`. */
-  register<
-    Payload = unknown,
-    Job extends JobDefinition | string = string,
-    Transaction = TransactionalJobContext['transaction'],
-  >(
+  register<Payload = unknown, Job extends JobDefinition | string = string, Transaction = DeclaredTransaction>(
     job: Job,
     handler: (
       payload: HandledPayload<Job, Payload>,
-      context: TransactionalJobContext<HandledPayload<Job, Payload>, Transaction>,
+      context: TransactionalJobContext<HandledPayload<Job, Payload>> & { readonly transaction: Transaction },
     ) => HandlerTypes<Job, Payload>['result'] | Observed<HandlerTypes<Job, Payload>['result']>,
     options: HandlerTypes<Job, Payload>['policy'] & { readonly transactional: Transactional },
   ): Promise<HandlerRegistration<HandlerTypes<Job, Payload>['definition']>>;

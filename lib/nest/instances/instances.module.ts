@@ -33,7 +33,7 @@ export class RatchetInstancesModule implements OnApplicationBootstrap, OnModuleD
   }
 
   onApplicationBootstrap(): void {
-    for (const boot of this.#boots()) boot.end();
+    for (const boot of this.#boots()) boot.endHooks();
   }
 
   async onModuleDestroy(): Promise<void> {

@@ -11,6 +11,7 @@ import type { InstanceDirectory } from './instance-directory.js';
 
 export class PlainInstanceCheck implements OnApplicationBootstrap {
   readonly #logger = loggerOf('RatchetEncryption');
+  #hasWarned = false;
   /** An instance that encrypts. Undefined unless this instance lacks the option. */
   encryptingInstance: string | undefined;
 
@@ -26,17 +27,22 @@ export class PlainInstanceCheck implements OnApplicationBootstrap {
     if (optionsOf(name).encryption || optionsOf(name).mayLackKeys) return;
     const encrypting = directory.entries.filter((entry) => optionsOf(entry.name).encryption?.write);
     this.encryptingInstance = encrypting[0]?.name;
+    if (this.encryptingInstance === undefined) return;
+    const handlers = directory.entry(name).get(HandlerRegistry);
     // The entries of a spool arrive encrypted, so a spare without jobs of its own needs no key.
     const isOnlySpare =
       encrypting.some((entry) => optionsOf(entry.name).spool?.instance === name) &&
-      directory
-        .entry(name)
-        .get(HandlerRegistry)
-        .all()
-        .every(({ isBuiltIn }) => isBuiltIn);
-    if (this.encryptingInstance === undefined || isOnlySpare) return;
+      handlers.all().every(({ isBuiltIn }) => isBuiltIn);
+    const { encryptingInstance } = this;
+    if (isOnlySpare) handlers.watch({ added: () => this.#warnOnce(encryptingInstance) });
+    else this.#warnOnce(encryptingInstance);
+  }
+
+  #warnOnce(encryptingInstance: string): void {
+    if (this.#hasWarned) return;
+    this.#hasWarned = true;
     this.#logger.warn(
-      `The instance "${this.encryptingInstance}" has the option encryption, but the instance "${name}" does not, so ` +
+      `The instance "${encryptingInstance}" has the option encryption, but the instance "${this.name}" does not, so ` +
         'its jobs are stored unencrypted. Each instance needs the option. If plain jobs are intended, set the option ' +
         'with write: false.',
     );

@@ -78,6 +78,11 @@ export class HandlerTransactions implements OnModuleInit, StepTransactionSource 
     this.#retries = new StoreRetries(clock, faults);
     this.#retries.moveToBackground();
     this.#trouble = new TransactionTrouble(clock, events);
+    parts.handlers.watch({
+      check: (handler) => {
+        if (parts.worker && handler.transactional) this.#sourceFor([handler]);
+      },
+    });
   }
 
   get context(): TransactionContext | undefined {

@@ -39,6 +39,7 @@ describe('LaneWatch', () => {
         },
       },
       handlers: {
+        watch: () => undefined,
         all: () => handlers.map(({ lane, owner }) => ({ definition: { lane }, owner })) as never,
         lanes: () => own,
       },
