@@ -12,7 +12,7 @@ const SUCCEEDED = { outcome: 'succeeded' } as const;
 /** The request of a node that runs other jobs, and so races only for the permit. */
 const OTHER = { handlers: [{ name: 'other', version: 1 }] };
 // oxlint-disable-next-line typescript/unbound-method -- the spies call them with their own `this`
-const { bulkWrite: send, aggregate: read } = Collection.prototype;
+const { bulkWrite: send, aggregate: read, deleteMany: remove } = Collection.prototype;
 
 let database: MongoTestDatabase;
 let opened: OpenedSubject;
@@ -297,3 +297,33 @@ it('an admission reads few documents among 10 000 keys, of which half wait for t
   expect(examined).toBeGreaterThan(10);
   expect(examined).toBeLessThan(1_000);
 }, 120_000);
+
+describe('retention', () => {
+  it('deletes a job whose flag an admission clears between the two steps of the deletion', async () => {
+    const { scene } = await begin();
+    const limited = await Limited.declare(scene, { ...ORDERED, order: 'held' });
+    await limited.insert(1, 'a');
+    await scene.node.settle(await limited.admitOne(), { outcome: 'failed', error: 'no' });
+    await scene.limits.change(LIMIT, { kind: 'unblock', key: 'a' });
+    const flagged = () =>
+      database.db.collection('ratchet.job').countDocuments({ changedQueue: { $exists: true } });
+    const flags: number[] = [];
+    jest.spyOn(Collection.prototype, 'deleteMany').mockImplementation(async function (
+      this: Collection,
+      ...args
+    ) {
+      const result = await remove.apply(this, args);
+      if (this.collectionName === 'ratchet.job' && flags.length === 0) {
+        flags.push(await flagged());
+        await refresh(limited);
+        flags.push(await flagged());
+      }
+      return result;
+    });
+    scene.travel(HOUR_MS);
+    const { deadLettersDeleted } = await scene.jobs.retain({ historyMs: 1, executionMs: 1, deadLetterMs: 1 });
+
+    expect(flags).toEqual([1, 0]);
+    expect([deadLettersDeleted, await scene.jobs.count({})]).toEqual([1, 0]);
+  });
+});

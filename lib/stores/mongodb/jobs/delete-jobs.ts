@@ -49,9 +49,8 @@ export function deleteJobs(database: Database, ids: readonly string[], filter?: 
     );
     if (deletedCount === ids.length) return deletedCount;
     return database.transaction(async (session) => {
-      const jobs = await database.jobs
-        .find(allOf(given, NEEDS_TRANSACTION), { projection: HEAD, hint: '_id_', session })
-        .toArray();
+      // All remaining jobs are read, because an admission may have cleared `changedQueue` since the first deletion.
+      const jobs = await database.jobs.find(given, { projection: HEAD, hint: '_id_', session }).toArray();
       const usesOf = await readBatchUses(database, session, jobs);
       const unneeded = jobs.filter((job) => job.status !== 'failed' || !usesOf(job).isInOpenBatch);
       await deleteCounting(database, session, unneeded);
