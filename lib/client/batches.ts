@@ -27,6 +27,8 @@ import {
 } from '../jobs/batches.js';
 import type { BatchParent, ChildBatches } from '../jobs/handler-registry.js';
 import type { JobDefinition } from '../jobs/job-definition.js';
+import { lostMemberOf } from '../jobs/json-writer.js';
+import { isObjectLiteral } from '../jobs/lazy-values.js';
 import { keptResult } from '../jobs/payload-codec.js';
 import { hashOfJson, hashOfPayload } from '../jobs/payload-hash.js';
 import { readStepInput } from '../jobs/steps.js';
@@ -220,7 +222,11 @@ export class Batches implements ChildBatches {
         request.onDiffering?.(index);
       if (index++ < sent) continue;
       // Copy the payload, because a database cursor may reuse one object for every row.
-      chunk.push({ payload: isPlainObject(payload) ? { ...payload } : payload });
+      // An instance that JSON would change is not copied, so that it is rejected as in `enqueue`.
+      const isCopied =
+        isPlainObject(payload) &&
+        (definition.schema !== undefined || isObjectLiteral(payload) || !lostMemberOf(payload));
+      chunk.push({ payload: isCopied ? { ...payload } : payload });
       if (chunk.length === CHUNK_JOBS && !(await flush())) return this.#isStopped(id, transaction);
     }
     if (index < sent) {

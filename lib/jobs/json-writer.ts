@@ -12,7 +12,7 @@ import { mongoObjectOf } from './mongo-values.js';
 /**
  * How the writer treats values that JSON or a database would reject or change.
  *
- * - `strict` rejects all such values.
+ * - `strict` rejects all such values. It accepts a class instance that has nothing but fields, such as a DTO.
  * - `schema` accepts values that have their own JSON form, such as dates and class instances. The caller then validates
  *   that form with the schema.
  * - `clean` rejects nothing, and keeps as much of the value as it can.
@@ -266,9 +266,13 @@ export class JsonWriter {
         'null',
       );
     }
-    if (this.mode === 'strict') {
+    const lost = this.mode === 'strict' ? lostMemberOf(value) : undefined;
+    if (lost !== undefined) {
+      const fix = FIXES[kind];
       this.#rejectOrReplace(
-        `is an instance of ${kind}, not a plain object. ${FIXES[kind] ?? 'Pass a plain object, or use a schema.'}`,
+        fix
+          ? `is an instance of ${kind}, not a plain object. ${fix}`
+          : `is an instance of ${kind}, whose ${lost} would be lost in JSON. Pass a plain object, or use a schema.`,
         'null',
       );
     }
@@ -461,6 +465,28 @@ function kindOf(value: object): string {
   if ('$isNew' in value && 'toObject' in value) return 'a Mongoose document';
   const { constructor } = value;
   return typeof constructor === 'function' && constructor.name !== '' ? constructor.name : 'a class';
+}
+
+/**
+ * Names the first member of a class instance that JSON would lose, such as `method total`. Returns undefined if the
+ * instance has nothing but enumerable fields. Built-in classes need no list here, because all of them have methods.
+ */
+export function lostMemberOf(instance: object): string | undefined {
+  for (let owner: object | null = instance; owner; owner = Reflect.getPrototypeOf(owner)) {
+    const isOwn = owner === instance;
+    // This finds the `Object.prototype` of any realm.
+    if (!isOwn && !Reflect.getPrototypeOf(owner) && Object.hasOwn(owner, 'isPrototypeOf')) break;
+    for (const key of Reflect.ownKeys(owner)) {
+      if (!isOwn && key === 'constructor') continue;
+      const member = Reflect.getOwnPropertyDescriptor(owner, key) ?? {};
+      const name = String(key).slice(0, 100);
+      if (!('value' in member)) return `accessor ${name}`;
+      if (typeof member.value === 'function') return `method ${name}`;
+      if (!isOwn) return `inherited property ${name}`;
+      if (!member.enumerable || typeof key === 'symbol') return `hidden property ${name}`;
+    }
+  }
+  return undefined;
 }
 
 /**

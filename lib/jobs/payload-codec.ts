@@ -23,7 +23,8 @@ import { RECURRENCE_KEYS } from './recurrence.js';
 /**
  * Validates a payload with the definition's schema, if there is one, and returns the JSON text of the schema's *input*.
  * Without a schema, an accepted payload is read back unchanged, with three exceptions: `-0` becomes `0`, `undefined`
- * properties are dropped, and so are non-enumerable symbol properties.
+ * properties are dropped, and so are non-enumerable symbol properties. A class instance that has nothing but fields is
+ * read back as a plain object.
  *
  * @param root - The name of the payload in the paths of error messages.
  * @throws PayloadInvalidError, PayloadNotJsonError, PayloadTooLargeError
