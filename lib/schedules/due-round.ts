@@ -102,6 +102,8 @@ export interface DueRoundParts extends Pick<
    * the background, so that the schedule can be fired.
    */
   readonly requestRound: () => void;
+  /** May change the due schedules in the store, which keeps them from firing. Never rejects. */
+  readonly beforeFiring?: (due: readonly DueSchedule[]) => Promise<void>;
 }
 
 /** The problems and unfinished work that are collected during one round of reading and firing due schedules. */
@@ -164,6 +166,7 @@ export class DueRound {
       events.emit('schedules_looked', { due: 0, held: true, nextInMs });
       return { leads: false, more: false, contended: false, promotable, nextInMs };
     }
+    if (due.length > 0 && this.#parts.beforeFiring) await this.#parts.beforeFiring(due);
     this.#counts.begin(answer);
     const findings: Findings = {
       broken: [...answer.broken],

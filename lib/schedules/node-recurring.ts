@@ -12,6 +12,8 @@ import { NodeScopeRunner } from './node-scope-runner.js';
 import { PostponedSchedules } from './postponed-schedules.js';
 import { RECURRING_LANE, type RecurringParts } from './recurring-parts.js';
 import { RecurringRunner } from './recurring-runner.js';
+import { ScheduleAgreement } from './schedule-agreement.js';
+import { requireExpressions } from './schedule-overrides.js';
 import { ScheduleRegistration, type ScheduleRegistrationParts } from './schedule-registration.js';
 import { RuleCache } from './time/recurrence-rule.js';
 
@@ -19,7 +21,7 @@ export interface NodeRecurringParts extends RecurringParts {
   readonly annotated: readonly AnnotatedSchedule[];
   /** Runs the handler for one occurrence of a schedule with the scope `node`. */
   readonly run: (job: ClaimedJob) => NodeRun;
-  readonly nodes: Pick<NodeRegistry, 'nodes'>;
+  readonly nodes: Pick<NodeRegistry, 'nodes' | 'setNodeState'>;
   readonly graceMs: number;
 }
 
@@ -37,7 +39,8 @@ const SAME_START_MS = 1_000;
  * cluster's schedules, and runs the schedules with the scope `node`.
  */
 export class NodeRecurring {
-  readonly #parts: NodeRecurringParts & { readonly rules: RuleCache };
+  readonly #parts: NodeRecurringParts & Pick<ScheduleRegistrationParts, 'rules' | 'yielded'>;
+  readonly #agreement: ScheduleAgreement;
   readonly #postponed: PostponedSchedules;
   #runner: RecurringRunner | undefined;
   #nodeScopeRunner: NodeScopeRunner | undefined;
@@ -48,7 +51,11 @@ export class NodeRecurring {
   #stopping: Promise<void> | undefined;
 
   constructor(parts: NodeRecurringParts) {
-    this.#parts = { ...parts, rules: new RuleCache() };
+    // The registration checks this too, but cannot fail the boot once it has had to wait for the database.
+    requireExpressions(parts.annotated);
+    const rules = new RuleCache();
+    this.#agreement = new ScheduleAgreement({ ...parts, rules });
+    this.#parts = { ...parts, rules, yielded: this.#agreement.yielded };
     this.#postponed = new PostponedSchedules(this.#parts, () => this.dueIn(0));
   }
 
@@ -64,7 +71,7 @@ export class NodeRecurring {
    */
   async register(until: ScheduleRegistrationParts['until'], node: NodeRef): Promise<void> {
     const registration = new ScheduleRegistration({ ...this.#parts, until });
-    await registration.register(this.#parts.annotated);
+    await this.#agreement.join(node, until, () => registration.register(this.#parts.annotated));
     this.#postponed.add(registration.postponed);
     // If a schedule was due just before this node started, this node would count that run as missed. An older node can
     // still fire the run normally, so let the older nodes go first.
@@ -88,12 +95,16 @@ export class NodeRecurring {
   startAs(node: NodeRef): void {
     if (this.#stopped) return;
     this.#postponed.startAs(node);
+    this.#agreement.startAs(node);
     if (this.#runner) {
       this.#runner.rename(node);
       return;
     }
     const parts = this.#parts;
-    this.#runner = new RecurringRunner(node, parts);
+    this.#runner = new RecurringRunner(node, {
+      ...parts,
+      beforeFiring: (due) => this.#agreement.beforeFiring(due),
+    });
     this.#runner.hold(this.#held);
     this.#runner.start(this.#yieldMs);
     const nodeScopeRunner = new NodeScopeRunner(parts.annotated, { ...parts, nodeId: node.id });
@@ -132,7 +143,7 @@ export class NodeRecurring {
     this.#unregister();
     this.#postponed.stop();
     this.#nodeScopeRunner?.stop();
-    await this.#runner?.stop();
+    await Promise.all([this.#runner?.stop(), this.#agreement.stop()]);
   }
 
   /** Resolves when no handler of a schedule with the scope `node` is running. */

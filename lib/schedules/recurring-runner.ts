@@ -7,7 +7,7 @@
 import type { NodeRef } from '../store/nodes/membership.js';
 import { RECURRING_LEASE } from '../store/schedules/schedule-store.js';
 import { faultDelayMs } from '../support/timing/retry.js';
-import { DueRound, LEASE_MS, type RoundResult } from './due-round.js';
+import { DueRound, type DueRoundParts, LEASE_MS, type RoundResult } from './due-round.js';
 import { FiringPlanner } from './occurrence-planner.js';
 import { RECURRING_LANE, type RecurringParts, ScheduleTimer, notifyScheduleDue } from './recurring-parts.js';
 import { BrokenSchedules, OccurrenceReport } from './schedule-reports.js';
@@ -57,7 +57,10 @@ export class RecurringRunner {
    */
   #leadsUntilMs = 0;
 
-  constructor(node: NodeRef, parts: RecurringParts & { readonly rules: RuleCache }) {
+  constructor(
+    node: NodeRef,
+    parts: RecurringParts & Pick<DueRoundParts, 'beforeFiring'> & { readonly rules: RuleCache },
+  ) {
     this.#node = node;
     this.#parts = parts;
     const report = new OccurrenceReport(parts);

@@ -34,7 +34,8 @@ export function readScheduleOverrides(schedules: OptionSection): ScheduleOverrid
     timeZone: schedule.get('timeZone', SCHEDULE_RULES.timeZone),
     enabled: schedule.get('enabled', accept.flagOr([], 'true or false')),
   });
-  return new Map(schedules.keys().map((id) => [id, schedules.section(id, read)]));
+  const entries = schedules.keys().map((id) => [id, schedules.section(id, read)] as const);
+  return new Map(entries.filter(([, each]) => Object.values(each).some((value) => value !== undefined)));
 }
 
 /**

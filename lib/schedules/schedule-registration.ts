@@ -40,6 +40,8 @@ export interface ScheduleRegistrationParts {
   readonly events: EngineEvents;
   readonly logger: LineLogger;
   readonly features?: FeatureGate | undefined;
+  /** The ids of the schedules that must not be switched off here. See `ScheduleAgreement.yielded`. */
+  readonly yielded?: ReadonlySet<string>;
   /** Retries a database request until it succeeds. `what` names the request in logs. */
   readonly until: <T>(what: string, step: () => Promise<T>) => Promise<T>;
 }
@@ -100,7 +102,7 @@ export class ScheduleRegistration {
    * them meanwhile.
    */
   async #write(annotated: readonly AnnotatedSchedule[]): Promise<readonly AnnotatedSchedule[]> {
-    const { store, rules, until } = this.parts;
+    const { store, rules, until, yielded } = this.parts;
     const ids = annotated.map(({ spec }) => spec.id);
     const { now, schedules } = await until('registration of schedules', () => store.byIds(ids));
     const rows = new Map(schedules.map((row) => [row.id, row]));
@@ -109,8 +111,10 @@ export class ScheduleRegistration {
       if (row?.origin === 'api') throw new ScheduleIdTakenError(row.id, spec.owner ?? spec.id, row.name);
       if (isKeyUnavailable(row?.template.unreadable)) this.#postponed.add(spec.id);
     }
+    const isLeftOn = (row: ScheduleRow | undefined): boolean =>
+      row?.enabled === true && isComparable(row) && !row.template.unreadable && yielded?.has(row.id) === true;
     const writes = annotated
-      .filter(({ spec }) => !this.#postponed.has(spec.id))
+      .filter(({ spec }) => !this.#postponed.has(spec.id) && !isLeftOn(rows.get(spec.id)))
       .flatMap(({ spec }) => annotatedWrite(spec, rows.get(spec.id), now, rules) ?? []);
     if (writes.length === 0) return [];
     const outcomes = await until('registration of schedules', () => this.#writeUnlessKeyIsMissing(writes));
@@ -291,6 +295,10 @@ function comparable(spec: ScheduleSpec): unknown {
     attributes: SCHEDULE_ATTRIBUTES.map((attribute) => spec.template[attribute]),
   };
 }
+
+/** True if `ScheduleAgreement` may change the schedule. Any write revives a broken or removed schedule. */
+export const isComparable = ({ origin, scope, fault, removedAt }: ScheduleRow): boolean =>
+  origin === 'annotation' && scope === 'cluster' && fault === undefined && !removedAt;
 
 /** True if the schedule has the default id `Class.method`. */
 const hasDefaultId = ({ id, owner }: ScheduleSpec): boolean => id === owner;

@@ -3,6 +3,7 @@
  * The checks use only each node's record in the store and the stats (`vitals`) that it sent with its last heartbeat.
  */
 import { counted } from '../../errors/wording.js';
+import { AGREE_ON_SCHEDULE, describeDisagreement, votesOf } from '../../schedules/schedule-votes.js';
 import type { NodeVitals } from '../../store/nodes/node-vitals.js';
 import type { NodeFacts, NodesFacts } from '../../store/operations/reason-store.js';
 import { clockSkew } from '../../store/findings/finding.js';
@@ -21,7 +22,7 @@ import {
 import { archiveFindings } from './archive-findings.js';
 import { keyFindings, plainValueFindings } from './encryption-reasons.js';
 import { featureFindings } from './feature-reasons.js';
-import { slotsOf, STALLED_MS, stallOf, sum } from './nodes.js';
+import { isDrained, slotsOf, STALLED_MS, stallOf, sum } from './nodes.js';
 import {
   firstLine,
   listed,
@@ -50,6 +51,7 @@ export function* nodeFindings(facts: NodesFacts): Iterable<FindingDraft> {
   yield* featureFindings(facts);
   yield* plainValueFindings(facts);
   yield* archiveFindings(facts);
+  yield* disputedSchedules(cluster.nodes);
   const stuck = new Set<string>();
   for (const node of cluster.nodes) {
     for (const finding of findingsOf(node, now)) {
@@ -289,4 +291,16 @@ function* checkHost(
     };
   }
   if (vitalsAt) yield* clockSkew(who, clockMs - vitalsAt.getTime());
+}
+
+function* disputedSchedules(nodes: readonly NodeFacts[]): Iterable<FindingDraft> {
+  const live = nodes
+    .filter((node) => !node.silent && !isDrained(node))
+    .map(({ id, schedules = [], profile }) => ({ id, schedules, scheduleSettings: profile?.schedules }));
+  for (const [schedule, votes] of votesOf(live)) {
+    const sentence = describeDisagreement(schedule, votes);
+    if (!sentence) continue;
+    const data = { schedule, nodes: votes.map(({ node }) => node) };
+    yield { code: 'schedule_disputed', severity: 'warning', sentence, fix: AGREE_ON_SCHEDULE, data };
+  }
 }

@@ -70,7 +70,10 @@ type Decided = Exclude<OccurrenceOutcome, { readonly outcome: 'disabled' }>;
 export interface ScheduleControlParts {
   readonly store: ScheduleStore<unknown>;
   readonly jobs: Pick<JobRecords, 'get'>;
-  readonly maker: Pick<JobMaker, 'requireOwn' | 'payload' | 'tagsOf' | 'context' | 'origins' | 'forTenant'>;
+  readonly maker: Pick<
+    JobMaker,
+    'requireOwn' | 'overridden' | 'payload' | 'tagsOf' | 'context' | 'origins' | 'forTenant'
+  >;
   /** Undefined if the store cannot have nodes of an older release. */
   readonly features?: FeatureGate | undefined;
   readonly messages: ClusterMessages;
@@ -189,7 +192,8 @@ export class ScheduleControl {
     for (let tries = 0; tries < MAX_TRIES; tries += 1) {
       const { now, row } = await this.#existing('update', id);
       if (row.origin === 'annotation') throw new AnnotatedScheduleError('update', id, row.owner ?? id);
-      const spec = await this.#patched(row, patch);
+      const job = patch.job && this.#parts.maker.overridden(patch.job);
+      const spec = await this.#patched(row, { ...patch, job });
       const written = await this.#write(patch.label, spec, row, now, tries > 0);
       if (written) return written;
     }
@@ -376,7 +380,8 @@ export class ScheduleControl {
   }
 
   async #specOf(request: ReadNewSchedule): Promise<ScheduleSpec> {
-    const { id, label, source, options, job, businessKey } = request;
+    const { id, label, source, options, businessKey } = request;
+    const job = this.#parts.maker.overridden(request.job);
     const rule = parseRule(source, options.timeZone ?? this.#parts.timeZone, { hashSeed: id, owner: label });
     refuseLongJitter(label, options.jitterMs, rule);
     this.#parts.maker.requireOwn(job);

@@ -58,6 +58,7 @@ export const FINDING_CODES = [
   'archive_failing',
   'archive_stalled',
   'schedule_broken',
+  'schedule_disputed',
   'backlog_old',
   'undo_owed',
   'jobs_failed',

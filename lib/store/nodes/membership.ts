@@ -88,6 +88,22 @@ export interface NodeProfile {
   readonly chunked?: readonly string[];
   /** The names of the jobs that have `encrypted: false`. Absent without the option `encryption`, and in release 0.2.0. */
   readonly plainNames?: readonly string[];
+  /** The settings that a job gets at its enqueue, in the order of `handlers`. Absent in release 0.2.0. */
+  readonly placements?: readonly (readonly [lane: string, priority: PriorityRank, perTenant: boolean])[];
+  /** The module option `context.tenant`. */
+  readonly tenantField?: string;
+  /** The node's settings for its schedules with the scope `cluster`. Absent without schedules, and in release 0.2.0. */
+  readonly schedules?: readonly {
+    readonly id: string;
+    readonly expression: string;
+    readonly timeZone: string;
+    readonly enabled: boolean;
+    /** Set if `enabled` comes from the module option `overrides`. */
+    readonly isConfigured?: true;
+    /** `from` and `until` in milliseconds since 1970. They are included because they depend on the time zone. */
+    readonly fromMs?: number;
+    readonly untilMs?: number;
+  }[];
   /** Set if the node's release supports steps. */
   readonly steps?: true;
   /** Set if the node's version of Ratchet supports steps whose idempotency keys contain a hash of the step name. */
@@ -193,6 +209,8 @@ export interface NodeView {
   readonly lanes: readonly string[];
   readonly handlers: readonly string[];
   readonly schedules: readonly string[];
+  /** The `schedules` of the node's profile. If a store leaves them out, the node that started last decides. */
+  readonly scheduleSettings?: NodeProfile['schedules'];
   readonly state: 'running' | 'draining';
   /** When an operator drained the node. Absent if the node is not drained. */
   readonly drainedAt?: Date;

@@ -189,6 +189,8 @@ export interface NodeFacts {
   readonly handlers: readonly string[];
   readonly disabled?: Readonly<Record<string, readonly PriorityRank[]>>;
   readonly buckets: readonly BucketFacts[];
+  /** The ids of the node's `@Recurring` schedules. */
+  readonly schedules?: readonly string[];
   /** The features that the node has registered with. */
   readonly features?: readonly string[];
   /** `profile`, `vitals` and `vitalsAt` are absent for nodes of earlier releases. */

@@ -281,7 +281,7 @@ export class MemoryReasons extends ReasonStore implements Required<ReasonStore>,
 
   #nodeFacts(node: MemoryNode, now: Date): NodeFacts {
     const { id, state, drainedAt, heartbeatAt, registration } = node;
-    const { lanes, handlers, disabled, features, profile, graceMs } = registration;
+    const { lanes, handlers, schedules, disabled, features, profile, graceMs } = registration;
     const { vitals } = node.lastHeartbeat ?? {};
     const buckets = this.#data.cluster.bucketsWhere((ref) => isSameNode(ref.node, node));
     return defined({
@@ -291,6 +291,7 @@ export class MemoryReasons extends ReasonStore implements Required<ReasonStore>,
       heartbeatAt,
       lanes,
       handlers,
+      schedules,
       disabled,
       features,
       profile,

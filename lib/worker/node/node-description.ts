@@ -3,6 +3,9 @@ import { featuresOf } from '../../jobs/features.js';
 import { plainNamesOf, type RegisteredHandler } from '../../jobs/handler-registry.js';
 import { failureHandlersOf } from '../../jobs/job-failure.js';
 import type { AnnotatedSchedule } from '../../jobs/recurrence.js';
+import { rankOf } from '../../jobs/priority.js';
+import { needsTenant } from '../../jobs/tenants.js';
+import { settingsOf } from '../../schedules/schedule-votes.js';
 import { disabledPriorities, type ServedLane } from '../../settings/lanes.js';
 import type { WorkerSettings } from '../../settings/worker-settings.js';
 import type { NodeRegistration } from '../../store/nodes/membership.js';
@@ -36,6 +39,9 @@ export function describeNode(
       hashedKeys: true,
       permitGraceMs: settings.permitGraceMs,
       versions: handlers.map(({ definition }) => definition.version),
+      placements: handlers.map(({ definition: job }) => [job.lane, rankOf(job.priority), needsTenant(job)]),
+      ...(settings.context?.tenant !== undefined && { tenantField: settings.context.tenant }),
+      ...(schedules.length > 0 && { schedules: settingsOf(schedules) }),
       ...(expiries.length > 0 && { expiresInMs: Object.fromEntries(expiries) }),
       ...(chunked.length > 0 && { chunked }),
       ...(settings.encryption && { plainNames: plainNamesOf(handlers) }),

@@ -72,10 +72,10 @@ function nodeFactsOf(
   buckets: readonly BucketDocument[],
   claimed: readonly Claimed[],
 ): Omit<NodeFacts, 'silent'> {
-  const { _id: id, state, drainedAt, heartbeatAt, lanes, handlers, features, vitals } = node;
+  const { _id: id, state, drainedAt, heartbeatAt, lanes, handlers, schedules, features, vitals } = node;
   const profile = parsed(node.profile) as NodeProfile | undefined;
   return defined({
-    ...{ id, state, drainedAt, heartbeatAt, lanes, handlers, features, profile },
+    ...{ id, state, drainedAt, heartbeatAt, lanes, handlers, schedules, features, profile },
     disabled: Object.fromEntries(node.disabled.map(({ lane, priorities }) => [lane, priorities])),
     vitals: parsed(vitals?.text) as NodeVitals | undefined,
     vitalsAt: vitals?.takenAt,

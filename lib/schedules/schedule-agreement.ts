@@ -1,0 +1,237 @@
+/**
+ * Keeps the expression, time zone and `enabled` of the stored schedules in line with the live nodes, and warns if those
+ * nodes disagree. `NodeRecurring` owns this class.
+ *
+ * The stored settings stay while a deciding node (see `decidingVotes`) has them. Otherwise the newest deciding node
+ * applies, and without such a node the schedule is disabled. All nodes compute the same result, so no write is undone.
+ */
+import type { AnnotatedSchedule, ScheduleSpec } from '../jobs/recurrence.js';
+import type { NodeRef, NodeView } from '../store/nodes/membership.js';
+import type { NodeRegistry } from '../store/nodes/node-registry.js';
+import type { ScheduleRow } from '../store/schedules/schedule-store.js';
+import { within } from '../support/timing/clock.js';
+import { notifyScheduleDue, type RecurringParts } from './recurring-parts.js';
+import { annotatedWrite, isComparable, type ScheduleRegistrationParts } from './schedule-registration.js';
+import {
+  AGREE_ON_SCHEDULE,
+  decidingVotes,
+  describeDisagreement,
+  describeTiming,
+  type Vote,
+  votesOf,
+} from './schedule-votes.js';
+import type { RuleCache } from './time/recurrence-rule.js';
+
+const WHERE = 'comparison of schedules';
+/** The longest time for which a check delays due schedules or a shutdown. */
+const MAX_WAIT_MS = 1_000;
+/** After this many writes in one check, the next heartbeat continues. */
+const MAX_WRITES = 5;
+
+export interface ScheduleAgreementParts extends RecurringParts {
+  readonly annotated: readonly AnnotatedSchedule[];
+  readonly nodes: Pick<NodeRegistry, 'nodes' | 'setNodeState'>;
+  readonly rules: RuleCache;
+  readonly graceMs: number;
+}
+
+/**
+ * While all nodes agree, a check only follows a change in the number of nodes. While they disagree about a schedule, a
+ * check also follows each heartbeat, and precedes each firing of that schedule and this node's shutdown.
+ */
+export class ScheduleAgreement {
+  /** The ids of the schedules that this node disables without deciding. Its registration must not switch them off. */
+  readonly yielded = new Set<string>();
+  readonly #own: ReadonlyMap<string, ScheduleSpec>;
+  readonly #disputed = new Set<string>();
+  /** The disagreement that was last logged, by schedule id. */
+  readonly #warned = new Map<string, string>();
+  /** The node of release 0.2.0 that has last kept each schedule enabled, by schedule id. */
+  readonly #oldEnablers = new Map<string, string>();
+  readonly #switchedOff = new Set<string>();
+  #node: NodeRef | undefined;
+  /** The number of nodes at the last check. Undefined if that check has not completed. */
+  #nodeCount: number | undefined;
+  #checking: Promise<void> | undefined;
+  #unregister: (() => void) | undefined;
+  #stopped = false;
+
+  constructor(private readonly parts: ScheduleAgreementParts) {
+    const specs = parts.annotated.map(({ spec }) => spec).filter(({ scope }) => scope === 'cluster');
+    this.#own = new Map(specs.map((spec) => [spec.id, spec]));
+  }
+
+  /** Runs `register`, which saves this node's schedules, and then compares them with those of the other nodes. */
+  async join(
+    node: NodeRef,
+    until: ScheduleRegistrationParts['until'],
+    register: () => Promise<void>,
+  ): Promise<void> {
+    this.#node = node;
+    if ([...this.#own.values()].some(({ enabled }) => !enabled)) {
+      const nodes = await until(WHERE, () => this.parts.nodes.nodes());
+      for (const [id, votes] of votesOf(this.#live(nodes)))
+        if (
+          this.#own.get(id)?.enabled === false &&
+          decidingVotes(votes).every((vote) => vote.node !== node.id)
+        )
+          this.yielded.add(id);
+    }
+    await register();
+    if (this.#own.size > 0) await until(WHERE, () => this.#settle());
+  }
+
+  startAs(node: NodeRef): void {
+    this.#node = node;
+    if (this.#own.size === 0) return;
+    this.#unregister ??= this.parts.events.on('beat', ({ nodes }) => {
+      if (nodes !== this.#nodeCount || this.#disputed.size > 0) void this.#check();
+    });
+  }
+
+  /** If the check changes a due schedule, the store then refuses to fire that schedule under its old revision. */
+  async beforeFiring(due: readonly ScheduleSpec[]): Promise<void> {
+    if (due.some((spec) => this.#disputed.has(spec.id) || this.#differs(spec)))
+      await within(this.parts.clock, MAX_WAIT_MS, this.#checkAfresh());
+  }
+
+  /** Hands the disputed schedules over to the remaining nodes. Never rejects. */
+  async stop(): Promise<void> {
+    this.#unregister?.();
+    if (this.#disputed.size > 0) await within(this.parts.clock, MAX_WAIT_MS, this.#handOver());
+    this.#stopped = true;
+  }
+
+  /** The other nodes must see that this node is leaving before it writes. Otherwise they would undo the write. */
+  async #handOver(): Promise<void> {
+    if (this.#node) await this.parts.nodes.setNodeState(this.#node, 'draining');
+    await this.#checkAfresh();
+  }
+
+  /** A check that is already running may have read the nodes too early, so another check follows it. */
+  async #checkAfresh(): Promise<void> {
+    await this.#checking;
+    await this.#check();
+  }
+
+  #check(): Promise<void> {
+    const { faults } = this.parts;
+    return (this.#checking ??= this.#settle()
+      .then(() => faults.worked(WHERE))
+      .catch((error: unknown) => {
+        if (!this.#isStopped()) faults.failed(WHERE, error);
+      })
+      .finally(() => (this.#checking = undefined)));
+  }
+
+  /**
+   * The schedules are read before the nodes, so every node that has written a schedule is listed. Both are read again
+   * after a write, because a node may have started meanwhile and found nothing to change.
+   */
+  async #settle(): Promise<void> {
+    const { store, rules, messages } = this.parts;
+    this.#nodeCount = undefined;
+    for (let round = 0; round < MAX_WRITES && !this.#isStopped(); round += 1) {
+      const { now, schedules } = await store.byIds([...this.#own.keys()]);
+      if (this.#isStopped()) return;
+      const nodes = await this.parts.nodes.nodes();
+      if (this.#isStopped()) return;
+      const votes = votesOf(this.#live(nodes));
+      const rows = schedules.filter((row) => isComparable(row) && this.#hasValidRule(row));
+      const writes = rows.flatMap((row) => {
+        const change = this.#changeOf(row, votes.get(row.id) ?? [], round > 0);
+        if (!change || row.template.unreadable) return [];
+        const { name, isPlain } = this.#own.get(row.id)?.template ?? {};
+        const template = { ...row.template, ...(isPlain && name === row.template.name && { isPlain }) };
+        return annotatedWrite({ ...row, template, ...change }, row, now, rules) ?? [];
+      });
+      if (writes.length === 0) {
+        this.#noteDisputes(rows, nodes);
+        for (const row of rows) this.#warn(row, votes.get(row.id) ?? []);
+        return;
+      }
+      const outcomes = await store.write(writes);
+      for (const [index, { spec }] of writes.entries())
+        if (!spec.enabled && outcomes[index] === 'written') this.#switchedOff.add(spec.id);
+      notifyScheduleDue(messages);
+    }
+  }
+
+  #changeOf(
+    row: ScheduleRow,
+    votes: readonly Vote[],
+    hasJustWritten: boolean,
+  ): Partial<ScheduleSpec> | undefined {
+    if (row.enabled) this.#switchedOff.delete(row.id);
+    const deciding = decidingVotes(votes);
+    const stored = describeTiming(row);
+    if (votes.length === 0 || deciding.some(({ settings }) => describeTiming(settings) === stored))
+      return undefined;
+    const newest = deciding.at(-1);
+    if (newest && !newest.settings) {
+      // A node of release 0.2.0 writes its settings at its start, and may have `enabled: false` in its code. So only
+      // this node's own write is undone: if it raced with that start, or if the old node has come back from an outage.
+      if (row.enabled) this.#oldEnablers.set(row.id, newest.node);
+      const wasOverlooked = hasJustWritten || this.#oldEnablers.get(row.id) === newest.node;
+      return wasOverlooked && this.#switchedOff.has(row.id) ? { enabled: true } : undefined;
+    }
+    if (!newest?.settings?.enabled) return { enabled: false };
+    const { expression, timeZone, fromMs, untilMs } = newest.settings;
+    const [from, until] = [fromMs, untilMs].map((ms) => (ms === undefined ? undefined : new Date(ms)));
+    return { enabled: true, expression, timeZone, from, until };
+  }
+
+  /**
+   * Returns the nodes that count, or no nodes if the store does not report their settings. After an outage of the
+   * database, every heartbeat is overdue. So a node counts until it is declared dead, unless it was already overdue
+   * when the newest node started.
+   */
+  #live(nodes: readonly NodeView[]): NodeView[] {
+    const own = nodes.find(({ id }) => id === this.#node?.id);
+    if (!own?.scheduleSettings) return [];
+    const newest = nodes.at(-1) ?? own;
+    return nodes.filter((node) => {
+      const silentMs = newest.startedAt.getTime() - node.heartbeatAt.getTime();
+      return node.state === 'running' && !node.drainedAt && silentMs <= (node.graceMs || this.parts.graceMs);
+    });
+  }
+
+  /** A drained node keeps a dispute open, because it can come back without changing the number of nodes. */
+  #noteDisputes(rows: readonly ScheduleRow[], nodes: readonly NodeView[]): void {
+    const votes = votesOf(nodes);
+    this.#nodeCount = nodes.length;
+    this.#disputed.clear();
+    for (const row of rows) {
+      const differs = ({ settings = { ...row, enabled: true } }: Vote): boolean => this.#differs(settings);
+      if (this.#differs(row) || votes.get(row.id)?.some(differs)) this.#disputed.add(row.id);
+    }
+  }
+
+  #warn(row: ScheduleRow, votes: readonly Vote[]): void {
+    const sentence = describeDisagreement(row.id, votes, row);
+    const timings = new Set(votes.map(({ settings }) => describeTiming(settings)));
+    const key = [describeTiming(row), ...[...timings].sort()].join();
+    if (sentence && this.#warned.get(row.id) !== key)
+      this.parts.logger.warn(`${sentence} ${AGREE_ON_SCHEDULE}`);
+    this.#warned.set(row.id, key);
+  }
+
+  #differs(other: NonNullable<Vote['settings']>): boolean {
+    const own = this.#own.get(other.id);
+    return own !== undefined && describeTiming(own) !== describeTiming(other);
+  }
+
+  /** A schedule with an invalid rule is left alone, so that its next firing reports the schedule as broken. */
+  #hasValidRule(row: ScheduleRow): boolean {
+    try {
+      this.parts.rules.of(row);
+      return true;
+    } catch {
+      return false;
+    }
+  }
+
+  #isStopped(): boolean {
+    return this.#stopped;
+  }
+}
