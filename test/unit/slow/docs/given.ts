@@ -6,7 +6,7 @@ import { ScheduleModule } from '@nestjs/schedule';
 import { Test } from '@nestjs/testing';
 import {
   defineJob, defineLimit, defineSignal, Job, JobContext, JobFailedError, type JobFailure, JobScheduler, OnJobFailure, type PayloadOf,
-  RatchetBuckets, RatchetEvents, RatchetLimits, RatchetModule, RatchetRuntime, RatchetStatistics, Recurring, RecurringContext, RecurringScheduler,
+  RatchetBuckets, RatchetEvents, RatchetHandlers, RatchetLimits, RatchetModule, RatchetRuntime, RatchetStatistics, Recurring, RecurringContext, RecurringScheduler,
   TransactionalJobContext, UnrecoverableError,
 } from 'nestjs-ratchet';
 import { manualRatchet, RatchetTester, RatchetTestingModule } from 'nestjs-ratchet/testing';
