@@ -11,7 +11,7 @@ export {
   type RatchetModuleAsyncOptions,
   type RatchetModuleOptions,
 } from './nest/ratchet.module.js';
-export type { JobOverride, LimitOverride as ConfiguredLimit } from './settings/job-overrides.js';
+export type { JobOverride, ConfiguredLimit } from './settings/job-overrides.js';
 export type { ScheduleOverride } from './schedules/schedule-overrides.js';
 export { DEFAULTS } from './settings/defaults.js';
 export type {

@@ -14,7 +14,7 @@ import type { JobContextHooks, JobContextOptions, JobErrorHook } from '../jobs/j
 import type { WithRetry } from '../jobs/retry-option.js';
 import type { JobPriority } from '../jobs/priority.js';
 import type { ScheduleOverride } from '../schedules/schedule-overrides.js';
-import type { JobOverride, LimitOverride } from '../settings/job-overrides.js';
+import type { JobOverride, ConfiguredLimit } from '../settings/job-overrides.js';
 import type { ArchiveJobs } from './archive-option.js';
 import type { Store } from '../store/store.js';
 import type { Redact } from '../support/logging/redact-secrets.js';
@@ -169,7 +169,7 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
         /** The settings of jobs, by the job name that the dashboard shows. */
         jobs?: Record<string, JobOverride | undefined> | undefined;
         /** The numbers of shared limits, by the name that `defineLimit` got. */
-        limits?: Record<string, LimitOverride | undefined> | undefined;
+        limits?: Record<string, ConfiguredLimit | undefined> | undefined;
         /** The settings of `@Recurring` schedules, by schedule id. */
         schedules?: Record<string, ScheduleOverride | undefined> | undefined;
       }

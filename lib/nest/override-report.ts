@@ -59,25 +59,23 @@ export function unusedOverrideWarnings(overrides: Overrides, handlers: HandlerRe
   });
 }
 
-/** Warns once for each name if a job starts with the lane or priority that an override should have replaced. */
+/** Warns once for each name if a job starts in the lane that an override should have replaced. */
 export function watchProducers(
-  { byJob, rerouted }: JobOverrides,
+  { byJob, replacedLanes }: JobOverrides,
   events: EngineEvents,
   logger: LineLogger,
 ): void {
-  const watched = new Map([...byJob].filter(([, { lane, priority }]) => lane ?? priority));
+  const watched = new Map([...byJob].filter(([, { lane }]) => lane));
   if (watched.size === 0) return;
-  events.on('job_started', (job) => {
-    for (const key of ['lane', 'priority'] as const) {
-      const wanted = watched.get(job.name)?.[key] ?? job[key];
-      if (job[key] === wanted || job[key] !== rerouted.get(job.name)?.[key]) continue;
-      watched.delete(job.name);
-      logger.warn(
-        `Job ${job.jobId} runs with the ${key} ${showValue(job[key])}, although ${pathOf('jobs', job.name)}.${key} is ` +
-          `${showValue(wanted)}. A job gets its ${key} when it is enqueued, so give the same overrides to every process ` +
-          `that enqueues it. If the job is older than the override, or its call chose the ${key}, you can ignore this warning.`,
-      );
-    }
+  events.on('job_started', ({ jobId, name, lane }) => {
+    const wanted = watched.get(name)?.lane ?? lane;
+    if (lane === wanted || lane !== replacedLanes.get(name)) return;
+    watched.delete(name);
+    logger.warn(
+      `Job ${jobId} runs in the lane ${showValue(lane)}, although ${pathOf('jobs', name)}.lane is ${showValue(wanted)}. ` +
+        'A job gets its lane when it is enqueued, so give the same overrides to every process that enqueues it. ' +
+        'If the job is older than the override, or its call chose the lane, you can ignore this warning.',
+    );
   });
 }
 

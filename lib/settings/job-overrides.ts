@@ -23,7 +23,7 @@ import { type OptionSection, optionRefusal } from '../support/input/option-secti
 import { accept, Input, isPlainObject, type ReadFields, type RulesFor } from '../support/input/reader.js';
 
 /** The numbers that replace those of a limit. A number that you leave out keeps the value from your code. */
-export interface LimitOverride {
+export interface ConfiguredLimit {
   /** How many jobs may run at once in the whole cluster, or for each key of the limit. */
   concurrency?: number | string | { limit?: number | string | undefined } | undefined;
   /** How many jobs may start within `duration`. A limit without a rate needs both values. */
@@ -33,7 +33,7 @@ export interface LimitOverride {
 }
 
 /** The settings that replace those of a job's definition. They mean the same as in `defineJob`, and may be strings. */
-export interface JobOverride extends LimitOverride {
+export interface JobOverride extends ConfiguredLimit {
   maxRetries?: number | string | undefined;
   /** A field that you leave out keeps its value from the definition, or else from the module. */
   backoff?: { [Key in keyof Backoff]?: Backoff[Key] | (string & {}) } | undefined;
@@ -56,8 +56,8 @@ type JobSettings = ReturnType<typeof readJob>;
 export class JobOverrides {
   /** This is a field, so that an app without overrides calls nothing in this file for a job. */
   readonly isEmpty: boolean;
-  /** By job name, the definitions from the app's code whose lane or priority `apply` has replaced. */
-  readonly rerouted = new Map<string, JobDefinition>();
+  /** By job name, the lanes from the app's code that `apply` has replaced. */
+  readonly replacedLanes = new Map<string, string>();
   readonly #applied = new WeakMap<JobDefinition, JobDefinition>();
 
   /** The maps hold only the names and the settings that have a value. */
@@ -115,7 +115,7 @@ export class JobOverrides {
       backoff: job?.backoff && mergeBackoff(definition.backoff ?? this.moduleBackoff, job.backoff),
       limits: this.#limitsOf(definition, hasNumbers(job) ? job : undefined),
     }) as Partial<JobDefinition>;
-    if ((job?.lane ?? job?.priority) && !this.rerouted.has(name)) this.rerouted.set(name, definition);
+    if (job?.lane && !this.replacedLanes.has(name)) this.replacedLanes.set(name, definition.lane);
     return unlessEmpty(changes) ? Object.freeze({ ...definition, ...changes }) : definition;
   }
 

@@ -48,6 +48,7 @@ import { Alarm, inOwnContext } from '../../support/timing/clock.js';
 import { PeriodicTask } from '../../support/timing/periodic-task.js';
 import { faultDelayMs, retry } from '../../support/timing/retry.js';
 import { Breakers } from './breakers.js';
+import { DifferingNumbers } from './differing-numbers.js';
 import { MissingContext } from './missing-context.js';
 import type { NodeBasics } from '../node-basics.js';
 import { ReservedJobs } from './reserved-jobs.js';
@@ -88,7 +89,7 @@ export interface NodeLimitsParts extends Pick<
   readonly jobs: Pick<JobRecords, 'declareScopes'>;
   readonly nodes: Pick<NodeRegistry, 'reservations'>;
   readonly source: Pick<ClaimSource, 'limits'>;
-  readonly settings: Pick<WorkerSettings, 'context'>;
+  readonly settings: Pick<WorkerSettings, 'context' | 'overriddenLimits'>;
   /** Wakes all buckets of the node, so that they claim again. */
   readonly wake: () => void;
 }
@@ -148,10 +149,14 @@ export class NodeLimits {
       this.#twins = new TwinQueues(store, this.#limited);
     this.#reservationNews = new Throttle({ clock, gapMs: RESERVATION_NEWS_MS });
     this.#offer = new Alarm(clock);
+    const { overriddenLimits } = parts.settings;
+    const differing =
+      store && overriddenLimits && new DifferingNumbers(overriddenLimits, store, parts.logger);
     this.#task = new PeriodicTask({
       clock,
       everyMs: CHECK_INTERVAL_MS,
       run: async () => {
+        if (differing) await differing.check(this.#declared);
         await this.declare();
         await this.#checkForUnknownLimits();
       },

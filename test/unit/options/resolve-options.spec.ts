@@ -127,6 +127,7 @@ describe('resolveOptions', () => {
       },
       store: { database: { kind: 'dataSource', dataSource: 'default' } },
       nodeId: undefined,
+      overrides: { jobs: expect.objectContaining({ isEmpty: true }), schedules: new Map() },
       schema: 'ratchet',
       migrations: 'auto',
       idempotencyExpiryMs: 86_400_000,
