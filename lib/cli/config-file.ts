@@ -31,7 +31,15 @@ export interface InstanceConfig {
   readonly options?: Readonly<Record<(typeof INSTANCE_OPTIONS)[number], unknown>>;
 }
 
-const INSTANCE_OPTIONS = ['connection', 'schema', 'redact', 'encryption', 'coordinator'] as const;
+const ENQUEUE_OPTIONS = ['overrides', 'limits', 'idempotencyExpiry'] as const;
+const INSTANCE_OPTIONS = [
+  'connection',
+  'schema',
+  'redact',
+  'encryption',
+  'coordinator',
+  ...ENQUEUE_OPTIONS,
+] as const;
 
 /**
  * The `redact` hook that is used if the app's hook is unknown. It hides job data completely, because only the app knows which
@@ -151,7 +159,8 @@ export async function loadConfig(file: string | undefined, instance?: InstanceCo
     .map((level: Readonly<Record<string, unknown>>) => level['redact'])
     .find((hook) => typeof hook === 'function');
   const given = find('encryption');
-  const hasOtherUse = (given ?? findExport(levels, 'instances')) !== undefined;
+  const hasOtherUse =
+    given !== undefined || ['instances', ...ENQUEUE_OPTIONS].some((name) => findExport(levels, name));
   if (!redact && (!hasOtherUse || findExport(levels, 'redact') !== undefined))
     refuse(
       'does not export a function named "redact".',
@@ -165,6 +174,15 @@ export async function loadConfig(file: string | undefined, instance?: InstanceCo
     coordinator: find('coordinator'),
     encryption,
   } as Config;
+}
+
+/** Returns the module options that only the command `enqueue` uses. A named instance inherits none of them. */
+export async function loadEnqueueOptions(file?: string, instance?: InstanceConfig): Promise<object> {
+  const inherits = file !== undefined && (instance?.name ?? DEFAULT_INSTANCE) === DEFAULT_INSTANCE;
+  const levels = inherits ? await importLevels(file) : [];
+  return Object.fromEntries(
+    ENQUEUE_OPTIONS.map((key) => [key, instance?.options?.[key] ?? findExport(levels, key)]),
+  );
 }
 
 /** CommonJS has no top-level `await`, so an export may be a promise, or a function that returns the value or a promise. */

@@ -63,6 +63,16 @@ const OTHERS = {
   },
   key: { value: 'KEY', isExact: true, help: 'select one key of the limit' },
   payload: { value: 'JSON', help: "the signal's payload; it is not validated against the signal's schema" },
+  payloadFile: { value: 'FILE', help: 'read the payload from a JSON file, or from stdin if FILE is -' },
+  payloadVersion: { value: 'N', help: "the payload's version (default: that of the live handlers)" },
+  delay: { value: 'DURATION', help: 'how long the job waits before it is due, such as 10m' },
+  runAt: { value: 'TIME', help: 'when the job is due, such as 2026-11-30T14:00 (UTC)' },
+  idempotencyKey: { value: 'KEY', isExact: true, help: 'create no job if this key was already used' },
+  orderKey: { value: 'KEY', isExact: true, help: "the key of the job's debounce or ordered limit" },
+  overlap: {
+    value: 'MODE',
+    help: "skip, queue or allow, if an earlier job is live (default: the schedule's)",
+  },
   concurrency: { value: 'N', help: 'how many jobs may run at once (per key, if the limit has keys)' },
   rate: {
     value: 'RATE',
@@ -164,6 +174,7 @@ export class Arguments {
           ' If your --config file exports instances, run this command for one instance at a time, with --instance NAME.';
         return notFoundMessage('flag', typed, accepted.map(formatFlag)) + (this.has('config') ? advice : '');
       }
+      if (name === 'version' && accepted.includes('payloadVersion')) return 'Did you mean --payload-version?';
       if (!accepted.includes(name)) return `This command does not accept ${typed}.`;
       const wanted = FLAGS[name].value;
       if (!wanted && value !== undefined) return `${typed} does not take a value.`;

@@ -15,6 +15,8 @@ const FAMILIAR_WORDS: Readonly<Record<string, readonly string[]>> = {
   'explain ID': ['job', 'show', 'get', 'inspect', 'why', 'log', 'logs'],
   'steps ID': ['timeline', 'workflow', 'flow'],
   signal: ['send', 'emit', 'notify'],
+  enqueue: ['add', 'push', 'create'],
+  trigger: ['fire'],
   schedules: ['cron', 'recurring'],
   limits: ['keys', 'rates', 'throttle', 'concurrency'],
   dashboard: ['ui', 'web', 'serve'],

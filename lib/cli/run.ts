@@ -11,9 +11,20 @@ import { redactedMessage } from '../support/logging/redact-error.js';
 import { PACKAGE_VERSION } from '../nest/boot-checks.js';
 import { PROGRAM } from '../store/findings/fixes.js';
 import type { CommandResult, Command } from './command.js';
-import { abandon, cancel, discard, drain, pause, redrive, resume, runNow } from './commands/actions.js';
+import {
+  abandon,
+  cancel,
+  discard,
+  drain,
+  pause,
+  redrive,
+  resume,
+  runNow,
+  trigger,
+} from './commands/actions.js';
 import { diagnose, status } from './commands/cluster.js';
 import { dashboard } from './commands/dashboard.js';
+import { enqueue } from './commands/enqueue.js';
 import { explain, jobs } from './commands/jobs.js';
 import { LIMIT_ACTIONS, limits } from './commands/limits.js';
 import { migrate, sql } from './commands/migrations.js';
@@ -50,6 +61,8 @@ export const COMMANDS: ReadonlyMap<string, Command> = new Map(
     schedules,
     limits,
     dashboard,
+    enqueue,
+    trigger,
     cancel,
     abandon,
     redrive,

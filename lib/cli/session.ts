@@ -52,6 +52,8 @@ interface AppOptions {
   readonly connections?: number;
   /** True if the command cannot work without the export `encryption` of `--config`. */
   readonly needsKeys?: boolean;
+  /** Further options for `RatchetModule`. */
+  readonly module?: object;
 }
 
 export class Session {
@@ -65,7 +67,7 @@ export class Session {
   constructor(
     private readonly flags: Arguments,
     private readonly env: NodeJS.ProcessEnv,
-    private readonly instance?: InstanceConfig,
+    readonly instance?: InstanceConfig,
   ) {}
 
   /** Says how to pass the keys, if a command may have read values without them. */
@@ -117,6 +119,11 @@ export class Session {
   /** Creates the app at the first call. Later calls return that app, because a coordinator cannot be opened twice. */
   async app(options: AppOptions = {}): Promise<App> {
     return (this.#app ??= await this.#createApp(options));
+  }
+
+  /** Creates an app without a coordinator, to read what the options of `app` depend on. `app` closes this app. */
+  readingApp(options: AppOptions): Promise<App> {
+    return this.#createApp({ ...options, module: { ...options.module, coordinator: undefined } });
   }
 
   /** Returns lines that say whether the schema is up to date, and what to do if it needs migrations. */
@@ -180,10 +187,15 @@ export class Session {
     await Promise.all(this.#instanceSessions.map((session) => session.close()));
   }
 
-  async #createApp({ isUnchecked, anySchema = false, connections = 4, needsKeys }: AppOptions): Promise<App> {
+  async #createApp(options: AppOptions): Promise<App> {
+    const { isUnchecked, anySchema = false, connections = 4, needsKeys } = options;
     const name = this.#name;
     const config = await loadConfig(this.flags.text('config'), this.instance);
-    const given = { encryption: config.encryption, database: 'embedded' } as RatchetOptions;
+    const given = {
+      ...options.module,
+      encryption: config.encryption,
+      database: 'embedded',
+    } as RatchetOptions;
     const { encryption } = check((option) => (name ? this.#inConfig(option) : `--config: ${option}`), given);
     if (needsKeys && !encryption) {
       if (name) throw new Failure('usage', `This command needs your keys. ${SET_KEYS}`);
@@ -201,6 +213,7 @@ export class Session {
     await this.close();
     const module = RatchetModule.forRoot({
       ...config,
+      ...options.module,
       // The name is part of a broker's channel, on which the nodes listen for the wakeups of actions.
       name,
       // The public type of the option leaves out these two values, which only the command line passes.

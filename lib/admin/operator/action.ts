@@ -7,6 +7,7 @@ import { accept, type Input, readInput } from '../../support/input/reader.js';
 import type { JobFilter, WorkflowCounts } from '../../jobs/job-filter.js';
 import { JOB_RULES } from '../../jobs/job-rules.js';
 import type { JobAction } from '../../jobs/job-status.js';
+import type { Overlap } from '../../jobs/recurrence.js';
 import type { OperatorActedEvent } from '../../events/ratchet-event-map.js';
 import { SCHEDULE_LIMITS } from '../../schedules/schedule-options.js';
 import { readActionFilter, readJobId } from '../../client/job-arguments.js';
@@ -43,6 +44,7 @@ export type Action =
   | BulkAction
   | LimitAction
   | SignalAction
+  | { readonly kind: 'run_schedule'; readonly id: string; readonly overlap: Overlap | undefined }
   | { readonly kind: JobActionKind | (typeof ID_KINDS)[number]; readonly id: string }
   | { readonly kind: (typeof LANE_KINDS)[number]; readonly lane: string };
 
@@ -65,6 +67,8 @@ export interface ActionOutcome extends WorkflowCounts {
   readonly asOf?: string;
   /** The number of jobs, lanes, buckets, schedules or limits that were changed. Absent in a preview. */
   readonly changed?: number;
+  /** The job that a trigger has created. */
+  readonly jobId?: string;
 }
 
 /**

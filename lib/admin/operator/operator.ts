@@ -13,6 +13,7 @@ import { BulkInterruptedError, JobNotFoundError } from '../../errors/control-err
 import { BatchNotFoundError } from '../../errors/step-errors.js';
 import { cleanText, counted, showValue } from '../../errors/wording.js';
 import type { BatchProgress } from '../../jobs/batches.js';
+import type { EnqueueNamedOptions } from '../../jobs/enqueue-options.js';
 import type { FindOptions, JobFilter } from '../../jobs/job-filter.js';
 import type { StepInfo } from '../../jobs/steps.js';
 import { loggerOf } from '../../support/logging/line-logger.js';
@@ -22,7 +23,7 @@ import type { EncryptionStatus } from '../../events/encryption-status.js';
 import type { NodeInfo } from '../../events/ratchet-monitor.js';
 import { ARCHIVE_OPTION } from '../../jobs/features.js';
 import type { ArchiveStore } from '../../store/upkeep/archive-store.js';
-import type { Examination } from '../../store/operations/reason-store.js';
+import type { Examination, NodeFacts } from '../../store/operations/reason-store.js';
 import type { EngineEvents } from '../../events/engine-events.js';
 import type { OperatorActedEvent } from '../../events/ratchet-event-map.js';
 import type { Explanation, Finding } from '../../client/reasons/explanation.js';
@@ -54,7 +55,7 @@ import {
 } from './perform-action.js';
 import { type PreviewedJob, withPayloadPreviews } from './payload-preview.js';
 import type { TenantRemoval, TenantRemover } from '../../client/tenant-remover.js';
-import { tenantField, tenantText } from '../../jobs/tenants.js';
+import { tenantField, type TenantId, tenantText } from '../../jobs/tenants.js';
 import { Redaction } from './redaction.js';
 import { type Timeline, timelineOf } from './timeline.js';
 import { defined } from '../../support/collections/defined.js';
@@ -103,6 +104,13 @@ export interface LimitDetails {
   readonly limit: LimitInfo;
   /** The busiest keys of the limit, or only the requested key. */
   readonly keys: readonly LimitKeyInfo[];
+}
+
+interface NamedJob {
+  readonly name: string;
+  readonly payload: unknown;
+  readonly options: EnqueueNamedOptions<never>;
+  readonly tenant: TenantId | undefined;
 }
 
 const MAX_ACTOR_BYTES = 200;
@@ -177,6 +185,26 @@ export class Operator {
     return { ...removal, sentence };
   }
 
+  /** Enqueues a job, and records who did so. The record must not contain the payload. */
+  async enqueue(job: NamedJob, by: Actor): Promise<ActionOutcome & { jobId: string }> {
+    const { name, payload, options, tenant } = job;
+    const scheduler = tenant === undefined ? this.#parts.scheduler : this.#parts.scheduler.forTenant(tenant);
+    const { id, created, status } = await scheduler.enqueueNamed(name, payload, options);
+    const { lane, priority, version } = options;
+    const settings = defined({ name, lane, priority, version, tenant });
+    const shown = Object.entries(settings).map(([key, value]) => `${key} ${showValue(value)}`);
+    const sentence = created
+      ? `Enqueued job ${id} (${shown.join(', ')}).${payload === undefined ? ' The job has no payload.' : ''}`
+      : `No job was created, because job ${id} already has this idempotency key.${status ? ` Its status is ${status}.` : ''}`;
+    await this.#record(newId(), eventOf('enqueue', by, sentence), tenantText(tenant));
+    return { sentence, changed: Number(created), jobId: id };
+  }
+
+  async liveNodes(): Promise<NodeFacts[]> {
+    const facts = await this.#parts.archiving.examination?.nodes();
+    return facts?.cluster.nodes.filter(({ silent }) => !silent) ?? [];
+  }
+
   /** Rotates the encryption key, and records who did so. */
   async rotateKey(options: RotateKeyOptions, by: Actor): Promise<KeyRotation & { sentence: string }> {
     const rotation = await this.#parts.encryption.rotateKey(options);
@@ -187,13 +215,10 @@ export class Operator {
 
   /** Says whether archiving is on, and which live nodes have the option `retention.archive`. */
   async archiving(): Promise<{ isOn: boolean; nodes: string[] }> {
-    const { archive, examination } = this.#parts.archiving;
-    const nodes = (await examination?.nodes())?.cluster.nodes ?? [];
+    const nodes = await this.liveNodes();
     return {
-      isOn: (await archive?.state()) !== undefined,
-      nodes: nodes.flatMap(({ id, silent, features }) =>
-        !silent && features?.includes(ARCHIVE_OPTION) ? id : [],
-      ),
+      isOn: (await this.#parts.archiving.archive?.state()) !== undefined,
+      nodes: nodes.flatMap(({ id, features }) => (features?.includes(ARCHIVE_OPTION) ? id : [])),
     };
   }
 

@@ -290,6 +290,8 @@ export async function performAction(
   const { note } = await sideEffectsOf(services, action);
   const result = await actOnTarget(services, action);
   if (result === true) return { sentence: doneSentence(action) + note, changed: 1 };
+  if (typeof result === 'object')
+    return { ...result, sentence: `${doneSentence(action)} ${result.sentence}`, changed: 1 };
   const { verb } = WORDING[action.kind];
   return { sentence: `Nothing to ${verb}: ${describeTarget(action)} ${result}.`, changed: 0 };
 }
@@ -418,11 +420,12 @@ function actOnFilter(
  * Performs an action that has a single target.
  *
  * @returns true, or the reason why nothing changed, as a phrase that follows the target's name ("is already paused").
+ * An action that has more to report returns those details instead of true.
  */
 async function actOnTarget(
   { scheduler, buckets, recurring, limits, steps, instance }: Services,
   action: Exclude<Action, BulkAction>,
-): Promise<true | string> {
+): Promise<true | string | ActionOutcome> {
   if ('limit' in action) return actOnLimit(limits, action);
   switch (action.kind) {
     case 'signal': {
@@ -451,9 +454,12 @@ async function actOnTarget(
     case 'resume_schedule':
       return (await recurring.resume(action.id)) || 'is not paused';
     case 'run_schedule': {
-      const { outcome, heldBy } = await recurring.trigger(action.id);
+      const overlap = 'overlap' in action ? action.overlap : undefined;
+      const { outcome, heldBy, job } = await recurring.trigger(action.id, { overlap });
+      if (job) return { sentence: `Its job is ${job.id}.`, jobId: job.id };
       if (heldBy) return `needs a business key that is held by job ${heldBy}`;
-      return outcome !== 'skipped' || 'has an earlier job that has not ended yet';
+      if (outcome === 'skipped') return 'has an earlier job that has not ended yet';
+      return { sentence: 'The run is queued, and gets a job when the earlier jobs have ended.' };
     }
     default:
       return actOnJob(scheduler, action.kind, action.id);

@@ -59,7 +59,7 @@ export async function checkSignalScope(
 }
 
 /** A string is parsed as JSON that the operator typed. Any other value has already been parsed. */
-function readPayload(input: Input): unknown {
+export function readPayload(input: Input): unknown {
   if (typeof input.value !== 'string') return input.value;
   let payload: unknown;
   try {

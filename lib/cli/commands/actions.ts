@@ -1,9 +1,10 @@
 /**
- * The commands `cancel`, `abandon`, `redrive`, `discard`, `run-now`, `pause`, `resume` and `drain`, which run.ts
- * registers. Each command turns its arguments into an action and passes that to the `Operator`.
+ * The commands `cancel`, `abandon`, `redrive`, `discard`, `run-now`, `pause`, `resume`, `drain` and `trigger`, which
+ * run.ts registers. Each command turns its arguments into an action and passes that to the `Operator`.
  * An action on a filter or on several ids must only show a preview, unless `--yes` is given.
  */
 import { showValue } from '../../errors/wording.js';
+import { accept } from '../../support/input/reader.js';
 import { isUuid } from '../../support/input/values.js';
 import type { JobFilter } from '../../jobs/job-filter.js';
 import { statusesFor } from '../../jobs/job-status.js';
@@ -19,6 +20,7 @@ import { Operator } from '../../admin/operator/operator.js';
 import { asPositional } from '../../store/findings/fixes.js';
 import { readActionFilter } from '../../client/job-arguments.js';
 import { RatchetBuckets } from '../../client/ratchet-buckets.js';
+import { RecurringScheduler } from '../../client/schedules/recurring-scheduler.js';
 import type { CommandResult, CommandContext, Command } from '../command.js';
 import { Failure } from '../failure.js';
 import { FILTER_FLAGS } from '../flags.js';
@@ -40,6 +42,25 @@ const PREVIEW_JOB_COUNT = 5;
  * while the wakeup still waits for a new connection.
  */
 export const ACTION_APP_OPTIONS = { connections: 1 };
+
+export const trigger: Command = {
+  summary: 'Run a recurring schedule once, now',
+  usages: [['ID', 'add one run, without changing the regular due times']],
+  flags: ['overlap'],
+  maxWords: 1,
+  lookup: ({ exactWords: [id] }) => (id ? lookupOf('schedule', id) : undefined),
+  async run(call) {
+    const typed = call.exactWords[0] || call.throwUsageError('Specify the id of the schedule.');
+    const overlap = call.flags.read('overlap', accept.oneOf(['skip', 'queue', 'allow']));
+    const app = await call.session.app(ACTION_APP_OPTIONS);
+    const id = await scheduleIdOf(app, typed);
+    const { paused, enabled, handlerMissing, fault } = (await app.get(RecurringScheduler).get(id)) ?? {};
+    const hints = handlerMissing ? ["No live node has a handler for the schedule's jobs, so they wait."] : [];
+    if (fault) hints.push(`The schedule is broken. For the cause, run: ${call.session.suggest('diagnose')}`);
+    if (paused || enabled === false) hints.push(`The schedule stays ${enabled ? 'paused' : 'disabled'}.`);
+    return { ...(await act(call, app, { kind: 'run_schedule', id, overlap })), hints };
+  },
+};
 
 export const cancel = actionCommand('Cancel jobs, and abort their running handlers', 'cancel');
 

@@ -1,0 +1,179 @@
+/**
+ * The command `enqueue`, which run.ts registers. The command line has no job definitions, so the live nodes say which
+ * names exist, and which lane, priority and version a job gets. The command must never guess those without `--yes`.
+ */
+import { createReadStream } from 'node:fs';
+import { timeAt } from '../../admin/operator/filter-text.js';
+import { Operator } from '../../admin/operator/operator.js';
+import { readPayload } from '../../admin/operator/signal-action.js';
+import { versionOn } from '../../client/reasons/nodes.js';
+import { InvalidActionError } from '../../errors/control-errors.js';
+import { describeError } from '../../errors/describe-error.js';
+import { showValue } from '../../errors/wording.js';
+import { makeDefinition } from '../../jobs/define-job.js';
+import type { EnqueueNamedOptions } from '../../jobs/enqueue-options.js';
+import { JOB_LIMITS, JOB_RULES } from '../../jobs/job-rules.js';
+import { priorityOf } from '../../jobs/priority.js';
+import { RECURRING_SUFFIX } from '../../jobs/recurrence.js';
+import { RESOLVED_OPTIONS } from '../../nest/ports.js';
+import type { ResolvedOptions } from '../../nest/resolve-options.js';
+import type { NodeFacts } from '../../store/operations/reason-store.js';
+import { splitList } from '../../support/input/list-text.js';
+import { accept, type Input, readInput } from '../../support/input/reader.js';
+import type { Command, CommandContext } from '../command.js';
+import { loadEnqueueOptions } from '../config-file.js';
+import { Failure, failureOf } from '../failure.js';
+import { type Arguments, type FlagName, formatFlag } from '../flags.js';
+import { notFoundMessage } from '../text.js';
+import { ACTION_APP_OPTIONS } from './actions.js';
+
+const OWN_FLAGS = {
+  payload: { value: 'JSON', help: "the job's payload; only the worker validates it against the schema" },
+  lane: { value: 'NAME', help: 'the lane (default: that of the live handlers)' },
+  priority: { value: 'NAME', help: 'lowest, low, normal, high or critical (default: as for --lane)' },
+  businessKey: { value: 'KEY', help: 'create no job while a live job holds this key' },
+  tag: { value: 'LIST', help: "the job's tags, separated by commas" },
+  tenant: { value: 'ID', help: `the job's tenant; 7 is a number, and '"7"' is a string` },
+  tenantField: { value: 'NAME', help: 'the option context.tenant (default: that of the live nodes)' },
+  yes: { short: 'y', help: 'enqueue the job even if no live node would run it' },
+};
+
+export const enqueue: Command = {
+  summary: 'Enqueue a job by its name',
+  usages: [['NAME', 'enqueue one job; for example report.build --payload \'{"month":"2026-11"}\'']],
+  flags: [
+    ...(Object.keys(OWN_FLAGS) as FlagName[]),
+    ...(['payloadFile', 'payloadVersion', 'delay', 'runAt', 'idempotencyKey', 'orderKey'] as const),
+  ],
+  ownFlags: OWN_FLAGS,
+  maxWords: 1,
+  async run(call) {
+    const { words, flags, session, throwUsageError: misused } = call;
+    const name = words[0] || misused('Specify the name of the job.');
+    if (name.endsWith(RECURRING_SUFFIX))
+      misused('This job belongs to a schedule. Use the command "trigger".');
+    if (flags.has('delay') && flags.has('runAt')) misused('--delay cannot be combined with --run-at.');
+    const given = {
+      delay: flags.read('delay', (input) => accept.duration(input.with(flags.text('delay')))),
+      runAt: flags.read('runAt', readRunAt),
+      idempotencyKey: flags.text('idempotencyKey'),
+      businessKey: flags.text('businessKey'),
+      orderKey: flags.text('orderKey'),
+      tags: flags.texts('tag').flatMap(splitList),
+    };
+    const configured = await loadEnqueueOptions(flags.text('config'), session.instance);
+    const reader = await session.readingApp({ ...ACTION_APP_OPTIONS, module: configured });
+    const resolved = reader.get<ResolvedOptions>(RESOLVED_OPTIONS);
+    const payload = await payloadOf(call, resolved.engine.limits.payloadBytes);
+    const nodes = await reader.get(Operator).liveNodes();
+    const { hints, tenantField, ...settings } = settingsOf(name, flags, nodes, resolved);
+    const context = tenantField === undefined ? undefined : { ...NO_CONTEXT, tenant: tenantField };
+    // The remaining overrides need the real definition. A key of another job name must not look like a repeated enqueue.
+    const module = { ...configured, context, overrides: undefined, strictIdempotencyKeys: true };
+    const app = await session.app({ ...ACTION_APP_OPTIONS, module });
+    const options = { ...given, ...settings } as EnqueueNamedOptions<never>;
+    const by = { actor: await session.actor(), via: 'cli' } as const;
+    const job = { name, payload, options, tenant: tenantOf(flags) };
+    const json = await app.get(Operator).enqueue(job, by).catch(explainHeldKey);
+    hints.push(`To see the job, run: ${session.suggest('explain', json.jobId)}`);
+    return { json, lines: [json.sentence], hints };
+  },
+};
+
+const NO_CONTEXT = { capture: () => undefined, run: <T>(_: unknown, __: unknown, next: () => T) => next() };
+
+/** Returns what the job's definition would supply. A flag comes first, then the `overrides`, and then the live nodes. */
+function settingsOf(name: string, flags: Arguments, live: readonly NodeFacts[], options: ResolvedOptions) {
+  const job = `the job ${showValue(name)}`;
+  const hints: string[] = [];
+  const requireYes = (problem: string): void => {
+    if (!flags.has('yes')) throw new Failure('refused', problem, 'To enqueue the job anyway, add --yes.');
+    hints.push(problem);
+  };
+  const nodes = live.filter(({ handlers }) => handlers.includes(name));
+  const names = live.flatMap(({ handlers }) => handlers);
+  if (nodes.length === 0) requireYes(notFoundMessage('live node with a handler for', name, names));
+  const override = options.overrides.jobs.byJob.get(name);
+  const known = nodes
+    .map(({ profile, handlers }) => profile?.placements?.[handlers.indexOf(name)])
+    .filter((placement) => placement !== undefined);
+  const agreed = <T>(flag: FlagName, reported: readonly T[], fallback: T): T => {
+    const [first, other] = new Set(reported);
+    const pass = `Pass ${formatFlag(flag)}`;
+    const both = `${showValue(first)} or ${showValue(other)}`;
+    if (other !== undefined)
+      throw new Failure('refused', `The live nodes disagree on ${job}. ${pass} ${both}.`);
+    if (first !== undefined) return first;
+    if (fallback === undefined) throw new Failure('refused', `No live node has tenants for ${job}. ${pass}.`);
+    requireYes(`No live node describes ${job}. ${pass} unless ${showValue(fallback)} is right.`);
+    return fallback;
+  };
+  const [lanes, priorities] = [known.map(([lane]) => lane), known.map(([, rank]) => priorityOf(rank))];
+  const defaults = makeDefinition(name, {});
+  const versions = nodes.map((node) => versionOn(node, name)).filter(Number.isFinite);
+  const typedVersion = flags.read('payloadVersion', accept.integer(1, JOB_LIMITS.version));
+  const version = typedVersion ?? agreed('payloadVersion', versions, 1);
+  const lane = flags.text('lane') ?? override?.lane ?? agreed('lane', lanes, defaults.lane);
+  const priority =
+    flags.read('priority', JOB_RULES.priority) ??
+    override?.priority ??
+    agreed('priority', priorities, defaults.priority);
+  if (
+    nodes.length > 0 &&
+    !nodes.some((node) => node.lanes.includes(lane) && versionOn(node, name) >= version)
+  )
+    requireYes(`No live node runs ${job} with version ${version} in the lane ${showValue(lane)}.`);
+  if (!flags.has('tenant') && known.some(([, , perTenant]) => perTenant))
+    throw new Failure('refused', `Add --tenant ID, because ${job} or one of its limits is perTenant.`);
+  const fields = nodes.flatMap(({ profile }) => profile?.tenantField ?? []);
+  const tenantField = flags.has('tenant')
+    ? (flags.text('tenantField') ?? agreed('tenantField', fields, undefined))
+    : undefined;
+  return { lane, priority, version, tenantField, hints };
+}
+
+/** The handler's context gets the tenant as a number or as a string, and an app may compare that value with `===`. */
+function tenantOf(flags: Arguments): string | number | undefined {
+  const text = flags.text('tenant');
+  const number = Number(text);
+  return Number.isSafeInteger(number) && String(number) === text
+    ? number
+    : text?.replace(/^"(-?\d+)"$/, '$1');
+}
+
+function explainHeldKey(error: unknown): never {
+  if (!describeError(error).code?.endsWith('_KEY_HELD')) throw error;
+  throw new Failure('refused', 'No job was created.', ...failureOf(error).lines);
+}
+
+/** Rejects a duration, which `timeAt` would read as a time in the past. */
+function readRunAt(input: Input): Date {
+  if (/^\d{4}-/.test(String(input.value))) return timeAt(0)(input);
+  return input.refuse('a time such as 2026-11-30T14:00 (UTC). For a duration, use --delay.');
+}
+
+async function payloadOf({ flags, throwUsageError }: CommandContext, maxBytes: number): Promise<unknown> {
+  const file = flags.text('payloadFile');
+  if (file && flags.has('payload')) throwUsageError('--payload cannot be combined with --payload-file.');
+  const text = file ? await readText(file, maxBytes) : flags.text('payload');
+  return readInput(text, 'payload', (...fault) => new InvalidActionError(...fault), readPayload);
+}
+
+async function readText(file: string, maxBytes: number): Promise<string> {
+  const chunks: Buffer[] = [];
+  let bytes = 0;
+  try {
+    for await (const chunk of (file === '-'
+      ? process.stdin
+      : createReadStream(file)) as AsyncIterable<Buffer>) {
+      if ((bytes += chunk.length) > maxBytes) break;
+      chunks.push(chunk);
+    }
+    // Without `fatal`, the letters of a file in another encoding would be replaced silently.
+    if (bytes <= maxBytes) return new TextDecoder('utf-8', { fatal: true }).decode(Buffer.concat(chunks));
+  } catch (error) {
+    throw new Failure('usage', `--payload-file cannot be read: ${describeError(error).message}`);
+  }
+  const fix = 'If your app allows more, export its option "limits" from your --config file.';
+  throw new Failure('usage', `--payload-file is larger than the limit of ${maxBytes} bytes. ${fix}`);
+}

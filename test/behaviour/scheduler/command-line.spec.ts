@@ -1,0 +1,231 @@
+import { AsyncLocalStorage } from 'node:async_hooks';
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { Readable } from 'node:stream';
+import { afterAll, describe, expect, it, jest } from '@jest/globals';
+import {
+  defineJob,
+  defineLimit,
+  type JobContextOptions,
+  type JobDefinition,
+  Recurring,
+  RecurringScheduler,
+} from 'nestjs-ratchet';
+import { connectionOf, HandlerApps, type Options } from '../../support/handler-app.js';
+import { cli } from '../../support/terminal.js';
+import { TEST_STORE } from '../../support/test-store.js';
+
+const Report = defineJob<unknown>('report', { lane: 'reports', priority: 'high', version: 3 });
+const storage = new AsyncLocalStorage<unknown>();
+const context: JobContextOptions = {
+  tenant: 'org',
+  capture: () => storage.getStore(),
+  run: (saved, _, next) => storage.run(saved, next),
+};
+const encryption = { keys: { first: '11'.repeat(32) } };
+const apps = new HandlerApps();
+const folder = mkdtempSync(join(tmpdir(), 'ratchet-enqueue-'));
+let files = 0;
+
+afterAll(() => rmSync(folder, { recursive: true }));
+
+function file(content: string | Buffer): string {
+  const path = join(folder, `${(files += 1)}.mjs`);
+  writeFileSync(path, content);
+  return path;
+}
+
+const config = (options: object) => `--config ${file(`export default ${JSON.stringify(options)}`)}`;
+const url = () => (apps.testStore as unknown as { database: { url: string } }).database.url;
+const saying = (words: string) => expect.stringContaining(words);
+
+async function done(line: string): Promise<{ jobId: string; err: string }> {
+  const ran = await cli(url(), `${line} --json`);
+  expect(ran.code && ran.err).toBe(0);
+  return { ...JSON.parse(ran.out), err: ran.err };
+}
+
+async function fails(line: string, code: number, words: string): Promise<void> {
+  expect(await cli(url(), line)).toEqual({ code, out: '', err: saying(words) });
+}
+
+/** The worker polls so rarely that a result arrives in time only after a wakeup. */
+async function boot(options: Options = {}, definition: JobDefinition = Report) {
+  const echo = (payload: unknown) => ({ payload, context: storage.getStore() });
+  const poll = { burst: '1m', min: '1m', max: '1m' } as const;
+  const { app, scheduler } = await apps.boot({ echo: [definition, echo] }, { poll, ...options });
+  const jobOf = async (line: string) => scheduler.get((await done(line)).jobId);
+  const resultOf = async (line: string) =>
+    scheduler.handle((await done(line)).jobId).result({ timeout: '5s' });
+  return { app, scheduler, jobOf, resultOf };
+}
+
+describe('the command enqueue', () => {
+  it.each([
+    ['enqueue', 'Specify the name'],
+    ['enqueue daily#recurring', '"trigger"'],
+    ['enqueue report --run-at 2h', 'use --delay'],
+    ['enqueue report --delay 10', '--delay must be'],
+    ['enqueue report --delay 1m --run-at 2099-01-01', 'cannot be combined'],
+    ['enqueue report --version 2', '--payload-version?'],
+  ])('rejects "%s" without a database', async (line, words) => {
+    expect(await cli(undefined, line)).toMatchObject({ code: 2, err: saying(words) });
+  });
+
+  // The command line needs the URL of a database.
+  if (TEST_STORE === 'memory') return;
+
+  it('uses the settings of the live handler, wakes the worker, and records no payload', async () => {
+    const { scheduler, resultOf } = await boot();
+    expect(await resultOf('enqueue report --payload {"to":"zebra"}')).toEqual({ payload: { to: 'zebra' } });
+    expect((await scheduler.find({})).jobs).toMatchObject([
+      { lane: 'reports', priority: 'high', version: 3 },
+    ]);
+    const status = await done('status');
+    expect(status).toMatchObject({ actions: [{ kind: 'enqueue', sentence: saying('lane "reports"') }] });
+    expect(JSON.stringify(status)).not.toContain('zebra');
+  });
+
+  it('prefers a flag to the overrides, and the overrides to the live handler, also for a named instance', async () => {
+    const { jobOf } = await boot();
+    const overrides = { jobs: { report: { priority: 'low', rateLimit: { max: '2' } } } };
+    const line = `enqueue report ${config({ overrides })}`;
+    expect(await jobOf(line)).toMatchObject({ lane: 'reports', priority: 'low' });
+    expect(
+      await jobOf(
+        `${line} --priority critical --payload-version 2 --tag a,b --run-at 2099-01-01 --order-key 7`,
+      ),
+    ).toMatchObject({
+      priority: 'critical',
+      version: 2,
+      tags: ['a', 'b'],
+      scheduledAt: new Date('2099-01-01'),
+    });
+    const named = config({ instances: { billing: { connection: url(), overrides } } });
+    expect(await jobOf(`enqueue report ${named}`)).toMatchObject({ priority: 'low' });
+  });
+
+  it('needs --yes for a name, lane or version that no live node runs', async () => {
+    const { scheduler } = await boot();
+    await fails('enqueue reprot', 4, 'Did you mean "report"?');
+    await fails('enqueue report --lane reprots', 4, 'lane "reprots"');
+    await fails('enqueue report --payload-version 4', 4, 'version 4');
+    expect(await scheduler.count({})).toBe(0);
+    expect(await done('enqueue __proto__ --yes')).toMatchObject({ changed: 1, err: saying('--lane unless') });
+  });
+
+  it('asks for a setting on which the live nodes disagree', async () => {
+    await boot();
+    await boot({}, defineJob('report', { lane: 'reports', priority: 'high', version: 4 }));
+    await fails('enqueue report --yes', 4, 'Pass --payload-version');
+    await done('enqueue report --payload-version 4');
+  });
+
+  it('asks for the lane and the priority if only a node of release 0.2.0 has the handler', async () => {
+    const { app, jobOf } = await boot();
+    const node = { id: 'old', host: 'old', pid: 1, process: 'old', version: '0.2.0', lanes: ['mail'] };
+    const profile = { versions: [2], slots: 1, lanes: [] };
+    await connectionOf(app).nodes.registerNode({ ...node, handlers: ['send'], profile });
+    await fails('enqueue send', 4, 'Pass --lane');
+    expect(await jobOf('enqueue send --lane mail --priority low')).toMatchObject({ version: 2 });
+  });
+
+  it('reads a payload from a file or stdin, and rejects a payload that would not arrive unchanged', async () => {
+    const { resultOf } = await boot();
+    const line = 'enqueue report --payload-file';
+    expect(await resultOf(`${line} ${file('\ufeff"é"\r\n')}`)).toEqual({ payload: 'é' });
+    const stdin = jest
+      .spyOn(process, 'stdin', 'get')
+      .mockReturnValue(Readable.from([Buffer.from('7')]) as never);
+    expect(await resultOf(`${line} -`).finally(() => stdin.mockRestore())).toEqual({ payload: 7 });
+    await fails('enqueue report --payload {a:1}', 2, 'valid JSON');
+    await fails('enqueue report --payload 1234567890123456789', 2, 'as a string');
+    await fails(`${line} ${file('')}`, 2, 'valid JSON');
+    await fails(`${line} ${file(Buffer.from('"é"', 'latin1'))}`, 2, 'utf-8');
+    await fails(`${line} ${folder}/none`, 2, 'ENOENT');
+    const large = `${line} ${file(`"${'x'.repeat(1e6)}"`)} --delay 1h`;
+    await fails(large, 2, 'limit of 1000000 bytes');
+    await done(`${large} ${config({ limits: { payloadBytes: 2e6 } })}`);
+  });
+
+  it('says that no job was created if a key is taken', async () => {
+    const { scheduler } = await boot();
+    const { jobId } = await done('enqueue report --delay 1h --idempotency-key a --business-key b');
+    const sentence = saying('No job was created');
+    expect(await done('enqueue report --idempotency-key a')).toMatchObject({ jobId, changed: 0, sentence });
+    await fails('enqueue report --business-key b', 4, 'No job was created');
+    await fails('enqueue other --yes --idempotency-key a', 4, 'No job was created');
+    expect(await scheduler.count({})).toBe(1);
+  });
+
+  it('stores no payload in an encrypted database without the keys', async () => {
+    const { app, scheduler, resultOf } = await boot({ encryption });
+    await fails('enqueue report --payload "zebra" --yes', 4, '--config');
+    expect(await scheduler.count({})).toBe(0);
+    expect(await resultOf(`enqueue report --payload "zebra" ${config({ encryption })}`)).toEqual({
+      payload: 'zebra',
+    });
+    expect(JSON.stringify(await connectionOf(app).jobs.find({}, { limit: 5 }))).not.toContain('zebra');
+  });
+
+  it('gives a perTenant job its context and its own keys', async () => {
+    const { resultOf } = await boot({ context }, defineJob('report', { perTenant: true }));
+    await fails('enqueue report --yes', 4, 'Add --tenant');
+    for (const [typed, org] of Object.entries({ 7: 7, '"8"': '8', '007': '007' }))
+      expect(await resultOf(`enqueue report --idempotency-key a --tenant ${typed}`)).toMatchObject({
+        context: { org },
+      });
+  });
+
+  it('needs --tenant for a job with a perTenant limit', async () => {
+    const limits = [defineLimit('api', { concurrency: 1, perTenant: true })];
+    const { resultOf } = await boot({ context }, defineJob('report', { limits }));
+    await fails('enqueue report', 4, 'Add --tenant');
+    expect(await resultOf('enqueue report --tenant acme')).toMatchObject({ context: { org: 'acme' } });
+  });
+
+  it('rejects --tenant if the app has no tenants', async () => {
+    await boot();
+    await fails('enqueue report --tenant 7', 4, 'No live node has tenants');
+  });
+});
+
+describe('the command trigger', () => {
+  if (TEST_STORE === 'memory') return;
+  const yearly = { id: 'yearly', expression: '0 0 1 1 *', job: Report, payload: 'zebra' };
+
+  it("runs a tenant's encrypted schedule without the keys", async () => {
+    const { app, resultOf } = await boot({ context, encryption });
+    await app.get(RecurringScheduler).create({ ...yearly, tenant: 7 });
+    await fails('trigger yaerly', 4, '"yearly"');
+    expect(await resultOf('trigger yearly')).toEqual({ payload: 'zebra', context: { org: 7 } });
+  });
+
+  it('says whether a run was enqueued, skipped or queued, and that the schedule stays paused', async () => {
+    const { app, scheduler } = await apps.boot({});
+    await app.get(RecurringScheduler).create({ ...yearly, overlap: 'skip' });
+    await done('pause schedule yearly');
+    expect((await done('trigger yearly')).err).toMatch(/No live node has a handler.*stays paused/s);
+    expect(await done('trigger yearly')).toMatchObject({ changed: 0, sentence: saying('earlier job') });
+    expect(await done('trigger yearly --overlap queue')).toMatchObject({ sentence: saying('is queued') });
+    expect(await scheduler.count({})).toBe(1);
+    await done('trigger yearly --overlap allow');
+    expect(await scheduler.count({})).toBe(2);
+  });
+
+  it("runs a disabled schedule once, and rejects a schedule with the scope 'node'", async () => {
+    class Tasks {
+      @Recurring('0 0 1 1 *', { id: 'off', enabled: false })
+      off(): void {}
+
+      @Recurring('0 0 1 1 *', { id: 'local', scope: 'node' })
+      local(): void {}
+    }
+    const { scheduler } = await apps.boot({}, {}, { providers: [Tasks] });
+    await fails('trigger local', 4, "scope 'node'");
+    const { jobId, err } = await done('trigger off');
+    expect(err).toBe('The schedule stays disabled.\n');
+    await scheduler.handle(jobId).result({ timeout: '5s' });
+  });
+});
