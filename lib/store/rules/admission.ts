@@ -5,6 +5,7 @@
  *
  * PostgreSQL has the same rules in the SQL functions `admit`, `rate_room` and `look_at_lines` of migrations 10, 14 and 20.
  */
+import { isDeepStrictEqual } from 'node:util';
 import { claimOrder, PRIORITY_RANKS, type PriorityRank } from '../../jobs/priority.js';
 import { holdKeyOf, LOOP_EXECUTIONS, type Permit } from '../../jobs/permits.js';
 import type { AdmissionRequest, DeclaredLimit, HeldPermit, LimitNumbers } from '../limits/limit-store.js';
@@ -292,4 +293,9 @@ export function byPosition(a: Position, b: Position): number {
  */
 export function orderedPositionMs(executions: number, createdAt: Date, scheduledAt: Date): number {
   return executions > 0 ? createdAt.getTime() : Math.max(createdAt.getTime(), scheduledAt.getTime());
+}
+
+/** True if a bucket's handlers and limits are unchanged, so that what its rivals know about the bucket is still right. */
+export function runsSameJobs(before: AdmissionRequest, now: AdmissionRequest): boolean {
+  return isDeepStrictEqual(before.handlers, now.handlers) && isDeepStrictEqual(before.limits, now.limits);
 }

@@ -31,7 +31,7 @@ export interface MemoryBucket {
   readonly createdAt: Date;
   status: BucketStatus;
   statusAt: Date;
-  contender?: Contender;
+  contender?: Contender | undefined;
 }
 
 /**

@@ -72,6 +72,9 @@ export class MemoryNodes implements Required<NodeRegistry> {
       const { lanes, handlers, disabled, profile } = registration;
       node.registration = defined({ ...node.registration, lanes, handlers, disabled, profile });
       this.#declareFailureHandlers(registration, now);
+      // Rivals must not leave permits to a handler that is gone. The bucket's next admission reports its slots again.
+      for (const { contender } of this.#cluster.bucketsWhere((bucket) => isSameNode(bucket.node, ref)))
+        if (contender) contender.slots = 0;
     });
   }
 
@@ -382,7 +385,7 @@ function isUnknownTo(bucket: BucketRef, node: NodeRef, known: readonly string[])
 }
 
 function nodeViewOf(node: MemoryNode, now: Date): NodeView {
-  const { id, host, pid, version, lanes, handlers, schedules = [], graceMs = 0 } = node.registration;
+  const { id, host, pid, version, lanes, handlers, schedules = [], graceMs = 0, profile } = node.registration;
   return {
     id,
     epoch: node.epoch,
@@ -391,6 +394,7 @@ function nodeViewOf(node: MemoryNode, now: Date): NodeView {
     version,
     lanes: [...lanes],
     handlers: [...handlers],
+    ...(profile?.schedules && { scheduleSettings: profile.schedules }),
     schedules: schedules.toSorted(),
     state: node.state,
     ...(node.drainedAt && { drainedAt: new Date(node.drainedAt) }),

@@ -18,6 +18,7 @@ import { describeBreakers } from './store/limits/breakers.js';
 import { describeInternalLimits } from './store/limits/internal-limits.js';
 import { describeKeyNumbers } from './store/limits/key-numbers.js';
 import { describeDebounce } from './store/limits/debounce.js';
+import { describeNodeUpdates } from './store/node-updates.js';
 import { describeExamination, describeJobFacts } from './store/reasons.js';
 import { describeReleasedCases } from './store/released-cases.js';
 import { describeCases } from './store/scene.js';
@@ -70,6 +71,7 @@ export function describeStoreContract(
     describeCases(suite, 'life cycle', [], describeLifeCycle);
     describeReleasedCases(suite);
     describeCases(suite, 'jobs and nodes: further cases', [], describeJobs);
+    describeCases(suite, 'changed handlers', [], describeNodeUpdates);
     describeCases(suite, 'attributes', [], describeAttributes);
     describeCases(suite, 'discard', ['discard'], describeDiscard);
     describeCases(suite, 'spool', ['restore'], describeSpool);

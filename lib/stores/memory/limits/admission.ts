@@ -18,6 +18,7 @@ import {
   goesFirst,
   type Quota,
   UNCONFIRMED_MS,
+  runsSameJobs,
 } from '../../../store/rules/admission.js';
 import { canRun, isSuspect } from '../../../store/rules/claims.js';
 import { newId } from '../../../support/randomness.js';
@@ -70,6 +71,8 @@ export function admit(data: MemoryData, request: AdmissionRequest, now: Date): A
   const inMs = (ms: number): number | undefined => (ms === Infinity ? undefined : ms - nowMs);
   if (want + wantAhead === 0) return { ...emptyReply, nextDueInMs: 0, pendingInMs: inMs(pendingMs) };
 
+  const before = bucket.contender;
+  if (before && !runsSameJobs(before.request, request)) bucket.contender = undefined;
   const own = (bucket.contender ??= {
     request,
     kind: JSON.stringify([
@@ -81,7 +84,7 @@ export function admit(data: MemoryData, request: AdmissionRequest, now: Date): A
       priorityBoostMs,
     ]),
     slots: 0,
-    starts: [],
+    starts: before?.starts ?? [],
   });
   const { breakers } = data.limits;
   breakers.noteEndedTrials(({ id, claimSeq }) => {

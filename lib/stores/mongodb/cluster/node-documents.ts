@@ -5,9 +5,10 @@
 import type { Filter } from 'mongodb';
 import { FAILURE_SUFFIX } from '../../../jobs/define-job.js';
 import { ENCRYPTION_FEATURE } from '../../../jobs/features.js';
-import type { NodeRef, NodeRegistration, NodeView } from '../../../store/nodes/membership.js';
+import type { NodeProfile, NodeRef, NodeRegistration, NodeView } from '../../../store/nodes/membership.js';
 import { type Departure, MAX_COUNTED } from '../../../store/operations/reason-store.js';
 import { ageMs, checkFeatures } from '../../../store/rules/nodes.js';
+import { defined } from '../../../support/collections/defined.js';
 import { pick } from '../../../support/collections/pick.js';
 import { tolerate } from '../commands.js';
 import type { Database } from '../database.js';
@@ -56,7 +57,10 @@ export async function updateNode(database: Database, ref: NodeRef, node: NodeReg
   const { matchedCount } = await database.nodes.updateOne(filterOfNode(ref), {
     $set: changeableFieldsOf(node),
   });
-  if (matchedCount > 0) await declareFailureHandlers(database, node);
+  if (matchedCount === 0) return;
+  await declareFailureHandlers(database, node);
+  // Rivals must not leave permits to a handler that is gone. A bucket's next admission writes its document again.
+  await database.collection('contender').deleteMany({ 'request.bucket.node.epoch': ref.epoch });
 }
 
 function changeableFieldsOf({ lanes, handlers, profile, disabled = {} }: NodeRegistration) {
@@ -148,7 +152,7 @@ export async function clearNotices(database: Database, filter: Filter<JobDocumen
 }
 
 export async function listNodes(database: Database): Promise<NodeView[]> {
-  const options = { sort: { epochNumber: 1 }, projection: { profile: 0, vitals: 0 } } as const;
+  const options = { sort: { epochNumber: 1 }, projection: { vitals: 0 } } as const;
   const nodes = await database.nodes.find({}, options).toArray();
   const { now } = database;
   return nodes.map(({ _id: id, schedules = [], drainedAt, graceMs = 0, ...node }) => ({
@@ -157,6 +161,7 @@ export async function listNodes(database: Database): Promise<NodeView[]> {
     ...pick(node, ['startedAt', 'heartbeatAt', 'running', 'lagMs']),
     ...(drainedAt && { drainedAt }),
     schedules: schedules.toSorted(),
+    ...defined({ scheduleSettings: (JSON.parse(node.profile ?? '{}') as Partial<NodeProfile>).schedules }),
     heartbeatAgeMs: ageMs(node.heartbeatAt, now),
     graceMs,
   }));

@@ -8,7 +8,7 @@ import type { AnyBulkWriteOperation, Document } from 'mongodb';
 import { FEATURE_LIMIT } from '../../../jobs/job-rules.js';
 import { FAIR_ROUND_EVERY, type Permit } from '../../../jobs/permits.js';
 import type { AdmissionAnswer, AdmissionRequest } from '../../../store/limits/limit-store.js';
-import { type Admissions, chooseAdmissions } from '../../../store/rules/admission.js';
+import { type Admissions, chooseAdmissions, runsSameJobs } from '../../../store/rules/admission.js';
 import { newId } from '../../../support/randomness.js';
 import type { CollectionName } from '../collections.js';
 import { ONE_BATCH } from '../commands.js';
@@ -81,6 +81,8 @@ export class Admitter {
   #node: { readonly features: readonly string[]; readonly graceMs: number | undefined } | undefined;
   /** Undefined for a node of the test kit, which does not poll, and so cannot take an offer. */
   #contender: Omit<Contender, 'slots'> | undefined;
+  /** The request from which `#contender` was built. */
+  #described: AdmissionRequest | undefined;
   #unconfirmed: Reservation[] = [];
   #reservedUntilMs = 0;
   /** The queue after which the next refresh reads flags. One long queue then cannot hide the flags of the others. */
@@ -113,7 +115,8 @@ export class Admitter {
   async #admit(request: AdmissionRequest, attempt: ClaimAttempt): Promise<AdmissionAnswer> {
     const { database } = this;
     const wantsJobs = request.want + request.wantAhead > 0;
-    if (wantsJobs && !this.#node) await this.#readNode(request);
+    if (wantsJobs && !(this.#described && runsSameJobs(this.#described, request)))
+      await this.#readNode(request);
     await this.#markQueues();
     await database.held.checkSome();
     const { ownership, mayClaim, now, survey } = await this.#survey(request, wantsJobs);
@@ -155,12 +158,15 @@ export class Admitter {
     return { ...empty, ...claim, nextDueInMs: database.held.nextClaimInMs(inMs(nextMs)), pendingInMs };
   }
 
-  async #readNode({ bucket, handlers, limits, priorityBoostMs }: AdmissionRequest): Promise<void> {
+  async #readNode(described: AdmissionRequest): Promise<void> {
+    const { bucket, handlers, limits, priorityBoostMs } = described;
     const projection = { features: 1, graceMs: 1, profile: 1 };
     const node = await this.database.nodes.findOne({ _id: bucket.node.id }, { projection });
     if (!node) return;
     const { features = [], graceMs, profile = '{}' } = node;
     this.#node = { features, graceMs: (JSON.parse(profile) as { permitGraceMs?: number }).permitGraceMs };
+    this.#described = described;
+    this.#contender = undefined;
     if (!graceMs || limits.length === 0) return;
     const abilities = [bucket.lane, bucket.priority, handlers, limits, features, priorityBoostMs];
     const kind = createHash('sha256').update(JSON.stringify(abilities)).digest('base64url');
@@ -403,7 +409,7 @@ export class Admitter {
     const endsOffer = isOfferOver && stored?.offeredAtMs !== undefined;
     // Without rivals nobody reads the number, so it is only written once.
     const isKnown = stored && (stored.slots === slots || (contenders.length === 1 && stored.slots > 0));
-    if (isKnown && !endsOffer) return;
+    if (isKnown && stored.kind === this.#contender.kind && !endsOffer) return;
     const { _id, ...fields } = this.#contender;
     const update = {
       $set: { ...fields, slots },

@@ -107,12 +107,20 @@ const declareFailureHandlers = (schema: string, where = ''): string => `
   select f.name, f.lane, ${storeClock('$1')} from unnest($8::text[], $9::text[]) as f (name, lane)${where} order by f.name
   on conflict (job_name) do update set lane = excluded.lane, seen_at = excluded.seen_at`;
 
-/** Leaves `epoch` out of the update, because its triggers would record a departure and check the features again. */
+/**
+ * Leaves `epoch` out of the update, because its triggers would record a departure and check the features again.
+ * The node's rows in `contender` are deleted, so that rivals leave no permits to a handler that is gone.
+ */
 const updateDescription: MakeStatement = (schema) => ({
   text: `
 with updated as (
   update ${schema}.node set lanes = $4::text[], handlers = $5::text[], disabled = $6::jsonb, profile = $7::jsonb
    where id = $2 and epoch = $3::bigint returning id
+),
+outdated as (
+  delete from ${schema}.contender where bucket = any (array(
+    select c.bucket from ${schema}.contender c join ${schema}.bucket b on b.id = c.bucket
+     where b.node_id = $2 and b.node_epoch = $3::bigint for update of c skip locked))
 )${declareFailureHandlers(schema, ' where exists (select from updated)')}`,
 });
 
@@ -165,6 +173,7 @@ const selectNodes: MakeStatement = (schema) => ({
 select json_build_object('id', n.id, 'epoch', n.epoch::text, 'host', n.host, 'pid', n.pid, 'version', n.version, 'lanes', n.lanes,
          'handlers', n.handlers, 'schedules', n.schedules, 'state', n.state, 'startedAt', n.started_at, 'heartbeatAt', n.heartbeat_at,
          'heartbeatAgeMs', greatest(0, round(extract(epoch from ${storeClock('$1')} - n.heartbeat_at) * 1000)),
+         'scheduleSettings', case when n.profile ->> 'process' is not distinct from n.process then n.profile -> 'schedules' end,
          'running', n.running, 'lagMs', n.lag_ms, 'drainedAt', n.cordoned_at, 'graceMs', coalesce(n.grace_ms, 0))::text as row
   from ${schema}.node n order by n.started_at, n.id`,
 });
@@ -175,12 +184,13 @@ export async function listNodes(session: PostgresSession): Promise<readonly Node
 }
 
 function decodeNode(row: Row): NodeView {
-  const { drainedAt, ...node } = JSON.parse(row['row'] as string) as Omit<
+  const { drainedAt, scheduleSettings, ...node } = JSON.parse(row['row'] as string) as Omit<
     NodeView,
     'startedAt' | 'heartbeatAt' | 'drainedAt'
   > & { startedAt: string; heartbeatAt: string; drainedAt: string | null };
   return {
     ...node,
+    ...(scheduleSettings && { scheduleSettings }),
     startedAt: new Date(node.startedAt),
     heartbeatAt: new Date(node.heartbeatAt),
     ...(drainedAt === null ? {} : { drainedAt: new Date(drainedAt) }),

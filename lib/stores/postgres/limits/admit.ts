@@ -22,6 +22,7 @@
  */
 import { jsonText } from '../../../jobs/json-writer.js';
 import type { AdmissionAnswer, AdmissionRequest, DeclaredLimit } from '../../../store/limits/limit-store.js';
+import { runsSameJobs } from '../../../store/rules/admission.js';
 import { claimedJob, claimedJobs, decodeClaimedJobs } from '../exchange/claimed-job.js';
 import { requireGeneration } from '../failover/generation.js';
 import type { PostgresSession } from '../session.js';
@@ -65,8 +66,19 @@ interface AnswerRow {
   readonly trials?: string | null;
 }
 
+/** The function `admit` copies a bucket's handlers and limits to its row in `contender` only when that row is missing. */
+const deleteContender: MakeStatement = (schema) => ({
+  text: `delete from ${schema}.contender where bucket = $1::uuid`,
+});
+
+const lastRequests = new WeakMap<AdmissionRequest['bucket'], AdmissionRequest>();
+
 export async function admit(session: PostgresSession, request: AdmissionRequest): Promise<AdmissionAnswer> {
   const { bucket, want, handlers, priorityBoostMs } = request;
+  // `updateNode` deletes the row too, but an admission that was under way can have inserted the old handlers again.
+  if (!runsSameJobs(lastRequests.get(bucket) ?? request, request))
+    await session.service(deleteContender, [bucket.id]);
+  lastRequests.set(bucket, request);
   const ranks = bucket.priority === undefined ? ALL_RANKS : [bucket.priority];
   const parameters = [
     session.offsetMs,
