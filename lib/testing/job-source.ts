@@ -8,8 +8,9 @@
 import { unqueuedNames } from '../jobs/permits.js';
 import { hostname } from 'node:os';
 import { LimitsUnsupportedError } from '../errors/limit-errors.js';
+import { StoreCapabilityError } from '../errors/store-capability-error.js';
 import type { EngineEvents } from '../events/engine-events.js';
-import type { HandlerRegistry } from '../jobs/handler-registry.js';
+import type { HandlerRegistry, RegisteredHandler } from '../jobs/handler-registry.js';
 import { featuresOf } from '../jobs/features.js';
 import { failureHandlersOf } from '../jobs/job-failure.js';
 import { PACKAGE_VERSION } from '../nest/boot-checks.js';
@@ -27,7 +28,7 @@ import type {
 } from '../store/queue/exchange.js';
 import type { JobQuery, JobView } from '../store/jobs/job-control.js';
 import { type AdmissionAnswer, type DeclaredLimit, declaredLimits } from '../store/limits/limit-store.js';
-import type { NodeRef } from '../store/nodes/membership.js';
+import type { NodeRef, NodeRegistration } from '../store/nodes/membership.js';
 import type { ScheduleStore } from '../store/schedules/schedule-store.js';
 import type { StoreConnection } from '../store/store.js';
 import { OwnedBucket } from '../worker/buckets/owned-bucket.js';
@@ -45,7 +46,7 @@ const PAGE_SIZE = 500;
 const SILENT = { log: () => {}, warn: () => {}, error: () => {} };
 
 export interface JobSourceParts extends Services<['schedules', 'events', 'handlers', 'nodeId']> {
-  readonly store: Pick<StoreConnection, 'jobs' | 'queue' | 'nodes' | 'limits' | 'testing'>;
+  readonly store: Pick<StoreConnection, 'name' | 'jobs' | 'queue' | 'nodes' | 'limits' | 'testing'>;
   /**
    * Set if other applications may use the same store. Undefined if the app has its own memory store, whose clock only
    * moves when the test moves it.
@@ -76,7 +77,10 @@ export class JobSource {
   readonly #claims = new Map<string, OwnedBucket>();
   #registering: Promise<void> | undefined;
   #node: NodeRef | undefined;
-  #declared: readonly DeclaredLimit[] | undefined;
+  #declared: readonly DeclaredLimit[] = [];
+  /** Counts the changes of the handlers. The store knows the handlers if `#declaredRevision` has the same value. */
+  #revision = 0;
+  #declaredRevision: number | undefined;
   /** True if the application has jobs with limits. Each claim then looks for such a job first. */
   #usesLimits = false;
 
@@ -101,6 +105,20 @@ export class JobSource {
     return (this.#registering ??= this.#register());
   }
 
+  /** Throws if the store cannot support a handler that the app is about to register. */
+  checkHandler({ definition, owner }: RegisteredHandler): void {
+    const { name, limits, nodes } = this.store;
+    if (definition.limits && !limits) throw new LimitsUnsupportedError(owner);
+    if (this.#node && !nodes.updateNode)
+      throw new StoreCapabilityError(name, 'RatchetHandlers after the start', 'nodes.updateNode');
+  }
+
+  /** Notes that a handler was added or removed. Returns false if the store is not in use yet, and may not be open. */
+  noteHandlerChange(): boolean {
+    this.#revision += 1;
+    return this.#registering !== undefined || this.#declaredRevision !== undefined;
+  }
+
   async holdSchedules(): Promise<void> {
     await this.shared?.holdSchedules(() => this.#registeredNode());
   }
@@ -112,6 +130,7 @@ export class JobSource {
    * @param ids - If set, only one of these jobs, or one of their children, is claimed.
    */
   async claim(name?: string, ids?: readonly string[]): Promise<ClaimAnswer> {
+    await this.declareHandlers();
     const handlers = this.#handlers().filter((handler) => name === undefined || handler.name === name);
     const first = await this.#claim(handlers, ids);
     if (first.job) return first;
@@ -186,9 +205,7 @@ export class JobSource {
   async #register(): Promise<void> {
     const { schedules, handlers, events } = this.parts;
     const startedAt = await this.store.jobs.now();
-    await this.#declareLimits();
-    if (this.parts.settings.context?.tenant)
-      await this.store.jobs.declareScopes?.(declaredScopes(handlers.all()));
+    await this.declareHandlers();
     await registerSchedules(schedules, handlers, events);
     await this.shared?.begin(startedAt);
   }
@@ -235,12 +252,14 @@ export class JobSource {
   }
 
   /**
-   * Writes the handlers' limits to the store on the first call, and returns them.
+   * Writes the handlers, and their limits and scopes, to the store, unless the store knows them already.
    *
    * @throws LimitsUnsupportedError, DuplicateLimitError
    */
-  async #declareLimits(): Promise<readonly DeclaredLimit[]> {
-    if (this.#declared) return this.#declared;
+  async declareHandlers(): Promise<void> {
+    const revision = this.#revision;
+    if (this.#declaredRevision === revision) return;
+    if (this.#node) await this.store.nodes.updateNode?.(this.#node, this.#registration());
     const handlers = this.parts.handlers.all();
     const declared = declaredLimits(handlers);
     const limited = handlers.find(({ definition }) => definition.limits);
@@ -250,13 +269,17 @@ export class JobSource {
       this.#usesLimits = true;
     }
     await this.store.limits?.forgetQueues?.(unqueuedNames(handlers));
-    return (this.#declared = declared);
+    if (this.parts.settings.context?.tenant) await this.store.jobs.declareScopes?.(declaredScopes(handlers));
+    this.#declared = declared;
+    this.#declaredRevision = revision;
+    // A handler may have been added meanwhile, and must not get a job before its limits are declared.
+    await this.declareHandlers();
   }
 
   /** Tries to claim a job with limits (an admission). Returns `undefined` if the application uses no limits. */
   async #admit(exchange: ExchangeRequest, alone: boolean): Promise<AdmissionAnswer | undefined> {
     const { limits } = this.store;
-    const request = { ...exchange, wantAhead: 0, alone, limits: await this.#declareLimits() };
+    const request = { ...exchange, wantAhead: 0, alone, limits: this.#declared };
     if (!limits || !this.#usesLimits) return undefined;
     let answer = await limits.admit(request);
     // `busy` means that an `admit` call of a parallel test is still running. Each attempt waits for that call, so this
@@ -318,9 +341,19 @@ export class JobSource {
 
   async #registeredNode(): Promise<NodeRef> {
     if (this.#node) return this.#node;
-    const { store, nodeId, settings, handlers } = this.parts;
+    const { store, nodeId, settings } = this.parts;
     await store.testing?.prepare?.();
-    const node = await store.nodes.registerNode({
+    const node = await store.nodes.registerNode(this.#registration());
+    // Jobs that an earlier process with this node id left running belong to this application.
+    const { jobs } = await store.jobs.find({ statuses: ['running'] }, { limit: MAX_RUNNING });
+    for (const job of jobs) if (job.node === nodeId) this.shared?.traces.noteJob(job.id);
+    await store.nodes.rescueOwn(node, settings.maxCrashRedeliveries);
+    return (this.#node = node);
+  }
+
+  #registration(): NodeRegistration {
+    const { nodeId, settings, handlers } = this.parts;
+    return {
       id: nodeId,
       host: hostname(),
       pid: process.pid,
@@ -329,12 +362,7 @@ export class JobSource {
       handlers: this.#handlers().map(({ name }) => name),
       failureHandlers: failureHandlersOf(handlers.all()),
       features: featuresOf(settings),
-    });
-    // Jobs that an earlier process with this node id left running belong to this application.
-    const { jobs } = await store.jobs.find({ statuses: ['running'] }, { limit: MAX_RUNNING });
-    for (const job of jobs) if (job.node === nodeId) this.shared?.traces.noteJob(job.id);
-    await store.nodes.rescueOwn(node, settings.maxCrashRedeliveries);
-    return (this.#node = node);
+    };
   }
 
   #exchange(bucket: OwnedBucket, request: Partial<ExchangeRequest>): Promise<ExchangeAnswer> {

@@ -76,10 +76,10 @@ export function testerOf(
   app: Services<typeof TESTER_SERVICES>,
   { shared, transactionsOf, fires }: TesterSetUp,
 ): RatchetTester {
-  const { jobs, queue, nodes, testing } = app.store;
+  const { name, jobs, queue, nodes, testing } = app.store;
   const claimed = new ClaimedJobs(jobs, app.handlers, app.options.engine.context?.tenant);
   const limits = unlessMissing(app.limits) && claimed.inLimits(app.limits);
-  const store = { jobs, queue: claimed.inQueue(queue), nodes, testing, limits };
+  const store = { name, jobs, queue: claimed.inQueue(queue), nodes, testing, limits };
   const settings = app.options.engine;
   const source = new JobSource({ ...app, store, shared, settings });
   return new RatchetTester({

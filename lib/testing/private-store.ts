@@ -45,7 +45,10 @@ export function privateConnection(
   events: EngineEvents,
 ): StoreConnection {
   const { name, jobs, queue, nodes, locks, limits, schedules, steps, waitGraph, statistics, testing } = store;
-  const declare = once(async () => limits?.declare(declaredLimits(handlers.all())));
+  let declaring: Promise<void> | undefined;
+  const declare = async () => (declaring ??= limits?.declare(declaredLimits(handlers.all())));
+  const forget = () => (declaring = undefined);
+  handlers.watch({ added: forget, removed: forget });
   const register = once(async () => schedules && registerSchedules(schedules, handlers, events));
   const refuse = (what: string) => () => Promise.reject(new TestingNeedsDatabaseError(what));
   return {

@@ -101,6 +101,13 @@ export class RatchetTester {
     this.#parts = parts;
     this.#executions = new TestExecutions(parts, (work) => this.#runExclusive(work));
     this.#schedules = new TestSchedules(parts);
+    parts.handlers.watch({
+      check: (handler) => parts.source.checkHandler(handler),
+      added: () => this.#declareHandlers(),
+      removed: async ({ definition }) => {
+        await Promise.all([this.#executions.withdraw(definition.name), this.#declareHandlers()]);
+      },
+    });
     this.#unsubscribes = [
       parts.messages.onSignal((signal) => {
         if (signal.kind === 'cancel') this.#executions.cancel(signal.jobId, signal.claimSeq);
@@ -332,6 +339,13 @@ export class RatchetTester {
     if (definition) this.#parts.route.requireOwnJob(definition, fix);
   }
 
+  async #declareHandlers(): Promise<void> {
+    const { source } = this.#parts;
+    if (!source.noteHandlerChange() || this.#closing) return;
+    // After an error, the next claim declares the handlers again, and reports the error if it remains.
+    await this.#runExclusive(() => source.declareHandlers()).catch(() => undefined);
+  }
+
   async #close(): Promise<void> {
     for (const off of this.#unsubscribes) off();
     await this.#executions.release();
@@ -363,6 +377,12 @@ export class RatchetTester {
         if (verdict !== 'run') return { ran: Promise.resolve([verdict]), nextDueInMs };
         await this.#executions.requireRunnable(job);
         const chunk = await chunks.gather(job);
+        if (!this.#parts.handlers.find(job.name)) {
+          // The handler was unregistered during the claim.
+          chunks.takeJobs(({ id }) => id === job.id);
+          await this.#parts.source.settle({ id: job.id, claimSeq: job.claimSeq, outcome: 'released' });
+          continue;
+        }
         if (!chunk) return { ran: this.#executions.start(job).then((ran) => [ran]), nextDueInMs };
         if (startsChunk === 'when full') continue;
         await this.#executions.fill(chunks, chunk);

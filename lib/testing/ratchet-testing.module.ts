@@ -20,7 +20,6 @@ import { EngineEvents } from '../events/engine-events.js';
 import { HandlerRegistry } from '../jobs/handler-registry.js';
 import { guardModuleGraph } from '../nest/boot-checks.js';
 import { BootReport } from '../nest/boot-report.js';
-import { type Discovered, DiscoveredHandlers } from '../nest/handlers/invoker.js';
 import type { RatchetSettings } from '../nest/options.js';
 import {
   CONNECTION,
@@ -37,7 +36,6 @@ import {
   engineProviders,
   ratchetStatistics,
   STATISTICS_SERVICES,
-  handlersProvider,
   INTAKE_SERVICES,
   intakeOptions,
   RECURRING_SERVICES,
@@ -245,7 +243,6 @@ function ownProviders(options: TestingOptionsInput): FactoryProvider[] {
     factoryProvider(NODE_ID, [], () => TESTING_NODE),
     factoryProvider(NodeIdentityProvider, [], () => new DefaultNodeIdentity(TESTING_NODE)),
     factoryProvider(StartupCoordinator, [], () => new LoneStartupCoordinator()),
-    handlersProvider(HandlersUnderTest),
     ...[JobStore, LockStore, BucketStore].map(needsDatabase),
     factoryProvider(STORE, [CONNECTION, HandlerRegistry, EngineEvents], privateConnection),
     providerWithServices(
@@ -301,17 +298,4 @@ function needsDatabase(port: abstract new () => object): FactoryProvider {
   return factoryProvider(port, [], () =>
     missingPart<object>(port, (method) => new TestingNeedsDatabaseError(`${port.name}.${method}`)),
   );
-}
-
-/**
- * Finds the handlers of an application that may never be initialised, because many unit tests only call `compile()`.
- * All providers exist after `compile()`, so the result of the first scan is cached. A new scan for each job would take
- * longer than the job itself.
- */
-class HandlersUnderTest extends DiscoveredHandlers {
-  #early: Discovered | undefined;
-
-  protected override discoverEarly(): Discovered {
-    return (this.#early ??= super.discoverEarly());
-  }
 }

@@ -6,6 +6,7 @@
 import { setImmediate } from 'node:timers';
 import { errorText } from '../errors/describe-error.js';
 import { cleanText } from '../errors/wording.js';
+import { currentJob } from '../jobs/current-job.js';
 import type { RegisteredHandler } from '../jobs/handler-registry.js';
 import { tenantOf, withTenant } from '../jobs/job-extras.js';
 import type { ExecutionOutcome } from '../jobs/job-status.js';
@@ -123,6 +124,8 @@ export class TestExecutions {
   readonly #undoCauses = new Map<string, unknown>();
   /** The chunks of the calls of `runNext` and `drain` that are in progress. */
   readonly #gathering = new Set<TestChunks>();
+  /** The job name of each execution whose outcome is not recorded yet. */
+  readonly #unsettled = new Map<Promise<RanJob>, string>();
   readonly #missingContext: MissingContext;
   readonly #breakers: Breakers;
 
@@ -295,7 +298,9 @@ export class TestExecutions {
       this.#running.set(keyOf(job.id, job.claimSeq), { execution, cut: resolve });
     });
     const ended = this.#ended(execution);
-    const ran = await this.#ran(execution, cut, ended, { thrown, reports });
+    const settling = this.#ran(execution, cut, ended, { thrown, reports });
+    this.#unsettled.set(settling, job.name);
+    const ran = await settling.finally(() => this.#unsettled.delete(settling));
     await this.#breakers.sending;
     if (refusal) throw refusal;
     return ran;
@@ -332,8 +337,23 @@ export class TestExecutions {
     }
   }
 
-  async #releaseGathered(chunks: TestChunks): Promise<void> {
-    for (const { id, claimSeq } of chunks.takeJobs())
+  /** Releases the gathered jobs of an unregistered handler, and waits for its running jobs as a real node does. */
+  async withdraw(name: string): Promise<void> {
+    const { handlers, clock, settings } = this.parts;
+    // A job whose own handler is gone must not wait, because it could wait for itself.
+    const caller = currentJob();
+    const mayWait = !caller || handlers.find(caller.name) !== undefined;
+    const running = [...this.#unsettled].flatMap(([settling, own]) =>
+      mayWait && own === name ? settling : [],
+    );
+    await Promise.allSettled([
+      ...[...this.#gathering].map((chunks) => this.#releaseGathered(chunks, (job) => job.name === name)),
+      within(clock, settings.drainTimeoutMs, Promise.allSettled(running)),
+    ]);
+  }
+
+  async #releaseGathered(chunks: TestChunks, which?: (job: ClaimedJob) => boolean): Promise<void> {
+    for (const { id, claimSeq } of chunks.takeJobs(which))
       await this.runExclusive(() => this.parts.source.settle({ id, claimSeq, outcome: 'released' }));
   }
 
