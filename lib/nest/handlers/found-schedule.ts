@@ -13,7 +13,6 @@ import { type AnnotatedSchedule, RECURRING_SUFFIX } from '../../jobs/recurrence.
 import { defaultScheduleId, scheduleSpecOf, templateOf } from '../../schedules/schedule-options.js';
 import { refusePerTenant, withAdditions } from '../../schedules/template-extras.js';
 import { resolveRule } from '../../schedules/schedule-overrides.js';
-import { defined } from '../../support/collections/defined.js';
 import { pick } from '../../support/collections/pick.js';
 import type { ResolvedOptions } from '../resolve-options.js';
 import type { RecurringDeclaration } from './marks.js';
@@ -91,7 +90,7 @@ export function buildSchedule(
   const definition = withOverrides(job ?? definitionOf(id, declaration, defaults));
   // The decorator's options replace those of the definition, and `overrides.jobs` replaces both.
   const keys = POLICY_KEYS.filter((key) => options[key] !== undefined);
-  const policy = pick(withOverrides({ ...definition, ...defined(pick(options, keys)) }), keys);
+  const policy = pick(withOverrides({ ...definition, ...pick(options, keys) } as JobDefinition), keys);
   const text = withPayloadError(owner, id, () =>
     payloadText(definition, payload?.value, defaults.payloadBytes),
   );

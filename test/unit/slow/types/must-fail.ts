@@ -404,8 +404,8 @@ export class WrongRecurring {
   @Recurring({ every: '15 months' })
   interval(): void {}
 
-  // @ts-expect-error no expression
-  @Recurring({ id: 'x' })
+  // @ts-expect-error neither an expression nor an id
+  @Recurring({ name: 'x' })
   expression(): void {}
 
   // @ts-expect-error a misfire that there is not
