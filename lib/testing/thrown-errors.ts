@@ -31,6 +31,8 @@ export class ThrownErrors {
         return policy.nextDelayMs(execution);
       },
     };
+    // `SettlementMaker` recognizes the default policy by its class.
+    Object.setPrototypeOf(this.retryPolicy, policy);
     this.handlers = {
       find: (name) => {
         const handler = handlers.find(name);

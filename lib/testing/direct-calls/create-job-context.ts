@@ -57,7 +57,7 @@ import { pick } from '../../support/collections/pick.js';
  * Creates a context for calling a handler directly in a unit test. Steps run once, sleeps return immediately, and
  * `recorded` shows what the handler has done.
  *
- * @param definition - Supplies the type of the payload, and the defaults for the name, lane, priority and deadline.
+ * @param definition - Supplies the type of the payload, and the defaults for the name, lane, priority, retries and deadline.
  * @throws InvalidOptionError if an option is unknown or invalid.
  *
  * @example
@@ -140,6 +140,9 @@ const OPTION_RULES = {
   payload: accept.anything,
   execution: accept.integer(1, Number.MAX_SAFE_INTEGER),
   failures: accept.integer(0, Number.MAX_SAFE_INTEGER),
+  createdAt: accept.date,
+  maxRetries: JOB_RULES.maxRetries,
+  isLastAttempt: accept.flag,
   claimSeq: readString,
   lane: JOB_RULES.lane,
   priority: JOB_RULES.priority,
@@ -190,6 +193,9 @@ class DirectContext extends JobContext implements TestJobContext {
   override readonly payload: unknown;
   override readonly execution: number;
   override readonly failures: number;
+  override readonly createdAt: Date;
+  override readonly maxRetries: number;
+  override readonly isLastAttempt: boolean;
   override readonly claimSeq: string;
   override readonly lane: string;
   override readonly instance: string;
@@ -235,6 +241,9 @@ class DirectContext extends JobContext implements TestJobContext {
     this.name = options.name ?? definition?.name ?? 'test';
     this.payload = options.payload;
     this.failures = options.failures ?? 0;
+    this.createdAt = new Date(options.createdAt ?? scheduledFor);
+    this.maxRetries = options.maxRetries ?? definition?.maxRetries ?? DEFAULTS.maxRetries;
+    this.isLastAttempt = options.isLastAttempt ?? this.failures >= this.maxRetries;
     this.execution = options.execution ?? this.failures + 1;
     this.claimSeq = options.claimSeq ?? String(this.execution);
     this.instance = definition?.instance ?? 'default';

@@ -64,6 +64,18 @@ export class WholeChunkContext extends JobContext implements ChunkContext {
       Object.assign(this, { [name]: sharedPart(jobs.map((job) => job[name])) });
   }
 
+  override get createdAt(): Date {
+    return this.#jobs[0]?.createdAt as Date;
+  }
+
+  override get maxRetries(): number {
+    return this.#jobs[0]?.maxRetries as number;
+  }
+
+  override get isLastAttempt(): boolean {
+    return this.#jobs.every((job) => job.isLastAttempt);
+  }
+
   override get payload(): unknown {
     return sharedPart(this.#jobs.map(({ payload }) => payload));
   }

@@ -46,7 +46,7 @@ import type { ClaimedJob } from '../../store/queue/exchange.js';
 import { Alarm, type Clock, inOwnContext, isolated } from '../../support/timing/clock.js';
 import { ChildCall, keysOf, MAX_CHILDREN } from '../steps/enqueued-children.js';
 import type { JobSteps, WaitResult } from '../steps/job-steps.js';
-import type { StepsContext, StepScope } from '../steps/step.js';
+import type { FailedStep, StepsContext, StepScope } from '../steps/step.js';
 import {
   readBranches,
   readCancelReason,
@@ -82,6 +82,8 @@ interface ContextParts {
 
 /** The members that a context needs from its `Execution`. */
 interface StepsOwner extends HoldFallback {
+  readonly maxRetries: number;
+  isLastAttempt(step: FailedStep | undefined): boolean;
   /**
    * Returns the object that runs the job's steps, and creates it on the first call.
    *
@@ -189,6 +191,16 @@ export class ExecutionContext
   }
   override get failures(): number {
     return this.#job.failures;
+  }
+  override get createdAt(): Date {
+    return new Date(this.#job.createdAt);
+  }
+  override get maxRetries(): number {
+    return this.#owner.maxRetries;
+  }
+  override get isLastAttempt(): boolean {
+    const step = this.currentStep();
+    return this.#owner.isLastAttempt(step?.isOver ? undefined : step?.asFailed?.());
   }
   override get claimSeq(): string {
     return this.#job.claimSeq;

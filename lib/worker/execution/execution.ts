@@ -3,12 +3,7 @@
  * `RunningJobs` and the test kit start jobs through `Executor`. An error of a handler must never escape from here. If a
  * handler ends after a timeout or abort, its result is a "late outcome", which does not change the job.
  */
-import {
-  type AbortKind,
-  ClaimLostError,
-  JobTimeoutError,
-  RatchetAbort,
-} from '../../errors/execution-errors.js';
+import { type AbortKind, JobTimeoutError, RatchetAbort } from '../../errors/execution-errors.js';
 import { isKeyUnavailable } from '../../errors/encryption-error.js';
 import { StepsUnsupportedError } from '../../errors/step-errors.js';
 import { hasRealLimit } from '../../jobs/features.js';
@@ -26,6 +21,7 @@ import { ExecutionEndedError } from '../steps/errors.js';
 import { JobSteps } from '../steps/job-steps.js';
 import type { Journal } from '../steps/journal.js';
 import { endOfUnreadable, type HandlerEnd, type ReplayEnd } from '../steps/replay.js';
+import type { FailedStep } from '../steps/step.js';
 import {
   ExecutionContext,
   ExecutionProgress,
@@ -41,7 +37,7 @@ import { ExecutionLog, outcomeOf, SettlementMaker } from './outcome.js';
 import { RetryDeadline } from './retry-deadline.js';
 import { type Affected, Setbacks } from './setbacks.js';
 import { warnOfDefaultVersion } from './likely-mistakes.js';
-import { expiryOf } from './stored-extras.js';
+import { expiryOf, timeToExpiryMs } from './stored-extras.js';
 import { watchTimeout } from './timeout-watch.js';
 import { TransactionalRun } from './transactional-run.js';
 import { missingHandler, whyNoSteps } from './unrunnable.js';
@@ -461,14 +457,15 @@ export class Execution {
     // The hooks see the stored payload until it is decoded.
     if (hooks) this.#context.payload = job.payload;
     if (job.metadata !== undefined || handler.definition.expiresInMs !== undefined) {
-      const sinceClaimMs = this.#bufferedMs + this.parts.clock.monotonicMs() - this.beganMs;
-      const expired = this.#hasRecords() ? undefined : expiryOf(job, handler, sinceClaimMs);
+      const expired = this.#hasRecords() ? undefined : expiryOf(job, handler, this.#sinceClaimMs());
       if (expired) return Promise.reject(expired);
     }
+    // The job of a chunk cannot wait for this read, because it must join the call in this tick.
+    const reading = this.#retryDeadline?.readAhead();
     // A chunk is decoded while it is gathered, and `context.run` is called once for all of its jobs.
     if (handler.member) return this.#call(handler.member.payload);
-    if (!hooks) return this.#decodeAndCall();
-    return hooks.aroundHandler(() => this.#decodeAndCall());
+    const call = () => (hooks ? hooks.aroundHandler(() => this.#decodeAndCall()) : this.#decodeAndCall());
+    return reading ? reading.then(call) : call();
   }
 
   /** Decodes the payload and calls the handler. If there is nothing to decode, the handler starts synchronously. */
@@ -602,6 +599,22 @@ export class Execution {
     return this.#outcome.backoffInsteadOf(retryAfter);
   }
 
+  get maxRetries(): number {
+    return this.#outcome.maxRetries;
+  }
+
+  isLastAttempt(step: FailedStep | undefined): boolean {
+    if (this.handler.ofNode) return true;
+    const delayMs = this.#outcome.forecastDelayMs(step);
+    if (delayMs === Infinity) return true;
+    // A retry that is due after the job has expired never reaches the handler. A job with steps does not expire.
+    return !this.#steps && this.#sinceClaimMs() + delayMs > timeToExpiryMs(this.job, this.handler);
+  }
+
+  #sinceClaimMs(): number {
+    return this.#bufferedMs + this.parts.clock.monotonicMs() - this.beganMs;
+  }
+
   #threw(error: unknown): Settlement {
     const { outages, clock, setbacks } = this.parts;
     if (isKeyUnavailable(error) && !this.handler.ofNode) return setbacks.missingKey(this.#affected(), error);
@@ -612,22 +625,8 @@ export class Execution {
       : this.#outcome.failed(error);
   }
 
-  /**
-   * Returns the outcome of a handler that ended too late, for example after a timeout or abort. The retry policy is not
-   * called, because this outcome no longer changes the job.
-   */
   #lateOutcomeOf(end: HandlerEnd): LateOutcome {
-    const { job } = this;
-    const claim = { jobId: job.id, claimSeq: job.claimSeq };
-    if ('error' in end) return { ...claim, outcome: 'failed', error: this.#outcome.errorOf(end.error) };
-    // A transactional handler that returns late counts as failed, because all of its writes were rolled back.
-    if (this.handler.transactional)
-      return {
-        ...claim,
-        outcome: 'failed',
-        error: this.#outcome.errorOf(new ClaimLostError(job.id, job.claimSeq)),
-      };
-    return { ...claim, outcome: this.#context.snoozeMs === undefined ? 'succeeded' : 'snoozed' };
+    return this.#outcome.late(end, this.#transactional !== undefined, this.#context.snoozeMs);
   }
 
   #timedOut(timeoutMs: number): void {

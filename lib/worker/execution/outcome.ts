@@ -4,6 +4,7 @@
  * for lines about one execution.
  */
 import { describeError, errorText } from '../../errors/describe-error.js';
+import { ClaimLostError } from '../../errors/execution-errors.js';
 import { tenantOf, withTenant } from '../../jobs/job-extras.js';
 import { failedStepPrefix } from '../../errors/step-errors.js';
 import { cleanText, showValue } from '../../errors/wording.js';
@@ -34,9 +35,10 @@ import { redactedHeadline, redactErrorText } from '../../support/logging/redact-
 import { redactSecrets } from '../../support/logging/redact-secrets.js';
 import type { WorkerSettings } from '../../settings/worker-settings.js';
 import type { ClaimedJob, Settlement } from '../../store/queue/exchange.js';
+import type { LateOutcome } from '../../store/queue/job-queue.js';
 import { realTime, wallClockMs } from '../../support/timing/clock.js';
 import type { BreakerWatch } from '../limits/breakers.js';
-import type { ReplayEnd } from '../steps/replay.js';
+import type { HandlerEnd, ReplayEnd } from '../steps/replay.js';
 import type { FailedStep, Step, StepDelay, StepsLog, StepsOutcome } from '../steps/step.js';
 import { isFaultOfDatabase } from './failed-calls.js';
 import { warnOfShortRetryAfter, warnOfUnawaitedItems, warnOfZeroRetries } from './likely-mistakes.js';
@@ -70,6 +72,12 @@ const NEVER_RETRIED_CODES = new Set([
 /** The retry settings with which a step overrides the settings of its job. */
 type RetrySettings = Pick<Step, 'maxRetries' | 'backoff'>;
 
+interface Deadline {
+  read(): Promise<void>;
+  allows(delayMs: number): boolean;
+  wouldAllow(delayMs: number): boolean;
+}
+
 /** How often an execution asks whether its breaker has closed, while the breaker holds the retry of a step. */
 const BREAKER_POLL_MS = 1_000;
 /** The time that parallel steps get to end, on top of the breaker's hold, before a held retry starts anyway. */
@@ -91,6 +99,10 @@ export class SettlementMaker implements StepsOutcome {
   #heldRetry: { readonly untilMs: number; askAtMs: number } | undefined;
   /** How often this execution has retried a step although a breaker was open. */
   #forcedRetries = 0;
+  /** The policy's answers for `ctx.isLastAttempt`, by `#attemptKey`. */
+  #forecasts: Map<string, { readonly delayMs: number | undefined; readonly isFree?: boolean }> | undefined;
+  /** The delay that was decided when the job failed. `Infinity` means that the job is not retried. */
+  #decidedMs: number | undefined;
 
   constructor(
     private readonly job: ClaimedJob,
@@ -105,7 +117,7 @@ export class SettlementMaker implements StepsOutcome {
     /** True if the store measures how long an outage lasts. A failed trial could otherwise be repeated for ever. */
     private readonly measuresOutages = false,
     /** Set for a scheduled job with default retries. */
-    private readonly deadline?: { read(): Promise<void>; allows(delayMs: number): boolean },
+    private readonly deadline?: Deadline,
   ) {}
 
   /**
@@ -114,6 +126,39 @@ export class SettlementMaker implements StepsOutcome {
    */
   get hasAdvanced(): boolean {
     return this.#hasAdvanced;
+  }
+
+  get maxRetries(): number {
+    return this.#maxRetries();
+  }
+
+  /**
+   * Returns the delay that a plain error would get now, or `Infinity` if it would not be retried. After a failure, this
+   * is the real delay. Unlike `failed` and `stepDelay`, this notifies no breaker and no hook.
+   */
+  forecastDelayMs(step?: FailedStep): number {
+    if (this.#decidedMs !== undefined) return this.#decidedMs;
+    this.#forecasts ??= new Map();
+    const forecasts = this.#forecasts;
+    const key = this.#attemptKey(step);
+    if (!forecasts.has(key)) {
+      // This entry ends the recursion if the policy itself reads `ctx.isLastAttempt`.
+      forecasts.set(key, { delayMs: this.#failuresBefore(step) < this.#maxRetries(step) ? 0 : undefined });
+      const error = new Error(
+        'This placeholder asks the RetryPolicy for ctx.isLastAttempt. Nothing has failed.',
+      );
+      const isTrial =
+        this.hasBreaker && this.job.isTrial === true && (step !== undefined || this.measuresOutages);
+      const { outageMs = 0 } = step ?? this.job;
+      const freeMs = isTrial
+        ? this.#delayInOutageMs(error, outageMs, step?.isCompensation === true, step)
+        : undefined;
+      const delayMs = freeMs ?? this.#nextDelayMs(error, this.#failuresBefore(step), step);
+      forecasts.set(key, { delayMs, isFree: freeMs !== undefined });
+    }
+    const { delayMs, isFree } = forecasts.get(key) ?? {};
+    if (delayMs === undefined) return Infinity;
+    return isFree || this.#deadlineOf(step)?.wouldAllow(delayMs) !== false ? delayMs : Infinity;
   }
 
   markAdvanced(): void {
@@ -198,7 +243,8 @@ export class SettlementMaker implements StepsOutcome {
     const { job } = this;
     const isOutage = isBreakerOpen && this.measuresOutages;
     const freeMs = isOutage ? this.#delayInOutageMs(error, job.outageMs ?? 0, isUndoing) : undefined;
-    const delayMs = freeMs ?? this.#retryDelayMs(error, this.#hasAdvanced ? 0 : job.failures);
+    const delayMs = freeMs ?? this.#retryDelayMs(error);
+    this.#decidedMs = delayMs ?? Infinity;
     this.hooks?.jobFailed(error, delayMs !== undefined);
     const failure = { ...this.#claim(), error: this.errorOf(error) };
     if (delayMs === undefined)
@@ -226,7 +272,7 @@ export class SettlementMaker implements StepsOutcome {
         : undefined;
     if (this.deadline && freeMs === undefined) await this.deadline.read();
     return {
-      delayMs: freeMs ?? this.#retryDelayMs(error, step.failures, step),
+      delayMs: freeMs ?? this.#retryDelayMs(error, step),
       isCharged: freeMs === undefined,
       isReported: freeMs === undefined || !outage,
       isOutage: outage !== undefined || isBreakerOpen,
@@ -294,6 +340,7 @@ export class SettlementMaker implements StepsOutcome {
           }),
         };
       case 'failed':
+        this.#decidedMs = Infinity;
         if ('cause' in end) {
           this.hooks?.jobFailed(end.cause, false);
           this.breakers?.failed(end.cause);
@@ -305,6 +352,19 @@ export class SettlementMaker implements StepsOutcome {
           steps: 'final',
         };
     }
+  }
+
+  /**
+   * Returns the outcome of a handler that ended too late, for example after a timeout or abort. The retry policy is not
+   * called, because this outcome no longer changes the job.
+   */
+  late(end: HandlerEnd, isTransactional: boolean, snoozeMs: number | undefined): LateOutcome {
+    const { id: jobId, claimSeq } = this.job;
+    if (!('error' in end) && !isTransactional)
+      return { jobId, claimSeq, outcome: snoozeMs === undefined ? 'succeeded' : 'snoozed' };
+    // A transactional handler that returns late counts as failed, because all of its writes were rolled back.
+    const error = 'error' in end ? end.error : new ClaimLostError(jobId, claimSeq);
+    return { jobId, claimSeq, outcome: 'failed', error: this.errorOf(error) };
   }
 
   /** Returns the string to store for an error, truncated to `limits.errorBytes`. */
@@ -349,14 +409,30 @@ export class SettlementMaker implements StepsOutcome {
     return step?.maxRetries ?? this.job.maxRetries ?? this.definition.maxRetries ?? this.settings.maxRetries;
   }
 
+  #failuresBefore(step?: FailedStep): number {
+    return step?.failures ?? (this.#hasAdvanced ? 0 : this.job.failures);
+  }
+
+  #attemptKey(step?: FailedStep): string {
+    return `${this.#failuresBefore(step)} ${step?.name ?? ''}`;
+  }
+
+  #deadlineOf(step?: FailedStep): Deadline | undefined {
+    return step?.isCompensation || step?.maxRetries !== undefined ? undefined : this.deadline;
+  }
+
   /** Works like `#nextDelayMs`, but also ends the default retries of a scheduled job at its deadline. */
-  #retryDelayMs(error: unknown, failuresBefore: number, step?: FailedStep): number | undefined {
-    const delayMs = this.#nextDelayMs(error, failuresBefore, step);
+  #retryDelayMs(error: unknown, step?: FailedStep): number | undefined {
+    let delayMs = this.#nextDelayMs(error, this.#failuresBefore(step), step);
+    // The delay of the forecast is kept, because a new jitter could fall on the other side of a deadline.
+    if (delayMs !== undefined && this.policy.constructor === DefaultRetryPolicy)
+      delayMs = this.#forecasts?.get(this.#attemptKey(step))?.delayMs ?? delayMs;
     if (this.settings.retriesScheduledJobs) warnOfZeroRetries(this.job, this.definition, this.log);
     // The handler may have caught a capped step, and failed for another reason.
     if (describeError(error).code !== 'STEP_FAILED') this.#isCapped = false;
-    if (delayMs === undefined || step?.isCompensation || step?.maxRetries !== undefined) return delayMs;
-    this.#isCapped = this.deadline?.allows(delayMs) === false;
+    const deadline = this.#deadlineOf(step);
+    if (delayMs === undefined || !deadline) return delayMs;
+    this.#isCapped = !deadline.allows(delayMs);
     return this.#isCapped ? undefined : delayMs;
   }
 

@@ -1,6 +1,7 @@
 /**
  * Ends the default retries of a scheduled job before its schedule is due again. With `overlap: 'skip'`, a job that waits
- * for a retry would make that run skip. `Execution` reads the schedule only when an attempt fails or is about to time out.
+ * for a retry would make that run skip. `Execution` reads the schedule when an attempt fails or is about to time out,
+ * and before an attempt that may need it for `ctx.isLastAttempt`.
  * If the schedule cannot be read, the job is retried, and its next failure checks again.
  */
 import { showValue } from '../../errors/wording.js';
@@ -19,12 +20,18 @@ const MARGIN_MS = 1_000;
 
 type Parts = Pick<ExecutorParts, 'schedules' | 'clock'>;
 
+/** The names of the scheduled jobs whose handlers have read `ctx.isLastAttempt`, for each node. */
+const askingJobs = new WeakMap<Parts, Set<string>>();
+
 export class RetryDeadline {
   readonly #startedMs: number;
   /** The time of the next run that a retry could make skip, on the monotonic clock. */
-  #nextRunMs = Infinity;
+  #nextRunMs: number | undefined;
+  /** True if `ctx.isLastAttempt` was false because the schedule had not been read. The handler relies on that retry. */
+  #owesRetry = false;
 
   private constructor(
+    private readonly job: ClaimedJob,
     private readonly run: Recurrence,
     private readonly parts: Parts,
     private readonly log: ExecutionLog,
@@ -41,7 +48,7 @@ export class RetryDeadline {
     isUndoing: () => boolean,
   ): RetryDeadline | undefined {
     const run = recurrenceOf(job.metadata);
-    return run && new RetryDeadline(run, parts, log, isUndoing);
+    return run && new RetryDeadline(job, run, parts, log, isUndoing);
   }
 
   /** Reads when the schedule is due next. Never rejects. */
@@ -53,16 +60,35 @@ export class RetryDeadline {
     await within(realTime, MAX_READ_MS, reading);
   }
 
-  /** True if a retry that takes as long as this execution would end in time. An undo is always retried. */
+  /** Reads the schedule before the handler starts. A first attempt pays for that only if its handler is known to ask. */
+  readAhead(): Promise<void> | undefined {
+    const { name, failures } = this.job;
+    return failures > 0 || askingJobs.get(this.parts)?.has(name) ? this.read() : undefined;
+  }
+
+  /** Returns what `allows` would return now. */
+  wouldAllow(delayMs: number): boolean {
+    askingJobs.set(this.parts, (askingJobs.get(this.parts) ?? new Set<string>()).add(this.job.name));
+    this.#owesRetry = this.#nextRunMs === undefined;
+    return this.#fits(delayMs);
+  }
+
   allows(delayMs: number): boolean {
-    const nowMs = this.parts.clock.monotonicMs();
-    const tookMs = nowMs - this.#startedMs;
-    if (this.isUndoing() || nowMs + delayMs + tookMs + MARGIN_MS < this.#nextRunMs) return true;
+    const isOwed = this.#owesRetry;
+    this.#owesRetry = false;
+    if (isOwed || this.#fits(delayMs)) return true;
     this.log.warn(
       `The job is not retried, because the schedule ${showValue(this.run.scheduleId, 200)} would skip its next run. ` +
         'To retry anyway, set maxRetries on the schedule.',
     );
     return false;
+  }
+
+  /** True if a retry that takes as long as this execution would end in time. An undo is always retried. */
+  #fits(delayMs: number): boolean {
+    const nowMs = this.parts.clock.monotonicMs();
+    const tookMs = nowMs - this.#startedMs;
+    return this.isUndoing() || nowMs + delayMs + tookMs + MARGIN_MS < (this.#nextRunMs ?? Infinity);
   }
 
   async #readNextRunMs(): Promise<number> {

@@ -20,7 +20,15 @@ import type { OpenWaits } from './open-waits.js';
 import type { RecordLoader } from './record-loader.js';
 import { type AttemptNote, attemptNoteOf, needsRun, owedNote, retryOf, undoOf } from './records.js';
 import { Halt, type Replay, type WorkKind, type Write } from './replay.js';
-import type { Step, StepDelay, StepsContext, StepScope, StepsHooks, StepsOutcome } from './step.js';
+import type {
+  FailedStep,
+  Step,
+  StepDelay,
+  StepsContext,
+  StepScope,
+  StepsHooks,
+  StepsOutcome,
+} from './step.js';
 import { type StepTransactionParts, StepTransactions } from './step-transactions.js';
 import { encodeStepValue } from './step-value.js';
 import type { EnteredStep } from './surrounding-transactions.js';
@@ -340,14 +348,18 @@ export class Attempts {
     throw new Halt();
   }
 
-  #call(
-    { name, run, surroundingTransaction }: Step,
-    scope: StepScope,
-    key: string,
-    { failures }: StepRecord,
-  ): Promise<unknown> {
+  #asFailed(step: Step, record: StepRecord): FailedStep {
+    const nowMs = claimedAtMs(this.parts.job);
+    const { outageMs: delaysMs = 0, outageSinceMs = nowMs } = attemptNoteOf(record);
+    const outageMs = Math.max(delaysMs, nowMs - outageSinceMs);
+    return { ...step, failures: record.failures, outageMs, isCompensation: step.name.startsWith(undoOf('')) };
+  }
+
+  #call(step: Step, scope: StepScope, key: string, record: StepRecord): Promise<unknown> {
+    const { name, run, surroundingTransaction } = step;
     const { context, log, node } = this.parts;
-    const given = new AttemptContext(key, failures + 1, context);
+    const given = new AttemptContext(key, record.failures + 1, context);
+    scope.asFailed = () => this.#asFailed(step, record);
     if (scope.transaction) Object.assign(given, { transaction: scope.transaction });
     const source = { subject: `Step "${name}"`, log, abortedBy: given };
     const call = (): Promise<unknown> => context.runInStep(scope, () => runLazy(run(given), source));
@@ -370,13 +382,13 @@ export class Attempts {
   ): Promise<StepRecord | undefined> {
     const { replay } = this;
     const { job, outcome, log, node, context, timeoutMs = Infinity } = this.parts;
-    const { outageMs: delaysMs = 0, outageSinceMs = claimedAtMs(job), earlier } = attemptNoteOf(record);
-    const outageMs = Math.max(delaysMs, claimedAtMs(job) - outageSinceMs);
-    const isCompensation = step.name.startsWith(undoOf(''));
+    const { outageSinceMs = claimedAtMs(job), earlier } = attemptNoteOf(record);
+    const attempt = this.#asFailed(step, record);
+    const { outageMs, isCompensation } = attempt;
     const isCancel = this.#canceling?.has(step.name) === true;
     const next: StepDelay = isCancel
       ? { delayMs: undefined, isCharged: true }
-      : await outcome.stepDelay(error, { ...step, failures: record.failures, outageMs, isCompensation });
+      : await outcome.stepDelay(error, attempt);
     replay.noteNewOutcome();
     if (next.isReported) {
       const stepName = isCompensation ? step.name.slice(undoOf('').length) : step.name;

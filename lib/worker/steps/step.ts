@@ -34,6 +34,8 @@ export interface StepScope {
   readonly transaction?: unknown;
   readonly own?: OwnTransaction;
   readonly children?: HandlerChildren;
+  /** Describes this attempt as if it had failed, for `ctx.isLastAttempt`. */
+  asFailed?: () => FailedStep;
   isOver: boolean;
 }
 
