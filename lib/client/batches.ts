@@ -27,7 +27,6 @@ import {
 } from '../jobs/batches.js';
 import type { BatchParent, ChildBatches } from '../jobs/handler-registry.js';
 import type { JobDefinition } from '../jobs/job-definition.js';
-import { lostMemberOf } from '../jobs/json-writer.js';
 import { isObjectLiteral } from '../jobs/lazy-values.js';
 import { keptResult } from '../jobs/payload-codec.js';
 import { hashOfJson, hashOfPayload } from '../jobs/payload-hash.js';
@@ -222,10 +221,9 @@ export class Batches implements ChildBatches {
         request.onDiffering?.(index);
       if (index++ < sent) continue;
       // Copy the payload, because a database cursor may reuse one object for every row.
-      // An instance that JSON would change is not copied, so that it is rejected as in `enqueue`.
+      // The copy of a Map or a Date would be empty, so an object without fields is checked as in `enqueue`.
       const isCopied =
-        isPlainObject(payload) &&
-        (definition.schema !== undefined || isObjectLiteral(payload) || !lostMemberOf(payload));
+        isPlainObject(payload) && (isObjectLiteral(payload) || Object.keys(payload).length > 0);
       chunk.push({ payload: isCopied ? { ...payload } : payload });
       if (chunk.length === CHUNK_JOBS && !(await flush())) return this.#isStopped(id, transaction);
     }

@@ -471,7 +471,7 @@ function kindOf(value: object): string {
  * Names the first member of a class instance that JSON would lose, such as `method total`. Returns undefined if the
  * instance has nothing but enumerable fields. Built-in classes need no list here, because all of them have methods.
  */
-export function lostMemberOf(instance: object): string | undefined {
+function lostMemberOf(instance: object): string | undefined {
   for (let owner: object | null = instance; owner; owner = Reflect.getPrototypeOf(owner)) {
     const isOwn = owner === instance;
     // This finds the `Object.prototype` of any realm.

@@ -132,10 +132,12 @@ describe('an instance that JSON would change', () => {
     });
   });
 
-  it('is rejected in a batch too', async () => {
+  it('is reduced to its fields in a batch, and rejected if it has none', async () => {
     const { scheduler } = await kit.boot([Jobs]);
-    await expect(scheduler.enqueueBatch(Ship, [new Priced()])).rejects.toThrow(
-      'is an instance of Priced, whose accessor total would be lost in JSON. Pass a plain object, or use a schema.',
+    await scheduler.enqueueBatch(Ship, [Object.assign(new Priced(), PLAIN)]);
+    expect(await scheduler.count({ name: 'ship' })).toBe(1);
+    await expect(scheduler.enqueueBatch(Ship, [new Map([['lines', []]]) as never])).rejects.toThrow(
+      'is an instance of Map',
     );
   });
 });
