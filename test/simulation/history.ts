@@ -26,6 +26,7 @@ export interface Call extends Span {
   readonly isPayloadIntact: boolean;
   /** The job's failures before this call. */
   readonly failures: number;
+  readonly isLastAttempt: boolean;
   /** The tenant of the app's context, and the tenant that `ctx` shows. */
   readonly tenant: string | undefined;
   readonly ownTenant: string | undefined;
@@ -75,6 +76,16 @@ export interface Request<Asked extends Action = Action> extends Span {
 }
 
 /** A time in which a process, or the called service, was not healthy. */
+/** The time from a call of `unregister` until the next `register` has resolved. */
+export interface Absence extends Span {
+  readonly node: string;
+  readonly process: string;
+  readonly definition: string;
+  /** When `unregister` resolved, and when `register` was called. */
+  stoppedMs?: number;
+  returnedMs?: number;
+}
+
 export interface Disturbance extends Span {
   readonly kind: Fault['kind'];
   readonly node: string;
@@ -164,6 +175,7 @@ export class History {
   readonly disturbances: Disturbance[] = [];
   /** From the call of `drain` to its end. */
   readonly drains: (Span & { readonly process: string })[] = [];
+  readonly absences: Absence[] = [];
   readonly samples: Sample[] = [];
   readonly endEvents: { readonly jobId: string; readonly status: 'succeeded' | 'failed' }[] = [];
   readonly awaitedResults: AwaitedResult[] = [];

@@ -79,7 +79,7 @@ describe('a handler that is registered on a running node', () => {
     const job = await scheduler.enqueue(Late, 7);
     const failed: number[] = [];
     await handlers.register(Late, () => Promise.reject(new UnrecoverableError('no')));
-    const refusal = new StoreError('unavailable', 'down');
+    const refusal = new StoreError('unavailable', 'down', undefined);
     jest.spyOn(connectionOf(app).nodes, 'updateNode').mockRejectedValueOnce(refusal as never);
     await handlers.registerFailureHandler(Late, (n) => void failed.push(n));
     await expect(job.result()).rejects.toThrow('no');

@@ -226,6 +226,16 @@ export class Facts {
   isCalm(fromMs: number, toMs: number, node?: string): boolean {
     return this.isVirtual && this.faults(fromMs - AFTERMATH_MS, toMs, node).length === 0;
   }
+
+  /** True if the job's handler was unregistered in the given time, on the given node or on any node. */
+  lacksHandler({ definition }: Job, fromMs: number, toMs: number, node?: string): boolean {
+    return this.history.absences.some(
+      (each) =>
+        each.definition === definition.name &&
+        (node ?? each.node) === each.node &&
+        overlaps(each, fromMs, toMs),
+    );
+  }
 }
 
 /** Compares two values whatever realm they come from, because Jest has several. */

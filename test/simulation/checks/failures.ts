@@ -38,6 +38,24 @@ export const FAILURE_RULES: Rules = {
       }
   },
 
+  *'isLastAttempt says whether an ordinary error fails the job'(facts) {
+    for (const [call, job] of facts.calls) {
+      if (job.definition.parts || call.error?.name === 'UnrecoverableError') continue;
+      const outcome = facts.executionOf(call)?.outcome;
+      // A retry that expires before it is due never calls the handler.
+      const expires = job.endings.some((ending) => isExpiry(ending) && ending.claimSeq > call.claimSeq);
+      const mayBeOver =
+        job.definition.expiresInMs !== undefined &&
+        (expires || facts.requestsOn(job, 'cancel', 'reschedule').length > 0 || job.calls.at(-1) === call);
+      if (outcome === 'retried' && mayBeOver) continue;
+      if (outcome === (call.isLastAttempt ? 'retried' : 'failed'))
+        yield problem(
+          `Claim ${call.claimSeq} was ${outcome}, but isLastAttempt was ${call.isLastAttempt}.`,
+          job,
+        );
+    }
+  },
+
   *'a failed job shows the error that its handler threw'(facts) {
     for (const job of facts.jobs)
       for (const [ending, executions] of livesOf(job)) {

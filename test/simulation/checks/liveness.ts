@@ -210,6 +210,7 @@ function hasFreeSlot(
   { job, fromMs, toMs }: Stay,
 ): boolean {
   if (serveLanes?.includes(job.definition.lane) === false || !facts.isCalm(fromMs, toMs, id)) return false;
+  if (facts.lacksHandler(job, fromMs, toMs, id)) return false;
   const calls = facts.history.calls.filter(
     (call) =>
       call.node === id &&

@@ -32,6 +32,18 @@ export const NODE_RULES: Rules = {
         );
   },
 
+  *'a handler does not run after unregister has resolved'(facts) {
+    for (const { process, definition, fromMs, stoppedMs = Infinity, returnedMs = Infinity } of facts.history
+      .absences) {
+      if (stoppedMs - fromMs >= facts.workload.settings.drainTimeoutMs) continue;
+      for (const [call, job] of facts.calls) {
+        const isRunning = call.fromMs < returnedMs && (call.abort?.atMs ?? call.toMs) > stoppedMs;
+        if (isRunning && call.process === process && job.definition.name === definition)
+          yield problem(`${process} ran the job after ${stoppedMs}.`, job);
+      }
+    }
+  },
+
   *'a chunk has one key, and no more jobs than its size'(facts) {
     const { calls } = facts;
     for (const [index, [call, job]] of calls.entries()) {
@@ -84,7 +96,7 @@ export const NODE_RULES: Rules = {
           const lead =
             levelOf(left.job, left.seen, before.fromMs) - levelOf(taken.job, taken.seen, after.toMs);
           const isOlder = left.job.priority === taken.job.priority && left.seen.dueMs < taken.seen.dueMs;
-          if (lead > 0 || isOlder)
+          if ((lead > 0 || isOlder) && !facts.lacksHandler(left.job, before.fromMs, after.toMs))
             yield problem(
               `${taken.job.label} was claimed before ${left.job.label}, at about ${after.fromMs}.`,
               left.job,

@@ -4,6 +4,7 @@ import { NestFactory } from '@nestjs/core';
 import {
   type JobContext,
   RatchetEvents,
+  RatchetHandlers,
   RatchetModule,
   type RatchetModuleOptions,
   RatchetRuntime,
@@ -12,10 +13,10 @@ import { type Store } from '../../../lib/store/store.js';
 import { realTime, sleep } from '../../../lib/support/timing/clock.js';
 import { Random } from '../../support/random.js';
 import type { AppData } from '../../support/stores/store-entry.js';
-import { type Disturbance, type History } from '../history.js';
+import { type Absence, type Disturbance, type History } from '../history.js';
 import { type Fault, type NodePlan, type Workload } from '../workload/workload.js';
-import { approvalOf, type Context, contexts, defineJobs, SECRET } from './definitions.js';
-import { handlersOf, type World } from './handlers.js';
+import { approvalOf, type Context, contexts, defineJobs, overridesOf, SECRET } from './definitions.js';
+import { handlersOf, registerHandler, type World } from './handlers.js';
 import { remoteStore } from './remote-store.js';
 import { Service } from './service.js';
 import { Network, SimulatedProcess } from './simulated-process.js';
@@ -131,6 +132,8 @@ export class Cluster {
       case 'kill':
       case 'drain':
         return this.#restart(machine, fault.kind, fault.forMs);
+      case 'unregister':
+        return up && this.#unregister(up, fault);
       case 'freeze':
         if (!up) return;
         up.process.freeze();
@@ -146,6 +149,27 @@ export class Cluster {
         await wait();
         network.troubles.delete(fault);
     }
+  }
+
+  async #unregister(
+    { app, process }: RunningApp,
+    { definition, forMs }: Fault & { kind: 'unregister' },
+  ): Promise<void> {
+    const { history, workload } = this;
+    const handlers = app.get(RatchetHandlers);
+    if (process.isFrozen || !handlers.has(definition)) return;
+    const absence: Absence = { ...history.begin(), node: process.node, process: process.name, definition };
+    history.absences.push(absence);
+    this.track(handlers.unregister(definition).then(() => (absence.stoppedMs = history.nowMs)));
+    if (forMs > 0) await process.sleep(forMs);
+    absence.returnedMs = history.nowMs;
+    await registerHandler(
+      this.world,
+      process,
+      app,
+      workload.definitions.find(({ name }) => name === definition)!,
+    );
+    absence.toMs = history.nowMs;
   }
 
   async #restart(machine: Machine, how: 'kill' | 'drain', downMs: number): Promise<void> {
@@ -206,12 +230,12 @@ export class Cluster {
     // With an odd seed, a node keeps its id through a restart and recovers its own jobs. Otherwise the other nodes must notice.
     const nodeId = workload.seed % 2 === 1 ? id : process.name;
     const options = { store, nodeId, clock: { useValue: process }, worker: plan !== undefined };
-    const { saferDefaults } = workload.settings;
+    const { saferDefaults, registersLate } = workload.settings;
     const isDeployed = id === 'n1' || machine.boots > 1;
     const isSafer = saferDefaults === 'all' || (saferDefaults === 'rolling' && isDeployed);
     const app = await this.#createApp(
       { ...options, ...(isSafer && { defaults: '0.3' }), ...(plan && this.#workerOptions(plan)) },
-      plan && handlersOf(world, process, workload.definitions),
+      plan && handlersOf(world, process, registersLate ? [] : workload.definitions),
       process,
     );
     for (const kind of ['opened', 'closed'] as const)
@@ -224,6 +248,8 @@ export class Cluster {
       });
     machine.up = { app, process };
     await app.get(RatchetRuntime).start();
+    for (const each of plan && registersLate ? workload.definitions : [])
+      await registerHandler(world, process, app, each, each.hasFailureHandler);
   }
 
   #workerOptions({ concurrency, serveLanes, mailSlots }: NodePlan): Partial<RatchetModuleOptions> {
@@ -256,10 +282,11 @@ export class Cluster {
     handlers?: ReturnType<typeof handlersOf>,
     process?: SimulatedProcess,
   ) {
-    const { hasTenants, tenancy, isEncrypted } = this.workload.settings;
+    const { hasTenants, tenancy, isEncrypted, hasOverrides } = this.workload.settings;
     const options = {
       ...own,
       shutdownSignals: false,
+      ...(hasOverrides && { overrides: overridesOf(this.workload) }),
       ...(isEncrypted && { encryption: { keys: { first: ENCRYPTION_KEY }, current: 'first' } }),
       ...((hasTenants ?? tenancy) && {
         context: {

@@ -40,7 +40,27 @@ export function currentTenant(): string | undefined {
   return tenant && (tenant.id ?? 'nobody');
 }
 
-export function defineJobs({ limits, definitions }: Workload): Map<string, JobDefinition<Payload>> {
+/** Returns the module option that turns the result of `withWrongNumbers` back into the workload. */
+export function overridesOf({ limits, definitions }: Workload) {
+  const jobs = definitions.map(
+    ({ name, lane, maxRetries, backoffMs }) =>
+      [name, { lane, maxRetries: `${maxRetries}`, backoff: { delay: `${backoffMs}ms` } }] as const,
+  );
+  const rates = limits.flatMap(({ name, rate }) =>
+    rate ? [[name, { rateLimit: { max: `${rate.max}` } }] as const] : [],
+  );
+  return { jobs: Object.fromEntries(jobs), limits: Object.fromEntries(rates) };
+}
+
+function withWrongNumbers({ limits, definitions }: Workload): Pick<Workload, 'limits' | 'definitions'> {
+  return {
+    limits: limits.map((limit) => ({ ...limit, ...(limit.rate && { rate: { ...limit.rate, max: 999 } }) })),
+    definitions: definitions.map((plan) => ({ ...plan, lane: 'wrong', maxRetries: 9, backoffMs: 1 })),
+  };
+}
+
+export function defineJobs(workload: Workload): Map<string, JobDefinition<Payload>> {
+  const { limits, definitions } = workload.settings.hasOverrides ? withWrongNumbers(workload) : workload;
   const isShared = ({ name }: LimitPlan): boolean => definitions.every((each) => each.name !== name);
   const shared = limits.filter(isShared).map((limit) => defineLimit<Payload>(limit.name, settingsOf(limit)));
   return new Map(

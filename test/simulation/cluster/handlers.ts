@@ -1,6 +1,6 @@
 /** The handlers of the simulated app. They do what the plans say, and note in the history whatever they see. */
 import { isDeepStrictEqual } from 'node:util';
-import { Inject, type Type } from '@nestjs/common';
+import { type INestApplicationContext, Inject, type Type } from '@nestjs/common';
 import {
   type ChunkItem,
   Job,
@@ -10,6 +10,7 @@ import {
   JobScheduler,
   OnJobFailure,
   type RatchetAbort,
+  RatchetHandlers,
   type StepContext,
   type StepOptions,
 } from '../../../lib/index.js';
@@ -52,24 +53,26 @@ export function handlersOf(world: World, process: SimulatedProcess, plans: reado
   for (const plan of plans) {
     const definition = world.definitions.get(plan.name)!;
     const handler = new Handler(world, process, plan, () => scheduler);
-    const { chunk, isTransactional, hasFailureHandler } = plan;
-    if (chunk) {
-      const options = {
-        size: chunk.size,
-        wait: chunk.waitMs,
-        split: chunk.splits === true,
-        ...(chunk.hasKey && { key: keyOf }),
-      };
-      add(plan.name, Job(definition, { chunk: options }), handler.runChunk.bind(handler));
-    } else {
-      const decorator =
-        isTransactional && world.appData ? Job(definition, { transactional: true }) : Job(definition);
-      add(plan.name, decorator, handler.run.bind(handler));
-    }
-    if (hasFailureHandler)
+    add(plan.name, Job(definition, handler.options), handler.call);
+    if (plan.hasFailureHandler)
       add(`${plan.name} failed`, OnJobFailure(definition), handler.onFailure.bind(handler));
   }
   return Jobs;
+}
+
+/** Registers the handler of one definition in code. The failure handler comes second, which is the riskier order. */
+export async function registerHandler(
+  world: World,
+  process: SimulatedProcess,
+  app: INestApplicationContext,
+  plan: DefinitionPlan,
+  withFailureHandler = false,
+): Promise<void> {
+  const definition = world.definitions.get(plan.name)!;
+  const handler = new Handler(world, process, plan, () => app.get(JobScheduler));
+  const handlers = app.get(RatchetHandlers);
+  await handlers.register(definition, handler.call as () => unknown, handler.options);
+  if (withFailureHandler) await handlers.registerFailureHandler(definition, handler.onFailure.bind(handler));
 }
 
 class Handler {
@@ -79,6 +82,17 @@ class Handler {
     private readonly plan: DefinitionPlan,
     private readonly scheduler: () => JobScheduler,
   ) {}
+
+  get options(): object {
+    const { chunk, isTransactional } = this.plan;
+    if (!chunk) return isTransactional && this.world.appData ? { transactional: true } : {};
+    const { size, waitMs, splits = false, hasKey } = chunk;
+    return { chunk: { size, wait: waitMs, split: splits, ...(hasKey && { key: keyOf }) } };
+  }
+
+  get call(): (...given: never[]) => unknown {
+    return this.plan.chunk ? this.runChunk.bind(this) : this.run.bind(this);
+  }
 
   async run(payload: Payload, ctx: JobContext): Promise<unknown> {
     const call = this.#begin(payload, ctx, this.world.history.calls.length);
@@ -113,6 +127,7 @@ class Handler {
       tenant: currentTenant(),
       ownTenant: ctx.tenant,
       failures: ctx.failures,
+      isLastAttempt: ctx.isLastAttempt!,
       works: [],
       marks: [],
       notices: {},

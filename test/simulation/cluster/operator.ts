@@ -147,7 +147,7 @@ export class Operator {
       const { id, created } = await asTenant(job.tenant!, () =>
         action.isNamed && isQueued
           ? scheduler.enqueueNamed(name, payloadOf(job), {
-              lane,
+              ...(!this.workload.settings.hasOverrides && { lane }),
               priority: definition.priority,
               orderKey: limits?.[0]?.perTenant ? bareKey(job.key) : job.key,
               ...options,

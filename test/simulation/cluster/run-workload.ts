@@ -28,6 +28,7 @@ const FAULT_KINDS: readonly Event['kind'][] = [
   'drain',
   'freeze',
   'cutOff',
+  'unregister',
   'badNetwork',
 ];
 /** The operator of the calm time is slow enough that a lost wakeup shows before the operator's next call hides it. */

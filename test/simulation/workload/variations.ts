@@ -4,7 +4,14 @@
  */
 import { type Random } from '../../support/random.js';
 import { varyTenancy } from './tenancy.js';
-import { type DefinitionPlan, NOTICE, type Part, type StepPart, type Workload } from './workload.js';
+import {
+  type DefinitionPlan,
+  type Event,
+  NOTICE,
+  type Part,
+  type StepPart,
+  type Workload,
+} from './workload.js';
 
 const NOTICE_PLAN: DefinitionPlan = {
   name: NOTICE,
@@ -42,5 +49,37 @@ export function varyWorkload(workload: Workload, choose: Random): Workload {
         : event,
     ),
   };
-  return varyTenancy(varied, choose);
+  return varyRegistration(varyTenancy(varied, choose), choose);
+}
+
+function varyRegistration(workload: Workload, choose: Random): Workload {
+  const [registersLate, hasOverrides, unregisters] = [
+    choose.chance(0.3),
+    choose.chance(0.3),
+    choose.chance(0.3),
+  ];
+  // A handler is removed right after an enqueue, when a claim is likely to be in flight.
+  const removals = workload.events.flatMap((event): Event[] => {
+    if (!unregisters || event.kind !== 'enqueue' || !choose.chance(0.2)) return [];
+    const node = choose.one(['all', ...workload.nodes.map(({ id }) => id)]);
+    const atMs = event.atMs + choose.one([0, 1, 2, 3, 30]) * workload.settings.latencyMs;
+    return [
+      {
+        kind: 'unregister',
+        node,
+        definition: event.definition,
+        atMs,
+        forMs: choose.one([0, 50, 2_000, 9_000]),
+      },
+    ];
+  });
+  return {
+    ...workload,
+    settings: {
+      ...workload.settings,
+      ...(registersLate && { registersLate }),
+      ...(hasOverrides && { hasOverrides }),
+    },
+    events: [...workload.events, ...removals].sort((one, other) => one.atMs - other.atMs),
+  };
 }

@@ -35,6 +35,10 @@ export interface Settings {
   /** Sets the module option `context.tenant`. With `perTenant`, the signal and most definitions are separate for each tenant. */
   readonly tenancy?: 'sharedKeys' | 'perTenant';
   readonly isEncrypted?: boolean;
+  /** Each node starts without handlers, and then registers them one by one with `RatchetHandlers`. */
+  readonly registersLate?: boolean;
+  /** The definitions have wrong lanes and numbers, which the module option `overrides` corrects. */
+  readonly hasOverrides?: boolean;
   /** After `durationMs`, all nodes stop for longer than jobs are kept, so that retention meets both ended and live jobs. */
   readonly retention?: 'delete' | 'archive' | undefined;
 }
@@ -198,6 +202,12 @@ export type Action =
 /** `node` can also be `web`, the process without a worker, or `all`. A node that was killed or drained starts again after `forMs`. */
 export type Fault =
   | { readonly kind: 'serviceOutage'; readonly forMs: number }
+  | {
+      readonly kind: 'unregister';
+      readonly node: string;
+      readonly definition: string;
+      readonly forMs: number;
+    }
   | { readonly kind: 'kill' | 'drain' | 'freeze' | 'cutOff'; readonly node: string; readonly forMs: number }
   | {
       readonly kind: 'badNetwork';
