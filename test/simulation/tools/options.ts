@@ -27,7 +27,15 @@ const EVENT_KINDS: Record<Event['kind'], true> = {
     redrive: true,
   },
   ...{ unblock: true, pauseLane: true, pauseLimit: true, holdLimit: true, setLimit: true },
-  ...{ serviceOutage: true, kill: true, drain: true, freeze: true, cutOff: true, badNetwork: true },
+  ...{
+    serviceOutage: true,
+    kill: true,
+    drain: true,
+    freeze: true,
+    cutOff: true,
+    unregister: true,
+    badNetwork: true,
+  },
 };
 
 /** @throws an error that names the wrong argument. */
