@@ -7,6 +7,7 @@ import { accept, type Input, type RulesFor } from '../support/input/reader.js';
 import type { Duration } from '../support/input/values.js';
 import type { JobContext } from './job-definition.js';
 import type { Observed } from './lazy-values.js';
+import type { ChunkHandlerFault, HandlerKey, InferMethod } from './type-messages.js';
 
 /** A value that sorts jobs into chunks. Keys are compared with `===`, so `1` and `'1'` are different keys. */
 export type ChunkKey = string | number | bigint | boolean | null | undefined;
@@ -84,7 +85,7 @@ export abstract class ChunkContext {
  * What a handler with the option `chunk` returns: an array with one result for each item, in the order of the items. If
  * the definition declares no result, the handler may return anything.
  */
-type ChunkResults<Result> = unknown extends Result
+export type ChunkResults<Result> = unknown extends Result
   ? unknown
   : // eslint-disable-next-line @typescript-eslint/no-invalid-void-type -- a definition can declare the result void
     [Result] extends [void]
@@ -97,10 +98,11 @@ export type ChunkDecorator<Payload, Result> = <
     items: ChunkItem<Payload>[],
     chunk: ChunkContext,
   ) => ChunkResults<Result> | Observed<ChunkResults<Result>>,
+  Given = Method,
 >(
   target: object,
-  key: string | symbol,
-  descriptor: TypedPropertyDescriptor<Method>,
+  key: HandlerKey<Given, Method, ChunkHandlerFault<Given, Payload, ChunkResults<Result>>>,
+  descriptor: TypedPropertyDescriptor<Method> & InferMethod<Given>,
 ) => void;
 
 /** The validated form of the `chunk` option. */

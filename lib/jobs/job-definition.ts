@@ -38,6 +38,7 @@ import type {
   WaitForSignalOptions,
 } from './steps.js';
 import type { Transactional } from './transactional.js';
+import type { HandlerFault, HandlerKey, InferMethod } from './type-messages.js';
 
 /**
  * The settings of a kind of job. These settings belong to the definition, because the process that enqueues a job may
@@ -155,6 +156,9 @@ export interface JobPolicyWithSchema<Schema extends StandardSchemaV1, Result = u
   result?: ResultType<Result> | undefined;
 }
 
+/** The name of an option of `defineJob`. */
+export type DefinitionOption = keyof JobPolicyWithSchema<StandardSchemaV1>;
+
 declare const types: unique symbol;
 
 /**
@@ -222,10 +226,11 @@ export type JobHandler<Out, Result, Context = JobContext<Out>> = (
  */
 export type JobDecorator<Out, Result, Context = JobContext<Out>> = <
   Method extends (payload: Out, context: Context) => Result | Observed<Result>,
+  Given = Method,
 >(
   target: object,
-  key: string | symbol,
-  descriptor: TypedPropertyDescriptor<Method>,
+  key: HandlerKey<Given, Method, HandlerFault<Given, Out, Result>>,
+  descriptor: TypedPropertyDescriptor<Method> & InferMethod<Given>,
 ) => void;
 
 /**

@@ -19,6 +19,7 @@ import { type JobPriority, priorityOf, type PriorityRank } from './priority.js';
 import type { WithRetry } from './retry-option.js';
 import { payloadVersion } from './steps.js';
 import { bareKey } from './job-rules.js';
+import type { HandlerFault, HandlerKey, InferMethod } from './type-messages.js';
 
 /** The settings of the job that calls an `@OnJobFailure` method. */
 export interface JobFailurePolicy extends WithRetry {
@@ -83,10 +84,10 @@ export type JobFailureHandler<Out> = (
  * The decorator that `@OnJobFailure(definition)` returns. It compiles only on a method that takes the definition's
  * payload.
  */
-export type JobFailureDecorator<Out> = <Method extends JobFailureHandler<Out>>(
+export type JobFailureDecorator<Out> = <Method extends JobFailureHandler<Out>, Given = Method>(
   target: object,
-  key: string | symbol,
-  descriptor: TypedPropertyDescriptor<Method>,
+  key: HandlerKey<Given, Method, HandlerFault<Given, Out, unknown>>,
+  descriptor: TypedPropertyDescriptor<Method> & InferMethod<Given>,
 ) => void;
 
 const POLICY_KEYS: readonly string[] = [

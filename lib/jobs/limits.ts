@@ -125,17 +125,19 @@ export type LimitOrder = 'none' | 'kept' | 'held';
 /**
  * A limit, as a frozen object. `defineLimit` creates a shared limit, and `defineJob` creates a limit that is named
  * after the job.
+ *
+ * @typeParam Key - Leave this out. It shortens the compiler's error when a job's payload lacks a field of the key.
  */
-export interface LimitDefinition<Payload = unknown> {
+export interface LimitDefinition<Payload = unknown, Key = LimitKey<Payload>> {
   readonly name: string;
   readonly perTenant?: boolean | undefined;
   readonly concurrency:
-    | { readonly limit: number; readonly key: LimitKey<Payload> | undefined; readonly order: LimitOrder }
-    | undefined;
+    { readonly limit: number; readonly key: Key | undefined; readonly order: LimitOrder } | undefined;
   readonly rateLimit:
-    | { readonly max: number; readonly durationMs: number; readonly key: LimitKey<Payload> | undefined }
+    { readonly max: number; readonly durationMs: number; readonly key: Key | undefined } | undefined;
+  readonly breaker?:
+    | (BreakerNumbers & { readonly key?: Key | undefined; readonly scope?: BreakerOptions['scope'] })
     | undefined;
-  readonly breaker?: (BreakerNumbers & Readonly<Pick<BreakerOptions<Payload>, 'key' | 'scope'>>) | undefined;
 }
 
 /** A breaker opens after `failures` failures within `windowMs`, and waits for `holdMs` before each trial job. */
@@ -155,7 +157,7 @@ export function isInternalLimit(name: string): boolean {
 
 const MAX_LIMITS = 10;
 /** The store keeps the time of each failure that a breaker counts. */
-const MAX_BREAKER_FAILURES = 1_000;
+export const MAX_BREAKER_FAILURES = 1_000;
 export const YEAR_MS = 366 * 86_400_000;
 
 const readKey = accept.when(

@@ -88,6 +88,23 @@ export type RatchetModuleAsyncOptions<Ambient = DefaultAmbient> = ConfigurableMo
   RatchetExtras;
 
 /**
+ * Requires and detects the option `jobStore`. Without the option, `Seen` keeps its default. With the option, the
+ * compiler infers a type that breaks the constraint of `Seen`, and uses the constraint, even in a generic function.
+ */
+type DetectJobStore<Seen extends string> = [Seen] extends [string]
+  ? { jobStore: PortOverride<JobStore> }
+  : { jobStore: Seen } | { jobStore: Record<Seen, unknown> };
+
+/** Hides an overload from calls without `jobStore`, in the same way as `NotForCalls`. */
+type OnlyWithJobStore<Seen> = 'yes' extends Seen ? [] : [Seen] extends [never] ? [] : [never];
+
+/**
+ * Hides an overload from calls, so that the compiler reports a typo once and not for each overload. In a call, `Use` has
+ * its default, and the number of arguments is wrong. In `Parameters<>`, `Use` is `unknown`.
+ */
+type NotForCalls<Use> = unknown extends Use ? [] : [never];
+
+/**
  * Runs durable background jobs on your app's PostgreSQL database. Import this module once, in the root module. Every
  * module can then inject `JobScheduler`, and methods with `@Job` run as handlers. For each further database, import the
  * module again with the option `name`.
@@ -117,14 +134,15 @@ export class RatchetModule extends ConfigurableModuleClass {
     options: RatchetOptionsInput<AnyTransaction | null> & RatchetExtrasInput,
   ): DynamicModule;
   /** Configures Ratchet with a custom `jobStore`. Such an app does not need a database option. */
-  static override forRoot(
-    options: RatchetSettings<AnyTransaction> & RatchetExtras & { jobStore: PortOverride<JobStore> },
+  static override forRoot<Seen extends 'no' | 'yes' = 'no'>(
+    options: RatchetSettings<AnyTransaction> & RatchetExtras & DetectJobStore<Seen>,
+    ...none: OnlyWithJobStore<Seen>
   ): DynamicModule;
-  /**
-   * Configures Ratchet. This overload does not accept strings for numbers or booleans. The overload comes last, so that
-   * `Parameters<>` gives the exact option types.
-   */
-  static override forRoot(options: RatchetModuleOptions<AnyTransaction>): DynamicModule;
+  /** No call uses this overload. It comes last, so that `Parameters<>` gives the exact option types, without strings. */
+  static override forRoot<Use = never>(
+    options: RatchetModuleOptions<AnyTransaction>,
+    ...none: NotForCalls<Use>
+  ): DynamicModule;
   static override forRoot(options: object): DynamicModule {
     const given = options as RatchetModuleOptions<AnyTransaction>;
     requireOptions(given);

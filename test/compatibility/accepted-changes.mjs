@@ -6,6 +6,40 @@
 
 /** @type {import('../../tools/api-changes.mjs').AcceptedChange[]} */
 const SINCE_0_2_0 = [
+  ...[
+    ['JobDecorator', 'HandlerFault<Given, Out, Result>'],
+    ['JobFailureDecorator', 'HandlerFault<Given, Out, unknown>'],
+    ['ChunkDecorator', 'ChunkHandlerFault<Given, Payload, ChunkResults<Result>>'],
+  ].map(([declaration, fault]) => ({
+    declaration,
+    was: 'key: string | symbol, descriptor: TypedPropertyDescriptor<Method>',
+    now: `key: HandlerKey<Given, Method, ${fault}>, descriptor: TypedPropertyDescriptor<Method> & InferMethod<Given>`,
+    reason: 'For a method that fits, both parameters have their released types.',
+  })),
+  ...[
+    ['key: LimitKey<Payload>', 'key: Key'],
+    [
+      "Readonly<Pick<BreakerOptions<Payload>, 'key' | 'scope'>>",
+      "{ readonly key?: Key | undefined; readonly scope?: BreakerOptions['scope']; }",
+    ],
+  ].map(([was, now]) => ({
+    declaration: 'LimitDefinition',
+    was,
+    now,
+    reason: 'The default of the new type parameter `Key` is the released type.',
+  })),
+  {
+    declaration: 'RatchetModule',
+    was: 'forRoot(options: RatchetSettings<AnyTransaction> & RatchetExtras & { jobStore: PortOverride<JobStore>; })',
+    now: "forRoot<Seen extends 'no' | 'yes' = 'no'>(options: RatchetSettings<AnyTransaction> & RatchetExtras & DetectJobStore<Seen>, ...none: OnlyWithJobStore<Seen>)",
+    reason: 'For a call with `jobStore`, this is the released signature.',
+  },
+  {
+    declaration: 'RatchetModule',
+    was: 'forRoot(options: RatchetModuleOptions<AnyTransaction>)',
+    now: 'forRoot<Use = never>(options: RatchetModuleOptions<AnyTransaction>, ...none: NotForCalls<Use>)',
+    reason: 'The first overload accepts these calls, and `Parameters<>` gives the released type.',
+  },
   {
     declaration: 'createChunk',
     was: "'batches'>): TestChunk<Payload>",

@@ -2,17 +2,22 @@
  * Defines the decorators `@Job` and `@OnJobFailure`. Both validate the arguments when the class is loaded, and store
  * metadata that `JobExplorer` finds at boot.
  */
-import { isPlainObject, readInput, type RulesFor } from '../../support/input/reader.js';
-import { type ChunkDecorator, type ChunkOptions, readChunk } from '../../jobs/chunks.js';
-import { definitionRefusal, makeDefinition } from '../../jobs/define-job.js';
-import type { JobDecorator, JobDefinition, JobPolicy, OfferedContext } from '../../jobs/job-definition.js';
+import type { ChunkDecorator, ChunkOptions } from '../../jobs/chunks.js';
+import type {
+  DefinitionOption,
+  JobDecorator,
+  JobDefinition,
+  JobPolicy,
+  OfferedContext,
+} from '../../jobs/job-definition.js';
 import {
   failureDefinition,
   type JobFailureDecorator,
   type JobFailurePolicy,
 } from '../../jobs/job-failure.js';
-import { type JobOptions, readTransactional, type Transactional } from '../../jobs/transactional.js';
-import { type JobMark, markMethod } from './marks.js';
+import type { JobOptions, Transactional } from '../../jobs/transactional.js';
+import { readJob } from './job-options.js';
+import { markMethod } from './marks.js';
 
 /**
  * Makes a provider method the handler of a job, and runs many jobs in each call. The method receives an array of
@@ -74,6 +79,16 @@ export function Job<In, Out, Result, T extends Transactional | undefined = undef
   definition: JobDefinition<In, Out, Result>,
   options?: JobOptions<T>,
 ): JobDecorator<Out, Result, OfferedContext<T, Out>>;
+/** Reports an option that belongs in `defineJob`. The result does not compile as a decorator, and the call throws. */
+export function Job<In, Out, Result, Definition, Option extends PropertyKey>(
+  definition: Definition & JobDefinition<In, Out, Result>,
+  options: Record<Option, unknown> & (JobPolicy<NoInfer<Out>> | object),
+  ...none: OnlyIfMisplaced<Definition, Option>
+): (
+  target: object,
+  key: `${Extract<Option, DefinitionOption>} belongs in defineJob, not in @Job`,
+  descriptor: 0,
+) => void;
 /**
  * Defines a job and makes a provider method its handler, without a separate `defineJob`. Use this form for jobs that
  * the same process enqueues and runs. Enqueue the job with `scheduler.enqueueNamed(name, payload)`.
@@ -91,56 +106,23 @@ export function Job<
 ): [Chunk] extends [undefined]
   ? JobDecorator<never, unknown, OfferedContext<T, never>>
   : ChunkDecorator<never, unknown>;
-// Keep at most three overloads. With more, the compiler explains a wrong option only in terms of the last overload.
-export function Job(
-  definitionOrName: JobDefinition | string,
-  options?: object,
-): JobDecorator<never, unknown, never> {
-  const mark =
-    typeof definitionOrName === 'string'
-      ? defineInline(definitionOrName, options)
-      : { definition: definitionOrName, ...readJobOptions(definitionOrName, options) };
-  return (target, key, descriptor) => {
+// At most three overloads may apply to a call. With more, the compiler explains a mistake only in terms of the last.
+export function Job(definitionOrName: JobDefinition | string, options?: object): unknown {
+  const mark = readJob('@Job', definitionOrName, options);
+  return (target: object, key: string | symbol, descriptor: PropertyDescriptor) => {
     markMethod('@Job', mark.definition, { target, key, descriptor }, () => mark);
   };
 }
 
-function defineInline(name: string, given: unknown): Pick<JobMark, 'definition' | 'transactional' | 'chunk'> {
-  if (!isPlainObject(given)) return { definition: makeDefinition(name, given) };
-  return readInput(given, 'policy', definitionRefusal(name), (input) => {
-    const { transactional, chunk, ...policy } = { ...given };
-    return {
-      transactional: transactional === undefined ? undefined : readTransactional(input.at('transactional')),
-      chunk: chunk === undefined ? undefined : readChunk(input.at('chunk')),
-      definition: makeDefinition(name, policy),
-    };
-  });
-}
-
 /**
- * Validates the options of `@Job(definition, options)`. The argument `definition` is not validated here. `markMethod`
- * does that later, when the error can name the decorated method.
+ * Requires one more argument, unless a definition comes with one of its own options. The compiler skips an overload
+ * that lacks an argument, and leaves it out of its errors. A first argument of type `any` or `never` may be a name.
  */
-function readJobOptions(
-  definition: Partial<JobDefinition> | undefined,
-  given: unknown,
-): Pick<JobMark, 'transactional' | 'chunk'> {
-  const refusal = definitionRefusal(typeof definition?.name === 'string' ? definition.name : '@Job');
-  const rules = { transactional: readTransactional, chunk: readChunk } satisfies RulesFor<
-    JobOptions & { chunk: ChunkOptions }
-  >;
-  return readInput(given, 'options', refusal, (input) =>
-    input.orEmpty().fields(rules, {
-      allowed: 'an object such as { transactional: true }',
-      refuseUndefined: 'unknown keys',
-      onUnknown: (unknownOption) =>
-        unknownOption.refuse(
-          'cannot be passed to @Job together with a definition. The only options there are transactional and chunk. ' +
-            'Set all other options in defineJob.',
-        ),
-    }),
-  );
-}
+type OnlyIfMisplaced<Definition, Option> = [Definition] extends [string]
+  ? [never]
+  : [Extract<Option, DefinitionOption>] extends [never]
+    ? [never]
+    : [];
 
 /**
  * Makes a provider method the failure handler of a job. The method is called when a job fails permanently: the job has

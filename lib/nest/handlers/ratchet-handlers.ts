@@ -8,6 +8,7 @@ import type { ChunkContext, ChunkItem, ChunkOptions, ChunkResults } from '../../
 import { makeDefinition, reservedSuffixOf } from '../../jobs/define-job.js';
 import { instanceField, type InstanceRoute } from '../../jobs/instance-route.js';
 import type {
+  DefinitionOption,
   JobContext,
   JobDefinition,
   JobPolicy,
@@ -33,7 +34,11 @@ export interface HandlerRegistration<Definition = JobDefinition> {
 
 /** The types that {@link RatchetHandlers} derives from a definition, or from a name and the type argument `Payload`. */
 export type HandlerTypes<Job, Payload> = [Job] extends [JobDefinition<infer In, infer Out, infer Result>]
-  ? { definition: JobDefinition<In, Out, Result>; result: Result; policy: unknown }
+  ? {
+      definition: JobDefinition<In, Out, Result>;
+      result: Result;
+      policy: { [Option in DefinitionOption]?: `${Option} belongs in defineJob` };
+    }
   : { definition: JobDefinition<Payload, Payload>; result: unknown; policy: JobPolicy<Payload> };
 
 /**
