@@ -104,6 +104,8 @@ const STEP_LIMITS = {
  * makes `app.close()` wait for the startup.
  */
 const BOOT_OVERTIME_MS = 1_500;
+/** A warning is logged if the node has no handler this long after the boot. Some apps register theirs only then. */
+const NO_HANDLER_MS = 5_000;
 /** A warning is logged if the app has not begun to close this long after the drain. */
 const NOT_CLOSED_MS = 5_000;
 /** The closing steps have little time after the drain's deadline, so a longer wait for other instances moves that deadline. */
@@ -374,17 +376,22 @@ export class RatchetRuntime
       return;
     }
     if (lanes.length === 0) {
-      // Schedules with the scope `node` run without a lane, so a node that has only such schedules needs no warning.
-      if (this.#parts.handlers.schedules().length + this.#parts.handlers.all().length > 0) return;
-      this.#logger.warn(
-        `Node ${node.ref?.id ?? ''} has no @Job handler. It can enqueue jobs, but does not run any. ` +
-          "To run jobs here, add the class with the @Job methods to a module's providers, or use RatchetHandlers.",
-      );
+      this.#parts.clock.timer(NO_HANDLER_MS, () => this.#warnIfWithoutHandlers(node), true);
       return;
     }
     this.#logger.log(
       `Node ${node.ref?.id ?? ''} (epoch ${node.ref?.epoch ?? ''}) serves the ` +
         `${lanes.length === 1 ? 'lane' : 'lanes'} ${lanes.join(', ')}.`,
+    );
+  }
+
+  #warnIfWithoutHandlers(node: WorkerNode): void {
+    const { handlers } = this.#parts;
+    // Schedules with the scope `node` run without a lane, so a node that has only such schedules needs no warning.
+    if (this.#state !== 'running' || handlers.schedules().length + handlers.all().length > 0) return;
+    this.#logger.warn(
+      `Node ${node.ref?.id ?? ''} has no @Job handler. It can enqueue jobs, but does not run any. ` +
+        "To run jobs here, add the class with the @Job methods to a module's providers, or use RatchetHandlers.",
     );
   }
 

@@ -105,7 +105,7 @@ export class WorkerBucket {
   #idleEmitted = false;
   /** True if a job of this bucket will be due again, for example for a retry, and no other node knows when. */
   #hasUnsharedDueTime = false;
-  /** True once a handler was removed. The bucket may then be unable to run its own retries. */
+  /** True from the removal of a handler with running jobs until the bucket is idle. Other nodes must run their retries. */
   #hasLostHandler = false;
   /**
    * The claim request that is waiting for its reply. `slots` is the number of slots reserved for it. `canceled` lists
@@ -352,7 +352,7 @@ export class WorkerBucket {
   withdraw(name: string): void {
     if (this.hasEnded) return;
     if (this.#request) (this.#request.withdrawn ??= new Set()).add(name);
-    this.#hasLostHandler = true;
+    this.#hasLostHandler ||= this.unrecordedJobs().some((job) => job.name === name);
     this.chunks?.forget(name);
     this.releaseUnstarted(this.takeUnstarted((job) => job.name === name));
     // The other nodes do not know when the retries of this bucket are due.
@@ -520,6 +520,7 @@ export class WorkerBucket {
     if (pace) events.emit('pace', { bucket: id, lane, ...pace });
     if (!this.#idleEmitted && this.isIdle) {
       this.#idleEmitted = true;
+      this.#hasLostHandler = false;
       events.emit('idle', { bucket: id, lane });
     }
     return this.poll.mayHaveWork ? Infinity : this.poll.nextInMs(nowMs, situation);

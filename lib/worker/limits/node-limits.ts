@@ -221,12 +221,14 @@ export class NodeLimits {
     await Promise.all([this.reserved.stop(), this.#task.stop()]);
   }
 
-  async declare(): Promise<void> {
+  /** Declares the limits and scopes of the given handlers. */
+  async declare(handlers = this.#handlers): Promise<void> {
     const { store, jobs, settings } = this.parts;
-    const handlers = this.#handlers;
+    const names = new Set(handlers.map(({ definition }) => definition.name));
+    const limits = this.#declared.filter((limit) => limit.jobs.some(({ name }) => names.has(name)));
     if (settings.context?.tenant) await jobs.declareScopes?.(declaredScopes(handlers));
-    if (this.#declared.length > 0) await store?.declare(this.#declared);
-    const unscopedNames = settings.context?.tenant ? [] : handlers.map(({ definition }) => definition.name);
+    if (limits.length > 0) await store?.declare(limits);
+    const unscopedNames = settings.context?.tenant ? [] : [...names];
     await store?.forgetQueues?.(unqueuedNames(handlers), unscopedNames);
   }
 

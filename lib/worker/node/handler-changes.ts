@@ -56,7 +56,7 @@ export class HandlerChanges implements HandlerWatcher {
   #hasEverChanged = false;
   #isOutdated = false;
   #isOverdue = false;
-  #isOpen = false;
+  #state: 'opening' | 'open' | 'closed' = 'opening';
 
   constructor(private readonly parts: HandlerChangesParts) {
     this.#declared = new Set(parts.served.all);
@@ -71,7 +71,11 @@ export class HandlerChanges implements HandlerWatcher {
     throw new StoreCapabilityError(store.name, feature, 'the method updateNode');
   }
 
-  added(): Promise<void> {
+  added({ owner }: RegisteredHandler): Promise<void> {
+    if (this.#state === 'closed')
+      this.parts.logger.warn(
+        `${owner} was called after this node had stopped claiming jobs. Only another node can run these jobs.`,
+      );
     return this.#changed();
   }
 
@@ -87,7 +91,7 @@ export class HandlerChanges implements HandlerWatcher {
 
   /** Declares the changes that were made while the node was opening, and follows all later changes. */
   open(): void {
-    this.#isOpen = true;
+    this.#state = 'open';
     this.restore();
   }
 
@@ -97,7 +101,7 @@ export class HandlerChanges implements HandlerWatcher {
   }
 
   close(): void {
-    this.#isOpen = false;
+    this.#state = 'closed';
     this.#repeat.clear();
     this.#waiters.notify();
   }
@@ -105,7 +109,7 @@ export class HandlerChanges implements HandlerWatcher {
   /** Handles all changes of one tick together. Never rejects. */
   #changed(): Promise<void> {
     this.#isOutdated = this.#hasEverChanged = true;
-    if (!this.#isOpen) return Promise.resolve();
+    if (this.#state !== 'open') return Promise.resolve();
     inOwnContext(() => {
       this.#updatingClaims ??= Promise.resolve().then(() => this.#updateClaims());
       this.#declaring ??= this.#updatingClaims.then(() => this.#declareUntilCurrent());
@@ -114,15 +118,21 @@ export class HandlerChanges implements HandlerWatcher {
   }
 
   async #declareUntilCurrent(): Promise<void> {
-    const { clock, retries } = this.parts;
-    while (this.#isOutdated && this.#isOpen) {
+    const { clock, retries, logger } = this.parts;
+    while (this.#isOutdated && this.#state === 'open') {
       const waiters = this.#waiters;
       this.#waiters = new Waiters();
       this.#isOutdated = false;
       const declaration = retries.logFailure(DECLARATION, this.#declare());
       this.#isOverdue = !(await within(clock, MAX_WAIT_MS, declaration));
       waiters.notify();
-      if (this.#isOverdue) this.#waiters.notify();
+      if (this.#isOverdue) {
+        this.#waiters.notify();
+        logger.warn(
+          `A change of this node's handlers is still not saved after ${MAX_WAIT_MS / 1_000} s. ` +
+            'The app continues, and new handlers will run jobs as soon as the database replies.',
+        );
+      }
       await declaration;
       this.#isOverdue = false;
       // The caller continues before the first claim, because its next line may register the job's failure handler.
@@ -145,7 +155,8 @@ export class HandlerChanges implements HandlerWatcher {
         throw error;
       });
       // The limits come second, because the store keeps a limit's job names while some node lists those names.
-      await limits.declare();
+      const added = served.all.filter((handler) => !this.#declared.has(handler));
+      if (added.length > 0) await limits.declare(added);
     });
     await buckets.followLanes();
   }
@@ -160,7 +171,7 @@ export class HandlerChanges implements HandlerWatcher {
       );
     });
     const hasNew = handlers.some(({ definition }) => !served.claimable.has(definition.name));
-    if (!this.#isOpen || (!hasNew && handlers.length === served.runnable.length)) return;
+    if (this.#state !== 'open' || (!hasNew && handlers.length === served.runnable.length)) return;
     served.claimFor(handlers);
     claimer.followHandlers();
     if (hasNew) limits.checkNow();

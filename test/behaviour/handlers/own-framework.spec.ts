@@ -94,7 +94,7 @@ describe('a framework with its own decorator and driver', () => {
     }
     expect((await app.get(RatchetMonitor).nodes())[0]?.handlers.toSorted()).toEqual(names);
     expect((await app.get(RatchetLimits).list()).map(({ name }) => name)).toEqual(names);
-    expect(apps.lines(/has no @Job handler/)).toEqual([]);
+    expect(apps.lines(/serves the lane default/)).toHaveLength(1);
   });
 
   it('stops one queue while the others run, and continues that queue with a new function', async () => {

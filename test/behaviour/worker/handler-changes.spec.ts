@@ -74,6 +74,38 @@ describe('a handler that is registered on a running node', () => {
     expect(await job.result()).toBe('ran');
   });
 
+  it('runs the jobs that waited for the rate of its predecessor', async () => {
+    const { scheduler, handlers } = await boot();
+    const { definition } = await handlers.register<number>('rated', () => 1, {
+      rateLimit: { max: 1, duration: '1h' },
+    });
+    const succeeded = () => scheduler.count({ status: 'succeeded' });
+    for (const { payload } of numbers(5)) await scheduler.enqueue(definition, payload);
+    await until(async () => (await succeeded()) === 1);
+    await handlers.unregister('rated');
+    await handlers.register('rated', () => 2);
+    await until(async () => (await succeeded()) === 5, 15_000);
+  });
+
+  it('declares only its own limits, and warns after a drain', async () => {
+    const { app, handlers, runtime } = await boot();
+    await handlers.register('first', () => 1, { concurrency: 2 });
+    const declare = jest.spyOn(connectionOf(app).limits!, 'declare');
+    await handlers.register('second', () => 1, { concurrency: 2 });
+    expect(declare.mock.calls).toMatchObject([[[{ name: 'second' }]]]);
+    await runtime.drain();
+    await handlers.register('third', () => 1);
+    expect(apps.lines(/"third"\) was called after this node had stopped/)).toHaveLength(1);
+  });
+
+  it('spares its node the warning that a node without handlers gets', async () => {
+    const { app } = await apps.boot({}, { nodeId: 'late' });
+    await app.get(RatchetHandlers).register(Late, () => 1);
+    await apps.boot({}, { nodeId: 'empty' });
+    await until(() => apps.lines(/Node empty has no @Job handler/).length === 1);
+    expect(apps.lines(/has no @Job handler/)).toHaveLength(1);
+  });
+
   it('claims nothing until the store knows the failure handler from the next line', async () => {
     const { app, scheduler, handlers } = await boot();
     const job = await scheduler.enqueue(Late, 7);

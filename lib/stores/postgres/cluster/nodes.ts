@@ -109,7 +109,8 @@ const declareFailureHandlers = (schema: string, where = ''): string => `
 
 /**
  * Leaves `epoch` out of the update, because its triggers would record a departure and check the features again.
- * The node's rows in `contender` are deleted, so that rivals leave no permits to a handler that is gone.
+ * The node's rows in `contender` are deleted, so that rivals leave no permits to a handler that is gone. The row in
+ * `line_change` makes the next admission check the postponed jobs, whose new handler may lack the old limit.
  */
 const updateDescription: MakeStatement = (schema) => ({
   text: `
@@ -117,6 +118,7 @@ with updated as (
   update ${schema}.node set lanes = $4::text[], handlers = $5::text[], disabled = $6::jsonb, profile = $7::jsonb
    where id = $2 and epoch = $3::bigint returning id
 ),
+noted as (insert into ${schema}.line_change (line) select null from updated where exists (select from ${schema}.line)),
 outdated as (
   delete from ${schema}.contender where bucket = any (array(
     select c.bucket from ${schema}.contender c join ${schema}.bucket b on b.id = c.bucket
