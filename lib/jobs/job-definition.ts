@@ -477,6 +477,9 @@ export interface JobContext<out P = unknown> {
    * True if a plain `Error` that is thrown now would not lead to another attempt. Inside a step, this refers to the
    * attempts of that step. The value can change while the handler runs, so read it where you handle the error. Reading
    * it calls the `RetryPolicy` with a placeholder error. Ratchet always sets it.
+   *
+   * Outside a step, it is also true during an undo, and from when a step or batch throws its permanent failure until
+   * the next step or wait starts. Rethrowing that failure ends the job, but a new error may still be retried.
    */
   readonly isLastAttempt?: boolean;
 }

@@ -605,7 +605,7 @@ export class Execution {
 
   isLastAttempt(step: FailedStep | undefined): boolean {
     if (this.handler.ofNode) return true;
-    const delayMs = this.#outcome.forecastDelayMs(step);
+    const delayMs = this.#outcome.forecastDelayMs(step, this.#steps?.isFailing);
     if (delayMs === Infinity) return true;
     // A retry that is due after the job has expired never reaches the handler. A job with steps does not expire.
     return !this.#steps && this.#sinceClaimMs() + delayMs > timeToExpiryMs(this.job, this.handler);

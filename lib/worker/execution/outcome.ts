@@ -136,8 +136,9 @@ export class SettlementMaker implements StepsOutcome {
    * Returns the delay that a plain error would get now, or `Infinity` if it would not be retried. After a failure, this
    * is the real delay. Unlike `failed` and `stepDelay`, this notifies no breaker and no hook.
    */
-  forecastDelayMs(step?: FailedStep): number {
+  forecastDelayMs(step?: FailedStep, areStepsFailing = false): number {
     if (this.#decidedMs !== undefined) return this.#decidedMs;
+    if (areStepsFailing && !step) return Infinity;
     this.#forecasts ??= new Map();
     const forecasts = this.#forecasts;
     const key = this.#attemptKey(step);

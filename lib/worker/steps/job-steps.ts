@@ -88,6 +88,8 @@ export class JobSteps {
   #committing: Promise<unknown> | undefined;
   /** True once `ctx.changed` has found that an older version of the handler started this job. */
   #wasStartedByOlderCode = false;
+  /** True from when the handler gets the error of a failed step or batch, until it starts another step or wait. */
+  #hasGivenFailure = false;
 
   constructor(private readonly parts: JobStepsParts) {
     const replay = new Replay(parts);
@@ -119,6 +121,11 @@ export class JobSteps {
 
   get isUndoing(): boolean {
     return this.#undo !== undefined;
+  }
+
+  /** True if the job is being undone, or the handler holds an error that ends the job when it is rethrown. */
+  get isFailing(): boolean {
+    return this.#hasGivenFailure || this.isUndoing;
   }
 
   get awaitsTransactionOnly(): boolean {
@@ -402,6 +409,7 @@ export class JobSteps {
     for (const call of this.parts.context.takeEarlyChildren() ?? []) this.children.track(call);
     this.#children?.save();
     if (callKind.isWait && transaction === undefined) this.#children?.beforeWait();
+    if (kind === 'step' || callKind.isWait) this.#hasGivenFailure = false;
     const result = answer({ ...callKind, name, label, record });
     this.#noteRepeatable(name, transaction, record, result);
     return result;
@@ -480,7 +488,7 @@ export class JobSteps {
       // upgrade.
       const ready =
         record.kind === 'step' || record.kind === 'batch' ? Promise.resolve().then() : Promise.resolve();
-      return ready.then(() => answerOf(record));
+      return ready.then(() => this.#deliver(record, answerOf));
     }
     const call = calls.open<T>(request);
     this.#give(call, record, answerOf);
@@ -527,9 +535,14 @@ export class JobSteps {
         );
     const isTaken = answers.give(record.answerNo, {
       load: record.unloadedBytes === undefined ? undefined : load,
-      settle: () => calls.settle(call, () => answerOf(loaded)),
+      settle: () => calls.settle(call, () => this.#deliver(loaded, answerOf)),
     });
     if (!isTaken) this.#replay.halt(call);
+  }
+
+  #deliver<T>(record: StepRecord, answerOf: AnswerOf<T>): T {
+    if (record.state === 'failed') this.#hasGivenFailure = true;
+    return answerOf(record);
   }
 
   #haltAfterError<T>(call: Call<T>, error: unknown): void {

@@ -141,6 +141,42 @@ describe('the attempts of a job in the test kit', () => {
     expect(seen).toEqual([false, 'before: true', false, true]);
   });
 
+  const down = () => Promise.reject(new Error('down'));
+
+  it.each(['step', 'batch'])('are over when the handler gets the permanent failure of a %s', async (kind) => {
+    const { run, Work } = await boot({ maxRetries: 1 }, async (ctx): Promise<void> => {
+      if ('isChild' in (ctx.payload as object)) return down();
+      try {
+        await (kind === 'step' ? ctx.step('call', down) : ctx.all('call', Work, [{ isChild: true }]));
+      } catch (error) {
+        seen.push(ctx.isLastAttempt);
+        throw error;
+      }
+    });
+    expect((await run()).at(-1)).toBe('failed');
+    expect(new Set(seen)).toEqual(new Set([true]));
+  });
+
+  it('continue when the handler starts another step after a failed one, also in a replay', async () => {
+    const { run } = await boot({ maxRetries: 1 }, async (ctx) => {
+      await ctx.step('call', down, { maxRetries: 0 }).catch(() => seen.push(`caught: ${ctx.isLastAttempt}`));
+      await ctx.step('fallback', () => 1);
+      fail(ctx);
+    });
+    await run({ maxRetries: 2 });
+    expect(seen).toEqual(['caught: true', false, 'caught: true', false, 'caught: true', true]);
+  });
+
+  it('are over in the replay of an undo, but not inside a compensation', async () => {
+    const { run } = await boot({ maxRetries: 1 }, async (ctx) => {
+      seen.push(ctx.isLastAttempt);
+      await ctx.step('book', () => 1, { compensate: () => void seen.push(`undo: ${ctx.isLastAttempt}`) });
+      throw new UnrecoverableError('no');
+    });
+    await run({ maxRetries: 5 });
+    expect(seen).toEqual([false, true, 'undo: false']);
+  });
+
   it('agree with willRetry in onError', async () => {
     const { run } = await boot(
       {},
