@@ -3,6 +3,7 @@
  * arguments. A function is then built and registered by the same code as a decorated method.
  */
 import { InvalidOptionError } from '../../errors/boot-errors.js';
+import type { JobFailedError } from '../../errors/result-errors.js';
 import { wrongValue } from '../../errors/wording.js';
 import type { ChunkContext, ChunkItem, ChunkOptions, ChunkResults } from '../../jobs/chunks.js';
 import { makeDefinition, reservedSuffixOf } from '../../jobs/define-job.js';
@@ -15,7 +16,7 @@ import type {
   PayloadOf,
   TransactionalJobContext,
 } from '../../jobs/job-definition.js';
-import { failureDefinition, type JobFailureHandler, type JobFailurePolicy } from '../../jobs/job-failure.js';
+import { failureDefinition, type JobFailure, type JobFailurePolicy } from '../../jobs/job-failure.js';
 import type { Observed } from '../../jobs/lazy-values.js';
 import type { DeclaredTransaction } from '../../jobs/transaction-types.js';
 import type { JobOptions, Transactional } from '../../jobs/transactional.js';
@@ -41,6 +42,18 @@ export type HandlerTypes<Job, Payload> = [Job] extends [JobDefinition<infer In, 
     }
   : { definition: JobDefinition<Payload, Payload>; result: unknown; policy: JobPolicy<Payload> };
 
+/** The fields that Ratchet always sets, although `JobContext` declares them as optional. */
+// eslint-disable-next-line @typescript-eslint/no-empty-object-type -- errors show an interface by its name
+interface AttemptFields extends Required<Pick<JobContext, 'createdAt' | 'maxRetries' | 'isLastAttempt'>> {}
+
+/** Lets the compiler infer `T` from `Shape`, and requires nothing of the argument. */
+type InferOnly<T, Shape> = [T] extends [unknown] ? unknown : Shape;
+
+// These types require one more argument if the options belong to another overload, so that the compiler leaves this
+// overload out of its errors. With an explicit `Payload`, nothing is inferred, and every overload applies.
+type OnlyWithOption<Name, Option> = Name extends Option ? [] : [never];
+type OnlyWithoutChunk<Size> = Size extends number ? [never] : [];
+
 /**
  * Registers functions as handlers, during the boot or at any later time. Each call affects only this process and one
  * instance of Ratchet. With the module option `enhancers`, the app's global guards and interceptors apply.
@@ -63,10 +76,14 @@ export class RatchetHandlers {
   }
 
   /** Registers a function that runs many jobs in each call, as `@Job` does with `chunk`. */
-  register<Payload = unknown, Job extends JobDefinition | string = string>(
+  register<
+    Payload = unknown,
+    Job extends JobDefinition | string = string,
+    Option extends PropertyKey = string,
+  >(
     job: Job,
     handler: (
-      items: ChunkItem<HandledPayload<Job, Payload>>[],
+      items: (ChunkItem<HandledPayload<Job, Payload>> & { readonly ctx: AttemptFields })[],
       chunk: ChunkContext,
     ) =>
       | ChunkResults<HandlerTypes<Job, Payload>['result']>
@@ -74,39 +91,51 @@ export class RatchetHandlers {
     options: HandlerTypes<Job, Payload>['policy'] & {
       readonly chunk: ChunkOptions<HandledPayload<Job, Payload>>;
       readonly transactional?: undefined;
-    },
+    } & InferOnly<Option, Record<Option, unknown>>,
+    ...none: OnlyWithOption<'chunk', Option>
   ): Promise<HandlerRegistration<HandlerTypes<Job, Payload>['definition']>>;
   /** Registers a function that runs in a transaction, as `@Job` does with `transactional`. */
-  register<Payload = unknown, Job extends JobDefinition | string = string, Transaction = DeclaredTransaction>(
+  register<
+    Payload = unknown,
+    Job extends JobDefinition | string = string,
+    Transaction = DeclaredTransaction,
+    Option extends PropertyKey = string,
+  >(
     job: Job,
     handler: (
       payload: HandledPayload<Job, Payload>,
-      context: TransactionalJobContext<HandledPayload<Job, Payload>> & { readonly transaction: Transaction },
+      context: TransactionalJobContext<HandledPayload<Job, Payload>> &
+        AttemptFields & { readonly transaction: Transaction },
     ) => HandlerTypes<Job, Payload>['result'] | Observed<HandlerTypes<Job, Payload>['result']>,
-    options: HandlerTypes<Job, Payload>['policy'] & { readonly transactional: Transactional },
+    options: HandlerTypes<Job, Payload>['policy'] & { readonly transactional: Transactional } & InferOnly<
+        Option,
+        Record<Option, unknown>
+      >,
+    ...none: OnlyWithOption<'transactional', Option>
   ): Promise<HandlerRegistration<HandlerTypes<Job, Payload>['definition']>>;
   /**
-   * Makes a function the handler of a job. On a running worker, the promise resolves when the node serves the job. A
-   * call that rejects has changed nothing.
+   * Makes a function the handler of a job. On a running worker, the promise resolves when the node serves the job. In
+   * an outage, the call waits at most 5 s, and then continues in the background. A call that rejects has changed nothing.
    *
    * @param job - The result of `defineJob`, or a name. A name defines a job of this instance.
    * @param options - The options of `@Job`. With a name, they include the options of `defineJob`.
    * @throws InvalidJobDefinitionError if the name or an option is invalid.
    * @throws DuplicateHandlerError if the job already has a handler in this process.
    */
-  register<Payload = unknown, Job extends JobDefinition | string = string>(
+  register<Payload = unknown, Job extends JobDefinition | string = string, Size = unknown>(
     job: Job,
     handler: (
       payload: HandledPayload<Job, Payload>,
-      context: JobContext<HandledPayload<Job, Payload>>,
+      context: JobContext<HandledPayload<Job, Payload>> & AttemptFields,
     ) => HandlerTypes<Job, Payload>['result'] | Observed<HandlerTypes<Job, Payload>['result']>,
-    options?: HandlerTypes<Job, Payload>['policy'] & JobOptions,
+    options?: HandlerTypes<Job, Payload>['policy'] & JobOptions & InferOnly<Size, { chunk?: { size: Size } }>,
+    ...none: OnlyWithoutChunk<Size>
   ): Promise<HandlerRegistration<HandlerTypes<Job, Payload>['definition']>>;
   // Keep at most three overloads. With more, the compiler explains a mistake only in terms of the last overload.
   async register(
     job: JobDefinition | string,
     handler: unknown,
-    options: unknown = {},
+    ...[options = {}]: unknown[]
   ): Promise<HandlerRegistration<unknown>> {
     const call = 'RatchetHandlers.register';
     this.#nameOf(call, job);
@@ -126,7 +155,11 @@ export class RatchetHandlers {
    */
   async registerFailureHandler<Payload = unknown, Job extends JobDefinition | string = string>(
     job: Job,
-    handler: JobFailureHandler<HandledPayload<Job, Payload>>,
+    handler: (
+      payload: HandledPayload<Job, Payload>,
+      error: JobFailedError,
+      context: JobContext<JobFailure> & AttemptFields,
+    ) => unknown,
     policy?: JobFailurePolicy,
   ): Promise<HandlerRegistration> {
     const call = 'RatchetHandlers.registerFailureHandler';
@@ -143,13 +176,13 @@ export class RatchetHandlers {
   /**
    * Removes the handler of a job, which may be a `@Job` method. This process stops claiming the job at once. The promise
    * resolves when the running jobs have ended, or after `drainTimeout`. The job's failure handler stays registered.
+   * The call does not wait if it comes from a job whose own handler is unregistered.
    *
    * @returns False if the job had no handler.
    * @throws InvalidOptionError if a `@Recurring` schedule or Ratchet itself needs the handler.
    */
   async unregister(job: JobDefinition | string): Promise<boolean> {
-    const handler = this.#registry.find(this.#nameOf('RatchetHandlers.unregister', job));
-    return handler !== undefined && this.#registry.remove(handler);
+    return this.#registry.removeNamed(this.#nameOf('RatchetHandlers.unregister', job));
   }
 
   /** True if this process has a handler for the job, either a function or a `@Job` method. */

@@ -266,6 +266,16 @@ export async function types(handlers: RatchetHandlers): Promise<void> {
     transactional: true,
   });
   await handlers.registerFailureHandler(Double, ({ n }, error) => n.toFixed() + error.jobId);
+  await handlers.register(
+    Double,
+    (_, ctx) => ctx.maxRetries,
+    handlers.has('x') ? { transactional: true } : {},
+  );
+  await handlers.register(Double, (_, ctx) => ctx.createdAt.getTime(), { transactional: true });
+  await handlers.register(Double, (items) => items.map(({ ctx }) => ctx.maxRetries + 1), {
+    chunk: { size: 2 },
+  });
+  await handlers.registerFailureHandler(Double, (_, __, ctx) => ctx.isLastAttempt satisfies boolean);
   // @ts-expect-error -- the result must be a number
   await handlers.register(Double, () => 'two');
   // @ts-expect-error -- the payload has no id

@@ -76,7 +76,23 @@ const MISTAKES: [code: string, says: string, maxLines: number, maxCharacters: nu
   ],
   ['handlers.register(A, (user: User) => 1)', MISSING, 3, 360],
   ["handlers.register(A, () => '')", "'string' is not assignable to type 'number", 1, 120],
-  ['handlers.register(A, () => 1, { concurrency: 5 })', 'concurrency belongs in defineJob', 7, 1600],
+  ['handlers.register(A, () => 1, { concurrency: 5 })', 'concurrency belongs in defineJob', 1, 120],
+  [
+    'handlers.register(A, (order) => 1, { transactional: true, lane: "a" })',
+    'lane belongs in defineJob',
+    5,
+    800,
+  ],
+  [
+    'handlers.register(A, (items) => [1], { chunk: { size: 2 }, timeout: 5 })',
+    'timeout belongs in defineJob',
+    1,
+    120,
+  ],
+  ['handlers.register(A, (user: User) => 1, {})', MISSING, 3, 360],
+  ['handlers.register(A, (user: User) => 1, { transactional: true })', MISSING, 9, 1400],
+  ['handlers.register(A, (items: ChunkItem<User>[]) => [1], { chunk: { size: 2 } })', MISSING, 6, 700],
+  ["handlers.register('b', () => 1, { concurency: 5 })", "Did you mean to write 'concurrency'?", 1, 240],
   ['handlers.registerFailureHandler(A, (user: User) => 1)', MISSING, 3, 360],
 ];
 
