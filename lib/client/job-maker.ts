@@ -50,7 +50,8 @@ export interface JobMakerOptions extends JobCompleterOptions {
   readonly idempotencyExpiryMs: number;
   readonly strictIdempotencyKeys?: boolean;
   /** The handlers of this process. `enqueueNamed` looks up a job's definition here. */
-  readonly handlers?: Pick<HandlerRegistry, 'find'> & Partial<Pick<HandlerRegistry, 'findElsewhere'>>;
+  readonly handlers?: Pick<HandlerRegistry, 'find' | 'findRemoved'> &
+    Partial<Pick<HandlerRegistry, 'findElsewhere'>>;
   readonly overrides?: JobOverrides;
   /** Without a route, as in a handler that a test calls directly, the jobs of every instance are accepted. */
   readonly route?: InstanceRoute;
@@ -254,11 +255,11 @@ export class JobMaker {
   }
 
   /**
-   * Returns the definition with this name and version if this process has its handler. Otherwise returns a
+   * Returns the definition with this name and version if this process has or had its handler. Otherwise returns a
    * placeholder definition with default settings.
    */
   definitionByName(name: string, version: unknown): JobDefinition {
-    const handler = this.options.handlers?.find(name);
+    const handler = this.options.handlers?.find(name) ?? this.options.handlers?.findRemoved?.(name);
     // Apps must not enqueue the jobs of failure handlers or schedules. `makeDefinition` below rejects such names.
     const isReserved = handler?.failureOf || handler?.definition.name.endsWith(RECURRING_SUFFIX);
     const known = isReserved ? undefined : handler?.definition;

@@ -30,6 +30,8 @@ export interface RegisteredHandler {
   readonly ofNode?: boolean;
   /** True for a handler of Ratchet itself. The app's `context.run` is not called for it, because no context was saved. */
   readonly isBuiltIn?: boolean;
+  /** True for a function from `RatchetHandlers`. */
+  readonly isFunction?: boolean;
   /** Set if one call of the method runs many jobs. `invoke` then calls the method with a chunk of one job. */
   readonly chunk?: ChunkHandler;
   /** Set on the stand-in handler through which one job takes part in the call for its chunk. */
@@ -83,6 +85,7 @@ export interface HandlerWatcher {
   /** Throws if this process cannot run the handler, which is then not added. */
   check?(handler: RegisteredHandler): void;
   added?(handler: RegisteredHandler): Promise<void> | void;
+  /** Called again if the app unregisters the job again, because that call must also wait for the running jobs. */
   removed?(handler: RegisteredHandler): Promise<void> | void;
 }
 
@@ -97,6 +100,8 @@ export abstract class HandlerRegistry {
     this.watchers.push(watcher);
   }
   abstract find(name: string): RegisteredHandler | undefined;
+  /** Returns the last handler of a job that was unregistered. That handler cannot run jobs. */
+  findRemoved?(name: string): RegisteredHandler | undefined;
   /** Returns the handlers that run stored jobs. The methods of schedules with scope `node` are not included. */
   abstract all(): readonly RegisteredHandler[];
   /** Returns the definition of a job whose handler is in this process, but belongs to another instance. */
@@ -108,11 +113,12 @@ export abstract class HandlerRegistry {
   schedules(): readonly AnnotatedSchedule[] {
     return [];
   }
-  /**
-   * Returns the lanes that this process must serve: the lanes of its handlers, and of the jobs that its schedules
-   * create.
-   */
+  /** Returns the lanes that this process must serve. */
   lanes(): readonly string[] {
+    return this.currentLanes();
+  }
+  /** Returns the lanes of the handlers, and of the jobs that the schedules create. */
+  currentLanes(): readonly string[] {
     const clusterSchedules = this.schedules().filter(({ spec }) => spec.scope === 'cluster');
     return [
       ...this.all().map(({ definition }) => definition.lane),

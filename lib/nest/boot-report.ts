@@ -29,8 +29,8 @@ export class BootReport implements OnApplicationBootstrap {
   constructor(private readonly facts: BootFacts) {}
 
   onApplicationBootstrap(): void {
-    const { options, boot, events } = this.facts;
-    watchProducers(options.overrides.jobs, events, this.#logger);
+    const { options, boot, events, handlers } = this.facts;
+    watchProducers(options.overrides.jobs, handlers, events, this.#logger);
     // The bootstrap hooks of other modules can still register handlers.
     boot.afterHooks(() => this.#report());
   }
@@ -43,7 +43,7 @@ export class BootReport implements OnApplicationBootstrap {
     if (options.engine.worker === true) {
       const only = servedOnlyLine(options.engine, handlers.lanes());
       if (only) this.#logger.log(only);
-      for (const line of laneNameWarnings(options.engine, handlers.lanes())) this.#logger.warn(line);
+      for (const line of laneNameWarnings(options.engine, handlers.currentLanes())) this.#logger.warn(line);
       for (const line of unusedOverrideWarnings(options.overrides, handlers)) this.#logger.warn(line);
     }
     if (options.engine.worker !== false && options.engine.heartbeat.baseIsGiven) {

@@ -4,7 +4,7 @@
  */
 import { nearest, showValue } from '../errors/wording.js';
 import type { EngineEvents } from '../events/engine-events.js';
-import type { HandlerRegistry } from '../jobs/handler-registry.js';
+import type { HandlerRegistry, RegisteredHandler } from '../jobs/handler-registry.js';
 import { type JobOverrides, pathOf } from '../settings/job-overrides.js';
 import { defined } from '../support/collections/defined.js';
 import type { LineLogger } from '../support/logging/line-logger.js';
@@ -59,31 +59,39 @@ export function unusedOverrideWarnings(overrides: Overrides, handlers: HandlerRe
   });
 }
 
-/** Warns once for each name if a job starts in the lane that an override should have replaced. */
+/** Warns once for each name if a job's producer lacked the lane from an override or from `RatchetHandlers`. */
 export function watchProducers(
   { byJob, replacedLanes }: JobOverrides,
+  handlers: HandlerRegistry,
   events: EngineEvents,
   logger: LineLogger,
 ): void {
-  const watched = new Map([...byJob].filter(([, { lane }]) => lane));
-  if (watched.size === 0) return;
-  events.on('job_started', ({ jobId, name, lane }) => {
-    const wanted = watched.get(name)?.lane ?? lane;
-    if (lane === wanted || lane !== replacedLanes.get(name)) return;
-    watched.delete(name);
+  const warned = new Set<string>();
+  const isWatched = ({ isFunction, failureOf, definition: { name, lane } }: RegisteredHandler): boolean =>
+    replacedLanes.has(name) || (isFunction === true && !failureOf && lane !== 'default');
+  const check = ({ jobId, name, lane }: Record<'jobId' | 'name' | 'lane', string>): void => {
+    const handler = handlers.find(name);
+    if (!handler || lane === handler.definition.lane || !isWatched(handler) || warned.has(name)) return;
+    if (lane !== 'default' && !replacedLanes.get(name)?.has(lane)) return;
+    warned.add(name);
+    const source = byJob.get(name)?.lane ? `${pathOf('jobs', name)}.lane` : `the lane of ${handler.owner}`;
+    const orRegister = ', or register the handler there too, which runs nothing with worker: false';
     logger.warn(
-      `Job ${jobId} runs in the lane ${showValue(lane)}, although ${pathOf('jobs', name)}.lane is ${showValue(wanted)}. ` +
-        'A job gets its lane when it is enqueued, so give the same overrides to every process that enqueues it. ' +
-        'If the job is older than the override, or its call chose the lane, you can ignore this warning.',
+      `Job ${jobId} runs in the lane ${showValue(lane)}, although ${source} is ${showValue(handler.definition.lane)}. ` +
+        'A job gets its lane and priority when it is enqueued, so give the same overrides to every process that ' +
+        `enqueues it${byJob.get(name)?.lane ? '' : orRegister}. ` +
+        'If the job is older than that setting, or its call chose the lane, you can ignore this warning.',
     );
-  });
+  };
+  // A listener costs time for every job, so only a watched handler adds it. Adding the same listener again has no effect.
+  const added = (handler: RegisteredHandler) => void (isWatched(handler) && events.on('job_started', check));
+  handlers.all().forEach(added);
+  handlers.watch({ added });
 }
 
 function entriesOf({ jobs, schedules }: Overrides) {
   const maps = { job: jobs.byJob, limit: jobs.byLimit, schedule: schedules };
-  return (['job', 'limit', 'schedule'] as const)
-    .flatMap((kind) =>
-      [...maps[kind]].map(([name, given]) => ({ kind, name, keys: Object.keys(defined(given)) })),
-    )
-    .filter(({ keys }) => keys.length > 0);
+  return (['job', 'limit', 'schedule'] as const).flatMap((kind) =>
+    [...maps[kind]].map(([name, given]) => ({ kind, name, keys: Object.keys(defined(given)) })),
+  );
 }

@@ -254,9 +254,8 @@ export function handlersProvider(): FactoryProvider {
         route,
         builtInHandlers,
       );
-      return new DiscoveredHandlers(explorer, () => {
-        if (adoptCron) refuseLocalCron(modules);
-      });
+      const check = adoptCron ? () => refuseLocalCron(modules) : undefined;
+      return new DiscoveredHandlers(explorer, check, options.overrides.jobs.replacedLanes);
     },
   );
 }

@@ -15,7 +15,7 @@ import {
 import { FAILURE_SUFFIX } from '../jobs/define-job.js';
 import type { JobDefinition } from '../jobs/job-definition.js';
 import { JOB_RULES } from '../jobs/job-rules.js';
-import { LIMIT_RULES, type LimitDefinition, limitOf } from '../jobs/limits.js';
+import { LIMIT_RULES, type LimitDefinition, limitOf, MAX_BREAKER_FAILURES } from '../jobs/limits.js';
 import type { JobPriority } from '../jobs/priority.js';
 import { readRetry } from '../jobs/retry-option.js';
 import { defined } from '../support/collections/defined.js';
@@ -57,7 +57,7 @@ export class JobOverrides {
   /** This is a field, so that an app without overrides calls nothing in this file for a job. */
   readonly isEmpty: boolean;
   /** By job name, the lanes from the app's code that `apply` has replaced. */
-  readonly replacedLanes = new Map<string, string>();
+  readonly replacedLanes = new Map<string, Set<string>>();
   readonly #applied = new WeakMap<JobDefinition, JobDefinition>();
 
   /** The maps hold only the names and the settings that have a value. */
@@ -113,29 +113,27 @@ export class JobOverrides {
       maxRetries: job?.maxRetries,
       timeoutMs: job?.timeout,
       backoff: job?.backoff && mergeBackoff(definition.backoff ?? this.moduleBackoff, job.backoff),
-      limits: this.#limitsOf(definition, hasNumbers(job) ? job : undefined),
+      limits: this.#limitsOf(definition),
     }) as Partial<JobDefinition>;
-    if (job?.lane && !this.replacedLanes.has(name)) this.replacedLanes.set(name, definition.lane);
+    if (job?.lane) this.replacedLanes.set(name, new Set(this.replacedLanes.get(name)).add(definition.lane));
     return unlessEmpty(changes) ? Object.freeze({ ...definition, ...changes }) : definition;
   }
 
   /** Returns undefined if no limit of the job changes. */
-  #limitsOf(
-    { name, perTenant, limits = [] }: JobDefinition,
-    own: LimitSettings | undefined,
-  ): JobDefinition['limits'] {
-    if (!own && !limits.some((limit) => this.byLimit.has(limit.name))) return undefined;
+  #limitsOf({ name, perTenant, limits = [] }: JobDefinition): JobDefinition['limits'] {
     // A new limit comes last, because the first limit keeps the order of the jobs.
-    const isNew = own && !limits.some((limit) => limit.name === name);
+    const isNew = hasNumbers(this.byJob.get(name)) && !limits.some((limit) => limit.name === name);
     const all = isNew
       ? [...limits, { name, perTenant, concurrency: undefined, rateLimit: undefined }]
       : limits;
     const merged = all.map((limit) => {
-      if (own && limit.name === name) return mergeLimit(limit, own, pathOf('jobs', name));
+      // Other jobs can share the limit that has a job's name, and all of them must get the same numbers.
+      const ofJob = this.byJob.get(limit.name);
+      if (ofJob && hasNumbers(ofJob)) return mergeLimit(limit, ofJob, pathOf('jobs', limit.name));
       const shared = this.byLimit.get(limit.name);
       return shared ? mergeLimit(limit, shared, pathOf('limits', limit.name)) : limit;
     });
-    return Object.freeze(merged);
+    return merged.some((limit, at) => limit !== limits[at]) ? Object.freeze(merged) : undefined;
   }
 }
 
@@ -231,7 +229,8 @@ function readJob(job: OptionSection, name: string) {
     ...own,
     ...retry,
     timeout: job.get('timeout', JOB_RULES.timeout),
-    lane: job.get('lane', JOB_RULES.lane),
+    // A value from an environment file can end with a space or a carriage return.
+    lane: job.get('lane', (input) => JOB_RULES.lane(input.with(JOB_RULES.lane(input).trim()))),
     priority: job.get('priority', JOB_RULES.priority),
     ...readNumbers(job),
   };
@@ -246,7 +245,7 @@ function readNumbers(limit: OptionSection) {
     rateLimit: limit.get('rateLimit', someOf({ max: count, duration })),
     breaker: limit.get(
       'breaker',
-      someOf({ failures: accept.integer(1, 1_000), window: duration, hold: duration }),
+      someOf({ failures: accept.integer(1, MAX_BREAKER_FAILURES), window: duration, hold: duration }),
     ),
   };
 }

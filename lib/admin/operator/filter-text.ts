@@ -134,7 +134,7 @@ const TIME =
  * Reads a time in ISO 8601 or in the format of psql. A time without an offset is UTC. Relative times such as `2h`,
  * `2 hours ago` and `-2h` count back from `nowMs`.
  */
-export function timeAt(nowMs: number): InputRule<Date> {
+export function timeAt(nowMs: number, allowed?: string): InputRule<Date> {
   return (input) => {
     const text = readTyped(input);
     const agoMs = durationMs(text.replace(text.startsWith('-') ? /^-/ : /ago$/i, ''));
@@ -147,7 +147,8 @@ export function timeAt(nowMs: number): InputRule<Date> {
     return isReal
       ? date
       : input.refuse(
-          'a time such as 2026-11-30 or 2026-11-30T14:00+01:00, or a duration before now such as 30m, 2h or 7d',
+          allowed ??
+            'a time such as 2026-11-30 or 2026-11-30T14:00+01:00, or a duration before now such as 30m, 2h or 7d',
         );
   };
 }

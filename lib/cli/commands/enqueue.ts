@@ -7,6 +7,7 @@ import { timeAt } from '../../admin/operator/filter-text.js';
 import { Operator } from '../../admin/operator/operator.js';
 import { readPayload } from '../../admin/operator/signal-action.js';
 import { versionOn } from '../../client/reasons/nodes.js';
+import { RecurringScheduler } from '../../client/schedules/recurring-scheduler.js';
 import { InvalidActionError } from '../../errors/control-errors.js';
 import { describeError } from '../../errors/describe-error.js';
 import { showValue } from '../../errors/wording.js';
@@ -27,6 +28,7 @@ import { type Arguments, type FlagName, formatFlag } from '../flags.js';
 import { notFoundMessage } from '../text.js';
 import { ACTION_APP_OPTIONS } from './actions.js';
 
+const ADD_YES = 'To enqueue the job anyway, add --yes.';
 const OWN_FLAGS = {
   payload: { value: 'JSON', help: "the job's payload; only the worker validates it against the schema" },
   lane: { value: 'NAME', help: 'the lane (default: that of the live handlers)' },
@@ -66,6 +68,19 @@ export const enqueue: Command = {
     const resolved = reader.get<ResolvedOptions>(RESOLVED_OPTIONS);
     const payload = await payloadOf(call, resolved.engine.limits.payloadBytes);
     const nodes = await reader.get(Operator).liveNodes();
+    const isUnknown = !flags.has('yes') && !nodes.some(({ handlers }) => handlers.includes(name));
+    if (
+      isUnknown &&
+      (await reader
+        .get(RecurringScheduler)
+        .get(name)
+        .catch(() => undefined))
+    )
+      throw new Failure(
+        'refused',
+        `${showValue(name)} is a schedule. Run: ${session.suggest('trigger', name)}`,
+        ADD_YES,
+      );
     const { hints, tenantField, ...settings } = settingsOf(name, flags, nodes, resolved);
     const context = tenantField === undefined ? undefined : { ...NO_CONTEXT, tenant: tenantField };
     // The remaining overrides need the real definition. A key of another job name must not look like a repeated enqueue.
@@ -87,7 +102,7 @@ function settingsOf(name: string, flags: Arguments, live: readonly NodeFacts[], 
   const job = `the job ${showValue(name)}`;
   const hints: string[] = [];
   const requireYes = (problem: string): void => {
-    if (!flags.has('yes')) throw new Failure('refused', problem, 'To enqueue the job anyway, add --yes.');
+    if (!flags.has('yes')) throw new Failure('refused', problem, ADD_YES);
     hints.push(problem);
   };
   const nodes = live.filter(({ handlers }) => handlers.includes(name));
@@ -126,8 +141,14 @@ function settingsOf(name: string, flags: Arguments, live: readonly NodeFacts[], 
   if (!flags.has('tenant') && known.some(([, , perTenant]) => perTenant))
     throw new Failure('refused', `Add --tenant ID, because ${job} or one of its limits is perTenant.`);
   const fields = nodes.flatMap(({ profile }) => profile?.tenantField ?? []);
+  const typedField = flags.text('tenantField');
+  if (typedField !== undefined && known.length > 0 && !fields.includes(typedField)) {
+    const actual = fields.length > 0 ? `context.tenant ${showValue(fields[0])}` : 'no context.tenant';
+    const problem = `--tenant-field is ${showValue(typedField)}, but the live nodes have ${actual}.`;
+    throw new Failure('refused', `${problem} Remove the flag.`);
+  }
   const tenantField = flags.has('tenant')
-    ? (flags.text('tenantField') ?? agreed('tenantField', fields, undefined))
+    ? (typedField ?? agreed('tenantField', fields, undefined))
     : undefined;
   return { lane, priority, version, tenantField, hints };
 }
@@ -148,8 +169,8 @@ function explainHeldKey(error: unknown): never {
 
 /** Rejects a duration, which `timeAt` would read as a time in the past. */
 function readRunAt(input: Input): Date {
-  if (/^\d{4}-/.test(String(input.value))) return timeAt(0)(input);
-  return input.refuse('a time such as 2026-11-30T14:00 (UTC). For a duration, use --delay.');
+  const allowed = 'a time such as 2026-11-30T14:00 (UTC). For a duration, use --delay.';
+  return /^\d{4}-/.test(String(input.value)) ? timeAt(0, allowed)(input) : input.refuse(allowed);
 }
 
 async function payloadOf({ flags, throwUsageError }: CommandContext, maxBytes: number): Promise<unknown> {

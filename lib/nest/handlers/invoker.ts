@@ -17,6 +17,10 @@ import { redactSecrets } from '../../support/logging/redact-secrets.js';
 import { declaredLimits } from '../../store/limits/limit-store.js';
 import type { JobMark } from './marks.js';
 
+/** An app can register and unregister new names for ever, so the registry forgets the oldest removals. */
+const MAX_REMOVED = 10_000;
+const doNothing = (): void => undefined;
+
 /** The handlers and schedules that discovery found in the app. */
 export interface Discovered {
   readonly handlers: ReadonlyMap<string, RegisteredHandler>;
@@ -59,6 +63,8 @@ export class DiscoveredHandlers extends HandlerRegistry implements OnModuleInit 
   readonly #scanned = new Set<RegisteredHandler>();
   /** The jobs whose decorated methods were unregistered. A later scan must not add these methods again. */
   readonly #unregistered = new Set<string>();
+  /** The unregistered handlers, oldest first. These copies do not keep the app's functions in memory. */
+  readonly #removed = new Map<string, RegisteredHandler>();
   #all: readonly RegisteredHandler[] | undefined;
   #discovered: Discovered | undefined;
   #isInitialized = false;
@@ -66,7 +72,8 @@ export class DiscoveredHandlers extends HandlerRegistry implements OnModuleInit 
   /** @param check - Runs once all providers exist, and throws if the app must not boot. */
   constructor(
     private readonly explorer: HandlerSource,
-    private readonly check: () => void = () => undefined,
+    private readonly check = doNothing,
+    private readonly replacedLanes?: ReadonlyMap<string, ReadonlySet<string>>,
   ) {
     super();
   }
@@ -83,6 +90,10 @@ export class DiscoveredHandlers extends HandlerRegistry implements OnModuleInit 
     return this.#handlers.get(name);
   }
 
+  override findRemoved(name: string): RegisteredHandler | undefined {
+    return this.#removed.get(name);
+  }
+
   override findElsewhere(name: string): JobDefinition | undefined {
     return this.#current().elsewhere.get(name);
   }
@@ -96,6 +107,13 @@ export class DiscoveredHandlers extends HandlerRegistry implements OnModuleInit 
     return this.#current().schedules;
   }
 
+  /** Includes the lanes that `overrides` has replaced, because older jobs still wait there. */
+  override lanes(): readonly string[] {
+    const replaced = (job?: JobDefinition) => [...((job && this.replacedLanes?.get(job.name)) ?? [])];
+    const jobs = this.all().flatMap(({ definition, failureOf }) => [definition, failureOf]);
+    return [...this.currentLanes(), ...jobs.flatMap(replaced)];
+  }
+
   /** Adds a function as a handler in this tick, and resolves when the watchers have followed. */
   async addFunction(owner: string, spec: HandlerSpec, run: object): Promise<RegisteredHandler> {
     this.#current();
@@ -105,10 +123,20 @@ export class DiscoveredHandlers extends HandlerRegistry implements OnModuleInit 
     return handler;
   }
 
+  /** Removes the handler of a job. If that has already happened, this call still waits for the running jobs. */
+  async removeNamed(name: string): Promise<boolean> {
+    const handler = this.find(name);
+    if (handler) return this.remove(handler);
+    const removed = this.#removed.get(name);
+    if (removed) await Promise.all(this.watchers.map(async (watcher) => watcher.removed?.(removed)));
+    return false;
+  }
+
   /** Removes a handler in this tick. Resolves to false if the handler was already removed. */
   async remove(handler: RegisteredHandler): Promise<boolean> {
-    const { name } = handler.definition;
-    if (this.#handlers.get(name) !== handler) return false;
+    const { owner, definition, failureOf } = handler;
+    const { name } = definition;
+    if (this.#handlers.get(name) !== handler) return !this.find(name) && this.removeNamed(name);
     const schedule = this.#discovered?.schedules.find(({ jobName }) => jobName === name);
     if (schedule || handler.isBuiltIn) {
       const reason = schedule
@@ -119,6 +147,8 @@ export class DiscoveredHandlers extends HandlerRegistry implements OnModuleInit 
     }
     if (this.#scanned.has(handler)) this.#unregistered.add(name);
     this.#delete(handler);
+    this.#removed.set(name, { owner, definition, failureOf, invoke: doNothing });
+    if (this.#removed.size > MAX_REMOVED) this.#removed.delete(this.#removed.keys().next().value as string);
     await Promise.all(this.watchers.map(async (watcher) => watcher.removed?.(handler)));
     return true;
   }
@@ -133,6 +163,7 @@ export class DiscoveredHandlers extends HandlerRegistry implements OnModuleInit 
     declaredLimits([...others, handler]);
     for (const checker of checkers) checker.check?.(handler);
     this.#handlers.set(name, handler);
+    this.#removed.delete(name);
     for (const limit of limits)
       this.#limitUsers.set(
         limit.name,

@@ -113,7 +113,8 @@ export class JobExplorer {
     // Nest applies global guards and interceptors on behalf of a provider. A function has none, so a singleton stands in.
     this.#singleton ??= this.discovery.getProviders().find(({ instance }) => instance === this.discovery);
     const method = { owner, instance: new FunctionHandler(run), key: 'run' };
-    return this.#build(owner, spec, this.#callOf(this.#singleton as ProviderWrapper, method));
+    const call = this.#callOf(this.#singleton as ProviderWrapper, method);
+    return { ...this.#build(owner, spec, call), isFunction: true };
   }
 
   #callOf(wrapper: ProviderWrapper, location: ProviderMethod): CallMethod {

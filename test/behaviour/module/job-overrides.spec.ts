@@ -68,6 +68,22 @@ describe('overrides of jobs and limits', () => {
     expect(apps.lines(/lane "default", although overrides.jobs.mail.send.lane is "mail"/)).toHaveLength(1);
   });
 
+  it('leave the replaced lane served, so that its backlog runs', async () => {
+    const Old = defineJob('old', { lane: 'mail' });
+    const job = await (await apps.boot({}, { worker: false })).scheduler.enqueue(Old);
+    await apps.boot({ old: [Old, route] }, { overrides: { jobs: { old: { lane: 'fast' } } } });
+    expect(await job.result({ timeout: '5s' })).toBe('mail normal');
+  });
+
+  it("apply a job's numbers to every job that shares the limit of that name", async () => {
+    const limits = [defineLimit('mail', { rateLimit: { max: 5, duration: '1h' } })];
+    const { app } = await apps.boot(
+      { mail: [defineJob('mail', { limits }), route], remind: [defineJob('remind', { limits }), route] },
+      { overrides: { jobs: { mail: { rateLimit: { max: '2' } } } } },
+    );
+    expect(await app.get(RatchetLimits).get('mail')).toMatchObject({ rateLimit: { max: 2 } });
+  });
+
   it('let a process without the definition enqueue by name with half a rate', async () => {
     const { scheduler } = await apps.boot(
       {},

@@ -66,6 +66,7 @@ describe('the command enqueue', () => {
     ['enqueue', 'Specify the name'],
     ['enqueue daily#recurring', '"trigger"'],
     ['enqueue report --run-at 2h', 'use --delay'],
+    ['enqueue report --run-at 2099-02-30', 'use --delay'],
     ['enqueue report --delay 10', '--delay must be'],
     ['enqueue report --delay 1m --run-at 2099-01-01', 'cannot be combined'],
     ['enqueue report --version 2', '--payload-version?'],
@@ -185,9 +186,24 @@ describe('the command enqueue', () => {
     expect(await resultOf('enqueue report --tenant acme')).toMatchObject({ context: { org: 'acme' } });
   });
 
+  it('rejects a --tenant-field that the live nodes do not use', async () => {
+    await boot({ context });
+    await fails('enqueue report --tenant 7 --tenant-field team --yes', 4, 'context.tenant "org"');
+    await done('enqueue report --tenant 7 --tenant-field org');
+  });
+
+  it('suggests the command trigger for the id of a schedule', async () => {
+    const { app } = await boot();
+    await app
+      .get(RecurringScheduler)
+      .create({ id: 'yearly', expression: '0 0 1 1 *', job: Report, payload: 1 });
+    await fails('enqueue yearly', 4, 'trigger yearly');
+  });
+
   it('rejects --tenant if the app has no tenants', async () => {
     await boot();
     await fails('enqueue report --tenant 7', 4, 'No live node has tenants');
+    await fails('enqueue report --tenant 7 --tenant-field org', 4, 'no context.tenant');
   });
 });
 

@@ -95,6 +95,26 @@ it('the script copies nothing while a worker, a job scheduler, a flow or an unkn
   expect(await old.mail.isPaused()).toBe(false);
 });
 
+it('the script continues after an invalid payload, lists that job, and skips the ended jobs of a scheduler', async () => {
+  const old = openQueues();
+  const { copy, scheduler } = await openScript(old);
+  await old.labels.upsertJobScheduler('tick', { pattern: farCron() });
+  await old.labels.promoteJobs();
+  const worker = new Worker('labels', null, old.options);
+  await (await worker.getNextJob('token'))!.moveToCompleted('done', 'token', false);
+  await worker.close();
+  await old.labels.removeJobScheduler('tick');
+  await until(async () => !(await old.labels.getWorkersCount()));
+  const invalid = await old.refund('x'.repeat(2_000_000));
+  await old.refund('valid');
+
+  await expect(copy()).rejects.toThrow(`orders:${invalid.id}: `);
+  expect(await scheduler.count({})).toBe(1);
+  await invalid.updateData({ orderId: 'fixed' });
+  await copy();
+  expect(await scheduler.count({})).toBe(2);
+});
+
 async function stay(labelCount: number): Promise<Shop['effects']> {
   const old = await runUntilTheMove();
   const { shop, orders } = old;
@@ -136,14 +156,14 @@ async function move(labelCount: number, faults: Fault[] = []): Promise<Shop['eff
     payload: { orderId: 'scheduled' },
   });
 
-  // The first run dies at the worst moment: it has enqueued a job that must never run, and has not canceled it.
+  // The first run fails at the worst moment: it has enqueued a job that must never run, and has not canceled it.
   const enqueueNamed = scheduler.enqueueNamed.bind(scheduler);
   const killed = new Error('killed');
   const ending = await copy({ enqueueNamed, cancel: () => Promise.reject<never>(killed) }).catch(
     (error: unknown) => error,
   );
   await copy();
-  expect(ending).toBe(killed);
+  expect(ending).toMatchObject({ message: expect.stringContaining('orders:charge-done: Error: killed') });
   await expectSameDueTimes(old, scheduler);
 
   await scheduler.enqueue(

@@ -41,6 +41,11 @@ describe('the option overrides.jobs', () => {
     expect(apply(policy, override)).toEqual(defineJob('job', expected));
   });
 
+  it('trims a lane, and rejects a blank lane', () => {
+    for (const lane of ['mail ', 'mail\r']) expect(apply({}, { lane }).lane).toBe('mail');
+    expect(() => apply({}, { lane: ' ' })).toThrow('overrides.jobs.job.lane');
+  });
+
   it.each<JobPolicy>([
     { concurrency: { limit: 1, key, onFailure: 'hold' }, perTenant: true },
     { concurrency: { limit: 5, key }, rateLimit },
