@@ -133,6 +133,7 @@ export class RecurringScheduleNotFoundError extends RatchetError {
     call: string,
     readonly scheduleId: string,
     near: string | undefined,
+    reason?: string,
   ) {
     const fix =
       near === undefined
@@ -140,7 +141,7 @@ export class RecurringScheduleNotFoundError extends RatchetError {
         : `Did you mean ${showValue(near, 200)}?`;
     super(
       `RECURRING_SCHEDULE_NOT_FOUND: ${call}: There is no recurring schedule with the id ` +
-        `${showValue(scheduleId, 200)}. ${fix}`,
+        `${showValue(scheduleId, 200)}. ${reason ?? fix}`,
     );
   }
 }

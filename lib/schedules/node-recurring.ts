@@ -23,6 +23,7 @@ export interface NodeRecurringParts extends RecurringParts {
   readonly run: (job: ClaimedJob) => NodeRun;
   readonly nodes: Pick<NodeRegistry, 'nodes' | 'setNodeState'>;
   readonly graceMs: number;
+  readonly convergenceMs: number;
 }
 
 /**
@@ -51,7 +52,7 @@ export class NodeRecurring {
   #stopping: Promise<void> | undefined;
 
   constructor(parts: NodeRecurringParts) {
-    // The registration checks this too, but cannot fail the boot once it has had to wait for the database.
+    // This is checked here, because the registration cannot fail the boot once it has had to wait for the database.
     requireExpressions(parts.annotated);
     const rules = new RuleCache();
     this.#agreement = new ScheduleAgreement({ ...parts, rules });

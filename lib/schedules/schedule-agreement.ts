@@ -3,7 +3,7 @@
  * nodes disagree. `NodeRecurring` owns this class.
  *
  * The stored settings stay while a deciding node (see `decidingVotes`) has them. Otherwise the newest deciding node
- * applies, and without such a node the schedule is disabled. All nodes compute the same result, so no write is undone.
+ * applies, and without such a node the schedule is suspended. All nodes compute the same result, so no write is undone.
  */
 import type { AnnotatedSchedule, ScheduleSpec } from '../jobs/recurrence.js';
 import type { NodeRef, NodeView } from '../store/nodes/membership.js';
@@ -11,12 +11,14 @@ import type { NodeRegistry } from '../store/nodes/node-registry.js';
 import type { ScheduleRow } from '../store/schedules/schedule-store.js';
 import { within } from '../support/timing/clock.js';
 import { notifyScheduleDue, type RecurringParts } from './recurring-parts.js';
-import { annotatedWrite, isComparable, type ScheduleRegistrationParts } from './schedule-registration.js';
+import { isComparable, resumingWrite, type ScheduleRegistrationParts } from './schedule-registration.js';
+import { suspending, warnOfRunsLeftOut } from './schedule-suspension.js';
 import {
   AGREE_ON_SCHEDULE,
   decidingVotes,
   describeDisagreement,
   describeTiming,
+  liveNodes,
   type Vote,
   votesOf,
 } from './schedule-votes.js';
@@ -33,6 +35,7 @@ export interface ScheduleAgreementParts extends RecurringParts {
   readonly nodes: Pick<NodeRegistry, 'nodes' | 'setNodeState'>;
   readonly rules: RuleCache;
   readonly graceMs: number;
+  readonly convergenceMs: number;
 }
 
 /**
@@ -129,7 +132,7 @@ export class ScheduleAgreement {
    * after a write, because a node may have started meanwhile and found nothing to change.
    */
   async #settle(): Promise<void> {
-    const { store, rules, messages } = this.parts;
+    const { store, messages } = this.parts;
     this.#nodeCount = undefined;
     for (let round = 0; round < MAX_WRITES && !this.#isStopped(); round += 1) {
       const { now, schedules } = await store.byIds([...this.#own.keys()]);
@@ -143,16 +146,19 @@ export class ScheduleAgreement {
         if (!change || row.template.unreadable) return [];
         const { name, isPlain } = this.#own.get(row.id)?.template ?? {};
         const template = { ...row.template, ...(isPlain && name === row.template.name && { isPlain }) };
-        return annotatedWrite({ ...row, template, ...change }, row, now, rules) ?? [];
+        const write = resumingWrite({ ...row, template, ...change }, row, now, this.parts);
+        return write ? { row, write: change.enabled ? write : suspending(write, row, now) } : [];
       });
       if (writes.length === 0) {
         this.#noteDisputes(rows, nodes);
         for (const row of rows) this.#warn(row, votes.get(row.id) ?? []);
         return;
       }
-      const outcomes = await store.write(writes);
-      for (const [index, { spec }] of writes.entries())
-        if (!spec.enabled && outcomes[index] === 'written') this.#switchedOff.add(spec.id);
+      const outcomes = await store.write(writes.map(({ write }) => write));
+      for (const { row, write } of writes.filter((_, index) => outcomes[index] === 'written')) {
+        if (write.spec.enabled) await warnOfRunsLeftOut(this.parts, row, write.nextAt, now);
+        else this.#switchedOff.add(row.id);
+      }
       notifyScheduleDue(messages);
     }
   }
@@ -181,19 +187,10 @@ export class ScheduleAgreement {
     return { enabled: true, expression, timeZone, from, until };
   }
 
-  /**
-   * Returns the nodes that count, or no nodes if the store does not report their settings. After an outage of the
-   * database, every heartbeat is overdue. So a node counts until it is declared dead, unless it was already overdue
-   * when the newest node started.
-   */
+  /** Returns the nodes that count, or no nodes if the store does not report their settings. */
   #live(nodes: readonly NodeView[]): NodeView[] {
     const own = nodes.find(({ id }) => id === this.#node?.id);
-    if (!own?.scheduleSettings) return [];
-    const newest = nodes.at(-1) ?? own;
-    return nodes.filter((node) => {
-      const silentMs = newest.startedAt.getTime() - node.heartbeatAt.getTime();
-      return node.state === 'running' && !node.drainedAt && silentMs <= (node.graceMs || this.parts.graceMs);
-    });
+    return own?.scheduleSettings ? liveNodes(nodes, this.parts.graceMs) : [];
   }
 
   /** A drained node keeps a dispute open, because it can come back without changing the number of nodes. */

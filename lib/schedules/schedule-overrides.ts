@@ -50,8 +50,9 @@ export function resolveRule(
 ): StoredRule {
   const originOf = (key: keyof ReadOverride): string =>
     override[key] === undefined ? owner : `${optionName(id, key)} (for ${owner})`;
-  const timeZone = zoneName(override.timeZone ?? options.timeZone, originOf('timeZone'));
   const { expression = source, enabled = options.enabled ?? true } = override;
+  const givenZone = !enabled && override.timeZone === '' ? undefined : override.timeZone;
+  const timeZone = zoneName(givenZone ?? options.timeZone, originOf('timeZone'));
   if (source === NO_EXPRESSION && expression === NO_EXPRESSION) return { expression, timeZone };
   try {
     const origin = originOf('expression');
@@ -79,6 +80,12 @@ export function requireExpressions(annotated: readonly AnnotatedSchedule[]): voi
         `"@every 15s", or set ${optionName(id, 'enabled')} to false.`,
     }));
   if (problems.length > 0) throw new InvalidOptionError(problems);
+}
+
+/** Says why a declared schedule is not stored, if it has no expression. */
+export function whyNotStored(annotated: readonly AnnotatedSchedule[], id: string): string | undefined {
+  if (!annotated.some(({ spec }) => spec.id === id && spec.expression === NO_EXPRESSION)) return undefined;
+  return `It is declared, but is disabled and not stored, because it has no valid expression. Set ${optionName(id, 'expression')}.`;
 }
 
 const optionName = (id: string, key: string): string => `overrides.schedules.${id}.${key}`;

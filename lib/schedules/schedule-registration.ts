@@ -20,7 +20,7 @@ import type { LineLogger } from '../support/logging/line-logger.js';
 import type { EngineEvents } from '../events/engine-events.js';
 import type { ScheduleRow, ScheduleStore, ScheduleWrite } from '../store/schedules/schedule-store.js';
 import { missedRanges, occurrencesToKeep } from './occurrence-planner.js';
-import { requireExpressions } from './schedule-overrides.js';
+import { beforeSuspension, warnOfRunsLeftOut } from './schedule-suspension.js';
 import { activateFeatures, parseExtras, requireSupport } from './template-extras.js';
 import { occurrencesUntil } from './time/occurrences.js';
 import { anchorFor, type RuleCache } from './time/recurrence-rule.js';
@@ -42,6 +42,8 @@ export interface ScheduleRegistrationParts {
   readonly features?: FeatureGate | undefined;
   /** The ids of the schedules that must not be switched off here. See `ScheduleAgreement.yielded`. */
   readonly yielded?: ReadonlySet<string>;
+  /** The module option `recurring.convergence`. Without it, a suspended schedule starts afresh. */
+  readonly convergenceMs?: number;
   /** Retries a database request until it succeeds. `what` names the request in logs. */
   readonly until: <T>(what: string, step: () => Promise<T>) => Promise<T>;
 }
@@ -66,7 +68,6 @@ export class ScheduleRegistration {
   /** @throws ScheduleIdTakenError, ScheduleRegistrationError, or any error that `until` throws. */
   async register(annotated: readonly AnnotatedSchedule[]): Promise<void> {
     if (annotated.length === 0) return;
-    requireExpressions(annotated);
     for (const { spec } of annotated) if (spec.scope === 'cluster') requireSupport(this.parts.store, spec);
     let left = annotated;
     for (let tries = 0; left.length > 0; tries += 1) {
@@ -102,7 +103,7 @@ export class ScheduleRegistration {
    * them meanwhile.
    */
   async #write(annotated: readonly AnnotatedSchedule[]): Promise<readonly AnnotatedSchedule[]> {
-    const { store, rules, until, yielded } = this.parts;
+    const { store, until, yielded } = this.parts;
     const ids = annotated.map(({ spec }) => spec.id);
     const { now, schedules } = await until('registration of schedules', () => store.byIds(ids));
     const rows = new Map(schedules.map((row) => [row.id, row]));
@@ -115,7 +116,7 @@ export class ScheduleRegistration {
       row?.enabled === true && isComparable(row) && !row.template.unreadable && yielded?.has(row.id) === true;
     const writes = annotated
       .filter(({ spec }) => !this.#postponed.has(spec.id) && !isLeftOn(rows.get(spec.id)))
-      .flatMap(({ spec }) => annotatedWrite(spec, rows.get(spec.id), now, rules) ?? []);
+      .flatMap(({ spec }) => resumingWrite(spec, rows.get(spec.id), now, this.parts) ?? []);
     if (writes.length === 0) return [];
     const outcomes = await until('registration of schedules', () => this.#writeUnlessKeyIsMissing(writes));
     const written = writes.filter((_, index) => outcomes[index] === 'written');
@@ -125,6 +126,7 @@ export class ScheduleRegistration {
       const row = rows.get(spec.id);
       if (row?.removedAt) await this.#reportReturn(row, row.removedAt, now);
       else warnOfDroppedRuns(this.parts.logger, row, nextAt, now);
+      await warnOfRunsLeftOut(this.parts, row, nextAt, now);
     }
     const others = new Set(writes.filter((write) => !written.includes(write)).map(({ spec }) => spec.id));
     return annotated.filter(({ spec }) => others.has(spec.id) && !this.#postponed.has(spec.id));
@@ -227,7 +229,7 @@ export function shownIds(ids: readonly string[], maxLength?: number): string {
  * that were missed during a deploy or an outage are handled at the next firing. A schedule that was removed, disabled
  * or broken starts from its next due time after `now`. A paused schedule stays paused.
  *
- * A disabled schedule without an expression keeps the stored expression. If there is none, the schedule is not stored.
+ * A schedule without an expression is disabled, and keeps the stored expression. If there is none, the schedule is not stored.
  */
 export function annotatedWrite(
   spec: ScheduleSpec,
@@ -237,7 +239,8 @@ export function annotatedWrite(
 ): ScheduleWrite | undefined {
   if (spec.expression === NO_EXPRESSION) {
     if (!row?.expression) return undefined;
-    return annotatedWrite({ ...spec, expression: row.expression, timeZone: row.timeZone }, row, now, rules);
+    const { expression, timeZone } = row;
+    return annotatedWrite({ ...spec, expression, timeZone, enabled: false }, row, now, rules);
   }
   const isIntact = row !== undefined && row.fault === undefined && row.removedAt === undefined;
   if (isIntact && !row.template.unreadable && isDeepStrictEqual(comparable(spec), comparable(row)))
@@ -259,6 +262,24 @@ export function annotatedWrite(
   const storedAt = anchor.getTime() === keptAnchor?.getTime() ? row?.nextAt : undefined;
   const after = storedAt && storedAt <= now ? new Date(storedAt.getTime() - 1) : now;
   return { spec, revision, anchor, nextAt: rules.of(spec).next(after, anchor) };
+}
+
+/** Like `annotatedWrite`, but a schedule that was suspended recently continues as after an outage. */
+export function resumingWrite(
+  spec: ScheduleSpec,
+  row: ScheduleRow | undefined,
+  now: Date,
+  { rules, convergenceMs = 0 }: Pick<ScheduleRegistrationParts, 'rules' | 'convergenceMs'>,
+): ScheduleWrite | undefined {
+  const old = row && beforeSuspension(row, rules);
+  if (!old) return annotatedWrite(spec, row, now, rules);
+  // Any write renews `updatedAt`, so it must end a lasting suspension, and a disabling node leaves a recent one alone.
+  if (now.getTime() - old.updatedAt.getTime() >= convergenceMs)
+    return annotatedWrite(spec, { ...row, anchor: now }, now, rules);
+  if (!spec.enabled) return undefined;
+  const write = annotatedWrite(spec, old, now, rules);
+  const { revision, anchor, nextAt } = old;
+  return write && write.nextAt !== 'keep' ? write : { spec, revision, anchor, nextAt };
 }
 
 /** Warns if a pause or a change has replaced an overdue time with `nextAt`, because no misfire policy applies then. */

@@ -6,10 +6,12 @@ import { showValue } from '../errors/wording.js';
 import type { AnnotatedSchedule } from '../jobs/recurrence.js';
 import { nodesNamed } from '../store/findings/words.js';
 import type { NodeView } from '../store/nodes/membership.js';
+import type { NodeFacts } from '../store/operations/reason-store.js';
 import { groupBy } from '../support/collections/group-by.js';
 
 export type ScheduleSettings = NonNullable<NodeView['scheduleSettings']>[number];
 type Timing = Pick<ScheduleSettings, 'expression' | 'timeZone' | 'enabled'>;
+type Liveness = Pick<NodeFacts, 'state' | 'drainedAt' | 'heartbeatAt' | 'startedAt' | 'graceMs'>;
 
 /** One node's declaration of a schedule. A node of release 0.2.0 reports no settings, and counts as enabling it. */
 export interface Vote {
@@ -30,6 +32,18 @@ export function settingsOf(annotated: readonly AnnotatedSchedule[]): ScheduleSet
       ...(from && { fromMs: from.getTime() }),
       ...(until && { untilMs: until.getTime() }),
     }));
+}
+
+/**
+ * Returns the nodes that have a vote. After an outage of the database, every heartbeat is overdue. So a node counts
+ * until it is declared dead, unless it was already overdue when the newest node started.
+ */
+export function liveNodes<Node extends Liveness>(nodes: readonly Node[], defaultGraceMs = Infinity): Node[] {
+  const newestMs = Math.max(...nodes.map(({ startedAt }) => startedAt?.getTime() ?? 0));
+  return nodes.filter(
+    ({ state, drainedAt, heartbeatAt, graceMs = 0 }) =>
+      state === 'running' && !drainedAt && newestMs - heartbeatAt.getTime() <= (graceMs || defaultGraceMs),
+  );
 }
 
 /** Returns the votes by schedule id, in the order of the nodes. */

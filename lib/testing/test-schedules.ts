@@ -9,6 +9,7 @@ import { nearest } from '../errors/wording.js';
 import { SCHEDULE_ATTRIBUTES } from '../jobs/job-attributes.js';
 import { type Recurrence, recurrenceMetadata } from '../jobs/recurrence.js';
 import { jitterOf, maxJitterMs } from '../schedules/occurrence-planner.js';
+import { whyNotStored } from '../schedules/schedule-overrides.js';
 import { OccurrenceReport } from '../schedules/schedule-reports.js';
 import { RuleCache } from '../schedules/time/recurrence-rule.js';
 import type { NewJob } from '../store/jobs/new-job.js';
@@ -167,7 +168,8 @@ export class TestSchedules {
     const { schedules, handlers } = this.parts;
     const rows = (await schedules?.list({ limit: MAX_RUNS })) ?? [];
     const ids = [...rows.map((row) => row.id), ...handlers.schedules().map(({ spec }) => spec.id)];
-    return new RecurringScheduleNotFoundError('fire', id, nearest(id, ids));
+    const reason = whyNotStored(handlers.schedules(), id);
+    return new RecurringScheduleNotFoundError('fire', id, nearest(id, ids), reason);
   }
 }
 

@@ -395,6 +395,7 @@ function assembleRecurring(
     nodes,
     locks,
     graceMs: settings.heartbeat.graceMs,
+    convergenceMs: settings.recurring.convergenceMs,
     annotated,
     features,
     run: (job) => executor.start(job),

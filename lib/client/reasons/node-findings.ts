@@ -3,7 +3,12 @@
  * The checks use only each node's record in the store and the stats (`vitals`) that it sent with its last heartbeat.
  */
 import { counted } from '../../errors/wording.js';
-import { AGREE_ON_SCHEDULE, describeDisagreement, votesOf } from '../../schedules/schedule-votes.js';
+import {
+  AGREE_ON_SCHEDULE,
+  describeDisagreement,
+  liveNodes,
+  votesOf,
+} from '../../schedules/schedule-votes.js';
 import type { NodeVitals } from '../../store/nodes/node-vitals.js';
 import type { NodeFacts, NodesFacts } from '../../store/operations/reason-store.js';
 import { clockSkew } from '../../store/findings/finding.js';
@@ -294,9 +299,11 @@ function* checkHost(
 }
 
 function* disputedSchedules(nodes: readonly NodeFacts[]): Iterable<FindingDraft> {
-  const live = nodes
-    .filter((node) => !node.silent && !isDrained(node))
-    .map(({ id, schedules = [], profile }) => ({ id, schedules, scheduleSettings: profile?.schedules }));
+  const live = liveNodes(nodes).map(({ id, schedules = [], profile }) => ({
+    id,
+    schedules,
+    scheduleSettings: profile?.schedules,
+  }));
   for (const [schedule, votes] of votesOf(live)) {
     const sentence = describeDisagreement(schedule, votes);
     if (!sentence) continue;

@@ -37,6 +37,7 @@ import {
   templateOf,
   withOptions,
 } from '../../schedules/schedule-options.js';
+import { whyNotStored } from '../../schedules/schedule-overrides.js';
 import { annotatedWrite, shownIds, warnOfDroppedRuns } from '../../schedules/schedule-registration.js';
 import { OccurrenceReport } from '../../schedules/schedule-reports.js';
 import {
@@ -321,7 +322,7 @@ export class ScheduleControl {
       id,
       ids.filter((one) => one !== id),
     );
-    return new RecurringScheduleNotFoundError(call, id, near);
+    return new RecurringScheduleNotFoundError(call, id, near, whyNotStored(handlers.schedules(), id));
   }
 
   #isOfOtherTenant(row: ScheduleRow): boolean {

@@ -77,7 +77,7 @@ export function parseRule(source: RuleSource, timeZone: string, options: ParseRu
   const text = (source as string).trim();
   if (text === '') {
     const problem =
-      'is empty. Use a cron expression such as "0 6 * * *", or an interval such as { every: "15s" }.';
+      'is empty. Use a cron expression such as "0 6 * * *", or an interval such as { every: "15s" }. As a string, that is "@every 15s".';
     throw new InvalidRecurrenceError(owner, source, problem);
   }
   return new CronRule(text, zone, wallPattern(text, options.hashSeed, owner));
@@ -215,7 +215,7 @@ export function anchorFor({ everyMs }: RecurrenceRule, { from }: ScheduleDates):
  */
 const MIN_EVERY_MS = 1_000;
 /** The longest interval: ten years of 365 days. */
-const MAX_EVERY_MS = 10 * 365 * 86_400_000;
+export const MAX_EVERY_MS = 10 * 365 * 86_400_000;
 
 const ALLOWED =
   'An interval must be a duration from 1s to 3650d, such as "15s", "90m" or a number of milliseconds.';

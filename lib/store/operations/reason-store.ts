@@ -183,6 +183,8 @@ export interface NodeFacts {
   readonly state: 'running' | 'draining';
   readonly drainedAt?: Date | undefined;
   readonly heartbeatAt: Date;
+  readonly startedAt?: Date;
+  readonly graceMs?: number;
   /** True if the node's last heartbeat is older than the grace period. */
   readonly silent: boolean;
   readonly lanes: readonly string[];

@@ -1,6 +1,7 @@
-import { describe, expect, it, jest } from '@jest/globals';
+import { afterEach, describe, expect, it, jest } from '@jest/globals';
 import type { INestApplicationContext as App, Type } from '@nestjs/common';
 import { Cron } from '@nestjs/schedule';
+import { Test } from '@nestjs/testing';
 import {
   defineJob,
   Job,
@@ -10,13 +11,17 @@ import {
   RecurringScheduler,
   ScheduleStore,
 } from 'nestjs-ratchet';
+import { RatchetTester, RatchetTestingModule } from 'nestjs-ratchet/testing';
 import type { ScheduleOverride } from '../../../lib/schedules/schedule-overrides.js';
+import { realTime, SystemClock } from '../../../lib/support/timing/clock.js';
 import { connectionOf, HandlerApps, type Options } from '../../support/handler-app.js';
 import { until } from '../../support/until.js';
 
 const apps = new HandlerApps();
 const OFF = { enabled: 'false' };
 const YEARLY = { expression: '@yearly' };
+const HOURLY = { expression: '@every 1h' };
+const HOUR_MS = 3_600_000;
 const QUICK: Options = { heartbeat: { interval: '1s', grace: '3s' } };
 
 class Configured {
@@ -62,6 +67,28 @@ const addOldNode = (app: App) =>
     graceMs: 60_000,
   });
 
+/** Makes the schedule overdue without waking a node, and returns the due time. */
+async function makeDue(app: App, agoMs: number): Promise<Date> {
+  const store = app.get(ScheduleStore);
+  const spec = await stored(app);
+  const nextAt = new Date((await store.now()).getTime() - agoMs);
+  const anchor = new Date(nextAt.getTime() - HOUR_MS);
+  if (spec.enabled) await store.write([{ spec, revision: spec.revision, anchor, nextAt }]);
+  return nextAt;
+}
+/** Makes a shutdown or a firing wait for the comparison of the schedules, however slow the machine is. */
+function waitForComparisons(): { count: number } {
+  const waits = { count: 0 };
+  const timer = realTime.timer.bind(realTime);
+  jest.spyOn(SystemClock.prototype, 'timer').mockImplementation((ms, ...rest) => {
+    const isComparison = /within.*\n.*schedule-agreement/.test(new Error().stack ?? '');
+    if (isComparison) waits.count += 1;
+    return timer(isComparison ? 60_000 : ms, ...rest);
+  });
+  return waits;
+}
+afterEach(() => void jest.restoreAllMocks());
+
 describe('overrides.schedules', () => {
   it('replaces the expression and the zone of @Recurring and of an adopted @Cron', async () => {
     class Adopted {
@@ -82,6 +109,28 @@ describe('overrides.schedules', () => {
     [{ enabled: 'maybe' }, 'enabled'],
   ])('fails the boot for %j, and names the option', async (override, key) => {
     await expect(boot('a', override)).rejects.toThrow(`overrides.schedules.digest.${key}`);
+  });
+
+  it('shows an interval as a string if the expression is empty', async () => {
+    await expect(boot('a', { expression: '' }, Monthly)).rejects.toThrow('"@every 15s"');
+  });
+
+  it('boots with empty strings for a disabled schedule, and says why it cannot be triggered', async () => {
+    const app = await boot('a', { ...OFF, expression: '', timeZone: '' });
+    await expect(app.get(RecurringScheduler).trigger('digest')).rejects.toThrow(
+      'overrides.schedules.digest.expression',
+    );
+  });
+
+  it('needs no expression in the test kit, until the schedule is fired', async () => {
+    const imports = [RatchetTestingModule.forRoot({})];
+    const app = await Test.createTestingModule({ imports, providers: [Configured] }).compile();
+    await app.init();
+    expect(await RatchetTester.of(app).drain({ within: '2d' })).toEqual([]);
+    await expect(RatchetTester.of(app).fire('digest')).rejects.toThrow(
+      'overrides.schedules.digest.expression',
+    );
+    await app.close();
   });
 
   it('needs no expression in a process without a worker', async () => {
@@ -138,6 +187,58 @@ describe('overrides.jobs', () => {
     expect((await stored(app)).template).toMatchObject({ lane: 'set', maxRetries: 7, timeoutMs: 1_000 });
     const rows = await Promise.all(['bare', 'made', 'moved', 'own'].map((id) => stored(app, id)));
     expect(rows.map(({ template }) => template.lane)).toEqual(['set', 'set', 'set', 'call']);
+    const later = await boot('b', {}, Reports, { overrides: { jobs: { report: { lane: 'new' } } } });
+    expect((await stored(later, 'made')).template.lane).toBe('set');
+    await later.get(RecurringScheduler).create({ id: 'made', every: '1d', job: Report, ifExists: 'replace' });
+    expect(await stored(later, 'made')).toMatchObject({ template: { lane: 'new' }, nextAt: rows[1]!.nextAt });
+  });
+});
+
+describe('a schedule that no live node enables', () => {
+  class CatchingUp {
+    @Recurring('@monthly', { id: 'digest', misfire: { catchUp: 5 } })
+    digest(): void {}
+  }
+  /** Leaves the schedule with three overdue runs and no node, and returns the first due time. */
+  async function outage(): Promise<Date> {
+    await (await boot('a', HOURLY, CatchingUp)).close();
+    return makeDue(await boot('client', {}, CatchingUp, { worker: false }), 2.5 * HOUR_MS);
+  }
+  const runs = (app: App) => app.get(RecurringScheduler).occurrences('digest');
+
+  it.each(['restart', 'drain'])('keeps its interval over a %s of the enabling node', async (kind) => {
+    const on = await boot('a', HOURLY);
+    const off = await boot('b', OFF, Configured, QUICK);
+    const { anchor, nextAt } = await stored(off);
+    await (kind === 'drain' ? off.get(RatchetBuckets).drainNode('a') : on.close());
+    await until(async () => !(await stored(off)).enabled);
+    await (kind === 'drain' ? off.get(RatchetBuckets).undrainNode('a') : boot('c', HOURLY));
+    await until(async () => (await stored(off)).enabled);
+    expect(await stored(off)).toMatchObject({ anchor, nextAt });
+  });
+
+  it('applies misfire after an outage, although disabling nodes have started first', async () => {
+    const due = await outage();
+    await (await boot('b', OFF, CatchingUp)).close();
+    const off = await boot('c', OFF, CatchingUp);
+    expect([(await stored(off)).enabled, await runs(off)]).toEqual([false, []]);
+    await off.close();
+    const on = await boot('d', HOURLY, CatchingUp);
+    await until(async () => (await runs(on)).length === 3);
+    expect((await runs(on)).at(-1)).toMatchObject({ scheduledFor: due, outcome: 'enqueued' });
+    expect(apps.lines(/left out/)).toEqual([]);
+  });
+
+  it.each([
+    ['after recurring.convergence, and counts the runs', OFF, CatchingUp, 0, /left out 3 runs/],
+    ['after enabled: false in the code', {}, OffInCode, HOUR_MS, /are dropped/],
+  ])('starts afresh %s', async (_, override, jobs, convergence, line) => {
+    await outage();
+    await (await boot('b', override, jobs)).close();
+    const on = await boot('c', HOURLY, CatchingUp, { recurring: { convergence } });
+    const { nextAt, createdAt } = await stored(on);
+    expect(nextAt!.getTime()).toBeGreaterThanOrEqual(createdAt.getTime() + HOUR_MS);
+    expect([await runs(on), apps.lines(line).length]).toEqual([[], 1]);
   });
 });
 
@@ -176,7 +277,9 @@ describe('nodes that disagree about a schedule', () => {
     const canary = await boot('b', YEARLY, Monthly);
     await app.get(RecurringScheduler).pause('digest');
     expect(await stored(app)).toMatchObject(YEARLY);
+    const waits = waitForComparisons();
     await canary.close();
+    expect(waits.count).toBe(1);
     expect(await stored(app)).toMatchObject({ expression: '@monthly', paused: true, nextAt: undefined });
   });
 
@@ -190,16 +293,32 @@ describe('nodes that disagree about a schedule', () => {
   });
 
   it('count an old node as enabling it, and do not fire it after that node was removed', async () => {
-    const first = await boot('a', { expression: '@every 3s' });
+    const first = await boot('a', HOURLY);
     const old = await addOldNode(first);
     await first.close();
     const off = await boot('b', OFF);
     expect(await stored(off)).toMatchObject({ enabled: true });
     expect(await disputes(off)).toEqual([expect.stringContaining('older release on node "old"')]);
+    waitForComparisons();
     await connectionOf(off).nodes.removeNode(old);
-    const { lastAt } = await stored(off);
+    await makeDue(off, 0);
+    // Another schedule makes the node look for due schedules before its next heartbeat.
+    await off.get(RecurringScheduler).create({ id: 'waker', every: '1s', job: defineJob('other') });
     await until(async () => !(await stored(off)).enabled);
-    expect((await stored(off)).lastAt).toEqual(lastAt);
+    expect((await stored(off)).lastAt).toBeUndefined();
+  });
+
+  it('are diagnosed while their heartbeats are overdue, as after an outage', async () => {
+    await boot('a', YEARLY);
+    const off = await boot('b', OFF);
+    const reasons = connectionOf(off).reasons!;
+    const read = reasons.nodes.bind(reasons);
+    jest.spyOn(reasons, 'nodes').mockImplementation(async (...args) => {
+      const facts = await read(...args);
+      const nodes = facts.cluster.nodes.map((node) => ({ ...node, silent: true }));
+      return { ...facts, cluster: { ...facts.cluster, nodes } };
+    });
+    expect(await disputes(off)).toHaveLength(1);
   });
 
   it('follow enabled: false in the newest code, unless a configuration enables it', async () => {

@@ -60,6 +60,8 @@ export async function readCluster(
   return {
     nodes: nodes.map((node) => ({
       ...nodeFactsOf(node, bucketsOf(node), claimed),
+      startedAt: node.startedAt,
+      graceMs: node.graceMs || database.context.graceMs,
       silent: ageMs(node.heartbeatAt, now) > (node.graceMs || database.context.graceMs),
     })),
     pausedLanes: lanes.flatMap(({ _id: lane, pausedAt }) => (pausedAt ? { lane, pausedAt } : [])),

@@ -143,6 +143,7 @@ export const selectClusterFacts: MakeStatement = (schema) => ({
   text: `with ${CLOCK} ${facts(`
 select ${jsonArray(`
          select n.id, n.state, n.cordoned_at as "drainedAt", n.heartbeat_at as "heartbeatAt", n.lanes, n.handlers, n.schedules, n.disabled, n.features,
+                n.started_at as "startedAt", coalesce(nullif(n.grace_ms, 0), $2::float8) as "graceMs",
                 ${msSince('n.heartbeat_at')} > coalesce(nullif(n.grace_ms, 0), $2::float8) as silent, own.*,
                 ${jsonArray(`
                   select b.lane, b.priority, b.kind, b.status, held.* from ${schema}.bucket b cross join lateral (
