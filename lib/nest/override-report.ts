@@ -84,7 +84,9 @@ export function watchProducers(
     );
   };
   // A listener costs time for every job, so only a watched handler adds it. Adding the same listener again has no effect.
-  const added = (handler: RegisteredHandler) => void (isWatched(handler) && events.on('job_started', check));
+  const added = (handler: RegisteredHandler): void => {
+    if (isWatched(handler)) events.on('job_started', check);
+  };
   handlers.all().forEach(added);
   handlers.watch({ added });
 }

@@ -27,7 +27,7 @@ import {
 import { archiveFindings } from './archive-findings.js';
 import { keyFindings, plainValueFindings } from './encryption-reasons.js';
 import { featureFindings } from './feature-reasons.js';
-import { isDrained, slotsOf, STALLED_MS, stallOf, sum } from './nodes.js';
+import { slotsOf, STALLED_MS, stallOf, sum } from './nodes.js';
 import {
   firstLine,
   listed,

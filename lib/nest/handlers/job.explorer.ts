@@ -130,7 +130,7 @@ export class JobExplorer {
     const configured = (job: JobDefinition): JobDefinition => this.defaults.overrides?.jobs.apply(job) ?? job;
     const failureOf = spec.failureOf && configured(spec.failureOf);
     // A failure handler that shares the lane of its job follows the job into a configured lane.
-    const lane = failureOf && declared.lane === spec.failureOf?.lane ? failureOf.lane : declared.lane;
+    const lane = failureOf && declared.lane === spec.failureOf.lane ? failureOf.lane : declared.lane;
     const definition = configured(lane === declared.lane ? declared : Object.freeze({ ...declared, lane }));
     const invoke = failureOf
       ? failureInvoke(() => findFailing?.() ?? failureOf, definition, call)

@@ -51,7 +51,7 @@ export class HandlerChanges implements HandlerWatcher {
   #declared: ReadonlySet<RegisteredHandler>;
   /** The calls that wait for the next declaration. */
   #waiters = new Waiters();
-  #declaring: Promise<void> | undefined;
+  #isDeclaring = false;
   #updatingClaims: Promise<void> | undefined;
   #hasEverChanged = false;
   #isOutdated = false;
@@ -112,7 +112,8 @@ export class HandlerChanges implements HandlerWatcher {
     if (this.#state !== 'open') return Promise.resolve();
     inOwnContext(() => {
       this.#updatingClaims ??= Promise.resolve().then(() => this.#updateClaims());
-      this.#declaring ??= this.#updatingClaims.then(() => this.#declareUntilCurrent());
+      if (!this.#isDeclaring) void this.#updatingClaims.then(() => this.#declareUntilCurrent());
+      this.#isDeclaring = true;
     });
     return this.#waiters.wait(this.#isOverdue);
   }
@@ -140,7 +141,7 @@ export class HandlerChanges implements HandlerWatcher {
       this.#declared = new Set(this.parts.served.all);
       this.#updateClaims();
     }
-    this.#declaring = undefined;
+    this.#isDeclaring = false;
   }
 
   async #declare(): Promise<void> {

@@ -219,7 +219,8 @@ describe('the attempts of a job in the test kit', () => {
 describe('ctx.isLastAttempt on a node', () => {
   class Twice extends RetryPolicy {
     override nextDelayMs({ failures }: { failures: number }): number | undefined {
-      void currentJob()?.isLastAttempt;
+      // A policy that reads the value must not call itself for ever.
+      Reflect.get(currentJob() ?? {}, 'isLastAttempt');
       return failures <= 2 ? 0 : undefined;
     }
   }

@@ -311,7 +311,7 @@ describe('nodes that disagree about a schedule', () => {
   it('are diagnosed while their heartbeats are overdue, as after an outage', async () => {
     await boot('a', YEARLY);
     const off = await boot('b', OFF);
-    const reasons = connectionOf(off).reasons!;
+    const reasons = connectionOf(off).reasons!.examination!;
     const read = reasons.nodes.bind(reasons);
     jest.spyOn(reasons, 'nodes').mockImplementation(async (...args) => {
       const facts = await read(...args);

@@ -43,7 +43,7 @@ const saying = (words: string) => expect.stringContaining(words);
 async function done(line: string): Promise<{ jobId: string; err: string }> {
   const ran = await cli(url(), `${line} --json`);
   expect(ran.code && ran.err).toBe(0);
-  return { ...JSON.parse(ran.out), err: ran.err };
+  return { ...(JSON.parse(ran.out) as { jobId: string }), err: ran.err };
 }
 
 async function fails(line: string, code: number, words: string): Promise<void> {

@@ -83,7 +83,7 @@ describe.each([new ListKit(), new StoreKit()])('RatchetHandlers and overrides wi
     const { scheduler, handlers, drain } = await boot([]);
     const chunk = { size: 5, wait: '1s' } as const;
     await handlers.register(Plain, fail, { chunk });
-    await handlers.register(Late, async () => void (await handlers.unregister(Plain)));
+    await handlers.register(Late, () => handlers.unregister(Plain).then(() => undefined));
     for (const definition of [Plain, Plain, Late]) await scheduler.enqueue(definition, null);
     expect(await drain()).toEqual(['late succeeded']);
     const sizes: number[] = [];

@@ -112,7 +112,7 @@ describe('a handler that is registered on a running node', () => {
     const failed: number[] = [];
     await handlers.register(Late, () => Promise.reject(new UnrecoverableError('no')));
     const refusal = new StoreError('unavailable', 'down', undefined);
-    jest.spyOn(connectionOf(app).nodes, 'updateNode').mockRejectedValueOnce(refusal as never);
+    jest.spyOn(connectionOf(app).nodes, 'updateNode').mockRejectedValueOnce(refusal);
     await handlers.registerFailureHandler(Late, (n) => void failed.push(n));
     await expect(job.result()).rejects.toThrow('no');
     await until(() => failed.join() === '7');

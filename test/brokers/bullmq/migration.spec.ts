@@ -81,7 +81,7 @@ it('the script copies nothing while a worker, a job scheduler, a flow or an unkn
   const flow = await old.ship(1);
   await expect(copy()).rejects.toThrow('Let the flows of orders finish');
   // A parent whose children have ended is in the same list as any other waiting job.
-  await (await worker.getNextJob('token'))!.moveToCompleted('label', 'token', false);
+  await (await worker.getNextJob('token')).moveToCompleted('label', 'token', false);
   expect(await flow.job.getState()).toBe('waiting');
   await expect(copy()).rejects.toThrow('Let the flows of orders finish');
   await flow.job.remove();
@@ -101,7 +101,7 @@ it('the script continues after an invalid payload, lists that job, and skips the
   await old.labels.upsertJobScheduler('tick', { pattern: farCron() });
   await old.labels.promoteJobs();
   const worker = new Worker('labels', null, old.options);
-  await (await worker.getNextJob('token'))!.moveToCompleted('done', 'token', false);
+  await (await worker.getNextJob('token')).moveToCompleted('done', 'token', false);
   await worker.close();
   await old.labels.removeJobScheduler('tick');
   await until(async () => !(await old.labels.getWorkersCount()));
@@ -159,7 +159,7 @@ async function move(labelCount: number, faults: Fault[] = []): Promise<Shop['eff
   // The first run fails at the worst moment: it has enqueued a job that must never run, and has not canceled it.
   const enqueueNamed = scheduler.enqueueNamed.bind(scheduler);
   const killed = new Error('killed');
-  const ending = await copy({ enqueueNamed, cancel: () => Promise.reject<never>(killed) }).catch(
+  const ending = await copy({ enqueueNamed, cancel: (): Promise<never> => Promise.reject(killed) }).catch(
     (error: unknown) => error,
   );
   await copy();

@@ -71,7 +71,7 @@ export async function registerHandler(
   const definition = world.definitions.get(plan.name)!;
   const handler = new Handler(world, process, plan, () => app.get(JobScheduler));
   const handlers = app.get(RatchetHandlers);
-  await handlers.register(definition, handler.call as () => unknown, handler.options);
+  await handlers.register(definition, handler.call, handler.options);
   if (withFailureHandler) await handlers.registerFailureHandler(definition, handler.onFailure.bind(handler));
 }
 
@@ -90,8 +90,9 @@ class Handler {
     return { chunk: { size, wait: waitMs, split: splits, ...(hasKey && { key: keyOf }) } };
   }
 
-  get call(): (...given: never[]) => unknown {
-    return this.plan.chunk ? this.runChunk.bind(this) : this.run.bind(this);
+  get call(): (given: unknown, ctx: JobContext) => unknown {
+    return (given, ctx) =>
+      this.plan.chunk ? this.runChunk(given as ChunkItem<Payload>[]) : this.run(given as Payload, ctx);
   }
 
   async run(payload: Payload, ctx: JobContext): Promise<unknown> {

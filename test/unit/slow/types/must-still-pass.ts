@@ -1,4 +1,5 @@
 /** Unusual programs that compiled against 0.2.0. The types that word the compiler's errors must not reject them. */
+/* oxlint-disable typescript/no-unsafe-argument, typescript/no-unsafe-return -- some of these programs use `any` */
 import { applyDecorators } from '@nestjs/common';
 import {
   type AnyTransaction,
