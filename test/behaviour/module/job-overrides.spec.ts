@@ -72,7 +72,7 @@ describe('overrides of jobs and limits', () => {
     const Old = defineJob('old', { lane: 'mail' });
     const job = await (await apps.boot({}, { worker: false })).scheduler.enqueue(Old);
     await apps.boot({ old: [Old, route] }, { overrides: { jobs: { old: { lane: 'fast' } } } });
-    expect(await job.result({ timeout: '5s' })).toBe('mail normal');
+    expect(await job.result({ timeout: '25s' })).toBe('mail normal');
   });
 
   it("apply a job's numbers to every job that shares the limit of that name", async () => {

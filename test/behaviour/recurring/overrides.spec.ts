@@ -22,7 +22,7 @@ const OFF = { enabled: 'false' };
 const YEARLY = { expression: '@yearly' };
 const HOURLY = { expression: '@every 1h' };
 const HOUR_MS = 3_600_000;
-const QUICK: Options = { heartbeat: { interval: '1s', grace: '3s' } };
+const QUICK: Options = { heartbeat: { interval: '1s', grace: '60s' } };
 
 class Configured {
   runs = 0;

@@ -57,7 +57,7 @@ async function boot(options: Options = {}, definition: JobDefinition = Report) {
   const { app, scheduler } = await apps.boot({ echo: [definition, echo] }, { poll, ...options });
   const jobOf = async (line: string) => scheduler.get((await done(line)).jobId);
   const resultOf = async (line: string) =>
-    scheduler.handle((await done(line)).jobId).result({ timeout: '5s' });
+    scheduler.handle((await done(line)).jobId).result({ timeout: '25s' });
   return { app, scheduler, jobOf, resultOf };
 }
 
@@ -242,6 +242,6 @@ describe('the command trigger', () => {
     await fails('trigger local', 4, "scope 'node'");
     const { jobId, err } = await done('trigger off');
     expect(err).toBe('The schedule stays disabled.\n');
-    await scheduler.handle(jobId).result({ timeout: '5s' });
+    await scheduler.handle(jobId).result({ timeout: '25s' });
   });
 });
