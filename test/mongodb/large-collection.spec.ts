@@ -28,6 +28,8 @@ async function flow(_: unknown, ctx: JobContext): Promise<void> {
 describe('MongoDB with many delayed and ended jobs', () => {
   it('reads none of them to run jobs, steps, limits and schedules, to send heartbeats, or to act on one job', async () => {
     const { db } = (apps.testStore as unknown as { database: MongoTestDatabase }).database;
+    // A lent database keeps the wakeups of earlier tests, which the worker's cursor would read.
+    await db.collection('ratchet.wakeup').deleteMany({});
     const { scheduler: producer } = await apps.boot({}, { worker: false });
     const items = Array.from({ length: OTHER_JOBS }, () => ({
       payload: 0,
