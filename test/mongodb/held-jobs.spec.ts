@@ -1,4 +1,7 @@
-/** Checks how the store writes jobs while a transaction is open, whether that transaction holds them or has only read them. */
+/**
+ * Checks how the store writes jobs while a transaction is open, whether that transaction holds them or has only read them.
+ * Also checks the calls whose data another process changes between two of their commands.
+ */
 import { afterAll, afterEach, beforeAll, describe, expect, it, jest } from '@jest/globals';
 import { Collection, MongoClient, MongoServerError } from 'mongodb';
 import { mongoStore } from 'nestjs-ratchet/mongodb';
@@ -22,6 +25,7 @@ beforeAll(async () => {
 });
 afterAll(() => database.release());
 afterEach(async () => {
+  jest.restoreAllMocks();
   await opened.close();
   await client.close();
 });
@@ -209,5 +213,49 @@ describe('a write of 60 jobs leaves most connections to the app', () => {
     const records = [{ ...record, tries: 0, failures: 0, compensates: false }];
     const writes = claims.map(({ id, claimSeq }) => ({ id, claimSeq, records }));
     expect(await whileHeld(held, () => scene.steps.write(writes))).toEqual({ lost: [], skipped: held });
+  });
+});
+
+describe('a change between two commands of one call', () => {
+  const FAILED = { outcome: 'failed', error: 'no' } as const;
+
+  /** Runs `action` once, before or after the next command of this kind on a collection. */
+  function interleave(
+    when: 'before' | 'after',
+    method: 'findOne' | 'distinct' | 'deleteMany',
+    name: string,
+    action: () => Promise<unknown>,
+  ): void {
+    const methods = Collection.prototype as unknown as Record<
+      typeof method,
+      (...args: unknown[]) => Promise<unknown>
+    >;
+    const send = methods[method];
+    const spy = jest.spyOn(methods, method);
+    spy.mockImplementation(async function (this: Collection, ...args) {
+      if (this.collectionName !== `ratchet.${name}`) return await send.apply(this, args);
+      spy.mockRestore();
+      if (when === 'before') await action();
+      const reply = await send.apply(this, args);
+      if (when === 'after') await action();
+      return reply;
+    });
+  }
+
+  it('does not make a bulk redrive rerun a debounced job whose successor is deleted meanwhile', async () => {
+    const scene = await begin();
+    const { node, jobs } = scene;
+    const shape = { name: JOB_NAME + DEBOUNCE_SUFFIX, concurrency: 1, isKeyed: true, order: 'kept' } as const;
+    const limited = await Limited.declare(scene, shape);
+    const start = () => limited.insert(1, 'a').then(() => limited.admitOne());
+    const older = await start();
+    await node.settle(older, FAILED);
+    const later = await start();
+    interleave('before', 'findOne', 'job', () => node.settle(later, { outcome: 'succeeded', drop: true }));
+    expect(await jobs.control({ kind: 'redrive' }, { ids: [older.id] })).toMatchObject({
+      changed: [],
+      superseded: 1,
+    });
+    expect(await jobs.get(later.id)).toBeUndefined();
   });
 });

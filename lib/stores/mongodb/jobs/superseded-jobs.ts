@@ -30,6 +30,7 @@ const projection = {
 /** Returns the ids of the superseded jobs among the failed jobs that match the filter. */
 export async function supersededIds(database: Database, filter: JobFilter): Promise<Set<string>> {
   const ids = new Set<string>();
+  let mayMissMarks = false;
   for await (const job of database.jobs.find(allOf(filter, DEBOUNCED), { projection, ...SCAN_TIMEOUT })) {
     // A job that succeeded before this one first ran was committed earlier, even if its call came later.
     const hasSucceeded = {
@@ -44,7 +45,12 @@ export async function supersededIds(database: Database, filter: JobFilter): Prom
     );
     const options = { projection: { _id: 1 }, hint: 'debounceKey' };
     if (job.isSuperseded ?? (await database.jobs.findOne(later, options))) ids.add(job._id);
+    else mayMissMarks = true;
   }
+  if (!mayMissMarks) return ids;
+  // The marks are read again, because a later job that was deleted before its search has left only a mark.
+  const marked = allOf(filter, DEBOUNCED, { isSuperseded: true });
+  for await (const { _id } of database.jobs.find(marked, { projection, ...SCAN_TIMEOUT })) ids.add(_id);
   return ids;
 }
 
