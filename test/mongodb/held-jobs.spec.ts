@@ -8,10 +8,18 @@ import { mongoStore } from 'nestjs-ratchet/mongodb';
 import { FAILURE_SUFFIX } from '../../lib/jobs/define-job.js';
 import { DEBOUNCE_SUFFIX } from '../../lib/jobs/job-rules.js';
 import type { ClaimedJob } from '../../lib/store/queue/exchange.js';
+import { NOTES } from '../../lib/store/steps/step-store.js';
 import type { AppTransaction, AppTransactions } from '../../lib/store/transactions/transactions.js';
 import { Limited } from '../../lib/testing/contract/store/limits/helpers.js';
 import { HOUR_MS, idsOf, JOB_NAME, Scene } from '../../lib/testing/contract/store/scene.js';
-import { jobAtWait, PAID, paid } from '../../lib/testing/contract/store/steps/helpers.js';
+import {
+  awaitChildren,
+  jobAtWait,
+  PAID,
+  paid,
+  step,
+  write as writeSteps,
+} from '../../lib/testing/contract/store/steps/helpers.js';
 import { OpenedSubject } from '../../lib/testing/contract/store/subject.js';
 import { borrowDatabase, type MongoTestDatabase } from '../support/mongodb/database.js';
 
@@ -257,5 +265,85 @@ describe('a change between two commands of one call', () => {
       superseded: 1,
     });
     expect(await jobs.get(later.id)).toBeUndefined();
+  });
+
+  it('does not make a bulk redrive rerun an old child whose undone parent starts over meanwhile', async () => {
+    const scene = await begin();
+    const { node, jobs, steps, claimNext } = scene;
+    const parent = await node.claimOne();
+    const { batchId } = await awaitChildren(scene, parent, 1);
+    const child = await claimNext();
+    await node.settle(child, FAILED);
+    await steps.checkBatches({ ids: [batchId] });
+    await steps.wake();
+    await node.settle(await claimNext(), FAILED);
+    const undoing = await claimNext();
+    await writeSteps(scene, undoing, { records: [step(NOTES.undone, 9, { kind: 'note' })] });
+    await node.settle(undoing, { ...FAILED, steps: 'final' });
+    interleave('after', 'findOne', 'batch', async () => {
+      await jobs.redrive(parent.id);
+      await writeSteps(scene, await claimNext(), { forget: ['all', NOTES.undo, NOTES.undone] });
+    });
+    expect(await jobs.control({ kind: 'redrive' }, { ids: [child.id] })).toMatchObject({
+      changed: [],
+      leftOut: 1,
+    });
+    expect(await scene.view(parent)).toMatchObject({ status: 'running' });
+  });
+
+  it('does not make a job seem orphaned if it succeeds and its node leaves meanwhile', async () => {
+    const { node, reasons, connection } = await begin();
+    const job = await node.claimOne();
+    interleave('before', 'findOne', 'bucket', async () => {
+      await node.settle(job, { outcome: 'succeeded' });
+      await connection.nodes.removeNode(node.ref);
+    });
+    expect(await reasons.job(job.id)).toMatchObject({ orphaned: false, job: { status: 'succeeded' } });
+  });
+
+  it('does not make a job wait behind later jobs if it runs meanwhile', async () => {
+    const scene = await begin();
+    const limited = await Limited.declare(scene, { concurrency: 1, isKeyed: true, order: 'kept' });
+    const [id] = await limited.insert(2, 'a');
+    interleave('after', 'findOne', 'job', async () =>
+      scene.node.settle(await limited.admitOne(), { outcome: 'succeeded' }),
+    );
+    expect(await scene.jobs.get(id!)).toMatchObject({ waitingFor: { cause: 'claim' } });
+    expect(await scene.jobs.get(id!)).toMatchObject({ status: 'succeeded' });
+  });
+
+  it('does not list a step without its result if the job is discarded meanwhile', async () => {
+    const scene = await begin();
+    const job = await scene.node.claimOne();
+    await writeSteps(scene, job, {
+      records: [step('large', 1, { value: JSON.stringify('x'.repeat(2_000)) })],
+    });
+    await scene.node.settle(job, { outcome: 'succeeded' });
+    interleave('after', 'findOne', 'job', () => scene.jobs.discard!({ ids: [job.id] }));
+    expect(await scene.steps.steps(job.id)).toEqual([]);
+  });
+
+  it('does not report that a node lacks one of its features if that node starts meanwhile', async () => {
+    const { connection, peer, node } = await begin();
+    interleave('before', 'distinct', 'bucket', () => peer({ features: ['new'] }));
+    expect(await connection.nodes.activateFeatures!(['new'])).toEqual([
+      { name: 'new', isActive: false, lackedBy: [node.ref.id] },
+    ]);
+    expect(await connection.nodes.nodes()).toHaveLength(2);
+  });
+
+  it.each([
+    ['signal', 'steps'],
+    ['key', 'jobs'],
+  ] as const)('leaves no %s of a removed tenant if the first chunk expires meanwhile', async (name, part) => {
+    const scene = await begin();
+    const collection = database.db.collection(`ratchet.${name}`);
+    await collection.insertOne({ tenant: 'acme' });
+    interleave('before', 'deleteMany', name, async () => {
+      await collection.deleteMany({});
+      // This document stands for those beyond the first chunk.
+      await collection.insertOne({ tenant: 'acme' });
+    });
+    expect([await scene[part].removeTenant!('acme'), await collection.countDocuments()]).toEqual([1, 0]);
   });
 });

@@ -92,16 +92,21 @@ async function readFeatures(
     .find({}, { sort: { _id: 1 } })
     .toArray();
   if (wanted.length === 0) return [];
-  const nodes = await database.nodes.find({}, { projection: { epoch: 1, features: 1 } }).toArray();
+  const options = { projection: { epoch: 1, features: 1 } };
+  const nodes = await database.nodes.find({}, options).toArray();
   // A node that was removed can still claim jobs until its buckets are rescued, and its features are no longer known.
-  const removed = await database.buckets.distinct('node.id', {
+  const owners = await database.buckets.distinct('node', {
     status: { $in: ['active', 'completing'] },
     'node.epoch': { $nin: nodes.map(({ epoch }) => epoch) },
   });
+  // The owner of such a bucket may also have registered since the first read.
+  const ofOwners = { epoch: { $in: owners.map(({ epoch }) => epoch) } };
+  if (owners.length > 0) nodes.push(...(await database.nodes.find(ofOwners, options).toArray()));
+  const removed = owners.flatMap(({ id, epoch }) => (nodes.some((node) => node.epoch === epoch) ? [] : id));
   return wanted.map(({ _id: name, wantedAt }) => {
     const isActive = active.includes(name);
     const lacking = nodes.flatMap((node) => (node.features?.includes(name) ? [] : node._id));
-    const lackedBy = [...new Set([...lacking, ...(isActive ? [] : (removed as string[]))])].sort();
+    const lackedBy = [...new Set([...lacking, ...(isActive ? [] : removed)])].sort();
     return { name, isActive, lackedBy, wantedAt };
   });
 }

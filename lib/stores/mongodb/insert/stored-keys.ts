@@ -72,13 +72,6 @@ export async function readTenants(
   return { tenants: new Set(owners.map(({ tenant }) => tenant)), metadataOf: (id) => byId.get(id) };
 }
 
-/** Deletes the next keys and locks of a tenant, and returns their number. */
-export async function deleteKeysOf(database: Database, tenant: string): Promise<number> {
-  const rows = await keysOf(database).find({ tenant }, { limit: COMMAND_KEYS }).toArray();
-  const filter = { _id: { $in: rows.map(({ _id }) => _id) }, tenant };
-  return rows.length && (await keysOf(database).deleteMany(filter)).deletedCount;
-}
-
 export async function readStatuses(
   database: Database,
   session: ClientSession,

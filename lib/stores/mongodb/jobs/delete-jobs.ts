@@ -18,6 +18,7 @@ import { markSuperseded } from './superseded-jobs.js';
 /** After this long, the process that has begun a deletion has finished it or has died. */
 const ABANDONED_MS = 600_000;
 const PAGE_SIZE = 10_000;
+const TENANT_CHUNK = 1_000;
 const ID_LENGTH = 36;
 /** A batch or a key queue must learn that such a job is deleted. */
 const NEEDS_TRANSACTION: JobFilter = {
@@ -139,6 +140,26 @@ export async function deleteLeftovers(database: Database, signal?: AbortSignal):
       from = await database.request('app', deletePage.bind(undefined, from));
     }
   }
+}
+
+/**
+ * Deletes the keys or the signals of a tenant, and returns their number. Each chunk is a request of its own, so that many
+ * documents do not run into the time limit of a request.
+ */
+export async function deleteOfTenant(
+  database: Database,
+  name: 'key' | 'signal',
+  tenant: string,
+): Promise<number> {
+  const collection = database.collection<{ _id: string; tenant?: string }>(name);
+  const count = await database.request('app', async () => {
+    const options = { projection: { _id: 1 }, limit: TENANT_CHUNK };
+    const ids = (await collection.find({ tenant }, options).toArray()).map(({ _id }) => _id);
+    // Only an empty read ends the deletion, because retention may delete a whole chunk first.
+    if (ids.length === 0) return undefined;
+    return (await collection.deleteMany({ _id: { $in: ids }, tenant })).deletedCount;
+  });
+  return count === undefined ? 0 : count + (await deleteOfTenant(database, name, tenant));
 }
 
 function deletionsOf(database: Database): Collection<DeletionDocument> {

@@ -40,14 +40,13 @@ import { withQueues } from '../limits/queue-rules.js';
 import { progressOfBatches } from '../steps/batches.js';
 import { countWorkflows } from '../steps/workflows.js';
 import { addTags } from './add-tags.js';
-import { deleteDetails, deleteLeftovers } from './delete-jobs.js';
+import { deleteDetails, deleteLeftovers, deleteOfTenant } from './delete-jobs.js';
 import { discardedAmong, discardStep } from './discard.js';
 import { cancelJob, cancelWithin, controlStep, redriveJob } from './job-actions.js';
 import { VIEW } from './job-document.js';
 import { allOf, controllableFilterOf, filterOf } from './job-filter.js';
 import { readBounded, readExecutions, readWatched, viewsOf } from './job-views.js';
 import { findIds, SNAPSHOT } from './scan-jobs.js';
-import { deleteKeysOf } from '../insert/stored-keys.js';
 import { declareScopes, withScopes } from '../insert/job-scopes.js';
 
 export class MongoJobRecords implements Required<Omit<JobRecords<MongoTransaction>, 'holderOf'>> {
@@ -162,9 +161,8 @@ export class MongoJobRecords implements Required<Omit<JobRecords<MongoTransactio
     return this.database.request('service', () => declareScopes(this.database, scopes));
   }
 
-  async removeTenant(tenant: string): Promise<number> {
-    const count = await this.database.request('app', () => deleteKeysOf(this.database, tenant));
-    return count && count + (await this.removeTenant(tenant));
+  removeTenant(tenant: string): Promise<number> {
+    return deleteOfTenant(this.database, 'key', tenant);
   }
 
   redrive(id: string): Promise<Redriven> {

@@ -30,7 +30,7 @@ const IN_QUEUE_ORDER = { keyQueue: 1, keyQueueMs: 1, _id: 1 } as const;
 export const IN_HINT_ORDER = { group: 1, atMs: 1, tie: 1 } as const;
 const QUEUED_FIELDS = [
   ...['revision', 'name', 'version', 'priority', 'lane', 'status', 'scheduledAt', 'claimSeq', 'executions'],
-  ...['crashes', 'limits', 'undo', 'hasWaited', 'bytes', 'keyQueue', 'changedQueue', 'seats'],
+  ...['crashes', 'limits', 'undo', 'hasWaited', 'bytes', 'keyQueue', 'keyQueueMs', 'changedQueue', 'seats'],
 ] as const;
 export const QUEUED_PROJECTION = Object.fromEntries(QUEUED_FIELDS.map((field) => [field, 1]));
 

@@ -6,6 +6,7 @@ import type { PriorityRank } from '../../../jobs/priority.js';
 import type { JobPermits, Permit } from '../../../jobs/permits.js';
 import type { WaitingForLimit } from '../../../store/jobs/job-control.js';
 import type { DeclaredLimit, LimitInfo, LimitKeyInfo, LimitUse } from '../../../store/limits/limit-store.js';
+import { byPosition } from '../../../store/rules/admission.js';
 import { activeTrialOf, breakerState } from '../../../store/rules/breaker.js';
 import { rankLimitKeys } from '../../../store/rules/limit-keys.js';
 import { NEVER_DUE } from '../../../store/rules/outcomes.js';
@@ -43,7 +44,7 @@ type Counts = Pick<LimitUse, 'running' | 'waiting' | 'approximate'>;
 /** Returns why each of the jobs waits, by id. Jobs that are not in a key queue have no entry. */
 export async function readWaitingFor(
   database: Database,
-  jobs: readonly Pick<JobHead, '_id' | 'keyQueue' | 'limits'>[],
+  jobs: readonly Pick<JobHead, '_id' | 'keyQueue' | 'keyQueueMs' | 'limits'>[],
 ): Promise<Map<string, WaitingForLimit | undefined>> {
   const queueIds = [...new Set(jobs.flatMap(({ keyQueue }) => keyQueue ?? []))];
   if (queueIds.length === 0) return new Map();
@@ -61,11 +62,14 @@ export async function readWaitingFor(
   ]);
   const queues = groupBy(fronts, ({ keyQueue }) => keyQueue);
   const reasons = new Map<string, WaitingForLimit | undefined>();
-  for (const { _id, keyQueue, limits } of jobs) {
+  for (const { _id, keyQueue, keyQueueMs: atMs = 0, limits } of jobs) {
     if (keyQueue === undefined || !limits) continue;
     const front = queues.get(keyQueue) ?? [];
     const position = front.findIndex((job) => job._id === _id);
-    const ahead = position < 0 ? front : front.slice(0, position);
+    // A job is also missing from the front if it has left its queue since it was read.
+    const isEarlier = (job: QueuedJob): boolean =>
+      byPosition({ id: job._id, atMs: job.keyQueueMs ?? 0 }, { id: _id, atMs }) < 0;
+    const ahead = position < 0 ? front.filter(isEarlier) : front.slice(0, position);
     const dueAt = ahead[0]?.scheduledAt;
     const facts = {
       order: limits.order,

@@ -45,6 +45,7 @@ const SAMPLED = {
   waits: 1,
   limits: 1,
   keyQueue: 1,
+  keyQueueMs: 1,
 };
 
 export async function readJobsFacts(database: Database): Promise<JobsFacts> {

@@ -33,6 +33,7 @@ import type { MongoMigrations } from '../migrations.js';
 import { LIVE, progressOfBatches } from '../steps/batches.js';
 import { reaching, signalsOf } from '../steps/step-documents.js';
 import { applyLog, readDocuments } from '../steps/step-log.js';
+import { readHeld } from '../steps/write-steps.js';
 import { NO_CLUSTER, readCluster, readNodesFacts } from './cluster-facts.js';
 import { checkSchema, checkServer } from './database-findings.js';
 import { countPlainJobs, readBlockingParents, readJobsFacts } from './jobs-facts.js';
@@ -87,6 +88,10 @@ async function readJobFacts(database: Database, _id: string): Promise<JobFacts |
   const projection = { payload: 0, result: 0, progress: 0, closed: { $slice: -1 } };
   const job = await database.jobs.findOne({ _id }, { projection });
   if (!job) return undefined;
+  const orphaned = job.status === 'running' && (await isOrphaned(database, job));
+  // A node that has finished the job and left since the first read has no bucket either.
+  if (orphaned && (await readHeld(database, [{ id: _id, claimSeq: String(job.claimSeq) }], {})).size === 0)
+    return await readJobFacts(database, _id);
   const { now } = database;
   const [view] = (await viewsOf(database, [job], now)) as [JobView];
   const isDue = job.status === 'pending' && job.scheduledAt <= now;
@@ -95,7 +100,7 @@ async function readJobFacts(database: Database, _id: string): Promise<JobFacts |
     ...(job.versionMark > 0 && (await readStepFacts(database, job, view))),
     owesUndo: job.status === 'failed' && (await hasOwedUndo(database, job)),
     lastExecution: view.status === 'pending' ? job.closed?.[0] : undefined,
-    orphaned: job.status === 'running' && (await isOrphaned(database, job)),
+    orphaned,
     ahead: isDue ? await countAhead(database, job, now) : undefined,
     cluster: isLive(job) ? await readCluster(database, [job.name], isDue) : NO_CLUSTER,
   });

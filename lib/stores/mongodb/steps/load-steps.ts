@@ -93,7 +93,10 @@ export async function listSteps(database: Database, jobId: string, results = Inf
   all.sort((one, other) => one.beganAt.getTime() - other.beganAt.getTime() || one.no - other.no);
   const steps = all.filter(({ kind }) => kind === 'step');
   const leftOut = new Set(steps.slice(0, Math.max(0, steps.length - results)).map(({ name }) => name));
-  return mapInSlices(await withValues(database, all, ({ name }) => !leftOut.has(name)), (record) => {
+  const records = await withValues(database, all, ({ name }) => !leftOut.has(name));
+  // A job is deleted before its records and values, so those were complete if the job still exists.
+  if (!(await database.jobs.findOne({ _id: job._id }, { projection: { _id: 1 } }))) return [];
+  return mapInSlices(records, (record) => {
     const { name, kind, error, failures, compensates, beganAt, finishedAt: endedAt } = record;
     const state = record.isRolledBack && record.state === 'succeeded' ? 'open' : record.state;
     const value = leftOut.has(name) ? undefined : parsed(record.value);

@@ -20,12 +20,13 @@ import {
 import { StoreError } from '../../../store/faults/store-fault.js';
 import { at } from '../../../support/input/shapes.js';
 import type { Database, MongoTransaction } from '../database.js';
+import { deleteOfTenant } from '../jobs/delete-jobs.js';
 import { newRevision } from '../jobs/job-document.js';
 import { batchState, checkBatches, closeBatch, openBatch, progressOfBatches } from './batches.js';
 import { fenceCommit, insertMarks } from './commit-marks.js';
 import { listSteps, loadPage, loadResults, loadSteps } from './load-steps.js';
 import { SignalCursors } from './signal-cursors.js';
-import { isAwaited, isAwaitedPerTenant, isInUse, removeSignalsOf, sendSignal, wake } from './signals.js';
+import { isAwaited, isAwaitedPerTenant, isInUse, sendSignal, wake } from './signals.js';
 import { batchesOf, stepId, stepsOf } from './step-documents.js';
 import { checkWaits, endWaits } from './waits.js';
 import { writeSteps } from './write-steps.js';
@@ -142,7 +143,7 @@ export class MongoSteps
   }
 
   override removeTenant(tenant: string): Promise<number> {
-    return removeSignalsOf(this.database, tenant);
+    return deleteOfTenant(this.database, 'signal', tenant);
   }
 
   override isInUse(): Promise<boolean> {

@@ -19,7 +19,6 @@ import { batchesOf, identityOf, type PendingWake, signalsOf, topicOf } from './s
 /** One call of `wake` handles at most this many pending wakes, and about this many jobs. */
 const MAX_WAKES = 200;
 const MAX_JOBS = 500;
-const MAX_REMOVED = 1_000;
 /** A job that an open transaction holds must not delay the other jobs for long. */
 const WAKE_LOCK_WAIT_MS = 50;
 /**
@@ -146,16 +145,6 @@ export async function isAwaitedPerTenant(
   const topic = topicOf(name, key);
   const branches = { $elemMatch: { topic, perTenant: true, ...(tenant && { tenant }) } };
   return (await database.jobs.countDocuments({ 'branches.topic': topic, branches }, { limit: 1 })) > 0;
-}
-
-/** Each chunk is a request of its own, so that many signals do not run into the time limit of a request. */
-export async function removeSignalsOf(database: Database, tenant: string): Promise<number> {
-  const { deletedCount } = await database.request('app', async () => {
-    const signals = signalsOf(database);
-    const found = await signals.find({ tenant }, { projection: { _id: 1 }, limit: MAX_REMOVED }).toArray();
-    return await signals.deleteMany({ _id: { $in: found.map(({ _id }) => _id) } });
-  });
-  return deletedCount === 0 ? 0 : deletedCount + (await removeSignalsOf(database, tenant));
 }
 
 export async function isInUse(database: Database): Promise<boolean> {

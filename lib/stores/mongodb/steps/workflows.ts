@@ -210,10 +210,9 @@ function supersededTest(database: Database): (jobId: string) => Promise<boolean>
   const isSuperseded = async (_id: string): Promise<boolean> => {
     const { parentId, isSuperseded: isMarked } = (await batchesOf(database).findOne({ _id })) ?? {};
     if (parentId === undefined) return false;
-    return (
-      isMarked ??
-      (batchesToSendAgain(await recordsOf(database, parentId)).includes(_id) || (await isBelow(parentId)))
-    );
+    if (isMarked ?? batchesToSendAgain(await recordsOf(database, parentId)).includes(_id)) return true;
+    // The mark is read again, because a parent that was redriven meanwhile may have deleted its records.
+    return (await batchesOf(database).findOne({ _id }))?.isSuperseded ?? (await isBelow(parentId));
   };
   const isBelow = async (jobId: string): Promise<boolean> => {
     const id = batchIdOf(jobId);
