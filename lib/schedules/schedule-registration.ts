@@ -122,11 +122,11 @@ export class ScheduleRegistration {
     const written = writes.filter((_, index) => outcomes[index] === 'written');
     for (const { spec, revision } of written)
       (revision === undefined ? this.#created : this.#changed).add(spec.id);
-    for (const { spec, nextAt } of written) {
-      const row = rows.get(spec.id);
+    for (const write of written) {
+      const row = rows.get(write.spec.id);
       if (row?.removedAt) await this.#reportReturn(row, row.removedAt, now);
-      else warnOfDroppedRuns(this.parts.logger, row, nextAt, now);
-      await warnOfRunsLeftOut(this.parts, row, nextAt, now);
+      else warnOfDroppedRuns(this.parts.logger, row, write.nextAt, now);
+      await warnOfRunsLeftOut(this.parts, row, write, now);
     }
     const others = new Set(writes.filter((write) => !written.includes(write)).map(({ spec }) => spec.id));
     return annotated.filter(({ spec }) => others.has(spec.id) && !this.#postponed.has(spec.id));
@@ -273,10 +273,12 @@ export function resumingWrite(
 ): ScheduleWrite | undefined {
   const old = row && beforeSuspension(row, rules);
   if (!old) return annotatedWrite(spec, row, now, rules);
-  // Any write renews `updatedAt`, so it must end a lasting suspension, and a disabling node leaves a recent one alone.
+  // Any write renews `updatedAt`, so it must end a lasting suspension.
   if (now.getTime() - old.updatedAt.getTime() >= convergenceMs)
     return annotatedWrite(spec, { ...row, anchor: now }, now, rules);
-  if (!spec.enabled) return undefined;
+  // The saved due time belongs to the stored times, so a disabling node changes everything but those.
+  const { expression, timeZone, from, until } = row;
+  if (!spec.enabled) return annotatedWrite({ ...spec, expression, timeZone, from, until }, row, now, rules);
   const write = annotatedWrite(spec, old, now, rules);
   const { revision, anchor, nextAt } = old;
   return write && write.nextAt !== 'keep' ? write : { spec, revision, anchor, nextAt };

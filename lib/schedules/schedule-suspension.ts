@@ -6,7 +6,7 @@
  * the negated due time. The sign tells a suspension from `enabled: false` in the code, which never catches up.
  */
 import { counted, showValue } from '../errors/wording.js';
-import type { ScheduleRow, ScheduleWrite } from '../store/schedules/schedule-store.js';
+import type { ScheduleRow, ScheduleStore, ScheduleWrite } from '../store/schedules/schedule-store.js';
 import type { LineLogger } from '../support/logging/line-logger.js';
 import { occurrencesUntil } from './time/occurrences.js';
 import { anchorFor, MAX_EVERY_MS, type RuleCache } from './time/recurrence-rule.js';
@@ -26,19 +26,32 @@ export function beforeSuspension(row: ScheduleRow, rules: RuleCache): ScheduleRo
   return { ...row, enabled: true, anchor, nextAt: row.paused ? undefined : due };
 }
 
+/** Returns the write that drops the overdue runs of a suspended row, because a resumed schedule never catches up. */
+export function droppingOverdue(row: ScheduleRow, now: Date, rules: RuleCache): ScheduleWrite | undefined {
+  const old = beforeSuspension({ ...row, paused: false }, rules);
+  if (!old?.nextAt || old.nextAt > now) return undefined;
+  const write = { spec: row, revision: row.revision, anchor: now, nextAt: undefined };
+  return suspending(write, { ...row, nextAt: rules.of(old).next(now, old.anchor) }, now);
+}
+
 /** Warns if `write` has ended a suspension without leaving the overdue runs to `misfire`. */
 export async function warnOfRunsLeftOut(
-  { logger, rules }: { readonly logger: Pick<LineLogger, 'warn'>; readonly rules: RuleCache },
+  { logger, rules, store }: { logger: Pick<LineLogger, 'warn'>; rules: RuleCache; store: ScheduleStore },
   row: ScheduleRow | undefined,
-  nextAt: ScheduleWrite['nextAt'],
+  { anchor, nextAt }: ScheduleWrite,
   now: Date,
 ): Promise<void> {
-  const old = row && beforeSuspension(row, rules);
+  const old = row && anchor.getTime() !== row.anchor.getTime() ? beforeSuspension(row, rules) : undefined;
   if (!old?.nextAt || old.nextAt > now || (typeof nextAt === 'object' && nextAt <= now)) return;
-  const { count } = await occurrencesUntil(rules.of(old), old.nextAt, now, old.anchor, 1);
+  // A firing keeps the revision, so the suspension may have saved a due time that another node had just fired.
+  const range = { scheduleId: old.id, since: old.nextAt, before: now, limit: 100 };
+  const fired = (await store.occurrences(range).catch(() => [])).find(({ triggered }) => !triggered);
+  const first = fired ? rules.of(old).next(fired.through, old.anchor) : old.nextAt;
+  if (!first || first > now) return;
+  const { count } = await occurrencesUntil(rules.of(old), first, now, old.anchor, 1);
   logger.warn(
     `The recurring schedule ${showValue(old.id, 200)} has left out ${counted(count, 'run')} since ` +
-      `${old.nextAt.toISOString()}, because no live node enabled it. The option misfire only applies if a node enables ` +
+      `${first.toISOString()}, because no live node enabled it. The option misfire only applies if a node enables ` +
       'the same times again within recurring.convergence. To run the schedule once, call trigger().',
   );
 }

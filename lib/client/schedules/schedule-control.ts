@@ -40,6 +40,7 @@ import {
 import { whyNotStored } from '../../schedules/schedule-overrides.js';
 import { annotatedWrite, shownIds, warnOfDroppedRuns } from '../../schedules/schedule-registration.js';
 import { OccurrenceReport } from '../../schedules/schedule-reports.js';
+import { droppingOverdue } from '../../schedules/schedule-suspension.js';
 import {
   activateFeatures,
   givenTags,
@@ -476,10 +477,16 @@ export class ScheduleControl {
     markOf: (seen: ScheduleSnapshot) => ScheduleMark | undefined,
   ): Promise<boolean> {
     const { store } = this.#target;
+    let hasDropped = false;
     for (let tries = 0; tries < MAX_TRIES; tries += 1) {
       const seen = await this.#existing(call, id);
       const mark = markOf(seen);
       if (!mark) return false;
+      const drop = mark.kind === 'resumed' && droppingOverdue(seen.row, seen.now, this.#rules);
+      if (drop && !hasDropped) {
+        hasDropped = (await store.write([drop])).includes('written');
+        continue;
+      }
       if (!(await store.mark(id, seen.row.revision, mark))) continue;
       this.#logChange(id, mark.kind);
       if (mark.kind === 'paused')

@@ -12,7 +12,9 @@ import {
   ScheduleStore,
 } from 'nestjs-ratchet';
 import { RatchetTester, RatchetTestingModule } from 'nestjs-ratchet/testing';
+import { uuidv7 } from 'uuidv7';
 import type { ScheduleOverride } from '../../../lib/schedules/schedule-overrides.js';
+import { suspending } from '../../../lib/schedules/schedule-suspension.js';
 import { realTime, SystemClock } from '../../../lib/support/timing/clock.js';
 import { connectionOf, HandlerApps, type Options } from '../../support/handler-app.js';
 import { until } from '../../support/until.js';
@@ -33,6 +35,10 @@ class Configured {
 }
 class Monthly {
   @Recurring('@monthly', { id: 'digest' })
+  digest(): void {}
+}
+class Changed {
+  @Recurring('@monthly', { id: 'digest', lane: 'changed', overlap: 'allow' })
   digest(): void {}
 }
 class OffInCode {
@@ -229,6 +235,49 @@ describe('a schedule that no live node enables', () => {
     expect(apps.lines(/left out/)).toEqual([]);
   });
 
+  it.each([0, HOUR_MS])(
+    'neither runs nor counts what was due before a resume, with a convergence of %d ms',
+    async (convergence) => {
+      const due = await outage();
+      const off = await boot('b', OFF, CatchingUp);
+      await off.get(RecurringScheduler).pause('digest');
+      await off.get(RecurringScheduler).resume('digest');
+      await off.close();
+      const on = await boot('c', HOURLY, CatchingUp, { recurring: { convergence } });
+      expect((await stored(on)).nextAt!.getTime()).toBeGreaterThanOrEqual(due.getTime() + 3 * HOUR_MS);
+      expect([await runs(on), apps.lines(/left out/)]).toEqual([[], []]);
+    },
+  );
+
+  it('saves a changed job, and still keeps its overdue runs', async () => {
+    await outage();
+    await (await boot('b', OFF, CatchingUp)).close();
+    const off = await boot('c', OFF, Changed);
+    expect(await stored(off)).toMatchObject({ enabled: false, template: { lane: 'changed' } });
+    await off.close();
+    const on = await boot('d', HOURLY, CatchingUp);
+    await until(async () => (await runs(on)).length === 3);
+    expect(apps.lines(/left out/)).toEqual([]);
+  });
+
+  it('counts as left out neither a run that fired during the switch-off, nor a triggered run', async () => {
+    const due = await outage();
+    const client = await boot('other', {}, CatchingUp, { worker: false });
+    const store = client.get(ScheduleStore);
+    const row = await stored(client);
+    const { id, revision, anchor } = row;
+    const advanceTo = new Date(due.getTime() + HOUR_MS);
+    const run = { at: due, jobId: uuidv7(), delayMs: 0, missed: 0, ifBusy: 'run' } as const;
+    await store.fire([{ id, revision, nextAt: due, advanceTo, runs: [run], missed: [] }]);
+    // A firing keeps the revision, so the write of a node that has read the row earlier still succeeds.
+    await store.write([
+      suspending({ spec: { ...row, enabled: false }, revision, anchor, nextAt: undefined }, row, due),
+    ]);
+    await client.get(RecurringScheduler).trigger('digest');
+    await boot('c', HOURLY, CatchingUp, { recurring: { convergence: 0 } });
+    expect(apps.lines(/left out/)).toEqual([expect.stringContaining('left out 2 runs')]);
+  });
+
   it.each([
     ['after recurring.convergence, and counts the runs', OFF, CatchingUp, 0, /left out 3 runs/],
     ['after enabled: false in the code', {}, OffInCode, HOUR_MS, /are dropped/],
@@ -281,6 +330,21 @@ describe('nodes that disagree about a schedule', () => {
     await canary.close();
     expect(waits.count).toBe(1);
     expect(await stored(app)).toMatchObject({ expression: '@monthly', paused: true, nextAt: undefined });
+  });
+
+  it('keep the job of a canary while it runs, and go back to their own job when it leaves', async () => {
+    const app = await boot('a', HOURLY, Monthly, QUICK);
+    const { template, overlap, nextAt } = await stored(app);
+    const checks = jest.spyOn(connectionOf(app).nodes, 'nodes');
+    const canary = await boot('b', HOURLY, Changed);
+    // A disabling node causes a check after each heartbeat, and has no say although it is the newest node.
+    await boot('c', OFF, Changed);
+    checks.mockClear();
+    await until(async () => checks.mock.calls.length > 1);
+    expect((await stored(app)).template.lane).toBe('changed');
+    await canary.close();
+    await until(async () => (await stored(app)).template.lane !== 'changed');
+    expect(await stored(app)).toMatchObject({ template, overlap, nextAt });
   });
 
   it('do not count a node while an operator has drained it', async () => {

@@ -12,6 +12,13 @@ export function describeExtendedSchedules(bench: ScheduleBench): void {
   const it = (name: string, body: (each: ScheduleCase) => Promise<void>): void =>
     bench.it(name, (each) => (each.store.supportsExtendedSchedules ? body(each) : Promise.resolve()));
 
+  it('an anchor before 1970 is read back to the millisecond', async (each) => {
+    const row = await each.createSchedule({ enabled: false });
+    const anchor = new Date('1910-03-04T05:06:07.891Z');
+    await each.store.write([{ spec: row, revision: row.revision, anchor, nextAt: undefined }]);
+    each.expect(await each.row(row.id)).toMatchObject({ anchor, enabled: false, fault: undefined });
+  });
+
   it('a schedule keeps its dates, and new dates skip the waiting occurrences outside them', async (each) => {
     const dates = { from: each.now, until: each.at(10 * MINUTE_MS) };
     const row = await each.createSchedule({ ...dates, overlap: 'queue' });
