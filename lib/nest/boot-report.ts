@@ -30,7 +30,7 @@ export class BootReport implements OnApplicationBootstrap {
 
   onApplicationBootstrap(): void {
     const { options, boot, events, handlers } = this.facts;
-    watchProducers(options.overrides.jobs, handlers, events, this.#logger);
+    watchProducers(options, handlers, events, this.#logger);
     // The bootstrap hooks of other modules can still register handlers.
     boot.afterHooks(() => this.#report());
   }

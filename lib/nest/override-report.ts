@@ -5,13 +5,18 @@
 import { nearest, showValue } from '../errors/wording.js';
 import type { EngineEvents } from '../events/engine-events.js';
 import type { HandlerRegistry, RegisteredHandler } from '../jobs/handler-registry.js';
-import { type JobOverrides, pathOf } from '../settings/job-overrides.js';
+import { priorityOf, type PriorityRank } from '../jobs/priority.js';
+import { pathOf } from '../settings/job-overrides.js';
 import { defined } from '../support/collections/defined.js';
 import type { LineLogger } from '../support/logging/line-logger.js';
 import type { ResolvedOptions } from './resolve-options.js';
 
 type Overrides = ResolvedOptions['overrides'];
+type StartedJob = Record<'jobId' | 'name' | 'lane', string> & { readonly priority?: PriorityRank };
+type RouteKey = keyof typeof DEFAULT_ROUTE;
 
+/** What a job gets from a producer that knows only the job's name. */
+const DEFAULT_ROUTE = { lane: 'default', priority: 'normal' };
 const MAX_SHOWN = 20;
 
 /** Returns undefined if nothing is overridden. */
@@ -59,33 +64,57 @@ export function unusedOverrideWarnings(overrides: Overrides, handlers: HandlerRe
   });
 }
 
-/** Warns once for each name if a job's producer lacked the lane from an override or from `RatchetHandlers`. */
+/**
+ * Warns once for each name if a job's producer lacked the lane or priority from an override or from `RatchetHandlers`.
+ * Also warns once for each replaced lane that this worker does not serve, because it would never see those jobs.
+ */
 export function watchProducers(
-  { byJob, replacedLanes }: JobOverrides,
+  { overrides, engine: { worker, serveLanes } }: Pick<ResolvedOptions, 'overrides' | 'engine'>,
   handlers: HandlerRegistry,
   events: EngineEvents,
   logger: LineLogger,
 ): void {
-  const warned = new Set<string>();
-  const isWatched = ({ isFunction, failureOf, definition: { name, lane } }: RegisteredHandler): boolean =>
-    replacedLanes.has(name) || (isFunction === true && !failureOf && lane !== 'default');
-  const check = ({ jobId, name, lane }: Record<'jobId' | 'name' | 'lane', string>): void => {
+  const { byJob, replacedLanes, replacedPriorities } = overrides.jobs;
+  const [warnedNames, warnedLanes] = [new Set<string>(), new Set<string>()];
+  const isWatched = ({ isFunction, failureOf, definition }: RegisteredHandler, key: RouteKey): boolean =>
+    byJob.get(definition.name)?.[key] !== undefined ||
+    (isFunction === true && !failureOf && definition[key] !== DEFAULT_ROUTE[key]);
+  const compare = ({ jobId, name }: StartedJob, key: RouteKey, value: string): void => {
     const handler = handlers.find(name);
-    if (!handler || lane === handler.definition.lane || !isWatched(handler) || warned.has(name)) return;
-    if (lane !== 'default' && !replacedLanes.get(name)?.has(lane)) return;
-    warned.add(name);
-    const source = byJob.get(name)?.lane ? `${pathOf('jobs', name)}.lane` : `the lane of ${handler.owner}`;
+    if (!handler || value === handler.definition[key] || !isWatched(handler, key) || warnedNames.has(name))
+      return;
+    const isReplaced =
+      key === 'lane' ? replacedLanes.get(name)?.has(value) : replacedPriorities.get(name) === value;
+    if (value !== DEFAULT_ROUTE[key] && !isReplaced) return;
+    warnedNames.add(name);
+    const isOverride = byJob.get(name)?.[key] !== undefined;
+    const source = isOverride ? `${pathOf('jobs', name)}.${key}` : `the ${key} of ${handler.owner}`;
     const orRegister = ', or register the handler there too, which runs nothing with worker: false';
     logger.warn(
-      `Job ${jobId} runs in the lane ${showValue(lane)}, although ${source} is ${showValue(handler.definition.lane)}. ` +
+      `Job ${jobId} has the ${key} ${showValue(value)}, although ${source} is ${showValue(handler.definition[key])}. ` +
         'A job gets its lane and priority when it is enqueued, so give the same overrides to every process that ' +
-        `enqueues it${byJob.get(name)?.lane ? '' : orRegister}. ` +
-        'If the job is older than that setting, or its call chose the lane, you can ignore this warning.',
+        `enqueues it${isOverride ? '' : orRegister}. ` +
+        `If the job is older than that setting, or its call chose the ${key}, you can ignore this warning.`,
     );
   };
-  // A listener costs time for every job, so only a watched handler adds it. Adding the same listener again has no effect.
+  const check = (job: StartedJob): void => {
+    compare(job, 'lane', job.lane);
+    if (job.priority !== undefined) compare(job, 'priority', priorityOf(job.priority));
+  };
   const added = (handler: RegisteredHandler): void => {
-    if (isWatched(handler)) events.on('job_started', check);
+    // A listener costs time for every job, so only a watched handler adds it. Adding the same listener again has no effect.
+    if (isWatched(handler, 'lane') || isWatched(handler, 'priority')) events.on('job_started', check);
+    const { name, lane } = handler.definition;
+    if (worker !== true || !serveLanes?.includes(lane)) return;
+    for (const replaced of replacedLanes.get(name) ?? []) {
+      if (serveLanes.includes(replaced) || warnedLanes.has(replaced)) continue;
+      warnedLanes.add(replaced);
+      logger.warn(
+        `${pathOf('jobs', name)}.lane replaces the lane ${showValue(replaced)}, which serveLanes does not list. ` +
+          'Older jobs, and jobs from a process without this override, wait in that lane. Add the lane to serveLanes. ' +
+          'If there are no such jobs, or another node runs them, you can ignore this warning.',
+      );
+    }
   };
   handlers.all().forEach(added);
   handlers.watch({ added });

@@ -320,7 +320,7 @@ type Holder = Pick<BucketRef, 'id' | 'node'>;
 export function emitStarted(events: EngineEvents, job: ClaimedJob, waitedMs: number, bucket: Holder): void {
   events.meter?.started(job, waitedMs);
   if (events.heard('job_started'))
-    events.emit('job_started', Object.assign(eventOf(job, bucket), { waitedMs }));
+    events.emit('job_started', Object.assign(eventOf(job, bucket), { waitedMs, priority: job.priority }));
 }
 
 export function emitLost(

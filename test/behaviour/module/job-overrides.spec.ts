@@ -68,6 +68,24 @@ describe('overrides of jobs and limits', () => {
     expect(apps.lines(/lane "default", although overrides.jobs.mail.send.lane is "mail"/)).toHaveLength(1);
   });
 
+  it('warn once for each name about the priority from a producer without them', async () => {
+    const Low = defineJob('low', { priority: 'low' });
+    const jobs = { 'mail.send': { priority: 'high' }, low: { priority: 'normal' } };
+    await apps.boot({ mail: [Mail, route], low: [Low, route] }, { overrides: { jobs } });
+    const { scheduler } = await apps.boot({}, { worker: false });
+    for (const job of [Mail, Mail, Low]) await (await scheduler.enqueue(job)).result({ timeout: '25s' });
+    expect(apps.lines(/although/)).toEqual([
+      expect.stringContaining('priority "normal", although overrides.jobs.mail.send.priority is "high"'),
+      expect.stringContaining('priority "low", although overrides.jobs.low.priority is "normal"'),
+    ]);
+  });
+
+  it('warn if serveLanes has the new lane but not the replaced lane', async () => {
+    for (const serveLanes of [['mail'], ['mail', 'default'], ['other']])
+      await apps.boot({ mail: [Mail, route] }, { overrides: moved, serveLanes });
+    expect(apps.lines(/mail.send.lane replaces the lane "default", which serveLanes/)).toHaveLength(1);
+  });
+
   it('leave the replaced lane served, so that its backlog runs', async () => {
     const Old = defineJob('old', { lane: 'mail' });
     const job = await (await apps.boot({}, { worker: false })).scheduler.enqueue(Old);
