@@ -162,11 +162,11 @@ export class RatchetModule extends ConfigurableModuleClass {
     > &
       RatchetExtrasInput,
   ): DynamicModule;
-  /**
-   * Configures Ratchet with options that are created at boot. This overload does not accept strings for numbers or
-   * booleans. The overload comes last, so that `Parameters<>` gives the exact option types.
-   */
-  static override forRootAsync(options: RatchetModuleAsyncOptions<AnyTransaction>): DynamicModule;
+  /** No call uses this overload. It comes last, so that `Parameters<>` gives the exact option types, without strings. */
+  static override forRootAsync<Use = never>(
+    options: RatchetModuleAsyncOptions<AnyTransaction>,
+    ...none: NotForCalls<Use>
+  ): DynamicModule;
   static override forRootAsync(
     options: ConfigurableModuleAsyncOptions<
       RatchetOptionsInput<AnyTransaction | null>,

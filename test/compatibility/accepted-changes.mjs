@@ -41,6 +41,12 @@ const SINCE_0_2_0 = [
     reason: 'The first overload accepts these calls, and `Parameters<>` gives the released type.',
   },
   {
+    declaration: 'RatchetModule',
+    was: 'forRootAsync(options: RatchetModuleAsyncOptions<AnyTransaction>)',
+    now: 'forRootAsync<Use = never>(options: RatchetModuleAsyncOptions<AnyTransaction>, ...none: NotForCalls<Use>)',
+    reason: 'The first overload accepts these calls, and `Parameters<>` gives the released type.',
+  },
+  {
     declaration: 'createChunk',
     was: "'batches'>): TestChunk<Payload>",
     now: "'batches'> & { readonly context?: unknown; }): TestChunk<Payload>",

@@ -79,14 +79,17 @@ export function Job<In, Out, Result, T extends Transactional | undefined = undef
   definition: JobDefinition<In, Out, Result>,
   options?: JobOptions<T>,
 ): JobDecorator<Out, Result, OfferedContext<T, Out>>;
-/** Reports an option that belongs in `defineJob`. The result does not compile as a decorator, and the call throws. */
+/** Reports an unknown or misplaced option. The result does not compile as a decorator, and the call throws. */
 export function Job<In, Out, Result, Definition, Option extends PropertyKey>(
-  definition: Definition & JobDefinition<In, Out, Result>,
+  // The compiler first looks for an overload without missing optional fields. `notPreferred` makes that search fail here.
+  definition: Definition & JobDefinition<In, Out, Result> & { notPreferred?: never },
   options: Record<Option, unknown> & (JobPolicy<NoInfer<Out>> | object),
   ...none: OnlyIfMisplaced<Definition, Option>
 ): (
   target: object,
-  key: `${Extract<Option, DefinitionOption>} belongs in defineJob, not in @Job`,
+  key:
+    | `${Extract<Option, DefinitionOption>} belongs in defineJob, not in @Job`
+    | `${Exclude<Option, DefinitionOption | keyof JobOptions | 'chunk' | symbol>} is not an option of @Job`,
   descriptor: 0,
 ) => void;
 /**
@@ -115,14 +118,16 @@ export function Job(definitionOrName: JobDefinition | string, options?: object):
 }
 
 /**
- * Requires one more argument, unless a definition comes with one of its own options. The compiler skips an overload
+ * Requires one more argument, unless a definition comes with an option that `@Job` lacks. The compiler skips an overload
  * that lacks an argument, and leaves it out of its errors. A first argument of type `any` or `never` may be a name.
  */
 type OnlyIfMisplaced<Definition, Option> = [Definition] extends [string]
   ? [never]
-  : [Extract<Option, DefinitionOption>] extends [never]
+  : [Option] extends [keyof JobOptions | 'chunk']
     ? [never]
-    : [];
+    : string extends Option
+      ? [never]
+      : [];
 
 /**
  * Makes a provider method the failure handler of a job. The method is called when a job fails permanently: the job has

@@ -18,7 +18,10 @@ import {
   OnJobFailure,
   type PayloadOf,
   RatchetModule,
+  type RatchetModuleAsyncOptions,
   type RatchetModuleOptions,
+  type RatchetOptions,
+  type RatchetOptionsFactory,
 } from 'nestjs-ratchet';
 
 interface Order {
@@ -28,6 +31,8 @@ type Same<A, B> = [A, B] extends [B, A] ? true : false;
 const Ship = defineJob<Order, number>('ship');
 declare const untyped: ReturnType<typeof JSON.parse>;
 declare const wide: JobOptions<undefined> & JobPolicy;
+declare const labeled: { chunk: { size: number }; label: string; timeout: number };
+declare const loose: Record<string, undefined>;
 declare const descriptor: PropertyDescriptor;
 const chunked = { chunk: { size: 2 } };
 
@@ -91,6 +96,7 @@ export class Handlers {
   @Job(untyped, { concurrency: 5 })
   @Job(untyped as never, { concurrency: 5 })
   @Job(Ship, wide)
+  @Job(Ship, loose)
   @(untyped ? Job(Ship) : Job(Ship, { transactional: true }))
   @(untyped ? Job(Ship) : cast)
   @wrap(Ship, {})
@@ -102,6 +108,7 @@ export class Handlers {
 
   @Job(Ship, chunked)
   @Job(Ship, untyped)
+  @Job(Ship, labeled)
   @Job<Order, Order, number>(Ship, { chunk: { size: 2, key: (order) => order.orderId } })
   runMany(items: ChunkItem<Order>[]): number[] {
     return items.map(() => 1);
@@ -156,6 +163,25 @@ export const withStore = <Given extends OwnStore, Options extends { jobStore: Gi
 ];
 RatchetModule.forRoot({ jobStore: untyped as never });
 
+export const rootAsync = <
+  Async extends RatchetModuleAsyncOptions<AnyTransaction>,
+  Options extends RatchetOptions<AnyTransaction>,
+>(
+  generic: Async,
+  plain: RatchetModuleAsyncOptions,
+  options: Options,
+  useClass: new () => RatchetOptionsFactory<AnyTransaction>,
+  ...args: Parameters<typeof RatchetModule.forRootAsync>
+) => [
+  RatchetModule.forRootAsync(generic),
+  RatchetModule.forRootAsync({ ...plain, isGlobal: false }),
+  RatchetModule.forRootAsync({ useFactory: () => Promise.resolve(options) }),
+  RatchetModule.forRootAsync({ useClass }),
+  RatchetModule.forRootAsync(...args),
+  RatchetModule.forRootAsync.call(RatchetModule, plain),
+  RatchetModule.forRootAsync.bind(RatchetModule)(plain),
+];
+
 export const reflected: [
   Same<Parameters<typeof Job>[0], string>,
   Same<Parameters<typeof Job<true>>[0], string>,
@@ -164,4 +190,5 @@ export const reflected: [
   Same<Parameters<JobFailureDecorator<Order>>[2], TypedPropertyDescriptor<JobFailureHandler<Order>>>,
   Same<Parameters<typeof RatchetModule.forRoot>, [RatchetModuleOptions<AnyTransaction>]>,
   Same<typeof PerOrder extends LimitDefinition<infer Payload> ? Payload : never, Order>,
-] = [true, true, true, true, true, true, true];
+  Same<Parameters<typeof RatchetModule.forRootAsync>, [RatchetModuleAsyncOptions<AnyTransaction>]>,
+] = [true, true, true, true, true, true, true, true];
