@@ -14,7 +14,7 @@ import type { ExecutorParts } from './executor-parts.js';
 import type { ExecutionLog } from './outcome.js';
 
 /** A failure waits at most this long for the schedule to be read. */
-const MAX_READ_MS = 2_000;
+export const MAX_READ_MS = 2_000;
 /** The time that a retry needs to be claimed and to have its outcome recorded. */
 const MARGIN_MS = 1_000;
 

@@ -17,6 +17,8 @@ import {
 } from 'nestjs-ratchet';
 import { createJobContext } from 'nestjs-ratchet/testing';
 import { chance } from '../../../lib/support/randomness.js';
+import { realTime } from '../../../lib/support/timing/clock.js';
+import { MAX_READ_MS } from '../../../lib/worker/execution/retry-deadline.js';
 import { HandlerApps } from '../../support/handler-app.js';
 import { StoreKit } from '../../support/store-kit.js';
 import { type Settings } from '../../support/testing/app.js';
@@ -249,6 +251,11 @@ describe('ctx.isLastAttempt on a node', () => {
   });
 
   it('is true if a retry would skip the next run, and keeps its promise before it knows the schedule', async () => {
+    // A node that cannot read the schedule in time retries the job. A stalled machine must not cause that here.
+    const timer = realTime.timer.bind(realTime);
+    jest
+      .spyOn(realTime, 'timer')
+      .mockImplementation((ms, ...rest) => timer(ms === MAX_READ_MS ? 20_000 : ms, ...rest));
     const retried: boolean[] = [];
     const { app } = await apps.boot(
       { report: [Report, (_, ctx) => fail(ctx)] },

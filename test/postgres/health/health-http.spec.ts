@@ -2,6 +2,7 @@
 import { describe, expect, it } from '@jest/globals';
 import { JobScheduler, RatchetMonitor, RatchetRuntime, SystemClock } from 'nestjs-ratchet';
 import { createTcpProxy, type TcpProxy } from '../../support/tcp-proxy.js';
+import { until } from '../../support/until.js';
 import { HealthFixture } from './health-app.js';
 
 const fixture = new HealthFixture();
@@ -200,9 +201,20 @@ describe('health over HTTP', () => {
     const app = await fixture.boot({ connection: fixture.database.url, heartbeat });
     await app.events.next('beat');
     const told = app.events.next('loop_lag');
-    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 1_500);
+    const block = (ms: number) => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ms);
+    const isRecent = (ageMs: unknown): boolean => Number(ageMs) <= 500;
+    block(1_500);
+    // The thread must send a heartbeat during the block. On a slow machine, the block lasts until that has happened.
+    const monitor = app.app.get(RatchetMonitor);
+    for (let ms = 0; !isRecent(monitor.snapshot().heartbeat?.acknowledgedAgeMs); ms += 50) {
+      expect(ms).toBeLessThan(20_000);
+      block(50);
+    }
     await told;
-    const { code, details } = await app.ready();
+    const { code, details } = await app.until(
+      () => app.ready(),
+      (probe) => isRecent(probe.details['heartbeatAgeMs']),
+    );
     expect(code).toBe(200);
     expect(details['degraded']).toEqual([expect.stringMatching(/^The event loop was blocked for \d+ ms/)]);
   });
@@ -219,13 +231,19 @@ describe('health over HTTP', () => {
     ]);
     const other = await fixture.boot({ connection: fixture.database.url, nodeId: 'pod-2' });
     await other.events.next('beat');
-    await fixture.database.query(
-      `update ratchet.node set heartbeat_at = now() - interval '29 seconds', state = 'draining' where id = 'pod-2'`,
-    );
-    expect(await monitor.nodes()).toMatchObject([{ id: 'pod-1' }, { id: 'pod-2', status: 'draining' }]);
-    await fixture.database.query(
-      `update ratchet.node set heartbeat_at = now() - interval '31 seconds' where id = 'pod-2'`,
-    );
-    expect(await monitor.nodes()).toMatchObject([{ id: 'pod-1' }, { id: 'pod-2', status: 'stale' }]);
+    // The read is repeated if a stall or a real heartbeat has changed the age in the meantime.
+    const nodesAtAge = (seconds: number) =>
+      until(async () => {
+        await fixture.database.query(
+          `update ratchet.node set heartbeat_at = now() - interval '${seconds} seconds', state = 'draining' where id = 'pod-2'`,
+        );
+        const nodes = await monitor.nodes();
+        const unchanged = await fixture.database.query(
+          `select from ratchet.node where id = 'pod-2' and floor(extract(epoch from now() - heartbeat_at)) = ${seconds}`,
+        );
+        return unchanged.length > 0 ? nodes : undefined;
+      });
+    expect(await nodesAtAge(29)).toMatchObject([{ id: 'pod-1' }, { id: 'pod-2', status: 'draining' }]);
+    expect(await nodesAtAge(31)).toMatchObject([{ id: 'pod-1' }, { id: 'pod-2', status: 'stale' }]);
   });
 });
