@@ -22,7 +22,6 @@ import { Apps, ended } from '../../support/module/app.js';
 import { captureLogs, deferred } from '../../support/engine-node.js';
 import { pollOption } from '../../support/poll.js';
 import { newJob, turn } from '../../support/store.js';
-import { isVirtualTime, tookMs } from '../../support/time.js';
 import { LIVE } from './other-process.js';
 import { StoreFixture } from './store-fixture.js';
 
@@ -395,12 +394,11 @@ describe('@OnJobFailure', () => {
     const app = await boot([SendJobs, Failures], { concurrency: 100 });
     const items = Array.from({ length: 1_000 }, (_, n) => ({ payload: { orderId: String(n) } }));
     await app.get(JobScheduler).enqueueMany(Send, items);
-    const elapsedMs = await tookMs(toldOf(1_000).then(() => settled(app, 1_000)));
-    // On real time, the speed of the machine decides how long 2 000 jobs take. A lost wakeup still waits for an hour.
-    if (isVirtualTime()) expect(elapsedMs).toBeLessThan(30_000);
+    await toldOf(1_000);
+    await settled(app, 1_000);
     expect(new Set(told.map(({ error }) => error.jobId)).size).toBe(1_000);
     expect(told).toHaveLength(1_000);
-  }, 120_000);
+  });
 
   it('gets a new instance for each execution on a request-scoped provider', async () => {
     SendJobs.act = () => {

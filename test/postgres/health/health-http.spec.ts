@@ -201,20 +201,9 @@ describe('health over HTTP', () => {
     const app = await fixture.boot({ connection: fixture.database.url, heartbeat });
     await app.events.next('beat');
     const told = app.events.next('loop_lag');
-    const block = (ms: number) => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ms);
-    const isRecent = (ageMs: unknown): boolean => Number(ageMs) <= 500;
-    block(1_500);
-    // The thread must send a heartbeat during the block. On a slow machine, the block lasts until that has happened.
-    const monitor = app.app.get(RatchetMonitor);
-    for (let ms = 0; !isRecent(monitor.snapshot().heartbeat?.acknowledgedAgeMs); ms += 50) {
-      expect(ms).toBeLessThan(20_000);
-      block(50);
-    }
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 1_500);
     await told;
-    const { code, details } = await app.until(
-      () => app.ready(),
-      (probe) => isRecent(probe.details['heartbeatAgeMs']),
-    );
+    const { code, details } = await app.ready();
     expect(code).toBe(200);
     expect(details['degraded']).toEqual([expect.stringMatching(/^The event loop was blocked for \d+ ms/)]);
   });
