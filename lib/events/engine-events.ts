@@ -151,8 +151,8 @@ export interface EngineEventMap {
    * rescued it after too many crashes. Any node may run the compensations.
    */
   undoing: JobUndoingEvent;
-  /** The handler of a job has started. */
-  job_started: EngineEventMap['claimed'];
+  /** The handler of a job has started. `priority` is the number that the store keeps for the job's priority. */
+  job_started: EngineEventMap['claimed'] & { readonly priority?: number };
   /** @deprecated Use `job_started`. */
   claimed: ExecutionEvent & { readonly bucket: string; readonly waitedMs: number };
   /** The outcome of an execution has been committed. */

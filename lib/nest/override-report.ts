@@ -3,7 +3,7 @@
  * after the last bootstrap hook, because a hook can register handlers.
  */
 import { nearest, showValue } from '../errors/wording.js';
-import type { EngineEvents } from '../events/engine-events.js';
+import type { EngineEventMap, EngineEvents } from '../events/engine-events.js';
 import type { HandlerRegistry, RegisteredHandler } from '../jobs/handler-registry.js';
 import { priorityOf, type PriorityRank } from '../jobs/priority.js';
 import { pathOf } from '../settings/job-overrides.js';
@@ -12,10 +12,10 @@ import type { LineLogger } from '../support/logging/line-logger.js';
 import type { ResolvedOptions } from './resolve-options.js';
 
 type Overrides = ResolvedOptions['overrides'];
-type StartedJob = Record<'jobId' | 'name' | 'lane', string> & { readonly priority?: PriorityRank };
+type StartedJob = EngineEventMap['job_started'];
 type RouteKey = keyof typeof DEFAULT_ROUTE;
 
-/** What a job gets from a producer that knows only the job's name. */
+/** A job gets these values from a producer that knows only the job's name. */
 const DEFAULT_ROUTE = { lane: 'default', priority: 'normal' };
 const MAX_SHOWN = 20;
 
@@ -99,7 +99,7 @@ export function watchProducers(
   };
   const check = (job: StartedJob): void => {
     compare(job, 'lane', job.lane);
-    if (job.priority !== undefined) compare(job, 'priority', priorityOf(job.priority));
+    if (job.priority !== undefined) compare(job, 'priority', priorityOf(job.priority as PriorityRank));
   };
   const added = (handler: RegisteredHandler): void => {
     // A listener costs time for every job, so only a watched handler adds it. Adding the same listener again has no effect.

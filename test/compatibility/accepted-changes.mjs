@@ -47,6 +47,12 @@ const SINCE_0_2_0 = [
     reason: 'The first overload accepts these calls, and `Parameters<>` gives the released type.',
   },
   {
+    declaration: 'EngineEventMap',
+    was: "job_started: EngineEventMap['claimed'];",
+    now: "job_started: EngineEventMap['claimed'] & { readonly priority?: number; };",
+    reason: 'The new field is optional, so a listener and an emitter of the released event still compile.',
+  },
+  {
     declaration: 'createChunk',
     was: "'batches'>): TestChunk<Payload>",
     now: "'batches'> & { readonly context?: unknown; }): TestChunk<Payload>",
