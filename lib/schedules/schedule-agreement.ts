@@ -52,8 +52,6 @@ export class ScheduleAgreement {
   /** The node of release 0.2.0 that has last kept each schedule enabled, by schedule id. */
   readonly #oldEnablers = new Map<string, string>();
   readonly #switchedOff = new Set<string>();
-  /** What the first check has seen. A node that registers again gets a new `startedAt`, although its code is as old as before. */
-  #joined: { readonly at: Date; readonly revisions: ReadonlyMap<string, string> } | undefined;
   #node: NodeRef | undefined;
   /** The number of nodes at the last check. Undefined if that check has not completed. */
   #nodeCount: number | undefined;
@@ -154,7 +152,6 @@ export class ScheduleAgreement {
       if (writes.length === 0) {
         this.#noteDisputes(rows, nodes);
         for (const row of rows) this.#warn(row, votes.get(row.id) ?? []);
-        if (await this.#restoreOwn(rows, nodes, now)) this.#nodeCount = nodes.length;
         return;
       }
       const outcomes = await store.write(writes.map(({ write }) => write));
@@ -164,34 +161,6 @@ export class ScheduleAgreement {
       }
       notifyScheduleDue(messages);
     }
-  }
-
-  /**
-   * Restores the job and the other options after a rollback. Nodes do not report those, so the newest node with the stored
-   * times writes its own. Returns false if a concurrent change came first.
-   */
-  async #restoreOwn(rows: readonly ScheduleRow[], nodes: readonly NodeView[], now: Date): Promise<boolean> {
-    const self = this.#live(nodes).find(({ id }) => id === this.#node?.id);
-    if (!self || self.epoch !== this.#node?.epoch) return true;
-    this.#joined ??= { at: self.startedAt, revisions: new Map(rows.map((row) => [row.id, row.revision])) };
-    const { at, revisions } = this.#joined;
-    const newer = votesOf(
-      nodes.filter(({ startedAt, id }, n) => id !== self.id && (startedAt > at || n > nodes.indexOf(self))),
-    );
-    const writes = rows.flatMap((row) => {
-      const own = this.#own.get(row.id);
-      if (!own || this.#differs(row) || row.template.unreadable || row.revision === revisions.get(row.id))
-        return [];
-      if (newer.get(row.id)?.some(({ settings }) => !settings || !this.#differs(settings))) return [];
-      const write = resumingWrite(own, row, now, this.parts);
-      return write ? { row, write } : [];
-    });
-    if (writes.length === 0) return true;
-    const outcomes = await this.parts.store.write(writes.map(({ write }) => write));
-    for (const { row, write } of writes.filter((_, index) => outcomes[index] === 'written'))
-      await warnOfRunsLeftOut(this.parts, row, write, now);
-    notifyScheduleDue(this.parts.messages);
-    return !outcomes.includes('conflict');
   }
 
   #changeOf(
@@ -227,6 +196,7 @@ export class ScheduleAgreement {
   /** A drained node keeps a dispute open, because it can come back without changing the number of nodes. */
   #noteDisputes(rows: readonly ScheduleRow[], nodes: readonly NodeView[]): void {
     const votes = votesOf(nodes);
+    this.#nodeCount = nodes.length;
     this.#disputed.clear();
     for (const row of rows) {
       const differs = ({ settings = { ...row, enabled: true } }: Vote): boolean => this.#differs(settings);

@@ -332,21 +332,6 @@ describe('nodes that disagree about a schedule', () => {
     expect(await stored(app)).toMatchObject({ expression: '@monthly', paused: true, nextAt: undefined });
   });
 
-  it('keep the job of a canary while it runs, and go back to their own job when it leaves', async () => {
-    const app = await boot('a', HOURLY, Monthly, QUICK);
-    const { template, overlap, nextAt } = await stored(app);
-    const checks = jest.spyOn(connectionOf(app).nodes, 'nodes');
-    const canary = await boot('b', HOURLY, Changed);
-    // A disabling node causes a check after each heartbeat, and has no say although it is the newest node.
-    await boot('c', OFF, Changed);
-    checks.mockClear();
-    await until(async () => checks.mock.calls.length > 1);
-    expect((await stored(app)).template.lane).toBe('changed');
-    await canary.close();
-    await until(async () => (await stored(app)).template.lane !== 'changed');
-    expect(await stored(app)).toMatchObject({ template, overlap, nextAt });
-  });
-
   it('do not count a node while an operator has drained it', async () => {
     await boot('a', YEARLY);
     const off = await boot('b', OFF, Configured, QUICK);
