@@ -50,7 +50,8 @@ function describeSideBySide(commit: string): void {
   }, 60_000);
 
   it("keep a tenant's job from the old node, which would run it without its tenant", async () => {
-    await chaos.start(SOON, 'old', { library: release.library, script: release.worker }).ready();
+    // The node keeps the default grace. With a short grace, `explain` would rightly call the node dead after one stall.
+    await chaos.start({}, 'old', { library: release.library, script: release.worker }).ready();
     const [row] = await chaos.database.query(
       `select ratchet.enqueue('chaos.hold', '{}', '{"tenant": 7}') as id`,
     );
