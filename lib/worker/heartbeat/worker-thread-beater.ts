@@ -7,6 +7,7 @@
 import { performance } from 'node:perf_hooks';
 import { Worker } from 'node:worker_threads';
 import { describeError, type ErrorDescription } from '../../errors/describe-error.js';
+import { nodeFlags } from '../../support/node-flags.js';
 import { loggerOf } from '../../support/logging/line-logger.js';
 import { redactSecrets } from '../../support/logging/redact-secrets.js';
 import type { HeartbeatThread } from '../../store/nodes/heartbeat-thread.js';
@@ -399,24 +400,11 @@ const SWITCH =
  * time, such as an APM agent or a metrics server on a fixed port. Node also rejects process-wide flags for a thread.
  */
 function threadFlags(): { execArgv: string[]; env: NodeJS.ProcessEnv } {
-  const words = [...wordsOf(process.env['NODE_OPTIONS'] ?? ''), ...process.execArgv];
-  const execArgv = words.flatMap((word, index) => {
-    const [name = '', value = words[index + 1] ?? ''] = word.split(/=(.*)/);
-    const flag = name.replaceAll('_', '-');
+  const execArgv = nodeFlags().flatMap(({ flag, value }) => {
     if (SWITCH.test(flag)) return [flag];
     return flag === '--dns-result-order' || (PRELOAD.test(flag) && YARN_PNP_FILE.test(value))
       ? [flag, value]
       : [];
   });
   return { execArgv, env: { ...process.env, NODE_OPTIONS: '' } };
-}
-
-/**
- * Splits NODE_OPTIONS as Node does. Spaces separate words, except inside double quotes, where a backslash escapes the
- * next character.
- */
-function wordsOf(options: string): string[] {
-  const unquote = (quoted: string): string => quoted.slice(1, -1).replace(/\\(.)/g, '$1');
-  const words = options.match(/(?:[^\s"]|"(?:\\.|[^"\\])*")+/g) ?? [];
-  return words.map((word) => word.replace(/"(?:\\.|[^"\\])*"/g, unquote));
 }

@@ -8,6 +8,7 @@ import { isDecryptionFailure, isKeyUnavailable } from '../../errors/encryption-e
 import type { ClaimedJob, ClaimRef } from '../../store/queue/exchange.js';
 import type { StepRecord, StepStore } from '../../store/steps/step-store.js';
 import { isOutage } from '../../store/faults/store-fault.js';
+import { nodeFlags } from '../../support/node-flags.js';
 import { inOwnContext, realTime, Waiters, within } from '../../support/timing/clock.js';
 import { faultDelayMs, retry } from '../../support/timing/retry.js';
 import { KeyedMutex } from '../../support/timing/keyed-mutex.js';
@@ -33,7 +34,7 @@ export const megabytes = (bytes: number): string => `${Math.round(bytes / 1e6)} 
  * of its large results, because its handler may keep all of them in memory.
  */
 export class LargeReplays {
-  readonly #maxBytes = getHeapStatistics().heap_size_limit / 8;
+  readonly #maxBytes = usableHeapBytes() / 8;
   readonly #freed = new Waiters();
   readonly #reads = new KeyedMutex();
   #usedBytes = 0;
@@ -189,14 +190,14 @@ export class RecordLoader {
    * crash the process, together with all other jobs of the node.
    */
   #requireFreeHeap(): void {
-    const { heap_size_limit: limit, used_heap_size: used } = getHeapStatistics();
-    const usable = Math.max(limit - YOUNG_HEAP_BYTES, limit / 2);
+    const used = getHeapStatistics().used_heap_size;
+    const usable = usableHeapBytes();
     if (this.#fetchedBytes < usable / 10 || used < usable * MAX_HEAP_USE || this.#unfetched.size === 0)
       return;
     const error = new StepsTooLargeError(
       'This node does not have enough memory to replay the job. ' +
         `The job's steps have recorded ${megabytes(this.#totalBytes)}, ` +
-        `and the heap of ${megabytes(limit)} was nearly full after loading ${megabytes(this.#fetchedBytes)}. ` +
+        `and the heap of ${megabytes(usable)} was nearly full after loading ${megabytes(this.#fetchedBytes)}. ` +
         'No steps were undone. Redrive the job on a node with a larger --max-old-space-size.',
     );
     this.replay.end({ left: 'failed', text: `${error.name}: ${error.message}` }, error);
@@ -218,6 +219,16 @@ export class RecordLoader {
     });
     return answer ?? replay.lose();
   }
+}
+
+/**
+ * Returns the room for long-lived values. V8 reports only the limit of both generations together. `--max-old-space-size`
+ * does not shrink the young generation, which on Node 24 can then be the larger part of that limit.
+ */
+function usableHeapBytes(): number {
+  const limit = getHeapStatistics().heap_size_limit;
+  const oldMib = Number(nodeFlags().findLast(({ flag }) => flag === '--max-old-space-size')?.value);
+  return Math.min(Math.max(limit - YOUNG_HEAP_BYTES, limit / 2), oldMib > 0 ? oldMib * 2 ** 20 : Infinity);
 }
 
 function inAnswerOrder(a: StepRecord, b: StepRecord): number {
