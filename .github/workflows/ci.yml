@@ -51,7 +51,7 @@ jobs:
           persist-credentials: false
       # The checkout belongs to the runner's user, but the container runs as root.
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      # .ci/run installs MongoDB from conda-forge, because Debian has no package of it.
+      # .ci/run installs MongoDB and Node 24 from conda-forge, because Debian has no packages of them.
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
@@ -67,14 +67,14 @@ jobs:
     steps:
       - run: test '${{ needs.part.result }}' = success
 
-  newer-node:
+  each-node:
     name: Tests on Node ${{ matrix.node }}
     runs-on: ubuntu-latest
     timeout-minutes: 45
     strategy:
       fail-fast: false
       matrix:
-        node: [22, 24]
+        node: [20, 22, 24]
     steps:
       - uses: actions/checkout@v4
         with:
