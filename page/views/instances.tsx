@@ -77,7 +77,7 @@ function Findings({ all }: { all: readonly Summary[] }) {
   const rows = all.flatMap(({ name, findings = [] }) => findings.map((finding) => ({ name, finding })));
   const missing = unanswered(all);
   return (
-    <Card title="Findings" aside={`In total: ${rows.length}`}>
+    <Card title="Findings" aside={`In total: ${rows.length}${missing && ` (without ${missing})`}`}>
       <Table
         rows={rows}
         keyOf={(_, index) => index}
@@ -87,11 +87,25 @@ function Findings({ all }: { all: readonly Summary[] }) {
           { title: 'Finding', kind: 'main', cell: ({ finding }) => inLocalTime(finding.sentence) },
         ]}
       >
-        <Empty icon="info" title="No findings">
+        <Empty icon="info" title={missing ? 'The check is incomplete' : 'No findings'}>
           {missing && `These instances could not be checked: ${missing}.`}
         </Empty>
       </Table>
     </Card>
+  );
+}
+
+/** Says that the chosen instance lacks a job. Another instance, which may be down, can still have the job. */
+export function JobMissing({ sentence }: { sentence: string }) {
+  const { data: session, fault } = useAnswer('session', {}, false);
+  if (!session && !fault) return null;
+  return (
+    <Empty
+      icon="list"
+      title={session?.instances ? `Not in the instance ${instance ?? 'default'}` : 'Job not found'}
+    >
+      {sentence}
+    </Empty>
   );
 }
 
@@ -112,7 +126,7 @@ function FoundElsewhere({ id }: { id: string | undefined }) {
         {found ? (
           <a href={linkToInstance(found.name, 'job', { id })}>Open this job in the instance {found.name}</a>
         ) : (
-          `These instances could not be searched: ${missing}.`
+          `The search is incomplete. These instances could not be searched: ${missing}.`
         )}
       </p>
     </div>

@@ -23,7 +23,7 @@ import {
 } from '../parts/values.js';
 import { WaitsFor } from '../parts/waiting.js';
 import { linkTo, literal, type Query, type ViewProps } from '../route.js';
-import { JobElsewhere } from './instances.js';
+import { JobElsewhere, JobMissing } from './instances.js';
 import { Timeline } from './timeline.js';
 
 type JobReport = Answer<'job'>;
@@ -41,12 +41,13 @@ export function Job({ query: { id } }: ViewProps) {
             <JobPage job={job} {...story} />
           ) : (
             <Card>
-              <Empty
-                icon="list"
-                title={story.explanation.reason === 'spooled' ? 'Job in the spool' : 'Job not found'}
-              >
-                {story.explanation.sentence}
-              </Empty>
+              {story.explanation.reason === 'spooled' ? (
+                <Empty icon="list" title="Job in the spool">
+                  {story.explanation.sentence}
+                </Empty>
+              ) : (
+                <JobMissing sentence={story.explanation.sentence} />
+              )}
             </Card>
           )
         }

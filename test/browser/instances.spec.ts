@@ -47,6 +47,7 @@ it('sums the backlog of all instances, and marks those that are down or silent',
   await page.getByText('0 due, 0 waiting, 3 delayed (without away, silent)').waitFor();
   await page.getByRole('row', { name: /away.*Down/ }).waitFor();
   await page.getByRole('row', { name: /silent.*Not responding/ }).waitFor();
+  await page.getByText(/^In total: \d+ \(without away, silent\)$/).waitFor();
   await shoot('all');
   await page.setViewportSize({ width: 375, height: 900 });
   await shoot('narrow');
@@ -58,6 +59,7 @@ it('finds a job in another instance, cancels it there, and switches back with th
   await page.goto(`${opened.url}#/job?id=${id}`);
   const link = page.getByRole('link', { name: 'Open this job in the instance billing' });
   await link.waitFor();
+  await page.getByText('Not in the instance default').waitFor();
   await shoot('elsewhere');
   await link.click();
   await page.getByRole('button', { name: 'Cancel', exact: true }).click();
