@@ -19,6 +19,8 @@ export interface Command {
   readonly maxWords?: number;
   /** True if the command runs on the default instance when no instance is chosen. Other commands then ask for a choice. */
   readonly usesDefaultInstance?: boolean;
+  /** The reason why the command cannot run on a group. All other commands run on every member. */
+  readonly needsOneMember?: string;
   /** Returns the id by which the command's instance can be found, if the arguments have such an id. */
   lookup?(call: CommandContext): Lookup | undefined;
   /** Returns true if the arguments filter by an id, so that the command runs on all instances unless one is chosen. */
@@ -26,13 +28,14 @@ export interface Command {
   /** True if a program reads the output, so that no heading with the name of the instance may be added. */
   readonly hasRawOutput?: boolean;
   run(call: CommandContext): CommandResult | Promise<CommandResult>;
-  /** Replaces `run` if the `--config` file exports instances. Gets the chosen instance, or else all of them. */
+  /** Replaces `run` if the `--config` file exports instances. Gets the chosen instances, or else all of them. */
   runTogether?(call: CommandContext, instances: readonly Instance[]): Promise<CommandResult>;
 }
 
 /** One instance of the `--config` file. */
 export interface Instance {
   readonly name: string;
+  readonly group: string | undefined;
   readonly session: Session;
 }
 
@@ -54,6 +57,8 @@ export interface CommandContext {
   /** The positional arguments without trimming, because leading or trailing white space may be part of a name. */
   readonly exactWords: readonly string[];
   readonly flags: Arguments;
+  /** The value of `--cursor`, or this member's part of the cursor of a group. */
+  readonly cursor: string | undefined;
   readonly session: Session;
   /** Throws a usage error that shows the given message and the usage lines of the command. */
   readonly throwUsageError: (mistake: string) => never;
@@ -69,4 +74,24 @@ export interface CommandResult {
   readonly exit?: Exit;
   /** Work that continues after the result has been printed, such as serving the dashboard. */
   readonly afterwards?: () => Promise<void>;
+  /** The numbers that are added up over a group. */
+  readonly counts?: Readonly<Record<string, number | undefined>>;
+  readonly isEstimated?: boolean;
+  /** The rows that are merged over a group, with the hints that still apply to the merged page. */
+  readonly page?: Page & { readonly list: List; readonly hints?: readonly string[] };
+}
+
+export interface Page<Row = { readonly id: string }> {
+  readonly rows: readonly Row[];
+  readonly cursor: string | undefined;
+  /** True if the search stopped before the page was full. */
+  readonly partial?: boolean;
+}
+
+/** A kind of list that has pages. On a group, each row that `show` gets also has the field `instance`. */
+export interface List<Row = { readonly id: string }> {
+  /** True if the rows are sorted by descending UUID. The rows of other lists follow member by member. */
+  readonly isNewestFirst?: boolean;
+  cursorAfter(id: string): string;
+  show(page: Page<Row>): CommandResult;
 }

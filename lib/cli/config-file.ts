@@ -27,6 +27,7 @@ export interface Config extends Pick<RatchetPorts, 'coordinator'> {
 /** One entry of the export `instances`. `Session` validates the values when the instance is used. */
 export interface InstanceConfig {
   readonly name: string;
+  readonly group?: string | undefined;
   /** Absent for the default instance if the file does not list it. `DATABASE_URL` then gives its database. */
   readonly options?: Readonly<Record<(typeof INSTANCE_OPTIONS)[number], unknown>>;
 }
@@ -143,7 +144,10 @@ function readInstance(instances: OptionSection, name: string): InstanceConfig {
       accept.when((hook): hook is Redact => typeof hook === 'function', 'a function'),
     );
     const options = Object.fromEntries(INSTANCE_OPTIONS.map((key) => [key, section.peek(key)]));
-    return { name, options: options as Required<InstanceConfig>['options'] };
+    const group = section.get('group', readInstanceName);
+    if (group && [DEFAULT_INSTANCE, ...instances.keys()].includes(group))
+      throw new Failure('usage', `--config: "${group}" names an instance and a group. Rename the group.`);
+    return { name, group, options: options as Required<InstanceConfig>['options'] };
   });
 }
 

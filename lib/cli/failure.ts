@@ -34,6 +34,8 @@ export class Failure extends Error {
   readonly lines: readonly string[];
   /** The instance on which the command failed, if the `--config` file exports instances. */
   instance?: string;
+  /** The instances that could not be searched. */
+  missing?: readonly string[];
 
   constructor(
     readonly exit: Exit,
@@ -45,6 +47,11 @@ export class Failure extends Error {
     super(shown.join('\n'));
     this.lines = shown;
   }
+}
+
+/** Returns the JSON fields that say which instances a result lacks. */
+export function incompleteFields(missing: readonly string[] = []): object {
+  return missing.length > 0 ? { incomplete: true, missing } : {};
 }
 
 export function failureOf(error: unknown): Failure {

@@ -93,7 +93,7 @@ const OTHERS = {
     value: 'FILE',
     help: 'a module that exports redact, encryption and instances; without it, payloads are hidden',
   },
-  instance: { value: 'NAME', help: 'use this instance of the export "instances" of --config' },
+  instance: { value: 'NAME', help: 'use this instance or group of the export "instances" of --config' },
   all: { help: 'run on all instances of --config' },
   timeout: { value: 'DURATION', help: "how long to wait for the database's first response (default: 5s)" },
   json: { help: 'print the result as JSON, for scripts' },
@@ -171,7 +171,7 @@ export class Arguments {
       // Without instances, a user who types `--all` usually means all jobs, and the message for unknown flags says how.
       if (name === 'all' && !accepted.includes(name)) {
         const advice =
-          ' If your --config file exports instances, run this command for one instance at a time, with --instance NAME.';
+          ' If your --config file exports instances, run this command for one instance at a time or for a group, with --instance NAME.';
         return notFoundMessage('flag', typed, accepted.map(formatFlag)) + (this.has('config') ? advice : '');
       }
       if (name === 'version' && accepted.includes('payloadVersion')) return 'Did you mean --payload-version?';

@@ -20,6 +20,7 @@ const FAMILIAR_WORDS: Readonly<Record<string, readonly string[]>> = {
   schedules: ['cron', 'recurring'],
   limits: ['keys', 'rates', 'throttle', 'concurrency'],
   dashboard: ['ui', 'web', 'serve'],
+  '--instance': ['--group'],
   '--lane': ['--queue'],
   '--name': ['--job', '--type', '--handler'],
   '--status LIST': ['--all'],

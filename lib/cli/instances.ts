@@ -1,19 +1,29 @@
 /**
  * Decides on which instances a command runs, and combines their results. run.ts calls this. Without the export
  * `instances` in the `--config` file, a command runs on one database, and its output names no instance.
- * A command that changes something must never guess its instance.
+ * A command that changes something must never guess its instance, and a result that lacks an instance must say so.
  */
 import { listOf, showValue } from '../errors/wording.js';
 import { DEFAULT_INSTANCE } from '../jobs/instance-route.js';
 import type { Command, CommandContext, CommandResult, Instance, Lookup } from './command.js';
 import { ACTION_APP_OPTIONS } from './commands/actions.js';
 import { type InstanceConfig, loadInstances } from './config-file.js';
-import { type Exit, Failure, failureOf } from './failure.js';
+import { type Exit, Failure, failureOf, incompleteFields } from './failure.js';
+import { addCounts, checkMembersDiffer, type InstanceResult, mergePages, readCursors } from './groups.js';
 import type { Session } from './session.js';
 import { findLooseMatch, instanceTitle, notFoundMessage, paragraphs, section } from './text.js';
 
 /** If the instances end with different exit codes, the first of these is used. */
-const WORST_FIRST: readonly Exit[] = ['crash', 'usage', 'database', 'critical', 'refused', 'behind'];
+const WORST_FIRST: readonly Exit[] = [
+  'crash',
+  'usage',
+  'database',
+  'interrupted',
+  'critical',
+  'refused',
+  'unconfirmed',
+  'behind',
+];
 
 export async function runOnInstances(command: Command, call: CommandContext): Promise<CommandResult> {
   const { flags, session, throwUsageError } = call;
@@ -38,16 +48,31 @@ export async function runOnInstances(command: Command, call: CommandContext): Pr
     if (instanceFlag) throwUsageError(`${instanceFlag} needs --config with a file that exports "instances".`);
     return command.run(call);
   }
+  checkMembersDiffer(configs);
   const instances = withDefault(configs, session).map((config) => ({
     name: config.name,
+    group: config.group,
     session: session.forInstance(config),
   }));
-  const chosen = chosenInstance(call, instances);
-  if (command.runTogether) return command.runTogether(call, chosen ? [chosen] : instances);
+  const choice = chosenName(call, instances);
+  const chosen = instances.find(({ name }) => name === choice);
+  const members = instances.filter(({ group }) => choice === undefined || group === choice);
+  if (command.runTogether) return command.runTogether(call, chosen ? [chosen] : members);
   if (flags.has('all')) return runOnAll(command, call, instances);
   if (chosen) return runOn(command, call, chosen);
+  if (choice && command.needsOneMember)
+    throw new Failure(
+      'usage',
+      `${showValue(choice)} is a group, but this command needs one member. ${command.needsOneMember}`,
+      `Choose one of ${quotedNames(members)} with --instance NAME.`,
+    );
+  // If the file lists nothing but one group, a command that only reads needs no choice.
+  const isRead = command.usesDefaultInstance && !command.needsOneMember;
+  const [only, ...others] = new Set(instances.map(({ group }) => group));
+  const group = choice ?? (isRead && others.length === 0 ? only : undefined);
   const lookup = command.lookup?.(call);
-  if (lookup) return findAndRun(command, call, instances, lookup);
+  if (lookup) return findAndRun(command, call, members, lookup, group);
+  if (group) return runOnAll(command, call, members, group);
   const isSearch = command.searchesAll?.(call) ?? false;
   if (isSearch && !flags.has('cursor')) return runOnAll(command, call, instances);
   const flagHint =
@@ -60,12 +85,12 @@ export async function runOnInstances(command: Command, call: CommandContext): Pr
   return { ...result, hints: [...(result.hints ?? []), hint] };
 }
 
-/** Returns the instance that the flags choose, or the only instance. */
-function chosenInstance({ flags }: CommandContext, instances: readonly Instance[]): Instance | undefined {
+/** Returns the name of the instance or group that the flags choose, or of the only instance. */
+function chosenName({ flags }: CommandContext, instances: readonly Instance[]): string | undefined {
   const typed = flags.text('instance') ?? (flags.has('schema') ? DEFAULT_INSTANCE : undefined);
-  if (typed === undefined) return instances.length === 1 ? instances[0] : undefined;
-  const names = instances.map(({ name }) => name);
-  const chosen = instances.find(({ name }) => name === findLooseMatch(typed, names));
+  if (typed === undefined) return instances.length === 1 ? instances[0]?.name : undefined;
+  const names = [...new Set(instances.flatMap(({ name, group }) => [name, group ?? name]))];
+  const chosen = findLooseMatch(typed, names);
   if (!chosen) throw new Failure('usage', notFoundMessage('instance', typed, names), namesLine(instances));
   return chosen;
 }
@@ -77,10 +102,12 @@ function withDefault(configs: readonly InstanceConfig[], session: Session): read
 }
 
 function namesLine(instances: readonly Instance[]): string {
-  return `The instances are ${quotedNames(instances)}.`;
+  const groups = [...new Set(instances.flatMap(({ group }) => (group ? showValue(group) : [])))];
+  const more = groups.length > 0 ? ` --instance also takes the group ${listOf(groups, 'or')}.` : '';
+  return `The instances are ${quotedNames(instances)}.${more}`;
 }
 
-function quotedNames(instances: readonly Instance[]): string {
+function quotedNames(instances: readonly { readonly name: string }[]): string {
   return listOf(
     instances.map(({ name }) => showValue(name)),
     'and',
@@ -107,33 +134,60 @@ async function runOn(command: Command, call: CommandContext, instance: Instance)
 async function runOnAll(
   command: Command,
   call: CommandContext,
-  instances: readonly Instance[],
+  instances: readonly (Instance & { readonly failure?: Failure | undefined })[],
+  group?: string,
 ): Promise<CommandResult> {
+  const cursors = readCursors(call.cursor, instances);
+  const unfinished = instances.filter(({ name }) => cursors.get(name) !== null);
   const results = await Promise.all(
-    instances.map(async (instance) => {
-      const title = instanceTitle(instance.name);
-      const result = await runOn(command, call, instance).catch((error: unknown): CommandResult => {
-        const { exit, message, lines } = failureOf(error);
-        const json = { instance: instance.name, error: { kind: exit, message } };
-        return { json, lines: section(title, lines), hints: ['The command failed on this instance.'], exit };
-      });
-      return { ...result, title };
+    unfinished.map(async (instance): Promise<InstanceResult> => {
+      const { name } = instance;
+      try {
+        if (instance.failure) throw instance.failure;
+        const cursor = cursors.get(name) ?? undefined;
+        return { name, ...(await runOn(command, { ...call, cursor }, instance)) };
+      } catch (error) {
+        const failure = failureOf(error);
+        const { exit, message } = failure;
+        const json = { instance: name, error: { kind: exit, message } };
+        const lines = section(instanceTitle(name), failure.lines);
+        return { name, failure, json, lines, hints: ['The command failed on this instance.'], exit };
+      }
     }),
   );
+  // A mistake in the arguments fails on every member in the same way, and is reported once.
+  const mistake = results[0]?.failure;
+  if (group && mistake?.exit === 'usage' && results.every((one) => one.failure?.message === mistake.message))
+    throw Object.assign(mistake, { instance: undefined });
+  const merged = group ? (mergePages(results, cursors, call.flags.limit) ?? addCounts(results)) : undefined;
+  const separate = results.filter(({ page }) => !(merged && page));
+  const missing = results.filter(({ failure, page, counts }) => failure ?? (merged && !page && !counts));
   return {
-    json: { instances: results.map(({ json }) => json) },
-    lines: paragraphs(...results.map(({ lines }) => lines)),
-    hints: results.flatMap(({ title, hints }) => section(title, hints)),
+    json: {
+      group,
+      ...incompleteFields(missing.map(({ name }) => name)),
+      ...(merged?.json as object | undefined),
+      instances: separate.map(({ json }) => json),
+    },
+    lines: paragraphs(
+      ...separate.map(({ lines }) => lines),
+      merged?.lines ?? [],
+      missing.length > 0 ? [`This result is incomplete, because it lacks ${quotedNames(missing)}.`] : [],
+    ),
+    hints: results
+      .flatMap(({ name, hints, page }) => section(instanceTitle(name), merged && page ? page.hints : hints))
+      .concat(merged?.hints ?? []),
     exit: WORST_FIRST.find((exit) => results.some((result) => result.exit === exit)) ?? 'done',
   };
 }
 
-/** Asks all instances for an id, and runs the command on the one instance that has the id. */
+/** Asks the instances for an id, and runs the command on the one instance, or on all members of a group, with that id. */
 async function findAndRun(
   command: Command,
   call: CommandContext,
   instances: readonly Instance[],
   { thing, id, isUnique, isIn, isKnownTo }: Lookup,
+  group: string | undefined,
 ): Promise<CommandResult> {
   const answers = await Promise.all(
     instances.map(async (instance) => {
@@ -163,6 +217,8 @@ async function findAndRun(
     section(`${instanceTitle(name)} could not be searched`, failure?.lines),
   );
   const [first = answers.find(({ isKnown }) => isKnown), second] = found;
+  const candidates = answers.filter(({ isFound, failure }) => isFound || failure);
+  if (group && first && !isUnique) return runOnAll(command, call, candidates, group);
   if (second)
     throw new Failure(
       'usage',
@@ -174,9 +230,11 @@ async function findAndRun(
     return { ...result, hints: [...problems, ...(result.hints ?? [])] };
   }
   const exit = WORST_FIRST.find((worst) => answers.some(({ failure }) => failure?.exit === worst));
-  if (!exit) throw new Failure('refused', `No instance has the ${what}.`, namesLine(instances));
+  const scope = group ? `member of the group ${showValue(group)}` : 'instance';
+  if (!exit) throw new Failure('refused', `No ${scope} has the ${what}.`, namesLine(instances));
   const summary = first
     ? `The instance ${showValue(first.name)} has the ${what}, but another may have it too. Choose one with --instance NAME.`
-    : `The ${what} was not found, but not all instances could be searched.`;
-  throw new Failure(exit, summary, ...problems);
+    : `The search for the ${what} is incomplete. An instance that could not be searched may have it.`;
+  const missing = answers.flatMap(({ name, failure }) => (failure ? name : []));
+  throw Object.assign(new Failure(exit, summary, ...problems), { missing });
 }

@@ -34,7 +34,7 @@ import { schedules } from './commands/schedules.js';
 import { batch, signal, steps } from './commands/steps.js';
 import { stopArchiving } from './commands/stop-archiving.js';
 import { loadEnvFiles, urlWarning } from './env-file.js';
-import { EXIT, Failure, failureOf } from './failure.js';
+import { EXIT, Failure, failureOf, incompleteFields } from './failure.js';
 import { Arguments, COMMON_FLAGS, FILTER_FLAGS, type FlagName, FLAGS, formatFlag } from './flags.js';
 import { runOnInstances } from './instances.js';
 import { Session } from './session.js';
@@ -108,8 +108,9 @@ export async function run(argv: readonly string[], terminal: Terminal): Promise<
     await afterwards?.();
     return EXIT[exit];
   } catch (error) {
-    const { exit, message, lines, instance } = failureOf(error);
-    if (flags.has('json')) out(safeJson({ instance, error: { kind: exit, message } }));
+    const { exit, message, lines, instance, missing } = failureOf(error);
+    if (flags.has('json'))
+      out(safeJson({ instance, ...incompleteFields(missing), error: { kind: exit, message } }));
     err(safeLines(instance === undefined ? lines : section(instanceTitle(instance), lines)));
     return EXIT[exit];
   } finally {
@@ -165,13 +166,16 @@ function runCommand(
   const inFiles = loadEnvFiles(flags.texts('envFile'), env);
   const warning = urlWarning(inFiles.get('DATABASE_URL'), env['DATABASE_URL']);
   if (warning && !flags.has('url')) warn(warning);
+  // The members of a group share one signal, so that Ctrl-C also stops a member that connects late.
+  let interrupted: AbortSignal | undefined;
   return runOnInstances(command, {
     words,
     exactWords: flags.exactWords.slice(1),
     flags,
+    cursor: flags.text('cursor'),
     session,
     throwUsageError,
-    interruption,
+    interruption: () => (interrupted ??= interruption()),
   });
 }
 

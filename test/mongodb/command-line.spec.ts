@@ -14,6 +14,7 @@ import { withUrlDefault } from '../../lib/stores/mongodb/options.js';
 import { cli } from '../support/terminal.js';
 import { Apps } from '../support/module/app.js';
 import { borrowDatabase, type MongoTestDatabase } from '../support/mongodb/database.js';
+import { describeGroupCommands } from '../support/group-commands.js';
 import { until } from '../support/until.js';
 
 const Charge = defineJob<{ user: string }>('charge', {
@@ -150,6 +151,8 @@ describe('the command line with a MongoDB URL', () => {
     expect(JSON.stringify(runs)).not.toContain('s3c');
   });
 });
+
+describeGroupCommands(() => database.url);
 
 describe('adding a default to a MongoDB URL', () => {
   it.each([

@@ -163,6 +163,7 @@ async function actOnJobs(call: CommandContext, kind: JobActionKind): Promise<Com
   const { jobs } = await operator.jobs({ status, ...filter }, { limit: PREVIEW_JOB_COUNT });
   return {
     json: { ...preview, preview: true },
+    counts: { matched: preview.matched },
     lines: paragraphs([preview.sentence], section('Newest matching jobs', jobTable(jobs)), [
       'This is a preview, and nothing was changed. Add --yes to apply the action.',
     ]),
@@ -262,5 +263,6 @@ export async function act(
 ): Promise<CommandResult> {
   const signal = 'filter' in action ? interruption() : undefined;
   const outcome = await app.get(Operator).act(action, { actor: await session.actor(), via: 'cli' }, signal);
-  return { json: outcome, lines: [outcome.sentence], exit: signal?.aborted ? 'interrupted' : 'done' };
+  const counts = { matched: outcome.matched, changed: outcome.changed };
+  return { json: outcome, counts, lines: [outcome.sentence], exit: signal?.aborted ? 'interrupted' : 'done' };
 }

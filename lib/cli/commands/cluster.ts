@@ -14,6 +14,7 @@ import { deadLetterLine } from './jobs.js';
 import { limitTable } from './limits.js';
 
 const LATEST_ACTIONS = 5;
+const STATES = ['due', 'waiting', 'delayed', 'running', 'paused'] as const;
 
 export const status: Command = {
   summary: 'Show the schema, lanes, nodes, buckets, recent actions, and paused, held or changed limits',
@@ -39,7 +40,10 @@ export const status: Command = {
     const { total, estimated } = await app.get(RatchetStatistics).deadLetter();
     const limits = (await app.get(Operator).limits()).filter((limit) => !statesOf(limit).includes('active'));
     const actions = await app.get(Operator).actions({ limit: LATEST_ACTIONS });
+    const sums = STATES.map((key) => [key, backlog.reduce((sum, part) => sum + part[key], 0)] as const);
     return {
+      counts: { ...Object.fromEntries(sums), failed: total },
+      isEstimated: estimated || backlog.some((part) => part.estimated),
       json: { schema, lanes, backlog, limits, deadLetter: { total, estimated }, nodes, buckets, actions },
       lines: paragraphs(
         [...session.describe(database), deadLetterLine({ total, estimated })],

@@ -49,6 +49,7 @@ export const enqueue: Command = {
   ],
   ownFlags: OWN_FLAGS,
   maxWords: 1,
+  needsOneMember: 'The job belongs on the member that pick() returns for its key in your app.',
   async run(call) {
     const { words, flags, session, throwUsageError: misused } = call;
     const name = words[0] || misused('Specify the name of the job.');

@@ -9,14 +9,14 @@ import type { FindOptions, JobFilter } from '../../jobs/job-filter.js';
 import { CAUSE_LABELS, durationText, KEPT_PERMIT_LABEL } from '../../admin/operator/limit-words.js';
 import { Operator } from '../../admin/operator/operator.js';
 import { dueTime } from '../../admin/operator/step-words.js';
-import { readPage } from '../../client/job-arguments.js';
+import { cursorAfter, readPage } from '../../client/job-arguments.js';
 import type { JobInfo } from '../../client/job-info.js';
 import { JobScheduler } from '../../client/job-scheduler.js';
 import { RatchetBuckets } from '../../client/ratchet-buckets.js';
 import { explainHeldJob } from '../../client/spool/spool-reasons.js';
 import type { SearchPage } from '../../admin/statistics/ratchet-statistics.js';
 import { realTime } from '../../support/timing/clock.js';
-import type { CommandResult, CommandContext, Command } from '../command.js';
+import type { CommandResult, CommandContext, Command, List } from '../command.js';
 import { FILTER_FLAGS } from '../flags.js';
 import { lookupOf } from '../lookups.js';
 import type { App } from '../session.js';
@@ -40,30 +40,38 @@ export const jobs: Command = {
   run: (call) => (call.flags.has('errors') ? listErrors(call) : listJobs(call)),
 };
 
+const JOB_LIST: List<JobInfo> = {
+  isNewestFirst: true,
+  cursorAfter,
+  show: ({ rows, cursor, partial }) => ({
+    json: { jobs: rows, cursor, partial },
+    lines: rows.length > 0 ? jobTable(rows) : ['No jobs found.'],
+    hints: [
+      ...(partial
+        ? [`The search stopped after ${MAX_SEARCH_MS / 1_000} s. There may be older jobs that also match.`]
+        : []),
+      ...nextPage(cursor),
+    ],
+  }),
+};
+
 async function listJobs({
   flags,
+  cursor,
   session,
   throwUsageError: misused,
 }: CommandContext): Promise<CommandResult> {
   if (/^\p{L}/u.test(flags.text('limit') ?? ''))
     misused('--limit must be the number of rows per page. To list the jobs under a limit, use --under NAME.');
   const filter = flags.filter([]);
-  const options = { limit: flags.limit, cursor: flags.text('cursor')?.trim() };
+  const options = { limit: flags.limit, cursor: cursor?.trim() };
   const app = await session.app();
   const operator = app.get(Operator);
-  const page = await search(operator, filter, options);
-  const found = flags.has('config') ? await operator.inFull(page.jobs) : page.jobs;
-  return {
-    json: { ...page, jobs: found },
-    lines: found.length > 0 ? jobTable(found) : ['No jobs found.'],
-    hints: [
-      ...(await laneHints(app, filter)),
-      ...(page.partial
-        ? [`The search stopped after ${MAX_SEARCH_MS / 1_000} s. There may be older jobs that also match.`]
-        : []),
-      ...nextPage(page.cursor),
-    ],
-  };
+  const found = await search(operator, filter, options);
+  const rows = flags.has('config') ? await operator.inFull(found.jobs) : found.jobs;
+  const page = { ...found, rows, list: JOB_LIST, hints: await laneHints(app, filter) };
+  const shown = JOB_LIST.show(page);
+  return { ...shown, page, hints: page.hints.concat(shown.hints ?? []) };
 }
 
 /**
@@ -92,6 +100,8 @@ async function listErrors({
   const [largest] = dead.groups;
   return {
     json: dead,
+    counts: { failed: dead.total },
+    isEstimated: dead.estimated,
     lines: paragraphs(
       table(dead.groups, {
         group: (group) => group.errorGroup,
@@ -195,9 +205,10 @@ function jobFacts(job: JobInfo): string[] {
   });
 }
 
-export function jobTable(listed: readonly JobInfo[]): string[] {
+export function jobTable(listed: readonly (JobInfo & { readonly instance?: string })[]): string[] {
   return table(listed, {
     id: (job) => job.id,
+    instance: (job) => job.instance,
     name: (job) => job.name,
     tenant: (job) => job.tenant,
     status: statusOf,

@@ -47,6 +47,7 @@ export const sql: Command = {
   ],
   flags: ['from'],
   usesDefaultInstance: true,
+  needsOneMember: 'The SQL names the schema of that member.',
   hasRawOutput: true,
   run({ flags, session }) {
     if (session.isOnMongo)

@@ -5,7 +5,7 @@
 import { Operator } from '../../admin/operator/operator.js';
 import { RecurringScheduler } from '../../client/schedules/recurring-scheduler.js';
 import type { RecurringScheduleInfo } from '../../client/schedules/schedule-info.js';
-import type { CommandResult, CommandContext, Command } from '../command.js';
+import type { CommandResult, CommandContext, Command, List } from '../command.js';
 import { lookupOf } from '../lookups.js';
 import type { App } from '../session.js';
 import { facts, jsonCell, nextPage, paragraphs, section, table } from '../text.js';
@@ -24,19 +24,21 @@ export const schedules: Command = {
     call.exactWords[0] === undefined ? listSchedules(call) : showSchedule(call, call.exactWords[0]),
 };
 
-async function listSchedules({ flags, session }: CommandContext): Promise<CommandResult> {
+const SCHEDULE_LIST: List<RecurringScheduleInfo> = {
+  cursorAfter: (id) => id,
+  show: ({ rows, cursor }) => ({
+    json: { schedules: rows, cursor },
+    lines: rows.length > 0 ? scheduleTable(rows) : ['No schedules found.'],
+    hints: nextPage(cursor),
+  }),
+};
+
+async function listSchedules({ flags, cursor, session }: CommandContext): Promise<CommandResult> {
   const tenant = flags.text('tenant');
-  const options = {
-    limit: flags.limit,
-    after: flags.text('cursor'),
-    ...(tenant !== undefined && { tenant }),
-  };
-  const page = await (await session.app()).get(Operator).schedules(options);
-  return {
-    json: { schedules: page.schedules, cursor: page.after },
-    lines: page.schedules.length > 0 ? scheduleTable(page.schedules) : ['No schedules found.'],
-    hints: nextPage(page.after),
-  };
+  const options = { limit: flags.limit, after: cursor, ...(tenant !== undefined && { tenant }) };
+  const found = await (await session.app()).get(Operator).schedules(options);
+  const page = { rows: found.schedules, cursor: found.after, list: SCHEDULE_LIST };
+  return { ...SCHEDULE_LIST.show(page), page };
 }
 
 async function showSchedule(
@@ -79,10 +81,13 @@ export async function scheduleIdOf(app: App, typed: string): Promise<string> {
   return typed === trimmed || (await app.get(RecurringScheduler).get(typed)) ? typed : trimmed;
 }
 
-function scheduleTable(listed: readonly RecurringScheduleInfo[]): string[] {
+function scheduleTable(
+  listed: readonly (RecurringScheduleInfo & { readonly instance?: string })[],
+): string[] {
   const hasDates = listed.some(({ from, until }) => from ?? until);
   return table(listed, {
     id: (schedule) => schedule.id,
+    instance: (schedule) => schedule.instance,
     ...(listed.some(({ tenant }) => tenant) && {
       tenant: ({ tenant }: RecurringScheduleInfo) => tenant ?? '-',
     }),

@@ -64,6 +64,7 @@ export const signal: Command = {
     id: { value: 'ID', help: 'an id for deduplication; signals with the same key and id count only once' },
   },
   maxWords: 1,
+  needsOneMember: 'The signal belongs on the member that has the job, which "jobs" shows.',
   async run(call) {
     const {
       exactWords: [name],

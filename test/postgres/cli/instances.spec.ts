@@ -15,6 +15,7 @@ import { Apps } from '../../support/module/app.js';
 import { type TestDatabase } from '../../support/database.js';
 import { createMigratedDatabase } from '../../support/migrated-database.js';
 import { createTcpProxy } from '../../support/tcp-proxy.js';
+import { describeGroupCommands } from '../../support/group-commands.js';
 import { until } from '../../support/until.js';
 import { cli } from '../../support/terminal.js';
 
@@ -182,6 +183,7 @@ describe('the command line with several instances', () => {
 
   it('does not guess the instance of a change, and rejects flags and entries that are unclear', async () => {
     const unset = configWith({ billing: {} });
+    const member = { connection: billing.url, group: 'shards' };
     const broken = join(folder, 'broken.cjs');
     writeFileSync(broken, 'exports.instances = { default: missing };');
     for (const [line, words, config] of [
@@ -196,6 +198,9 @@ describe('the command line with several instances', () => {
       ['status --all --schema other', 'cannot be combined'],
       ['migrate --instance billing', 'instances.billing.connection must be a database URL', unset],
       ['status', 'instances.a.shema is not a known option', configWith({ a: { shema: 'b' } })],
+      ['status', 'Rename the group', configWith({ a: { group: 'b' }, b: {} })],
+      ['status', 'instances.a.group must be a name', configWith({ a: { group: 'b c' } })],
+      ['status', '"a" and "b" must differ', configWith({ a: member, b: member })],
       ['status', 'one entry for each name', configWith([billing.url])],
     ] as const)
       expect(await ratchet(line, config)).toEqual({ code: 2, out: '', err: saying(words) });
@@ -205,6 +210,8 @@ describe('the command line with several instances', () => {
     });
   });
 });
+
+describeGroupCommands(() => billing.url);
 
 it('explains a spooled job while its own database is down, in the command line and in the dashboard', async () => {
   const proxy = await createTcpProxy(main.url);

@@ -1,0 +1,144 @@
+/** The tests of the command line on a group, for both databases. The members are two new schemas of one database. */
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { afterAll, beforeAll, describe, expect, it } from '@jest/globals';
+import { defineJob, RatchetInstances, RatchetModule, RecurringScheduler } from 'nestjs-ratchet';
+import { isMongoUrl, optionsFor } from '../../lib/nest/store-by-url.js';
+import { Apps } from './module/app.js';
+import { createTcpProxy, type TcpProxy } from './tcp-proxy.js';
+import { cli } from './terminal.js';
+
+type ListName = 'jobs' | 'schedules';
+type Answer = Record<ListName, { id: string; instance: string }[]> & { code: number; cursor?: string };
+
+const saying = (words: string) => expect.stringContaining(words);
+const INCOMPLETE = { code: 3, incomplete: true, missing: ['b'] };
+
+export function describeGroupCommands(urlOf: () => string): void {
+  describe('the command line on a group', () => {
+    const apps = new Apps();
+    /** Newest first. */
+    const jobs: { id: string; instance: string }[] = [];
+    let folder: string, refusing: TcpProxy, hanging: TcpProxy;
+
+    const text = (line: string, config = 'up') =>
+      cli(undefined, `${line} --config ${join(folder, `${config}.cjs`)}`);
+
+    async function json(line: string, config?: string): Promise<Answer> {
+      const { code, out } = await text(`${line} --instance shards --json`, config);
+      return { ...(JSON.parse(out) as Answer), code };
+    }
+
+    async function pages(list: ListName, cursor?: string): Promise<Answer[ListName][]> {
+      const page = await json(`${list} --limit 3${cursor ? ` --cursor=${cursor}` : ''}`);
+      return [page[list], ...(page.cursor ? await pages(list, page.cursor) : [])];
+    }
+
+    beforeAll(async () => {
+      const url = urlOf();
+      folder = mkdtempSync(join(tmpdir(), 'ratchet-group-'));
+      const firstHost = url.replace(/,[^/]*/, '');
+      [refusing, hanging] = await Promise.all([createTcpProxy(firstHost), createTcpProxy(firstHost)]);
+      refusing.refuse(true);
+      hanging.freeze();
+      const member = (name: string, connection = url) => ({
+        connection,
+        schema: `shard_${name}`,
+        group: 'shards',
+      });
+      const refused = new URL(refusing.url);
+      if (isMongoUrl(url)) refused.searchParams.set('serverSelectionTimeoutMS', '100');
+      for (const [name, others] of Object.entries({
+        up: { b: member('b'), outside: refused.href },
+        refusing: { b: member('b', refused.href) },
+        hanging: { b: member('b', hanging.url) },
+        unmigrated: { b: member('new') },
+      })) {
+        const instances = JSON.stringify({ a: member('a'), ...others });
+        writeFileSync(join(folder, `${name}.cjs`), `exports.instances = ${instances};`);
+      }
+      expect(await json('migrate')).toMatchObject({ code: 0, instances: [{ from: 0 }, { from: 0 }] });
+      const imports = ['a', 'b'].map((name) =>
+        RatchetModule.forRoot({
+          ...optionsFor(url),
+          name,
+          group: 'shards',
+          schema: `shard_${name}`,
+          worker: false,
+          startup: { onDatabaseDown: 'fail' },
+        }),
+      );
+      const instances = (await apps.boot({ imports })).get(RatchetInstances);
+      const job = defineJob<object>('sync', { instance: 'shards' });
+      for (const instance of 'aaaabab')
+        jobs.push({ instance, id: (await instances.get(instance).scheduler.enqueue(job, {})).id });
+      jobs.sort((a, b) => b.id.localeCompare(a.id));
+      for (const instance of instances.list())
+        for (const id of ['x', 'y'])
+          await instance.get(RecurringScheduler).create({ id, expression: '@yearly', job, payload: {} });
+      await apps.closeAll();
+    }, 120_000);
+
+    afterAll(async () => {
+      await Promise.all([apps.closeAll(), refusing.close(), hanging.close()]);
+      rmSync(folder, { recursive: true });
+    });
+
+    it('pages through one list of all members, with each row once', async () => {
+      expect(await pages('jobs')).toMatchObject([jobs.slice(0, 3), jobs.slice(3, 6), jobs.slice(6)]);
+      const schedules = (await pages('schedules')).map((rows) => rows.map((row) => row.instance + row.id));
+      expect(schedules).toEqual([['ax', 'ay', 'bx'], ['by']]);
+    });
+
+    it('lists the missed jobs of a member that comes back between two pages', async () => {
+      const first = await json('jobs --limit 3', 'refusing');
+      expect(first).toMatchObject(INCOMPLETE);
+      const listed = [first.jobs, ...(await pages('jobs', first.cursor))].flat();
+      expect(listed.sort((a, b) => b.id.localeCompare(a.id))).toMatchObject(jobs);
+      expect(await json('jobs', 'refusing')).not.toHaveProperty('cursor');
+    });
+
+    it('adds up the counts, and names a member that the total lacks', async () => {
+      const whole = await json('cancel --name sync');
+      expect(whole).toMatchObject({ code: 5, group: 'shards', total: { matched: 7 } });
+      expect(whole).not.toHaveProperty('incomplete');
+      expect(await json('status', 'unmigrated')).toMatchObject({ ...INCOMPLETE, code: 1, total: { due: 5 } });
+      expect(await text('status', 'refusing')).toMatchObject({
+        code: 3,
+        out: expect.stringMatching(/In total \(without "b"\): 5 due.*\n\n.*incomplete.*"b"/),
+      });
+    });
+
+    it('finds a job on its member, and never says "not found" while that member is down', async () => {
+      const { id } = jobs.find(({ instance }) => instance === 'b')!;
+      expect(await json(`explain ${id}`)).toMatchObject({ code: 0, instance: 'b' });
+      expect(await json(`explain ${id}`, 'refusing')).toMatchObject(INCOMPLETE);
+      for (const line of [`explain ${id}`, `jobs --id ${id}`]) {
+        const { code, out, err } = await text(`${line} --timeout 500ms`, 'hanging');
+        expect([code, out + err]).toEqual([3, expect.stringMatching(/incomplete[^]*"b"/)]);
+        expect(out + err).not.toMatch(/(not|No jobs) found/);
+      }
+    });
+
+    it('changes every member, and names a member that it could not change', async () => {
+      expect(await json('pause lane default')).toMatchObject({ code: 0, total: { changed: 2 } });
+      expect(await json('pause schedule x')).toMatchObject({ code: 0, total: { changed: 2 } });
+      expect(await json('resume schedule x', 'refusing')).toMatchObject({
+        ...INCOMPLETE,
+        total: { changed: 1 },
+      });
+    });
+
+    it.each([
+      ['enqueue sync --instance shards', 'Choose one of "a" and "b"'],
+      ['signal paid --instance shards', 'needs one member'],
+      ['pause lane default', '--instance also takes the group "shards"'],
+      ['jobs --cursor nonsense', '--cursor must come from a page of this group'],
+      ['jobs --status faild', "Did you mean 'failed'?"],
+      ['jobs --group shards', 'Did you mean "--instance"?'],
+    ])('rejects "%s"', async (line, words) => {
+      expect(await text(line, 'refusing')).toEqual({ code: 2, out: '', err: saying(words) });
+    });
+  });
+}
