@@ -30,6 +30,8 @@ const BACKLOG_AFTER_MS = 100;
 const CELL_MS = 10;
 /** When a job has waited this long in the buffer, the buffer releases the jobs that it cannot expect to start soon. */
 const MAX_WAIT_MS = 500;
+/** Stalls can postpone that release only until a job has waited this long. */
+const MAX_STALLED_WAIT_MS = 3_000;
 /** While jobs are buffered or being claimed, a timer fires at this interval to detect a frozen process. */
 const TICK_MS = 50;
 /** If the buffer's timer has not fired for this long, the process was frozen. */
@@ -65,7 +67,7 @@ interface Cell {
 }
 
 /**
- * The buffer follows four rules:
+ * The buffer follows five rules:
  *
  * - Its target size is the number of jobs that the bucket started and finished in the last 50 ms. That number is zero
  *   with slow handlers, and hundreds with fast handlers. The target is five times larger while claims come back full,
@@ -77,6 +79,8 @@ interface Cell {
  *   number of fast jobs that ended in that half second if that number is larger. The other jobs are released.
  * - After the process was frozen, or after a message that something may be paused, the buffer *needs a check*. No
  *   buffered job starts until the claimer has checked the jobs against the database.
+ * - A freeze or a slow check is a *stall*. A stall does not show that handlers are slow, so the half second begins again
+ *   after it. But a fast job must have ended since the previous stall, because a slow handler can freeze the process too.
  */
 export class JobBuffer {
   readonly #alarm: Alarm;
@@ -98,6 +102,10 @@ export class JobBuffer {
   #tickMs = 0;
   #trust: 'trusted' | 'needs_check' | 'checking' = 'trusted';
   #checkedMs = -Infinity;
+  /** The time from which a freeze or a check has kept the buffered jobs from starting. */
+  #blockedSinceMs = 0;
+  #stallEndedMs = -Infinity;
+  #hasFastJobSinceStall = false;
   #checkLater = false;
   #checkRequests = { sinceMs: -Infinity, count: 0 };
 
@@ -158,6 +166,7 @@ export class JobBuffer {
       if (this.#cells.push(cell) > MAX_WAIT_MS / CELL_MS) this.#cells.shift();
     }
     if (tookMs <= WINDOW_MS) cell.fast += 1;
+    this.#hasFastJobSinceStall ||= tookMs <= WINDOW_MS;
     cell.all += 1;
     cell.tookMs += tookMs;
   }
@@ -229,7 +238,8 @@ export class JobBuffer {
   }
 
   /** Blocks all buffered jobs until a check against the database, sent after this call, has confirmed them. */
-  requireCheck(): void {
+  requireCheck(blockedSinceMs = this.clock.monotonicMs()): void {
+    if (this.#trust === 'trusted') this.#blockedSinceMs = blockedSinceMs;
     this.#trust = 'needs_check';
     this.#checkLater = false;
     this.listener.onCheckRequired();
@@ -237,6 +247,7 @@ export class JobBuffer {
 
   /** Begins a check against the database, and returns the claims to check. */
   beginCheck(): ClaimRef[] {
+    if (this.#trust === 'trusted') this.#blockedSinceMs = this.clock.monotonicMs();
     this.#trust = 'checking';
     return this.#waiting.map(({ job: { id, claimSeq } }) => ({ id, claimSeq }));
   }
@@ -246,7 +257,13 @@ export class JobBuffer {
    * because those jobs must not start.
    */
   checked(gone: readonly string[], nowMs: number): ClaimedJob[] {
-    if (this.#trust === 'checking') this.#trust = 'trusted';
+    if (this.#trust === 'checking') {
+      if (this.#isStalled(nowMs)) {
+        this.#stallEndedMs = nowMs;
+        this.#hasFastJobSinceStall = false;
+      }
+      this.#trust = 'trusted';
+    }
     this.#checkedMs = nowMs;
     const ids = new Set(gone);
     return this.takeAll(({ id }) => ids.has(id));
@@ -298,7 +315,7 @@ export class JobBuffer {
     this.#detectFreeze(nowMs);
     if (this.#checkLater) this.requestCheck();
     const [oldest] = this.#waiting;
-    if (oldest && nowMs - oldest.sinceMs >= MAX_WAIT_MS) {
+    if (oldest && this.#hasWaitedTooLong(oldest, nowMs)) {
       // The target size drops quickly, even if the process is only waiting for the CPU or for a check of the buffer. A
       // release makes every node check its buffer, which would cause further releases. So keep at least as many jobs as
       // the fast jobs that ended in the last half second.
@@ -308,9 +325,19 @@ export class JobBuffer {
     if (this.size > 0 || this.#expecting) this.#watch(nowMs);
   }
 
+  #hasWaitedTooLong({ sinceMs }: BufferedJob, nowMs: number): boolean {
+    const hasJustStalled = this.#isStalled(nowMs) || nowMs - this.#stallEndedMs < MAX_WAIT_MS;
+    return nowMs - sinceMs >= (hasJustStalled ? MAX_STALLED_WAIT_MS : MAX_WAIT_MS);
+  }
+
+  #isStalled(nowMs: number): boolean {
+    return this.needsCheck && this.#hasFastJobSinceStall && nowMs - this.#blockedSinceMs >= WINDOW_MS;
+  }
+
   #detectFreeze(nowMs: number): void {
     if (nowMs - this.#tickMs < FROZEN_AFTER_MS) return;
+    const frozenSinceMs = this.#tickMs;
     this.#tickMs = nowMs;
-    this.requireCheck();
+    this.requireCheck(frozenSinceMs);
   }
 }

@@ -109,6 +109,45 @@ describe('a buffer whose jobs have waited for half a second', () => {
   });
 });
 
+describe('a buffer of fast jobs whose process stalls', () => {
+  /** Repeats a cycle of a freeze, a check, and a time in which one job ends. Returns the time of the first release. */
+  function releasedAtMs({ frozenMs = 0, checkMs = 0, runMs = 50, jobMs = 1 }): number {
+    const clock = new FakeClock();
+    let atMs = Infinity;
+    const buffer = new JobBuffer(clock, 100, {
+      onSurplus(jobs) {
+        if (jobs.length > 0) atMs = Math.min(atMs, clock.monotonicMs());
+      },
+      onCheckRequired() {},
+    });
+    buffer.count(1, 0);
+    for (let n = 0; n < 100; n++) buffer.add({ id: `${n}` } as ClaimedJob, 0);
+    while (clock.monotonicMs() < 5_000) {
+      clock.block(frozenMs);
+      clock.advance(0);
+      buffer.requestCheck();
+      buffer.beginCheck();
+      clock.advance(checkMs);
+      buffer.checked([], clock.monotonicMs());
+      clock.advance(runMs);
+      buffer.count(jobMs, clock.monotonicMs());
+    }
+    return atMs;
+  }
+
+  it.each([
+    [3_000, 'the process is frozen again and again', { frozenMs: 700 }],
+    [3_000, 'every check is slow', { checkMs: 700 }],
+    [3_000, 'a check does not return', { checkMs: 10_000 }],
+    [1_200, 'no handler ends after a freeze', { frozenMs: 700, runMs: 10_000 }],
+    [1_450, 'slow handlers block the event loop', { frozenMs: 700, jobMs: 700 }],
+    [600, 'handlers and checks are both slow', { checkMs: 100, jobMs: 700 }],
+    [500, 'few jobs end between many quick checks', { checkMs: 5 }],
+  ])('releases its jobs after %i ms if %s', (ms, _, cycle) => {
+    expect(releasedAtMs(cycle)).toBe(ms);
+  });
+});
+
 describe('a bucket that claims ahead', () => {
   it('fails a job that expires between its claim and its start', async () => {
     const node: PacedNode = await pacedNode(() => node.clock.block(60));
@@ -446,6 +485,25 @@ describe('with a full buffer of jobs that were claimed ahead', () => {
   });
 
   describe('after the event loop was blocked', () => {
+    it('the node runs the buffered jobs without claiming them again', async () => {
+      const { node, waiting, finish } = await full();
+      const check = holdAt(node.debug, 'claim.answered');
+      node.clock.block(700);
+      // The buffer's timer fires during this wait.
+      await sleep(60);
+      finish();
+      await check.reached;
+      const done = node.events.next(
+        'settled',
+        ({ jobId, outcome }) => jobId === waiting[0] && outcome === 'succeeded',
+      );
+      check.goOn();
+      await done;
+      expect((await fixture.other.jobs()).find(({ id }) => id === waiting[0])).toMatchObject({
+        claimSeq: '1',
+      });
+    });
+
     it('the node starts no job that was canceled, paused or claimed again meanwhile', async () => {
       const { node, running, waiting, finish } = await full();
       const [canceled, paused, taken, ...others] = waiting as [string, string, string, ...string[]];
