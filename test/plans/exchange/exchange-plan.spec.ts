@@ -112,6 +112,13 @@ function aboutClaims(held: readonly ClaimRef[]): Case[] {
   const values = [0, insertRows(jobs), bucket.id, bucket.epoch];
   return [
     exchange({ settle: outcomes(held, 'succeeded') }, ['ctid', 'job_pkey']),
+    {
+      call: exchangeCall(wholeRequest(bucket, { settle: outcomes(held, 'succeeded') }), {
+        optimistic: false,
+      }),
+      by: ['ctid', 'job_pkey'],
+      mostBlocks,
+    },
     exchange({ settle: outcomes(held, 'succeeded'), wait: true }),
     exchange({ settle: outcomes(held, 'retried') }),
     exchange({ settle: outcomes(held, 'failed') }),
@@ -262,6 +269,9 @@ describe("the worker's statements keep cheap query plans", () => {
     await olderTransactionsEnded();
     await deadEntriesDiscarded();
     await expectCheap([...claims(), ...aboutClaims(claimed.slice(0, 1000))]);
+    // No other transaction holds these rows, so their successes lock none of them.
+    const { nodes } = await explain(client, aboutClaims(claimed.slice(1000))[0]!.call);
+    expect(nodes.filter((node) => node['Node Type'] === 'LockRows')).toMatchObject([{ 'Actual Loops': 0 }]);
   }, 120_000);
 
   // The names of the indexes in a plan would differ in a table of any size, so these controls only check the blocks.

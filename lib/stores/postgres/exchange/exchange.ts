@@ -9,6 +9,7 @@
  * worker waits for a reply. So a claim is a single statement where several statements cannot be sent together: behind a
  * pooler, or with `pg` before 8.23.
  */
+import { isLockTimeout } from '../../../store/faults/store-fault.js';
 import type { BucketRef } from '../../../store/nodes/membership.js';
 import type {
   ClaimedJob,
@@ -39,6 +40,9 @@ import {
   TO_WAIT,
 } from './settle.js';
 import { allowsSmallClaim, smallClaim } from './small-claim.js';
+
+/** With fewer successes, their row locks are a negligible part of the statement's cost. */
+const MIN_OPTIMISTIC_SUCCESSES = 50;
 
 /** Sends the requests that claim jobs and record outcomes. Claims and outcomes use separate connections. */
 export class HotPath {
@@ -101,6 +105,7 @@ export class HotPath {
     // A request that waits for locked rows uses the connection for background work, so that it blocks neither claims
     // nor other outcomes.
     if (shape.wait) return service.send(alone);
+    if (shape.optimistic) return this.#recordOptimistically(request, shape);
     if (!shape.lock) return shape.check ? loops.claim(alone) : loops.record(alone);
     const lock = {
       statement: this.session.statement(lockBucket),
@@ -109,6 +114,17 @@ export class HotPath {
     return loops.claim((pipelined) =>
       pipelined ? [lock, this.#call(request, { ...shape, lock: false })] : alone(),
     );
+  }
+
+  /** Records successes without locking their rows first. After a lock timeout, sends the form that skips locked rows. */
+  async #recordOptimistically(request: ExchangeRequest, shape: ExchangeShape): Promise<Row[]> {
+    const { loops } = this.session.engine;
+    try {
+      return await loops.record(() => [this.#call(request, shape)]);
+    } catch (error) {
+      if (!isLockTimeout(error)) throw error;
+      return loops.record(() => [this.#call(request, { ...shape, optimistic: false })]);
+    }
   }
 
   #call(request: ExchangeRequest, shape: ExchangeShape): Call {
@@ -137,6 +153,8 @@ export class HotPath {
 export interface ExchangeShape {
   /** True if the statement records outcomes, and every outcome is a success. */
   readonly succeed: boolean;
+  /** True if the statement only records successes, and deletes their rows without locking them first. */
+  readonly optimistic?: boolean;
   /** True if the statement records outcomes of any kind, and progress. */
   readonly settle: boolean;
   /** True if at least one outcome is a permanent failure. */
@@ -201,6 +219,7 @@ export function shapeOf({
   const records = settle.length + progress.length > 0 || !(claim || check);
   return {
     succeed,
+    optimistic: succeed && settle.length >= MIN_OPTIMISTIC_SUCCESSES && !(claim || mark || check),
     settle: records && !succeed,
     failing: !succeed && settle.some(({ outcome }) => outcome === 'failed'),
     limits: !succeed && settle.some(({ limits }) => limits),
@@ -263,7 +282,7 @@ export function exchangeStatement(schema: string, shape: ExchangeShape): Exchang
     from ${schema}.bucket b
    where b.id = @bucket::uuid and b.epoch = @epoch::int and b.status in ('active', 'completing') ${shape.lock ? BUCKET_LOCK : ''}
 )`,
-    shape.succeed && succeedPart(schema, NOW),
+    shape.succeed && succeedPart(schema, NOW, shape.optimistic),
     shape.settle && settlePart(schema, shape, NOW),
     shape.check && checkPart(schema),
     shape.mark && markPart(schema, NOW),

@@ -1,4 +1,6 @@
 import { describe, expect, it } from '@jest/globals';
+import type { ClaimedJob } from '../../../../lib/store/queue/exchange.js';
+import { turn } from '../../../support/store.js';
 import { ClaimFixture } from '../../claim-fixture.js';
 
 const CLAIM = ['begin', 'ratchet-lock-bucket', 'ratchet-exchange-claim', 'commit'];
@@ -89,5 +91,56 @@ describe('a claim on a pipelined connection', () => {
     const next = await f.claimerPid();
     expect(next).not.toBe(pid);
     await expectUsable(next);
+  });
+});
+
+describe('a request with many successes', () => {
+  async function claimMany(): Promise<readonly ClaimedJob[]> {
+    await f.database.query(
+      `insert into ratchet.job (id, name, version, lane, priority, scheduled_at, created_at, payload)
+       select gen_random_uuid(), 'test.job', 1, 'default', 2, now() - interval '1 second', now(), '{}' from generate_series(1, 60)`,
+    );
+    return (await f.store.exchange(turn(f.bucket, { want: 60 }))).claimed;
+  }
+
+  it.each([
+    'select from ratchet.job where id = $1 for update',
+    'select from ratchet.job where id = $1 for key share',
+    'update ratchet.job set pause_requested = true where id = $1',
+    'delete from ratchet.job where id = $1',
+  ])('skips a job without waiting while an open transaction has run: %s', async (text) => {
+    const claimed = await claimMany();
+    const [held, ...others] = claimed.map(({ id }) => id);
+    const other = await f.database.connect();
+    await other.query('begin');
+    await other.query(text, [held]);
+    const sent = await f.wire.during(async () => {
+      expect(await f.succeed(claimed)).toMatchObject({ recorded: others, skipped: [held], lost: [] });
+    });
+    expect(sent).toEqual([['ratchet-exchange-succeed-optimistic']]);
+    await other.query('rollback');
+    expect(await f.succeed(claimed)).toMatchObject({ recorded: [held], skipped: [], lost: others });
+  });
+
+  it('does not record a job that was claimed again', async () => {
+    const claimed = await claimMany();
+    const [taken, ...others] = claimed.map(({ id }) => id);
+    await f.database.query('update ratchet.job set claim_seq = claim_seq + 2 where id = $1', [taken]);
+    expect(await f.succeed(claimed)).toMatchObject({ recorded: others, lost: [taken] });
+  });
+
+  it('stops waiting for a lock before a deadlock is detected, and then records each job once', async () => {
+    const claimed = await claimMany();
+    // No test can lock a row just before its delete, so a trigger makes the delete wait instead.
+    await f.database.query(`
+      create function wait() returns trigger language plpgsql as $$ begin perform pg_advisory_xact_lock(1); return old; end $$;
+      create trigger wait before delete on ratchet.job for each row
+        when (current_setting('lock_timeout')::interval between '1ms' and '500ms') execute function wait()`);
+    await (await f.database.connect()).query('select pg_advisory_lock(1)');
+    expect(await f.wire.during(() => f.succeed(claimed))).toEqual([
+      ['ratchet-exchange-succeed-optimistic'],
+      ['ratchet-exchange-succeed'],
+    ]);
+    expect(await f.database.query('select from ratchet.job_history')).toHaveLength(60);
   });
 });
