@@ -195,7 +195,9 @@ describe('the boot on another kind of server', () => {
     expect(await Promise.all(jobs.map((job) => job.result()))).toEqual(['a', 'b']);
     expect(warnings.filter((line) => /wakeup|heartbeat/.test(line))).toEqual([]);
     await (await connect(url)).db('admin').command({ shardCollection: 'shop.ratchet.key', key: { _id: 1 } });
-    expect(await refusal(url)).toMatch(/sharded these collections of Ratchet: ratchet\.key\. /);
+    expect(await refusal(url)).toMatch(
+      /sharded these collections of Ratchet: ratchet\.key\. .*one database on each shard/,
+    );
   }, 120_000);
 
   it('needs only the role readWrite, and says what to fix for a wrong password or a missing role', async () => {

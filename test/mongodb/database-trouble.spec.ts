@@ -66,6 +66,7 @@ function failWrites(data: Document): Trouble {
 
 it.each([
   ['blocked writes', { errorCode: 371 }],
+  ['a database that is moving to another shard', { errorCode: 319 }],
   ['a full disk', { errorCode: 14_031 }],
   ['a full cache', { errorCode: 365 }],
   ['an overloaded server', { errorCode: 462 }],

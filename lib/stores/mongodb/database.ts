@@ -22,6 +22,7 @@ import { HeldJobs } from './jobs/held-jobs.js';
 import { PrimaryWatch } from './primary-watch.js';
 import { requireFitServer } from './server-check.js';
 import { MAX_READINGS, ServerClock } from './server-clock.js';
+import { ShardGate } from './shard-gate.js';
 import { requireSessionShape } from './transactions/session-view.js';
 import { UnlistedErrors } from './unlisted-errors.js';
 
@@ -95,6 +96,7 @@ export class Database {
   election: string | undefined;
   readonly #unlisted = new UnlistedErrors(realTime);
   readonly #primary: PrimaryWatch;
+  #gate: ShardGate | undefined;
   #isClosed = false;
   #hasConnected = false;
   #lastBarrier: Promise<unknown> = Promise.resolve();
@@ -140,7 +142,7 @@ export class Database {
     const run = async (): Promise<T> => {
       try {
         for (let count = 0; count < MAX_READINGS && this.clock.isStale; count += 1) await this.readClock();
-        return await work();
+        return await (this.#gate?.pass(work) ?? work());
       } catch (error) {
         const isForJobs = use === 'record' || use === 'app';
         throw isForJobs ? this.#unlisted.judge(toStoreError(error)) : toStoreError(error);
@@ -181,7 +183,9 @@ export class Database {
     const hello = await this.db.command({ hello: 1 });
     await requireFitServer(this.link, this.db, hello);
     this.clock.observe(hello['localTime'] as Date, sentAtMs);
-    this.abandoned.observe(hello);
+    // A router does not pass on the tags of transactions, and a search for them would wait for every dead shard.
+    if (hello['msg'] === 'isdbgrid') this.#gate ??= new ShardGate(this.collection('migration'));
+    else this.abandoned.observe(hello);
     this.election = (hello['electionId'] as ObjectId | undefined)?.toHexString();
     return hello;
   }

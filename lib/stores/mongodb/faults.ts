@@ -54,10 +54,10 @@ const SERVER_GONE = Object.values({
     noMajorityYet: 134,
   },
 });
-/** Atlas blocks writes when a disk is nearly full. */
+/** Atlas blocks writes when a disk is nearly full, and `movePrimary` blocks them while it copies the database. */
 const OUT_OF_RESOURCES = Object.values({
   ...{ outOfDisk: 14_031, writesBlocked: 371, cacheFull: 365, rateLimited: 462 },
-  ...{ tooManySessions: 261, tooManyFiles: 264 },
+  ...{ tooManySessions: 261, tooManyFiles: 264, movePrimaryInProgress: 319 },
 });
 /** The request, its data or the set-up is wrong, so waiting cannot help. */
 const WRONG_REQUEST = Object.values({

@@ -41,7 +41,8 @@ export interface MongoServers {
 export function hasMongod(): boolean;
 export function startStandalone(flags?: readonly string[]): Promise<MongoServers>;
 export function startWithAuthentication(): Promise<MongoServers>;
-export function startShardedCluster(): Promise<MongoServers>;
+/** The members are the shards `config`, `shard1` and so on, and then `mongos`. The default is one shard. */
+export function startShardedCluster(options?: { shards?: number }): Promise<MongoServers>;
 /** The defaults are one member, and MongoDB's own election timeout of 10 s. */
 export function startReplicaSet(options?: {
   members?: number;

@@ -50,9 +50,9 @@ export function startWithAuthentication() {
   return MongoServers.start(1, {}, 'authenticated');
 }
 
-/** The smallest sharded cluster of MongoDB 8: one `mongos`, and a config server that is also the only shard. */
-export function startShardedCluster() {
-  return MongoServers.start(1, {}, 'sharded');
+/** A small sharded cluster of MongoDB 8, whose config server is also the first shard. Each shard is a set of one. */
+export function startShardedCluster({ shards = 1 } = {}) {
+  return MongoServers.start(shards, {}, 'sharded');
 }
 
 class MongoServers {
@@ -75,8 +75,8 @@ class MongoServers {
     try {
       for (let index = 0; index < count; index += 1) await servers.#add();
       await Promise.all(servers.members.map((member) => member.start(flags)));
-      if (settings) await servers.#initiate(settings);
-      if (kind === 'sharded') await servers.#addRouter();
+      if (kind === 'sharded') await servers.#initiateShards();
+      else if (settings) await initiate(servers.members, { _id: SET, settings });
       return servers;
     } catch (error) {
       await servers.stop();
@@ -122,35 +122,43 @@ class MongoServers {
     const port = await findFreePort(this.members.map((member) => member.port));
     const folder = join(this.#folder, String(port));
     mkdirSync(folder);
-    const more = this.#isSet ? ['--replSet', SET, '--oplogSize', '200'] : [];
-    if (this.#kind === 'sharded') more.push('--configsvr');
+    const shard = this.#kind === 'sharded' ? this.members.length : 0;
+    const more = this.#isSet ? ['--replSet', setOfShard(shard), '--oplogSize', '200'] : [];
+    if (this.#kind === 'sharded') more.push(shard === 0 ? '--configsvr' : '--shardsvr');
     if (this.#kind === 'authenticated') more.push('--keyFile', createKeyFile(folder));
     const command = router ?? ['mongod', ...ARGUMENTS, ...more, '--dbpath', folder];
     const report = () => this.#reaper.stdin.write(`${this.members.map(({ pid }) => pid ?? '').join(' ')}\n`);
     this.members.push(new Member(port, folder, command, report));
   }
 
-  async #addRouter() {
+  async #initiateShards() {
+    const shards = this.members.map((member, index) => ({ member, _id: setOfShard(index) }));
+    await Promise.all(shards.map(({ member, _id }) => initiate([member], { _id, configsvr: _id === SET })));
     await this.#add(['mongos', ...LOCAL, '--configdb', `${SET}/${this.members[0].host}`]);
     this.#router = this.members.at(-1);
     await this.#router.start();
     await this.#router.command({ transitionFromDedicatedConfigServer: 1 });
+    for (const { member, _id } of shards.slice(1))
+      await this.#router.command({ addShard: `${_id}/${member.host}` });
   }
+}
 
-  async #initiate(settings) {
-    const members = this.members.map(({ host }, _id) => ({ _id, host }));
-    const [first] = this.members;
-    await first.command({
-      replSetInitiate: { _id: SET, members, settings, ...(this.#kind === 'sharded' && { configsvr: true }) },
-    });
-    // A set of several members would otherwise wait for the election timeout.
-    await poll('the first election', async () => {
-      for (const member of this.members) if (await member.isPrimary()) return true;
-      await first.command({ replSetStepUp: 1 });
-      return undefined;
-    });
-    await Promise.all(this.members.map((member) => member.joined()));
-  }
+function setOfShard(index) {
+  return index === 0 ? SET : `shard${index}`;
+}
+
+async function initiate(members, config) {
+  const [first] = members;
+  await first.command({
+    replSetInitiate: { ...config, members: members.map(({ host }, _id) => ({ _id, host })) },
+  });
+  // A set of several members would otherwise wait for the election timeout.
+  await poll('the first election', async () => {
+    for (const member of members) if (await member.isPrimary()) return true;
+    await first.command({ replSetStepUp: 1 });
+    return undefined;
+  });
+  await Promise.all(members.map((member) => member.joined()));
 }
 
 class Member {

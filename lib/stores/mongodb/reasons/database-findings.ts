@@ -63,11 +63,10 @@ export async function checkServer(database: Database): Promise<FindingDraft[]> {
   const hello = await database.readClock();
   const skewMs = skewMsOf(requestedAt, hello['localTime'] as Date, clock.now());
   const status = await unlessForbidden(database.db.command({ serverStatus: 1, metrics: 0, wiredTiger: 0 }));
-  const transactions = await unlessForbidden(
-    database.abandoned.find({
-      'transaction.timeOpenMicros': { $gte: LONG_TRANSACTION_MS * 1_000 },
-    }),
-  );
+  const isLong = { 'transaction.timeOpenMicros': { $gte: LONG_TRANSACTION_MS * 1_000 } };
+  const finding = unlessForbidden(database.abandoned.find(isLong));
+  // A router asks all shards, and the outage of another shard does not make this database unreachable.
+  const transactions = await (hello['msg'] === 'isdbgrid' ? finding.catch(() => undefined) : finding);
   return [
     ...replicationFindings(hello),
     ...connectionFindings(status),
