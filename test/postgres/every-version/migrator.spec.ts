@@ -235,6 +235,27 @@ describe('migrations', () => {
     }
   });
 
+  it('let a role that may call admit call its parts, although new functions are not executable by everyone', async () => {
+    const role = database.name;
+    await migrateTo(19);
+    await database.query(`create role ${role}; alter default privileges revoke execute on functions from public;
+      revoke execute on all functions in schema ratchet from public; grant execute on all functions in schema ratchet to ${role}`);
+    try {
+      await store().open();
+      const parts = await database.query(`
+        with recursive called as (
+          select oid, prosrc from pg_proc where oid = 'ratchet.admit'::regproc
+          union
+          select p.oid, p.prosrc from called c join pg_proc p on strpos(c.prosrc, p.proname || '(') > 0
+           where p.pronamespace = 'ratchet'::regnamespace)
+        select count(*) > 20 as found, bool_and(has_function_privilege('${role}', oid, 'execute')) as by_role,
+               bool_or(has_function_privilege('public', oid, 'execute')) as by_everyone from called`);
+      expect(parts).toEqual([{ found: true, by_role: true, by_everyone: false }]);
+    } finally {
+      await database.query(`drop owned by ${role}; drop role ${role}`);
+    }
+  });
+
   it('let only a role that records outcomes create partitions for days of its choice', async () => {
     const role = database.name;
     await store().open();

@@ -98,6 +98,7 @@ export async function renderPostgresSchema(client: pg.Client, schema = 'ratchet'
     `begin;\nset local check_function_bodies = off;\ncreate schema "${schema}";`,
     ...sections,
     heading('Functions'),
+    ...typesInMigrations(schema),
     ...take(() => true),
     heading('First rows and partitions'),
     `insert into "${schema}".migration (version, name, oldest_node) values\n${records.rows.map(({ row }) => row).join(',\n')};`,
@@ -168,6 +169,12 @@ function commentInMigration(name: string): string {
     'm',
   );
   return MIGRATIONS.map(({ sql }) => definition.exec(sql)?.[1]).findLast(Boolean) ?? '';
+}
+
+/** Returns the composite types as the migrations have written them, because the catalog does not keep the comments on their fields. */
+function typesInMigrations(schema: string): string[] {
+  const types = MIGRATIONS.flatMap(({ sql }) => sql.match(/^(?:--.*\n)+create type [^]*?^\);/gm) ?? []);
+  return types.map((sql) => sql.replaceAll('$schema$', `"${schema}"`));
 }
 
 /** Writes what PostgreSQL has printed in the style of the migrations. The schema gets quotes, so that one search finds every mention. */

@@ -1,4 +1,8 @@
 /** Assembles migration 20 from its parts. Each part is one topic, and no two parts write the same function. */
+import { ADMIT_CLAIMS } from './0020-admit-claims.js';
+import { ADMIT_PERMITS } from './0020-admit-permits.js';
+import { ADMIT_RIVALS } from './0020-admit-rivals.js';
+import { ADMIT_TERMS } from './0020-admit-terms.js';
 import { ADMIT } from './0020-admit.js';
 import { FAILURE_JOBS } from './0020-failure-jobs.js';
 import { KEY_NAMES } from './0020-key-names.js';
@@ -31,6 +35,13 @@ begin
                    ('DELETE', 'select, insert, update, delete on queue_rule, job_scope, debounce_failure, schedule_success')) g (held, what) on g.held = a.privilege_type
      where pg_get_userbyid(a.grantee) <> current_user
        and not (g.held = 'EXECUTE' and has_function_privilege('public', 'place_jobs(uuid[])', 'execute')));
+  -- A role that may call "admit" must be able to call its parts.
+  execute (
+    select coalesce(string_agg(format('grant execute on function %s to %s', part.oid::regprocedure, case a.grantee when 0 then 'public' else a.grantee::regrole::text end), ';'), '')
+      from pg_proc whole, aclexplode(coalesce(whole.proacl, acldefault('f', whole.proowner))) a, pg_proc part
+     where whole.proname = 'admit' and 'job[]'::regtype = any (whole.proallargtypes)
+       and (part.proargtypes[0] = 'admission_state'::regtype or part.oid in ('is_in_key_queue(job)'::regprocedure, 'key_queue_position(job)'::regprocedure))
+       and not has_function_privilege('public', part.oid, 'execute'));
 end
 $ratchet$;
 select $schema$.carry_grants();
@@ -51,6 +62,10 @@ export const refinements: Migration = {
     SUPERSEDED,
     LOCKS,
     SUPERSEDED_TRIGGERS,
+    ADMIT_TERMS,
+    ADMIT_PERMITS,
+    ADMIT_RIVALS,
+    ADMIT_CLAIMS,
     ADMIT,
     KEY_NAMES,
     TENANT_KEYS,
