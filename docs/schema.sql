@@ -1543,7 +1543,7 @@ create or replace function "ratchet".admit(
   among uuid[], out bucket_status text, out jobs "ratchet".job[], out large_payloads jsonb, out counted boolean,
   out cut_off boolean, out busy boolean, out clock timestamptz, out next_at timestamptz, out pending_at timestamptz
 )
-returns record language plpgsql set search_path to "ratchet", pg_temp as $ratchet$
+returns record language plpgsql set search_path to "ratchet", pg_temp set plan_cache_mode to 'force_generic_plan' set jit to 'off' set enable_seqscan to 'off' set enable_bitmapscan to 'off' set enable_hashjoin to 'off' set enable_mergejoin to 'off' set enable_material to 'off' set enable_memoize to 'off' set enable_incremental_sort to 'off' as $ratchet$
 declare
   a admission_state;
   shortcut record;

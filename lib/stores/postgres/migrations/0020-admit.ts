@@ -2,7 +2,7 @@
  * Replaces the SQL function `admit`, as a part of migration 20. ../limits/admit.ts calls it, and lists its rules. The
  * function runs the steps of the files 0020-admit-*.ts in order. The SQL must not change once it is released.
  *
- * The steps use the search path of `admit`. Even those that only read are volatile, so that each of their statements takes
+ * The steps inherit the settings of `admit`. Even those that only read are volatile, so that each of their statements takes
  * a new snapshot.
  *
  * Terms in the SQL:
@@ -65,7 +65,12 @@ create or replace function $schema$.admit(
   handlers text[], versions integer[], limits jsonb, boost_ms float8, suspect boolean, alone boolean, among uuid[],
   out bucket_status text, out jobs $schema$.job[], out large_payloads jsonb, out counted boolean, out cut_off boolean, out busy boolean,
   out clock timestamptz, out next_at timestamptz, out pending_at timestamptz
-) language plpgsql set search_path = $schema$, pg_temp as $ratchet$
+) language plpgsql set search_path = $schema$, pg_temp
+  -- These are the planner settings of a worker's connections. The test kit uses other connections, which would plan the
+  -- large statements again for each call.
+  set plan_cache_mode = force_generic_plan set jit = off set enable_seqscan = off set enable_bitmapscan = off set enable_hashjoin = off
+  set enable_mergejoin = off set enable_material = off set enable_memoize = off set enable_incremental_sort = off
+as $ratchet$
 declare
   a admission_state;
   shortcut record;
