@@ -11,6 +11,7 @@ import { OpenedSubject } from '../../lib/testing/contract/store/subject.js';
 import type { FlakyNetwork } from '../support/flaky-network.js';
 import { changeUrl } from '../support/mongodb/database.js';
 import { createMongoStore } from '../support/stores/mongodb-store.js';
+import { runSingleJobs, SMALL_CLAIM } from './single-jobs.js';
 
 /** Matches the BSON of a write that claims jobs. */
 const CLAIM = /\$set\0[^]*claimToken\0[^]*\$inc\0[^]*claimSeq\0/;
@@ -35,6 +36,10 @@ type Claim = () => Promise<readonly ClaimedJob[]>;
 /** Each function inserts one job, and returns its id and the way to claim it. */
 const KINDS: Record<string, () => Promise<[string, Claim]>> = {
   'without limits': async () => [(await scene.node.inserted()).id, () => scene.node.claim()],
+  'that a small claim takes': async () => {
+    await runSingleJobs(scene);
+    return [(await scene.node.inserted()).id, async () => (await scene.node.exchange(SMALL_CLAIM)).claimed];
+  },
   'with a concurrency of 1': async () => {
     const limited = await Limited.declare(scene, { concurrency: 1 });
     const [id] = await limited.insert(1);

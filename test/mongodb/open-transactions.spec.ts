@@ -12,6 +12,7 @@ import { jobAtWait, PAID, paid } from '../../lib/testing/contract/store/steps/he
 import { OpenedSubject } from '../../lib/testing/contract/store/subject.js';
 import { until } from '../support/until.js';
 import { useMongoSubject } from './mongo-subject.js';
+import { runSingleJobs, SMALL_CLAIM } from './single-jobs.js';
 
 const createSubject = useMongoSubject();
 const ROLLBACK = new Error('The test rolls this transaction back.');
@@ -47,6 +48,15 @@ async function threeOf<Job extends { id: string }>(create: () => Promise<Job>) {
 
 const statusesOf = (jobs: readonly { id: string }[]): Promise<string[]> =>
   Promise.all(jobs.map(async (job) => (await scene.view(job)).status));
+
+it('a small claim passes over the oldest job while that job is held', async () => {
+  await runSingleJobs(scene);
+  const [held, free] = [await scene.node.inserted(), await scene.node.inserted()];
+  await whileHeld(held.id, async () => {
+    expect((await scene.node.exchange(SMALL_CLAIM)).claimed).toMatchObject([{ id: free.id }]);
+  });
+  expect(await statusesOf([held])).toEqual(['pending']);
+});
 
 it('optional tags wait only briefly for a held job', async () => {
   const { id } = await scene.node.claimOne();

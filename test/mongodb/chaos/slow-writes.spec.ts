@@ -9,9 +9,12 @@ import { NestFactory } from '@nestjs/core';
 import { Collection, MongoClient } from 'mongodb';
 import { defineJob, Job, type JobContext, JobScheduler, RatchetModule } from 'nestjs-ratchet';
 import { mongoStore } from 'nestjs-ratchet/mongodb';
+import { Scene } from '../../../lib/testing/contract/store/scene.js';
+import { OpenedSubject } from '../../../lib/testing/contract/store/subject.js';
 import { changeUrl } from '../../support/mongodb/database.js';
 import { type MongoServers, startReplicaSet } from '../../support/mongodb/servers.mjs';
 import { until } from '../../support/until.js';
+import { runSingleJobs, SMALL_CLAIM } from '../single-jobs.js';
 
 const Idle = defineJob<object>('idle');
 const Busy = defineJob<object>('busy');
@@ -54,6 +57,20 @@ describe('while the replication lags', () => {
     const enqueue = () => scheduler.enqueue(Idle, {}, { businessKey: 'order-1' });
     const { id } = await withLag(enqueue, () => Promise.resolve());
     expect(await scheduler.get(id)).toMatchObject({ status: 'pending', businessKey: 'order-1' });
+  }, 90_000);
+
+  it('a small claim returns its job only after a majority has the claim', async () => {
+    await boot(false);
+    const opened = new OpenedSubject({ store: mongoStore({ client }) });
+    const scene = await Scene.begin({ opened, connections: [], offsetMs: 0 }, await opened.connect(), {});
+    await runSingleJobs(scene);
+    const { id } = await scene.node.inserted();
+    const claim = async () => [(await scene.node.exchange(SMALL_CLAIM)).claimed, await scene.view({ id })];
+    const whileLagging = async () => expect(await scene.view({ id })).toMatchObject({ status: 'pending' });
+    expect(await withLag(claim, whileLagging).finally(() => opened.close())).toMatchObject([
+      [{ id, executions: 1 }],
+      { status: 'running' },
+    ]);
   }, 90_000);
 
   it('a cancel reports its success although the job is written again before the cancel is confirmed', async () => {

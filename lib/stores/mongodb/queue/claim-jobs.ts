@@ -2,6 +2,9 @@
  * Claims jobs without limits for `MongoQueue`, in three round trips: read the first jobs of each priority, claim the
  * chosen ones with a write that repeats the conditions, and read which of them were won. Nodes can race for the
  * same jobs, and only that write decides who gets each job.
+ *
+ * A claim that expects a single job takes the oldest job before the first read. If that read shows no other due job, and
+ * the bucket may claim, two round trips are enough. Otherwise the claim goes on, and keeps the job only if it is chosen.
  */
 import type { AnyBulkWriteOperation, BulkWriteOptions } from 'mongodb';
 import type { PriorityRank } from '../../../jobs/priority.js';
@@ -13,10 +16,11 @@ import type { JobDocument } from '../documents.js';
 import { CODE, codeOf } from '../faults.js';
 import { LOCK_WAIT_MS } from '../jobs/change-jobs.js';
 import { toClaimedJob } from '../jobs/job-document.js';
-import type { ClaimAttempt } from './claims.js';
-import { headPipelines, nextDuePipeline, prioritiesOf, type QueueEntry } from './heads.js';
+import type { ClaimAttempt, Veto } from './claims.js';
+import { dueFilter, headPipelines, nextDuePipeline, prioritiesOf, type QueueEntry } from './heads.js';
 import { LaneLease } from './lane-lease.js';
 import { type BucketRead, type Ownership, readWithBucket } from './ownership.js';
+import { SmallClaims } from './small-claims.js';
 
 /** A claim stops after the job whose payload brings the total to this size. */
 const MAX_CLAIM_BYTES = 8_000_000;
@@ -40,6 +44,7 @@ type Send = (jobs: readonly Entry[], options?: BulkWriteOptions) => Promise<unkn
 /** The state of the claims for one lane, or for one priority of a lane. */
 interface Stream {
   readonly lease: LaneLease;
+  readonly smallClaims: SmallClaims;
   /** The priorities that had due jobs, if the last read found more jobs than it wanted. */
   backlogs: ReadonlySet<PriorityRank>;
 }
@@ -56,6 +61,7 @@ export class JobClaimer {
     for (let round = 1; ; round += 1) {
       const release = await stream.lease.acquire();
       const { hasLost, ...claim } = await this.#claimOnce(request, attempt, stream, release).finally(release);
+      stream.smallClaims.noteResult(request, claim);
       if (!hasLost || claim.claimed.length > 0 || round === MAX_ROUNDS)
         return { ...claim, nextDueInMs: held.nextClaimInMs(claim.nextDueInMs) };
     }
@@ -63,7 +69,11 @@ export class JobClaimer {
 
   #streamOf({ lane, priority }: BucketRef): Stream {
     const id = `${priority ?? ''} ${lane}`;
-    const stream = this.#streams.get(id) ?? { lease: new LaneLease(this.database, id), backlogs: new Set() };
+    const stream = this.#streams.get(id) ?? {
+      lease: new LaneLease(this.database, id),
+      smallClaims: new SmallClaims(),
+      backlogs: new Set(),
+    };
     this.#streams.set(id, stream);
     return stream;
   }
@@ -76,6 +86,8 @@ export class JobClaimer {
   ): Promise<Claim & { hasLost?: boolean }> {
     const { bucket, want, wantAhead = 0, priorityBoostMs } = request;
     const wanted = want + wantAhead;
+    const expectsOne = stream.smallClaims.expectsOne(request) && this.database.held.ids.size === 0;
+    const taken = expectsOne ? await attempt.takeOldest(dueFilter(request, this.database.now)) : null;
     const marginMs = request.expectsFew ? SMALL_CLAIM_MARGIN_MS : CLOCK_MARGIN_MS;
     const dueBy = new Date(this.database.now.getTime() + marginMs);
     const { ownership, mayClaim, now, rows } = await this.#readHeads(request, stream, dueBy);
@@ -87,12 +99,15 @@ export class JobClaimer {
     const candidates = mayClaim
       ? rows.filter((row) => isDue(row) && !this.database.held.ids.has(row._id))
       : [];
+    if (taken && mayClaim) candidates.push({ ...taken, queue: 'plain', bytes: taken.bytes ?? null });
     const due = inClaimOrder(candidates, now, priorityBoostMs).slice(0, wanted);
     const chosen = withinBytes(claimable(due, want));
     const untilNextMs =
       due.length < wanted && nextDueAtMs < Infinity ? Math.max(0, nextDueAtMs - now.getTime()) : undefined;
     const nextDueInMs = chosen.length < due.length ? 0 : untilNextMs;
-    if (chosen.length === 0) return { ...ownership, claimed: [], nextDueInMs };
+    if (!taken && chosen.length === 0) return { ...ownership, claimed: [], nextDueInMs };
+    if (taken && chosen.length === 1 && chosen[0]?.id === taken._id)
+      return { ...ownership, claimed: [toClaimedJob(taken, now)], nextDueInMs };
 
     const starting = new Set(chosen.slice(0, want));
     const send: Send = (jobs, options) =>
@@ -101,7 +116,9 @@ export class JobClaimer {
         ...options,
       });
     const ids = chosen.map(({ id }) => id);
-    const won = await attempt.write(ids, () => this.#write(chosen, send).finally(releaseLease));
+    const veto: Veto = { pipelines: [], applies: ({ _id }) => _id === taken?._id && !ids.includes(_id) };
+    const write = (): Promise<void> => this.#write(chosen, send).finally(releaseLease);
+    const won = await attempt.write(taken ? [...ids, taken._id] : ids, write, veto);
     const hasLost = won.mayClaim && won.rows.length < chosen.length;
     if (chosen.length - won.rows.length >= MIN_RACE_JOBS) stream.lease.noteContention();
     const claimed: ClaimedJob[] = won.rows
@@ -139,7 +156,7 @@ export class JobClaimer {
   }
 
   async #write(jobs: readonly Entry[], send: Send): Promise<void> {
-    if (await endsInTime(send(jobs))) return;
+    if (jobs.length === 0 || (await endsInTime(send(jobs)))) return;
     await this.database.held.noteWait();
     const others = jobs.filter(({ id }) => !this.database.held.ids.has(id));
     if (others.length > 0) await this.#writeInParts(others, send);

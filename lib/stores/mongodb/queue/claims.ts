@@ -3,23 +3,25 @@
  * the jobs in one write, and a write can arrive long after its request has failed. So each request marks its jobs with a
  * token, and reads the bucket again after the write. Jobs that the worker will never learn about are released.
  */
-import type { UpdateFilter } from 'mongodb';
+import type { Document, UpdateFilter } from 'mongodb';
 import type { BucketRef } from '../../../store/nodes/membership.js';
 import { tenantInText } from '../../../jobs/job-extras.js';
 import { tolerate } from '../commands.js';
 import { released } from '../../../store/rules/job-state.js';
 import { isOutage, StoreError } from '../../../store/faults/store-fault.js';
 import { realTime } from '../../../support/timing/clock.js';
-import type { Database } from '../database.js';
+import { type Database, DB_OPTIONS } from '../database.js';
 import type { JobDocument, JobHead } from '../documents.js';
 import { CODE, codeOf, writeErrorsOf } from '../faults.js';
-import { changeJobs } from '../jobs/change-jobs.js';
+import { changeJobs, LOCK_WAIT_MS } from '../jobs/change-jobs.js';
 import { HEAD, newRevision } from '../jobs/job-document.js';
 import { repairTenants } from '../jobs/repair-tenants.js';
+import { IN_DUE_ORDER } from './heads.js';
 import { type BucketRead, type Pipeline, readWithBucket } from './ownership.js';
 
 /** For this long after a claim has failed, its write may still arrive. Linux stops resending TCP data after about 15 minutes. */
 const LATE_WRITE_MS = 20 * 60_000;
+const CLAIMED_FIELDS = { closed: 0, stepLog: 0, branches: 0 };
 
 /** Finds the jobs that must not start after all, because of a change between the caller's read and its write. */
 export interface Veto {
@@ -41,6 +43,11 @@ export interface ClaimAttempt {
     send: () => Promise<unknown>,
     veto?: Veto,
   ): Promise<BucketRead<JobDocument> & { isCut: boolean }>;
+  /**
+   * Claims and returns the oldest job that matches, with one command. The caller must read the bucket afterwards. If
+   * the job must not start, the caller must pass it to `write` with a veto.
+   */
+  takeOldest(filter: Document): Promise<JobDocument | null>;
 }
 
 /** A request that failed after it had sent its write. */
@@ -62,6 +69,15 @@ export class ClaimWriter {
   request<T>(bucket: BucketRef, work: (attempt: ClaimAttempt) => Promise<T>): Promise<T> {
     const token = newRevision();
     const state = { hasWritten: false, hasFailed: false };
+    const beginWrite = (): void => {
+      if (state.hasFailed)
+        throw new StoreError(
+          'unknown',
+          'The claim was not sent, because its request had already failed.',
+          undefined,
+        );
+      state.hasWritten = true;
+    };
     const attempt: ClaimAttempt = {
       update: (begunAt, fields) => ({
         $set: {
@@ -77,14 +93,12 @@ export class ClaimWriter {
         $unset: { queue: true },
       }),
       write: (ids, send, veto) => {
-        if (state.hasFailed)
-          throw new StoreError(
-            'unknown',
-            'The claim was not sent, because its request had already failed.',
-            undefined,
-          );
-        state.hasWritten = true;
+        beginWrite();
         return this.#write(bucket, token, ids, send, veto);
+      },
+      takeOldest: (filter) => {
+        beginWrite();
+        return this.#takeOldest(bucket, token, filter, attempt.update(this.database.now));
       },
     };
     const reply = this.database
@@ -137,10 +151,7 @@ export class ClaimWriter {
       if (isCut) await this.database.awaitMajority();
       else if (codes.some((code) => code !== CODE.duplicateKey)) throw error;
     }
-    const won = [
-      { $match: { _id: { $in: ids }, claimToken } },
-      { $project: { closed: 0, stepLog: 0, branches: 0 } },
-    ];
+    const won = [{ $match: { _id: { $in: ids }, claimToken } }, { $project: CLAIMED_FIELDS }];
     const read = await readWithBucket<JobDocument>(this.database, bucket, [won, ...(veto?.pipelines ?? [])]);
     const jobs = read.rows.filter((row) => row.claimToken);
     if (jobs.some(hasStaleTenant)) await this.#repairTenants(jobs);
@@ -154,6 +165,30 @@ export class ClaimWriter {
         undefined,
       );
     return { ...read, rows: jobs.filter((job) => !refused.has(job)), isCut };
+  }
+
+  async #takeOldest({ id: bucketId }: BucketRef, claimToken: string, query: Document, update: Document) {
+    const { db, jobs, held } = this.database;
+    // `findOneAndUpdate` is a retryable write, for which the server would also store the session and a copy of the job.
+    const command = {
+      findAndModify: jobs.collectionName,
+      query,
+      sort: IN_DUE_ORDER,
+      hint: 'queue',
+      update,
+      new: true,
+      fields: CLAIMED_FIELDS,
+      maxTimeMS: LOCK_WAIT_MS,
+      writeConcern: DB_OPTIONS.writeConcern,
+    };
+    const reply = await tolerate(CODE.timeLimit, db.command(command, jobs.bsonOptions));
+    // The time limit has ended the wait for an open transaction, or the wait for the secondaries after the write.
+    if (!reply) await Promise.all([this.database.awaitMajority(), held.noteWait()]);
+    const job = reply
+      ? (reply['value'] as JobDocument | null)
+      : await jobs.findOne({ bucketId, claimToken }, { projection: CLAIMED_FIELDS, hint: 'bucketId' });
+    if (job && hasStaleTenant(job)) await this.#repairTenants([job]);
+    return job;
   }
 
   async #repairTenants(jobs: readonly JobDocument[]): Promise<void> {

@@ -40,7 +40,7 @@ export function headPipelines(
       return first({ queue: 'plain', priority, scheduledAt, ...shared }, count);
     });
   if (merged.length > 0) {
-    const due = { queue: 'plain', priority: { $in: merged }, scheduledAt: { $lte: dueBy }, ...shared };
+    const due = { ...dueFilter(request, dueBy), priority: { $in: merged } };
     // A forward scan of an empty priority would run into the deleted entries at the start of the next priority.
     heads.push([
       { $match: due },
@@ -56,6 +56,13 @@ export function headPipelines(
     ...shared,
   };
   return suspect ? [...heads, first(suspects, 1)] : heads;
+}
+
+/** Returns the filter for the runnable jobs of all priorities that are due by `dueBy`, apart from suspects. */
+export function dueFilter(request: HeadsRequest, dueBy: Date): Document {
+  const { bucket, handlers } = request;
+  const streams = { queue: 'plain', lane: bucket.lane, priority: { $in: prioritiesOf(bucket) } };
+  return { ...streams, scheduledAt: { $lte: dueBy }, ...runnableBy(handlers), ...onlyFilter(request) };
 }
 
 /** Returns the pipeline for the first job that is due after `after`, whatever its name. */
