@@ -7,7 +7,7 @@ import { Collection, MongoClient, MongoServerError } from 'mongodb';
 import { mongoStore } from 'nestjs-ratchet/mongodb';
 import { FAILURE_SUFFIX } from '../../lib/jobs/define-job.js';
 import { DEBOUNCE_SUFFIX } from '../../lib/jobs/job-rules.js';
-import type { ClaimedJob } from '../../lib/store/queue/exchange.js';
+import type { ClaimedJob, ClaimRef } from '../../lib/store/queue/exchange.js';
 import { NOTES } from '../../lib/store/steps/step-store.js';
 import type { AppTransaction, AppTransactions } from '../../lib/store/transactions/transactions.js';
 import { Limited } from '../../lib/testing/contract/store/limits/helpers.js';
@@ -24,6 +24,8 @@ import { OpenedSubject } from '../../lib/testing/contract/store/subject.js';
 import { borrowDatabase, type MongoTestDatabase } from '../support/mongodb/database.js';
 
 const TIMED_OUT = { outcome: 'retried', error: 'timeout', delayMs: 0 } as const;
+// oxlint-disable-next-line typescript/unbound-method -- the spy calls it with its own `this`
+const { bulkWrite } = Collection.prototype;
 
 let database: MongoTestDatabase;
 let client: MongoClient;
@@ -224,13 +226,49 @@ describe('a write of 60 jobs leaves most connections to the app', () => {
   });
 });
 
+describe('a slow server gets a write of 100 jobs in a few parts', () => {
+  /** Makes the server sleep for each job, so that less than half of the jobs fit into the time limit of one command. */
+  async function whileSlow(write: (scene: Scene, claims: ClaimRef[]) => Promise<void>): Promise<void> {
+    const scene = await begin();
+    await scene.jobs.insert(Array.from({ length: 100 }, () => scene.node.job()));
+    const claims = (await scene.node.claim(100)).map(({ id, claimSeq }) => ({ id, claimSeq }));
+    const { mock } = jest.spyOn(Collection.prototype, 'bulkWrite').mockImplementation(function (
+      this: Collection,
+      operations,
+      options,
+    ) {
+      for (const operation of operations)
+        for (const { filter } of Object.values(operation) as { filter: object }[])
+          Object.assign(filter, { $where: 'sleep(16) || true' });
+      return bulkWrite.call(this, operations, options);
+    });
+    await write(scene, claims);
+    expect(mock.calls.length).toBeGreaterThan(1);
+    expect(mock.calls.length).toBeLessThan(25);
+  }
+
+  it.each(['succeeded', 'retried'] as const)('when it records the outcome %s', (outcome) =>
+    whileSlow(async ({ node }, claims) => {
+      const settle = claims.map((claim) => ({ ...claim, outcome }));
+      const { recorded, lost } = await node.exchange({ settle, wait: true });
+      expect([recorded.toSorted(), lost]).toEqual([idsOf(claims).sort(), []]);
+    }),
+  );
+
+  it('when it records steps', () =>
+    whileSlow(async ({ steps }, claims) => {
+      const writes = claims.map((claim) => ({ ...claim, records: [step('charge', 1)] }));
+      expect(await steps.write(writes)).toEqual({ lost: [], skipped: [] });
+    }));
+});
+
 describe('a change between two commands of one call', () => {
   const FAILED = { outcome: 'failed', error: 'no' } as const;
 
   /** Runs `action` once, before or after the next command of this kind on a collection. */
   function interleave(
     when: 'before' | 'after',
-    method: 'findOne' | 'distinct' | 'deleteMany',
+    method: 'findOne' | 'distinct' | 'deleteMany' | 'bulkWrite',
     name: string,
     action: () => Promise<unknown>,
   ): void {
@@ -289,6 +327,23 @@ describe('a change between two commands of one call', () => {
       leftOut: 1,
     });
     expect(await scene.view(parent)).toMatchObject({ status: 'running' });
+  });
+
+  it('does not report a success as lost if the late outcome of an earlier execution follows it', async () => {
+    const { node, jobs, connection, claimNext } = await begin();
+    const first = await node.claimOne();
+    await node.settle(first, TIMED_OUT);
+    const [retry, canceled] = [await claimNext(), await node.claimOne()];
+    await jobs.control({ kind: 'cancel' }, { ids: [canceled.id] });
+    interleave('after', 'bulkWrite', 'job', () =>
+      connection.queue.recordLate({ jobId: first.id, claimSeq: first.claimSeq, outcome: 'failed' }),
+    );
+    const settle = [retry, canceled].map(({ id, claimSeq }) => ({
+      id,
+      claimSeq,
+      outcome: 'succeeded' as const,
+    }));
+    expect(await node.exchange({ settle })).toMatchObject({ recorded: [retry.id], lost: [canceled.id] });
   });
 
   it('does not make a job seem orphaned if it succeeds and its node leaves meanwhile', async () => {

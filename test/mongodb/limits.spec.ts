@@ -157,6 +157,66 @@ describe('an admission that has read a free permit', () => {
   });
 });
 
+describe('ordered jobs of different keys', () => {
+  async function withKeys(...keys: string[]) {
+    const { scene } = await begin();
+    const limited = await Limited.declare(scene, ORDERED);
+    const ids: string[] = [];
+    for (const key of keys) ids.push(...(await limited.insert(1, key)));
+    await refresh(limited);
+    return {
+      scene,
+      limited,
+      ids,
+      jobs: database.db.collection<{ _id: string; revision: string }>('ratchet.job'),
+    };
+  }
+
+  it('share one update for their claims, and one for their successes', async () => {
+    const { scene, limited, ids, jobs } = await withKeys('a', '$payload', 'c');
+    const { mock } = jest.spyOn(Collection.prototype, 'bulkWrite');
+    const { claimed } = await limited.admit();
+    expect(await jobs.findOne({ _id: ids[1]! })).toMatchObject({
+      executions: 1,
+      seats: [{ permit: `${LIMIT}\t$payload`, no: 0, rateKey: '$payload', claimSeq: 1 }],
+    });
+    const settle = claimed.map(({ id, claimSeq }) => ({ id, claimSeq, ...SUCCEEDED }));
+    expect((await scene.node.exchange({ settle })).recorded).toEqual(ids);
+    const writes = mock.calls.filter(
+      (_, no) => (mock.contexts[no] as Collection).collectionName === 'ratchet.job',
+    );
+    expect(writes.map(([operations]) => operations.length)).toEqual([1, 1]);
+    const $or = ['seats', 'limits', 'keyQueue', 'queue'].map((field) => ({ [field]: { $exists: true } }));
+    expect(await jobs.countDocuments({ $or })).toBe(0);
+  });
+
+  it('are claimed although the seat of the first one is taken meanwhile', async () => {
+    const { scene, limited, ids, jobs } = await withKeys('a', 'b', 'c');
+    const { id } = await scene.node.claimOne();
+    beforeWrite('job', () =>
+      jobs.updateOne({ _id: id }, { $set: { seats: [{ permit: `${LIMIT}\ta`, no: 0 }] } }),
+    );
+    expect(idsOf((await limited.admit()).claimed)).toEqual(ids.slice(1));
+  });
+
+  it('are not claimed at the revision that was read for another one', async () => {
+    const { limited, ids, jobs } = await withKeys('a', 'b');
+    const change = (_id = '') => jobs.updateOne({ _id }, { $set: { revision: 'one bulk write' } });
+    await change(ids[1]);
+    beforeWrite('job', () => change(ids[0]));
+    expect(idsOf((await limited.admit()).claimed)).toEqual(ids.slice(1));
+  });
+
+  it('are claimed although an open transaction holds the first one', async () => {
+    const { limited, ids, jobs } = await withKeys('a', 'b', 'c');
+    await database.client.withSession(async (session) => {
+      session.startTransaction();
+      await jobs.updateOne({ _id: ids[0]! }, { $set: { revision: 'held' } }, { session });
+      expect(await limited.admitIds()).toEqual(ids.slice(1));
+    });
+  });
+});
+
 describe('an admission under a rate limit', () => {
   const rateLimit = { max: 1, durationMs: HOUR_MS };
 

@@ -5,6 +5,9 @@ import { CODE, codeOf, writeErrorsOf } from './faults.js';
 /** Without this option, the first reply has only 101 documents, and the rest needs a second round trip. */
 export const ONE_BATCH = { batchSize: 1_000_000 } as const;
 const MAX_PARALLEL_WRITES = 10;
+const MIN_PART_SIZE = 32;
+/** After this many writes that ran out of time without writing anything, transactions probably hold many of the documents. */
+const MAX_BLOCKED_WRITES = 3;
 /** The server accepts at most 1 000 pipelines in one command. */
 const PIPELINES_PER_COMMAND = 200;
 /** The free and Flex tiers of Atlas allow 50 stages in a pipeline. The other stages are left for the caller. */
@@ -44,6 +47,11 @@ export function unionStages(parts: readonly { coll: string; pipeline: readonly D
     const nested = unionStages(parts.slice(index + 1, index + size));
     return { $unionWith: { coll, pipeline: [...pipeline, ...nested] } };
   });
+}
+
+/** Returns the expression that gives each document of a shared update the value at the position of its id. */
+export function ownValue(ids: readonly string[], values: readonly unknown[]): Document {
+  return { $arrayElemAt: [{ $literal: values }, { $indexOfArray: [{ $literal: ids }, '$_id'] }] };
 }
 
 /** Returns the reply of a read, or `undefined` if the database user or the tier of Atlas does not allow that read. */
@@ -89,4 +97,35 @@ export async function fewAtATime<Item, Result>(
   };
   await Promise.all(items.slice(0, MAX_PARALLEL_WRITES).map(loop));
   return results;
+}
+
+/**
+ * Writes all items at once, and repeats in smaller parts what a time limit has left unwritten. A slow server and a held
+ * document look the same, so the item at which a write has stopped is tried alone, beside the next part. That item is
+ * `locked` if it runs out of time again. Items are only `left` if several writes were blocked.
+ *
+ * @param write - Returns the items that its time limit has left unwritten, in the order in which the server takes them.
+ */
+export async function writeInParts<Item>(
+  items: readonly Item[],
+  write: (part: readonly Item[]) => Promise<Item[]>,
+): Promise<{ locked: Item[]; left: Item[] }> {
+  const [locked, left]: [Item[], Item[]] = [[], [...items]];
+  let blockedCount = 0;
+  const send = async (part: readonly Item[]): Promise<Item[]> => {
+    const missing = part.length > 0 ? await write(part) : [];
+    if (missing.length > 0 && missing.length === part.length) blockedCount += 1;
+    if (part.length > 1) return missing;
+    locked.push(...missing);
+    return [];
+  };
+  for (let size = left.length, alone: Item[] = []; left.length + alone.length > 0;) {
+    const [missing] = await Promise.all([send(left.splice(0, size)), send(alone)]);
+    if (missing.length > 0 && blockedCount >= MAX_BLOCKED_WRITES)
+      return { locked, left: [...missing, ...left] };
+    if (missing.length > 0) size = Math.max(MIN_PART_SIZE, Math.ceil(size / 2));
+    alone = missing.slice(0, 1);
+    left.unshift(...missing.slice(1));
+  }
+  return { locked, left };
 }

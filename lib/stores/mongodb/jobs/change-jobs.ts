@@ -8,7 +8,7 @@ import { failureJobOf } from '../../../store/rules/failure-job.js';
 import { isLive } from '../../../store/rules/job-state.js';
 import { isLockTimeout } from '../../../store/faults/store-fault.js';
 import { newId } from '../../../support/randomness.js';
-import { fewAtATime, findByIds } from '../commands.js';
+import { fewAtATime, findByIds, writeInParts } from '../commands.js';
 import type { Database } from '../database.js';
 import type { ExecutionDocument, FailureHandlerDocument, JobDocument, JobHead } from '../documents.js';
 import { CODE, codeOf, unconfirmedErrorsOf, writeErrorsOf } from '../faults.js';
@@ -153,14 +153,33 @@ async function writeFailure(database: Database, planned: ChangedJob): Promise<Ve
   }
 }
 
-/** Writes all changes with one command. If that command waits too long for a job, each job is tried alone. */
+/** Writes the changes with few commands. Each job is only tried alone if transactions seem to hold several of them. */
 async function writeTogether(
   database: Database,
   planned: readonly ChangedJob[],
   lockWaitMs: number,
-  revision = newRevision(),
+): Promise<Map<ChangedJob, Verdict>> {
+  const revision = newRevision();
+  const verdicts = new Map<ChangedJob, Verdict>();
+  const send = async (part: readonly ChangedJob[], waitMs = lockWaitMs): Promise<ChangedJob[]> => {
+    for (const [one, verdict] of await writeOnce(database, part, waitMs, revision))
+      verdicts.set(one, verdict);
+    return part.filter((one) => verdicts.get(one) === 'locked');
+  };
+  const { locked, left } = await writeInParts(planned, send);
+  await fewAtATime(left, async (one) => {
+    locked.push(...(await send([one], locked.length < MAX_AWAITED_JOBS ? lockWaitMs : SHORT_LOCK_WAIT_MS)));
+  });
+  return verdicts;
+}
+
+/** Sends one command. The jobs that its time limit leaves unwritten are reported as `locked`. */
+async function writeOnce(
+  database: Database,
+  planned: readonly ChangedJob[],
+  lockWaitMs: number,
+  revision: string,
 ): Promise<[ChangedJob, Verdict][]> {
-  if (planned.length === 0) return [];
   // A bulk write only counts its matches. To learn which jobs did not match, each update is an upsert whose insert
   // always fails, because it would change `_id`. The server reports such errors with their positions.
   const operations = planned.map(({ before, change }): AnyBulkWriteOperation<JobDocument> => {
@@ -189,15 +208,7 @@ async function writeTogether(
   const written = new Set(
     await database.jobs.distinct('_id', { _id: { $in: planned.map(({ before }) => before._id) }, revision }),
   );
-  let lockedCount = 0;
-  return await fewAtATime(planned, async (one): Promise<[ChangedJob, Verdict]> => {
-    if (written.has(one.before._id)) return [one, one];
-    if (planned.length === 1) return [one, 'locked'];
-    const waitMs = lockedCount < MAX_AWAITED_JOBS ? lockWaitMs : SHORT_LOCK_WAIT_MS;
-    const [result] = (await writeTogether(database, [one], waitMs, revision)) as [[ChangedJob, Verdict]];
-    if (result[1] === 'locked') lockedCount += 1;
-    return result;
-  });
+  return planned.map((one) => [one, written.has(one.before._id) ? one : 'locked']);
 }
 
 /** Copies the older executions to their own collection, and only then removes them from the job. */

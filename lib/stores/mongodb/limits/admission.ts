@@ -4,7 +4,7 @@
  * reserves rates and trials, and then claims each job together with its seats in one write.
  */
 import { createHash } from 'node:crypto';
-import type { AnyBulkWriteOperation, Document } from 'mongodb';
+import type { Document } from 'mongodb';
 import { FEATURE_LIMIT } from '../../../jobs/job-rules.js';
 import { FAIR_ROUND_EVERY, type Permit } from '../../../jobs/permits.js';
 import type { AdmissionAnswer, AdmissionRequest } from '../../../store/limits/limit-store.js';
@@ -13,14 +13,13 @@ import { newId } from '../../../support/randomness.js';
 import type { CollectionName } from '../collections.js';
 import { ONE_BATCH } from '../commands.js';
 import type { Database } from '../database.js';
-import type { JobDocument } from '../documents.js';
-import { LOCK_WAIT_MS } from '../jobs/change-jobs.js';
 import { toClaimedJob } from '../jobs/job-document.js';
 import { withinBytes } from '../queue/claim-jobs.js';
 import type { ClaimAttempt } from '../queue/claims.js';
 import { nextDuePipeline, type QueueEntry } from '../queue/heads.js';
 import { type Pipeline, readWithBucket } from '../queue/ownership.js';
 import { CandidateSearch, RECHECK_MS } from './candidate-search.js';
+import { claimWithSeats, groupClaims, type SeatedJob } from './claim-with-seats.js';
 import { isOrdered, isResumed, type LimitKey, limitKeyId, type Seat } from './job-fields.js';
 import {
   FIRST_HINTS,
@@ -327,36 +326,23 @@ export class Admitter {
       const hasConcurrency = states.numbersAt(permit, search.declared(permit.limit))?.concurrency;
       return { permit: permitId, no: hasConcurrency ? free.next().value : `${job._id} ${job.claimSeq}` };
     };
-    const operations = jobs.map((job): AnyBulkWriteOperation<JobDocument> => {
+    const seated = jobs.map((job): SeatedJob => {
       const claim = { claimSeq: job.claimSeq + 1, bucketId: bucket.id, graceMs: this.#node?.graceMs };
       const permits = job.limits?.turns.filter(({ limit }) => limit !== FEATURE_LIMIT) ?? [];
       const seats = [
         ...(job.seats ?? []),
         ...permits.map((permit) => ({ ...takeSeat(permit, job), rateKey: permit.rateKey, ...claim })),
       ];
-      const { $unset, ...update } = attempt.update(job.begun ? now : undefined, { seats });
-      const left = { keyQueue: true, keyQueueMs: true, changedQueue: true, changeId: true } as const;
-      const filter = {
-        _id: job._id,
-        revision: job.revision,
-        $expr: { $lt: [database.clock.expression, until] },
-      };
-      return { updateOne: { filter, update: { ...update, $unset: { ...$unset, ...left } }, hint: '_id_' } };
+      return { ...job, seats, begunAt: job.begun ? now : undefined };
     });
-    const send = async (): Promise<void> => {
-      try {
-        await database.jobs.bulkWrite(operations, { ordered: false, maxTimeMS: LOCK_WAIT_MS + jobs.length });
-      } finally {
-        this.#noteStarts(jobs, now);
-      }
-    };
+    const groups = groupClaims(seated);
     const won = await attempt.write(
       jobs.map(({ _id }) => _id),
-      send,
+      () => claimWithSeats(database, attempt, groups, until).finally(() => this.#noteStarts(jobs, now)),
       vetoOfNewStops(states, jobs),
     );
     const rows = new Map(won.rows.map((job) => [job._id, job]));
-    const held = won.isCut && jobs.find(({ _id }) => !rows.has(_id));
+    const held = won.isCut && groups.flat().find(({ _id }) => !rows.has(_id));
     if (held) await database.held.noteWait([held._id]);
     await reservation.keepOnly(new Set(rows.keys()));
     if (reservation.hasStarts) this.#unconfirmed.push(reservation);

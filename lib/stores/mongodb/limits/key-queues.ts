@@ -8,7 +8,7 @@ import type { AnyBulkWriteOperation, ClientSession, Document } from 'mongodb';
 import { reservedFor } from '../../../jobs/features.js';
 import { byPosition } from '../../../store/rules/admission.js';
 import { groupBy } from '../../../support/collections/group-by.js';
-import { duplicatesOf, ONE_BATCH, readAll, tolerate } from '../commands.js';
+import { duplicatesOf, ONE_BATCH, ownValue, readAll, tolerate } from '../commands.js';
 import type { Database } from '../database.js';
 import type { JobHead } from '../documents.js';
 import { CODE } from '../faults.js';
@@ -294,7 +294,6 @@ async function writeListings(
   for (let start = 0; start < listed.length; start += HINTS_PER_UPDATE) {
     const ids = listed.slice(start, start + HINTS_PER_UPDATE);
     const values = ids.map((id) => ({ ...listings.get(id), readRevision: revisions.get(id) }));
-    const own = { $arrayElemAt: [{ $literal: values }, { $indexOfArray: [{ $literal: ids }, '$_id'] }] };
     const derived = {
       isStale: { $cond: [{ $eq: ['$revision', '$readRevision'] }, '$$REMOVE', true] },
       readRevision: '$$REMOVE',
@@ -302,7 +301,7 @@ async function writeListings(
       tie: { $cond: [{ $gte: ['$served.atMs', '$atMs'] }, { $concat: ['$served.id', '$tie'] }, '$tie'] },
     };
     const kept = { _id: '$_id', revision: '$revision', served: '$served' };
-    const update = [{ $replaceWith: { $mergeObjects: [kept, own] } }, { $set: derived }];
+    const update = [{ $replaceWith: { $mergeObjects: [kept, ownValue(ids, values)] } }, { $set: derived }];
     operations.push({ updateMany: { filter: { _id: { $in: ids }, isStale: true }, update, hint: '_id_' } });
   }
   if (operations.length > 0) await hintsOf(database).bulkWrite(operations, { ordered: false });

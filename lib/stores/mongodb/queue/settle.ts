@@ -2,14 +2,16 @@
  * Records outcomes and progress for `MongoQueue`. Every write is fenced by the job's id, claim number and bucket. The
  * successes of simple jobs are written without reading the jobs. Everything else goes through the shared rules.
  */
-import type { AnyBulkWriteOperation } from 'mongodb';
+import type { AnyBulkWriteOperation, Filter } from 'mongodb';
 import type { ExchangeAnswer, ExchangeRequest, Settlement } from '../../../store/queue/exchange.js';
 import { isHeld } from '../../../store/rules/job-state.js';
 import { afterOutcome } from '../../../store/rules/outcomes.js';
+import { groupBy } from '../../../support/collections/group-by.js';
 import { realTime, sleep } from '../../../support/timing/clock.js';
+import { tolerate, writeInParts } from '../commands.js';
 import type { Database } from '../database.js';
 import type { JobDocument, JobHead } from '../documents.js';
-import { CODE, codeOf } from '../faults.js';
+import { CODE } from '../faults.js';
 import { type ChangedJob, changeJobs, type JobRule, LOCK_WAIT_MS, readHeads } from '../jobs/change-jobs.js';
 import { HELD_CHECK_MS } from '../jobs/held-jobs.js';
 import { newRevision } from '../jobs/job-document.js';
@@ -19,8 +21,15 @@ import { keptSeats } from '../limits/job-fields.js';
 /** With `wait`, a job that a transaction holds is tried this many times. */
 const WAIT_ROUNDS = 8;
 
-/** A job without steps or limits. For such a job, `SUCCESS` and `ENDED` have the effect of `afterOutcome` and `updateOf`. */
-const SIMPLE = { versionMark: 0, limits: { $exists: false } } as const;
+/**
+ * A job without steps that supersedes no other job, and keeps no seat for an earlier handler. For such a job, `SUCCESS`
+ * and `ENDED` have the effect of `afterOutcome` and `updateOf`.
+ */
+const SIMPLE = {
+  versionMark: 0,
+  debounceKey: { $exists: false },
+  'seats.keptUntil': { $exists: false },
+} as const;
 const SUCCESS = { status: 'succeeded', pauseRequested: false } as const;
 const ENDED = {
   bucketId: true,
@@ -29,18 +38,22 @@ const ENDED = {
   liveScheduleId: true,
   error: true,
   outageSince: true,
+  limits: true,
+  seats: true,
 } as const;
 
 export type Settled = Pick<ExchangeAnswer, 'recorded' | 'skipped' | 'lost' | 'spawned' | 'undoing'>;
 
 export async function settle(database: Database, request: ExchangeRequest): Promise<Settled> {
   const { bucket, wait } = request;
-  const revision = newRevision();
   let held = await database.held.among([...request.settle, ...request.progress].map(({ id }) => id));
   const successes = request.settle.filter(
-    ({ id, outcome, steps }) => outcome === 'succeeded' && !steps && !held.has(id),
+    ({ id, outcome, steps, keepPermitsMs }) =>
+      outcome === 'succeeded' && !steps && !keepPermitsMs && !held.has(id),
   );
-  const { isComplete, deletedCount } = await writeSuccesses(database, bucket.id, successes, revision);
+  const endedAt = database.now;
+  const { matchedCount, deletedCount } = await writeSuccesses(database, bucket.id, successes, endedAt);
+  const isComplete = matchedCount + deletedCount === successes.length;
   // The write may have waited for a job that only now is known to be held.
   if (!isComplete) for (const id of await database.held.among(successes.map(({ id }) => id))) held.add(id);
   const recorded = new Set(isComplete ? successes.map(({ id }) => id) : []);
@@ -52,10 +65,15 @@ export async function settle(database: Database, request: ExchangeRequest): Prom
   if (ids.length === 0) return { recorded: [...recorded], skipped: [], lost: [], spawned: [] };
 
   const jobs = await readHeads(database, ids);
-  for (const job of jobs) if (job.revision === revision) recorded.add(job._id);
-  // A job that keeps no history leaves no sign of who deleted it. If none was deleted here, the missing ones were lost.
-  const existing = new Set(jobs.map(({ _id }) => _id));
-  for (const { id, drop } of successes) if (drop && deletedCount > 0 && !existing.has(id)) recorded.add(id);
+  const existing = new Map(jobs.map((job) => [job._id, job]));
+  for (const { id, claimSeq, drop } of successes) {
+    const job = existing.get(id);
+    // The revision cannot show the success, because another write may have followed, such as a late outcome.
+    const hasSucceeded = job?.status === 'succeeded' && String(job.claimSeq) === claimSeq;
+    if (hasSucceeded && matchedCount > 0 && job.endedAt?.getTime() === endedAt.getTime()) recorded.add(id);
+    // A job that keeps no history leaves no sign of who deleted it. If none was deleted here, the missing ones were lost.
+    if (!job && drop && deletedCount > 0) recorded.add(id);
+  }
 
   const rule: JobRule = (job, now) => {
     const [outcome, report] = [outcomes.get(job._id), reports.get(job._id)];
@@ -102,41 +120,54 @@ export function outcomeChange(job: JobHead, settlement: Settlement, now: Date): 
   return { ...change, fields: keptSeats(job, settlement.keepPermitsMs, now) };
 }
 
-/** Writes the successes of simple jobs with one command. Jobs that get the same values share one update, which costs the server far less. */
+/**
+ * Writes the successes of simple jobs, usually with one command. Jobs that get the same values share one update, which
+ * costs the server far less. After a time limit the counts are unknown, and are returned as `Infinity`.
+ */
 async function writeSuccesses(
   database: Database,
   bucketId: string,
   successes: readonly Settlement[],
-  revision: string,
+  endedAt: Date,
 ) {
-  if (successes.length === 0) return { isComplete: true, deletedCount: 0 };
-  const groups = new Map<string, { readonly first: Settlement; readonly ids: string[] }>();
-  for (const one of successes) {
-    const key = one.drop
-      ? one.claimSeq
-      : `${one.claimSeq} ${one.ranMs && Math.round(one.ranMs)}\n${one.progress}\n${one.result}`;
-    const group = groups.get(key) ?? { first: one, ids: [] };
-    group.ids.push(one.id);
-    groups.set(key, group);
-  }
-  const endedAt = database.now;
-  const operations = [...groups.values()].map(({ first, ids }): AnyBulkWriteOperation<JobDocument> => {
-    const { claimSeq, drop, ranMs, result, progress } = first;
+  const { jobs, held } = database;
+  const revision = newRevision();
+  const counts = { matchedCount: 0, deletedCount: 0 };
+  const filterOf = (group: readonly Settlement[]): Filter<JobDocument> => {
+    const { claimSeq, drop, ranMs } = group[0] as Settlement;
+    const ids = group.map(({ id }) => id);
     const fence = { _id: { $in: ids }, claimSeq: Number(claimSeq), bucketId, ...SIMPLE };
     // A scheduled job is left to `dropSucceeded`, because its schedule must learn of the success.
-    if (drop) return { deleteMany: { filter: { ...fence, scheduleId: { $exists: false } }, hint: '_id_' } };
+    return drop
+      ? { ...fence, scheduleId: { $exists: false } }
+      : { ...fence, begunAt: { $exists: ranMs === undefined } };
+  };
+  const operationOf = (group: readonly Settlement[]): AnyBulkWriteOperation<JobDocument> => {
+    const { drop, ranMs, result, progress } = group[0] as Settlement;
+    if (drop) return { deleteMany: { filter: filterOf(group), hint: '_id_' } };
     const begunAt = ranMs === undefined ? undefined : new Date(endedAt.getTime() - Math.round(ranMs));
     const $set = { ...SUCCESS, endedAt, begunAt, result, progress, revision };
     const update = { $set, $unset: ENDED, ...(begunAt && { $inc: { executions: 1 } }) };
-    return { updateMany: { filter: { ...fence, begunAt: { $exists: !begunAt } }, update, hint: '_id_' } };
+    return { updateMany: { filter: filterOf(group), update, hint: '_id_' } };
+  };
+  const { locked } = await writeInParts(successes, async (part) => {
+    const groups = [...groupBy(part, valuesOf).values()];
+    const options = { ordered: false, maxTimeMS: LOCK_WAIT_MS + part.length };
+    const result = await tolerate(CODE.timeLimit, jobs.bulkWrite(groups.map(operationOf), options));
+    counts.matchedCount += result?.matchedCount ?? Infinity;
+    counts.deletedCount += result?.deletedCount ?? Infinity;
+    if (result) return [];
+    await Promise.all([database.awaitMajority(), held.noteWait()]);
+    const ids = part.map(({ id }) => id).filter((id) => !held.ids.has(id));
+    const missing = new Set(await jobs.distinct('_id', { _id: { $in: ids }, bucketId, ...SIMPLE }));
+    return groups.flatMap((group) =>
+      group.filter(({ id }) => missing.has(id)).sort((a, b) => (a.id < b.id ? -1 : 1)),
+    );
   });
-  try {
-    const options = { ordered: false, maxTimeMS: LOCK_WAIT_MS + successes.length };
-    const { matchedCount, deletedCount } = await database.jobs.bulkWrite(operations, options);
-    return { isComplete: matchedCount + deletedCount === successes.length, deletedCount };
-  } catch (error) {
-    if (codeOf(error) !== CODE.timeLimit) throw error;
-    await Promise.all([database.awaitMajority(), database.held.noteWait()]);
-    return { isComplete: false, deletedCount: Infinity };
-  }
+  for (const { id } of locked) held.ids.add(id);
+  return counts;
+}
+
+function valuesOf({ claimSeq, drop, ranMs, progress, result }: Settlement): string {
+  return drop ? claimSeq : `${claimSeq} ${ranMs && Math.round(ranMs)}\n${progress}\n${result}`;
 }

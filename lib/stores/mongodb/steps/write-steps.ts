@@ -11,7 +11,7 @@ import { compareBranches } from '../../../store/rules/waits.js';
 import type { StepWrite, Unserved, WaitBranch } from '../../../store/steps/step-store.js';
 import { isLockTimeout, StoreError } from '../../../store/faults/store-fault.js';
 import { groupBy } from '../../../support/collections/group-by.js';
-import { fewAtATime, findByIds, tolerate } from '../commands.js';
+import { fewAtATime, findByIds, ownValue, tolerate } from '../commands.js';
 import type { Database } from '../database.js';
 import type { JobDocument } from '../documents.js';
 import { CODE } from '../faults.js';
@@ -130,9 +130,7 @@ async function append(database: Database, writes: readonly LogWrite[]): Promise<
   const operations = [...groupBy(blind, kindOf).values()].map((group): AnyBulkWriteOperation<JobDocument> => {
     const [first] = group as [LogWrite];
     const ids = group.map(({ id }) => id);
-    const own = (valueOf: (write: LogWrite) => unknown): Document => ({
-      $arrayElemAt: [{ $literal: group.map(valueOf) }, { $indexOfArray: [{ $literal: ids }, '$_id'] }],
-    });
+    const own = (valueOf: (write: LogWrite) => unknown): Document => ownValue(ids, group.map(valueOf));
     const opens = !!first.waits?.length;
     const branches = new Map(opens ? group.map((write) => [write, branchesAfter([], write, now)]) : []);
     const fields = {
@@ -188,7 +186,9 @@ async function edit(database: Database, given: readonly Attempt[]): Promise<Unse
       return job && job.revision !== token ? { write, job } : [];
     });
     if (missing.length === 0) return { lost, skipped: [] };
-    if (isBlocked) return await editApart(database, missing, lost);
+    // A slow server has applied some of the writes, so the others stay together.
+    const staysTogether = missing.length < attempts.length && round < MAX_EDIT_ATTEMPTS - 1;
+    if (isBlocked && !staysTogether) return await editApart(database, missing, lost);
     const full = new Set(
       missing.map(({ job }) => job).filter(({ stepLogBytes = 0 }) => stepLogBytes >= MAX_LOG_BYTES),
     );
