@@ -16,8 +16,12 @@ export const freePort = () =>
     });
   });
 
-export async function startServer() {
+export async function startServer(flags) {
   if (process.env.BENCH_DATABASE_URL) return { url: process.env.BENCH_DATABASE_URL, stop: async () => {} };
+  return startEmbeddedServer(flags);
+}
+
+export async function startEmbeddedServer(flags = []) {
   const databaseDir = await mkdtemp(join(tmpdir(), 'ratchet-bench-'));
   const port = await freePort();
   const server = new EmbeddedPostgres({
@@ -33,6 +37,7 @@ export async function startServer() {
       ...['-c', 'shared_buffers=512MB'],
       ...['-c', 'max_wal_size=4GB'],
       ...['-c', 'max_connections=300'],
+      ...flags,
     ],
     onLog: () => {},
     onError: () => {},

@@ -10,5 +10,5 @@ async function timeImport(specifier) {
 
 await import('@nestjs/common');
 const nestMs = await timeImport('@nestjs/core');
-const importMs = await timeImport('nestjs-ratchet');
+const importMs = await timeImport(process.argv[2] ?? 'nestjs-ratchet');
 console.log(JSON.stringify({ importMs, nestMs }));

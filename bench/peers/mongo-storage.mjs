@@ -1,9 +1,15 @@
 /** Fills, watches and empties the jobs of a queue on MongoDB for the runner, in the same way for every system. */
 import { MongoClient } from 'mongodb';
 
+/** Counts the runner's own commands for each server address, so that they are not charged to the measured system. */
+export const runnerCommands = new Map();
+
 /** `jobs` names the collection. A job that has no outcome yet matches one of the filters in `unfinished`. */
 export async function mongoStorage(url, { jobs: name, unfinished, succeeded }) {
-  const client = await MongoClient.connect(url);
+  const client = await MongoClient.connect(url, { monitorCommands: true });
+  client.on('commandStarted', ({ address, commandName }) => {
+    if (commandName !== 'serverStatus') runnerCommands.set(address, (runnerCommands.get(address) ?? 0) + 1);
+  });
   const jobs = client.db().collection(name);
   return {
     jobs,
@@ -14,6 +20,12 @@ export async function mongoStorage(url, { jobs: name, unfinished, succeeded }) {
         await jobs.insertMany(
           Array.from({ length: Math.min(5000, count - from) }, (_, n) => documentOf(from + n)),
         );
+    },
+    /** Returns the number of documents that the whole server has written so far. */
+    async totals() {
+      const { inserted, updated, deleted } = (await client.db('admin').command({ serverStatus: 1 })).metrics
+        .document;
+      return { rows: inserted + updated + deleted };
     },
     succeeded: () => jobs.countDocuments(succeeded),
     async drained() {

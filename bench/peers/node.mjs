@@ -10,7 +10,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import pg from 'pg';
 import { now } from './numbers.mjs';
 
-const { adapter, mode, url } = JSON.parse(process.argv[2]);
+const { adapter, ...settings } = JSON.parse(process.argv[2]);
 const system = await import(`./systems/${adapter}.mjs`);
 const inspector = new Session();
 
@@ -24,6 +24,7 @@ let handled = 0;
 let firstJob;
 let gate;
 let executions = [];
+const starts = [];
 let claims;
 let connections = [];
 
@@ -60,8 +61,11 @@ async function untilNothingIsOpen() {
 const commands = {
   ready() {},
 
-  /** Starts a worker for a backlog. Its handlers do nothing. They wait for the command `go`, unless `isUngated` is set. */
-  async drain({ isUngated, ...workload }) {
+  /**
+   * Starts a worker for a backlog. Its handlers do nothing. They wait for the command `go`, unless `isUngated` is set.
+   * With `sharesKeys`, other processes run jobs of the same keys, so only the runner can check the order (`takeStarts`).
+   */
+  async drain({ isUngated, sharesKeys, ...workload }) {
     handled = 0;
     firstJob = Promise.withResolvers();
     gate = isUngated ? undefined : Promise.withResolvers();
@@ -69,19 +73,21 @@ const commands = {
       firstJob.resolve();
       return gate.promise;
     };
-    const checkOrder = workload.keys && orderCheck(workload.keys);
+    const checkOrder = workload.keys && !workload.limit && !sharesKeys && orderCheck(workload.keys);
     const handler = async (payload) => {
       if (checkOrder) checkOrder(payload);
+      if (sharesKeys) starts.push([payload.n, now()]);
       if (gate) await atGate();
       handled += 1;
     };
-    queue = await system.open({ url, mode, handler, ...workload });
+    queue = await system.open({ ...settings, handler, ...workload });
     if (queue.run) {
       await atGate();
       handled = await queue.run();
     }
   },
   firstJob: () => firstJob.promise,
+  takeStarts: () => starts.splice(0),
   go() {
     gate.resolve();
     gate = undefined;
@@ -99,7 +105,7 @@ const commands = {
       executions.push({ enqueuedAt, startedAt, endedAt: now() });
       handled += 1;
     };
-    queue = await system.open({ url, mode, handler, ...workload });
+    queue = await system.open({ ...settings, handler, ...workload });
     claims = queue.onClaim && { requests: 0, jobs: 0 };
     queue.onClaim?.((jobs) => {
       claims.requests += 1;
@@ -118,8 +124,8 @@ const commands = {
 
   /** Opens the queue without a worker, and `connections` connections for the app's own transactions. */
   async connect({ connections: length = 0 } = {}) {
-    queue = await system.open({ url, mode });
-    connections = Array.from({ length }, () => new pg.Client({ connectionString: url }));
+    queue = await system.open(settings);
+    connections = Array.from({ length }, () => new pg.Client({ connectionString: settings.url }));
     await Promise.all(connections.map((connection) => connection.connect()));
   },
   async enqueue(pauseMs) {
@@ -137,6 +143,12 @@ const commands = {
       calls.push(queue.enqueue({ n, enqueuedAt: now(), text: TEXT }));
     }
     await Promise.all(calls);
+  },
+  async enqueueBacklog({ jobs, size }) {
+    for (let from = 0; from < jobs; from += size)
+      await queue.enqueueMany(
+        Array.from({ length: Math.min(size, jobs - from) }, (_, n) => ({ n: from + n })),
+      );
   },
   async enqueueRate({ size, bulk, ms }) {
     const payloads = Array.from({ length: size }, (_, n) => ({ n }));

@@ -3,6 +3,10 @@ export const now = () => Number(process.hrtime.bigint()) / 1e6;
 
 export const sum = (values) => values.reduce((a, b) => a + b, 0);
 
+/** Returns how much each counter has grown between two readings, divided by `jobs`. */
+export const growthPerJob = (before, after, jobs) =>
+  Object.fromEntries(Object.keys(after).map((name) => [name, (after[name] - before[name]) / jobs]));
+
 export function quantile(values, share) {
   const sorted = values.toSorted((a, b) => a - b);
   const place = (sorted.length - 1) * share;

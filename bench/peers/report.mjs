@@ -6,6 +6,20 @@ const HEADINGS = {
   processCpu: 'process µs/job',
   serverCpu: 'server µs/job',
   cpu: 'CPU µs/job',
+  statements: 'statements/job',
+  logBytes: 'WAL bytes/job',
+  rows: 'rows written/job',
+  claimEntries: 'claim index entries/job',
+  indexEntries: 'all index entries/job',
+  lockWaits: 'waiting for a lock',
+  outOfOrder: 'jobs out of order',
+  enqueueServerCpu: 'of server µs: enqueue',
+  enqueueProcessCpu: 'of process µs: enqueue',
+  jobsShare: 'largest % of jobs',
+  statementsShare: 'largest % of statements',
+  rowsShare: 'largest % of rows',
+  logBytesShare: 'largest % of WAL',
+  serverCpuShare: 'largest % of server CPU',
   jobs: 'backlog',
   p50: 'p50 ms',
   p99: 'p99 ms',
@@ -42,11 +56,13 @@ export function summarize({ title, goals, subject = 'ratchet' }, measured) {
     ]);
     entries[name] = { medians: Object.fromEntries(medians), rounds };
   }
-  return { title, subject, entries, goals: goals.map((goal) => judge(goal, entries, subject)) };
+  const judged = goals.map((goal) => judge(goal, entries, goal.subject ?? subject));
+  return { title, subject, entries, goals: judged.filter((goal) => !goal.isOptional || 'ratio' in goal) };
 }
 
 function format(value) {
   if (!Number.isFinite(value)) return '-';
+  if (value > 0 && value < 0.1) return value.toPrecision(2);
   if (value < 100) return value.toFixed(value < 10 ? 2 : 1);
   return Math.round(value).toLocaleString('en').replaceAll(',', ' ');
 }
@@ -62,7 +78,8 @@ function columnsOf(entries, goals, subject) {
       const values = rounds.map((round) => round[figure]);
       return `${format(Math.min(...values))} to ${format(Math.max(...values))}`;
     }
-    const isCompared = index === 0 || goals.some((goal) => goal.of && goal.figure === figure);
+    const isCompared =
+      index === 0 || goals.some((goal) => goal.of && !goal.subject && goal.figure === figure);
     return [
       { heading: HEADINGS[figure], cellOf: value },
       ...(index === 0 ? [{ heading: 'range', cellOf: range }] : []),
@@ -73,10 +90,13 @@ function columnsOf(entries, goals, subject) {
 
 export function print(scenario, { title, subject, entries, goals, seconds }) {
   const columns = columnsOf(entries, goals, subject);
-  const rows = [
+  const table = [
     ['', ...columns.map(({ heading }) => heading)],
     ...Object.entries(entries).map(([name, entry]) => [name, ...columns.map(({ cellOf }) => cellOf(entry))]),
   ];
+  // A table with many figures is turned, so that it fits on a screen.
+  const isWide = columns.length > 2 * table.length;
+  const rows = isWide ? table[0].map((_, i) => table.map((row) => row[i])) : table;
   const widths = rows[0].map((_, i) => Math.max(...rows.map((row) => row[i].length)));
   console.log(`\n${scenario}: ${title} (took ${seconds} s)`);
   for (const row of rows) {
@@ -84,11 +104,12 @@ export function print(scenario, { title, subject, entries, goals, seconds }) {
       `  ${row.map((cell, i) => (i ? cell.padStart(widths[i]) : cell.padEnd(widths[i]))).join('   ')}`,
     );
   }
-  for (const { figure, atLeast, atMost, of, against, ratio, verdict } of goals) {
+  for (const { subject: judged, figure, atLeast, atMost, of, against, ratio, verdict } of goals) {
     const bound = atLeast ? `≥ ${atLeast}` : `≤ ${atMost}`;
     const rival = of ? ` × ${against ?? of.join(', ')}` : '';
     const absent = against ? of.filter((name) => !(name in entries)) : [];
     const caveat = absent.length > 0 ? ` (without ${absent.join(', ')})` : '';
-    console.log(`  ${verdict.padEnd(12)} ${HEADINGS[figure]} ${bound}${rival}: ${format(ratio)}${caveat}`);
+    const what = judged ? `${judged}: ${HEADINGS[figure]}` : HEADINGS[figure];
+    console.log(`  ${verdict.padEnd(12)} ${what} ${bound}${rival}: ${format(ratio)}${caveat}`);
   }
 }

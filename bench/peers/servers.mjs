@@ -1,6 +1,7 @@
 /**
  * Starts PostgreSQL, Redis and MongoDB for the runner. Each server has a `version`, gives every entry a database of its own with
- * `freshUrl(number)`, and reports the CPU time that it has used with `cpuMicros()`.
+ * `freshUrl(number)`, and reports the CPU time that it has used with `cpuMicros()`. PostgreSQL and MongoDB also have
+ * `counters()`, which returns the `statements` that they have run and the `logBytes` of their WAL or journal.
  */
 import { fork, spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
@@ -10,11 +11,20 @@ import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { MongoClient } from 'mongodb';
 import pg from 'pg';
-import { freePort, freshDatabase, startServer } from '../server.mjs';
+import { freePort, freshDatabase, startEmbeddedServer, startServer } from '../server.mjs';
+import { runnerCommands } from './mongo-storage.mjs';
+import { sum } from './numbers.mjs';
 import { cpuMicros, localPostmaster, processMicros } from './server-cpu.mjs';
+import { hideStatements } from './sql-storage.mjs';
 
-export async function startPostgres() {
-  const { url, stop } = await startServer();
+/** The commands with which a driver watches its server, and with which the runner reads the counters. */
+const MONITORING = ['hello', 'isMaster', 'serverStatus'];
+
+/** Starts one server of a group. A group needs several servers, so it cannot use BENCH_DATABASE_URL. */
+export const startMember = (kind) => (kind === 'mongodb' ? startMongo() : startPostgres(startEmbeddedServer));
+
+export async function startPostgres(start = startServer) {
+  const { url, stop } = await start(['-c', 'shared_preload_libraries=pg_stat_statements']);
   const admin = new pg.Client({ connectionString: url });
   admin.on('error', () => {}); // The next query fails.
   await admin.connect();
@@ -24,11 +34,22 @@ export async function startPostgres() {
   );
   const postmaster = localPostmaster(rows[0].pid, rows[0].port);
   const nameOf = (number) => `bench_peers_${number}`;
+  if (url !== process.env.BENCH_DATABASE_URL) await admin.query('create extension pg_stat_statements');
+  await hideStatements(admin);
+  // The server of BENCH_DATABASE_URL may lack the extension. Its statements are then not counted.
+  const statements = await admin.query('select from pg_stat_statements(false)').then(
+    () => 'select coalesce(sum(calls), 0) from pg_stat_statements(false) where toplevel',
+    () => `'NaN'`,
+  );
   let relay;
   return {
     version: rows[0].version,
     freshUrl: async (number) => (await freshDatabase(url, nameOf(number))).url,
-    drop: (number) => admin.query(`drop database ${nameOf(number)} with (force)`),
+    async drop(number) {
+      await admin.query(`drop database ${nameOf(number)} with (force)`);
+      // A full pg_stat_statements evicts entries, which would lower the count in the middle of a round.
+      if (url !== process.env.BENCH_DATABASE_URL) await admin.query('select pg_stat_statements_reset()');
+    },
     /** Returns a URL for the same database, on which every round trip takes about 2 ms longer. */
     async farUrl(nearUrl) {
       relay ??= await startRelay(admin);
@@ -38,6 +59,12 @@ export async function startPostgres() {
       return far.href;
     },
     cpuMicros: () => cpuMicros(postmaster),
+    async counters() {
+      const counted = await admin.query(
+        `select (${statements})::float8 as statements, (pg_current_wal_insert_lsn() - '0/0')::float8 as "logBytes"`,
+      );
+      return counted.rows[0];
+    },
     async stop() {
       relay?.stop();
       await admin.end();
@@ -138,6 +165,14 @@ export async function startMongo() {
     drop: (number) => client.db(nameOf(number)).dropDatabase(),
     // The threads of mongod end with their connections, and only the process keeps their time.
     cpuMicros: () => processMicros(server.pid),
+    async counters() {
+      const { metrics, wiredTiger } = await admin.command({ serverStatus: 1 });
+      const commands = Object.entries(metrics.commands).filter(([name]) => !MONITORING.includes(name));
+      return {
+        statements: sum(commands.map(([, { total = 0 }]) => total)) - (runnerCommands.get(host) ?? 0),
+        logBytes: wiredTiger.log['log bytes written'],
+      };
+    },
     async stop() {
       await client.close();
       kill();

@@ -7,16 +7,21 @@ import { createHash } from 'node:crypto';
 import {
   chmodSync,
   existsSync,
+  copyFileSync,
+  mkdirSync,
   mkdtempSync,
   readdirSync,
   readFileSync,
   rmSync,
   statSync,
+  symlinkSync,
   writeFileSync,
 } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { parseArgs } from 'node:util';
 import { pack, ROOT } from '../../tools/packed.mjs';
+import { BASELINE_PACKAGE } from './baseline.mjs';
 
 const HERE = import.meta.dirname;
 const npm = (cwd, ...parameters) =>
@@ -55,6 +60,30 @@ await installIfChanged(
     npm(HERE, 'install', '--no-save', await pack(scratch));
   },
 );
+
+/** Returns the tarball of a commit, which is built once, with the build tools of this checkout. */
+async function packCommit(revision) {
+  const git = (...parameters) => execFileSync('git', parameters, { cwd: ROOT, maxBuffer: 2 ** 28 });
+  const commit = `${git('rev-parse', '--verify', `${revision}^{commit}`)}`.trim();
+  const tarball = join(HERE, 'node_modules', `.baseline-${commit}.tgz`);
+  if (existsSync(tarball)) return tarball;
+  console.error(`building ${revision}`);
+  const checkout = mkdtempSync(join(scratch, 'baseline-'));
+  execFileSync('tar', ['-x', '-C', checkout], { input: git('archive', commit) });
+  symlinkSync(join(ROOT, 'node_modules'), join(checkout, 'node_modules'));
+  copyFileSync(await pack(checkout, checkout), tarball);
+  return tarball;
+}
+
+const { baseline } = parseArgs({ options: { baseline: { type: 'string' } }, strict: false }).values;
+if (typeof baseline === 'string') {
+  const tarball = baseline.endsWith('.tgz') ? baseline : await packCommit(baseline);
+  // The baseline is only unpacked, so both builds use the same Nest, drivers and other dependencies.
+  const folder = join(HERE, 'node_modules', BASELINE_PACKAGE);
+  rmSync(folder, { recursive: true, force: true });
+  mkdirSync(folder);
+  execFileSync('tar', ['-xzf', tarball, '-C', folder, '--strip-components=1']);
+}
 
 const runner = spawn(
   join(HERE, 'node_modules/node/bin/node'),

@@ -4,7 +4,10 @@ import { drain, timedDrains, timeWorkers } from './backlog.mjs';
 
 const MILLION = 1_000_000;
 const PG_BOSS = ['pgboss-fetch', 'pgboss-worker'];
-const BATCHING = ['graphile-batched', 'graphile-2000', 'pgboss-fetch'];
+const GRAPHILE = ['graphile-batched', 'graphile-2000'];
+const BATCHING = [...GRAPHILE, 'pgboss-fetch'];
+/** graphile-worker keeps no history, so the like-for-like entry is Ratchet with `history: 'drop'`. */
+const WITHOUT_HISTORY = { subject: 'ratchet-drop', figure: 'rate', atLeast: 1, of: GRAPHILE };
 
 /**
  * Until a process has run about this many jobs, V8 is still compiling, and a job costs the process up to four times the
@@ -16,26 +19,37 @@ export const MANY_PROCESSES = {
   processes8: {
     title: '8 processes on one backlog, all together',
     // BullMQ is left out, because it reaches only a fraction of these rates and takes long to fill.
-    entries: ['ratchet', 'ratchet/alone', ...BATCHING],
+    entries: ['ratchet', 'ratchet/alone', 'ratchet-drop', ...BATCHING],
     processes: (variant) => (variant === 'alone' ? 1 : 8),
     ...timedDrains({ seconds: 6, warmUpJobsPerProcess: JOBS_UNTIL_COMPILED }),
     goals: [
       { figure: 'rate', atLeast: 0.9, of: ['ratchet/alone'] },
-      { figure: 'rate', atLeast: 1, of: BATCHING },
+      { figure: 'rate', atLeast: 1, of: ['pgboss-fetch'] },
+      WITHOUT_HISTORY,
     ],
   },
 };
 
 const drainWith = (slots) => ({
   title: `drain no-op jobs, ${slots} slots`,
-  entries: ['ratchet', 'bare', 'graphile-default', 'graphile-batched', 'graphile-2000', ...PG_BOSS, 'bullmq'],
+  entries: [
+    'ratchet',
+    'ratchet-drop',
+    'bare',
+    'graphile-default',
+    ...GRAPHILE,
+    ...PG_BOSS,
+    'bullmq',
+    'bullmq-postgres',
+  ],
   ...timedDrains({ seconds: 1.5, workloadOf: () => ({ slots }) }),
   goals: [
     { figure: 'rate', atLeast: 1.5, of: ['graphile-batched'] },
     { figure: 'rate', atLeast: 1.5, of: ['graphile-2000'] },
     { figure: 'rate', atLeast: 8, of: ['graphile-default'] },
     { figure: 'rate', atLeast: 2, of: PG_BOSS },
-    { figure: 'rate', atLeast: 2, of: ['bullmq'] },
+    { figure: 'rate', atLeast: 2, of: ['bullmq', 'bullmq-postgres'] },
+    WITHOUT_HISTORY,
     { figure: 'rate', atLeast: 0.85, of: ['bare'] },
     { figure: 'cpu', atMost: 1.3, of: ['bare'] },
   ],
@@ -110,7 +124,7 @@ async function memoryRound(entry) {
   let peak = 0;
   async function watch(handled) {
     peak = Math.max(peak, await node.ask('rss'));
-    if (handled / MILLION >= marks[heaps.length]) heaps.push(await node.ask('liveHeap'));
+    if (handled / (MILLION * entry.scale) >= marks[heaps.length]) heaps.push(await node.ask('liveHeap'));
   }
   const { rate } = await drain(entry, MILLION, { watch });
   const [early, late] = [heaps.slice(0, 3), heaps.slice(3)].map(median);

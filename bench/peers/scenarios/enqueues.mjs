@@ -1,7 +1,7 @@
 /** One process enqueues as many jobs as it can, outside of any transaction. No worker runs. */
 
 /** The mode of a peer makes no difference to its enqueues, except that pg-boss's mode `worker` adds a notification. */
-const PEERS = ['graphile-default', 'pgboss-fetch', 'bullmq'];
+const PEERS = ['graphile-default', 'pgboss-fetch', 'bullmq', 'bullmq-postgres'];
 
 const enqueues = (title, { size, bulk, atLeast }) => ({
   title,

@@ -7,7 +7,8 @@ import { median } from '../numbers.mjs';
 const SCRIPT = join(import.meta.dirname, '../import-time.mjs');
 const PROCESSES_PER_ROUND = 5;
 
-const timeImports = async () => JSON.parse((await promisify(execFile)(process.execPath, [SCRIPT])).stdout);
+const timeImports = async ({ build }) =>
+  JSON.parse((await promisify(execFile)(process.execPath, [SCRIPT, build])).stdout);
 
 export const IMPORT = {
   import: {
@@ -16,9 +17,9 @@ export const IMPORT = {
     processes: () => 0,
     // The warm-up brings the files into the operating system's cache.
     warmUp: timeImports,
-    async round() {
+    async round(entry) {
       const times = [];
-      while (times.length < PROCESSES_PER_ROUND) times.push(await timeImports());
+      while (times.length < PROCESSES_PER_ROUND) times.push(await timeImports(entry));
       const [importMs, nestMs] = ['importMs', 'nestMs'].map((name) =>
         median(times.map((time) => time[name])),
       );

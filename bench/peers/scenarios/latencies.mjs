@@ -1,6 +1,6 @@
 /** Measures how long a single job waits for a worker that has nothing else to do. */
 import { median, now, quantile } from '../numbers.mjs';
-import { askAll, SLOTS, untilHandled } from './rounds.mjs';
+import { askAll, costPerJob, SLOTS, takeSample, untilHandled } from './rounds.mjs';
 
 const PAUSE_MS = 5;
 const JOBS = 200;
@@ -9,22 +9,26 @@ const LEAD_IN_JOBS = 20;
 
 const latency = (where, { processes, atMost }) => ({
   title: `from the call of enqueue to the handler's first line, idle worker in ${where}, ${PAUSE_MS} ms between jobs`,
-  entries: ['ratchet', 'graphile-default', 'pgboss-worker', 'bullmq'],
+  entries: ['ratchet', 'graphile-default', 'pgboss-worker', 'bullmq', 'bullmq-postgres'],
   processes: () => processes,
-  async round({ nodes, storage }) {
+  async round(entry) {
+    const { nodes, storage } = entry;
     const [worker, producer = worker] = nodes;
     await worker.ask('serve', { slots: SLOTS, mostlyIdle: true });
     if (producer !== worker) await producer.ask('connect');
+    let before;
     for (let jobs = 1; jobs <= LEAD_IN_JOBS + JOBS; jobs++) {
       const start = now();
       await producer.ask('enqueue', PAUSE_MS);
       await untilHandled([worker], jobs, start);
+      if (jobs === LEAD_IN_JOBS) before = await takeSample(entry);
     }
+    const { statements } = costPerJob(before, await takeSample(entry), JOBS);
     const executions = (await worker.ask('takeExecutions')).slice(LEAD_IN_JOBS);
     const waits = executions.map(({ enqueuedAt, startedAt }) => startedAt - enqueuedAt);
     await askAll(nodes, 'close');
     await storage.clear();
-    return { p50: median(waits), p99: quantile(waits, 0.99) };
+    return { p50: median(waits), p99: quantile(waits, 0.99), statements };
   },
   goals: ['p50', 'p99'].map((figure) => ({ figure, atMost, of: ['graphile-default'] })),
 });

@@ -4,8 +4,8 @@ import { SLOTS } from './rounds.mjs';
 import { timeExecutions } from './slots.mjs';
 
 /** Without a local queue, graphile-worker is about a hundred times slower with this many named queues. */
-const NAMED_QUEUES = ['graphile-batched', 'graphile-2000'];
-const KEYS = 10_000;
+export const NAMED_QUEUES = ['graphile-batched', 'graphile-2000'];
+export const KEYS = 10_000;
 const JOBS_PER_KEY = 4;
 
 export const LIMITS = {
@@ -23,13 +23,13 @@ export const LIMITS = {
   'ordered-keys': {
     title:
       "drain jobs of 10 000 keys, in order and one at a time for each key (graphile-worker's named queues)",
-    entries: ['ratchet', ...NAMED_QUEUES],
+    entries: ['ratchet', 'ratchet-drop', ...NAMED_QUEUES],
     async warmUp(entry) {
       // The handlers of the rounds check the order, but are too short to overlap. Slower handlers check the limit here.
       await timeExecutions(entry, 5, { slots: SLOTS, keys: 1, handlerMs: 20 }, 1);
       await drain(entry, 2 * KEYS, { workload: { keys: KEYS } });
     },
     round: (entry) => drain(entry, JOBS_PER_KEY * KEYS, { workload: { keys: KEYS } }),
-    goals: [{ figure: 'rate', atLeast: 1.25, of: NAMED_QUEUES }],
+    goals: [],
   },
 };

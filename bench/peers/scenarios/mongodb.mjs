@@ -1,4 +1,5 @@
 /** Measures Ratchet on MongoDB beside Agenda on the same server, and beside Ratchet on PostgreSQL. */
+import { baselineOf } from '../baseline.mjs';
 import { timedDrains } from './backlog.mjs';
 import { LARGE_BACKLOGS } from './drains.mjs';
 import { LATENCIES } from './latencies.mjs';
@@ -8,8 +9,10 @@ import { STEPS } from './steps.mjs';
 
 const SUBJECT = 'ratchet-mongodb';
 const AGENDA = ['agenda-default', 'agenda-tuned'];
+/** This goal is meant for release 0.2.0 as the baseline. */
+const LESS_SERVER_CPU = { figure: 'serverCpu', atMost: 0.667, of: [baselineOf(SUBJECT)] };
 
-const drainBy = (processes) => ({
+const drainBy = (processes, ...goals) => ({
   title: `drain no-op jobs on MongoDB, ${processes} × ${SLOTS} slots`,
   subject: SUBJECT,
   entries: [SUBJECT, ...AGENDA, 'ratchet'],
@@ -23,10 +26,11 @@ const drainBy = (processes) => ({
   goals: [
     { figure: 'rate', atLeast: 10, of: AGENDA },
     { figure: 'rate', atLeast: 0.167, of: ['ratchet'] },
+    ...goals,
   ],
 });
 
-/** Runs a scenario that exists for PostgreSQL on both databases. Its figures are only reported. */
+/** Runs a scenario that exists for PostgreSQL on both databases, without its goals. */
 const onBoth = (scenario, ...peers) => ({
   ...scenario,
   subject: SUBJECT,
@@ -35,7 +39,7 @@ const onBoth = (scenario, ...peers) => ({
 });
 
 export const MONGODB = {
-  'mongodb-drain': drainBy(1),
+  'mongodb-drain': drainBy(1, LESS_SERVER_CPU),
   'mongodb-processes4': drainBy(4),
   'mongodb-deep': {
     ...LARGE_BACKLOGS.deep,
@@ -47,6 +51,10 @@ export const MONGODB = {
   'mongodb-keys': {
     ...onBoth(LIMITS['ordered-keys']),
     title: 'drain jobs of 10 000 keys, in order and one at a time for each key',
+    goals: [LESS_SERVER_CPU],
   },
-  'mongodb-latency': onBoth(LATENCIES['latency-other'], 'agenda-default'),
+  'mongodb-latency': {
+    ...onBoth(LATENCIES['latency-other'], 'agenda-default'),
+    goals: [{ figure: 'p50', atMost: 1, of: ['agenda-default'] }],
+  },
 };

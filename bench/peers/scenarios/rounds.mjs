@@ -1,6 +1,6 @@
-/** What the rounds of all scenarios share: waiting for jobs, counting them, and measuring CPU time. */
+/** What the rounds of all scenarios share: waiting for jobs, counting them, and measuring their cost. */
 import { setTimeout as sleep } from 'node:timers/promises';
-import { now, sum } from '../numbers.mjs';
+import { growthPerJob, now, sum } from '../numbers.mjs';
 
 export const SLOTS = 24;
 /** A round fails if it makes no progress for this long. */
@@ -48,15 +48,25 @@ export async function checkAndClear(entry, jobs) {
   await storage.clear();
 }
 
-/** Returns the `progress` of each node, and the CPU time that the server has used so far. */
-export async function takeSample({ nodes, server }) {
-  return { progress: await askAll(nodes, 'progress'), serverMicros: server.cpuMicros() };
+/** Returns the CPU time and the counters of each of the entry's servers so far. */
+export const sampleServers = ({ members }) =>
+  Promise.all(
+    members.map(async ({ server }) => ({ serverCpu: server.cpuMicros(), ...(await server.counters?.()) })),
+  );
+
+/** Returns the `progress` of each node, and the work that the `servers` have done so far. */
+export async function takeSample(entry) {
+  return { progress: await askAll(entry.nodes, 'progress'), servers: await sampleServers(entry) };
 }
 
-/** Returns the CPU time between two samples, in microseconds per job. */
-export function cpuPerJob(before, after, jobs) {
+/** Adds up the figures that have the same name. */
+export const addUp = (parts) =>
+  Object.fromEntries(Object.keys(parts[0]).map((name) => [name, sum(parts.map((part) => part[name]))]));
+
+/** Returns the work between two samples for each job. CPU times are in microseconds. */
+export function costPerJob(before, after, jobs) {
   const processMicros = ({ progress }) => sum(progress.map(({ cpuMicros }) => cpuMicros));
   const processCpu = (processMicros(after) - processMicros(before)) / jobs;
-  const serverCpu = (after.serverMicros - before.serverMicros) / jobs;
-  return { processCpu, serverCpu, cpu: processCpu + serverCpu };
+  const { serverCpu, ...counts } = growthPerJob(addUp(before.servers), addUp(after.servers), jobs);
+  return { processCpu, serverCpu, cpu: processCpu + serverCpu, ...counts };
 }

@@ -31,14 +31,15 @@ export const BUSY_SLOTS = {
 
 /** Drains a backlog, and returns when each execution started and ended. Throws if more than `atOnce` ran at once. */
 export async function timeExecutions(entry, jobs, workload, atOnce = workload.slots) {
-  const { nodes, storage } = entry;
+  const { storage } = entry;
+  const nodes = entry.nodes.slice(0, 1);
   await storage.fill(jobs, workload);
   await nodes[0].ask('serve', workload);
   await untilHandled(nodes, jobs, now());
   await untilDrained(storage);
   const executions = await nodes[0].ask('takeExecutions');
   await nodes[0].ask('close');
-  await checkAndClear(entry, jobs);
+  await checkAndClear({ ...entry, nodes }, jobs);
 
   const runningAt = (at) =>
     executions.filter(({ startedAt, endedAt }) => startedAt <= at && at < endedAt).length;

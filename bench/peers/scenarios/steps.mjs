@@ -11,7 +11,7 @@ const withSteps = (steps) => ({
   ...timedDrains({
     seconds: 2,
     workloadOf: () => ({ steps }),
-    minBacklogOf: ({ name }) => (name === 'ratchet' ? 3000 : 200),
+    minBacklogOf: ({ system }) => (system === 'ratchet' ? 3000 : 200),
   }),
   goals: [{ figure: 'rate', atLeast: 20, of: ['dbos-direct'] }],
 });

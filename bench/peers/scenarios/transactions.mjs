@@ -2,7 +2,7 @@
  * An app enqueues jobs inside its own transactions, on eight `pg` connections. Each transaction is BEGIN, one enqueue and
  * COMMIT. No worker runs. A key is a new UUID that the queue must check for duplicates.
  */
-import { cpuPerJob, expectCount, takeSample } from './rounds.mjs';
+import { costPerJob, expectCount, takeSample } from './rounds.mjs';
 
 const PEERS = ['graphile-default', 'pgboss-fetch', 'dbos-queue'];
 const CONNECTIONS = 8;
@@ -26,7 +26,7 @@ function transactions({ withKey = false, isFar = false }) {
     await node.ask('close');
     expectCount(entry, 'stored jobs', await storage.unfinished(), leadIn.jobs + jobs + (withKey ? 1 : 0));
     await storage.clear();
-    return { rate: (jobs * 1000) / tookMs, ...cpuPerJob(before, after, jobs) };
+    return { rate: (jobs * 1000) / tookMs, ...costPerJob(before, after, jobs) };
   }
   return {
     title: `enqueue in a transaction${withKey ? ' with a key' : ''}, ${CONNECTIONS} connections${isFar ? ', 2 ms away' : ''}`,

@@ -14,10 +14,12 @@
  * - `jobs`: The size of the backlog.
  * - `steps`: Each job runs this many durable steps before the handler.
  * - `keys`: Job `n` has the key `n % keys`, and the jobs of one key run one at a time.
+ * - `limit`: This many jobs of one key run at a time instead, in any order.
  * - `hasLimitedHandler`: The worker has a second handler, which has a limit and gets no jobs.
  */
 export const SYSTEMS = {
   ratchet: { adapter: 'ratchet', server: 'postgres' },
+  'ratchet-drop': { adapter: 'ratchet', mode: 'drop', server: 'postgres' },
   bare: { adapter: 'bare', server: 'postgres' },
   'graphile-default': { adapter: 'graphile', mode: 'default', server: 'postgres' },
   'graphile-tuned': { adapter: 'graphile', mode: 'tuned', server: 'postgres' },
@@ -28,6 +30,7 @@ export const SYSTEMS = {
   'dbos-queue': { adapter: 'dbos', mode: 'queue', server: 'postgres' },
   'dbos-direct': { adapter: 'dbos', mode: 'direct', server: 'postgres' },
   bullmq: { adapter: 'bullmq', server: 'redis' },
+  'bullmq-postgres': { adapter: 'bullmq-postgres', server: 'postgres' },
   'ratchet-mongodb': { adapter: 'ratchet-mongodb', server: 'mongodb' },
   'agenda-default': { adapter: 'agenda', mode: 'default', server: 'mongodb' },
   'agenda-tuned': { adapter: 'agenda', mode: 'tuned', server: 'mongodb' },

@@ -1,22 +1,24 @@
 /** Ratchet on MongoDB, with its own client for the URL. Everything else is as in ratchet.mjs. */
-import { mongoStore } from 'nestjs-ratchet/mongodb';
 import { mongoStorage } from '../mongo-storage.mjs';
-import { fillInBatches } from '../sql-storage.mjs';
+import { prepare } from '../prepare.mjs';
 import { open as openRatchet } from './ratchet.mjs';
 
 const DAY_MS = 86_400_000;
 
-export const open = (options) => openRatchet({ ...options, store: mongoStore({ url: options.url }) });
+export async function open(options) {
+  const { mongoStore } = await import(`${options.build}/mongodb`);
+  return openRatchet({ ...options, databaseOf: (url) => ({ store: mongoStore({ url }) }) });
+}
 
-export async function storage({ url }) {
-  await (await open({ url })).close();
+export async function storage({ build, url }) {
+  await prepare('ratchet-mongodb', { build, url });
   const collections = await mongoStorage(url, {
     jobs: 'ratchet.job',
     unfinished: [{ queue: { $in: ['plain', 'limited'] } }, { bucketId: { $gte: '' } }],
     succeeded: { status: 'succeeded', endedAt: { $gte: new Date(0) } },
   });
   const fill = async (jobs, { keys } = {}) => {
-    await fillInBatches(await open({ url, keys }), jobs);
+    await prepare('ratchet-mongodb', { build, url, keys }, jobs);
     await collections.settle();
   };
   return {

@@ -1,29 +1,57 @@
-/** Ratchet as an app has it: the packed build in a Nest application context, no option set but `concurrency`. */
+/**
+ * Ratchet as an app has it: the packed build in a Nest application context, no option set but `concurrency`. In the mode
+ * `drop`, the jobs have `history: 'drop'`. `build` names the package to import. With `memberUrls`, the app has a group with
+ * one instance for each URL, and only `enqueueMany` adds jobs.
+ */
 import 'reflect-metadata';
 import { Module } from '@nestjs/common';
 import { ModulesContainer, NestFactory } from '@nestjs/core';
-import { defineJob, Job, JobScheduler, RatchetModule } from 'nestjs-ratchet';
-import { fillInBatches, sqlStorage } from '../sql-storage.mjs';
+import { prepare } from '../prepare.mjs';
+import { sqlStorage } from '../sql-storage.mjs';
 
 export const NAME = 'bench.noop';
-const Noop = defineJob(NAME);
-const defineKeyedJob = (keys) =>
-  defineJob('bench.keyed', { concurrency: { limit: 1, key: ({ n }) => `key-${n % keys}` } });
+const GROUP = 'servers';
 
-export async function open({ url, store, slots, handler, steps, keys, hasLimitedHandler }) {
-  const definition = keys ? defineKeyedJob(keys) : Noop;
+export async function open({
+  build,
+  url,
+  memberUrls,
+  mode,
+  databaseOf = (connection) => ({ connection }),
+  ...workload
+}) {
+  const { slots, handler, steps, keys, limit = 1, hasLimitedHandler } = workload;
+  const { defineJob, Job, JobScheduler, RatchetInstances, RatchetModule } = await import(build);
+  const common = { ...(mode === 'drop' && { history: 'drop' }), ...(memberUrls && { instance: GROUP }) };
+  const defineKeyedJob = (count) =>
+    defineJob('bench.keyed', { ...common, concurrency: { limit, key: ({ n }) => `key-${n % count}` } });
+  const definition = keys ? defineKeyedJob(keys) : defineJob(NAME, common);
   async function runWithSteps(payload, context) {
     for (let step = 0; step < steps; step++) await context.step(`step-${step}`, async () => step);
     await handler(payload);
   }
-  const providers = [providerOf(definition, steps ? runWithSteps : handler)];
-  if (hasLimitedHandler) providers.push(providerOf(defineKeyedJob(1), handler));
+  const providers = [providerOf(Job(definition), steps ? runWithSteps : handler)];
+  if (hasLimitedHandler) providers.push(providerOf(Job(defineKeyedJob(1)), handler));
 
   class App {}
   const options = handler ? { concurrency: slots } : { worker: false };
-  const database = store ? { store } : { connection: url };
-  Module({ imports: [RatchetModule.forRoot({ ...database, ...options })], providers })(App);
+  const instances = memberUrls?.map((member, n) => ({
+    name: `server-${n}`,
+    group: GROUP,
+    ...databaseOf(member),
+  }));
+  const imports = (instances ?? [databaseOf(url)]).map((instance) =>
+    RatchetModule.forRoot({ ...instance, ...options }),
+  );
+  Module({ imports, providers })(App);
   const app = await NestFactory.createApplicationContext(App, { logger: ['error', 'warn'] });
+  if (memberUrls) {
+    const group = app.get(RatchetInstances);
+    return {
+      enqueueMany: (payloads) => enqueueInGroup(group, definition, payloads),
+      close: () => app.close(),
+    };
+  }
   const scheduler = app.get(JobScheduler);
   return {
     enqueue: (payload) => scheduler.enqueue(definition, payload),
@@ -41,13 +69,21 @@ export async function open({ url, store, slots, handler, steps, keys, hasLimited
   };
 }
 
-function providerOf(definition, handler) {
+function enqueueInGroup(group, definition, payloads) {
+  const parts = Map.groupBy(
+    payloads.map((payload) => ({ payload })),
+    ({ payload }) => group.pick(GROUP, `key-${payload.n}`).scheduler,
+  );
+  return Promise.all([...parts].map(([scheduler, jobs]) => scheduler.enqueueMany(definition, jobs)));
+}
+
+function providerOf(decorator, handler) {
   class Handlers {
     run(payload, context) {
       return handler(payload, context);
     }
   }
-  Job(definition)(Handlers.prototype, 'run', Object.getOwnPropertyDescriptor(Handlers.prototype, 'run'));
+  decorator(Handlers.prototype, 'run', Object.getOwnPropertyDescriptor(Handlers.prototype, 'run'));
   return Handlers;
 }
 
@@ -69,21 +105,22 @@ const insertJobs = (due) => `
   select ${ID}, '${NAME}', 1, 'default', 2, ${due}, now(), json_build_object('n', n)
     from generate_series(1, $1::int) n`;
 
-export async function storage({ url }) {
-  await (await open({ url })).close();
+export async function storage({ build, url, mode }) {
+  await prepare('ratchet', { build, url });
   const tables = await sqlStorage(url, {
     table: 'ratchet.job',
     others: ['job_history', 'execution', 'idempotency_key', 'line', 'line_change', 'step'].map(
       (table) => `ratchet.${table}`,
     ),
-    succeeded: `ratchet.job_history where outcome = 'succeeded'`,
+    claimIndex: 'job_claim',
+    succeeded: mode !== 'drop' && `ratchet.job_history where outcome = 'succeeded'`,
     insert: insertJobs(`date_trunc('milliseconds', now())`),
   });
   return {
     ...tables,
-    async fill(jobs, { keys } = {}) {
+    async fill(jobs, { keys, limit } = {}) {
       if (!keys) return tables.fill(jobs);
-      await fillInBatches(await open({ url, keys }), jobs);
+      await prepare('ratchet', { build, url, mode, keys, limit }, jobs);
       await tables.settle('ratchet.line');
     },
     async addDelayedAndFinished(jobs) {
