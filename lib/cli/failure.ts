@@ -36,6 +36,8 @@ export class Failure extends Error {
   instance?: string;
   /** The instances that could not be searched. */
   missing?: readonly string[];
+  /** True if the database has answered that the requested thing does not exist. */
+  isNotFound?: boolean;
 
   constructor(
     readonly exit: Exit,
@@ -66,5 +68,6 @@ export function failureOf(error: unknown): Failure {
   if (error.code === 'BULK_INTERRUPTED')
     return new Failure('database', error.message, ...failureOf(error.cause).lines);
   if (/^(STORE|SCHEMA|DATABASE)_/.test(error.code)) return new Failure('database', error.message);
-  return new Failure(error.code.startsWith('INVALID_') ? 'usage' : 'refused', error);
+  const failure = new Failure(error.code.startsWith('INVALID_') ? 'usage' : 'refused', error);
+  return Object.assign(failure, { isNotFound: error.code.endsWith('_NOT_FOUND') });
 }

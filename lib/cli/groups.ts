@@ -2,6 +2,7 @@
  * Combines the results of a group's members: adds up their counts, and merges their lists into one page. instances.ts
  * calls this. The pages of a list must contain each row once, even if a member was down for some of the pages.
  */
+import { idOfCursor } from '../client/job-arguments.js';
 import { showValue } from '../errors/wording.js';
 import { DEFAULTS } from '../settings/defaults.js';
 import { isPlainObject } from '../support/input/reader.js';
@@ -58,7 +59,9 @@ export function mergePages(
     ({ name, page }) => page?.rows.map((row) => ({ instance: name, ...row })) ?? [],
   );
   if (list.isNewestFirst) all.sort((a, b) => (a.id < b.id ? 1 : -1));
-  const rows = all.slice(0, limit);
+  // A member's page can end early, with more matches to come. Older jobs of other members must wait for those.
+  const stops = results.flatMap(({ page }) => (list.isNewestFirst ? (idOfCursor(page?.cursor) ?? []) : []));
+  const rows = all.filter(({ id }) => stops.every((stop) => id >= stop)).slice(0, limit);
   const cursors = new Map(before);
   for (const { name, page } of results) {
     const last = rows.findLast(({ instance }) => instance === name);

@@ -161,7 +161,9 @@ async function runOnAll(
     throw Object.assign(mistake, { instance: undefined });
   const merged = group ? (mergePages(results, cursors, call.flags.limit) ?? addCounts(results)) : undefined;
   const separate = results.filter(({ page }) => !(merged && page));
-  const missing = results.filter(({ failure, page, counts }) => failure ?? (merged && !page && !counts));
+  const missing = results.filter(({ failure, page, counts }) =>
+    merged ? !page && !counts : failure && !failure.isNotFound,
+  );
   return {
     json: {
       group,

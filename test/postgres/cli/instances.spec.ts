@@ -88,6 +88,14 @@ describe('the command line with several instances', () => {
     expect((await ratchet('diagnose --all', withDown)).out).toMatch(/Instance "down":\n.*ECONNREFUSED/);
   });
 
+  it.each(['limits', 'schedules'])(
+    'does not call "%s NAME --all" incomplete because an instance has no such name',
+    async (command) => {
+      expect(await json(`${command} unknown --all`)).toEqual({ code: 4, instances: expect.any(Array) });
+      expect(await json(`${command} unknown --all`, withDown)).toMatchObject({ code: 3, missing: ['down'] });
+    },
+  );
+
   it('migrates each instance in its own schema, and suggests commands for the same instance', async () => {
     const config = configWith({ default: main.url, fresh: { connection: billing.url, schema: 'fresh' } });
     expect(await ratchet('status --all', config)).toMatchObject({
