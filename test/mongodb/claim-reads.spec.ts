@@ -1,8 +1,9 @@
 /** A claim leaves out queries according to what its previous read found. These cases cover backlogs and single jobs. */
 import { afterEach, beforeEach, describe, expect, it, jest } from '@jest/globals';
-import { Collection, Db } from 'mongodb';
+import { BSON, Collection, Db } from 'mongodb';
 import { HOUR_MS, idsOf, Scene } from '../../lib/testing/contract/store/scene.js';
 import { OpenedSubject } from '../../lib/testing/contract/store/subject.js';
+import { REQUESTS } from './chaos/mongo-chaos-store.js';
 import { useMongoSubject } from './mongo-subject.js';
 import { runSingleJobs, SMALL_CLAIM } from './single-jobs.js';
 
@@ -63,6 +64,15 @@ describe('a small claim after several wakeups for single jobs', () => {
       takes: 1,
       others: 1,
     });
+  });
+
+  it('is not mistaken for another request by the chaos tests', async () => {
+    const sent = jest.spyOn(Db.prototype, 'command');
+    await scene.node.exchange(SMALL_CLAIM);
+    const [take] = sent.mock.calls.find(([command]) => 'findAndModify' in command)!;
+    const bytes = Buffer.from(BSON.serialize(take)).toString('latin1');
+    const matches = Object.entries(REQUESTS).filter(([, pattern]) => pattern.test(bytes));
+    expect(matches.map(([name]) => name)).toEqual(['claim']);
   });
 
   it('returns all due jobs in the order of their priorities', async () => {

@@ -101,3 +101,17 @@ describe.each(Object.entries(KINDS))('a late claim of a job %s', (_, insert) => 
     expect((await scene.node.settle(job!, { outcome: 'succeeded' })).recorded).toEqual([id]);
   });
 });
+
+it.each<[string, () => Promise<unknown>]>([
+  ['its lane was paused', () => scene.connection.buckets!.pauseLane(scene.node.bucket.lane)],
+  ['its bucket was drained', () => scene.connection.buckets!.drainBucket(scene.node.bucket.id)],
+])('reconcile releases the job of a failed small claim if %s before the claim', async (_, stop) => {
+  await runSingleJobs(scene);
+  await stop();
+  const job = await scene.node.inserted();
+  const deliver = await failClaim(async () => (await scene.node.exchange(SMALL_CLAIM)).claimed);
+  await deliver();
+  expect(await scene.view(job)).toMatchObject({ status: 'running' });
+  expect(await findOrphans()).toEqual([]);
+  expect(await scene.view(job)).toMatchObject({ status: 'pending', executions: 0 });
+});

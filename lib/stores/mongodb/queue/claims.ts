@@ -52,10 +52,12 @@ export interface ClaimAttempt {
 
 /** A request that failed after it had sent its write. */
 interface FailedClaim {
-  readonly bucketId: string;
+  readonly bucket: BucketRef;
   readonly untilMs: number;
   /** The jobs of the request that `reconcile` has shown to the worker. */
   readonly reconciledIds: Set<string>;
+  /** Whether the bucket was allowed to claim. After `takeOldest`, this is unknown until `reconcile` reads the bucket. */
+  wasAllowed: boolean | undefined;
 }
 
 export class ClaimWriter {
@@ -68,7 +70,7 @@ export class ClaimWriter {
   /** Takes the place of `Database.request` for a request that may claim jobs. */
   request<T>(bucket: BucketRef, work: (attempt: ClaimAttempt) => Promise<T>): Promise<T> {
     const token = newRevision();
-    const state = { hasWritten: false, hasFailed: false };
+    const state = { hasWritten: false, hasTaken: false, hasFailed: false };
     const beginWrite = (): void => {
       if (state.hasFailed)
         throw new StoreError(
@@ -98,6 +100,7 @@ export class ClaimWriter {
       },
       takeOldest: (filter) => {
         beginWrite();
+        state.hasTaken = true;
         return this.#takeOldest(bucket, token, filter, attempt.update(this.database.now));
       },
     };
@@ -110,7 +113,8 @@ export class ClaimWriter {
         state.hasFailed = true;
         if (!state.hasWritten) throw error;
         this.#failedClaims.set(token, {
-          bucketId: bucket.id,
+          bucket,
+          wasAllowed: state.hasTaken ? undefined : true,
           untilMs: realTime.monotonicMs() + LATE_WRITE_MS,
           reconciledIds: new Set(),
         });
@@ -126,13 +130,28 @@ export class ClaimWriter {
     this.#reconciling += 1;
     try {
       await Promise.allSettled(this.#underWay);
-      const jobs = await read();
+      const jobs = await this.#keepAllowed(await read());
       if (jobs.some(hasStaleTenant)) await this.#repairTenants(jobs);
       for (const { _id, claimToken = '' } of jobs) this.#failedClaims.get(claimToken)?.reconciledIds.add(_id);
       return jobs;
     } finally {
       this.#reconciling -= 1;
     }
+  }
+
+  /** Releases the jobs that a failed request has taken from a paused lane or for a drained bucket, and returns the others. */
+  async #keepAllowed(jobs: readonly JobDocument[]): Promise<JobDocument[]> {
+    const refused = new Set<JobDocument>();
+    for (const job of jobs) {
+      const failed = this.#failedClaims.get(job.claimToken ?? '');
+      if (!failed) continue;
+      const mayClaim = failed.wasAllowed ?? (await readWithBucket(this.database, failed.bucket)).mayClaim;
+      // The first result counts, because a concurrent `reconcile` may already have given the job to the worker.
+      failed.wasAllowed ??= mayClaim;
+      if (!failed.wasAllowed) refused.add(job);
+    }
+    await this.#release([...refused]);
+    return jobs.filter((job) => !refused.has(job));
   }
 
   async #write(
@@ -175,9 +194,9 @@ export class ClaimWriter {
       query,
       sort: IN_DUE_ORDER,
       hint: 'queue',
+      fields: CLAIMED_FIELDS,
       update,
       new: true,
-      fields: CLAIMED_FIELDS,
       maxTimeMS: LOCK_WAIT_MS,
       writeConcern: DB_OPTIONS.writeConcern,
     };
@@ -199,7 +218,7 @@ export class ClaimWriter {
     for (const [token, { untilMs }] of this.#failedClaims)
       if (untilMs < realTime.monotonicMs()) this.#failedClaims.delete(token);
     const tokens = [...this.#failedClaims]
-      .filter(([, failed]) => failed.bucketId === bucketId)
+      .filter(([, failed]) => failed.bucket.id === bucketId)
       .map(([token]) => token);
     if (tokens.length === 0 || this.#reconciling > 0) return;
     const filter = { bucketId, claimToken: { $in: tokens } };
