@@ -1,19 +1,22 @@
 /**
- * `npm run bench:many-nodes -- [rescue] [wakeup] [throughput] [soak] [--minutes N]`: several node processes on one database. Without a
- * name: all but the soak. Clients, nodes and server share the machine.
+ * `npm run bench:many-nodes -- [rescue] [wakeup] [throughput] [cost] [soak] [--minutes N] [--nodes 1,8,32] [--jobs N]`: several
+ * nodes on one database. Without a name: the first three. Clients, nodes and server share the machine.
  */
 import { fork } from 'node:child_process';
+import { readFileSync } from 'node:fs';
 import { cpus } from 'node:os';
 import { fileURLToPath } from 'node:url';
 import { parseArgs } from 'node:util';
 import pg from 'pg';
-import { defineJob } from '../dist/index.js';
+import { defineJob, RatchetBuckets } from '../dist/index.js';
 import { startApp } from './app.mjs';
 import { median } from './measures.mjs';
 import { freshDatabase, startServer } from './server.mjs';
 
 const BACKLOG = 40_000;
 const SLOTS = 24;
+/** The size of each claim in `cost`. Its nodes have no buffer, because a buffer's size depends on the node's share of the CPU. */
+const COST_SLOTS = 250;
 const WAKEUPS = 500;
 const HELD = 50;
 const NODES = 8;
@@ -133,6 +136,67 @@ async function jobsPerSecond(url, count) {
   return BACKLOG / seconds;
 }
 
+/** The CPU time of a server process. It is known only for a local server on Linux. */
+function cpuMicros(pid) {
+  try {
+    return Number.parseInt(readFileSync(`/proc/${pid}/schedstat`, 'utf8')) / 1_000;
+  } catch {
+    return NaN;
+  }
+}
+
+/**
+ * What one job of a backlog costs the server with so many nodes, which share this process. `middle` leaves out the first 30 % and
+ * the last 10 % of the jobs. The server reports its counts up to a second late, so `middle` needs a run of many seconds.
+ */
+async function costPerJob(url, client, count, jobs) {
+  const operator = await startApp(url, { worker: false });
+  await operator.app.get(RatchetBuckets).pauseLane('default');
+  await client.query(
+    `insert into ratchet.job (id, name, version, lane, priority, scheduled_at, created_at, payload)
+     select lpad(to_hex(n), 32, '0')::uuid, 'bench.noop', 1, 'default', 2, now() - interval '5 minutes' + n / 10 * interval '1 ms', now(), '{}'
+       from generate_series(1, ${jobs}) n;
+     analyze ratchet.job`,
+  );
+  let done = 0;
+  const nodes = [operator];
+  const options = { concurrency: COST_SLOTS, lanes: { default: { bufferSize: 0 } } };
+  for (let n = 0; n < count; n++)
+    nodes.push(await startApp(url, { ...options, nodeId: `node-${n}` }, () => done++));
+
+  // Nodes open and close connections, so the time of each server process is sampled.
+  const microsByPid = new Map();
+  const samples = [];
+  const sample = async () => {
+    const { rows } = await client.query(
+      `select idx_tup_read::float8 as entries,
+              array(select pid from pg_stat_activity
+                     where datname = current_database() and backend_type = 'client backend' and pid <> pg_backend_pid()) as pids
+         from pg_stat_user_indexes where indexrelname = 'job_claim'`,
+    );
+    const [{ entries, pids }] = rows;
+    for (const pid of pids) microsByPid.set(pid, cpuMicros(pid) || (microsByPid.get(pid) ?? 0));
+    samples.push({
+      done,
+      entries,
+      micros: [...microsByPid.values()].reduce((sum, micros) => sum + micros, 0),
+    });
+    return pids.length;
+  };
+  await sample();
+  await operator.app.get(RatchetBuckets).resumeLane('default');
+  while (done < jobs || !(await empty(client))) await pause(200).then(sample);
+  await Promise.all(nodes.map((node) => node.close()));
+  // A server process reports its last counts when it ends.
+  while ((await sample()) > 0) await pause(20);
+  const at = (share) => samples.find((taken) => taken.done >= share * jobs);
+  const between = (from, to) => {
+    const per = (field) => (to[field] - from[field]) / (to.done - from.done);
+    return `${per('entries').toFixed(2)} index entries, ${Math.round(per('micros')) || 'unknown'} µs of server CPU`;
+  };
+  return { whole: between(at(0), samples.at(-1)), middle: between(at(0.3), at(0.9)) };
+}
+
 /** Eight nodes under a steady load for so many minutes. */
 async function soak(url, minutes) {
   const { scheduler, close } = await startApp(url, { worker: false });
@@ -171,7 +235,11 @@ async function soak(url, minutes) {
 
 const { values, positionals } = parseArgs({
   allowPositionals: true,
-  options: { minutes: { type: 'string', default: '30' } },
+  options: {
+    minutes: { type: 'string', default: '30' },
+    nodes: { type: 'string', default: '1,8,32' },
+    jobs: { type: 'string', default: '200000' },
+  },
 });
 const wanted = positionals.length > 0 ? positionals : ['rescue', 'wakeup', 'throughput'];
 const server = await startServer();
@@ -203,6 +271,15 @@ try {
     console.log(
       `throughput: 1 node ${one.toFixed(0)} jobs/s, ${NODES} nodes ${many.toFixed(0)} jobs/s: ${((100 * many) / one).toFixed(0)} %`,
     );
+  }
+  if (wanted.includes('cost')) {
+    for (const count of values.nodes.split(',').map(Number)) {
+      const url = await fresh('cost');
+      const { whole, middle } = await withClient(url, (client) =>
+        costPerJob(url, client, count, Number(values.jobs)),
+      );
+      console.log(`cost of a job, ${count} nodes: ${whole}; in the middle of the backlog: ${middle}`);
+    }
   }
   if (wanted.includes('soak')) {
     const minutes = Number(values.minutes);
