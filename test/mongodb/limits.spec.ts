@@ -12,7 +12,7 @@ const SUCCEEDED = { outcome: 'succeeded' } as const;
 /** The request of a node that runs other jobs, and so races only for the permit. */
 const OTHER = { handlers: [{ name: 'other', version: 1 }] };
 // oxlint-disable-next-line typescript/unbound-method -- the spies call them with their own `this`
-const { bulkWrite: send, aggregate: read, deleteMany: remove } = Collection.prototype;
+const { bulkWrite: send, aggregate: read, deleteMany: remove, updateMany } = Collection.prototype;
 
 let database: MongoTestDatabase;
 let opened: OpenedSubject;
@@ -302,6 +302,42 @@ describe('a waiting job still starts', () => {
     expect(await limited.admitIds()).toEqual([]);
     await scene.jobs.discard?.({ ids: [first] });
     expect(await limited.admitIds()).toEqual([second]);
+  });
+});
+
+describe('a slow refresh of the hints', () => {
+  it('clears the flags behind the job at which its write has stopped', async () => {
+    const { scene } = await begin();
+    const limited = await Limited.declare(scene, ORDERED);
+    const [held = ''] = (await limited.insert(3, 'a')).toSorted();
+    const jobs = database.db.collection<{ _id: string }>('ratchet.job');
+    await database.client.withSession(async (session) => {
+      session.startTransaction();
+      await jobs.updateOne({ _id: held }, { $set: { revision: 'held' } }, { session });
+      const flagged = () => jobs.distinct('_id', { changedQueue: { $exists: true } });
+      // A busy server needs several refreshes.
+      for (let round = 0; round < 20 && (await flagged()).length > 1; round += 1) await refresh(limited);
+      expect(await flagged()).toEqual([held]);
+    });
+  });
+
+  it('is left out once after it has made a claim too late', async () => {
+    const { scene } = await begin();
+    const limited = await Limited.declare(scene, ORDERED);
+    const spy = jest.spyOn(Collection.prototype, 'updateMany').mockImplementation(function (
+      this: Collection,
+      ...args
+    ) {
+      scene.travel(16_000);
+      return updateMany.apply(this, args);
+    });
+    const first = await limited.insert(1, 'a');
+    expect((await limited.admit()).claimed).toEqual([]);
+    const second = await limited.insert(1, 'b');
+    const { claimed, nextDueInMs } = await limited.admit();
+    expect([idsOf(claimed), nextDueInMs]).toEqual([first, 0]);
+    spy.mockRestore();
+    expect(await limited.admitIds()).toEqual(second);
   });
 });
 

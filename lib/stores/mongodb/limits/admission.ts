@@ -87,6 +87,8 @@ export class Admitter {
   /** The queue after which the next refresh reads flags. One long queue then cannot hide the flags of the others. */
   #flagCursor = '';
   #catchUps = 0;
+  /** Set after an admission that was too slow to claim. Otherwise a slow server would only ever refresh hints. */
+  #skipsRefresh = false;
   /** The queues whose hints have yet to be marked as stale. They stay here until that write has succeeded. */
   readonly #toMark = new Map<string, QueueHint['served']>();
   /** The holds and breaker reports that this process has sent since the current admission began. */
@@ -136,16 +138,24 @@ export class Admitter {
     }
     const states = new LimitStates(database, limits, now);
     const search = this.#createSearch(request, states);
-    const { firstHints, isBehind } = await this.#refresh(survey, states, search);
-    this.#catchUps = isBehind ? this.#catchUps + 1 : 0;
-    if (isBehind && this.#catchUps <= MAX_CATCH_UPS) return askAgain;
+    const refreshes = !this.#skipsRefresh;
+    this.#skipsRefresh = false;
+    let [firstHints, isBehind] = [survey.firstHints, true];
+    if (refreshes) {
+      ({ firstHints, isBehind } = await this.#refresh(survey, states, search));
+      this.#catchUps = isBehind ? this.#catchUps + 1 : 0;
+      if (isBehind && this.#catchUps <= MAX_CATCH_UPS) return askAgain;
+    }
 
     const choice = await this.#choose(request, states, search, firstHints, survey);
     for (const id of search.wrongHints) this.#toMark.set(id, undefined);
     const [claim] = await Promise.all([
       this.#claim(request, attempt, states, search, choice),
       moveHints(database, search.moves.values()),
-    ]);
+    ]).finally(() => {
+      const isLate = database.now.getTime() - now.getTime() >= CLAIM_MS;
+      if (refreshes && isLate && choice.chosen.length > 0) this.#skipsRefresh = true;
+    });
     await this.#markQueues();
     await this.#publish(request, survey.contenders, search, choice, claim.claimed ?? [], now);
 

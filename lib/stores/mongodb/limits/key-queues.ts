@@ -8,7 +8,7 @@ import type { AnyBulkWriteOperation, ClientSession, Document } from 'mongodb';
 import { reservedFor } from '../../../jobs/features.js';
 import { byPosition } from '../../../store/rules/admission.js';
 import { groupBy } from '../../../support/collections/group-by.js';
-import { duplicatesOf, ONE_BATCH, ownValue, readAll, tolerate } from '../commands.js';
+import { duplicatesOf, ONE_BATCH, ownValue, readAll, tolerate, writeInParts } from '../commands.js';
 import type { Database } from '../database.js';
 import type { JobHead } from '../documents.js';
 import { CODE } from '../faults.js';
@@ -21,6 +21,8 @@ import type { LimitStates } from './limit-states.js';
 export const REFRESH_BATCH = 1_000;
 /** A refresh waits only this long for a flagged job that an open transaction holds. The flag then stays. */
 const CLEAR_WAIT_MS = 50;
+/** A refresh stops clearing flags after this long, so that its admission still has time to claim. */
+const MAX_CLEAR_MS = 4_000;
 /** If the first jobs of an ordered queue may be overtaken, the next due job is searched among this many jobs. */
 const MAX_OVERTAKEN = 1_000;
 /** One update of many hints costs the server far less than many updates, but each hint searches the update's list. */
@@ -205,16 +207,25 @@ export async function refreshHints(
   await Promise.all([clearFlags(database, flags), writeListings(database, revisions, listings)]);
 }
 
+/** Repeats a write that runs out of time, because each flag that stays costs another refresh of its queue. */
 async function clearFlags(database: Database, flags: readonly Flag[]): Promise<void> {
-  if (flags.length === 0) return;
-  const filter = {
-    _id: { $in: flags.map(({ _id }) => _id) },
-    changeId: { $in: flags.map(({ changeId }) => changeId) },
-  };
+  const { jobs } = database;
+  const untilMs = database.now.getTime() + MAX_CLEAR_MS;
   // The job keeps its revision, because no rule reads the flag, and an admission may be about to claim the job.
   const update = { $unset: { changedQueue: true, changeId: true } } as const;
-  const options = { hint: '_id_', maxTimeMS: CLEAR_WAIT_MS + flags.length };
-  await tolerate(CODE.timeLimit, database.jobs.updateMany(filter, update, options));
+  await writeInParts(flags, async (part) => {
+    if (database.now.getTime() > untilMs) return [];
+    const filter = {
+      _id: { $in: part.map(({ _id }) => _id) },
+      changeId: { $in: part.map(({ changeId }) => changeId) },
+    };
+    const options = { hint: '_id_', maxTimeMS: CLEAR_WAIT_MS + part.length };
+    if (await tolerate(CODE.timeLimit, jobs.updateMany(filter, update, options))) return [];
+    // The time limit may only have ended the wait for the secondaries.
+    await database.awaitMajority();
+    const left = new Set(await jobs.distinct('_id', filter));
+    return part.filter(({ _id }) => left.has(_id)).sort((a, b) => (a._id < b._id ? -1 : 1));
+  });
 }
 
 /** Describes the job that each queue could start next. A queue that is empty or blocked has no entry. */
