@@ -14,7 +14,7 @@ import { createMongoStore } from '../support/stores/mongodb-store.js';
 import { runSingleJobs, SMALL_CLAIM } from './single-jobs.js';
 
 /** Matches the BSON of a write that claims jobs. */
-const CLAIM = /\$set\0[^]*claimToken\0[^]*\$inc\0[^]*claimSeq\0/;
+const CLAIM = /\$set\0[^]*claimToken\0[^]*\$(?:inc|add)\0[^]*claimSeq\0/;
 
 let scene: Scene;
 let network: FlakyNetwork;
@@ -100,6 +100,19 @@ describe.each(Object.entries(KINDS))('a late claim of a job %s', (_, insert) => 
     expect(await claim()).toEqual([]);
     expect((await scene.node.settle(job!, { outcome: 'succeeded' })).recorded).toEqual([id]);
   });
+});
+
+it('a late claim that ordered jobs share is released by the next claim, and counts as no execution', async () => {
+  const limited = await Limited.declare(scene, { concurrency: 1, isKeyed: true, order: 'held' });
+  const firsts = [(await limited.insert(2, 'a'))[0]!, (await limited.insert(2, 'b'))[0]!];
+  const deliver = await failClaim(() => limited.admitAll());
+  expect(await findOrphans()).toEqual([]);
+  await deliver();
+  for (const id of firsts) expect(await scene.view({ id })).toMatchObject({ status: 'running' });
+
+  const claimed = await limited.admitAll();
+  expect(claimed.map(({ id }) => id).sort()).toEqual(firsts.sort());
+  expect(claimed.map(({ executions }) => executions)).toEqual([1, 1]);
 });
 
 it.each<[string, () => Promise<unknown>]>([

@@ -14,7 +14,7 @@ import { createReplicaSetProxy } from './replica-set-proxy.js';
 
 /** Each pattern matches the BSON of a command. */
 export const REQUESTS = {
-  claim: /update\0[^]*\$set\0[^]*claimToken\0[^]*\$inc\0[^]*claimSeq\0/,
+  claim: /update\0[^]*\$set\0[^]*claimToken\0[^]*\$(?:inc|add)\0[^]*claimSeq\0/,
   outcome: /update\0[^]*\$unset\0[^]*bucketId\0/,
   'write of steps': /update\0[^]*stepLog\0/,
   'load of steps': /find\0[^]*movedEntries\0/,
