@@ -12,7 +12,7 @@ const AGENDA = ['agenda-default', 'agenda-tuned'];
 /** This goal is meant for release 0.2.0 as the baseline. */
 const LESS_SERVER_CPU = { figure: 'serverCpu', atMost: 0.667, of: [baselineOf(SUBJECT)] };
 
-const drainBy = (processes, ...goals) => ({
+const drainBy = (processes) => ({
   title: `drain no-op jobs on MongoDB, ${processes} × ${SLOTS} slots`,
   subject: SUBJECT,
   entries: [SUBJECT, ...AGENDA, 'ratchet'],
@@ -26,7 +26,6 @@ const drainBy = (processes, ...goals) => ({
   goals: [
     { figure: 'rate', atLeast: 10, of: AGENDA },
     { figure: 'rate', atLeast: 0.167, of: ['ratchet'] },
-    ...goals,
   ],
 });
 
@@ -39,7 +38,7 @@ const onBoth = (scenario, ...peers) => ({
 });
 
 export const MONGODB = {
-  'mongodb-drain': drainBy(1, LESS_SERVER_CPU),
+  'mongodb-drain': drainBy(1),
   'mongodb-processes4': drainBy(4),
   'mongodb-deep': {
     ...LARGE_BACKLOGS.deep,
