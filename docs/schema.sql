@@ -1513,6 +1513,8 @@ create type "ratchet".admission_state as (
   running jsonb, full_permits jsonb, spent_rates jsonb,
   -- From find_open_names: the handlers whose jobs may start, and how many jobs at most.
   open_names text[], open_versions integer[], open_counts integer[], has_due_queues boolean,
+  -- From lock_free_keys: the rows of "line" that may be claimed from. Null under the exclusive lock.
+  locked_rows tid[],
   -- From find_rivals. All but the first come from the bucket's row in "contender", and are null without that row.
   has_rivals boolean, kind bigint, reported_slots integer, offered_at timestamptz, reserved_until timestamptz
 );
@@ -1546,6 +1548,7 @@ create or replace function "ratchet".admit(
 returns record language plpgsql set search_path to "ratchet", pg_temp set plan_cache_mode to 'force_generic_plan' set jit to 'off' set enable_seqscan to 'off' set enable_bitmapscan to 'off' set enable_hashjoin to 'off' set enable_mergejoin to 'off' set enable_material to 'off' set enable_memoize to 'off' set enable_incremental_sort to 'off' as $ratchet$
 declare
   a admission_state;
+  shared record;
   shortcut record;
   search record;
   spent record;
@@ -1584,30 +1587,43 @@ begin
     from first_key_queues(a, 'all') l;
   if next_at is null or next_at > clock then return; end if;
 
-  if not lock_admissions() then
-    busy := true;
-    next_at := clock + interval '1 second';
-    return;
-  end if;
   a.pending_at := pending_at;
-  a := apply_queue_changes(a);
-  clock := a.clock;
-  -- Count the permits before reading the first jobs of the key queues. A job that is released in between is then seen
-  -- as running, as first in its queue, or as both, but is never missed.
-  a := count_permits(a);
-  if a.breakers is not null then a := apply_breakers(a); end if;
-  a := find_open_names(a);
-  if a.has_rates then a := block_held_keys(a); end if;
-  a := find_rivals(a);
+  -- The exclusive lock needs fewer statements, so the lock is only shared if admissions overlap.
+  if not pg_try_advisory_xact_lock(hashtext('nestjs-ratchet admissions'), 'line'::regclass::oid::integer) then
+    shared := admit_in_parallel(a);
+    is_done := shared.is_done is true;
+    if (case when is_done then false when shared.busy then true else not lock_admissions() end) then
+      busy := true;
+      next_at := clock + interval '1 second';
+      return;
+    end if;
+  end if;
 
-  if a.open_names is not null and a.strict_limits <> '{}' and among is null and not a.has_rivals and (pending_at <= clock) is not true then
+  if is_done then
+    a := shared.a;
+    jobs := shared.jobs;
+    large_payloads := shared.large_payloads;
+    cut_off := shared.cut_off;
+  else
+    a := apply_queue_changes(a);
+    -- Count the permits before reading the first jobs of the key queues. A job that is released in between is then seen
+    -- as running, as first in its queue, or as both, but is never missed.
+    a := count_permits(a);
+    if a.breakers is not null then a := apply_breakers(a); end if;
+    a := find_open_names(a);
+    if a.has_rates then a := block_held_keys(a); end if;
+    a := find_rivals(a);
+  end if;
+  clock := a.clock;
+
+  if not is_done and a.open_names is not null and a.strict_limits <> '{}' and among is null and not a.has_rivals and (pending_at <= clock) is not true then
     shortcut := claim_one_per_key(a);
     jobs := shortcut.jobs;
     large_payloads := shortcut.large_payloads;
     cut_off := shortcut.cut_off;
     is_done := shortcut.is_done is true;
-    more := is_done and (jobs is not null or cut_off);
   end if;
+  more := is_done and (jobs is not null or cut_off is true);
 
   -- A search that claims nothing is repeated without the permits that blocked it, because other keys may be further back.
   for round in 1 .. case when a.open_names is null or is_done then 0 else 5 end loop
@@ -1650,6 +1666,44 @@ begin
   else
     select least(a.next_at, min(l.due_at)) into next_at from first_key_queues(a, 'later') l;
   end if;
+end
+$ratchet$;
+
+-- Claims jobs under the shared lock. If neither is_done nor busy is true, the function has changed nothing and holds no
+-- lock, and the admission needs the exclusive lock.
+create or replace function "ratchet".admit_in_parallel(
+  inout a "ratchet".admission_state, out jobs "ratchet".job[], out large_payloads jsonb, out cut_off boolean,
+  out is_done boolean, out busy boolean
+)
+returns record language plpgsql as $ratchet$
+declare
+  claim record;
+begin
+  if a.among is not null or a.breakers is not null or a.pending_at <= a.clock then return; end if;
+  select c.kind, c.slots into a.kind, a.reported_slots from contender c
+   where c.bucket = a.bucket_id and c.offered_at is null and c.reserved_until is null;
+  if not found or has_only_ordered_keys(read_limits(a)) is not true then return; end if;
+
+  perform share_admission_lock(a);
+  a := apply_unlocked_changes(a);
+  if a.pending_at <= a.clock or not has_only_ordered_keys(a) then raise sqlstate 'RA001'; end if;
+  a := find_open_names(a);
+  if a.open_names is not null then a.locked_rows := lock_free_keys(a); end if;
+  if a.locked_rows <> '{}' then
+    claim := claim_one_per_key(a);
+    if claim.is_done is not true then raise sqlstate 'RA001'; end if;
+    jobs := claim.jobs;
+    large_payloads := claim.large_payloads;
+    cut_off := claim.cut_off;
+  end if;
+  -- The admission that holds the skipped rows or changes may not claim their jobs, so the bucket soon tries again.
+  if a.locked_rows is not null or a.more_changes then a.next_at := least(a.next_at, a.clock + interval '20 milliseconds'); end if;
+  a.more_changes := false;
+  is_done := true;
+exception
+  when lock_not_available then busy := true;
+  -- Only a rollback can release the shared lock and the rows.
+  when sqlstate 'RA001' then null;
 end
 $ratchet$;
 
@@ -1728,6 +1782,29 @@ begin
     lines := array(select unnest(lines) union select l.id from line l where l.due_at > l.since or (l.ordered and l.since > a.clock));
   end if;
   if cardinality(lines) > 0 then perform look_at_lines(lines, null, null, a.strict_limits, a.clock); end if;
+end
+$ratchet$;
+
+-- Like apply_queue_changes, but under the shared lock.
+create or replace function "ratchet".apply_unlocked_changes(inout a "ratchet".admission_state)
+returns "ratchet".admission_state language plpgsql as $ratchet$
+declare
+  lines uuid[];
+begin
+  a.more_changes := (select true from line_change c order by c.at limit 1) is true;
+  if a.more_changes and pg_try_advisory_xact_lock(hashtext('nestjs-ratchet queue changes'), 'line'::regclass::oid::integer) then
+    with changes as materialized (
+      select c.change_row, (select true from line l where l.id = c.line for update skip locked) is true
+                           or (c.line is not null and (select true from line l where l.id = c.line) is null) as is_free
+        from (select o.ctid as change_row, o.line from line_change o order by o.at limit 50000) c
+    ),
+    noted as (delete from line_change c where c.ctid = any (array(select change_row from changes where is_free)) returning c.line)
+    select array_agg(distinct n.line), (select count(*) = 50000 or bool_or(not is_free) from changes) is true
+      into lines, a.more_changes from noted n;
+  end if;
+  a.clock := clock_timestamp() + a.offset_ms * interval '1 millisecond';
+  a := read_limits(a);
+  if lines is not null then perform look_at_lines(lines, null, null, a.strict_limits, a.clock); end if;
 end
 $ratchet$;
 
@@ -2045,17 +2122,21 @@ begin
     select f.id as line, f.line_row, f.head, f.has_key, j.head_row, j.place, j.ran or not f.has_key as needs_slot,
            row_number() over fair as slot, sum(j.bytes) over fair - j.bytes as bytes_before
       from (
-        select l.* from unnest(a.open_names, a.open_versions, a.open_counts) as n (name, version, most) cross join unnest(a.streams) as p
-         cross join lateral (
-           select l.id, l.ctid as line_row, l.head, l.head_row, l.turns, l.rate_turns, l.since,
-                  l.priority + priority_boost(a, l.since) as level, right(l.turns[1], 1) <> E'\t' as has_key,
-                  -- Unordered jobs of one key can wait in several queues, which would all need the same permit.
-                  l.ordered and cardinality(l.turns) = 1 and l.turns[1] ^@ any (simple_prefixes) and l.resumed_after is null
-                    and (not a.has_key_numbers
-                         or (permit_concurrency(a, l.turns[1]) = 1 and permit_rate(a, coalesce(l.rate_turns[1], l.turns[1])) is null)) as is_strict
-             from line l where is_open_queue(a, l, n.name, n.version, p) order by l.stream, l.due_at, l.head limit n.most
-         ) l
-         order by l.level desc, l.since, l.head limit a.want
+        select l.id, l.line_row, l.head, l.head_row, l.turns, l.rate_turns, l.since,
+               l.priority + priority_boost(a, l.since) as level, right(l.turns[1], 1) <> E'\t' as has_key,
+               -- Unordered jobs of one key can wait in several queues, which would all need the same permit.
+               l.ordered and cardinality(l.turns) = 1 and l.turns[1] ^@ any (simple_prefixes) and l.resumed_after is null
+                 and (not a.has_key_numbers
+                      or (permit_concurrency(a, l.turns[1]) = 1 and permit_rate(a, coalesce(l.rate_turns[1], l.turns[1])) is null)) as is_strict
+          from (
+            select l.* from unnest(a.open_names, a.open_versions, a.open_counts) as n (name, version, most) cross join unnest(a.streams) as p
+             cross join lateral (
+               select l.ctid as line_row, l.* from line l where is_open_queue(a, l, n.name, n.version, p) order by l.stream, l.due_at, l.head limit n.most
+             ) l where a.locked_rows is null
+            union all
+            select l.ctid, l.* from line l where l.ctid = any (a.locked_rows)
+          ) l
+         order by level desc, l.since, l.head limit a.want
       ) f
       left join lateral (
         select case when j.crashes < 2 then j.ctid end as head_row, key_queue_position(j) as place, j.scheduled_at, j.executions > 0 as ran,
@@ -2162,22 +2243,14 @@ begin
 end
 $ratchet$;
 
--- Counts the permits of running jobs, and of handlers that still run after a cancel or timeout. One statement reads
--- both, because a permit can move from "job" to "kept_permit" at any time.
+-- Counts the holders of each permit that is in use.
 create or replace function "ratchet".count_permits(inout a "ratchet".admission_state)
 returns "ratchet".admission_state language plpgsql as $ratchet$
 begin
   select coalesce(jsonb_object_agg(t.turn, t.jobs) filter (where t.jobs < t.most), '{}'),
          coalesce(jsonb_object(array_agg(t.turn) filter (where t.jobs >= t.most), array_agg(''::text) filter (where t.jobs >= t.most)), '{}')
     into a.running, a.full_permits
-    from (select turn, count(*) as jobs, permit_concurrency(a, turn) as most
-            from ((select unnest(j.turns) collate "C" as turn from job j where j.status = 1 and j.line is not null order by j.bucket)
-                  union all
-                  select unnest(k.turns) from (
-                    select k.* from kept_permit k
-                     where k.until > a.clock and (select b.status in ('active', 'completing') from bucket b where b.id = k.bucket)
-                     order by k.job_id) k) j
-           group by 1 offset 0) t;
+    from (select turn, count(*) as jobs, permit_concurrency(a, turn) as most from (select h.turn collate "C" from held_permits(a) h) h group by 1 offset 0) t;
 end
 $ratchet$;
 
@@ -2434,6 +2507,24 @@ $ratchet$;
 create or replace function "ratchet".has_migration_20()
 returns boolean language sql immutable return true;
 
+-- True if every stream with due jobs starts with an ordered key that needs no other permit. Null if no job is due.
+-- False if the bucket has rivals, or if a limit is on hold or has just changed.
+create or replace function "ratchet".has_only_ordered_keys(a "ratchet".admission_state)
+returns boolean language plpgsql as $ratchet$
+begin
+  return not a.has_key_numbers and not exists (select from limit_hold h where h.until > a.clock)
+     and (select true from active_rivals(a) limit 1) is null
+     and (select bool_and(l.ordered and cardinality(l.turns) = 1 and l.resumed_after is null and right(l.turns[1], 1) <> E'\t'
+                          and split_part(l.turns[1], E'\t', 1) = any (a.strict_limits) and permit_rate(a, l.turns[1]) is null
+                          and split_part(l.turns[1], E'\t', 1) collate "C" not like '%#debounce')
+            from unnest(a.handlers, a.versions) as h (name, version) cross join unnest(a.streams) as p
+           cross join lateral (
+             select l.ordered, l.turns, l.resumed_after from line l
+              where is_handler_queue(a, l, h.name, h.version, p) and l.due_at <= a.clock order by l.stream, l.due_at limit 1) l)
+     and (select true from line_change c where c.line is null order by c.at limit 1) is null;
+end
+$ratchet$;
+
 -- Reads job_scope with the rights of its owner, for a role that may only enqueue. Returns null if the job needs no
 -- tenant.
 create or replace function "ratchet".has_tenant_keys(name text)
@@ -2441,6 +2532,18 @@ returns boolean language plpgsql stable security definer set search_path to "rat
 begin
   return (select s.has_tenant_keys from job_scope s where s.job_name = name);
 end
+$ratchet$;
+
+-- The permits of running jobs, and of handlers that still run after a cancel or timeout. One statement reads both,
+-- because a permit can move from "job" to "kept_permit" at any time.
+create or replace function "ratchet".held_permits(a "ratchet".admission_state)
+returns table(turn text) language sql stable as $ratchet$
+  (select unnest(j.turns) from job j where j.status = 1 and j.line is not null order by j.bucket)
+  union all
+  select unnest(k.turns) from (
+    select k.* from kept_permit k
+     where k.until > a.clock and (select b.status in ('active', 'completing') from bucket b where b.id = k.bucket)
+     order by k.job_id) k
 $ratchet$;
 
 -- Inserts one job. Returns one of these strings:
@@ -2673,7 +2776,7 @@ begin
 end
 $ratchet$;
 
--- Lets one admission run at a time, until its commit. Returns false if the admission before did not end in time.
+-- Keeps all other admissions out, until the commit. Returns false if the admission before did not end in time.
 create or replace function "ratchet".lock_admissions()
 returns boolean language plpgsql set lock_timeout to '500ms' as $ratchet$
 begin
@@ -2681,6 +2784,50 @@ begin
   return true;
 exception when lock_not_available then
   return false;
+end
+$ratchet$;
+
+-- Locks the first key queues whose permits are free, and returns their rows. The result is null if no queue can start a job,
+-- and empty if other admissions have taken all such queues.
+create or replace function "ratchet".lock_free_keys(a "ratchet".admission_state, out line_rows tid[])
+returns tid[] language plpgsql as $ratchet$
+declare
+  held text[] := '{}';
+  lines uuid[];
+  permits text[];
+  is_one_stream constant boolean := (
+    select count(*) = 1 from unnest(a.open_names, a.open_versions) as n (name, version) cross join unnest(a.streams) as p
+     where (select true from line l where is_handler_queue(a, l, n.name, n.version, p) and l.due_at <= a.clock order by l.stream, l.due_at limit 1));
+begin
+  -- Busy keys are usually at the back, so only a second search leaves them out. The first search may lock their rows in vain.
+  for search in 1 .. 2 loop
+    with shares as materialized (
+      -- The fair order decides how many queues each stream gets, so that no more rows are locked than can be claimed.
+      select f.name, f.version, f.p, case when is_one_stream then a.want else count(*) end as most, min(f.due_at) as due_at from (
+        select n.name, n.version, p, l.due_at from unnest(a.open_names, a.open_versions) as n (name, version) cross join unnest(a.streams) as p
+         cross join lateral (
+           select l.priority, l.since, l.due_at, l.head from line l
+            where is_handler_queue(a, l, n.name, n.version, p) and l.due_at <= a.clock and l.turns[1] not in (select unnest(held))
+            order by l.stream, l.due_at, l.head limit case when is_one_stream then 1 else a.want end) l
+         order by l.priority + priority_boost(a, l.since) desc, l.since, l.head limit a.want
+      ) f group by f.name, f.version, f.p
+    )
+    select array_agg(l.id), array_agg(l.line_row), array_agg(l.permit) into lines, line_rows, permits
+      from shares s left join lateral (
+        select l.id, l.ctid as line_row, l.turns[1] as permit from line l
+         where is_handler_queue(a, l, s.name, s.version, s.p) and l.due_at between s.due_at and a.clock and l.turns[1] not in (select unnest(held))
+         order by l.stream, l.due_at, l.head limit s.most for update skip locked) l on true;
+    if line_rows is null then return; end if;
+
+    -- Another admission may have started a job of these keys just before their rows were locked.
+    held := array(select * from held_permits(a));
+    line_rows := array(select k.line_row from unnest(line_rows, permits) as k (line_row, permit)
+                        where k.line_row is not null and k.permit not in (select unnest(held)));
+    exit when cardinality(line_rows) = cardinality(lines);
+  end loop;
+  -- A queue with another first job, such as a retry, gets a new row version here, and so is left to the next admission.
+  lines := array(select distinct c.line from (select o.line from line_change o order by o.at) c where (c.line in (select unnest(lines))) is true);
+  if lines <> '{}' then perform look_at_lines(lines, null, null, a.strict_limits, a.clock); end if;
 end
 $ratchet$;
 
@@ -3258,6 +3405,14 @@ begin
   end if;
   raise exception 'the database has restarted or failed over, and this node must check for lost commits before it continues'
     using errcode = 'RTG01';
+end
+$ratchet$;
+
+-- Takes the lock of lock_admissions in shared mode. The unused argument marks the function as a part of "admit", for grants.
+create or replace function "ratchet".share_admission_lock(a "ratchet".admission_state)
+returns void language plpgsql set lock_timeout to '500ms' as $ratchet$
+begin
+  perform pg_advisory_xact_lock_shared(hashtext('nestjs-ratchet admissions'), 'line'::regclass::oid::integer);
 end
 $ratchet$;
 

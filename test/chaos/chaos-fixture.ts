@@ -122,7 +122,7 @@ export class ChaosFixture {
     ]);
     const text = row!['text'] as string;
     if (!from.test(text)) throw new Error(`nothing in ${name} matches ${String(from)}`);
-    await this.database.query(text.replace(from, to));
+    await this.database.query(`set local search_path = ratchet; ${text.replace(from, to)}`);
   }
 
   /** The query selects at least so many rows. */

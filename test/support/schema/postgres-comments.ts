@@ -412,7 +412,7 @@ export const FUNCTIONS: Readonly<Record<string, string>> = {
   keep_due_time_in_range:
     'Moves a due time before the start of a schedule to that start, and removes a due time after its end. Older nodes write such times.',
   lock_admissions:
-    'Lets one admission run at a time, until its commit. Returns false if the admission before did not end in time.',
+    'Keeps all other admissions out, until the commit. Returns false if the admission before did not end in time.',
   note_departure:
     'Records a node in the table departure when the node leaves, is declared dead, or loses its id to a new process.',
   last_success:

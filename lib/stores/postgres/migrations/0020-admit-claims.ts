@@ -30,17 +30,21 @@ begin
     select f.id as line, f.line_row, f.head, f.has_key, j.head_row, j.place, j.ran or not f.has_key as needs_slot,
            row_number() over fair as slot, sum(j.bytes) over fair - j.bytes as bytes_before
       from (
-        select l.* from unnest(a.open_names, a.open_versions, a.open_counts) as n (name, version, most) cross join unnest(a.streams) as p
-         cross join lateral (
-           select l.id, l.ctid as line_row, l.head, l.head_row, l.turns, l.rate_turns, l.since,
-                  l.priority + priority_boost(a, l.since) as level, right(l.turns[1], 1) <> E'\t' as has_key,
-                  -- Unordered jobs of one key can wait in several queues, which would all need the same permit.
-                  l.ordered and cardinality(l.turns) = 1 and l.turns[1] ^@ any (simple_prefixes) and l.resumed_after is null
-                    and (not a.has_key_numbers
-                         or (permit_concurrency(a, l.turns[1]) = 1 and permit_rate(a, coalesce(l.rate_turns[1], l.turns[1])) is null)) as is_strict
-             from line l where is_open_queue(a, l, n.name, n.version, p) order by l.stream, l.due_at, l.head limit n.most
-         ) l
-         order by l.level desc, l.since, l.head limit a.want
+        select l.id, l.line_row, l.head, l.head_row, l.turns, l.rate_turns, l.since,
+               l.priority + priority_boost(a, l.since) as level, right(l.turns[1], 1) <> E'\t' as has_key,
+               -- Unordered jobs of one key can wait in several queues, which would all need the same permit.
+               l.ordered and cardinality(l.turns) = 1 and l.turns[1] ^@ any (simple_prefixes) and l.resumed_after is null
+                 and (not a.has_key_numbers
+                      or (permit_concurrency(a, l.turns[1]) = 1 and permit_rate(a, coalesce(l.rate_turns[1], l.turns[1])) is null)) as is_strict
+          from (
+            select l.* from unnest(a.open_names, a.open_versions, a.open_counts) as n (name, version, most) cross join unnest(a.streams) as p
+             cross join lateral (
+               select l.ctid as line_row, l.* from line l where is_open_queue(a, l, n.name, n.version, p) order by l.stream, l.due_at, l.head limit n.most
+             ) l where a.locked_rows is null
+            union all
+            select l.ctid, l.* from line l where l.ctid = any (a.locked_rows)
+          ) l
+         order by level desc, l.since, l.head limit a.want
       ) f
       left join lateral (
         select case when j.crashes < 2 then j.ctid end as head_row, key_queue_position(j) as place, j.scheduled_at, j.executions > 0 as ran,

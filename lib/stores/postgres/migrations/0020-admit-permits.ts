@@ -53,21 +53,13 @@ begin
 end
 $ratchet$;
 
--- Counts the permits of running jobs, and of handlers that still run after a cancel or timeout. One statement reads
--- both, because a permit can move from "job" to "kept_permit" at any time.
+-- Counts the holders of each permit that is in use.
 create or replace function $schema$.count_permits(inout a $schema$.admission_state) language plpgsql as $ratchet$
 begin
   select coalesce(jsonb_object_agg(t.turn, t.jobs) filter (where t.jobs < t.most), '{}'),
          coalesce(jsonb_object(array_agg(t.turn) filter (where t.jobs >= t.most), array_agg(''::text) filter (where t.jobs >= t.most)), '{}')
     into a.running, a.full_permits
-    from (select turn, count(*) as jobs, permit_concurrency(a, turn) as most
-            from ((select unnest(j.turns) collate "C" as turn from job j where j.status = 1 and j.line is not null order by j.bucket)
-                  union all
-                  select unnest(k.turns) from (
-                    select k.* from kept_permit k
-                     where k.until > a.clock and (select b.status in ('active', 'completing') from bucket b where b.id = k.bucket)
-                     order by k.job_id) k) j
-           group by 1 offset 0) t;
+    from (select turn, count(*) as jobs, permit_concurrency(a, turn) as most from (select h.turn collate "C" from held_permits(a) h) h group by 1 offset 0) t;
 end
 $ratchet$;
 

@@ -40,6 +40,8 @@ create type $schema$.admission_state as (
   running jsonb, full_permits jsonb, spent_rates jsonb,
   -- From find_open_names: the handlers whose jobs may start, and how many jobs at most.
   open_names text[], open_versions integer[], open_counts integer[], has_due_queues boolean,
+  -- From lock_free_keys: the rows of "line" that may be claimed from. Null under the exclusive lock.
+  locked_rows tid[],
   -- From find_rivals. All but the first come from the bucket's row in "contender", and are null without that row.
   has_rivals boolean, kind bigint, reported_slots integer, offered_at timestamptz, reserved_until timestamptz
 );
@@ -136,6 +138,17 @@ returns table (name text, version integer, due_at timestamptz) language sql stab
         and case which when 'due' then l.due_at <= a.clock when 'later' then l.due_at > a.clock when 'all' then true end
       order by l.stream, l.due_at limit 1) l
    group by h.name, h.version
+$ratchet$;
+
+-- The permits of running jobs, and of handlers that still run after a cancel or timeout. One statement reads both,
+-- because a permit can move from "job" to "kept_permit" at any time.
+create or replace function $schema$.held_permits(a $schema$.admission_state) returns table (turn text) language sql stable as $ratchet$
+  (select unnest(j.turns) from job j where j.status = 1 and j.line is not null order by j.bucket)
+  union all
+  select unnest(k.turns) from (
+    select k.* from kept_permit k
+     where k.until > a.clock and (select b.status in ('active', 'completing') from bucket b where b.id = k.bucket)
+     order by k.job_id) k
 $ratchet$;
 
 -- The buckets that share a limit with this bucket, can run different jobs, and are claiming.

@@ -73,6 +73,7 @@ create or replace function $schema$.admit(
 as $ratchet$
 declare
   a admission_state;
+  shared record;
   shortcut record;
   search record;
   spent record;
@@ -111,30 +112,43 @@ begin
     from first_key_queues(a, 'all') l;
   if next_at is null or next_at > clock then return; end if;
 
-  if not lock_admissions() then
-    busy := true;
-    next_at := clock + interval '1 second';
-    return;
-  end if;
   a.pending_at := pending_at;
-  a := apply_queue_changes(a);
-  clock := a.clock;
-  -- Count the permits before reading the first jobs of the key queues. A job that is released in between is then seen
-  -- as running, as first in its queue, or as both, but is never missed.
-  a := count_permits(a);
-  if a.breakers is not null then a := apply_breakers(a); end if;
-  a := find_open_names(a);
-  if a.has_rates then a := block_held_keys(a); end if;
-  a := find_rivals(a);
+  -- The exclusive lock needs fewer statements, so the lock is only shared if admissions overlap.
+  if not pg_try_advisory_xact_lock(hashtext('nestjs-ratchet admissions'), 'line'::regclass::oid::integer) then
+    shared := admit_in_parallel(a);
+    is_done := shared.is_done is true;
+    if (case when is_done then false when shared.busy then true else not lock_admissions() end) then
+      busy := true;
+      next_at := clock + interval '1 second';
+      return;
+    end if;
+  end if;
 
-  if a.open_names is not null and a.strict_limits <> '{}' and among is null and not a.has_rivals and (pending_at <= clock) is not true then
+  if is_done then
+    a := shared.a;
+    jobs := shared.jobs;
+    large_payloads := shared.large_payloads;
+    cut_off := shared.cut_off;
+  else
+    a := apply_queue_changes(a);
+    -- Count the permits before reading the first jobs of the key queues. A job that is released in between is then seen
+    -- as running, as first in its queue, or as both, but is never missed.
+    a := count_permits(a);
+    if a.breakers is not null then a := apply_breakers(a); end if;
+    a := find_open_names(a);
+    if a.has_rates then a := block_held_keys(a); end if;
+    a := find_rivals(a);
+  end if;
+  clock := a.clock;
+
+  if not is_done and a.open_names is not null and a.strict_limits <> '{}' and among is null and not a.has_rivals and (pending_at <= clock) is not true then
     shortcut := claim_one_per_key(a);
     jobs := shortcut.jobs;
     large_payloads := shortcut.large_payloads;
     cut_off := shortcut.cut_off;
     is_done := shortcut.is_done is true;
-    more := is_done and (jobs is not null or cut_off);
   end if;
+  more := is_done and (jobs is not null or cut_off is true);
 
   -- A search that claims nothing is repeated without the permits that blocked it, because other keys may be further back.
   for round in 1 .. case when a.open_names is null or is_done then 0 else 5 end loop

@@ -1,5 +1,6 @@
 /** Assembles migration 20 from its parts. Each part is one topic, and no two parts write the same function. */
 import { ADMIT_CLAIMS } from './0020-admit-claims.js';
+import { ADMIT_PARALLEL } from './0020-admit-parallel.js';
 import { ADMIT_PERMITS } from './0020-admit-permits.js';
 import { ADMIT_RIVALS } from './0020-admit-rivals.js';
 import { ADMIT_TERMS } from './0020-admit-terms.js';
@@ -66,6 +67,7 @@ export const refinements: Migration = {
     ADMIT_PERMITS,
     ADMIT_RIVALS,
     ADMIT_CLAIMS,
+    ADMIT_PARALLEL,
     ADMIT,
     KEY_NAMES,
     TENANT_KEYS,
