@@ -213,7 +213,9 @@ async function runUntilTheMove(): Promise<Queues> {
   await old.refund('declined-early');
   await old.ship(2);
   const app = await bootOnBullMq(old.shop, old.options);
-  await until(() => old.shop.effects['ship 2']).finally(() => app.close());
+  // BullMQ puts a parent at the front of its queue, so the shipment can overtake the older jobs.
+  const { effects } = old.shop;
+  await until(() => effects['ship 2'] && effects['refund declined-early']).finally(() => app.close());
 
   const active = await old.refund('active');
   const crashed = new Worker('orders', null, { ...old.options, lockDuration: 1 });
