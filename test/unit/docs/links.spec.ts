@@ -1,4 +1,4 @@
-import { existsSync } from 'node:fs';
+import { existsSync, readdirSync } from 'node:fs';
 import { dirname, join, relative } from 'node:path';
 import { describe, expect, it } from '@jest/globals';
 import { pages, readPage, ROOT } from './markdown.js';
@@ -10,8 +10,12 @@ interface Link {
   readonly anchor: string;
 }
 
+function proseOf(page: string): string {
+  return readPage(page).replaceAll(/^```[\s\S]*?^```$/gm, '');
+}
+
 function linksOf(page: string): Link[] {
-  const prose = readPage(page).replaceAll(/^```[\s\S]*?^```$/gm, '');
+  const prose = proseOf(page);
   return [...prose.matchAll(/\[([^\]]+)\]\((?!https?:)([^)#\s]*)(?:#([^)]*))?\)/g)].map(
     ([, text = '', target = '', anchor = '']) => ({
       text,
@@ -21,15 +25,35 @@ function linksOf(page: string): Link[] {
   );
 }
 
-/** As GitHub makes them of headings. */
+/** Returns the anchors that GitHub makes of the page's headings, and those that the page sets with `<a id="…">`. */
 function anchorsOf(page: string): string[] {
-  return [...readPage(page).matchAll(/^#+ (.+)$/gm)].map(([, heading = '']) =>
+  const prose = proseOf(page);
+  const slugs = [...prose.matchAll(/^#+ (.+)$/gm)].map(([, heading = '']) =>
     heading
       .toLowerCase()
       .replace(/[^\w\- ]/g, '')
       .replaceAll(' ', '-'),
   );
+  const numbered = slugs.map((slug, index) => {
+    const repeats = slugs.slice(0, index).filter((earlier) => earlier === slug).length;
+    return repeats === 0 ? slug : `${slug}-${repeats}`;
+  });
+  return [...numbered, ...[...prose.matchAll(/<a id="([^"]+)">/g)].map(([, id = '']) => id)];
 }
+
+/** Takes a path from the root of the project, with or without an anchor. */
+function isDead(address: string): boolean {
+  const [file = '', anchor = ''] = address.split('#');
+  return !existsSync(join(ROOT, file)) || (anchor !== '' && !anchorsOf(file).includes(anchor));
+}
+
+function filesIn(folder: string): string[] {
+  return readdirSync(join(ROOT, folder), { recursive: true, encoding: 'utf8' })
+    .filter((name) => /\.(?:[cm]?[jt]sx?|json|yml)$/.test(name))
+    .map((name) => join(folder, name));
+}
+
+const FOR_CONTRIBUTORS = ['docs/architecture.md', 'docs/chaos.md', 'docs/simulation.md'];
 
 const all = [...pages(), 'CONTRIBUTING.md', 'CHANGELOG.md', 'SECURITY.md', 'sample/README.md'].flatMap(
   (page) => linksOf(page).map((link) => ({ page, ...link })),
@@ -37,22 +61,41 @@ const all = [...pages(), 'CONTRIBUTING.md', 'CHANGELOG.md', 'SECURITY.md', 'samp
 
 describe('links of README and docs', () => {
   it('lead somewhere', () => {
-    const dead = all.filter(
-      ({ file, anchor }) =>
-        !existsSync(join(ROOT, file)) || (anchor !== '' && !anchorsOf(file).includes(anchor)),
-    );
-    expect(dead).toEqual([]);
+    expect(all.filter(({ file, anchor }) => isDead(`${file}#${anchor}`))).toEqual([]);
   });
 
-  it('reach every page from README', () => {
-    const reached = new Set(['README.md']);
-    for (const page of reached) for (const link of all) if (link.page === page) reached.add(link.file);
-    expect(pages().filter((page) => !reached.has(page))).toEqual([]);
+  it('list every page in docs/README.md, or in CONTRIBUTING.md if the page is for contributors', () => {
+    const isListed = (target: string) => {
+      const list = FOR_CONTRIBUTORS.includes(target) ? 'CONTRIBUTING.md' : 'docs/README.md';
+      return target === list || all.some(({ page, file }) => page === list && file === target);
+    };
+    expect(pages().filter((page) => !isListed(page))).toEqual([]);
   });
 
   it('to the tests of a guarantee quote a title that is there', () => {
     const named = all.filter(({ page, file }) => page === 'docs/guarantees.md' && file.endsWith('.ts'));
     expect(named.length).toBeGreaterThan(30);
     expect(named.filter(({ file, text }) => !readPage(file).includes(text))).toEqual([]);
+  });
+});
+
+describe('links from outside the manual', () => {
+  // Users have bookmarked these addresses, so no line may leave the list. Put `<a id="old-anchor"></a>` where the content is now.
+  it('still find every page and anchor that was published', () => {
+    const published = readPage('test/unit/docs/published-anchors.txt').trim().split('\n');
+    expect(published.filter(isDead)).toEqual([]);
+  });
+
+  it('find every page and anchor that the code or the alert rules mention', () => {
+    const mentions = ['lib', 'monitoring']
+      .flatMap(filesIn)
+      .flatMap((file) =>
+        [...readPage(file).matchAll(/docs\/[\w/-]+\.md(?:#[\w-]+)?/g)].map(([address]) => ({
+          file,
+          address,
+        })),
+      );
+    expect(mentions.length).toBeGreaterThan(20);
+    expect(mentions.filter(({ address }) => isDead(address))).toEqual([]);
   });
 });
