@@ -63,7 +63,7 @@ export interface ListedPayload {
 export interface TallyStore {
   /**
    * Adds a node's job counters to the totals of the current time interval. In the result, `sampled` is true if any
-   * process has counted the backlog within the last 30 seconds.
+   * process has counted the backlog within the last 30 seconds, or is about to count it.
    */
   add(tallies: readonly LaneTally[]): Promise<{ readonly sampled: boolean }>;
   /** Counts the backlog and stores the result as a sample. Returns `true` if any jobs are due. */

@@ -178,6 +178,17 @@ describe('time series, with a role that was granted its rights before the tally 
     expect(clock.pending).toBe(0);
   });
 
+  it('ask one of the nodes that write at the same time for a sample, and ask again if none was saved', async () => {
+    const sample = jest.spyOn(tallies, 'sample').mockResolvedValue(false);
+    const nodes = [node(), node(), node()];
+    for (const minutes of [0, 1]) {
+      travel(minutes);
+      for (const { run } of nodes) run();
+      await Promise.all(nodes.map(({ tally }) => tally.flush()));
+      expect(sample).toHaveBeenCalledTimes(minutes + 1);
+    }
+  });
+
   it('store the result of a backlog() call as a sample', async () => {
     await store.insert([newJob()]);
     await statistics.backlog();

@@ -16,6 +16,7 @@ import { type MakeStatement, storeClock } from '../sql.js';
 const TOTAL = `''`;
 const SUMS = ['succeeded', 'failed', 'retried', 'started', 'wait_ms', 'timed', 'duration_ms'];
 const PEAKS = ['max_wait_ms', 'backlog'];
+const EVENTS = 'succeeded + failed + retried + started';
 
 const CLOCK = `clock as materialized (select floor(extract(epoch from ${storeClock('$1')}) * 1000)::bigint as ms)`;
 const timeOf = (ms: string): string => `to_timestamp((${ms}) / 1000)`;
@@ -28,6 +29,9 @@ const merged = (column: string, both: string): string =>
  *
  * All nodes lock the rows in the same order, so they cannot deadlock. The statement waits at most one second for a
  * lock. Nodes only hold these locks for one commit, so a longer lock belongs to another client.
+ *
+ * Only the first node that writes in an interval is asked to sample the backlog. A burst of jobs makes all nodes write at
+ * the same moment, and each would otherwise start that costly read before the first had saved its result.
  */
 export const addTallies: MakeStatement = (schema) => ({
   text: `
@@ -48,10 +52,12 @@ added as (
   on conflict (lane, step_ms, slot) do update set at = excluded.at,
     ${SUMS.map((column) => merged(column, `t.${column} + excluded.${column}`)).join(',\n    ')},
     ${PEAKS.map((column) => merged(column, `greatest(t.${column}, excluded.${column})`)).join(',\n    ')}
+  returning t.lane, t.step_ms, ${EVENTS} as events
 )
-select exists (select from ${schema}.tally t, clock c
+select (exists (select from added where lane = ${TOTAL} and step_ms = ${TALLY_STEPS_MS[0]} and events > (select sum(${EVENTS}) from given))
+    or exists (select from ${schema}.tally t, clock c
                 where t.lane = ${TOTAL} and t.step_ms = ${TALLY_STEPS_MS[0]} and t.backlog is not null
-                  and t.at > ${timeOf(`c.ms - ${BACKLOG_SAMPLE_MS}`)} and t.at <= ${timeOf('c.ms')})::text as sampled`,
+                  and t.at > ${timeOf(`c.ms - ${BACKLOG_SAMPLE_MS}`)} and t.at <= ${timeOf('c.ms')}))::text as sampled`,
 });
 
 /**
