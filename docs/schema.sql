@@ -1515,6 +1515,9 @@ create type "ratchet".admission_state as (
   open_names text[], open_versions integer[], open_counts integer[], has_due_queues boolean,
   -- From lock_free_keys: the rows of "line" that may be claimed from. Null under the exclusive lock.
   locked_rows tid[],
+  -- If set, searches of "line" start at this due time. That skips the index entries of the rows that claims have moved,
+  -- which PostgreSQL cannot discard while overlapping admissions may still see them. Null under the exclusive lock.
+  first_due_at timestamptz,
   -- From find_rivals. All but the first come from the bucket's row in "contender", and are null without that row.
   has_rivals boolean, kind bigint, reported_slots integer, offered_at timestamptz, reserved_until timestamptz
 );
@@ -1590,10 +1593,12 @@ begin
   a.pending_at := pending_at;
   -- The exclusive lock needs fewer statements, so the lock is only shared if admissions overlap.
   if not pg_try_advisory_xact_lock(hashtext('nestjs-ratchet admissions'), 'line'::regclass::oid::integer) then
-    shared := admit_in_parallel(a);
+    -- With unapplied changes, next_at is the current time, and the first queue is unknown.
+    shared := admit_in_parallel(a, nullif(next_at, clock));
     is_done := shared.is_done is true;
-    if (case when is_done then false when shared.busy then true else not lock_admissions() end) then
-      busy := true;
+    busy := shared.busy;
+    if not is_done and busy is not true then busy := not lock_admissions(); end if;
+    if busy then
       next_at := clock + interval '1 second';
       return;
     end if;
@@ -1672,14 +1677,15 @@ $ratchet$;
 -- Claims jobs under the shared lock. If neither is_done nor busy is true, the function has changed nothing and holds no
 -- lock, and the admission needs the exclusive lock.
 create or replace function "ratchet".admit_in_parallel(
-  inout a "ratchet".admission_state, out jobs "ratchet".job[], out large_payloads jsonb, out cut_off boolean,
-  out is_done boolean, out busy boolean
+  inout a "ratchet".admission_state, first_due_at timestamptz, out jobs "ratchet".job[], out large_payloads jsonb,
+  out cut_off boolean, out is_done boolean, out busy boolean
 )
 returns record language plpgsql as $ratchet$
 declare
   claim record;
 begin
   if a.among is not null or a.breakers is not null or a.pending_at <= a.clock then return; end if;
+  a.first_due_at := first_due_at;
   select c.kind, c.slots into a.kind, a.reported_slots from contender c
    where c.bucket = a.bucket_id and c.offered_at is null and c.reserved_until is null;
   if not found or has_only_ordered_keys(read_limits(a)) is not true then return; end if;
@@ -1699,6 +1705,7 @@ begin
   -- The admission that holds the skipped rows or changes may not claim their jobs, so the bucket soon tries again.
   if a.locked_rows is not null or a.more_changes then a.next_at := least(a.next_at, a.clock + interval '20 milliseconds'); end if;
   a.more_changes := false;
+  a.first_due_at := null;
   is_done := true;
 exception
   when lock_not_available then busy := true;
@@ -1792,6 +1799,7 @@ declare
   lines uuid[];
 begin
   a.more_changes := (select true from line_change c order by c.at limit 1) is true;
+  if a.more_changes then a.first_due_at := null; end if;
   if a.more_changes and pg_try_advisory_xact_lock(hashtext('nestjs-ratchet queue changes'), 'line'::regclass::oid::integer) then
     with changes as materialized (
       select c.change_row, (select true from line l where l.id = c.line for update skip locked) is true
@@ -2689,7 +2697,7 @@ create or replace function "ratchet".is_handler_queue(
   a "ratchet".admission_state, l "ratchet".line, job_name text, handler_version integer, stream_no integer
 )
 returns boolean language sql stable as $ratchet$
-  select l.stream = hashtextextended(job_name || E'\t' || a.lane collate "C", stream_no)
+  select l.stream = hashtextextended(job_name || E'\t' || a.lane collate "C", stream_no) and l.due_at >= coalesce(a.first_due_at, '-infinity')
      and l.name = job_name and l.lane = a.lane and l.priority = stream_no % 5 and fits_version(a, l.version, handler_version)
      and (not starts_with(l.turns[cardinality(l.turns)], E'#feature\t') or has_features(a.features, l.turns))
 $ratchet$;
@@ -2823,7 +2831,8 @@ begin
     held := array(select * from held_permits(a));
     line_rows := array(select k.line_row from unnest(line_rows, permits) as k (line_row, permit)
                         where k.line_row is not null and k.permit not in (select unnest(held)));
-    exit when cardinality(line_rows) = cardinality(lines);
+    -- A second search costs as much as the first. So if only a few keys were busy, the next admission fills their slots.
+    exit when 2 * cardinality(line_rows) > cardinality(lines);
   end loop;
   -- A queue with another first job, such as a retry, gets a new row version here, and so is left to the next admission.
   lines := array(select distinct c.line from (select o.line from line_change o order by o.at) c where (c.line in (select unnest(lines))) is true);

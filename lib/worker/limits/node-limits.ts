@@ -269,8 +269,9 @@ export class NodeLimits {
     this.#busy = answer.busy ? this.#busy + 1 : 0;
     if (this.#busy === BUSY_ADMISSIONS_BEFORE_WARNING) {
       logger.warn(
-        'Jobs with limits cannot start, because another node holds the lock that is needed to start them. ' +
-          'If that node is frozen, the database frees the lock within 30 s. ' +
+        'Jobs with limits cannot start on this node, because another node holds the lock that is needed to start them. ' +
+          'If such jobs still start on other nodes, the database is overloaded, and more nodes will not help. ' +
+          'If a node is frozen, the database frees the lock within 30 s. ' +
           'Otherwise, find the session that holds the lock. On PostgreSQL, it is an advisory lock in pg_locks.',
       );
     }

@@ -7,6 +7,10 @@
  * 3. One admission at a time consumes changes and inserts rows. It leaves the changes of the rows that it cannot lock.
  * 4. An admission never waits for a key, and never asks for the exclusive lock while it holds the shared lock.
  */
+
+/** An SQLSTATE that never leaves `admit_in_parallel`. */
+const NEEDS_EXCLUSIVE_LOCK = 'RA001';
+
 export const ADMIT_PARALLEL = String.raw`
 -- Takes the lock of lock_admissions in shared mode. The unused argument marks the function as a part of "admit", for grants.
 create or replace function $schema$.share_admission_lock(a $schema$.admission_state) returns void
@@ -39,6 +43,7 @@ declare
   lines uuid[];
 begin
   a.more_changes := (select true from line_change c order by c.at limit 1) is true;
+  if a.more_changes then a.first_due_at := null; end if;
   if a.more_changes and pg_try_advisory_xact_lock(hashtext('nestjs-ratchet queue changes'), 'line'::regclass::oid::integer) then
     with changes as materialized (
       select c.change_row, (select true from line l where l.id = c.line for update skip locked) is true
@@ -90,7 +95,8 @@ begin
     held := array(select * from held_permits(a));
     line_rows := array(select k.line_row from unnest(line_rows, permits) as k (line_row, permit)
                         where k.line_row is not null and k.permit not in (select unnest(held)));
-    exit when cardinality(line_rows) = cardinality(lines);
+    -- A second search costs as much as the first. So if only a few keys were busy, the next admission fills their slots.
+    exit when 2 * cardinality(line_rows) > cardinality(lines);
   end loop;
   -- A queue with another first job, such as a retry, gets a new row version here, and so is left to the next admission.
   lines := array(select distinct c.line from (select o.line from line_change o order by o.at) c where (c.line in (select unnest(lines))) is true);
@@ -101,24 +107,26 @@ $ratchet$;
 -- Claims jobs under the shared lock. If neither is_done nor busy is true, the function has changed nothing and holds no
 -- lock, and the admission needs the exclusive lock.
 create or replace function $schema$.admit_in_parallel(
-  inout a $schema$.admission_state, out jobs $schema$.job[], out large_payloads jsonb, out cut_off boolean, out is_done boolean, out busy boolean
+  inout a $schema$.admission_state, first_due_at timestamptz,
+  out jobs $schema$.job[], out large_payloads jsonb, out cut_off boolean, out is_done boolean, out busy boolean
 ) language plpgsql as $ratchet$
 declare
   claim record;
 begin
   if a.among is not null or a.breakers is not null or a.pending_at <= a.clock then return; end if;
+  a.first_due_at := first_due_at;
   select c.kind, c.slots into a.kind, a.reported_slots from contender c
    where c.bucket = a.bucket_id and c.offered_at is null and c.reserved_until is null;
   if not found or has_only_ordered_keys(read_limits(a)) is not true then return; end if;
 
   perform share_admission_lock(a);
   a := apply_unlocked_changes(a);
-  if a.pending_at <= a.clock or not has_only_ordered_keys(a) then raise sqlstate 'RA001'; end if;
+  if a.pending_at <= a.clock or not has_only_ordered_keys(a) then raise sqlstate '${NEEDS_EXCLUSIVE_LOCK}'; end if;
   a := find_open_names(a);
   if a.open_names is not null then a.locked_rows := lock_free_keys(a); end if;
   if a.locked_rows <> '{}' then
     claim := claim_one_per_key(a);
-    if claim.is_done is not true then raise sqlstate 'RA001'; end if;
+    if claim.is_done is not true then raise sqlstate '${NEEDS_EXCLUSIVE_LOCK}'; end if;
     jobs := claim.jobs;
     large_payloads := claim.large_payloads;
     cut_off := claim.cut_off;
@@ -126,11 +134,12 @@ begin
   -- The admission that holds the skipped rows or changes may not claim their jobs, so the bucket soon tries again.
   if a.locked_rows is not null or a.more_changes then a.next_at := least(a.next_at, a.clock + interval '20 milliseconds'); end if;
   a.more_changes := false;
+  a.first_due_at := null;
   is_done := true;
 exception
   when lock_not_available then busy := true;
   -- Only a rollback can release the shared lock and the rows.
-  when sqlstate 'RA001' then null;
+  when sqlstate '${NEEDS_EXCLUSIVE_LOCK}' then null;
 end
 $ratchet$;
 `;

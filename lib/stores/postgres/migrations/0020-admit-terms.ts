@@ -42,6 +42,9 @@ create type $schema$.admission_state as (
   open_names text[], open_versions integer[], open_counts integer[], has_due_queues boolean,
   -- From lock_free_keys: the rows of "line" that may be claimed from. Null under the exclusive lock.
   locked_rows tid[],
+  -- If set, searches of "line" start at this due time. That skips the index entries of the rows that claims have moved,
+  -- which PostgreSQL cannot discard while overlapping admissions may still see them. Null under the exclusive lock.
+  first_due_at timestamptz,
   -- From find_rivals. All but the first come from the bucket's row in "contender", and are null without that row.
   has_rivals boolean, kind bigint, reported_slots integer, offered_at timestamptz, reserved_until timestamptz
 );
@@ -115,7 +118,7 @@ $ratchet$;
 -- come last, so other jobs need no call of has_features.
 create or replace function $schema$.is_handler_queue(a $schema$.admission_state, l $schema$.line, job_name text, handler_version integer, stream_no integer)
 returns boolean language sql stable as $ratchet$
-  select l.stream = hashtextextended(job_name || E'\t' || a.lane collate "C", stream_no)
+  select l.stream = hashtextextended(job_name || E'\t' || a.lane collate "C", stream_no) and l.due_at >= coalesce(a.first_due_at, '-infinity')
      and l.name = job_name and l.lane = a.lane and l.priority = stream_no % 5 and fits_version(a, l.version, handler_version)
      and (not starts_with(l.turns[cardinality(l.turns)], E'#feature\t') or has_features(a.features, l.turns))
 $ratchet$;

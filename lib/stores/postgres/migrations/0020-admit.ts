@@ -115,10 +115,12 @@ begin
   a.pending_at := pending_at;
   -- The exclusive lock needs fewer statements, so the lock is only shared if admissions overlap.
   if not pg_try_advisory_xact_lock(hashtext('nestjs-ratchet admissions'), 'line'::regclass::oid::integer) then
-    shared := admit_in_parallel(a);
+    -- With unapplied changes, next_at is the current time, and the first queue is unknown.
+    shared := admit_in_parallel(a, nullif(next_at, clock));
     is_done := shared.is_done is true;
-    if (case when is_done then false when shared.busy then true else not lock_admissions() end) then
-      busy := true;
+    busy := shared.busy;
+    if not is_done and busy is not true then busy := not lock_admissions(); end if;
+    if busy then
       next_at := clock + interval '1 second';
       return;
     end if;
