@@ -13,6 +13,7 @@ import type { WorkerSettings } from '../settings/worker-settings.js';
 import type { StarvingAnswer, StarvingStream } from '../store/upkeep/upkeep.js';
 import type { NodeRegistry } from '../store/nodes/node-registry.js';
 import type { Clock } from '../support/timing/clock.js';
+import { withRunbook } from '../store/findings/finding.js';
 
 /** How long the list of live nodes is cached before it is read again. */
 const CHECK_EVERY_MS = 30_000;
@@ -132,10 +133,13 @@ export class LaneWatch implements OnApplicationBootstrap {
       this.#waiting.set(lane, list);
       if (list === undefined || list === before.get(lane)) continue;
       logger.warn(
-        `No running node serves lane "${lane}", which has ` +
-          `${due >= MAX_COUNTED_JOBS ? `${due} or more due jobs` : counted(due, 'due job')} (${list}). ` +
-          `The oldest job has been due for ${Math.round(oldestMs / 1_000)} s. ` +
-          `Serve the lane, fix the lane name where the jobs are enqueued, or cancel the jobs. ${HOW_TO_SERVE}`,
+        withRunbook(
+          'lane_unserved',
+          `No running node serves lane "${lane}", which has ` +
+            `${due >= MAX_COUNTED_JOBS ? `${due} or more due jobs` : counted(due, 'due job')} (${list}). ` +
+            `The oldest job has been due for ${Math.round(oldestMs / 1_000)} s. ` +
+            `Serve the lane, fix the lane name where the jobs are enqueued, or cancel the jobs. ${HOW_TO_SERVE}`,
+        ),
       );
     }
   }
@@ -160,7 +164,7 @@ export class LaneWatch implements OnApplicationBootstrap {
    */
   logFallback(lane: string, { streams, served }: StarvingAnswer): void {
     const laneStreams = streams.filter((stream) => stream.lane === lane);
-    this.#parts.logger.warn(fallbackLine(lane, laneStreams, served));
+    this.#parts.logger.warn(withRunbook('lane_fallback', fallbackLine(lane, laneStreams, served)));
   }
 
   /** Resolves when the list of nodes is no longer being read. Only tests call this. */
@@ -223,7 +227,10 @@ export class LaneWatch implements OnApplicationBootstrap {
         : `Served lanes: ${listed(served.map((name) => showValue(name)))}.`;
     const meant = near === undefined ? '' : ` Did you mean ${showValue(near)}?`;
     this.#parts.logger.warn(
-      `${what}, but no live node serves this lane.${meant} ${others} Fix the name, or serve the lane. ${HOW_TO_SERVE}`,
+      withRunbook(
+        'lane_unserved',
+        `${what}, but no live node serves this lane.${meant} ${others} Fix the name, or serve the lane. ${HOW_TO_SERVE}`,
+      ),
     );
   }
 }

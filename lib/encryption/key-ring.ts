@@ -14,6 +14,7 @@ import type { NodeRegistry } from '../store/nodes/node-registry.js';
 import type { LineLogger } from '../support/logging/line-logger.js';
 import { redactedMessage } from '../support/logging/redact-error.js';
 import { Alarm, type Clock, inOwnContext, within } from '../support/timing/clock.js';
+import { withRunbook } from '../store/findings/finding.js';
 import { DataKey } from './data-key.js';
 import type { EncryptionSettings } from './encryption-options.js';
 import { KeyAttempts } from './key-attempts.js';
@@ -276,8 +277,11 @@ export class KeyRing implements OnApplicationBootstrap {
     if (feature && !feature.isActive) {
       if (!this.#waitingFor)
         logger.warn(
-          'Values are not encrypted yet, because some nodes cannot decrypt them. ' +
-            'Encryption starts when the last of those nodes has stopped. This is normal during a deploy.',
+          withRunbook(
+            'encryption_waiting',
+            'Values are not encrypted yet, because some nodes cannot decrypt them. ' +
+              'Encryption starts when the last of those nodes has stopped. This is normal during a deploy.',
+          ),
         );
       this.#waitingFor = feature.lackedBy;
       this.#failedWaitMs = 0;
@@ -322,7 +326,9 @@ export class KeyRing implements OnApplicationBootstrap {
       ? 'Values that need it cannot be shown or stored.'
       : 'Jobs that need it are delayed, which does not use a retry.';
     if (isNew && this.isConfigured && !this.#isClosed)
-      this.parts.logger.error(`A data key is not available. ${effect} ${redactedMessage(error)}`);
+      this.parts.logger.error(
+        withRunbook('key_unavailable', `A data key is not available. ${effect} ${redactedMessage(error)}`),
+      );
     this.#planRetry();
   }
 

@@ -17,6 +17,7 @@ import { redactedMessage } from '../support/logging/redact-error.js';
 import { Alarm, realTime, Waiters, within } from '../support/timing/clock.js';
 import { retryDelayMs, type RetryPace } from '../support/timing/retry.js';
 import { type Treatments, withTreatments } from '../support/with-members.js';
+import { withRunbook } from '../store/findings/finding.js';
 import type { ResolvedOptions } from './resolve-options.js';
 
 /** The boot waits this long for the first reply of the database. */
@@ -203,8 +204,11 @@ export class BackgroundOpen {
     this.#state = 'waiting';
     this.#waitingSinceMs = realTime.monotonicMs();
     this.#logger.warn(
-      'The database is not available, so the app starts without it. Ratchet keeps trying to connect. ' +
-        `Until then, no jobs run and calls that need the database fail.${this.options.spool ? ' New jobs go to the spool.' : ''} ${cause}`,
+      withRunbook(
+        'database_unreachable',
+        'The database is not available, so the app starts without it. Ratchet keeps trying to connect. ' +
+          `Until then, no jobs run and calls that need the database fail.${this.options.spool ? ' New jobs go to the spool.' : ''} ${cause}`,
+      ),
     );
     this.#retryAfter(attempt, store, 1);
   }

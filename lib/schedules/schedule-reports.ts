@@ -18,6 +18,7 @@ import type {
   HeldOccurrence,
 } from '../store/schedules/schedule-store.js';
 import type { Clock } from '../support/timing/clock.js';
+import { withRunbook } from '../store/findings/finding.js';
 import type { RecurringParts } from './recurring-parts.js';
 import { parseExtras } from './template-extras.js';
 
@@ -200,8 +201,11 @@ export class BrokenSchedules {
     }
     for (const { id, fault } of marked.slice(0, MAX_LOG_LINES)) {
       logger.error(
-        `The recurring schedule ${showValue(id)} is broken. It will not run until it is changed, or until a node ` +
-          `that declares it with @Recurring restarts. Cause: ${redactSecrets(fault)}`,
+        withRunbook(
+          'schedule_broken',
+          `The recurring schedule ${showValue(id)} is broken. It will not run until it is changed, or until a node ` +
+            `that declares it with @Recurring restarts. Cause: ${redactSecrets(fault)}`,
+        ),
       );
     }
     if (marked.length > MAX_LOG_LINES)

@@ -150,7 +150,7 @@ function Attention({ findings }: { findings: Answer<'findings'> }) {
       </div>
     );
   }
-  const rows = findings.map(({ code, severity, sentence, fix = '', data }) => (
+  const rows = findings.map(({ code, severity, sentence, fix = '', runbook, data }) => (
     <div class={`finding ${toneOf(severity)}`} role="group" aria-label={severity}>
       <Icon name={severity} />
       <div>
@@ -158,6 +158,7 @@ function Attention({ findings }: { findings: Answer<'findings'> }) {
         <p class="muted advice">
           <FixAdvice text={fix} />
         </p>
+        {runbook && <p class="muted">Runbook: {runbook}</p>}
       </div>
       <small class="mono">{code}</small>
       {code === 'jobs_failed' && !data['openBreakers'] && (

@@ -33,6 +33,7 @@ it('the overview offers a redrive only after the breaker of the failed jobs has 
 
   const finding = page.locator('.finding', { hasText: 'breaker_open' });
   expect(await finding.locator('a.button').getAttribute('href')).toBe('#/limit?name=sync');
+  expect(await finding.textContent()).toContain('docs/operations.md#breaker_open');
   await page.request.post(`${await app.getUrl()}/jobs/api/actions`, {
     data: { kind: 'resume_limit', limit: 'sync' },
   });

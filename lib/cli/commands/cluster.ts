@@ -124,8 +124,8 @@ export const diagnose: Command = {
       const fix = session.retargetCommands(finding.fix ?? '');
       return { ...finding, fix, mend: fix };
     });
-    const sections = findings.map(({ severity, code, sentence, fix }) =>
-      section(`${severity.toUpperCase()} ${code}`, [sentence, `Fix: ${fix}`]),
+    const sections = findings.map(({ severity, code, sentence, fix, runbook = '' }) =>
+      section(`${severity.toUpperCase()} ${code}`, [sentence, `Fix: ${fix}`, `Runbook: ${runbook}`]),
     );
     return {
       json: { findings },

@@ -20,6 +20,7 @@ import { nodeFindings } from './node-findings.js';
 import { NOT_FOUND, reasonFor } from './reasons.js';
 import { withCancelReason } from './step-reasons.js';
 import { findBlockingWaits } from '../../store/findings/blocking-waits.js';
+import { runbookOf } from '../../store/findings/finding.js';
 import { firstLine } from '../../store/findings/words.js';
 
 const SEVERITIES = ['critical', 'warning', 'info'];
@@ -74,7 +75,7 @@ export async function diagnose(
     ...keyFindings('This process', encryption, 'client'),
     ...(spool ? await spool.findings() : []),
   ];
-  if (!examination) return [...own, NOT_EXAMINABLE].map(withMend);
+  if (!examination) return [...own, NOT_EXAMINABLE].map(toFinding);
   const findings: FindingDraft[] = [];
   const check = async (
     subject: keyof Examination,
@@ -103,7 +104,11 @@ export async function diagnose(
     await check('jobs', async () => (facts ? findBlockingWaits(store, facts) : []));
     await check('jobs', async () => (facts ? keptFindings(examination, facts) : []));
   }
-  return sortBySeverity([...findings, ...own]).map(withMend);
+  return sortBySeverity([...findings, ...own]).map(toFinding);
+}
+
+function toFinding(draft: FindingDraft): Finding {
+  return { ...withMend(draft), runbook: runbookOf(draft.code) };
 }
 
 /** Copies `fix` to its deprecated name. */

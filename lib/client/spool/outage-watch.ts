@@ -2,7 +2,7 @@
  * Knows whether the database is away, and probes it to find the end of an outage. `Spool` owns this class, and reports
  * the outcome of its inserts. A probe only reads the database's clock, so a reply does not prove that writes work.
  */
-import { clockSkew } from '../../store/findings/finding.js';
+import { clockSkew, withRunbook } from '../../store/findings/finding.js';
 import type { JobRecords } from '../../store/jobs/job-records.js';
 import type { LineLogger } from '../../support/logging/line-logger.js';
 import { Alarm, inOwnContext, inTime, realTime, within } from '../../support/timing/clock.js';
@@ -68,9 +68,12 @@ export class OutageWatch {
     this.#holdMs = isRelapse ? Math.min(Math.max(2 * this.#holdMs, FIRST_HOLD_MS), MAX_HOLD_MS) : 0;
     if (!isRelapse || this.#holdMs === FIRST_HOLD_MS) {
       this.logger.warn(
-        isRelapse
-          ? 'The database has saved no job since its last outage, so new jobs go to the spool again. If the database is up, check whether it is read-only, out of disk space or blocked by a lock.'
-          : 'The database is not available or has not replied in time, so new jobs go to the spool. They run after they have been restored.',
+        withRunbook(
+          'spool_active',
+          isRelapse
+            ? 'The database has saved no job since its last outage, so new jobs go to the spool again. If the database is up, check whether it is read-only, out of disk space or blocked by a lock.'
+            : 'The database is not available or has not replied in time, so new jobs go to the spool. They run after they have been restored.',
+        ),
       );
     }
     this.#planProbe();
@@ -121,8 +124,11 @@ export class OutageWatch {
     this.#guess = undefined;
     if (!skew) return;
     this.logger.warn(
-      `${skew.sentence} It also shifts the delays and signals of the jobs that this process has spooled since its ` +
-        `start, if another process restores those jobs from spool.put. ${skew.fix}`,
+      withRunbook(
+        'clock_skew',
+        `${skew.sentence} It also shifts the delays and signals of the jobs that this process has spooled since its ` +
+          `start, if another process restores those jobs from spool.put. ${skew.fix}`,
+      ),
     );
   }
 }

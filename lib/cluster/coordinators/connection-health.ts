@@ -9,6 +9,7 @@ import type { EngineEvents } from '../../events/engine-events.js';
 import { realTime } from '../../support/timing/clock.js';
 import { retryDelayMs } from '../../support/timing/retry.js';
 import type { CoordinatorHealth } from '../../store/nodes/cluster-coordinator.js';
+import { withRunbook } from '../../store/findings/finding.js';
 import { TransportLog } from './broadcast-coordinator.js';
 
 /** The intervals and timeouts of a coordinator's connection, in milliseconds. */
@@ -85,7 +86,7 @@ export class ConnectionHealth {
       return;
     }
     this.#downAtMs = realTime.monotonicMs();
-    if (warning !== undefined) this.#log.warn('down', warning);
+    if (warning !== undefined) this.#log.warn('down', withRunbook('coordinator_down', warning));
     this.setHealth({ state: 'down', detail: reason });
   }
 

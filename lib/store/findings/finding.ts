@@ -86,12 +86,27 @@ export interface Finding {
   readonly fix?: string;
   /** @deprecated Use `fix`, which has the same value. */
   readonly mend: string;
+  /**
+   * Where the manual explains this problem, such as `node_modules/nestjs-ratchet/docs/operations.md#no_node`. Like `fix`,
+   * this field is always set by `diagnose`.
+   */
+  readonly runbook?: string;
   /** The values that appear in `sentence`, for use in code. */
   readonly data: Readonly<Record<string, unknown>>;
 }
 
-/** A finding as a check reports it. `diagnose` adds the deprecated field `mend`. */
+/** A finding as a check reports it. `diagnose` adds `runbook` and the deprecated field `mend`. */
 export type FindingDraft = Omit<Finding, 'mend'> & { readonly fix: string };
+
+/** Returns the address of a runbook. `health/health-rules.ts` and `monitoring/alerts.yml` use the same addresses. */
+export function runbookOf(code: FindingCode): string {
+  return `node_modules/nestjs-ratchet/docs/operations.md#${code}`;
+}
+
+/** Adds the runbook to a log line about a problem that `diagnose` also reports. */
+export function withRunbook(code: FindingCode, message: string): string {
+  return `${message} (runbook: ${runbookOf(code)})`;
+}
 
 /** Smaller clock differences are not reported, because the network delay of a heartbeat could explain them. */
 const MAX_SKEW_MS = 5_000;

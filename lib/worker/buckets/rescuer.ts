@@ -11,6 +11,7 @@ import type { EngineEvents } from '../../events/engine-events.js';
 import type { DrainedBucket, LostReport, NodeRef, RescueReport } from '../../store/nodes/membership.js';
 import type { NodeRegistry } from '../../store/nodes/node-registry.js';
 import type { NodeBasics } from '../node-basics.js';
+import { withRunbook } from '../../store/findings/finding.js';
 
 export interface RescuerParts extends Pick<NodeBasics, 'clock' | 'events'> {
   readonly store: Pick<NodeRegistry, 'rescueLost'>;
@@ -93,9 +94,12 @@ export class Rescuer {
     for (const { id, epoch, host, pid, heartbeatAgeMs } of dead) {
       events.emit('node_dead', { node: id, epoch, heartbeatAgeMs });
       logger.warn(
-        `Node ${id} (host ${host}, pid ${pid}) sent no heartbeat for ${Math.round(heartbeatAgeMs / 1_000)} s. ` +
-          'It was declared dead, and its jobs are being rescued. ' +
-          `The node either cannot reach the database or stopped without a drain. ${NO_DRAIN_ADVICE}`,
+        withRunbook(
+          'node_crashed',
+          `Node ${id} (host ${host}, pid ${pid}) sent no heartbeat for ${Math.round(heartbeatAgeMs / 1_000)} s. ` +
+            'It was declared dead, and its jobs are being rescued. ' +
+            `The node either cannot reach the database or stopped without a drain. ${NO_DRAIN_ADVICE}`,
+        ),
       );
     }
     for (const bucket of drained) this.#reportBucket(bucket);
@@ -130,9 +134,12 @@ export class Rescuer {
     const stuck = drained.flatMap((bucket) => bucket.stuck);
     if (stuck.length === 0 || !this.#stuckLogThrottle.allows()) return;
     this.parts.logger.error(
-      `Could not rescue ${counted(stuck.length, 'job')} from stopped nodes (${stuck.slice(0, 3).join(', ')}). ` +
-        'Either an open transaction has locked these jobs, or their stored data is damaged. ' +
-        'All other jobs run again, and the rescue is retried every few seconds.',
+      withRunbook(
+        'bucket_stuck',
+        `Could not rescue ${counted(stuck.length, 'job')} from stopped nodes (${stuck.slice(0, 3).join(', ')}). ` +
+          'Either an open transaction has locked these jobs, or their stored data is damaged. ' +
+          'All other jobs run again, and the rescue is retried every few seconds.',
+      ),
     );
   }
 }

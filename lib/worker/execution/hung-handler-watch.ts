@@ -2,6 +2,7 @@
  * Tracks hung handlers: handlers that keep running after their signal was aborted. `Execution` registers them here.
  * They are logged, and listed in the node's snapshot and stats.
  */
+import { withRunbook } from '../../store/findings/finding.js';
 import type { AbortKind } from '../../errors/execution-errors.js';
 import { listWithCounts } from '../../errors/wording.js';
 import { loggerOf } from '../../support/logging/line-logger.js';
@@ -112,8 +113,9 @@ function lineOf(
     all.length > 1
       ? ` In total, ${all.length} handlers are ignoring their signal: ${listWithCounts(all.map((hung) => hung.owner))}.`
       : '';
-  return (
+  return withRunbook(
+    'hung_jobs',
     `Job "${job.name}" (${job.id}): ${owner} is still running ${when}. ` +
-    `Make the handler stop when ctx.signal is aborted.${others}`
+      `Make the handler stop when ctx.signal is aborted.${others}`,
   );
 }

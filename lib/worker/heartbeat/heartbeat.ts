@@ -11,6 +11,7 @@ import { Alarm, type Clock } from '../../support/timing/clock.js';
 import type { Beater } from './beater.js';
 import { DynamicHeartbeatCalculator, type HeartbeatLimits } from './dynamic-heartbeat-calculator.js';
 import type { NodeBasics } from '../node-basics.js';
+import { withRunbook } from '../../store/findings/finding.js';
 
 /** The data that a node reports in its heartbeats. */
 export interface NodeLoad {
@@ -241,9 +242,12 @@ export class Heartbeat {
     if (held || this.#hasLoggedLoss || ageMs <= limits.graceMs) return;
     this.#hasLoggedLoss = true;
     logger.warn(
-      `Node ${this.#node.id}: The database has not acknowledged a heartbeat for ${Math.round(ageMs)} ms ` +
-        `(heartbeat.grace is ${limits.graceMs} ms). The node claims no jobs until a heartbeat succeeds, ` +
-        'and other nodes may take over its running jobs.',
+      withRunbook(
+        'node_silent',
+        `Node ${this.#node.id}: The database has not acknowledged a heartbeat for ${Math.round(ageMs)} ms ` +
+          `(heartbeat.grace is ${limits.graceMs} ms). The node claims no jobs until a heartbeat succeeds, ` +
+          'and other nodes may take over its running jobs.',
+      ),
     );
   }
 
@@ -301,9 +305,12 @@ export class Heartbeat {
 
   #silenced(aliveAgoMs: number): void {
     this.#parts.logger.error(
-      `Node ${this.#node.id}: The event loop was blocked for ${Math.round(aliveAgoMs / 1_000)} s, ` +
-        'which is longer than heartbeat.stallLimit. ' +
-        "The node's heartbeats were stopped, so other nodes will take over its jobs.",
+      withRunbook(
+        'node_stalled',
+        `Node ${this.#node.id}: The event loop was blocked for ${Math.round(aliveAgoMs / 1_000)} s, ` +
+          'which is longer than heartbeat.stallLimit. ' +
+          "The node's heartbeats were stopped, so other nodes will take over its jobs.",
+      ),
     );
   }
 
@@ -318,8 +325,11 @@ export class Heartbeat {
         ? 'No job ran in that time'
         : `Jobs that ran in that time: ${handlers.join(', ')}`;
     logger.warn(
-      `Node ${this.#node.id}: The event loop was blocked for ${Math.round(lagMs)} ms. ${which}. ` +
-        'Move CPU-intensive work to a worker thread.',
+      withRunbook(
+        'node_stalled',
+        `Node ${this.#node.id}: The event loop was blocked for ${Math.round(lagMs)} ms. ${which}. ` +
+          'Move CPU-intensive work to a worker thread.',
+      ),
     );
   }
 }

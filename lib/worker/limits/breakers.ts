@@ -22,6 +22,7 @@ import { redactedMessage } from '../../support/logging/redact-error.js';
 import { inOwnContext, realTime } from '../../support/timing/clock.js';
 import { LocalSteps } from './local-steps.js';
 import { shownKey } from '../../jobs/permits.js';
+import { withRunbook } from '../../store/findings/finding.js';
 
 /** A node warns when this many trials of one job name have succeeded or snoozed in a row without closing their breaker. */
 const MAX_EMPTY_TRIALS = 5;
@@ -226,8 +227,11 @@ export class Breakers {
       ? `stays open, because the trial job ${claim.id} failed`
       : `has opened after ${counted(breaker.failures, 'failure')} within ${roundedDuration(breaker.windowMs)}`;
     this.#logger.warn(
-      `${subject} ${why}. One trial job may start in ${roundedDuration(breaker.holdMs)}. ` +
-        'The other jobs wait, and use no retries. To close the breaker yourself, resume the limit.',
+      withRunbook(
+        'breaker_open',
+        `${subject} ${why}. One trial job may start in ${roundedDuration(breaker.holdMs)}. ` +
+          'The other jobs wait, and use no retries. To close the breaker yourself, resume the limit.',
+      ),
     );
     events.emit('breaker_opened', { ...event, forMs: breaker.holdMs, afterTrial });
   }

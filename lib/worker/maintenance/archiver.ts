@@ -22,6 +22,7 @@ import type { RetentionRequest } from '../../store/upkeep/upkeep.js';
 import { redactedMessage } from '../../support/logging/redact-error.js';
 import { inTime, isolated } from '../../support/timing/clock.js';
 import type { NodeBasics } from '../node-basics.js';
+import { withRunbook } from '../../store/findings/finding.js';
 
 /** The maximum number of jobs that the app's function gets in one call. */
 export const ARCHIVE_PAGE_JOBS = 500;
@@ -186,8 +187,11 @@ export class Archiver {
     this.#failures += 1;
     const message = redactedMessage(error);
     logger.error(
-      'Archiving failed, so retention keeps the expired jobs that are not archived yet. ' +
-        `This node tries again in ${roundedDuration(this.#pauseMs)}. The error was: ${message}`,
+      withRunbook(
+        'archive_failing',
+        'Archiving failed, so retention keeps the expired jobs that are not archived yet. ' +
+          `This node tries again in ${roundedDuration(this.#pauseMs)}. The error was: ${message}`,
+      ),
     );
     try {
       const sinceMs = run.progress.failure?.sinceMs ?? (await jobs.now()).getTime();

@@ -18,6 +18,7 @@ import { Throttle } from '../../support/logging/throttle.js';
 import type { Archiver } from './archiver.js';
 import { LeasedTask, type LeasedTaskParts } from './leased-task.js';
 import type { NodeBasics } from '../node-basics.js';
+import { withRunbook } from '../../store/findings/finding.js';
 
 const MINUTE_MS = 60_000;
 const HOUR_MS = 60 * MINUTE_MS;
@@ -168,7 +169,8 @@ export class Maintenance {
     this.#sweeps += 1;
     if (this.#sweeps % SWEEPS_PER_ORDER_CHECK !== 0 || !reasons?.examination) return;
     for (const { sentence, fix, data } of await findBlockingWaits(reasons, await reasons.examination.jobs()))
-      if (this.#warnings.allows(String(data['name']))) logger.warn(`${sentence} ${fix}`);
+      if (this.#warnings.allows(String(data['name'])))
+        logger.warn(withRunbook('line_blocked', `${sentence} ${fix}`));
   }
 
   async #retain(signal: AbortSignal): Promise<void> {

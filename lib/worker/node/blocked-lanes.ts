@@ -18,6 +18,7 @@ import type { SlotHolder } from '../buckets/running.js';
 import type { LaneSlots } from '../buckets/slots.js';
 import type { ServedHandlers } from './served-handlers.js';
 import type { NodeBasics } from '../node-basics.js';
+import { withRunbook } from '../../store/findings/finding.js';
 import type { StuckJobs } from './stuck-jobs.js';
 
 /** A lane counts as blocked if jobs are due and none of its slots has become free for this long. */
@@ -132,14 +133,17 @@ export class BlockedLanes {
     this.#blocked.add(lane.lane);
     events.emit('lane_blocked', blocked);
     logger.warn(
-      `Lane "${lane.lane}" is blocked. Jobs are due, but no slot has become free ` +
-        `for ${roundedDuration(blocked.sinceMs)}. ` +
-        `The slots are occupied by ${listWithCounts(holders.map(({ job }) => job.name))}. ` +
-        (blocked.awaited
-          ? `These handlers await jobs named ${listed(blocked.awaited)}. ${FREE_AWAITED_JOBS}`
-          : 'If these jobs hang, restart this process, give them a timeout, ' +
-            'and make them stop when ctx.signal is aborted. ' +
-            'If they are only slow, raise concurrency or move them to a separate lane.'),
+      withRunbook(
+        'lane_blocked',
+        `Lane "${lane.lane}" is blocked. Jobs are due, but no slot has become free ` +
+          `for ${roundedDuration(blocked.sinceMs)}. ` +
+          `The slots are occupied by ${listWithCounts(holders.map(({ job }) => job.name))}. ` +
+          (blocked.awaited
+            ? `These handlers await jobs named ${listed(blocked.awaited)}. ${FREE_AWAITED_JOBS}`
+            : 'If these jobs hang, restart this process, give them a timeout, ' +
+              'and make them stop when ctx.signal is aborted. ' +
+              'If they are only slow, raise concurrency or move them to a separate lane.'),
+      ),
     );
   }
 

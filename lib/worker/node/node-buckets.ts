@@ -19,6 +19,7 @@ import type { StoreRetries } from './store-retries.js';
 import type { OtherProcess, Registration } from './registration.js';
 import type { ServedHandlers } from './served-handlers.js';
 import type { NodeBasics } from '../node-basics.js';
+import { withRunbook } from '../../store/findings/finding.js';
 
 /**
  * A node that an operator has drained sends extra heartbeats to find out whether it is still drained. This is the
@@ -326,8 +327,11 @@ export class NodeBuckets implements FallbackHost {
     if (this.#state === 'leaving' || this.#state === 'stopped') return Promise.resolve();
     if (this.#drainedLine.allows()) {
       logger.warn(
-        `Node ${registration.node?.id ?? ''} was drained manually. ` +
-          'It opens no buckets and claims no jobs until you undrain it.',
+        withRunbook(
+          'node_drained',
+          `Node ${registration.node?.id ?? ''} was drained manually. ` +
+            'It opens no buckets and claims no jobs until you undrain it.',
+        ),
       );
     }
     this.#unregister ??= messages.onWakeup((wakeup) => {

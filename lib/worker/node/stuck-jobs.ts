@@ -10,6 +10,7 @@ import type { ClaimedJob } from '../../store/queue/exchange.js';
 import { Throttle } from '../../support/logging/throttle.js';
 import type { WorkerBucket } from '../buckets/bucket.js';
 import type { SlotHolder } from '../buckets/running.js';
+import { withRunbook } from '../../store/findings/finding.js';
 import {
   MAX_READS_PER_CHECK,
   MIN_SKIPS,
@@ -54,7 +55,12 @@ export class StuckJobs {
     await this.#skipped.check();
     for (const job of this.report()) {
       if (this.#warnings.allows(job.name))
-        this.parts.logger.warn(`Job "${job.name}" (${job.jobId}) ${mayBeStuck(job)}. ${freeStuckJob(job)}`);
+        this.parts.logger.warn(
+          withRunbook(
+            'job_stuck',
+            `Job "${job.name}" (${job.jobId}) ${mayBeStuck(job)}. ${freeStuckJob(job)}`,
+          ),
+        );
     }
   }
 

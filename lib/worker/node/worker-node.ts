@@ -32,6 +32,7 @@ import type { NodeStatsCollector } from './node-stats-collector.js';
 import type { HandlerChanges } from './handler-changes.js';
 import type { ServedHandlers } from './served-handlers.js';
 import type { NodeBasics } from '../node-basics.js';
+import { withRunbook } from '../../store/findings/finding.js';
 
 /**
  * If a bucket's last claim got as many jobs as it asked for, more are probably due, and this number is used as an
@@ -347,7 +348,10 @@ export class WorkerNode {
     emitRescued(events, rescued);
     if (countRescued(rescued) > 0) {
       logger.warn(
-        `An earlier process of node ${node.id} stopped without a drain. ${describeRescued(rescued)}. ${NO_DRAIN_ADVICE}`,
+        withRunbook(
+          'node_crashed',
+          `An earlier process of node ${node.id} stopped without a drain. ${describeRescued(rescued)}. ${NO_DRAIN_ADVICE}`,
+        ),
       );
     }
     await retries.until('declaration of limits', () => this.parts.limits.declare());

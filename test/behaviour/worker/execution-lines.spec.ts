@@ -81,7 +81,8 @@ describe('the log lines of an execution', () => {
     await one.runtime.close();
     expect(told(/work is still running/)).toEqual([
       expect.stringContaining(
-        'Test.work is still running although the node is shutting down. Make the handler stop when ctx.signal is aborted.',
+        'Test.work is still running although the node is shutting down. Make the handler stop when ctx.signal is aborted.' +
+          ' (runbook: node_modules/nestjs-ratchet/docs/operations.md#hung_jobs)',
       ),
     ]);
     end.resolve();

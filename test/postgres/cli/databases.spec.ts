@@ -30,6 +30,9 @@ describe('the command line on an empty database', () => {
       out: saying('run: npx nestjs-ratchet migrate'),
     });
     expect(await ratchet('diagnose')).toMatchObject({ code: 6, out: saying('migrate') });
+    expect((await ratchet('diagnose')).out).toContain(
+      '  Runbook: node_modules/nestjs-ratchet/docs/operations.md#schema_missing',
+    );
     for (const line of ['jobs', 'schedules', 'dashboard', 'cancel --lane a --yes', 'drain lane a']) {
       expect(await ratchet(line)).toEqual({ code: 3, out: '', err: saying('migrate') });
     }

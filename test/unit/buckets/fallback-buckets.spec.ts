@@ -118,7 +118,8 @@ describe('FallbackBuckets', () => {
     expect(lines).toEqual([
       'No live node serves lane "mial", which has 3 due jobs of priority normal (mail.send; the oldest has been due for 151 s). ' +
         'Until that is fixed, this node runs the jobs in a fallback bucket. ' +
-        'Add the lane to the lanes option, or fix the lane name where the jobs are enqueued. Did you mean "mail"?',
+        'Add the lane to the lanes option, or fix the lane name where the jobs are enqueued. Did you mean "mail"?' +
+        ' (runbook: node_modules/nestjs-ratchet/docs/operations.md#lane_fallback)',
     ]);
   });
 
@@ -134,7 +135,8 @@ describe('FallbackBuckets', () => {
         'which has 1000 or more due jobs of priority low (a, b; the oldest has been due for 151 s) ' +
         'and 1 due job of priority lowest (mail.send; the oldest has been due for 151 s). ' +
         'Until that is fixed, this node runs the jobs in a fallback bucket. ' +
-        'Set lanes.mail.buckets.lowest and lanes.mail.buckets.low to at least 1 on some node, or cancel the jobs.',
+        'Set lanes.mail.buckets.lowest and lanes.mail.buckets.low to at least 1 on some node, or cancel the jobs.' +
+        ' (runbook: node_modules/nestjs-ratchet/docs/operations.md#lane_fallback)',
     ]);
   });
 

@@ -59,7 +59,8 @@ describe('LaneWatch', () => {
       'A job was enqueued into lane "mial", but no live node serves this lane. Did you mean "mail"? ' +
         'Served lanes: "default", "mail", "reports". Fix the name, or serve the lane. ' +
         'To serve the lane, add it to the serveLanes option of a node. On a node without serveLanes, ' +
-        'add it to the lanes option, or register a handler whose job definition uses the lane.',
+        'add it to the lanes option, or register a handler whose job definition uses the lane.' +
+        ' (runbook: node_modules/nestjs-ratchet/docs/operations.md#lane_unserved)',
     ]);
     await note('elsewhere');
     expect(lines[1]).toContain('lane "elsewhere", but no live node serves this lane. Served lanes:');

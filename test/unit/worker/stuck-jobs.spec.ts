@@ -42,12 +42,14 @@ describe('handlers that await their children in every slot', () => {
       {
         severity: 'critical',
         fix: expect.stringContaining('ctx.all'),
+        runbook: 'node_modules/nestjs-ratchet/docs/operations.md#lane_blocked',
         data: { lane, handlers: ['parent'], awaited: ['child'] },
       },
     ]);
     expect(degradations(app.get(RatchetMonitor).snapshot())).toEqual([
       expect.stringMatching(/seconds by parent/),
     ]);
+    expect(apps.lines(/is blocked/)[0]).toContain('docs/operations.md#lane_blocked');
     await scheduler.cancel({ name: 'parent' });
     await passMinutes(0.5);
     expect(await found(scheduler, 'lane_blocked')).toEqual([]);

@@ -15,6 +15,7 @@ import { Throttle } from '../../../support/logging/throttle.js';
 import { StoreError } from '../../../store/faults/store-fault.js';
 import { Alarm, realTime, Waiters, within } from '../../../support/timing/clock.js';
 import type { Row, Statement } from '../sql.js';
+import { withRunbook } from '../../../store/findings/finding.js';
 import { toConnectError, toStoreError } from './classify-fault.js';
 import {
   destroySocket,
@@ -63,7 +64,7 @@ export class EngineConnections {
     const warning = new Throttle();
     const onPooler = (): void => {
       this.pooled = true;
-      if (warning.allows()) logger.warn(BEHIND_A_POOLER);
+      if (warning.allows()) logger.warn(withRunbook('pooler', BEHIND_A_POOLER));
     };
     const onFault = (fault: StoreError): void => this.onFault?.(fault);
     const onConnect = (connection: EngineConnection, { server, isReadOnly }: ServerSession): void => {
