@@ -1,6 +1,6 @@
 /**
  * The errors that stop the application from starting: invalid options, a wrong module setup, or an unusable DataSource.
- * Most are thrown while Nest creates `RatchetModule`. docs/errors.md must list every code.
+ * Most are thrown while Nest creates `RatchetModule`.
  */
 import { RatchetError } from './ratchet-error.js';
 import { withFullStop, wrongValue } from './wording.js';
@@ -15,7 +15,7 @@ export interface OptionProblem {
   readonly problem: string;
 }
 
-/** One or more options of a module are invalid. The message and `problems` list all of them. */
+/** Options of a module are invalid. The message and `problems` list all of them. See docs/configuration.md. */
 export class InvalidOptionError extends RatchetError {
   override readonly code = 'INVALID_OPTION';
 
@@ -30,7 +30,7 @@ export class InvalidOptionError extends RatchetError {
   }
 }
 
-/** `RatchetModule.forRoot` or `forRootAsync` was called more than once with the same name, or without a name. */
+/** The app calls `forRoot` or `forRootAsync` twice with the same `name`, or twice without one. */
 export class ModuleImportedTwiceError extends RatchetError {
   override readonly code = 'MODULE_IMPORTED_TWICE';
 
@@ -47,8 +47,9 @@ export class ModuleImportedTwiceError extends RatchetError {
 }
 
 /**
- * The process has loaded more than one copy of nestjs-ratchet. Nest treats the classes of each copy as different
- * injection tokens.
+ * The process has loaded two copies of Ratchet. Find the second copy with `npm ls nestjs-ratchet`.
+ *
+ * Nest treats the classes of each copy as different injection tokens.
  */
 export class PackageLoadedTwiceError extends RatchetError {
   override readonly code = 'PACKAGE_LOADED_TWICE';
@@ -64,7 +65,10 @@ export class PackageLoadedTwiceError extends RatchetError {
 }
 
 /**
- * A module of your app provides a class that only `RatchetModule` may provide. Ratchet would never use that provider.
+ * One of your modules provides a class that only `RatchetModule` may provide, such as `JobStore`. Pass the provider to
+ * `forRoot` instead.
+ *
+ * Ratchet would never use that provider.
  */
 export class PortOutsideModuleError extends RatchetError {
   override readonly code = 'PORT_OUTSIDE_MODULE';
@@ -81,7 +85,9 @@ export class PortOutsideModuleError extends RatchetError {
   }
 }
 
-/** No module of the app provides the DataSource that the `dataSource` option names. */
+/**
+ * No module provides the `DataSource`. Import `TypeOrmModule.forRoot`, or correct the name in the `dataSource` option.
+ */
 export class DataSourceNotFoundError extends RatchetError {
   override readonly code = 'DATA_SOURCE_NOT_FOUND';
 
@@ -96,7 +102,7 @@ export class DataSourceNotFoundError extends RatchetError {
   }
 }
 
-/** The `dataSource` option is not a TypeORM DataSource, or the DataSource is not initialized. */
+/** The `dataSource` option is not a TypeORM `DataSource`, or the `DataSource` is not initialized. */
 export class DataSourceUnfitError extends RatchetError {
   override readonly code = 'DATA_SOURCE_UNFIT';
 

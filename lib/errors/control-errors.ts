@@ -1,13 +1,14 @@
 /**
  * The errors of calls that find or control jobs, buckets, lanes and nodes, and of `RatchetEvents.on`. Most are thrown
- * by the services in lib/client. docs/errors.md must list every code.
+ * by the services in lib/client.
  */
 import { RatchetError } from './ratchet-error.js';
 import { counted, showValue, wrongValue } from './wording.js';
 
 /**
- * The filter or another argument of `find`, `count` or an action such as `cancel` is invalid. No job was read or
- * changed.
+ * A filter or option of `find`, `count` or an action such as `cancel` is invalid. See docs/jobs/finding.md#filters.
+ *
+ * No job was read or changed.
  */
 export class InvalidJobFilterError extends RatchetError {
   override readonly code = 'INVALID_JOB_FILTER';
@@ -26,7 +27,11 @@ export class InvalidJobFilterError extends RatchetError {
   }
 }
 
-/** The dashboard or the command line received an invalid action. Nothing was changed. */
+/**
+ * The dashboard or command line got an invalid action.
+ *
+ * Nothing was changed.
+ */
 export class InvalidActionError extends RatchetError {
   override readonly code = 'INVALID_ACTION';
 
@@ -43,8 +48,8 @@ export class InvalidActionError extends RatchetError {
 }
 
 /**
- * The database failed during an action on many jobs. The changes made until then are kept. Repeat the call to change
- * the remaining jobs.
+ * The database failed during an action on many jobs, after `error.changed` jobs were changed. Repeat the call to change
+ * the rest.
  */
 export class BulkInterruptedError extends RatchetError {
   override readonly code = 'BULK_INTERRUPTED';
@@ -82,8 +87,9 @@ export interface RowHolder {
 }
 
 /**
- * Another transaction has locked the row of the job. The call waited a few seconds for the lock, and then gave up
- * without changing anything.
+ * Another database session (`error.holder`) has locked the job's row. Try again when its transaction has ended.
+ *
+ * The call waited a few seconds for the lock, and then gave up without changing anything.
  */
 export class JobRowHeldError extends RatchetError {
   override readonly code = 'JOB_ROW_HELD';
@@ -114,7 +120,11 @@ function describeHolder({ pid, application, state, openForMs }: RowHolder): stri
   return `session ${String(pid)} of "${application}"${what}${since}`;
 }
 
-/** An argument passed to `RatchetBuckets` is invalid. Nothing was changed. */
+/**
+ * An argument of `RatchetBuckets` is invalid.
+ *
+ * Nothing was changed.
+ */
 export class InvalidBucketArgumentError extends RatchetError {
   override readonly code = 'INVALID_BUCKET_ARGUMENT';
 
@@ -131,7 +141,11 @@ export class InvalidBucketArgumentError extends RatchetError {
   }
 }
 
-/** No bucket has this id. The bucket never existed, or its node has removed it. */
+/**
+ * No bucket has this id.
+ *
+ * The bucket never existed, or its node has removed it.
+ */
 export class BucketNotFoundError extends RatchetError {
   override readonly code = 'BUCKET_NOT_FOUND';
 
@@ -143,7 +157,11 @@ export class BucketNotFoundError extends RatchetError {
   }
 }
 
-/** No registered node has this id. The node never existed, has left the cluster, or was declared dead. */
+/**
+ * No registered node has this id.
+ *
+ * The node never existed, has left the cluster, or was declared dead.
+ */
 export class NodeNotFoundError extends RatchetError {
   override readonly code = 'NODE_NOT_FOUND';
 
@@ -158,7 +176,7 @@ export class NodeNotFoundError extends RatchetError {
   }
 }
 
-/** The node was drained manually. It cannot open a bucket until you call `undrainNode` or restart its process. */
+/** The node was drained manually, so it cannot open a bucket. Call `buckets.undrainNode`, or restart the node. */
 export class NodeCordonedError extends RatchetError {
   override readonly code = 'NODE_CORDONED';
 
@@ -171,8 +189,9 @@ export class NodeCordonedError extends RatchetError {
 }
 
 /**
- * The call was rejected because every live node that serves the lane has turned this priority off, so no node would run
- * the job. If you passed a transaction to the call, that transaction is still usable.
+ * All nodes of the lane have turned this priority off. See docs/buckets.md#buckets-by-priority.
+ *
+ * If you passed a transaction to the call, that transaction is still usable.
  */
 export class PriorityDisabledError extends RatchetError {
   override readonly code = 'PRIORITY_DISABLED';
@@ -202,7 +221,7 @@ function describeNodes(nodes: readonly string[]): string {
   return `every node that serves the lane (${counted(nodes.length, 'node')}: ${named}${more})`;
 }
 
-/** `RatchetEvents.on` was called with an unknown event name. */
+/** `RatchetEvents.on` was called with an unknown event name. See docs/jobs/events.md. */
 export class UnknownEventError extends RatchetError {
   override readonly code = 'UNKNOWN_EVENT';
 
@@ -233,7 +252,7 @@ export class InvalidListenerError extends RatchetError {
   }
 }
 
-/** No job has this id. The job was never committed, or has been deleted. */
+/** The job was never committed, or has been deleted or discarded. See docs/jobs/retention.md. */
 export class JobNotFoundError extends RatchetError {
   override readonly code = 'JOB_NOT_FOUND';
 

@@ -5,13 +5,19 @@
 import { describeError } from './describe-error.js';
 import { RatchetError } from './ratchet-error.js';
 
-/** A data key cannot be used right now, because the app's key is missing or the KMS does not answer. */
+/**
+ * The process lacks your key, or cannot use the KMS. An enqueue is rejected, and a job is delayed without using a
+ * retry. See docs/operations.md#key_unavailable.
+ */
 export class KeyUnavailableError extends RatchetError {
   readonly code = 'ENCRYPTION_KEY_UNAVAILABLE';
   override readonly retryable = true;
 }
 
-/** An encrypted value is not the one that Ratchet stored. */
+/**
+ * An encrypted value was changed in the database, or copied from another place. The job goes to the dead letter.
+ * Restore the value from a backup and redrive the job, or discard the job.
+ */
 export class DecryptionFailedError extends RatchetError {
   readonly code = 'DECRYPTION_FAILED';
 
@@ -24,6 +30,10 @@ export class DecryptionFailedError extends RatchetError {
   }
 }
 
+/**
+ * Encryption has not started, or a data key could not be wrapped or unwrapped. Keep the old key, fix the cause that the
+ * message names, and rotate again. See docs/command-line.md#encryption.
+ */
 export class KeyRotationError extends RatchetError {
   readonly code = 'KEY_ROTATION_FAILED';
 }

@@ -1,11 +1,11 @@
 /**
  * The errors about the options, keys, transaction and payload of a job that is being enqueued. The worker also throws
- * the payload errors when it reads a stored payload. docs/errors.md must list every code.
+ * the payload errors when it reads a stored payload.
  */
 import { RatchetError } from './ratchet-error.js';
 import { asSentence, showValue, withFullStop, wrongValue } from './wording.js';
 
-/** An option of `enqueue` or `enqueueMany` is invalid. */
+/** An option of `enqueue` or `enqueueMany` is invalid. See docs/enqueueing.md#options. */
 export class InvalidEnqueueOptionError extends RatchetError {
   override readonly code = 'INVALID_ENQUEUE_OPTION';
 
@@ -27,8 +27,10 @@ export class InvalidEnqueueOptionError extends RatchetError {
 }
 
 /**
- * A live job already has this business key, or two items of one `enqueueMany` call share the key. This error does not
- * abort a transaction that you passed.
+ * A live job (`error.holder`) already has this business key, or two items of one `enqueueMany` call (`error.items`)
+ * share the key. See docs/enqueueing.md#keys.
+ *
+ * This error does not abort a transaction that you passed.
  */
 export class BusinessKeyHeldError extends RatchetError {
   override readonly code = 'BUSINESS_KEY_HELD';
@@ -86,9 +88,10 @@ function describeDuplicateItems([first, second]: readonly [number, number]): str
 }
 
 /**
- * The enqueue conflicted with another transaction, and can be retried. The cause is a serialization failure or a
- * deadlock. If you passed no transaction, the cause can also be a key that an open transaction holds for longer than
- * the lock timeout.
+ * The enqueue conflicted with another transaction, for example in a deadlock. Repeat your whole transaction.
+ *
+ * The cause is a serialization failure or a deadlock. If you passed no transaction, the cause can also be a key that an
+ * open transaction holds for longer than the lock timeout.
  */
 export class EnqueueConflictError extends RatchetError {
   override readonly code = 'ENQUEUE_CONFLICT';
@@ -105,8 +108,9 @@ export class EnqueueConflictError extends RatchetError {
 }
 
 /**
- * The `transaction` option has no active transaction. The transaction was never started, lost its connection, or ended
- * before the job was written. Nothing was written.
+ * The object in the `transaction` option has no open transaction. Await `enqueue` before the transaction ends.
+ *
+ * The transaction was never started, lost its connection, or ended before the job was written. Nothing was written.
  */
 export class TransactionNotActiveError extends RatchetError {
   override readonly code = 'TRANSACTION_NOT_ACTIVE';
@@ -164,10 +168,7 @@ export class TransactionNotActiveError extends RatchetError {
   }
 }
 
-/**
- * The process enqueues jobs faster than the database can save them, and too many are waiting. Try again later, or use
- * `enqueueMany`.
- */
+/** You enqueue faster than the database saves. Await your calls, or use `enqueueMany`. */
 export class IntakeFullError extends RatchetError {
   override readonly code = 'INTAKE_FULL';
   override readonly retryable = true;
@@ -181,8 +182,9 @@ export class IntakeFullError extends RatchetError {
 }
 
 /**
- * The transaction in the `transaction` option has ended, and its `QueryRunner` was released. Other code may already be
- * using the connection.
+ * The `QueryRunner` in the `transaction` option was already released.
+ *
+ * Other code may already be using the connection.
  */
 export class TransactionReleasedError extends RatchetError {
   override readonly code = 'TRANSACTION_RELEASED';
@@ -196,8 +198,8 @@ export class TransactionReleasedError extends RatchetError {
 }
 
 /**
- * The `transaction` option belongs to a database that does not have Ratchet's tables, so the job cannot be committed
- * together with your data.
+ * The transaction belongs to a database that does not have Ratchet's tables, or to another `MongoClient` than that of
+ * `mongoStore`.
  */
 export class ForeignTransactionError extends RatchetError {
   override readonly code = 'FOREIGN_TRANSACTION';
@@ -219,7 +221,11 @@ export class ForeignTransactionError extends RatchetError {
   }
 }
 
-/** The connection to the database was lost while jobs were being saved. The jobs may or may not have been saved. */
+/**
+ * The connection was lost, and the jobs (`error.ids`) may or may not be saved. Check with `scheduler.get`. If you
+ * passed an `idempotencyKey`, you can safely repeat the call. A debounced call may have been merged into a job with
+ * another id, so repeat it with the current payload.
+ */
 export class EnqueueInDoubtError extends RatchetError {
   override readonly code = 'ENQUEUE_IN_DOUBT';
 
@@ -257,7 +263,11 @@ export class EnqueueAbandonedError extends RatchetError {
   }
 }
 
-/** The payload contains a value that JSON or the database would reject, or would change without a warning. */
+/**
+ * The payload is not plain JSON. See docs/jobs/defining.md#payloads.
+ *
+ * The payload contains a value that JSON or the database would reject, or would change without a warning.
+ */
 export class PayloadNotJsonError extends RatchetError {
   override readonly code = 'PAYLOAD_NOT_JSON';
 
@@ -281,7 +291,11 @@ export interface PayloadIssue {
   readonly message: string;
 }
 
-/** The payload does not match the schema of the job's definition. `issues` lists the problems. */
+/**
+ * The payload does not match the schema.
+ *
+ * `issues` lists the problems.
+ */
 export class PayloadInvalidError extends RatchetError {
   override readonly code = 'PAYLOAD_INVALID';
 
@@ -301,7 +315,7 @@ export class PayloadInvalidError extends RatchetError {
   }
 }
 
-/** The payload is larger than `limits.payloadBytes`. */
+/** The payload exceeds `limits.payloadBytes`. Store the data elsewhere, and put its id in the payload. */
 export class PayloadTooLargeError extends RatchetError {
   override readonly code = 'PAYLOAD_TOO_LARGE';
 
@@ -317,7 +331,11 @@ export class PayloadTooLargeError extends RatchetError {
   }
 }
 
-/** The `upcast` function of the definition threw while it converted a payload from an older version. */
+/**
+ * The definition's `upcast` function threw. Fix the function, and redrive the job.
+ *
+ * `upcast` converts a payload from an older version.
+ */
 export class PayloadUpcastError extends RatchetError {
   override readonly code = 'PAYLOAD_UPCAST_FAILED';
 

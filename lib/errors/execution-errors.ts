@@ -1,7 +1,6 @@
 /**
  * The errors of a running job: errors for handlers to throw, abort reasons, and problems with a handler's transaction.
- * Most are thrown by lib/worker and by the transaction code of the PostgreSQL store. docs/errors.md must list every
- * code.
+ * Most are thrown by lib/worker and by the transaction code of the PostgreSQL store.
  */
 import { RatchetError } from './ratchet-error.js';
 import { asSentence, showValue, wrongValue } from './wording.js';
@@ -16,8 +15,9 @@ import { asSentence, showValue, wrongValue } from './wording.js';
 export type AbortKind = 'timeout' | 'canceled' | 'shutdown' | 'lost';
 
 /**
- * Throw this error in a handler when a retry cannot help. The job goes to the dead letter at once. A subclass, or any
- * error with `code: 'UNRECOVERABLE'`, has the same effect.
+ * A handler throws `UnrecoverableError` when a retry cannot help. The job goes to the dead letter at once.
+ *
+ * A subclass, or any error with `code: 'UNRECOVERABLE'`, has the same effect.
  *
  * @example
  * throw new UnrecoverableError('the account is closed', { cause: error });
@@ -26,7 +26,11 @@ export class UnrecoverableError extends RatchetError {
   override readonly code = 'UNRECOVERABLE';
 }
 
-/** The handler ran longer than its timeout. A timeout counts as a normal failure, so retries and backoff apply. */
+/**
+ * The execution exceeded its `timeout`.
+ *
+ * A timeout counts as a normal failure, so retries and backoff apply.
+ */
 export class JobTimeoutError extends RatchetError {
   override readonly code = 'JOB_TIMEOUT';
 
@@ -49,7 +53,9 @@ const ABORT_EXPLANATIONS: Record<AbortKind, string> = {
 };
 
 /**
- * The `reason` of an aborted `ctx.signal`. Calls that were given the signal, such as `fetch`, reject with this error.
+ * `ctx.signal` was aborted. Let the error end the handler.
+ *
+ * This error is the `reason` of the signal. Calls that were given the signal, such as `fetch`, reject with this error.
  * Its `name` is `AbortError`.
  */
 export class RatchetAbort extends RatchetError {
@@ -70,8 +76,9 @@ export class RatchetAbort extends RatchetError {
 }
 
 /**
- * The execution no longer owns its job, so the call had no effect. The job was canceled, released, or taken over by
- * another node.
+ * The job was canceled, released or taken over by another node. The handler should stop.
+ *
+ * The execution no longer owns its job, so the call had no effect.
  */
 export class ClaimLostError extends RatchetError {
   override readonly code = 'CLAIM_LOST';
@@ -98,8 +105,9 @@ export class InvalidSnoozeError extends RatchetError {
 }
 
 /**
- * A guard of your app returned `false`, so the handler was not called. Guards only run with
- * `enhancers: { guards: true }`.
+ * A guard returned `false`. See docs/jobs/enhancers.md.
+ *
+ * Guards only run with `enhancers: { guards: true }`.
  */
 export class GuardRefusedError extends RatchetError {
   override readonly code = 'GUARD_REFUSED';
@@ -115,8 +123,8 @@ export class GuardRefusedError extends RatchetError {
 }
 
 /**
- * A handler or step is `transactional`, but `RatchetModule` has neither the `dataSource` nor the `handlerTransactions`
- * option, so Ratchet cannot open a transaction for it.
+ * Ratchet cannot open a transaction for a transactional handler or step. Set the module option `dataSource` or
+ * `handlerTransactions`. On MongoDB, pass `client` to `mongoStore`.
  */
 export class TransactionalNeedsDataSourceError extends RatchetError {
   override readonly code = 'TRANSACTIONAL_NEEDS_DATA_SOURCE';
@@ -134,10 +142,7 @@ export class TransactionalNeedsDataSourceError extends RatchetError {
   }
 }
 
-/**
- * A handler used `ctx.manager`, which needs TypeORM, but its transaction comes from another database client. Use
- * `ctx.transaction` instead.
- */
+/** `ctx.manager` needs TypeORM. With `handlerTransactions` or on MongoDB, use `ctx.transaction` instead. */
 export class NoEntityManagerError extends RatchetError {
   override readonly code = 'NO_ENTITY_MANAGER';
 
@@ -149,7 +154,7 @@ export class NoEntityManagerError extends RatchetError {
   }
 }
 
-/** The connection pool of your app is too small for transactional handlers. */
+/** Your connection pool is too small for transactional handlers. Raise `poolSize` (or `extra.max`) to at least 3. */
 export class TransactionalPoolTooSmallError extends RatchetError {
   override readonly code = 'TRANSACTIONAL_POOL_TOO_SMALL';
 
@@ -165,8 +170,8 @@ export class TransactionalPoolTooSmallError extends RatchetError {
 }
 
 /**
- * A statement failed inside the transaction of a handler, and the handler continued. The database has aborted the
- * transaction, so nothing can be committed.
+ * A transactional handler caught a database error and continued, so its transaction cannot commit. See
+ * docs/jobs/transactional.md#what-to-avoid.
  */
 export class TransactionBrokenError extends RatchetError {
   override readonly code = 'TRANSACTION_BROKEN';
@@ -185,7 +190,7 @@ export class TransactionBrokenError extends RatchetError {
   }
 }
 
-/** A transactional handler returned while one of its nested transactions was still open. */
+/** The handler returned while a nested transaction was open. Await `manager.transaction(…)` before you return. */
 export class NestedTransactionOpenError extends RatchetError {
   override readonly code = 'NESTED_TRANSACTION_OPEN';
 
@@ -198,8 +203,10 @@ export class NestedTransactionOpenError extends RatchetError {
 }
 
 /**
- * A transactional handler lost its database connection before the commit, so nothing in its transaction was saved. This
- * counts as a normal failure.
+ * A transactional handler lost its connection before the commit. This counts as a failure of the job, but on MongoDB
+ * only after 30 s of trouble.
+ *
+ * Nothing in the transaction was saved.
  */
 export class TransactionCutOffError extends RatchetError {
   override readonly code = 'TRANSACTION_CUT_OFF';
@@ -214,8 +221,7 @@ export class TransactionCutOffError extends RatchetError {
 }
 
 /**
- * A transactional handler tried to commit, roll back or release its own transaction. Only Ratchet may end that
- * transaction.
+ * A transactional handler tried to end its own transaction. Return from the handler to commit, or throw to roll back.
  */
 export class TransactionEndedByHandlerError extends RatchetError {
   override readonly code = 'TRANSACTION_ENDED_BY_HANDLER';
@@ -231,7 +237,9 @@ export class TransactionEndedByHandlerError extends RatchetError {
 }
 
 /**
- * `ctx.manager` or `ctx.transaction` was used after the transactional handler had ended. The statement was not sent.
+ * `ctx.manager` or `ctx.transaction` was used after the handler ended.
+ *
+ * The statement was not sent.
  */
 export class TransactionOverError extends RatchetError {
   override readonly code = 'TRANSACTION_OVER';
@@ -244,10 +252,7 @@ export class TransactionOverError extends RatchetError {
   }
 }
 
-/**
- * The method of a schedule with `scope: 'node'` called `ctx.enqueue` or `ctx.snooze`. These need a job, but such a
- * schedule runs without creating jobs.
- */
+/** A schedule with `scope: 'node'` runs without a job, so its method cannot use `ctx.enqueue` or `ctx.snooze`. */
 export class NodeRunError extends RatchetError {
   override readonly code = 'NODE_RUN_HAS_NO_JOB';
 

@@ -1,6 +1,6 @@
 /**
  * The errors about job definitions and handler decorators. Most are thrown by `defineJob`, by the decorators, or by
- * lib/nest/handlers when the app starts. docs/errors.md must list every code.
+ * lib/nest/handlers when the app starts.
  */
 import { RatchetError } from './ratchet-error.js';
 import { asSentence, showValue, withFullStop, wrongValue } from './wording.js';
@@ -27,7 +27,11 @@ export class InvalidJobDefinitionError extends RatchetError {
   }
 }
 
-/** Two methods are handlers, or failure handlers, for the same job name. */
+/**
+ * Two methods or functions handle one job, or two modules provide the same class.
+ *
+ * The same applies to two failure handlers.
+ */
 export class DuplicateHandlerError extends RatchetError {
   override readonly code = 'DUPLICATE_HANDLER';
 
@@ -55,8 +59,8 @@ export class DuplicateHandlerError extends RatchetError {
 }
 
 /**
- * Ratchet cannot reach a decorated method, such as a `@Job` handler. Another decorator has replaced the method, or a
- * subclass overrides the method without the decorator.
+ * Another decorator has replaced the handler method, or a subclass overrides the method. Put Ratchet's decorator above
+ * the other decorators, or on the overriding method.
  */
 export class HandlerHiddenError extends RatchetError {
   override readonly code = 'HANDLER_HIDDEN';
@@ -79,8 +83,9 @@ export class HandlerHiddenError extends RatchetError {
 }
 
 /**
- * A handler is a method of a transient provider. Nest creates such a provider only for the classes that inject it, so
- * there is no instance to run jobs on.
+ * The handler belongs to a transient provider. Make the provider a singleton or request-scoped.
+ *
+ * Nest creates such a provider only for the classes that inject it, so there is no instance to run jobs on.
  */
 export class TransientHandlerError extends RatchetError {
   override readonly code = 'TRANSIENT_HANDLER';
@@ -95,10 +100,7 @@ export class TransientHandlerError extends RatchetError {
   }
 }
 
-/**
- * A decorator such as `@Job` or `@Recurring` is used incorrectly, for example on a static method, or together with a
- * decorator that conflicts with it.
- */
+/** A decorator such as `@Job` is not on an instance method, or conflicts with another decorator. */
 export class JobDecoratorMisplacedError extends RatchetError {
   override readonly code = 'JOB_DECORATOR_MISPLACED';
 
@@ -112,8 +114,9 @@ export class JobDecoratorMisplacedError extends RatchetError {
 }
 
 /**
- * The `enhancers` option is on, but Nest has not created a guard or interceptor of this handler, and would skip it
- * without a warning.
+ * Nest has not created a guard or interceptor of the handler, and would silently skip it. See docs/jobs/enhancers.md.
+ *
+ * This is checked only if the option `enhancers` is on.
  */
 export class EnhancerUnreachableError extends RatchetError {
   override readonly code = 'ENHANCER_UNREACHABLE';
@@ -128,7 +131,7 @@ export class EnhancerUnreachableError extends RatchetError {
   }
 }
 
-/** `adoptCron` is on, but a `@Cron` of `@nestjs/schedule` has an option that recurring schedules do not support. */
+/** `adoptCron` is on, but a `@Cron` has an unsupported option. See docs/recurring/from-nestjs-schedule.md. */
 export class CronNotAdoptableError extends RatchetError {
   override readonly code = 'CRON_NOT_ADOPTABLE';
 
@@ -149,8 +152,10 @@ export class CronNotAdoptableError extends RatchetError {
 }
 
 /**
- * `adoptCron` is on, but `ScheduleModule` still runs the `@Cron` methods too. Each occurrence would run as a job, and
- * also on every node.
+ * `adoptCron` is on, but `ScheduleModule` also runs the `@Cron` methods. Use
+ * `ScheduleModule.forRoot({ cronJobs: false })`.
+ *
+ * Each occurrence would run as a job, and also on every node.
  */
 export class CronStillLocalError extends RatchetError {
   override readonly code = 'CRON_STILL_LOCAL';

@@ -2,6 +2,10 @@
 import { RatchetError } from './ratchet-error.js';
 import { showValue } from './wording.js';
 
+/**
+ * The idempotency key was used for another job name (`error.holderName`). Start each key with a prefix for its job. See
+ * docs/enqueueing.md#keys.
+ */
 export class IdempotencyKeyHeldError extends RatchetError {
   readonly code = 'IDEMPOTENCY_KEY_HELD';
 

@@ -2,6 +2,10 @@
 import { RatchetError } from './ratchet-error.js';
 import { withFullStop } from './wording.js';
 
+/**
+ * Two instances share a database and schema, or both have `adoptCron`, or a group has the name of an instance, or an
+ * instance depends on `RatchetInstances`.
+ */
 export class InstanceConflictError extends RatchetError {
   readonly code = 'INSTANCE_CONFLICT';
 
@@ -10,6 +14,7 @@ export class InstanceConflictError extends RatchetError {
   }
 }
 
+/** The app has no instance or group of that name. The message lists those that it has. */
 export class UnknownInstanceError extends RatchetError {
   readonly code = 'UNKNOWN_INSTANCE';
 
@@ -18,6 +23,7 @@ export class UnknownInstanceError extends RatchetError {
   }
 }
 
+/** A job, signal or schedule belongs to another instance. Use the scheduler of that instance. */
 export class WrongInstanceError extends RatchetError {
   readonly code = 'WRONG_INSTANCE';
 

@@ -1,13 +1,17 @@
 /**
  * The errors of cluster-wide limits, which are thrown where limits are defined, declared or changed, and where jobs are
- * enqueued. docs/errors.md must list every code.
+ * enqueued.
  */
 import { RatchetError } from './ratchet-error.js';
 import { nearest, showValue, withFullStop, wrongValue } from './wording.js';
 
 const MAX_NAMED_LIMITS = 20;
 
-/** An argument of `defineLimit`, `RatchetLimits` or `ctx.limit` is invalid. Nothing was changed. */
+/**
+ * An argument of `defineLimit`, `RatchetLimits` or `ctx.limit` is invalid.
+ *
+ * Nothing was changed.
+ */
 export class InvalidLimitError extends RatchetError {
   override readonly code = 'INVALID_LIMIT';
 
@@ -28,7 +32,7 @@ export class InvalidLimitError extends RatchetError {
   }
 }
 
-/** The `key` function of a limit threw, or did not return a valid key for the payload. */
+/** The `key` function of a limit or of `debounce` threw, or returned no key. See docs/limits-reference.md#options. */
 export class InvalidLimitKeyError extends RatchetError {
   override readonly code = 'INVALID_LIMIT_KEY';
 
@@ -114,7 +118,10 @@ export class DuplicateLimitError extends RatchetError {
   }
 }
 
-/** The app uses limits, but its `store` or custom `jobStore` does not support them. */
+/**
+ * The `store` or custom `jobStore` does not support limits, circuit breakers or values for single keys. See
+ * docs/stores.md.
+ */
 export class LimitsUnsupportedError extends RatchetError {
   override readonly code = 'LIMITS_UNSUPPORTED';
 

@@ -1,4 +1,4 @@
-/** The errors that `RatchetLocks` throws. docs/errors.md must list every code. */
+/** The errors that `RatchetLocks` throws. */
 import { RatchetError } from './ratchet-error.js';
 import { wrongValue } from './wording.js';
 
@@ -19,7 +19,7 @@ export class InvalidLockArgumentError extends RatchetError {
   }
 }
 
-/** `RatchetLocks` needs fencing tokens, but the custom `lockStore` of the app does not implement `fencedLeases()`. */
+/** `RatchetLocks` needs a `lockStore` with `fencedLeases()`. See docs/locks.md. */
 export class FencingUnsupportedError extends RatchetError {
   override readonly code = 'FENCING_UNSUPPORTED';
 

@@ -5,6 +5,10 @@
  */
 import { RatchetError } from './ratchet-error.js';
 
+/**
+ * Your database client, or Node.js, lacks a private member that Ratchet needs to keep transactions safe. Upgrade
+ * Ratchet, or go back to an earlier version of that library.
+ */
 export class UnsupportedLibraryError extends RatchetError {
   readonly code = 'UNSUPPORTED_LIBRARY';
 

@@ -1,4 +1,7 @@
-/** The base class of all errors. Users compare the `code` of an error, so a released code must never change. */
+/**
+ * The base class of all errors. Users compare the `code` of an error, so a released code must never change.
+ * `npm run docs:tables` copies the first paragraph of each subclass's doc comment to docs/errors.md.
+ */
 
 /**
  * The base class of every error that Ratchet throws. Compare `code` instead of using `instanceof`, because a code

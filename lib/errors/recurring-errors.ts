@@ -1,11 +1,10 @@
 /**
  * The errors of recurring schedules. They are thrown for `@Recurring` when the app starts, and by `RecurringScheduler`.
- * docs/errors.md must list every code.
  */
 import { RatchetError } from './ratchet-error.js';
 import { counted, showValue, withFullStop, wrongValue } from './wording.js';
 
-/** The cron expression or interval of a recurring schedule is invalid, or would never be due. */
+/** The cron expression or interval of a schedule is invalid or never due. See docs/recurring/times.md. */
 export class InvalidRecurrenceError extends RatchetError {
   override readonly code = 'RECURRING_BAD_EXPRESSION';
 
@@ -25,8 +24,9 @@ export class InvalidRecurrenceError extends RatchetError {
 }
 
 /**
- * The time zone of a recurring schedule is not an IANA name such as `Europe/Lisbon`. Offsets and most abbreviations are
- * rejected too.
+ * The time zone is invalid. Use an IANA name, such as `Europe/Lisbon`.
+ *
+ * Offsets and most abbreviations are rejected too.
  */
 export class InvalidTimeZoneError extends RatchetError {
   override readonly code = 'RECURRING_BAD_TIME_ZONE';
@@ -46,7 +46,11 @@ export class InvalidTimeZoneError extends RatchetError {
   }
 }
 
-/** An option of `@Recurring`, or an argument of `RecurringScheduler`, is invalid. No schedule was read or changed. */
+/**
+ * An option of `@Recurring` or an argument of `RecurringScheduler` is invalid.
+ *
+ * No schedule was read or changed.
+ */
 export class InvalidRecurringOptionError extends RatchetError {
   override readonly code = 'INVALID_RECURRING_OPTION';
 
@@ -67,7 +71,7 @@ export class InvalidRecurringOptionError extends RatchetError {
   }
 }
 
-/** The `payload` of a `@Recurring` does not match the schema of the `@Job` on the same method, or cannot be stored. */
+/** The payload of a `@Recurring` is not JSON, or does not match the job's schema. */
 export class RecurringPayloadError extends RatchetError {
   override readonly code = 'RECURRING_BAD_PAYLOAD';
 
@@ -86,7 +90,7 @@ export class RecurringPayloadError extends RatchetError {
   }
 }
 
-/** Two `@Recurring` or `@Cron` decorators have the same schedule id. */
+/** Two `@Recurring` or `@Cron` decorators share an id, or two modules provide the same class. */
 export class DuplicateScheduleError extends RatchetError {
   override readonly code = 'DUPLICATE_SCHEDULE';
 
@@ -104,7 +108,7 @@ export class DuplicateScheduleError extends RatchetError {
   }
 }
 
-/** `RecurringScheduler.create` was called with the id of an existing schedule. */
+/** A schedule with this id already exists. Pass `ifExists`, call `update`, or choose another id. */
 export class RecurringScheduleExistsError extends RatchetError {
   override readonly code = 'RECURRING_SCHEDULE_EXISTS';
 
@@ -125,7 +129,11 @@ export class RecurringScheduleExistsError extends RatchetError {
   }
 }
 
-/** No recurring schedule has this id. The schedule never existed, or has been deleted. */
+/**
+ * No schedule has this id.
+ *
+ * The schedule never existed, or has been deleted.
+ */
 export class RecurringScheduleNotFoundError extends RatchetError {
   override readonly code = 'RECURRING_SCHEDULE_NOT_FOUND';
 
@@ -146,10 +154,7 @@ export class RecurringScheduleNotFoundError extends RatchetError {
   }
 }
 
-/**
- * `update` or `delete` was called for a schedule that `@Recurring` declares. Such a schedule can only be changed in the
- * source code.
- */
+/** `update` and `delete` do not work on a `@Recurring` schedule. Change the decorator in your source code. */
 export class AnnotatedScheduleError extends RatchetError {
   override readonly code = 'RECURRING_SCHEDULE_ANNOTATED';
 
@@ -172,7 +177,7 @@ export class AnnotatedScheduleError extends RatchetError {
   }
 }
 
-/** Another schedule already has this business key. */
+/** Another schedule (`error.holder`) already has this business key. */
 export class ScheduleKeyHeldError extends RatchetError {
   override readonly code = 'RECURRING_BUSINESS_KEY_HELD';
 
@@ -190,8 +195,9 @@ export class ScheduleKeyHeldError extends RatchetError {
 }
 
 /**
- * `trigger` was called for a schedule with `scope: 'node'`. Each node runs such a schedule directly, so there is no job
- * to create.
+ * `trigger` does not work on a schedule with `scope: 'node'`. Call the schedule's method directly.
+ *
+ * Each node runs such a schedule directly, so there is no job to create.
  */
 export class NodeScheduleError extends RatchetError {
   override readonly code = 'RECURRING_SCHEDULE_OF_NODES';
@@ -208,9 +214,7 @@ export class NodeScheduleError extends RatchetError {
   }
 }
 
-/**
- * The schedule could not be changed, because another caller changed it during every attempt. You can repeat the call.
- */
+/** Another caller kept changing the schedule. Repeat the call. */
 export class ScheduleContendedError extends RatchetError {
   override readonly code = 'RECURRING_SCHEDULE_CONTENDED';
   override readonly retryable = true;
@@ -229,8 +233,9 @@ export class ScheduleContendedError extends RatchetError {
 }
 
 /**
- * A `@Recurring` uses the id of a schedule that was made by `RecurringScheduler.create`. A decorator never replaces
- * such a schedule.
+ * A `@Recurring` decorator uses the id of a schedule that was made by `recurring.create`.
+ *
+ * A decorator never replaces such a schedule.
  */
 export class ScheduleIdTakenError extends RatchetError {
   override readonly code = 'RECURRING_SCHEDULE_ID_TAKEN';
@@ -251,8 +256,9 @@ export class ScheduleIdTakenError extends RatchetError {
 }
 
 /**
- * This node could not register its `@Recurring` schedules, because other nodes changed them during every attempt. This
- * can happen when nodes with different code start at the same time.
+ * This node could not save a `@Recurring` schedule, because other nodes kept changing the schedule. Restart this node.
+ *
+ * This can happen when nodes with different code start at the same time.
  */
 export class ScheduleRegistrationError extends RatchetError {
   override readonly code = 'RECURRING_REGISTRATION_CONTENDED';

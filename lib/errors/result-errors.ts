@@ -1,6 +1,5 @@
 /**
  * The errors that can occur while waiting for the result of a job. Most are thrown by lib/client/results.
- * docs/errors.md must list every code.
  *
  * The messages of `JobFailedError` and `JobCanceledError` must keep starting with `CODE: name: job id `. The code that
  * hides sensitive data in errors relies on that form to find the job's name (see support/logging/redact-error.ts and
@@ -24,7 +23,11 @@ export interface JobFailureFacts {
   readonly crashes: number;
 }
 
-/** A job failed permanently. `handle.result()` rejects with this error, and an `@OnJobFailure` method receives it. */
+/**
+ * The job failed permanently, and is in the dead letter. The property `error` describes the failure.
+ *
+ * `handle.result()` rejects with this error, and an `@OnJobFailure` method receives it.
+ */
 export class JobFailedError extends RatchetError {
   override readonly code = 'JOB_FAILED';
   readonly jobId: string;
@@ -58,8 +61,10 @@ export class JobFailedError extends RatchetError {
 }
 
 /**
- * The awaited job succeeded, but its result was too large or unreadable, and was not stored. The job will not run
- * again.
+ * The job succeeded, but its result was too large or unreadable. `get()` shows `{ ratchet, reason }` in place of the
+ * result.
+ *
+ * The job will not run again.
  */
 export class ResultNotKeptError extends RatchetError {
   override readonly code = 'RESULT_NOT_KEPT';
@@ -95,7 +100,10 @@ export class JobCanceledError extends RatchetError {
   }
 }
 
-/** The job did not end within the timeout of `handle.result({ timeout })`. The job itself is not affected. */
+/**
+ * The job did not end within the `timeout` of `result()`, and continues. With encryption, the job may also have ended
+ * while its key is missing.
+ */
 export class ResultTimeoutError extends RatchetError {
   override readonly code = 'RESULT_TIMEOUT';
 
@@ -137,7 +145,11 @@ export class InvalidResultOptionError extends RatchetError {
   }
 }
 
-/** A job id is not a UUID. No job was read or changed. */
+/**
+ * The job id is not a UUID. Pass an id such as `handle.id`.
+ *
+ * No job was read or changed.
+ */
 export class InvalidJobIdError extends RatchetError {
   override readonly code = 'INVALID_JOB_ID';
 
@@ -153,7 +165,10 @@ export class InvalidJobIdError extends RatchetError {
   }
 }
 
-/** The awaited job has a different definition than the handle, so its result would not have the expected type. */
+/**
+ * `result()` found that the job has a different definition than the one passed to `enqueue` or `handle`. Check whether
+ * two definitions use the same idempotency key or business key.
+ */
 export class ResultOfOtherJobError extends RatchetError {
   override readonly code = 'RESULT_OF_OTHER_JOB';
 
@@ -188,8 +203,8 @@ export class ResultOfItselfError extends RatchetError {
 }
 
 /**
- * A transactional handler awaited a job that it had enqueued or canceled in its own transaction. That job can only end after the
- * commit, so the handler would have waited forever.
+ * A transactional handler awaited a job that it had enqueued or canceled in its own transaction. That job can only end
+ * after the commit.
  */
 export class ResultOfUncommittedError extends RatchetError {
   override readonly code = 'RESULT_OF_UNCOMMITTED';

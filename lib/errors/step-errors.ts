@@ -1,6 +1,6 @@
 /**
- * The errors of steps, waits, signals and batches. Most are thrown by lib/worker/steps. docs/errors.md must list every
- * code. support/logging/redact-error.ts matches the start of these messages up to the step name, so change both files
+ * The errors of steps, waits, signals and batches. Most are thrown by lib/worker/steps.
+ * support/logging/redact-error.ts matches the start of these messages up to the step name, so change both files
  * together.
  */
 import { RatchetError } from './ratchet-error.js';
@@ -31,9 +31,11 @@ export class InvalidStepError extends RatchetError {
 }
 
 /**
- * `ctx.step` rejects with this error when the step has no retries left. Unless the handler catches it, the job fails
- * permanently. The error must be the same in every replay, so it has the recorded `failure` instead of the original
- * error object. Its `stack` starts with the step's own error and stack, and ends with this error's message.
+ * A step has no retries left. `error.step` names the step, and `error.failure` describes its error.
+ *
+ * `ctx.step` rejects with this error. Unless the handler catches it, the job fails permanently. The error must be the
+ * same in every replay, so it has the recorded `failure` instead of the original error object. Its `stack` starts with
+ * the step's own error and stack, and ends with this error's message.
  */
 export class StepFailedError extends RatchetError {
   override readonly code = 'STEP_FAILED';
@@ -86,8 +88,9 @@ export function failedStepPrefix(errorText: string): string {
 }
 
 /**
- * Too many jobs of a batch failed or were canceled. Unless the parent's handler catches this error, the parent job
- * fails permanently.
+ * Too many jobs of a batch failed or were canceled. See docs/steps.md#batches.
+ *
+ * Unless the parent's handler catches this error, the parent job fails permanently.
  */
 export class BatchFailedError extends RatchetError {
   override readonly code = 'BATCH_FAILED';
@@ -111,7 +114,7 @@ export class BatchFailedError extends RatchetError {
   }
 }
 
-/** No batch has this id. The batch was never committed, or has been deleted. */
+/** The batch was never committed, or retention has removed it. */
 export class BatchNotFoundError extends RatchetError {
   override readonly code = 'BATCH_NOT_FOUND';
 
@@ -124,8 +127,10 @@ export class BatchNotFoundError extends RatchetError {
 }
 
 /**
- * The code of a handler no longer matches the steps that the job has recorded. No new step was run, and no step is
- * undone. Restore the missing step, and redrive the job.
+ * The handler's code has changed, and does not reach a step that the job has recorded. Restore the step, and redrive
+ * the job. See docs/steps.md#changing-a-handler.
+ *
+ * No new step was run, and no step is undone.
  */
 export class StepsChangedError extends RatchetError {
   override readonly code = 'STEPS_CHANGED';
@@ -155,8 +160,9 @@ export const slowBranchMend = (waitedMs: number): string =>
   'move the slow work of that branch into a step';
 
 /**
- * The compensation of a step failed permanently. The job is in the dead letter, and may be only partly undone. A
- * redrive runs the remaining compensations.
+ * The `compensate` function of a step failed permanently. A redrive continues the undo. See docs/steps.md#undo.
+ *
+ * The job is in the dead letter, and may be only partly undone.
  */
 export class UndoFailedError extends RatchetError {
   override readonly code = 'UNDO_FAILED';
@@ -181,8 +187,8 @@ export const isFailedUndo = (errorText: string): boolean =>
   /^(?:(?:\S+ )?UNDO_FAILED: )?undo failed: /.test(errorText);
 
 /**
- * Steps, signals or batches were used where they are not available, such as in a transactional handler, or with a store
- * that does not support them.
+ * Steps, signals or batches were used where they are not available, such as in a transactional handler, in a handler
+ * with `chunk`, or with a store that does not support them. See docs/steps-reference.md#limits-and-cost.
  */
 export class StepsUnsupportedError extends RatchetError {
   override readonly code = 'STEPS_UNSUPPORTED';

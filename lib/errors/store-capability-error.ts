@@ -4,6 +4,7 @@
  */
 import { RatchetError } from './ratchet-error.js';
 
+/** The app uses a feature that its store does not support. See docs/stores.md. */
 export class StoreCapabilityError extends RatchetError {
   readonly code = 'STORE_UNSUPPORTED';
 

@@ -1,6 +1,5 @@
 /**
  * The errors about the database and its schema. Most are thrown by the PostgreSQL store when the app starts.
- * docs/errors.md must list every code.
  */
 import { RatchetError } from './ratchet-error.js';
 import { withFullStop } from './wording.js';
@@ -19,7 +18,7 @@ export class DataSourceUnsupportedError extends RatchetError {
   }
 }
 
-/** The database server is older than PostgreSQL 15 or MongoDB 7. */
+/** The database server is too old. Upgrade to PostgreSQL 15 or MongoDB 7, or a later version. */
 export class DatabaseVersionError extends RatchetError {
   readonly code = 'DATABASE_VERSION';
 
@@ -34,8 +33,9 @@ export class DatabaseVersionError extends RatchetError {
 }
 
 /**
- * The database was unavailable when the app started, and did not become available within `startup.timeout`. With
- * `startup.onDatabaseDown: 'fail'`, this error is thrown without waiting.
+ * The database did not become available within `startup.timeout`. Start the database, or raise the timeout.
+ *
+ * With `startup.onDatabaseDown: 'fail'`, this error is thrown without waiting.
  */
 export class DatabaseUnavailableError extends RatchetError {
   readonly code = 'DATABASE_UNAVAILABLE';
@@ -51,7 +51,7 @@ export class DatabaseUnavailableError extends RatchetError {
   }
 }
 
-/** The `schema` option is not a valid name for a PostgreSQL schema. */
+/** The `schema` option is not a valid name for a PostgreSQL schema, or for the prefix of MongoDB collections. */
 export class SchemaNameError extends RatchetError {
   readonly code = 'SCHEMA_NAME';
 
@@ -64,7 +64,10 @@ export class SchemaNameError extends RatchetError {
   }
 }
 
-/** The database schema needs migrations, but the `migrations` option does not allow this process to run them. */
+/**
+ * The schema needs migrations, but the option `migrations` forbids them. Run `npx nestjs-ratchet migrate`, or the SQL.
+ * See docs/operations.md#migrations-as-sql.
+ */
 export class SchemaOlderError extends RatchetError {
   readonly code = 'SCHEMA_OLDER';
   /** The number of the last migration that the schema has. */
@@ -84,7 +87,7 @@ export class SchemaOlderError extends RatchetError {
   }
 }
 
-/** A newer version of Ratchet has migrated the database schema, and this version cannot work with the result. */
+/** A newer version of Ratchet has migrated the schema. Upgrade Ratchet in this process. See docs/upgrading.md. */
 export class SchemaNewerError extends RatchetError {
   readonly code = 'SCHEMA_NEWER';
 
@@ -96,7 +99,10 @@ export class SchemaNewerError extends RatchetError {
   }
 }
 
-/** The database role lacks the privileges to migrate Ratchet's schema, or to use the schema at all. */
+/**
+ * The database role lacks the grants to use or migrate the schema. On MongoDB, it needs `readWrite`. See
+ * docs/operations.md#partitions-and-roles.
+ */
 export class SchemaPrivilegeError extends RatchetError {
   readonly code = 'SCHEMA_PRIVILEGE';
 
@@ -131,7 +137,11 @@ export class SchemaPrivilegeError extends RatchetError {
   }
 }
 
-/** `JobStore.travel` was called while `NODE_ENV` is `production`. Only tests may move the clock of the store. */
+/**
+ * Only tests may move Ratchet's clock, and `NODE_ENV` is `production`.
+ *
+ * `JobStore.travel` throws this error.
+ */
 export class TravelRefusedError extends RatchetError {
   readonly code = 'TRAVEL_REFUSED';
 
@@ -144,8 +154,8 @@ export class TravelRefusedError extends RatchetError {
 }
 
 /**
- * This node is no longer registered under its id. Another process has registered with the same `nodeId`, or the
- * registration was deleted.
+ * Another process has registered with the same `nodeId`, or the node's registration was deleted. Give each process a
+ * unique id.
  */
 export class NodeDeposedError extends RatchetError {
   readonly code = 'NODE_DEPOSED';

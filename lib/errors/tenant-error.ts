@@ -2,6 +2,7 @@
 import { RatchetError } from './ratchet-error.js';
 import { showValue } from './wording.js';
 
+/** The job, limit or signal is `perTenant`, but the call has no tenant. Use `forTenant(id)`. See docs/tenants.md. */
 export class TenantRequiredError extends RatchetError {
   readonly code = 'TENANT_REQUIRED';
 
@@ -15,6 +16,7 @@ export class TenantRequiredError extends RatchetError {
   }
 }
 
+/** The tenant is empty, or is neither a string nor an integer. Or the module option `context.tenant` is missing. */
 export class InvalidTenantError extends RatchetError {
   readonly code = 'INVALID_TENANT';
 
@@ -23,7 +25,11 @@ export class InvalidTenantError extends RatchetError {
   }
 }
 
-/** The call would have affected another tenant. The message must not name that tenant. */
+/**
+ * The call would affect another tenant, for example through a key that all tenants share. The message names the fix.
+ *
+ * The message must not name the other tenant.
+ */
 export class TenantConflictError extends RatchetError {
   readonly code = 'TENANT_CONFLICT';
 

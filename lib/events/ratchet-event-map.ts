@@ -21,34 +21,45 @@ export interface RatchetEventMap {
   /** An execution failed, and the job will be retried. */
   'job.retrying': JobRetryingEvent;
   /**
-   * A job failed permanently and is in the dead letter. If a crash caused this, the node that rescued the job emits the
-   * event.
+   * A job failed permanently and is in the dead letter.
+   *
+   * If a crash caused this, the node that rescued the job emits the event.
    */
   'job.failed': JobFailedEvent;
   /**
-   * A job was postponed by `ctx.snooze()`, or by an error that says that a service is down. This does not use a retry.
+   * A job was postponed by `ctx.snooze()`, or by an error that says that a service is down.
+   *
+   * This does not use a retry.
    */
   'job.snoozed': JobSnoozedEvent;
-  /** A job was suspended by a call such as `ctx.sleep()`. The job uses no slot until it continues. */
+  /**
+   * A job was suspended by a call such as `ctx.sleep()`.
+   *
+   * The job uses no slot until it continues.
+   */
   'job.waiting': JobWaitingEvent;
+  /**
+   * This node put an unfinished job back in the queue.
+   *
+   * This does not use a retry. See `reason`.
+   */
+  'job.released': JobReleasedEvent;
+  /** A running job was canceled, or this node lost its claim. The outcome of that execution is discarded. */
+  'job.lost': JobLostEvent;
   /**
    * A job failed permanently or was canceled, and its steps are being undone. `job.failed` or `job.canceled` follows.
    */
   'job.undoing': JobUndoingEvent;
-  /**
-   * This node released a job that was not completed, so the job will run again. This does not use a retry. See
-   * `reason`.
-   */
-  'job.released': JobReleasedEvent;
-  /** This node lost its claim on a running job. The outcome of that execution is discarded. */
-  'job.lost': JobLostEvent;
-  /** This process canceled a job, or finished undoing a canceled job. */
+  /** This process canceled or replaced a job, or finished undoing a canceled job. */
   'job.canceled': JobCanceledEvent;
   /** The result of a step, a compensation or `ctx.all` has been recorded. A replayed step emits no event. */
   'step.succeeded': StepSucceededEvent;
   /** A step failed permanently. A failed attempt that will be retried emits no event. */
   'step.failed': StepFailedEvent;
-  /** The due jobs of a lane cannot start on this node, because no slot has become free for 5 minutes. */
+  /**
+   * The due jobs of a lane cannot start on this node, because no slot has become free for 5 minutes. See
+   * docs/troubleshooting.md#handlers-that-hang.
+   */
   'lane.blocked': LaneBlockedEvent;
   /** This process changed a limit through `RatchetLimits`. A call that changes nothing emits no event. */
   'limit.changed': LimitChangedEvent;
@@ -56,7 +67,11 @@ export interface RatchetEventMap {
   'limit.held': LimitHeldEvent;
   /** A failure on this node opened the circuit breaker of a limit, or a failed trial job kept the breaker open. */
   'breaker.opened': BreakerOpenedEvent;
-  /** A trial job on this node ran without a failure, and closed a circuit breaker. `RatchetLimits.resume` emits `limit.changed`. */
+  /**
+   * A trial job on this node ran without a failure, and closed a circuit breaker.
+   *
+   * `RatchetLimits.resume` emits `limit.changed`.
+   */
   'breaker.closed': BreakerEvent;
   /**
    * This node created the job for an occurrence of a recurring schedule, or started a run of a schedule with scope
@@ -65,9 +80,16 @@ export interface RatchetEventMap {
   'schedule.fired': ScheduleFiredEvent;
   /** This node found planned runs of a recurring schedule that were missed and will not be made up. */
   'schedule.missed': ScheduleMissedEvent;
-  /** A run of a recurring schedule was due, but this node skipped it. See `reason`. */
+  /**
+   * A run of a recurring schedule was due, but this node skipped it.
+   *
+   * See `reason`.
+   */
   'schedule.skipped': ScheduleSkippedEvent;
-  /** This node began to run overdue jobs as a fallback, because no live node serves their lane or their priority. */
+  /**
+   * This node began to run overdue jobs as a fallback, because no live node serves their lane or their priority. See
+   * docs/lanes.md#fallback.
+   */
   'fallback.opened': FallbackEvent;
   /**
    * This node stopped running a lane's jobs as a fallback, because a live node serves them again or no jobs are left.

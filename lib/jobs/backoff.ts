@@ -21,7 +21,7 @@ export interface Backoff {
   /** The delay after the first failure. @defaultValue `'1s'` */
   delay?: Duration | undefined;
   /**
-   * The number by which each further failure multiplies the delay, from 1 to 100. Only for the type `'exponential'`.
+   * Each further failure multiplies an exponential delay by this number (1–100).
    *
    * @defaultValue `2`
    */
@@ -29,7 +29,7 @@ export interface Backoff {
   /** The longest delay, including jitter. @defaultValue `'1h'`, or `delay` if that is longer */
   maxDelay?: Duration | undefined;
   /**
-   * The fraction by which the delay varies at random, from 0 to 1. With 0.2, the delay is up to 20 % shorter or longer.
+   * The random variation of each delay (0–1). 0.2 means ±20%.
    *
    * @defaultValue `0.2`
    */

@@ -15,13 +15,16 @@ import type { DeclaredTransaction, DefaultAmbient } from './transaction-types.js
  */
 export interface JobContextHooks<Saved = unknown> {
   /**
-   * Called synchronously when a job is enqueued, in the caller's async context. Returns the JSON value to store with
-   * the job, or `undefined` to store nothing.
+   * Returns the JSON value to store with a new job, such as the user.
+   *
+   * Called synchronously when a job is enqueued, in the caller's async context. Return `undefined` to store nothing.
    */
   capture(): Saved | undefined;
   /**
-   * Called around each execution of a handler, and again around each transactional step. Restore `saved`, call `next`
-   * once, and return its promise. If `run` throws, or ends without calling `next`, the attempt fails.
+   * `run(saved, ctx, next)` restores the saved value around each execution, and returns `next()`.
+   *
+   * `run` is called again around each transactional step, and must call `next` once. If `run` throws, or ends without
+   * calling `next`, the attempt fails.
    *
    * @param saved - The value of `capture` after a round trip through JSON. `undefined` if nothing was stored with the
    * job, as for the jobs of `@Recurring`.
@@ -33,8 +36,9 @@ export interface JobContextHooks<Saved = unknown> {
 /** The module option `context` with its settings. A service with {@link JobContextHooks} may use these names otherwise. */
 export interface JobContextOptions<Saved = unknown> extends JobContextHooks<Saved> {
   /**
-   * The field of the saved context that holds the tenant, such as `'tenantId'`. Ratchet then keeps the jobs of different
-   * tenants apart. The tenant is stored unencrypted.
+   * The field of the saved context that holds the tenant, such as `'tenantId'`. See docs/tenants.md.
+   *
+   * Ratchet then keeps the jobs of different tenants apart. The tenant is stored unencrypted.
    */
   tenant?: string | undefined;
   /**
@@ -45,7 +49,9 @@ export interface JobContextOptions<Saved = unknown> extends JobContextHooks<Save
   /**
    * The fields of the saved context that a schedule keeps for its jobs, besides the tenant.
    *
-   * @defaultValue none with `tenant`, so that a schedule does not keep the request id of its creation, and otherwise all
+   * With `tenant`, the default ensures that a schedule does not keep the request id of its creation.
+   *
+   * @defaultValue none with `tenant`, and otherwise all
    */
   keepInSchedules?: readonly string[] | undefined;
 }

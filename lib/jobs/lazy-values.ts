@@ -49,8 +49,9 @@ export interface LazySource {
 }
 
 /**
- * Thrown if a function returned work that has not started and that Ratchet cannot start, such as a generator. This
- * error is not retried.
+ * A handler or step returned work that has not started, such as a generator. Run the work, and return its result.
+ *
+ * This error is not retried.
  */
 export class LazyValueError extends RatchetError {
   override readonly code = 'LAZY_VALUE';

@@ -11,11 +11,12 @@ import { JOB_LIMITS, JOB_RULES } from './job-rules.js';
 /** How many times a job is attempted, and the delay between attempts. */
 export interface RetryOptions {
   /**
-   * The total number of attempts, **including the first**. `attempts: 3` equals `maxRetries: 2`. Crashes and snoozes do
-   * not count.
+   * The total number of attempts, **including the first**.
+   *
+   * `attempts: 3` equals `maxRetries: 2`. Crashes and snoozes do not count.
    */
   attempts?: number | undefined;
-  /** The delay before each retry. */
+  /** The delay before each retry, as in the option `backoff`. */
   backoff?: Backoff | undefined;
 }
 

@@ -1,6 +1,6 @@
 /**
  * Defines every metric with its name, description, labels and histogram buckets. `EngineMeter` updates the metrics, and
- * both Prometheus and OpenTelemetry export them. docs/metrics.md must list every metric, in the same order.
+ * both Prometheus and OpenTelemetry export them. `npm run docs:tables` lists them in docs/metrics.md.
  */
 import { Counter, Gauge, Histogram } from './series.js';
 

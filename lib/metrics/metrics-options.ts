@@ -15,23 +15,26 @@ import { RatchetMetricProducer } from './metric-producer.js';
  */
 export interface RatchetMetricsOptions {
   /**
-   * Provides the metrics for Prometheus. `true` serves them at `/metrics` on the app's HTTP server. Requires the
-   * package `prom-client`.
+   * `true` serves `/metrics` on your app's HTTP server (Express or Fastify).
+   *
+   * Requires the package `prom-client`.
    *
    * @defaultValue `false`
    */
   prometheus?: boolean | PrometheusOptions | undefined;
   /**
-   * Sends metrics and spans to the OpenTelemetry SDK that your app has registered globally. Requires the package
-   * `@opentelemetry/api`.
+   * `true` sends metrics and spans to the globally registered OpenTelemetry SDK. Start the SDK before the app.
+   *
+   * Requires the package `@opentelemetry/api`.
    *
    * @defaultValue `false`
    */
   openTelemetry?: boolean | OpenTelemetryOptions | undefined;
   /**
-   * Only one process at a time reports the backlog metrics for the whole cluster. If that process is not scraped or
-   * exported for this long, another process takes over. Choose a duration that is longer than your scrape or export
-   * interval. With `false`, this process never reports the backlog.
+   * If the process that reports the backlog is not scraped or exported for this long, another takes over. Choose a
+   * duration that is longer than your scrape or export interval. With `false`, this process never reports the backlog.
+   *
+   * Only one process at a time reports the backlog metrics for the whole cluster.
    *
    * @defaultValue `'90s'`
    */
@@ -67,15 +70,16 @@ export interface PrometheusOptions {
    */
   registry?: PrometheusRegistry | undefined;
   /**
-   * The path at which the metrics are served. Nest's global prefix and guards do not apply to it. Set it to `false` if
-   * your app serves the metrics itself.
+   * The path of the endpoint. With `false`, Ratchet serves no endpoint.
+   *
+   * Nest's global prefix and guards do not apply to the endpoint.
    *
    * @defaultValue `'/metrics'`, or `false` if `registry` is set and `port` is not
    */
   path?: string | false | undefined;
   /**
-   * Serves the metrics on a separate HTTP server at this port. This also works in a worker that has no HTTP server. `0`
-   * picks a free port.
+   * Serves the metrics on a separate server, for workers without HTTP or to keep the metrics private. `0` picks a free
+   * port.
    *
    * @defaultValue none, so the app's own server is used
    */
@@ -106,15 +110,19 @@ export interface OpenTelemetryOptions {
    */
   metrics?: boolean | undefined;
   /**
-   * Exports the histograms through this producer, which saves two SDK calls for each execution. You must also pass the
-   * producer to the `metricProducers` of your `MetricReader`.
+   * A `RatchetMetricProducer`, which makes histograms cheaper. See docs/metrics.md#cost.
+   *
+   * The producer saves two SDK calls for each execution. You must also pass the producer to the `metricProducers` of
+   * your `MetricReader`.
    *
    * @defaultValue none
    */
   producer?: RatchetMetricProducer | undefined;
   /**
-   * How jobs are traced. With `true`, an execution continues the trace of the call that enqueued the job. With
-   * `'link'`, each execution starts a new trace that links to that call. With `false`, no spans are created.
+   * `'link'` starts a new trace for each execution, and `false` turns traces off.
+   *
+   * With `true`, an execution continues the trace of the call that enqueued the job. With `'link'`, the new trace links
+   * to that call.
    *
    * @defaultValue `true`
    */

@@ -12,7 +12,7 @@ type Sample = Value & { readonly metricName?: string };
  * Converts a metric's name by OpenTelemetry's rules, so that the name is the same through prom-client and through an
  * OpenTelemetry collector.
  */
-function prometheusName({ spec, kind }: Instrument): string {
+export function prometheusName({ spec, kind }: Instrument): string {
   return (
     spec.name.replaceAll('.', '_') + (spec.unit ? '_seconds' : '') + (kind === 'counter' ? '_total' : '')
   );

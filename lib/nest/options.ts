@@ -1,6 +1,7 @@
 /**
  * Declares the options of `RatchetModule` as users write them. Editors show these comments on hover. resolve-options.ts
  * validates the options, and the defaults here must match settings/defaults.ts.
+ * `npm run docs:tables` copies the first paragraph of each comment to docs/configuration.md.
  */
 import type { Observable } from 'rxjs';
 import type { PostgresStoreOptions } from '../stores/postgres/options.js';
@@ -22,21 +23,24 @@ import type { Redact } from '../support/logging/redact-secrets.js';
 /** The settings of one lane on this node. A lane is a separate queue. */
 export interface LaneOptions {
   /**
-   * The maximum number of jobs of this lane that run at once on this node, from 1 to the module's `concurrency`.
+   * The maximum number of this node's slots that the lane can use, from 1 to the module's `concurrency`.
    *
-   * @defaultValue the module's `concurrency`, which is `10` by default
+   * @defaultValue the module's `concurrency`
    */
   concurrency?: number | undefined;
   /**
-   * The number of this node's slots that are reserved for this lane, from 0 to the lane's `concurrency`. Other lanes
-   * cannot use these slots, even while this lane is idle.
+   * The slots that only this lane can use, from 0 to the lane's `concurrency`. One slot of the node must stay
+   * unreserved, unless every lane in `serveLanes` has reserved slots.
+   *
+   * Other lanes cannot use reserved slots, even while this lane is idle.
    *
    * @defaultValue `0`
    */
   reserved?: number | undefined;
   /**
-   * The number of buckets for this lane on this node. A bucket claims and holds jobs, and busy buckets share the slots
-   * equally. One bucket is enough for most apps.
+   * The number of buckets for this lane (1–50), or a number for each priority (0–50, not all 0). See docs/buckets.md.
+   *
+   * A bucket claims and holds jobs, and busy buckets share the slots equally. One bucket is enough for most apps.
    *
    * - A number from 1 to 50 creates that many buckets, each for jobs of all priorities.
    * - An object such as `{ critical: 2, lowest: 0 }` sets 0 to 50 buckets for each priority. A priority that you leave
@@ -46,8 +50,9 @@ export interface LaneOptions {
    */
   buckets?: number | { readonly [P in JobPriority]?: number | undefined } | undefined;
   /**
-   * The maximum number of jobs that a bucket claims in advance, before slots are free for them, from 0 to 10 000. The
-   * actual number depends on how fast the handlers are. `0` turns claiming in advance off.
+   * How many jobs each bucket may claim before slots are free for them (0–10 000).
+   *
+   * The actual number depends on how fast the handlers are. `0` turns claiming in advance off.
    *
    * @defaultValue `2_000`, or `0` with `maxCrashRedeliveries: 0`
    */
@@ -62,8 +67,9 @@ export type RatchetDatabase =
   | (PostgresStoreOptions & { store?: Store | undefined })
   | {
       /**
-       * The store that keeps the jobs, such as `memoryStore()` from `nestjs-ratchet/memory` or `postgresStore()` from
-       * `nestjs-ratchet/postgres`.
+       * The store that keeps the jobs, such as `memoryStore()`. See docs/stores.md.
+       *
+       * Each store has its own entry, such as `nestjs-ratchet/memory` or `nestjs-ratchet/postgres`.
        */
       store: Store;
       dataSource?: undefined;
@@ -74,14 +80,16 @@ export type RatchetDatabase =
 /** All options of `RatchetModule`, except those that choose the database or replace a part of Ratchet. */
 export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
   /**
-   * Chooses safer default values for some other options. An option that you set yourself always wins. The values are
-   * listed under "Safer defaults" in docs/configuration.md.
+   * `'0.3'` changes the defaults of some other options. See docs/configuration.md#safer-defaults.
+   *
+   * An option that you set yourself always wins.
    *
    * @defaultValue none, so the defaults are those of version 0.2
    */
   defaults?: '0.3' | undefined;
   /**
-   * The role of this process. Every process can enqueue jobs.
+   * Whether this process runs jobs: `true`, `'drain'` or `false`. Every process can enqueue jobs. See
+   * docs/clustering.md#worker-modes.
    *
    * - `true`: The process also runs jobs and schedules.
    * - `'drain'`: The process runs no jobs, but recovers the jobs of stopped nodes and maintains the tables.
@@ -91,38 +99,39 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
    */
   worker?: boolean | 'drain' | undefined;
   /**
-   * The id of this node, with up to 64 characters. Two processes that run at the same time must not share an id. With a
-   * stable id, such as a pod name, a restarted process recovers its interrupted jobs immediately.
+   * A unique id for this node, of up to 64 characters. See docs/clustering.md#node-ids.
+   *
+   * Two processes that run at the same time must not share an id. With a stable id, such as a pod name, a restarted
+   * process recovers its interrupted jobs immediately.
    *
    * @defaultValue `<hostname>-<pid>-<8 hex digits>`
    */
   nodeId?: string | undefined;
   /**
-   * The PostgreSQL schema for Ratchet's tables. The name can have up to 48 characters from `a-z`, `0-9` and `_`.
+   * The PostgreSQL schema for Ratchet's tables, or the prefix of its MongoDB collections: up to 48 characters from
+   * `a-z0-9_`. Use one schema per app.
    *
    * @defaultValue `'ratchet'`
    */
   schema?: string | undefined;
   /**
-   * How Ratchet treats its database schema at boot.
-   *
-   * - `'auto'`: Applies pending migrations.
-   * - `'check'`: Only verifies that the schema is up to date.
-   * - `'off'`: Neither migrates nor verifies the schema.
+   * `'auto'` applies pending migrations at boot. `'check'` only verifies that the schema is up to date, and `'off'`
+   * does neither.
    *
    * @defaultValue `'auto'`
    */
   migrations?: 'auto' | 'check' | 'off' | undefined;
 
   /**
-   * The number of jobs that can run at once on this node, from 1 to 10 000. All lanes share these slots. To limit a job
-   * across the whole cluster, use the `concurrency` option of `defineJob`.
+   * How many jobs this node runs at once (1–10 000). All lanes share these slots.
+   *
+   * To limit a job across the whole cluster, use the `concurrency` option of `defineJob`.
    *
    * @defaultValue `10`
    */
   concurrency?: number | undefined;
   /**
-   * The number of buckets for the default lane. This is a shorthand for `lanes.default.buckets`, so do not set both.
+   * Short for `lanes.default.buckets`. Do not set both.
    *
    * @defaultValue `1`
    */
@@ -133,14 +142,18 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
    */
   lanes?: Record<string, LaneOptions> | undefined;
   /**
-   * Restricts this node to the listed lanes, even if its handlers or the option `lanes` name others. To serve the
-   * default lane, include `'default'`. The node does not claim jobs of other lanes, even if no other node serves them.
+   * Restricts this node to the listed lanes. See docs/lanes.md.
+   *
+   * This also applies if its handlers or the option `lanes` name others. To serve the default lane, include
+   * `'default'`. The node does not claim jobs of other lanes, even if no other node serves them.
    *
    * @defaultValue the default lane, the lanes in `lanes`, and the lanes of this node's handlers
    */
   serveLanes?: readonly string[] | undefined;
   /**
-   * How many times a failed job is retried after its first attempt. A job definition can override this.
+   * The number of retries after the first attempt (up to a million).
+   *
+   * A job definition can override this.
    *
    * @defaultValue `3`, or `12` with `defaults: '0.3'`
    */
@@ -152,7 +165,9 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
    */
   backoff?: Backoff | undefined;
   /**
-   * The time limit for one execution of a job. A job definition, a schedule or an `enqueue` call can override this.
+   * The time limit for one execution of a job.
+   *
+   * A job definition, a schedule or an `enqueue` call can override this.
    *
    * @defaultValue none
    */
@@ -166,17 +181,26 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
    */
   overrides?:
     | {
-        /** The settings of jobs, by the job name that the dashboard shows. */
+        /**
+         * By job name: `maxRetries`, `backoff`, `retry`, `timeout`, `lane`, `priority`, and the numbers of
+         * `concurrency`, `rateLimit` and `breaker`.
+         *
+         * Use the name that the dashboard shows.
+         */
         jobs?: Record<string, JobOverride | undefined> | undefined;
-        /** The numbers of shared limits, by the name that `defineLimit` got. */
+        /** By the name that `defineLimit` got: the numbers of `concurrency`, `rateLimit` and `breaker`. */
         limits?: Record<string, ConfiguredLimit | undefined> | undefined;
-        /** The settings of `@Recurring` schedules, by schedule id. */
+        /**
+         * By the id of a `@Recurring` schedule: `expression`, `timeZone` and `enabled`. See
+         * docs/recurring/configuration.md.
+         */
         schedules?: Record<string, ScheduleOverride | undefined> | undefined;
       }
     | undefined;
   /**
-   * An overdue job rises by one priority level after each period of this length, so that low priorities do not starve.
-   * The value must be at least `'1s'`. `0` turns the boost off.
+   * Each time a due job has waited this long (at least 1s), its priority rises by one level. `0` turns the boost off.
+   *
+   * The boost keeps low priorities from starving.
    *
    * @defaultValue `'15m'`
    */
@@ -188,32 +212,35 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
   poll?:
     | {
         /**
-         * The poll interval while the lane has work, and for a short time after work or a wakeup.
+         * The poll interval while the lane has work.
+         *
+         * The interval also applies for a short time after work or a wakeup.
          *
          * @defaultValue `'500ms'`
          */
         burst?: Duration | undefined;
         /**
-         * The first poll interval once the lane is idle. The interval then grows with the idle time, up to `max`.
+         * The first poll interval once the lane is idle.
+         *
+         * The interval then grows with the idle time, up to `max`.
          *
          * @defaultValue `'2s'`
          */
         min?: Duration | undefined;
         /**
-         * The longest poll interval while the lane is idle, until it has been idle for `deepIdleAfter`.
+         * The longest poll interval until the lane has been idle for `deepIdleAfter`.
          *
          * @defaultValue `'10s'`
          */
         max?: Duration | undefined;
         /**
-         * The longest poll interval after the lane has been idle for `deepIdleAfter`. This interval applies only while
-         * the coordinator, which delivers wakeups between nodes, is connected.
+         * The longest poll interval after `deepIdleAfter`. It applies only while the coordinator is connected.
          *
          * @defaultValue `'60s'`
          */
         deepIdle?: Duration | undefined;
         /**
-         * How long a lane must be idle before the interval `deepIdle` applies, from `'1s'` to `'1d'`.
+         * The idle time after which `deepIdle` applies (1s–1d).
          *
          * @defaultValue `'5m'`
          */
@@ -224,23 +251,25 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
   heartbeat?:
     | {
         /**
-         * The base time between two heartbeats. Ratchet adjusts the interval to the size and backlog of the cluster.
-         * The interval is never longer than a third of `grace`. It is at least 5 seconds, unless `grace` is below 15
-         * seconds.
+         * The time between heartbeats (100ms–10m). Ratchet adjusts the value to the size and backlog of the cluster,
+         * between `min(5s, grace/3)` and `grace/3`.
          *
          * @defaultValue `'10s'`
          */
         interval?: Duration | undefined;
         /**
-         * A node that sends no heartbeat for this long is considered dead, and other nodes recover its jobs. The range
-         * is `'1s'` to `'1h'`. If two nodes have different values, the longer one applies between them.
+         * A node that sends no heartbeat for this long is declared dead (1s–1h). If two nodes have different values,
+         * the longer one applies between them.
+         *
+         * Other nodes recover the jobs of a dead node.
          *
          * @defaultValue `'30s'`
          */
         grace?: Duration | undefined;
         /**
-         * If a handler blocks the event loop for longer than this, its node is considered dead. The range is `'1s'` to
-         * `'1d'`.
+         * If the event loop is blocked for this long (1s–1d), the node stops sending heartbeats.
+         *
+         * The node is then considered dead.
          *
          * @defaultValue `'5m'`
          */
@@ -248,14 +277,16 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
       }
     | undefined;
   /**
-   * How long due jobs wait if no live node serves their lane or their priority. After this time, a node that has their
-   * handlers runs them in a fallback bucket, and logs a warning that says what the configuration lacks.
+   * If no node serves a due job's lane or priority for this long (1s–1d), another node with the handler runs the job.
+   * See docs/lanes.md#fallback.
+   *
+   * That node logs a warning that says what the configuration lacks.
    *
    * @defaultValue `'150s'`
    */
   fallbackAfter?: Duration | undefined;
   /**
-   * How many times a job runs again after its node has crashed. After that, the job moves to the dead letter.
+   * How many times a job runs again after its node has crashed (0–1 000). After that, the job moves to the dead letter.
    *
    * A job that was claimed in advance (see the lane option `bufferSize`) may run once more than this option allows. So
    * `0` also turns off claiming in advance, unless a lane sets `bufferSize`.
@@ -264,15 +295,17 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
    */
   maxCrashRedeliveries?: number | undefined;
   /**
-   * How long a drain, for example at shutdown, waits for running jobs to finish. Jobs that are still running after this
-   * time are released and will run again.
+   * How long running jobs get to finish in a drain, such as at shutdown (up to 1d).
+   *
+   * Jobs that are still running after this time are released and will run again.
    *
    * @defaultValue `'25s'`
    */
   drainTimeout?: Duration | undefined;
   /**
-   * Whether the drain ends before any shutdown hook of your app runs. Handlers can then use clients that your app closes
-   * in `onModuleDestroy`.
+   * Whether the drain ends before any shutdown hook of your app runs.
+   *
+   * Handlers can then use clients that your app closes in `onModuleDestroy`.
    *
    * @defaultValue `false`, or `true` with `defaults: '0.3'` or `handlerTransactions`
    */
@@ -281,15 +314,17 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
   readiness?:
     | {
         /**
-         * Whether a node that has started stops being ready while its heartbeats fail. With `false`, the node stays
-         * ready during an outage of the database, and reports `degraded`.
+         * Whether a node that has started stops being ready while its heartbeats fail.
+         *
+         * With `false`, the node stays ready during an outage of the database, and reports `degraded`.
          *
          * @defaultValue `true`, or `false` with `defaults: '0.3'`
          */
         requireDatabase?: boolean | undefined;
         /**
-         * Whether the process is not ready while `encryption.keys` cannot unwrap the current data key. A failing KMS
-         * never affects readiness.
+         * Whether the process is not ready while `encryption.keys` cannot unwrap the current data key.
+         *
+         * A failing KMS never affects readiness.
          *
          * @defaultValue `false`, or `true` with `defaults: '0.3'`
          */
@@ -297,28 +332,34 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
       }
     | undefined;
   /**
-   * How long a handler that keeps running after a timeout or cancel still counts against the `concurrency` of its
-   * limits. With `0`, the next job can start immediately.
+   * How long a handler that ignores a timeout or cancel still counts against the `concurrency` of its limits (0–1d).
+   *
+   * With `0`, the next job can start immediately.
    *
    * @defaultValue `'60s'`
    */
   permitGrace?: Duration | undefined;
   /**
-   * Whether Ratchet handles SIGTERM and SIGINT if the process has no other listener for them. Ratchet then drains the
-   * node, and sends the signal again to end the process.
+   * Whether Ratchet drains on SIGTERM and SIGINT if the process has no other listener for them. See
+   * docs/lifecycle.md#signals.
+   *
+   * After the drain, Ratchet sends the signal again to end the process.
    *
    * @defaultValue `true`
    */
   shutdownSignals?: boolean | undefined;
   /**
-   * How long an idempotency key is remembered. A key can override this with its own `expiresIn`.
+   * How long an idempotency key is remembered (at least 1s).
+   *
+   * A key can override this with its own `expiresIn`.
    *
    * @defaultValue `'24h'`
    */
   idempotencyExpiry?: Duration | undefined;
   /**
-   * Whether an enqueue throws if a job with another name holds its idempotency key. With `false`, the enqueue returns
-   * that other job, and logs a warning once.
+   * Whether an enqueue throws if a job with another name holds its idempotency key.
+   *
+   * With `false`, the enqueue returns that other job, and logs a warning once.
    *
    * @defaultValue `false`, or `true` with `defaults: '0.3'`
    */
@@ -344,20 +385,22 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
   spool?:
     | {
         /**
-         * Stores an entry durably, and resolves or completes afterwards. A `fetch` response with an error status counts
-         * as a failure. Pass the entry to `JobScheduler.restore` later.
+         * A function that stores an entry durably. See docs/spool.md.
+         *
+         * The function must resolve or complete afterwards. A `fetch` response with an error status counts as a
+         * failure. Pass the entry to `JobScheduler.restore` later.
          */
         put?: ((entry: string, id: string) => PromiseLike<unknown> | Observable<unknown>) | undefined;
         /** The name of another instance that keeps the entries, and moves them back. Set either this or `put`. */
         instance?: string | undefined;
         /**
-         * How long an enqueue waits for a silent database before it uses the spool.
+         * How long an enqueue waits for a silent database before it uses the spool (10ms–1m).
          *
          * @defaultValue `'1s'`
          */
         after?: Duration | undefined;
         /**
-         * How long `put` may take.
+         * How long the spool may take to store an entry (10ms–1m).
          *
          * @defaultValue `'5s'`
          */
@@ -368,15 +411,19 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
   intake?:
     | {
         /**
-         * The maximum number of jobs in the buffer. When the buffer is full, `enqueue` waits for space. The same number
-         * of jobs may wait, and further calls are rejected.
+         * How many jobs with `durability: 'buffered'` the buffer holds (up to a million).
+         *
+         * When the buffer is full, `enqueue` waits for space. The same number of jobs may wait, and further calls are
+         * rejected.
          *
          * @defaultValue `10_000`
          */
         bufferedJobs?: number | undefined;
         /**
-         * The maximum size of the payloads and metadata in the buffer, in bytes. When the buffer is full, `enqueue`
-         * waits for space. If the jobs that wait for space also reach this size, further calls are rejected.
+         * How many bytes of payloads and metadata the buffer holds (1kB–1GB).
+         *
+         * When the buffer is full, `enqueue` waits for space. If the jobs that wait for space also reach this size,
+         * further calls are rejected.
          *
          * @defaultValue `16_000_000`
          */
@@ -384,7 +431,9 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
       }
     | undefined;
   /**
-   * Stores the lines of `ctx.logger` with each job. A job definition can override this.
+   * Stores the lines of `ctx.logger` with each job. See docs/jobs/logs.md.
+   *
+   * A job definition can override this.
    *
    * @defaultValue `false`
    */
@@ -396,40 +445,39 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
   limits?:
     | {
         /**
-         * The maximum size of a payload, in bytes of JSON. `enqueue` rejects a larger payload.
+         * `enqueue` rejects a payload with more bytes of JSON than this.
          *
          * @defaultValue `1_000_000`
          */
         payloadBytes?: number | undefined;
         /**
-         * The maximum size of a result, in bytes of JSON. A larger result is replaced by a note of its size, and the
-         * job still succeeds.
+         * A result with more bytes of JSON than this is not stored, but the job still succeeds.
+         *
+         * A note of its size replaces the result.
          *
          * @defaultValue `256_000`
          */
         resultBytes?: number | undefined;
         /**
-         * The maximum total size of the data that is stored for the steps of one job, in bytes. A job that has reached
-         * this size fails instead of starting another step.
+         * Once the steps of a job have stored this many bytes, the job fails instead of starting another step.
          *
          * @defaultValue no limit
          */
         stepBytes?: number | undefined;
         /**
-         * The maximum size of a stored error text, in bytes. A longer text is truncated.
+         * A stored error text is truncated to this many bytes.
          *
          * @defaultValue `16_000`
          */
         errorBytes?: number | undefined;
         /**
-         * The maximum number of log lines that `keepLogs` stores for one job. The newest lines are kept.
+         * How many of a job's newest log lines `keepLogs` stores (up to 10 000).
          *
          * @defaultValue `1_000`
          */
         logLines?: number | undefined;
         /**
-         * The maximum total size of the log messages that `keepLogs` stores for one job, in bytes. The newest lines are
-         * kept.
+         * How many bytes of a job's newest log messages `keepLogs` stores (up to 4MB).
          *
          * @defaultValue `256_000`
          */
@@ -440,47 +488,54 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
   retention?:
     | {
         /**
-         * How long succeeded and canceled jobs are kept.
+         * How long succeeded and canceled jobs are kept (at least 1h). See docs/jobs/retention.md.
          *
          * @defaultValue `'7d'`
          */
         history?: Duration | undefined;
         /**
-         * The maximum size of the history tables and their indexes, in bytes. Above this size, the oldest days are
-         * dropped early. Today's jobs are never dropped. Payloads above 1 kB are stored in a separate table and do not
-         * count.
+         * The maximum size of the history, in bytes (at least 1MB).
+         *
+         * The size includes the tables and their indexes. Above this size, the oldest days are dropped early. Today's
+         * jobs are never dropped. Payloads above 1 kB are stored in a separate table and do not count.
          *
          * @defaultValue `20_000_000_000`
          */
         historyBytes?: number | undefined;
         /**
-         * How long the records of executions that did not end their job are kept, such as attempts that were retried.
+         * How long the records of executions are kept (at least 1h).
+         *
+         * This applies to executions that did not end their job, such as attempts that were retried.
          *
          * @defaultValue `'30d'`
          */
         executions?: Duration | undefined;
         /**
-         * How long permanently failed jobs are kept in the dead letter.
+         * How long permanently failed jobs are kept (at least 1h).
          *
          * @defaultValue `'30d'`
          */
         deadLetter?: Duration | undefined;
         /**
-         * Gets pages of ended jobs, with their payloads, before retention deletes them. One worker at a time calls the
-         * function, and each job arrives at least once. While the function fails, no node deletes those jobs.
+         * Gets pages of ended jobs, with their payloads, before retention deletes them. See docs/jobs/archiving.md.
+         *
+         * One worker at a time calls the function, and each job arrives at least once. While the function fails, no
+         * node deletes those jobs.
          *
          * Archiving stays on if you remove the option. To turn it off, run `npx nestjs-ratchet stop-archiving`.
          */
         archive?: ArchiveJobs | undefined;
         /**
-         * How long one call of `archive` may take before it counts as failed, from 100 ms to 1 hour.
+         * One call of `archive` fails after this time (100ms–1h).
          *
          * @defaultValue `'5m'`
          */
         archiveTimeout?: Duration | undefined;
         /**
-         * Whether retention keeps expired data that is still needed: a failed workflow that owes compensations, a failed
-         * job that blocks its ordered key, and results and signals that an unfinished job can still read.
+         * Whether retention keeps expired data that is still needed.
+         *
+         * Such data is a failed workflow that owes compensations, a failed job that blocks its ordered key, and results
+         * and signals that an unfinished job can still read.
          *
          * @defaultValue `false`, or `true` with `defaults: '0.3'`
          */
@@ -491,15 +546,16 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
   pool?:
     | {
         /**
-         * The maximum number of extra connections that a busy node opens to record the outcomes of jobs, from 1 to 50.
-         * These are in addition to the four connections that a node always holds.
+         * The maximum number of connections for recording the outcomes of jobs (1–50). See
+         * docs/operations.md#connections.
+         *
+         * A busy node opens these in addition to the four connections that a node always holds.
          *
          * @defaultValue `1`
          */
         exchange?: number | undefined;
         /**
-         * The size of the pool for enqueues and queries, from 1 to 200. This option applies with `connection` or
-         * `database`, but not with `dataSource`.
+         * The size of the pool for enqueues and queries (1–200), if you do not set `dataSource`.
          *
          * @defaultValue `4`, or `2` with `worker: false`
          */
@@ -510,6 +566,9 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
   startup?:
     | {
         /**
+         * What the boot does if the database is unreachable: `'wait'`, `'fail'` or `'continue'`. See
+         * docs/lifecycle.md#starting-while-the-database-is-down.
+         *
          * `'wait'` keeps trying to connect until `timeout` has passed. `'fail'` fails the boot immediately.
          * `'continue'` starts the app without the database, and keeps trying in the background. Until the database is
          * migrated and checked, no jobs run and calls fail as in any outage.
@@ -518,8 +577,9 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
          */
         onDatabaseDown?: 'wait' | 'fail' | 'continue' | undefined;
         /**
-         * How long the boot waits for the database with `onDatabaseDown: 'wait'`. With `'continue'`, this is how
-         * long the boot waits for the migrations of a database that replies.
+         * How long the boot waits for the database (up to 1d).
+         *
+         * With `'continue'`, this is how long the boot waits for the migrations of a database that replies.
          *
          * @defaultValue `'60s'`
          */
@@ -542,7 +602,9 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
          */
         interceptors?: boolean | undefined;
         /**
-         * Whether your app's guards apply to handlers. If a guard returns `false`, the execution fails.
+         * Whether your app's guards apply to handlers. See docs/jobs/enhancers.md.
+         *
+         * If a guard returns `false`, the execution fails.
          *
          * @defaultValue `false`
          */
@@ -550,8 +612,10 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
       }
     | undefined;
   /**
-   * A function that hides secrets in the payloads, results, progress, metadata, errors and logs that the dashboard and
-   * the command line show. The function does not change the stored data, or the jobs that `find` and `get` return.
+   * A function that hides secrets in what the dashboard and the command line show. See docs/security.md#redaction.
+   *
+   * The function gets payloads, results, progress, metadata, errors and logs. The function does not change the stored
+   * data, or the jobs that `find` and `get` return.
    *
    * @defaultValue `redactSecrets`
    */
@@ -566,16 +630,18 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
          */
         timeZone?: string | undefined;
         /**
-         * Ratchet removes a schedule once its `@Recurring` decorator has been missing from the code of all live nodes
-         * for this long. Choose a time that is longer than a rolling deploy, in which old and new nodes run side by
-         * side. The maximum is 30 days.
+         * A schedule is removed once no live node has had its `@Recurring` for this long (up to 30d). See
+         * docs/recurring/deploys.md#removal.
+         *
+         * Choose a time that is longer than a rolling deploy, in which old and new nodes run side by side.
          *
          * @defaultValue `'5m'`
          */
         convergence?: Duration | undefined;
         /**
-         * Whether the module's `maxRetries` applies to scheduled jobs that have no `maxRetries` of their own. With
-         * `overlap: 'skip'`, these retries end before the next occurrence, except for triggered and catch-up runs.
+         * Whether the module's `maxRetries` applies to scheduled jobs that have no `maxRetries` of their own.
+         *
+         * With `overlap: 'skip'`, these retries end before the next occurrence, except for triggered and catch-up runs.
          *
          * @defaultValue `false`, or `true` with `defaults: '0.3'`
          */
@@ -583,8 +649,9 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
       }
     | undefined;
   /**
-   * Turns all `@Cron` methods of `@nestjs/schedule` into cluster-wide recurring schedules, without changes to those
-   * methods. Each occurrence then runs once, on one node.
+   * Whether Ratchet runs your `@Cron` methods as cluster-wide schedules. See docs/recurring/from-nestjs-schedule.md.
+   *
+   * The methods need no changes. Each occurrence then runs once, on one node.
    *
    * If your app imports `ScheduleModule`, it must use `ScheduleModule.forRoot({ cronJobs: false })`. `@Interval`,
    * `@Timeout` and anything that you add to the `SchedulerRegistry` still run on every node.
@@ -593,15 +660,21 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
    */
   adoptCron?: boolean | undefined;
   /**
-   * A function that returns the current transaction, for apps that use `@Transactional`. An `enqueue` call without its
-   * own `transaction` option joins that transaction. If the function returns `undefined`, or a client that is not in a
-   * transaction, the job is enqueued without one. A call leaves the transaction with `transaction: false`.
+   * A function that returns your app's current transaction, so that enqueues join it. See
+   * docs/enqueueing.md#in-your-transaction.
+   *
+   * This option is for apps that use `@Transactional`. An `enqueue` call without its own `transaction` option joins
+   * that transaction. If the function returns `undefined`, or a client that is not in a transaction, the job is
+   * enqueued without one. A call leaves the transaction with `transaction: false`.
    */
   transaction?: (() => Ambient | undefined) | undefined;
   /**
-   * The database client that opens the transactions of transactional handlers: `fromPrisma(prisma)`, `fromDrizzle(db)`,
-   * `fromKysely(db)`, `fromKnex(knex)`, `fromMikroOrm(orm)`, `fromSequelize(sequelize)` or `fromPg(pool)`. Without this
-   * option, those handlers use the transactions of `dataSource`.
+   * The database client for transactional handlers, such as `fromPrisma(prisma)`. See
+   * docs/clients.md#transactional-handlers.
+   *
+   * The others are `fromDrizzle(db)`, `fromKysely(db)`, `fromKnex(knex)`, `fromMikroOrm(orm)`,
+   * `fromSequelize(sequelize)` and `fromPg(pool)`. Without this option, those handlers use the transactions of
+   * `dataSource`.
    */
   handlerTransactions?: HandlerTransactionSource | undefined;
   /**
@@ -616,16 +689,21 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
    */
   context?: JobContextHooks | JobContextOptions | undefined;
   /**
-   * Encrypts payloads, metadata, context, results, progress, errors, kept logs, steps and signals in the database. Every
-   * process of the app needs this option. Read docs/security.md before you turn it on.
+   * Encrypts the values of jobs in the database, with `{ keys, current }` or `{ wrap, unwrap }`. Read docs/security.md
+   * before you turn it on.
+   *
+   * The values are payloads, metadata, context, results, progress, errors, kept logs, steps and signals. Every process
+   * of the app needs this option.
    *
    * @example
    * encryption: { keys: { '2026-12': process.env.RATCHET_KEY }, current: '2026-12' }
    */
   encryption?: EncryptionOptions | undefined;
   /**
-   * Called with the original error of each failed attempt of a job, a step or a compensation, for example to report the
-   * error to Sentry. The hook runs in the job's async context, and cannot change the outcome of the job.
+   * Called with the original error of each failed attempt of a job, a step or a compensation.
+   *
+   * Use the hook to report errors to a service such as Sentry. The hook runs in the job's async context, and cannot
+   * change the outcome of the job.
    */
   onError?: JobErrorHook | undefined;
 }

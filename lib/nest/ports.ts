@@ -42,57 +42,63 @@ export type PortOverride<T> =
  */
 export interface RatchetPorts {
   /**
-   * Delivers wakeups and cancellations between nodes. With {@link NoCoordinator}, nothing is delivered and nodes rely
-   * on polling.
+   * A `ClusterCoordinator`, which delivers wakeups and cancellations between nodes. See docs/coordinators.md.
+   *
+   * With {@link NoCoordinator}, nothing is delivered and nodes rely on polling.
    *
    * @defaultValue the coordinator of the store, which uses LISTEN and NOTIFY on PostgreSQL
    */
   coordinator?: PortOverride<ClusterCoordinator> | undefined;
   /**
-   * Stores the jobs.
+   * A `JobStore`, which stores the jobs.
    *
-   * @defaultValue provided by the store
+   * @defaultValue the store's
    */
   jobStore?: PortOverride<JobStore> | undefined;
   /**
-   * Stores leases (locks that expire) for tasks that one node performs for the whole cluster.
+   * A `LockStore`, which stores leases (locks that expire).
    *
-   * @defaultValue provided by the store
+   * Leases are for tasks that one node performs for the whole cluster.
+   *
+   * @defaultValue the store's
    */
   lockStore?: PortOverride<LockStore> | undefined;
   /**
-   * Stores the recurring schedules. The jobs that a schedule creates must be visible to the `jobStore`.
+   * A `ScheduleStore`, which stores the recurring schedules.
    *
-   * @defaultValue provided by the store
+   * The jobs that a schedule creates must be visible to the `jobStore`.
+   *
+   * @defaultValue the store's
    */
   scheduleStore?: PortOverride<ScheduleStore> | undefined;
   /**
-   * Lists, pauses and drains buckets, lanes and nodes for `RatchetBuckets`. This store must use the same data as the
-   * `jobStore`.
+   * A `BucketStore`, which `RatchetBuckets` uses.
    *
-   * @defaultValue provided by the store
+   * The store lists, pauses and drains buckets, lanes and nodes. This store must use the same data as the `jobStore`.
+   *
+   * @defaultValue the store's
    */
   bucketStore?: PortOverride<BucketStore> | undefined;
   /**
-   * Lets one replica run a startup action on behalf of all replicas.
+   * A `StartupCoordinator`, which lets one replica run a startup action for all replicas.
    *
    * @defaultValue an implementation that uses the leases of the `lockStore`
    */
   startupCoordinator?: PortOverride<StartupCoordinator> | undefined;
   /**
-   * Supplies the id of this node.
+   * A `NodeIdentityProvider`, which supplies the id of this node.
    *
    * @defaultValue the option `nodeId`, or else `<hostname>-<pid>-<8 hex digits>`
    */
   nodeIdentity?: PortOverride<NodeIdentityProvider> | undefined;
   /**
-   * Decides whether and when a failed job is retried.
+   * A `RetryPolicy`, which decides whether and when a failed job is retried.
    *
    * @defaultValue retries with the job's `backoff`, up to its `maxRetries`
    */
   retryPolicy?: PortOverride<RetryPolicy> | undefined;
   /**
-   * The clock for timers and for the timestamps of log lines.
+   * A `Clock`, for timers and the timestamps of log lines.
    *
    * @defaultValue the system clock
    */
@@ -105,15 +111,19 @@ export interface RatchetPorts {
  */
 export interface RatchetExtras extends RatchetPorts {
   /**
-   * Creates a named instance, which has its own database or schema, its own slots and its own providers. Inject its
-   * scheduler with `@InjectJobScheduler(name)`. A name has 1 to 48 letters, digits, `_` and `-`.
+   * Creates a named instance, with its own database or schema. See docs/instances.md.
+   *
+   * The instance also has its own slots and providers. Inject its scheduler with `@InjectJobScheduler(name)`. A name
+   * has 1 to 48 letters, digits, `_` and `-`.
    *
    * @defaultValue `'default'`
    */
   name?: string | undefined;
   /**
-   * Adds the instance to a group. A job whose `instance` is the group can be enqueued on every instance of that group,
-   * and `RatchetInstances.pick` chooses one by a key.
+   * Adds the instance to a group. See docs/instances.md#groups.
+   *
+   * A job whose `instance` is the group can be enqueued on every instance of that group, and `RatchetInstances.pick`
+   * chooses one by a key.
    */
   group?: string | undefined;
   /**
@@ -123,11 +133,16 @@ export interface RatchetExtras extends RatchetPorts {
    */
   isGlobal?: boolean | undefined;
   /**
-   * Modules to import for your replacement parts. For example, a custom `retryPolicy` can inject the providers that
-   * these modules export.
+   * Modules to import for your replacement parts.
+   *
+   * For example, a custom `retryPolicy` can inject the providers that these modules export.
    */
   imports?: NonNullable<ModuleMetadata['imports']> | undefined;
-  /** Additional providers for your replacement parts. For example, a custom `retryPolicy` can inject them. */
+  /**
+   * Additional providers for your replacement parts.
+   *
+   * For example, a custom `retryPolicy` can inject them.
+   */
   extraProviders?: NonNullable<ModuleMetadata['providers']> | undefined;
 }
 

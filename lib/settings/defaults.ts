@@ -1,6 +1,6 @@
 /**
  * The only place that defines the defaults of the module's options. `resolveOptions` fills in missing options from
- * here. A test checks docs/configuration.md and the doc comments of the options against these values.
+ * here. A test checks the doc comments of the options against these values.
  */
 import { DEFAULT_BACKOFF } from '../jobs/backoff.js';
 

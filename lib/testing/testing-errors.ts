@@ -3,7 +3,10 @@
 import { RatchetError } from '../errors/ratchet-error.js';
 import { counted, showValue, wrongValue } from '../errors/wording.js';
 
-/** A test used a feature that needs a database, but `RatchetTestingModule` has none. Use `manualRatchet` instead. */
+/**
+ * The test uses a feature that `RatchetTestingModule` does not have. Use `manualRatchet`, or `mockTransaction` for a
+ * transactional handler or step.
+ */
 export class TestingNeedsDatabaseError extends RatchetError {
   override readonly code = 'TESTING_NEEDS_DATABASE';
 
@@ -23,7 +26,11 @@ export class TestingNeedsDatabaseError extends RatchetError {
   }
 }
 
-/** `runNext` found no job that can run now. The message lists the waiting jobs and what they are waiting for. */
+/**
+ * `runNext` found no job that can run. Enqueue a job, or `advance` the clock first.
+ *
+ * The message lists the waiting jobs and what they are waiting for.
+ */
 export class NothingDueError extends RatchetError {
   override readonly code = 'TESTING_NOTHING_DUE';
 
@@ -36,7 +43,7 @@ export class NothingDueError extends RatchetError {
 
 const SHOWN = 10;
 
-/** `drain` reached its `limit`, and a job was still due. Usually a job enqueues itself, or a schedule fires often. */
+/** `drain` reached its `limit`. Look for a job that enqueues itself, or a schedule that fires often. */
 export class EndlessDrainError extends RatchetError {
   override readonly code = 'TESTING_ENDLESS_DRAIN';
 
@@ -59,7 +66,7 @@ export class EndlessDrainError extends RatchetError {
   }
 }
 
-/** The tester was given an invalid duration, or a date that has passed. Its clock can only move forward. */
+/** The test clock can only move forward, by a duration or to a date. */
 export class InvalidTravelError extends RatchetError {
   override readonly code = 'TESTING_INVALID_TRAVEL';
 
@@ -68,7 +75,7 @@ export class InvalidTravelError extends RatchetError {
   }
 }
 
-/** `RatchetTester.of` was called for an application that uses neither `RatchetTestingModule` nor `manualRatchet`. */
+/** The app has no `RatchetTester`. Use `RatchetTestingModule` or `manualRatchet`. */
 export class NoTesterError extends RatchetError {
   override readonly code = 'TESTING_NO_TESTER';
 
@@ -82,8 +89,10 @@ export class NoTesterError extends RatchetError {
 }
 
 /**
- * A handler asked a context from `createJobContext` for something that the test has not supplied. Tests recognize this
- * error by its `code`, so the package does not export the class.
+ * A handler needs a signal, a batch or a transaction that the test did not give to `createJobContext`. Set the option
+ * that the message names.
+ *
+ * Tests recognize this error by its `code`, so the package does not export the class.
  */
 export class NotSuppliedError extends RatchetError {
   override readonly code = 'TESTING_NOT_SUPPLIED';

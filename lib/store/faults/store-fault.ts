@@ -53,8 +53,9 @@ export type StoreFaultReason =
   | 'aborted';
 
 /**
- * The error with which a store rejects when a database request fails. {@link StoreError.kind} tells Ratchet whether to
- * retry.
+ * A database request failed. See the error's `kind`, `cause` and `retryable`.
+ *
+ * {@link StoreError.kind} tells Ratchet whether to retry.
  */
 export class StoreError extends RatchetError {
   readonly code = 'STORE_FAULT';

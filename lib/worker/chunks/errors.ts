@@ -2,6 +2,10 @@
 import { RatchetError } from '../../errors/ratchet-error.js';
 import { showValue, withFullStop } from '../../errors/wording.js';
 
+/**
+ * The `key` function of `chunk` threw, or returned an object or a promise. Only that job fails. Return a string or a
+ * number.
+ */
 export class InvalidChunkKeyError extends RatchetError {
   override readonly code = 'INVALID_CHUNK_KEY';
 
@@ -15,6 +19,9 @@ export class InvalidChunkKeyError extends RatchetError {
   }
 }
 
+/**
+ * A method such as `enqueue` or `progress` was called on the context of a whole chunk. Call it on the `ctx` of an item.
+ */
 export class NeedsChunkItemError extends RatchetError {
   override readonly code = 'NEEDS_CHUNK_ITEM';
 

@@ -2,7 +2,7 @@
 import { RatchetError } from '../../errors/ratchet-error.js';
 import { showValue } from '../../errors/wording.js';
 
-/** The job was older than its `expiresIn` when an attempt was about to start. The job is not retried. */
+/** The job did not start within its `expiresIn`. The job is not retried. See docs/enqueueing.md#expiry. */
 export class JobExpiredError extends RatchetError {
   override readonly code = 'JOB_EXPIRED';
 
@@ -16,7 +16,7 @@ export class JobExpiredError extends RatchetError {
   }
 }
 
-/** The module option `context.run` ended without calling `next`, so the handler did not run. */
+/** The module option `context.run` ended without calling `next`. Make it return `next()`. */
 export class ContextRunError extends RatchetError {
   override readonly code = 'CONTEXT_RUN_FAILED';
 

@@ -5,8 +5,10 @@
 import { RatchetError } from '../../errors/ratchet-error.js';
 
 /**
- * The handler called a method such as `ctx.sleep` inside a transaction of the app. Such a call suspends the job without
- * returning to the handler, so the transaction would never end.
+ * The handler called a wait or `ctx.all` inside a transaction of your app. Move the transaction into the steps, and
+ * redrive the job. See docs/steps.md#with-transactional.
+ *
+ * Such a call suspends the job without returning to the handler, so the transaction would never end.
  */
 export class WaitInTransactionError extends RatchetError {
   override readonly code = 'WAIT_IN_TRANSACTION';
@@ -22,8 +24,8 @@ export class WaitInTransactionError extends RatchetError {
 }
 
 /**
- * A `ctx.step` call rejects with this error when the job's execution ends without having been aborted. The step itself
- * has not failed. A call of `ctx.cancel` that comes too late throws this error too.
+ * The execution has ended for a reason other than an abort, so a step or `ctx.cancel` throws. No step has failed.
+ * Rethrow it. See docs/steps-reference.md#what-a-step-rejects-with.
  */
 export class ExecutionEndedError extends RatchetError {
   override readonly code = 'EXECUTION_ENDED';
@@ -38,7 +40,10 @@ export class ExecutionEndedError extends RatchetError {
   }
 }
 
-/** The step records of a job are larger than `limits.stepBytes` allows, or too large for the heap of the node. */
+/**
+ * The step records of a job exceed `limits.stepBytes`, or do not fit into the heap of the node. See
+ * docs/steps-reference.md#limits-and-cost.
+ */
 export class StepsTooLargeError extends RatchetError {
   override readonly code = 'STEPS_TOO_LARGE';
 

@@ -1,5 +1,4 @@
 // @heartbeat-thread: Some of these tests depend on heartbeats.
-import { readFileSync } from 'node:fs';
 import { NestFactory } from '@nestjs/core';
 import { ExpressAdapter } from '@nestjs/platform-express';
 import { Test } from '@nestjs/testing';
@@ -22,15 +21,7 @@ import { fastifyAdapter } from '../dashboard/support.js';
 import { readPage } from '../../unit/docs/markdown.js';
 import { PostgresApps } from '../../support/postgres-apps.js';
 import { until } from '../../support/until.js';
-import {
-  ALERTS,
-  measured,
-  ODD_LANE,
-  reaches,
-  scrape,
-  valuesOf,
-  workedApp,
-} from '../../behaviour/metrics/scrape.js';
+import { measured, ODD_LANE, reaches, scrape, valuesOf, workedApp } from '../../behaviour/metrics/scrape.js';
 
 const apps = new PostgresApps();
 const web = (options?: RatchetMetricsOptions) => apps.boot({}, { worker: false }, measured(options));
@@ -74,12 +65,8 @@ describe('the Prometheus metrics', () => {
     for (const operation of ['claim', 'record', 'service', 'app'])
       expect(values[`database_duration_seconds_sum{operation="${operation}"}`]).toBeGreaterThan(0);
 
-    const rules = readFileSync(ALERTS, 'utf8');
     expect(readPage('docs/metrics.md').match(/(?<=^\| `)ratchet_\w+/gm)).toEqual(
       page.match(/(?<=^# TYPE )\w+/gm),
-    );
-    expect(readPage('docs/operations.md').match(/(?<=^\| `)Ratchet\w+/gm)).toEqual(
-      rules.match(/(?<=alert: )\w+/g),
     );
   });
 

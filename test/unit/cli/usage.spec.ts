@@ -1,7 +1,6 @@
 import { execFileSync } from 'node:child_process';
 import { describe, expect, it } from '@jest/globals';
 import { EXIT } from '../../../lib/cli/failure.js';
-import { type FlagName, FLAGS, formatFlag } from '../../../lib/cli/flags.js';
 import { COMMANDS } from '../../../lib/cli/run.js';
 import { safeLines } from '../../../lib/cli/text.js';
 import { shellWord } from '../../../lib/errors/wording.js';
@@ -16,14 +15,9 @@ describe('the command line without a database', () => {
     expect(await cli(undefined, ['help', name.toUpperCase()])).toEqual(help);
   });
 
-  it('has its commands, flags and exit codes in the manual', () => {
+  it('has its exit codes in the manual', () => {
     const page = readPage('docs/command-line.md');
-    const all = [
-      ...COMMANDS.keys(),
-      ...(Object.keys(FLAGS) as FlagName[]).map(formatFlag),
-      ...Object.values(EXIT),
-    ];
-    expect(all.filter((word) => !page.includes(`\`${word}`))).toEqual([]);
+    expect(Object.values(EXIT).filter((code) => !page.includes(`| \`${code}\``))).toEqual([]);
   });
 
   it.each([

@@ -1,0 +1,135 @@
+/** Builds the tables of options from the types of the options, their doc comments and their `@defaultValue` tags. */
+import ts from 'typescript';
+import { code, type Table, type Tables } from './markdown.js';
+import { defaultValueOf, SourceTypes, summaryOf, unionMembers } from './sources.js';
+
+export interface Option {
+  /** For example, `retention.history` or `lanes.*.concurrency`. */
+  readonly path: string;
+  readonly declaration: ts.Declaration;
+}
+
+/** The keys of an option get their own rows if one of these files declares them. */
+const FILES = [
+  'lib/nest/options.ts',
+  'lib/nest/ports.ts',
+  'lib/stores/postgres/options.ts',
+  'lib/jobs/backoff.ts',
+  'lib/jobs/job-hooks.ts',
+  'lib/jobs/retry-option.ts',
+  'lib/metrics/metrics-options.ts',
+];
+/** The keys of these options repeat another option, or belong to another library. */
+const NOT_EXPANDED = ['retry.backoff', 'prometheus.registry'];
+
+/** The top-level options of each table in docs/configuration.md, in the order of the rows. */
+const SECTIONS = {
+  database: [
+    'dataSource',
+    'connection',
+    'database',
+    'store',
+    'schema',
+    'migrations',
+    'transaction',
+    'handlerTransactions',
+    'joinTransactions',
+    'pool',
+    'startup',
+  ],
+  node: [
+    'defaults',
+    'worker',
+    'nodeId',
+    'concurrency',
+    'serveLanes',
+    'lanes',
+    'buckets',
+    'heartbeat',
+    'drainTimeout',
+    'drainFirst',
+    'shutdownSignals',
+    'readiness',
+    'permitGrace',
+    'enhancers',
+  ],
+  jobs: [
+    'maxRetries',
+    'retry',
+    'timeout',
+    'backoff',
+    'maxCrashRedeliveries',
+    'priorityBoost',
+    'fallbackAfter',
+    'idempotencyExpiry',
+    'strictIdempotencyKeys',
+    'spool',
+    'intake',
+    'keepLogs',
+    'limits',
+    'retention',
+  ],
+  context: ['context', 'onError'],
+  schedules: ['recurring', 'adoptCron'],
+  secrets: ['encryption', 'redact'],
+  polling: ['poll'],
+  overrides: ['overrides'],
+};
+
+const types = new SourceTypes(FILES);
+
+export function optionTables(): Tables {
+  const options = readOptions('RatchetOptions');
+  const topKeyOf = ({ path }: Option) => path.split('.')[0]!;
+  const unplaced = options.map(topKeyOf).find((key) => !Object.values(SECTIONS).flat().includes(key));
+  if (unplaced)
+    throw new Error(
+      `Add "${unplaced}" to SECTIONS in test/support/tables/options.ts, and run "npm run docs:tables".`,
+    );
+
+  const tables: Record<string, Table> = { extras: optionTable(readOptions('RatchetExtras')) };
+  for (const [section, keys] of Object.entries(SECTIONS))
+    tables[section] = optionTable(
+      keys.flatMap((key) => options.filter((option) => topKeyOf(option) === key)),
+    );
+  return tables;
+}
+
+export function optionTable(options: readonly Option[]): Table {
+  return [
+    ['Option', 'Default', 'Meaning'],
+    ...options.map(({ path, declaration }) => [
+      code(path),
+      defaultValueOf(declaration),
+      summaryOf(path, declaration),
+    ]),
+  ];
+}
+
+export function readOptions(typeName: string): Option[] {
+  // Several members of a union can declare the same option. The declaration with a doc comment wins.
+  const byPath = new Map<string, Option>();
+  for (const option of unionMembers(types.named(typeName)).flatMap((type) => optionsIn(type, ''))) {
+    if (!byPath.has(option.path) || ts.getJSDocCommentsAndTags(option.declaration).length > 0)
+      byPath.set(option.path, option);
+  }
+  return [...byPath.values()];
+}
+
+function optionsIn(type: ts.Type, prefix: string): Option[] {
+  const valueOfRecord = type.getStringIndexType();
+  if (valueOfRecord) return optionsIn(valueOfRecord, `${prefix}*.`);
+
+  return type.getProperties().flatMap((property) => {
+    const declaration = property.declarations?.[0];
+    // The members of strings and arrays come from TypeScript's declaration files.
+    if (!declaration || declaration.getSourceFile().isDeclarationFile) return [];
+    const path = prefix + property.name;
+    if (NOT_EXPANDED.includes(path)) return [{ path, declaration }];
+
+    const keysByVariant = types.variantsOf(property).map((variant) => optionsIn(variant, `${path}.`));
+    // An option that only groups other options, such as `heartbeat`, needs no row.
+    const takesPlainValue = keysByVariant.some((keys) => keys.length === 0);
+    return [...(takesPlainValue ? [{ path, declaration }] : []), ...keysByVariant.flat()];
+  });
+}
