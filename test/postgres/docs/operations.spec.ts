@@ -18,9 +18,11 @@ function fillIn(sql: string): string {
   return Object.entries(VARIABLES).reduce((text, [name, value]) => text.replaceAll(name, value()), sql);
 }
 
-const snippets = ['docs/troubleshooting.md', 'docs/operations.md'].flatMap((page) => snippetsOf(page, 'sql'));
+const snippets = ['docs/troubleshooting.md', 'docs/operations.md', 'docs/postgresql.md'].flatMap((page) =>
+  snippetsOf(page, 'sql'),
+);
 
-describe('SQL of docs/troubleshooting.md and docs/operations.md', () => {
+describe('SQL of docs/troubleshooting.md, docs/operations.md and docs/postgresql.md', () => {
   let database: TestDatabase;
 
   beforeAll(async () => {
