@@ -76,7 +76,9 @@ it('six processes that boot on an empty database at the same time all start, mig
   await Promise.all(workers.map((worker) => worker.exited));
   const lines = workers.flatMap(({ log }) => log);
   // One of them made the schema; nobody had anything to complain of.
-  expect(lines.filter((line) => line.includes('applied migration'))).toHaveLength(MIGRATIONS.length);
+  expect(lines.filter((line) => line.includes('applied migration'))).toEqual([
+    expect.stringContaining(`Ratchet applied migrations 1 to ${MIGRATIONS.length} to the schema "ratchet".`),
+  ]);
   expect(lines.filter((line) => /\b(ERROR|WARN|FATAL)\b|Warning:/.test(line))).toEqual([]);
   expect(workers.flatMap(({ events }) => events.filter(said('unhandledRejection')))).toEqual([]);
 

@@ -95,11 +95,31 @@ describe('the boot on a replica set', () => {
       await connection.open().finally(() => connection.disconnect?.());
     };
     await Promise.all(Array.from({ length: 20 }, open));
-    expect(lines.filter((line) => line.includes('applied migration'))).toHaveLength(MIGRATIONS.length);
+    expect(lines.filter((line) => line.includes('applied migration'))).toHaveLength(1);
+    expect(await db.collection('ratchet.migration').countDocuments()).toBe(MIGRATIONS.length);
     expect(await db.collections()).toHaveLength(Object.keys(COLLECTIONS).length);
     expect(await db.collection('ratchet.job').indexes()).toHaveLength(COLLECTIONS.job.indexes!.length + 1);
     expect(await db.collection('ratchet.wakeup').isCapped()).toBe(true);
   }, 120_000);
+
+  it('logs one line for the migrations of a boot, and none if no migration is missing', async () => {
+    const url = changeUrl(serverUrl(), { database: databaseName('logged') });
+    const records = (await connect(url)).db().collection<{ _id: number }>('ratchet.migration');
+    const { version, name } = MIGRATIONS.at(-1)!;
+    const lines = capture('log');
+    const open = async (): Promise<void> => {
+      const connection = await mongoStore({ url }).connect(standaloneContext());
+      await connection.open().finally(() => connection.disconnect?.());
+    };
+    await open();
+    await open();
+    await records.deleteOne({ _id: version });
+    await open();
+    expect(lines.filter((line) => line.includes('applied migration'))).toEqual([
+      `Ratchet applied migrations 1 to ${version} to the schema "ratchet".`,
+      `Ratchet applied migration ${version} (${name}) to the schema "ratchet".`,
+    ]);
+  });
 
   it("creates nothing with migrations: 'check' or 'off', and only 'check' rejects a missing schema", async () => {
     expect(await refusal(database.url, { schema: 'missing', migrations: 'check' })).toMatch(

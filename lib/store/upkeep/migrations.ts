@@ -25,3 +25,13 @@ export interface Login {
   /** Some of the schemas that contain Ratchet's tables, as a hint for a user who has named the wrong schema. */
   readonly schemas: readonly string[];
 }
+
+/** Returns the one log line for the migrations that a boot has applied. `applied` must not be empty. */
+export function describeApplied(applied: Migrations['all'], schema: string): string {
+  const [first, last] = [applied[0], applied.at(-1)];
+  const what =
+    first === last
+      ? `migration ${String(first?.version)} (${String(first?.name)})`
+      : `migrations ${String(first?.version)} to ${String(last?.version)}`;
+  return `Ratchet applied ${what} to the schema "${schema}".`;
+}

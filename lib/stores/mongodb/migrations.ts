@@ -13,7 +13,7 @@ import {
 } from '../../errors/store-errors.js';
 import { withFullStop } from '../../errors/wording.js';
 import { command } from '../../store/findings/fixes.js';
-import type { Login, Migrations } from '../../store/upkeep/migrations.js';
+import { describeApplied, type Login, type Migrations } from '../../store/upkeep/migrations.js';
 import { StoreError } from '../../store/faults/store-fault.js';
 import { at } from '../../support/input/shapes.js';
 import { loggerOf } from '../../support/logging/line-logger.js';
@@ -107,8 +107,12 @@ export class MongoMigrations implements Required<Migrations> {
       throw new SchemaOlderError(schema, found, MIGRATIONS.length, {
         migration: command('migrate', `--schema=${schema}`),
       });
-    for (const migration of MIGRATIONS.slice(found))
-      await this.#connected('migrate', () => this.#apply(migration));
+    const missing = MIGRATIONS.slice(found);
+    for (const migration of missing) {
+      const hasRecorded = await this.#connected('migrate', () => this.#apply(migration));
+      // Nodes that start together all migrate. Only the node that records the last migration logs the line.
+      if (hasRecorded && migration === missing.at(-1)) this.#logger.log(describeApplied(missing, schema));
+    }
     // A later migration may have replaced an index.
     if (found === MIGRATIONS.length) await this.#requireIndexes(mode);
   }
@@ -142,15 +146,13 @@ export class MongoMigrations implements Required<Migrations> {
     await this.#connected('migrate', () => createCollections(this.database, COLLECTIONS));
   }
 
-  async #apply(migration: Migration): Promise<void> {
+  /** Returns false if another node has recorded the migration first. */
+  async #apply(migration: Migration): Promise<boolean> {
     const { version, name, compatibleFrom } = migration;
     await createCollections(this.database, migration.creates);
     const record = { $setOnInsert: { name, compatibleFrom, appliedAt: this.database.now } };
     const { upsertedCount } = await this.#records.updateOne({ _id: version }, record, { upsert: true });
-    if (upsertedCount > 0)
-      this.#logger.log(
-        `Ratchet applied migration ${version} (${name}) to the schema "${this.database.context.schema}".`,
-      );
+    return upsertedCount > 0;
   }
 
   get #records() {

@@ -12,6 +12,7 @@ import {
 import { loggerOf } from '../../../support/logging/line-logger.js';
 import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 import { faultKindOf, isLockTimeout } from '../../../store/faults/store-fault.js';
+import { describeApplied } from '../../../store/upkeep/migrations.js';
 import { realTime, sleep } from '../../../support/timing/clock.js';
 import { toStoreError } from '../connections/classify-fault.js';
 import { NO_TRANSACTION_TIMEOUT } from '../connections/driver.js';
@@ -122,11 +123,7 @@ export class Migrator {
       const applied = await this.#withSchemaErrors('migrate', () =>
         this.client.transaction((transaction) => this.#apply(transaction, lockWaitMs), { patient: true }),
       );
-      for (const { version, name } of applied) {
-        this.#logger.log(
-          `Ratchet applied migration ${String(version)} (${name}) to the schema "${this.schema}".`,
-        );
-      }
+      if (applied.length > 0) this.#logger.log(describeApplied(applied, this.schema));
       return true;
     } catch (error) {
       if (isLockTimeout(error) || faultKindOf(error) === 'rolled_back') return false;
