@@ -11,7 +11,10 @@ export interface LimitedPayload {
   readonly first?: 'failure' | 'snooze' | undefined;
 }
 
-export function defineLimitedJobs(library: {
-  defineJob: typeof defineJob;
-  defineLimit: typeof defineLimit;
-}): JobDefinition<LimitedPayload>[];
+export function defineLimitedJobs(
+  library: {
+    defineJob: typeof defineJob;
+    defineLimit: typeof defineLimit;
+  },
+  isOrderedOnly?: boolean,
+): JobDefinition<LimitedPayload>[];

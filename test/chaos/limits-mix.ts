@@ -14,9 +14,10 @@ import { Outages } from './outages.js';
 import { Random } from '../support/random.js';
 import { type WorkerProcess } from './worker-process.js';
 
-const JOBS = defineLimitedJobs({ defineJob, defineLimit });
 /** Each has one enqueuer, which gives its jobs an order. */
 const CUSTOMERS = 6;
+/** With `isOrderedOnly`, each enqueuer has this many keys. */
+const KEYS_PER_ENQUEUER = 10;
 const TENANTS = ['north', 'south'];
 /** Live jobs of each name: enough that every limit has a queue, few enough that the run ends soon. */
 const BACKLOG = 25;
@@ -25,6 +26,8 @@ const LONGEST_FREEZE_MS = 800;
 const STUCK_MS = 60_000;
 const NODE = { concurrency: 12, maxCrashRedeliveries: 50, heartbeat: { grace: 3_000, interval: 500 } };
 const ROLLBACK = new Error('rolled back on purpose');
+
+const isOld = ({ nodeId }: { nodeId: string }): boolean => nodeId.startsWith('old');
 
 interface Account extends Enqueued {
   fate: 'enqueued' | 'rolled back' | 'canceled';
@@ -41,6 +44,15 @@ export interface LimitsMixOptions {
   readonly backlog?: number;
   /** The limits that the load must reach before it ends. @defaultValue every limit under which a job has run */
   readonly reach?: readonly string[];
+  /** The jobs have many ordered keys and no other limit, so that PostgreSQL can admit them in parallel. */
+  readonly isOrderedOnly?: boolean;
+  /**
+   * The nodes begin with this library, and with ids that start with `old`. Kills and freezes wait until `isDeploying` returns true.
+   * A killed node comes back with today's library, unless it is the last old node.
+   */
+  readonly oldRelease?: { readonly library: string; readonly isDeploying: () => Promise<boolean> };
+  /** The load also continues until this function returns true. */
+  readonly hasSeenEnough?: () => Promise<boolean>;
 }
 
 /** Jobs under all kinds of limits, enqueued, rolled back and canceled, on nodes that are killed and frozen. */
@@ -78,8 +90,9 @@ export class LimitsMix {
           );
         };
         const end = machineMs() + 60_000;
-        while (!this.#over && (this.#outages.isElectionOwed || isBelowLimit()) && machineMs() < end)
-          await sleep(250);
+        const needsMore = async (): Promise<boolean> =>
+          (await this.#options.hasSeenEnough?.()) === false || this.#outages.isElectionOwed || isBelowLimit();
+        while (!this.#over && (await needsMore()) && machineMs() < end) await sleep(250);
       },
       async () => {
         const end = machineMs() + STUCK_MS;
@@ -110,7 +123,8 @@ export class LimitsMix {
     class Client {}
     const client = await NestFactory.createApplicationContext(Client, { logger: false, abortOnError: false });
     try {
-      const nodes = Array.from({ length: this.#options.nodes }, (_, no) => this.#start(`node-${no}`));
+      const prefix = this.#options.oldRelease ? 'old' : 'node';
+      const nodes = Array.from({ length: this.#options.nodes }, (_, no) => this.#start(`${prefix}-${no}`));
       await Promise.all(nodes.map((node) => node.ready()));
       const loops = [
         this.#disturb(nodes),
@@ -134,9 +148,11 @@ export class LimitsMix {
   }
 
   #start(nodeId: string): WorkerProcess {
+    const { isOrderedOnly, oldRelease } = this.#options;
     const jobs = new URL('./limited-jobs.mjs', import.meta.url).href;
-    return this.#chaos.start({ ...NODE, folder: this.#folder, jobs }, nodeId, {
+    return this.#chaos.start({ ...NODE, folder: this.#folder, jobs, isOrderedOnly }, nodeId, {
       script: './limits-worker.mjs',
+      ...(oldRelease && isOld({ nodeId }) && { library: oldRelease.library }),
     });
   }
 
@@ -145,6 +161,7 @@ export class LimitsMix {
     const random = new Random(this.#options.seed);
     return this.#repeat(async () => {
       await sleep(random.between(300, 1_500));
+      if ((await this.#options.oldRelease?.isDeploying()) === false) return;
       const place = random.integer(0, nodes.length - 1);
       const node = nodes[place]!;
       if (this.#done.kills > this.#done.freezes) {
@@ -158,22 +175,26 @@ export class LimitsMix {
       node.kill();
       this.#killedAt.set(node.pid, machineMs());
       await node.exited;
-      nodes[place] = this.#start(kills % 2 === 1 ? node.nodeId : `node-${place}-${kills}`);
+      const isUpgrade = nodes.filter(isOld).length > 1;
+      const newId = `${isOld(node) && !isUpgrade ? 'old' : 'node'}-${place}-${kills}`;
+      nodes[place] = this.#start(kills % 2 === 1 && !isUpgrade ? node.nodeId : newId);
       await nodes[place].ready();
     });
   }
 
   #feed(no: number, scheduler: JobScheduler, app: ChaosApp): Promise<void> {
     const random = new Random(this.#options.seed * 1_000 + no);
+    const { isOrderedOnly } = this.#options;
+    const definitions = defineLimitedJobs({ defineJob, defineLimit }, isOrderedOnly);
     const enqueueOne = async (): Promise<void> => {
-      const definition = random.one(JOBS);
+      const definition = random.one(definitions);
       const live = this.#live.get(definition.name) ?? 0;
       if (live >= (this.#options.backlog ?? BACKLOG)) return;
       this.#live.set(definition.name, live + 1);
       const luck = random.next();
       const payload = {
         n: this.#jobs.size,
-        customer: `customer-${no}`,
+        customer: isOrderedOnly ? `customer-${no}-${random.integer(1, KEYS_PER_ENQUEUER)}` : `customer-${no}`,
         tenant: random.one(TENANTS),
         ms: (this.#options.minJobMs ?? 0) + random.integer(0, random.next() < 0.2 ? 200 : 30),
         first: luck < 0.05 ? ('failure' as const) : luck < 0.08 ? ('snooze' as const) : undefined,

@@ -1,5 +1,5 @@
 /**
- * A node of limits.spec.ts. A handler's first and last act is a line in a file of its process, written synchronously, so that a kill
+ * A node of limits-mix.ts. A handler's first and last act is a line in a file of its process, written synchronously, so that a kill
  * loses no start: `n claim time`, on the clock that all processes of the machine share.
  *
  * argv: as of worker.mjs. Among the options are `folder`, for that file, and `jobs`, the URL of limited-jobs.mjs.
@@ -12,7 +12,7 @@ import { Module } from '@nestjs/common';
 import { NestFactory } from '@nestjs/core';
 
 const [url, nodeId, options, library] = process.argv.slice(2);
-const { folder, jobs, ...settings } = JSON.parse(options);
+const { folder, jobs, isOrderedOnly, ...settings } = JSON.parse(options);
 const ratchet = await import(library);
 const { defineLimitedJobs } = await import(jobs);
 /** The module options that name the store. */
@@ -32,7 +32,7 @@ async function run({ n, ms, first }, ctx) {
 }
 
 class Handlers {}
-for (const definition of defineLimitedJobs(ratchet)) {
+for (const definition of defineLimitedJobs(ratchet, isOrderedOnly)) {
   // A function of its own: the decorator marks it.
   const method = { value: run.bind(undefined) };
   Object.defineProperty(Handlers.prototype, definition.name, method);

@@ -1,7 +1,7 @@
 /**
- * `npm run test:chaos -- --minutes N [--seed S] [--nodes K] [--limits | --steps | --encryption]`: runs the mix of
+ * `npm run test:chaos -- --minutes N [--seed S] [--nodes K] [--limits | --ordered | --steps | --encryption]`: runs the mix of
  * mix.spec.ts for longer, or the spec that a flag names. It uses an embedded server of its own, or RATCHET_TEST_DATABASE_URL,
- * which is then not restarted. `--limits` and `--encryption` restart no server.
+ * which is then not restarted. `--limits`, `--ordered` and `--encryption` restart no server.
  * With `--mongodb`, the plain mix or that of limits or steps runs on a replica set of its own.
  * Prints the seed and the verdict; exit code 1 on a bad one.
  */
@@ -15,6 +15,7 @@ const { values } = parseArgs({
     seed: { type: 'string' },
     nodes: { type: 'string' },
     limits: { type: 'boolean' },
+    ordered: { type: 'boolean' },
     steps: { type: 'boolean' },
     encryption: { type: 'boolean' },
     mongodb: { type: 'boolean' },
@@ -30,7 +31,7 @@ const seconds = 60 * number('minutes', 1);
 const seed = Math.floor(number('seed', 1 + Math.floor(Math.random() * 1_000_000)));
 const nodes = Math.floor(number('nodes', 3));
 
-const mix = ['limits', 'steps', 'encryption'].find((name) => values[name]) ?? 'mix';
+const mix = ['limits', 'ordered', 'steps', 'encryption'].find((name) => values[name]) ?? 'mix';
 const mongoTitle = { mix: '^plain jobs', limits: '^limits', steps: '^jobs with steps' }[mix];
 if (values.mongodb && !mongoTitle) {
   process.stderr.write(`--mongodb cannot be combined with --${mix}.\n`);
