@@ -190,6 +190,8 @@ export class History {
   committed: readonly string[] | undefined;
   /** The requests to the store in which a secret was readable. */
   readonly plaintextRequests = new Set<string>();
+  /** The size of the largest request to the store that only recorded successes. */
+  maxSuccessesPerRequest = 0;
   /** Errors that nothing in the workload explains. */
   readonly surprises: string[] = [];
   readonly logs: { readonly atMs: number; readonly line: string }[] = [];

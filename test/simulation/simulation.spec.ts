@@ -4,6 +4,7 @@ import { explainFailure } from './explain-failure.js';
 import { traceOf } from './report.js';
 import { simulate } from './simulate.js';
 import { generateWorkload } from './workload/generate.js';
+import { FLOOD_SEEDS } from './workload/variations.js';
 import { type Workload } from './workload/workload.js';
 
 /** In this seed, a debounced job starts between a merge whose reply is lost and the repeated call. */
@@ -25,6 +26,16 @@ describe('a simulated cluster', () => {
       const verdict = await simulate(generateWorkload(seed));
       if (verdict.findings.length > 0) throw new Error(await explainFailure(verdict, SHRINK_RUNS));
       expect(verdict.history.calls.length).toBeGreaterThan(0);
+    },
+    TIMEOUT_MS,
+  );
+
+  it.each(FLOOD_SEEDS)(
+    'keeps every rule with the flood of seed %i, which records at least 50 successes in one request',
+    async (seed) => {
+      const { findings, history } = await simulate(generateWorkload(seed));
+      expect(findings).toEqual([]);
+      expect(history.maxSuccessesPerRequest).toBeGreaterThanOrEqual(50);
     },
     TIMEOUT_MS,
   );

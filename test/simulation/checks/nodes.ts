@@ -1,11 +1,14 @@
 /** Checks what a node runs: its slots and lanes, its chunks, and the order of its claims. */
-import { priorityRank } from '../workload/workload.js';
+import { FLOOD, priorityRank } from '../workload/workload.js';
 import { type JobSnapshot } from '../history.js';
-import { type Job, problem, type Rules } from './facts.js';
+import { AFTERMATH_MS, type Job, problem, REACTION_MS, type Rules } from './facts.js';
 import { countLimitUses } from './limit-use.js';
 
 /** The manual lets a waiting job rise by this many levels. */
 const MAX_BOOSTS = 20;
+/** A buffered job can wait for 3 s through stalls, which leaves a second for the time before and after such a freeze. */
+const SHORT_FREEZE_MS = 2_000;
+const MIN_STALL_MS = 50;
 
 export const NODE_RULES: Rules = {
   *'a node runs only the jobs of its lanes, and no more than it has slots'(facts) {
@@ -40,6 +43,25 @@ export const NODE_RULES: Rules = {
         const isRunning = call.fromMs < returnedMs && (call.abort?.atMs ?? call.toMs) > stoppedMs;
         if (isRunning && call.process === process && job.definition.name === definition)
           yield problem(`${process} ran the job after ${stoppedMs}.`, job);
+      }
+    }
+  },
+
+  *'a node with only fast jobs keeps its buffered jobs through a short freeze'(facts) {
+    // On a slower network, a check of the buffer is a stall too, and two stalls in a row may release the jobs.
+    if (!facts.isVirtual || 2 * facts.workload.settings.latencyMs >= MIN_STALL_MS) return;
+    const { disturbances, samples } = facts.history;
+    for (const { kind, node, fromMs, toMs } of disturbances) {
+      if (kind !== 'freeze' || node !== FLOOD || toMs - fromMs > SHORT_FREEZE_MS) continue;
+      const [beforeMs, afterMs] = [fromMs - AFTERMATH_MS, toMs + REACTION_MS];
+      const sample = samples.find((each) => each.fromMs > fromMs && each.toMs < toMs);
+      if (facts.faults(beforeMs, afterMs, node).length > 1) continue;
+      for (const [id, seen] of sample?.jobs ?? []) {
+        const job = facts.job(id);
+        if (!job || seen.status !== 'running' || seen.node?.split('.')[0] !== node) continue;
+        const hasStarted = job.calls.some(({ claimSeq }) => claimSeq === seen.claimSeq);
+        if (!hasStarted && facts.requestsOn(job, 'cancel').length === 0)
+          yield problem(`${node} released the job after the freeze that ended at ${toMs}.`, job);
       }
     }
   },

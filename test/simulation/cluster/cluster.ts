@@ -9,6 +9,7 @@ import {
   type RatchetModuleOptions,
   RatchetRuntime,
 } from '../../../lib/index.js';
+import { type ExchangeRequest } from '../../../lib/store/queue/exchange.js';
 import { type Store } from '../../../lib/store/store.js';
 import { realTime, sleep } from '../../../lib/support/timing/clock.js';
 import { Random } from '../../support/random.js';
@@ -226,6 +227,10 @@ export class Cluster {
     const process = new SimulatedProcess(id, `${id}.${++machine.boots}`, network);
     const store = remoteStore(this.store, process, (request, given) => {
       if (workload.settings.isEncrypted && revealsSecret(given)) history.plaintextRequests.add(request);
+      if (request !== 'queue.exchange') return;
+      const { settle, want } = given[0] as ExchangeRequest;
+      if (want === 0 && settle.every(({ outcome }) => outcome === 'succeeded'))
+        history.maxSuccessesPerRequest = Math.max(history.maxSuccessesPerRequest, settle.length);
     });
     // With an odd seed, a node keeps its id through a restart and recovers its own jobs. Otherwise the other nodes must notice.
     const nodeId = workload.seed % 2 === 1 ? id : process.name;

@@ -8,10 +8,17 @@ import { runWorkload } from '../cluster/run-workload.js';
 import { report } from '../report.js';
 import { judge } from '../simulate.js';
 import { generateWorkload } from '../workload/generate.js';
+import { FLOOD_SEEDS } from '../workload/variations.js';
 import { scaleWorkload, type Workload } from '../workload/workload.js';
 
 const FIRST_SEED = Number(process.env['RATCHET_SIMULATION_FROM'] ?? 1);
 const COUNT = Number(process.env['RATCHET_SIMULATION_COUNT'] ?? 12);
+/** PostgreSQL has a statement of its own for many successes, which only a flood reaches. */
+const HAS_FLOOD = STORE_ENTRY.name === 'PostgreSQL' && !process.env['RATCHET_SIMULATION_FROM'];
+const SEEDS = [
+  ...Array.from({ length: COUNT }, (_, index) => FIRST_SEED + index),
+  ...(HAS_FLOOD ? FLOOD_SEEDS.slice(-1) : []),
+];
 /** A minute of the workload takes six seconds. */
 const SCALE = 0.1;
 const PATIENCE_MS = 150_000;
@@ -23,7 +30,7 @@ function shortWorkload(seed: number): Workload {
 }
 
 describe(`a cluster on ${STORE_ENTRY.name}`, () => {
-  it.each(Array.from({ length: COUNT }, (_, index) => FIRST_SEED + index))(
+  it.each(SEEDS)(
     'keeps every rule with the workload of seed %i',
     async (seed) => {
       const workload = shortWorkload(seed);

@@ -3,15 +3,26 @@
  * last, so that these choices do not change which jobs and faults a seed has.
  */
 import { type Random } from '../../support/random.js';
-import { varyTenancy } from './tenancy.js';
+import { TENANTS, varyTenancy } from './tenancy.js';
 import {
   type DefinitionPlan,
   type Event,
+  FLOOD,
   NOTICE,
   type Part,
   type StepPart,
   type Workload,
 } from './workload.js';
+
+/** Lower seeds have no flood, because tests and the scores of the planted faults rely on their workloads. */
+const FIRST_FLOOD_SEED = 1_000_000;
+const SEEDS_PER_FLOOD = 25;
+/** The tests run these seeds. The flood of the second seed has ordered keys. */
+export const FLOOD_SEEDS = [1_000_100, 1_008_400];
+const FLOOD_JOBS = 300;
+const FLOOD_KEYS = 200;
+/** PostgreSQL records successes without row locks if a request has at least 50 of them. */
+const FLOOD_SLOTS = 70;
 
 const NOTICE_PLAN: DefinitionPlan = {
   name: NOTICE,
@@ -49,7 +60,52 @@ export function varyWorkload(workload: Workload, choose: Random): Workload {
         : event,
     ),
   };
-  return varyRegistration(varyTenancy(varied, choose), choose);
+  const complete = varyRegistration(varyTenancy(varied, choose), choose);
+  const hasFlood = workload.seed >= FIRST_FLOOD_SEED && workload.seed % SEEDS_PER_FLOOD === 0;
+  return hasFlood ? addFlood(complete, choose) : complete;
+}
+
+/**
+ * Adds hundreds of fast jobs that are due at once, and a node with many slots for them. That node records its successes in large
+ * requests and fills its buffer, and is then frozen for less than the grace.
+ */
+function addFlood(workload: Workload, choose: Random): Workload {
+  const name = FLOOD;
+  const concurrency = { limit: 1, hasKey: true, isOrdered: true, holdsOnFailure: false };
+  const limits = choose.chance(0.5) ? [{ name, concurrency }] : [];
+  const definition = { ...NOTICE_PLAN, name, lane: name, limits: limits.map(() => name) };
+  const atMs = choose.integer(0, workload.durationMs / 2);
+  const [delayMs, workMs] = [5_000, 40];
+  const jobs = Array.from({ length: FLOOD_JOBS }, (_, index): Event => {
+    const job = { label: `${name}${index}`, key: `k${index % FLOOD_KEYS}`, tenant: TENANTS[0], workMs };
+    return { kind: 'enqueue', definition: name, job, atMs, delayMs };
+  });
+  // The node claims ahead only after its first jobs have ended.
+  const bufferedMs =
+    atMs + delayMs + 2 * workMs + 4 * workload.settings.latencyMs + choose.integer(0, workMs);
+  const freeze: Event = {
+    kind: 'freeze',
+    node: name,
+    atMs: bufferedMs,
+    forMs: choose.one([1_200, 1_800, 4_000]),
+  };
+  const cancels = Array.from({ length: 5 }, (): Event => ({
+    kind: 'cancel',
+    label: `${name}${choose.integer(0, FLOOD_JOBS - 1)}`,
+    atMs: bufferedMs + choose.integer(0, freeze.forMs),
+  }));
+  // A flood that begins in an outage of the service would have no successes.
+  const others = workload.events.filter(
+    (event) =>
+      event.kind !== 'serviceOutage' || event.atMs > bufferedMs || event.atMs + event.forMs < atMs + delayMs,
+  );
+  return {
+    ...workload,
+    nodes: [...workload.nodes, { id: name, concurrency: FLOOD_SLOTS, serveLanes: [name] }],
+    limits: [...workload.limits, ...limits],
+    definitions: [...workload.definitions, definition],
+    events: [...others, ...jobs, freeze, ...cancels].sort((one, other) => one.atMs - other.atMs),
+  };
 }
 
 function varyRegistration(workload: Workload, choose: Random): Workload {

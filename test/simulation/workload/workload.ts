@@ -8,6 +8,8 @@ import { type JobPriority } from '../../../lib/index.js';
 
 /** The definition of the jobs that handlers enqueue without a key. */
 export const NOTICE = 'notice';
+/** The definition of a flood of fast jobs, its lane, and the node that serves only that lane. */
+export const FLOOD = 'flood';
 
 export interface Workload {
   /** Also decides the delays of requests, and the engine's jitter and ids. */
