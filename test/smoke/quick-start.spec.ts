@@ -1,10 +1,12 @@
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
-import { type Type } from '@nestjs/common';
+import { ConsoleLogger, Logger, type Type } from '@nestjs/common';
 import { NestFactory } from '@nestjs/core';
-import { afterAll, beforeAll, describe, expect, it } from '@jest/globals';
+import { afterAll, beforeAll, describe, expect, it, jest } from '@jest/globals';
 import { type JobHandle, JobScheduler, RecurringScheduler } from 'nestjs-ratchet';
 import { createTestDatabase, type TestDatabase } from '../support/database.js';
+import { until } from '../support/until.js';
+import { patternOf, tidy } from '../unit/docs/shown-output.js';
 import { snippetsOf, writeSnippets } from '../unit/docs/markdown.js';
 
 interface QuickStart {
@@ -36,6 +38,27 @@ describe('the quick start of README', () => {
 
   afterAll(() => database.drop());
 
+  it('logs the line that the README shows when main.ts runs', async () => {
+    const lines: string[] = [];
+    const logger = new ConsoleLogger({ logLevels: ['error', 'fatal'] });
+    logger.log = (message: unknown, ...rest: unknown[]) =>
+      void lines.push(`LOG [${String(rest.at(-1))}] ${String(message)}`);
+    Logger.overrideLogger(logger);
+    // main.ts leaves its app running, so the test needs the app in order to close it.
+    const create = jest.spyOn(NestFactory, 'createApplicationContext');
+    await load('main.ts');
+    const app = await (create.mock.results[0]!.value as ReturnType<
+      typeof NestFactory.createApplicationContext
+    >);
+    try {
+      const line = await until(() => lines.find((each) => each.includes('[RatchetJob invoice.send')));
+      expect(tidy(line)).toMatch(patternOf(snippetsOf('README.md', 'text')[0]!.code));
+    } finally {
+      create.mockRestore();
+      await app.close();
+    }
+  });
+
   it('sends the invoice of a placed order, once', async () => {
     const app = await NestFactory.createApplicationContext(code.AppModule, {
       logger: ['error', 'fatal'],
@@ -43,7 +66,7 @@ describe('the quick start of README', () => {
     });
     try {
       const orders = app.get(code.OrderService);
-      const order = { id: '4711', customer: 'Ana' };
+      const order = { id: '4712', customer: 'Ana' };
       const job = await orders.place(order);
       await job.result();
       const { id } = job;

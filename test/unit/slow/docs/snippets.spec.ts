@@ -4,6 +4,7 @@ import { dirname, join, resolve } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { transform } from '@swc/core';
 import { beforeAll, describe, expect, it } from '@jest/globals';
+import { GUIDE, guideSnippets } from '../../docs/guide.js';
 import {
   pages,
   ROOT,
@@ -18,15 +19,24 @@ import { migrationSnippets } from './migration.js';
 const TSGO = join(ROOT, 'node_modules/@typescript/native-preview/bin/tsgo');
 
 const snippets = writeSnippets(
-  [...pages().flatMap((page) => snippetsOf(page, 'ts')), ...migrationSnippets()],
+  [
+    ...pages().flatMap((page) => (GUIDE.includes(page) ? [] : snippetsOf(page, 'ts'))),
+    ...guideSnippets(),
+    ...migrationSnippets(),
+  ],
   'snippets',
 );
-const titled = snippets.map((snippet) => [`${snippet.page}:${snippet.line}`, snippet] as const);
+const titled = snippets.map((snippet) => [`${nameOf(snippet)}:${snippet.line}`, snippet] as const);
 /** A negative control, which shows that an error in a snippet is noticed. */
 const control = writeSnippets(
   [{ ...snippets[0]!, fileName: 'control.ts', source: `export const count: number = 'one';` }],
   'snippets-control',
 )[0]!;
+
+/** A file of the guide is assembled from several blocks, so messages name the file as well as the page. */
+function nameOf({ page, fileName }: Snippet): string {
+  return GUIDE.includes(page) ? `${page}, ${fileName!}` : page;
+}
 
 /** The line of the page that a position of the written file stands for. */
 function pageLine(snippet: Snippet, line: number): number {
@@ -56,7 +66,7 @@ async function compile(files: readonly SnippetFile[]): Promise<Map<string, strin
     if (!file) throw new Error(`tsgo could not check the snippets:\n${output}`);
     const path = resolve(ROOT, file);
     const snippet = files.find((each) => each.path === path);
-    const where = snippet ? `${snippet.page}:${pageLine(snippet, Number(line) - 1)}` : `${path}:${line!}`;
+    const where = snippet ? `${nameOf(snippet)}:${pageLine(snippet, Number(line) - 1)}` : `${path}:${line!}`;
     faults.set(path, [...(faults.get(path) ?? []), `${where} ${text!}`]);
   }
   if (hasFailed && faults.size === 0) throw new Error('tsgo has failed without a message.');
