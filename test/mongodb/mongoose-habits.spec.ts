@@ -88,7 +88,7 @@ describe("the manual's moveFromAgenda", () => {
   ) => Promise<unknown[]>;
 
   it('keeps the time, the priority and the key, and goes on after a job that it cannot move', async () => {
-    const files = writeSnippets(snippetsOf('docs/mongodb.md', 'ts'), 'mongodb');
+    const files = writeSnippets(snippetsOf('docs/migration.md', 'ts'), 'mongodb');
     const path = files.find(({ fileName }) => fileName === 'move-from-agenda.ts')?.path ?? 'missing';
     const { moveFromAgenda } = (await import(pathToFileURL(path).href)) as { moveFromAgenda: Move };
     const { connection, scheduler } = await boot();
