@@ -31,7 +31,7 @@ class NoteJobs {
 
 describe('the recipe for tenants', () => {
   it("runs a handler as the tenant of the enqueue, and commits a service's writes with the job", async () => {
-    const files = writeSnippets(snippetsOf('docs/tenants.md', 'ts'), 'recipes');
+    const files = writeSnippets(snippetsOf('docs/jobs/context.md', 'ts'), 'recipes');
     const path = files.find(({ fileName }) => fileName === 'jobs.module.ts')?.path ?? 'missing';
     const { JobsModule } = (await import(pathToFileURL(path).href)) as { JobsModule: DynamicModule };
     const database = await createMigratedDatabase();
