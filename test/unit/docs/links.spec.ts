@@ -73,7 +73,7 @@ describe('links of README and docs', () => {
   });
 
   it('to the tests of a guarantee quote a title that is there', () => {
-    const named = all.filter(({ page, file }) => page === 'docs/guarantees.md' && file.endsWith('.ts'));
+    const named = all.filter(({ page, file }) => page === 'docs/chaos.md' && file.endsWith('.ts'));
     expect(named.length).toBeGreaterThan(30);
     expect(named.filter(({ file, text }) => !readPage(file).includes(text))).toEqual([]);
   });
@@ -87,14 +87,12 @@ describe('links from outside the manual', () => {
   });
 
   it('find every page and anchor that the code or the alert rules mention', () => {
-    const mentions = ['lib', 'monitoring']
-      .flatMap(filesIn)
-      .flatMap((file) =>
-        [...readPage(file).matchAll(/docs\/[\w/-]+\.md(?:#[\w-]+)?/g)].map(([address]) => ({
-          file,
-          address,
-        })),
-      );
+    const mentions = ['lib', 'monitoring'].flatMap(filesIn).flatMap((file) =>
+      [...readPage(file).matchAll(/docs\/[\w/-]+\.md(?:#[\w-]+)?/g)].map(([address]) => ({
+        file,
+        address,
+      })),
+    );
     expect(mentions.length).toBeGreaterThan(20);
     expect(mentions.filter(({ address }) => isDead(address))).toEqual([]);
   });
