@@ -59,6 +59,8 @@ export interface CommandContext {
   readonly flags: Arguments;
   /** The value of `--cursor`, or this member's part of the cursor of a group. */
   readonly cursor: string | undefined;
+  /** The name of the group, if the command runs on its members. */
+  readonly group?: string | undefined;
   readonly session: Session;
   /** Throws a usage error that shows the given message and the usage lines of the command. */
   readonly throwUsageError: (mistake: string) => never;

@@ -145,7 +145,7 @@ async function runOnAll(
       try {
         if (instance.failure) throw instance.failure;
         const cursor = cursors.get(name) ?? undefined;
-        return { name, ...(await runOn(command, { ...call, cursor }, instance)) };
+        return { name, ...(await runOn(command, { ...call, cursor, group }, instance)) };
       } catch (error) {
         const failure = failureOf(error);
         const { exit, message } = failure;

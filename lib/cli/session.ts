@@ -153,11 +153,16 @@ export class Session {
    * accident.
    */
   suggest(...words: readonly string[]): string {
+    return this.suggestFor(undefined, ...words);
+  }
+
+  /** Like `suggest`, but the command runs on all members of `group`, if a group is given. */
+  suggestFor(group: string | undefined, ...words: readonly string[]): string {
     const url = this.flags.has('url') ? ['--url', 'URL'] : [];
     const schema = this.flags.has('schema') ? ['--schema', this.schema] : [];
     const envFiles = this.flags.texts('envFile').map((file) => `--env-file=${file}`);
     const instance = this.instance ? [`--config=${this.flags.text('config') ?? ''}`] : [];
-    if (this.instance && schema.length === 0) instance.push(`--instance=${this.instance.name}`);
+    if (this.instance && schema.length === 0) instance.push(`--instance=${group ?? this.instance.name}`);
     const flagsAt = words.includes('--') ? words.indexOf('--') : words.length;
     return [
       PROGRAM,

@@ -3,7 +3,14 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from '@jest/globals';
-import { defineJob, RatchetInstances, RatchetModule, RecurringScheduler } from 'nestjs-ratchet';
+import {
+  defineJob,
+  Job,
+  RatchetInstances,
+  RatchetModule,
+  type RatchetModuleOptions,
+  RecurringScheduler,
+} from 'nestjs-ratchet';
 import { isMongoUrl, optionsFor } from '../../lib/nest/store-by-url.js';
 import { Apps } from './module/app.js';
 import { createTcpProxy, type TcpProxy } from './tcp-proxy.js';
@@ -35,6 +42,18 @@ export function describeGroupCommands(urlOf: () => string): void {
       return [page[list], ...(page.cursor ? await pages(list, page.cursor) : [])];
     }
 
+    const members = (options: Pick<RatchetModuleOptions, 'worker' | 'context'> = {}) =>
+      ['a', 'b'].map((name) =>
+        RatchetModule.forRoot({
+          ...optionsFor(urlOf()),
+          name,
+          group: 'shards',
+          schema: `shard_${name}`,
+          startup: { onDatabaseDown: 'fail' },
+          ...options,
+        }),
+      );
+
     beforeAll(async () => {
       const url = urlOf();
       folder = mkdtempSync(join(tmpdir(), 'ratchet-group-'));
@@ -59,17 +78,7 @@ export function describeGroupCommands(urlOf: () => string): void {
         writeFileSync(join(folder, `${name}.cjs`), `exports.instances = ${instances};`);
       }
       expect(await json('migrate')).toMatchObject({ code: 0, instances: [{ from: 0 }, { from: 0 }] });
-      const imports = ['a', 'b'].map((name) =>
-        RatchetModule.forRoot({
-          ...optionsFor(url),
-          name,
-          group: 'shards',
-          schema: `shard_${name}`,
-          worker: false,
-          startup: { onDatabaseDown: 'fail' },
-        }),
-      );
-      const instances = (await apps.boot({ imports })).get(RatchetInstances);
+      const instances = (await apps.boot({ imports: members({ worker: false }) })).get(RatchetInstances);
       const job = defineJob<object>('sync', { instance: 'shards' });
       for (const instance of 'aaaabab')
         jobs.push({ instance, id: (await instances.get(instance).scheduler.enqueue(job, {})).id });
@@ -128,6 +137,49 @@ export function describeGroupCommands(urlOf: () => string): void {
         ...INCOMPLETE,
         total: { changed: 1 },
       });
+    });
+
+    it('calls an unknown lane incomplete only if a member is down', async () => {
+      const { code, out } = await text('pause lane nowhere --instance shards');
+      expect([code, out]).toEqual([4, saying('add --yes')]);
+      expect(out).not.toContain('incomplete');
+      expect(await json('pause lane nowhere', 'refusing')).toMatchObject(INCOMPLETE);
+    });
+
+    it('adds up the removal of a tenant, and its preview', async () => {
+      const context: RatchetModuleOptions['context'] = {
+        capture: () => undefined,
+        run: (_, __, next) => next(),
+        tenant: 'tenantId',
+      };
+      const instances = (await apps.boot({ imports: members({ worker: false, context }) })).get(
+        RatchetInstances,
+      );
+      const job = defineJob<object>('bill', { instance: 'shards' });
+      for (const name of 'aab') await instances.get(name).scheduler.forTenant('acme').enqueue(job, {});
+      await apps.closeAll();
+      expect(await json('remove-tenant acme')).toMatchObject({ code: 5, total: { jobs: 3 } });
+      expect(await json('remove-tenant acme --yes')).toMatchObject({ code: 0, total: { jobs: 3, left: 0 } });
+    });
+
+    it('suggests commands that undo and redrive on the whole group', async () => {
+      const job = defineJob<object>('doomed', { instance: 'shards', lane: 'doomed', maxRetries: 0 });
+      class Handlers {
+        @Job(job)
+        fail(): void {
+          throw new Error('no');
+        }
+      }
+      const app = await apps.boot({ imports: members(), providers: [Handlers] });
+      for (const { scheduler } of app.get(RatchetInstances).list())
+        await expect((await scheduler.enqueue(job, {})).result()).rejects.toThrow('no');
+      await apps.closeAll();
+      for (const line of ['jobs --errors', 'pause lane doomed']) {
+        expect((await text(`${line} --instance a`)).err).toContain('--instance=a');
+        const { err } = await text(`${line} --instance shards`);
+        const suggested = /run: .*?nestjs-ratchet (.*)/.exec(err)![1]!;
+        expect((await cli(undefined, `${suggested} --yes`)).out).toMatch(/In total: .*2 changed/);
+      }
     });
 
     it.each([

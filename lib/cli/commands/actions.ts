@@ -184,7 +184,7 @@ function previewStatuses({ kind, filter }: BulkAction): JobFilter['status'] {
  * jobs that are in the lane now, while `pause lane mail` pauses the lane itself.
  */
 function wholeLaneHints(
-  { session }: CommandContext,
+  { session, group }: CommandContext,
   { kind, filter: { lane = [], ...rest } }: BulkAction,
 ): string[] {
   if ((kind !== 'pause' && kind !== 'resume') || Object.keys(rest).length > 0) return [];
@@ -193,7 +193,7 @@ function wholeLaneHints(
     .map(
       (name) =>
         '--lane selects only the jobs that are in the lane now. ' +
-        `To ${kind} the lane itself, run: ${session.suggest(kind, 'lane', ...asPositional(name))}`,
+        `To ${kind} the lane itself, run: ${session.suggestFor(group, kind, 'lane', ...asPositional(name))}`,
     );
 }
 
@@ -213,7 +213,7 @@ async function actOnTarget(
   return {
     ...answer,
     hints: needsResume
-      ? [`To undo this, run: ${session.suggest('resume', target, ...asPositional(name))}`]
+      ? [`To undo this, run: ${session.suggestFor(call.group, 'resume', target, ...asPositional(name))}`]
       : [],
   };
 }
@@ -246,11 +246,12 @@ async function resolveName(
       `The command "status" lists all ${target}s.`,
     );
   if (flags.has('yes')) return typed.trim();
-  throw new Failure(
+  const failure = new Failure(
     'refused',
     notFoundMessage(target, typed, known),
     'If you mean a lane that has no nodes and no jobs yet, add --yes.',
   );
+  throw Object.assign(failure, { isNotFound: true });
 }
 
 /**

@@ -91,6 +91,7 @@ async function search(operator: Operator, filter: JobFilter, options: FindOption
 
 async function listErrors({
   flags,
+  group: instanceGroup,
   session,
   throwUsageError: misused,
 }: CommandContext): Promise<CommandResult> {
@@ -114,7 +115,7 @@ async function listErrors({
       [deadLetterLine(dead)],
     ),
     hints: largest && [
-      `To redrive the jobs of the first group, run: ${session.suggest('redrive', '--error-group', largest.errorGroup)}`,
+      `To redrive the jobs of the first group, run: ${session.suggestFor(instanceGroup, 'redrive', '--error-group', largest.errorGroup)}`,
     ],
   };
 }

@@ -206,7 +206,7 @@ async function actOnLimit(
     const action = readAction({ ...request, limit });
     const keyFlags = asFlags({ tenant: request.tenant, key: request.key });
     const hints = undo
-      ? [`To undo this, run: ${session.suggest(undo, ...keyFlags, ...asPositional(limit))}`]
+      ? [`To undo this, run: ${session.suggestFor(call.group, undo, ...keyFlags, ...asPositional(limit))}`]
       : [];
     if (action.kind === 'set_limit') {
       const { numbers, key, tenant } = action;

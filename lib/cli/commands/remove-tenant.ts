@@ -26,7 +26,7 @@ export const removeTenant: Command = {
         scope,
         'This is a preview, and nothing was changed. Add --yes to remove the tenant.',
       ];
-      return { json: { jobs, preview: true }, lines, exit: 'unconfirmed' };
+      return { json: { jobs, preview: true }, counts: { jobs }, lines, exit: 'unconfirmed' };
     }
     const by = { actor: await session.actor(), via: 'cli' } as const;
     const json = await app.get(Operator).removeTenant(tenant, by, field);
@@ -35,6 +35,7 @@ export const removeTenant: Command = {
       ...json.failedUndos.map((id) => `Job ${id} has failed to undo or clean up. Redrive or discard it.`),
       ...json.globalLimits.map((name) => `The global limit ${showValue(name)} keeps a key with this id.`),
     ];
-    return { json, lines: [json.sentence, scope], hints, exit: json.left > 0 ? 'refused' : 'done' };
+    const counts = { schedules: json.schedules, jobs: json.jobs, records: json.records, left: json.left };
+    return { json, counts, lines: [json.sentence, scope], hints, exit: json.left > 0 ? 'refused' : 'done' };
   },
 };
