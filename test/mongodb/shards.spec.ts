@@ -1,5 +1,5 @@
 import { afterEach, beforeAll, afterAll, describe, expect, it } from '@jest/globals';
-import { type ClientSession, MongoClient } from 'mongodb';
+import { type ClientSession, MongoClient, ObjectId } from 'mongodb';
 import {
   defineJob,
   Job,
@@ -58,6 +58,30 @@ it("does not blame a transactional handler for a shard's election, but still for
   expect((await scheduler.get(job.id))?.claimSeq).not.toBe('1');
 
   await expect((await scheduler.enqueue(Order, 'a')).result()).rejects.toThrow(/E11000/);
+}, 120_000);
+
+it('warns once for each client that a job from a transaction can start before a plain read shows its data', async () => {
+  const own = await MongoClient.connect(`${servers.url}shop`);
+  try {
+    const module = RatchetModule.forRoot({ store: mongoStore({ client: own }), worker: false });
+    const scheduler = (await apps.boot({ imports: [module] })).get(JobScheduler);
+    const logs = captureLogs();
+    const warnings = () => logs.filter(({ line }) => line.includes('sharded cluster'));
+    const Note = defineJob<number>('note');
+
+    await scheduler.enqueueMany(Note, [{ payload: 1 }, { payload: 2 }]);
+    expect(warnings()).toEqual([]);
+    await own.withSession(async (transaction) => {
+      for (const payload of [3, 4])
+        await transaction.withTransaction(() => scheduler.enqueue(Note, payload, { transaction }));
+    });
+    expect(warnings()).toEqual([
+      { level: 'warn', line: expect.stringMatching(/"note".*ctx.transaction.*snapshot/) },
+    ]);
+  } finally {
+    await apps.closeAll();
+    await own.close();
+  }
 }, 120_000);
 
 describe('the sample with one database on each shard', () => {
@@ -142,10 +166,41 @@ describe('the sample with one database on each shard', () => {
     }
   }, 120_000);
 
+  it("waits for a booking whose shard commits after the job's shard, as a snapshot read does and a plain read does not", async () => {
+    const { accounts, book, far, linesOf } = await boot();
+    const late = servers.members[0]!;
+    const waitingReads = (count: number) =>
+      until(async () => {
+        const filter = { 'command.find': 'bookings', prepareReadConflicts: { $gt: 0 } };
+        const { inprog } = await late.command({ currentOp: 1, ...filter });
+        return (inprog as unknown[]).length === count;
+      });
+    const configureFailPoint = 'hangBeforeCommitingTxn';
+    await late.command({ configureFailPoint, mode: 'alwaysOn' });
+    const booking = book(FAR, 7);
+    let snapshot: Promise<unknown>;
+    try {
+      await waitingReads(1);
+      expect(await accounts.bookings.findOne({})).toBeNull();
+      expect(await accounts.bookings.findOne({}, { readConcern: 'majority' })).toBeNull();
+      snapshot = accounts.bookings.findOne({}, { readConcern: 'snapshot' });
+      await waitingReads(2);
+    } finally {
+      await late.command({ configureFailPoint, mode: 'off' });
+    }
+
+    expect(await snapshot).toMatchObject({ cents: 7 });
+    const job = await booking;
+    await job.result();
+    expect(await linesOf(FAR)).toEqual([7]);
+    expect(await far.get(job.id)).toMatchObject({ failures: 0 });
+  }, 120_000);
+
   it('keeps jobs, keys, indexes and the cap of the wakeups when a database moves while the app is stopped', async () => {
     const before = await boot();
+    const _id = new ObjectId();
     const [booking, options] = [
-      { accountId: FAR, cents: 1 },
+      { accountId: FAR, bookingId: _id.toHexString() },
       { businessKey: 'once', delay: '1h' },
     ] as const;
     const { id } = await before.far.enqueue(Book, booking, options);
@@ -155,7 +210,8 @@ describe('the sample with one database on each shard', () => {
     await move('config');
 
     expect(await describeCollections()).toEqual(collections);
-    const { far, linesOf } = await boot();
+    const { accounts, far, linesOf } = await boot();
+    await accounts.bookings.insertOne({ _id, accountId: FAR, cents: 1 });
     const job = await far.enqueue(Book, booking, { ...options, onConflict: 'return' });
     expect(job.id).toBe(id);
     await far.reschedule(id, { delay: 0 });
@@ -181,8 +237,11 @@ describe('the sample with one database on each shard', () => {
         maxTimeMS: 60_000,
       });
       await (await book(NEAR, 1)).result();
-      const refused = [-1, -2].map((cents) => ({ payload: { accountId: FAR, cents } }));
-      await expect(far.enqueueMany(Book, refused)).rejects.toMatchObject({ kind: 'unavailable' });
+      const refused = ['x', 'y'].map((bookingId) => ({ payload: { accountId: FAR, bookingId } }));
+      await expect(far.enqueueMany(Book, refused)).rejects.toMatchObject({
+        kind: 'unavailable',
+        message: expect.stringContaining('is moving a database to another shard'),
+      });
     } finally {
       await donor.command({ configureFailPoint: failPoint, mode: 'off' });
       await moving;

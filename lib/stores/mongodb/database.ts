@@ -133,6 +133,11 @@ export class Database {
     return this.clock.at();
   }
 
+  /** True if the client is connected to `mongos`. Only read it inside `request`, which has asked the server. */
+  get isSharded(): boolean {
+    return this.#gate !== undefined;
+  }
+
   /**
    * Runs the commands of one call of the engine. An error of the driver becomes a `StoreError`. `work` is not stopped
    * after a timeout, so its writes may still arrive later.

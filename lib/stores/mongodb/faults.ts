@@ -23,6 +23,7 @@ export const CODE = {
   writeConflict: 112,
   parallelInTransaction: 117,
   noSuchTransaction: 251,
+  movePrimaryInProgress: 319,
   transactionTooLarge: 388,
   /** The free and Flex tiers of Atlas have this one code for everything that they refuse. */
   refusedByAtlas: 8_000,
@@ -57,7 +58,7 @@ const SERVER_GONE = Object.values({
 /** Atlas blocks writes when a disk is nearly full, and `movePrimary` blocks them while it copies the database. */
 const OUT_OF_RESOURCES = Object.values({
   ...{ outOfDisk: 14_031, writesBlocked: 371, cacheFull: 365, rateLimited: 462 },
-  ...{ tooManySessions: 261, tooManyFiles: 264, movePrimaryInProgress: 319 },
+  ...{ tooManySessions: 261, tooManyFiles: 264, movePrimaryInProgress: CODE.movePrimaryInProgress },
 });
 /** The request, its data or the set-up is wrong, so waiting cannot help. */
 const WRONG_REQUEST = Object.values({
@@ -67,8 +68,12 @@ const WRONG_REQUEST = Object.values({
 });
 /** A document, or the result of an update, is larger than 16 MB. */
 const TOO_LARGE = [10_334, 17_419, 17_420];
-const ONE_AT_A_TIME =
-  ' (In a MongoDB transaction, await each call before the next one, and do not use Promise.all.)';
+const ADVICE: Partial<Record<number, string>> = {
+  [CODE.parallelInTransaction]:
+    ' (In a MongoDB transaction, await each call before the next one, and do not use Promise.all.)',
+  [CODE.movePrimaryInProgress]:
+    ' (MongoDB is moving a database to another shard, and refuses writes to it until the move ends)',
+};
 const MAX_CAUSES = 8;
 /** The server has no error code of its own for a command that names a missing index. */
 const UNKNOWN_HINT = 'hint provided does not correspond to an existing index';
@@ -140,7 +145,7 @@ export function toStoreError(error: unknown): unknown {
   if (!isDriverError(error)) return error;
   const code = codeOf(error);
   const [kind, reason] = classify(error, code);
-  const advice = code === CODE.parallelInTransaction ? ONE_AT_A_TIME : '';
+  const advice = ADVICE[code ?? 0] ?? '';
   const message = redactSecrets(describeError(error).message) + advice;
   const sourceCode = code === undefined ? String(at(error, 'name')) : `MongoDB ${code}`;
   const setUpError = (text: string): StoreError =>

@@ -39,6 +39,7 @@ import { restoredIds, restoreJobs } from '../insert/restore-jobs.js';
 import { withQueues } from '../limits/queue-rules.js';
 import { progressOfBatches } from '../steps/batches.js';
 import { countWorkflows } from '../steps/workflows.js';
+import { warnOfLateShards } from '../transactions/shard-warning.js';
 import { addTags } from './add-tags.js';
 import { deleteDetails, deleteLeftovers, deleteOfTenant } from './delete-jobs.js';
 import { discardedAmong, discardStep } from './discard.js';
@@ -57,6 +58,7 @@ export class MongoJobRecords implements Required<Omit<JobRecords<MongoTransactio
   insert(jobs: readonly NewJob[], transaction?: MongoTransaction): Promise<readonly Inserted[]> {
     const { database } = this;
     return database.request('app', async () => {
+      if (transaction && database.isSharded && jobs[0]) warnOfLateShards(database.client, jobs[0].name);
       const scoped = jobs.some((job) => job.isScopeUnknown) ? await withScopes(database, jobs) : jobs;
       const placed = jobs.some(hasStatedKey) ? await withQueues(database, scoped) : scoped;
       return await insertJobs(database, placed, transaction?.session);
