@@ -239,8 +239,10 @@ export class EnqueueInDoubtError extends RatchetError {
     /** Replaces the usual advice. */
     advice = 'Check with get(id) when the database is back. An enqueue that has an idempotencyKey can be repeated safely.',
   ) {
-    const isFull = (options.cause as { reason?: unknown } | undefined)?.reason === 'out_of_resources';
-    const what = isFull ? 'The database lacked space or capacity' : 'The connection to the database was lost';
+    const reason = (options.cause as { reason?: unknown } | undefined)?.reason;
+    let what = 'The connection to the database was lost';
+    if (reason === 'out_of_resources') what = 'The database lacked space or capacity';
+    if (reason === 'read_only') what = 'The database refused writes';
     super(
       `ENQUEUE_IN_DOUBT: ${what} during the enqueue, so ` +
         `${ids.length === 1 ? `job ${String(ids[0])}` : `${ids.length} jobs`} may or may not have been saved. ` +

@@ -66,7 +66,6 @@ function failWrites(data: Document): Trouble {
 
 it.each([
   ['blocked writes', { errorCode: 371 }],
-  ['a database that is moving to another shard', { errorCode: 319 }],
   ['a full disk', { errorCode: 14_031 }],
   ['a full cache', { errorCode: 365 }],
   ['an overloaded server', { errorCode: 462 }],
@@ -78,6 +77,12 @@ it.each([
   ]),
 ])('does not blame a job for %s', async (_, data) => {
   await expectNoBlame(apps, await openApp(), failWrites(data));
+});
+
+it('blames neither a job nor a lack of resources for a database that is moving to another shard', async () => {
+  const log = await expectNoBlame(apps, await openApp(), failWrites({ errorCode: 319 }));
+  expect(log).toMatch(/is moving a database to another shard.*does not accept writes/);
+  expect(log).not.toMatch(/resources|running out|capacity/);
 });
 
 it("does not blame a job for a passing unknown error of Ratchet's own writes", async () => {

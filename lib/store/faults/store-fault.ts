@@ -150,7 +150,10 @@ export function isServerFault(error: unknown): boolean {
   const kind = faultKindOf(error);
   const reason = faultReasonOf(error);
   if (kind === 'unavailable') return reason !== 'locked' && reason !== 'in_use' && reason !== 'timed_out';
-  return kind === 'unknown' && (reason === 'out_of_resources' || reason === 'server_failure');
+  return (
+    kind === 'unknown' &&
+    (reason === 'out_of_resources' || reason === 'read_only' || reason === 'server_failure')
+  );
 }
 
 /**

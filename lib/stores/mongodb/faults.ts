@@ -94,7 +94,7 @@ export function unlistedCodeOf(error: unknown): number | undefined {
   return [...Object.values(CODE), ...WRONG_REQUEST].includes(code ?? 0) ? undefined : code;
 }
 
-/** True if the server has refused a command for lack of space or capacity. */
+/** True if the server has refused a command for lack of space or capacity, or because it blocks writes. */
 export function lacksResources(error: unknown): boolean {
   const code = codeOf(error);
   // The driver also gives the label to every connection that it cannot open.
@@ -166,6 +166,7 @@ export function refusalOf(error: unknown): string {
 function classify(error: unknown, code: number | undefined): [StoreFaultKind, StoreFaultReason?] {
   const name = String(at(error, 'name'));
   if (isConflict(error)) return ['rolled_back'];
+  if (code === CODE.movePrimaryInProgress) return ['unknown', 'read_only'];
   if (lacksResources(error)) return ['unknown', 'out_of_resources'];
   if (code === CODE.duplicateKey || TOO_LARGE.includes(code ?? 0) || name.startsWith('BSON'))
     return ['bad_row'];

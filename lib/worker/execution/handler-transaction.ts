@@ -167,7 +167,7 @@ export class HandlerTransaction implements StepTransaction {
     const { source, trouble, job } = this.parts;
     if (this.#faultIn(error) === 'out_of_resources') {
       trouble.failed('commit', error);
-      return "the database does not have enough resources for the job's transaction";
+      return "the database cannot accept the job's transaction at the moment";
     }
     return (await source.hasLostServer?.({ error, outageMs: job.outageMs ?? 0, jobId: job.id }))
       ? "the database became unavailable during the job's transaction"
