@@ -96,6 +96,8 @@ export default ts.config(
       'lib/dashboard/built-page.js',
       'sample/dist',
       'api-docs',
+      'tools/site/{dist,pages,.vitepress/cache,.vitepress/.temp}',
+      'tools/site/.vitepress/*.timestamp-*',
       'sample/output',
       'node_modules',
       'coverage',

@@ -39,7 +39,9 @@ async function packSources() {
     'tsconfig.json',
     'tsconfig.build.json',
   ]) {
-    await cp(join(ROOT, name), join(checkout, name), { recursive: true });
+    // The build does not need the site, whose packages are large.
+    const filter = (path) => path !== join(ROOT, 'tools', 'site');
+    await cp(join(ROOT, name), join(checkout, name), { recursive: true, filter });
   }
   await symlink(join(ROOT, 'node_modules'), join(checkout, 'node_modules'));
   return pack(home, checkout);

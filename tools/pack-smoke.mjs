@@ -19,8 +19,8 @@ const data = await mkdtemp(join(tmpdir(), 'ratchet-smoke-'));
 const checks = new Checks();
 /** The entries that are for users of optional peers. */
 const OPTIONAL_OF = { './class-validator': ['class-transformer', 'class-validator'] };
-/** The pages that are about the source, which the package leaves out. Only they may link to it. */
-const ABOUT_SOURCE = ['docs/architecture.md', 'docs/guarantees.md'];
+/** These pages are about the source and its tests, so the package leaves them out too. */
+const FOR_CONTRIBUTORS = ['docs/architecture.md', 'docs/chaos.md', 'docs/simulation.md'];
 /** Node needs about a millisecond for each module. */
 const MAX_LOADED_FILES = 20;
 const MAX_UNPACKED_BYTES = 9_000_000;
@@ -91,17 +91,19 @@ async function manual() {
   const pages = ['README.md', 'CHANGELOG.md', ...docs.filter((name) => name.endsWith('.md'))];
   const isPacked = (file) => existsSync(join(installed, file));
   checks.equal(
-    'the tarball holds every page of the manual',
-    pages.filter((page) => !isPacked(page)).join(),
-    '',
+    'the tarball holds every page of the manual, and no page for contributors',
+    pages
+      .filter((page) => !isPacked(page))
+      .sort()
+      .join(),
+    FOR_CONTRIBUTORS.join(),
   );
   const dead = [];
   for (const page of pages.filter(isPacked)) {
     const text = (await readFile(join(installed, page), 'utf8')).replaceAll(/^```[\s\S]*?^```$/gm, '');
     for (const [, target] of text.matchAll(/\]\((?!https?:)([^)#\s]+)/g)) {
       const file = join(dirname(page), target);
-      const isSource = ABOUT_SOURCE.includes(page) && existsSync(join(ROOT, file));
-      if (!isPacked(file) && !isSource) dead.push(`${page}: ${target}`);
+      if (!isPacked(file)) dead.push(`${page}: ${target}`);
     }
   }
   checks.equal('and what their links lead to', dead.join(), '');

@@ -24,6 +24,7 @@ jobs:
         part:
           - lint
           - types
+          - site
           - package
           - quick
           - slow

@@ -75,7 +75,7 @@ export const SECTIONS: Sections = {
     lane: { about: 'Says which lanes are paused.' },
     cluster: {
       about:
-        'One document with the active features, and with the counters for the epochs of nodes and the fencing tokens of locks. Each debounced or ordered job name also has a document "queue:<name>", which says where a job with an orderKey waits. A job name that needs a tenant has a document "scope:<name>".',
+        'One document with the active features, and with the counters for the epochs of nodes and the fencing tokens of locks. Each debounced or ordered job name also has a document `queue:<name>`, which says where a job with an orderKey waits. A job name that needs a tenant has a document `scope:<name>`.',
     },
     feature: { about: 'The features that a process has tried to activate, with the time of the last try.' },
     lease: {

@@ -78,7 +78,14 @@ exit $failed
     expect(new Set(suites)).toEqual(new Set(Object.keys(SUITES)));
     const listed = [...run(['unknown']).stderr.matchAll(/^ {2}(\S+)/gm)].map(([, name]) => name);
     expect(lines.flatMap((line) => /^=== (\S+)$/.exec(line)?.[1] ?? []).sort()).toEqual(listed.sort());
-    for (const script of ['lint', 'typecheck', 'docs:api', 'check:compatibility', 'check:package'])
+    for (const script of [
+      'lint',
+      'typecheck',
+      'docs:api',
+      'docs:site',
+      'check:compatibility',
+      'check:package',
+    ])
       expect(calls).toContain(`npm run --silent ${script}`);
   });
 
@@ -112,6 +119,7 @@ exit $failed
 
   it.each([
     ['a check in the background', 'silent lint', 'lint: lint', 0],
+    ['the site', 'docs:site', 'site: site', 0],
     ['the first step of a part', 'check:package', 'package: package', 0],
     ['a suite', '--suite=old-postgres', 'postgres-15: tests (PostgreSQL 15)', 12],
     [
