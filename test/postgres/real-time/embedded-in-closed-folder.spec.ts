@@ -7,6 +7,7 @@ import { Logger } from '@nestjs/common';
 import { type EmbeddedPostgres, startEmbeddedPostgres } from '../../../lib/stores/postgres/embedded/index.js';
 import { findBinaries, Programs } from '../../../lib/stores/postgres/embedded/programs.js';
 import { query } from '../embedded/query.js';
+import { EMBEDDED_MAJOR } from '../../support/embedded-version.js';
 
 let home: string;
 const servers: EmbeddedPostgres[] = [];
@@ -47,7 +48,7 @@ describe('the embedded server', () => {
         initdb: join(unreachable, 'initdb'),
         postgres: join(unreachable, 'postgres'),
       });
-      expect(await programs.majorVersion()).toBe('18');
+      expect(await programs.majorVersion()).toBe(EMBEDDED_MAJOR);
 
       const first = await start({ dataDir: join(closed, 'data') });
       await query(first.url, 'create table kept as select 1');
