@@ -64,6 +64,12 @@ describe('links of README and docs', () => {
     expect(all.filter(({ file, anchor }) => isDead(`${file}#${anchor}`))).toEqual([]);
   });
 
+  it('lead from the README to the table of contents', () => {
+    expect(all.filter(({ page }) => page === 'README.md').map(({ file }) => file)).toContain(
+      'docs/README.md',
+    );
+  });
+
   it('list every page in docs/README.md, or in CONTRIBUTING.md if the page is for contributors', () => {
     const isListed = (target: string) => {
       const list = FOR_CONTRIBUTORS.includes(target) ? 'CONTRIBUTING.md' : 'docs/README.md';
