@@ -55,6 +55,11 @@ export class InstanceRoute implements InstanceIdentity {
     return this.all.filter(({ name, group }) => target === name || target === group);
   }
 
+  /** The names of the instances in this instance's group. Undefined if the instance has no group. */
+  get groupMembers(): string[] | undefined {
+    return this.group === undefined ? undefined : this.membersOf(this.group).map(({ name }) => name);
+  }
+
   isGroup(target: string | undefined): boolean {
     return target !== undefined && this.all.some(({ group }) => group === target);
   }

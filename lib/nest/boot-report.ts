@@ -14,12 +14,23 @@ import { PACKAGE_VERSION } from './boot-checks.js';
 import { overridesLine, unusedOverrideWarnings, watchProducers } from './override-report.js';
 import type { Services } from './services.js';
 
-interface BootFacts extends Services<['options', 'handlers', 'nodeId', 'transactions', 'boot', 'events']> {
+export const BOOT_SERVICES = [
+  'options',
+  'store',
+  'background',
+  'route',
+  'handlers',
+  'nodeId',
+  'transactions',
+  'boot',
+  'events',
+] as const;
+
+interface BootFacts extends Services<typeof BOOT_SERVICES> {
   /** The class name of the coordinator. */
   readonly coordinator: string;
   /** Undefined if the store does not count its connections. */
   readonly connections: ConnectionCounts | undefined;
-  readonly databaseName: string | undefined;
 }
 
 /** Logs a summary of this process at boot. Operators compare these summaries when two nodes behave differently. */
@@ -53,10 +64,30 @@ export class BootReport implements OnApplicationBootstrap {
     for (const line of weakKeyWarnings(options.encryption)) this.#logger.warn(line);
     if (options.adoptCron) this.#logger.log(adoptedLine(handlers.schedules(), options.engine.worker));
     for (const line of adoptedCronWarnings(handlers.schedules())) this.#logger.warn(line);
+    // This check only gives advice, so the boot neither waits for the check nor fails with it.
+    this.#warnOfOtherMembers().catch(() => undefined);
+  }
+
+  async #warnOfOtherMembers(): Promise<void> {
+    const { route, store, background, nodeId } = this.facts;
+    const own = route.groupMembers;
+    if (!own) return;
+    await background?.whenOpen(false);
+    const facts = await store.reasons?.examination?.nodes();
+    for (const { id, silent, profile } of facts?.cluster.nodes ?? []) {
+      const other = profile?.groupMembers ?? own;
+      if (silent || id === nodeId || other.join() === own.join()) continue;
+      return this.#logger.warn(
+        `The group ${showValue(route.group)} has the members ${own.join(', ')} in this process, but ${other.join(', ')} on node ${showValue(id)}. ` +
+          'So pick() sends some keys to different instances, and their jobs lose their order and deduplication. ' +
+          'Give the same members to every process that calls pick().',
+      );
+    }
   }
 
   line(): string {
-    const { options, handlers, nodeId, coordinator, connections, databaseName, transactions } = this.facts;
+    const { options, handlers, nodeId, coordinator, connections, transactions } = this.facts;
+    const { databaseName } = this.facts.store;
     const names = handlers.all().map(({ definition }) => definition.name);
     const { worker } = options.engine;
     const role =

@@ -23,7 +23,7 @@ import { assembleWorker } from '../worker/assemble-worker.js';
 import { type LateStore, RatchetRuntime, type WorkerParts } from '../worker/runtime.js';
 import { nodeSteps } from '../worker/steps/node-steps.js';
 import { PACKAGE_VERSION } from './boot-checks.js';
-import { BootReport } from './boot-report.js';
+import { BOOT_SERVICES, BootReport } from './boot-report.js';
 import {
   isCreatedByModule,
   factoryProvider,
@@ -89,20 +89,10 @@ export function workerProviders(ports: RatchetPorts): Provider[] {
     ),
     providerWithServices(
       BootReport,
-      ['options', 'store', 'handlers', 'nodeId', 'coordinator', 'transactions', 'boot', 'events'],
-      async ({ options, store, handlers, nodeId, coordinator, transactions, boot, events }) => {
-        const connections = await store.countConnections?.(coordinator);
-        return new BootReport({
-          boot,
-          events,
-          options,
-          handlers,
-          nodeId,
-          transactions,
-          coordinator: coordinator.constructor.name,
-          connections,
-          databaseName: store.databaseName,
-        });
+      [...BOOT_SERVICES, 'coordinator'],
+      async ({ coordinator, ...services }) => {
+        const connections = await services.store.countConnections?.(coordinator);
+        return new BootReport({ ...services, coordinator: coordinator.constructor.name, connections });
       },
     ),
     providerWithServices(WORKER_PARTS, WORKER_SERVICES, (injected) => workerParts(injected, ports)),
@@ -166,6 +156,7 @@ function workerParts(services: WorkerServices, ports: RatchetPorts): WorkerParts
     archive: options.archive,
     waker: steps?.waker,
     version: PACKAGE_VERSION,
+    groupMembers: services.route.groupMembers,
     drainsFirst: options.drainFirst,
     resources: resources.filter((resource) => resource !== undefined),
     createBeater: () => createBeater(store, clock, settings.heartbeat.stallMs),

@@ -88,6 +88,7 @@ export interface WorkerInput extends Omit<WorkerParts, 'createNode'> {
   readonly archive: Pick<ArchiverParts, 'write' | 'timeoutMs'> | undefined;
   /** The version of this package. */
   readonly version: string;
+  readonly groupMembers: readonly string[] | undefined;
   readonly createExecutor: (holdLimit: HoldLimit, breakers: Pick<Breakers, 'watch'>) => Executor;
   readonly createBeater: () => Promise<Beater>;
 }
@@ -325,7 +326,7 @@ function bucketPartsOf(
 
 /** Builds the parts that register the node in the cluster and keep its buckets open. */
 function assembleMembership(
-  { store: { nodes }, settings, identity, version, messages, clock, events }: WorkerInput,
+  { store: { nodes }, settings, identity, version, groupMembers, messages, clock, events }: WorkerInput,
   { served, annotated, logger, faults }: NodePlan,
   {
     members,
@@ -349,7 +350,7 @@ function assembleMembership(
     store: nodes,
     retries,
     id: identity.nodeId(),
-    describe: () => describeNode(version, settings, served.lanes, served.all, annotated),
+    describe: () => describeNode(version, settings, served.lanes, served.all, annotated, groupMembers),
     isDrainedByHand: (): boolean => buckets.isDrainedByHand,
     onRenamed: (ref) => node().renamed(ref),
   });

@@ -164,6 +164,7 @@ export function createEngineNode(store: StoreConnection, options: EngineNodeOpti
   const coordinator = new NoCoordinator();
   const messages = options.parts?.messages ?? new ClusterMessages(coordinator, identity.nodeId());
   const parts = assembleWorker({
+    groupMembers: undefined,
     settings,
     store,
     locks: store.locks,

@@ -6,6 +6,7 @@ import { showValue, wrongValue } from '../../errors/wording.js';
 import type { RatchetEventName } from '../../events/ratchet-event-map.js';
 import { type RatchetEventListener, RatchetEvents } from '../../events/ratchet-events.js';
 import { DEFAULT_INSTANCE, knownNames } from '../../jobs/instance-route.js';
+import { hasMethods } from '../../support/input/shapes.js';
 import { type DrainOptions, RatchetRuntime } from '../../worker/runtime.js';
 import type { InstanceDirectory, InstanceEntry } from './instance-directory.js';
 import { pickByKey } from './rendezvous.js';
@@ -68,15 +69,16 @@ export class RatchetInstances {
    * only on the key and on the names in the group, so it is the same in every process and in every release. A new
    * instance takes over an equal share of the keys, and all other keys stay where they are.
    *
-   * @param key - A non-empty string, or an integer. `7`, `7n` and `'7'` are the same key.
+   * @param key - A non-empty string, an integer or an ObjectId. Each is the same key as its string, as with `7` and `'7'`.
    * @throws InvalidOptionError if the key is invalid.
    * @throws An error with the code `UNKNOWN_INSTANCE` if the app has no such group.
    */
-  pick(group: string, key: string | number | bigint): RatchetInstance {
+  pick(group: string, key: string | number | bigint | { toHexString(): string }): RatchetInstance {
     const members = this.#membersOf(group);
-    if (typeof key === 'string' ? key !== '' : typeof key === 'bigint' || Number.isSafeInteger(key))
-      return pickByKey(members, String(key));
-    const problem = wrongValue(key, 'a non-empty string, a safe integer or a bigint');
+    const id = hasMethods(key, 'toHexString') ? (key as { toHexString(): unknown }).toHexString() : key;
+    if (typeof id === 'string' ? id !== '' : typeof id === 'bigint' || Number.isSafeInteger(id))
+      return pickByKey(members, String(id));
+    const problem = wrongValue(key, 'a non-empty string, a safe integer, a bigint or an ObjectId');
     throw new InvalidOptionError([{ option: 'key', problem }], undefined, 'RatchetInstances.pick');
   }
 

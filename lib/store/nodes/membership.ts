@@ -92,6 +92,8 @@ export interface NodeProfile {
   readonly placements?: readonly (readonly [lane: string, priority: PriorityRank, perTenant: boolean])[];
   /** The module option `context.tenant`. */
   readonly tenantField?: string;
+  /** The sorted names of the instances in this instance's group. Absent without a group, and in release 0.2.0. */
+  readonly groupMembers?: readonly string[];
   /** The node's settings for its schedules with the scope `cluster`. Absent without schedules, and in release 0.2.0. */
   readonly schedules?: readonly {
     readonly id: string;

@@ -19,6 +19,7 @@ export function describeNode(
   lanes: readonly ServedLane[],
   handlers: readonly RegisteredHandler[],
   schedules: readonly AnnotatedSchedule[],
+  groupMembers: readonly string[] | undefined,
 ): NodeDescription {
   const expiries = handlers.flatMap(({ definition: { name, expiresInMs } }) =>
     expiresInMs === undefined ? [] : [[name, expiresInMs] as const],
@@ -41,6 +42,7 @@ export function describeNode(
       versions: handlers.map(({ definition }) => definition.version),
       placements: handlers.map(({ definition: job }) => [job.lane, rankOf(job.priority), needsTenant(job)]),
       ...(settings.context?.tenant !== undefined && { tenantField: settings.context.tenant }),
+      ...(groupMembers && { groupMembers }),
       ...(schedules.length > 0 && { schedules: settingsOf(schedules) }),
       ...(expiries.length > 0 && { expiresInMs: Object.fromEntries(expiries) }),
       ...(chunked.length > 0 && { chunked }),
