@@ -33,6 +33,8 @@ export interface MongoServers {
   stepDown(): Promise<Member>;
   /** Starts the killed members again, and waits until every member is a primary or a secondary. */
   heal(): Promise<void>;
+  /** Adds a shard to a running sharded cluster, and returns the name of the shard. */
+  addShard(): Promise<string>;
   /** Kills all members, and deletes their data. */
   stop(): Promise<void>;
 }

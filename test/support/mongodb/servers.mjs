@@ -112,6 +112,16 @@ class MongoServers {
     await Promise.all(this.members.map((member) => member.joined()));
   }
 
+  async addShard() {
+    const _id = setOfShard(this.members.length);
+    await this.#add();
+    const member = this.members.at(-1);
+    await member.start();
+    await initiate([member], { _id });
+    await this.#router.command({ addShard: `${_id}/${member.host}` });
+    return _id;
+  }
+
   async stop() {
     await Promise.all(this.members.map((member) => member.kill()));
     if (!this.#reaper.stdin.writableEnded) this.#reaper.stdin.end();
