@@ -94,6 +94,7 @@ const OTHERS = {
     help: 'a module that exports redact, encryption and instances; without it, payloads are hidden',
   },
   instance: { value: 'NAME', help: 'use this instance or group of the export "instances" of --config' },
+  pick: { value: 'KEY', isExact: true, help: 'use the member of the group that pick() returns for this key' },
   all: { help: 'run on all instances of --config' },
   timeout: { value: 'DURATION', help: "how long to wait for the database's first response (default: 5s)" },
   json: { help: 'print the result as JSON, for scripts' },

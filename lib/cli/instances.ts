@@ -9,10 +9,13 @@ import type { Command, CommandContext, CommandResult, Instance, Lookup } from '.
 import { ACTION_APP_OPTIONS } from './commands/actions.js';
 import { type InstanceConfig, loadInstances } from './config-file.js';
 import { type Exit, Failure, failureOf, incompleteFields } from './failure.js';
+import { formatFlag } from './flags.js';
 import { addCounts, checkMembersDiffer, type InstanceResult, mergePages, readCursors } from './groups.js';
+import { keyWarnings, pickMember } from './pick.js';
 import type { Session } from './session.js';
 import { findLooseMatch, instanceTitle, notFoundMessage, paragraphs, section } from './text.js';
 
+const INSTANCE_FLAGS = ['all', 'instance', 'pick'] as const;
 /** If the instances end with different exit codes, the first of these is used. */
 const WORST_FIRST: readonly Exit[] = [
   'crash',
@@ -27,7 +30,7 @@ const WORST_FIRST: readonly Exit[] = [
 
 export async function runOnInstances(command: Command, call: CommandContext): Promise<CommandResult> {
   const { flags, session, throwUsageError } = call;
-  const instanceFlag = flags.has('all') ? '--all' : flags.has('instance') ? '--instance' : undefined;
+  const [instanceFlag] = INSTANCE_FLAGS.filter((flag) => flags.has(flag)).map(formatFlag);
   if (flags.has('all') && flags.has('instance')) throwUsageError('--all cannot be combined with --instance.');
   if (flags.has('all') && flags.has('cursor'))
     throwUsageError(
@@ -59,22 +62,35 @@ export async function runOnInstances(command: Command, call: CommandContext): Pr
   const members = instances.filter(({ group }) => choice === undefined || group === choice);
   if (command.runTogether) return command.runTogether(call, chosen ? [chosen] : members);
   if (flags.has('all')) return runOnAll(command, call, instances);
-  if (chosen) return runOn(command, call, chosen);
+  const key = flags.text('pick');
+  if (key !== undefined) {
+    const grouped = (flags.has('instance') ? members : instances).filter(({ group }) => group);
+    if (onlyGroup(grouped)) return runOn(command, call, await pickMember(grouped, key));
+    throw new Failure('usage', '--pick needs one group. Pass its name to --instance.', namesLine(instances));
+  }
+  const warnings = chosen && command.flags?.includes('pick') ? keyWarnings(flags, chosen, instances) : [];
+  if (chosen) return withHints(await runOn(command, call, chosen), ...warnings);
   if (choice && command.needsOneMember)
     throw new Failure(
       'usage',
       `${showValue(choice)} is a group, but this command needs one member. ${command.needsOneMember}`,
-      `Choose one of ${quotedNames(members)} with --instance NAME.`,
+      `Choose one of ${quotedNames(members)} with --instance NAME${command.flags?.includes('pick') ? ', or add --pick KEY' : ''}.`,
     );
   // If the file lists nothing but one group, a command that only reads needs no choice.
   const isRead = command.usesDefaultInstance && !command.needsOneMember;
-  const [only, ...others] = new Set(instances.map(({ group }) => group));
-  const group = choice ?? (isRead && others.length === 0 ? only : undefined);
+  const group = choice ?? (isRead ? onlyGroup(instances) : undefined);
   const lookup = command.lookup?.(call);
   if (lookup) return findAndRun(command, call, members, lookup, group);
   if (group) return runOnAll(command, call, members, group);
   const isSearch = command.searchesAll?.(call) ?? false;
   if (isSearch && !flags.has('cursor')) return runOnAll(command, call, instances);
+  // A shell often exports `DATABASE_URL` for the app's own data. That variable must not hide the file's only group.
+  const listed = isRead && !isSearch && onlyGroup(configs);
+  if (listed) {
+    const hint = `This was only the group "${listed}". For the database of DATABASE_URL, pass --instance default.`;
+    const grouped = instances.filter((instance) => instance.group);
+    return withHints(await runOnAll(command, call, grouped, listed), hint);
+  }
   const flagHint =
     command.flags?.includes('all') && !isSearch ? '--instance NAME or --all' : '--instance NAME';
   const fallback =
@@ -82,7 +98,16 @@ export async function runOnInstances(command: Command, call: CommandContext): Pr
   if (!fallback) throw new Failure('usage', `Choose an instance with ${flagHint}.`, namesLine(instances));
   const result = await runOn(command, call, fallback);
   const hint = `This was only the default instance. For others, pass ${flagHint}. ${namesLine(instances)}`;
-  return { ...result, hints: [...(result.hints ?? []), hint] };
+  return withHints(result, hint);
+}
+
+function withHints(result: CommandResult, ...hints: readonly string[]): CommandResult {
+  return { ...result, hints: [...(result.hints ?? []), ...hints] };
+}
+
+/** Returns the group to which all of the instances belong, if there is such a group. */
+function onlyGroup([first, ...others]: readonly Pick<InstanceConfig, 'group'>[]): string | undefined {
+  return others.every(({ group }) => group === first?.group) ? first?.group : undefined;
 }
 
 /** Returns the name of the instance or group that the flags choose, or of the only instance. */
@@ -102,9 +127,12 @@ function withDefault(configs: readonly InstanceConfig[], session: Session): read
 }
 
 function namesLine(instances: readonly Instance[]): string {
+  return `The instances are ${quotedNames(instances)}.${groupsHint(instances)}`;
+}
+
+function groupsHint(instances: readonly Instance[]): string {
   const groups = [...new Set(instances.flatMap(({ group }) => (group ? showValue(group) : [])))];
-  const more = groups.length > 0 ? ` --instance also takes the group ${listOf(groups, 'or')}.` : '';
-  return `The instances are ${quotedNames(instances)}.${more}`;
+  return groups.length > 0 ? ` --instance also takes the group ${listOf(groups, 'or')}.` : '';
 }
 
 function quotedNames(instances: readonly { readonly name: string }[]): string {
@@ -224,7 +252,7 @@ async function findAndRun(
   if (second)
     throw new Failure(
       'usage',
-      `The instances ${quotedNames(found)} have the ${what}. Choose one with --instance NAME.`,
+      `The instances ${quotedNames(found)} have the ${what}. Choose one with --instance NAME.${groupsHint(found)}`,
     );
   // An id that is not unique could also exist in an instance that did not answer.
   if (first && (isUnique || problems.length === 0)) {

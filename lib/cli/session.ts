@@ -287,7 +287,8 @@ export class Session {
     const { migrations } = opened;
     const timeoutMessage =
       `The database did not respond within ${timeoutMs / 1_000} s. ` +
-      'Check the host, port and firewall, or raise --timeout.';
+      (this.isOnMongo ? 'Behind mongos, the shard of this database may be down. Otherwise check' : 'Check') +
+      ' the host, port and firewall, or raise --timeout.';
     const login = await inTime(
       realTime,
       timeoutMs,

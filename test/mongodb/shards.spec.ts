@@ -5,6 +5,7 @@ import {
   Job,
   JobScheduler,
   type JobTransactionContext,
+  RatchetBuckets,
   RatchetInstances,
   RatchetModule,
 } from 'nestjs-ratchet';
@@ -15,6 +16,7 @@ import { createDatabases, ShardsModule } from '../../sample/shards/shards.module
 import { Apps } from '../support/module/app.js';
 import { captureLogs, deferred } from '../support/engine-node.js';
 import { type MongoServers, startShardedCluster } from '../support/mongodb/servers.mjs';
+import { cli } from '../support/terminal.js';
 import { until } from '../support/until.js';
 
 const apps = new Apps();
@@ -113,6 +115,7 @@ describe('the sample with one database on each shard', () => {
       accounts,
       health,
       listening,
+      farBuckets: instances.pick('shards', FAR).get(RatchetBuckets),
       near: instances.pick('shards', NEAR).scheduler,
       far: instances.pick('shards', FAR).scheduler,
       book: (id: string, cents: number) =>
@@ -271,6 +274,10 @@ describe('the sample with one database on each shard', () => {
       expect((await near.diagnose()).map(({ code }) => code)).not.toContain('database_unreachable');
       await until(() => /Instance "jobs1": .*heartbeat/.test(String(health().degraded)));
       expect(health().status).toBe('up');
+      expect(await cli(`${servers.url}${FAR_DATABASE}`, 'diagnose')).toMatchObject({
+        code: 3,
+        err: expect.stringContaining('the shard of this database may be down'),
+      });
     } finally {
       await servers.members[1]!.start();
       await ended;
@@ -280,5 +287,22 @@ describe('the sample with one database on each shard', () => {
     await (await book(FAR, 3)).result();
     expect([await linesOf(NEAR), await linesOf(FAR)]).toEqual([[1], [1, 2, 3]]);
     await until(() => !/heartbeat/.test(String(health().degraded)));
+  }, 120_000);
+
+  it('keeps the jobs and their order when a database moves to a shard that was added under the running app', async () => {
+    const { book, farBuckets, linesOf, listening } = await boot();
+    await farBuckets.pauseLane('default');
+    await book(FAR, 1);
+
+    const shard = await servers.addShard();
+    await move(shard);
+
+    const last = await book(FAR, 2);
+    await farBuckets.resumeLane('default');
+    await last.result();
+    expect(await linesOf(FAR)).toEqual([1, 2]);
+    const jobs = client.db(FAR_DATABASE).collection('ratchet.job');
+    expect(await jobs.aggregate([{ $collStats: {} }]).toArray()).toMatchObject([{ shard }]);
+    await listening();
   }, 120_000);
 });

@@ -8,6 +8,7 @@ import {
   Job,
   RatchetInstances,
   RatchetModule,
+  RatchetMonitor,
   type RatchetModuleOptions,
   RecurringScheduler,
 } from 'nestjs-ratchet';
@@ -15,6 +16,7 @@ import { isMongoUrl, optionsFor } from '../../lib/nest/store-by-url.js';
 import { Apps } from './module/app.js';
 import { createTcpProxy, type TcpProxy } from './tcp-proxy.js';
 import { cli } from './terminal.js';
+import { until } from './until.js';
 
 type ListName = 'jobs' | 'schedules';
 type Answer = Record<ListName, { id: string; instance: string }[]> & { code: number; cursor?: string };
@@ -29,8 +31,8 @@ export function describeGroupCommands(urlOf: () => string): void {
     const jobs: { id: string; instance: string }[] = [];
     let folder: string, refusing: TcpProxy, hanging: TcpProxy;
 
-    const text = (line: string, config = 'up') =>
-      cli(undefined, `${line} --config ${join(folder, `${config}.cjs`)}`);
+    const text = (line: string, config = 'up', databaseUrl?: string) =>
+      cli(databaseUrl, `${line} --config ${join(folder, `${config}.cjs`)}`);
 
     async function json(line: string, config?: string): Promise<Answer> {
       const { code, out } = await text(`${line} --instance shards --json`, config);
@@ -72,6 +74,11 @@ export function describeGroupCommands(urlOf: () => string): void {
         up: { b: member('b'), outside: refused.href },
         refusing: { b: member('b', refused.href) },
         hanging: { b: member('b', hanging.url) },
+        whole: { b: member('b') },
+        short: {},
+        two: { b: { ...member('b'), group: 'others' } },
+        copied: { b: member('a') },
+        clashing: { shards: url },
         unmigrated: { b: member('new') },
       })) {
         const instances = JSON.stringify({ a: member('a'), ...others });
@@ -182,7 +189,59 @@ export function describeGroupCommands(urlOf: () => string): void {
       }
     });
 
+    it('reads the only group of the file although DATABASE_URL is set, and says what it has left out', async () => {
+      expect(await text('jobs --name sync', 'whole', urlOf())).toEqual({
+        code: 0,
+        out: saying(jobs[0]!.id),
+        err: expect.stringMatching(/DATABASE_URL.*--instance default/),
+      });
+      for (const line of ['jobs --instance default', `jobs --id ${jobs[0]!.id}`])
+        expect((await text(`${line} --json`, 'whole', urlOf())).out).toMatch(/"instance": ?"default"/);
+    });
+
+    it('picks the member that the app picks, and refuses if the file lacks that member', async () => {
+      const instances = (await apps.boot({ imports: members() })).get(RatchetInstances);
+      await until(async () => (await instances.get('a').get(RatchetMonitor).nodes()).length > 0);
+      for (const [key, instance] of Object.entries({ 2: 'b', 3: 'a' })) {
+        expect(instances.pick('shards', key).name).toBe(instance);
+        for (const line of ['enqueue late --yes', 'signal paid'])
+          expect(await json(`${line} --pick ${key}`)).toMatchObject({ code: 0, instance });
+      }
+      expect(await text('enqueue late --yes --pick 2', 'short')).toMatchObject({
+        code: 4,
+        err: saying('picks "b"'),
+      });
+      expect(await json('enqueue late --yes --pick 2', 'refusing')).toMatchObject({ code: 3, instance: 'b' });
+      await apps.closeAll();
+    });
+
+    it('warns if a job or a signal with a key goes to a member by name', async () => {
+      for (const line of ['enqueue late --yes --order-key 2', 'signal paid --key 2']) {
+        expect(await text(`${line} --instance a`)).toMatchObject({
+          code: 0,
+          err: saying('returns "b" for "2"'),
+        });
+        expect(await text(`${line} --pick 2`)).toMatchObject({
+          code: 0,
+          err: expect.not.stringContaining('--pick'),
+        });
+      }
+      expect((await text('enqueue late --yes --instance a')).err).not.toContain('--pick');
+    });
+
     it.each([
+      ['status', 'copied', '"a" and "b" must differ in connection or schema'],
+      ['status', 'clashing', '"shards" names an instance and a group'],
+      ['trigger x', 'whole', '--instance also takes the group "shards"'],
+      ['enqueue sync --pick 2', 'two', '--pick needs one group'],
+    ])('rejects "%s" with the file "%s"', async (line, config, words) => {
+      expect(await text(line, config)).toEqual({ code: 2, out: '', err: saying(words) });
+    });
+
+    it.each([
+      ['enqueue sync --instance shards --order-key 2', '--pick KEY'],
+      ['enqueue sync --instance a --pick 2', '--pick needs one group'],
+      ['enqueue sync --pick 2 --schema shard_a', '--pick cannot be combined'],
       ['enqueue sync --instance shards', 'Choose one of "a" and "b"'],
       ['signal paid --instance shards', 'needs one member'],
       ['pause lane default', '--instance also takes the group "shards"'],

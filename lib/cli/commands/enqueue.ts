@@ -45,7 +45,7 @@ export const enqueue: Command = {
   usages: [['NAME', 'enqueue one job; for example report.build --payload \'{"month":"2026-11"}\'']],
   flags: [
     ...(Object.keys(OWN_FLAGS) as FlagName[]),
-    ...(['payloadFile', 'payloadVersion', 'delay', 'runAt', 'idempotencyKey', 'orderKey'] as const),
+    ...(['payloadFile', 'payloadVersion', 'delay', 'runAt', 'idempotencyKey', 'orderKey', 'pick'] as const),
   ],
   ownFlags: OWN_FLAGS,
   maxWords: 1,

@@ -54,7 +54,7 @@ export const signal: Command = {
   usages: [
     ['NAME', 'send the signal; for example shipment.delivered --key 42 --payload \'{"signedBy":"Ann"}\''],
   ],
-  flags: ['key', 'id', 'payload', 'tenant'],
+  flags: ['key', 'id', 'payload', 'tenant', 'pick'],
   ownFlags: {
     key: {
       value: 'KEY',
