@@ -66,7 +66,7 @@ export class SchemaNameError extends RatchetError {
 
 /**
  * The schema needs migrations, but the option `migrations` forbids them. Run `npx nestjs-ratchet migrate`, or the SQL.
- * See docs/operations.md#migrations-as-sql.
+ * See docs/postgresql.md#migrations-as-sql.
  */
 export class SchemaOlderError extends RatchetError {
   readonly code = 'SCHEMA_OLDER';
@@ -101,7 +101,7 @@ export class SchemaNewerError extends RatchetError {
 
 /**
  * The database role lacks the grants to use or migrate the schema. On MongoDB, it needs `readWrite`. See
- * docs/operations.md#partitions-and-roles.
+ * docs/postgresql.md#partitions-and-roles.
  */
 export class SchemaPrivilegeError extends RatchetError {
   readonly code = 'SCHEMA_PRIVILEGE';

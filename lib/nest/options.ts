@@ -547,7 +547,7 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
     | {
         /**
          * The maximum number of connections for recording the outcomes of jobs (1–50). See
-         * docs/operations.md#connections.
+         * docs/postgresql.md#connections.
          *
          * A busy node opens these in addition to the four connections that a node always holds.
          *

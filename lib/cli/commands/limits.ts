@@ -17,10 +17,11 @@ export const limits: Command = {
   summary: 'List the limits of the cluster, or show one limit with its keys',
   usages: [
     ['', 'list all limits, with their current settings and their running and waiting jobs'],
-    ['NAME', 'show one limit and its 20 busiest keys; --limit changes that number'],
+    ['NAME', 'show one limit and its busiest keys'],
     ['NAME --key KEY', 'show one key of the limit'],
   ],
   flags: ['key', 'tenant', 'limit', 'all'],
+  ownFlags: { limit: { value: 'N', help: 'the number of keys, 1 to 1000 (default: 20)' } },
   usesDefaultInstance: true,
   maxWords: 1,
   run: (call) => (call.exactWords[0] === undefined ? listLimits(call) : showLimit(call, call.exactWords[0])),

@@ -1,7 +1,7 @@
 /**
  * Lists the allowed status changes of a bucket, and who may make each change. The worker checks its own changes against
- * this list, and the PostgreSQL store builds SQL conditions from it. A test keeps the diagram in docs/buckets.md equal
- * to the list.
+ * this list, and the PostgreSQL store builds SQL conditions from it. A test keeps the table in docs/architecture.md
+ * equal to the list.
  */
 import type { BucketStatus } from '../nodes/membership.js';
 
