@@ -3,7 +3,7 @@
  * `RatchetHealthIndicator` calls these functions, and returns their messages as `reason` and `degraded`.
  */
 
-import type { EncryptionStatus, FindingCode, RatchetSnapshot } from '../index.js';
+import type { EncryptionStatus, RatchetSnapshot } from '../index.js';
 
 /**
  * The job history is stored in daily partitions that are created in advance. Health is degraded if they cover fewer
@@ -32,10 +32,9 @@ export function whyNotLive({ state, startFault, eventLoop }: RatchetSnapshot): s
       return `Ratchet is in the unknown state "${String(state satisfies never)}".`;
   }
   if (eventLoop && eventLoop.overdueMs > eventLoop.stallLimitMs) {
-    return withRunbook(
-      'node_stalled',
+    return (
       `The event loop is stalled. A timer is ${eventLoop.overdueMs} ms overdue, ` +
-        `and heartbeat.stallLimit is ${eventLoop.stallLimitMs} ms.`,
+      `and heartbeat.stallLimit is ${eventLoop.stallLimitMs} ms.`
     );
   }
   return undefined;
@@ -46,10 +45,7 @@ export function whyNotReady(snapshot: RatchetSnapshot): string | undefined {
   const { state, startFault, worker, heartbeat, faults } = snapshot;
   if (startFault !== undefined) return `The node cannot start: ${startFault}`;
   if (snapshot.keyFault !== undefined)
-    return withRunbook(
-      'key_unavailable',
-      `This process cannot read the current data key. ${snapshot.keyFault}`,
-    );
+    return `This process cannot read the current data key. ${snapshot.keyFault}`;
   // A process with a spool accepts jobs without its node. It stays ready even if the spool fails, because only a request
   // would show that the spool works again.
   const canSpool = snapshot.spool !== undefined;
@@ -67,10 +63,7 @@ export function whyNotReady(snapshot: RatchetSnapshot): string | undefined {
     const { acknowledgedAgeMs: ageMs, graceMs } = heartbeat;
     const last =
       ageMs === undefined ? 'None has succeeded so far' : `The last successful one was ${ageMs} ms ago`;
-    return withRunbook(
-      'node_silent',
-      `No heartbeat has succeeded within ${graceMs} ms. ${last}. Other nodes may take over the jobs of this node.`,
-    );
+    return `No heartbeat has succeeded within ${graceMs} ms. ${last}. Other nodes may take over the jobs of this node.`;
   }
   return undefined;
 }
@@ -85,12 +78,9 @@ export function degradations(snapshot: RatchetSnapshot): string[] {
   if (snapshot.spool?.active) {
     const { problem } = snapshot.spool;
     found.push(
-      withRunbook(
-        'spool_active',
-        problem === undefined
-          ? 'New jobs go to the spool, because the database is not available.'
-          : `Enqueues fail, because neither the database nor the spool is available: ${problem}`,
-      ),
+      problem === undefined
+        ? 'New jobs go to the spool, because the database is not available.'
+        : `Enqueues fail, because neither the database nor the spool is available: ${problem}`,
     );
   }
   if (state !== 'running' || waitingMs !== undefined) return found;
@@ -98,22 +88,14 @@ export function degradations(snapshot: RatchetSnapshot): string[] {
     const consequence = snapshot.worker
       ? 'This node does not receive wakeups from other nodes, so it finds new jobs only by polling.'
       : 'This process cannot send wakeups, so other nodes find its jobs only by polling.';
-    found.push(
-      withRunbook(
-        'coordinator_down',
-        `The coordinator is down (${coordinator.detail ?? 'no reason given'}). ${consequence}`,
-      ),
-    );
+    found.push(`The coordinator is down (${coordinator.detail ?? 'no reason given'}). ${consequence}`);
   }
   if (faults.standing.length > 0) {
     found.push(describeFailing(faults.standing));
   }
   if (faults.transactions !== undefined) {
     found.push(
-      withRunbook(
-        'transactions_failing',
-        `Transactional handlers and steps are postponed, because their transactions fail: ${faults.transactions}`,
-      ),
+      `Transactional handlers and steps are postponed, because their transactions fail: ${faults.transactions}`,
     );
   }
   for (const { lane, handlers, aborted, sinceMs } of snapshot.blocked ?? []) {
@@ -122,65 +104,45 @@ export function degradations(snapshot: RatchetSnapshot): string[] {
         ? ` Of the running jobs, ${aborted} ${aborted === 1 ? 'was' : 'were'} canceled or timed out.`
         : '';
     found.push(
-      withRunbook(
-        'lane_blocked',
-        `Lane "${lane}" is blocked. Jobs are due, but all slots have been held for ` +
-          `${minutesOrSeconds(sinceMs)} by ${handlers.join(', ')}.${abortedNote}`,
-      ),
+      `Lane "${lane}" is blocked. Jobs are due, but all slots have been held for ` +
+        `${minutesOrSeconds(sinceMs)} by ${handlers.join(', ')}.${abortedNote}`,
     );
   }
   for (const { lane, count, handlers, sinceMs } of snapshot.hung ?? []) {
     const slots = lanes.find((candidate) => candidate.lane === lane)?.slots ?? snapshot.slots ?? count;
     found.push(
-      withRunbook(
-        'hung_jobs',
-        `Hung handlers hold ${count} of ${slots} ${slots === 1 ? 'slot' : 'slots'} in lane "${lane}": ` +
-          `${handlers.join(', ')}. They have ignored a timeout or cancel for up to ${Math.round(sinceMs / 1_000)} s.`,
-      ),
+      `Hung handlers hold ${count} of ${slots} ${slots === 1 ? 'slot' : 'slots'} in lane "${lane}": ` +
+        `${handlers.join(', ')}. They have ignored a timeout or cancel for up to ${Math.round(sinceMs / 1_000)} s.`,
     );
   }
   for (const { feature, nodes } of snapshot.waitingFeatures ?? []) {
     found.push(
-      withRunbook(
-        'feature_waiting',
-        `The feature "${feature}" is in use, but these nodes lack it: ${nodes.join(', ')}. ` +
-          'Its jobs run only on the other nodes. Finish the deploy.',
-      ),
+      `The feature "${feature}" is in use, but these nodes lack it: ${nodes.join(', ')}. ` +
+        'Its jobs run only on the other nodes. Finish the deploy.',
     );
   }
   if (snapshot.encryption) found.push(...describeEncryption(snapshot.encryption));
   if (partitions && partitions.daysAhead < MIN_PARTITION_DAYS_AHEAD) {
     found.push(
-      withRunbook(
-        'partitions_missing',
-        `History partitions exist for only ${partitions.daysAhead} more ${partitions.daysAhead === 1 ? 'day' : 'days'}.`,
-      ),
+      `History partitions exist for only ${partitions.daysAhead} more ${partitions.daysAhead === 1 ? 'day' : 'days'}.`,
     );
   }
   if (heartbeat) {
     const ageMs = heartbeat.acknowledgedAgeMs ?? 0;
     if (ageMs > heartbeat.graceMs / 2) {
-      found.push(withRunbook('node_silent', `The last successful heartbeat was ${ageMs} ms ago.`));
+      found.push(`The last successful heartbeat was ${ageMs} ms ago.`);
     } else if (!heartbeat.held && snapshot.isReadyInOutage) {
-      found.push(withRunbook('node_silent', 'The node claims no jobs until a heartbeat succeeds.'));
+      found.push('The node claims no jobs until a heartbeat succeeds.');
     }
   }
   if (eventLoop && heartbeat && eventLoop.worstMs > heartbeat.graceMs) {
-    found.push(
-      withRunbook(
-        'node_stalled',
-        `The event loop was blocked for ${eventLoop.worstMs} ms within the last minute.`,
-      ),
-    );
+    found.push(`The event loop was blocked for ${eventLoop.worstMs} ms within the last minute.`);
   }
   for (const { lane, kind, status } of snapshot.buckets) {
     if (kind === 'fallback' && status === 'active') {
       found.push(
-        withRunbook(
-          'lane_fallback',
-          `Jobs of lane "${lane}" are running in a fallback bucket, because no node serves their lane or priority. ` +
-            'Configure a node for them with the options serveLanes and lanes.',
-        ),
+        `Jobs of lane "${lane}" are running in a fallback bucket, because no node serves their lane or priority. ` +
+          'Configure a node for them with the options serveLanes and lanes.',
       );
     }
   }
@@ -201,37 +163,26 @@ function describeEncryption({ writes, waitingFor, problems }: EncryptionStatus):
     writes === 'blocked' || writes === 'starting'
       ? 'enqueues are rejected and jobs are delayed'
       : 'jobs that need it are delayed';
-  const found = problems.map((problem) =>
-    withRunbook('key_unavailable', `A data key is not available, so ${effect}. ${problem}`),
-  );
+  const found = problems.map((problem) => `A data key is not available, so ${effect}. ${problem}`);
   if (writes === 'waiting' && waitingFor.length > 0) {
     found.push(
-      withRunbook(
-        'encryption_waiting',
-        `New values are still stored unencrypted, because these nodes cannot decrypt: ${waitingFor.join(', ')}. ` +
-          'Finish the deploy.',
-      ),
+      `New values are still stored unencrypted, because these nodes cannot decrypt: ${waitingFor.join(', ')}. ` +
+        'Finish the deploy.',
     );
   }
   return found;
 }
 
 function describeWait(sinceMs: number): string {
-  return withRunbook(
-    'database_unreachable',
+  return (
     `The database has not been available since the app started ${Math.round(sinceMs / 1_000)} s ago. ` +
-      'Ratchet keeps trying to connect.',
+    'Ratchet keeps trying to connect.'
   );
 }
 
 function describeFailing(operations: readonly string[]): string {
   const subject = operations.length === 1 ? 'This operation is' : 'These operations are';
-  return withRunbook('node_failing', `${subject} failing and will be retried: ${operations.join(', ')}.`);
-}
-
-/** Repeats the function of `store/findings/finding.ts`, because this folder may import only the public entry. */
-function withRunbook(code: FindingCode, message: string): string {
-  return `${message} (runbook: node_modules/nestjs-ratchet/docs/operations.md#${code})`;
+  return `${subject} failing and will be retried: ${operations.join(', ')}.`;
 }
 
 function minutesOrSeconds(ms: number): string {

@@ -98,7 +98,7 @@ export interface Finding {
 /** A finding as a check reports it. `diagnose` adds `runbook` and the deprecated field `mend`. */
 export type FindingDraft = Omit<Finding, 'mend'> & { readonly fix: string };
 
-/** Returns the address of a runbook. `health/health-rules.ts` and `monitoring/alerts.yml` use the same addresses. */
+/** Returns the address of a runbook. `monitoring/alerts.yml` uses the same addresses. */
 export function runbookOf(code: FindingCode): string {
   return `node_modules/nestjs-ratchet/docs/operations.md#${code}`;
 }

@@ -68,9 +68,7 @@ describe('health over HTTP', () => {
       code: 503,
       details: {
         status: 'down',
-        reason:
-          'Ratchet has not started yet. This operation is failing and will be retried: registration.' +
-          ' (runbook: node_modules/nestjs-ratchet/docs/operations.md#node_failing)',
+        reason: 'Ratchet has not started yet. This operation is failing and will be retried: registration.',
         state: 'starting',
         nodeId: 'pod-1',
         lastFault: { where: 'registration', kind: 'unavailable' },
@@ -188,7 +186,7 @@ describe('health over HTTP', () => {
       details: {
         status: 'down',
         reason: expect.stringMatching(
-          /^The event loop is stalled\. A timer is \d+ ms overdue, and heartbeat.stallLimit is 5000 ms\. \(runbook: \S+#node_stalled\)$/,
+          /^The event loop is stalled\. A timer is \d+ ms overdue, and heartbeat.stallLimit is 5000 ms\.$/,
         ),
       },
     });

@@ -2,7 +2,6 @@ import { describe, expect, it } from '@jest/globals';
 import { RatchetMonitor, type RatchetSnapshot } from 'nestjs-ratchet';
 import { RatchetHealthIndicator } from 'nestjs-ratchet/health';
 import { loadTerminus } from '../../../lib/health/ratchet-health.indicator.js';
-import { type FindingCode, withRunbook } from '../../../lib/store/findings/finding.js';
 
 const WELL: RatchetSnapshot = {
   state: 'running',
@@ -100,18 +99,6 @@ describe('health rules', () => {
     const { live, ready } = await check(change);
     expect([live.status, ready.status]).toEqual(['up', 'up']);
     expect(ready.degraded).toEqual([expect.stringContaining(words)]);
-  });
-
-  it.each<[FindingCode, Partial<RatchetSnapshot>]>([
-    ['coordinator_down', { coordinator: { state: 'down' } }],
-    ['node_failing', { faults: { standing: ['exchange'] } }],
-    ['partitions_missing', { partitions: { daysAhead: 2, ageMs: 0 } }],
-    ['key_unavailable', { keyFault: 'The key is wrong.' }],
-    ['node_silent', { heartbeat: { ...WELL.heartbeat!, held: false } }],
-    ['database_unreachable', { state: 'starting', waitingForDatabaseMs: 1_000 }],
-  ])('a check names the runbook of %s in the same way as the log', async (code, change) => {
-    const { ready } = await check(change);
-    expect(ready.reason ?? ready.degraded?.[0]).toContain(withRunbook(code, ''));
   });
 
   it('the error names @nestjs/terminus when it is not installed or fails to load', async () => {
