@@ -15,13 +15,13 @@ export type { JobOverride, ConfiguredLimit } from './settings/job-overrides.js';
 export type { ScheduleOverride } from './schedules/schedule-overrides.js';
 export { DEFAULTS } from './settings/defaults.js';
 export type {
-  LaneOptions,
   RatchetDatabase,
   RatchetOptions,
   RatchetOptionsFactory,
   RatchetOptionsInput,
   RatchetSettings,
 } from './nest/options.js';
+export type { LaneOptions } from './nest/lane-options.js';
 export type { EmbeddedDatabaseOptions, RatchetConnectionOptions } from './stores/postgres/options.js';
 export {
   getJobSchedulerToken,

@@ -13,51 +13,12 @@ import type { Backoff } from '../jobs/backoff.js';
 import type { EncryptionOptions } from '../encryption/encryption-options.js';
 import type { JobContextHooks, JobContextOptions, JobErrorHook } from '../jobs/job-hooks.js';
 import type { WithRetry } from '../jobs/retry-option.js';
-import type { JobPriority } from '../jobs/priority.js';
 import type { ScheduleOverride } from '../schedules/schedule-overrides.js';
 import type { JobOverride, ConfiguredLimit } from '../settings/job-overrides.js';
 import type { ArchiveJobs } from './archive-option.js';
+import type { LaneOptions } from './lane-options.js';
 import type { Store } from '../store/store.js';
 import type { Redact } from '../support/logging/redact-secrets.js';
-
-/** The settings of one lane on this node. A lane is a separate queue. */
-export interface LaneOptions {
-  /**
-   * The maximum number of this node's slots that the lane can use, from 1 to the module's `concurrency`.
-   *
-   * @defaultValue the module's `concurrency`
-   */
-  concurrency?: number | undefined;
-  /**
-   * The slots that only this lane can use, from 0 to the lane's `concurrency`. One slot of the node must stay
-   * unreserved, unless every lane in `serveLanes` has reserved slots.
-   *
-   * Other lanes cannot use reserved slots, even while this lane is idle.
-   *
-   * @defaultValue `0`
-   */
-  reserved?: number | undefined;
-  /**
-   * The number of buckets for this lane (1–50), or a number for each priority (0–50, not all 0). See docs/buckets.md.
-   *
-   * A bucket claims and holds jobs, and busy buckets share the slots equally. One bucket is enough for most apps.
-   *
-   * - A number from 1 to 50 creates that many buckets, each for jobs of all priorities.
-   * - An object such as `{ critical: 2, lowest: 0 }` sets 0 to 50 buckets for each priority. A priority that you leave
-   *   out gets one bucket. With 0, this node does not serve that priority.
-   *
-   * @defaultValue `1`
-   */
-  buckets?: number | { readonly [P in JobPriority]?: number | undefined } | undefined;
-  /**
-   * How many jobs each bucket may claim before slots are free for them (0–10 000).
-   *
-   * The actual number depends on how fast the handlers are. `0` turns claiming in advance off.
-   *
-   * @defaultValue `2_000`, or `0` with `maxCrashRedeliveries: 0`
-   */
-  bufferSize?: number | undefined;
-}
 
 /**
  * The options that choose where jobs are stored. Set exactly one of `dataSource`, `connection`, `database` and `store`.
