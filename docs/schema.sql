@@ -1675,7 +1675,7 @@ end
 $ratchet$;
 
 -- Claims jobs under the shared lock. If neither is_done nor busy is true, the function has changed nothing and holds no
--- lock, and the admission needs the exclusive lock.
+-- lock, and the admission needs the exclusive lock. Inside this function, the SQLSTATE RA001 stands for that case.
 create or replace function "ratchet".admit_in_parallel(
   inout a "ratchet".admission_state, first_due_at timestamptz, out jobs "ratchet".job[], out large_payloads jsonb,
   out cut_off boolean, out is_done boolean, out busy boolean

@@ -7,10 +7,6 @@
  * 3. One admission at a time consumes changes and inserts rows. It leaves the changes of the rows that it cannot lock.
  * 4. An admission never waits for a key, and never asks for the exclusive lock while it holds the shared lock.
  */
-
-/** An SQLSTATE that never leaves `admit_in_parallel`. */
-const NEEDS_EXCLUSIVE_LOCK = 'RA001';
-
 export const ADMIT_PARALLEL = String.raw`
 -- Takes the lock of lock_admissions in shared mode. The unused argument marks the function as a part of "admit", for grants.
 create or replace function $schema$.share_admission_lock(a $schema$.admission_state) returns void
@@ -105,7 +101,7 @@ end
 $ratchet$;
 
 -- Claims jobs under the shared lock. If neither is_done nor busy is true, the function has changed nothing and holds no
--- lock, and the admission needs the exclusive lock.
+-- lock, and the admission needs the exclusive lock. Inside this function, the SQLSTATE RA001 stands for that case.
 create or replace function $schema$.admit_in_parallel(
   inout a $schema$.admission_state, first_due_at timestamptz,
   out jobs $schema$.job[], out large_payloads jsonb, out cut_off boolean, out is_done boolean, out busy boolean
@@ -121,12 +117,12 @@ begin
 
   perform share_admission_lock(a);
   a := apply_unlocked_changes(a);
-  if a.pending_at <= a.clock or not has_only_ordered_keys(a) then raise sqlstate '${NEEDS_EXCLUSIVE_LOCK}'; end if;
+  if a.pending_at <= a.clock or not has_only_ordered_keys(a) then raise sqlstate 'RA001'; end if;
   a := find_open_names(a);
   if a.open_names is not null then a.locked_rows := lock_free_keys(a); end if;
   if a.locked_rows <> '{}' then
     claim := claim_one_per_key(a);
-    if claim.is_done is not true then raise sqlstate '${NEEDS_EXCLUSIVE_LOCK}'; end if;
+    if claim.is_done is not true then raise sqlstate 'RA001'; end if;
     jobs := claim.jobs;
     large_payloads := claim.large_payloads;
     cut_off := claim.cut_off;
@@ -139,7 +135,7 @@ begin
 exception
   when lock_not_available then busy := true;
   -- Only a rollback can release the shared lock and the rows.
-  when sqlstate '${NEEDS_EXCLUSIVE_LOCK}' then null;
+  when sqlstate 'RA001' then null;
 end
 $ratchet$;
 `;
