@@ -18,7 +18,7 @@ async function boot(names: string[], options = {}, store = memoryStore()) {
 
 it('picks the same instance for an ObjectId or a UUID as for its string', async () => {
   const instances = await boot(['a', 'b', 'c'], { worker: false });
-  const ids = [...'0123456789'].flatMap((digit) => [
+  const ids = Array.from('0123456789').flatMap((digit) => [
     new ObjectId(digit.repeat(24)),
     new UUID(digit.repeat(32)),
   ]);
