@@ -11,6 +11,7 @@ import type { EngineEvents } from '../../events/engine-events.js';
 import type { DrainedBucket, LostReport, NodeRef, RescueReport } from '../../store/nodes/membership.js';
 import type { NodeRegistry } from '../../store/nodes/node-registry.js';
 import type { NodeBasics } from '../node-basics.js';
+import { appListensFor } from '../node/shutdown.js';
 import { withRunbook } from '../../store/findings/finding.js';
 
 export interface RescuerParts extends Pick<NodeBasics, 'clock' | 'events'> {
@@ -23,11 +24,12 @@ export interface RescuerParts extends Pick<NodeBasics, 'clock' | 'events'> {
   readonly onFault: (error: unknown) => void;
 }
 
-/** Advice for the log when a node has stopped without releasing its jobs. */
-export const NO_DRAIN_ADVICE =
-  'If this happens at every deploy, the process exits before it can drain. ' +
-  'Call app.enableShutdownHooks(), and do not call process.exit() earlier in a signal handler. ' +
-  'Start node directly, without a shell or npm, and wait longer than drainTimeout before SIGKILL.';
+/** Returns advice for the log when a node has stopped without releasing its jobs. */
+export const adviseOnCrash = (): string =>
+  'Usually the process was killed, ran out of memory or crashed, so check its exit code and its log. ' +
+  'If this happens at every deploy, start node directly, without a shell or npm, ' +
+  'wait longer than drainTimeout before SIGKILL, and do not call process.exit() in a signal handler.' +
+  (appListensFor('SIGTERM') ? '' : ' With shutdownSignals: false, also call app.enableShutdownHooks().');
 
 /** The error about jobs that cannot be rescued is logged at most once in this time. */
 const STUCK_LOG_INTERVAL_MS = 60_000;
@@ -98,7 +100,7 @@ export class Rescuer {
           'node_crashed',
           `Node ${id} (host ${host}, pid ${pid}) sent no heartbeat for ${Math.round(heartbeatAgeMs / 1_000)} s. ` +
             'It was declared dead, and its jobs are being rescued. ' +
-            `The node either cannot reach the database or stopped without a drain. ${NO_DRAIN_ADVICE}`,
+            `The node either cannot reach the database or stopped without a drain. ${adviseOnCrash()}`,
         ),
       );
     }

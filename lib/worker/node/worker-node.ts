@@ -6,7 +6,7 @@ import type { NodeRecurring } from '../../schedules/node-recurring.js';
 import type { WorkerSettings } from '../../settings/worker-settings.js';
 import type { NodeRegistry } from '../../store/nodes/node-registry.js';
 import {
-  NO_DRAIN_ADVICE,
+  adviseOnCrash,
   describeRescued,
   type Rescuer,
   countRescued,
@@ -350,7 +350,7 @@ export class WorkerNode {
       logger.warn(
         withRunbook(
           'node_crashed',
-          `An earlier process of node ${node.id} stopped without a drain. ${describeRescued(rescued)}. ${NO_DRAIN_ADVICE}`,
+          `An earlier process of node ${node.id} stopped without a drain. ${describeRescued(rescued)}. ${adviseOnCrash()}`,
         ),
       );
     }

@@ -1,4 +1,4 @@
-import { describe, expect, it } from '@jest/globals';
+import { describe, expect, it, jest } from '@jest/globals';
 import { Rescuer } from '../../../lib/worker/buckets/rescuer.js';
 import { EngineEvents } from '../../../lib/events/engine-events.js';
 import { type DrainedBucket, type LostReport, type NodeRef } from '../../../lib/store/nodes/membership.js';
@@ -65,6 +65,11 @@ class Subject {
     void this.rescuer.run(NODE, true);
   }
 
+  async answerDead(): Promise<void> {
+    this.#answer?.({ ...report(), dead: [{ ...NODE, host: 'h', pid: 1, heartbeatAgeMs: 31_000 }] });
+    await settled();
+  }
+
   async answer(...buckets: DrainedBucket[]): Promise<void> {
     this.#answer?.(report(...buckets));
     await settled();
@@ -72,6 +77,21 @@ class Subject {
 }
 
 describe('Rescuer', () => {
+  it.each([true, false])(
+    'names the usual causes of a crash, and advises only missing shutdown hooks (hooks: %s)',
+    async (hasHooks) => {
+      const listeners = jest
+        .spyOn(process, 'listeners')
+        .mockReturnValue(Array.from({ length: hasHooks ? 10 : 0 }, () => () => undefined));
+      const subject = new Subject();
+      subject.ask();
+      await subject.answerDead();
+      listeners.mockRestore();
+      expect(subject.warnings).toEqual([expect.stringMatching(/killed.*out of memory/)]);
+      expect(subject.warnings[0]!.includes('enableShutdownHooks')).toBe(!hasHooks);
+    },
+  );
+
   it('wakes only the lanes in which jobs were rescued or dead-lettered', async () => {
     const subject = new Subject();
     subject.ask();
