@@ -122,7 +122,7 @@ function readsOf({
     })),
     nodes: routeWithParams([], () =>
       shared.get('nodes', async () => ({
-        nodes: await operator.withEncryption(await monitor.nodes()),
+        nodes: await operator.withHeartbeatFacts(await monitor.nodes()),
         buckets: await buckets.list(),
       })),
     ),

@@ -37,6 +37,7 @@ const TONES = {
     'completing',
     'ready_to_drain',
     'missed',
+    'missed heartbeats',
     'skipped',
     'warn',
     'warning',

@@ -71,9 +71,14 @@ function NodeTable({ nodes }: Cluster) {
         },
         {
           title: 'Status',
-          cell: ({ status, drainedAt }) => (
-            <Badge status={status === 'alive' && drainedAt ? 'drained' : status} />
-          ),
+          cell: ({ status, drainedAt, warning }) =>
+            warning && status !== 'gone' ? (
+              <span title={warning}>
+                <Badge status="missed heartbeats" />
+              </span>
+            ) : (
+              <Badge status={status === 'alive' && drainedAt ? 'drained' : status} />
+            ),
         },
         { title: 'Running', kind: 'number', cell: ({ running }) => count(running) },
         { title: 'Event loop lag', kind: 'number', cell: ({ lagMs }) => span(lagMs) },

@@ -1,3 +1,4 @@
+import { once } from 'node:events';
 import { afterAll, beforeAll, describe, expect, it } from '@jest/globals';
 import { type TestingModule } from '@nestjs/testing';
 import {
@@ -15,6 +16,7 @@ import { cli } from '../support/terminal.js';
 import { Apps } from '../support/module/app.js';
 import { borrowDatabase, type MongoTestDatabase } from '../support/mongodb/database.js';
 import { describeGroupCommands } from '../support/group-commands.js';
+import { expectMissedHeartbeats } from '../support/missed-heartbeats.js';
 import { until } from '../support/until.js';
 
 const Charge = defineJob<{ user: string }>('charge', {
@@ -22,6 +24,7 @@ const Charge = defineJob<{ user: string }>('charge', {
   maxRetries: 0,
 });
 const Ship = defineJob('ship');
+const Hang = defineJob('hang');
 const Delivered = defineSignal<{ by: string }>('delivered');
 
 class Shop {
@@ -36,6 +39,11 @@ class Shop {
   async ship(_: unknown, ctx: JobContext): Promise<unknown> {
     await ctx.step('pack', () => 1);
     return ctx.waitForSignal('delivery', Delivered, { key: '42' });
+  }
+
+  @Job(Hang)
+  async hang(_: unknown, { signal }: JobContext): Promise<void> {
+    await once(signal, 'abort');
   }
 
   @Recurring('@yearly', { id: 'report' })
@@ -58,7 +66,11 @@ const reaches = (id: string, status: string) =>
 
 beforeAll(async () => {
   database = await borrowDatabase();
-  const module = RatchetModule.forRoot({ store: mongoStore({ url: database.url }) });
+  const module = RatchetModule.forRoot({
+    store: mongoStore({ url: database.url }),
+    nodeId: 'web-1',
+    heartbeat: { interval: '10m', grace: '1h' },
+  });
   app = await apps.boot({ imports: [module], providers: [Shop] });
   scheduler = app.get(JobScheduler);
 });
@@ -93,6 +105,16 @@ describe('the command line with a MongoDB URL', () => {
     expect(await out(`steps ${job.id}`)).toMatch(/pack[^]*delivery/);
     await out('signal delivered --key 42 --payload {"by":"Ann"}');
     expect(await job.result()).toEqual({ by: 'Ann' });
+  });
+
+  it('shows the node of a running job, and warns of two missed heartbeats but not of one', async () => {
+    const { id } = await scheduler.enqueue(Hang, undefined);
+    await reaches(id, 'running');
+    expect(await out('jobs --status running')).toMatch(/NODE[^]*web-1/);
+    await expectMissedHeartbeats(database.url, id, (heartbeatAt) =>
+      database.db.collection('ratchet.node').updateMany({}, { $set: { heartbeatAt } }),
+    );
+    await scheduler.cancel(id);
   });
 
   it('serves the dashboard until it is interrupted', async () => {

@@ -27,6 +27,7 @@ import type { Examination, NodeFacts } from '../../store/operations/reason-store
 import type { EngineEvents } from '../../events/engine-events.js';
 import type { OperatorActedEvent } from '../../events/ratchet-event-map.js';
 import type { Explanation, Finding } from '../../client/reasons/explanation.js';
+import { describeMissedHeartbeats } from '../../client/reasons/nodes.js';
 import { firstLine } from '../../store/findings/words.js';
 import { readFilter, readPage } from '../../client/job-arguments.js';
 import type { JobInfo } from '../../client/job-info.js';
@@ -79,6 +80,8 @@ export interface OperatorParts extends Services {
 export interface ShownNode extends NodeInfo {
   /** How the node stores new values. Absent if the node lacks the option `encryption`, or has not reported yet. */
   readonly encryption?: EncryptionStatus['writes'];
+  /** Says when the node's jobs will be rescued. Set if the node has missed heartbeats, but is not `stale` yet. */
+  readonly warning?: string;
 }
 
 /** Everything that is known about a job. For an unknown id, only `explanation` has content. */
@@ -230,14 +233,16 @@ export class Operator {
     return sentence;
   }
 
-  /** Adds the state of encryption, which each node reports with its heartbeats. */
-  async withEncryption(nodes: readonly NodeInfo[]): Promise<readonly ShownNode[]> {
+  /** Adds the state of encryption, which each node reports with its heartbeats, and a warning about missed heartbeats. */
+  async withHeartbeatFacts(nodes: readonly NodeInfo[]): Promise<readonly ShownNode[]> {
     // The list of nodes is useful without that state, and `diagnose` reports a check that fails.
     const facts = await this.#parts.examination?.nodes().catch(() => undefined);
-    const states = new Map(facts?.cluster.nodes.map(({ id, vitals }) => [id, vitals?.encryption?.writes]));
+    if (!facts) return nodes;
+    const factsById = new Map(facts.cluster.nodes.map((node) => [node.id, node]));
     return nodes.map((node) => {
-      const encryption = states.get(node.id);
-      return encryption ? { ...node, encryption } : node;
+      const known = factsById.get(node.id);
+      const warning = known && describeMissedHeartbeats(known, facts.now);
+      return { ...node, ...defined({ encryption: known?.vitals?.encryption?.writes, warning }) };
     });
   }
 

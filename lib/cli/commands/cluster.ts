@@ -35,7 +35,7 @@ export const status: Command = {
     const app = await session.app();
     const lanes = await app.get(RatchetBuckets).lanes();
     const buckets = await app.get(RatchetBuckets).list();
-    const nodes = await app.get(Operator).withEncryption(await app.get(RatchetMonitor).nodes());
+    const nodes = await app.get(Operator).withHeartbeatFacts(await app.get(RatchetMonitor).nodes());
     const backlog = await app.get(RatchetStatistics).backlog();
     const { total, estimated } = await app.get(RatchetStatistics).deadLetter();
     const limits = (await app.get(Operator).limits()).filter((limit) => !statesOf(limit).includes('active'));
@@ -50,6 +50,7 @@ export const status: Command = {
         laneTable(lanes, backlog),
         limitTable(limits),
         nodes.length > 0 ? nodeTable(nodes) : ['No node is running.'],
+        nodes.flatMap(({ warning }) => warning ?? []),
         bucketTable(buckets),
         table(actions, {
           time: (act) => act.at,

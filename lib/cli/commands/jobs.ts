@@ -217,6 +217,7 @@ export function jobTable(listed: readonly (JobInfo & { readonly instance?: strin
     priority: (job) => job.priority,
     executions: (job) => job.executions,
     due: (job) => dueTime(job),
+    node: (job) => (job.status === 'running' ? job.node : undefined),
     'waits for': (job) => waitsFor(job),
     'behind jobs': (job) => firstOf(job.waitingFor?.behind),
     payload: (job) => headline(jsonCell(job.payload)),

@@ -27,7 +27,7 @@ import {
 import { archiveFindings } from './archive-findings.js';
 import { keyFindings, plainValueFindings } from './encryption-reasons.js';
 import { featureFindings } from './feature-reasons.js';
-import { slotsOf, STALLED_MS, stallOf, sum } from './nodes.js';
+import { describeMissedHeartbeats, slotsOf, STALLED_MS, stallOf, sum } from './nodes.js';
 import {
   firstLine,
   listed,
@@ -109,17 +109,18 @@ export function* nodeFindings(facts: NodesFacts): Iterable<FindingDraft> {
 function* findingsOf(node: NodeFacts, now: Date): Iterable<FindingDraft> {
   const { id, silent, heartbeatAt, drainedAt, buckets, vitals } = node;
   const who = `Node ${quoted(id)}`;
-  if (silent) {
+  const missed = describeMissedHeartbeats(node, now);
+  if (silent || missed) {
     const silentMs = msBetween(heartbeatAt, now);
     yield {
       code: 'node_silent',
-      severity: 'critical',
-      sentence: `${who} has not sent a heartbeat for ${roundedDuration(silentMs)}.`,
+      severity: silent ? 'critical' : 'warning',
+      sentence: missed ?? `${who} has not sent a heartbeat for ${roundedDuration(silentMs)}.`,
       fix: `Check that the node's process is running and can reach the database, and that the database accepts writes. ${AWAIT_RESCUE}`,
       data: { silentMs },
     };
-    return;
   }
+  if (silent) return;
   if (drainedAt) {
     yield {
       code: 'node_drained',

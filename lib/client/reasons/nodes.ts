@@ -6,7 +6,7 @@
  */
 import { payloadVersion } from '../../jobs/steps.js';
 import type { ClusterFacts, NodeFacts, Work } from '../../store/operations/reason-store.js';
-import { msBetween, roundedDuration } from '../../store/findings/words.js';
+import { msBetween, quoted, roundedDuration } from '../../store/findings/words.js';
 
 /** A node counts as stalled when its event loop has been blocked for this long. */
 export const STALLED_MS = 5_000;
@@ -77,6 +77,24 @@ export function stallOf({ vitals, vitalsAt, heartbeatAt }: NodeFacts): string | 
   if (blockedMs >= STALLED_MS) return `the event loop has been blocked for ${roundedDuration(blockedMs)}`;
   const { bootingMs } = vitals;
   return bootingMs === undefined ? undefined : `the app is still booting after ${roundedDuration(bootingMs)}`;
+}
+
+/** Returns the longest planned time between two heartbeats of a node, which is a third of its grace period. */
+export const maxHeartbeatGapMs = ({ graceMs }: NodeFacts): number => (graceMs || Infinity) / 3;
+
+/**
+ * Describes a node that has missed two heartbeats, but does not count as dead yet. One slow or lost heartbeat is normal.
+ */
+export function describeMissedHeartbeats(node: NodeFacts, now: Date): string | undefined {
+  const { id, silent, heartbeatAt, graceMs = 0 } = node;
+  const silentMs = msBetween(heartbeatAt, now);
+  const gapMs = maxHeartbeatGapMs(node);
+  if (silent || silentMs <= 2 * gapMs) return undefined;
+  return (
+    `Node ${quoted(id)} has missed heartbeats, and was last seen ${roundedDuration(silentMs)} ago. ` +
+    `Unless a heartbeat arrives, the node counts as dead in ${roundedDuration(graceMs - silentMs)}. ` +
+    `A live node then rescues its jobs, usually within ${roundedDuration(gapMs)}.`
+  );
 }
 
 /** Returns the number of slots held by handlers that still run after they were aborted, on the node or in one lane. */

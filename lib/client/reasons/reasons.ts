@@ -35,10 +35,12 @@ import {
   abortedOn,
   type Candidates,
   candidatesFor,
+  describeMissedHeartbeats,
   disables,
   idsOf,
   isDrained,
   isFull,
+  maxHeartbeatGapMs,
   serves,
   stallOf,
   sum,
@@ -164,8 +166,8 @@ function claimed({ job, orphaned, cluster, now }: JobCase): Because | undefined 
     };
   }
   const where = `node ${quoted(owner.id)}`;
+  const silentMs = msBetween(owner.heartbeatAt, now);
   if (owner.silent) {
-    const silentMs = msBetween(owner.heartbeatAt, now);
     const sentence = `The job was running on ${where}, which has not sent a heartbeat for ${roundedDuration(silentMs)}.`;
     return { reason: 'node_silent', sentence, fix: AWAIT_RESCUE, node: owner.id, silentMs };
   }
@@ -177,6 +179,7 @@ function claimed({ job, orphaned, cluster, now }: JobCase): Because | undefined 
   const runningMs = begunAt
     ? msBetween(begunAt, now)
     : reportedMs && reportedMs + msBetween(owner.vitalsAt ?? now, now);
+  const missed = describeMissedHeartbeats(owner, now);
   const stall = stallOf(owner);
   const stuck = owner.vitals?.stuck?.find(({ jobId }) => jobId === job.id);
   const chunk = owner.vitals?.chunks?.find(({ name }) => name === job.name);
@@ -186,6 +189,9 @@ function claimed({ job, orphaned, cluster, now }: JobCase): Because | undefined 
       : awaitsTransaction
         ? `The job has been waiting on ${where} for ${roundedDuration(runningMs)} to get a database connection for its transaction.`
         : `The job has been running on ${where} for ${roundedDuration(runningMs)}.`,
+    missed ??
+      (silentMs > maxHeartbeatGapMs(owner) &&
+        `The node's last heartbeat was ${roundedDuration(silentMs)} ago.`),
     chunk &&
       `The handler takes chunks of up to ${chunk.size} jobs, so the job may still be waiting for a free slot, ` +
         `or for up to ${roundedDuration(chunk.waitMs)} for more jobs.`,
@@ -194,10 +200,11 @@ function claimed({ job, orphaned, cluster, now }: JobCase): Because | undefined 
     owner.state === 'draining' && 'The node is shutting down.',
     pauseRequested && 'A pause was requested, so the job will be paused unless it ends in this execution.',
   ];
+  const fix = stall ? UNBLOCK_EVENT_LOOP : awaitsTransaction ? ENLARGE_POOL : stuck && FREE_STUCK_JOB;
   return {
     reason: 'running',
     sentence: sentences.filter(Boolean).join(' '),
-    fix: stall ? UNBLOCK_EVENT_LOOP : awaitsTransaction ? ENLARGE_POOL : stuck && FREE_STUCK_JOB,
+    fix: missed ? AWAIT_RESCUE : fix,
     node: owner.id,
     runningMs,
     execution: executions + (begunAt ? 0 : 1),

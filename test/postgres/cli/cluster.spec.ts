@@ -22,6 +22,7 @@ import { Apps, ended } from '../../support/module/app.js';
 import { compileFolder } from '../../support/compile.mjs';
 import { type TestDatabase } from '../../support/database.js';
 import { createMigratedDatabase } from '../../support/migrated-database.js';
+import { expectMissedHeartbeats } from '../../support/missed-heartbeats.js';
 import { until } from '../../support/until.js';
 import { cli, type Ran } from '../../support/terminal.js';
 
@@ -134,6 +135,7 @@ describe('the command line with a running node', () => {
   it('aborts a running handler when its job is canceled', async () => {
     const { id } = await scheduler.enqueue(Send, { hangs: true });
     await until(() => seen.has(id));
+    expect((await ratchet('jobs --status running')).out).toMatch(/NODE[^]*web-1/);
     expect(await ratchet(['cancel', ` ${id.toUpperCase()}\r`])).toMatchObject({ code: 0 });
     await until(() => aborted.has(id));
   });
@@ -168,6 +170,15 @@ describe('the command line with a running node', () => {
   it("shows a node as alive while its heartbeat is within the node's own grace period", async () => {
     await database.query(`update ratchet.node set heartbeat_at = now() - interval '5 minutes'`);
     expect((await ratchet('status')).out).toMatch(/web-1 +alive/);
+  });
+
+  it('warns of two missed heartbeats but not of one, and still exits with 0', async () => {
+    const { id } = await scheduler.enqueue(Send, { hangs: true });
+    await until(() => seen.has(id));
+    await expectMissedHeartbeats(database.url, id, (at) =>
+      database.query('update ratchet.node set heartbeat_at = $1', [at]),
+    );
+    await scheduler.cancel(id);
   });
 
   it('drains a bucket', async () => {
