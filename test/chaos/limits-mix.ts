@@ -270,9 +270,12 @@ export class LimitsMix {
       this.#jobs,
     );
     const rows = await this.#chaos.database.query(
-      `select (payload->>'n')::int as n, status from ratchet.jobs`,
+      `select (payload->>'n')::int as n, status,
+              array(select concat_ws(' ', outcome, node, error) from ratchet.executions e
+                     where e.job_id = j.id order by e.claim_seq) as executions
+         from ratchet.jobs j`,
     );
-    const statuses = new Map(rows.map(({ n, status }) => [n, status]));
+    const stored = new Map(rows.map((row) => [row['n'], row]));
     const starts = new Map<number, number[]>();
     for (const { n, began } of seen) starts.set(n, [...(starts.get(n) ?? []), began]);
 
@@ -280,9 +283,11 @@ export class LimitsMix {
     let longestWaitMs = 0;
     for (const [n, { definition, payload, fate, at }] of this.#jobs) {
       fates[fate] += 1;
-      const [status, began] = [statuses.get(n), starts.get(n) ?? []];
+      const { status, executions } = stored.get(n) ?? {};
+      const began = starts.get(n) ?? [];
       const must = (rule: string, holds: boolean): void => {
-        if (!holds) findings.push({ rule, detail: { name: definition.name, payload, status, at, began } });
+        if (!holds)
+          findings.push({ rule, detail: { name: definition.name, payload, status, at, began, executions } });
       };
       if (fate === 'rolled back') {
         must('nothing that was rolled back exists, or ran', status === undefined && began.length === 0);

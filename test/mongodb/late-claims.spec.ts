@@ -92,6 +92,15 @@ describe.each(Object.entries(KINDS))('a late claim of a job %s', (_, insert) => 
     expect((await scene.node.settle(adopted, { outcome: 'succeeded' })).recorded).toEqual([id]);
   });
 
+  it('is still released after a reconcile that only looks up outcomes has seen it', async () => {
+    const [id, claim] = await insert();
+    const deliver = await failClaim(claim);
+    await deliver();
+    const request = { buckets: [scene.node.bucket], known: [], unsettled: [], isReadOnly: true };
+    await scene.connection.queue.reconcile(request);
+    expect(await claim()).toMatchObject([{ id, executions: 1 }]);
+  });
+
   it('does not take the job from a later claim', async () => {
     const [id, claim] = await insert();
     const deliver = await failClaim(claim);

@@ -366,6 +366,8 @@ export interface ReconcileRequest {
   readonly known: readonly { readonly id: string; readonly claimSeq: string }[];
   /** The finished claims in `known` whose outcome was sent, but may not have been committed. */
   readonly unsettled: readonly { readonly id: string; readonly claimSeq: string; readonly drop?: boolean }[];
+  /** True if the node will not take over the `strays` of this answer. */
+  readonly isReadOnly?: boolean;
 }
 
 export interface ReconcileAnswer {

@@ -3,7 +3,16 @@
  * part runs inside `request`, which bounds its duration and classifies its errors. All reads and writes use the concern
  * `majority` on the primary, whatever the URL says. Otherwise an election could lose a job, or give out a claim twice.
  */
-import type { ClientSession, Collection, Db, DbOptions, Document, MongoClient, ObjectId } from 'mongodb';
+import type {
+  ClientSession,
+  Collection,
+  Db,
+  DbOptions,
+  Document,
+  MongoClient,
+  ObjectId,
+  ReadConcern,
+} from 'mongodb';
 import { describeError } from '../../errors/describe-error.js';
 import { SchemaNameError, StoreClosedError } from '../../errors/store-errors.js';
 import type { ClaimRef } from '../../store/queue/exchange.js';
@@ -84,6 +93,8 @@ export class Database {
   readonly client: MongoClient;
   readonly db: Db;
   readonly admin: Db;
+  /** The read concern for a read outside a transaction that must see all documents at one moment. */
+  readonly snapshot: ReadConcern;
   readonly clock = new ServerClock();
   readonly jobs: Collection<JobDocument>;
   readonly nodes: Collection<NodeDocument>;
@@ -111,6 +122,10 @@ export class Database {
     this.client = link.client;
     this.#primary = PrimaryWatch.of(link.client);
     this.db = link.client.db(link.databaseName, DB_OPTIONS);
+    this.#primary.keepCurrent(this.db);
+    this.snapshot = this.#primary.keepCurrent(
+      link.client.db(link.databaseName, TRANSACTION_OPTIONS as DbOptions),
+    );
     this.admin = link.client.db('admin', DB_OPTIONS);
     this.abandoned = new AbandonedTransactions(link.client, this.admin);
     this.jobs = this.collection('job');

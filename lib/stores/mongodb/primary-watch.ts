@@ -1,10 +1,12 @@
 /**
- * Ends the requests that still wait for a frozen primary after another member has been elected. `Database.request` calls
- * this file. The driver notices the silence only after its `connectTimeoutMS`, and until then those requests would hold
- * the engine's few slots. A primary that steps down and still replies is left alone.
+ * Follows the elections of a replica set for `Database`. Reads must not get old data from a new primary, and requests
+ * must not go on waiting for a frozen primary after another member has been elected.
+ *
+ * The driver notices a frozen primary only after its `connectTimeoutMS`, and until then those requests would hold the
+ * engine's few slots. A primary that steps down and still replies is left alone.
  */
 import { setMaxListeners } from 'node:events';
-import type { MongoClient, TopologyDescription } from 'mongodb';
+import type { Db, MongoClient, ReadConcern, Timestamp, TopologyDescription } from 'mongodb';
 import { at } from '../../support/input/shapes.js';
 import { realTime, sleep } from '../../support/timing/clock.js';
 
@@ -19,6 +21,8 @@ const watches = new WeakMap<MongoClient, PrimaryWatch>();
 export class PrimaryWatch {
   #term = newTerm();
   #servers: TopologyDescription['servers'] | undefined;
+  /** The time that the current primary first reported. It is undefined until the client has seen an election. */
+  #electedAt: Timestamp | undefined;
 
   static of(client: MongoClient): PrimaryWatch {
     const watch = watches.get(client) ?? new PrimaryWatch(client);
@@ -31,6 +35,23 @@ export class PrimaryWatch {
       this.#servers = newDescription.servers;
       const [old, current] = [primaryOf(previousDescription), primaryOf(newDescription)];
       if (old && current && old !== current) void this.#leave(old);
+      if (current && current !== old && previousDescription.maxElectionId)
+        this.#electedAt = newDescription.servers.get(current)?.$clusterTime?.clusterTime;
+    });
+  }
+
+  /**
+   * Makes the read concern of `db` include all writes from before the last election, and returns that read concern.
+   * Until its own first write is replicated, a new primary may hide writes that the old primary has confirmed. A claim
+   * would then not find the jobs that it has just won.
+   *
+   * The driver holds a read back during an election, so the time is only added when the command is sent. A causal
+   * session would do the same, but only for the writes of that session.
+   */
+  keepCurrent(db: Db): ReadConcern {
+    const concern = db.readConcern as ReadConcern;
+    return Object.defineProperty(concern, 'toBSON', {
+      value: () => ({ level: concern.level, ...(this.#electedAt && { afterClusterTime: this.#electedAt }) }),
     });
   }
 

@@ -48,7 +48,7 @@ export class OrphanedClaims {
     if (cause === 'unknown_commit') this.#withLostReply.add(bucket);
     bucket.beginRequest(0, true);
     try {
-      const { strays } = await this.reconcile([bucket], ref.id);
+      const { strays } = await this.reconcile([bucket], ref.id, { isReadOnly: false });
       bucket.claimFailures.worked('reconcile');
       bucket.markReconciled();
 
@@ -76,12 +76,17 @@ export class OrphanedClaims {
   async reconcile(
     buckets: readonly WorkerBucket[],
     who: string,
-    unsettled: ReconcileRequest['unsettled'] = [],
+    { unsettled = [], isReadOnly = true }: Partial<ReconcileRequest> = {},
   ): Promise<ReconcileAnswer> {
     const { source, debug } = this.parts;
     await debug.reach('reconcile.sending', who);
     const known = buckets.flatMap((bucket) => bucket.knownClaims());
-    const answer = await source.queue.reconcile({ buckets: buckets.map(({ ref }) => ref), known, unsettled });
+    const answer = await source.queue.reconcile({
+      buckets: buckets.map(({ ref }) => ref),
+      known,
+      unsettled,
+      isReadOnly,
+    });
     await debug.reach('reconcile.answered', who);
     for (const bucket of buckets) if (answer.deposed.includes(bucket.ref.id)) bucket.lose();
     return answer;

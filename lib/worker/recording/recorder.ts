@@ -213,7 +213,7 @@ export class Recorder extends Loop {
       const unsettled = unknown.map(({ settlement: { id, claimSeq, drop } }) =>
         defined({ id, claimSeq, drop }),
       );
-      const answer = await this.parts.orphanedClaims.reconcile([bucket], ref.id, unsettled);
+      const answer = await this.parts.orphanedClaims.reconcile([bucket], ref.id, { unsettled });
       const recorded = new Set(answer.recorded);
       const lost = new Set(answer.lost);
       for (const outcome of unknown) {

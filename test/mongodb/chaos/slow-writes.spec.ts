@@ -11,6 +11,7 @@ import { defineJob, Job, type JobContext, JobScheduler, RatchetModule } from 'ne
 import { mongoStore } from 'nestjs-ratchet/mongodb';
 import { Scene } from '../../../lib/testing/contract/store/scene.js';
 import { OpenedSubject } from '../../../lib/testing/contract/store/subject.js';
+import { deferred } from '../../support/engine-node.js';
 import { changeUrl } from '../../support/mongodb/database.js';
 import { type MongoServers, startReplicaSet } from '../../support/mongodb/servers.mjs';
 import { until } from '../../support/until.js';
@@ -103,6 +104,45 @@ it('a cancel succeeds although the job records a step between each read and writ
   expect(await scheduler.cancel(id)).toBe(true);
   expect(delayed).toBeGreaterThan(0);
   expect(await scheduler.get(id)).toMatchObject({ status: 'canceled' });
+}, 90_000);
+
+it('a claim, a lookup and a count see the last write of the old primary, which the new primary has yet to confirm', async () => {
+  const scheduler = await boot(false);
+  const opened = new OpenedSubject({ store: mongoStore({ client }) });
+  const scene = await Scene.begin({ opened, connections: [], offsetMs: 0 }, await opened.connect(), {});
+  const running = await scheduler.count({ status: 'running' });
+  const old = await replicaSet.primary();
+  const next = replicaSet.members.find((member) => member !== old)!;
+  // After a kill, the new primary's confirmed data is this old for a few milliseconds.
+  const holdSnapshot = (mode: string) => next.command({ configureFailPoint: 'disableSnapshotting', mode });
+  await holdSnapshot('alwaysOn');
+  const { id } = await scene.node.inserted();
+  const elected = deferred();
+  const spy = jest.spyOn(Collection.prototype, 'bulkWrite');
+  spy.mockImplementation(async function (this: Collection, ...given) {
+    spy.mockRestore();
+    const reply = await this.bulkWrite(...given);
+    await replicaSet.stepDown();
+    elected.resolve();
+    return reply;
+  });
+
+  const claiming = scene.node.claim();
+  await elected.promise;
+  const reads = [claiming, scheduler.get(id), scheduler.count({ status: 'running' })];
+  let answered = 0;
+  const results = Promise.all(reads.map((read) => read.finally(() => (answered += 1))));
+  await until(async () => {
+    const waiting = await next.command({ currentOp: 1, 'command.$db': 'app', op: { $ne: 'getmore' } });
+    return answered + (waiting['inprog'] as unknown[]).length >= reads.length;
+  });
+  await holdSnapshot('off');
+  await scheduler.enqueue(Idle, {});
+  expect(await results.finally(() => opened.close())).toMatchObject([
+    [{ id }],
+    { status: 'running' },
+    running + 1,
+  ]);
 }, 90_000);
 
 async function boot(worker: boolean): Promise<JobScheduler> {

@@ -47,7 +47,7 @@ import { cancelJob, cancelWithin, controlStep, redriveJob } from './job-actions.
 import { VIEW } from './job-document.js';
 import { allOf, controllableFilterOf, filterOf } from './job-filter.js';
 import { readBounded, readExecutions, readWatched, viewsOf } from './job-views.js';
-import { findIds, SNAPSHOT } from './scan-jobs.js';
+import { findIds, inSnapshot } from './scan-jobs.js';
 import { declareScopes, withScopes } from '../insert/job-scopes.js';
 
 export class MongoJobRecords implements Required<Omit<JobRecords<MongoTransaction>, 'holderOf'>> {
@@ -113,7 +113,7 @@ export class MongoJobRecords implements Required<Omit<JobRecords<MongoTransactio
   count(query: JobQuery): Promise<number> {
     const { database } = this;
     return database.request('app', () =>
-      database.jobs.countDocuments(filterOf(query, database.now), SNAPSHOT),
+      database.jobs.countDocuments(filterOf(query, database.now), inSnapshot(database)),
     );
   }
 
@@ -185,7 +185,7 @@ export class MongoJobRecords implements Required<Omit<JobRecords<MongoTransactio
   countControllable(action: ControlAction['kind'], query: JobQuery): Promise<number> {
     const { database } = this;
     return database.request('app', () =>
-      database.jobs.countDocuments(controllableFilterOf(action, query, database.now), SNAPSHOT),
+      database.jobs.countDocuments(controllableFilterOf(action, query, database.now), inSnapshot(database)),
     );
   }
 

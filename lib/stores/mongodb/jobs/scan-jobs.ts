@@ -3,7 +3,7 @@
  * index, because every index slows down every job. If an index narrows a query to a few jobs, those jobs are read.
  * Otherwise one call scans a window of ids, so that its work stays bounded.
  */
-import type { Document } from 'mongodb';
+import type { AggregateOptions, Document } from 'mongodb';
 import { type JobStatus, LIVE_STATUSES, TERMINAL_STATUSES } from '../../../jobs/job-status.js';
 import type { JobQuery } from '../../../store/jobs/job-control.js';
 import { unionStages } from '../commands.js';
@@ -28,7 +28,10 @@ const UNUSUAL_STATUSES: readonly JobStatus[] = ['failed', 'canceled', 'paused'];
 /** The server stops a long read when its request has timed out. Otherwise each retry of the caller would add a scan. */
 export const SCAN_TIMEOUT = { maxTimeMS: 60_000 } as const;
 /** A job that moves from one index to another is seen exactly once in a snapshot. */
-export const SNAPSHOT = { readConcern: { level: 'snapshot' }, ...SCAN_TIMEOUT } as const;
+export const inSnapshot = (database: Database): AggregateOptions => ({
+  readConcern: database.snapshot,
+  ...SCAN_TIMEOUT,
+});
 
 export interface Scan {
   /** Chooses the index. Every job that matches `filter` must match this query. */
@@ -132,7 +135,7 @@ export function overRanges<Result extends Document>(
 ): Promise<Result[]> {
   const [first = [], ...others] = ranges.map((range) => [{ $match: range }, ...each]);
   const unions = unionStages(others.map((pipeline) => ({ coll: database.nameOf('job'), pipeline })));
-  return database.jobs.aggregate<Result>([...first, ...unions, ...all], SNAPSHOT).toArray();
+  return database.jobs.aggregate<Result>([...first, ...unions, ...all], inSnapshot(database)).toArray();
 }
 
 /** Returns conditions that each select a range of an index. The ranges do not overlap, and contain all matching jobs. */

@@ -89,7 +89,7 @@ export async function readFirstJobs(
   ];
   const options = {
     ...ONE_BATCH,
-    ...(ordered.length > 0 && { readConcern: { level: 'snapshot' as const } }),
+    ...(ordered.length > 0 && { readConcern: database.snapshot }),
   };
   const rows = await database.jobs.aggregate<QueuedJob & { permits?: string[] }>(pipeline, options).toArray();
   return {

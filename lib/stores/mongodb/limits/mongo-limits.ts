@@ -207,7 +207,7 @@ export class MongoLimits extends LimitStore implements Required<LimitStore> {
     return database.request('service', async () => {
       const jobs = database.jobs.aggregate<JobHead>(stages, {
         ...ONE_BATCH,
-        readConcern: { level: 'snapshot' },
+        readConcern: database.snapshot,
       });
       return (await jobs.toArray()).map((job) => queuedEntry({ ...job, id: job._id }, job, database.now));
     });

@@ -54,7 +54,7 @@ export interface ClaimAttempt {
 interface FailedClaim {
   readonly bucket: BucketRef;
   readonly untilMs: number;
-  /** The jobs of the request that `reconcile` has shown to the worker. */
+  /** The jobs of the request that `reconcile` has given to the worker. */
   readonly reconciledIds: Set<string>;
   /** Whether the bucket was allowed to claim. After `takeOldest`, this is unknown until `reconcile` reads the bucket. */
   wasAllowed: boolean | undefined;
@@ -125,13 +125,14 @@ export class ClaimWriter {
     return reply;
   }
 
-  /** Runs the read of a `reconcile`. The worker takes over the jobs that `read` returns, so they are no longer released. */
-  async reconcile(read: () => Promise<JobDocument[]>): Promise<JobDocument[]> {
+  /** Runs the read of a `reconcile`. If the worker takes over the jobs that `read` returns, they are no longer released. */
+  async reconcile(isReadOnly: boolean, read: () => Promise<JobDocument[]>): Promise<JobDocument[]> {
     this.#reconciling += 1;
     try {
       await Promise.allSettled(this.#underWay);
       const jobs = await this.#keepAllowed(await read());
       if (jobs.some(hasStaleTenant)) await this.#repairTenants(jobs);
+      if (isReadOnly) return jobs;
       for (const { _id, claimToken = '' } of jobs) this.#failedClaims.get(claimToken)?.reconciledIds.add(_id);
       return jobs;
     } finally {

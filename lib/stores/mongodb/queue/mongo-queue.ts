@@ -70,7 +70,7 @@ export class MongoQueue implements Required<Omit<JobQueue, 'watchFailovers'>> {
     }
   }
 
-  reconcile({ buckets, known, unsettled }: ReconcileRequest): Promise<ReconcileAnswer> {
+  reconcile({ buckets, known, unsettled, isReadOnly = false }: ReconcileRequest): Promise<ReconcileAnswer> {
     const { database } = this;
     return database.request('service', async () => {
       // This also proves that the server is still the primary, and that the reads below see all writes that have arrived.
@@ -81,7 +81,7 @@ export class MongoQueue implements Required<Omit<JobQueue, 'watchFailovers'>> {
       const deposed = buckets.filter((bucket) => !isOwned(bucket)).map(({ id }) => id);
       const inBuckets = { bucketId: { $in: buckets.filter(isOwned).map(({ id }) => id) } };
       const knownClaims = new Set(known.map(keyOf));
-      const orphans = await this.claims.reconcile(async () => {
+      const orphans = await this.claims.reconcile(isReadOnly, async () => {
         const running = await database.jobs
           .find(inBuckets, { projection: { claimSeq: 1 }, hint: 'bucketId' })
           .toArray();

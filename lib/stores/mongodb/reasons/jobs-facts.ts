@@ -18,7 +18,7 @@ import { readAll } from '../commands.js';
 import type { Database } from '../database.js';
 import type { JobHead } from '../documents.js';
 import { idPrefixAt, PENDING_QUEUES } from '../jobs/job-filter.js';
-import { SNAPSHOT } from '../jobs/scan-jobs.js';
+import { inSnapshot } from '../jobs/scan-jobs.js';
 import { FIRST_HINTS, readFirstJobs } from '../limits/key-queues.js';
 import { hintsOf } from '../limits/limit-documents.js';
 import { listKeys, listLimits, readBlockers, readStartable, readWaitingFor } from '../limits/read-limits.js';
@@ -62,7 +62,7 @@ export async function readJobsFacts(database: Database): Promise<JobsFacts> {
       { $limit: Math.ceil(MAX_SAMPLED_JOBS / streams.length) },
       { $project: SAMPLED },
     ]),
-    SNAPSHOT,
+    inSnapshot(database),
   );
   const hasLimits = streams.some(({ queue }) => queue === 'limited');
   const heads = hasLimits ? await readHeadsOfKeyQueues(database) : [];

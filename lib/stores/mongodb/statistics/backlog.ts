@@ -11,7 +11,7 @@ import { readAll } from '../commands.js';
 import type { Database } from '../database.js';
 import type { QueueKind } from '../documents.js';
 import { ALL_QUEUES, type JobFilter, PENDING_QUEUES, RUNNING } from '../jobs/job-filter.js';
-import { SNAPSHOT } from '../jobs/scan-jobs.js';
+import { inSnapshot } from '../jobs/scan-jobs.js';
 import { readStartable } from '../limits/read-limits.js';
 import { sampleCollection } from './survey.js';
 
@@ -110,7 +110,7 @@ async function countLiveJobs(database: Database, now: Date): Promise<Counted[]> 
     grouped(suspended, SMALL_BACKLOG_JOBS, true),
     grouped(RUNNING, COUNTED_JOBS),
   ];
-  const counts = await readAll<Counted>(database.jobs, pipelines, SNAPSHOT);
+  const counts = await readAll<Counted>(database.jobs, pipelines, inSnapshot(database));
   if (sumOf(counts.filter(({ queue, waits }) => queue && !waits)) < SMALL_BACKLOG_JOBS) return counts;
   return [...counts.filter(({ queue }) => !queue), ...(await countLargeBacklog(database, now))];
 }
@@ -179,7 +179,7 @@ function countRanges(
     { $group: { _id: null, count: { $sum: 1 }, oldest: { $first: '$scheduledAt' } } },
     { $replaceWith: { $mergeObjects: ['$$ROOT', { $literal: { queue, lane, priority, isDue, waits } }] } },
   ]);
-  return readAll<Counted>(database.jobs, pipelines, SNAPSHOT);
+  return readAll<Counted>(database.jobs, pipelines, inSnapshot(database));
 }
 
 function sumOf(counts: readonly { readonly count: number }[]): number {

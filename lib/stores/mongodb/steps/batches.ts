@@ -206,7 +206,7 @@ function readBatches<Row extends Document = CountedBatch>(
   database: Database,
   pipeline: Document[],
 ): Promise<Row[]> {
-  const options = { readConcern: { level: 'snapshot' }, batchSize: SWEEP_PAGE + 1 } as const;
+  const options = { readConcern: database.snapshot, batchSize: SWEEP_PAGE + 1 };
   return batchesOf(database).aggregate<Row>(pipeline, options).toArray();
 }
 
