@@ -50,9 +50,12 @@ export class PrimaryWatch {
    */
   keepCurrent(db: Db): ReadConcern {
     const concern = db.readConcern as ReadConcern;
-    return Object.defineProperty(concern, 'toBSON', {
-      value: () => ({ level: concern.level, ...(this.#electedAt && { afterClusterTime: this.#electedAt }) }),
+    const value = () => ({
+      level: concern.level,
+      ...(this.#electedAt && { afterClusterTime: this.#electedAt }),
     });
+    // Version 6 of the driver calls `toJSON` for a `find`.
+    return Object.defineProperties(concern, { toBSON: { value }, toJSON: { value } });
   }
 
   /** Is aborted if the current primary is replaced and stays silent. */
