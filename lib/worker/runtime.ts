@@ -24,7 +24,13 @@ import { type Clock, Waiters, within } from '../support/timing/clock.js';
 import type { LogKeeper } from './execution/log-keeper.js';
 import { watchRejections } from './execution/rejections.js';
 import type { AppBoot } from './node/app-boot.js';
-import { DrainDeadline, DrainSignals, onUnhandledSignal, type StepLimit } from './node/shutdown.js';
+import {
+  DrainDeadline,
+  DrainSignals,
+  exitOnSignalAsPid1,
+  onUnhandledSignal,
+  type StepLimit,
+} from './node/shutdown.js';
 import { snapshotOf } from './node/snapshot.js';
 import type { WorkerIntake, WorkerNode } from './node/worker-node.js';
 import { NodeStopping } from './node/store-retries.js';
@@ -115,7 +121,7 @@ const LONG_WAIT_FOR_OTHERS_MS = 200;
  * Starts, drains and closes the worker of this process. Nest does this through its lifecycle hooks. Set the
  * module option `drainFirst` if your jobs use clients that other modules close in `onModuleDestroy`.
  *
- * A shutdown has these steps, and each step is logged:
+ * A shutdown has these steps:
  *
  * 1. The node stops claiming jobs, and stops its timers.
  * 2. Jobs that were enqueued but not saved yet are saved.
@@ -142,6 +148,8 @@ export class RatchetRuntime
    */
   #bootWaitMs = 0;
   #deadline: DrainDeadline | undefined;
+  #shutdownBeganMs = 0;
+  readonly #minorSteps: string[] = [];
   /** True if Nest started the drain, and `drain()` has not been called since. */
   #drainStartedByNest = false;
   #starting: Promise<void> | undefined;
@@ -259,6 +267,7 @@ export class RatchetRuntime
     const node = this.#node;
     this.#parts.boot.forgetReminders();
     if (!node) return;
+    this.#shutdownBeganMs = this.#parts.clock.monotonicMs();
     node.stopClaims();
     this.#step('claims', 0);
     this.#announced = node.announceDrain();
@@ -400,12 +409,11 @@ export class RatchetRuntime
       `Received ${signal}, and the app has no listener for it. Ratchet drains its jobs before the process exits. ` +
         'Call app.enableShutdownHooks() to close the rest of the app too.',
     );
-    // A process with PID 1, as in a container, survives an unhandled signal and may still enqueue jobs. So the
-    // connections stay open in that case.
-    return process.pid === 1 ? this.drain() : this.close();
+    return this.close();
   }
 
   async #drain(deadline: DrainDeadline): Promise<void> {
+    exitOnSignalAsPid1();
     const signals = this.#node && new DrainSignals();
     this.#unwatchSignals();
     try {
@@ -455,6 +463,7 @@ export class RatchetRuntime
       deadline.wait(node.whenLeasesReleased(), STEP_LIMITS.leases),
     ]);
     this.#step('deregister', beganMs, left);
+    this.#logger.debug?.(`Shutdown: ${this.#minorSteps.join(' ')}`);
   }
 
   /**
@@ -566,9 +575,16 @@ export class RatchetRuntime
     const { clock, events } = this.#parts;
     const tookMs = beganMs === 0 ? 0 : Math.round(clock.monotonicMs() - beganMs);
     events.emit('drain', { step, running: this.running, tookMs });
-    if (done) this.#logger.log(`Shutdown: ${STEP_MESSAGES[step]} (${this.running} running, ${tookMs} ms).`);
+    if (!done) return;
+    const elapsedMs = Math.round(clock.monotonicMs() - this.#shutdownBeganMs);
+    if (MAIN_STEPS.has(step))
+      this.#logger.log(`Shutdown: ${STEP_MESSAGES[step]} (${this.running} running, ${elapsedMs} ms).`);
+    else this.#minorSteps.push(`${STEP_MESSAGES[step]} (${elapsedMs} ms).`);
   }
 }
+
+/** The steps that get a log line. The other steps share one debug line, because Nest prints debug lines by default. */
+const MAIN_STEPS: ReadonlySet<DrainStep> = new Set(['claims', 'wait', 'release', 'abort', 'close']);
 
 const STEP_MESSAGES: Record<DrainStep, string> = {
   claims: 'Stopped claiming jobs',

@@ -3,7 +3,8 @@
  * which uses this file. Listening for a signal must never keep that signal from ending the process.
  */
 
-import { Alarm, type Clock } from '../../support/timing/clock.js';
+import { constants } from 'node:os';
+import { Alarm, type Clock, realTime } from '../../support/timing/clock.js';
 
 /** The time limits for one step of the shutdown. */
 export interface StepLimit {
@@ -130,8 +131,35 @@ function onSignal(signal: Signal): void {
   // listener. If signal-exit saw no other listener, it would end the process immediately.
   void Promise.resolve().then(() => {
     const all = [...shutdowns].map((shutDown) => shutDown(signal));
-    void Promise.allSettled(all).then(() => process.kill(process.pid, signal));
+    void Promise.allSettled(all).then(() => {
+      if (process.pid === 1 && !othersListen(process, signal)) process.exit(exitCodeOf(signal));
+      else process.kill(process.pid, signal);
+    });
   });
+}
+
+/** Returns the code that a shell or an init process reports for a process that the signal has ended. */
+const exitCodeOf = (signal: Signal): number => 128 + constants.signals[signal];
+
+/** PID 1 gets this long to end by itself, so that an app that has closed everything keeps its own exit code. */
+const PID_1_GRACE_MS = 1_000;
+const exitsOnSignal = new WeakSet<NodeJS.Process>();
+
+/**
+ * Makes a signal that nobody handles end the process even if it has PID 1, as in a container. After a shutdown, Nest
+ * ends the process by sending the signal again. Linux ignores that signal for PID 1, so any open timer or socket would
+ * keep the process alive until SIGKILL.
+ */
+export function exitOnSignalAsPid1(on: NodeJS.Process = process, clock = realTime): void {
+  if (on.pid !== 1 || exitsOnSignal.has(on)) return;
+  exitsOnSignal.add(on);
+  const listener = (signal: Signal): void => {
+    const mustDrain = on.listeners(signal).some((other) => other !== listener && ownListeners.has(other));
+    if (mustDrain || othersListen(on, signal)) return;
+    clock.timer(PID_1_GRACE_MS, () => on.exit(exitCodeOf(signal)), true);
+  };
+  ownListeners.add(listener);
+  for (const signal of SIGNALS) on.prependListener(signal, listener);
 }
 
 /**

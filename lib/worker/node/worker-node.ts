@@ -88,9 +88,11 @@ export class WorkerNode {
 
   constructor(private readonly parts: WorkerNodeParts) {
     const { events, logger } = parts;
-    events.on('bucket', ({ bucket, lane, from, to }) =>
-      logger.debug?.(`Bucket ${bucket} of lane "${lane}" changed its status from ${from} to ${to}.`),
-    );
+    events.on('bucket', ({ bucket, lane, from, to }) => {
+      // A shutdown closes every bucket, and Nest prints debug lines by default.
+      if (this.#state === 'leaving') return;
+      logger.debug?.(`Bucket ${bucket} of lane "${lane}" changed its status from ${from} to ${to}.`);
+    });
   }
 
   get lanes(): readonly ServedLane[] {

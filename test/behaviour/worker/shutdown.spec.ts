@@ -43,6 +43,17 @@ describe('node startup and shutdown', () => {
     expect(one.runtime.state).toBe('closed');
   });
 
+  it('a clean shutdown logs three lines and one debug line, with times that count from its start', async () => {
+    const one = await fixture.node({ handlers: { work: () => {} } });
+    await one.runtime.start();
+    const before = fixture.logs.length;
+    await one.runtime.close();
+    const lines = fixture.logs.slice(before);
+    expect(lines.map(({ level }) => level)).toEqual(['log', 'log', 'debug', 'log']);
+    const times = lines.map(({ line }) => Number(/(\d+) ms\)\.$/.exec(line)![1]));
+    expect(times).toEqual(times.toSorted((a, b) => a - b));
+  });
+
   it('a job that is still running at the drain timeout is released without using a retry, and its late outcome is kept', async () => {
     const one = await fixture.node({
       settings: { drainTimeoutMs: 50 },

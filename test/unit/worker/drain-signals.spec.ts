@@ -1,14 +1,20 @@
 import { EventEmitter } from 'node:events';
 import { describe, expect, it } from '@jest/globals';
-import { DrainSignals } from '../../../lib/worker/node/shutdown.js';
+import { DrainSignals, exitOnSignalAsPid1 } from '../../../lib/worker/node/shutdown.js';
+import { FakeClock } from '../../support/fake-clock.js';
 
 /** A process that only notes how it would end. */
 class Process extends EventEmitter {
-  readonly pid = 7;
+  pid = 7;
+  exitCode: number | undefined;
   readonly killed: string[] = [];
 
   kill(pid: number, signal: string): void {
     this.killed.push(`${pid} ${signal}`);
+  }
+
+  exit(code: number): void {
+    this.exitCode = code;
   }
 
   get listening(): number {
@@ -19,6 +25,36 @@ class Process extends EventEmitter {
     return new DrainSignals(this as never);
   }
 }
+
+describe('a process with PID 1', () => {
+  it.each([
+    ['SIGTERM', 143],
+    ['SIGINT', 130],
+  ])('exits on %s once neither the app nor a drain listens for it', async (signal, code) => {
+    const on = Object.assign(new Process(), { pid: 1 });
+    const clock = new FakeClock();
+    const exitCodeAfterSignal = async () => {
+      on.emit(signal, signal);
+      await clock.advance(1_000);
+      return on.exitCode;
+    };
+    on.once(signal, () => {});
+    exitOnSignalAsPid1(on as never, clock);
+    exitOnSignalAsPid1(on as never, clock);
+    expect(await exitCodeAfterSignal()).toBeUndefined();
+    const signals = on.drain();
+    expect(await exitCodeAfterSignal()).toBeUndefined();
+    signals.end();
+    expect(on.killed).toEqual([`1 ${signal}`]);
+    expect(await exitCodeAfterSignal()).toBe(code);
+  });
+
+  it('is the only process that keeps a listener', () => {
+    const on = new Process();
+    exitOnSignalAsPid1(on as never);
+    expect(on.listening).toBe(0);
+  });
+});
 
 describe('process signals during a drain', () => {
   it('the first signal ends the wait, and the listener is removed when the drain ends', async () => {
