@@ -24,6 +24,8 @@ export interface RegisteredHandler {
    * `TransactionalJobContext`.
    */
   readonly transactional?: TransactionSettings;
+  /** True if the handler's source code shows a transactional step. This is a guess, so use it only for warnings. */
+  readonly showsTransactionalStep?: boolean;
   /**
    * True for the method of a schedule with scope `node`. The node calls such a method directly, without a stored job.
    */

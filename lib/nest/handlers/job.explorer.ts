@@ -90,7 +90,8 @@ export class JobExplorer {
     for (const wrapper of wrappers) {
       for (const found of this.#methodsOf(wrapper)) {
         for (const scheduled of found.schedules) addSchedule(schedules, scheduled);
-        for (const handler of found.handlers) addHandler(handlers, handler);
+        for (const handler of found.handlers)
+          addHandler(handlers, { ...handler, ...stepHintsOf(Reflect.get(handler.instance, handler.key)) });
         if (found.elsewhere) elsewhere.set(found.elsewhere.name, found.elsewhere);
       }
     }
@@ -114,7 +115,7 @@ export class JobExplorer {
     this.#singleton ??= this.discovery.getProviders().find(({ instance }) => instance === this.discovery);
     const method = { owner, instance: new FunctionHandler(run), key: 'run' };
     const call = this.#callOf(this.#singleton as ProviderWrapper, method);
-    return { ...this.#build(owner, spec, call), isFunction: true };
+    return { ...this.#build(owner, spec, call), ...stepHintsOf(run), isFunction: true };
   }
 
   #callOf(wrapper: ProviderWrapper, location: ProviderMethod): CallMethod {
@@ -232,6 +233,15 @@ export class JobExplorer {
       handlers: [{ ...location, definition: found.definition, invoke }],
     };
   }
+}
+
+/** Steps are not declared, so only the source code can show them before a job runs. Minifiers write `true` as `!0`. */
+function stepHintsOf(method: unknown): Pick<RegisteredHandler, 'showsTransactionalStep'> {
+  if (typeof method !== 'function') return {};
+  const code = Function.prototype.toString.call(method).replaceAll(/\s\/\/.*|\s\/\*[^]*?\*\//g, '');
+  return code.includes('.step(') && /\btransactional:\s*(true|!0|\{)/.test(code)
+    ? { showsTransactionalStep: true }
+    : {};
 }
 
 function addSchedule(schedules: Map<string, Scheduled>, scheduled: Scheduled): void {

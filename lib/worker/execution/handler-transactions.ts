@@ -9,6 +9,7 @@ import { StoreCapabilityError } from '../../errors/store-capability-error.js';
 import type { HandlerRegistry, RegisteredHandler } from '../../jobs/handler-registry.js';
 import type { TransactionSettings } from '../../jobs/transactional.js';
 import { loggerOf } from '../../support/logging/line-logger.js';
+import { Throttle } from '../../support/logging/throttle.js';
 import type { DebugPoints, EngineEvents } from '../../events/engine-events.js';
 import type {
   AppTransaction,
@@ -67,6 +68,7 @@ export class HandlerTransactions implements OnModuleInit, StepTransactionSource 
   readonly #retries: StoreRetries;
   readonly #trouble: TransactionTrouble;
   readonly #logger = loggerOf('RatchetTransaction');
+  readonly #warnings = new Throttle();
   readonly #excusedTries = new ExcusedTries();
   readonly #open = new Map<HandlerTransaction, ClaimedJob>();
   #permits: Permits | undefined;
@@ -81,6 +83,7 @@ export class HandlerTransactions implements OnModuleInit, StepTransactionSource 
     parts.handlers.watch({
       check: (handler) => {
         if (parts.worker && handler.transactional) this.#sourceFor([handler]);
+        if (parts.worker) this.#checkSteps(handler);
       },
     });
   }
@@ -128,6 +131,20 @@ export class HandlerTransactions implements OnModuleInit, StepTransactionSource 
     const { handlers, worker } = this.parts;
     const transactional = worker ? transactionalOf(handlers) : [];
     if (transactional.length > 0) this.#sourceFor(transactional);
+    if (worker) for (const handler of handlers.all()) this.#checkSteps(handler);
+  }
+
+  /** Warns of a transactional step that cannot run. The boot must not fail, because jobs may never reach that step. */
+  #checkSteps({ owner, showsTransactionalStep }: RegisteredHandler): void {
+    if (!showsTransactionalStep || !this.#warnings.allows(owner)) return;
+    try {
+      this.#sourceFor([{ owner }]);
+    } catch (error) {
+      this.#logger.warn(
+        `${owner} seems to have a transactional step. Its jobs will fail at that step, and their earlier steps ` +
+          `will not be undone. ${describeError(error).message}`,
+      );
+    }
   }
 
   /**
