@@ -77,7 +77,8 @@ function describeFix(holder: string | undefined, running: boolean, redriven: str
   return running
     ? '. That job cannot be replaced, because it is running or has steps to undo. ' +
         'Cancel it or let it finish, and enqueue again when it has ended.'
-    : ". Wait until that job has ended, or set onConflict to 'return' or 'replace'.";
+    : ". To get that job instead of this error, set onConflict to 'return'. " +
+        "To cancel that job and enqueue yours, set onConflict to 'replace'.";
 }
 
 function describeDuplicateItems([first, second]: readonly [number, number]): string {
