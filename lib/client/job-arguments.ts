@@ -315,6 +315,9 @@ const NO_TRANSACTION =
  */
 export function readWhen(call: string, when: unknown): { delayMs: number; runAt?: Date } {
   return readArgument(call, 'when', when, (input) => {
+    if (isDate(when)) return { delayMs: 0, runAt: JOB_RULES.runAt(input) };
+    // A bare number is rejected below, because it could be a delay or a timestamp.
+    if (typeof when === 'string' && Number.isNaN(Number(when))) return { delayMs: accept.duration(input) };
     const { delay, runAt } = input.fields({ delay: accept.duration, runAt: JOB_RULES.runAt });
     if ((delay === undefined) === (runAt === undefined))
       input.refuse('an object with exactly one of delay and runAt');

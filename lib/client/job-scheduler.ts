@@ -31,7 +31,7 @@ import type {
   JobFilter,
   MaybePreviewOptions,
   PreviewOptions,
-  RescheduleWhen,
+  RescheduleTime,
 } from '../jobs/job-filter.js';
 import { diagnose, explain } from './reasons/examiner.js';
 import type { Explanation, Finding } from './reasons/explanation.js';
@@ -625,21 +625,21 @@ export class JobScheduler {
    * @throws The same errors as {@link JobScheduler.cancel}.
    *
    * @example
-   * await scheduler.reschedule(id, { delay: '2h' });
-   * await scheduler.reschedule({ tag: 'newsletter' }, { runAt: tomorrowAtNine });
+   * await scheduler.reschedule(id, '2h');
+   * await scheduler.reschedule({ tag: 'newsletter' }, tomorrowAtNine);
    */
-  reschedule(id: string, when: RescheduleWhen): Promise<boolean>;
-  reschedule(filter: JobFilter, when: RescheduleWhen, options: PreviewOptions): Promise<BulkPreview>;
-  reschedule(filter: JobFilter, when: RescheduleWhen, options?: BulkOptions): Promise<BulkOutcome>;
+  reschedule(id: string, when: RescheduleTime): Promise<boolean>;
+  reschedule(filter: JobFilter, when: RescheduleTime, options: PreviewOptions): Promise<BulkPreview>;
+  reschedule(filter: JobFilter, when: RescheduleTime, options?: BulkOptions): Promise<BulkOutcome>;
   reschedule(
     filter: JobFilter,
-    when: RescheduleWhen,
+    when: RescheduleTime,
     options?: MaybePreviewOptions,
   ): Promise<BulkOutcome | BulkPreview>;
-  reschedule(target: string | JobFilter, when: RescheduleWhen): Promise<boolean | BulkOutcome>;
+  reschedule(target: string | JobFilter, when: RescheduleTime): Promise<boolean | BulkOutcome>;
   async reschedule(
     target: string | JobFilter,
-    when: RescheduleWhen,
+    when: RescheduleTime,
     options?: MaybePreviewOptions,
   ): Promise<boolean | BulkOutcome | BulkPreview> {
     const due = readWhen('reschedule', when);

@@ -94,7 +94,7 @@ export class ClaimLostError extends RatchetError {
   }
 }
 
-/** The argument of `ctx.snooze` is not a valid duration. */
+/** The argument of `ctx.snooze` is not a valid duration or date. */
 export class InvalidSnoozeError extends RatchetError {
   override readonly code = 'INVALID_SNOOZE';
 

@@ -302,11 +302,11 @@ export abstract class JobContext<out P = unknown> {
    */
   abstract progress(value: unknown): void;
   /**
-   * Runs the job again after `delay`, without using a retry. Return from the handler after this call. If you call
-   * `snooze` several times, the last delay applies. If the handler throws afterwards, the execution counts as a
-   * failure.
+   * Runs the job again after a delay or at a date, without using a retry. Return from the handler after this call. If
+   * you call `snooze` several times, the last delay applies. If the handler throws afterwards, the execution counts as
+   * a failure.
    */
-  abstract snooze(delay: Duration): void;
+  abstract snooze(delay: Duration | Date): void;
   /**
    * Returns one of this job's limits, so that you can put it on hold. The job's own limit is named after the job.
    *
@@ -372,7 +372,7 @@ export abstract class JobContext<out P = unknown> {
    * steps return their recorded results. `catch` and `finally` blocks do not run when the handler stops, and async work
    * outside a step is abandoned.
    */
-  sleep(name: string, time: SleepTime): Promise<void> {
+  sleep(name: string, time: SleepTime | Date): Promise<void> {
     return noSteps('sleep');
   }
   /**
@@ -403,7 +403,7 @@ export abstract class JobContext<out P = unknown> {
     return noSteps('waitForAny');
   }
   /** Creates a timer to pass to `waitForAny`. */
-  timer(time: SleepTime): TimerWait {
+  timer(time: SleepTime | Date): TimerWait {
     throw new StepsUnsupportedError('ctx.timer', NEEDS_RATCHET_CONTEXT);
   }
   /**

@@ -173,6 +173,13 @@ export interface BulkOutcome extends Pick<WorkflowCounts, 'leftOut'> {
   readonly aborted: boolean;
 }
 
+/**
+ * The new due time of a job: a date, a delay such as `'2h'`, or an object with one of them.
+ *
+ * @inline
+ */
+export type RescheduleTime = RescheduleWhen | Date | Exclude<Duration, number>;
+
 /** The new due time of a job. Pass either `delay` or `runAt`. */
 export type RescheduleWhen =
   | {

@@ -7,6 +7,16 @@
 /** @type {import('../../tools/api-changes.mjs').AcceptedChange[]} */
 const SINCE_0_2_0 = [
   ...[
+    ['JobContext', 'time: SleepTime', 'time: SleepTime | Date'],
+    ['JobContext', 'snooze(delay: Duration)', 'snooze(delay: Duration | Date)'],
+    ['JobScheduler', 'when: RescheduleWhen', 'when: RescheduleTime'],
+  ].map(([declaration, was, now]) => ({
+    declaration,
+    was,
+    now,
+    reason: 'The parameter accepts more values.',
+  })),
+  ...[
     ['JobDecorator', 'HandlerFault<Given, Out, Result>'],
     ['JobFailureDecorator', 'HandlerFault<Given, Out, unknown>'],
     ['ChunkDecorator', 'ChunkHandlerFault<Given, Payload, ChunkResults<Result>>'],

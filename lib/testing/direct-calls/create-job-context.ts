@@ -6,7 +6,7 @@ import { setMaxListeners } from 'node:events';
 import type { LoggerService } from '@nestjs/common';
 import { JobMaker, transactionOf } from '../../client/job-maker.js';
 import { InvalidOptionError } from '../../errors/boot-errors.js';
-import { type AbortKind, InvalidSnoozeError, RatchetAbort } from '../../errors/execution-errors.js';
+import { type AbortKind, RatchetAbort } from '../../errors/execution-errors.js';
 import { WrongInstanceError } from '../../errors/instance-error.js';
 import { LimitNotFoundError } from '../../errors/limit-errors.js';
 import { InvalidStepError } from '../../errors/step-errors.js';
@@ -36,10 +36,10 @@ import {
   type RulesFor,
 } from '../../support/input/reader.js';
 import { hasMethods } from '../../support/input/shapes.js';
-import { type Duration, DURATION_WORDS, durationMs } from '../../support/input/values.js';
+import type { Duration } from '../../support/input/values.js';
 import { newId } from '../../support/randomness.js';
 import { realTime, wallClockMs } from '../../support/timing/clock.js';
-import { readCancelReason, readCleanup, readTimer } from '../../worker/steps/step-arguments.js';
+import { readCancelReason, readCleanup, readSnoozeMs, readTimer } from '../../worker/steps/step-arguments.js';
 import { NotSuppliedError } from '../testing-errors.js';
 import type {
   DefinitionOf,
@@ -314,9 +314,8 @@ class DirectContext extends JobContext implements TestJobContext {
     this.recorded.progress.push(JSON.parse(encodeProgress(value ?? null).text));
   }
 
-  override snooze(delay: Duration): void {
-    const ms = durationMs(delay);
-    if (ms === undefined) throw new InvalidSnoozeError(this.name, delay, DURATION_WORDS);
+  override snooze(delay: Duration | Date): void {
+    const ms = readSnoozeMs(this.name, delay, wallClockMs());
     const step = this.#steps.current();
     const allowed = `cannot be set inside step "${step?.name}". Call ctx.snooze outside the step.`;
     if (step) throw new InvalidStepError('ctx.snooze', 'delay', delay, allowed);

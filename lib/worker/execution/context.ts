@@ -9,16 +9,11 @@ import type { LoggerService } from '@nestjs/common';
 import type { AppTransaction, TransactionContext } from '../../store/transactions/transactions.js';
 import type { TransactionOption, DeclaredTransaction, EntityManager } from '../../jobs/transaction-types.js';
 import { describeError } from '../../errors/describe-error.js';
-import {
-  InvalidSnoozeError,
-  NodeRunError,
-  NoEntityManagerError,
-  RatchetAbort,
-} from '../../errors/execution-errors.js';
+import { NodeRunError, NoEntityManagerError, RatchetAbort } from '../../errors/execution-errors.js';
 import { LimitNotFoundError } from '../../errors/limit-errors.js';
 import { InvalidStepError } from '../../errors/step-errors.js';
 import { defined } from '../../support/collections/defined.js';
-import { type Duration, DURATION_WORDS, durationMs } from '../../support/input/values.js';
+import type { Duration } from '../../support/input/values.js';
 import type { BatchResult } from '../../jobs/batches.js';
 import { jobStorage } from '../../jobs/current-job.js';
 import type { ChildEnqueueOptions, EnqueueArgs, JobHandle } from '../../jobs/enqueue-options.js';
@@ -52,6 +47,7 @@ import {
   readCancelReason,
   readCleanup,
   readSignalBranches,
+  readSnoozeMs,
   readTimer,
 } from '../steps/step-arguments.js';
 import { Cleanups } from './cleanups.js';
@@ -73,6 +69,7 @@ export type HoldLimit = (name: string, key: string, forMs: number) => Promise<vo
 
 /** The dependencies that all contexts of a node share. */
 interface ContextParts {
+  readonly clock: Clock;
   readonly children: ChildIntake;
   readonly nodeId: string;
   readonly route: InstanceRoute | undefined;
@@ -279,9 +276,8 @@ export class ExecutionContext
     if (!this.#stopReason()) this.#progress.set(value);
   }
 
-  override snooze(delay: Duration): void {
-    const ms = durationMs(delay);
-    if (ms === undefined) throw new InvalidSnoozeError(this.name, delay, DURATION_WORDS);
+  override snooze(delay: Duration | Date): void {
+    const ms = readSnoozeMs(this.name, delay, this.#parts.clock.now().getTime());
     const step = this.currentStep();
     if (step && !step.isOver) {
       const allowed =

@@ -4,10 +4,12 @@
  * invalid argument.
  */
 import { types } from 'node:util';
+import { InvalidSnoozeError } from '../../errors/execution-errors.js';
 import { InvalidStepError } from '../../errors/step-errors.js';
 import { TenantRequiredError } from '../../errors/tenant-error.js';
 import { cleanText } from '../../errors/wording.js';
 import { accept, type Input, isDate, isPlainObject, type RulesFor } from '../../support/input/reader.js';
+import { DURATION_WORDS, durationMs } from '../../support/input/values.js';
 import { JOB_LIMITS, JOB_RULES } from '../../jobs/job-rules.js';
 import { readRetry } from '../../jobs/retry-option.js';
 import {
@@ -84,6 +86,17 @@ const readReason = accept.when(
 export function readCancelReason(reason: unknown = 'No reason was given.'): string {
   const text = types.isNativeError(reason) ? reason.message : reason;
   return cleanText(readStepInput('ctx.cancel', 'reason', text, readReason), MAX_REASON_BYTES);
+}
+
+/**
+ * Returns the delay of `ctx.snooze`. A date in the past means no delay.
+ *
+ * @throws InvalidSnoozeError
+ */
+export function readSnoozeMs(jobName: string, delay: unknown, nowMs: number): number {
+  const ms = durationMs(isDate(delay) ? Math.max(0, delay.getTime() - nowMs) : delay);
+  if (ms === undefined) throw new InvalidSnoozeError(jobName, delay, `a valid Date or ${DURATION_WORDS}`);
+  return ms;
 }
 
 export function readTimer(call: string, time: unknown): TimerWait {

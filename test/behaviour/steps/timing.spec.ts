@@ -74,6 +74,7 @@ describe('the timing of steps on a real node', () => {
 
     it.each<[string, number, (ctx: JobContext) => Promise<unknown>]>([
       ['a sleep', 200, (ctx) => ctx.sleep('pause', 200)],
+      ['a sleep with a bare Date', 200, (ctx) => ctx.sleep('pause', new Date(nowMs() + 200))],
       ['a sleep until a date', 200, (ctx) => ctx.sleep('pause', { until: new Date(nowMs() + 200) })],
       ['the timeout of a signal', 200, (ctx) => ctx.waitForSignal('answer', Answered, { timeout: 200 })],
       ['a second sleep', 200, (ctx) => ctx.sleep('one', 100).then(() => ctx.sleep('two', 100))],

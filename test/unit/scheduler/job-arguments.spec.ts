@@ -344,6 +344,20 @@ describe('JobScheduler.cancelByTag', () => {
 });
 
 describe('JobScheduler.reschedule', () => {
+  it.each([
+    [DAY, { runAt: DAY }],
+    ['2h', { delayMs: 7_200_000 }],
+  ] as const)('accepts %j without an object around it', async (when, due) => {
+    const actions: unknown[] = [];
+    const { scheduler } = listScheduler({
+      store: {
+        control: async (action) => (actions.push(action), { matched: 0, changed: [], next: undefined }),
+      },
+    });
+    await scheduler.reschedule({ tag: 'a' }, when);
+    expect(actions).toMatchObject([due]);
+  });
+
   it.each<[string, unknown, string]>([
     [
       'a missing time',
@@ -356,7 +370,8 @@ describe('JobScheduler.reschedule', () => {
       'when must be an object with exactly one of delay and runAt, but it is {}',
     ],
     ['both delay and runAt', { delay: 1, runAt: DAY }, 'when must be .*, but it is { delay: 1'],
-    ['a bare Date', DAY, 'when must be an object with exactly one of .*, but it is 2026-11-30T00:00:00.000Z'],
+    ['an invalid bare Date', new Date('x'), 'when must be a valid Date .*, but it is Invalid Date'],
+    ['a timestamp', DAY.getTime(), 'when must be an object with the keys delay and runAt'],
     [
       'a delay with an unknown unit',
       { delay: '5 months' },

@@ -83,6 +83,7 @@ describe('createJobContext', () => {
   it('rejects the calls that the real context rejects', async () => {
     const ctx = createJobContext(Send);
     expect(() => ctx.snooze('soon' as never)).toThrow('INVALID_SNOOZE');
+    expect(() => ctx.snooze(new Date('x'))).toThrow(/INVALID_SNOOZE.* a valid Date/);
     expect(() => ctx.limit('stripe')).toThrow('LIMIT_NOT_FOUND');
     await expect(ctx.enqueue(Child, { n: 'one' } as never)).rejects.toThrow('PAYLOAD_INVALID');
     await expect(ctx.enqueue(Child, { n: 1 }, { dealy: 1 } as never)).rejects.toThrow('dealy');

@@ -266,6 +266,16 @@ describe('a handler that fails', () => {
 });
 
 describe('ctx.snooze', () => {
+  it.each([
+    [60_000, 60_000],
+    [-1, 0],
+  ])('with a Date that is %i ms ahead, delays the job by %i ms', async (aheadMs, delayMs) => {
+    const fixture: ExecutorFixture = new ExecutorFixture((_payload, ctx) =>
+      ctx.snooze(new Date(fixture.clock.now().getTime() + aheadMs)),
+    );
+    expect(await fixture.start().settlement).toEqual({ ...CLAIM, outcome: 'snoozed', delayMs });
+  });
+
   it('delays the job without using a retry, and the last call wins', async () => {
     const fixture = new ExecutorFixture((_payload, ctx) => {
       ctx.snooze('1m');

@@ -75,7 +75,7 @@ describe('the public types', () => {
     const messages = lines.join('\n');
     // The actions on jobs, which take an id or a filter, @Job, @Recurring and the modules: their overloads are few, and the mistake is named.
     const overloaded =
-      /Overload 1 of [2-5], '\((id|filter|tag|expression|options): |last overload gave .*\s.*(JobFilter|RescheduleWhen|Duration)|: JobDecorator<|No overload expects/;
+      /Overload 1 of [2-5], '\((id|filter|tag|expression|options): |last overload gave .*\s.*(JobFilter|RescheduleTime|Duration)|: JobDecorator<|No overload expects/;
     expect(lines.filter((line) => line.includes('No overload') && !overloaded.test(line))).toEqual([]);
     expect(messages).toContain('"payload.due is a Date: JSON would change it"');
     expect(messages).toContain('"payload.order.lines[].due is a Date: JSON would change it"');
