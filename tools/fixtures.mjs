@@ -156,8 +156,11 @@ async function toolsOfNest11(folder, env) {
 
   const page = await readFile(join(ROOT, 'docs', 'testing.md'), 'utf8');
   await writeQuickStart(join(folder, 'src'), page);
-  const tsc = ['node_modules/typescript/bin/tsc', '-p', 'tsconfig.commonjs.json'];
-  checks.equal('nest11: compiles with "module": "commonjs" alone', await node(folder, tsc), '');
+  checks.equal(
+    'nest11: every entry compiles with the oldest TypeScript and "module": "commonjs" alone',
+    await node(folder, ['oldest-typescript.js', join(ROOT, 'node_modules')]),
+    '',
+  );
 
   const [, recipe] = /## Jest and ESM.*?```json(.*?)```/s.exec(page);
   const config = {
