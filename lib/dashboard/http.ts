@@ -140,6 +140,22 @@ export function hasLocalhostHeader({ host = '' }: IncomingHttpHeaders): boolean 
   return /^(localhost|127\.0\.0\.1|\[::1\])(:\d+)?$/i.test(host);
 }
 
+const bodyCopies = new WeakMap<IncomingMessage, Buffer[]>();
+
+/** Copies a body while the app's parser reads it. That parser rounds long numbers, so `readJson` checks the copy. */
+export function copyBody(raw: IncomingMessage): void {
+  if (raw.method !== 'POST' || raw.headers['content-encoding']) return;
+  const chunks: Buffer[] = [];
+  let bytes = 0;
+  // Unlike `on`, `prependListener` does not start the stream, so a parser that comes later misses nothing.
+  raw.prependListener('data', (chunk: Buffer | string) => {
+    bytes += Buffer.byteLength(chunk);
+    if (bytes <= MAX_BODY_BYTES) chunks.push(Buffer.from(chunk));
+    else bodyCopies.delete(raw);
+  });
+  bodyCopies.set(raw, chunks);
+}
+
 /** Returns the parsed JSON body of a request, whether or not the app's body parser has already read the body. */
 export async function readJson({ raw, request }: Call): Promise<unknown> {
   // An HTML form cannot send this content type, so a form on another site cannot trigger an action.
@@ -155,7 +171,8 @@ export async function readJson({ raw, request }: Call): Promise<unknown> {
         : JSON.stringify(body, refuseRounded);
     requireSmall(Buffer.byteLength(text));
     const json: unknown = JSON.parse(text);
-    const inexact = findInexactNumber(Buffer.isBuffer(request.rawBody) ? request.rawBody.toString() : text);
+    const sent = Buffer.isBuffer(request.rawBody) ? [request.rawBody] : (bodyCopies.get(raw) ?? []);
+    const inexact = findInexactNumber(Buffer.concat(sent).toString() || text);
     if (inexact !== undefined) throw inexactNumber(inexact);
     return json;
   } catch (error) {
@@ -166,8 +183,8 @@ export async function readJson({ raw, request }: Call): Promise<unknown> {
 }
 
 /**
- * A `JSON.stringify` replacer that rejects numbers that may have been rounded. The app's body parser has discarded the
- * original digits, so the size of a number is the only sign of rounding.
+ * A `JSON.stringify` replacer that rejects numbers that may have been rounded. Without a copy of the body,
+ * the size of a number is the only sign of rounding.
  */
 function refuseRounded(_key: string, value: unknown): unknown {
   if (mayBeRounded(value)) throw inexactNumber(`near ${String(value)}`);

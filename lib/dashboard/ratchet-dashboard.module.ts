@@ -3,7 +3,7 @@
  * runs first, so that the guard can read the session. Global guards, pipes, interceptors, filters and versioning do not
  * apply, because they are meant for the app's own API.
  */
-import type { IncomingMessage, ServerResponse } from 'node:http';
+import type { IncomingMessage, Server, ServerResponse } from 'node:http';
 import {
   type DynamicModule,
   type FactoryProvider,
@@ -35,6 +35,7 @@ import { InstanceRouter } from './instance-router.js';
 import {
   stripSegments,
   type Call,
+  copyBody,
   REMOVED_APP_HEADERS,
   isExactSpelling,
   MAX_BODY_BYTES,
@@ -75,7 +76,10 @@ export interface RatchetDashboardAsyncOptions<Request = DashboardRequest> extend
 interface Fastify {
   all(
     url: string,
-    options: { bodyLimit: number },
+    options: {
+      bodyLimit: number;
+      onRequest(request: Pick<Call, 'raw'>, reply: unknown, done: () => void): void;
+    },
     handler: (request: Call['request'] & Pick<Call, 'raw'>, reply: FastifyReply) => Promise<unknown>,
   ): void;
 }
@@ -180,7 +184,16 @@ export class RatchetDashboardModule implements NestModule {
     const { httpAdapter } = this.host;
     if (httpAdapter.getType() === 'fastify')
       mountOnFastify(httpAdapter.getInstance<Fastify>(), fullPath, answer);
-    else consumer.apply(expressMiddleware(answer)).forRoutes(path);
+    else {
+      consumer.apply(expressMiddleware(answer)).forRoutes(path);
+      // Only a listener of the server sees a request before the app's body parser does.
+      (httpAdapter.getHttpServer() as Partial<Server> | undefined)?.prependListener?.(
+        'request',
+        (raw: IncomingMessage) => {
+          if (raw.url?.includes(`${path}/`)) copyBody(raw);
+        },
+      );
+    }
     loggerOf('RatchetDashboard').log(
       `The dashboard is at ${fullPath}${guard ? '' : ' (localhost only, because it has no guard)'}.`,
     );
@@ -230,8 +243,12 @@ function expressMiddleware(answer: Answer) {
  */
 function mountOnFastify(fastify: Fastify, path: string, answer: Answer): void {
   const segments = path.split('/').length - 1;
+  const onRequest = ({ raw }: Pick<Call, 'raw'>, _reply: unknown, done: () => void): void => {
+    copyBody(raw);
+    done();
+  };
   for (const route of [path, `${path}/*`]) {
-    fastify.all(route, { bodyLimit: MAX_BODY_BYTES }, async (request, response) => {
+    fastify.all(route, { bodyLimit: MAX_BODY_BYTES, onRequest }, async (request, response) => {
       const { raw } = request;
       const url = stripSegments(raw.url, segments);
       const mountedAt = raw.url?.slice(0, raw.url.length - url.length);

@@ -16,6 +16,7 @@ import { type DashboardGuardContext, RatchetDashboardModule } from 'nestjs-ratch
 import { RatchetTestingModule } from 'nestjs-ratchet/testing';
 import { map } from 'rxjs';
 import { ask, PAUSE, WebApps } from './support.js';
+import { until } from '../../support/until.js';
 
 interface WithSession {
   user?: string;
@@ -152,9 +153,22 @@ describe.each(['express', 'fastify'])('the dashboard on %s', (platform) => {
       expect(await send('"payload":"[1234567890123456789]"')).toBe(400);
       expect(await send('"payload":1e999')).toBe(400);
       expect(await send('"key":9007199254740993')).toBe(400);
-      if ('rawBody' in options) expect(await send('"payload":0.12345678901234567891')).toBe(400);
+      expect(await send('"payload":0.12345678901234567891')).toBe(400);
+      expect(await send('"payload":1.00000000000000000001')).toBe(400);
+      expect(await send('"payload":0.30000000000000004')).toBe(200);
     },
   );
+
+  it('gets the whole body behind middleware that waits before the body parser', async () => {
+    const prepare = (app: INestApplication) =>
+      app.use((request: { complete: boolean }, _response: unknown, next: () => void) => {
+        void until(() => request.complete).then(() => setImmediate(next));
+      });
+    const { url } = await apps.listen({ platform, prepare, imports: [RatchetDashboardModule.forRoot()] });
+    expect((await ask(`${url}/ratchet/api/preview`, {}, '{"kind":"signal","signal":"paid"}')).status).toBe(
+      200,
+    );
+  });
 
   it.each<[string, (app: INestApplication) => unknown]>([
     ['/ratchet', (app) => app.setGlobalPrefix('api', { exclude: ['ratchet'] })],
