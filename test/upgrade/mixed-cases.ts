@@ -1,9 +1,11 @@
 /** A real node of the last release creates the schema, and keeps running while a new node migrates the schema and joins it. */
 import { type ChildProcess, fork } from 'node:child_process';
+import { readFileSync } from 'node:fs';
 import { afterAll, beforeAll, describe, expect, it } from '@jest/globals';
 import * as ratchet from 'nestjs-ratchet';
 import { Apps } from '../support/module/app.js';
 import { compileRelease, hasRelease, LAST_RELEASE } from '../support/last-release.mjs';
+import { runShellScript } from '../support/mongodb/shell.js';
 import { until } from '../support/until.js';
 import { type AppDatabase } from './app-database.mjs';
 import { defineMixedApp } from './mixed-app.mjs';
@@ -22,19 +24,30 @@ function describeCases(store: string, openEmpty: () => Promise<AppDatabase>): vo
   let mixed: ReturnType<typeof defineMixedApp>;
   let scheduler: ratchet.JobScheduler;
   let buckets: ratchet.RatchetBuckets;
+  let library: string;
+
+  function startOldNode(logged = errors): Promise<void> {
+    oldNode = fork(new URL('mixed-node.mjs', import.meta.url), [database.url, library], { execArgv: [] });
+    return new Promise((resolve, reject) => {
+      oldNode.on('message', ({ error }: { error?: string }) => (error ? logged.push(error) : resolve()));
+      oldNode.on('close', () => reject(new Error(`The old node did not start. ${logged.join('\n')}`)));
+    });
+  }
+
+  function bootNew(options: ratchet.RatchetModuleOptions = {}) {
+    const imports = [
+      ratchet.RatchetModule.forRoot({ ...mixed.options, ...database.ownConnection(), ...options }),
+    ];
+    const logger = { log() {}, warn() {}, error: (message: unknown) => void errors.push(message) };
+    return apps.boot({ imports, providers: [mixed.Handlers] }, (builder) => builder.setLogger(logger));
+  }
 
   beforeAll(async () => {
-    const { library } = compileRelease(LAST_RELEASE, `mixed-${store}`);
+    ({ library } = compileRelease(LAST_RELEASE, `mixed-${store}`));
     database = await openEmpty();
-    oldNode = fork(new URL('mixed-node.mjs', import.meta.url), [database.url, library], { execArgv: [] });
-    await new Promise<void>((resolve, reject) => {
-      oldNode.on('message', ({ error }: { error?: string }) => (error ? errors.push(error) : resolve()));
-      oldNode.on('exit', () => reject(new Error(`The old node did not start. ${errors.join('\n')}`)));
-    });
+    await startOldNode();
     mixed = defineMixedApp(ratchet, database, 'new');
-    const metadata = { imports: [ratchet.RatchetModule.forRoot(mixed.options)], providers: [mixed.Handlers] };
-    const logger = { log() {}, warn() {}, error: (message: unknown) => void errors.push(message) };
-    const app = await apps.boot(metadata, (builder) => builder.setLogger(logger));
+    const app = await bootNew();
     scheduler = app.get(ratchet.JobScheduler);
     buckets = app.get(ratchet.RatchetBuckets);
     await until(() => app.get(ratchet.RatchetEncryption).status()?.writes === 'encrypted');
@@ -114,7 +127,7 @@ function describeCases(store: string, openEmpty: () => Promise<AppDatabase>): vo
     ]);
   });
 
-  // This case is last, because it kills the old node.
+  // The cases above need the old node, which this case kills.
   it('the new node rescues the job of the old node when that node is killed', async () => {
     const job = await scheduler.enqueue(mixed.jobs.Echo, { hangsOn: 'old' }, { lane: 'old' });
     await until(async () => (await callsOf(job.id)).length > 0);
@@ -124,4 +137,27 @@ function describeCases(store: string, openEmpty: () => Promise<AppDatabase>): vo
     expect(await job.result()).toMatchObject({ release: 'new' });
     expect(await scheduler.get(job.id)).toMatchObject({ crashes: 1, executions: 2 });
   });
+
+  it("the old node runs a tenant's encrypted job after the rollback in docs/upgrading.md", async () => {
+    const page = readFileSync(new URL('../../docs/upgrading.md', import.meta.url), 'utf8');
+    const [, sql = '', script = ''] = /## Rolling back.*?Run `(.*?)`.*?```js(.*?)```/s.exec(page) ?? [];
+    await apps.closeAll();
+    const app = await bootNew({
+      context: { capture: () => undefined, run: (_saved, _ctx, next) => next(), tenant: 'id' },
+    });
+    await until(() => app.get(ratchet.RatchetMonitor).snapshot().waitingFeatures === undefined);
+    const { id } = await app
+      .get(ratchet.JobScheduler)
+      .forTenant('acme')
+      .enqueue(mixed.jobs.Parent, { childLane: 'old' }, { lane: 'old' });
+    await apps.closeAll();
+    await expect(startOldNode([])).rejects.toThrow(database.query ? `"${sql}"` : 'lacks: tenant.');
+
+    await (database.query?.(sql) ?? runShellScript(database.url, script));
+    await startOldNode();
+    const reader = await bootNew({ worker: false });
+    expect(await reader.get(ratchet.JobScheduler).handle(id).result()).toEqual([
+      { release: 'old', tenant: { id: 'acme' }, payload: { from: 'old' } },
+    ]);
+  }, 60_000);
 }

@@ -13,6 +13,8 @@ const { Handlers, options } = defineMixedApp(ratchet, await openAppDatabase(url,
 class App {}
 Module({ imports: [ratchet.RatchetModule.forRoot(options)], providers: [Handlers] })(App);
 const logger = { log() {}, warn() {}, error: (message) => process.send({ error: String(message) }) };
-await NestFactory.createApplicationContext(App, { logger });
 process.on('disconnect', () => process.exit());
-process.send({ isReady: true });
+await NestFactory.createApplicationContext(App, { logger }).then(
+  () => process.send({ isReady: true }),
+  (error) => process.send({ error: String(error) }, () => process.exit(1)),
+);

@@ -187,7 +187,7 @@ interface Reply {
     expect((await scheduler.diagnose()).map(({ code }) => code)).not.toContain('feature_waiting');
     for (const migrations of ['auto', 'off'])
       await expect(bootOld({ migrations })).rejects.toThrow(
-        /Node "old" .* may not start, .* lacks: context, debounce, expiry\. .* run "delete from ratchet\.feature"/,
+        /Node "old" .* may not start, .* lacks: context, debounce, expiry\. .* run "delete from ratchet\.feature where name in \('context', 'debounce', 'expiry'\)"/,
       );
 
     await apps.closeAll();

@@ -11,6 +11,7 @@ import { KEY_NUMBERS } from './0020-key-numbers.js';
 import { LAST_SUCCESS } from './0020-last-success.js';
 import { LOCKS } from './0020-locks.js';
 import { MERGE } from './0020-merge.js';
+import { NODE_FEATURES } from './0020-node-features.js';
 import { ORDER_KEY } from './0020-order-key.js';
 import { PARTITIONS } from './0020-partitions.js';
 import { SIGNALS } from './0020-signals.js';
@@ -77,6 +78,7 @@ export const refinements: Migration = {
     PARTITIONS,
     LAST_SUCCESS,
     FAILURE_JOBS,
+    NODE_FEATURES,
     TENANT_INDEXES,
     SIGNALS,
     TENANT_OWNERS,
