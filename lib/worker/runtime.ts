@@ -242,6 +242,7 @@ export class RatchetRuntime
 
   /** Nest calls this hook. It calls {@link RatchetRuntime.close}. */
   onApplicationShutdown(): Promise<void> {
+    exitOnSignalAsPid1();
     return this.close();
   }
 
@@ -409,11 +410,12 @@ export class RatchetRuntime
       `Received ${signal}, and the app has no listener for it. Ratchet drains its jobs before the process exits. ` +
         'Call app.enableShutdownHooks() to close the rest of the app too.',
     );
-    return this.close();
+    // A process with PID 1, as in a container, survives an unhandled signal and may still enqueue jobs. So the
+    // connections stay open in that case.
+    return process.pid === 1 ? this.drain() : this.close();
   }
 
   async #drain(deadline: DrainDeadline): Promise<void> {
-    exitOnSignalAsPid1();
     const signals = this.#node && new DrainSignals();
     this.#unwatchSignals();
     try {

@@ -131,10 +131,7 @@ function onSignal(signal: Signal): void {
   // listener. If signal-exit saw no other listener, it would end the process immediately.
   void Promise.resolve().then(() => {
     const all = [...shutdowns].map((shutDown) => shutDown(signal));
-    void Promise.allSettled(all).then(() => {
-      if (process.pid === 1 && !othersListen(process, signal)) process.exit(exitCodeOf(signal));
-      else process.kill(process.pid, signal);
-    });
+    void Promise.allSettled(all).then(() => process.kill(process.pid, signal));
   });
 }
 
