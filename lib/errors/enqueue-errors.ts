@@ -200,7 +200,7 @@ export class TransactionReleasedError extends RatchetError {
 
 /**
  * The transaction belongs to a database that does not have Ratchet's tables, or to another `MongoClient` than that of
- * `mongoStore`.
+ * `mongoStore`. Open the transaction on Ratchet's database, and on MongoDB with the same client.
  */
 export class ForeignTransactionError extends RatchetError {
   override readonly code = 'FOREIGN_TRANSACTION';
@@ -295,7 +295,8 @@ export interface PayloadIssue {
 }
 
 /**
- * The payload does not match the schema.
+ * The payload does not match the schema. Correct the payload. For jobs from older code, see
+ * docs/jobs/changing-definitions.md.
  *
  * `issues` lists the problems.
  */

@@ -27,7 +27,8 @@ export class UnrecoverableError extends RatchetError {
 }
 
 /**
- * The execution exceeded its `timeout`.
+ * The execution exceeded its `timeout`. Raise `timeout`, or divide the work into steps.
+ * See docs/handlers.md#retries-and-timeouts.
  *
  * A timeout counts as a normal failure, so retries and backoff apply.
  */
@@ -203,8 +204,8 @@ export class NestedTransactionOpenError extends RatchetError {
 }
 
 /**
- * A transactional handler lost its connection before the commit. This counts as a failure of the job, but on MongoDB
- * only after 30 s of trouble.
+ * A transactional handler lost its connection before the commit. This counts as a failure of the job. For the
+ * exception on MongoDB, see docs/mongodb.md#when-the-server-has-trouble.
  *
  * Nothing in the transaction was saved.
  */
@@ -237,7 +238,7 @@ export class TransactionEndedByHandlerError extends RatchetError {
 }
 
 /**
- * `ctx.manager` or `ctx.transaction` was used after the handler ended.
+ * `ctx.manager` or `ctx.transaction` was used after the handler ended. Await every query before the handler returns.
  *
  * The statement was not sent.
  */

@@ -28,7 +28,8 @@ export class InvalidJobDefinitionError extends RatchetError {
 }
 
 /**
- * Two methods or functions handle one job, or two modules provide the same class.
+ * Two methods or functions handle one job, or two modules provide the same class. Keep one handler, and list its class
+ * in only one module.
  *
  * The same applies to two failure handlers.
  */

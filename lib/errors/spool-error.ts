@@ -1,7 +1,9 @@
 /** The errors of the spool, thrown by lib/client/spool. The classes are not exported, so users compare the codes. */
 import { RatchetError } from './ratchet-error.js';
 
-/** The database is away, and this kind of job cannot go to the spool. Enqueue it again later. See docs/spool.md. */
+/**
+ * The database is unavailable, and this kind of job cannot go to the spool. Enqueue it again later. See docs/spool.md.
+ */
 export class NotSpooledError extends RatchetError {
   readonly code = 'ENQUEUE_NOT_SPOOLED';
   override readonly retryable = true;

@@ -32,6 +32,7 @@ export class InvalidStepError extends RatchetError {
 
 /**
  * A step has no retries left. `error.step` names the step, and `error.failure` describes its error.
+ * Fix the cause, and redrive the job. See docs/steps.md#retries.
  *
  * `ctx.step` rejects with this error. Unless the handler catches it, the job fails permanently. The error must be the
  * same in every replay, so it has the recorded `failure` instead of the original error object. Its `stack` starts with

@@ -21,7 +21,7 @@ export interface StuckJob {
 
 /** The state of the spool in one process. */
 export interface SpoolStatus {
-  /** True while new jobs go to the spool, because the database is away. */
+  /** True while new jobs go to the spool, because the database is unavailable. */
   readonly active: boolean;
   /** The error of the last `put`, if that call failed during this outage and within the last 30 seconds. */
   readonly problem?: string;

@@ -342,7 +342,7 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
         actions?: boolean | undefined;
       }
     | undefined;
-  /** Stores new jobs in a second place while the database is away. See docs/spool.md. */
+  /** Stores new jobs in a second place while the database is unavailable. See docs/spool.md. */
   spool?:
     | {
         /**
