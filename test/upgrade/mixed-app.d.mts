@@ -16,5 +16,8 @@ export function defineMixedApp(
   >;
   readonly Baton: Ratchet.SignalDefinition<string>;
   readonly tenant: AsyncLocalStorage<string>;
-  readonly options: Ratchet.RatchetModuleOptions;
+  readonly options: Pick<
+    Ratchet.RatchetSettings,
+    'nodeId' | 'lanes' | 'serveLanes' | 'heartbeat' | 'poll' | 'context' | 'encryption'
+  >;
 };

@@ -63,7 +63,6 @@ export function defineMixedApp(ratchet, database, release) {
   }
 
   const options = {
-    ...database.ownConnection(),
     nodeId: release,
     lanes: { [release]: {} },
     serveLanes: [release],

@@ -34,7 +34,7 @@ function describeCases(store: string, openEmpty: () => Promise<AppDatabase>): vo
     });
   }
 
-  function bootNew(options: ratchet.RatchetModuleOptions = {}) {
+  function bootNew(options: Pick<ratchet.RatchetSettings, 'context' | 'worker'> = {}) {
     const imports = [
       ratchet.RatchetModule.forRoot({ ...mixed.options, ...database.ownConnection(), ...options }),
     ];

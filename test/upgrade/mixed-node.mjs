@@ -8,10 +8,14 @@ import { defineMixedApp } from './mixed-app.mjs';
 const [url, library] = process.argv.slice(2);
 const ratchet = await import(library);
 const { mongoStore } = isMongoUrl(url) ? await import(new URL('stores/mongodb/index.js', library).href) : {};
-const { Handlers, options } = defineMixedApp(ratchet, await openAppDatabase(url, mongoStore), 'old');
+const database = await openAppDatabase(url, mongoStore);
+const { Handlers, options } = defineMixedApp(ratchet, database, 'old');
 
 class App {}
-Module({ imports: [ratchet.RatchetModule.forRoot(options)], providers: [Handlers] })(App);
+Module({
+  imports: [ratchet.RatchetModule.forRoot({ ...options, ...database.ownConnection() })],
+  providers: [Handlers],
+})(App);
 const logger = { log() {}, warn() {}, error: (message) => process.send({ error: String(message) }) };
 process.on('disconnect', () => process.exit());
 await NestFactory.createApplicationContext(App, { logger }).then(

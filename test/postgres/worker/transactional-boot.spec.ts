@@ -33,7 +33,7 @@ class Orders {
   @Job(defineJob('mail'))
   async mail(_payload: unknown, ctx: JobContext): Promise<void> {
     // Not { transactional: true }.
-    await ctx.step('send', () => {}, { transactional: false });
+    await ctx.step('send', () => {}, { transactional: false } as object);
   }
 }
 
