@@ -20,17 +20,21 @@ type SavedValues = { readonly requestId?: string; readonly [key: string]: unknow
 
 /** The options of {@link fromCls}. A key may be a path, such as `'user.id'`. */
 export interface FromClsOptions<Saved = SavedValues> {
-  /** The key of the CLS store that holds the tenant. */
+  /** The key that holds the tenant. A key may be a path, such as `'user.tenantId'`. @see docs/tenants.md */
   tenant?: string | undefined;
-  /** The other keys to save with a job, as JSON. `cls.getId()` is saved as `requestId`, or as `clsId` if you list that key. */
+  /** The other keys to save, as JSON. `cls.getId()` is saved as `requestId`, or as `clsId` if you list `requestId`. */
   keys?: readonly string[] | undefined;
-  /** Derives tags from the saved values. See the module option `context.tags`. */
+  /**
+   * Derives tags from the saved values.
+   *
+   * See the module option `context.tags`.
+   */
   tags?(saved: Saved): readonly string[];
   /** The keys that a schedule keeps besides the tenant. Defaults to none with `tenant`, and otherwise to `keys`. */
   keepInSchedules?: readonly string[] | undefined;
   /** A `connectionName`, an injected `TransactionHost`, or `false` to ignore the plugin. Defaults to the unnamed connection. */
   transactionHost?: string | { readonly tx: unknown } | false | undefined;
-  /** Resolves the proxy providers before each job that has saved values. Defaults to true, as in `ClsMiddleware`. */
+  /** Resolves the proxy providers before each job that has saved values. Defaults to `true`, as in `ClsMiddleware`. */
   resolveProxyProviders?: boolean | undefined;
 }
 

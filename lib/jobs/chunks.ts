@@ -14,27 +14,32 @@ export type ChunkKey = string | number | bigint | boolean | null | undefined;
 
 /** The option `chunk` of `@Job`. It decides which jobs share one call of the handler. */
 export interface ChunkOptions<Payload = unknown> {
-  /** The maximum number of jobs in one call, from 1 to 10 000. A full chunk starts as soon as a slot is free. */
+  /** The most jobs in one call, up to 10 000. A full chunk starts once a slot is free. */
   readonly size: number;
   /**
-   * How long a chunk that is not full waits for more jobs, counted from its first job. The wait uses no slot, and does
-   * not count towards the timeout. With `0`, a chunk takes the jobs that are due at that moment. So does a chunk that
-   * a limit keeps from growing.
+   * How long a chunk waits for more jobs after the first. With `0`, it takes the jobs that are due.
+   *
+   * A chunk that a limit keeps from growing does not wait either. The wait uses no slot, and does not count towards the
+   * timeout.
    *
    * @defaultValue `'1s'`
    */
   readonly wait?: Duration;
   /**
-   * Returns the key of a job. A chunk holds only jobs with the same key. If this function throws, only that job fails.
+   * Returns a string or number for a payload. The jobs of a chunk share their key and tenant (docs/tenants.md).
+   *
+   * If this function throws, only that job fails. Without `key`, all jobs of the definition have the same key.
    *
    * @param context - The value that the module option `context` has saved with the job, if any.
-   * @defaultValue none: all jobs of the definition can share a chunk
+   * @defaultValue none
    */
   // eslint-disable-next-line @typescript-eslint/no-invalid-void-type -- the function is called without its object
   key?(this: void, payload: Payload, context?: unknown): ChunkKey;
   /**
-   * Retries failed jobs in smaller chunks, so that one bad job does not take the others to the dead letter. The first
-   * retry keeps `size`, later retries are smaller, and a job's last attempt runs alone. Each attempt counts as usual.
+   * Retries in smaller chunks, so that one bad job does not take the others to the dead letter.
+   *
+   * The first retry keeps `size`, later retries are smaller, and a job's last attempt runs alone. Each attempt counts
+   * as usual.
    *
    * @defaultValue `false`
    */

@@ -13,7 +13,9 @@ import { LIMIT_RULES, type LimitDefinition, type LimitKey, limitOf } from './lim
 /** Merges the calls of `enqueue` that follow each other quickly into one job, which gets the last payload. */
 export interface DebounceOptions<Payload = unknown> {
   /**
-   * Only calls with the same key are merged. The key must be a string of 1 to 200 characters, or a number.
+   * Only calls with the same definition and key are merged. Without `key`, the definition alone decides.
+   *
+   * The key must be a string of 1 to 200 characters, or a number.
    *
    * @defaultValue none: all calls for this definition are merged
    */
@@ -21,9 +23,10 @@ export interface DebounceOptions<Payload = unknown> {
   /** The job is due when there has been no call for this long. */
   period: Duration;
   /**
-   * The job is due at most this long after its first call, even if further calls keep coming.
+   * The job is due at most this long after its first call. Without `maxWait`, steady calls postpone the job
+   * indefinitely.
    *
-   * @defaultValue none: steady calls postpone the job for as long as they last
+   * @defaultValue none
    */
   maxWait?: Duration | undefined;
 }

@@ -29,15 +29,24 @@ export interface IdempotencyKey {
 export type EnqueueWhen =
   | {
       /**
-       * How long the job waits before it is due. The delay counts from when the job is inserted, by the database's
-       * clock.
+       * How long until the job is due.
+       *
+       * The delay counts from when the job is inserted, by the database's clock.
+       *
+       * @see docs/enqueueing.md#delaying-a-job
        */
       delay?: Duration | undefined;
       runAt?: undefined;
     }
   | {
       delay?: undefined;
-      /** The time at which the job is due. With a time in the past, the job is due immediately. */
+      /**
+       * The due time, instead of `delay`.
+       *
+       * With a time in the past, the job is due immediately.
+       *
+       * @see docs/enqueueing.md#delaying-a-job
+       */
       runAt?: Date | undefined;
     };
 
@@ -51,7 +60,7 @@ export interface EnqueueOverrides extends PlainAttributes, WithRetry {
   priority?: JobPriority | undefined;
   /** The lane (queue) in which the job runs. @defaultValue the definition's `lane` */
   lane?: string | undefined;
-  /** Labels by which you can find the job. At most 20 tags, each 1 to 100 characters long. */
+  /** Up to 20 labels for finding the job, each of 1 to 100 characters. @see docs/jobs/defining.md#tags */
   tags?: readonly string[] | undefined;
   /** The delay before a retry. @defaultValue the definition's `backoff` at the time of the failure */
   backoff?: Backoff | undefined;
@@ -60,17 +69,24 @@ export interface EnqueueOverrides extends PlainAttributes, WithRetry {
    */
   timeout?: Duration | undefined;
   /**
-   * How long after its first due time the job may still start. A job that is too old fails with the code `JOB_EXPIRED`.
+   * How late the job may still start.
    *
+   * The age counts from the first due time. A job that is too old fails with the code `JOB_EXPIRED`.
+   *
+   * @see docs/enqueueing.md#expiry
    * @defaultValue the definition's `expiresIn` at the time of each attempt
    */
   expiresIn?: Duration | undefined;
-  /** JSON that is stored with the job, at most 16 kB. The handler reads it from `ctx.metadata`. */
+  /** Up to 16 kB of JSON, which the handler reads as `ctx.metadata`. */
   metadata?: unknown;
   /**
-   * Groups jobs for their concurrency and rate limits, for example by customer. Pass a string of 1 to 200 characters,
-   * or a number. It is used instead of the values that the limits' `key` functions return. If no limit has a `key`
-   * function, the definition's own `concurrency` and `rateLimit` apply to each `limitKey` separately.
+   * The job's key, such as a customer id, for limits that count each key separately.
+   *
+   * Pass a string of 1 to 200 characters, or a number. It is used instead of the values that the limits' `key`
+   * functions return. If no limit has a `key` function, the definition's own `concurrency` and `rateLimit` apply to
+   * each `limitKey` separately.
+   *
+   * @see docs/limits-reference.md#options
    */
   limitKey?: string | number | undefined;
 }
@@ -108,8 +124,12 @@ export interface EnqueueKeys {
  */
 export interface EnqueueTransaction<Transaction = DefaultTransaction> {
   /**
-   * An active transaction, as your database client passes it to a transaction callback. The jobs exist only if this
-   * transaction commits. With `false`, the jobs are committed separately, even inside a transaction.
+   * Saves the job in your transaction.
+   *
+   * Pass an active transaction, as your database client passes it to a transaction callback. The jobs exist only if
+   * this transaction commits. With `false`, the jobs are committed separately, even inside a transaction.
+   *
+   * @see docs/enqueueing.md#in-your-transaction
    */
   transaction?: Transaction | undefined;
 }
@@ -120,13 +140,14 @@ export type EnqueueItemOptions = EnqueueOverrides & EnqueueKeys & EnqueueWhen;
 /** The default durability. The call resolves when the job is committed, or has been written in your transaction. */
 export interface SavedDurability {
   /**
-   * When the call resolves.
+   * `'buffered'` returns without waiting for the commit.
    *
    * - `'saved'`: the call resolves when the job is committed.
    * - `'buffered'`: the call resolves immediately, and the job is saved a moment later, together with other jobs. The
    *   handle's `saved` promise reports the result. This cannot be combined with `businessKey`, `idempotencyKey` or a
    *   transaction.
    *
+   * @see docs/enqueueing.md#without-waiting-for-the-commit
    * @defaultValue `'saved'`
    */
   durability?: 'saved' | undefined;
@@ -163,16 +184,20 @@ export type EnqueueNamedOptions<Transaction = DefaultTransaction> = (
   EnqueueOptions<Transaction> | BufferedEnqueueOptions<Transaction>
 ) & {
   /**
-   * The version of the payload's format.
+   * For `enqueueNamed`: the version of the payload's format.
    *
+   * @see docs/enqueueing.md#without-the-definition
    * @defaultValue the definition's `version` if this process has the definition, and otherwise `1`
    */
   version?: number | undefined;
   /**
-   * The key that the definition's `debounce` or ordered limit computes for this payload: a string of 1 to 200 characters,
-   * or a number. With it, the job takes its position among the jobs of that key at once. If the worker computes another
-   * key, it moves the job and logs a warning. A process that has the definition computes the key itself.
+   * For `enqueueNamed`: keeps the job in order among the jobs of this key.
    *
+   * Pass the key that the definition's `debounce` or ordered limit computes for this payload: a string of 1 to 200
+   * characters, or a number. The job then takes its position at once. If the worker computes another key, it moves the
+   * job and logs a warning. A process that has the definition computes the key itself.
+   *
+   * @see docs/enqueueing.md#without-the-definition
    * @defaultValue none: the job gets its key when a node first claims it, so later jobs can overtake it
    */
   orderKey?: string | number | undefined;

@@ -48,84 +48,133 @@ import type { HandlerFault, HandlerKey, InferMethod } from './type-messages.js';
  */
 export interface JobPolicy<Payload = unknown> extends WithRetry, LimitPolicy<Payload> {
   /**
-   * Cluster-wide limits that this job shares with other jobs. Create them with `defineLimit`. This is unrelated to
-   * `forRoot({ limits })`, which sets sizes in bytes.
+   * Up to ten shared limits from `defineLimit`.
+   *
+   * They apply to the whole cluster. This is unrelated to `forRoot({ limits })`, which sets sizes in bytes.
+   *
+   * @see docs/limits.md#one-limit-for-several-kinds-of-jobs
    */
   limits?: readonly LimitDefinition<NoInfer<Payload>>[] | undefined;
   /**
-   * The instance, or the group of instances, that stores and runs the jobs. Every other instance rejects them. See the
-   * module options `name` and `group`.
+   * The instance or group that stores and runs the jobs.
    *
+   * Every other instance rejects them. See the module options `name` and `group`.
+   *
+   * @see docs/instances.md
    * @defaultValue `'default'`, the instance without a name
    */
   instance?: string | undefined;
-  /** The lane (queue) in which the jobs run. @defaultValue `'default'` */
+  /**
+   * The job's queue.
+   *
+   * @see docs/lanes.md
+   * @defaultValue `'default'`
+   */
   lane?: string | undefined;
-  /** How urgent the jobs are. @defaultValue `'normal'` */
+  /**
+   * The job's urgency.
+   *
+   * @see docs/lanes.md
+   * @defaultValue `'normal'`
+   */
   priority?: JobPriority | undefined;
-  /** How many times a job is retried after a failure. The first attempt does not count. @defaultValue `3` */
+  /**
+   * How often a job is retried.
+   *
+   * The first attempt does not count.
+   *
+   * @see docs/handlers.md#retries-and-timeouts
+   * @defaultValue the module option `maxRetries`
+   */
   maxRetries?: number | undefined;
-  /** The delay before a retry. @defaultValue the module option `backoff` */
+  /**
+   * The delay before a retry.
+   *
+   * @see docs/handlers.md#retries-and-timeouts
+   * @defaultValue the module option `backoff`
+   */
   backoff?: Backoff | undefined;
   /**
-   * The longest time that one execution may run. @defaultValue the module option `timeout`, which is unset by default
+   * How long one execution may run.
+   *
+   * @see docs/handlers.md#retries-and-timeouts
+   * @defaultValue the module option `timeout`, which is unset by default
    */
   timeout?: Duration | undefined;
   /**
-   * How long after its first due time a job may still start. The age is checked before each attempt, and a job that is
-   * too old fails with the code `JOB_EXPIRED`. A job that has recorded a step no longer expires.
+   * Fails a job that would start too late.
    *
+   * The age counts from the first due time, and is checked before each attempt. A job that is too old fails with the
+   * code `JOB_EXPIRED`. A job that has recorded a step no longer expires.
+   *
+   * @see docs/enqueueing.md#expiry
    * @defaultValue none: jobs never expire
    */
   expiresIn?: Duration | undefined;
   /**
-   * Merges the calls of `enqueue` that have the same key into one job, which runs with the last payload. The jobs of a
-   * key never run at the same time. While one runs, further calls are merged into the next job.
+   * Merges quickly repeated calls into one job.
    *
+   * Calls of `enqueue` are merged if they have the same key, and the job runs with the last payload. The jobs of a key
+   * never run at the same time. While one runs, further calls are merged into the next job.
+   *
+   * @see docs/enqueueing.md#debounce
    * @example
    * defineJob<{ id: string }>('document.index', { debounce: { key: ({ id }) => id, period: '30s', maxWait: '5m' } });
    */
   debounce?: DebounceOptions<Payload> | undefined;
   /**
-   * Tags for every job of this definition, or a function that derives them from the payload. They are added to the
-   * `tags` of the call. The job passes them on to its children, and to their children.
+   * Tags for every job, which its children inherit.
    *
+   * A function derives the tags from the payload. They are added to the `tags` of the call, and reach all descendants.
+   *
+   * @see docs/jobs/defining.md#tags
    * @example
    * defineJob<{ tenant: string }>('report.build', { tags: ({ tenant }) => [`tenant:${tenant}`] });
    */
   tags?: JobTags<Payload> | undefined;
   /**
-   * With `'drop'`, a job that succeeds is deleted with its result, instead of being kept in the history.
+   * `'drop'` deletes a job when it succeeds.
    *
+   * The job's result is deleted too.
+   *
+   * @see docs/jobs/retention.md#not-keeping-successful-jobs
    * @defaultValue `'keep'`
    */
   history?: 'keep' | 'drop' | undefined;
   /**
-   * Stores the lines of `ctx.logger` with the job. Read them with `scheduler.logs(id)`.
+   * `true` stores the lines of `ctx.logger` with the job.
    *
+   * Read them with `scheduler.logs(id)`.
+   *
+   * @see docs/jobs/logs.md
    * @defaultValue the module option `keepLogs`, which defaults to `false`
    */
   keepLogs?: boolean | undefined;
   /**
-   * With `false`, the job's values stay readable in the database although the module option `encryption` is set. Signals
-   * are always encrypted.
+   * `false` keeps the job's values readable in the database, even with encryption.
    *
+   * The module option `encryption` always applies to signals.
+   *
+   * @see docs/security.md
    * @defaultValue `true`
    */
   encrypted?: boolean | undefined;
   /**
-   * The version of the payload's format. Raise it when the format changes. A node does not run jobs whose version is
-   * newer than its own definition.
+   * The payload format's version.
    *
+   * Raise it when the format changes. A node does not run jobs whose version is newer than its own definition.
+   *
+   * @see docs/jobs/changing-definitions.md
    * @defaultValue `1`
    */
   version?: number | undefined;
   /**
-   * Converts a payload of an older version to the current format. Needs a `version` above 1.
+   * Converts older payloads.
    *
-   * The function runs at each execution, before the schema, and counts towards the timeout. The function may be async.
-   * If the function throws, the execution fails. The stored payload is not changed.
+   * Needs a `version` above 1. The function runs at each execution, before the schema, and counts towards the timeout.
+   * The function may be async. If the function throws, the execution fails. The stored payload is not changed.
    *
+   * @see docs/jobs/changing-definitions.md
    * @defaultValue none: an older payload is passed on unchanged
    */
   upcast?: ((stored: unknown, fromVersion: number) => unknown) | undefined;
@@ -144,12 +193,16 @@ export interface JobPolicyWithSchema<Schema extends StandardSchemaV1, Result = u
   NoInfer<StandardSchemaV1.InferOutput<Schema>>
 > {
   /**
-   * Validates the payload at `enqueue`, and again before each execution. The schema's input is stored, and the handler
+   * Validates the payload with any Standard Schema library, such as zod, valibot or arktype.
+   *
+   * The schema runs at `enqueue`, and again before each execution. The schema's input is stored, and the handler
    * receives the schema's output.
    */
   schema?: Schema | undefined;
   /**
-   * Declares the type that the handler returns. Pass {@link resultType}. Nothing is checked at run time.
+   * The result type, with `schema`. Nothing is checked at run time.
+   *
+   * Pass {@link resultType}.
    *
    * @defaultValue the type parameter `Result`
    */

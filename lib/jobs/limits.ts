@@ -36,23 +36,32 @@ interface KeyMethod<Payload> {
  * `forRoot({ concurrency })`.
  */
 export interface ConcurrencyLimit<Payload = unknown> {
-  /** The maximum number of jobs that run at once. */
+  /** How many jobs may run at once. `concurrency: 5` is short for `{ limit: 5 }`. */
   limit: number;
   /**
-   * Applies the limit separately to each key that this function returns. @defaultValue none: all jobs share the limit
+   * A function from the validated payload to a number, or a string of 1 to 200 characters.
+   *
+   * The limit applies to each key separately.
+   *
+   * @defaultValue none: all jobs share the limit
    */
   key?: LimitKey<Payload> | undefined;
   /**
-   * With `limit: 1`, jobs run in the order in which they were enqueued. A job that waits for a retry or is snoozed
-   * blocks the jobs behind it. Set this to `false` to let those jobs go first.
+   * Whether the jobs under `limit: 1` start in order.
    *
+   * The order is that of the enqueues. A job that waits for a retry or is snoozed blocks the jobs behind it. Set this
+   * to `false` to let those jobs go first.
+   *
+   * @see docs/limits-reference.md#order
    * @defaultValue `true`
    */
   ordered?: boolean | undefined;
   /**
-   * What happens to ordered jobs when an earlier job is in the dead letter or paused. With `'hold'`, the later jobs
-   * wait until that job is redriven or resumed. With `'continue'`, the later jobs run.
+   * `'hold'` makes ordered jobs wait behind a failed or paused job.
    *
+   * They wait until that job is redriven from the dead letter, or resumed. With `'continue'`, the later jobs run.
+   *
+   * @see docs/limits-reference.md#within-one-key
    * @defaultValue `'continue'`
    */
   onFailure?: 'continue' | 'hold' | undefined;
@@ -60,11 +69,17 @@ export interface ConcurrencyLimit<Payload = unknown> {
 
 /** Limits how many jobs start in the whole cluster within a sliding time window. A retry also counts as a start. */
 export interface RateLimit<Payload = unknown> {
-  /** The maximum number of starts within `duration`. */
+  /** How many jobs may start within `duration`. */
   max: number;
-  /** The length of the time window, at most one year. */
+  /** A sliding period of up to a year. */
   duration: Duration;
-  /** Applies the rate separately to each key that this function returns. @defaultValue none: all jobs share the rate */
+  /**
+   * A function from the validated payload to a number, or a string of 1 to 200 characters.
+   *
+   * The rate applies to each key separately.
+   *
+   * @defaultValue none: all jobs share the rate
+   */
   key?: LimitKey<Payload> | undefined;
 }
 
@@ -75,22 +90,27 @@ export interface RateLimit<Payload = unknown> {
  */
 export interface BreakerOptions<Payload = unknown> {
   /**
-   * The number of failures within `window` that opens the breaker, from 1 to 1000. Each attempt of a job or step that
-   * throws or times out is a failure, unless the error is an `UnrecoverableError`.
+   * How many failures within `window` open the breaker, from 1 to 1000. Successes do not reset the count.
+   *
+   * Each attempt of a job or step that throws or times out is a failure, unless the error is an `UnrecoverableError`.
    */
   failures: number;
-  /** The sliding time window in which the failures of all nodes are counted. */
+  /** The sliding period in which the failures of all nodes are counted. */
   window: Duration;
-  /** How long the open breaker waits before each trial job. */
+  /** How long the open breaker holds the limit before each trial. @see docs/limits-reference.md#holds */
   hold: Duration;
   /**
-   * Gives each key that this function returns its own breaker. This is for a limit that has no other setting. Otherwise
-   * the breaker uses the key of the limit's `rateLimit` or `concurrency`.
+   * A key function, for a limit without `concurrency` or `rateLimit`.
+   *
+   * Each key gets its own breaker. In other limits, the breaker uses the key of `rateLimit` or `concurrency`.
    */
   key?: LimitKey<Payload> | undefined;
   /**
-   * Whether each key of the limit has its own breaker (`'key'`), or all keys share one (`'all'`).
+   * `'key'` for one breaker per key, or `'all'`. The key and the default are those of a hold.
    *
+   * With `'all'`, all keys share one breaker.
+   *
+   * @see docs/limits-reference.md#holds
    * @defaultValue `'all'` if the limit has a rate without a key, and otherwise `'key'`
    */
   scope?: 'key' | 'all' | undefined;
@@ -99,18 +119,30 @@ export interface BreakerOptions<Payload = unknown> {
 /** The settings of a limit. `defineLimit` takes them for a shared limit, and `defineJob` for the job's own limit. */
 export interface LimitPolicy<Payload = unknown> {
   /**
-   * How many jobs may run at once in the whole cluster. A number is short for `{ limit }`. To set the slots of a single
-   * node, use `forRoot({ concurrency })`.
+   * Limits running jobs in the cluster.
+   *
+   * A number is short for `{ limit }`. To set the slots of a single node, use `forRoot({ concurrency })`.
+   *
+   * @see docs/limits.md
    */
   concurrency?: number | ConcurrencyLimit<Payload> | undefined;
-  /** How many jobs may start in the whole cluster within a time window. */
+  /** Limits starts per period in the cluster. @see docs/limits.md */
   rateLimit?: RateLimit<Payload> | undefined;
-  /** Stops starting jobs, in the whole cluster, while too many of them fail. */
+  /**
+   * A circuit breaker. It can be a limit's only setting.
+   *
+   * The breaker stops starting jobs, in the whole cluster, while too many of them fail.
+   *
+   * @see docs/limits-reference.md#circuit-breakers
+   */
   breaker?: BreakerOptions<Payload> | undefined;
   /**
-   * Keeps the limit separate for each tenant. In `defineJob`, this covers the job's own limit, and its idempotency,
-   * business and debounce keys. An enqueue without a tenant then throws `TENANT_REQUIRED`.
+   * `true` keeps a limit, or a job's keys and own limit, separate for each tenant.
    *
+   * In `defineJob`, this covers the job's own limit, and its idempotency, business and debounce keys. An enqueue
+   * without a tenant then throws `TENANT_REQUIRED`.
+   *
+   * @see docs/tenants.md#keys-limits-and-signals
    * @defaultValue `false`: all tenants share the limit and the keys
    */
   perTenant?: boolean | undefined;

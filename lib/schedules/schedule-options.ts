@@ -28,35 +28,48 @@ import { everyText, type RecurrenceRule, type StoredRule } from './time/recurren
 /** The options of a recurring schedule, for both `@Recurring` and `RecurringScheduler.create`. */
 export interface ScheduleOptions extends WithRetry {
   /**
-   * A display name for the schedule, of 1 to 200 characters.
+   * A display name.
    *
-   * @defaultValue the id of the schedule
+   * The name can have 1 to 200 characters.
+   *
+   * @defaultValue the id
    */
   name?: string | undefined;
   /**
-   * The IANA time zone in which the cron expression is evaluated, such as `'Europe/Lisbon'`.
+   * An IANA time zone.
    *
-   * @defaultValue the module option `recurring.timeZone`, which defaults to `'UTC'`
+   * The cron expression is evaluated in this zone, such as `'Europe/Lisbon'`. The default is a module option.
+   *
+   * @defaultValue `recurring.timeZone` (UTC)
    */
   timeZone?: string | undefined;
   /**
-   * The earliest time at which the schedule is due, as a `Date` or an ISO 8601 string. A string without a UTC offset is
-   * a local time in `timeZone`, and a date such as `'2027-03-01'` means the start of that day. An interval is first due
-   * at exactly this time, and is counted from it.
+   * The schedule's start.
    *
-   * @defaultValue none: the schedule starts when it is created
+   * Pass the earliest due time, as a `Date` or an ISO 8601 string. A string without a UTC offset is a local time in
+   * `timeZone`, and a date such as `'2027-03-01'` means the start of that day. An interval is first due at exactly this
+   * time, and is counted from it. Without `from`, the schedule starts when it is created.
+   *
+   * @see docs/recurring/times.md#start-and-end
+   * @defaultValue none
    */
   from?: Date | string | undefined;
   /**
-   * The latest time at which the schedule is due, in the same forms as `from`. A date such as `'2027-03-31'` includes
-   * that whole day. After its last occurrence, the schedule stays stored and is shown as `ended`.
+   * The schedule's end.
    *
-   * @defaultValue none: the schedule never ends
+   * Pass the latest due time, in the same forms as `from`. A date such as `'2027-03-31'` includes that whole day. After
+   * its last occurrence, the schedule stays stored and is shown as `ended`.
+   *
+   * @see docs/recurring/times.md#start-and-end
+   * @defaultValue never
    */
   until?: Date | string | undefined;
   /**
-   * Set this to `false` to keep the schedule stored without ever running it.
+   * With `false`, the schedule is never due. The configuration can set this, and the times.
    *
+   * A disabled schedule stays stored.
+   *
+   * @see docs/recurring/configuration.md
    * @defaultValue `true`
    */
   enabled?: boolean | undefined;
@@ -73,10 +86,12 @@ export interface ScheduleOptions extends WithRetry {
    */
   lane?: string | undefined;
   /**
-   * How many times each job of the schedule is retried after a failure.
+   * How often each job is retried.
    *
-   * @defaultValue the `maxRetries` in the job's definition, or else `0`. With the module option `recurring.retries`,
+   * The default is the `maxRetries` in the job's definition, or else `0`. With the module option `recurring.retries`,
    * the module's `maxRetries` takes the place of `0`.
+   *
+   * @defaultValue see docs/recurring/README.md#retries
    */
   maxRetries?: number | undefined;
   /**
@@ -98,25 +113,31 @@ export interface ScheduleOptions extends WithRetry {
    */
   tags?: readonly string[] | undefined;
   /**
-   * What happens to occurrences that no node could start in time, for example because all nodes were down. `'once'`
-   * runs one job for all of them, `'skip'` drops them, and `{ catchUp: n }` runs the newest `n`.
+   * What happens to runs that were missed during an outage.
    *
+   * A run is missed if no node could start it in time. `'once'` runs one job for all missed runs, `'skip'` drops them,
+   * and `{ catchUp: n }` runs the newest `n`.
+   *
+   * @see docs/recurring/misfire-and-overlap.md#misfire
    * @defaultValue `'once'`
    */
   misfire?: Misfire | undefined;
   /**
-   * What happens when an occurrence is due while an earlier job of the schedule has not ended. `'skip'` drops the
-   * occurrence, `'queue'` runs it after that job, and `'allow'` runs both jobs in parallel.
+   * What happens if the previous job has not ended.
    *
+   * `'skip'` drops the occurrence that is due, `'queue'` runs it after that job, and `'allow'` runs both jobs in
+   * parallel.
+   *
+   * @see docs/recurring/misfire-and-overlap.md#overlap
    * @defaultValue `'skip'`
    */
   overlap?: Overlap | undefined;
   /**
-   * Delays each job by a pseudo-random time of up to this duration, so that schedules with the same times do not all
-   * start together. Every node computes the same delay for an occurrence.
+   * The longest random delay of each job: at most a day, and shorter than `every`. With a cron expression, too much
+   * jitter makes runs skip.
    *
-   * The maximum is one day. For an `every` schedule, the jitter must also be shorter than the interval. Otherwise, a
-   * job that is still delayed would overlap with the next occurrence.
+   * Jitter keeps schedules with the same times from starting together. Every node computes the same delay for an
+   * occurrence. A job that is still delayed overlaps with the next occurrence.
    *
    * @defaultValue `0`
    */

@@ -60,8 +60,8 @@ export const DEFAULTS = Object.freeze({
 
 /**
  * The tables that the option `defaults` chooses from. Only `resolveOptions` knows which table was chosen, and a released
- * table never changes. To add a row, read its option with the fallback `defaults.x` instead of `DEFAULTS.x`, and list the
- * row under "Safer defaults" in docs/configuration.md.
+ * table never changes. To add a row, read its option with the fallback `defaults.x` instead of `DEFAULTS.x`, and run
+ * `npm run docs:tables`.
  */
 export const VERSIONED_DEFAULTS = {
   '0.3': {

@@ -28,23 +28,15 @@ import { withoutSecrets } from './source.js';
 /** The options of every {@link BrokerCoordinator}, such as `RedisCoordinator`. */
 export interface BrokerOptions {
   /**
-   * The name of the Redis channel, NATS subject, AMQP exchange or JMS topic. Set this if apps with different databases
-   * share a broker.
+   * The Redis channel, NATS subject, RabbitMQ exchange or JMS topic. If apps with different databases share a broker,
+   * give each its own name, or they wake and delay each other.
    *
-   * @defaultValue `ratchet.<schema>`, or `ratchet.<schema>.<name>` for a named instance
+   * @defaultValue `ratchet.<schema>`, or `ratchet.<schema>.<name>` for a named instance (docs/instances.md)
    */
   readonly channel?: string | undefined;
-  /**
-   * How often Ratchet sends a test message to check the connection, from 100 ms to 1 hour.
-   *
-   * @defaultValue `'15s'`
-   */
+  /** How often Ratchet tests the connection with a message (100ms–1h). @defaultValue `'15s'` */
   readonly pingInterval?: Duration | undefined;
-  /**
-   * How long Ratchet waits for a connection or a reply from the broker, from 100 ms to 1 hour.
-   *
-   * @defaultValue `'10s'`
-   */
+  /** The longest wait for a connection or a reply (100ms–1h). @defaultValue `'10s'` */
   readonly timeout?: Duration | undefined;
 }
 

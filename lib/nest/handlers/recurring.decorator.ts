@@ -23,34 +23,39 @@ import { readInstanceName } from '../../jobs/instance-route.js';
 /** The options of `@Recurring`. */
 export interface RecurringOptions extends ScheduleOptions {
   /**
-   * The permanent id of the schedule: 1 to 200 characters, unique in the database.
+   * A unique id of up to 200 characters. Always set it.
    *
-   * Always set an id. The default changes when you rename the class or the method, or minify the code, and Ratchet then
-   * treats the schedule as a new one.
+   * The id is permanent, and unique in the database. The default changes when you rename the class or the method, or
+   * minify the code, and Ratchet then treats the schedule as a new one.
    *
+   * @see docs/recurring/deploys.md#ids
    * @defaultValue `Class.method`
    */
   id?: string | undefined;
   /**
-   * Where the method runs.
+   * `'node'` runs the method on every node.
    *
    * - `'cluster'`: Each occurrence runs as a job, once in the whole cluster.
    * - `'node'`: Every node calls the method itself. There are no retries, and the runs are not stored in the database.
    *   Use this to refresh a local cache, for example.
    *
+   * @see docs/recurring/README.md#on-every-node
    * @defaultValue `'cluster'`
    */
   scope?: RecurringScope | undefined;
   /**
-   * The instance that stores and runs the schedule. With the name of a group, each occurrence runs once in every
-   * instance of that group.
+   * The instance or group that runs the schedule.
    *
-   * @defaultValue the instance of the method's `@Job`, or else the instance without a name
+   * The instance also stores the schedule. With a group, each occurrence runs once in every instance of that group.
+   *
+   * @see docs/instances.md#what-belongs-where
+   * @defaultValue as in `@Job`, or `'default'`
    */
   instance?: string | undefined;
   /**
    * Stores the lines of `ctx.logger` with each job, so that you can read them with `scheduler.logs(id)`.
    *
+   * @see docs/jobs/logs.md
    * @defaultValue the module option `keepLogs`, which is `false` by default
    */
   keepLogs?: boolean | undefined;
@@ -58,6 +63,7 @@ export interface RecurringOptions extends ScheduleOptions {
    * With `false`, the payload and the values of the jobs stay readable in the database although the module option
    * `encryption` is set.
    *
+   * @see docs/security.md#what-stays-readable
    * @defaultValue `true`
    */
   encrypted?: boolean | undefined;
@@ -66,11 +72,13 @@ export interface RecurringOptions extends ScheduleOptions {
 /** The {@link RecurringOptions} for a method that takes a payload. */
 export interface RecurringPayloadOptions<P> extends RecurringOptions {
   /**
-   * The value that the method receives as its first argument. The value must be serializable as JSON.
+   * The method's first argument, before the context.
    *
-   * If the method also has `@Job`, pass what you would pass to `enqueue`. The schema of the definition validates the
-   * payload at boot. If that schema transforms the payload, wrap it in {@link payloadFor}. For a `@Job` without a
-   * payload, write `payload: undefined`.
+   * The value must be serializable as JSON. If the method also has `@Job`, pass what you would pass to `enqueue`. The
+   * schema of the definition validates the payload at boot. If that schema transforms the payload, wrap it in {@link
+   * payloadFor}. For a `@Job` without a payload, write `payload: undefined`.
+   *
+   * @defaultValue none
    */
   payload: P;
 }

@@ -6,26 +6,33 @@ import { hasMethods } from '../../support/input/shapes.js';
 /** The options of {@link mongoStore}. At least one of `client` and `url` is required. */
 export interface MongoStoreOptions {
   /**
-   * The app's `MongoClient` or Mongoose `Connection`. Ratchet sends its requests through this client, and never closes
-   * it. The option `transaction` and transactional handlers need it, because a session only works with its own client.
+   * Your `MongoClient` or Mongoose `Connection`, which transactions need. Ratchet never closes it.
+   *
+   * Ratchet sends its requests through this client. The option `transaction` and transactional handlers need it,
+   * because a session only works with its own client.
+   *
+   * @see docs/mongodb.md#transactions
    */
   readonly client?: { startSession(): unknown } | undefined;
   /**
-   * A `mongodb://` or `mongodb+srv://` URL. Without `client`, Ratchet opens a client of its own with this URL, and
-   * the URL or `database` must name the database. With `client`, only the heartbeat thread connects to it.
+   * The URL for the heartbeat thread, with credentials and TLS settings. Without `client`, Ratchet also opens its own
+   * client with it.
+   *
+   * The URL starts with `mongodb://` or `mongodb+srv://`. Without `client`, the URL or `database` must name the
+   * database.
+   *
+   * @see docs/clustering.md
    */
   readonly url?: string | undefined;
-  /**
-   * The name of the database.
-   *
-   * @defaultValue the database of `client`, or else the database in `url`
-   */
+  /** The database's name. @defaultValue that of `client`, or else of `url` */
   readonly database?: string | undefined;
   /**
-   * Whether white space around `database` is removed, such as the line break of a secret file. Set `false` only to keep
-   * using a database that Ratchet 0.2.0 has created under such a name.
+   * Unless `false`, white space around `database` is removed.
    *
-   * @defaultValue true
+   * An example is the line break of a secret file. Set `false` only to keep using a database that Ratchet 0.2.0 has
+   * created under such a name.
+   *
+   * @defaultValue `true`
    */
   readonly trimDatabase?: boolean | undefined;
 }

@@ -59,8 +59,13 @@ function render([heading, ...rows]: Table): string {
 
 /** Turns each path such as `docs/jobs/logs.md#anchor` into a link. A doc comment names a page in this way. */
 function linkPages(page: string, text: string): string {
-  return text.replaceAll(/docs\/([\w/-]+\.md)(#[\w-]+|)/g, (_, target: string, anchor: string) => {
-    if (`docs/${target}` === page) return `[${anchor.slice(1).replaceAll('-', ' ')}](${anchor})`;
-    return `[${target}](${posix.relative(posix.dirname(page), `docs/${target}`)}${anchor})`;
-  });
+  return text.replaceAll(
+    /(\]\(|)docs\/([\w/-]+\.md)(#[\w-]+|)/g,
+    (_, linkStart: string, target: string, anchor: string) => {
+      const isSamePage = `docs/${target}` === page;
+      const address = (isSamePage ? '' : posix.relative(posix.dirname(page), `docs/${target}`)) + anchor;
+      if (linkStart) return linkStart + address;
+      return `[${isSamePage ? anchor.slice(1).replaceAll('-', ' ') : target}](${address})`;
+    },
+  );
 }

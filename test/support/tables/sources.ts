@@ -61,6 +61,12 @@ export function defaultValueOf(declaration: ts.Node): string {
   );
 }
 
+/** Returns the page of the manual that a `@see` tag names. */
+export function manualPageOf(declaration: ts.Node): string | undefined {
+  const comment = ts.getJSDocCommentsAndTags(declaration).findLast(ts.isJSDoc);
+  return /@see (docs\/\S+)/.exec(comment?.getText() ?? '')?.[1];
+}
+
 function firstParagraph(comment: ts.JSDoc['comment']): string {
   const [paragraph = ''] = (ts.getTextOfJSDocComment(comment) ?? '').split(/\n\s*\n/);
   return paragraph

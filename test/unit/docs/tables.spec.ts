@@ -5,20 +5,23 @@ import { describe, expect, it } from '@jest/globals';
 import { DEFAULTS, VERSIONED_DEFAULTS } from '../../../lib/settings/defaults.js';
 import { alertTables } from '../../support/tables/alerts.js';
 import { commandTables } from '../../support/tables/commands.js';
+import { flatten, saferDefaultsTable } from '../../support/tables/defaults.js';
 import { errorTables } from '../../support/tables/errors.js';
 import { eventTables } from '../../support/tables/events.js';
-import { checkTables, code, type Tables, withTables } from '../../support/tables/markdown.js';
+import { FEATURE_PAGES, featureTable } from '../../support/tables/feature-options.js';
+import { checkTables, type Tables, withTables } from '../../support/tables/markdown.js';
 import { metricTables } from '../../support/tables/metrics.js';
 import { optionTables, readOptions } from '../../support/tables/options.js';
 import { defaultValueOf, readSource, ROOT } from '../../support/tables/sources.js';
 
 const PAGES: Record<string, () => Tables> = {
-  'docs/configuration.md': optionTables,
+  'docs/configuration.md': () => ({ ...optionTables(), 'safer-defaults': saferDefaultsTable() }),
   'docs/errors.md': errorTables,
   'docs/jobs/events.md': eventTables,
   'docs/command-line.md': commandTables,
   'docs/metrics.md': metricTables,
   'docs/operations.md': alertTables,
+  ...FEATURE_PAGES,
 };
 
 describe('the generated tables', () => {
@@ -48,6 +51,19 @@ describe('the generated tables', () => {
     },
   );
 
+  it('include an option that the layout does not name, and reject a name that is not an option', () => {
+    const namesIn = (order: string[]) =>
+      featureTable({ type: 'DebounceOptions', order }).map(([name]) => name);
+    expect(namesIn(['period'])).toEqual(['Option', '`period`', '`key`', '`maxWait`']);
+    expect(() => namesIn(['gone'])).toThrow('DebounceOptions has no option "gone"');
+  });
+
+  it('keep the text of a link, and make its address relative', () => {
+    expect(
+      withTables(PAGE, EMPTY, tablesWith('[a](docs/steps.md#undo) [b](docs/jobs/page.md#top)')),
+    ).toContain('| [a](../steps.md#undo) [b](#top) |');
+  });
+
   it('escape pipes, and link the pages that a cell names', () => {
     expect(withTables(PAGE, EMPTY, tablesWith('a|b. See docs/steps.md#undo.'))).toContain(
       '| a\\|b. See [steps.md](../steps.md#undo). |',
@@ -59,18 +75,6 @@ describe('the default values in the doc comments of the options', () => {
   const documented = new Map(
     readOptions('RatchetOptions').map(({ path, declaration }) => [path, defaultValueOf(declaration)]),
   );
-
-  /** Lists the path of each value, with the value as a doc comment writes it. */
-  function flatten(values: object, prefix = ''): [path: string, value: string][] {
-    return Object.entries(values).flatMap(
-      ([key, value]: [string, object | string | number | boolean]): [string, string][] => {
-        if (typeof value === 'object') return flatten(value, `${prefix}${key}.`);
-        const text =
-          typeof value === 'number' ? value.toLocaleString('en').replaceAll(',', '_') : String(value);
-        return [[prefix + key, code(typeof value === 'string' ? `'${text}'` : text)]];
-      },
-    );
-  }
 
   it('equal DEFAULTS', () => {
     const { backoff, pool, embedded, lane, ...plain } = DEFAULTS;
