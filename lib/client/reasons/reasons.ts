@@ -7,6 +7,7 @@
  */
 import { RETRIES_CAPPED } from '../../jobs/recurrence.js';
 import { UNREADABLE } from '../../encryption/values.js';
+import type { RatchetErrorCode } from '../../errors/error-code.js';
 import { counted, nearest } from '../../errors/wording.js';
 import { listItem } from '../../support/input/list-text.js';
 import { isoText } from '../../jobs/json-writer.js';
@@ -128,7 +129,8 @@ function ended({ job, now, isUndone, owesUndo }: JobCase): Because | undefined {
       reason: 'failed',
       sentence: `The undo of this job failed ${when}${errorSuffix(job)}. Some of its steps have not been undone.`,
       fix:
-        decryptionFix(id, error) ?? `Fix the cause, then run ${command('redrive', id)} to continue the undo.`,
+        decryptionFix(id, error) ??
+        `Fix the cause, then run ${command('redrive', id)} to continue the undo.${manualEntry(error)}`,
       ...failure,
       undoFailed: true,
     };
@@ -138,9 +140,36 @@ function ended({ job, now, isUndone, owesUndo }: JobCase): Because | undefined {
     sentence: `The job failed permanently ${when}, after ${counted(executions, 'execution')}${errorSuffix(job)}.${capped}${undone}`,
     fix:
       decryptionFix(id, error) ??
-      `Fix the cause, then run ${command('redrive', id)}.${isUndone ? ' The job will then start over from its first undone step.' : ''}`,
+      `Fix the cause, then run ${command('redrive', id)}.${isUndone ? ' The job will then start over from its first undone step.' : ''}${manualEntry(error)}`,
     ...failure,
   };
+}
+
+/** The usual codes with which Ratchet fails a job. A stored error can also have a code of the app, which has no entry. */
+const FAILURE_CODES: readonly string[] = [
+  'BATCH_FAILED',
+  'GUARD_REFUSED',
+  'INVALID_STEP',
+  'JOB_EXPIRED',
+  'JOB_TIMEOUT',
+  'PAYLOAD_INVALID',
+  'PAYLOAD_UPCAST_FAILED',
+  'STEP_FAILED',
+  'STEPS_CHANGED',
+  'STEPS_TOO_LARGE',
+  'STEPS_UNSUPPORTED',
+  'TRANSACTION_BROKEN',
+  'TRANSACTION_CUT_OFF',
+  'UNDO_FAILED',
+] satisfies RatchetErrorCode[];
+
+/**
+ * Points to the manual's entry for a stored error, in which a line starts with `[CODE]` or with `SomeError: CODE:`.
+ * That is not always the first line, because a failed step stores its own error first.
+ */
+function manualEntry(error = ''): string {
+  const code = error.match(/(?<=^\[|^\w+: )\w+(?=[\]:])/gm)?.find((word) => FAILURE_CODES.includes(word));
+  return code ? ` See node_modules/nestjs-ratchet/docs/errors.md#${code.toLowerCase()}` : '';
 }
 
 function paused({ job }: JobCase): Because | undefined {

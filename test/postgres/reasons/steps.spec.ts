@@ -107,6 +107,23 @@ describe('explain and diagnose, for jobs with steps', () => {
       ...saying(/^The undo of this job failed .*no refund/),
       ...withFix('to continue the undo'),
     });
+    expect((await scene.scheduler.explain(id)).fix).toMatch(/docs\/errors\.md#undo_failed$/);
+  });
+
+  const failWith = (code: string) =>
+    Promise.reject(Object.assign(new UnrecoverableError('no JOB_TIMEOUT'), { code }));
+
+  it.each<[string, (ctx: JobContext) => unknown, RegExp]>([
+    [
+      'STEP_FAILED',
+      (ctx) => ctx.step('charge', () => failWith('DECLINED')),
+      / See node_modules\/nestjs-ratchet\/docs\/errors\.md#step_failed$/,
+    ],
+    ['INVALID_STEP', (ctx) => ctx.step('', () => 1), /errors\.md#invalid_step$/],
+    ['DECLINED', () => failWith('DECLINED'), /redrive \S+`\.$/],
+  ])("point to the manual only if the error code is Ratchet's: %s", async (_code, handler, fix) => {
+    const { id } = await start(handler);
+    await scene.explained(id, 'failed', { fix: expect.stringMatching(fix) });
   });
 
   it("show the job's own version without the marker for steps, and recognize nodes that do not support steps", async () => {
