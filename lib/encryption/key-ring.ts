@@ -1,7 +1,7 @@
 /**
  * Holds the unwrapped data keys of this process, and decides whether new values are encrypted. `Cipher` asks it for keys.
  *
- * The first data key is created only when every node can decrypt (see "Rolling deploys" in docs/architecture.md). Until
+ * The first data key is created only when every node can decrypt. Until
  * then, values are stored plain. Once a data key exists, a process that cannot unwrap it must not fall back to plain
  * values. A key that has been unwrapped is kept, so a later outage of the KMS does not affect it.
  */

@@ -97,6 +97,6 @@ export class EncryptionOptionCheck implements OnApplicationBootstrap {
 export function missingOptionError(): InvalidOptionError {
   const problem =
     'is missing, but the jobs in this database are encrypted. Set the option as in the other processes of the app. ' +
-    'To stop using encryption, see "Turning encryption off" in docs/security.md.';
+    'To stop using encryption, see "Turning encryption off" in node_modules/nestjs-ratchet/docs/security.md.';
   return new InvalidOptionError([{ option: 'encryption', problem }]);
 }

@@ -162,9 +162,10 @@ export class TransactionNotActiveError extends RatchetError {
   static ended(): TransactionNotActiveError {
     return new TransactionNotActiveError(
       'transaction or savepoint of this call',
-      'ended before the job was written or the schedule was changed, or it was never started with BEGIN. ' +
-        'Prisma also ends a transaction at its timeout, which is 5 s by default.',
-      'Await the call before you send COMMIT, ROLLBACK or ROLLBACK TO. Repeat the call if you still need it.',
+      'ended before the call could write',
+      'Await the call, as in "await scheduler.enqueue(...)", before the commit or rollback. ' +
+        'If you already do, check that the transaction was started with BEGIN, and has not reached a timeout ' +
+        '(5 s by default in Prisma). Repeat the call if you still need it.',
     );
   }
 }

@@ -150,7 +150,7 @@ export class NoEntityManagerError extends RatchetError {
   constructor(jobName: string) {
     super(
       `NO_ENTITY_MANAGER: Job ${showValue(jobName)}: ctx.manager is only available with TypeORM, but this ` +
-        'transaction comes from the option handlerTransactions. Use ctx.transaction instead.',
+        'transaction is a MongoDB session, or comes from the option handlerTransactions. Use ctx.transaction instead.',
     );
   }
 }

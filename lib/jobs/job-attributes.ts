@@ -1,7 +1,7 @@
 /**
  * Declares the attributes of a job: the values that are set at enqueue and stored with the job. `NewJob`, `ClaimedJob`,
  * `JobView` and the options of `enqueue` all extend these types. So when you add an attribute here, the compiler shows
- * which other code must handle it. See docs/architecture.md.
+ * which other code must handle it.
  */
 import type { ResolvedBackoff } from './backoff.js';
 

@@ -295,7 +295,7 @@ function describeStoreMistake(value: unknown): string {
   if (hasMethods(value, 'then')) return 'it is a promise. Await it in the factory of forRootAsync.';
   if (typeof value === 'string') return 'it is a string. Pass a URL as the option connection.';
   if (hasMethods(value, 'exchange')) return 'it is a JobStore. Pass it as the option jobStore.';
-  return 'it is not. See docs/writing-a-store.md.';
+  return 'it is not. See node_modules/nestjs-ratchet/docs/writing-a-store.md.';
 }
 
 function readEngine(

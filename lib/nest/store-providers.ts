@@ -169,7 +169,7 @@ async function connect(
   await connection?.disconnect?.();
   const problem =
     `returned an incomplete connection. The result of connect() must also have ${lacking.join(', ')}. ` +
-    'See docs/writing-a-store.md.';
+    'See node_modules/nestjs-ratchet/docs/writing-a-store.md.';
   throw new InvalidOptionError([{ option: 'store', problem }]);
 }
 

@@ -262,6 +262,8 @@ export async function performAction(
   signal?: AbortSignal,
 ): Promise<ActionOutcome> {
   if ('filter' in action) {
+    // The count must come first, because a redrive takes the workflows out of the dead letter.
+    const workflows = action.kind === 'redrive' ? await countWorkflows(services, action) : undefined;
     const {
       matched,
       changed,
@@ -272,12 +274,13 @@ export async function performAction(
     } = (await actOnFilter(services, action, { signal })) as BulkOutcome;
     const why = LEFT_OUT_REASONS[action.kind] ?? 'whose status changed in the meantime';
     const others = matched - changed - leftOut;
-    const left =
+    const notes =
       (others > 0 ? ` Left out ${counted(others, 'job')} ${why}.` : '') +
       leftOutNote('Left out', action.kind, { leftOut, superseded }) +
-      waitingNote(waitingLeftOut);
+      waitingNote(waitingLeftOut) +
+      startOverNote(workflows?.startOver);
     return {
-      sentence: (aborted ? interruptedSentence(action, changed) : doneSentence(action, changed)) + left,
+      sentence: (aborted ? interruptedSentence(action, changed) : doneSentence(action, changed)) + notes,
       matched,
       changed,
       ...(leftOut > 0 && { leftOut }),
@@ -326,6 +329,12 @@ function workflowNotes(kind: JobActionKind, { startOver, toUndo, ...skipped }: W
     ) +
     leftOutNote('Would leave out', kind, skipped)
   );
+}
+
+function startOverNote(count: number | undefined): string {
+  return count
+    ? ` The filter matched ${counted(count, 'undone workflow')}. Such a workflow starts over from its first undone step, with new idempotency keys.`
+    : '';
 }
 
 function leftOutNote(

@@ -365,7 +365,7 @@ function noHandler(context: WorkCase): Obstacle | undefined {
     reason: 'no_handler',
     sentence: `No live node has a handler for job ${quoted(name)}.${hint}`,
     fix:
-      'Deploy a worker that has the @Job or @Recurring method for this job. ' +
+      'Check that the class with the @Job or @Recurring method is in the "providers" of a module, and deploy a worker that has that class. ' +
       `To cancel all jobs with this name permanently, run ${command('cancel', `--name=${listItem(name)}`)}. ` +
       `If the jobs have steps to undo, run ${command('abandon', `--name=${listItem(name)}`)} instead, because an undo needs the handler.`,
     name,

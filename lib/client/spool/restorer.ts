@@ -174,7 +174,7 @@ export class Restorer {
     if (!this.#warnings.allows(`order ${name}`)) return;
     this.parts.logger.warn(
       `Job ${id} (${name}) was restored from the spool ${when}. If both have the same ordered or debounced key, they ` +
-        'may run out of order. Enqueue such jobs with their definition, so that they are not spooled. See "Order" in docs/spool.md.',
+        'may run out of order. Enqueue such jobs with their definition, so that they are not spooled. See "Order" in node_modules/nestjs-ratchet/docs/spool.md.',
     );
   }
 

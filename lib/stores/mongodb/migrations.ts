@@ -191,7 +191,7 @@ export class MongoMigrations implements Required<Migrations> {
       database.link,
       `a cluster that has sharded these collections of Ratchet: ${sharded.join(', ')}. They must be unsharded, because a unique index ` +
         'only holds within one shard. On MongoDB 8, run sh.unshardCollection for each of them. To use several shards, ' +
-        'create a group of instances with one database on each shard, as docs/scaling.md shows.',
+        'create a group of instances with one database on each shard, as node_modules/nestjs-ratchet/docs/scaling.md shows.',
     );
   }
 

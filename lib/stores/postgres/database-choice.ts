@@ -41,7 +41,8 @@ export function readDatabase(reader: OptionSection, instance?: string): Database
   if (setKeys.length !== 1) {
     const problem =
       setKeys.length === 0
-        ? 'are all missing. Set one of these options, as in { connection: process.env.DATABASE_URL }.'
+        ? "are all missing. With TypeORM, set { dataSource: 'default' }. With another PostgreSQL client, set " +
+          '{ connection: process.env.DATABASE_URL }. For MongoDB, set { store: mongoStore({ url }) }.'
         : `are alternatives. Set only one of them, but not ${setKeys.join(' and ')} together.`;
     reader.refuse('dataSource, connection, database', problem);
     return { kind: 'dataSource', dataSource: 'default' };

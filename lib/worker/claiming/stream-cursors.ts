@@ -525,7 +525,8 @@ export class StreamCursors {
     logger.warn(
       `Lane "${lane}" has due jobs that this node skips, because it has no handler for them or only an older ` +
         `version of the handler: ${fresh.sort().join(', ')} (${jobs} or more in total). ` +
-        'Run a node that has their handlers, move them to a lane of their own, or cancel them.',
+        'Check that the class of each handler is in the "providers" of a module. ' +
+        'Otherwise, run a node that has their handlers, move the jobs to a lane of their own, or cancel them.',
     );
   }
 }

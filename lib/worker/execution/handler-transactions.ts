@@ -41,7 +41,7 @@ const SEARCH_GAP_MS = 1_000;
 const HIDDEN_FROM_SERVICES =
   "The module option transaction is set, but context is not, so your services do not see the job's transaction. " +
   'Their writes commit separately, and a retry repeats them. Pass ctx.transaction on in the module option context ' +
-  '(docs/jobs/context.md). If the job writes only through its own transaction, you need not act.';
+  '(node_modules/nestjs-ratchet/docs/jobs/context.md). If the job writes only through its own transaction, you need not act.';
 
 /** The members of `HandlerTransactions` that a running job needs. */
 export type TransactionSource = Pick<HandlerTransactions, 'begin' | 'mayBeStrict' | 'context'>;

@@ -250,6 +250,24 @@ describe('the undo of a job', () => {
     await scheduler.handle(job.id).result();
   });
 
+  it.each([
+    ['gives a redriven job a repeat of a signal that has no id', {}, 'repeat'],
+    ['does not give a redriven job a repeat of a signal with the same id', { id: 'event-1' }, 'new'],
+  ])('%s', async (_title, options, received) => {
+    const { start, scheduler } = await bootFlow(apps, async (ctx, did) => {
+      await undoable(ctx, did, 'a');
+      const { by } = await ctx.waitForSignal('answer', Answered);
+      throw new UnrecoverableError(`refused by ${by}`);
+    });
+    const job = await start();
+    await scheduler.signal(Answered, { by: 'first' }, options);
+    expect(await failureOf(scheduler, job)).toContain('refused by first');
+    await scheduler.signal(Answered, { by: 'repeat' }, options);
+    await scheduler.redrive(job.id);
+    await scheduler.signal(Answered, { by: 'new' });
+    expect(await failureOf(scheduler, scheduler.handle(job.id))).toContain(`refused by ${received}`);
+  });
+
   it('still compensates a step whose result was too large to store, after a redrive', async () => {
     let result: unknown = 'x'.repeat(300_000);
     const { start, done, scheduler } = await bootFlow(apps, async (ctx, did) => {

@@ -32,7 +32,9 @@ describe('scanning a lane for due jobs', () => {
     await again;
     const warnings = fixture.logs.filter(({ line }) => line.includes('that this node skips'));
     expect(warnings).toHaveLength(1);
-    expect(warnings[0]?.line).toMatch(/Lane "default".*mail, video.*Run a node that has their handlers/);
+    expect(warnings[0]?.line).toMatch(
+      /Lane "default".*mail, video.*"providers".*run a node that has their handlers/,
+    );
   });
 
   it('a job is found behind many jobs without a handler that have the same due time', async () => {

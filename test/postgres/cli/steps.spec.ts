@@ -107,7 +107,7 @@ describe('the command line and steps', () => {
       'done twice',
     );
     expect(await out('redrive --status failed --yes')).toMatch(
-      /^Redrove 1 job \(status "failed"\)\. Left out 1 job whose parent was undone/,
+      /^Redrove 1 job \(status "failed"\)\. Left out 1 job whose parent was undone.* 1 undone workflow.* starts over/,
     );
 
     await until(async () => (await scheduler.steps(job.id)).some(({ name }) => name === 'cool off'));

@@ -109,7 +109,9 @@ class Caller {
       if (outcome.status === 'rejected')
         expect(outcome.reason).toMatchObject({
           code: 'TRANSACTION_NOT_ACTIVE',
-          message: expect.stringContaining('savepoint of this call ended before the job was written'),
+          message: expect.stringContaining(
+            'savepoint of this call ended before the call could write. Await the call',
+          ),
         });
     }
   }

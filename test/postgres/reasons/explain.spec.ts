@@ -81,6 +81,7 @@ describe('explain and diagnose', () => {
       saying(/"invoice"\. The last node with this handler was "old", last seen 10 days ago/),
     );
     await scene.found('no_handler', {
+      fix: expect.stringMatching(/^Check that .* "providers"/),
       severity: 'critical',
       data: { lastNode: 'old', count: 1, exampleId: id },
     });

@@ -336,7 +336,11 @@ describe('resolveOptions', () => {
 
   describe('the database options', () => {
     it.each([
-      [{}, 'are all missing. Set one of these options, as in { connection: process.env.DATABASE_URL }'],
+      [
+        {},
+        "are all missing. With TypeORM, set { dataSource: 'default' }. With another PostgreSQL client, set " +
+          '{ connection: process.env.DATABASE_URL }. For MongoDB, set { store: mongoStore({ url }) }',
+      ],
       [
         { dataSource: 'default', database: 'embedded' },
         'are alternatives. Set only one of them, but not dataSource and database together',

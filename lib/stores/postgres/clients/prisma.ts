@@ -131,7 +131,7 @@ function warnOfEscapingQueries(tx: Prisma, database: object): void {
     loggerOf('RatchetTransaction').warn(
       'The Prisma client has a query extension that calls $transaction, as the extension for row-level security does. ' +
         'Such queries leave your transaction, so a rollback keeps their writes and a retry repeats them. ' +
-        'For transactions, use the client without that extension (docs/clients.md#prisma-and-row-level-security).',
+        'For transactions, use the client without that extension (node_modules/nestjs-ratchet/docs/clients.md#prisma-and-row-level-security).',
     );
   }
 }

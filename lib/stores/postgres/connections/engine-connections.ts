@@ -609,7 +609,7 @@ class LoopConnections {
     this.logger.warn(
       `Could not open an extra database connection for job outcomes (${redactedMessage(error)}). ` +
         'Outcomes share an existing connection instead, which is slower but loses nothing. Allow each node the ' +
-        'number of connections that docs/postgresql.md lists. This warning is logged only once.',
+        'number of connections that node_modules/nestjs-ratchet/docs/postgresql.md lists. This warning is logged only once.',
     );
   }
 }
