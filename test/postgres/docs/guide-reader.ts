@@ -28,6 +28,10 @@ for (const test of tests) await test();
 console.log('Tests %d passed (%d)', tests.length, tests.length);
 `;
 
+/** What `diagnose` prints about the database server, which other tests share. */
+const SERVER_FINDINGS =
+  /^[A-Z]+ (?:connections_low|long_transaction|autovacuum_\w+|clock_skew|replication_stalled):\n(?: .*\n?)+/gm;
+
 type Variables = Record<string, string>;
 
 interface Program {
@@ -162,9 +166,19 @@ export class GuideReader {
 
   /** A job id in a command stands for the first id that the previous command has listed. */
   async #ratchet(text: string, env: Variables): Promise<string> {
+    if (text.startsWith('trigger')) await this.#ageOrders();
     const { out, err } = await cli(env['DATABASE_URL'], text.replaceAll(JOB_ID, this.#lastListedId));
     if (text.startsWith('jobs')) this.#lastListedId = out.match(JOB_ID)?.[0] ?? '';
+    if (text === 'diagnose' && out)
+      return (out.replaceAll(SERVER_FINDINGS, '').trim() || 'No problems found.') + err;
     return out + err;
+  }
+
+  /** Stands in for the minute that the reader waits, and adds a new order, which must be left for the next report. */
+  async #ageOrders(): Promise<void> {
+    const shop = this.#databases.get('shop')!;
+    await shop.query(`update orders set "placedAt" = "placedAt" - interval '1 minute'`);
+    await shop.query(`insert into orders (id, customer, items) values ('recent', 'ana', 'tea')`);
   }
 
   #spawn(parameters: string[], env: Variables): Program {

@@ -43,9 +43,7 @@ describe('the app of the guide', () => {
           await expectSoon(block.code, '', () => linesOfShownLoggers(reader.log, block.code));
           reader.log = '';
         } else if (ONLY_READS.test(commands)) {
-          // `diagnose` also reports on the server, which other tests share.
-          const shown = commands.includes('diagnose') ? `…\n${block.code}…\n` : block.code;
-          await expectSoon(shown, printed, () => typeAll(commands));
+          await expectSoon(block.code, printed, () => typeAll(commands));
         } else {
           expect(tidy(printed)).toMatch(patternOf(block.code));
         }
