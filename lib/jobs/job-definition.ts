@@ -419,13 +419,13 @@ export abstract class JobContext<out P = unknown> {
   }
   /**
    * Waits for a duration or until a date, without using a slot. A duration counts from when the job first reaches this
-   * call.
+   * call. `until` can also be an ISO 8601 time with a zone, such as a date that a step has returned.
    *
    * The handler stops at this call. When the time is up, the handler runs again from its first line, and completed
    * steps return their recorded results. `catch` and `finally` blocks do not run when the handler stops, and async work
    * outside a step is abandoned.
    */
-  sleep(name: string, time: SleepTime | Date): Promise<void> {
+  sleep(name: string, time: SleepTime | Date | { until: Date | string }): Promise<void> {
     return noSteps('sleep');
   }
   /**
@@ -456,7 +456,7 @@ export abstract class JobContext<out P = unknown> {
     return noSteps('waitForAny');
   }
   /** Creates a timer to pass to `waitForAny`. */
-  timer(time: SleepTime | Date): TimerWait {
+  timer(time: SleepTime | Date | { until: Date | string }): TimerWait {
     throw new StepsUnsupportedError('ctx.timer', NEEDS_RATCHET_CONTEXT);
   }
   /**

@@ -41,7 +41,7 @@ export function readScheduleDate(input: Input): GivenDate {
 }
 
 /** Returns undefined for an invalid date. `Date.parse` would accept February 30, and many ambiguous formats. */
-function parseDate(text: string): GivenDate | undefined {
+export function parseDate(text: string): GivenDate | undefined {
   const match = ISO_DATE.exec(text.trim());
   if (!match) return undefined;
   const [year = 0, month = 0, day = 0, hour = 0, minute = 0, second = 0] = numbersOf(match.slice(1, 7));

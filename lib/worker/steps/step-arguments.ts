@@ -22,6 +22,7 @@ import {
   type WaitForSignalOptions,
 } from '../../jobs/steps.js';
 import { readTransactional } from '../../jobs/transactional.js';
+import { parseDate } from '../../schedules/schedule-dates.js';
 import type { WaitBranch } from '../../store/steps/step-store.js';
 import type { Step } from './step.js';
 import type { InstanceRoute } from '../../jobs/instance-route.js';
@@ -103,9 +104,18 @@ export function readTimer(call: string, time: unknown): TimerWait {
   return readStepInput(call, 'time', time, (input) => {
     if (isDate(time)) return { until: JOB_RULES.runAt(input) };
     return isPlainObject(time)
-      ? input.fields({ until: JOB_RULES.runAt }, { required: ['until'] })
+      ? input.fields({ until: readUntil }, { required: ['until'] })
       : { delayMs: accept.duration(input) };
   });
+}
+
+/** Also accepts a string, because a `Date` that a step returns reaches the handler as a string. */
+function readUntil(input: Input): Date {
+  if (typeof input.value !== 'string') return JOB_RULES.runAt(input);
+  const date = parseDate(input.value);
+  return date?.kind === 'instant'
+    ? JOB_RULES.runAt(input.with(new Date(date.ms)))
+    : input.refuse('a Date or an ISO 8601 time with a zone, such as "2027-03-31T18:00:00Z"');
 }
 
 export function readBranches(call: string, waits: unknown, route?: InstanceRoute): Branch[] {

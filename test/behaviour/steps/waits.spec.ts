@@ -3,7 +3,7 @@ import { defineSignal } from 'nestjs-ratchet';
 import { connectionOf, HandlerApps } from '../../support/handler-app.js';
 import { itWithTransactions } from '../../support/test-store.js';
 import { monotonicMs, sleep } from '../../support/time.js';
-import { Answered, bootFlow, hasLeft } from './support.js';
+import { Answered, bootFlow, failureOf, hasLeft } from './support.js';
 
 const apps = new HandlerApps();
 
@@ -26,6 +26,23 @@ describe('a wait', () => {
     await (await start()).result();
     expect(monotonicMs() - beganMs).toBeGreaterThanOrEqual(100);
     expect(done).toEqual(['finally']);
+  });
+
+  it('accepts a date that a step has returned as a string', async () => {
+    const until = new Date('2090-01-02T03:04:05.678Z');
+    const { start, scheduler } = await bootFlow(apps, async (ctx) =>
+      ctx.sleep('due', { until: await ctx.step('date', () => until) }),
+    );
+    const job = await start();
+    await hasLeft(scheduler, job);
+    expect(JSON.stringify(await scheduler.steps(job.id).then((steps) => steps[1]))).toContain(
+      until.toISOString(),
+    );
+  });
+
+  it.each(['2030-01-02T03:04', '2030-02-30T00:00:00Z'])('rejects the time %s', async (until) => {
+    const { start, scheduler } = await bootFlow(apps, (ctx) => ctx.sleep('due', { until }));
+    expect(await failureOf(scheduler, await start())).toContain('an ISO 8601 time with a zone');
   });
 
   it('returns whichever of a signal and a timer came first, however late the job resumes', async () => {
