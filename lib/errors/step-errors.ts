@@ -143,10 +143,14 @@ export class StepsChangedError extends RatchetError {
     how: string,
     /** How long the replay waited for a parallel branch to reach the step, in milliseconds. */
     waitedMs?: number,
+    /** The handler's first call that has no record, such as `ctx.step("mail")`. */
+    newCall?: string,
   ) {
     super(
-      `STEPS_CHANGED: ${owner} ${how} the recorded step ${showValue(step)}. Restore that step under the same name, ` +
-        "put new code inside if (await ctx.changed('…')), and then redrive the job." +
+      `STEPS_CHANGED: ${owner} ${how} the recorded step ${showValue(step)}. ` +
+        (newCall ? `If ${newCall} is new, put it` : 'Put new code') +
+        " inside if (await ctx.changed('…')). If the recorded step was renamed or removed, restore it. " +
+        'Then redrive the job.' +
         (waitedMs ? ` ${slowBranchMend(waitedMs)}.` : ''),
     );
   }

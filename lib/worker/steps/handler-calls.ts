@@ -6,6 +6,7 @@
  */
 import { setImmediate } from 'node:timers';
 import { realTime } from '../../support/timing/clock.js';
+import { WatchedPromise } from './forgotten-awaits.js';
 
 /**
  * Selects the `ctx` calls that are rejected when the execution stops. The promises of all other calls never settle.
@@ -39,7 +40,7 @@ export class Call<T = unknown> {
   reject!: (error: unknown) => void;
 
   constructor(readonly kind: CallKind) {
-    this.promise = new Promise((resolve, reject) => {
+    this.promise = new WatchedPromise<T>((resolve, reject) => {
       this.resolve = resolve;
       this.reject = reject;
     });

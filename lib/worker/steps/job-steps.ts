@@ -15,6 +15,7 @@ import { type AttemptParts, Attempts, resultOf } from './attempts.js';
 import { BatchSteps } from './batch-steps.js';
 import { EnqueuedChildren } from './enqueued-children.js';
 import { ExecutionEndedError, WaitInTransactionError } from './errors.js';
+import { ForgottenAwaits } from './forgotten-awaits.js';
 import type { Call, CallKind } from './handler-calls.js';
 import { OpenWaits } from './open-waits.js';
 import { RecordLoader } from './record-loader.js';
@@ -65,6 +66,7 @@ export class JobSteps {
   readonly #attempts: Attempts;
   readonly #batches: BatchSteps;
   readonly #warnings: StepWarnings;
+  readonly #forgotten = new ForgottenAwaits();
   readonly #names = new Set<string>();
   #repeatable: Map<string, RepeatableCall> | undefined;
   #waits: OpenWaits | undefined;
@@ -170,6 +172,7 @@ export class JobSteps {
     this.#warnings.handlerContinued('error' in end ? 'threw an error' : 'returned');
     if (!this.#replay.isEnding) {
       this.#lines?.flush();
+      if ('result' in end && !isSnoozed) this.#warnings.handlerReturned(this.#forgotten.first);
       // A wait that lost a race stays open, so the next execution would take this one for a suspended execution.
       if ((isSnoozed || 'error' in end) && this.#replay.records.hasOpenWait)
         this.#children?.forgetLastCalls();
@@ -380,7 +383,7 @@ export class JobSteps {
     // Once the execution has stopped, a `ctx` call may get a promise that never settles. A call from inside a step must
     // not get such a promise, because the execution waits for that step to end. That call throws further down instead.
     if (replay.calls.isStopped && !outer) {
-      this.#warnings.handlerContinued(`called ctx.${method}`);
+      this.#warnings.lateCall(method, givenName);
       return this.#refuse(callKind);
     }
     const name = readStepInput(`ctx.${method}`, 'name', givenName, readStepName);
@@ -406,12 +409,15 @@ export class JobSteps {
       replay.changed(name, `calls ctx.${method} in place of`);
       return this.#refuse(callKind);
     }
+    if (!record && kind !== 'changed') replay.noteNewCall(label);
     for (const call of this.parts.context.takeEarlyChildren() ?? []) this.children.track(call);
     this.#children?.save();
     if (callKind.isWait && transaction === undefined) this.#children?.beforeWait();
     if (kind === 'step' || callKind.isWait) this.#hasGivenFailure = false;
     const result = answer({ ...callKind, name, label, record });
     this.#noteRepeatable(name, transaction, record, result);
+    // A commit needs no await, because later steps and the end of the execution wait for it.
+    if (kind !== 'commit') this.#forgotten.watch(result, label);
     return result;
   }
 
@@ -541,6 +547,7 @@ export class JobSteps {
   }
 
   #deliver<T>(record: StepRecord, answerOf: AnswerOf<T>): T {
+    this.#forgotten.noteResult();
     if (record.state === 'failed') this.#hasGivenFailure = true;
     return answerOf(record);
   }

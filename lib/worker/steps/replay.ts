@@ -150,6 +150,7 @@ export class Replay {
   #end: ReplayEnd | undefined;
   #hasEnded = false;
   #hasNewOutcome = false;
+  #firstNewCall: string | undefined;
 
   constructor(private readonly parts: ReplayParts) {}
 
@@ -178,6 +179,11 @@ export class Replay {
   /** Lets the replay advance and close the handler's waits. */
   attachWaits(waits: PendingWaits): void {
     this.#waits = waits;
+  }
+
+  /** Notes a call that has no record, so that `STEPS_CHANGED` can name a step that a deploy has inserted. */
+  noteNewCall(label: string): void {
+    this.#firstNewCall ??= label;
   }
 
   noteWaitStarted(): void {
@@ -302,7 +308,7 @@ export class Replay {
 
   /** Fails the job with `STEPS_CHANGED`, because the handler's code no longer matches the recorded `step`. */
   changed(step: string, how: string, waitedMs?: number): void {
-    const cause = new StepsChangedError(this.parts.owner, step, how, waitedMs);
+    const cause = new StepsChangedError(this.parts.owner, step, how, waitedMs, this.#firstNewCall);
     this.end({ left: 'failed', text: `StepsChangedError: ${cause.message}`, cause });
   }
 

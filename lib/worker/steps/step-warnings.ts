@@ -3,6 +3,7 @@
  * execution. The warnings never change how the job runs.
  */
 import { propertyOf } from '../../errors/describe-error.js';
+import { showValue } from '../../errors/wording.js';
 import { RETRY_WAIT } from '../../store/steps/step-store.js';
 import type { AttemptParts } from './attempts.js';
 import { isFirstWarning } from './node-steps.js';
@@ -16,6 +17,7 @@ const ONCE = 'This warning is logged once for each job name.';
 export class StepWarnings {
   #hasWarnedOfSize = false;
   #hasLeft = false;
+  #hasReturned = false;
   #answerCount = 0;
   /**
    * Remembers the latest wait for each pair of signal name and key. `answerCount` is the number of step results that
@@ -99,6 +101,18 @@ export class StepWarnings {
     );
   }
 
+  /** @param forgotten - A call that the handler has not awaited, such as `ctx.step("charge")`. */
+  handlerReturned(forgotten: string | undefined): void {
+    this.#hasReturned = true;
+    if (forgotten !== undefined) this.#notAwaited(forgotten);
+  }
+
+  /** Called for a step or wait that does not start, because the execution has stopped. */
+  lateCall(method: string, name: unknown): void {
+    if (this.#hasReturned) this.#notAwaited(`ctx.${method}(${showValue(name)})`);
+    else this.handlerContinued(`called ctx.${method}`);
+  }
+
   unmatchedChild(name: string): void {
     this.#warnOnce(
       'unmatched child',
@@ -131,6 +145,15 @@ export class StepWarnings {
       'rerun after wait',
       `Step "${step}" runs again after a wait, because the transaction around it was rolled back and the handler ` +
         'caught the error. Put the transaction and its catch block inside one step.',
+    );
+  }
+
+  #notAwaited(call: string): void {
+    this.#warnOnce(
+      'not awaited',
+      `The handler returned without awaiting ${call}, so the job can succeed although that work is not done. ` +
+        'Await every step and wait, and use for…of or Promise.all instead of forEach. If the call is in a branch ' +
+        'that lost a race, no change is needed.',
     );
   }
 

@@ -110,3 +110,96 @@ describe.each([new ListKit(), new StoreKit()])('ctx.logger in $name', (kit) => {
       ['start', 'start'],
     ));
 });
+
+describe('the warning about a forgotten await', () => {
+  const kit = new ListKit();
+  useKit(kit);
+  const work = () => 1;
+  const fail = () => Promise.reject(new Error('declined'));
+
+  /** Runs two jobs, so that a warning that is not throttled appears twice. */
+  async function warningsOf(handler: FlowHandler, status = 'succeeded'): Promise<string[]> {
+    const { finish, scheduler } = await startInKit(kit, handler);
+    await scheduler.enqueueNamed('flow');
+    const printed = captureLogs();
+    expect((await finish())?.status).toBe(status);
+    return printed
+      .filter(({ level, line }) => level === 'warn' && line.includes('without awaiting'))
+      .map(({ line }) => line);
+  }
+
+  it.each<[string, string, FlowHandler]>([
+    ['a step that owes a retry', 'ctx.step("a")', (ctx) => (void ctx.step('a', fail), ctx.step('b', work))],
+    [
+      'a step before a suspension',
+      'ctx.step("a")',
+      (ctx) => (void ctx.step('a', fail), ctx.sleep('b', '1s')),
+    ],
+    ['a step that ended in time', 'ctx.step("a")', (ctx) => (void ctx.step('a', work), ctx.sleep('b', '1s'))],
+    ['a sleep', 'ctx.sleep("a")', (ctx) => (void ctx.sleep('a', '7d'), ctx.step('b', work))],
+    ['a step that has only a catch', 'ctx.step("a")', (ctx) => void ctx.step('a', work).catch(work)],
+    [
+      'a step in a forgotten Promise.all',
+      'ctx.step("b")',
+      (ctx) => void Promise.all([ctx.step('a', work), ctx.step('b', work)]),
+    ],
+    [
+      'a step in forEach',
+      'ctx.step("a")',
+      (ctx) => ['a', 'b'].forEach((name) => void (async () => await ctx.step(name, work))()),
+    ],
+    [
+      'a step that is called after the handler has returned',
+      'ctx.step("c")',
+      async (ctx) => {
+        const first = ctx.step('a', work);
+        void ctx.step('b', () => first).then(() => ctx.step('c', work));
+        await first;
+      },
+    ],
+  ])('names %s, once for each job name', async (_, call, handler) => {
+    const warnings = await warningsOf(handler);
+    expect(warnings).toEqual([expect.stringContaining(`without awaiting ${call}`)]);
+    expect(warnings[0]).toMatch(/flow.*Await every step and wait/);
+  });
+
+  it.each<[string, FlowHandler]>([
+    ['Promise.all', (ctx) => Promise.all([ctx.step('a', work), ctx.sleep('b', '1m')])],
+    [
+      'a step that is awaited after a suspension',
+      async (ctx) => {
+        const early = ctx.step('a', work);
+        await ctx.sleep('b', '1m');
+        await early;
+      },
+    ],
+    ['a caught failure', (ctx) => ctx.step('a', fail, { maxRetries: 0 }).catch(work)],
+    ['the loser of a race', (ctx) => Promise.race([ctx.sleep('a', '7d'), ctx.step('b', work)])],
+    ['the loser of Promise.any', (ctx) => Promise.any([ctx.step('a', fail), ctx.step('b', work)])],
+    [
+      'steps that lose against a plain promise',
+      (ctx) => Promise.race([ctx.step('a', work), ctx.step('b', work), Promise.resolve()]),
+    ],
+    [
+      'an async function that loses a race',
+      (ctx) => Promise.race([1_000, 9_000].map(async (ms) => await ctx.sleep(`for ${ms}`, ms))),
+    ],
+    ['ctx.commit, which later steps wait for', (ctx) => (void ctx.commit('a'), ctx.step('b', work))],
+  ])('is not logged for %s', async (_, handler) => {
+    expect(await warningsOf(handler)).toEqual([]);
+  });
+
+  it('is not logged if ctx.cancel comes before the await', async () => {
+    expect(await warningsOf((ctx) => (void ctx.step('a', work), ctx.cancel('no')), 'canceled')).toEqual([]);
+  });
+
+  it('does not make an await of a step slower than an await of a plain promise', async () => {
+    const { finish, done } = await startInKit(kit, async (ctx, did) => {
+      const step = ctx.step('a', () => 'step');
+      await step;
+      await Promise.all([step, Promise.resolve('plain')].map(async (promise) => did(await promise)));
+    });
+    await finish();
+    expect(done).toEqual(['step', 'plain']);
+  });
+});

@@ -356,6 +356,7 @@ describe('a deploy', () => {
     expect(await failureOf(scheduler, job)).toMatch(
       /STEPS_CHANGED: Jobs.flow no longer reaches the recorded step "b".*ctx.changed/,
     );
+    expect(await failureOf(scheduler, job)).toMatch(/If ctx.step\("new"\) is new, put it inside.*restore/);
     expect(done).toEqual([]);
   });
 
