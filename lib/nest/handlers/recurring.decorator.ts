@@ -3,7 +3,7 @@
  * metadata that `JobExplorer` finds at boot.
  */
 import { JobDecoratorMisplacedError } from '../../errors/handler-errors.js';
-import { accept, isPlainObject, readInput, type RulesFor } from '../../support/input/reader.js';
+import { accept, type Input, isPlainObject, readInput, type RulesFor } from '../../support/input/reader.js';
 import type { ChunkContext, ChunkItem } from '../../jobs/chunks.js';
 import type { JobDefinition, RecurringContext, TransactionalJobContext } from '../../jobs/job-definition.js';
 import { NO_EXPRESSION, type RecurringScope } from '../../jobs/recurrence.js';
@@ -240,7 +240,7 @@ function readRecurring(
   given: object | undefined,
 ): RecurringDeclaration {
   return readInput(given, 'options', scheduleRefusal(owner), (input) => {
-    const fields = input.orEmpty().fields(RECURRING_RULES);
+    const fields = input.orEmpty().fields(RECURRING_RULES, { onUnknown: refuseJobOption });
     const { id, scope = 'cluster', payload, keepLogs, encrypted, instance, ...options } = fields;
     const jobOnlyOption = JOB_ONLY_OPTIONS.find((key) => key in fields);
     if (scope === 'node' && jobOnlyOption) {
@@ -269,6 +269,15 @@ function readRecurring(
       payload: given && Object.hasOwn(given, 'payload') ? { value: payload } : undefined,
     };
   });
+}
+
+/** Rejects an option that a schedule can get only from a `@Job` on its method, and says where the option belongs. */
+function refuseJobOption(input: Input, key: string): void {
+  if (!['transactional', 'limits', 'concurrency', 'rateLimit'].includes(key)) return;
+  input.refuse(
+    `is not a known key. Add @Job to this method, and set the option in ${key === 'transactional' ? '@Job' : 'defineJob'}. ` +
+      'See node_modules/nestjs-ratchet/docs/recurring/README.md#together-with-job.',
+  );
 }
 
 /**

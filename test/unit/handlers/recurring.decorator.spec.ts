@@ -91,6 +91,8 @@ describe('@Recurring', () => {
   });
 
   it.each<[string, unknown, RegExp]>([
+    ['transactional', { transactional: true }, /transactional is not a known key\. Add @Job .* in @Job/],
+    ['limits', { limits: [] }, /limits is not a known key\. Add @Job .* in defineJob/],
     ['an unknown key', { misfir: 'skip' }, /misfir is not a known key\. Did you mean misfire\?/],
     ['timezone in lower case', { timezone: 'UTC' }, /timezone .*Did you mean timeZone\?/],
     ['options that are not an object', 'daily', /options must be an object.*, but it is the string "daily"/],
