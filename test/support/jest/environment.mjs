@@ -3,12 +3,8 @@
  * file may leave behind is cleared after it. `npm test -- --env=node` gives each file a sandbox of its own, as jest does.
  */
 import { AsyncLocalStorage } from 'node:async_hooks';
-import { runInContext } from 'node:vm';
+import vm from 'node:vm';
 import { TestEnvironment } from 'jest-environment-node';
-
-/** Each read of a sandbox's global calls out of the engine; that of a constant does not. `Date` is left to fake timers. */
-const CONSTANTS =
-  'Array, Boolean, Buffer, Error, JSON, Map, Math, Number, Object, Promise, Reflect, Set, String, Symbol';
 
 /** Node 20 copies each storage that was ever used to each new promise, and the storages of earlier files are no longer needed. */
 const storages = new Set();
@@ -24,8 +20,14 @@ export default class SharedEnvironment extends TestEnvironment {
 
   constructor(config, context) {
     if (SharedEnvironment.#only) return SharedEnvironment.#only;
-    super(config, context);
-    runInContext(`const { ${CONSTANTS} } = globalThis;`, this.context);
+    // In Jest's kind of sandbox, each read of a global such as `Date` calls out of the engine. Jest has no option for an ordinary global object.
+    const { createContext } = vm;
+    vm.createContext = () => createContext(vm.constants.DONT_CONTEXTIFY);
+    try {
+      super(config, context);
+    } finally {
+      vm.createContext = createContext;
+    }
     SharedEnvironment.#only = this;
   }
 
