@@ -13,8 +13,10 @@ import {
   dropDatabase,
   newDatabaseName,
   openTestDatabase,
+  serverUrl,
   type TestDatabase,
 } from './database.js';
+import { withKeptConnection } from './kept-connection.js';
 import { createStore } from './store.js';
 
 /** What a used database needs to become equal to the template. The template's comment holds it as JSON. */
@@ -30,15 +32,17 @@ const NO_SUCH_DATABASE = '3D000';
 const FIRST_USER_OID = 16_384;
 const TABLES = `pg_class where relkind = 'r' and relnamespace = 'ratchet'::regnamespace`;
 const APP_TABLES = `pg_class where relkind = 'r' and relnamespace = 'public'::regnamespace`;
+/** `pg_relation_size` would load the definition of each table. */
+const FILE_BYTES = '(pg_stat_file(pg_relation_filepath(oid))).size';
 /** `truncate` creates new files for a table and its indexes, so it skips the tables that have never had a row. */
 const EMPTY = `do $$ begin
   execute coalesce((select 'drop table ' || string_agg(oid::regclass::text, ', ') || ' cascade' from ${APP_TABLES}), '');
-  execute (select 'truncate ' || string_agg(oid::regclass::text, ', ') from ${TABLES} and pg_relation_size(oid) > 0);
+  execute (select 'truncate ' || string_agg(oid::regclass::text, ', ') from ${TABLES} and ${FILE_BYTES} > 0);
   perform pg_stat_reset();
 end $$`;
 /** `truncate` rewrites a table's row in `pg_class`, so that catalog is compared by content. The planner reads `reltuples`. */
-const CLASS_FINGERPRINT = `(select sum(hashtext((oid, relname, relnamespace, relowner, relacl, reloptions, relpersistence,
-  relreplident, relrowsecurity, relforcerowsecurity, relkind = 'r' and relnamespace = 'ratchet'::regnamespace and reltuples >= 0)::text))
+const CLASS_FINGERPRINT = `(select sum(hash_record((oid, relname, relnamespace, relowner, relacl, reloptions, relpersistence,
+  relreplident, relrowsecurity, relforcerowsecurity, relkind = 'r' and relnamespace = 'ratchet'::regnamespace and reltuples >= 0)))
   from pg_class)`;
 const SETTINGS = `(select (datdba, datacl, datconnlimit, datallowconn, datistemplate)::text ||
   (select count(*) from pg_db_role_setting where setdatabase = d.oid) from pg_database d where datname = $1)`;
@@ -48,18 +52,22 @@ export function createMigratedDatabase(): Promise<TestDatabase> {
   // The runner names the template. `setup.ts` names the spare database, but not for specs that stop servers or check plans.
   const { RATCHET_TEST_TEMPLATE: template = '', RATCHET_TEST_SPARE: spare } = process.env;
   const name = newDatabaseName();
-  return admin(async (client) => {
+  return onServer(async (client) => {
     const recipe = await provideTemplate(client, template);
     if (!spare || !(await takeSpare(client, spare, name)))
       await client.query(`create database ${name} template ${template}`);
     const settings = await readSettings(client, name);
     return openTestDatabase(name, () =>
-      admin(async (later) => {
+      onServer(async (later) => {
         const isUnchanged = spare && (await readSettings(later, name)) === settings;
         await (isUnchanged ? keepAsSpare(later, name, spare, recipe) : dropDatabase(later, name));
       }),
     );
   });
+}
+
+function onServer<T>(work: (client: pg.Client) => Promise<T>): Promise<T> {
+  return withKeptConnection(() => new pg.Client({ connectionString: serverUrl() }), work);
 }
 
 async function takeSpare(client: pg.Client, spare: string, name: string): Promise<boolean> {
@@ -115,9 +123,11 @@ async function provideTemplate(client: pg.Client, template: string): Promise<Rec
   };
   const found = await read();
   if (found) return found;
-  // The lock ends with the connection.
-  await client.query('select pg_advisory_lock(hashtext($1))', [template]);
-  return (await read()) ?? createTemplate(client, template);
+  return admin(async (lockHolder) => {
+    // The lock ends with the connection.
+    await lockHolder.query('select pg_advisory_lock(hashtext($1))', [template]);
+    return (await read()) ?? createTemplate(client, template);
+  });
 }
 
 async function createTemplate(client: pg.Client, template: string): Promise<Recipe> {
@@ -144,10 +154,10 @@ async function writeRecipe(client: pg.Client): Promise<Recipe> {
     const rows = json && `json_populate_recordset(null::${table}, ${pg.escapeLiteral(json)})`;
     if (rows) statements.push(`insert into ${table} overriding system value select * from ${rows}`);
   }
-  // A row's `xmin` names the transaction that wrote it, so a sum of them shows every update. The statistics of the catalogs are
+  // A row's `xmin` names the transaction that wrote it, so a hash of them shows every update. The statistics of the catalogs are
   // left out, because autovacuum also writes those in the template, after which no copy would match.
   const catalogs = await list(
-    `select format('(select (count(*), sum(xmin::text::bigint)) from %I %s)', relname,
+    `select format('(select (count(*), hash_array_extended(array_agg(xmin), 0)) from %I %s)', relname,
                    case relname when 'pg_statistic' then 'where starelid >= ${FIRST_USER_OID}' end) as text from pg_class
       where relnamespace = 'pg_catalog'::regnamespace and relkind = 'r' and not relisshared and relname <> 'pg_class'`,
   );

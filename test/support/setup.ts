@@ -1,10 +1,11 @@
 /** Runs before each spec file. */
 import 'reflect-metadata';
-import { expect, jest } from '@jest/globals';
+import { afterAll, expect, jest } from '@jest/globals';
 import { ConsoleLogger, Logger } from '@nestjs/common';
 import fc from 'fast-check';
 import { leaveOutHeartbeatThread } from './heartbeat-thread.js';
 import { needsOf } from './jest/suites.mjs';
+import { keepConnection } from './kept-connection.js';
 
 // A file gets only the server that its folder promises. A misplaced file then fails in every run, and not only when it runs alone.
 const specPath = expect.getState().testPath!;
@@ -18,6 +19,7 @@ if (store === 'postgres' && hasCheapSetUp) {
   process.env['RATCHET_TEST_SPARE'] =
     `${process.env['RATCHET_TEST_TEMPLATE']}_${process.env['JEST_WORKER_ID']}`;
   leaveOutHeartbeatThread(specPath);
+  afterAll(keepConnection());
 }
 if (store !== 'memory' && hasCheapSetUp) (await import('./until.js')).slowDownLongPolls();
 if (timeoutMs) jest.setTimeout(timeoutMs);
