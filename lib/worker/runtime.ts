@@ -465,7 +465,7 @@ export class RatchetRuntime
       deadline.wait(node.whenLeasesReleased(), STEP_LIMITS.leases),
     ]);
     this.#step('deregister', beganMs, left);
-    this.#logger.debug?.(`Shutdown: ${this.#minorSteps.join(' ')}`);
+    this.#logger.debug(`Shutdown: ${this.#minorSteps.join(' ')}`);
   }
 
   /**

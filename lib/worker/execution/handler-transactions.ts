@@ -9,6 +9,7 @@ import { StoreCapabilityError } from '../../errors/store-capability-error.js';
 import type { HandlerRegistry, RegisteredHandler } from '../../jobs/handler-registry.js';
 import type { TransactionSettings } from '../../jobs/transactional.js';
 import { loggerOf } from '../../support/logging/line-logger.js';
+import { redactedMessage } from '../../support/logging/redact-error.js';
 import { Throttle } from '../../support/logging/throttle.js';
 import type { DebugPoints, EngineEvents } from '../../events/engine-events.js';
 import type {
@@ -142,7 +143,7 @@ export class HandlerTransactions implements OnModuleInit, StepTransactionSource 
     } catch (error) {
       this.#logger.warn(
         `${owner} seems to have a transactional step. Its jobs will fail at that step, and their earlier steps ` +
-          `will not be undone. ${describeError(error).message}`,
+          `will not be undone. ${redactedMessage(error)}`,
       );
     }
   }

@@ -30,23 +30,23 @@ describe('a process with PID 1', () => {
   it.each([
     ['SIGTERM', 143],
     ['SIGINT', 130],
-  ])('exits on %s once neither the app nor a drain listens for it', async (signal, code) => {
+  ])('exits on %s once neither the app nor a drain listens for it', (signal, code) => {
     const on = Object.assign(new Process(), { pid: 1 });
     const clock = new FakeClock();
-    const exitCodeAfterSignal = async () => {
+    const exitCodeAfterSignal = () => {
       on.emit(signal, signal);
-      await clock.advance(1_000);
+      clock.advance(1_000);
       return on.exitCode;
     };
     on.once(signal, () => {});
     exitOnSignalAsPid1(on as never, clock);
     exitOnSignalAsPid1(on as never, clock);
-    expect(await exitCodeAfterSignal()).toBeUndefined();
+    expect(exitCodeAfterSignal()).toBeUndefined();
     const signals = on.drain();
-    expect(await exitCodeAfterSignal()).toBeUndefined();
+    expect(exitCodeAfterSignal()).toBeUndefined();
     signals.end();
     expect(on.killed).toEqual([`1 ${signal}`]);
-    expect(await exitCodeAfterSignal()).toBe(code);
+    expect(exitCodeAfterSignal()).toBe(code);
   });
 
   it('is the only process that keeps a listener', () => {
