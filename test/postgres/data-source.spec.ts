@@ -3,6 +3,7 @@ import { afterAll, beforeAll, describe, expect, it } from '@jest/globals';
 import pg from 'pg';
 import { type DataSource, DataSource as CurrentDataSource } from 'typeorm';
 import { DataSource as OldDataSource } from 'typeorm-03';
+import { toStoreError } from '../../lib/stores/postgres/connections/classify-fault.js';
 import { connectionConfigOf } from '../../lib/stores/postgres/connections/connection-config.js';
 import { DataSourceSqlClient } from '../../lib/stores/postgres/connections/data-source-sql-client.js';
 import { createTestDatabase, type TestDatabase } from '../support/database.js';
@@ -56,6 +57,22 @@ describe.each(versions)('the store on a DataSource of TypeORM %s', (_, Source) =
     for (const client of used) client.release(true);
     expect(lost).toBe('heard');
   });
+
+  it.each(['a statement', 'the commit'])(
+    'reports a connection that is killed before %s as lost',
+    async (next) => {
+      const { master } = source.driver as unknown as { master: pg.Pool };
+      const acquired = new Promise<pg.PoolClient>((resolve) => master.once('acquire', resolve));
+      const writing = new DataSourceSqlClient(source).transaction(async (transaction) => {
+        const client = await acquired;
+        const ended = new Promise((resolve) => client.once('end', resolve));
+        const [row] = await transaction.query('select pg_backend_pid() as pid', []);
+        await Promise.all([ended, database.query('select pg_terminate_backend($1)', [row!['pid']])]);
+        if (next === 'a statement') await transaction.query('select 1', []);
+      });
+      expect(await writing.catch(toStoreError)).toMatchObject({ kind: 'unknown' });
+    },
+  );
 
   it('inserts, claims, redrives and cancels jobs although the app has changed the type parsers of pg', async () => {
     const { builtins } = pg.types;

@@ -40,7 +40,8 @@ export class DataSourceSqlClient implements SqlClient {
 
   query(statement: Statement, parameters: readonly unknown[] = []): Promise<Row[]> {
     return this.#use(
-      ({ runner, client }) => guarded(client, this.guardMs, run(runner, statement.text, parameters)),
+      ({ runner, client }) =>
+        guarded(client, this.guardMs, run(runner, statement.text, parameters)).catch(rethrow),
       statement,
     );
   }
@@ -51,7 +52,7 @@ export class DataSourceSqlClient implements SqlClient {
   ): Promise<T> {
     return this.#use(async ({ runner, client, session, release }) => {
       const guard = <R>(reply: Promise<R>): Promise<R> =>
-        patient ? reply : guarded(client, this.guardMs, reply);
+        (patient ? reply : guarded(client, this.guardMs, reply)).catch(rethrow);
       await beginOn(session, () => guard(runner.startTransaction()));
       try {
         const result = await work({ query: (text, parameters) => guard(run(runner, text, parameters)) });
@@ -85,6 +86,17 @@ export class DataSourceSqlClient implements SqlClient {
     };
     return onPrimary(this.load()?.size ?? DEFAULT_POOL_SIZE, borrow, work, statement);
   }
+}
+
+/**
+ * TypeORM releases a runner whose connection breaks between two statements, and then only reports the release. No other
+ * code releases Ratchet's own runners, so that error means a lost connection.
+ */
+function rethrow(cause: unknown): never {
+  if (!describeError(cause).message.startsWith('Query runner already released')) throw cause;
+  throw new StoreError('unknown', 'STORE_FAULT: The connection to the database was lost.', undefined, {
+    cause,
+  });
 }
 
 export interface BorrowedRunner extends Borrowed {
