@@ -138,8 +138,7 @@ function limitsOf(
 ): LimitDefinition[] {
   if (own) LIMIT_RULES.name(policy.at('name', own.name));
   const limits = own ? [own, ...shared] : shared;
-  const names = limits.map(({ name }) => name);
-  const duplicate = names.find((name, index) => names.indexOf(name) < index);
+  const duplicate = duplicateNameOf(limits);
   if (duplicate !== undefined)
     policy
       .at('limits', duplicate)
@@ -156,6 +155,21 @@ function limitsOf(
         "cannot be used, because the job's own limit has no key function. Add breaker.key, or a key to the job's concurrency or rateLimit.",
       );
   return sortLimits(limits);
+}
+
+/** Reads the option `limits` for a job that has no limit of its own, in the order in which a definition keeps them. */
+export function readSharedLimits(input: Input): readonly LimitDefinition[] {
+  const limits = readLimits(input);
+  const duplicate = duplicateNameOf(limits);
+  if (duplicate !== undefined)
+    input.refuse(
+      `cannot contain two different limits named ${JSON.stringify(duplicate)}. Rename one of them.`,
+    );
+  return Object.freeze(sortLimits(limits));
+}
+
+function duplicateNameOf(limits: readonly LimitDefinition[]): string | undefined {
+  return limits.map(({ name }) => name).find((name, index, names) => names.indexOf(name) < index);
 }
 
 export function definitionRefusal(jobName: string): InputRefusal {

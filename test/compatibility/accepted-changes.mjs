@@ -7,6 +7,20 @@
 /** @type {import('../../tools/api-changes.mjs').AcceptedChange[]} */
 const SINCE_0_2_0 = [
   ...[
+    ['Recurring', 'options?: RecurringOptions &', 'options?: RecurringOptions & JobOptions<T> &'],
+    ['Recurring', 'RecurringDecorator<RecurringHandler>', 'RecurringDecorator<RecurringHandler<T>>'],
+    [
+      'RecurringHandler',
+      'RecurringContext<undefined>',
+      'RecurringContext<undefined> & ([T] extends [Transactional] ? OfferedContext<T, undefined> : unknown)',
+    ],
+  ].map(([declaration, was, now]) => ({
+    declaration,
+    was,
+    now,
+    reason: 'Without the new option `transactional`, the method has its released type.',
+  })),
+  ...[
     ['JobContext', 'time: SleepTime', 'time: SleepTime | Date'],
     ['JobContext', 'snooze(delay: Duration)', 'snooze(delay: Duration | Date)'],
     ['JobScheduler', 'when: RescheduleWhen', 'when: RescheduleTime'],

@@ -9,6 +9,7 @@ import type { InputRefusal } from '../../support/input/reader.js';
 import type { JobDefinition } from '../../jobs/job-definition.js';
 import { combineTags, derivedTags } from '../../jobs/job-tags.js';
 import { decodePayloadNow, encodePayload, payloadText } from '../../jobs/payload-codec.js';
+import { permitsOf } from '../../jobs/permits.js';
 import { type AnnotatedSchedule, RECURRING_SUFFIX } from '../../jobs/recurrence.js';
 import { defaultScheduleId, scheduleSpecOf, templateOf } from '../../schedules/schedule-options.js';
 import { refusePerTenant, withAdditions } from '../../schedules/template-extras.js';
@@ -28,6 +29,8 @@ export interface ScheduleDefaults {
 }
 
 const POLICY_KEYS = ['lane', 'priority', 'maxRetries', 'backoff', 'timeoutMs'] as const;
+/** These options hold for all jobs of a handler, so a schedule cannot change them for an existing `@Job`. */
+const HANDLER_KEYS = ['keepLogs', 'encrypted', 'limits', 'transactional'] as const;
 
 /** The method on which a declaration was found. */
 interface DeclaredOn {
@@ -76,18 +79,20 @@ export function buildSchedule(
       "Use the scope 'cluster', or remove @Job from the method.";
     throw new InvalidRecurringOptionError(owner, 'scope', scope, allowed);
   }
-  const policyKey = (['keepLogs', 'encrypted'] as const).find((key) => declaration[key] !== undefined);
+  const policyKey = HANDLER_KEYS.find((key) => declaration[key] !== undefined);
   if (job && policyKey) {
-    const allowed = `cannot be combined with @Job("${job.name}"). Set ${policyKey} in the definition of that job.`;
+    const place = policyKey === 'transactional' ? '@Job' : 'the definition of that job';
+    const allowed = `cannot be combined with @Job("${job.name}"). Set ${policyKey} in ${place}.`;
     throw new InvalidRecurringOptionError(owner, policyKey, declaration[policyKey], allowed);
   }
-  if (job) refusePerTenant(`@Recurring on ${owner}`, job);
+  const declared = job ?? definitionOf(id, declaration, defaults);
+  refusePerTenant(`@Recurring on ${owner}`, declared);
   const override = defaults.overrides?.schedules.get(id);
   const timeZone = options.timeZone ?? defaults.timeZone;
   const rule = resolveRule({ id, owner, source }, { ...options, timeZone }, override);
   const withOverrides = (given: JobDefinition): JobDefinition =>
     defaults.overrides?.jobs.apply(given) ?? given;
-  const definition = withOverrides(job ?? definitionOf(id, declaration, defaults));
+  const definition = withOverrides(declared);
   // The decorator's options replace those of the definition, and `overrides.jobs` replaces both.
   const keys = POLICY_KEYS.filter((key) => options[key] !== undefined);
   const policy = pick(withOverrides({ ...definition, ...pick(options, keys) } as JobDefinition), keys);
@@ -113,6 +118,8 @@ export function buildSchedule(
     verify: async () => {
       try {
         await encodePayload(definition, payload?.value, defaults.payloadBytes);
+        // A key function that does not fit the payload would otherwise fail each run, long after the deploy.
+        if (declaration.limits) permitsOf(definition, JSON.parse(text));
         const { name, tags, debounce, expiresInMs } = definition;
         if (!tags && !debounce && expiresInMs === undefined) return;
         const decoded = await decodePayloadNow(definition, JSON.parse(text));
@@ -134,7 +141,7 @@ export function buildSchedule(
  */
 function definitionOf(
   id: string,
-  { options, keepLogs, encrypted, instance }: RecurringDeclaration,
+  { options, keepLogs, encrypted, instance, limits }: RecurringDeclaration,
   { hasRetries }: ScheduleDefaults,
 ): JobDefinition {
   return Object.freeze({
@@ -149,6 +156,7 @@ function definitionOf(
     history: 'keep',
     keepLogs,
     ...(encrypted === false && { encrypted }),
+    ...(limits && { limits }),
     schema: undefined,
     upcast: undefined,
   });

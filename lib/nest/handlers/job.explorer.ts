@@ -198,9 +198,10 @@ export class JobExplorer {
       by: declaration,
     }));
     if (mark) return { schedules: found, handlers: [] };
-    const handlers = found.map(({ definition, schedule: { spec, takesPayload } }): FoundHandler => ({
+    const handlers = found.map(({ definition, schedule: { spec, takesPayload }, by }): FoundHandler => ({
       ...location,
       definition,
+      transactional: by.transactional,
       ...(spec.scope === 'node' ? { ofNode: true } : {}),
       invoke: (payload, context) => call(takesPayload ? [payload, context] : [context], context),
     }));

@@ -55,6 +55,8 @@ export interface RecurringDeclaration {
   readonly options: ReadScheduleOptions;
   readonly keepLogs?: boolean | undefined;
   readonly encrypted?: boolean | undefined;
+  readonly limits?: JobDefinition['limits'];
+  readonly transactional?: TransactionSettings;
   /**
    * The `payload` option, or `undefined` if the decorator has none. Without a payload, the method receives only the
    * context.

@@ -5,8 +5,16 @@
 import { JobDecoratorMisplacedError } from '../../errors/handler-errors.js';
 import { accept, type Input, isPlainObject, readInput, type RulesFor } from '../../support/input/reader.js';
 import type { ChunkContext, ChunkItem } from '../../jobs/chunks.js';
-import type { JobDefinition, RecurringContext, TransactionalJobContext } from '../../jobs/job-definition.js';
+import { readSharedLimits } from '../../jobs/define-job.js';
+import type {
+  JobDefinition,
+  OfferedContext,
+  RecurringContext,
+  TransactionalJobContext,
+} from '../../jobs/job-definition.js';
+import type { LimitDefinition } from '../../jobs/limits.js';
 import { NO_EXPRESSION, type RecurringScope } from '../../jobs/recurrence.js';
+import { type JobOptions, readTransactional, type Transactional } from '../../jobs/transactional.js';
 import {
   readScheduleId,
   refuseLongJitter,
@@ -67,6 +75,21 @@ export interface RecurringOptions extends ScheduleOptions {
    * @defaultValue `true`
    */
   encrypted?: boolean | undefined;
+  /**
+   * Limits from `defineLimit`, which the jobs of this schedule share with other jobs. Key functions get the `payload`.
+   *
+   * @see docs/limits.md
+   * @defaultValue none
+   */
+  limits?: readonly LimitDefinition[] | undefined;
+  /**
+   * Runs the method in a transaction, which commits together with the job's success. Give the method's context the type
+   * `RecurringContext & TransactionalJobContext`.
+   *
+   * @see docs/jobs/transactional.md
+   * @defaultValue none: no transaction
+   */
+  transactional?: Transactional | undefined;
 }
 
 /** The {@link RecurringOptions} for a method that takes a payload. */
@@ -83,12 +106,19 @@ export interface RecurringPayloadOptions<P> extends RecurringOptions {
   payload: P;
 }
 
-/** The type of a `@Recurring` method whose schedule has no payload. The method may omit the `context` parameter. */
-export type RecurringHandler = (context: RecurringContext<undefined>) => unknown;
+/**
+ * The type of a `@Recurring` method whose schedule has no payload. The method may omit the `context` parameter.
+ *
+ * @typeParam T - The type of the option `transactional`.
+ */
+export type RecurringHandler<T = undefined> = (
+  context: RecurringContext<undefined> &
+    ([T] extends [Transactional] ? OfferedContext<T, undefined> : unknown),
+) => unknown;
 
 /**
  * The type of a `@Recurring` method whose schedule has a payload. The method may omit parameters. The context has a
- * transaction only if the method also has `@Job` with the option `transactional`.
+ * transaction only with the option `transactional`.
  */
 export type RecurringPayloadHandler<P> = (
   payload: P,
@@ -128,9 +158,9 @@ export function Recurring<const P>(
  * Runs a provider method on the schedule that the module option `overrides.schedules[id]` sets. A worker does not boot
  * if the schedule is enabled and has no expression there.
  */
-export function Recurring(
-  options: RecurringOptions & { id: string; payload?: never },
-): RecurringDecorator<RecurringHandler>;
+export function Recurring<T extends Transactional | undefined = undefined>(
+  options: RecurringOptions & JobOptions<T> & { id: string; payload?: never },
+): RecurringDecorator<RecurringHandler<T>>;
 /**
  * Runs a provider method on a schedule. Each occurrence runs once in the whole cluster, however many nodes there are.
  * The next due time is stored in the database.
@@ -175,10 +205,10 @@ export function Recurring<const P>(
  * `@nestjs/schedule`, or an interval such as `{ every: '15s' }`.
  * @throws InvalidRecurringOptionError, InvalidRecurrenceError, InvalidTimeZoneError, JobDecoratorMisplacedError
  */
-export function Recurring(
+export function Recurring<T extends Transactional | undefined = undefined>(
   expression: RuleSource,
-  options?: RecurringOptions & { payload?: never },
-): RecurringDecorator<RecurringHandler>;
+  options?: RecurringOptions & JobOptions<T> & { payload?: never },
+): RecurringDecorator<RecurringHandler<T>>;
 export function Recurring(
   first: RuleSource | RecurringOptions,
   options?: RecurringOptions,
@@ -212,6 +242,8 @@ const RECURRING_RULES = {
   payload: accept.anything,
   keepLogs: accept.flag,
   encrypted: accept.flag,
+  limits: readSharedLimits,
+  transactional: readTransactional,
 } satisfies RulesFor<RecurringPayloadOptions<unknown>>;
 
 /** The options that apply only to jobs. These options are rejected with `scope: 'node'`, which creates no jobs. */
@@ -223,6 +255,8 @@ const JOB_ONLY_OPTIONS = [
   'retry',
   'misfire',
   'keepLogs',
+  'limits',
+  'transactional',
 ] as const;
 
 /**
@@ -240,8 +274,18 @@ function readRecurring(
   given: object | undefined,
 ): RecurringDeclaration {
   return readInput(given, 'options', scheduleRefusal(owner), (input) => {
-    const fields = input.orEmpty().fields(RECURRING_RULES, { onUnknown: refuseJobOption });
-    const { id, scope = 'cluster', payload, keepLogs, encrypted, instance, ...options } = fields;
+    const fields = input.orEmpty().fields(RECURRING_RULES, { onUnknown: refuseOwnLimit });
+    const {
+      id,
+      scope = 'cluster',
+      payload,
+      keepLogs,
+      encrypted,
+      instance,
+      limits,
+      transactional,
+      ...options
+    } = fields;
     const jobOnlyOption = JOB_ONLY_OPTIONS.find((key) => key in fields);
     if (scope === 'node' && jobOnlyOption) {
       input
@@ -266,18 +310,17 @@ function readRecurring(
       options: scheduleOptionsOf(options),
       keepLogs,
       ...(encrypted !== undefined && { encrypted }),
+      ...(limits?.length && { limits }),
+      ...(transactional && { transactional }),
       payload: given && Object.hasOwn(given, 'payload') ? { value: payload } : undefined,
     };
   });
 }
 
-/** Rejects an option that a schedule can get only from a `@Job` on its method, and says where the option belongs. */
-function refuseJobOption(input: Input, key: string): void {
-  if (!['transactional', 'limits', 'concurrency', 'rateLimit'].includes(key)) return;
-  input.refuse(
-    `is not a known key. Add @Job to this method, and set the option in ${key === 'transactional' ? '@Job' : 'defineJob'}. ` +
-      'See node_modules/nestjs-ratchet/docs/recurring/README.md#together-with-job.',
-  );
+/** Rejects the settings of a limit, which `defineJob` accepts but a schedule does not, and says where they belong. */
+function refuseOwnLimit(input: Input, key: string): void {
+  if (['concurrency', 'rateLimit', 'breaker'].includes(key))
+    input.refuse('is not a known key. Set it in defineLimit, and list that limit in the option limits.');
 }
 
 /**

@@ -28,7 +28,7 @@ export function whyNoSteps({ transactional, chunk, ofNode }: RegisteredHandler):
   if (transactional)
     return (
       'cannot run in a transactional handler, because a rollback would undo work that is recorded as done. ' +
-      'Remove the option transactional from @Job, and set it on the steps instead.'
+      'Remove the option transactional from @Job or @Recurring, and set it on the steps instead.'
     );
   if (chunk)
     return (

@@ -117,6 +117,8 @@ export const FEATURE_PAGES: Readonly<Record<string, () => Tables>> = {
           'tags',
           'keepLogs',
           'encrypted',
+          'limits',
+          'transactional',
         ],
       },
       defaults: 'column',

@@ -5,6 +5,7 @@ import { Job } from '../../../lib/nest/handlers/job.decorator.js';
 import { RECURRING_MARK, type RecurringMark } from '../../../lib/nest/handlers/marks.js';
 import { Recurring, type RecurringOptions } from '../../../lib/nest/handlers/recurring.decorator.js';
 import { defineJob } from '../../../lib/jobs/define-job.js';
+import { defineLimit } from '../../../lib/jobs/limits.js';
 import { type RuleSource } from '../../../lib/schedules/time/recurrence-rule.js';
 
 const refusal = (code: string, message: RegExp) =>
@@ -91,8 +92,23 @@ describe('@Recurring', () => {
   });
 
   it.each<[string, unknown, RegExp]>([
-    ['transactional', { transactional: true }, /transactional is not a known key\. Add @Job .* in @Job/],
-    ['limits', { limits: [] }, /limits is not a known key\. Add @Job .* in defineJob/],
+    [
+      'a limit without defineLimit',
+      { concurrency: 1 },
+      /concurrency is not a known key\. Set it in defineLimit/,
+    ],
+    ['the name of a limit', { limits: ['mail'] }, /limits\[0\] must be a limit from defineLimit/],
+    [
+      'two limits of one name',
+      { limits: [1, 2].map((concurrency) => defineLimit('mail', { concurrency })) },
+      /two different limits named "mail"/,
+    ],
+    ['limits on every node', { scope: 'node', limits: [] }, /limits .*cannot be combined with scope 'node'/],
+    [
+      'a transaction on every node',
+      { scope: 'node', transactional: true },
+      /cannot be combined with scope 'node'/,
+    ],
     ['an unknown key', { misfir: 'skip' }, /misfir is not a known key\. Did you mean misfire\?/],
     ['timezone in lower case', { timezone: 'UTC' }, /timezone .*Did you mean timeZone\?/],
     ['options that are not an object', 'daily', /options must be an object.*, but it is the string "daily"/],

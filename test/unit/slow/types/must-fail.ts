@@ -388,12 +388,12 @@ export class WrongRecurring {
   @Recurring('0 6 * * *', { id: 'x', payload: { month: 1 } })
   contextOfOther(_payload: { month: number }, _ctx: RecurringContext<{ year: number }>): void {}
 
-  // @ts-expect-error no transaction without a @Job
+  // @ts-expect-error no transaction without the option
   @Recurring('0 6 * * *', { id: 'x' })
   transactional(_ctx: TransactionalJobContext): void {}
 
-  // @ts-expect-error transactional is for @Job to say
-  @Recurring('0 6 * * *', { id: 'x', transactional: true })
+  // @ts-expect-error concurrency belongs in defineLimit
+  @Recurring('0 6 * * *', { id: 'x', concurrency: 1 })
   option(): void {}
 
   // @ts-expect-error a misspelt option

@@ -5,6 +5,7 @@ import {
   type BulkPreview,
   type ContextOf,
   defineJob,
+  defineLimit,
   type Duration,
   type EnqueueOptions,
   type InputOf,
@@ -380,6 +381,19 @@ export class RecurringMethods {
     yes<Equal<typeof ctx.missed, number>>();
     return ctx.previous ?? (await ctx.enqueue(Ping).then(() => ctx.scheduledFor));
   }
+
+  @Recurring('@daily', { id: 'close-day', transactional: true })
+  @Recurring({ id: 'configured', transactional: { isolation: 'SERIALIZABLE' } })
+  async closeDay(ctx: RecurringContext & TransactionalJobContext): Promise<void> {
+    await ctx.manager.query('select $1', [ctx.lastSucceeded]);
+  }
+
+  @Recurring('@daily', {
+    id: 'limited',
+    payload: { shop: 'a' },
+    limits: [defineLimit<{ shop: string }>('shop', { concurrency: { limit: 1, key: ({ shop }) => shop } })],
+  })
+  limited(): void {}
 
   @Recurring({ every: '15s' })
   none(): void {}
