@@ -94,7 +94,7 @@ export class LimitNotFoundError extends RatchetError {
           ]
         : [
             `Job ${showValue(jobName)} has no limit`,
-            "Add the limit to the limits of the job's definition, or use RatchetLimits.hold.",
+            'Add the limit to the option limits of defineJob or @Recurring, or use RatchetLimits.hold.',
           ];
     super(
       `LIMIT_NOT_FOUND: ${what} named ${showValue(limit)}. ` +

@@ -71,7 +71,7 @@ export class InvalidRecurringOptionError extends RatchetError {
   }
 }
 
-/** The payload of a `@Recurring` is not JSON, or does not fit the job's schema or limits. */
+/** The payload of a `@Recurring` is not JSON, or does not fit the job's schema or the schedule's `limits`. */
 export class RecurringPayloadError extends RatchetError {
   override readonly code = 'RECURRING_BAD_PAYLOAD';
 

@@ -85,14 +85,20 @@ export function buildSchedule(
     const allowed = `cannot be combined with @Job("${job.name}"). Set ${policyKey} in ${place}.`;
     throw new InvalidRecurringOptionError(owner, policyKey, declaration[policyKey], allowed);
   }
-  const declared = job ?? definitionOf(id, declaration, defaults);
-  refusePerTenant(`@Recurring on ${owner}`, declared);
+  if (job) refusePerTenant(`@Recurring on ${owner}`, job);
+  const tenantLimit = declaration.limits?.find(({ perTenant }) => perTenant);
+  if (tenantLimit) {
+    const allowed =
+      'cannot be a perTenant limit, because the schedule has no tenant. ' +
+      'Define a job with that limit, and let this method enqueue the job with forTenant(id).';
+    throw new InvalidRecurringOptionError(owner, 'limits', tenantLimit.name, allowed);
+  }
   const override = defaults.overrides?.schedules.get(id);
   const timeZone = options.timeZone ?? defaults.timeZone;
   const rule = resolveRule({ id, owner, source }, { ...options, timeZone }, override);
   const withOverrides = (given: JobDefinition): JobDefinition =>
     defaults.overrides?.jobs.apply(given) ?? given;
-  const definition = withOverrides(declared);
+  const definition = withOverrides(job ?? definitionOf(id, declaration, defaults));
   // The decorator's options replace those of the definition, and `overrides.jobs` replaces both.
   const keys = POLICY_KEYS.filter((key) => options[key] !== undefined);
   const policy = pick(withOverrides({ ...definition, ...pick(options, keys) } as JobDefinition), keys);

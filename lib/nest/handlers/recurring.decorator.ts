@@ -84,7 +84,7 @@ export interface RecurringOptions extends ScheduleOptions {
   limits?: readonly LimitDefinition[] | undefined;
   /**
    * Runs the method in a transaction, which commits together with the job's success. Give the method's context the type
-   * `RecurringContext & TransactionalJobContext`.
+   * `RecurringContext & TransactionalJobContext`, or use `JobTransactionContext` to name the type of the transaction.
    *
    * @see docs/jobs/transactional.md
    * @defaultValue none: no transaction
@@ -153,6 +153,10 @@ export function Recurring<const P>(
 ): RecurringDecorator<
   | RecurringPayloadHandler<GivenPayload<P>>
   | ((items: ChunkItem<GivenPayload<P>>[], chunk: ChunkContext) => unknown)
+  | ((
+      payload: GivenPayload<P>,
+      context: RecurringContext<GivenPayload<P>> & OfferedContext<true, GivenPayload<P>>,
+    ) => unknown)
 >;
 /**
  * Runs a provider method on the schedule that the module option `overrides.schedules[id]` sets. A worker does not boot
@@ -196,6 +200,10 @@ export function Recurring<const P>(
 ): RecurringDecorator<
   | RecurringPayloadHandler<GivenPayload<P>>
   | ((items: ChunkItem<GivenPayload<P>>[], chunk: ChunkContext) => unknown)
+  | ((
+      payload: GivenPayload<P>,
+      context: RecurringContext<GivenPayload<P>> & OfferedContext<true, GivenPayload<P>>,
+    ) => unknown)
 >;
 /**
  * Runs a provider method on a schedule, without a payload. The method receives only the context. By default, each

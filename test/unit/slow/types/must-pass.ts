@@ -20,6 +20,7 @@ import {
   type JobInfo,
   type JobPage,
   JobScheduler,
+  type JobTransactionContext,
   type JsonValue,
   NoCoordinator,
   OnJobFailure,
@@ -394,6 +395,11 @@ export class RecurringMethods {
     limits: [defineLimit<{ shop: string }>('shop', { concurrency: { limit: 1, key: ({ shop }) => shop } })],
   })
   limited(): void {}
+
+  @Recurring('@daily', { id: 'other-client', payload: 1, transactional: true })
+  otherClient(_payload: number, ctx: RecurringContext & JobTransactionContext<{ save(): void }>): void {
+    ctx.transaction.save();
+  }
 
   @Recurring({ every: '15s' })
   none(): void {}
