@@ -8,6 +8,11 @@
 const SINCE_0_2_0 = [
   ...[
     ['Recurring', 'options?: RecurringOptions &', 'options?: RecurringOptions & JobOptions<T> &'],
+    [
+      'Recurring',
+      'options: RecurringPayloadOptions<P>',
+      'options: RecurringPayloadOptions<P> & JobOptions<T>',
+    ],
     ['Recurring', 'RecurringDecorator<RecurringHandler>', 'RecurringDecorator<RecurringHandler<T>>'],
     [
       'RecurringHandler',

@@ -148,14 +148,14 @@ type Writable<T> = T extends (...parameters: never) => unknown
  * Runs a provider method with a payload, on the schedule that the module option `overrides.schedules[id]` sets. A worker
  * does not boot if the schedule is enabled and has no expression there.
  */
-export function Recurring<const P>(
-  options: RecurringPayloadOptions<P> & { id: string },
+export function Recurring<const P, T extends Transactional | undefined = undefined>(
+  options: RecurringPayloadOptions<P> & JobOptions<T> & { id: string },
 ): RecurringDecorator<
   | RecurringPayloadHandler<GivenPayload<P>>
   | ((items: ChunkItem<GivenPayload<P>>[], chunk: ChunkContext) => unknown)
   | ((
       payload: GivenPayload<P>,
-      context: RecurringContext<GivenPayload<P>> & OfferedContext<true, GivenPayload<P>>,
+      context: RecurringContext<GivenPayload<P>> & OfferedContext<T, GivenPayload<P>>,
     ) => unknown)
 >;
 /**
@@ -194,15 +194,15 @@ export function Recurring<T extends Transactional | undefined = undefined>(
  * }
  * ```
  */
-export function Recurring<const P>(
+export function Recurring<const P, T extends Transactional | undefined = undefined>(
   expression: RuleSource,
-  options: RecurringPayloadOptions<P>,
+  options: RecurringPayloadOptions<P> & JobOptions<T>,
 ): RecurringDecorator<
   | RecurringPayloadHandler<GivenPayload<P>>
   | ((items: ChunkItem<GivenPayload<P>>[], chunk: ChunkContext) => unknown)
   | ((
       payload: GivenPayload<P>,
-      context: RecurringContext<GivenPayload<P>> & OfferedContext<true, GivenPayload<P>>,
+      context: RecurringContext<GivenPayload<P>> & OfferedContext<T, GivenPayload<P>>,
     ) => unknown)
 >;
 /**

@@ -392,6 +392,10 @@ export class WrongRecurring {
   @Recurring('0 6 * * *', { id: 'x' })
   transactional(_ctx: TransactionalJobContext): void {}
 
+  // @ts-expect-error no transaction without the option, also with a payload
+  @Recurring('0 6 * * *', { id: 'x', payload: 1 })
+  session(_payload: number, _ctx: JobTransactionContext<{ save(): void }>): void {}
+
   // @ts-expect-error concurrency belongs in defineLimit
   @Recurring('0 6 * * *', { id: 'x', concurrency: 1 })
   option(): void {}
