@@ -217,3 +217,31 @@ it('does not blame a transactional handler in the log for an election', async ()
   expect(log).toContain('unavailable during');
   expect(log).not.toMatch(/TRANSACTION_(BROKEN|CUT_OFF)/);
 });
+
+it('starts a worker although a write of its boot both fails and cannot be confirmed, as in a step-down', async () => {
+  const Echo = defineJob<string, string>('echo', { maxRetries: 0 });
+  class Handlers {
+    @Job(Echo)
+    echo(text: string): string {
+      return text;
+    }
+  }
+  const { options } = await openApp({ retryWrites: false, monitorCommands: true, heartbeatFrequencyMS: 500 });
+  // The validator fails the write, and the fail point adds the failed confirmation to the same reply.
+  const records = await client.db().createCollection('fresh.migration', { validator: { $expr: false } });
+  const writeConcernError = { code: 189, errmsg: 'The primary has stepped down.' };
+  await failPoint('alwaysOn', { failCommands: ['update'], namespace: records.namespace, writeConcernError });
+  const failed = deferred();
+  client.on('commandSucceeded', ({ reply }) => {
+    if (['writeErrors', 'writeConcernError'].every((key) => key in (reply as Document))) failed.resolve();
+  });
+  const recover = async (): Promise<void> => {
+    await failed.promise;
+    await client.db().command({ collMod: records.collectionName, validator: {} });
+    await failPoint('off');
+  };
+  const module = RatchetModule.forRoot({ ...options, schema: 'fresh' });
+  const [app] = await Promise.all([apps.boot({ imports: [module], providers: [Handlers] }), recover()]);
+  const job = await app.get(JobScheduler).enqueue(Echo, 'hello');
+  expect(await job.result()).toBe('hello');
+});

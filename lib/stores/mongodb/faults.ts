@@ -184,8 +184,10 @@ function classify(error: unknown, code: number | undefined): [StoreFaultKind, St
 export function writeErrorsOf(error: unknown): Map<number, number> | undefined {
   const list = at(error, 'writeErrors');
   if (!Array.isArray(list) || list.length === 0) return undefined;
-  if ((error as { result?: { getWriteConcernError(): unknown } }).result?.getWriteConcernError())
-    return undefined;
+  // Without a confirmation, an election may undo the document that an operation has met. The error of a single write
+  // holds the server's plain reply, and only the result of a bulk write has methods.
+  const { result } = error as { result?: Partial<BulkWriteResult> };
+  if (at(result, 'writeConcernError') ?? result?.getWriteConcernError?.()) return undefined;
   return new Map((list as { index: number; code: number }[]).map(({ index, code }) => [index, code]));
 }
 

@@ -1,6 +1,7 @@
 import { expect, it } from '@jest/globals';
+import { MongoWriteConcernError } from 'mongodb';
 import { faultKindOf, isServerFault } from '../../../lib/store/faults/store-fault.js';
-import { toStoreError } from '../../../lib/stores/mongodb/faults.js';
+import { toStoreError, writeErrorsOf } from '../../../lib/stores/mongodb/faults.js';
 import { UnlistedErrors } from '../../../lib/stores/mongodb/unlisted-errors.js';
 
 const faultOf = (code: number, message = 'refused', errorLabels: string[] = []): unknown =>
@@ -15,6 +16,20 @@ it('finds blocked writes behind a duplicate key in a bulk write', () => {
   const writeErrors = [11_000, 371].map((code, index) => ({ code, index }));
   expect(isServerFault(toStoreError({ name: 'MongoBulkWriteError', code: 11_000, writeErrors }))).toBe(true);
 });
+
+it.each([64, 91, 189, 11_602])(
+  'does not trust the duplicate key of a single write whose confirmation has failed with the code %i',
+  (code) => {
+    const writeErrors = [{ index: 0, code: 11_000 }];
+    const error = new MongoWriteConcernError({
+      ok: 1,
+      writeErrors,
+      writeConcernError: { code, errmsg: 'lost' },
+    });
+    expect(faultKindOf(toStoreError(error))).toBe('unknown');
+    expect(writeErrorsOf(error)).toBeUndefined();
+  },
+);
 
 it('does not take a failed connection for a lack of resources', () => {
   const error = toStoreError({ name: 'MongoNetworkError', errorLabels: ['SystemOverloadedError'] });
