@@ -98,6 +98,8 @@ export type JobSnapshot = Pick<JobInfo, 'status' | 'failures' | 'crashes' | 'exe
   readonly isUndoing: boolean;
   /** The part of the workflow at which the job is suspended. */
   readonly waitsAt: string | undefined;
+  /** The claim that has reported the job's progress. */
+  readonly progress: number | undefined;
 };
 
 /** All live jobs, read at some moment of the span. */
@@ -163,6 +165,18 @@ export interface BreakerEvent {
   readonly atMs: number;
 }
 
+/** A request of an old claim that reached the store while a newer execution of the job was running. */
+export interface StaleWrite {
+  readonly kind: string;
+  readonly jobId: string;
+  readonly claimSeq: number;
+  readonly atMs: number;
+  /** True if the newer execution ran on the node that sent the request. */
+  readonly isOnSameNode: boolean;
+  /** True if the store replied as if the old claim was still held. */
+  readonly wasAccepted: boolean;
+}
+
 export class History {
   readonly originMs = realTime.now().getTime();
   /** The plans of all jobs by label, also of the children that handlers make up. */
@@ -192,6 +206,9 @@ export class History {
   readonly plaintextRequests = new Set<string>();
   /** The size of the largest request to the store that only recorded successes. */
   maxSuccessesPerRequest = 0;
+  readonly staleWrites: StaleWrite[] = [];
+  /** The names of the requests whose reply was lost, as `badNetwork.only` has them. */
+  readonly lostReplies = new Set<string>();
   /** Errors that nothing in the workload explains. */
   readonly surprises: string[] = [];
   readonly logs: { readonly atMs: number; readonly line: string }[] = [];

@@ -63,6 +63,10 @@ function requestLine(
 
 function jobLines(history: History, job: JobHistory): Line[] {
   const lines: Line[] = job.calls.flatMap(callLines);
+  for (const { kind, claimSeq, atMs, wasAccepted } of history.staleWrites.filter(
+    ({ jobId }) => jobId === job.id,
+  ))
+    lines.push([atMs, `claim ${claimSeq} sends a stale ${kind}${wasAccepted ? ', which is accepted' : ''}`]);
   let shown = '';
   for (const { jobs, fromMs } of history.samples) {
     const seen = jobs.get(job.id);

@@ -7,6 +7,7 @@ import { BREAKER_RULES } from './breakers.js';
 import { DATA_RULES } from './data.js';
 import { Facts, type Problem, type Rules } from './facts.js';
 import { FAILURE_RULES } from './failures.js';
+import { FENCING_RULES } from './fencing.js';
 import { JOB_RULES } from './jobs.js';
 import { KEY_RULES } from './keys.js';
 import { LIMIT_RULES } from './limits.js';
@@ -24,6 +25,7 @@ const RULES: Rules = {
   ...DATA_RULES,
   ...TENANT_RULES,
   ...JOB_RULES,
+  ...FENCING_RULES,
   ...FAILURE_RULES,
   ...TIME_RULES,
   ...REPORT_RULES,

@@ -225,7 +225,7 @@ export class Cluster {
     const { id, plan, network } = machine;
     const { history, workload, world } = this;
     const process = new SimulatedProcess(id, `${id}.${++machine.boots}`, network);
-    const store = remoteStore(this.store, process, (request, given) => {
+    const store = remoteStore(this.store, process, history, (request, given) => {
       if (workload.settings.isEncrypted && revealsSecret(given)) history.plaintextRequests.add(request);
       if (request !== 'queue.exchange') return;
       const { settle, want } = given[0] as ExchangeRequest;

@@ -163,7 +163,9 @@ class Handler {
       // A workflow calls the service only in its steps, except to get its trouble.
       const request = { process: this.process, call, at: 'handler', signal: ctx.signal };
       if (trouble?.holdsLimit) await this.#holdLimit(ctx, trouble.forMs);
+      if (job.reportsProgress) ctx.progress(call.claimSeq);
       const workId = this.plan.parts && !trouble ? 0 : await service.request(request, trouble);
+      if (job.reportsProgress) ctx.progress(call.claimSeq);
       if (this.plan.isTransactional)
         await appData?.write((ctx as { transaction?: unknown }).transaction, String(workId));
       if (this.plan.child) {

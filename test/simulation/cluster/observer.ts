@@ -100,6 +100,7 @@ export class Observer {
       claimSeq: Number(info.claimSeq),
       dueMs: this.history.msOf(info.scheduledAt),
       isUndoing: info.undoing === true,
+      progress: info.progress as number | undefined,
       waitsAt: waitingFor?.reason === 'step' ? waitingFor.waits[0]?.step : undefined,
     };
   }

@@ -4,9 +4,12 @@
  */
 import { StoreError } from '../../../lib/index.js';
 import { type ClusterCoordinator } from '../../../lib/store/nodes/cluster-coordinator.js';
+import { type ExchangeRequest } from '../../../lib/store/queue/exchange.js';
 import { type Store, type StoreConnection } from '../../../lib/store/store.js';
 import { type AppTransaction } from '../../../lib/store/transactions/transactions.js';
+import { type History } from '../history.js';
 import { type SimulatedProcess } from './simulated-process.js';
+import { noteStaleWrites } from './stale-writes.js';
 
 type Method = (...given: unknown[]) => unknown;
 /** Sees the arguments of each request. */
@@ -49,14 +52,24 @@ const LOCAL_METHODS = [
 ];
 const SENDING_METHODS = ['notifyNewWork', 'publish', 'announceAvailability'];
 
-export function remoteStore(store: Store, process: SimulatedProcess, inspect: Inspect): Store {
+export function remoteStore(
+  store: Store,
+  process: SimulatedProcess,
+  history: History,
+  inspect: Inspect,
+): Store {
   const remote = <Part extends object>(name: string, part: Part): Part =>
     wrapMethods(part, (method, call) =>
       LOCAL_METHODS.includes(method)
         ? call
         : (...given) => {
             inspect(`${name}.${method}`, given);
-            return request(process, `${name}.${method}`, () => call(...given));
+            return request(process, history, nameOf(`${name}.${method}`, given), () => {
+              const noteReply = noteStaleWrites(history, process, `${name}.${method}`, given);
+              const reply = call(...given);
+              void Promise.resolve(reply).then(noteReply, () => undefined);
+              return reply;
+            });
           },
     );
   return {
@@ -77,15 +90,28 @@ export function remoteStore(store: Store, process: SimulatedProcess, inspect: In
   };
 }
 
-async function request(process: SimulatedProcess, name: string, send: () => unknown): Promise<unknown> {
+/** Claims and outcomes use the same method, but a fault may strike only one of them. */
+function nameOf(method: string, [first]: readonly unknown[]): string {
+  if (method !== 'queue.exchange') return method;
+  const { settle, progress } = first as ExchangeRequest;
+  return settle.length + progress.length > 0 ? 'outcome' : 'claim';
+}
+
+async function request(
+  process: SimulatedProcess,
+  history: History,
+  name: string,
+  send: () => unknown,
+): Promise<unknown> {
   const { network } = process;
-  await process.sleep(network.travelMs());
-  if (process.isKilled || network.strikes('refused'))
+  await process.sleep(network.travelMs(name));
+  if (process.isKilled || network.strikes('refused', name))
     throw new StoreError('unavailable', `STORE_FAULT: The network refused ${name}.`, 'ECONNREFUSED');
   const [reply] = await Promise.allSettled([send()]);
-  await process.sleep(network.travelMs());
+  await process.sleep(network.travelMs(name));
   // oxlint-disable-next-line typescript/no-unnecessary-condition -- a kill can come during the await
-  if (process.isKilled || network.strikes('lost')) {
+  if (process.isKilled || network.strikes('lost', name)) {
+    if (!process.isKilled) history.lostReplies.add(name);
     // A real connection would break, and its transaction would end with it.
     if (name === 'transactions.begin' && reply.status === 'fulfilled')
       await (reply.value as AppTransaction | undefined)?.end();

@@ -21,13 +21,17 @@ export class Network {
   ) {}
 
   /** Decides whether one request or message has the given trouble. */
-  strikes(trouble: 'refused' | 'lost'): boolean {
-    return this.cutOffs > 0 || [...this.troubles].some((each) => this.random.chance(each[trouble]));
+  strikes(trouble: 'refused' | 'lost', request?: string): boolean {
+    return this.cutOffs > 0 || this.#troublesOf(request).some((each) => this.random.chance(each[trouble]));
   }
 
-  travelMs(): number {
-    const delay = [...this.troubles].find(({ delayed }) => this.random.chance(delayed / 2));
-    return this.random.integer(1, this.latencyMs + (delay?.delayMs ?? 0));
+  travelMs(request: string): number {
+    const delay = this.#troublesOf(request).find(({ delayed }) => this.random.chance(delayed / 2));
+    return this.random.integer(delay?.minDelayMs ?? 1, this.latencyMs + (delay?.delayMs ?? 0));
+  }
+
+  #troublesOf(request: string | undefined): BadNetwork[] {
+    return [...this.troubles].filter(({ only }) => only === undefined || only === request);
   }
 }
 

@@ -136,6 +136,8 @@ export interface JobPlan {
   /** How long each call of the service takes. */
   readonly workMs: number;
   readonly ignoresSignal?: boolean;
+  /** The handler reports its claim as progress, before and after it calls the service. Only saved workloads have this. */
+  readonly reportsProgress?: boolean;
   readonly trouble?: Trouble;
 }
 
@@ -220,6 +222,10 @@ export type Fault =
       readonly lost: number;
       readonly delayed: number;
       readonly delayMs: number;
+      /** A delayed request takes at least this long. Only saved workloads have this. */
+      readonly minDelayMs?: number;
+      /** Spares all other requests and messages. This is `claim`, `outcome`, or a method such as `steps.write`. */
+      readonly only?: string;
     };
 
 export type Event = (Action | Fault) & { readonly atMs: number };
