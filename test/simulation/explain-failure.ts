@@ -1,6 +1,8 @@
 /** Turns a failed run into a message that says how to repeat the run, and shows a smaller workload that fails in the same way. */
 import { mkdirSync, writeFileSync } from 'node:fs';
+import { relative } from 'node:path';
 import { report } from './report.js';
+import { pathsOf, type SavedWorkload } from './saved-workloads.js';
 import { simulate, type Verdict } from './simulate.js';
 import { shrink } from './workload/shrink.js';
 import { type Workload } from './workload/workload.js';
@@ -27,5 +29,20 @@ export async function explainFailure(verdict: Verdict, maxRuns: number): Promise
     report(smallest),
     `Repeat the seed:           npm run simulate -- --seed ${seed}`,
     `Repeat the smaller run:    npm run simulate -- --workload ${file} --full`,
+  ].join('\n');
+}
+
+/** Returns undefined if the run has kept every rule, and has reached what the workload is saved for. */
+export function explainSavedFailure(
+  { file, title, reaches }: SavedWorkload,
+  verdict: Verdict,
+): string | undefined {
+  const paths = pathsOf(verdict.history);
+  const missed = reaches.filter((path) => !paths.includes(path));
+  if (verdict.findings.length + missed.length === 0) return undefined;
+  return [
+    ...missed.map((path) => `The run did not reach "${path}", but only: ${paths.join(', ')}.`),
+    report(verdict),
+    `Repeat the run: npm run simulate -- --workload ${relative('.', file)} --only "${title}" --full`,
   ].join('\n');
 }

@@ -1,23 +1,15 @@
-import { readFileSync } from 'node:fs';
 import { describe, expect, it } from '@jest/globals';
-import { explainFailure } from './explain-failure.js';
+import { explainFailure, explainSavedFailure } from './explain-failure.js';
 import { traceOf } from './report.js';
+import { readSavedWorkloads, SEEDS } from './saved-workloads.js';
 import { simulate } from './simulate.js';
 import { generateWorkload } from './workload/generate.js';
 import { FLOOD_SEEDS } from './workload/variations.js';
 import { type Workload } from './workload/workload.js';
 
-/** In this seed, a debounced job starts between a merge whose reply is lost and the repeated call. */
-const LOST_MERGE_SEED = 20_548;
-const SEEDS = [...Array.from({ length: 40 }, (_, index) => index + 1), LOST_MERGE_SEED];
 /** A failing seed is shrunk, which takes this many further runs. */
 const SHRINK_RUNS = 30;
 const TIMEOUT_MS = 120_000;
-/** Small workloads that combine features, by the rule that each puts to the test. Unlike seeds, they survive a change of the generator. */
-const HARD_CASES = JSON.parse(readFileSync(new URL('hard-cases.json', import.meta.url), 'utf8')) as Record<
-  string,
-  Workload
->;
 
 describe('a simulated cluster', () => {
   it.each(SEEDS)(
@@ -40,13 +32,15 @@ describe('a simulated cluster', () => {
     TIMEOUT_MS,
   );
 
-  it.each(Object.entries(HARD_CASES))(
+  it.each(readSavedWorkloads().map((saved) => [saved.title, saved] as const))(
     'keeps every rule with the saved workload for "%s"',
-    async (_, workload) => {
-      const { findings, history } = await simulate(workload);
-      expect(findings).toEqual([]);
-      expect(history.calls.length).toBeGreaterThan(0);
+    async (_, saved) => {
+      const verdict = await simulate(saved.workload);
+      const failure = explainSavedFailure(saved, verdict);
+      if (failure) throw new Error(failure);
+      expect(verdict.history.calls.length).toBeGreaterThan(0);
     },
+    TIMEOUT_MS,
   );
 
   it(

@@ -1,9 +1,10 @@
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, afterEach, describe, expect, it, jest } from '@jest/globals';
 import { DefaultRetryPolicy } from '../../lib/jobs/retry-policy.js';
-import { explainFailure } from './explain-failure.js';
+import { explainFailure, explainSavedFailure } from './explain-failure.js';
+import { readSavedWorkloads } from './saved-workloads.js';
 import { simulate } from './simulate.js';
 import { readOptions } from './tools/options.js';
 import { generateWorkload } from './workload/generate.js';
@@ -49,6 +50,12 @@ describe('the command of the simulation', () => {
   it.each([
     ['one seed and a count', () => ['--seed', '3', '--count', '5'], '--seed cannot be combined with --count'],
     ['a count of 0', () => ['--count', '0'], '--count must be a whole number above 0, but it is "0"'],
+    ['a title without a file', () => ['--only', 'stale'], '--only must be combined with --workload'],
+    [
+      'an unknown title',
+      () => ['--workload', save('one.json', {}), '--only', 'other title'],
+      'has no workload with "other title"',
+    ],
     ['a missing file', () => ['--workload', ''], '"" cannot be read'],
     [
       'a workload without jobs',
@@ -65,13 +72,43 @@ describe('the command of the simulation', () => {
   });
 });
 
-describe('the planted faults', () => {
-  const faults = JSON.parse(read('test/simulation/tools/planted-faults.json')) as Record<
-    'fault' | 'file' | 'from',
-    string
-  >[];
+describe('a saved workload', () => {
+  afterEach(() => void jest.restoreAllMocks());
+  const all = readSavedWorkloads();
+  const saved = all.find(({ title }) => title === 'jobs take turns as the trial')!;
 
-  it('each match one place in the source, so that the script can still plant them', () => {
-    expect(faults.filter(({ file, from }) => read(file).split(from).length !== 2)).toEqual([]);
+  it('has a title that no other has, and events that the command accepts', () => {
+    expect(new Set(all.map(({ title }) => title)).size).toBe(all.length);
+    const files = [...new Set(all.map(({ file }) => file))];
+    expect(files.flatMap((file) => readOptions(['--workload', file]).saved)).toEqual(all);
   });
+
+  it('is reported with the broken rule, its timeline and a command that runs only this workload', async () => {
+    jest.spyOn(DefaultRetryPolicy.prototype, 'nextDelayMs').mockReturnValue(undefined);
+    const message = explainSavedFailure(saved, await simulate(saved.workload))!;
+    expect(message).toMatch(/^Broken: .*claim 1 calls the service in "step1" → outage/s);
+    const [, file, title] = /--workload (\S+) --only "(.+)"/.exec(message)!;
+    expect(readOptions(['--workload', file!, '--only', title!]).saved).toEqual([{ ...saved, file }]);
+  });
+
+  it('fails if it keeps every rule, but no longer reaches the path that it is saved for', async () => {
+    const verdict = await simulate(saved.workload);
+    expect(explainSavedFailure({ ...saved, reaches: ['stale success'] }, verdict)).toContain(
+      'The run did not reach "stale success"',
+    );
+  });
+});
+
+describe('the planted faults', () => {
+  const lists = readdirSync(new URL('tools', import.meta.url)).filter((name) =>
+    name.endsWith('-faults.json'),
+  );
+
+  it.each(lists)(
+    'of %s each match one place in the source, so that the script can still plant them',
+    (list) => {
+      const faults = JSON.parse(read(`test/simulation/tools/${list}`)) as Record<'file' | 'from', string>[];
+      expect(faults.filter(({ file, from }) => read(file).split(from).length !== 2)).toEqual([]);
+    },
+  );
 });

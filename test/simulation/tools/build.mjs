@@ -1,5 +1,5 @@
 /** Compiles the library and the simulation for a process without Jest, which runs the seeds faster. */
-import { mkdirSync, mkdtempSync, rmSync } from 'node:fs';
+import { cpSync, mkdirSync, mkdtempSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { compileFolder } from '../../support/compile.mjs';
@@ -13,5 +13,6 @@ export function buildSimulation() {
   process.on('exit', () => rmSync(folder, { recursive: true, force: true }));
   for (const part of ['lib', 'test/simulation', 'test/support'])
     compileFolder(join(ROOT, part), join(folder, part));
+  cpSync(join(ROOT, 'test/simulation/saved'), join(folder, 'test/simulation/saved'), { recursive: true });
   return { folder, command: join(folder, 'test/simulation/tools/command.js') };
 }

@@ -1,16 +1,17 @@
 /** Reads the arguments of `npm run simulate`. It refuses whatever would make a run check less than the user has asked for. */
 import { readFileSync } from 'node:fs';
 import { parseArgs } from 'node:util';
+import { type SavedWorkload, savedWorkloadsOf } from '../saved-workloads.js';
 import { type Event, type Workload } from '../workload/workload.js';
 
-export const USAGE = `Usage: npm run simulate -- [--seed <n> | --from <n> --count <n> | --workload <file>] [--full] [--keep-going] [--shrink <runs>]
+export const USAGE = `Usage: npm run simulate -- [--seed <n> | --from <n> --count <n> | --workload <file> [--only <text>]] [--full] [--keep-going] [--shrink <runs>]
 docs/simulation.md describes the options.`;
 
 export interface Options {
   readonly first: number;
   readonly count: number;
-  /** The workload of `--workload`, which runs instead of a generated one. */
-  readonly saved: Workload | undefined;
+  /** The workloads of `--workload`, which run instead of generated ones. */
+  readonly saved: readonly SavedWorkload[] | undefined;
   readonly shrinkRuns: number;
   readonly isFull: boolean;
   readonly keepsGoing: boolean;
@@ -49,6 +50,7 @@ export function readOptions(args: string[]): Options {
       from: text,
       count: text,
       workload: text,
+      only: text,
       shrink: text,
       full: flag,
       'keep-going': flag,
@@ -64,11 +66,12 @@ export function readOptions(args: string[]): Options {
       `--${name} must be a whole number${name === 'count' ? ' above 0' : ''}, but it is "${given}".`,
     );
   };
-  const saved = values.workload === undefined ? undefined : readWorkload(values.workload);
+  if ('only' in values && choice !== 'workload') throw new Error('--only must be combined with --workload.');
+  const saved = values.workload === undefined ? undefined : readWorkloads(values.workload, values.only);
   const keepsGoing = values['keep-going'] === true;
   return {
-    first: saved?.seed ?? number('seed') ?? number('from') ?? 1,
-    count: saved || choice === 'seed' ? 1 : (number('count') ?? 100),
+    first: saved?.[0]!.workload.seed ?? number('seed') ?? number('from') ?? 1,
+    count: saved?.length ?? (choice === 'seed' ? 1 : (number('count') ?? 100)),
     saved,
     shrinkRuns: number('shrink') ?? (saved || keepsGoing ? 0 : 300),
     isFull: values.full === true,
@@ -76,16 +79,25 @@ export function readOptions(args: string[]): Options {
   };
 }
 
-function readWorkload(file: string): Workload {
-  let workload: Partial<Workload> | null;
+/** The file has one workload, or maps titles to workloads as the files in `saved/` do. */
+function readWorkloads(file: string, only = ''): SavedWorkload[] {
+  let all: SavedWorkload[];
   try {
-    workload = JSON.parse(readFileSync(file, 'utf8')) as Partial<Workload> | null;
+    const content = JSON.parse(readFileSync(file, 'utf8')) as object;
+    all = savedWorkloadsOf(file, 'events' in content ? { [file]: content } : content);
   } catch (cause) {
     throw new Error(`--workload must name a JSON file, but "${file}" cannot be read: ${String(cause)}`, {
       cause,
     });
   }
-  const kinds = Array.isArray(workload?.events) ? (workload.events as Event[]).map(({ kind }) => kind) : [];
+  const chosen = all.filter(({ title }) => title.includes(only));
+  if (chosen.length === 0) throw new Error(`${file} has no workload with "${only}" in its title.`);
+  for (const { workload } of chosen) checkEvents(file, workload);
+  return chosen;
+}
+
+function checkEvents(file: string, { events }: Workload): void {
+  const kinds = events.map(({ kind }) => kind);
   for (const kind of kinds)
     if (!Object.hasOwn(EVENT_KINDS, kind))
       throw new Error(
@@ -93,5 +105,4 @@ function readWorkload(file: string): Workload {
       );
   if (!kinds.includes('enqueue') && !kinds.includes('schedule'))
     throw new Error(`${file} would check nothing. Add an event of the kind "enqueue" or "schedule".`);
-  return workload as Workload;
 }

@@ -1,0 +1,100 @@
+/**
+ * Lists what `npm test` runs of the simulation: the fixed seeds, and the workloads in `saved/`. The spec and `simulate:faults` both
+ * read this list, so the score is about the tests that really run.
+ *
+ * Each file in `saved/` maps titles to small workloads. Unlike seeds, these survive a change of the generator.
+ */
+import { readdirSync, readFileSync } from 'node:fs';
+import { fileURLToPath } from 'node:url';
+import { type History } from './history.js';
+import { type DefinitionPlan, type Event, type Settings, type Workload } from './workload/workload.js';
+
+/** In this seed, a debounced job starts between a merge whose reply is lost and the repeated call. */
+const LOST_MERGE_SEED = 20_548;
+export const SEEDS = [...Array.from({ length: 40 }, (_, index) => index + 1), LOST_MERGE_SEED];
+
+export interface SavedWorkload {
+  readonly file: string;
+  readonly title: string;
+  readonly workload: Workload;
+  /** The run must reach these results of `pathsOf`. Otherwise the workload no longer tests what its title says. */
+  readonly reaches: readonly string[];
+}
+
+/** A file leaves out every field that has its usual value. */
+interface Entry extends Partial<Omit<Workload, 'settings' | 'definitions'>> {
+  readonly settings?: Partial<Settings>;
+  readonly definitions?: readonly Partial<DefinitionPlan>[];
+  readonly reaches?: readonly string[];
+  /** Runs the workload a second time, with `defaults: '0.3'`. */
+  readonly withBothDefaults?: boolean;
+}
+
+const USUAL_SETTINGS: Settings = {
+  graceMs: 30_000,
+  drainTimeoutMs: 5_000,
+  permitGraceMs: 60_000,
+  priorityBoostMs: 5_000,
+  maxCrashRedeliveries: 3,
+  latencyMs: 5,
+};
+const USUAL_DEFINITION = { name: 'job', lane: 'default', maxRetries: 1, backoffMs: 500, limits: [] };
+const USUAL_JOB = { key: 'a', workMs: 100 };
+const USUAL_NETWORK = { refused: 0, lost: 0, delayed: 0, delayMs: 0 };
+
+export function readSavedWorkloads(): SavedWorkload[] {
+  const folder = fileURLToPath(new URL('saved/', import.meta.url));
+  return readdirSync(folder)
+    .sort()
+    .flatMap((name) =>
+      savedWorkloadsOf(folder + name, JSON.parse(readFileSync(folder + name, 'utf8')) as object),
+    );
+}
+
+/** @param entries - The content of the file. */
+export function savedWorkloadsOf(file: string, entries: object): SavedWorkload[] {
+  return Object.entries(entries as Record<string, Entry>).flatMap(([title, entry]) => {
+    const { reaches = [], withBothDefaults, ...given } = entry;
+    const saved = { file, title, reaches, workload: complete(given) };
+    if (!withBothDefaults) return saved;
+    const workload = complete({ ...given, settings: { ...given.settings, saferDefaults: 'all' } });
+    return [saved, { ...saved, title: `${title}, with the defaults of 0.3`, workload }];
+  });
+}
+
+/** Names the rare things that have happened in a run. */
+export function pathsOf({ staleWrites, lostReplies, jobs, calls, requests }: History): string[] {
+  const executions = [...jobs.values()].flatMap(({ endings }) => endings.at(-1)?.executions ?? []);
+  const paths = [
+    ...staleWrites.map(({ kind, isOnSameNode }) => `stale ${kind}${isOnSameNode ? ' on the same node' : ''}`),
+    ...[...lostReplies].map((request) => `lost reply to ${request}`),
+    ...executions.map(({ outcome }) => `execution ${outcome}`),
+    ...calls.flatMap(({ abort }) => (abort ? `abort by ${abort.cause}` : [])),
+    ...calls.flatMap(({ works }) =>
+      works.flatMap(({ undoes }) => (undoes === undefined ? [] : 'compensation')),
+    ),
+    ...requests.map(({ action, outcome, errorCode }) => `${action.kind} answered ${errorCode ?? outcome}`),
+  ];
+  return [...new Set(paths)].sort();
+}
+
+function complete({ settings, definitions = [{}], events = [], ...given }: Entry): Workload {
+  const plans = definitions.map((definition) => ({ ...USUAL_DEFINITION, ...definition }));
+  const completeEvent = (event: Event): Event => {
+    if (event.kind === 'badNetwork') return { ...USUAL_NETWORK, ...event };
+    if (!('job' in event)) return event;
+    // A schedule without a tenant belongs to the whole system.
+    const usual = { ...USUAL_JOB, ...(event.kind === 'enqueue' && { tenant: 'acme' }) };
+    return { ...{ definition: plans[0]!.name }, ...event, job: { ...usual, ...event.job } };
+  };
+  return {
+    seed: 1,
+    durationMs: Math.max(0, ...events.map(({ atMs }) => atMs)),
+    nodes: [{ id: 'n1', concurrency: 10 }],
+    limits: [],
+    ...given,
+    settings: { ...USUAL_SETTINGS, ...settings },
+    definitions: plans,
+    events: events.map(completeEvent),
+  };
+}
