@@ -5,6 +5,7 @@
 import { describe, it } from '@jest/globals';
 import { type StoreConnection, type StoreContext } from '../../lib/store/store.js';
 import { standaloneContext } from '../../lib/store/standalone-context.js';
+import { TRANSACTIONS_MARK } from './jest/suites.mjs';
 import { memoryEntry } from './stores/memory.js';
 import { mongoEntry } from './stores/mongodb.js';
 import { postgresEntry } from './stores/postgres.js';
@@ -20,9 +21,9 @@ export const TEST_STORE = process.env['RATCHET_TEST_STORE'] ?? 'postgres';
 
 export const STORE_ENTRY = entryOf(TEST_STORE);
 export const HAS_TRANSACTIONS = STORE_ENTRY.hasTransactions;
-/** These two skip their tests on a store that has no transactions. */
-export const itWithTransactions: typeof it.skip = HAS_TRANSACTIONS ? it : it.skip;
-export const describeWithTransactions: typeof describe.skip = HAS_TRANSACTIONS ? describe : describe.skip;
+/** These two skip their tests on a store that has no transactions. They mark the titles, so that the gate runs the tests on both servers. */
+export const itWithTransactions = markTitles(HAS_TRANSACTIONS ? it : it.skip);
+export const describeWithTransactions = markTitles(HAS_TRANSACTIONS ? describe : describe.skip);
 
 /** An empty store for one test or one file. */
 export interface TestStore extends CreatedStore {
@@ -60,4 +61,15 @@ function entryOf(name: string): StoreEntry {
   throw new Error(
     `RATCHET_TEST_STORE must be one of ${Object.keys(STORES).join(', ')}, but it is "${name}".`,
   );
+}
+
+type Declare = (title: string, ...rest: unknown[]) => void;
+
+function markTitles<Jest extends typeof it.skip | typeof describe.skip>(declare: Jest): Jest {
+  const mark =
+    (call: Declare): Declare =>
+    (title, ...rest) =>
+      call(`${title} ${TRANSACTIONS_MARK}`, ...rest);
+  const each = (table: unknown[]): Declare => mark(declare.each(table) as Declare);
+  return Object.assign(mark(declare as Declare), { each }) as unknown as Jest;
 }

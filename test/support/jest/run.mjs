@@ -8,7 +8,7 @@ import { SUITES } from './suites.mjs';
 const OPTION = '--suite=';
 const given = process.argv.slice(2);
 const forJest = given.filter((argument) => !argument.startsWith(OPTION));
-const { _: paths, testPathPatterns } = await buildArgv(forJest);
+const { _: paths, testPathPatterns, testNamePattern } = await buildArgv(forJest);
 const named = given.findLast((argument) => argument.startsWith(OPTION))?.slice(OPTION.length);
 
 if (named !== undefined && !Object.hasOwn(SUITES, named)) {
@@ -17,4 +17,6 @@ if (named !== undefined && !Object.hasOwn(SUITES, named)) {
 }
 process.env.RATCHET_SUITE = named ?? (paths.length > 0 || testPathPatterns ? '' : 'quick');
 process.env.NODE_ENV ??= 'test';
-await run(forJest);
+const title = SUITES[named]?.title;
+// Jest takes only one pattern, so a pattern on the command line replaces that of the suite.
+await run(title && testNamePattern === undefined ? [...forJest, `--testNamePattern=${title}`] : forJest);

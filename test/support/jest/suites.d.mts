@@ -13,6 +13,8 @@ export interface Needs {
   readonly timeoutMs: number | undefined;
 }
 
+export const TRANSACTIONS_MARK: string;
+export const GATE: Readonly<Record<string, { readonly paths: readonly string[] }>>;
 export const SUITES: Readonly<Record<string, unknown>>;
 export function suitesOf(path: string): string[];
 export function needsOf(path: string, env?: NodeJS.ProcessEnv): Needs;

@@ -1,5 +1,5 @@
 /**
- * Decides what a spec file needs and which suites run it. Only the file's folder counts, so this file names no spec.
+ * Decides what a spec file needs and which suites run it. Only the file's folder counts, except in the fixed list `GATE`.
  * Jest's configuration, the runner and `setup.ts` call it. CONTRIBUTING.md explains the folders.
  */
 import { relative, sep } from 'node:path';
@@ -44,7 +44,48 @@ const within =
   (spec) =>
     folders.includes(spec.folder);
 
-/** `includes` chooses a suite's files, and `store` is for those of them that take any store. */
+/** `itWithTransactions` and `describeWithTransactions` add this text to their titles. */
+export const TRANSACTIONS_MARK = '#transactions';
+
+/**
+ * The suites that a plain `.ci/run` adds to `npm test`: what the memory store cannot show, as far as it fits into the gate's time.
+ * A path is a file, or a folder if it ends with a slash. The store's contract runs on PostgreSQL in `npm test` already.
+ */
+export const GATE = {
+  'gate-postgres': {
+    store: 'postgres',
+    paths: [
+      'test/postgres/every-version/exchange/',
+      'test/postgres/store/rules/',
+      'test/simulation/servers/',
+      'test/upgrade/upgrade.spec.ts',
+    ],
+  },
+  'gate-mongodb': {
+    store: 'mongodb',
+    paths: [
+      'test/mongodb/contention.spec.ts',
+      'test/mongodb/every-version/',
+      'test/mongodb/late-claims.spec.ts',
+      'test/mongodb/upgrade.spec.ts',
+      'test/simulation/servers/',
+    ],
+  },
+  'gate-postgres-transactions': { store: 'postgres', paths: ['test/behaviour/'], title: TRANSACTIONS_MARK },
+  'gate-mongodb-transactions': { store: 'mongodb', paths: ['test/behaviour/'], title: TRANSACTIONS_MARK },
+  'gate-postgres-chaos': { paths: ['test/chaos/every-version/mix.spec.ts'] },
+  'gate-mongodb-chaos': { paths: ['test/mongodb/chaos/mix.spec.ts'] },
+};
+
+const gateSuites = Object.entries(GATE).map(([name, { paths, ...suite }]) => [
+  name,
+  { ...suite, includes: (spec) => isQuick(spec) && paths.some((path) => spec.path.startsWith(path)) },
+]);
+
+/**
+ * `includes` chooses a suite's files, and `store` is for those of them that take any store. With `title`, the suite runs only the
+ * tests whose full title contains that text.
+ */
 export const SUITES = {
   quick: { includes: (spec) => within(...ON_MEMORY, 'test/smoke')(spec) && isQuick(spec) },
   slow: { includes: (spec) => within(...ON_MEMORY, 'test/smoke')(spec) && !isQuick(spec) },
@@ -69,6 +110,7 @@ export const SUITES = {
   promtool: { includes: within('test/promtool') },
   pgbouncer: { includes: within('test/pgbouncer') },
   brokers: { includes: within('test/brokers') },
+  ...Object.fromEntries(gateSuites),
 };
 
 /** Returns the names of the suites that run a spec file. */
@@ -100,5 +142,5 @@ export function needsOf(path, env = process.env) {
 function locate(path) {
   const fromRoot = relative(ROOT, path).replaceAll(sep, '/');
   const folder = Object.keys(FOLDERS).find((each) => fromRoot.startsWith(`${each}/`));
-  return folder && { folder, subfolder: fromRoot.slice(folder.length + 1).split('/')[0] };
+  return folder && { path: fromRoot, folder, subfolder: fromRoot.slice(folder.length + 1).split('/')[0] };
 }

@@ -4,7 +4,7 @@ import { chmodSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'nod
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, it } from '@jest/globals';
-import { SUITES } from '../../../support/jest/suites.mjs';
+import { GATE, SUITES } from '../../../support/jest/suites.mjs';
 import { ROOT } from '../../docs/markdown.js';
 
 const STAND_INS = [
@@ -50,6 +50,7 @@ exit $failed
 
   function run(parts: string[], env: Record<string, string> = {}) {
     const calls = join(folder, 'calls');
+    writeFileSync(calls, '');
     const { status, stdout, stderr } = spawnSync('bash', [join(ROOT, '.ci/run'), ...parts], {
       encoding: 'utf8',
       env: {
@@ -65,8 +66,38 @@ exit $failed
     return { status, stderr, lines, last: lines.at(-1), calls: readFileSync(calls, 'utf8').split('\n') };
   }
 
-  it('without arguments runs every part once, and every suite, and sums up their tests', () => {
-    const { status, stderr, lines, last, calls } = run([]);
+  it('without arguments runs the static checks, npm test and the suites of the gate, and installs nothing else', () => {
+    const { status, stderr, last, calls } = run([]);
+    const tests = ['npm test', ...Object.keys(GATE).map((name) => `npm test -- --suite=${name}`)];
+    expect({ status, stderr, last }).toEqual({
+      status: 0,
+      stderr: '',
+      last: `${12 * tests.length} passed, 0 failed`,
+    });
+    const checks = ['lint', 'typecheck', 'check:compatibility', 'check:package'];
+    expect(calls.filter((call) => call.startsWith('npm ')).sort()).toEqual(
+      ['npm ci --no-audit --no-fund', ...checks.map((name) => `npm run --silent ${name}`), ...tests].sort(),
+    );
+    expect(calls.filter((call) => /^(apt-get|micromamba) /.test(call))).toEqual([
+      expect.stringMatching(/ mongodb=8\.0$/),
+      expect.stringMatching(/ nodejs=24$/),
+    ]);
+  });
+
+  it.each([
+    ['silent lint', 'lint: lint'],
+    ['check:compatibility', 'types: compatibility with the releases'],
+    ['check:package', 'gate-package: package'],
+    ['gate-postgres-transactions', 'gate-postgres: tests (gate-postgres-transactions)'],
+  ])('without arguments fails if %s fails, and still runs the last suite', (FAILING, step) => {
+    const { status, lines, calls } = run([], { FAILING });
+    expect(status).toBe(1);
+    expect(lines.filter((line) => line.startsWith('failed step: '))).toEqual([`failed step: ${step}`]);
+    expect(calls).toContain('npm test -- --suite=gate-mongodb-chaos');
+  });
+
+  it('with "all" runs every part once, and every suite outside the gate, and sums up their tests', () => {
+    const { status, stderr, lines, last, calls } = run(['all']);
     const tests = calls.filter((call) => call.startsWith('npm test'));
     expect({ status, stderr, last }).toEqual({
       status: 0,
@@ -75,7 +106,7 @@ exit $failed
     });
     expect(new Set(tests).size).toBe(tests.length);
     const suites = tests.map((call) => (call === 'npm test' ? 'quick' : /--suite=(\S+)/.exec(call)![1]));
-    expect(new Set(suites)).toEqual(new Set(Object.keys(SUITES)));
+    expect(new Set(suites)).toEqual(new Set(Object.keys(SUITES).filter((name) => !(name in GATE))));
     const listed = [...run(['unknown']).stderr.matchAll(/^ {2}(\S+)/gm)].map(([, name]) => name);
     expect(lines.flatMap((line) => /^=== (\S+)$/.exec(line)?.[1] ?? []).sort()).toEqual(listed.sort());
     for (const script of [
@@ -89,8 +120,17 @@ exit $failed
       expect(calls).toContain(`npm run --silent ${script}`);
   });
 
+  it('runs in its two halves exactly what it runs with "all"', () => {
+    const checksOf = (name: string): string[] =>
+      run([name]).calls.filter((call) => /^(npm (test|run)|node tools)/.test(call));
+    const [first, second] = [checksOf('first-half'), checksOf('second-half')];
+    expect(first).toContain('npm test');
+    expect(second).toContain('npm test -- --suite=brokers');
+    expect([...first, ...second].sort()).toEqual(checksOf('all').sort());
+  });
+
   it('runs the real-time specs of every suite from which it leaves them out', () => {
-    const { calls } = run([]);
+    const { calls } = run(['all']);
     const suitesWith = (pattern: RegExp) => calls.flatMap((call) => pattern.exec(call)?.[1] ?? []).sort();
     const leftOut = suitesWith(/--suite=(\S+) --testPathIgnorePatterns=\/real-time\//);
     expect(leftOut).toContain('postgres');
@@ -130,7 +170,7 @@ exit $failed
     ],
     ['an installation', 'mongodb=7.0', 'mongodb-7: tests (MongoDB 7.0)', 0],
   ])('fails if %s fails, repeats no test, and still runs the other parts', (_, FAILING, step, failed) => {
-    const { status, lines, last, calls } = run([], { FAILING });
+    const { status, lines, last, calls } = run(['all'], { FAILING });
     expect(status).toBe(1);
     expect(lines.filter((line) => line.startsWith('failed step: '))).toEqual([`failed step: ${step}`]);
     expect(last).toMatch(new RegExp(`^\\d+ passed, ${failed} failed$`));
