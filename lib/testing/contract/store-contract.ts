@@ -21,6 +21,7 @@ import { describeDebounce } from './store/limits/debounce.js';
 import { describeNodeUpdates } from './store/node-updates.js';
 import { describeExamination, describeJobFacts } from './store/reasons.js';
 import { describeReleasedCases } from './store/released-cases.js';
+import { describeRetention } from './store/retention.js';
 import { describeCases } from './store/scene.js';
 import { describeSpool } from './store/spool.js';
 import { describeActions, describeStatistics, describeTallies } from './store/statistics.js';
@@ -82,6 +83,7 @@ export function describeStoreContract(
     describeCases(suite, 'steps: signals', ['steps'], describeSignals);
     describeCases(suite, 'steps: batches', ['steps'], describeBatches);
     describeCases(suite, 'steps: undo', ['steps'], describeUndo);
+    describeCases(suite, 'steps: retention', ['steps'], describeRetention);
     describeCases(suite, 'steps: wait graph', ['steps'], describeWaitGraph);
     describeCases(suite, 'limits: concurrency', ['limits'], describeConcurrency);
     describeCases(

@@ -57,6 +57,32 @@ describe('retention.keepNeeded', () => {
     expect(await scheduler.count({ status: 'failed' })).toBe(0);
   });
 
+  it('keeps what a failed workflow has done, so that a redrive after the history has expired repeats nothing', async () => {
+    const store = await apps.testStore.open();
+    const Child = defineJob<number, number>('child');
+    const ran: number[] = [];
+    let isBroken = true;
+    const { scheduler, done, start } = await bootFlow(
+      apps,
+      async (ctx, did) => {
+        const results: unknown[] = [await ctx.step('charge', () => did('charge'))];
+        for await (const { result } of await ctx.all('children', Child, [1, 2])) results.push(result);
+        if (isBroken) await fail();
+        return results;
+      },
+      { more: { child: [Child, (n: number) => (ran.push(n), n * 10)] } },
+    );
+    const job = await start();
+    await expect(job.result()).rejects.toThrow('no');
+
+    await retain(store, 9, KEEP);
+    isBroken = false;
+    await scheduler.redrive(job.id);
+    await until(async () => (await scheduler.get(job.id))?.endedAt !== undefined);
+    expect(await scheduler.get(job.id)).toMatchObject({ status: 'succeeded', result: ['charge', 10, 20] });
+    expect([done, ran.toSorted((a, b) => a - b)]).toEqual([['charge'], [1, 2]]);
+  });
+
   it('keeps the results and signals that a waiting job reads later, and deletes them after its end', async () => {
     const store = await apps.testStore.open();
     const Child = defineJob<number, number>('child');

@@ -21,6 +21,7 @@ import { keyOf } from '../../job-store/subject.js';
 import { JOB_NAME, type Scene } from '../scene.js';
 import { required } from '../subject.js';
 
+export const FAILED = { outcome: 'failed', error: 'no' } as const;
 export const ALL_SERVED: Unserved = { lost: [], skipped: [] };
 
 /** Builds the record of a step. By default, the step has succeeded. */

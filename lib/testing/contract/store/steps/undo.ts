@@ -6,9 +6,17 @@ import type { ClaimedJob } from '../../../../store/queue/exchange.js';
 import { NOTES } from '../../../../store/steps/step-store.js';
 import { keyOf } from '../../job-store/subject.js';
 import { type Cases, idsOf, registrationOf, type Scene } from '../scene.js';
-import { awaitChildren, suspendAtWait, openWait, PAID, parsed, recordsOf, step, write } from './helpers.js';
-
-const FAILED = { outcome: 'failed', error: 'no' } as const;
+import {
+  awaitChildren,
+  FAILED,
+  suspendAtWait,
+  openWait,
+  PAID,
+  parsed,
+  recordsOf,
+  step,
+  write,
+} from './helpers.js';
 
 /** Returns a running job with a step that has a compensation. */
 async function claimJobWithCompensation(scene: Scene): Promise<ClaimedJob> {
