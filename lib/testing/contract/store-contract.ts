@@ -11,6 +11,7 @@ import { describeDataKeys } from './store/data-keys.js';
 import { describeDiscard } from './store/discard.js';
 import { describeFeatures } from './store/features.js';
 import { describeFencedLeases, describeJobs } from './store/jobs.js';
+import { describeTakenKeys } from './store/keys.js';
 import { describeAdmissionCheck } from './store/limits/admission-check.js';
 import { describeConcurrency, describeOrder, describeRates } from './store/limits/admission.js';
 import { describeChanges, describeKeptPermits, describeListing } from './store/limits/control.js';
@@ -23,6 +24,7 @@ import { describeExamination, describeJobFacts } from './store/reasons.js';
 import { describeReleasedCases } from './store/released-cases.js';
 import { describeRetention } from './store/retention.js';
 import { describeCases } from './store/scene.js';
+import { describeScheduleRuns } from './store/schedule-runs.js';
 import { describeSpool } from './store/spool.js';
 import { describeActions, describeStatistics, describeTallies } from './store/statistics.js';
 import { describeBatches } from './store/steps/batches.js';
@@ -66,14 +68,16 @@ export function describeStoreContract(
   describe(`${name} keeps the contract of Store`, () => {
     it(`has every optional part and feature${lacks.length > 0 ? ` except ${lacks.join(', ')}` : ''}`, () => {
       const { connection, opened } = suite.current;
-      expect(lackedBy(connection, opened.subject)).toEqual(lacks);
+      expect(lackedBy(connection, opened.subject, lacks)).toEqual(lacks);
       return Promise.resolve();
     });
     describeCases(suite, 'life cycle', [], describeLifeCycle);
     describeReleasedCases(suite);
     describeCases(suite, 'jobs and nodes: further cases', [], describeJobs);
-    describeCases(suite, 'changed handlers', [], describeNodeUpdates);
+    describeCases(suite, 'changed handlers', ['updateNode'], describeNodeUpdates);
+    describeCases(suite, 'keys of other names and tenants', [], describeTakenKeys);
     describeCases(suite, 'attributes', [], describeAttributes);
+    describeCases(suite, 'schedules: runs', ['schedules'], describeScheduleRuns);
     describeCases(suite, 'discard', ['discard'], describeDiscard);
     describeCases(suite, 'spool', ['restore'], describeSpool);
     describeCases(suite, 'fenced leases', ['fencedLeases'], describeFencedLeases);
@@ -96,8 +100,8 @@ export function describeStoreContract(
     describeCases(suite, 'limits: rates', ['limits'], describeRates);
     describeCases(suite, 'limits: holds and changes', ['limits'], describeChanges);
     describeCases(suite, 'limits: reserved and debounced jobs', ['limits'], describeInternalLimits);
-    describeCases(suite, 'limits: numbers of one key', ['limits'], describeKeyNumbers);
-    describeCases(suite, 'limits: breakers', ['limits'], describeBreakers);
+    describeCases(suite, 'limits: numbers of one key', ['limits', 'changeKey'], describeKeyNumbers);
+    describeCases(suite, 'limits: breakers', ['limits', 'reportToBreakers'], describeBreakers);
     describeCases(suite, 'limits: kept permits', ['limits'], describeKeptPermits);
     describeCases(suite, 'limits: debounce', ['limits'], describeDebounce);
     describeCases(suite, 'limits: listing', ['limits'], describeListing);

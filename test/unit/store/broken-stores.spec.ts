@@ -2,6 +2,7 @@
 import { describe, expect, it } from '@jest/globals';
 import { memoryStore } from 'nestjs-ratchet/memory';
 import { describeStoreContract, type StoreCapability } from 'nestjs-ratchet/testing';
+import { type NewJob } from '../../../lib/store/jobs/new-job.js';
 import { type StoreConnection } from '../../../lib/store/store.js';
 import { collectCases } from './collect-cases.js';
 import { MEMORY_LACKS } from './memory-lacks.js';
@@ -42,7 +43,16 @@ function runCase(
   return found[0]![1]();
 }
 
-const BREAKAGES: readonly (readonly [fault: string, caseTitle: string, Breakage])[] = [
+type Control = readonly [fault: string, caseTitle: string, Breakage];
+
+const ignoring = (field: keyof NewJob, title: string): Control => [
+  `ignores the field ${field} of a new job`,
+  title,
+  ({ jobs }) =>
+    replace(jobs, 'insert', (insert) => (all) => insert(all.map((job) => ({ ...job, [field]: undefined })))),
+];
+
+const BREAKAGES: readonly Control[] = [
   [
     'writes steps without a fence',
     'write rejects a stale claim, and still writes',
@@ -147,6 +157,24 @@ const BREAKAGES: readonly (readonly [fault: string, caseTitle: string, Breakage]
         (backlog) => async () => (await backlog()).map((view) => ({ ...view, due: view.due + view.delayed })),
       ),
   ],
+  ...[
+    'a redrive finds the steps of a failed workflow',
+    'only if the job owes an undo',
+    'until it no longer blocks its ordered key',
+    'keeps the children of a job only while',
+    'keeps the jobs of a batch until the batch has ended',
+    'keeps the signals of the 30 days before the enqueue of a failed job',
+  ].map((title): Control => [
+    `ignores keepNeeded, in the case "${title}"`,
+    title,
+    ({ jobs }) => replace(jobs, 'retain', (retain) => (request) => retain({ ...request, keepNeeded: false })),
+  ]),
+  ignoring('keyCheck', 'keyCheck reports the status and another name'),
+  ignoring('metadata', 'a global businessKey never gives a tenant'),
+  ignoring('tenantField', 'a global idempotencyKey never gives a tenant'),
+  ignoring('isScopeUnknown', 'a businessKey with isScopeUnknown'),
+  ignoring('receipt', 'a debounced call with a receipt'),
+  ignoring('calledAtMs', 'between calledAtMs and its insert'),
   [
     'lacks a part that is not listed in `lacks`',
     'has every optional part',
@@ -164,6 +192,15 @@ describe('describeStoreContract', () => {
     await expect(runCase('has every optional part', undefined, [...MEMORY_LACKS, 'steps'])).rejects.toThrow(
       FAILED_CASE,
     );
+  });
+
+  it('fails for a store without an optional method until `lacks` lists it, and then registers none of its cases', async () => {
+    const breakage: Breakage = ({ nodes }) => Object.assign(nodes, { updateNode: undefined });
+    const lacks = [...MEMORY_LACKS, 'updateNode', 'keyCheck'] as const;
+    await expect(runCase('has every optional part', breakage)).rejects.toThrow(FAILED_CASE);
+    await runCase('has every optional part', breakage, lacks);
+    for (const title of ['updateNode replaces', 'keyCheck reports'])
+      expect(() => runCase(title, breakage, lacks)).toThrow('0 cases');
   });
 
   it('registers no case for a part that is listed in `lacks`', () => {

@@ -11,6 +11,10 @@ interface Subject {
 
 type Check = (connection: StoreConnection, subject: Subject) => unknown;
 
+/** A store that lacks a whole part does not have to list these methods of that part. */
+const inPart = <Part>(part: Part | undefined, method: keyof Part): boolean =>
+  !part || part[method] !== undefined;
+
 const CHECKS = {
   buckets: (store) => store.buckets,
   schedules: (store) => store.schedules,
@@ -56,6 +60,22 @@ const CHECKS = {
   'testing.rewindSignals': ({ testing }) => testing?.rewindSignals !== undefined,
   'testing.holdSchedules': ({ testing }) => testing?.holdSchedules !== undefined,
   'testing.rewindSchedules': ({ testing }) => testing?.rewindSchedules !== undefined,
+  tenants: ({ jobs }) => jobs.features?.tenants,
+  started: ({ jobs }) => jobs.features?.started,
+  addTags: ({ jobs }) => jobs.addTags !== undefined,
+  updateNode: ({ nodes }) => nodes.updateNode !== undefined,
+  cancelWithin: ({ jobs, transactions }) => !transactions || jobs.cancelWithin !== undefined,
+  'limits.within': ({ limits, transactions }) => !transactions || inPart(limits, 'within'),
+  changeKey: ({ limits }) => inPart(limits, 'changeKey'),
+  forgetQueues: ({ limits }) => inPart(limits, 'forgetQueues'),
+  fullPermits: ({ limits }) => inPart(limits, 'fullPermits'),
+  isBreakerOpen: ({ limits }) => inPart(limits, 'isBreakerOpen'),
+  reportToBreakers: ({ limits }) => inPart(limits, 'reportToBreakers'),
+  supportsExtendedSchedules: ({ schedules }) => !schedules || schedules.supportsExtendedSchedules,
+  payloads: ({ statistics }) => inPart(statistics, 'payloads'),
+  jobNames: ({ statistics }) => inPart(statistics, 'jobNames'),
+  plainJobs: ({ reasons }) => inPart(reasons?.examination, 'plainJobs'),
+  kept: ({ reasons }) => inPart(reasons?.examination, 'kept'),
   deleteBucket: (_, subject) => subject.deleteBucket !== undefined,
 } satisfies Record<string, Check>;
 
@@ -64,12 +84,18 @@ const CHECKS = {
  *
  * @experimental
  */
-export type StoreCapability = keyof typeof CHECKS;
+export type StoreCapability = keyof typeof CHECKS | 'keyCheck' | 'lastSucceeded';
 
-/** Returns the capabilities that the store or its test setup (`subject`) lacks, sorted by name. */
-export function lackedBy(connection: StoreConnection, subject: Subject): StoreCapability[] {
-  const checks: Record<StoreCapability, Check> = CHECKS;
-  return (Object.keys(checks) as StoreCapability[])
-    .filter((name) => !checks[name](connection, subject))
-    .sort();
+/**
+ * Returns the capabilities that the store or its test setup (`subject`) lacks, sorted by name. No member of a store shows
+ * whether it has `keyCheck` or `lastSucceeded`, so `declared` decides about those two.
+ */
+export function lackedBy(
+  connection: StoreConnection,
+  subject: Subject,
+  declared: readonly string[],
+): string[] {
+  const missing = Object.entries<Check>(CHECKS).filter(([, check]) => !check(connection, subject));
+  const trusted = declared.filter((name) => name === 'keyCheck' || name === 'lastSucceeded');
+  return [...missing.map(([name]) => name), ...trusted].sort();
 }

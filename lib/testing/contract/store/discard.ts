@@ -3,8 +3,9 @@ import { FAILURE_SUFFIX } from '../../../jobs/define-job.js';
 import { EXTRAS_KEY } from '../../../jobs/job-extras.js';
 import type { ControlCursor, JobQuery } from '../../../store/jobs/job-control.js';
 import { noticesOf } from '../job-store/subject.js';
+import { Limited } from './limits/helpers.js';
 import { type Cases, JOB_NAME, LANE, type Scene } from './scene.js';
-import { awaitChildren, batchJobs, newBatch, step, write } from './steps/helpers.js';
+import { awaitChildren, batchJobs, endNext, FAILED, FINAL, newBatch, step, write } from './steps/helpers.js';
 import { required } from './subject.js';
 
 const FAILURE_JOB = JOB_NAME + FAILURE_SUFFIX;
@@ -22,26 +23,19 @@ async function discard({ jobs }: Scene, query: JobQuery): Promise<Record<string,
   return sums;
 }
 
-async function endNext({ node, claimNext }: Scene, outcome: 'succeeded' | 'failed'): Promise<string> {
-  const job = await claimNext();
-  await node.settle(job, outcome === 'failed' ? { outcome, error: 'no' } : { outcome });
-  return job.id;
-}
-
 async function cancelFailureJobs({ jobs }: Scene): Promise<void> {
   await jobs.control({ kind: 'cancel' }, { names: [FAILURE_JOB] });
 }
 
 export function describeDiscard({ it, itWith, expect }: Cases): void {
-  it('addTags, if the store has it, adds tags to live and ended jobs, and marks their metadata', async (scene) => {
+  itWith('addTags')('addTags adds tags to live and ended jobs, and marks their metadata', async (scene) => {
     const { node, jobs } = scene;
-    if (!jobs.addTags) return;
     const failed = await scene.failOne('no', { tags: ['own', 'a'], metadata: '{"n":1}' });
     const running = await node.claimOne({ metadata: '"text"' });
     const untouched = node.job();
     await jobs.insert([untouched]);
-    await jobs.addTags([{ id: failed.id, tags: ['a', 'b'] }], 'action');
-    await jobs.addTags([{ id: running.id, tags: [] }], 'claim');
+    await jobs.addTags?.([{ id: failed.id, tags: ['a', 'b'] }], 'action');
+    await jobs.addTags?.([{ id: running.id, tags: [] }], 'claim');
     expect(await jobs.get(failed.id)).toMatchObject({
       tags: ['a', 'b', 'own'],
       metadata: { n: 1, [EXTRAS_KEY]: { inheritedTags: ['a', 'b'] } },
@@ -164,4 +158,25 @@ export function describeDiscard({ it, itWith, expect }: Cases): void {
       expect(await steps.batchProgress(id)).toMatchObject({ status: 'failed', succeeded: 1, canceled: 1 });
     },
   );
+
+  itWith('steps')(
+    'discard keeps the succeeded jobs of a batch for the redrive of its failed parent',
+    async (scene) => {
+      const { batchId } = await awaitChildren(scene, await scene.node.claimOne(), 2);
+      const [kept] = [await endNext(scene, 'succeeded'), await endNext(scene, 'failed')];
+      await scene.steps.checkBatches({ ids: [batchId] });
+      await scene.steps.wake();
+      await scene.node.settle(await scene.claimNext(), FINAL);
+      expect(await discard(scene, { batchId })).toEqual({ matched: 2, deleted: 1, leftOut: 1 });
+      expect((await scene.jobs.get(kept))?.status).toBe('succeeded');
+    },
+  );
+
+  itWith('limits')('discarding a failed job unblocks its ordered key', async (scene) => {
+    const limited = await Limited.declare(scene, { concurrency: 1, order: 'held' });
+    const [, next] = await limited.insert(2);
+    await scene.node.settle(await limited.admitOne(), FAILED);
+    expect(await scene.jobs.discard?.({ statuses: ['failed'] })).toMatchObject({ deleted: 1, limited: true });
+    expect(await limited.admitIds()).toEqual([next]);
+  });
 }

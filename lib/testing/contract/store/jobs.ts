@@ -230,6 +230,34 @@ export function describeJobs({ it, itWith, itWithout, expect }: Cases): void {
       expect(isAbout((await beat()).scheduleInMs, HOUR_MS)).toBe(true);
     },
   );
+
+  itWith('started')(
+    'the filter started matches only the jobs without an execution',
+    async ({ node, jobs }) => {
+      await node.settle(await node.claimOne(), { outcome: 'retried', error: 'no', delayMs: HOUR_MS });
+      await node.claimOne();
+      const { id } = await node.inserted();
+      const { changed } = await jobs.control(
+        { kind: 'cancel' },
+        { statuses: ['pending', 'running'], started: false },
+      );
+      expect(idsOf(changed)).toEqual([id]);
+    },
+  );
+
+  it('a claim has the first due time of a job after every retry and snooze, but not after a redrive', async (scene) => {
+    let job = await scene.node.claimOne();
+    const { scheduledAt } = job;
+    for (const outcome of ['retried', 'snoozed'] as const) {
+      await scene.node.settle(job, { outcome, error: 'no', delayMs: MINUTE_MS });
+      scene.travel(2 * MINUTE_MS);
+      job = await scene.claimNext();
+      expect(job.firstDueAt).toEqual(scheduledAt);
+    }
+    await scene.node.settle(job, { outcome: 'failed', error: 'no' });
+    await scene.jobs.redrive(job.id);
+    expect((await scene.claimNext()).firstDueAt).toBe(undefined);
+  });
 }
 
 export function describeFencedLeases({ it, expect }: Cases): void {

@@ -1,7 +1,4 @@
-/**
- * The contract cases for a node whose handlers change while it runs. They pass for a store without `updateNode`, because
- * the `lacks` of an older store cannot name that method.
- */
+/** The contract cases for a node whose handlers change while it runs. */
 import { FAILURE_SUFFIX } from '../../../jobs/define-job.js';
 import type { NodeRegistration } from '../../../store/nodes/membership.js';
 import { Limited } from './limits/helpers.js';
@@ -17,10 +14,7 @@ const CHANGED = {
 const update = async ({ connection, node }: Scene, changes: Partial<NodeRegistration>) =>
   connection.nodes.updateNode?.(node.ref, registrationOf({ id: node.ref.id, ...changes }));
 
-export function describeNodeUpdates({ it: always, expect }: Cases): void {
-  const it: Cases['it'] = (title, body) =>
-    always(title, async (scene) => scene.connection.nodes.updateNode && body(scene));
-
+export function describeNodeUpdates({ it, expect }: Cases): void {
   it('updateNode replaces lanes, handlers and disabled priorities, and keeps the epoch and state', async (scene) => {
     const { node, jobs, connection } = scene;
     const insertLowest = () => jobs.insert([node.job({ lane: 'late', priority: 0 })]);

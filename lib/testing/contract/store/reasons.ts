@@ -4,8 +4,8 @@ import { performance } from 'node:perf_hooks';
 import { uuidv7 } from 'uuidv7';
 import type { Examination, JobFacts } from '../../../store/operations/reason-store.js';
 import { LIMIT, Limited } from './limits/helpers.js';
-import { type Cases, DAY_MS, HOUR_MS, JOB_NAME, LANE, registrationOf, type Scene } from './scene.js';
-import { awaitChildren, jobAtWait, PAID, step, write } from './steps/helpers.js';
+import { type Cases, DAY_MS, extras, HOUR_MS, JOB_NAME, LANE, registrationOf, type Scene } from './scene.js';
+import { awaitChildren, jobAtWait, PAID, paid, step, write } from './steps/helpers.js';
 import { required } from './subject.js';
 import { makeCycle } from './wait-graph.js';
 
@@ -118,23 +118,43 @@ export function describeJobFacts({ it, itWith, expect }: Cases): void {
       expect(cycle?.map(({ jobId }) => jobId)).toEqual([childId, parentId]);
     },
   );
+
+  itWith('outages', 'tenants')(
+    'reasons.job returns the tenant, the expiry, the first due time and the start of an outage',
+    async (scene) => {
+      const given = { tenant: 'a', expiresInMs: DAY_MS };
+      const job = await scene.node.claimOne(extras(given));
+      await scene.node.settle(job, { outcome: 'snoozed', error: 'down', outage: true, delayMs: HOUR_MS });
+      const facts = await factsOf(scene, job);
+      expect(facts).toMatchObject({ ...given, firstDueAt: job.scheduledAt });
+      expect(await scene.isIn(facts.outageAt, 0)).toBe(true);
+    },
+  );
+
+  itWith('steps')('reasons.job names a signal that was sent too early for a wait', async (scene) => {
+    await scene.steps.signal(paid());
+    scene.travel(HOUR_MS);
+    const { steps } = await factsOf(scene, await jobAtWait(scene, PAID));
+    expect(steps?.earlySignal).toMatchObject({ step: 'wait', signal: PAID.signal, key: PAID.key });
+  });
 }
 
 export function describeExamination({ it, itWith, expect }: Cases): void {
   const examine = ({ reasons }: Scene): Examination => required(reasons.examination, 'an examination');
 
-  it('plainJobs, if the store has it, counts unencrypted jobs only if there is a key or none is needed', async (scene) => {
-    const examination = examine(scene);
-    if (!examination.plainJobs) return;
-    const payloads = ['{"a":1}', '"text"', 'null', `"${ENVELOPE_PREFIX}abc"`];
-    await scene.jobs.insert(payloads.map((payload) => scene.node.job({ payload })));
-    expect(await examination.plainJobs(false)).toEqual([]);
-    expect(await examination.plainJobs(true)).toEqual([{ name: JOB_NAME, count: 2 }]);
-  });
+  itWith('plainJobs')(
+    'plainJobs counts unencrypted jobs only if there is a key or none is needed',
+    async (scene) => {
+      const examination = examine(scene);
+      const payloads = ['{"a":1}', '"text"', 'null', `"${ENVELOPE_PREFIX}abc"`];
+      await scene.jobs.insert(payloads.map((payload) => scene.node.job({ payload })));
+      expect(await examination.plainJobs?.(false)).toEqual([]);
+      expect(await examination.plainJobs?.(true)).toEqual([{ name: JOB_NAME, count: 2 }]);
+    },
+  );
 
-  itWith('steps')('kept, if the store has it, lists an expired failure that owes an undo', async (scene) => {
+  itWith('steps', 'kept')('kept lists an expired failure that owes an undo', async (scene) => {
     const examination = examine(scene);
-    if (!examination.kept) return;
     const job = await scene.node.claimOne();
     await write(scene, job, { records: [step('a', 1, { compensates: true })], undo: 'owed' });
     await scene.node.settle(job, { outcome: 'failed', error: 'no', steps: 'final' });

@@ -55,9 +55,10 @@ export function describeReleasedCases(suite: StoreSuite): void {
       jobs: jobs(),
     });
     runner.describe('schedules', () => describeScheduleCases(runner, parts));
-    runner.describe('schedules: dates, extras and search', () =>
-      describeExtendedSchedules(new ScheduleBench(runner, parts)),
-    );
+    if (suite.has('supportsExtendedSchedules'))
+      runner.describe('schedules: dates, extras and search', () =>
+        describeExtendedSchedules(new ScheduleBench(runner, parts)),
+      );
   }
 
   if (suite.has('coordinator')) runner.describe('coordinator', () => describeCoordinator(suite));

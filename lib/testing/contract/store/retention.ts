@@ -8,7 +8,9 @@ import { type Cases, DAY_MS, idsOf, JOB_NAME, LANE, type Scene } from './scene.j
 import {
   awaitChildren,
   batchJobs,
+  CHARGE,
   FAILED,
+  FINAL,
   newBatch,
   openWait,
   PAID,
@@ -21,8 +23,6 @@ import {
 
 const AGES = { historyMs: 7 * DAY_MS, executionMs: 7 * DAY_MS, deadLetterMs: 30 * DAY_MS, historyBytes: 1 };
 const LARGE = 'y'.repeat(5_000);
-const FINAL = { ...FAILED, steps: 'final' } as const;
-const CHARGE = step('charge', 1, { compensates: true, value: '7' });
 const note = (name: string): StepRecord => step(name, 0, { kind: 'note' });
 
 /** Gives a running job a log line and steps, and then ends the job. */
@@ -98,18 +98,21 @@ export function describeRetention({ it, itWith, expect }: Cases): void {
       value: `{"batchId":"${newBatch().id}"}`,
     });
     const commit = step('commit', 2, { kind: 'commit' });
+    const failedCharge: StepRecord = { ...CHARGE, state: 'failed' };
     const owing = [
       [CHARGE],
       [{ ...CHARGE, state: 'open' as const }],
       [note(NOTES.undo)],
       [openBatch],
+      // This is how `compensateAlways` records a step that has failed.
+      [failedCharge, { ...note('@owed charge'), no: 1, compensates: true }],
       [commit, { ...CHARGE, no: 3 }],
     ];
     const settled = [
       [step('plain', 1)],
       [CHARGE, note(NOTES.undo), note(NOTES.undone)],
       [CHARGE, commit],
-      [{ ...CHARGE, state: 'failed' as const }],
+      [failedCharge],
     ];
     const kept: ClaimedJob[] = [];
     for (const records of [...owing, ...settled]) {
@@ -227,5 +230,29 @@ export function describeRetention({ it, itWith, expect }: Cases): void {
       const left = await Promise.all(ids.map((id) => scene.steps.batch(id)));
       expect(left.flatMap((batch) => batch?.id ?? [])).toEqual(ids.slice(0, batches));
     }
+  });
+
+  it('retain deletes old executions, but not the one that ended a job that is kept', async (scene) => {
+    await scene.node.settle(await claim(scene), { outcome: 'retried', error: 'no', delayMs: 0 });
+    const job = await scene.claimNext();
+    await scene.node.settle(job, FAILED);
+    await retain(scene, 9, false);
+    expect(await scene.jobs.executions(job.id)).toMatchObject([{ outcome: 'failed', error: 'no' }]);
+  });
+
+  itWith(
+    'reasons',
+    'examination',
+    'kept',
+  )('kept counts the expired signals, and names the oldest job that can still run', async (scene) => {
+    await end(scene, await claim(scene), 'succeeded');
+    const { id, createdAt } = await scene.failOne();
+    await scene.steps.signal(paid());
+    scene.travel(2 * DAY_MS);
+    await scene.steps.signal(paid());
+    await scene.node.inserted();
+    const at = new Date(createdAt.getTime() + DAY_MS);
+    const kept = await scene.reasons.examination?.kept?.({ history: at, deadLetter: at, signals: at });
+    expect(kept).toMatchObject({ jobs: [], signals: 1, oldestJob: { id } });
   });
 }

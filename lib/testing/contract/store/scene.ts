@@ -2,6 +2,7 @@
  * Sets up the cases of `describeStoreContract`. A case starts with a scene: one connection to an empty store, and one
  * node with a bucket in `LANE`.
  */
+import { type JobExtras, withExtras } from '../../../jobs/job-extras.js';
 import type { ClaimedJob } from '../../../store/queue/exchange.js';
 import type { JobView } from '../../../store/jobs/job-control.js';
 import type { NodeRegistration } from '../../../store/nodes/membership.js';
@@ -170,6 +171,11 @@ export function registrationOf(overrides: Partial<NodeRegistration>): NodeRegist
     handlers: [JOB_NAME],
     ...overrides,
   };
+}
+
+/** Returns the metadata of a job that has these extras, such as a tenant. */
+export function extras(values: JobExtras): Pick<NewJob, 'metadata'> {
+  return { metadata: withExtras(undefined, JSON.stringify(values)) };
 }
 
 export function isAbout(actualMs: number | undefined, expectedMs: number): boolean {

@@ -2,9 +2,8 @@
 import { uuidv7 } from 'uuidv7';
 import type { SpooledJob } from '../../../store/jobs/spooled-job.js';
 import { faultKindOf } from '../../../store/faults/store-fault.js';
-import { type Cases, errorOf, HOUR_MS, JOB_NAME, LANE, type Scene } from './scene.js';
+import { type Cases, errorOf, extras, HOUR_MS, JOB_NAME, LANE, type Scene } from './scene.js';
 import { required } from './subject.js';
-import { withExtras } from '../../../jobs/job-extras.js';
 
 const MINUTE_KEY = { key: 'key', expiresInMs: 60_000 };
 
@@ -18,7 +17,7 @@ async function restore({ jobs }: Scene, ...spooled: SpooledJob[]): Promise<strin
   return (await required(jobs.restore?.(spooled), 'restore')).map(({ outcome }) => outcome);
 }
 
-export function describeSpool({ it, expect }: Cases): void {
+export function describeSpool({ it, itWith, expect }: Cases): void {
   it('restores a job once with the time of its call, and then rejects its late insert', async (scene) => {
     const job = await spooledJob(scene);
     const outcomes = await Promise.all([restore(scene, job), restore(scene, job)]);
@@ -33,22 +32,26 @@ export function describeSpool({ it, expect }: Cases): void {
     expect(await scene.jobs.count({})).toBe(0);
   });
 
-  it('gives a key the declared scope, and removeTenant frees only the keys of that tenant', async (scene) => {
-    const { jobs } = scene;
-    if (!jobs.features?.tenants) return;
-    await jobs.declareScopes?.([{ name: JOB_NAME, hasTenantKeys: true, needsTenant: true }]);
-    const call = async (tenant: string): Promise<string[]> => {
-      const metadata = withExtras(undefined, JSON.stringify({ tenant }));
-      return restore(
-        scene,
-        await spooledJob(scene, { metadata, idempotencyKey: MINUTE_KEY, isScopeUnknown: true }),
-      );
-    };
-    for (const tenant of ['a', 'ab']) await call(tenant);
-    await jobs.removeTenant?.('a');
-    expect([await call('a'), await call('ab')]).toEqual([['created'], ['existing']]);
-    expect(await jobs.count({ statuses: ['pending'] })).toBe(3);
-  });
+  itWith('tenants')(
+    'gives a key the declared scope, and removeTenant frees only the keys of that tenant',
+    async (scene) => {
+      const { jobs } = scene;
+      await jobs.declareScopes?.([{ name: JOB_NAME, hasTenantKeys: true, needsTenant: true }]);
+      const call = async (tenant: string): Promise<string[]> =>
+        restore(
+          scene,
+          await spooledJob(scene, {
+            ...extras({ tenant }),
+            idempotencyKey: MINUTE_KEY,
+            isScopeUnknown: true,
+          }),
+        );
+      for (const tenant of ['a', 'ab']) await call(tenant);
+      await jobs.removeTenant?.('a');
+      expect([await call('a'), await call('ab')]).toEqual([['created'], ['existing']]);
+      expect(await jobs.count({ statuses: ['pending'] })).toBe(3);
+    },
+  );
 
   it('does not restore a job that was inserted and has ended', async (scene) => {
     const job = await spooledJob(scene);
@@ -129,4 +132,24 @@ export function describeSpool({ it, expect }: Cases): void {
     const owners = await required(scene.jobs.restoredIds?.([first.id, second.id]), 'restoredIds');
     expect([...owners]).toEqual([[second.id, first.id]]);
   });
+
+  for (const [need, owner, call] of [
+    ['keyCheck', { name: 'other' }, { keyCheck: 'strict' }],
+    ['tenants', extras({ tenant: 'a' }), extras({ tenant: 'b' })],
+  ] as const)
+    itWith(need)(
+      `restores a job into the dead letter, and only once, if its key conflicts because of ${need}`,
+      async (scene) => {
+        const idempotencyKey = { key: 'key', expiresInMs: 2 * HOUR_MS };
+        await scene.node.inserted({ ...owner, idempotencyKey });
+        const [job, repeat] = [
+          await spooledJob(scene, { ...call, idempotencyKey }),
+          await spooledJob(scene, { ...call, idempotencyKey }),
+        ];
+        const results = await scene.jobs.restore?.([job]);
+        const { status, error } = await scene.view(job);
+        expect([status, results]).toMatchObject(['failed', [{ outcome: 'created', error }]]);
+        expect([await restore(scene, repeat), await scene.jobs.count({})]).toEqual([['existing'], 2]);
+      },
+    );
 }

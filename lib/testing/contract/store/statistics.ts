@@ -9,19 +9,19 @@ import {
   type SeriesPoint,
   TALLY_STEPS_MS,
 } from '../../../store/operations/statistics-store.js';
-import { withExtras } from '../../../jobs/job-extras.js';
 import { Limited } from './limits/helpers.js';
 import {
   type Cases,
   DAY_MS,
+  extras,
   HOUR_MS,
   idsOf,
   isAbout,
   JOB_NAME,
   LANE,
   MINUTE_MS,
-  type Scene,
   registrationOf,
+  type Scene,
 } from './scene.js';
 import { jobAtWait, PAID } from './steps/helpers.js';
 import { required } from './subject.js';
@@ -34,16 +34,15 @@ export function describeStatistics({ it, itWith, expect }: Cases): void {
     expect(await statistics.count({})).toEqual({ count: 0, estimated: false });
   });
 
-  it("with the feature tenants, search, cancel and a rescue name a job's tenant", async (scene) => {
+  itWith('tenants')("search, cancel and a rescue name a job's tenant", async (scene) => {
     const { jobs, node, statistics } = scene;
-    if (!jobs.features?.tenants) return;
-    const metadata = withExtras(undefined, '{"tenant":"a"}');
     const named = { tenant: 'a' };
-    await (await scene.peer({ id: 'crashing' })).node.claimOne({ metadata });
+    const metadata = extras(named);
+    await (await scene.peer({ id: 'crashing' })).node.claimOne(metadata);
     const restarted = await scene.connection.nodes.registerNode(registrationOf({ id: 'crashing' }));
     expect((await scene.connection.nodes.rescueOwn(restarted, 0)).buried).toMatchObject([named]);
-    expect(await jobs.cancel((await node.inserted({ metadata })).id)).toMatchObject(named);
-    await jobs.insert([node.job(), node.job({ metadata })]);
+    expect(await jobs.cancel((await node.inserted(metadata)).id)).toMatchObject(named);
+    await jobs.insert([node.job(), node.job(metadata)]);
     expect((await jobs.control({ kind: 'cancel' }, named)).changed).toMatchObject([named]);
     expect((await statistics.search(named, { limit: 10 })).jobs).toMatchObject([named, named, named]);
   });
@@ -159,34 +158,38 @@ export function describeStatistics({ it, itWith, expect }: Cases): void {
     expect(jobs).toMatchObject([{ status: 'failed', error: 'first' }, { status: 'succeeded' }]);
   });
 
-  it('payloads returns the payloads of live and ended jobs, and only marks those that are too large', async (scene) => {
-    const { node, statistics } = scene;
-    if (!statistics.payloads) return;
-    const payloadOf = (length: number) => ({ payload: JSON.stringify({ text: 'x'.repeat(length) }) });
-    const succeeded = await node.claimOne(payloadOf(1));
-    await node.settle(succeeded, { outcome: 'succeeded' });
-    const failed = await scene.failOne('no', payloadOf(3_000));
-    const live = await node.inserted(payloadOf(2));
-    const large = await node.inserted(payloadOf(6_000));
-    await node.inserted(payloadOf(3));
-    const ids = idsOf([succeeded, failed, live, large]);
-    const found = await statistics.payloads([...ids, uuidv7()], 5_000);
-    expect(found.toSorted((one, other) => ids.indexOf(one.id) - ids.indexOf(other.id))).toEqual([
-      { id: succeeded.id, payload: { text: 'x' } },
-      { id: failed.id, payload: { text: 'x'.repeat(3_000) } },
-      { id: live.id, payload: { text: 'xx' } },
-      { id: large.id, isTooLarge: true },
-    ]);
-  });
+  itWith('payloads')(
+    'payloads returns the payloads of live and ended jobs, and only marks those that are too large',
+    async (scene) => {
+      const { node, statistics } = scene;
+      const payloadOf = (length: number) => ({ payload: JSON.stringify({ text: 'x'.repeat(length) }) });
+      const succeeded = await node.claimOne(payloadOf(1));
+      await node.settle(succeeded, { outcome: 'succeeded' });
+      const failed = await scene.failOne('no', payloadOf(3_000));
+      const live = await node.inserted(payloadOf(2));
+      const large = await node.inserted(payloadOf(6_000));
+      await node.inserted(payloadOf(3));
+      const ids = idsOf([succeeded, failed, live, large]);
+      const found = await statistics.payloads?.([...ids, uuidv7()], 5_000);
+      expect(found?.toSorted((one, other) => ids.indexOf(one.id) - ids.indexOf(other.id))).toEqual([
+        { id: succeeded.id, payload: { text: 'x' } },
+        { id: failed.id, payload: { text: 'x'.repeat(3_000) } },
+        { id: live.id, payload: { text: 'xx' } },
+        { id: large.id, isTooLarge: true },
+      ]);
+    },
+  );
 
-  it('jobNames returns each name of live and ended jobs once, up to the limit', async (scene) => {
-    const { node, statistics } = scene;
-    if (!statistics.jobNames) return;
-    await scene.failOne();
-    await scene.jobs.insert([node.job({ name: 'other' }), node.job({ name: 'other' })]);
-    expect((await statistics.jobNames(10)).toSorted()).toEqual([JOB_NAME, 'other'].sort());
-    expect((await statistics.jobNames(1)).length).toBe(1);
-  });
+  itWith('jobNames')(
+    'jobNames returns each name of live and ended jobs once, up to the limit',
+    async (scene) => {
+      const { node, statistics } = scene;
+      await scene.failOne();
+      await scene.jobs.insert([node.job({ name: 'other' }), node.job({ name: 'other' })]);
+      expect((await statistics.jobNames?.(10))?.toSorted()).toEqual([JOB_NAME, 'other'].sort());
+      expect((await statistics.jobNames?.(1))?.length).toBe(1);
+    },
+  );
 
   it('count returns the number of matching jobs, or only of those that a given action would change', async (scene) => {
     const { node, statistics } = scene;
@@ -207,6 +210,11 @@ export function describeStatistics({ it, itWith, expect }: Cases): void {
       retried: 0,
     });
     expect(await seriesOf(scene, 3)).toEqual([idle(2), idle(1), idle(0)]);
+  });
+
+  it('search cuts a long error before a whole word, so that no part of a secret is shown', async (scene) => {
+    await scene.failOne(`token ${'s'.repeat(600)}`);
+    expect((await scene.statistics.search({}, { limit: 1 })).jobs[0]?.error).toBe('token ...');
   });
 }
 
@@ -322,7 +330,7 @@ export function describeTallies({ it, expect }: Cases): void {
   });
 }
 
-export function describeActions({ it, expect }: Cases): void {
+export function describeActions({ it, itWith, expect }: Cases): void {
   const act = (sentence: string) => ({ actor: 'Zoë', via: 'cli', kind: 'cancel', sentence }) as const;
 
   it('latest returns the requested number of actions, newest first, with timestamps from the clock of the store', async (scene) => {
@@ -337,11 +345,10 @@ export function describeActions({ it, expect }: Cases): void {
     expect(await scene.isIn(latest[1]?.at, -HOUR_MS)).toBe(true);
   });
 
-  it('removeTenant, if the log has it, deletes only the actions of that tenant', async ({ connection }) => {
+  itWith('tenants')('removeTenant deletes only the actions of that tenant', async ({ connection }) => {
     const actions = required(connection.actions, 'actions');
-    if (!actions.removeTenant) return;
     for (const tenant of ['a', 'ab']) await actions.record(uuidv7(), act(tenant), tenant);
-    expect(await actions.removeTenant('a')).toBe(1);
+    expect(await actions.removeTenant?.('a')).toBe(1);
     expect(await actions.latest(10)).toMatchObject([act('ab')]);
   });
 

@@ -90,9 +90,8 @@ export function describeJoining({ it, itWith, expect }: Cases): void {
     expect(await jobs.insert([node.job(keys)])).toMatchObject([{ outcome: 'created' }]);
   });
 
-  it('cancelWithin, if the store has it, ends a job only if its transaction commits', async (scene) => {
+  itWith('cancelWithin')('cancelWithin ends a job only if its transaction commits', async (scene) => {
     const { jobs, node } = scene;
-    if (!jobs.cancelWithin) return;
     const job = await node.inserted({ businessKey: 'key' });
     for (const end of ['rollback', 'commit'] as const)
       await joined(scene, end, async (transaction) => {
@@ -110,19 +109,21 @@ export function describeJoining({ it, itWith, expect }: Cases): void {
     expect(await scene.view(job)).toMatchObject({ status: 'canceled' });
   });
 
-  it('limits.within, if the store has it, changes a limit only if its transaction commits', async (scene) => {
-    if (!scene.connection.limits?.within) return;
-    const limited = await Limited.declare(scene, { concurrency: 1, isKeyed: true });
-    const ids = await limited.insert(3, 'a');
-    for (const end of ['rollback', 'commit'] as const)
-      await joined(scene, end, async (transaction) => {
-        const limits = await scene.limits.within?.(transaction);
-        expect(await limits?.find(LIMIT)).toMatchObject({ keyed: { concurrency: true } });
-        expect(await limits?.override({ limit: LIMIT, key: 'a', numbers: { concurrency: 2 } })).toBe(true);
-        expect(await limited.admitIds()).toEqual(end === 'rollback' ? ids.slice(0, 1) : []);
-      });
-    expect(await limited.admitIds()).toEqual(ids.slice(1, 2));
-  });
+  itWith('limits', 'limits.within')(
+    'limits.within changes a limit only if its transaction commits',
+    async (scene) => {
+      const limited = await Limited.declare(scene, { concurrency: 1, isKeyed: true });
+      const ids = await limited.insert(3, 'a');
+      for (const end of ['rollback', 'commit'] as const)
+        await joined(scene, end, async (transaction) => {
+          const limits = await scene.limits.within?.(transaction);
+          expect(await limits?.find(LIMIT)).toMatchObject({ keyed: { concurrency: true } });
+          expect(await limits?.override({ limit: LIMIT, key: 'a', numbers: { concurrency: 2 } })).toBe(true);
+          expect(await limited.admitIds()).toEqual(end === 'rollback' ? ids.slice(0, 1) : []);
+        });
+      expect(await limited.admitIds()).toEqual(ids.slice(1, 2));
+    },
+  );
 
   it('insert rejects and writes nothing after its transaction has ended', async (scene) => {
     for (const end of ['commit', 'rollback'] as const) {

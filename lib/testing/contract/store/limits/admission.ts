@@ -232,6 +232,33 @@ export function describeConcurrency({ it, itWith, expect }: Cases): void {
     expect(await scene.node.claim()).toEqual([]);
     expect(await limited.admitOne()).toMatchObject({ id: job.id, executions: 1 });
   });
+
+  it('admit claims a job that has crashed twice only with "suspect", and only one at a time', async (scene) => {
+    const limited = await Limited.declare(scene, { concurrency: 5 });
+    await limited.insert(2);
+    for (const id of ['one', 'two']) {
+      const crashing = await scene.peer({ id });
+      await limited.on(crashing).admitAll();
+      await crashing.node.crash();
+    }
+    scene.travel(MINUTE_MS);
+    expect(await limited.admitIds({ suspect: false })).toEqual([]);
+    scene.travel(MINUTE_MS);
+    expect((await limited.admit()).claimed.length).toBe(1);
+  });
+
+  it('admit leaves the last permit to a more urgent job that only another node can run', async (scene) => {
+    const limited = await Limited.declare(scene, { concurrency: 1 });
+    const [own, rival] = [await scene.peer({ graceMs: HOUR_MS }), await scene.peer({ graceMs: HOUR_MS })];
+    const urgent = { bucket: await rival.connection.nodes.openBucket(rival.node.ref, 'urgent') };
+    await limited.insert(2);
+    const running = await limited.on(own).admitOne();
+    const ids = await limited.insert(1, '', { lane: 'urgent', priority: 4 });
+    await limited.on(rival).admit(urgent);
+    await own.node.settle(running, { outcome: 'succeeded' });
+    expect((await limited.on(own).admit()).claimed).toEqual([]);
+    expect(await limited.on(rival).admitIds(urgent)).toEqual(ids);
+  });
 }
 
 export function describeOrder({ it, itWith, expect }: Cases): void {

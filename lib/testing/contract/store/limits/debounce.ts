@@ -1,7 +1,9 @@
-/** Cases of `describeStoreContract` for merging a debounced job into the job that waits for its key. */
+/** Cases of `describeStoreContract` for debounced jobs: merging the calls of a key, and not redriving an outdated call. */
+import { scopedKey } from '../../../../jobs/tenants.js';
 import { DEBOUNCE_SUFFIX } from '../../../../jobs/job-rules.js';
 import type { NewJob } from '../../../../store/jobs/new-job.js';
-import { type Cases, HOUR_MS, JOB_NAME, MINUTE_MS, type Scene } from '../scene.js';
+import { type Cases, extras, HOUR_MS, idsOf, JOB_NAME, MINUTE_MS, type Scene } from '../scene.js';
+import { CHARGE, FAILED, FINAL, write } from '../steps/helpers.js';
 import { Limited } from './helpers.js';
 
 const debounce = { periodMs: HOUR_MS, maxWaitMs: 90 * MINUTE_MS };
@@ -14,7 +16,7 @@ function debouncing(scene: Scene): { limited: Limited; call: (key: string, no: n
   return { limited, call };
 }
 
-export function describeDebounce({ it, expect }: Cases): void {
+export function describeDebounce({ it, itWith, expect }: Cases): void {
   it('a debounced job replaces the payload of the waiting job, and postpones that job up to maxWait', async (scene) => {
     const { call } = debouncing(scene);
     const first = call('a', 1);
@@ -43,4 +45,107 @@ export function describeDebounce({ it, expect }: Cases): void {
     ]);
     expect([(await scene.view(running)).payload, (await scene.view(second)).payload]).toEqual([1, 3]);
   });
+
+  it('a debounced call is merged into a paused job, but not into a job that waits for a retry', async (scene) => {
+    const { limited, call } = debouncing(scene);
+    const { id } = await scene.node.inserted(call('a', 1));
+    await scene.jobs.control({ kind: 'pause' }, {});
+    await scene.jobs.insert([call('a', 2)]);
+    expect(await scene.view({ id })).toMatchObject({ status: 'paused', payload: 2 });
+    await scene.jobs.control({ kind: 'resume' }, {});
+    scene.travel(2 * HOUR_MS);
+    await scene.node.settle(await limited.admitOne(), { outcome: 'retried', error: 'no', delayMs: HOUR_MS });
+    expect(await scene.jobs.insert([call('a', 3)])).toMatchObject([{ outcome: 'created' }]);
+  });
+
+  it('a debounced call with a receipt is not merged again when its insert is repeated', async (scene) => {
+    const { call } = debouncing(scene);
+    const first = await scene.node.inserted(call('a', 1));
+    const repeated = { ...call('a', 2), receipt: { key: 'receipt', expiresInMs: HOUR_MS } };
+    for (const job of [repeated, call('a', 3), repeated])
+      expect(await scene.jobs.insert([job])).toMatchObject([{ outcome: 'existing', id: first.id }]);
+    expect((await scene.view(first)).payload).toBe(3);
+  });
+
+  itWith('tenants')(
+    'a debounced call is merged only into the last job of its tenant, whichever form its key has',
+    async (scene) => {
+      const { call } = debouncing(scene);
+      const ids: unknown[] = [];
+      for (const [tenant, key] of [
+        ['a', 'k'],
+        ['b', 'k'],
+        [undefined, 'k'],
+        ['a', 'k'],
+        ['a', scopedKey('a', 'k')],
+        ['a', 'k'],
+      ] as const) {
+        const [result] = await scene.jobs.insert([
+          { ...call(key, 1), tenantField: 'org', ...(tenant && extras({ tenant })) },
+        ]);
+        ids.push(result && 'id' in result && result.id);
+        scene.travel(MINUTE_MS);
+      }
+      expect(ids.map((id) => ids.indexOf(id))).toEqual([0, 1, 2, 0, 4, 5]);
+    },
+  );
+
+  /** Returns a running debounced job. A later call with the same key is due. */
+  async function beforeLaterCall(scene: Scene, later: Partial<NewJob> = {}) {
+    const { limited, call } = debouncing(scene);
+    await scene.jobs.insert([call('a', 1)]);
+    scene.travel(HOUR_MS);
+    const job = await limited.admitOne();
+    const successor = await scene.node.inserted({ ...call('a', 2), ...later });
+    scene.travel(HOUR_MS);
+    return { limited, job, successor };
+  }
+
+  for (const later of ['waiting', 'paused', 'running', 'succeeded', 'dropped', 'canceled'] as const) {
+    const isLeftOut = later !== 'canceled';
+    it(`a bulk redrive ${isLeftOut ? 'leaves out' : 'takes'} a failed debounced job whose successor is ${later}`, async (scene) => {
+      const { jobs, node } = scene;
+      const { limited, job } = await beforeLaterCall(scene);
+      await node.settle(job, FAILED);
+      if (later === 'paused' || later === 'canceled')
+        await jobs.control({ kind: isLeftOut ? 'pause' : 'cancel' }, {});
+      else if (later === 'running') await limited.admitOne();
+      else if (later !== 'waiting')
+        await node.settle(await limited.admitOne(), { outcome: 'succeeded', drop: later === 'dropped' });
+      const counts = isLeftOut ? { leftOut: 1, superseded: 1 } : {};
+      if (jobs.countWorkflows) expect(await jobs.countWorkflows('redrive', {})).toEqual(counts);
+      expect(await jobs.control({ kind: 'redrive' }, {})).toMatchObject({ matched: 1, ...counts });
+      expect((await jobs.redrive(job.id)).outcome).toBe(isLeftOut ? 'redriven' : 'not_failed');
+    });
+  }
+
+  itWith('steps')('a bulk redrive takes a superseded debounced job that owes an undo', async (scene) => {
+    const { job } = await beforeLaterCall(scene);
+    await write(scene, job, { records: [CHARGE], undo: 'owed' });
+    await scene.node.settle(job, FINAL);
+    expect(idsOf((await scene.jobs.control({ kind: 'redrive' }, {})).changed)).toEqual([job.id]);
+  });
+
+  itWith('tenants')(
+    'the later call of another tenant does not supersede a failed debounced job',
+    async (scene) => {
+      const { limited, job } = await beforeLaterCall(scene, extras({ tenant: 'b' }));
+      await scene.node.settle(job, FAILED);
+      await scene.node.settle(await limited.admitOne(), { outcome: 'succeeded' });
+      await scene.jobs.insert([{ ...debouncing(scene).call('a', 3), ...extras({ tenant: 'b' }) }]);
+      expect(idsOf((await scene.jobs.control({ kind: 'redrive' }, {})).changed)).toEqual([job.id]);
+    },
+  );
+
+  itWith('reasons')(
+    'reasons.job names the debounce key of a job, and says whether another job waits for it',
+    async (scene) => {
+      const { job, successor } = await beforeLaterCall(scene);
+      const facts = await Promise.all([job, successor].map(({ id }) => scene.reasons.job(id)));
+      expect(facts.map((one) => `${one?.debounceKey} ${!!one?.sharesDebounceKey}`)).toEqual([
+        'a true',
+        'a false',
+      ]);
+    },
+  );
 }

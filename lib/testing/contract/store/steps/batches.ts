@@ -4,7 +4,7 @@
 import { newBatchId } from '../../../../jobs/batches.js';
 import type { NewBatch } from '../../../../store/steps/step-store.js';
 import { type Cases, HOUR_MS, idsOf, type Scene } from '../scene.js';
-import { awaitChildren, batchJobs, newBatch, waitsOf } from './helpers.js';
+import { awaitChildren, batchJobs, endNext, newBatch, waitsOf } from './helpers.js';
 
 /** Opens a batch, inserts its jobs and closes it. */
 async function sendBatch(scene: Scene, count: number, overrides: Partial<NewBatch> = {}): Promise<string> {
@@ -12,12 +12,6 @@ async function sendBatch(scene: Scene, count: number, overrides: Partial<NewBatc
   await scene.jobs.insert(batchJobs(scene, id, 0, count));
   await scene.steps.closeBatch(id, 'sent');
   return id;
-}
-
-async function endNext({ node, claimNext }: Scene, outcome: 'succeeded' | 'failed'): Promise<string> {
-  const job = await claimNext();
-  await node.settle(job, outcome === 'failed' ? { outcome, error: 'no' } : { outcome });
-  return job.id;
 }
 
 const NO_CHANGE = { ended: [], stopping: [] };
@@ -44,11 +38,7 @@ export function describeBatches({ it, itWith, expect }: Cases): void {
     },
   );
 
-  it('with the feature tenants, removeBatches deletes only the batches of that tenant', async ({
-    jobs,
-    steps,
-  }) => {
-    if (!jobs.features?.tenants) return;
+  itWith('tenants')('removeBatches deletes only the batches of that tenant', async ({ steps }) => {
     const [own, other] = [newBatch({ tenant: 'a' }), newBatch({ tenant: 'ab' })];
     for (const batch of [own, other]) await steps.openBatch(batch);
     expect(await steps.removeBatches?.('a')).toBe(1);
@@ -211,5 +201,17 @@ export function describeBatches({ it, itWith, expect }: Cases): void {
     const { jobs } = await scene.jobs.find({ batchId }, { limit: 10 });
     expect(scene.jobs.features?.steps).toBe(true);
     expect(idsOf(jobs)).toEqual(idsOf(batchJobs(scene, batchId, 0, 2)).reverse());
+  });
+
+  it('redriving a failed job does not reopen a batch that was stopped before all of its jobs were sent', async (scene) => {
+    const { id } = await scene.steps.openBatch(newBatch());
+    await scene.jobs.insert(batchJobs(scene, id, 0, 1));
+    const failedId = await endNext(scene, 'failed');
+    await scene.steps.closeBatch(id, 'stopped');
+    await scene.steps.checkBatches({ ids: [id] });
+    await scene.jobs.redrive(failedId);
+    await endNext(scene, 'succeeded');
+    await scene.steps.checkBatches({ ids: [id] });
+    expect((await scene.steps.batch(id))?.status).toBe('failed');
   });
 }

@@ -22,6 +22,9 @@ import { JOB_NAME, type Scene } from '../scene.js';
 import { required } from '../subject.js';
 
 export const FAILED = { outcome: 'failed', error: 'no' } as const;
+/** Fails a job without starting its undo. */
+export const FINAL = { ...FAILED, steps: 'final' } as const;
+export const CHARGE = step('charge', 1, { compensates: true, value: '7' });
 export const ALL_SERVED: Unserved = { lost: [], skipped: [] };
 
 /** Builds the record of a step. By default, the step has succeeded. */
@@ -139,6 +142,12 @@ export async function take(
 /** Parses stored JSON. The cases compare parsed values, because a store may change the white space in JSON. */
 export function parsed(text: string | undefined): unknown {
   return text === undefined ? undefined : JSON.parse(text);
+}
+
+export async function endNext({ node, claimNext }: Scene, outcome: 'succeeded' | 'failed'): Promise<string> {
+  const job = await claimNext();
+  await node.settle(job, outcome === 'failed' ? FAILED : { outcome });
+  return job.id;
 }
 
 export function newBatch(overrides: Partial<NewBatch> = {}): NewBatch {

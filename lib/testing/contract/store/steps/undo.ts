@@ -8,20 +8,24 @@ import { keyOf } from '../../job-store/subject.js';
 import { type Cases, idsOf, registrationOf, type Scene } from '../scene.js';
 import {
   awaitChildren,
+  batchJobs,
+  CHARGE,
   FAILED,
-  suspendAtWait,
+  FINAL,
+  newBatch,
   openWait,
   PAID,
   parsed,
   recordsOf,
   step,
+  suspendAtWait,
   write,
 } from './helpers.js';
 
 /** Returns a running job with a step that has a compensation. */
 async function claimJobWithCompensation(scene: Scene): Promise<ClaimedJob> {
   const job = await scene.node.claimOne();
-  await write(scene, job, { records: [step('charge', 1, { compensates: true })], undo: 'owed' });
+  await write(scene, job, { records: [CHARGE], undo: 'owed' });
   return job;
 }
 
@@ -30,7 +34,16 @@ async function failAndUndo(scene: Scene, job: ClaimedJob): Promise<void> {
   await scene.node.settle(job, FAILED);
   const undoing = await scene.claimNext();
   await write(scene, undoing, { records: [step(NOTES.undone, 9, { kind: 'note' })] });
-  await scene.node.settle(undoing, { ...FAILED, steps: 'final' });
+  await scene.node.settle(undoing, FINAL);
+}
+
+/** Gives a running job a batch with one child, as its step number `no`, and returns the running child. */
+async function claimChild(scene: Scene, parent: ClaimedJob, no: number): Promise<ClaimedJob> {
+  const { id } = await scene.steps.openBatch(newBatch({ parentId: parent.id }));
+  const record = step(`all ${no}`, no, { kind: 'batch', value: JSON.stringify({ batchId: id }) });
+  await write(scene, parent, { records: [record] });
+  await scene.jobs.insert(batchJobs(scene, id, 0, 1, { parent: keyOf(parent) }));
+  return scene.claimNext();
 }
 
 async function causeOfUndo(scene: Scene, job: ClaimedJob): Promise<unknown> {
@@ -44,7 +57,7 @@ export function describeUndo({ it, itWith, expect }: Cases): void {
     expect(await scene.view(job)).toMatchObject({ status: 'pending', undoing: true, failures: 0 });
     const undoing = await scene.claimNext();
     expect(await causeOfUndo(scene, undoing)).toEqual({ error: 'no' });
-    await scene.node.settle(undoing, { ...FAILED, steps: 'final' });
+    await scene.node.settle(undoing, FINAL);
     expect(await scene.view(job)).toMatchObject({ status: 'failed', error: 'no' });
   });
 
@@ -171,4 +184,89 @@ export function describeUndo({ it, itWith, expect }: Cases): void {
     });
     expect(await scene.view(child)).toMatchObject({ status: 'failed' });
   });
+
+  it('a bulk redrive leaves out only the descendants that a parent sends again, also after the parent has started over', async (scene) => {
+    const parent = await scene.node.claimOne();
+    const early = await claimChild(scene, parent, 1);
+    await write(scene, parent, { records: [{ ...CHARGE, no: 2 }], undo: 'owed' });
+    const [late, undoing] = [await claimChild(scene, parent, 3), await claimChild(scene, parent, 4)];
+    const grandchild = await claimChild(scene, late, 1);
+    await write(scene, undoing, { records: [CHARGE, step(NOTES.undo, 0, { kind: 'note' })] });
+    for (const job of [early, late, undoing, grandchild]) await scene.node.settle(job, FINAL);
+    await failAndUndo(scene, parent);
+    await scene.jobs.redrive(parent.id);
+    const forget = [NOTES.undo, NOTES.undone, NOTES.redriven, CHARGE.name, 'all 3', 'all 4'];
+    await write(scene, await scene.claimNext(), { forget });
+    const { changed, leftOut } = await scene.jobs.control({ kind: 'redrive' }, {});
+    expect([idsOf(changed).sort(), leftOut]).toEqual([idsOf([early, undoing]).sort(), 2]);
+  });
+
+  it('a bulk redrive that takes several calls redrives a parent only after all of its failed children', async (scene) => {
+    const parent = await scene.node.claimOne();
+    const { batchId } = await awaitChildren(scene, parent, 600);
+    for (let jobs; (jobs = await scene.node.claim(200)).length > 0;)
+      await scene.node.exchange({ settle: jobs.map((job) => ({ ...keyOf(job), ...FAILED })), wait: true });
+    await scene.steps.checkBatches({ ids: [batchId] });
+    await scene.steps.wake();
+    await scene.node.settle(await scene.claimNext(), FINAL);
+    let chunk = await scene.jobs.control({ kind: 'redrive' }, {});
+    while (chunk.next && !idsOf(chunk.changed).includes(parent.id))
+      chunk = await scene.jobs.control({ kind: 'redrive' }, {}, chunk.next);
+    expect(await scene.jobs.count({ statuses: ['failed'] })).toBe(0);
+  });
+
+  it('after a redrive, a failure starts an undo only if the job has not been undone', async (scene) => {
+    const [owing, undone] = [await claimJobWithCompensation(scene), await claimJobWithCompensation(scene)];
+    await scene.node.settle(owing, FINAL);
+    await failAndUndo(scene, undone);
+    await scene.jobs.control({ kind: 'redrive' }, {});
+    for (const job of await scene.node.claim()) await scene.node.settle(job, FAILED);
+    expect([await scene.view(owing), await scene.view(undone)]).toMatchObject([
+      { undoing: true },
+      { status: 'failed' },
+    ]);
+  });
+
+  it('a job with compensations is not replaced by a job with its business key', async (scene) => {
+    const job = await scene.node.claimOne({ businessKey: 'key' });
+    await write(scene, job, { records: [CHARGE], undo: 'owed' });
+    await scene.node.settle(job, { outcome: 'released' });
+    const results = await scene.jobs.insert([scene.node.job({ businessKey: 'key', onConflict: 'replace' })]);
+    expect(results).toEqual([{ outcome: 'held', holder: job.id, running: true }]);
+  });
+
+  it('an undo that exceeds maxCrashRedeliveries moves its job to the dead letter', async (scene) => {
+    await scene.node.settle(await claimJobWithCompensation(scene), FAILED);
+    const [job, { nodes }] = [await scene.claimNext(), scene.connection];
+    await nodes.rescueOwn(await nodes.registerNode(registrationOf({ id: scene.node.ref.id })), 0);
+    const { status, error } = await scene.view(job);
+    expect([status, error?.startsWith('undo failed: ')]).toEqual(['failed', true]);
+  });
+
+  itWith('countWorkflows')(
+    'countWorkflows also counts the children that a cancel would undo',
+    async (scene) => {
+      const parent = await scene.node.claimOne();
+      await awaitChildren(scene, parent, 2);
+      await write(scene, await scene.claimNext(), { records: [CHARGE], undo: 'owed' });
+      expect(await scene.jobs.countWorkflows?.('cancel', { ids: [parent.id] })).toEqual({ toUndo: 2 });
+    },
+  );
+
+  itWith('reasons', 'examination')(
+    'the reasons say which failed jobs owe an undo, and which were undone',
+    async (scene) => {
+      const [owing, undone] = [await claimJobWithCompensation(scene), await claimJobWithCompensation(scene)];
+      await scene.node.settle(owing, FINAL);
+      await failAndUndo(scene, undone);
+      const facts = await Promise.all([owing, undone].map(({ id }) => scene.reasons.job(id)));
+      expect(facts.map((one) => [!!one?.owesUndo, !!one?.isUndone])).toEqual([
+        [true, false],
+        [false, true],
+      ]);
+      expect((await scene.reasons.examination?.jobs())?.owedUndos).toEqual([
+        { id: owing.id, name: owing.name },
+      ]);
+    },
+  );
 }

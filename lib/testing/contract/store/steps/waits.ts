@@ -2,14 +2,14 @@
  * Cases of `describeStoreContract` for waits and signals. Most of them check one rule: a job must never keep waiting
  * for something that has already happened.
  */
+import { realTime } from '../../../../support/timing/clock.js';
 import { SIGNAL_RETENTION_MS } from '../../../../jobs/steps.js';
-import type { SentSignal, Unserved } from '../../../../store/steps/step-store.js';
+import { RETRY_WAIT, type SentSignal, type Unserved } from '../../../../store/steps/step-store.js';
 import { keyOf } from '../../job-store/subject.js';
 import { type Cases, DAY_MS, HOUR_MS, idsOf, isAbout, LANE, MINUTE_MS, type Scene } from '../scene.js';
 import {
   ALL_SERVED,
   jobAtWait,
-  suspendAtWait,
   openWait,
   PAID,
   paid,
@@ -17,6 +17,7 @@ import {
   reclaim,
   recordsOf,
   signalsOf,
+  suspendAtWait,
   take,
   waitsOf,
   write,
@@ -28,7 +29,7 @@ async function wakeAll(scene: Scene): Promise<void> {
   if ((await scene.steps.wake()).again) await wakeAll(scene);
 }
 
-export function describeWaits({ it, expect }: Cases): void {
+export function describeWaits({ it, itWith, expect }: Cases): void {
   it('checkWaits returns the remaining time of a timer, and reports when the timer has expired', async (scene) => {
     const job = await scene.node.claimOne();
     await openWait(scene, job, [TIMER]);
@@ -113,19 +114,21 @@ export function describeWaits({ it, expect }: Cases): void {
     expect(await recordsOf(scene, job)).toMatchObject([{ name: 'a' }, { name: 'c' }]);
   });
 
-  it('a perTenant wait gets no signal of another tenant, and removeTenant deletes what a tenant sent', async (scene) => {
-    const { steps } = scene;
-    if (!scene.jobs.features?.tenants) return;
-    const job = await scene.node.claimOne();
-    await openWait(scene, job, [PAID]);
-    await openWait(scene, job, [{ ...PAID, tenant: 'a', perTenant: true }]);
-    for (const tenant of ['a', 'b']) {
-      expect(await steps.isAwaitedPerTenant?.(paid({ tenant }))).toBe(tenant === 'a');
-      for (const perTenant of [true, false]) await steps.signal(paid({ tenant, perTenant }));
-    }
-    expect((await signalsOf(scene, job)).length).toBe(2);
-    expect([await steps.removeTenant?.('a'), await signalsOf(scene, job)]).toEqual([2, []]);
-  });
+  itWith('tenants')(
+    'a perTenant wait gets no signal of another tenant, and removeTenant deletes what a tenant sent',
+    async (scene) => {
+      const { steps } = scene;
+      const job = await scene.node.claimOne();
+      await openWait(scene, job, [PAID]);
+      await openWait(scene, job, [{ ...PAID, tenant: 'a', perTenant: true }]);
+      for (const tenant of ['a', 'b']) {
+        expect(await steps.isAwaitedPerTenant?.(paid({ tenant }))).toBe(tenant === 'a');
+        for (const perTenant of [true, false]) await steps.signal(paid({ tenant, perTenant }));
+      }
+      expect((await signalsOf(scene, job)).length).toBe(2);
+      expect([await steps.removeTenant?.('a'), await signalsOf(scene, job)]).toEqual([2, []]);
+    },
+  );
 
   it('isAwaited and isInUse are true only while a live job waits for a signal', async (scene) => {
     const { steps } = scene;
@@ -136,9 +139,19 @@ export function describeWaits({ it, expect }: Cases): void {
     await scene.jobs.cancel(job.id);
     expect([await steps.isAwaited(paid()), await steps.isInUse()]).toEqual([false, false]);
   });
+
+  it('a reschedule moves the retry of a step, but no other timer', async (scene) => {
+    const job = await scene.node.claimOne();
+    for (const name of [`${RETRY_WAIT}charge`, 'sleep'])
+      await openWait(scene, job, [{ branch: 'time', delayMs: HOUR_MS }], name);
+    await suspendAtWait(scene, job);
+    await scene.jobs.control({ kind: 'reschedule', delayMs: 0 }, {});
+    const { branches } = await waitsOf(scene, await scene.claimNext());
+    expect(branches.flatMap(({ step, came }) => (came ? step : []))).toEqual([`${RETRY_WAIT}charge`]);
+  });
 }
 
-export function describeSignals({ it, expect }: Cases): void {
+export function describeSignals({ it, itWith, expect }: Cases): void {
   it('a wait finds an earlier signal, even if wake ran before the wait was written', async (scene) => {
     const job = await scene.node.claimOne();
     await scene.steps.signal(paid());
@@ -342,4 +355,23 @@ export function describeSignals({ it, expect }: Cases): void {
     expect(await take(scene, job, kept[0])).toBe(undefined);
     expect(await recordsOf(scene, job)).toMatchObject([{ state: 'open' }]);
   });
+
+  it('a job receives a signal that was sent between calledAtMs and its insert', async (scene) => {
+    const calledAtMs = realTime.monotonicMs() - MINUTE_MS;
+    await scene.steps.signal(paid());
+    const job = await scene.node.claimOne({ calledAtMs });
+    await openWait(scene, job, [PAID]);
+    expect((await signalsOf(scene, job)).length).toBe(1);
+  });
+
+  itWith('tenants')(
+    'a perTenant signal wakes only the jobs of its tenant, and those without a tenant',
+    async (scene) => {
+      const jobs = [];
+      for (const tenant of ['a', undefined, 'b']) jobs.push(await jobAtWait(scene, { ...PAID, tenant }));
+      await scene.steps.signal(paid({ tenant: 'a', perTenant: true }));
+      await scene.steps.wake();
+      expect(idsOf(await scene.node.claim()).sort()).toEqual(idsOf(jobs.slice(0, 2)));
+    },
+  );
 }

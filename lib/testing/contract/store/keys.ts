@@ -1,0 +1,137 @@
+/**
+ * Cases of `describeStoreContract` for keys that another job name or another tenant has taken. A store may insert one job
+ * and several jobs in different ways, so each rule is tested with both.
+ */
+import { scopedKey } from '../../../jobs/tenants.js';
+import type { NewJob } from '../../../store/jobs/new-job.js';
+import { type Cases, extras, HOUR_MS, JOB_NAME, type Scene } from './scene.js';
+
+type Kind = 'businessKey' | 'idempotencyKey';
+/** With `isScoped`, the key has the form that it has in a `perTenant` job. */
+type Call = Partial<NewJob> & { readonly tenant?: string; readonly isScoped?: boolean };
+/** A call that takes a key, a second call with that key, and what the result of the second call must contain. */
+type Rule = readonly [first: Call, second: Call, result: object];
+
+const [A, B, OTHER_NAME] = [{ tenant: 'a' }, { tenant: 'b' }, { name: 'other' }];
+const scoped = (call: Call): Call => ({ ...call, isScoped: true });
+const [CREATED, EXISTING, HELD] = [{ outcome: 'created' }, { outcome: 'existing' }, { outcome: 'held' }];
+const NO_TENANT = { ...HELD, tenantFault: 'missing' };
+
+function jobOf({ node }: Scene, kind: Kind, bare: string, { tenant, isScoped, ...rest }: Call): NewJob {
+  const key = isScoped && tenant ? scopedKey(tenant, bare) : bare;
+  const keyed: Call =
+    kind === 'businessKey'
+      ? { businessKey: key, onConflict: 'return' }
+      : { idempotencyKey: { key, expiresInMs: HOUR_MS } };
+  return node.job({ ...keyed, ...(tenant && extras({ tenant })), ...rest });
+}
+
+export function describeTakenKeys({ itWith, expect }: Cases): void {
+  const check = (kind: Kind, rules: readonly Rule[]) => async (scene: Scene) => {
+    for (const [no, [first, second, result]] of rules.entries())
+      for (const others of [[], [scene.node.job()]]) {
+        const jobBy = (call: Call): NewJob => jobOf(scene, kind, `${no} ${others.length}`, call);
+        const [owner, job] = [jobBy(first), jobBy(second)];
+        await scene.jobs.insert([owner]);
+        const [actual] = await scene.jobs.insert([job, ...others]);
+        expect({ no, ...actual }).toMatchObject({
+          no,
+          ...result,
+          ...(actual?.outcome === 'existing' && { id: owner.id }),
+        });
+        const stored = [
+          actual?.outcome === 'created' && job,
+          actual?.outcome !== 'held' && others[0],
+          owner,
+        ].filter(Boolean);
+        expect(
+          await scene.jobs.count({ ids: [owner, job, ...others].map(({ id }) => id), statuses: ['pending'] }),
+        ).toBe(stored.length);
+      }
+  };
+
+  itWith('keyCheck')(
+    'keyCheck reports the status and another name of the owner of an idempotency key, or rejects that name',
+    check('idempotencyKey', [
+      [{}, { keyCheck: 'strict' }, { ...EXISTING, status: 'pending' }],
+      [OTHER_NAME, {}, EXISTING],
+      [OTHER_NAME, { keyCheck: 'report' }, { ...EXISTING, status: 'pending', otherName: 'other' }],
+      [OTHER_NAME, { keyCheck: 'strict' }, { ...HELD, otherName: 'other' }],
+    ]),
+  );
+
+  itWith('keyCheck')(
+    'keyCheck reports the status of an ended owner, and none for a deleted owner',
+    async (scene) => {
+      for (const status of ['succeeded', 'failed', undefined] as const) {
+        const call = (): NewJob => jobOf(scene, 'idempotencyKey', String(status), { keyCheck: 'strict' });
+        const owner = await scene.node.claimOne(call());
+        await scene.node.settle(owner, { outcome: status ?? 'succeeded', error: 'no', drop: !status });
+        expect(await scene.jobs.insert([call()])).toEqual([{ ...EXISTING, id: owner.id, status }]);
+      }
+    },
+  );
+
+  const it = itWith('tenants');
+  for (const kind of ['businessKey', 'idempotencyKey'] as const) {
+    const foreign = { ...HELD, tenantFault: kind };
+    const inContext = extras({ context: { org: 'a' } });
+    it(
+      `a global ${kind} never gives a tenant the job of another tenant`,
+      check(kind, [
+        [A, B, foreign],
+        [A, { ...B, onConflict: 'replace' }, foreign],
+        [inContext, { ...B, tenantField: 'org' }, foreign],
+        [inContext, { ...A, tenantField: 'org' }, EXISTING],
+        [A, {}, EXISTING],
+        [{}, A, EXISTING],
+      ]),
+    );
+
+    it(
+      `a perTenant ${kind} is taken only for its tenant, also if a deploy switches perTenant`,
+      check(kind, [
+        [scoped(A), scoped(B), CREATED],
+        [scoped(A), scoped(A), EXISTING],
+        [A, scoped(A), EXISTING],
+        [scoped(A), A, EXISTING],
+        [A, scoped(B), CREATED],
+        [{ ...A, ...OTHER_NAME }, scoped(A), CREATED],
+        [scoped(A), {}, NO_TENANT],
+        [scoped(A), OTHER_NAME, CREATED],
+      ]),
+    );
+
+    it(`a ${kind} with isScopeUnknown gets the declared scope, until that scope is deleted`, async (scene) => {
+      const declare = (isOn: boolean) =>
+        scene.jobs.declareScopes?.([{ name: JOB_NAME, hasTenantKeys: isOn, needsTenant: isOn }]);
+      const unknown = { isScopeUnknown: true } as const;
+      await declare(true);
+      await check(kind, [
+        [{ ...A, ...unknown }, { ...B, ...unknown }, CREATED],
+        [{ ...A, ...unknown }, scoped(A), EXISTING],
+        [OTHER_NAME, unknown, NO_TENANT],
+      ])(scene);
+      const { limits } = scene.connection;
+      await (kind === 'businessKey' && limits?.forgetQueues
+        ? limits.forgetQueues([], [JOB_NAME])
+        : declare(false));
+      expect(await scene.jobs.insert([jobOf(scene, kind, 'new', unknown)])).toMatchObject([CREATED]);
+    });
+  }
+
+  it('a query finds a perTenant business key only with a tenant or with hasScopedKeys', async (scene) => {
+    await scene.jobs.insert([A, B].map((call) => jobOf(scene, 'businessKey', 'key', scoped(call))));
+    const counts = [{}, A, { hasScopedKeys: true } as const].map((query) =>
+      scene.jobs.count({ businessKeys: ['key'], ...query }),
+    );
+    expect(await Promise.all(counts)).toEqual([0, 1, 2]);
+  });
+
+  it('no redrive revives a job whose business key a live job has taken after a switch of perTenant', async (scene) => {
+    const { id } = await scene.failOne('no', jobOf(scene, 'businessKey', 'key', A));
+    const holder = await scene.node.inserted(jobOf(scene, 'businessKey', 'key', scoped(A)));
+    expect(await scene.jobs.redrive(id)).toMatchObject({ ...HELD, holder: holder.id });
+    expect((await scene.jobs.control({ kind: 'redrive' }, {})).changed).toEqual([]);
+  });
+}

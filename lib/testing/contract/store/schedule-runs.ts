@@ -1,0 +1,98 @@
+/** Cases of `describeStoreContract` for the jobs of a schedule, together with outcomes, nodes and tenants. */
+import { uuidv7 } from 'uuidv7';
+import { FAILURE_SUFFIX } from '../../../jobs/define-job.js';
+import { recurrenceOf, type ScheduleSpec } from '../../../jobs/recurrence.js';
+import { scopedKey } from '../../../jobs/tenants.js';
+import type { FiringOutcome } from '../../../store/schedules/schedule-store.js';
+import { specOf } from '../schedule-store/subject.js';
+import { type Cases, extras, JOB_NAME, LANE, MINUTE_MS, type Scene } from './scene.js';
+import { FAILED } from './steps/helpers.js';
+import { required } from './subject.js';
+
+const ID = 'report';
+
+/** Writes a schedule that is due now. Returns a function that fires it, and then lets a minute pass. */
+async function addSchedule(
+  scene: Scene,
+  spec: ScheduleSpec = specOf(ID, LANE),
+): Promise<() => Promise<FiringOutcome | undefined>> {
+  const schedules = required(scene.connection.schedules, 'schedules');
+  const anchor = await schedules.now();
+  await schedules.write([{ spec, revision: undefined, anchor, nextAt: anchor }]);
+  return async () => {
+    const { revision, nextAt = anchor } = required((await schedules.byIds([ID])).schedules[0], 'a schedule');
+    const runs = [{ at: nextAt, jobId: uuidv7(), delayMs: 0, missed: 0, ifBusy: 'skip' } as const];
+    const advanceTo = new Date(nextAt.getTime() + MINUTE_MS);
+    const [outcome] = await schedules.fire([{ id: ID, revision, nextAt, advanceTo, runs, missed: [] }]);
+    scene.travel(MINUTE_MS);
+    return outcome;
+  };
+}
+
+export function describeScheduleRuns({ it, itWith, expect }: Cases): void {
+  itWith('lastSucceeded')(
+    'lastSucceeded is the time of the latest run that has succeeded, even without history',
+    async (scene) => {
+      const fire = await addSchedule(scene);
+      let lastSucceeded: Date | undefined;
+      for (const end of ['failed', 'succeeded', 'failed', 'canceled', 'dropped', 'failed']) {
+        await fire();
+        const job = await scene.claimNext();
+        const run = required(recurrenceOf(job.metadata), 'a run');
+        expect([end, run.lastSucceeded]).toEqual([end, lastSucceeded]);
+        if (end === 'canceled') await scene.jobs.cancel(job.id);
+        else
+          await scene.node.settle(
+            job,
+            end === 'failed' ? FAILED : { outcome: 'succeeded', drop: end === 'dropped' },
+          );
+        if (end === 'succeeded' || end === 'dropped') lastSucceeded = run.scheduledFor;
+      }
+    },
+  );
+
+  it('the job of a failure handler does not count as a run of the schedule', async (scene) => {
+    const name = JOB_NAME + FAILURE_SUFFIX;
+    await scene.peer({ handlers: [name], failureHandlers: [{ jobName: JOB_NAME, lane: LANE }] });
+    const fire = await addSchedule(scene);
+    await fire();
+    await scene.node.settle(await scene.claimNext(), FAILED);
+    expect(await scene.jobs.count({ names: [name] })).toBe(1);
+    expect(await fire()).toMatchObject({ jobs: [{ scheduleId: ID }], skipped: [] });
+  });
+
+  it('a schedule creates no job while every node of its lane has disabled its priority', async (scene) => {
+    const { schedules } = scene.connection;
+    await scene.peer({ id: 'picky', lanes: ['other'], disabled: { other: [0] } });
+    const fire = await addSchedule(scene, specOf(ID, 'other', { template: { priority: 0 } }));
+    expect(await fire()).toMatchObject({ jobs: [], refused: { length: 1 } });
+    expect(await schedules?.trigger({ id: ID, jobId: uuidv7(), ifBusy: 'run' })).toEqual({
+      outcome: 'disabled',
+      lane: 'other',
+      priority: 0,
+      nodes: ['picky'],
+    });
+    expect((await schedules?.byIds([ID]))?.schedules).toMatchObject([{ switchedOff: true, liveJobs: 0 }]);
+  });
+
+  itWith('tenants', 'supportsExtendedSchedules')(
+    'the schedule of a tenant is skipped while a job holds the perTenant form of its business key',
+    async (scene) => {
+      const named = { tenant: 'a' };
+      const fire = await addSchedule(
+        scene,
+        specOf(ID, LANE, { businessKey: 'key', template: { extras: JSON.stringify(named) } }),
+      );
+      const { id } = await scene.node.inserted({ ...extras(named), businessKey: scopedKey('a', 'key') });
+      expect(await fire()).toMatchObject({ jobs: [], held: [{ heldBy: id }] });
+      await scene.jobs.cancel(id);
+      expect(await fire()).toMatchObject({ jobs: [named] });
+    },
+  );
+
+  it('nodes lists the settings of the schedules in the profile of a node', async (scene) => {
+    const schedules = [{ id: ID, expression: '* * * * *', timeZone: 'UTC', enabled: false }];
+    await scene.peer({ id: 'first', profile: { versions: [1], slots: 1, lanes: [], schedules } });
+    expect(await scene.connection.nodes.nodes()).toMatchObject([{ scheduleSettings: schedules }]);
+  });
+}
