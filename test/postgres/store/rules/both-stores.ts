@@ -5,12 +5,13 @@
 import { afterAll, beforeAll, expect, it } from '@jest/globals';
 import fc from 'fast-check';
 import { uuidv7 } from 'uuidv7';
+import { type PriorityRank } from '../../../../lib/jobs/priority.js';
 import {
   type ClaimRef,
   type ExchangeRequest,
   type Settlement,
 } from '../../../../lib/store/queue/exchange.js';
-import { type BucketRef } from '../../../../lib/store/nodes/membership.js';
+import { type BucketRef, type NodeRegistration } from '../../../../lib/store/nodes/membership.js';
 import { type NewJob } from '../../../../lib/store/jobs/new-job.js';
 import { type StoreConnection } from '../../../../lib/store/store.js';
 import { createTestStore, type TestStore } from '../../../support/test-store.js';
@@ -60,10 +61,10 @@ export class Play {
     return claimed.map(({ id, claimSeq }) => ({ id, claimSeq }));
   }
 
-  async settle(settlement: Settlement): Promise<void> {
+  async settle(settlement: Settlement, bucket = this.bucket): Promise<void> {
     // The memory store counts whole milliseconds, so two retries could otherwise become due at the same time.
     this.advance(1);
-    await this.store.queue.exchange(this.request({ settle: [settlement] }));
+    await this.store.queue.exchange(this.request({ bucket, settle: [settlement] }));
   }
 
   advance(ms: number): void {
@@ -71,10 +72,27 @@ export class Play {
   }
 }
 
+/** Registers a node, and opens its bucket. */
+export async function openBucket(
+  { nodes }: StoreConnection,
+  lane: string,
+  { priority, ...fields }: Partial<NodeRegistration> & { priority?: PriorityRank } = {},
+): Promise<BucketRef> {
+  const registration = { id: uuidv7(), host: 'test', pid: 1, version: '1', lanes: [lane], handlers: [] };
+  return nodes.openBucket(await nodes.registerNode({ ...registration, ...fields }), lane, priority);
+}
+
+/**
+ * @param checkReach - Asserts that the histories have reached the rule under test. `linesOf` plays a history on the memory store.
+ */
 export function itAgreesWithPostgres<History>(
   title: string,
   histories: fc.Arbitrary<History>,
   run: (play: Play, history: History) => Promise<void>,
+  checkReach?: (
+    played: readonly History[],
+    linesOf: (history: History) => Promise<unknown[]>,
+  ) => Promise<void>,
 ): void {
   let stores: TestStore[] = [];
   let connections: StoreConnection[] = [];
@@ -86,16 +104,7 @@ export function itAgreesWithPostgres<History>(
 
   const linesOf = async (store: StoreConnection, history: History): Promise<unknown[]> => {
     store.jobs.travel(0);
-    const lane = uuidv7();
-    const node = await store.nodes.registerNode({
-      id: lane,
-      host: 'test',
-      pid: 1,
-      version: '1',
-      lanes: [lane],
-      handlers: [],
-    });
-    const play = new Play(store, await store.nodes.openBucket(node, lane));
+    const play = new Play(store, await openBucket(store, uuidv7()));
     await run(play, history);
     return play.lines;
   };
@@ -103,9 +112,11 @@ export function itAgreesWithPostgres<History>(
   it(
     title,
     async () => {
+      const played: History[] = [];
       const property = fc.asyncProperty(histories, async (history) => {
         const [postgres, memory] = await Promise.all(connections.map((store) => linesOf(store, history)));
         expect(memory).toEqual(postgres);
+        played.push(history);
       });
       await fc.assert(property, {
         numRuns: RUNS,
@@ -113,6 +124,7 @@ export function itAgreesWithPostgres<History>(
         endOnFailure: true,
         includeErrorInReport: true,
       });
+      await checkReach?.(played, (history) => linesOf(connections[1]!, history));
     },
     RUNS * 5_000,
   );

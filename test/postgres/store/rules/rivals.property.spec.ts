@@ -1,0 +1,166 @@
+/**
+ * Admissions of two buckets that are rivals. In each round, jobs arrive and end, one bucket shows its free slots, and the other
+ * bucket claims. `rivals.spec.ts` has examples of what these histories leave out.
+ */
+import { describe, expect } from '@jest/globals';
+import fc from 'fast-check';
+import { itAgreesWithPostgres, MINUTE_MS, type Play } from './both-stores.js';
+import {
+  type Admission,
+  type Change,
+  Contest,
+  type Ending,
+  type Job,
+  type Policy,
+  type Setup,
+  type Side,
+} from './contest.js';
+
+interface Round {
+  readonly jobs: readonly Job[];
+  /** How the oldest running jobs end. */
+  readonly endings: readonly Ending[];
+  readonly change: Change | undefined;
+  /** With 0, the rival does not ask. It then keeps the slots of its last admission, and any offer that it has missed. */
+  readonly rivalSlots: number;
+  readonly side: Side;
+  readonly want: number;
+  readonly wantAhead: number;
+}
+
+interface History {
+  readonly setup: Setup;
+  readonly rounds: readonly Round[];
+  readonly ignoresRecheck?: boolean;
+}
+
+/** The share of the histories in which a rival must have taken a permit away from the bucket that asked. */
+const MIN_CONTESTED = 1 / 4;
+
+const rate = (max: number): Policy => ({ rateLimit: { max, durationMs: 5 * MINUTE_MS } });
+/**
+ * This rate is free again at each admission. PostgreSQL needs one more admission than the memory store to get past a key
+ * whose rate is used up, or whose rate is on hold. A worker sends that admission at once, so both stores are right.
+ */
+const rateByKey = (max: number): Policy => ({ rateLimit: { max, durationMs: MINUTE_MS }, hasKey: true });
+const ORDERED: Policy = { concurrency: 1, hasKey: true, isOrdered: true };
+
+const SHARED_LIMITS: [string, Policy[]][] = [
+  ['a concurrency', [{ concurrency: 1 }, { concurrency: 2 }, { concurrency: 3 }]],
+  ['a concurrency by key', [1, 2].map((concurrency) => ({ concurrency, hasKey: true }))],
+  ['a rate for ordered keys', [2, 4].map((max) => ({ ...ORDERED, ...rate(max), hasRateKey: false }))],
+  ['a rate', [rate(2), rate(4), rateByKey(1), rateByKey(2)]],
+  [
+    'the trial of a breaker',
+    [{ breaker: 'all' }, { breaker: 'key', hasKey: true }, { breaker: 'rateKey', hasKey: true }],
+  ],
+];
+
+const side = fc.constantFrom(0, 1);
+const job: fc.Arbitrary<Job> = fc.record({
+  name: fc.constantFrom('job', 'job', 'other', 'other', 'common', 'plain'),
+  side,
+  key: fc.constantFrom('a', 'a', 'b', 'c'),
+  priority: fc.constantFrom(2, 3),
+});
+
+function historiesOf(policies: Policy[]): fc.Arbitrary<History> {
+  const [{ breaker, hasKey, hasRateKey = hasKey, concurrency }] = policies as [Policy];
+  const endings: Ending[] = breaker
+    ? ['succeeds', 'retries', 'retries', 'retries', 'sleeps']
+    : ['succeeds', 'succeeds', 'succeeds', 'retries', 'hangs', 'sleeps', 'sleeps'];
+  const changes: Change[] = ['pause extra', 'resume extra', 'resume extra', 'hold extra', 'raise extra'];
+  if (hasKey && concurrency) changes.push('raise key');
+  if (hasKey && !hasRateKey) changes.push('hold key');
+  const round: fc.Arbitrary<Round> = fc.record({
+    jobs: fc.array(job, { minLength: 1, maxLength: 4 }),
+    endings: fc.array(fc.constantFrom(...endings), { minLength: 1, maxLength: 3 }),
+    change: fc.oneof({ arbitrary: fc.constant(undefined), weight: 3 }, fc.constantFrom(...changes)),
+    rivalSlots: fc.constantFrom(0, 1, 1, 2, 3),
+    side,
+    want: fc.integer({ min: 1, max: 3 }),
+    wantAhead: fc.constantFrom(0, 0, 1),
+  });
+  const setup: fc.Arbitrary<Setup> = fc.record({
+    difference: fc.constantFrom('lane', 'lane', 'lane', 'names', 'names', 'version', 'feature', 'priority'),
+    shared: fc.constantFrom(...policies),
+    extra: fc.constantFrom({ concurrency: 1 }, { concurrency: 1, hasKey: true }, rate(1), rateByKey(1)),
+    priorityBoostMs: fc.constantFrom(0, 0, 4 * MINUTE_MS),
+  });
+  const rounds = fc.array(round, { minLength: 14, maxLength: 14 });
+  return fc.noBias(fc.record({ setup, rounds })).map(avoidFaultsOfPostgres);
+}
+
+/**
+ * Keeps the histories with a breaker away from two faults of the SQL. Each fault has an `it.failing` in `rivals.spec.ts`.
+ * When such a test passes, delete its part of this function.
+ */
+function avoidFaultsOfPostgres(history: History): History {
+  if (!history.setup.shared.breaker) return history;
+  let { setup, rounds } = history;
+
+  // `would_admit` chooses a rival's trial by priority and head start, and not by its due time. So the jobs with limits get
+  // one priority in each lane, and do not sleep.
+  rounds = rounds.map((round) => ({
+    ...round,
+    jobs: round.jobs.map((one) =>
+      one.name === 'plain'
+        ? one
+        : { ...one, priority: setup.difference === 'lane' && one.side === 0 ? 2 : 3 },
+    ),
+    endings: round.endings.map((ending) => (ending === 'sleeps' ? 'succeeds' : ending)),
+  }));
+
+  // `rank_against_rivals` does not report that it has left a trial. So `admit` neither asks the bucket to check again soon,
+  // nor searches on for other keys. With enough slots and no limit for all keys, the first search reads every key.
+  if (setup.shared.hasKey) {
+    setup = { ...setup, extra: setup.extra.hasKey ? setup.extra : {} };
+    rounds = rounds.map((round) => ({ ...round, want: 100 }));
+  }
+  return { setup, rounds, ignoresRecheck: true };
+}
+
+async function playHistory(play: Play, { setup, rounds, ignoresRecheck }: History): Promise<void> {
+  const contest = await Contest.open(play, setup);
+  await contest.keepBothClaiming();
+  for (const { jobs, endings, change, rivalSlots, side, want, wantAhead } of rounds) {
+    await contest.enqueue(jobs);
+    for (const [index, claim] of contest.running.splice(0, endings.length).entries()) {
+      // After a sleep, the stores may rank a job differently in two cases. PostgreSQL decides at random when the job of an
+      // unordered key loses its head start. And only the memory store lets a rival's boosted job reorder the bucket's own jobs.
+      const maySleep = setup.priorityBoostMs === 0 && (setup.shared.isOrdered || !contest.hasKey(claim.job));
+      await contest.end(claim, endings[index] === 'sleeps' && !maySleep ? 'succeeds' : endings[index]!);
+    }
+    if (change) await contest.change(change);
+    if (rivalSlots > 0) await contest.showSlots(side === 0 ? 1 : 0, rivalSlots);
+    const admission = await contest.admit(side, want, wantAhead);
+    play.lines.push(ignoresRecheck ? { ...admission, waitsForRival: undefined } : admission);
+  }
+  // PostgreSQL takes a slower path while any limit is on hold, which would hide the usual path from the next history.
+  for (const limit of ['shared', 'extra'])
+    await play.store.limits!.change(play.name(limit), { kind: 'resume' });
+}
+
+describe.each(SHARED_LIMITS)('when two buckets compete for %s', (_, policies) => {
+  itAgreesWithPostgres(
+    'the admission rule takes the same jobs as PostgreSQL, and leaves the same permits to the rival',
+    historiesOf(policies),
+    playHistory,
+    async (played, linesOf) => {
+      let contested = 0;
+      for (const history of played) {
+        const { setup } = history;
+        const withRivals = (await linesOf(history)) as Admission[];
+        const without = (await linesOf({
+          ...history,
+          setup: { ...setup, ignoresRivals: true },
+        })) as Admission[];
+        // Up to their first difference, both plays have the same jobs and permits.
+        const index = without.findIndex(({ taken }, no) => taken.join() !== withRivals[no]!.taken.join());
+        const lost = without[index]?.taken.filter((one) => !withRivals[index]!.taken.includes(one)) ?? [];
+        if (lost.some((one) => !setup.shared.breaker || one.endsWith('trial'))) contested += 1;
+      }
+      expect(contested).toBeGreaterThanOrEqual(played.length * MIN_CONTESTED);
+    },
+  );
+});
