@@ -204,11 +204,13 @@ export class StepTransactions {
     const { replay } = this;
     const { job, node } = this.parts;
     const record = replay.numbered(ended);
-    const write = { id: job.id, claimSeq: job.claimSeq, ...rest, records: [record] };
+    // The store gets only the claim, because the job has the decrypted payload.
+    const claim = { id: job.id, claimSeq: job.claimSeq };
+    const write = { ...claim, ...rest, records: [record] };
     try {
       const isCommitted = await transaction.commitWith(
         (inside) => node.store.writeWithin(inside, write),
-        async () => ((await node.store.loadResults(job, [record.name])) ?? replay.lose()).has(record.name),
+        async () => ((await node.store.loadResults(claim, [record.name])) ?? replay.lose()).has(record.name),
       );
       if (!isCommitted) {
         // The claim may still be held, so call `replay.end` and not `replay.lose`. That lets steps that run in parallel

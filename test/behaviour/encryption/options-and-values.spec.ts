@@ -1,6 +1,6 @@
 import { randomBytes } from 'node:crypto';
 import { inspect } from 'node:util';
-import { describe, expect, it } from '@jest/globals';
+import { describe, expect, it, jest } from '@jest/globals';
 import { Test } from '@nestjs/testing';
 import {
   defineJob,
@@ -18,7 +18,7 @@ import { manualRatchet, RatchetTester, RatchetTestingModule } from 'nestjs-ratch
 import { DataKey } from '../../../lib/encryption/data-key.js';
 import { resolveOptions } from '../../../lib/nest/resolve-options.js';
 import { connectionOf, HandlerApps, type Options } from '../../support/handler-app.js';
-import { createTestStore } from '../../support/test-store.js';
+import { createTestStore, itWithTransactions } from '../../support/test-store.js';
 import { until } from '../../support/until.js';
 import { FakeKms, UNAVAILABLE, untilStatus } from './fake-kms.js';
 
@@ -161,6 +161,23 @@ describe('an app with encryption', () => {
     const { app, scheduler } = await apps.boot({}, { worker: false, encryption: given });
     return { app, scheduler, keys: app.get(RatchetEncryption) };
   };
+
+  itWithTransactions(
+    'passes no readable payload to the store while a transactional step commits',
+    async () => {
+      const { handlerTransactions } = await apps.testStore.appData();
+      const handler = (payload: string, ctx: JobContext) =>
+        ctx.step('write', () => payload, { transactional: true });
+      const { app, scheduler } = await apps.boot(
+        { echo: [Echo, handler] },
+        { encryption, handlerTransactions },
+      );
+      const loadResults = jest.spyOn(connectionOf(app).steps!, 'loadResults');
+      const job = await scheduler.enqueue(Echo, 'secret');
+      expect(await job.result()).toBe('secret');
+      expect(JSON.stringify(loadResults.mock.calls)).not.toContain('secret');
+    },
+  );
 
   it('warns about each key that is not random, and says how to replace it without a loss', async () => {
     const keys = { zeros: '0'.repeat(64), words: 'deadbeef'.repeat(8), good: KEY };
