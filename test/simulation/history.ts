@@ -1,10 +1,12 @@
 /**
  * Holds everything that could be seen from outside in one run: what the app asked for, what its handlers did, which faults struck,
  * and what the public API showed. `cluster/` writes the history, and `checks/` reads it. Nothing here comes from the engine's inside.
+ * For circuit breakers, it also has what the network between the nodes and the store has carried.
  *
  * All times are milliseconds since the start of the run. `Infinity` means that something has not ended.
  */
 import { type JobInfo, type RecurringOccurrence, type StepInfo } from '../../lib/index.js';
+import { type BreakerChange, type BreakerReport } from '../../lib/store/limits/limit-store.js';
 import { realTime } from '../../lib/support/timing/clock.js';
 import { type Action, type Fault, type JobPlan } from './workload/workload.js';
 
@@ -26,6 +28,7 @@ export interface Call extends Span {
   readonly isPayloadIntact: boolean;
   /** The job's failures before this call. */
   readonly failures: number;
+  readonly maxRetries: number;
   readonly isLastAttempt: boolean;
   /** The tenant of the app's context, and the tenant that `ctx` shows. */
   readonly tenant: string | undefined;
@@ -112,6 +115,8 @@ export interface RecordedExecution {
   readonly outcome: string;
   readonly node: string | undefined;
   readonly endedMs: number;
+  /** True if Ratchet has postponed the job because its database failed. */
+  readonly isDatabaseFault: boolean;
 }
 
 /** A job as the API showed it after it had ended. A job that was redriven has several endings. */
@@ -161,7 +166,6 @@ export interface BreakerEvent {
   readonly kind: 'opened' | 'closed';
   readonly limit: string;
   readonly jobId: string;
-  readonly process: string;
   readonly atMs: number;
 }
 
@@ -175,6 +179,24 @@ export interface StaleWrite {
   readonly isOnSameNode: boolean;
   /** True if the store replied as if the old claim was still held. */
   readonly wasAccepted: boolean;
+}
+
+/** A claim of a job with limits. The store has made the claim at some moment of the span, even if its reply was then lost. */
+export interface Admission extends Span {
+  readonly jobId: string;
+  readonly claimSeq: number;
+  readonly name: string;
+}
+
+/** What a node has told a breaker about one execution. The store has applied the report at some moment of the span. */
+export interface Report extends Span {
+  readonly limit: string;
+  readonly jobId: string;
+  readonly claimSeq: number;
+  readonly node: string;
+  readonly verdict: BreakerReport['verdict'];
+  /** The store's answer. After `unknown`, the store may apply the report at any later time, or never. */
+  change: BreakerChange['change'] | 'none' | 'unknown';
 }
 
 export class History {
@@ -194,6 +216,10 @@ export class History {
   readonly endEvents: { readonly jobId: string; readonly status: 'succeeded' | 'failed' }[] = [];
   readonly awaitedResults: AwaitedResult[] = [];
   readonly breakerEvents: BreakerEvent[] = [];
+  readonly admissions: Admission[] = [];
+  /** The reports as the nodes have sent them. Those that the network did not refuse are also in `reports`. */
+  readonly sentReports: (Omit<Report, keyof Span | 'change'> & { readonly atMs: number })[] = [];
+  readonly reports: Report[] = [];
   readonly schedules = new Map<string, { firstDueMs: number; occurrences: readonly RecurringOccurrence[] }>();
   readonly archivedIds = new Set<string>();
   /** The jobs that still exist at the end of the run. */

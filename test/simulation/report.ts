@@ -1,6 +1,6 @@
 /** Describes a failed run for a person: the broken rule, the definitions involved, and a timeline of the jobs involved. */
 import { type Finding } from './checks/index.js';
-import { type Call, type History, type JobHistory, type Request } from './history.js';
+import { type Call, type History, type JobHistory, type Report, type Request } from './history.js';
 import { type Verdict } from './simulate.js';
 
 type Line = readonly [atMs: number, text: string];
@@ -45,9 +45,22 @@ function timelineOf(history: History, jobs: readonly JobHistory[]): Line[] {
       [fromMs, `${node}: ${kind} begins`],
       [toMs, `${node}: ${kind} is over`],
     ]),
-    ...history.breakerEvents.map(({ kind, limit, atMs }): Line => [atMs, `the breaker of ${limit} ${kind}`]),
+    ...history.reports
+      .filter(({ change, jobId }) => change !== 'none' || jobs.some(({ id }) => id === jobId))
+      .map((each) => reportLine(history, each)),
     ...history.requests.filter(concerns).map((request) => requestLine(history, request)),
     ...jobs.flatMap((job) => jobLines(history, job)),
+  ];
+}
+
+function reportLine(
+  history: History,
+  { limit, jobId, claimSeq, verdict, change, fromMs, toMs }: Report,
+): Line {
+  const job = nameOf(history.jobs.get(jobId) ?? { label: '', id: jobId });
+  return [
+    fromMs,
+    `the breaker of ${limit} gets "${verdict}" from ${job} claim ${claimSeq} → ${change} at ${toMs}`,
   ];
 }
 
@@ -99,7 +112,7 @@ function callLines({ claimSeq, process, fromMs, toMs, end, error, abort, works, 
 }
 
 /** The jobs of a schedule share one label, so the end of the id tells them apart. */
-function nameOf({ label, id }: JobHistory): string {
+function nameOf({ label, id }: Pick<JobHistory, 'label' | 'id'>): string {
   return `${label}(${id.slice(-4)})`;
 }
 

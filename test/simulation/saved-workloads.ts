@@ -63,7 +63,7 @@ export function savedWorkloadsOf(file: string, entries: object): SavedWorkload[]
 }
 
 /** Names the rare things that have happened in a run. */
-export function pathsOf({ staleWrites, lostReplies, jobs, calls, requests }: History): string[] {
+export function pathsOf({ staleWrites, lostReplies, jobs, calls, requests, reports }: History): string[] {
   const executions = [...jobs.values()].flatMap(({ endings }) => endings.at(-1)?.executions ?? []);
   const paths = [
     ...staleWrites.map(({ kind, isOnSameNode }) => `stale ${kind}${isOnSameNode ? ' on the same node' : ''}`),
@@ -73,6 +73,7 @@ export function pathsOf({ staleWrites, lostReplies, jobs, calls, requests }: His
     ...calls.flatMap(({ works }) =>
       works.flatMap(({ undoes }) => (undoes === undefined ? [] : 'compensation')),
     ),
+    ...reports.flatMap(({ change }) => (change === 'none' ? [] : `breaker ${change}`)),
     ...requests.map(({ action, outcome, errorCode }) => `${action.kind} answered ${errorCode ?? outcome}`),
   ];
   return [...new Set(paths)].sort();

@@ -1,367 +1,214 @@
 /**
- * Checks circuit breakers. The events of a breaker can be lost or late when a node is disturbed, so these rules judge only the
- * time before the first fault.
+ * Checks what a circuit breaker does with the reports that reach it: when it opens and closes, and which jobs start meanwhile. The
+ * rules rely on the order of requests and on lower bounds of time, so they also apply during faults and on real servers.
  */
-import { type BreakerEvent, type Call, overlaps, type Span } from '../history.js';
-import { type LimitPlan, stepsOf } from '../workload/workload.js';
-import { AFTERMATH_MS, type Facts, type Job, problem, REACTION_MS, type Rules } from './facts.js';
+import { overlaps, type Report } from '../history.js';
+import { certainFailuresOf, failedWorksOf } from './breaker-reports.js';
+import { type Breaker, breakersOf, isSameClaim, type Trial } from './breaker-states.js';
+import { type Facts, type Job, problem, REACTION_MS, type Rules } from './facts.js';
 import { pairsOf } from './lists.js';
+import { isUndo, maxRetriesAt } from './workflows.js';
 
-interface Breaker extends NonNullable<LimitPlan['breaker']> {
-  readonly name: string;
-  readonly calls: readonly [Call, Job][];
-  /** Each span begins when the breaker opens or a trial fails, and ends with the next such event or when the breaker closes. */
-  readonly openSpans: readonly (Span & { readonly closedBy: string | undefined })[];
-}
+/** A trial that does not seem to be running blocks the next trial for this long. */
+const TRIAL_REPORT_MS = 5_000;
+/** A parallel step may be waiting for the result of a retry, so the retry is held only for this long beyond the hold. */
+const PARALLEL_STEPS_MS = 5_000;
+const CHANGE_BY_VERDICT = { succeeded: 'closed', failed: 'reopened', none: 'freed' } as const;
 
 export const BREAKER_RULES: Rules = {
-  *'a breaker opens when its failures are reached, and not before'(facts) {
-    for (const { name, calls, openSpans, failures, windowMs } of breakersOf(facts)) {
-      const failed = calls
-        .flatMap(([call, job]) =>
-          call.works
-            .filter(
-              ({ end, at }) =>
-                (end === 'error' || end === 'outage') &&
-                !at.startsWith('undo') &&
-                !(at === 'handler' && isUndo(facts, call, job)) &&
-                !facts.mayBeUnrecorded(call),
-            )
-            .slice(0, 1)
-            .map(({ toMs }) => ({ call, job, toMs })),
-        )
-        .sort((a, b) => a.toMs - b.toMs);
-      for (let index = failures; index <= failed.length; index++) {
-        const counted = failed.slice(index - failures, index);
-        const fromMs = Math.min(...counted.map(({ call }) => facts.claimedAfterMs(call))) - REACTION_MS;
-        const toMs = Math.max(...counted.map(({ call }) => facts.slotEndMs(call))) + REACTION_MS;
-        if (
-          toMs - counted[0]!.toMs < windowMs &&
-          toMs < calmUntilMs(facts) &&
-          !openSpans.some((open) => open.fromMs <= toMs && open.toMs >= fromMs)
-        )
-          yield problem(`The breaker of ${name} stayed closed.`, ...counted.map(({ job }) => job));
-      }
-      for (const [index, { fromMs }] of openSpans.entries()) {
-        if (index > 0 && !openSpans[index - 1]!.closedBy) continue;
-        const recent = calls.filter(
-          ([call]) => call.fromMs <= fromMs && facts.slotEndMs(call) >= fromMs - windowMs - REACTION_MS,
-        );
-        const count = recent.reduce((sum, [call]) => sum + countFailures(call), 0);
-        if (count < failures)
-          yield problem(
-            `The breaker of ${name} opened at ${fromMs} after ${count} failures.`,
-            ...recent.map(([, job]) => job),
-          );
+  *'a breaker opens when its failures are reached'(facts) {
+    for (const breaker of breakersOf(facts)) {
+      const { failures, windowMs } = breaker.plan;
+      const counted = breaker.reports.filter((report) => {
+        const claimedMs = (breaker.admissionOf(report)?.fromMs ?? 0) - facts.toleranceMs;
+        return report.verdict === 'failed' && !breaker.mayBeOpen(claimedMs, report.toMs);
+      });
+      for (let index = failures; index <= counted.length; index++) {
+        const reports = counted.slice(index - failures, index);
+        const { fromMs } = reports[0]!;
+        const toMs = Math.max(...reports.map((each) => each.toMs));
+        if (toMs - fromMs + breaker.toleranceMsOf(reports[0]!) < windowMs && !breaker.mayBeOpen(fromMs, toMs))
+          yield problem(`The breaker of ${breaker.name} stayed closed.`, ...jobsOf(facts, reports));
       }
     }
   },
 
-  *'an open breaker holds its jobs, and then runs one trial at a time'(facts) {
-    for (const { name, calls, openSpans, holdMs } of breakersOf(facts))
-      for (const open of openSpans) {
-        const trials = calls.filter(([call]) =>
-          facts.wasClaimedIn(call, { ...open, toMs: open.toMs - REACTION_MS / 4 }),
-        );
-        for (const [call, job] of trials)
-          if (call.fromMs < open.fromMs + holdMs - REACTION_MS / 4)
-            yield problem(`The job started while ${name} was on hold.`, job);
-        for (const [[first, a], [second, b]] of pairsOf(trials))
-          if (second.fromMs < first.toMs && !facts.mayBeUnrecorded(first))
-            yield problem(`${name} ran two trials at once.`, a, b);
+  *'a breaker opens only after enough new failures within its window'(facts) {
+    for (const breaker of breakersOf(facts))
+      for (const opening of breaker.openings.filter(({ change }) => change === 'opened')) {
+        const reports = breaker.reports.filter((report) => mayCountFor(breaker, opening, report));
+        if (reports.length < breaker.plan.failures)
+          yield problem(
+            `The breaker of ${breaker.name} opened at ${opening.toMs} after ${reports.length} failures.`,
+            ...jobsOf(facts, reports),
+          );
+      }
+  },
+
+  *'an open breaker holds its jobs'(facts) {
+    for (const breaker of breakersOf(facts))
+      for (const { admission, job } of breaker.starts)
+        if (breaker.isHeld(admission.fromMs, admission.toMs))
+          yield problem(`The job started while ${breaker.name} was on hold.`, job);
+  },
+
+  *'an open breaker runs one trial at a time'(facts) {
+    for (const breaker of breakersOf(facts))
+      for (const pair of pairsOf(breaker.trials)) {
+        const claimedMs = Math.max(...pair.map(({ admission }) => admission.toMs));
+        if (
+          pair[0].opening === pair[1].opening &&
+          pair.every((each) => claimedMs < blocksUntilMs(facts, breaker, each))
+        )
+          yield problem(`${breaker.name} ran two trials at once.`, ...pair.map(({ job }) => job));
       }
   },
 
   *'an open breaker holds the retry of a step, also while a parallel step is running'(facts) {
-    for (const { name, calls, openSpans, holdMs } of breakersOf(facts))
-      for (const [call, job] of calls)
-        for (const [first, retry] of pairsOf(call.works)) {
-          // A parallel step may be waiting for the result, so a retry is not held for ever.
-          if (retry.fromMs >= call.fromMs + holdMs + 5_000) continue;
-          const isHeld = ({ fromMs, toMs }: Span): boolean =>
-            retry.fromMs > fromMs + REACTION_MS / 4 &&
-            retry.fromMs < Math.min(toMs, fromMs + holdMs) - REACTION_MS / 4;
-          if (first.at === retry.at && openSpans.some(isHeld))
-            yield problem(`"${retry.at}" was retried while ${name} was on hold.`, job);
+    for (const breaker of breakersOf(facts))
+      for (const { call, job } of breaker.starts)
+        for (const first of failedWorksOf(call)) {
+          const retry = call.works.find(({ id, at }) => id > first.id && at === first.at);
+          if (!retry || retry.fromMs >= call.fromMs + breaker.plan.holdMs + PARALLEL_STEPS_MS) continue;
+          // The node asks the store before the retry, and a fault can delay the answer.
+          const isPrompt = facts.isCalm(retry.fromMs, retry.fromMs, call.node);
+          if (breaker.isHeld(isPrompt ? retry.fromMs - REACTION_MS / 4 : first.toMs, retry.fromMs))
+            yield problem(`"${retry.at}" was retried while ${breaker.name} was on hold.`, job);
         }
   },
 
-  *'a breaker closes when its trial succeeds'(facts) {
-    for (const { name, call, job, open } of trialsOf(facts))
-      if (
-        facts.executionOf(call)?.outcome === 'succeeded' &&
-        call.works.length > 0 &&
-        !isUnprovenReplay(facts, job, call) &&
-        countFailures(call) === 0 &&
-        open.toMs > call.toMs + REACTION_MS &&
-        !call.works.every(({ at }) => mayBeDoubted(facts, job, call, at))
-      )
-        yield problem(`The breaker of ${name} stayed open.`, job);
+  *'the outcome of a trial closes its breaker, opens it again, or lets the next trial start'(facts) {
+    for (const breaker of breakersOf(facts))
+      for (const { admission, job } of breaker.trials) {
+        const report = breaker.reports.find((each) => isSameClaim(each, admission));
+        if (!report || [CHANGE_BY_VERDICT[report.verdict], 'unknown'].includes(report.change)) continue;
+        // A late report can find the next trial in its place.
+        const mayBeReplaced =
+          report.toMs >= admission.fromMs + TRIAL_REPORT_MS - facts.toleranceMs &&
+          breaker.admissions.some(
+            (each) => each !== admission && overlaps(each, admission.fromMs, report.toMs),
+          );
+        if (!mayBeReplaced && !breaker.mayBeResumed(admission.fromMs, report.toMs))
+          yield problem(`${breaker.name} answered "${report.verdict}" with "${report.change}".`, job);
+      }
   },
 
-  *'a breaker closes when its trial runs a step and is then suspended'(facts) {
-    for (const { name, call, job, open } of trialsOf(facts))
-      if (
-        facts.executionOf(call)?.outcome === 'waited' &&
-        call.works.length > 0 &&
-        countFailures(call) === 0 &&
-        open.toMs > call.toMs + REACTION_MS &&
-        !call.works.every(({ at }) => mayBeDoubted(facts, job, call, at))
-      )
-        yield problem(`The breaker of ${name} stayed open.`, job);
+  *'only a trial changes an open breaker'(facts) {
+    for (const breaker of breakersOf(facts))
+      for (const report of breaker.reports) {
+        if (['opened', 'none', 'unknown'].includes(report.change)) continue;
+        if (!breaker.mayBeTrial(report) || report.change !== CHANGE_BY_VERDICT[report.verdict])
+          yield problem(
+            `${breaker.name} answered "${report.verdict}" with "${report.change}".`,
+            ...jobsOf(facts, [report]),
+          );
+      }
   },
 
-  *'a breaker is not closed by a trial that has failed'(facts) {
-    for (const { name, call, job, open } of trialsOf(facts))
-      if (
-        open.closedBy === job.id &&
-        Math.abs(open.toMs - call.toMs) < REACTION_MS / 4 &&
-        call.end !== 'returned' &&
-        call === job.calls.findLast(({ fromMs }) => fromMs < open.toMs) &&
-        countFailures(call) > 0
-      )
-        yield problem(`The breaker of ${name} closed.`, job);
+  *'a breaker emits one event whenever it opens or closes'(facts) {
+    for (const { name, reports } of breakersOf(facts))
+      for (const job of facts.jobs)
+        for (const kind of ['opened', 'closed']) {
+          const count = facts.history.breakerEvents.filter(
+            (event) => event.limit === name && event.jobId === job.id && event.kind === kind,
+          ).length;
+          const changes = reports.filter(({ jobId, change }) => jobId === job.id && change.endsWith(kind));
+          const answered = changes.filter(
+            ({ node, fromMs, toMs }) =>
+              facts.faults(fromMs, facts.isVirtual ? toMs + REACTION_MS : Infinity, node).length === 0,
+          );
+          if (count < answered.length || count > changes.length)
+            yield problem(`${name} ${kind} ${changes.length} times, with ${count} events.`, job);
+        }
   },
 
-  *'a breaker is not closed by a replay that ran nothing'(facts) {
-    for (const { name, call, job, open } of trialsOf(facts))
-      if (
-        open.closedBy === job.id &&
-        call.end === 'returned' &&
-        call.works.length === 0 &&
-        job.calls.indexOf(call) > 0 &&
-        !worksOutsideSteps(facts, job, call)
-      )
-        yield problem(`The breaker of ${name} closed.`, job);
-  },
-
-  *'a failed trial uses no retry'(facts) {
-    for (const { name, call, job } of trialsOf(facts))
-      if (
-        job.definition.maxRetries > 0 &&
-        ['error', 'outage'].includes(call.works.at(-1)?.end ?? '') &&
-        !(call.works.at(-1)?.at === 'handler' && isUndo(facts, call, job)) &&
-        call.toMs < calmUntilMs(facts) &&
-        ['retried', 'failed'].includes(facts.executionOf(call)?.outcome ?? '') &&
-        call.works.every(({ end }) => end !== 'unrecoverable')
-      )
-        yield problem(`The trial of ${name} used a retry.`, job);
+  *'a trial that fails or times out uses no retry'(facts) {
+    for (const { name, trials } of breakersOf(facts))
+      for (const { call, job } of trials) {
+        const places = call.abort ? ['handler'] : failedWorksOf(call).map(({ at }) => at);
+        if (
+          certainFailuresOf(facts, job, call) > 0 &&
+          ['retried', 'failed'].includes(facts.executionOf(call)!.outcome) &&
+          places.every((at) => maxRetriesAt(job, at) > 0) &&
+          (call.abort !== undefined || failedWorksOf(call).includes(call.works.at(-1)!)) &&
+          call.works.every(({ end }) => end !== 'unrecoverable') &&
+          !(call.works.at(-1)?.at === 'handler' && isUndo(facts, call, job))
+        )
+          yield problem(`The trial of ${name} used a retry.`, job);
+      }
   },
 
   *'jobs take turns as the trial'(facts) {
-    const trials = trialsOf(facts);
-    for (const [index, { name, call, job }] of trials.entries()) {
-      const before = trials[index - 1];
-      const { debounce, chunk } = job.definition;
-      const isFree =
-        !debounce && !chunk && job.limits.every(({ concurrency, rate }) => !concurrency && !rate);
-      if (before?.job !== job || before.name !== name || countFailures(before.call) === 0 || !isFree)
-        continue;
-      // A trial that fails permanently keeps its due time, so that its undo starts at once.
-      if (isUndo(facts, call, job) && !isUndo(facts, before.call, job)) continue;
-      const samples = facts.history.samples.filter((each) =>
-        overlaps(each, before.call.fromMs, call.fromMs + 1_000),
-      );
-      const hasWaited = (other: Job): boolean =>
-        samples.every(({ jobs }) => {
-          const seen = jobs.get(other.id);
-          return seen?.status === 'waiting' && seen.dueMs < before.call.fromMs && seen.crashes < 2;
-        });
-      const skipped = facts.jobs.find(
-        (other) =>
-          other.definition === job.definition &&
-          [job, other].every(
-            (each) => facts.enqueueOf(each) && facts.requestsOn(each, 'reschedule').length === 0,
-          ) &&
-          hasWaited(other),
-      );
-      if (skipped && samples.length > 0)
-        yield problem(`The job was the trial of ${name} twice in a row.`, job, skipped);
-    }
+    for (const { name, trials } of breakersOf(facts))
+      for (const [index, trial] of trials.entries()) {
+        const before = trials[index - 1];
+        const { job, call } = trial;
+        if (before?.job !== job || before.call.claimSeq + 1 !== call.claimSeq) continue;
+        const { debounce, chunk } = job.definition;
+        const isFree =
+          !debounce && !chunk && job.limits.every(({ concurrency, rate }) => !concurrency && !rate);
+        if (!isFree || certainFailuresOf(facts, job, before.call) === 0 || !isUntouched(facts, job)) continue;
+        // A trial that fails permanently keeps its due time, so that its undo starts at once.
+        if (isUndo(facts, call, job) && !isUndo(facts, before.call, job)) continue;
+        const skipped = facts.jobs.find(
+          (other) =>
+            other.definition === job.definition &&
+            isUntouched(facts, other) &&
+            hasWaited(facts, other, before, trial),
+        );
+        if (skipped) yield problem(`The job was the trial of ${name} twice in a row.`, job, skipped);
+      }
   },
 };
 
-/**
- * True if a call that has failed may have been a trial. The breaker must have opened a hold earlier, and not closed since. The
- * failure must also have opened the breaker again, unless that event can be missing.
- */
-export function mayBeTrial(facts: Facts, job: Job, call: Call): boolean {
-  const { fromMs, toMs, mayBeLost } = reportsOf(facts, call);
-  return job.limits.some(({ name, breaker }) => {
-    if (!breaker) return false;
-    const events = facts.history.breakerEvents.filter(({ limit }) => limit === name);
-    const isConfirmed = events.some((event) => event.kind === 'opened' && reporterOf(facts, event) === call);
-    // Resuming a limit closes its breaker without an event.
-    const mayBeResumed = facts
-      .requests('pauseLimit')
-      .some(
-        (each) =>
-          each.isReversal && each.action.limit === name && overlaps(each, facts.claimedAfterMs(call), toMs),
-      );
-    if (!isConfirmed && !mayBeLost && !mayBeResumed) return false;
-    const spansOf = (kind: BreakerEvent['kind']): Span[] =>
-      events
-        .filter((event) => event.kind === kind)
-        .map((event) => ({ fromMs: reporterOf(facts, event)?.fromMs ?? 0, toMs: event.atMs }));
-    const closings = spansOf('closed');
-    return [...spansOf('opened'), ...unseenOpeningsOf(facts, name, breaker)].some(
-      (opening) =>
-        opening.fromMs + breaker.holdMs <= fromMs + facts.toleranceMs &&
-        !closings.some((closing) => closing.fromMs > opening.toMs && closing.toMs < fromMs),
-    );
-  });
-}
-
-/** Returns the spans in which the breaker may have opened without an event, because a disturbed node reported the last failure. */
-function unseenOpeningsOf(
-  facts: Facts,
-  name: string,
-  { failures, windowMs }: NonNullable<LimitPlan['breaker']>,
-): Span[] {
-  const failed = facts.calls
-    .filter(([call, job]) => job.definition.limits.includes(name) && countFailures(call) > 0)
-    .map(([call]) => ({ ...reportsOf(facts, call), count: countFailures(call) }));
-  return failed.filter(
-    ({ fromMs, toMs, mayBeLost }) =>
-      mayBeLost &&
-      failed.reduce((sum, each) => sum + (overlaps(each, fromMs - windowMs, toMs) ? each.count : 0), 0) >=
-        failures,
-  );
-}
-
-/** Returns the time in which the call's reports can reach its breakers, and whether a report or its reply may be lost. */
-function reportsOf(facts: Facts, call: Call): Span & { readonly mayBeLost: boolean } {
-  const { fromMs, node } = call;
-  let toMs = facts.isVirtual ? facts.slotEndMs(call) + REACTION_MS : Infinity;
-  for (const fault of facts.faults(fromMs - AFTERMATH_MS, Infinity, node))
-    if (fault.fromMs <= toMs) toMs = Math.max(toMs, fault.toMs) + AFTERMATH_MS;
-  return { fromMs, toMs, mayBeLost: !facts.isCalm(fromMs, toMs, node) };
-}
-
-/** Returns the call whose report caused the event. */
-function reporterOf(facts: Facts, { jobId, process, atMs }: BreakerEvent): Call | undefined {
-  return facts.job(jobId)?.calls.findLast((call) => call.process === process && call.fromMs <= atMs);
-}
-
-/** True if the workflow has no steps, and one of its jobs has failed before the call. Its replays then count like plain jobs. */
-function worksOutsideSteps(facts: Facts, { definition }: Job, { fromMs }: Call): boolean {
+/** Neither a failure from before the last opening counts, nor that of a job which was running then. */
+function mayCountFor(breaker: Breaker, opening: Report, report: Report): boolean {
+  const toleranceMs = breaker.toleranceMsOf(opening) + breaker.toleranceMsOf(report);
+  const claimedMs = breaker.admissionOf(report)?.toMs ?? report.fromMs;
+  const isOld = (earlier: Report): boolean =>
+    earlier.toMs < opening.fromMs &&
+    (report === earlier ||
+      report.toMs < earlier.fromMs ||
+      (earlier.change === 'opened' && claimedMs < earlier.fromMs - breaker.toleranceMsOf(earlier)));
   return (
-    stepsOf(definition).length === 0 &&
-    facts.calls.some(
-      ([call, job]) => job.definition === definition && call.fromMs < fromMs && countFailures(call) > 0,
-    )
+    report.verdict === 'failed' &&
+    overlaps(report, opening.fromMs - breaker.plan.windowMs - toleranceMs, opening.toMs) &&
+    !breaker.openings.some(isOld)
   );
 }
 
-function breakersOf(facts: Facts): Breaker[] {
-  if (!facts.isVirtual) return [];
-  const untilMs = calmUntilMs(facts);
-  return facts.workload.limits.flatMap(({ name, breaker }) => {
-    // Resuming a limit closes its breaker without an event.
-    if (!breaker || facts.requests('pauseLimit').some(({ action }) => action.limit === name)) return [];
-    const events = facts.history.breakerEvents.filter(({ limit, atMs }) => limit === name && atMs < untilMs);
-    const openSpans = events.flatMap(({ kind, atMs }, index) => {
-      const next = events[index + 1];
-      const closedBy = next?.kind === 'closed' ? next.jobId : undefined;
-      return kind === 'opened' ? { fromMs: atMs, toMs: next?.atMs ?? untilMs, closedBy } : [];
-    });
-    const calls = facts.calls.filter(
-      ([call, job]) => job.definition.limits.includes(name) && call.fromMs < untilMs,
-    );
-    return { name, ...breaker, calls, openSpans };
-  });
-}
-
-function trialsOf(facts: Facts) {
-  return breakersOf(facts).flatMap(({ name, calls, openSpans }) =>
-    openSpans.flatMap((open) =>
-      calls
-        .filter(([call]) => facts.wasClaimedIn(call, open))
-        // The event comes a moment after the breaker has closed, and other jobs can start in that moment.
-        .filter(([call, { id }]) => (open.closedBy ?? id) === id || call.fromMs < open.toMs - REACTION_MS / 4)
-        .map(([call, job]) => ({ name, call, job, open })),
-    ),
+/** Returns a time until which the trial certainly kept other jobs from starting. */
+function blocksUntilMs(facts: Facts, { reports }: Breaker, { admission }: Trial): number {
+  // MongoDB's store reserves a trial before it claims the job, and that reservation can expire in a very slow request.
+  const isSlow = admission.toMs - admission.fromMs >= TRIAL_REPORT_MS / 2;
+  const endedMs = isSlow ? undefined : facts.executionOf(admission)?.endedMs;
+  return Math.min(
+    (endedMs ?? admission.fromMs) - facts.toleranceMs,
+    reports.find((each) => isSameClaim(each, admission))?.fromMs ?? Infinity,
   );
 }
 
-/**
- * True if a step of the job's definition has succeeded in an earlier trial of this process, and a node has warned of a wrong close.
- * A step that has failed in this job is never doubted. A step that has failed in this process is doubted only if it has since
- * succeeded in a trial, after which a call has failed.
- */
-function mayBeDoubted(facts: Facts, job: Job, trial: Call, step: string): boolean {
-  const hasWarned = facts.history.logs.some(
-    ({ atMs, line }) => atMs <= trial.toMs && line.includes(`"${job.name}" has closed a circuit breaker`),
-  );
-  const failures = breakersOf(facts)
-    .flatMap(({ calls }) => calls.filter(([, { definition }]) => definition === job.definition))
-    .flatMap(([call]) => call.works.map((work) => ({ ...work, call })))
-    .filter(({ end, toMs }) => end !== 'done' && toMs <= trial.fromMs);
-  const earlierSteps = trialsOf(facts)
-    .filter((each) => each.job.definition === job.definition && each.call.process === trial.process)
-    .flatMap(({ call }) =>
-      call.works.filter(({ end, toMs }) => end === 'done' && call !== trial && toMs <= trial.toMs),
-    );
-  const hasMisledSince = (sinceMs: number): boolean =>
-    earlierSteps.some(
-      ({ at, toMs }) =>
-        at === step &&
-        toMs >= sinceMs &&
-        facts.calls.some(
-          ([call]) =>
-            call.process === trial.process &&
-            call.fromMs >= toMs &&
-            call.fromMs < trial.toMs &&
-            call.works.some(({ end }) => end !== 'done'),
-        ),
-    );
-  const hasFailed = failures.some(
-    ({ at, end, call }) =>
-      at === step &&
-      end === 'error' &&
-      (call.jobId === job.id || (call.process === trial.process && !hasMisledSince(call.fromMs))),
-  );
-  return hasWarned && earlierSteps.length > 0 && !hasFailed;
-}
-
-/** True for a replay that has called the service only outside steps, unless the job has no steps and has used a retry. */
-function isUnprovenReplay(facts: Facts, job: Job, call: Call): boolean {
-  const earlier = job.calls.slice(0, job.calls.indexOf(call));
-  const hasUsedRetry = earlier.some((each) => facts.executionOf(each)?.outcome === 'retried');
+/** True if the app has enqueued the job, and nobody has changed when the job is due. */
+function isUntouched(facts: Facts, job: Job): boolean {
   return (
-    call.works.every(({ at }) => at === 'handler') &&
-    earlier.some(({ end, works }) => end === 'suspended' || works.some(({ at }) => at !== 'handler')) &&
-    !(stepsOf(job.definition).length === 0 && hasUsedRetry)
+    facts.enqueueOf(job) !== undefined &&
+    facts.requestsOn(job, 'reschedule', 'pause', 'cancel', 'redrive').length === 0
   );
 }
 
-/** An undo replays the handler only to find the compensations, and ignores what the handler throws afterwards. */
-export function isUndo(facts: Facts, call: Call, job: Job): boolean {
-  const executions = facts.executionsOf(job);
-  const index = executions.findIndex(({ claimSeq }) => claimSeq === call.claimSeq);
-  return (
-    call.works.some(({ undoes }) => undoes !== undefined) ||
-    executions[index]?.outcome === 'undone' ||
-    facts.history.samples.some(({ jobs }) => {
-      const seen = jobs.get(job.id);
-      return seen?.status === 'running' && seen.claimSeq === call.claimSeq && seen.isUndoing;
-    }) ||
-    (job.definition.parts !== undefined && executions[index - 1]?.outcome === 'failed')
+/** True if the job was due before the first trial, and was still waiting after the claim of the second. */
+function hasWaited({ history: { samples } }: Facts, { id }: Job, first: Trial, second: Trial): boolean {
+  const before = samples.findLast(({ toMs }) => toMs < second.admission.fromMs)?.jobs.get(id);
+  const after = samples.find(({ fromMs }) => fromMs > second.admission.toMs)?.jobs.get(id);
+  return [before, after].every(
+    (seen) =>
+      seen?.status === 'waiting' &&
+      seen.claimSeq === before?.claimSeq &&
+      seen.dueMs < first.admission.fromMs &&
+      seen.crashes < 2,
   );
 }
 
-function calmUntilMs(facts: Facts): number {
-  return Math.min(...facts.faults(0, Infinity).map(({ fromMs }) => fromMs - REACTION_MS));
-}
-
-/** Returns how many failures a call can have reported at most. */
-function countFailures({ works, abort, end, error }: Call): number {
-  const failedWorks = works.filter((work) =>
-    ['error', 'outage', 'retryAfter'].includes(work.end ?? ''),
-  ).length;
-  return (
-    failedWorks +
-    Number(abort?.cause === 'timeout') +
-    Number(end === 'threw' && failedWorks === 0 && error?.code === 'STORE_FAULT')
-  );
+function jobsOf(facts: Facts, reports: readonly Report[]): Job[] {
+  return reports.flatMap(({ jobId }) => facts.job(jobId) ?? []);
 }

@@ -4,6 +4,7 @@
  */
 import { type JobSnapshot, overlaps, type Sample, type Span } from '../history.js';
 import { type LimitPlan } from '../workload/workload.js';
+import { breakersOf } from './breaker-states.js';
 import { type Facts, type Job } from './facts.js';
 import { concurrenciesOf, concurrencyKeyOf, orderingLimitOf, queueOf, rateKeyOf } from './permits.js';
 
@@ -100,11 +101,6 @@ function mayLackPermit(facts: Facts, limit: LimitPlan, stay: Stay): boolean {
     if (starts >= rate.max) return true;
   }
   if (!breaker) return false;
-  const lastEvent = facts.history.breakerEvents.findLast(
-    (event) => event.limit === limit.name && event.atMs <= toMs,
-  );
-  const mayBeOpen =
-    !facts.isCalm(0, toMs) || (lastEvent && (lastEvent.kind === 'opened' || lastEvent.atMs >= fromMs));
   const sinceMs = fromMs - Math.max(breaker.holdMs, UNCONFIRMED_MS) - 1_000;
   const since = {
     ...stay,
@@ -112,7 +108,7 @@ function mayLackPermit(facts: Facts, limit: LimitPlan, stay: Stay): boolean {
     samples: facts.history.samples.filter((sample) => overlaps(sample, sinceMs - 1_000, toMs)),
   };
   return (
-    mayBeOpen === true &&
+    breakersOf(facts).some((each) => each.name === limit.name && each.mayBeOpen(fromMs, toMs)) &&
     jobs.some((other) => wasActive(other, since) || countClaims(facts, other, sinceMs, toMs) > 0)
   );
 }

@@ -42,6 +42,8 @@ export function problem(message: string, ...jobs: JobHistory[]): Problem {
 export interface Job extends JobHistory {
   readonly definition: DefinitionPlan;
   readonly plan: JobPlan;
+  /** The option of the job's call, or else of its definition. */
+  readonly maxRetries: number;
   readonly limits: readonly LimitPlan[];
 }
 
@@ -69,10 +71,12 @@ export class Facts {
       .filter(({ name }) => !name.endsWith(FAILURE_SUFFIX))
       .map((job) => {
         const definition = workload.definitions.find(({ name }) => name === job.name)!;
+        const plan = history.plans.get(job.label)!;
         return {
           ...job,
           definition,
-          plan: history.plans.get(job.label)!,
+          plan,
+          maxRetries: plan.maxRetries ?? definition.maxRetries,
           limits: limitsOf(workload, definition),
         };
       });
@@ -131,7 +135,7 @@ export class Facts {
     return job.endings.at(-1)?.executions ?? [];
   }
 
-  executionOf({ jobId, claimSeq }: Call): RecordedExecution | undefined {
+  executionOf({ jobId, claimSeq }: Pick<Call, 'jobId' | 'claimSeq'>): RecordedExecution | undefined {
     return this.executionsOf(this.job(jobId)!).find((execution) => execution.claimSeq === claimSeq);
   }
 

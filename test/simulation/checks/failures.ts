@@ -8,7 +8,8 @@ export const FAILURE_RULES: Rules = {
   *'a job fails permanently exactly when its retries are used up'(facts) {
     for (const job of facts.jobs)
       for (const [ending, executions] of livesOf(job)) {
-        const { maxRetries, parts } = job.definition;
+        const { maxRetries } = job;
+        const { parts } = job.definition;
         const retries = executions.filter(({ outcome }) => outcome === 'retried');
         const failure = executions.find(
           ({ outcome }) => outcome === 'failed' || (outcome === 'crashed' && isCrashEnding(ending)),
@@ -36,6 +37,12 @@ export const FAILURE_RULES: Rules = {
             job,
           );
       }
+  },
+
+  *'ctx.maxRetries is the option of the call, or else of the definition'(facts) {
+    for (const [call, job] of facts.calls)
+      if (call.maxRetries !== job.maxRetries)
+        yield problem(`Claim ${call.claimSeq} had ${call.maxRetries} instead of ${job.maxRetries}.`, job);
   },
 
   *'isLastAttempt says whether an ordinary error fails the job'(facts) {

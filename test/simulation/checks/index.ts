@@ -3,6 +3,7 @@ import { type History } from '../history.js';
 import { type Workload } from '../workload/workload.js';
 import { ACTION_RULES } from './actions.js';
 import { BATCH_RULES } from './batches.js';
+import { BREAKER_REPORT_RULES } from './breaker-reports.js';
 import { BREAKER_RULES } from './breakers.js';
 import { DATA_RULES } from './data.js';
 import { Facts, type Problem, type Rules } from './facts.js';
@@ -33,6 +34,7 @@ const RULES: Rules = {
   ...ACTION_RULES,
   ...NODE_RULES,
   ...LIMIT_RULES,
+  ...BREAKER_REPORT_RULES,
   ...BREAKER_RULES,
   ...STEP_RULES,
   ...WAIT_RULES,

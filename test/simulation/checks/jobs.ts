@@ -1,7 +1,7 @@
 /** Checks that no job is lost or made up, and that its record agrees with what its handler did. */
 import { type Result } from '../cluster/handlers.js';
 import { type RecordedExecution } from '../history.js';
-import { mayBeTrial } from './breakers.js';
+import { mayBeTrial } from './breaker-states.js';
 import { CLAIM_RULES, type ClaimHistory } from './claims.js';
 import { type Facts, type Job, problem, type Rules } from './facts.js';
 
@@ -70,7 +70,7 @@ export const JOB_RULES: Rules = {
           retried: hasFailed || !facts.isVirtual,
           snoozed:
             call?.end === 'snoozed' ||
-            (hasFailed && mayBeTrial(facts, job, call)) ||
+            (hasFailed && job.maxRetries > 0 && mayBeTrial(facts, job, call)) ||
             call?.works.at(-1)?.end === 'retryAfter' ||
             isFirstFaultOfDatabase(facts, job, claimSeq) ||
             job.definition.parts !== undefined ||

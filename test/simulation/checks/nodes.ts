@@ -78,9 +78,9 @@ export const NODE_RULES: Rules = {
 
   *'with split, later retries run in smaller chunks, and a last attempt runs alone'(facts) {
     for (const [{ slot, failures }, job] of facts.calls) {
-      const { chunk, maxRetries } = job.definition;
+      const { chunk } = job.definition;
       if (!chunk?.splits) continue;
-      const most = failures >= maxRetries ? 1 : Math.ceil(chunk.size / 2 ** Math.max(0, failures - 1));
+      const most = failures >= job.maxRetries ? 1 : Math.ceil(chunk.size / 2 ** Math.max(0, failures - 1));
       if (facts.history.calls[slot + most]?.slot === slot)
         yield problem(`After ${failures} failures, the job's chunk had more than ${most} jobs.`, job);
     }

@@ -2,13 +2,14 @@
 import { type Result } from '../cluster/handlers.js';
 import { type Call, type Work } from '../history.js';
 import { stepsOf } from '../workload/workload.js';
-import { mayBeTrial } from './breakers.js';
+import { mayBeTrial } from './breaker-states.js';
 import { type Facts, isSameJson, type Job, problem, type Rules } from './facts.js';
 import { pairsOf } from './lists.js';
 import {
   isTransactional,
   type MarkInCall,
   marksOf,
+  maxRetriesAt,
   roundsOf,
   workflowsOf,
   type WorkInCall,
@@ -86,7 +87,7 @@ export const STEP_RULES: Rules = {
   *'a step is retried as often as its options say'(facts) {
     for (const { job, name, attempts, hasGivenUp } of attemptsOf(facts)) {
       const failed = attempts.filter(hasFailed);
-      const { maxRetries } = job.definition;
+      const maxRetries = maxRetriesAt(job, name);
       const isFree = (call: Call): boolean => maxRetries > 0 && mayBeTrial(facts, job, call);
       if (failed.filter(({ call }) => !facts.mayBeUnrecorded(call) && !isFree(call)).length > maxRetries + 1)
         yield problem(`${name} failed ${failed.length} times.`, job);

@@ -1,8 +1,9 @@
 /** Checks the times of a job: its delay, its backoff, its timeout and its expiry. */
 import { type RecordedExecution } from '../history.js';
-import { isUndo, mayBeTrial } from './breakers.js';
+import { mayBeTrial } from './breaker-states.js';
 import { isExpiry, livesOf } from './endings.js';
 import { type Facts, type Job, problem, REACTION_MS, type Rules } from './facts.js';
+import { isUndo } from './workflows.js';
 
 export const TIME_RULES: Rules = {
   *'a job does not start before its delay, backoff or snooze is over'(facts) {

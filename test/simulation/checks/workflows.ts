@@ -81,3 +81,23 @@ export function childrenOf(facts: Facts, { id }: Job, part: string): Job[] {
 export function isTransactional({ definition }: Job, { at }: Work): boolean {
   return stepsOf(definition).some((step) => step.isTransactional && at.endsWith(step.name));
 }
+
+/** An undo replays the handler only to find the compensations, and ignores what the handler throws afterwards. */
+export function isUndo(facts: Facts, call: Call, job: Job): boolean {
+  const executions = facts.executionsOf(job);
+  const index = executions.findIndex(({ claimSeq }) => claimSeq === call.claimSeq);
+  return (
+    call.works.some(({ undoes }) => undoes !== undefined) ||
+    executions[index]?.outcome === 'undone' ||
+    facts.history.samples.some(({ jobs }) => {
+      const seen = jobs.get(job.id);
+      return seen?.status === 'running' && seen.claimSeq === call.claimSeq && seen.isUndoing;
+    }) ||
+    (job.definition.parts !== undefined && executions[index - 1]?.outcome === 'failed')
+  );
+}
+
+/** Returns the retries of a step, or those of the job if `at` names no step. */
+export function maxRetriesAt({ definition, maxRetries }: Job, at: string): number {
+  return stepsOf(definition).find(({ name }) => name === at)?.maxRetries ?? maxRetries;
+}

@@ -106,9 +106,9 @@ export class Cluster {
 
   async strike(fault: Fault): Promise<void> {
     if (fault.kind === 'serviceOutage') {
-      this.world.service.outages++;
+      this.world.service.outages.add(fault);
       await this.#disturb('service', fault.kind, () => sleep(realTime, fault.forMs));
-      this.world.service.outages--;
+      this.world.service.outages.delete(fault);
       return;
     }
     const machines = this.#machines.filter(({ id }) => fault.node === id || fault.node === 'all');
@@ -245,7 +245,7 @@ export class Cluster {
     );
     for (const kind of ['opened', 'closed'] as const)
       app.get(RatchetEvents).on(`breaker.${kind}`, ({ limit, jobId }) => {
-        history.breakerEvents.push({ kind, limit, jobId, process: process.name, atMs: history.nowMs });
+        history.breakerEvents.push({ kind, limit, jobId, atMs: history.nowMs });
       });
     for (const status of ['succeeded', 'failed'] as const)
       app.get(RatchetEvents).on(`job.${status}`, ({ jobId }) => {

@@ -30,6 +30,11 @@ export function payloadOf({ label, key }: JobPlan): Payload {
   return { label, key, secret: `${SECRET} of ${label}` };
 }
 
+/** Returns the retry option for the call that creates a job, a schedule or a step. */
+export function retriesOf({ maxRetries }: { readonly maxRetries?: number }): { maxRetries?: number } {
+  return maxRetries === undefined ? {} : { maxRetries };
+}
+
 export function asTenant<T>(id: string, work: () => T): T {
   return contexts.run({ tenantId: id, tenant: { id, plan: SECRET } }, work);
 }

@@ -17,7 +17,15 @@ import {
 import type { AppData } from '../../support/stores/store-entry.js';
 import { type Call, type History, type Mark, NO_WORK, type Request } from '../history.js';
 import { type DefinitionPlan, type JobPlan, NOTICE, type Part, type StepPart } from '../workload/workload.js';
-import { type approvalOf, currentTenant, keyOf, type Payload, payloadOf, SECRET } from './definitions.js';
+import {
+  type approvalOf,
+  currentTenant,
+  keyOf,
+  type Payload,
+  payloadOf,
+  retriesOf,
+  SECRET,
+} from './definitions.js';
 import { type Service, ServiceError } from './service.js';
 import { type SimulatedProcess } from './simulated-process.js';
 
@@ -128,6 +136,7 @@ class Handler {
       tenant: currentTenant(),
       ownTenant: ctx.tenant,
       failures: ctx.failures,
+      maxRetries: ctx.maxRetries!,
       isLastAttempt: ctx.isLastAttempt!,
       works: [],
       marks: [],
@@ -157,11 +166,19 @@ class Handler {
       for (const part of this.plan.parts ?? []) await this.#runPart(part, call, ctx);
       if (this.plan.usesScheduler && appData) {
         const notice = this.#planNotice(job, 'handler');
-        call.notices['handler'] = (await this.scheduler().enqueue(definitions.get(NOTICE)!, notice)).id;
+        call.notices['handler'] = (
+          await this.scheduler().enqueue(definitions.get(NOTICE)!, notice, retriesOf(job))
+        ).id;
       }
       const trouble = service.troubleOf(job, 'handler');
       // A workflow calls the service only in its steps, except to get its trouble.
-      const request = { process: this.process, call, at: 'handler', signal: ctx.signal };
+      const request = {
+        process: this.process,
+        call,
+        at: 'handler',
+        signal: ctx.signal,
+        timeoutMs: this.plan.timeoutMs,
+      };
       if (trouble?.holdsLimit) await this.#holdLimit(ctx, trouble.forMs);
       if (job.reportsProgress) ctx.progress(call.claimSeq);
       const workId = this.plan.parts && !trouble ? 0 : await service.request(request, trouble);
@@ -170,7 +187,10 @@ class Handler {
         await appData?.write((ctx as { transaction?: unknown }).transaction, String(workId));
       if (this.plan.child) {
         const child = this.#planChild(job, `${job.label}.child`, false);
-        await ctx.enqueue(definitions.get(this.plan.child)!, child, { idempotencyKey: `child:${ctx.jobId}` });
+        await ctx.enqueue(definitions.get(this.plan.child)!, child, {
+          idempotencyKey: `child:${ctx.jobId}`,
+          ...retriesOf(job),
+        });
       }
       if (trouble?.kind === 'snooze') {
         this.#end(call, 'snoozed');
@@ -244,6 +264,7 @@ class Handler {
         const { id } = await ctx.enqueue(
           this.world.definitions.get(NOTICE)!,
           this.#planNotice(job, part.name),
+          retriesOf(job),
         );
         if (!this.process.isKilled) call.notices[part.name] = id;
         return undefined;
@@ -255,18 +276,18 @@ class Handler {
           this.#planChild(job, `${job.label}.${part.name}.${index}`, index === 0),
         );
         const definition = this.world.definitions.get(part.definition)!;
-        const batch = await ctx.all(part.name, definition, payloads, { onFailure: part.onFailure });
+        const batch = await ctx.all(part.name, definition, payloads, {
+          onFailure: part.onFailure,
+          ...retriesOf(job),
+        });
         const { total, succeeded, failed, canceled } = batch;
         return { total, succeeded, failed, canceled };
       }
     }
   }
 
-  #runStep(
-    { name, compensates, compensatesFailure, extraMs = 0, isTransactional }: StepPart,
-    call: Call,
-    ctx: JobContext,
-  ): Promise<Result> {
+  #runStep(part: StepPart, call: Call, ctx: JobContext): Promise<Result> {
+    const { name, compensates, compensatesFailure, extraMs = 0, isTransactional } = part;
     const { history, service, appData } = this.world;
     const transactional = isTransactional === true && appData !== undefined;
     const work = async (
@@ -282,6 +303,7 @@ class Handler {
         signal,
         idempotencyKey,
         extraMs,
+        timeoutMs: this.plan.timeoutMs,
         ...(undone && { undoes: undone.workId }),
       };
       const workId = await service.request(request, service.troubleOf(history.plans.get(call.label)!, at));
@@ -300,6 +322,7 @@ class Handler {
     };
     const undo: StepOptions<Result> = compensatesFailure ? { compensateAlways } : { compensate };
     const options: StepOptions<Result> = {
+      ...retriesOf(part),
       ...(transactional && { transactional }),
       ...(compensates && undo),
     };

@@ -124,6 +124,7 @@ export class Observer {
       claimSeq: Number(each.claimSeq),
       outcome: each.outcome,
       node: each.node,
+      isDatabaseFault: each.error?.startsWith('Database fault') === true,
       endedMs: each.endedAt ? history.msOf(each.endedAt) : Infinity,
     }));
     const steps = await this.#scheduler.steps(id);

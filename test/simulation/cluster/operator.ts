@@ -12,7 +12,7 @@ import { type AwaitedResult, type History, type Request } from '../history.js';
 import { bareKey, otherTenant, TENANTS } from '../workload/tenancy.js';
 import { type Action, type EnqueueEvent, type ScheduleEvent, type Workload } from '../workload/workload.js';
 import { type Cluster } from './cluster.js';
-import { asTenant, type Payload, payloadOf, SECRET } from './definitions.js';
+import { asTenant, type Payload, payloadOf, retriesOf, SECRET } from './definitions.js';
 import { type Observer } from './observer.js';
 
 /** After these errors, nothing has changed. */
@@ -130,6 +130,7 @@ export class Operator {
     const { job, priority, delayMs, idempotencyKey, businessKey } = action;
     const { appData, definitions } = this.cluster.world;
     const options = {
+      ...retriesOf(job),
       ...(priority && { priority }),
       ...(delayMs && { delay: delayMs }),
       ...(idempotencyKey && { idempotencyKey: bareKey(idempotencyKey) }),
@@ -213,6 +214,7 @@ export class Operator {
         payload: payloadOf(job),
         ifExists: 'keep' as const,
       },
+      ...retriesOf(job),
       job: this.cluster.world.definitions.get(action.definition)!,
       from: new Date(history.originMs + firstDueMs),
       until: new Date(history.originMs + firstDueMs + (count - 1) * everyMs),

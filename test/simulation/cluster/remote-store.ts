@@ -8,6 +8,7 @@ import { type ExchangeRequest } from '../../../lib/store/queue/exchange.js';
 import { type Store, type StoreConnection } from '../../../lib/store/store.js';
 import { type AppTransaction } from '../../../lib/store/transactions/transactions.js';
 import { type History } from '../history.js';
+import { watchBreakerTraffic } from './breaker-traffic.js';
 import { type SimulatedProcess } from './simulated-process.js';
 import { noteStaleWrites } from './stale-writes.js';
 
@@ -64,10 +65,13 @@ export function remoteStore(
         ? call
         : (...given) => {
             inspect(`${name}.${method}`, given);
+            const noteArrival = watchBreakerTraffic(history, process, `${name}.${method}`, given);
             return request(process, history, nameOf(`${name}.${method}`, given), () => {
               const noteReply = noteStaleWrites(history, process, `${name}.${method}`, given);
+              const noteAnswer = noteArrival?.();
               const reply = call(...given);
               void Promise.resolve(reply).then(noteReply, () => undefined);
+              if (noteAnswer) void Promise.resolve(reply).then(noteAnswer, () => undefined);
               return reply;
             });
           },

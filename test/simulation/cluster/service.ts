@@ -1,7 +1,7 @@
 /** The service that all handlers call. It notes each request, and fails as the job's plan or an outage says. */
 import { UnrecoverableError } from '../../../lib/index.js';
 import { type Call, type History, type Work } from '../history.js';
-import { type JobPlan, type Trouble } from '../workload/workload.js';
+import { type Fault, type JobPlan, type Trouble } from '../workload/workload.js';
 import { currentTenant, SECRET } from './definitions.js';
 import { type SimulatedProcess } from './simulated-process.js';
 
@@ -15,6 +15,7 @@ export interface ServiceRequest {
   readonly call: Call;
   readonly at: string;
   readonly signal: AbortSignal;
+  readonly timeoutMs: number | undefined;
   readonly idempotencyKey?: string;
   readonly undoes?: number;
   readonly extraMs?: number;
@@ -27,7 +28,7 @@ export interface ServiceRequest {
 const MAX_ABORTS = 10;
 
 export class Service {
-  outages = 0;
+  readonly outages = new Set<Fault & { kind: 'serviceOutage' }>();
   #lastWorkId = 0;
   readonly #attempts = new Map<string, number>();
 
@@ -46,7 +47,7 @@ export class Service {
 
   /** Returns the id of the work. */
   async request(given: ServiceRequest, trouble: Trouble | undefined): Promise<number> {
-    const { process, call, at, signal, idempotencyKey, undoes } = given;
+    const { process, call, at, signal, idempotencyKey, undoes, timeoutMs, extraMs = 0 } = given;
     if (process.isFrozen) await process.sleep(0);
     if (process.isKilled) throw new ServiceError('The process was killed.');
     const { workMs, ignoresSignal } = this.history.plans.get(call.label)!;
@@ -56,7 +57,8 @@ export class Service {
     if (trouble?.kind === 'crash') this.kill(process);
     const heeded = ignoresSignal ? undefined : signal;
     const aborts = this.history.calls.filter(({ label, abort }) => label === call.label && abort).length;
-    const usualMs = aborts < MAX_ABORTS ? workMs + (given.extraMs ?? 0) : Math.min(workMs, 10);
+    const hangMs = [...this.outages].some(({ hangs }) => hangs) ? 2 * (timeoutMs ?? 0) : 0;
+    const usualMs = aborts < MAX_ABORTS ? workMs + extraMs + hangMs : Math.min(workMs, 10);
     await process.sleep(trouble?.kind === 'slow' ? trouble.forMs : usualMs, heeded);
     // A kill has already ended the work.
     work.end ??= this.#endOf(trouble, heeded);
@@ -75,6 +77,6 @@ export class Service {
     if (signal?.aborted) return 'aborted';
     const kind = trouble?.kind;
     if (kind === 'error' || kind === 'unrecoverable' || kind === 'retryAfter') return kind;
-    return this.outages > 0 ? 'outage' : 'done';
+    return this.outages.size > 0 ? 'outage' : 'done';
   }
 }

@@ -6,7 +6,8 @@ import { describe, expect, it } from '@jest/globals';
 import { createTestStore, HAS_TRANSACTIONS, STORE_ENTRY } from '../../support/test-store.js';
 import { runWorkload } from '../cluster/run-workload.js';
 import { report } from '../report.js';
-import { judge } from '../simulate.js';
+import { pathsOf, readSavedWorkloads } from '../saved-workloads.js';
+import { judge, type Verdict } from '../simulate.js';
 import { generateWorkload } from '../workload/generate.js';
 import { FLOOD_SEEDS } from '../workload/variations.js';
 import { scaleWorkload, type Workload } from '../workload/workload.js';
@@ -22,6 +23,8 @@ const SEEDS = [
 /** A minute of the workload takes six seconds. */
 const SCALE = 0.1;
 const PATIENCE_MS = 150_000;
+/** The jobs of this saved workload fail a fixed number of times, so its breaker opens and closes however slow the machine is. */
+const BREAKER_TITLE = 'two nodes share a breaker through errors, timeouts and trials';
 
 function shortWorkload(seed: number): Workload {
   const workload = scaleWorkload(generateWorkload(seed), SCALE);
@@ -29,28 +32,44 @@ function shortWorkload(seed: number): Workload {
   return { ...workload, settings: { ...workload.settings, retention: undefined } };
 }
 
+async function runOnServer(workload: Workload): Promise<Verdict> {
+  const testStore = await createTestStore();
+  try {
+    const appData = HAS_TRANSACTIONS ? { appData: await testStore.appData({ connections: 30 }) } : {};
+    const stage = {
+      store: testStore.store,
+      ...appData,
+      sampleMs: 150,
+      patienceMs: PATIENCE_MS,
+      waitsForSchedules: true,
+    };
+    return judge(workload, await runWorkload(workload, stage), false);
+  } finally {
+    await testStore.drop();
+  }
+}
+
 describe(`a cluster on ${STORE_ENTRY.name}`, () => {
   it.each(SEEDS)(
     'keeps every rule with the workload of seed %i',
     async (seed) => {
-      const workload = shortWorkload(seed);
-      const testStore = await createTestStore();
-      try {
-        const appData = HAS_TRANSACTIONS ? { appData: await testStore.appData({ connections: 30 }) } : {};
-        const stage = {
-          store: testStore.store,
-          ...appData,
-          sampleMs: 150,
-          patienceMs: PATIENCE_MS,
-          waitsForSchedules: true,
-        };
-        const verdict = judge(workload, await runWorkload(workload, stage), false);
-        const repeat = `Try the seed again: RATCHET_SIMULATION_FROM=${seed} RATCHET_SIMULATION_COUNT=1, with this file and store.`;
-        if (verdict.findings.length > 0) throw new Error(`${report(verdict)}\n${repeat}`);
-        expect(verdict.history.jobs.size).toBeGreaterThan(0);
-      } finally {
-        await testStore.drop();
-      }
+      const verdict = await runOnServer(shortWorkload(seed));
+      const repeat = `Try the seed again: RATCHET_SIMULATION_FROM=${seed} RATCHET_SIMULATION_COUNT=1, with this file and store.`;
+      if (verdict.findings.length > 0) throw new Error(`${report(verdict)}\n${repeat}`);
+      expect(verdict.history.jobs.size).toBeGreaterThan(0);
+    },
+    3 * PATIENCE_MS,
+  );
+
+  it(
+    'keeps every rule while a breaker opens, has failed trials, and closes',
+    async () => {
+      const { workload } = readSavedWorkloads().find(({ title }) => title === BREAKER_TITLE)!;
+      const verdict = await runOnServer(workload);
+      if (verdict.findings.length > 0) throw new Error(report(verdict));
+      expect(pathsOf(verdict.history)).toEqual(
+        expect.arrayContaining(['breaker opened', 'breaker reopened', 'breaker closed', 'abort by timeout']),
+      );
     },
     3 * PATIENCE_MS,
   );

@@ -9,7 +9,6 @@ const OPTIONAL_FIELDS = [
     'isEncrypted',
     'retention',
     'serveLanes',
-    'concurrency',
     'rate',
     'breaker',
     'timeoutMs',
@@ -38,6 +37,7 @@ const OPTIONAL_FIELDS = [
     'holdsLimit',
     'mailSlots',
     'doublesBackoff',
+    'hangs',
   ],
 ];
 
@@ -85,11 +85,17 @@ function simplificationsOf(value: unknown, name = ''): unknown[] {
   }
   if (typeof value !== 'object' || value === null) return [];
   return Object.entries(value).flatMap(([field, item]) => [
-    ...(OPTIONAL_FIELDS.includes(field) && (field !== 'concurrency' || typeof item === 'object')
+    ...(isOptional(field, value)
       ? [Object.fromEntries(Object.entries(value).filter(([other]) => other !== field))]
       : []),
     ...simplificationsOf(item, field).map((simpler) => ({ ...value, [field]: simpler })),
   ]);
+}
+
+/** A node and a change of a limit need their `concurrency`, and a definition needs its `maxRetries`. */
+function isOptional(field: string, owner: object): boolean {
+  if (field === 'concurrency') return 'name' in owner;
+  return field === 'maxRetries' ? !('lane' in owner) : OPTIONAL_FIELDS.includes(field);
 }
 
 /** Removes what nothing refers to any more, and the events that refer to something that is gone. */

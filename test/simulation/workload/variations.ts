@@ -2,12 +2,13 @@
  * Varies a generated workload: its table of defaults, and the ordinary code that is easy to get wrong. `generate.ts` calls this
  * last, so that these choices do not change which jobs and faults a seed has.
  */
-import { type Random } from '../../support/random.js';
+import { Random } from '../../support/random.js';
 import { TENANTS, varyTenancy } from './tenancy.js';
 import {
   type DefinitionPlan,
   type Event,
   FLOOD,
+  limitsOf,
   NOTICE,
   type Part,
   type StepPart,
@@ -60,7 +61,7 @@ export function varyWorkload(workload: Workload, choose: Random): Workload {
         : event,
     ),
   };
-  const complete = varyRegistration(varyTenancy(varied, choose), choose);
+  const complete = varyFailures(varyRegistration(varyTenancy(varied, choose), choose));
   const hasFlood = workload.seed >= FIRST_FLOOD_SEED && workload.seed % SEEDS_PER_FLOOD === 0;
   return hasFlood ? addFlood(complete, choose) : complete;
 }
@@ -105,6 +106,33 @@ function addFlood(workload: Workload, choose: Random): Workload {
     limits: [...workload.limits, ...limits],
     definitions: [...workload.definitions, definition],
     events: [...others, ...jobs, freeze, ...cancels].sort((one, other) => one.atMs - other.atMs),
+  };
+}
+
+/** Sets `maxRetries` on calls and steps, and lets outages hang. It has its own random numbers, so that no other choice changes. */
+function varyFailures(workload: Workload): Workload {
+  const choose = new Random(Math.imul(workload.seed, 0x85ebca6b));
+  const setsRetries = choose.chance(0.35);
+  const varyRetries = <Plan extends object>(plan: Plan): Plan =>
+    setsRetries && choose.chance(0.4) ? { ...plan, maxRetries: choose.one([0, 0, 1, 2, 4]) } : plan;
+  const varyPart = (part: Part): Part => {
+    if (part.kind === 'parallel') return { ...part, steps: part.steps.map(varyRetries) };
+    return part.kind === 'step' ? varyRetries(part) : part;
+  };
+  const hasTimeoutUnderBreaker = workload.definitions.some(
+    (definition) => definition.timeoutMs && limitsOf(workload, definition).some(({ breaker }) => breaker),
+  );
+  return {
+    ...workload,
+    definitions: workload.definitions.map((definition) => ({
+      ...definition,
+      ...(definition.parts && { parts: definition.parts.map(varyPart) }),
+    })),
+    events: workload.events.map((event) => {
+      if ('job' in event) return { ...event, job: varyRetries(event.job) };
+      const hangs = event.kind === 'serviceOutage' && hasTimeoutUnderBreaker && choose.chance(0.7);
+      return hangs ? { ...event, hangs } : event;
+    }),
   };
 }
 

@@ -107,6 +107,8 @@ export interface StepPart {
   readonly compensates: boolean;
   /** The compensation also runs if the step has failed permanently. */
   readonly compensatesFailure?: boolean;
+  /** Replaces the job's retries for this step and its compensation. */
+  readonly maxRetries?: number;
   /** The step takes this much longer than the job's other steps. Only saved workloads have this. */
   readonly extraMs?: number;
   readonly isTransactional?: boolean;
@@ -139,6 +141,8 @@ export interface JobPlan {
   /** The handler reports its claim as progress, before and after it calls the service. Only saved workloads have this. */
   readonly reportsProgress?: boolean;
   readonly trouble?: Trouble;
+  /** The option of the call that creates the job or its schedule. The job passes the same option to its children. */
+  readonly maxRetries?: number;
 }
 
 export interface Trouble {
@@ -205,7 +209,12 @@ export type Action =
 
 /** `node` can also be `web`, the process without a worker, or `all`. A node that was killed or drained starts again after `forMs`. */
 export type Fault =
-  | { readonly kind: 'serviceOutage'; readonly forMs: number }
+  | {
+      readonly kind: 'serviceOutage';
+      readonly forMs: number;
+      /** A job with a timeout gets no answer before that timeout. */
+      readonly hangs?: boolean;
+    }
   | {
       readonly kind: 'unregister';
       readonly node: string;
