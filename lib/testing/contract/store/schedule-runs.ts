@@ -10,6 +10,7 @@ import { FAILED } from './steps/helpers.js';
 import { required } from './subject.js';
 
 const ID = 'report';
+const FAILURE_JOB = JOB_NAME + FAILURE_SUFFIX;
 
 /** Writes a schedule that is due now. Returns a function that fires it, and then lets a minute pass. */
 async function addSchedule(
@@ -27,6 +28,15 @@ async function addSchedule(
     scene.travel(MINUTE_MS);
     return outcome;
   };
+}
+
+/** Like `addSchedule`, but the first run has already failed, and its failure handler is due. */
+async function failRun(scene: Scene, spec?: ScheduleSpec): ReturnType<typeof addSchedule> {
+  await scene.peer({ handlers: [FAILURE_JOB], failureHandlers: [{ jobName: JOB_NAME, lane: LANE }] });
+  const fire = await addSchedule(scene, spec);
+  await fire();
+  await scene.node.settle(await scene.claimNext(), FAILED);
+  return fire;
 }
 
 export function describeScheduleRuns({ it, itWith, expect }: Cases): void {
@@ -52,14 +62,18 @@ export function describeScheduleRuns({ it, itWith, expect }: Cases): void {
   );
 
   it('the job of a failure handler does not count as a run of the schedule', async (scene) => {
-    const name = JOB_NAME + FAILURE_SUFFIX;
-    await scene.peer({ handlers: [name], failureHandlers: [{ jobName: JOB_NAME, lane: LANE }] });
-    const fire = await addSchedule(scene);
-    await fire();
-    await scene.node.settle(await scene.claimNext(), FAILED);
-    expect(await scene.jobs.count({ names: [name] })).toBe(1);
+    const fire = await failRun(scene);
+    expect(await scene.jobs.count({ names: [FAILURE_JOB] })).toBe(1);
     expect(await fire()).toMatchObject({ jobs: [{ scheduleId: ID }], skipped: [] });
   });
+
+  itWith('tenants', 'supportsExtendedSchedules')(
+    'the failure handler of a run keeps the tenant of the schedule',
+    async (scene) => {
+      await failRun(scene, specOf(ID, LANE, { template: { extras: '{"tenant":"a"}' } }));
+      expect(await scene.jobs.count({ names: [FAILURE_JOB], tenant: 'a' })).toBe(1);
+    },
+  );
 
   it('a schedule creates no job while every node of its lane has disabled its priority', async (scene) => {
     const { schedules } = scene.connection;

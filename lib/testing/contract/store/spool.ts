@@ -152,4 +152,21 @@ export function describeSpool({ it, itWith, expect }: Cases): void {
         expect([await restore(scene, repeat), await scene.jobs.count({})]).toEqual([['existing'], 2]);
       },
     );
+
+  itWith('tenants')(
+    'restores a job into the dead letter if it has no tenant, but its declared scope needs one',
+    async (scene) => {
+      await scene.jobs.declareScopes?.([{ name: JOB_NAME, hasTenantKeys: true, needsTenant: true }]);
+      const job = await spooledJob(scene, { idempotencyKey: MINUTE_KEY, isScopeUnknown: true });
+      expect([await restore(scene, job), (await scene.view(job)).status]).toEqual([['created'], 'failed']);
+    },
+  );
+
+  it('a rejected restore leaves no receipt and takes no key, so it can be repeated', async (scene) => {
+    const { node } = await scene.peer({ lanes: ['other'], disabled: { other: [0] } });
+    const job = await spooledJob(scene, { lane: 'other', priority: 0, idempotencyKey: MINUTE_KEY });
+    expect(await restore(scene, job)).toEqual(['disabled']);
+    await scene.peer({ id: node.ref.id, lanes: ['other'] });
+    expect(await restore(scene, job)).toEqual(['created']);
+  });
 }

@@ -6,7 +6,7 @@ import type { ClaimedJob } from '../../../../store/queue/exchange.js';
 import type { NewJob } from '../../../../store/jobs/new-job.js';
 import { keyOf } from '../../job-store/subject.js';
 import { type Cases, HOUR_MS, idsOf, isAbout, JOB_NAME, LANE, MINUTE_MS } from '../scene.js';
-import { suspendAtWait, openWait, PAID, paid } from '../steps/helpers.js';
+import { openWait, PAID, paid, suspendAtWait } from '../steps/helpers.js';
 import { LIMIT, Limited } from './helpers.js';
 
 const SUCCEEDED = { outcome: 'succeeded' } as const;
@@ -360,6 +360,19 @@ export function describeOrder({ it, itWith, expect }: Cases): void {
       expect(await limited.admitIds()).toEqual([job.id]);
     },
   );
+
+  itWith('steps')('a job that sleeps in a loop does not starve the backlog of its limit', async (scene) => {
+    const limited = await Limited.declare(scene, { concurrency: 1 });
+    const [looping, next] = await limited.insert(2);
+    let job = await limited.admitOne();
+    for (let no = 1; job.id === looping && no < 100; no += 1) {
+      await openWait(scene, job, [{ branch: 'time', delayMs: 0 }], `sleep ${no}`, no);
+      await suspendAtWait(scene, job);
+      scene.travel(MINUTE_MS);
+      job = await limited.admitOne();
+    }
+    expect(job.id).toBe(next);
+  });
 }
 
 export function describeRates({ it, expect }: Cases): void {

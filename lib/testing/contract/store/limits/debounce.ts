@@ -2,7 +2,7 @@
 import { scopedKey } from '../../../../jobs/tenants.js';
 import { DEBOUNCE_SUFFIX } from '../../../../jobs/job-rules.js';
 import type { NewJob } from '../../../../store/jobs/new-job.js';
-import { type Cases, extras, HOUR_MS, idsOf, JOB_NAME, MINUTE_MS, type Scene } from '../scene.js';
+import { type Cases, extras, HOUR_MS, idsOf, isAbout, JOB_NAME, MINUTE_MS, type Scene } from '../scene.js';
 import { CHARGE, FAILED, FINAL, write } from '../steps/helpers.js';
 import { Limited } from './helpers.js';
 
@@ -26,7 +26,9 @@ export function describeDebounce({ it, itWith, expect }: Cases): void {
       [3, 50 * MINUTE_MS],
     ] as const) {
       scene.travel(20 * MINUTE_MS);
-      expect(await scene.jobs.insert([call('a', no)])).toMatchObject([{ outcome: 'existing', id: first.id }]);
+      const [result] = await scene.jobs.insert([call('a', no)]);
+      expect(result).toMatchObject({ outcome: 'existing', id: first.id });
+      expect(result?.outcome === 'existing' && isAbout(result.mergedDueInMs, dueInMs)).toBe(true);
       const { payload, scheduledAt } = await scene.view(first);
       expect([payload, await scene.isIn(scheduledAt, dueInMs)]).toEqual([no, true]);
     }

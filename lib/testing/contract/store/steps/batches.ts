@@ -214,4 +214,10 @@ export function describeBatches({ it, itWith, expect }: Cases): void {
     await scene.steps.checkBatches({ ids: [id] });
     expect((await scene.steps.batch(id))?.status).toBe('failed');
   });
+
+  it('a bulk cancel by batchId ends all jobs of that batch, and no others', async (scene) => {
+    const [, batchId] = [await sendBatch(scene, 1), await sendBatch(scene, 2), await sendBatch(scene, 1)];
+    expect((await scene.jobs.control({ kind: 'cancel' }, { batchId })).changed.length).toBe(2);
+    expect(await scene.steps.batchProgress(batchId)).toMatchObject({ live: 0, canceled: 2 });
+  });
 }
