@@ -1,5 +1,5 @@
 /** Checks that an execution cannot change its job once a newer execution has begun. */
-import { problem, type Rules } from './facts.js';
+import { AFTERMATH_MS, problem, type Rules } from './facts.js';
 
 export const FENCING_RULES: Rules = {
   *'the store refuses a write of an old claim while a newer execution runs'(facts) {
@@ -9,6 +9,19 @@ export const FENCING_RULES: Rules = {
       const job = facts.job(jobId)!;
       if (wasAccepted && !facts.mayBeInsertedTwice(job))
         yield problem(`The ${kind} of claim ${claimSeq} was accepted at ${atMs}.`, job);
+    }
+  },
+
+  *'a handler whose job was rescued is aborted soon after its node is back'(facts) {
+    if (!facts.isVirtual) return;
+    for (const [call, job] of facts.calls) {
+      const execution = facts.executionOf(call);
+      if (execution?.outcome !== 'crashed') continue;
+      const faults = facts.faults(call.fromMs, call.toMs, call.node);
+      const backMs = Math.max(execution.endedMs, ...faults.map(({ toMs }) => toMs));
+      const limitMs = backMs + AFTERMATH_MS + facts.workload.settings.graceMs / 2;
+      if ((call.abort?.atMs ?? Infinity) > limitMs && call.works.some(({ toMs }) => toMs > limitMs))
+        yield problem(`Claim ${call.claimSeq} was not aborted by ${limitMs}.`, job);
     }
   },
 

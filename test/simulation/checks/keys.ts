@@ -88,12 +88,15 @@ export const KEY_RULES: Rules = {
   },
 
   *'a running job is not replaced'(facts) {
-    for (const job of facts.jobs)
-      if (
-        job.endings.at(-1)?.error?.startsWith('superseded') &&
-        facts.executionsOf(job).at(-1)?.outcome === 'canceled'
-      )
+    for (const job of facts.jobs) {
+      const ending = job.endings.at(-1);
+      if (!ending?.error?.startsWith('superseded')) continue;
+      const wasCutShort = job.calls.some(
+        (call) => call.fromMs < ending.atMs && call.toMs > ending.atMs && !facts.executionOf(call),
+      );
+      if (wasCutShort || facts.executionsOf(job).at(-1)?.outcome === 'canceled')
         yield problem('The job was replaced while it ran.', job);
+    }
   },
 
   *'the jobs of a debounce key never overlap'(facts) {

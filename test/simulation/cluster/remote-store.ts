@@ -111,6 +111,8 @@ async function request(
   await process.sleep(network.travelMs(name));
   if (process.isKilled || network.strikes('refused', name))
     throw new StoreError('unavailable', `STORE_FAULT: The network refused ${name}.`, 'ECONNREFUSED');
+  if (network.strikes('dropped', name))
+    throw new StoreError('unknown', `STORE_FAULT: The connection broke during ${name}.`, 'ECONNRESET');
   const [reply] = await Promise.allSettled([send()]);
   await process.sleep(network.travelMs(name));
   // oxlint-disable-next-line typescript/no-unnecessary-condition -- a kill can come during the await

@@ -21,8 +21,13 @@ export class Network {
   ) {}
 
   /** Decides whether one request or message has the given trouble. */
-  strikes(trouble: 'refused' | 'lost', request?: string): boolean {
-    return this.cutOffs > 0 || this.#troublesOf(request).some((each) => this.random.chance(each[trouble]));
+  strikes(trouble: 'refused' | 'lost' | 'dropped', request?: string): boolean {
+    return (
+      this.cutOffs > 0 ||
+      this.#troublesOf(request).some(
+        (each) => each[trouble] !== undefined && this.random.chance(each[trouble]),
+      )
+    );
   }
 
   travelMs(request: string): number {

@@ -231,6 +231,8 @@ export type Fault =
       readonly lost: number;
       readonly delayed: number;
       readonly delayMs: number;
+      /** The share of the requests that never arrive, but fail as if their reply was lost. Only saved workloads have this. */
+      readonly dropped?: number;
       /** A delayed request takes at least this long. Only saved workloads have this. */
       readonly minDelayMs?: number;
       /** Spares all other requests and messages. This is `claim`, `outcome`, or a method such as `steps.write`. */
