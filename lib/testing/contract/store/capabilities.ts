@@ -9,7 +9,7 @@ interface Subject {
   readonly deleteBucket?: unknown;
 }
 
-type Check = (connection: StoreConnection, subject: Subject) => unknown;
+type Check = (connection: StoreConnection, subject: Subject, declared: readonly string[]) => unknown;
 
 /** A store that lacks a whole part does not have to list these methods of that part. */
 const inPart = <Part>(part: Part | undefined, method: keyof Part): boolean =>
@@ -76,6 +76,9 @@ const CHECKS = {
   jobNames: ({ statistics }) => inPart(statistics, 'jobNames'),
   plainJobs: ({ reasons }) => inPart(reasons?.examination, 'plainJobs'),
   kept: ({ reasons }) => inPart(reasons?.examination, 'kept'),
+  // No member of a store shows whether it has these two features, so the caller's list decides.
+  keyCheck: (_, __, declared) => !declared.includes('keyCheck'),
+  lastSucceeded: (_, __, declared) => !declared.includes('lastSucceeded'),
   deleteBucket: (_, subject) => subject.deleteBucket !== undefined,
 } satisfies Record<string, Check>;
 
@@ -84,18 +87,10 @@ const CHECKS = {
  *
  * @experimental
  */
-export type StoreCapability = keyof typeof CHECKS | 'keyCheck' | 'lastSucceeded';
+export type StoreCapability = keyof typeof CHECKS;
 
-/**
- * Returns the capabilities that the store or its test setup (`subject`) lacks, sorted by name. No member of a store shows
- * whether it has `keyCheck` or `lastSucceeded`, so `declared` decides about those two.
- */
-export function lackedBy(
-  connection: StoreConnection,
-  subject: Subject,
-  declared: readonly string[],
-): string[] {
-  const missing = Object.entries<Check>(CHECKS).filter(([, check]) => !check(connection, subject));
-  const trusted = declared.filter((name) => name === 'keyCheck' || name === 'lastSucceeded');
-  return [...missing.map(([name]) => name), ...trusted].sort();
+/** Returns the capabilities that the store or its test setup (`subject`) lacks, sorted by name. */
+export function lackedBy(...facts: Parameters<Check>): StoreCapability[] {
+  const checks: Record<StoreCapability, Check> = CHECKS;
+  return (Object.keys(checks) as StoreCapability[]).filter((name) => !checks[name](...facts)).sort();
 }
