@@ -117,6 +117,7 @@ async function request(
   await process.sleep(network.travelMs(name));
   // oxlint-disable-next-line typescript/no-unnecessary-condition -- a kill can come during the await
   if (process.isKilled || network.strikes('lost', name)) {
+    // oxlint-disable-next-line typescript/no-unnecessary-condition -- a kill can come during the await
     if (!process.isKilled) history.lostReplies.add(name);
     // A real connection would break, and its transaction would end with it.
     if (name === 'transactions.begin' && reply.status === 'fulfilled')
