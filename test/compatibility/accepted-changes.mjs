@@ -5,6 +5,9 @@
  */
 
 /** @type {import('../../tools/api-changes.mjs').AcceptedChange[]} */
+const SINCE_0_3_0 = [];
+
+/** @type {import('../../tools/api-changes.mjs').AcceptedChange[]} */
 const SINCE_0_2_0 = [
   ...[
     ['Recurring', 'options?: RecurringOptions &', 'options?: RecurringOptions & JobOptions<T> &'],
@@ -331,4 +334,5 @@ const SINCE_0_1_0 = [
 export const RELEASES = [
   { version: '0.1.0', accepted: SINCE_0_1_0 },
   { version: '0.2.0', accepted: SINCE_0_2_0 },
+  { version: '0.3.0', accepted: SINCE_0_3_0 },
 ];

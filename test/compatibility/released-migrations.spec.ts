@@ -4,14 +4,16 @@ import { readdirSync, readFileSync } from 'node:fs';
 import { join, relative } from 'node:path';
 import { describe, expect, it } from '@jest/globals';
 import { FAILURE_SUFFIX } from '../../lib/jobs/define-job.js';
-import { ARCHIVE_FEATURE, ENCRYPTION_FEATURE } from '../../lib/jobs/features.js';
+import { ARCHIVE_FEATURE, ENCRYPTION_FEATURE, FEATURES } from '../../lib/jobs/features.js';
 import { EXTRAS_KEY } from '../../lib/jobs/job-extras.js';
 import { DEBOUNCE_SUFFIX, FEATURE_LIMIT } from '../../lib/jobs/job-rules.js';
 import { MAX_BOOSTS, rankOf } from '../../lib/jobs/priority.js';
-import { RECURRENCE_KEYS } from '../../lib/jobs/recurrence.js';
+import { RECURRENCE_KEYS, RECURRING_SUFFIX } from '../../lib/jobs/recurrence.js';
 import { HASHED_KEYS_MARK, MAX_STEPS_VERSION, STEPS_MARK } from '../../lib/jobs/steps.js';
-import { FAIR_ROUND_EVERY, LOOP_EXECUTIONS } from '../../lib/jobs/permits.js';
+import { FAIR_ROUND_EVERY, LOOP_EXECUTIONS, orderLaneOf } from '../../lib/jobs/permits.js';
+import { MAX_TENANT_LENGTH, SCOPE_PREFIX, scopedKey } from '../../lib/jobs/tenants.js';
 import { KEEP_BREAKER_MS, TRIAL_REPORT_MS } from '../../lib/store/rules/breaker.js';
+import { OPERATOR } from '../../lib/store/steps/step-store.js';
 import { FIRST_COLLECTIONS } from '../../lib/stores/mongodb/0001-collections.js';
 import { MIGRATIONS as MONGODB_MIGRATIONS } from '../../lib/stores/mongodb/migrations.js';
 import {
@@ -49,12 +51,16 @@ const RELEASED = [
   [17, 'sql enqueue', 3, '661d28a2a716db71'],
   [18, 'job options', 3, 'bdde7c49275d8d8b'],
   [19, 'data keys and archive', 3, 'fb4911904c653d9b'],
+  // 0.3.0
+  [20, 'refinements', 3, '3a7d0990d6e7ac8c'],
 ];
 
 /** The version, the name, `compatibleFrom` and the hash of the collections and indexes. Add to this list with each release. */
 const RELEASED_ON_MONGODB = [
   // 0.2.0
   [1, 'collections', 1, '46c9a3ac6883cb7b'],
+  // 0.3.0
+  [2, 'tenants', 1, '053c90d567868fa6'],
 ];
 
 const hashOf = (text: string): string => createHash('sha256').update(text).digest('hex').slice(0, 16);
@@ -98,6 +104,8 @@ describe('the files of migrations', () => {
   it('import values only from each other, so that no edit elsewhere can change a migration', () => {
     const migrations = files.filter(isFrozen);
     expect(migrations).toContain('stores/mongodb/0001-collections.ts');
+    // A part whose name or folder `isFrozen` does not know would escape all of these rules.
+    expect(files.filter((file) => /\d{4}/.test(file) && !isFrozen(file))).toEqual([]);
     expect(importsOf('stores/postgres/migrations/0014-admission.ts')).toEqual(
       expect.arrayContaining(
         ['0014-candidates', 'frozen'].map((name) => `stores/postgres/migrations/${name}.js`),
@@ -199,6 +207,41 @@ describe('the engine agrees with the released migrations', () => {
         from.withoutMark('s', 'j'),
       ].map((sql) => sql.replaceAll(/\s+/g, ' '));
     expect(write({ nextClaimSeq, isInHashedRange, hasMark, withoutMark })).toEqual(write(frozen));
+  });
+
+  // Migration 20 is plain SQL, so it has the values themselves and not the copies of frozen.ts.
+  describe('on what migration 20 has written out:', () => {
+    const { sql } = MIGRATIONS[19]!;
+    const escaped = (text: string): string =>
+      `E'${text.replaceAll('\u001f', '\\x1f').replaceAll('\t', '\\t')}'`;
+    const [beforeTenant = '', afterTenant = ''] = scopedKey('?').split('?');
+
+    it.each(
+      Object.entries({
+        'the start of a scoped key': `starts_with(key, ${escaped(SCOPE_PREFIX)})`,
+        'the form of a scoped key': `${escaped(beforeTenant)} || tenant || ${escaped(afterTenant)} || key`,
+        'the longest tenant': `'tenant', given, ${MAX_TENANT_LENGTH})`,
+        "the place of a job's tenant": `'{${EXTRAS_KEY},tenant}'`,
+        "the sender of an operator's signal": `ascii(tenant) <> ${OPERATOR.charCodeAt(0)}`,
+        "the metadata of a schedule's job": `'{${Object.values(RECURRENCE_KEYS).join()}}'`,
+        "the name of a schedule's job": `'%${RECURRING_SUFFIX}'`,
+        "the name of a failure handler's job": `new.name || '${FAILURE_SUFFIX}'`,
+        'the limit of a debounced job': `like '%${DEBOUNCE_SUFFIX}'`,
+        'the wakeup for an orderKey': `'${orderLaneOf('')}' || left(new_job.name, ${orderLaneOf('?'.repeat(200)).split('?').length - 1})`,
+        'the mark of a job with steps': `job_version % ${STEPS_MARK} `,
+        'the versions with hashed keys': `between ${HASHED_KEYS_MARK + 1} and ${HASHED_KEYS_MARK + MAX_STEPS_VERSION} `,
+        'the gap between generations': `a.claim_base + ${GENERATION_GAP - 1} `,
+        'the executions after which a job counts as a loop': `l.resumed_after >= ${LOOP_EXECUTIONS} `,
+        "the time for a trial's report": `b.trial_ended_at > a.clock - interval '${TRIAL_REPORT_MS} milliseconds'`,
+      }),
+    )('%s', (_, text) => {
+      expect({ text, isFound: sql.includes(text) }).toEqual({ text, isFound: true });
+    });
+
+    it('the features for which a job is reserved', () => {
+      const named = FEATURES.filter((feature) => sql.includes(escaped(`${FEATURE_LIMIT}\t${feature}`)));
+      expect(named).toEqual(['context', 'tenant']);
+    });
   });
 
   it("on the limit by which MongoDB's index finds reserved jobs", () => {
