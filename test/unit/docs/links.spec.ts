@@ -1,6 +1,7 @@
 import { existsSync, readdirSync } from 'node:fs';
 import { dirname, join, relative } from 'node:path';
 import { describe, expect, it } from '@jest/globals';
+import { anchorsOf, proseOf } from './anchors.mjs';
 import { pages, readPage, ROOT } from './markdown.js';
 
 interface Link {
@@ -10,12 +11,8 @@ interface Link {
   readonly anchor: string;
 }
 
-function proseOf(page: string): string {
-  return readPage(page).replaceAll(/^```[\s\S]*?^```$/gm, '');
-}
-
 function linksOf(page: string): Link[] {
-  const prose = proseOf(page);
+  const prose = proseOf(readPage(page));
   return [...prose.matchAll(/\[([^\]]+)\]\((?!https?:)([^)#\s]*)(?:#([^)]*))?\)/g)].map(
     ([, text = '', target = '', anchor = '']) => ({
       text,
@@ -25,26 +22,10 @@ function linksOf(page: string): Link[] {
   );
 }
 
-/** Returns the anchors that GitHub makes of the page's headings, and those that the page sets with `<a id="…">`. */
-function anchorsOf(page: string): string[] {
-  const prose = proseOf(page);
-  const slugs = [...prose.matchAll(/^#+ (.+)$/gm)].map(([, heading = '']) =>
-    heading
-      .toLowerCase()
-      .replace(/[^\w\- ]/g, '')
-      .replaceAll(' ', '-'),
-  );
-  const numbered = slugs.map((slug, index) => {
-    const repeats = slugs.slice(0, index).filter((earlier) => earlier === slug).length;
-    return repeats === 0 ? slug : `${slug}-${repeats}`;
-  });
-  return [...numbered, ...[...prose.matchAll(/<a id="([^"]+)">/g)].map(([, id = '']) => id)];
-}
-
 /** Takes a path from the root of the project, with or without an anchor. */
 function isDead(address: string): boolean {
   const [file = '', anchor = ''] = address.split('#');
-  return !existsSync(join(ROOT, file)) || (anchor !== '' && !anchorsOf(file).includes(anchor));
+  return !existsSync(join(ROOT, file)) || (anchor !== '' && !anchorsOf(readPage(file)).includes(anchor));
 }
 
 function filesIn(folder: string): string[] {

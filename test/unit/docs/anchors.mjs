@@ -1,0 +1,20 @@
+/** Finds the anchors of a Markdown page, for links.spec.ts and tools/published-anchors.mjs. */
+
+export function proseOf(markdown) {
+  return markdown.replaceAll(/^```[\s\S]*?^```$/gm, '');
+}
+
+export function anchorsOf(markdown) {
+  const prose = proseOf(markdown);
+  const slugs = [...prose.matchAll(/^#+ (.+)$/gm)].map(([, heading]) =>
+    heading
+      .toLowerCase()
+      .replace(/[^\w\- ]/g, '')
+      .replaceAll(' ', '-'),
+  );
+  const numbered = slugs.map((slug, index) => {
+    const repeats = slugs.slice(0, index).filter((earlier) => earlier === slug).length;
+    return repeats === 0 ? slug : `${slug}-${repeats}`;
+  });
+  return [...numbered, ...[...prose.matchAll(/<a id="([^"]+)">/g)].map(([, id]) => id)];
+}
