@@ -1,7 +1,12 @@
 /** Nodes of earlier releases on today's schema, as in a rolling deploy or after a rollback. */
 import { beforeAll, describe, expect, it } from '@jest/globals';
 import { defineJob, defineSignal } from 'nestjs-ratchet';
-import { hasRelease, LAST_RELEASE, SCHEMA_11_RELEASE } from '../support/last-release.mjs';
+import {
+  hasRelease,
+  RECENT_RELEASES,
+  SCHEMA_11_RELEASE,
+  SCHEMA_19_RELEASE,
+} from '../support/last-release.mjs';
 import { until } from '../support/until.js';
 import { begun, ChaosFixture, said, SOON } from './chaos-fixture.js';
 import { bundleRelease } from './worker-process.js';
@@ -18,11 +23,8 @@ const LIMITED = { ...SOON, limited: true };
 // The fixture's client is of today, so the schema is the newest before a node starts.
 const chaos = new ChaosFixture('last-release');
 
-for (const [name, commit] of Object.entries({
-  'version 0.1.0': SCHEMA_11_RELEASE,
-  'the last release': LAST_RELEASE,
-})) {
-  const title = `a node of ${name} and a node of the current code`;
+for (const { version, commit } of [{ version: '0.1.0', commit: SCHEMA_11_RELEASE }, ...RECENT_RELEASES]) {
+  const title = `a node of version ${version} and a node of the current code`;
   if (hasRelease(commit)) describe(title, () => describeSideBySide(commit));
   else
     describe.skip(`${title}: NOT RUN, because git does not have the commit ${commit}`, () =>
@@ -50,6 +52,8 @@ function describeSideBySide(commit: string): void {
   }, 60_000);
 
   it("keep a tenant's job from the old node, which would run it without its tenant", async () => {
+    // A release that knows tenants lacks only the option `context.tenant` here.
+    const lacking = [SCHEMA_11_RELEASE, SCHEMA_19_RELEASE].includes(commit) ? 'tenant' : 'tenant-option';
     // The node keeps the default grace. With a short grace, `explain` would rightly call the node dead after one stall.
     await chaos.start({}, 'old', { library: release.library, script: release.worker }).ready();
     const [row] = await chaos.database.query(
@@ -60,7 +64,7 @@ function describeSideBySide(commit: string): void {
     await chaos.ended(later);
     expect(await chaos.scheduler.explain(row!['id'] as string)).toMatchObject({
       reason: 'version_too_new',
-      lacksFeatures: expect.arrayContaining(['tenant']),
+      lacksFeatures: expect.arrayContaining([lacking]),
     });
   }, 60_000);
 

@@ -1,6 +1,6 @@
 /**
- * Today's code opens the MongoDB databases that releases have filled, finishes their jobs, and runs beside a node of the last
- * release. The cases are those of PostgreSQL.
+ * Today's code opens the MongoDB databases that releases have filled, finishes their jobs, and runs beside nodes of recent
+ * releases. The cases are those of PostgreSQL.
  */
 import { readFileSync } from 'node:fs';
 import { describe, expect, it } from '@jest/globals';
@@ -13,6 +13,7 @@ import { runShellScript } from '../support/mongodb/shell.js';
 import { until } from '../support/until.js';
 import { type AppDatabase, openAppDatabase } from '../upgrade/app-database.mjs';
 import { describeFeatures } from '../upgrade/feature-cases.js';
+import { describeTenants } from '../upgrade/features-0.3.0-cases.js';
 import { type Fixture, fixtureFiles } from '../upgrade/fixtures.js';
 import { describeJobs } from '../upgrade/job-cases.js';
 import { defineMixedApp } from '../upgrade/mixed-app.mjs';
@@ -36,15 +37,19 @@ async function createDatabase(fill?: (db: Db) => Promise<void>): Promise<AppData
   return { ...app, close };
 }
 
-const fixtures = fixtureFiles('mongodb').map(({ file, read }): Fixture => ({
-  file,
-  hasHashedKeys: true,
-  open: (schemas) => createDatabase((db) => loadDump(db, read(), [...schemas, 'outside'])),
-}));
+const fixturesSince = (oldest: number): Fixture[] =>
+  fixtureFiles('mongodb')
+    .filter(({ version }) => version >= oldest)
+    .map(({ file, read }) => ({
+      file,
+      hasHashedKeys: true,
+      open: (schemas) => createDatabase((db) => loadDump(db, read(), [...schemas, 'outside'])),
+    }));
 
-describe.each(fixtures)('after the upgrade of the jobs in $file', describeJobs);
-describe.each(fixtures)('after the upgrade of the workflows in $file', describeWorkflows);
-describe.each(fixtures)('after the upgrade of the encrypted instance in $file', describeFeatures);
+describe.each(fixturesSince(1))('after the upgrade of the jobs in $file', describeJobs);
+describe.each(fixturesSince(1))('after the upgrade of the workflows in $file', describeWorkflows);
+describe.each(fixturesSince(1))('after the upgrade of the encrypted instance in $file', describeFeatures);
+describe.each(fixturesSince(2))('after the upgrade of the tenants in $file', describeTenants);
 describeMixedNodes('MongoDB', createDatabase);
 
 it('the commands in docs/security.md turn encryption off', async () => {

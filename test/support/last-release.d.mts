@@ -1,6 +1,20 @@
 /** The commit of the last release. A spec that needs a node without some feature must use one of the other constants. */
 export const LAST_RELEASE: string;
 
+export interface Release {
+  readonly version: string;
+  readonly commit: string;
+}
+
+/** The releases that run beside a new node on both databases, oldest first. */
+export const RECENT_RELEASES: readonly Release[];
+
+/** The commit of version 0.3.0. */
+export const SCHEMA_20_RELEASE: string;
+
+/** The commit of version 0.2.0, which has no tenants and no `orderKey`. */
+export const SCHEMA_19_RELEASE: string;
+
 /** The commit of version 0.1.0, which has no MongoDB store, context, debounce, expiry, encryption, archive or dates of schedules. */
 export const SCHEMA_11_RELEASE: string;
 

@@ -17,6 +17,8 @@ export interface AppDatabase {
   ownConnection(): RatchetModuleOptions;
   /** Only PostgreSQL has this method. */
   query?<Row>(text: string, parameters?: unknown[]): Promise<Row[]>;
+  /** Returns the names of the schema's tables or collections in which this text occurs. */
+  tablesWith(schema: string, text: string): Promise<string[]>;
   /** Returns all calls, oldest first. */
   calls(): Promise<Call[]>;
   close(): Promise<void>;

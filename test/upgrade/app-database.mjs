@@ -31,6 +31,21 @@ async function openPostgres(url) {
         row,
       );
     },
+    transaction: (work) => source.transaction(work),
+    async tablesWith(schema, text) {
+      const found = [];
+      const tables = await source.query('select tablename as name from pg_tables where schemaname = $1', [
+        schema,
+      ]);
+      for (const { name } of tables) {
+        const rows = await source.query(
+          `select from only ${schema}.${name} t where strpos(t::text, $1) > 0`,
+          [text],
+        );
+        if (rows.length > 0) found.push(name);
+      }
+      return found.sort();
+    },
     calls: () => source.query('select job, name, key, release from outside.call order by no'),
     close: () => source.destroy(),
   };
@@ -51,6 +66,16 @@ async function openMongoDb(url, mongoStore) {
         { upsert: true, returnDocument: 'after' },
       );
       await calls.insertOne({ _id: no, ...call }, { session });
+    },
+    transaction: (work) => client.withSession((session) => session.withTransaction(work)),
+    async tablesWith(schema, text) {
+      const found = [];
+      for (const collection of await client.db().collections()) {
+        const [prefix, name] = collection.collectionName.split('.');
+        if (prefix === schema && JSON.stringify(await collection.find().toArray()).includes(text))
+          found.push(name);
+      }
+      return found.sort();
     },
     calls: () => calls.find().sort({ _id: 1 }).project({ _id: 0 }).toArray(),
     close: () => client.close(),

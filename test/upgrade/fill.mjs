@@ -2,8 +2,8 @@
  * Creates a fixture for this folder. The script fills an empty database with the last release
  * (`test/support/last-release.mjs`), as an app would, and prints the database.
  *
- *   node test/upgrade/fill.mjs postgres://…/empty > test/upgrade/schema-19.sql
- *   node test/upgrade/fill.mjs mongodb://…/empty > test/upgrade/mongodb-1.jsonl
+ *   node test/upgrade/fill.mjs postgres://…/empty > test/upgrade/schema-20.sql
+ *   node test/upgrade/fill.mjs mongodb://…/empty > test/upgrade/mongodb-2.jsonl
  *
  * Use the oldest supported server, so that every server can load the fixture. PostgreSQL needs that version's `pg_dump`
  * on the path. The processes of `LIVES` run one after the other, and each is killed. The second process rescues the
@@ -12,7 +12,9 @@
 import 'reflect-metadata';
 import { execFileSync, spawn } from 'node:child_process';
 import { once } from 'node:events';
+import { writeFileSync } from 'node:fs';
 import { createServer } from 'node:net';
+import { hostname } from 'node:os';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
 import { Module } from '@nestjs/common';
@@ -21,15 +23,24 @@ import { MongoClient } from 'mongodb';
 import pg from 'pg';
 import { compileRelease, LAST_RELEASE } from '../support/last-release.mjs';
 import { isMongoUrl, openAppDatabase, ownConnection } from './app-database.mjs';
+import * as added030 from './features-0.3.0.mjs';
 import { defineFeatures, INSTANCE, SECRET } from './features.mjs';
 import { dumpDatabase } from './mongodb-dump.mjs';
 import { defineWorkflows } from './workflows.mjs';
 
 const [url, library, life] = process.argv.slice(2);
 const LARGE = { text: 'large '.repeat(400) };
-const SCHEMAS = ['ratchet', INSTANCE];
+const SCHEMAS = ['ratchet', INSTANCE, added030.INSTANCE];
 const HEARTBEAT = { interval: '500ms', grace: '2s' };
-const LIVES = { first: runJobs, second: runJobs, outage: spoolJobs, features: runFeatures };
+const LIVES = {
+  first: runJobs,
+  second: runJobs,
+  outage: spoolJobs,
+  features: runFeatures,
+  early: enqueueBeforeTenants,
+  tenants: runTenants,
+  client: callWithoutWorker,
+};
 
 if (library === undefined) await makeFixture();
 else {
@@ -52,19 +63,34 @@ async function makeFixture() {
   if (dump.includes(SECRET)) throw new Error('A value that must be encrypted is readable.');
   // The stacks of the engine's own errors name the folder of this checkout.
   const root = new URL('../..', import.meta.url);
-  process.stdout.write(dump.replaceAll(root.href, '').replaceAll(fileURLToPath(root), ''));
+  const fixture = dump
+    .replaceAll(root.href, '')
+    .replaceAll(fileURLToPath(root), '')
+    // The command line's wakeups carry a node id that starts with the host name.
+    .replaceAll(new RegExp(`${hostname()}-\\d+-(?=[\\da-f]{8})`, 'g'), 'host-1-');
+  const traces = [`"${hostname()}"`, `'${hostname()}'`, new URL(url).host, 'file:///'];
+  const leak = traces.find((text) => fixture.includes(text));
+  if (leak) throw new Error(`The fixture names this machine: ${leak}`);
+  process.stdout.write(fixture);
 }
 
 async function dumpPostgres() {
   const client = new pg.Client({ connectionString: url });
   await client.connect();
   // A fixture must not name the machine that made it.
-  for (const schema of SCHEMAS) await client.query(`update ${schema}.node set host = 'host', pid = 1`);
+  for (const schema of SCHEMAS)
+    await client.query(
+      `update ${schema}.node set host = 'host', pid = 1; update ${schema}.operator_action set actor = 'operator'`,
+    );
   await client.end();
-  const schemas = [...SCHEMAS, 'outside'].map((schema) => `--schema=${schema}`);
+  // fixtures.ts splits the text at these comments, and loads only the schemas that a case needs.
+  return [...SCHEMAS, 'outside'].map((schema) => `-- Schema ${schema}\n${dumpSchema(schema)}`).join('');
+}
+
+function dumpSchema(schema) {
   const dump = execFileSync(
     'pg_dump',
-    [...schemas, '--rows-per-insert=100', '--no-owner', '--no-privileges', '--no-comments', url],
+    [`--schema=${schema}`, '--rows-per-insert=100', '--no-owner', '--no-privileges', '--no-comments', url],
     { encoding: 'utf8', maxBuffer: 2 ** 28 },
   );
   const lines = dump.split('\n').filter((line) => !/^(--|\\|SET default_table|$)/.test(line));
@@ -74,8 +100,10 @@ async function dumpPostgres() {
 async function dumpMongoDb() {
   const client = await MongoClient.connect(url);
   const db = client.db();
-  for (const schema of SCHEMAS)
+  for (const schema of SCHEMAS) {
     await db.collection(`${schema}.node`).updateMany({}, { $set: { host: 'host', pid: 1 } });
+    await db.collection(`${schema}.operator_action`).updateMany({}, { $set: { actor: 'operator' } });
+  }
   return dumpDatabase(db).finally(() => client.close());
 }
 
@@ -89,11 +117,16 @@ async function until(check) {
   while (!(await check())) await sleep(50);
 }
 
-/** Enqueues while the database of the named instance is away: into a transport, and into the spare. */
-async function spoolJobs(ratchet, database, mongoStore) {
+/** Returns the URL of a server that closes every connection. */
+async function listenAway() {
   const away = createServer((socket) => socket.destroy()).listen(0, '127.0.0.1');
   await once(away, 'listening');
-  const awayUrl = `${new URL(url).protocol}//127.0.0.1:${away.address().port}/away`;
+  return `${new URL(url).protocol}//127.0.0.1:${away.address().port}/away`;
+}
+
+/** Enqueues while the database of the named instance is away: into a transport, and into the spare. */
+async function spoolJobs(ratchet, database, mongoStore) {
+  const awayUrl = await listenAway();
   const features = defineFeatures(ratchet, database, 'old');
   for (const label of ['moved', 'in a transport', 'in the spare']) {
     const put = (key, job) => database.addCall({ job, name: `entry: ${label}`, key, release: 'old' });
@@ -122,6 +155,61 @@ async function runFeatures(ratchet, database) {
   };
   const app = await boot(ratchet, [instance], [features.Handlers]);
   await features.start(app.get(ratchet.RatchetInstances).get(INSTANCE), until);
+}
+
+async function bootInstance(ratchet, options, providers = []) {
+  const app = await boot(ratchet, [{ ...options, nodeId: `${life}-life` }], providers);
+  return app.get(ratchet.RatchetInstances).get(options.name);
+}
+
+async function enqueueBeforeTenants(ratchet, database) {
+  await added030
+    .defineFeatures(ratchet, database, 'old')
+    .beforeTenants((options) =>
+      bootInstance(ratchet, { ...options, ...database.ownConnection(), worker: false }),
+    );
+}
+
+async function runTenants(ratchet, database) {
+  const { options, Handlers, start } = added030.defineFeatures(ratchet, database, 'old');
+  // A stall of this process must not end its lease, because its jobs would then run twice.
+  const heartbeat = { grace: '10s' };
+  // With `keepNeeded`, the node would hold the lease of retention for 90 minutes, which may or may not have passed at a load.
+  const retention = { keepNeeded: false };
+  await start(
+    await bootInstance(ratchet, { ...options, ...database.ownConnection(), heartbeat, retention }, [
+      Handlers,
+    ]),
+    until,
+  );
+}
+
+async function callWithoutWorker(ratchet, database, mongoStore) {
+  const { options, spool, withoutWorker } = added030.defineFeatures(ratchet, database, 'old');
+  const put = (key, job) => database.addCall({ job, name: 'entry: compressed', key, release: 'old' });
+  const away = { ...ownConnection(await listenAway(), mongoStore), migrations: 'off', spool: { put } };
+  await spool(await bootInstance(ratchet, { ...options, ...away, worker: false }));
+
+  const { run } = await import(new URL('cli/run.js', library).href);
+  const terminal = {
+    env: { DATABASE_URL: url },
+    out() {},
+    err: console.error,
+    interruption: () => new AbortController().signal,
+  };
+  const config = fileURLToPath(new URL('ratchet.config.mjs', library));
+  writeFileSync(
+    config,
+    `export const encryption = { keys: { first: '${options.encryption.keys.first.toString('base64')}' } };`,
+  );
+  async function command(...words) {
+    if ((await run([...words, '--schema', options.schema, '--config', config], terminal)) !== 0)
+      throw new Error(`The command "${words[0]}" failed.`);
+  }
+  await withoutWorker(
+    await bootInstance(ratchet, { ...options, ...database.options, worker: false }),
+    command,
+  );
 }
 
 async function runJobs(ratchet, database) {

@@ -29,11 +29,23 @@ export function fixturesSince(oldest: number): Fixture[] {
       hasHashedKeys: version > 11,
       async open(schemas) {
         const database = await createTestDatabase();
-        await (await database.connect()).query(read());
+        await (await database.connect()).query(partsOf(read(), [...schemas, 'outside']));
         for (const schema of schemas) await moveTimes(database, schema);
         return openAsApp(database);
       },
     }));
+}
+
+/** From schema 20 on, a comment marks where each schema begins. An earlier fixture has only one part. */
+function partsOf(dump: string, schemas: readonly string[]): string {
+  const isNeeded = (part: string): boolean => {
+    const schema = /^-- Schema (\w+)/.exec(part)?.[1];
+    return schema === undefined || schemas.includes(schema);
+  };
+  return dump
+    .split(/^(?=-- Schema )/m)
+    .filter(isNeeded)
+    .join('');
 }
 
 /** Connects to the database as the app does. `close` also drops the database. */
@@ -45,9 +57,20 @@ export async function openAsApp(database: TestDatabase): Promise<AppDatabase> {
 /**
  * Moves all times of a schema on by whole hours, so that the app that filled it was killed an hour or two ago: its keys hold,
  * and its leases do not. The days of its partitions stay what they are. Triggers are off, because no job or schedule really changes.
+ * The planned times of a schedule's runs are also stored as text, in a job's metadata and in `schedule_success`.
  */
 async function moveTimes(database: TestDatabase, schema: string): Promise<void> {
   await database.query(`
+create or replace function pg_temp.move_text(given text, since interval) returns text language plpgsql as $$
+begin
+  if given = '' then return given; end if;
+  return to_char((given::timestamptz + since) at time zone 'UTC', 'YYYY-MM-DD"T"HH24:MI:SS.MS"Z"');
+end
+$$;
+create or replace function pg_temp.move_metadata(given jsonb, since interval) returns jsonb language sql
+return case when given ? 'ratchet:scheduledFor' then given || (
+  select jsonb_object_agg(key, pg_temp.move_text(value, since)) from jsonb_each_text(given)
+   where key in ('ratchet:scheduledFor', 'ratchet:previous', 'ratchet:lastSucceeded')) else given end;
 do $$
 declare
   since interval;
@@ -58,10 +81,13 @@ begin
   for moved in
     select c.oid::regclass as name,
            string_agg(format(case when a.atttypid = 'timestamptz'::regtype then '%1$I = %1$I + $1'
+                                  when a.attname = 'metadata' then '%1$I = pg_temp.move_metadata(%1$I, $1)'
+                                  when c.relname = 'schedule_success' then '%1$I = pg_temp.move_text(%1$I, $1)'
                                   else '%1$I = array(select unnest(%1$I) + $1)' end, a.attname), ', ') as sets
       from pg_class c join pg_attribute a on a.attrelid = c.oid
      where c.relnamespace = '${schema}'::regnamespace and c.relkind in ('r', 'p') and not c.relispartition
-       and a.atttypid in ('timestamptz'::regtype, 'timestamptz[]'::regtype) and not a.attisdropped
+       and (a.atttypid in ('timestamptz'::regtype, 'timestamptz[]'::regtype) or a.attname = 'metadata'
+            or (c.relname, a.attname) = ('schedule_success', 'due_at')) and not a.attisdropped
      group by c.oid
   loop
     execute format('alter table %s disable trigger user', moved.name);

@@ -1,16 +1,19 @@
 /**
- * The app that mixed-cases.ts runs on the last release and on today's code at the same time. Each release serves the lane with
+ * The app that mixed-cases.ts runs on a release and on today's code at the same time. Each release serves the lane with
  * its own name, so a test chooses the release that runs a job. The app uses encryption and context, which both releases must write alike.
  */
 import { AsyncLocalStorage } from 'node:async_hooks';
+import { Inject } from '@nestjs/common';
 
 /**
  * @param ratchet - the library of either release.
  * @param database - see app-database.mjs.
  * @param release - `old` or `new`.
+ * @param hasTenants - true if both releases know tenants.
  */
-export function defineMixedApp(ratchet, database, release) {
-  const { defineJob, defineSignal, Job, UnrecoverableError } = ratchet;
+export function defineMixedApp(ratchet, database, release, hasTenants = false) {
+  const { defineJob, defineSignal, Job, JobScheduler, OnJobFailure, UnrecoverableError } = ratchet;
+  const perTenant = hasTenants ? { perTenant: true } : {};
   const jobs = {
     Echo: defineJob('mixed.echo'),
     Parent: defineJob('mixed.parent'),
@@ -18,7 +21,13 @@ export function defineMixedApp(ratchet, database, release) {
     Debounced: defineJob('mixed.debounced', { debounce: { period: '1h' } }),
     Debouncer: defineJob('mixed.debouncer'),
     Relay: defineJob('mixed.relay'),
+    Caller: defineJob('mixed.caller'),
+    Failing: defineJob('mixed.failing', { maxRetries: 1, backoff: { type: 'fixed', delay: '1h' } }),
+    Scoped: defineJob('mixed.scoped', perTenant),
+    Hourly: defineJob('mixed.hourly', { ...perTenant, rateLimit: { max: 1, duration: '1h' } }),
+    Waiter: defineJob('mixed.waiter'),
   };
+  const Approved = defineSignal('mixed.approved', perTenant);
   const Baton = defineSignal('mixed.baton');
   const tenant = new AsyncLocalStorage();
   const note = (ctx, name, key = '') => database.addCall({ job: ctx.jobId, name, key, release });
@@ -33,6 +42,20 @@ export function defineMixedApp(ratchet, database, release) {
     Echo: echo,
     Debounced: echo,
     Debouncer: async (payload, ctx) => (await ctx.enqueue(jobs.Debounced, payload, { lane: release })).id,
+    Scoped: echo,
+    Hourly: echo,
+    Waiter: ({ key }, ctx) => ctx.waitForSignal('approved', Approved.for(key)),
+    async Caller({ job, options, signal, key }) {
+      if (signal) return this.scheduler.signal(Approved, signal, { key });
+      return this.scheduler.enqueue(jobs[job], {}, options).then(
+        ({ id, created }) => ({ id, created }),
+        ({ code }) => ({ code }),
+      );
+    },
+    async Failing(_payload, ctx) {
+      await note(ctx, 'fail');
+      throw new Error(`down on ${release}`);
+    },
     async Parent({ childLane }, ctx) {
       const results = [];
       for await (const { result } of await ctx.all('children', jobs.Echo, [{ from: release }], {
@@ -55,9 +78,22 @@ export function defineMixedApp(ratchet, database, release) {
       throw new UnrecoverableError('failed on purpose');
     },
   };
-  class Handlers {}
+  class Handlers {
+    constructor(scheduler) {
+      this.scheduler = scheduler;
+    }
+    failed(_payload, error) {
+      return error.message;
+    }
+  }
+  Inject(JobScheduler)(Handlers, undefined, 0);
+  OnJobFailure(jobs.Failing, { lane: 'failures' })(Handlers.prototype, 'failed', {
+    value: Handlers.prototype.failed,
+  });
   for (const [name, handler] of Object.entries(handlers)) {
-    const value = (...given) => handler(...given);
+    const value = function (...given) {
+      return handler.apply(this, given);
+    };
     Object.defineProperty(Handlers.prototype, name, { value });
     Job(jobs[name])(Handlers.prototype, name, { value });
   }
@@ -65,11 +101,15 @@ export function defineMixedApp(ratchet, database, release) {
   const options = {
     nodeId: release,
     lanes: { [release]: {} },
-    serveLanes: [release],
+    serveLanes: [release, 'failures'],
     heartbeat: { interval: '1s', grace: '4s' },
     poll: { burst: '50ms', min: '50ms', max: '500ms' },
     encryption: { keys: { first: Buffer.alloc(32, 1) } },
-    context: { capture: () => tenant.getStore(), run: (saved, _ctx, next) => tenant.run(saved, next) },
+    context: {
+      capture: () => tenant.getStore(),
+      run: (saved, _ctx, next) => tenant.run(saved, next),
+      ...(hasTenants && { tenant: 'id' }),
+    },
   };
   return { Handlers, jobs, Baton, tenant, options };
 }

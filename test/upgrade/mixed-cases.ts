@@ -1,22 +1,37 @@
-/** A real node of the last release creates the schema, and keeps running while a new node migrates the schema and joins it. */
+/** A real node of each recent release creates the schema, and keeps running while a new node migrates the schema and joins it. */
 import { type ChildProcess, fork } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { afterAll, beforeAll, describe, expect, it } from '@jest/globals';
 import * as ratchet from 'nestjs-ratchet';
 import { Apps } from '../support/module/app.js';
-import { compileRelease, hasRelease, LAST_RELEASE } from '../support/last-release.mjs';
+import {
+  compileRelease,
+  hasRelease,
+  RECENT_RELEASES,
+  type Release,
+  SCHEMA_19_RELEASE,
+} from '../support/last-release.mjs';
 import { runShellScript } from '../support/mongodb/shell.js';
 import { until } from '../support/until.js';
 import { type AppDatabase } from './app-database.mjs';
-import { defineMixedApp } from './mixed-app.mjs';
+import { type Call, defineMixedApp, type Reply } from './mixed-app.mjs';
 
 /** @param openEmpty - creates a database without Ratchet's schema, which `close` drops. */
 export function describeMixedNodes(store: string, openEmpty: () => Promise<AppDatabase>): void {
-  const title = `a node of the last release and a new node on ${store}`;
-  (hasRelease(LAST_RELEASE) ? describe : describe.skip)(title, () => describeCases(store, openEmpty));
+  for (const release of RECENT_RELEASES) {
+    const title = `a node of version ${release.version} and a new node on ${store}`;
+    (hasRelease(release.commit) ? describe : describe.skip)(title, () =>
+      describeCases(release, store, openEmpty),
+    );
+  }
 }
 
-function describeCases(store: string, openEmpty: () => Promise<AppDatabase>): void {
+function describeCases(
+  { version, commit }: Release,
+  store: string,
+  openEmpty: () => Promise<AppDatabase>,
+): void {
+  const hasTenants = commit !== SCHEMA_19_RELEASE;
   const apps = new Apps();
   const errors: unknown[] = [];
   let database: AppDatabase;
@@ -27,7 +42,9 @@ function describeCases(store: string, openEmpty: () => Promise<AppDatabase>): vo
   let library: string;
 
   function startOldNode(logged = errors): Promise<void> {
-    oldNode = fork(new URL('mixed-node.mjs', import.meta.url), [database.url, library], { execArgv: [] });
+    oldNode = fork(new URL('mixed-node.mjs', import.meta.url), [database.url, library, String(hasTenants)], {
+      execArgv: [],
+    });
     return new Promise((resolve, reject) => {
       oldNode.on('message', ({ error }: { error?: string }) => (error ? logged.push(error) : resolve()));
       oldNode.on('close', () => reject(new Error(`The old node did not start. ${logged.join('\n')}`)));
@@ -43,10 +60,10 @@ function describeCases(store: string, openEmpty: () => Promise<AppDatabase>): vo
   }
 
   beforeAll(async () => {
-    ({ library } = compileRelease(LAST_RELEASE, `mixed-${store}`));
+    ({ library } = compileRelease(commit, `mixed-${version}-${store}`));
     database = await openEmpty();
     await startOldNode();
-    mixed = defineMixedApp(ratchet, database, 'new');
+    mixed = defineMixedApp(ratchet, database, 'new', hasTenants);
     const app = await bootNew();
     scheduler = app.get(ratchet.JobScheduler);
     buckets = app.get(ratchet.RatchetBuckets);
@@ -70,10 +87,11 @@ function describeCases(store: string, openEmpty: () => Promise<AppDatabase>): vo
   ])(
     'a parent on the %s node gets the result of its child on the %s node, in its context',
     async (lane, childLane) => {
-      const job = await mixed.tenant.run('acme', () =>
+      const tenant = hasTenants ? { id: 'acme' } : 'acme';
+      const job = await mixed.tenant.run(tenant, () =>
         scheduler.enqueue(mixed.jobs.Parent, { childLane }, { lane }),
       );
-      expect(await job.result()).toEqual([{ release: childLane, tenant: 'acme', payload: { from: lane } }]);
+      expect(await job.result()).toEqual([{ release: childLane, tenant, payload: { from: lane } }]);
     },
   );
 
@@ -127,6 +145,86 @@ function describeCases(store: string, openEmpty: () => Promise<AppDatabase>): vo
     ]);
   });
 
+  describe.each([
+    ['old', 'new'],
+    ['new', 'old'],
+  ])('when the %s node goes first', (first, second) => {
+    /** Makes the call in a handler on that node. Returns the handle's fields, or the code of the error. */
+    async function callOn(lane: string, call: Call, tenant?: string): Promise<Reply> {
+      const caller = tenant ? scheduler.forTenant(tenant) : scheduler;
+      return (await caller.enqueue(mixed.jobs.Caller, call, { lane })).result();
+    }
+
+    const later = { lane: 'new', delay: '1h' } as const;
+
+    it('the other node respects its idempotency key and its business key', async () => {
+      const once = { job: 'Echo', options: { ...later, idempotencyKey: first } } as const;
+      const { id } = await callOn(first, once);
+      expect(await callOn(second, once)).toEqual({ id, created: false });
+
+      const keyed = (onConflict: 'reject' | 'return' | 'replace') =>
+        ({ job: 'Echo', options: { ...later, businessKey: first, onConflict } }) as const;
+      const holder = await callOn(first, keyed('reject'));
+      expect(await callOn(second, keyed('reject'))).toEqual({ code: 'BUSINESS_KEY_HELD' });
+      expect(await callOn(second, keyed('return'))).toEqual({ id: holder.id, created: false });
+      const heir = await callOn(second, keyed('replace'));
+      expect(await scheduler.get(holder.id!)).toMatchObject({ status: 'canceled' });
+      expect(await callOn(first, keyed('return'))).toEqual({ id: heir.id, created: false });
+    });
+
+    it("the other node uses the job's last retry, and the failure handler runs once", async () => {
+      const job = await scheduler.enqueue(mixed.jobs.Failing, {}, { lane: first });
+      await until(async () => (await scheduler.get(job.id))?.failures === 1);
+      await buckets.moveLane(first, second);
+      await scheduler.reschedule(job.id, { delay: 0 });
+      await expect(job.result()).rejects.toThrow(`down on ${second}`);
+      expect(await callsOf(job.id)).toEqual([`${first}: fail`, `${second}: fail`]);
+      await until(async () => (await scheduler.count({ parentId: job.id })) > 0);
+      const { jobs } = await scheduler.find({ parentId: job.id });
+      expect(jobs).toHaveLength(1);
+      expect(await scheduler.handle(jobs[0]!.id).result()).toContain(`down on ${second}`);
+    });
+
+    if (!hasTenants) return;
+
+    it("the other node respects its tenant's keys, and gives another tenant its own keys", async () => {
+      for (const key of [
+        { idempotencyKey: `own ${first}` },
+        { businessKey: `own ${first}`, onConflict: 'return' as const },
+      ]) {
+        const call = { job: 'Scoped', options: { ...later, ...key } } as const;
+        const { id } = await callOn(first, call, 'acme');
+        expect(await callOn(second, call, 'acme')).toEqual({ id, created: false });
+        expect(await callOn(second, call, 'globex')).toMatchObject({ created: true });
+      }
+      const shared = { job: 'Echo', options: { ...later, idempotencyKey: `shared ${first}` } } as const;
+      await callOn(first, shared, 'acme');
+      expect(await callOn(second, shared, 'globex')).toEqual({ code: 'TENANT_CONFLICT' });
+    });
+
+    it("its signal reaches only its tenant's job on the other node", async () => {
+      const waitAs = (tenant: string) =>
+        scheduler.forTenant(tenant).enqueue(mixed.jobs.Waiter, { key: first }, { lane: second });
+      const [acme, globex] = [await waitAs('acme'), await waitAs('globex')];
+      for (const { id } of [acme, globex])
+        await until(async () => (await scheduler.get(id))?.status === 'waiting');
+      await callOn(first, { signal: 'for acme', key: first }, 'acme');
+      expect(await acme.result()).toBe('for acme');
+      await callOn(first, { signal: 'for globex', key: first }, 'globex');
+      expect(await globex.result()).toBe('for globex');
+    });
+
+    it('the other node counts its start against the rate of that tenant only', async () => {
+      const startAs = (tenant: string, lane: string) =>
+        scheduler.forTenant(`${tenant} ${first}`).enqueue(mixed.jobs.Hourly, {}, { lane });
+      await (await startAs('acme', first)).result();
+      const limited = await startAs('acme', second);
+      await (await startAs('globex', second)).result();
+      expect(await scheduler.get(limited.id)).toMatchObject({ status: 'waiting', executions: 0 });
+      await scheduler.cancel(limited.id);
+    });
+  });
+
   // The cases above need the old node, which this case kills.
   it('the new node rescues the job of the old node when that node is killed', async () => {
     const job = await scheduler.enqueue(mixed.jobs.Echo, { hangsOn: 'old' }, { lane: 'old' });
@@ -138,26 +236,39 @@ function describeCases(store: string, openEmpty: () => Promise<AppDatabase>): vo
     expect(await scheduler.get(job.id)).toMatchObject({ crashes: 1, executions: 2 });
   });
 
-  it("the old node runs a tenant's encrypted job after the rollback in docs/upgrading.md", async () => {
-    const page = readFileSync(new URL('../../docs/upgrading.md', import.meta.url), 'utf8');
-    const [, sql = '', script = ''] = /## Rolling back.*?Run `(.*?)`.*?```js(.*?)```/s.exec(page) ?? [];
-    await apps.closeAll();
-    const app = await bootNew({
-      context: { capture: () => undefined, run: (_saved, _ctx, next) => next(), tenant: 'id' },
-    });
-    await until(() => app.get(ratchet.RatchetMonitor).snapshot().waitingFeatures === undefined);
-    const { id } = await app
-      .get(ratchet.JobScheduler)
-      .forTenant('acme')
-      .enqueue(mixed.jobs.Parent, { childLane: 'old' }, { lane: 'old' });
-    await apps.closeAll();
-    await expect(startOldNode([])).rejects.toThrow(database.query ? `"${sql}"` : 'lacks: tenant.');
+  if (hasTenants)
+    it("the old node starts again after a rollback, and runs a tenant's encrypted job", async () => {
+      const { id } = await scheduler
+        .forTenant('acme')
+        .enqueue(mixed.jobs.Parent, { childLane: 'old' }, { lane: 'old' });
+      await apps.closeAll();
+      await expectOldNodeToFinish(id);
+    }, 60_000);
+  else
+    it("the old node runs a tenant's encrypted job after the rollback in docs/upgrading.md", async () => {
+      const page = readFileSync(new URL('../../docs/upgrading.md', import.meta.url), 'utf8');
+      const [, sql = '', script = ''] = /## Rolling back.*?Run `(.*?)`.*?```js(.*?)```/s.exec(page) ?? [];
+      await apps.closeAll();
+      const app = await bootNew({
+        context: { capture: () => undefined, run: (_saved, _ctx, next) => next(), tenant: 'id' },
+      });
+      await until(() => app.get(ratchet.RatchetMonitor).snapshot().waitingFeatures === undefined);
+      const { id } = await app
+        .get(ratchet.JobScheduler)
+        .forTenant('acme')
+        .enqueue(mixed.jobs.Parent, { childLane: 'old' }, { lane: 'old' });
+      await apps.closeAll();
+      await expect(startOldNode([])).rejects.toThrow(database.query ? `"${sql}"` : 'lacks: tenant.');
 
-    await (database.query?.(sql) ?? runShellScript(database.url, script));
+      await (database.query?.(sql) ?? runShellScript(database.url, script));
+      await expectOldNodeToFinish(id);
+    }, 60_000);
+
+  async function expectOldNodeToFinish(id: string): Promise<void> {
     await startOldNode();
     const reader = await bootNew({ worker: false });
     expect(await reader.get(ratchet.JobScheduler).handle(id).result()).toEqual([
       { release: 'old', tenant: { id: 'acme' }, payload: { from: 'old' } },
     ]);
-  }, 60_000);
+  }
 }

@@ -1,15 +1,15 @@
-/** The process of the last release for mixed-cases.ts. Its arguments are the URLs of the database and of the compiled library. */
+/** The old node of mixed-cases.ts. Its arguments are the URLs of the database and of the compiled library, and whether the app has tenants. */
 import 'reflect-metadata';
 import { Module } from '@nestjs/common';
 import { NestFactory } from '@nestjs/core';
 import { isMongoUrl, openAppDatabase } from './app-database.mjs';
 import { defineMixedApp } from './mixed-app.mjs';
 
-const [url, library] = process.argv.slice(2);
+const [url, library, hasTenants] = process.argv.slice(2);
 const ratchet = await import(library);
 const { mongoStore } = isMongoUrl(url) ? await import(new URL('stores/mongodb/index.js', library).href) : {};
 const database = await openAppDatabase(url, mongoStore);
-const { Handlers, options } = defineMixedApp(ratchet, database, 'old');
+const { Handlers, options } = defineMixedApp(ratchet, database, 'old', hasTenants === 'true');
 
 class App {}
 Module({

@@ -15,7 +15,7 @@ export const GRACE_MS = 600_000;
 export const OUTCOMES = ['succeeded', 'failed', 'retried', 'snoozed', 'released'] as const;
 export type Outcome = (typeof OUTCOMES)[number];
 
-/** How a bucket claims ahead: not at all, as the worker does, or with the start marks of the last release. */
+/** How a bucket claims ahead: not at all, as the worker does, or with the start marks of an older release. */
 export type Buffers = 'none' | 'unmarked' | 'marked';
 
 /** A process, under one registration. */

@@ -97,7 +97,7 @@ async function insertClaimed(world: FleetWorld, bucket: ModelBucket, count: numb
   claimed(bucket, models, { claimed: born }, count);
 }
 
-/** As a node of the last release: everything in one exchange. */
+/** As a node of an older release: everything in one exchange. */
 async function turnWithMarks(
   world: FleetWorld,
   bucket: ModelBucket,

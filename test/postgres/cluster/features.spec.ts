@@ -1,4 +1,4 @@
-/** Features in a cluster that has only new nodes. upgrade/rolling-deploy.spec.ts adds a real node of the last release. */
+/** Features in a cluster that has only new nodes. upgrade/rolling-deploy.spec.ts adds a real node of version 0.1.0. */
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { afterAll, afterEach, beforeAll, describe, expect, it } from '@jest/globals';
 import { Injectable } from '@nestjs/common';

@@ -20,7 +20,7 @@ it('a next time that an older release stored for the same cron expression is not
   const recurring = web.get(RecurringScheduler);
   const expression = `0 0 */1 * ${(new Date().getUTCDay() + 3) % 7}`;
   const { nextOccurrence } = await recurring.create({ id: 'weekly', expression, job: defineJob('report') });
-  // For the last release it was due every day.
+  // For the older release, the schedule was due every day.
   await database.query(`update ratchet.schedule set next_at = date_trunc('day', now(), 'UTC')`);
   expect(await recurring.get('weekly')).toMatchObject({ nextOccurrence });
 

@@ -125,7 +125,7 @@ describe('step records from a release that did not store their order', () => {
 describe('a transaction around the handler commits each row once', () => {
   const apps = new PostgresApps();
 
-  it('when a node of the last release has finished a step that a new node had started', async () => {
+  it('when a node of version 0.1.0 has finished a step that a new node had started', async () => {
     const { start, scheduler, rows } = await bootTenantApp(apps, CLS, (ctx, { inTransaction, insert }) =>
       inTransaction(() =>
         ctx.step(
@@ -139,7 +139,7 @@ describe('a transaction around the handler commits each row once', () => {
     );
     const job = await start();
     await hasLeft(scheduler, job);
-    // The last release writes these columns and no others.
+    // Version 0.1.0 writes these columns and no others.
     await apps.database.query(`
       insert into entry (what) values ('order');
       update ratchet.step set state = 'succeeded', ended_at = now() where name = 'order';
