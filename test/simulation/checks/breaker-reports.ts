@@ -37,14 +37,17 @@ export const BREAKER_REPORT_RULES: Rules = {
           yield problem(`The breaker of ${name} stayed open.`, trial.job);
   },
 
-  *'a breaker is not closed by a trial that has failed or timed out'(facts) {
+  *'a breaker is not closed by a trial that has failed, was aborted, or has only snoozed'(facts) {
     for (const { name, starts } of breakersOf(facts))
-      for (const { call, job } of starts)
-        if (
-          (call.abort?.cause === 'timeout' || certainFailuresOf(facts, job, call) > 0) &&
-          reportsSuccess(facts, name, call)
-        )
+      for (const { call, job } of starts) {
+        if (!reportsSuccess(facts, name, call) || call.end === 'killed') continue;
+        const hasWorked =
+          call.end === 'returned' || call.works.some(({ at, end }) => at !== 'handler' && end === 'done');
+        // A handler that has canceled its job can still run into its timeout.
+        const wasAborted = call.abort !== undefined && call.end !== 'canceled';
+        if (!hasWorked || wasAborted || certainFailuresOf(facts, job, call) > 0)
           yield problem(`The breaker of ${name} closed.`, job);
+      }
   },
 
   *'a breaker is not closed by a replay that ran nothing'(facts) {

@@ -48,8 +48,11 @@ export class Breaker {
       .filter((each) => each.isReversal && each.action.limit === name);
     this.#resumes = resumes;
     this.starts = facts.calls.flatMap(([call, job]) => {
-      const admission = this.admissionOf(call);
-      return admission ? { call, job, admission } : [];
+      if (!jobNames.includes(job.name)) return [];
+      // A job that has bypassed the admission must still keep the rules.
+      const { jobId, claimSeq, fromMs } = call;
+      const bypass = { jobId, claimSeq, name: job.name, fromMs: facts.claimedAfterMs(call), toMs: fromMs };
+      return { call, job, admission: this.admissionOf(call) ?? bypass };
     });
 
     const endings = [
