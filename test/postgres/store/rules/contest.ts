@@ -212,7 +212,7 @@ export class Contest {
     const bucket = await openBucket(play.store, play.name(differs('lane') ? 'second' : 'first'), {
       graceMs: ignoresRivals ? 0 : 30_000,
       ...(differs('feature') && { features: [FEATURE] }),
-      ...(differs('priority') && { priority: 3 }),
+      ...(difference === 'priority' && { priority: side === 0 ? 2 : 3 }),
     });
     const own = difference === 'names' ? [side === 0 ? 'job' : 'other'] : ['job', 'other'];
     const names = [...own, 'common', 'plain', 'blocked'];

@@ -100,11 +100,11 @@ function avoidFaultsOfPostgres(history: History): History {
   let { setup, rounds } = history;
 
   // `would_admit` chooses a rival's trial by priority and head start, and not by its due time. So the jobs with limits get
-  // one priority in each lane, and do not sleep.
+  // one priority for each bucket, and do not sleep.
   rounds = rounds.map((round) => ({
     ...round,
     jobs: round.jobs.map((one) =>
-      one.name === 'plain'
+      one.name === 'plain' || setup.difference === 'priority'
         ? one
         : { ...one, priority: setup.difference === 'lane' && one.side === 0 ? 2 : 3 },
     ),
@@ -114,7 +114,7 @@ function avoidFaultsOfPostgres(history: History): History {
   // `rank_against_rivals` does not report that it has left a trial. So `admit` neither asks the bucket to check again soon,
   // nor searches on for other keys. With enough slots and no limit for all keys, the first search reads every key.
   if (setup.shared.hasKey) {
-    setup = { ...setup, extra: setup.extra.hasKey ? setup.extra : {} };
+    setup = { ...setup, extra: setup.extra.rateLimit ? rateByKey(1) : { concurrency: 1, hasKey: true } };
     rounds = rounds.map((round) => ({ ...round, want: 100 }));
   }
   return { setup, rounds, ignoresRecheck: true };

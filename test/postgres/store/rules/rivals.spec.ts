@@ -7,7 +7,7 @@ import { uuidv7 } from 'uuidv7';
 import { type StoreConnection } from '../../../../lib/store/store.js';
 import { createTestStore, type TestStore } from '../../../support/test-store.js';
 import { MINUTE_MS, openBucket, Play } from './both-stores.js';
-import { Contest, type Job, type Setup } from './contest.js';
+import { Contest, type Ending, type Job, type Policy, type Setup } from './contest.js';
 
 const own: Job = { name: 'job', side: 0, key: 'a', priority: 2 };
 const rivals: Job = { ...own, side: 1 };
@@ -30,7 +30,7 @@ describe.each(['postgres', 'memory'] as const)('on the %s store', (kind) => {
   }
 
   /** Opens the breaker of the key "a". The job that fails is due again after the jobs that the test enqueues next. */
-  async function openWithOpenBreaker(shared: Setup['shared']): Promise<Contest> {
+  async function openWithOpenBreaker(shared: Policy): Promise<Contest> {
     const contest = await open({ shared });
     await contest.keepBothClaiming();
     await contest.enqueue([own]);
@@ -72,13 +72,31 @@ describe.each(['postgres', 'memory'] as const)('on the %s store', (kind) => {
     expect(await contest.admit(0, 1)).toMatchObject({ taken: [], waitsForRival: true });
   });
 
-  it('a bucket leaves no permit to an older job of a rival if the key of that job has used up its rate', async () => {
-    const extra = { rateLimit: { max: 1, durationMs: 60 * MINUTE_MS }, hasKey: true };
-    const contest = await open({ shared: { concurrency: 2 }, extra });
+  it.each<[string, Policy, Ending | undefined]>([
+    ['a running job', { concurrency: 1 }, undefined],
+    ['a running job of its key', { concurrency: 1, hasKey: true }, undefined],
+    ['a handler that hangs', { concurrency: 1 }, 'hangs'],
+    ['the rate of its key', { rateLimit: { max: 1, durationMs: 60 * MINUTE_MS }, hasKey: true }, undefined],
+  ])(
+    'a bucket leaves no permit to an older job of a rival if a second limit blocks that job because of %s',
+    async (_, extra, ending) => {
+      const contest = await open({ shared: { concurrency: 2 }, extra });
+      await contest.keepBothClaiming();
+      await contest.enqueue([{ ...rivals, name: 'other' }]);
+      await contest.admit(1, 2);
+      if (ending) await contest.end(contest.running[0]!, ending);
+      const [, younger] = await contest.enqueue([{ ...rivals, name: 'other' }, own]);
+
+      expect(await contest.admit(0, 1)).toMatchObject({ taken: [younger] });
+    },
+  );
+
+  it('a bucket leaves no permit to an older job of a rival if the key of that job is on hold', async () => {
+    const rateLimit = { max: 1, durationMs: MINUTE_MS };
+    const contest = await open({ shared: { concurrency: 1, hasKey: true, rateLimit, hasRateKey: false } });
     await contest.keepBothClaiming();
-    await contest.enqueue([{ ...rivals, name: 'other' }]);
-    await contest.admit(1, 2);
-    const [, younger] = await contest.enqueue([{ ...rivals, name: 'other' }, own]);
+    await contest.change('hold key');
+    const [, younger] = await contest.enqueue([rivals, { ...own, key: 'b' }]);
 
     expect(await contest.admit(0, 1)).toMatchObject({ taken: [younger] });
   });
