@@ -65,12 +65,14 @@ const job: fc.Arbitrary<Job> = fc.record({
 });
 
 function historiesOf(policies: Policy[]): fc.Arbitrary<History> {
-  const [{ breaker, hasKey, hasRateKey = hasKey, concurrency }] = policies as [Policy];
+  const [{ breaker, hasKey, hasRateKey = hasKey, concurrency, isOrdered }] = policies as [Policy];
   const endings: Ending[] = breaker
     ? ['succeeds', 'retries', 'retries', 'retries', 'sleeps']
     : ['succeeds', 'succeeds', 'succeeds', 'retries', 'hangs', 'sleeps', 'sleeps'];
   const changes: Change[] = ['pause extra', 'resume extra', 'resume extra', 'hold extra', 'raise extra'];
-  if (hasKey && concurrency) changes.push('raise key');
+  // Under a raised ordered key, a job may overtake a retry that is not due. PostgreSQL then ranks the key by the retry, and
+  // the memory store by the overtaking job. The manual allows both.
+  if (hasKey && concurrency && !isOrdered) changes.push('raise key');
   if (hasKey && !hasRateKey) changes.push('hold key');
   const round: fc.Arbitrary<Round> = fc.record({
     jobs: fc.array(job, { minLength: 1, maxLength: 4 }),

@@ -101,6 +101,18 @@ describe.each(['postgres', 'memory'] as const)('on the %s store', (kind) => {
     expect(await contest.admit(0, 1)).toMatchObject({ taken: [younger] });
   });
 
+  it('a bucket leaves a permit to an older job of a rival if the key of that job has a raised concurrency', async () => {
+    const rateLimit = { max: 2, durationMs: 60 * MINUTE_MS };
+    const contest = await open({ shared: { concurrency: 1, hasKey: true, rateLimit, hasRateKey: false } });
+    await contest.keepBothClaiming();
+    await contest.change('raise key');
+    await contest.enqueue([rivals]);
+    await contest.admit(1, 2);
+    await contest.enqueue([rivals, { ...own, key: 'b' }]);
+
+    expect(await contest.admit(0, 1)).toMatchObject({ taken: [], waitsForRival: true });
+  });
+
   itFailsOn('memory')(
     'a bucket leaves two permits to two equal rivals that have one free slot each',
     async () => {
