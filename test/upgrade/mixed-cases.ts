@@ -3,6 +3,7 @@ import { type ChildProcess, fork } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { afterAll, beforeAll, describe, expect, it } from '@jest/globals';
 import * as ratchet from 'nestjs-ratchet';
+import { FeatureActivator } from '../../lib/client/feature-activator.js';
 import { Apps } from '../support/module/app.js';
 import {
   compileRelease,
@@ -252,7 +253,8 @@ function describeCases(
       const app = await bootNew({
         context: { capture: () => undefined, run: (_saved, _ctx, next) => next(), tenant: 'id' },
       });
-      await until(() => app.get(ratchet.RatchetMonitor).snapshot().waitingFeatures === undefined);
+      // A boot does not wait long for the activation. Until then, a tenant's job is reserved, and the old node would never run it.
+      await until(() => app.get(FeatureActivator).isActive('tenant'));
       const { id } = await app
         .get(ratchet.JobScheduler)
         .forTenant('acme')
