@@ -22,8 +22,10 @@ export const TEST_STORE = process.env['RATCHET_TEST_STORE'] ?? 'postgres';
 export const STORE_ENTRY = entryOf(TEST_STORE);
 export const HAS_TRANSACTIONS = STORE_ENTRY.hasTransactions;
 /** These two skip their tests on a store that has no transactions. They mark the titles, so that the gate runs the tests on both servers. */
-export const itWithTransactions = markTitles(HAS_TRANSACTIONS ? it : it.skip);
-export const describeWithTransactions = markTitles(HAS_TRANSACTIONS ? describe : describe.skip);
+export const itWithTransactions: typeof it.skip = markTitles(HAS_TRANSACTIONS ? it : it.skip);
+export const describeWithTransactions: typeof describe.skip = markTitles(
+  HAS_TRANSACTIONS ? describe : describe.skip,
+);
 
 /** An empty store for one test or one file. */
 export interface TestStore extends CreatedStore {
@@ -65,11 +67,12 @@ function entryOf(name: string): StoreEntry {
 
 type Declare = (title: string, ...rest: unknown[]) => void;
 
-function markTitles<Jest extends typeof it.skip | typeof describe.skip>(declare: Jest): Jest {
+/** Wraps `it` or `describe`, together with its `each`. */
+function markTitles<Jest>(original: Jest): Jest {
+  const declare = original as Declare & { each(table: unknown[]): Declare };
   const mark =
     (call: Declare): Declare =>
     (title, ...rest) =>
       call(`${title} ${TRANSACTIONS_MARK}`, ...rest);
-  const each = (table: unknown[]): Declare => mark(declare.each(table) as Declare);
-  return Object.assign(mark(declare as Declare), { each }) as unknown as Jest;
+  return Object.assign(mark(declare), { each: (table: unknown[]) => mark(declare.each(table)) }) as Jest;
 }
