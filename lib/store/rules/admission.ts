@@ -21,6 +21,8 @@ const WOKEN_HEAD_START_MS = 0.001;
  * limit.
  */
 const CONFIRMATION_MS = 20;
+/** The search for the jobs of other buckets counts at most this many free slots for each kind of bucket. */
+const MAX_RIVAL_SLOTS = 1_000;
 
 /**
  * One condition that a limit sets for giving out a permit. For example, the concurrency or the rate must allow another
@@ -293,6 +295,23 @@ export function byPosition(a: Position, b: Position): number {
  */
 export function orderedPositionMs(executions: number, createdAt: Date, scheduledAt: Date): number {
   return executions > 0 ? createdAt.getTime() : Math.max(createdAt.getTime(), scheduledAt.getTime());
+}
+
+/**
+ * Groups the rivals that can run the same jobs, and adds up the free slots of each group. A group must be searched as one
+ * bucket, because separate searches would all find the same first jobs.
+ */
+export function groupRivals<Rival extends { readonly kind: string; readonly slots: number }>(
+  rivals: readonly Rival[],
+): { members: [Rival, ...Rival[]]; slots: number }[] {
+  const groups = new Map<string, { members: [Rival, ...Rival[]]; slots: number }>();
+  for (const rival of rivals) {
+    const group = groups.get(rival.kind);
+    group?.members.push(rival);
+    const slots = Math.min(MAX_RIVAL_SLOTS, (group?.slots ?? 0) + rival.slots);
+    groups.set(rival.kind, { members: group?.members ?? [rival], slots });
+  }
+  return [...groups.values()];
 }
 
 /** True if a bucket's handlers and limits are unchanged, so that what its rivals know about the bucket is still right. */

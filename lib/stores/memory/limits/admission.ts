@@ -16,6 +16,7 @@ import {
   chooseAdmissions,
   type DueJob,
   goesFirst,
+  groupRivals,
   type Quota,
   UNCONFIRMED_MS,
   runsSameJobs,
@@ -54,8 +55,8 @@ const MAX_ROUNDS = 5;
 
 interface QueuedCandidate extends Candidate {
   readonly job: MemoryJob;
-  /** The other bucket that would claim this job. Not set for the jobs that the requesting bucket can run. */
-  readonly rival?: Contender;
+  /** The other buckets that could claim this job. Not set for the jobs that the requesting bucket can run. */
+  readonly rivals?: readonly Contender[];
 }
 
 export function admit(data: MemoryData, request: AdmissionRequest, now: Date): AdmissionAnswer {
@@ -157,7 +158,7 @@ function confirmStarts(contender: Contender, uncalledIds: ReadonlySet<string>, n
 function rivalsOf(data: MemoryData, own: Contender, now: Date): QueuedCandidate[] {
   const { cluster } = data;
   const polls = ({ bucket }: AdmissionRequest): boolean => !!cluster.node(bucket.node)?.registration.graceMs;
-  const found = new Map<string, QueuedCandidate>();
+  const rivals: Contender[] = [];
   for (const { contender: rival, ref } of polls(own.request) ? cluster.buckets.values() : []) {
     if (
       !rival?.slots ||
@@ -167,11 +168,14 @@ function rivalsOf(data: MemoryData, own: Contender, now: Date): QueuedCandidate[
     )
       continue;
     if (now.getTime() - (rival.offeredAtMs ?? Infinity) >= OFFER_MS) continue;
-    if (!rival.request.limits.some(({ name }) => own.request.limits.some((limit) => limit.name === name)))
-      continue;
-    const request = { ...rival.request, want: rival.slots, wantAhead: 0, suspect: true, alone: false };
+    if (rival.request.limits.some(({ name }) => own.request.limits.some((limit) => limit.name === name)))
+      rivals.push(rival);
+  }
+  const found = new Map<string, QueuedCandidate>();
+  for (const { members, slots } of groupRivals(rivals)) {
+    const request = { ...members[0].request, want: slots, wantAhead: 0, suspect: true, alone: false };
     for (const { job } of new CandidateSearch(data, request, now).choose(() => []).chosen)
-      if (!canRunJob(data, own.request, job.job)) found.set(job.id, { ...job, rival });
+      if (!canRunJob(data, own.request, job.job)) found.set(job.id, { ...job, rivals: members });
   }
   return [...found.values()];
 }
@@ -210,7 +214,7 @@ class CandidateSearch {
         : [[], []];
     const choice = chooseAdmissions(request, { nowMs: now.getTime(), queues, unlimited, rivals });
     for (const id of choice.leftPermits) this.leftPermits.add(id);
-    for (const { rival } of choice.leftTo) if (rival) rival.offeredAtMs ??= now.getTime();
+    for (const rival of choice.leftTo.flatMap((job) => job.rivals ?? [])) rival.offeredAtMs ??= now.getTime();
     return choice;
   }
 

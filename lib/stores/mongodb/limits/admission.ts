@@ -292,11 +292,7 @@ export class Admitter {
         rivals,
       });
       for (const id of choice.leftPermits) search.leftPermits.add(id);
-      await noteOffers(
-        database,
-        choice.leftTo.flatMap(({ rivalId }) => rivalId ?? []),
-        now,
-      );
+      await noteOffers(database, [...new Set(choice.leftTo.flatMap(({ rivalIds }) => rivalIds ?? []))], now);
       if (choice.chosen.length > 0 || choice.leftPermits.size === 0 || round === MAX_ROUNDS) return choice;
     }
   }

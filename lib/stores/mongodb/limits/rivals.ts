@@ -5,7 +5,7 @@
  */
 import type { Collection, Document } from 'mongodb';
 import type { AdmissionRequest } from '../../../store/limits/limit-store.js';
-import { chooseAdmissions, type DueJob } from '../../../store/rules/admission.js';
+import { chooseAdmissions, type DueJob, groupRivals } from '../../../store/rules/admission.js';
 import type { Database } from '../database.js';
 import { headPipelines, type HeadsRequest, type QueueEntry } from '../queue/heads.js';
 import { readWithBucket } from '../queue/ownership.js';
@@ -29,7 +29,7 @@ export interface Contender {
   readonly offeredAtMs?: number | undefined;
 }
 
-export type RivalCandidate = QueuedCandidate & { readonly rivalId?: string };
+export type RivalCandidate = QueuedCandidate & { readonly rivalIds?: readonly string[] };
 
 export const contendersOf = (database: Database): Collection<Contender> => database.collection('contender');
 
@@ -47,14 +47,22 @@ export async function findRivalJobs(
 ): Promise<RivalCandidate[]> {
   const nowMs = states.now.getTime();
   const found = new Map<string, RivalCandidate>();
-  for (const { _id: rivalId, slots, offeredAtMs = nowMs, features, ...rival } of rivals) {
-    if (slots === 0 || nowMs - offeredAtMs >= OFFER_MS) continue;
-    const request = { ...rival.request, want: slots, wantAhead: 0, suspect: true, floors: {} };
-    const queues = await new CandidateSearch(database, states, { request, features }).find(foreign);
-    const unlimited = queues.length > 0 && (await readUnlimited(database, request, slots, states.now));
-    if (!unlimited) continue;
-    for (const { job } of chooseAdmissions(request, { nowMs, queues, unlimited, rivals: [] }).chosen)
-      found.set(job.id, { ...job, rivalId });
+  const waiting = rivals.filter(
+    ({ slots, offeredAtMs = nowMs }) => slots > 0 && nowMs - offeredAtMs < OFFER_MS,
+  );
+  for (const { members, slots } of groupRivals(waiting)) {
+    const rivalIds = members.map(({ _id }) => _id);
+    // The first member that may claim stands for the group.
+    for (const { features, ...member } of members) {
+      const request = { ...member.request, want: slots, wantAhead: 0, suspect: true, floors: {} };
+      const queues = await new CandidateSearch(database, states, { request, features }).find(foreign);
+      if (queues.length === 0) break;
+      const unlimited = await readUnlimited(database, request, slots, states.now);
+      if (!unlimited) continue;
+      for (const { job } of chooseAdmissions(request, { nowMs, queues, unlimited, rivals: [] }).chosen)
+        found.set(job.id, { ...job, rivalIds });
+      break;
+    }
   }
   return [...found.values()];
 }

@@ -1,5 +1,5 @@
 /**
- * Examples of admissions with rivals that `rivals.property.spec.ts` leaves out. An `it.failing` marks a store that breaks the
+ * Examples of admissions with rivals that `rivals.property.spec.ts` leaves out. An `it.failing` marks where PostgreSQL breaks the
  * manual's rule. Such a fault changes which job starts first, and never exceeds a limit.
  */
 import { afterAll, beforeAll, describe, expect, it } from '@jest/globals';
@@ -13,7 +13,7 @@ const own: Job = { name: 'job', side: 0, key: 'a', priority: 2 };
 const rivals: Job = { ...own, side: 1 };
 
 describe.each(['postgres', 'memory'] as const)('on the %s store', (kind) => {
-  const itFailsOn = (faulty: typeof kind) => (kind === faulty ? it.failing : it);
+  const itFailsOnPostgres = kind === 'postgres' ? it.failing : it;
   let testStore: TestStore;
   let store: StoreConnection;
   let play: Play;
@@ -113,19 +113,16 @@ describe.each(['postgres', 'memory'] as const)('on the %s store', (kind) => {
     expect(await contest.admit(0, 1)).toMatchObject({ taken: [], waitsForRival: true });
   });
 
-  itFailsOn('memory')(
-    'a bucket leaves two permits to two equal rivals that have one free slot each',
-    async () => {
-      const contest = await open({ shared: { concurrency: 3 } });
-      await contest.keepBothClaiming();
-      await contest.addTwin(1);
-      const [, , third] = await contest.enqueue([rivals, rivals, own, own]);
+  it('a bucket leaves two permits to two equal rivals that have one free slot each', async () => {
+    const contest = await open({ shared: { concurrency: 3 } });
+    await contest.keepBothClaiming();
+    await contest.addTwin(1);
+    const [, , third] = await contest.enqueue([rivals, rivals, own, own]);
 
-      expect(await contest.admit(0, 2)).toMatchObject({ taken: [third] });
-    },
-  );
+    expect(await contest.admit(0, 2)).toMatchObject({ taken: [third] });
+  });
 
-  itFailsOn('postgres')(
+  itFailsOnPostgres(
     'a bucket leaves the trial to the job of a rival that has been due the longest, although the rival also has a more urgent job',
     async () => {
       const contest = await openWithOpenBreaker({ breaker: 'all' });
@@ -135,14 +132,14 @@ describe.each(['postgres', 'memory'] as const)('on the %s store', (kind) => {
     },
   );
 
-  itFailsOn('postgres')('a bucket that has left a trial to a rival is told to check again soon', async () => {
+  itFailsOnPostgres('a bucket that has left a trial to a rival is told to check again soon', async () => {
     const contest = await openWithOpenBreaker({ breaker: 'all' });
     await contest.enqueue([rivals, own]);
 
     expect(await contest.admit(0, 1)).toMatchObject({ taken: [], waitsForRival: true });
   });
 
-  itFailsOn('postgres')(
+  itFailsOnPostgres(
     'a bucket that has left the trial of one key to a rival starts a job of another key',
     async () => {
       const contest = await openWithOpenBreaker({ breaker: 'key', hasKey: true });

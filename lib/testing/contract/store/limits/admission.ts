@@ -259,6 +259,21 @@ export function describeConcurrency({ it, itWith, expect }: Cases): void {
     expect((await limited.on(own).admit()).claimed).toEqual([]);
     expect(await limited.on(rival).admitIds(urgent)).toEqual(ids);
   });
+
+  it('admit leaves two permits to two equal nodes that have one free slot each', async (scene) => {
+    const limited = await Limited.declare(scene, { concurrency: 3 });
+    const own = await scene.peer({ graceMs: HOUR_MS });
+    const ownIds = await limited.insert(5);
+    const { claimed } = await limited.on(own).admit({ want: 3 });
+    await limited.insert(2, '', { lane: 'urgent', priority: 4 });
+    for (let count = 0; count < 2; count += 1) {
+      const rival = await scene.peer({ graceMs: HOUR_MS });
+      const bucket = await rival.connection.nodes.openBucket(rival.node.ref, 'urgent');
+      await limited.on(rival).admit({ bucket, want: 1 });
+    }
+    for (const job of claimed) await own.node.settle(job, { outcome: 'succeeded' });
+    expect(await limited.on(own).admitIds()).toEqual([ownIds[3]]);
+  });
 }
 
 export function describeOrder({ it, itWith, expect }: Cases): void {
