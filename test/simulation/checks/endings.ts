@@ -5,6 +5,8 @@ const failedWith = (cause: RegExp) => (ending: Ending) =>
   ending.status === 'failed' && cause.test(ending.error ?? '');
 
 export const isCrashEnding = failedWith(/crash \d+, the budget/);
+export const isCutOff = failedWith(/TRANSACTION_CUT_OFF/);
+export const isStoreFault = failedWith(/STORE_FAULT/);
 export const isExpiry = failedWith(/JOB_EXPIRED/);
 export const isTimeout = failedWith(/JOB_TIMEOUT/);
 export const isUndoFailure = failedWith(/undo failed|UNDO_FAILED/);

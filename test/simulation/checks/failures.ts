@@ -1,8 +1,19 @@
 /** Checks how errors and crashes are counted, when they end a job, and that its failure handler then runs. */
 import { FAILURE_SUFFIX } from '../cluster/observer.js';
-import { type Call } from '../history.js';
-import { isCrashEnding, isExpiry, isTimeout, isUndoFailure, livesOf } from './endings.js';
-import { problem, type Rules } from './facts.js';
+import { type Call, type Ending } from '../history.js';
+import {
+  isCrashEnding,
+  isCutOff,
+  isExpiry,
+  isStoreFault,
+  isTimeout,
+  isUndoFailure,
+  livesOf,
+} from './endings.js';
+import { type Facts, type Job, problem, type Rules } from './facts.js';
+
+/** A job whose outcome the database has refused runs again this many times in a row without using a retry. */
+const MAX_EXCUSED_TRIES = 3;
 
 export const FAILURE_RULES: Rules = {
   *'a job fails permanently exactly when its retries are used up'(facts) {
@@ -30,7 +41,11 @@ export const FAILURE_RULES: Rules = {
           (earlier) => earlier.claimSeq < ending.claimSeq && isUndoFailure(earlier),
         );
         // The time limit can pass while a replay still loads its steps.
-        const hasFailed = call ? call.end === 'threw' || call.abort?.cause === 'timeout' : isTimeout(ending);
+        const hasFailed = call
+          ? call.end === 'threw' ||
+            call.abort?.cause === 'timeout' ||
+            hasFailedCommit(facts, job, call, ending)
+          : isTimeout(ending);
         if (!isContinuedUndo && !isFinal(call) && (retries.length < maxRetries || !hasFailed))
           yield problem(
             `The job failed after ${retries.length} of ${maxRetries} retries: ${ending.error}`,
@@ -154,3 +169,15 @@ export const FAILURE_RULES: Rules = {
     }
   },
 };
+
+/** True if a fault has kept a transactional handler from committing, in a way that uses a retry. */
+function hasFailedCommit(facts: Facts, job: Job, call: Call, ending: Ending): boolean {
+  const released = ending.executions.filter(
+    ({ claimSeq, outcome }) => outcome === 'released' && claimSeq < call.claimSeq,
+  );
+  return (
+    job.definition.isTransactional === true &&
+    facts.faults(call.fromMs, facts.executionOf(call)!.endedMs, call.node).length > 0 &&
+    (isCutOff(ending) || (isStoreFault(ending) && released.length >= MAX_EXCUSED_TRIES))
+  );
+}
