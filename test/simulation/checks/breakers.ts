@@ -147,13 +147,14 @@ export const BREAKER_RULES: Rules = {
         const { debounce, chunk } = job.definition;
         const isFree =
           !debounce && !chunk && job.limits.every(({ concurrency, rate }) => !concurrency && !rate);
-        if (!isFree || certainFailuresOf(facts, job, before.call) === 0 || !isUntouched(facts, job)) continue;
+        if (!isFree || certainFailuresOf(facts, job, before.call) === 0 || !isUntouched(facts, job, trial))
+          continue;
         // A trial that fails permanently keeps its due time, so that its undo starts at once.
         if (isUndo(facts, call, job) && !isUndo(facts, before.call, job)) continue;
         const skipped = facts.jobs.find(
           (other) =>
             other.definition === job.definition &&
-            isUntouched(facts, other) &&
+            isUntouched(facts, other, trial) &&
             hasWaited(facts, other, before, trial),
         );
         if (skipped) yield problem(`The job was the trial of ${name} twice in a row.`, job, skipped);
@@ -188,11 +189,13 @@ function blocksUntilMs(facts: Facts, { reports }: Breaker, { admission }: Trial)
   );
 }
 
-/** True if the app has enqueued the job, and nobody has changed when the job is due. */
-function isUntouched(facts: Facts, job: Job): boolean {
+/** True if the app has enqueued the job, and nobody has changed when the job is due before the trial was claimed. */
+function isUntouched(facts: Facts, job: Job, { admission }: Trial): boolean {
   return (
     facts.enqueueOf(job) !== undefined &&
-    facts.requestsOn(job, 'reschedule', 'pause', 'cancel', 'redrive').length === 0
+    facts
+      .requestsOn(job, 'reschedule', 'pause', 'cancel', 'redrive')
+      .every(({ fromMs }) => fromMs > admission.toMs)
   );
 }
 
