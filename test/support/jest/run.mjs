@@ -6,10 +6,18 @@ import { buildArgv, run } from 'jest';
 import { SUITES } from './suites.mjs';
 
 const OPTION = '--suite=';
-const given = process.argv.slice(2);
+const given = process.argv
+  .slice(2)
+  .map((argument, index, all) => (all[index - 1] === '--suite' ? OPTION + argument : argument))
+  .filter((argument, index, all) => argument !== '--suite' || index === all.length - 1);
 const forJest = given.filter((argument) => !argument.startsWith(OPTION));
+// Jest rejects an unknown option only without an equals sign, so `--suites=slow` would run the quick suite.
+await buildArgv(forJest.flatMap((argument) => /^(--[^=]+)=(.*)/s.exec(argument)?.slice(1) ?? argument));
 const { _: paths, testPathPatterns, testNamePattern } = await buildArgv(forJest);
-const named = given.findLast((argument) => argument.startsWith(OPTION))?.slice(OPTION.length);
+// npm keeps an option that comes before `--` for itself, and passes it on in the environment.
+const named =
+  given.findLast((argument) => argument.startsWith(OPTION))?.slice(OPTION.length) ??
+  process.env.npm_config_suite;
 
 if (named !== undefined && !Object.hasOwn(SUITES, named)) {
   console.error(`--suite must be one of ${Object.keys(SUITES).join(', ')}, but it is "${named}".`);
