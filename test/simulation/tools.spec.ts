@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { afterAll, afterEach, describe, expect, it, jest } from '@jest/globals';
 import { DefaultRetryPolicy } from '../../lib/jobs/retry-policy.js';
 import { explainFailure, explainSavedFailure } from './explain-failure.js';
-import { readSavedWorkloads } from './saved-workloads.js';
+import { readSavedWorkloads, SEEDS } from './saved-workloads.js';
 import { simulate } from './simulate.js';
 import { readOptions } from './tools/options.js';
 import { generateWorkload } from './workload/generate.js';
@@ -47,6 +47,11 @@ describe('the command of the simulation', () => {
     expect(readOptions(['--from', '9', '--count', '5'])).toMatchObject({ first: 9, count: 5 });
   });
 
+  it('accepts the workload of each fixed seed', () => {
+    for (const seed of SEEDS)
+      expect(readOptions(['--workload', save('seed.json', generateWorkload(seed))]).first).toBe(seed);
+  });
+
   it.each([
     ['one seed and a count', () => ['--seed', '3', '--count', '5'], '--seed cannot be combined with --count'],
     ['a count of 0', () => ['--count', '0'], '--count must be a whole number above 0, but it is "0"'],
@@ -66,6 +71,17 @@ describe('the command of the simulation', () => {
       'a misspelt event',
       () => ['--workload', save('typo.json', { events: [{ kind: 'kil' }] })],
       'it is "kil"',
+    ],
+    ['a misspelt field', () => ['--workload', save('field.json', { reach: [] })], 'it is "reach"'],
+    [
+      'an event without a time',
+      () => ['--workload', save('time.json', { events: [{ kind: 'redrive', at: 1 }] })],
+      'atMs must be a number',
+    ],
+    [
+      'a fault of an unknown node',
+      () => ['--workload', save('node.json', { events: [{ kind: 'kill', atMs: 1, node: 'n9' }] })],
+      'it is "n9"',
     ],
   ])('refuses %s', (_, args, message) => {
     expect(() => readOptions(args())).toThrow(message);

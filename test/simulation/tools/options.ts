@@ -17,6 +17,7 @@ export interface Options {
   readonly keepsGoing: boolean;
 }
 
+const FIELDS = 'seed durationMs settings nodes limits definitions events reaches withBothDefaults'.split(' ');
 const EVENT_KINDS: Record<Event['kind'], true> = {
   ...{
     enqueue: true,
@@ -92,17 +93,27 @@ function readWorkloads(file: string, only = ''): SavedWorkload[] {
   }
   const chosen = all.filter(({ title }) => title.includes(only));
   if (chosen.length === 0) throw new Error(`${file} has no workload with "${only}" in its title.`);
-  for (const { workload } of chosen) checkEvents(file, workload);
+  for (const { workload } of chosen) checkWorkload(file, workload);
   return chosen;
 }
 
-function checkEvents(file: string, { events }: Workload): void {
-  const kinds = events.map(({ kind }) => kind);
-  for (const kind of kinds)
-    if (!Object.hasOwn(EVENT_KINDS, kind))
-      throw new Error(
-        `${file}: the kind of an event must be one of ${Object.keys(EVENT_KINDS).join(', ')}, but it is "${kind}".`,
-      );
-  if (!kinds.includes('enqueue') && !kinds.includes('schedule'))
+function checkWorkload(file: string, workload: Workload): void {
+  const requireOneOf = (what: string, allowed: readonly string[], given: string): void => {
+    if (!allowed.includes(given))
+      throw new Error(`${file}: ${what} must be one of ${allowed.join(', ')}, but it is "${given}".`);
+  };
+  const { events, nodes, definitions } = workload;
+  const processes = ['all', 'web', ...nodes.map(({ id }) => id)];
+  const names = definitions.map(({ name }) => name);
+  for (const field of Object.keys(workload)) requireOneOf('a field of a workload', FIELDS, field);
+  for (const event of events) {
+    requireOneOf('the kind of an event', Object.keys(EVENT_KINDS), event.kind);
+    if (!Number.isFinite(event.atMs))
+      throw new Error(`${file}: atMs must be a number, but the event is ${JSON.stringify(event)}.`);
+    if ('node' in event && event.kind !== 'enqueue')
+      requireOneOf('the node of a fault', processes, event.node);
+    if ('definition' in event) requireOneOf('the definition of an event', names, event.definition);
+  }
+  if (!events.some(({ kind }) => kind === 'enqueue' || kind === 'schedule'))
     throw new Error(`${file} would check nothing. Add an event of the kind "enqueue" or "schedule".`);
 }

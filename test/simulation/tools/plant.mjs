@@ -1,8 +1,6 @@
 /**
  * Measures how strong the simulation is. It plants one fault at a time in a compiled copy of the library, and runs workloads until a
  * rule breaks. The source is never changed.
- *
- *     npm run simulate:faults -- [--faults <file>] [--only <text>] [--run tests | --run saved | --from <seed> --count <seeds>]
  */
 import { spawnSync } from 'node:child_process';
 import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
@@ -10,6 +8,9 @@ import { basename, dirname, join } from 'node:path';
 import { parseArgs } from 'node:util';
 import { compileFolder } from '../../support/compile.mjs';
 import { buildSimulation, ROOT } from './build.mjs';
+
+const USAGE = `Usage: npm run simulate:faults -- [--faults <file>] [--only <text>] [--run tests | --run saved | --from <seed> --count <seeds>]
+docs/simulation.md describes the options.`;
 
 /** Generated seeds must find this share of the faults. */
 const SHARE_OF_SEEDS = 0.9;
@@ -21,7 +22,7 @@ const MAX_MS_OF_TESTS = 300_000;
 /** Remembers which saved workload has found each fault. That workload runs first the next time, which only saves time. */
 const FINDERS_FILE = join(ROOT, '.ratchet', 'simulation-finders.json');
 
-const { search, faults } = readArguments();
+const { search, faults } = readArgumentsOrExit();
 const finders = existsSync(FINDERS_FILE) ? JSON.parse(readFileSync(FINDERS_FILE, 'utf8')) : {};
 const { folder } = buildSimulation();
 
@@ -59,6 +60,15 @@ if (search.run === 'seeds') {
   process.exitCode = results.filter(({ title }) => title).length / faults.length >= SHARE_OF_SAVED ? 0 : 1;
 }
 
+function readArgumentsOrExit() {
+  try {
+    return readArguments();
+  } catch (error) {
+    console.error(`${error.message}\n${USAGE}`);
+    process.exit(2);
+  }
+}
+
 function readArguments() {
   const text = { type: 'string' };
   const { values } = parseArgs({ options: { faults: text, only: text, run: text, from: text, count: text } });
@@ -71,7 +81,7 @@ function readArguments() {
     if (run !== 'seeds' && name in values) throw new Error(`--run ${run} cannot be combined with --${name}.`);
   }
   const names = readdirSync(import.meta.dirname).filter((name) =>
-    run === 'seeds' ? name === 'planted-faults.json' : name.endsWith('-faults.json'),
+    run === 'seeds' && !only ? name === 'planted-faults.json' : name.endsWith('-faults.json'),
   );
   const files =
     values.faults === undefined ? names.map((name) => join(import.meta.dirname, name)) : [values.faults];
@@ -79,8 +89,9 @@ function readArguments() {
     .flatMap((file) =>
       JSON.parse(readFileSync(file, 'utf8')).map((each) => ({ ...each, list: basename(file) })),
     )
-    .filter(({ fault }) => new RegExp(only).test(fault));
-  if (faults.length === 0) throw new Error(`--only must match the name of a fault, but it is "${only}".`);
+    .filter(({ fault }) => fault.includes(only));
+  if (faults.length === 0)
+    throw new Error(`--only must be part of the name of a fault, but it is "${only}".`);
   return { search: { run, from: Number(from), count: Number(count) }, faults };
 }
 
