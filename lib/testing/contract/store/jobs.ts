@@ -203,6 +203,24 @@ export function describeJobs({ it, itWith, itWithout, expect }: Cases): void {
     expect(await view(job)).toMatchObject({ status: 'running', claimSeq: job.claimSeq });
   });
 
+  it('a running job that was asked to pause becomes paused when it is rescued', async (scene) => {
+    const job = await scene.node.claimOne();
+    await scene.jobs.control({ kind: 'pause' }, { ids: [job.id] });
+    await scene.node.crash();
+    expect(await scene.view(job)).toMatchObject({ status: 'paused', crashes: 1 });
+  });
+
+  itWith('claimAhead')(
+    'a job that was claimed ahead and asked to pause becomes paused when it is rescued',
+    async ({ node, jobs, view }) => {
+      const job = await node.inserted();
+      expect(idsOf((await node.exchange({ wantAhead: 1 })).claimed)).toEqual([job.id]);
+      await jobs.control({ kind: 'pause' }, { ids: [job.id] });
+      await node.crash();
+      expect(await view(job)).toMatchObject({ status: 'paused', crashes: 0 });
+    },
+  );
+
   itWith('buckets')(
     'agreeOnPriorities disables only the priorities that every node of a lane has disabled',
     async ({ connection }) => {

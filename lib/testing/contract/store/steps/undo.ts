@@ -152,6 +152,13 @@ export function describeUndo({ it, itWith, expect }: Cases): void {
     expect(await scene.view(job)).toMatchObject({ status: 'pending', undoing: true, crashes: 0 });
   });
 
+  it('a job that was asked to pause is paused before its undo when it exceeds maxCrashRedeliveries', async (scene) => {
+    const [job, { nodes }] = [await claimJobWithCompensation(scene), scene.connection];
+    await scene.jobs.control({ kind: 'pause' }, { ids: [job.id] });
+    await nodes.rescueOwn(await nodes.registerNode(registrationOf({ id: scene.node.ref.id })), 0);
+    expect(await scene.view(job)).toMatchObject({ status: 'paused', undoing: true });
+  });
+
   itWith('countWorkflows')('countWorkflows counts the jobs that a cancel would undo', async (scene) => {
     await claimJobWithCompensation(scene);
     const plain = await scene.node.claimOne();
