@@ -78,8 +78,7 @@ export interface Request<Asked extends Action = Action> extends Span {
   errorCode?: string;
 }
 
-/** A time in which a process, or the called service, was not healthy. */
-/** The time from a call of `unregister` until the next `register` has resolved. */
+/** The time from a call of `unregister`, or from a boot without the handler, until the next `register` has resolved. */
 export interface Absence extends Span {
   readonly node: string;
   readonly process: string;
@@ -89,6 +88,7 @@ export interface Absence extends Span {
   returnedMs?: number;
 }
 
+/** A time in which a process, or the called service, was not healthy. */
 export interface Disturbance extends Span {
   readonly kind: Fault['kind'];
   readonly node: string;

@@ -1,6 +1,6 @@
 /** Checks what a node runs: its slots and lanes, its chunks, and the order of its claims. */
 import { FLOOD, priorityRank } from '../workload/workload.js';
-import { type JobSnapshot } from '../history.js';
+import { type JobSnapshot, overlaps } from '../history.js';
 import { AFTERMATH_MS, type Job, problem, REACTION_MS, type Rules } from './facts.js';
 import { countLimitUses } from './limit-use.js';
 
@@ -56,8 +56,14 @@ export const NODE_RULES: Rules = {
       const [beforeMs, afterMs] = [fromMs - AFTERMATH_MS, toMs + REACTION_MS];
       const sample = samples.find((each) => each.fromMs > fromMs && each.toMs < toMs);
       if (facts.faults(beforeMs, afterMs, node).length > 1) continue;
+      // A change of any limit releases all buffered jobs with limits, whether or not the node was frozen.
+      const hasLimitChanged = [
+        ...facts.requests('setLimit', 'pauseLimit', 'holdLimit'),
+        ...facts.history.reports.filter(({ change }) => !['none', 'freed'].includes(change)),
+      ].some((change) => overlaps(change, fromMs, afterMs));
       for (const [id, seen] of sample?.jobs ?? []) {
         const job = facts.job(id);
+        if (hasLimitChanged && job?.limits.length) continue;
         if (!job || seen.status !== 'running' || seen.node?.split('.')[0] !== node) continue;
         const hasStarted = job.calls.some(({ claimSeq }) => claimSeq === seen.claimSeq);
         if (!hasStarted && facts.requestsOn(job, 'cancel').length === 0)

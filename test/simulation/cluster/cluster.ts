@@ -159,8 +159,7 @@ export class Cluster {
     const { history, workload } = this;
     const handlers = app.get(RatchetHandlers);
     if (process.isFrozen || !handlers.has(definition)) return;
-    const absence: Absence = { ...history.begin(), node: process.node, process: process.name, definition };
-    history.absences.push(absence);
+    const absence = this.#beginAbsence(process, definition);
     this.track(handlers.unregister(definition).then(() => (absence.stoppedMs = history.nowMs)));
     if (forMs > 0) await process.sleep(forMs);
     absence.returnedMs = history.nowMs;
@@ -171,6 +170,12 @@ export class Cluster {
       workload.definitions.find(({ name }) => name === definition)!,
     );
     absence.toMs = history.nowMs;
+  }
+
+  #beginAbsence({ node, name }: SimulatedProcess, definition: string): Absence {
+    const absence = { ...this.history.begin(), node, process: name, definition };
+    this.history.absences.push(absence);
+    return absence;
   }
 
   async #restart(machine: Machine, how: 'kill' | 'drain', downMs: number): Promise<void> {
@@ -201,6 +206,8 @@ export class Cluster {
       span.end ??= 'killed';
       span.toMs = Math.min(span.toMs, this.history.nowMs);
     }
+    for (const absence of this.history.absences)
+      if (absence.process === process.name) absence.toMs = Math.min(absence.toMs, this.history.nowMs);
     if (!this.#open.has(app)) return;
     this.track(
       app
@@ -252,9 +259,14 @@ export class Cluster {
         if (!process.isKilled) history.endEvents.push({ jobId, status });
       });
     machine.up = { app, process };
+    const late = (plan && registersLate ? workload.definitions : []).map(
+      (definition) => [definition, this.#beginAbsence(process, definition.name)] as const,
+    );
     await app.get(RatchetRuntime).start();
-    for (const each of plan && registersLate ? workload.definitions : [])
-      await registerHandler(world, process, app, each, each.hasFailureHandler);
+    for (const [definition, absence] of late) {
+      await registerHandler(world, process, app, definition, definition.hasFailureHandler);
+      absence.toMs = history.nowMs;
+    }
   }
 
   #workerOptions({ concurrency, serveLanes, mailSlots }: NodePlan): Partial<RatchetModuleOptions> {
