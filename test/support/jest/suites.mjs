@@ -47,6 +47,11 @@ const within =
 /** `itWithTransactions` and `describeWithTransactions` add this text to their titles. */
 export const TRANSACTIONS_MARK = '#transactions';
 
+/** The gate leaves the upgrades from releases before 0.3.0, and the seeds 7 to 12, to the full run. */
+const GATE_TITLES =
+  /^(?!.*(schema-(6|11|19)\.sql|mongodb-1\.jsonl|a node of version 0\.2\.0|workload of seed ([7-9]|1[0-2])$))/
+    .source;
+
 /**
  * The suites that a plain `.ci/run` adds to `npm test`: what the memory store cannot show, as far as it fits into the gate's time.
  * A path is a file, or a folder if it ends with a slash. The store's contract runs on PostgreSQL in `npm test` already.
@@ -60,6 +65,7 @@ export const GATE = {
       'test/simulation/servers/',
       'test/upgrade/upgrade.spec.ts',
     ],
+    title: GATE_TITLES,
   },
   'gate-mongodb': {
     store: 'mongodb',
@@ -70,11 +76,12 @@ export const GATE = {
       'test/mongodb/upgrade.spec.ts',
       'test/simulation/servers/',
     ],
+    title: GATE_TITLES,
   },
   'gate-postgres-transactions': { store: 'postgres', paths: ['test/behaviour/'], title: TRANSACTIONS_MARK },
   'gate-mongodb-transactions': { store: 'mongodb', paths: ['test/behaviour/'], title: TRANSACTIONS_MARK },
   'gate-postgres-chaos': { paths: ['test/chaos/every-version/mix.spec.ts'] },
-  'gate-mongodb-chaos': { paths: ['test/mongodb/chaos/mix.spec.ts'] },
+  'gate-mongodb-chaos': { paths: ['test/mongodb/chaos/mix.spec.ts'], title: 'plain jobs end once' },
 };
 
 const gateSuites = Object.entries(GATE).map(([name, { paths, ...suite }]) => [
@@ -84,7 +91,7 @@ const gateSuites = Object.entries(GATE).map(([name, { paths, ...suite }]) => [
 
 /**
  * `includes` chooses a suite's files, and `store` is for those of them that take any store. With `title`, the suite runs only the
- * tests whose full title contains that text.
+ * tests whose full title matches that regular expression.
  */
 export const SUITES = {
   quick: { includes: (spec) => within(...ON_MEMORY, 'test/smoke')(spec) && isQuick(spec) },
