@@ -22,7 +22,8 @@ const HIDDEN_KEYS = new Set([
 
 type Hiders = {
   readonly [Route in keyof ReadAnswers]:
-    ((answer: ReadAnswers[Route]) => Promise<ReadAnswers[Route]>) | 'has no values';
+    | ((answer: ReadAnswers[Route]) => Promise<ReadAnswers[Route]>)
+    | 'has no values';
 };
 
 export class HiddenValues {

@@ -56,7 +56,10 @@ export interface RatchetDashboardOptions<Request = DashboardRequest> {
    * @defaultValue no guard, so only requests from localhost are accepted
    */
   readonly guard?:
-    DashboardGuardFunction<Request> | DashboardGuard<Request> | Type<DashboardGuard<Request>> | undefined;
+    | DashboardGuardFunction<Request>
+    | DashboardGuard<Request>
+    | Type<DashboardGuard<Request>>
+    | undefined;
 }
 
 /** Options of {@link RatchetDashboardModule.forRootAsync}. */

@@ -311,7 +311,12 @@ export type TreatmentTable<Part> = {
 type Method = (...parameters: never[]) => unknown;
 type Methods<T> = { [Key in keyof T as NonNullable<T[Key]> extends Method ? Key : never]: T[Key] };
 type BuiltIn =
-  Method | Date | URL | readonly unknown[] | ReadonlyMap<unknown, unknown> | ReadonlySet<unknown>;
+  | Method
+  | Date
+  | URL
+  | readonly unknown[]
+  | ReadonlyMap<unknown, unknown>
+  | ReadonlySet<unknown>;
 /** Keeps the objects that have methods, and drops plain data. */
 type PartIn<T> = T extends BuiltIn
   ? never

@@ -33,7 +33,7 @@ export interface ChunkOptions<Payload = unknown> {
    * @param context - The value that the module option `context` has saved with the job, if any.
    * @defaultValue none
    */
-  // eslint-disable-next-line @typescript-eslint/no-invalid-void-type -- the function is called without its object
+  // oxlint-disable-next-line typescript/no-invalid-void-type -- the function is called without its object
   key?(this: void, payload: Payload, context?: unknown): ChunkKey;
   /**
    * Retries in smaller chunks, so that one bad job does not take the others to the dead letter.
@@ -92,7 +92,7 @@ export abstract class ChunkContext {
  */
 export type ChunkResults<Result> = unknown extends Result
   ? unknown
-  : // eslint-disable-next-line @typescript-eslint/no-invalid-void-type -- a definition can declare the result void
+  : // oxlint-disable-next-line typescript/no-invalid-void-type -- a definition can declare the result void
     [Result] extends [void]
     ? unknown
     : readonly (Result | undefined)[];

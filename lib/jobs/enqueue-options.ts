@@ -181,7 +181,8 @@ export type BufferedEnqueueOptions<Transaction = never> = EnqueueOverrides &
  * take it from.
  */
 export type EnqueueNamedOptions<Transaction = DefaultTransaction> = (
-  EnqueueOptions<Transaction> | BufferedEnqueueOptions<Transaction>
+  | EnqueueOptions<Transaction>
+  | BufferedEnqueueOptions<Transaction>
 ) & {
   /**
    * For `enqueueNamed`: the version of the payload's format.

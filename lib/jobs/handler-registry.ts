@@ -107,7 +107,7 @@ export abstract class HandlerRegistry {
   /** Returns the handlers that run stored jobs. The methods of schedules with scope `node` are not included. */
   abstract all(): readonly RegisteredHandler[];
   /** Returns the definition of a job whose handler is in this process, but belongs to another instance. */
-  // eslint-disable-next-line @typescript-eslint/no-unused-vars -- a registry without other instances needs no name
+  // oxlint-disable-next-line no-unused-vars -- a registry without other instances needs no name
   findElsewhere(name: string): JobDefinition | undefined {
     return undefined;
   }

@@ -294,7 +294,7 @@ export type JobDecorator<Out, Result, Context = JobContext<Out>> = <
  *
  * @typeParam P - The payload that the handler receives.
  */
-// eslint-disable-next-line @typescript-eslint/no-unsafe-declaration-merging -- see the interface below
+// oxlint-disable-next-line typescript/no-unsafe-declaration-merging -- see the interface below
 export abstract class JobContext<out P = unknown> {
   abstract readonly jobId: string;
   /** The name of the job's definition. */
@@ -383,7 +383,7 @@ export abstract class JobContext<out P = unknown> {
     ...args: EnqueueArgs<NoInfer<In>, ChildEnqueueOptions<TransactionOption>>
   ): Promise<JobHandle<Result>>;
 
-  /* eslint-disable @typescript-eslint/no-unused-vars -- the defaults are for contexts that apps have written */
+  /* oxlint-disable no-unused-vars -- the defaults are for contexts that apps have written */
   /**
    * Runs `run` and records its result. When the job continues after a crash, a retry or a wait, the handler starts
    * again at its first line, and this call returns the recorded result without calling `run`. A step that was
@@ -515,12 +515,12 @@ export abstract class JobContext<out P = unknown> {
   cancel(reason: string): never {
     throw new StepsUnsupportedError('ctx.cancel', NEEDS_RATCHET_CONTEXT);
   }
-  /* eslint-enable @typescript-eslint/no-unused-vars */
+  /* oxlint-enable no-unused-vars */
 }
 
 // These fields are optional, so that the contexts that apps have written still compile. They are in an interface,
 // because a getter cannot override a field of a class.
-// eslint-disable-next-line @typescript-eslint/no-unused-vars
+// oxlint-disable-next-line typescript/no-unsafe-declaration-merging, no-unused-vars
 export interface JobContext<out P = unknown> {
   /** When the job was enqueued. For a debounced job, this is the time of the first call. Ratchet always sets it. */
   readonly createdAt?: Date;
@@ -550,7 +550,7 @@ function noSteps(method: string): Promise<never> {
  *
  * @typeParam P - The payload that the handler receives.
  */
-// eslint-disable-next-line @typescript-eslint/no-unsafe-declaration-merging -- see the interface below
+// oxlint-disable-next-line typescript/no-unsafe-declaration-merging -- see the interface below
 export abstract class TransactionalJobContext<out P = unknown> extends JobContext<P> {
   /**
    * The `EntityManager` of the transaction that also commits the job's outcome. The manager is valid until the handler
@@ -561,7 +561,7 @@ export abstract class TransactionalJobContext<out P = unknown> extends JobContex
 }
 
 // This interface adds the field `transaction`, because a class cannot make a field optional on a condition.
-// eslint-disable-next-line @typescript-eslint/no-empty-object-type, @typescript-eslint/no-unused-vars
+// oxlint-disable-next-line typescript/no-unsafe-declaration-merging, typescript/no-empty-object-type, no-unused-vars
 export interface TransactionalJobContext<out P = unknown> extends TransactionField {}
 
 /**

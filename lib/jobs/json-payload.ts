@@ -11,7 +11,9 @@
 export type JsonPrimitive = string | number | boolean | null;
 /** Any value that survives a round trip through JSON. */
 export type JsonValue =
-  JsonPrimitive | readonly JsonValue[] | { readonly [key: string]: JsonValue | undefined };
+  | JsonPrimitive
+  | readonly JsonValue[]
+  | { readonly [key: string]: JsonValue | undefined };
 
 type AnyFunction = (...parameters: never) => unknown;
 type AnyConstructor = abstract new (...parameters: never) => unknown;

@@ -164,9 +164,11 @@ export interface LimitDefinition<Payload = unknown, Key = LimitKey<Payload>> {
   readonly name: string;
   readonly perTenant?: boolean | undefined;
   readonly concurrency:
-    { readonly limit: number; readonly key: Key | undefined; readonly order: LimitOrder } | undefined;
+    | { readonly limit: number; readonly key: Key | undefined; readonly order: LimitOrder }
+    | undefined;
   readonly rateLimit:
-    { readonly max: number; readonly durationMs: number; readonly key: Key | undefined } | undefined;
+    | { readonly max: number; readonly durationMs: number; readonly key: Key | undefined }
+    | undefined;
   readonly breaker?:
     | (BreakerNumbers & { readonly key?: Key | undefined; readonly scope?: BreakerOptions['scope'] })
     | undefined;

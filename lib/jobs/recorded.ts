@@ -24,11 +24,11 @@ export type Recorded<T> = unknown extends T
       : Stored<Awaited<Emitted>>
     : Stored<T>;
 
-/* eslint-disable @typescript-eslint/no-invalid-void-type, @typescript-eslint/no-wrapper-object-types -- these are among the values to describe */
+/* oxlint-disable typescript/no-invalid-void-type, typescript/no-wrapper-object-types -- these are among the values to describe */
 type Nothing = undefined | void;
 type Boxed = String | Number | Boolean;
 type BoxedBigInt = BigInt;
-/* eslint-enable @typescript-eslint/no-invalid-void-type, @typescript-eslint/no-wrapper-object-types */
+/* oxlint-enable typescript/no-invalid-void-type, typescript/no-wrapper-object-types */
 
 type AnyFunction = (...parameters: never) => unknown;
 type LeftOut = AnyFunction | (abstract new (...parameters: never) => unknown) | symbol;

@@ -4,7 +4,7 @@
  */
 
 // The directive below is a doc comment so that it is kept in the .d.ts file, which must compile without TypeORM.
-// eslint-disable-next-line @typescript-eslint/ban-ts-comment
+// oxlint-disable-next-line typescript/ban-ts-comment
 /** @ts-ignore an optional peer */
 import type * as TypeOrm from 'typeorm';
 
@@ -64,7 +64,7 @@ export type TransactionOption = AnyTransaction | false | null;
  *   }
  * }
  */
-// eslint-disable-next-line @typescript-eslint/no-empty-object-type -- apps add the members
+// oxlint-disable-next-line typescript/no-empty-object-type -- apps add the members
 export interface RatchetTypes {}
 
 /** The transaction type that the app has declared in {@link RatchetTypes}, or else `Otherwise`. */

@@ -104,7 +104,7 @@ export abstract class JobStore implements JobRecords<StoreTransaction>, JobQueue
 
   abstract insert(jobs: readonly NewJob[], transaction?: StoreTransaction): Promise<readonly Inserted[]>;
 
-  // eslint-disable-next-line @typescript-eslint/no-unused-vars
+  // oxlint-disable-next-line no-unused-vars
   insertClaimed(bucket: BucketRef, jobs: readonly NewJob[]): Promise<readonly ClaimedJob[]> {
     return Promise.resolve([]);
   }
@@ -128,7 +128,7 @@ export abstract class JobStore implements JobRecords<StoreTransaction>, JobQueue
    * Returns which of the given transactions and savepoints have ended. The default suits a store whose `enlist` returns
    * no ids.
    */
-  // eslint-disable-next-line @typescript-eslint/no-unused-vars
+  // oxlint-disable-next-line no-unused-vars
   transactionEnds(ids: readonly string[]): Promise<readonly EndedTransaction[]> {
     return Promise.resolve([]);
   }
@@ -136,7 +136,7 @@ export abstract class JobStore implements JobRecords<StoreTransaction>, JobQueue
    * Returns the id of the savepoint, or else of the transaction, in which the job has just been inserted. The default
    * returns `undefined`.
    */
-  // eslint-disable-next-line @typescript-eslint/no-unused-vars
+  // oxlint-disable-next-line no-unused-vars
   writerOf(transaction: StoreTransaction, jobId: string): Promise<string | undefined> {
     return Promise.resolve(undefined);
   }
@@ -168,7 +168,7 @@ export abstract class JobStore implements JobRecords<StoreTransaction>, JobQueue
     return withFoundStates(this, await this.ended(ids, everywhere), marks);
   }
 
-  /* eslint-disable @typescript-eslint/no-unused-vars */
+  /* oxlint-disable no-unused-vars */
   appendLogs(lines: readonly StoredLogLine[], limits: LogLimits): Promise<void> {
     const problem =
       'needs a jobStore that keeps logs. Implement appendLogs, logs and deleteLogs in your jobStore, or remove keepLogs.';
@@ -183,7 +183,7 @@ export abstract class JobStore implements JobRecords<StoreTransaction>, JobQueue
   deleteSteps(ids: readonly string[]): Promise<void> {
     return Promise.resolve();
   }
-  /* eslint-enable @typescript-eslint/no-unused-vars */
+  /* oxlint-enable no-unused-vars */
 
   /** Checks whether a claim is still held. The check runs on the given connection, and takes no locks. */
   abstract stands(

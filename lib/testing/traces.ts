@@ -14,7 +14,11 @@ import type { SignalRef, TestTraces } from '../store/upkeep/test-support.js';
 
 /** The reasons why a method is not recorded. The data of a job is erased together with that job. */
 type Unrecorded =
-  'only reads' | 'only deletes' | 'belongs to a job' | 'is recorded earlier' | 'is a lasting setting';
+  | 'only reads'
+  | 'only deletes'
+  | 'belongs to a job'
+  | 'is recorded earlier'
+  | 'is a lasting setting';
 
 export class Traces {
   readonly signals: SignalRef[] = [];

@@ -279,7 +279,12 @@ export async function createPostgresNode(
 }
 
 /** A promise with its ends. */
-export function deferred<T = void>(): { promise: Promise<T>; resolve: (value: T) => void } {
+export interface Deferred<T = void> {
+  promise: Promise<T>;
+  resolve: (value: T) => void;
+}
+
+export function deferred<T = void>(): Deferred<T> {
   let resolve!: (value: T) => void;
   const promise = new Promise<T>((done) => (resolve = done));
   return { promise, resolve };

@@ -42,7 +42,9 @@ export function cronOptionsOf(method: unknown): object | undefined {
 export function refuseLocalCron(modules: ModulesContainer): void {
   for (const { providers } of modules.values()) {
     const options = providers.get(SCHEDULE_MODULE_OPTIONS)?.instance as
-      { readonly cronJobs?: unknown } | null | undefined;
+      | { readonly cronJobs?: unknown }
+      | null
+      | undefined;
     if (options?.cronJobs) throw new CronStillLocalError();
   }
 }

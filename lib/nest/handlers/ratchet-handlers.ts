@@ -43,7 +43,7 @@ export type HandlerTypes<Job, Payload> = [Job] extends [JobDefinition<infer In, 
   : { definition: JobDefinition<Payload, Payload>; result: unknown; policy: JobPolicy<Payload> };
 
 /** The fields that Ratchet always sets, although `JobContext` declares them as optional. */
-// eslint-disable-next-line @typescript-eslint/no-empty-object-type -- errors show an interface by its name
+// oxlint-disable-next-line typescript/no-empty-object-type -- errors show an interface by its name
 interface AttemptFields extends Required<Pick<JobContext, 'createdAt' | 'maxRetries' | 'isLastAttempt'>> {}
 
 /** Lets the compiler infer `T` from `Shape`, and requires nothing of the argument. */

@@ -286,7 +286,7 @@ export abstract class LimitStore {
    * Returns the names of the jobs in a lane that are only waiting for a free slot, because their limits would let them
    * start. Must finish in bounded time, however many jobs are waiting.
    */
-  // eslint-disable-next-line @typescript-eslint/no-unused-vars -- named for those who override it
+  // oxlint-disable-next-line no-unused-vars -- named for those who override it
   startableNames(_lane: string): Promise<readonly string[]> {
     return Promise.resolve([]);
   }

@@ -138,7 +138,7 @@ export abstract class ClusterCoordinator {
    * database for new work. A coordinator that cannot detect a reconnect can keep the default, which never calls the
    * listener, because nodes also poll.
    */
-  // eslint-disable-next-line @typescript-eslint/no-unused-vars -- named for those who override it
+  // oxlint-disable-next-line no-unused-vars -- named for those who override it
   registerCatchUpListener(listener: () => void): () => void {
     return () => {};
   }

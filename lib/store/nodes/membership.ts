@@ -144,7 +144,12 @@ export interface BucketRef {
 }
 
 export type BucketStatus =
-  'active' | 'completing' | 'ready_to_drain' | 'lost' | 'draining' | 'ready_to_delete';
+  | 'active'
+  | 'completing'
+  | 'ready_to_drain'
+  | 'lost'
+  | 'draining'
+  | 'ready_to_delete';
 
 /** Tells a node that one of its running jobs was canceled. The node receives notices in the reply to a heartbeat. */
 export interface Notice {

@@ -22,7 +22,8 @@ export interface NodeVitals {
   readonly awaitingTransaction?: readonly string[] | undefined;
   /** The node's handlers that have the option `chunk`. Their jobs count as running while their chunks are gathered. */
   readonly chunks?:
-    readonly { readonly name: string; readonly size: number; readonly waitMs: number }[] | undefined;
+    | readonly { readonly name: string; readonly size: number; readonly waitMs: number }[]
+    | undefined;
   /** The lane of each running call of those handlers. A call uses one slot, however many jobs it has. */
   readonly chunkCalls?: readonly string[] | undefined;
   /**

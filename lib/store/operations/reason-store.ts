@@ -120,7 +120,8 @@ export interface JobFacts {
   readonly cycle?: WaitCycle | undefined;
   /** The last execution of a pending job. A `snoozed` execution has an error only if a service was down. */
   readonly lastExecution?:
-    (Pick<ExecutionView, 'outcome' | 'node'> & { readonly error?: string | undefined }) | undefined;
+    | (Pick<ExecutionView, 'outcome' | 'node'> & { readonly error?: string | undefined })
+    | undefined;
   /** When the job was first snoozed because of the current outage of a service. */
   readonly outageAt?: Date;
   /** When the job was first due, if a retry, a snooze or a crash has moved its due time since. */

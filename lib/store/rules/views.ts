@@ -10,7 +10,8 @@ import { type EnqueuedJob, type Execution, type JobChange, type JobState, status
 /** An execution, with the outcome that its worker reported after the execution was closed. */
 export interface ExecutionWithLate extends Execution {
   readonly late?:
-    { readonly outcome: string; readonly error?: string | undefined; readonly at: Date } | undefined;
+    | { readonly outcome: string; readonly error?: string | undefined; readonly at: Date }
+    | undefined;
 }
 
 /** Returns the view of a job, without `waitingFor`. */

@@ -83,7 +83,7 @@ export abstract class ScheduleStore<Tx = StoreTransaction> {
    * Returns methods that read and write schedules inside a transaction of the app. The default implementation rejects
    * with `InvalidOptionError`.
    */
-  // eslint-disable-next-line @typescript-eslint/no-unused-vars
+  // oxlint-disable-next-line no-unused-vars
   within(transaction: Tx): Promise<SchedulesWithin> {
     return Promise.reject(new InvalidOptionError([{ option: 'scheduleStore', problem: CANNOT_JOIN }]));
   }

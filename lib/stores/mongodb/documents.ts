@@ -51,7 +51,8 @@ export interface JobDocument extends JobState, JobInput, DerivedFields, StepFiel
   readonly errorGroup?: string | undefined;
   /** Set by the cancel of a running job, until the heartbeat of the job's node has fetched it. */
   readonly notice?:
-    { readonly nodeId: string; readonly bucketId: string; readonly claimSeq: string } | undefined;
+    | { readonly nodeId: string; readonly bucketId: string; readonly claimSeq: string }
+    | undefined;
 }
 
 /** A job without its large fields. */
@@ -109,7 +110,8 @@ export type QueueKind = 'plain' | 'suspect' | 'limited' | 'paused';
 
 export interface ClosedExecution extends Execution {
   readonly late?:
-    { readonly outcome: string; readonly error?: string | undefined; readonly at: Date } | undefined;
+    | { readonly outcome: string; readonly error?: string | undefined; readonly at: Date }
+    | undefined;
   /** True if the job began to undo its steps when this execution ended. */
   readonly beganUndo?: true | undefined;
 }

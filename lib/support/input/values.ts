@@ -17,7 +17,17 @@ export type Duration =
   | DurationInParts;
 
 type UnitWord =
-  'msec' | 'millisecond' | 'sec' | 'second' | 'min' | 'minute' | 'hr' | 'hour' | 'day' | 'wk' | 'week';
+  | 'msec'
+  | 'millisecond'
+  | 'sec'
+  | 'second'
+  | 'min'
+  | 'minute'
+  | 'hr'
+  | 'hour'
+  | 'day'
+  | 'wk'
+  | 'week';
 
 /**
  * A duration with several parts, such as `'1h30m'`. The compiler checks only that two numbers have a unit, because a

@@ -1,5 +1,5 @@
 import { type JobContext, type JobHandle } from 'nestjs-ratchet';
-import { deferred } from '../../support/engine-node.js';
+import { type Deferred, deferred } from '../../support/engine-node.js';
 import { monotonicMs } from '../../support/time.js';
 
 /** What the jobs of these tests carry: whose they are, and their number. */
@@ -24,8 +24,8 @@ export class Witness {
   /** The most at once, by key and under `*` in all. */
   readonly most: Record<string, number> = {};
   readonly #running: Record<string, number> = {};
-  readonly #starts = new Map<string, ReturnType<typeof deferred<void>>>();
-  readonly #holds = new Map<string, ReturnType<typeof deferred<void>>>();
+  readonly #starts = new Map<string, Deferred>();
+  readonly #holds = new Map<string, Deferred>();
 
   handler(body: (work: Work, context: JobContext) => unknown = () => new Promise(setImmediate)) {
     return async (payload: Work, context: JobContext): Promise<void> => {
@@ -66,7 +66,7 @@ export class Witness {
     return Math.max(...times.map((from) => times.filter((at) => at >= from && at < from + ms).length));
   }
 
-  #start(label: string): ReturnType<typeof deferred<void>> {
+  #start(label: string): Deferred {
     const start = this.#starts.get(label) ?? deferred();
     this.#starts.set(label, start);
     return start;

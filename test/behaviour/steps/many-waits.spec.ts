@@ -48,7 +48,7 @@ describe.each([new ListKit(), new StoreKit()])('the signals of one key in $name'
     await send();
     await scheduler.signal(Tick, 7, { key: `other ${id}` });
     await send(0, 1);
-    expect(((await finish())?.result as number[]).toSorted()).toEqual([0, 1, 7]);
+    expect(((await finish())!.result as number[]).toSorted()).toEqual([0, 1, 7]);
   });
 });
 

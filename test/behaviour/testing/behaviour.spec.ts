@@ -462,7 +462,7 @@ const behaviours: readonly Behaviour[] = [
       const [one, two] = await tester.drain();
       expect(one?.result).toMatchObject({ job: one?.id });
       expect(two?.result).toMatchObject({ job: two?.id });
-      expect(one?.result).not.toMatchObject({ instance: (two?.result as { instance: number }).instance });
+      expect(one?.result).not.toMatchObject({ instance: (two!.result as { instance: number }).instance });
     },
   },
   {

@@ -101,7 +101,7 @@ describe.each([
     const original = Object.getOwnPropertyDescriptor(prototype, 'getStore')!;
     Object.defineProperty(prototype, 'getStore', {
       get: () => original.value as unknown,
-      set: () => undefined,
+      set() {},
     });
     try {
       expect(await failureOf(scheduler, await start())).toMatch(

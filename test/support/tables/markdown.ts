@@ -23,7 +23,7 @@ export function withTables(page: string, text: string, tables: Tables): string {
   const generated = Object.keys(tables).sort().join(', ');
   if (marked !== generated)
     throw new Error(`${page} must have markers for [${generated}], but has them for [${marked}].`);
-  // Prettier would pad the columns, so that one longer cell would change every row.
+  // The formatter would pad the columns, so that one longer cell would change every row.
   return text.replaceAll(
     MARKED_TABLE,
     (_, start: string, name: string, end: string) =>

@@ -143,6 +143,7 @@ describe('handler discovery', () => {
     @Injectable()
     class Odd {
       @Job('private')
+      // oxlint-disable-next-line no-unused-private-class-members -- the explorer finds it
       private hidden(): string {
         return 'private';
       }

@@ -174,7 +174,8 @@ export function insertFirst(
   const marks = [transaction.mark, ...spentMarks, busyMarks.join(' ')];
   const parameters = [json, realTime.monotonicMs(), ...marks, expectedId ?? null, null];
   return session.app(markAndInsert, parameters, transaction).then(([row]) => {
-    const [id = '', ...words] = (row?.['result'] as string).split(' ');
+    const result = row?.['result'] as string;
+    const [id = '', ...words] = result.split(' ');
     const inserted = decode(job, words);
     if (inserted) session.recentWrites.inserted([job], [inserted], false);
     return { id, inserted, writer: inserted?.outcome === 'created' ? fullId(id, words[1]) : undefined };

@@ -107,7 +107,7 @@ export const Sized = defineJob('sized', {
   schema: z.object({ width: z.string().transform(Number) }),
   result: resultType<{ bytes: number }>(),
 });
-// eslint-disable-next-line @typescript-eslint/no-invalid-void-type -- as the parameter's default is written
+// oxlint-disable-next-line typescript/no-invalid-void-type -- as the parameter's default is written
 export const ByParameters = defineJob<void, string, typeof InvoiceSchema>('parameters', {
   schema: InvoiceSchema,
 });

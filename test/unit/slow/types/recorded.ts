@@ -53,7 +53,7 @@ export type Checks = [
   Check<
     Same<Recorded<{ later: Promise<number>; lazy: Observable<number> }>, { later: object; lazy: object }>
   >,
-  // eslint-disable-next-line @typescript-eslint/no-wrapper-object-types -- the boxed values are under test
+  // oxlint-disable-next-line typescript/no-wrapper-object-types -- the boxed values are under test
   Check<Same<Recorded<[String, Number, Boolean]>, [string, number, boolean]>>,
   Check<Same<Recorded<[undefined, () => void, symbol, 1]>, [null, null, null, 1]>>,
   Check<
