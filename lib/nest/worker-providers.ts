@@ -10,7 +10,7 @@ import { RatchetEncryption } from '../encryption/ratchet-encryption.js';
 import { createBeater } from '../worker/heartbeat/worker-thread-beater.js';
 import { type NodeInfo, RatchetMonitor } from '../events/ratchet-monitor.js';
 import type { ResolvedOptions } from './resolve-options.js';
-import { NodeCounters } from '../worker/node/node-counters.js';
+import { NodeCounters } from '../worker/basics/node-counters.js';
 import type { NodeView } from '../store/nodes/membership.js';
 import type { StoreConnection } from '../store/store.js';
 import { PostgresStore } from '../stores/postgres/lazy-store.js';

@@ -30,10 +30,10 @@ import {
   exitOnSignalAsPid1,
   onUnhandledSignal,
   type StepLimit,
-} from './node/shutdown.js';
+} from './basics/shutdown.js';
 import { snapshotOf } from './node/snapshot.js';
 import type { WorkerIntake, WorkerNode } from './node/worker-node.js';
-import { NodeStopping } from './node/store-retries.js';
+import { NodeStopping } from './basics/store-retries.js';
 
 /**
  * The state of a {@link RatchetRuntime}. It becomes `draining` as soon as a drain begins, and never returns to an

@@ -25,7 +25,7 @@ export const FLEET = {
 
 /** Nodes that claim `bufferSize` jobs ahead and keep them, however slow their handlers are, or the machine. */
 export const FULL_BUFFER: Mutation = {
-  file: 'worker/claiming/buffer.ts',
+  file: 'worker/buckets/buffer.ts',
   from: /#targetSize\(\w*\) \{/g,
   to: '$& return this.maxSize;',
 };

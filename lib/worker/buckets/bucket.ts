@@ -21,16 +21,16 @@ import { FailureStreak } from '../../store/faults/fault-log.js';
 import type { BucketRef } from '../../store/nodes/membership.js';
 import { inOwnContext, Waiters } from '../../support/timing/clock.js';
 import type { Loop } from '../../support/timing/loop.js';
-import { JobBuffer } from '../claiming/buffer.js';
-import { BucketChunks, type BucketChunksParts } from '../chunks/bucket-chunks.js';
+import { JobBuffer } from './buffer.js';
+import { BucketChunks, type BucketChunksParts } from './bucket-chunks.js';
 import type { NodeLimits } from '../limits/node-limits.js';
-import { type JobFacts, Outbox } from '../recording/outbox.js';
-import { Admissions, Poll, type PollSituation } from '../claiming/poll.js';
+import { type JobFacts, Outbox } from './outbox.js';
+import { Admissions, Poll, type PollSituation } from './poll.js';
 import { releaseOf, RunningJobs, type RunningParts } from './running.js';
 import type { BucketSlots, NodeSlots } from './slots.js';
-import { StreamCursors, type StreamCursorsParts } from '../claiming/stream-cursors.js';
-import type { ServedHandlers } from '../node/served-handlers.js';
-import type { NodeBasics } from '../node-basics.js';
+import { StreamCursors, type StreamCursorsParts } from './stream-cursors.js';
+import type { ServedHandlers } from './served-handlers.js';
+import type { NodeBasics } from '../basics/node-basics.js';
 
 /**
  * The state of a bucket in memory. The store has the status `active` for the first two, and `completing` or a later

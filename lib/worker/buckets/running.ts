@@ -21,12 +21,12 @@ import { ChunkCall } from '../chunks/chunk-call.js';
 import type { Chunk } from '../chunks/gathering.js';
 import type { Execution, ExecutionListener, Executor } from '../execution/execution.js';
 import { logFailure, outcomeOf } from '../execution/outcome.js';
-import { type LateCause, toLateOutcome, type LateOutcomes } from '../recording/late-outcomes.js';
+import { type LateCause, toLateOutcome, type LateOutcomes } from './late-outcomes.js';
 import type { NodeLimits } from '../limits/node-limits.js';
-import type { NodeCounters } from '../node/node-counters.js';
-import type { JobFacts, Outbox, Outcome } from '../recording/outbox.js';
+import type { NodeCounters } from '../basics/node-counters.js';
+import type { JobFacts, Outbox, Outcome } from './outbox.js';
 import { type BucketSlots, Suspects } from './slots.js';
-import type { NodeBasics } from '../node-basics.js';
+import type { NodeBasics } from '../basics/node-basics.js';
 
 /** An execution whose handler has not ended. */
 export interface SlotHolder {

@@ -24,12 +24,12 @@ import { faultKindOf, mayBeOneRow } from '../../store/faults/store-fault.js';
 import { inOwnContext } from '../../support/timing/clock.js';
 import { Loop } from '../../support/timing/loop.js';
 import type { WorkerBucket } from '../buckets/bucket.js';
-import type { FillRequest } from '../chunks/bucket-chunks.js';
+import type { FillRequest } from '../buckets/bucket-chunks.js';
 import type { NodeLimits } from '../limits/node-limits.js';
 import { Suspects } from '../buckets/slots.js';
 import type { OrphanedClaims } from './orphaned-claims.js';
-import type { ServedHandlers } from '../node/served-handlers.js';
-import type { NodeBasics } from '../node-basics.js';
+import type { ServedHandlers } from '../buckets/served-handlers.js';
+import type { NodeBasics } from '../basics/node-basics.js';
 
 /**
  * A claim takes at most this many jobs, however many slots are free, so that the reply arrives in time. The next claim

@@ -9,7 +9,7 @@ import type { ClaimSource } from '../../store/queue/claimed-jobs.js';
 import type { ReconcileAnswer, ReconcileRequest } from '../../store/queue/exchange.js';
 import { PeriodicTask } from '../../support/timing/periodic-task.js';
 import type { WorkerBucket } from '../buckets/bucket.js';
-import type { NodeBasics } from '../node-basics.js';
+import type { NodeBasics } from '../basics/node-basics.js';
 
 const SCAN_INTERVAL_MS = 60_000;
 

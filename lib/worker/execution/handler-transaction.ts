@@ -22,7 +22,7 @@ import type {
   TransactionFault,
 } from '../../store/transactions/transactions.js';
 import { realTime, sleep } from '../../support/timing/clock.js';
-import type { StoreRetries } from '../node/store-retries.js';
+import type { StoreRetries } from '../basics/store-retries.js';
 import type { StepTransaction } from '../steps/step.js';
 import { lockedDelayMs } from '../steps/step-transactions.js';
 import type { TransactionTrouble } from './transaction-trouble.js';

@@ -26,7 +26,7 @@ import { isReadOnlyFault } from '../../store/faults/store-fault.js';
 import type { StoreConnection } from '../../store/store.js';
 import { OwnTransaction } from '../../jobs/own-transaction.js';
 import type { Clock } from '../../support/timing/clock.js';
-import { NodeStopping, StoreRetries } from '../node/store-retries.js';
+import { NodeStopping, StoreRetries } from '../basics/store-retries.js';
 import type { StepTransactionSource } from '../steps/step.js';
 import { HandlerTransaction, ExcusedTries } from './handler-transaction.js';
 import { TransactionTrouble } from './transaction-trouble.js';

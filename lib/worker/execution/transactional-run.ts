@@ -18,7 +18,7 @@ import { isOutage } from '../../store/faults/store-fault.js';
 import type { SettlementWithin } from '../../store/transactions/transactions.js';
 import { redactedMessage } from '../../support/logging/redact-error.js';
 import type { HandlerEnd } from '../steps/replay.js';
-import { NodeStopping } from '../node/store-retries.js';
+import { NodeStopping } from '../basics/store-retries.js';
 import type { TransactionalExecutionContext } from './context.js';
 import type { HandlerTransaction } from './handler-transaction.js';
 import type { TransactionSource } from './handler-transactions.js';

@@ -10,7 +10,7 @@ import type { BeatAnswer, BeatVitals, NodeRef, Notice } from '../../store/nodes/
 import { Alarm, type Clock } from '../../support/timing/clock.js';
 import type { Beater } from './beater.js';
 import { DynamicHeartbeatCalculator, type HeartbeatLimits } from './dynamic-heartbeat-calculator.js';
-import type { NodeBasics } from '../node-basics.js';
+import type { NodeBasics } from '../basics/node-basics.js';
 import { withRunbook } from '../../store/findings/finding.js';
 
 /** The data that a node reports in its heartbeats. */

@@ -50,7 +50,7 @@ import { faultDelayMs, retry } from '../../support/timing/retry.js';
 import { Breakers } from './breakers.js';
 import { DifferingNumbers } from './differing-numbers.js';
 import { MissingContext } from './missing-context.js';
-import type { NodeBasics } from '../node-basics.js';
+import type { NodeBasics } from '../basics/node-basics.js';
 import { ReservedJobs } from './reserved-jobs.js';
 import { declaredScopes } from '../../store/rules/keys.js';
 import type { JobRecords } from '../../store/jobs/job-records.js';

@@ -6,7 +6,7 @@
 import type { NodeRegistry } from '../../store/nodes/node-registry.js';
 import { Alarm } from '../../support/timing/clock.js';
 import { PeriodicTask } from '../../support/timing/periodic-task.js';
-import type { NodeBasics } from '../node-basics.js';
+import type { NodeBasics } from '../basics/node-basics.js';
 
 /** The interval of the check while wakeups arrive. The check then only makes up for a lost wakeup. */
 const CHECK_INTERVAL_MS = 30_000;

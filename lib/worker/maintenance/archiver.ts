@@ -21,7 +21,7 @@ import type { JobRecords } from '../../store/jobs/job-records.js';
 import type { RetentionRequest } from '../../store/upkeep/upkeep.js';
 import { redactedMessage } from '../../support/logging/redact-error.js';
 import { inTime, isolated } from '../../support/timing/clock.js';
-import type { NodeBasics } from '../node-basics.js';
+import type { NodeBasics } from '../basics/node-basics.js';
 import { withRunbook } from '../../store/findings/finding.js';
 
 /** The maximum number of jobs that the app's function gets in one call. */

@@ -3,7 +3,7 @@
  * and stops the tasks, and each task runs under its own lease.
  */
 import type { LaneWatch } from '../../cluster/lane-watch.js';
-import { countRescued, emitRescued } from '../buckets/rescuer.js';
+import { countRescued, emitRescued } from './rescuer.js';
 import { counted } from '../../errors/wording.js';
 import type { BucketStore } from '../../store/buckets/bucket-store.js';
 import type { JobRecords } from '../../store/jobs/job-records.js';
@@ -17,7 +17,7 @@ import type { ReasonStore } from '../../store/operations/reason-store.js';
 import { Throttle } from '../../support/logging/throttle.js';
 import type { Archiver } from './archiver.js';
 import { LeasedTask, type LeasedTaskParts } from './leased-task.js';
-import type { NodeBasics } from '../node-basics.js';
+import type { NodeBasics } from '../basics/node-basics.js';
 import { withRunbook } from '../../store/findings/finding.js';
 
 const MINUTE_MS = 60_000;

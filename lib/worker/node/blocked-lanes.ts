@@ -16,8 +16,8 @@ import type { WorkerBucket } from '../buckets/bucket.js';
 import type { NodeLimits } from '../limits/node-limits.js';
 import type { SlotHolder } from '../buckets/running.js';
 import type { LaneSlots } from '../buckets/slots.js';
-import type { ServedHandlers } from './served-handlers.js';
-import type { NodeBasics } from '../node-basics.js';
+import type { ServedHandlers } from '../buckets/served-handlers.js';
+import type { NodeBasics } from '../basics/node-basics.js';
 import { withRunbook } from '../../store/findings/finding.js';
 import type { StuckJobs } from './stuck-jobs.js';
 

@@ -17,11 +17,11 @@ import { Alarm, inOwnContext, sleep, Waiters, within } from '../../support/timin
 import type { NodeSlots } from '../buckets/slots.js';
 import type { Claimer } from '../claiming/claimer.js';
 import type { NodeLimits } from '../limits/node-limits.js';
-import type { NodeBasics } from '../node-basics.js';
+import type { NodeBasics } from '../basics/node-basics.js';
 import type { NodeBuckets } from './node-buckets.js';
 import type { Registration } from './registration.js';
-import type { ServedHandlers } from './served-handlers.js';
-import type { StoreRetries } from './store-retries.js';
+import type { ServedHandlers } from '../buckets/served-handlers.js';
+import type { StoreRetries } from '../basics/store-retries.js';
 
 const DECLARATION = 'registration of handlers';
 /** The app waits at most this long for a declaration, so that an outage cannot block its startup. */

@@ -5,7 +5,7 @@
  */
 import type { NodeRegistry } from '../../store/nodes/node-registry.js';
 import { newId } from '../../support/randomness.js';
-import type { FallbackHost } from '../buckets/fallback-buckets.js';
+import type { FallbackHost } from './fallback-buckets.js';
 import { OwnedBucket } from '../buckets/owned-bucket.js';
 import { describeError } from '../../errors/describe-error.js';
 import { Throttle } from '../../support/logging/throttle.js';
@@ -15,10 +15,10 @@ import { Alarm, Waiters } from '../../support/timing/clock.js';
 import type { BucketOptions, WorkerBucket } from '../buckets/bucket.js';
 import type { Claimer } from '../claiming/claimer.js';
 import type { Recorder } from '../recording/recorder.js';
-import type { StoreRetries } from './store-retries.js';
+import type { StoreRetries } from '../basics/store-retries.js';
 import type { OtherProcess, Registration } from './registration.js';
-import type { ServedHandlers } from './served-handlers.js';
-import type { NodeBasics } from '../node-basics.js';
+import type { ServedHandlers } from '../buckets/served-handlers.js';
+import type { NodeBasics } from '../basics/node-basics.js';
 import { withRunbook } from '../../store/findings/finding.js';
 
 /**

@@ -13,10 +13,10 @@ import type { BeatVitals } from '../../store/nodes/membership.js';
 import type { NodeVitals, PoolLoad } from '../../store/nodes/node-vitals.js';
 import { type Clock, realTime } from '../../support/timing/clock.js';
 import type { Executor } from '../execution/execution.js';
-import type { ServedHandlers } from './served-handlers.js';
+import type { ServedHandlers } from '../buckets/served-handlers.js';
 import type { HandlerTransactions } from '../execution/handler-transactions.js';
 import type { SlotHolder } from '../buckets/running.js';
-import { appListensFor } from './shutdown.js';
+import { appListensFor } from '../basics/shutdown.js';
 import { coordinatorHealth, type NodeReport } from './snapshot.js';
 
 /**

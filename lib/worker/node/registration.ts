@@ -9,8 +9,8 @@ import { NODE_ID_LENGTH } from '../../support/input/values.js';
 import type { NodeRef, NodeRegistration } from '../../store/nodes/membership.js';
 import type { NodeRegistry } from '../../store/nodes/node-registry.js';
 import type { NodeDescription } from './node-description.js';
-import type { StoreRetries } from './store-retries.js';
-import type { NodeBasics } from '../node-basics.js';
+import type { StoreRetries } from '../basics/store-retries.js';
+import type { NodeBasics } from '../basics/node-basics.js';
 
 /** The process that has taken this node's id. Undefined if the database does not know such a process. */
 export type OtherProcess = { readonly host: string; readonly pid: number } | undefined;

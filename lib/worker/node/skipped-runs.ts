@@ -11,7 +11,7 @@ import { RuleCache } from '../../schedules/time/recurrence-rule.js';
 import type { JobRecords } from '../../store/jobs/job-records.js';
 import { MOST_WAITING, type ScheduleStore } from '../../store/schedules/schedule-store.js';
 import { Throttle } from '../../support/logging/throttle.js';
-import type { NodeBasics } from '../node-basics.js';
+import type { NodeBasics } from '../basics/node-basics.js';
 
 export const MIN_SKIPS = 3;
 export const READ_EVERY_MS = 60_000;

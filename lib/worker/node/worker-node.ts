@@ -11,7 +11,7 @@ import {
   type Rescuer,
   countRescued,
   emitRescued,
-} from '../buckets/rescuer.js';
+} from '../maintenance/rescuer.js';
 import type { Claimer } from '../claiming/claimer.js';
 import type { Executor } from '../execution/execution.js';
 import type { HandlerTransactions } from '../execution/handler-transactions.js';
@@ -21,17 +21,17 @@ import type { ServedLane } from '../../settings/lanes.js';
 import type { Failover } from '../../store/queue/job-queue.js';
 import type { NodeRef } from '../../store/nodes/membership.js';
 import type { WorkerBucket } from '../buckets/bucket.js';
-import type { LateOutcomes } from '../recording/late-outcomes.js';
+import type { LateOutcomes } from '../buckets/late-outcomes.js';
 import type { NodeLimits } from '../limits/node-limits.js';
-import { NodeStopping, type StoreRetries } from './store-retries.js';
+import { NodeStopping, type StoreRetries } from '../basics/store-retries.js';
 import type { BackgroundTasks } from './background-tasks.js';
 import type { NodeBuckets } from './node-buckets.js';
 import type { Registration } from './registration.js';
 import { bucketSnapshot, laneSnapshot, type NodeReport } from './snapshot.js';
 import type { NodeStatsCollector } from './node-stats-collector.js';
 import type { HandlerChanges } from './handler-changes.js';
-import type { ServedHandlers } from './served-handlers.js';
-import type { NodeBasics } from '../node-basics.js';
+import type { ServedHandlers } from '../buckets/served-handlers.js';
+import type { NodeBasics } from '../basics/node-basics.js';
 import { withRunbook } from '../../store/findings/finding.js';
 
 /**

@@ -18,14 +18,14 @@ import { Alarm, type Clock, realTime } from '../../support/timing/clock.js';
 import { Loop } from '../../support/timing/loop.js';
 import type { WorkerBucket } from '../buckets/bucket.js';
 import { outcomeOf } from '../execution/outcome.js';
-import { toLateOutcome, type LateOutcomes } from './late-outcomes.js';
+import { toLateOutcome, type LateOutcomes } from '../buckets/late-outcomes.js';
 import type { NodeLimits } from '../limits/node-limits.js';
-import type { NodeCounters } from '../node/node-counters.js';
-import { type Batch, type Outcome, PARKED_MS } from './outbox.js';
+import type { NodeCounters } from '../basics/node-counters.js';
+import { type Batch, type Outcome, PARKED_MS } from '../buckets/outbox.js';
 import { type ParentWaker, emitLost, emitSettled } from '../buckets/running.js';
 import type { OrphanedClaims } from '../claiming/orphaned-claims.js';
 import { Suspects } from '../buckets/slots.js';
-import type { NodeBasics } from '../node-basics.js';
+import type { NodeBasics } from '../basics/node-basics.js';
 
 /**
  * After this many failed writes in a row, the recorder tests whether one of the job outcomes is causing the failures.

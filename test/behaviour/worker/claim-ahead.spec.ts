@@ -4,7 +4,7 @@ import { EXTRAS_KEY } from '../../../lib/jobs/job-extras.js';
 import { type PriorityRank } from '../../../lib/jobs/priority.js';
 import { StoreError } from '../../../lib/store/faults/store-fault.js';
 import type { ClaimedJob } from '../../../lib/store/queue/exchange.js';
-import { JobBuffer } from '../../../lib/worker/claiming/buffer.js';
+import { JobBuffer } from '../../../lib/worker/buckets/buffer.js';
 import { deferred, holdAt, type TestHandler } from '../../support/engine-node.js';
 import { FakeClock, settled } from '../../support/fake-clock.js';
 import { registerTestNode } from '../../support/store.js';

@@ -2,7 +2,7 @@ import { setImmediate as nextTurn } from 'node:timers/promises';
 import { describe, expect, it } from '@jest/globals';
 import { SystemClock } from '../../../lib/support/timing/clock.js';
 import { MAX_JOBS_PER_CLAIM } from '../../../lib/worker/claiming/claimer.js';
-import { MAX_UNRECORDED } from '../../../lib/worker/recording/outbox.js';
+import { MAX_UNRECORDED } from '../../../lib/worker/buckets/outbox.js';
 import { type ExchangeAnswer } from '../../../lib/store/queue/exchange.js';
 import { newJob } from '../../support/store.js';
 import { deferred, holdAt } from '../../support/engine-node.js';

@@ -1,6 +1,6 @@
 import { describe, expect, it, jest } from '@jest/globals';
 import { type Settlement } from '../../../lib/store/queue/exchange.js';
-import { type JobFacts, Outbox } from '../../../lib/worker/recording/outbox.js';
+import { type JobFacts, Outbox } from '../../../lib/worker/buckets/outbox.js';
 import { OutcomeDelay } from '../../../lib/worker/recording/recorder.js';
 import { FakeClock } from '../../support/fake-clock.js';
 import { many } from './pace-fixture.js';

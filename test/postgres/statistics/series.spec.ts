@@ -15,7 +15,7 @@ import { MIGRATIONS } from '../../../lib/stores/postgres/migrations/index.js';
 import { migrationTableSql, stepSql } from '../../../lib/stores/postgres/migrations/migration-sql.js';
 import { type PostgresJobStore } from '../../../lib/stores/postgres/postgres-job-store.js';
 import { PostgresStatisticsStore } from '../../../lib/stores/postgres/statistics/postgres-statistics-store.js';
-import { NodeCounters } from '../../../lib/worker/node/node-counters.js';
+import { NodeCounters } from '../../../lib/worker/basics/node-counters.js';
 import { Apps, ended } from '../../support/module/app.js';
 import { admin, createTestDatabase, type TestDatabase } from '../../support/database.js';
 import { FakeClock } from '../../support/fake-clock.js';

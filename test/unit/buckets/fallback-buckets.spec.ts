@@ -1,5 +1,5 @@
 import { beforeEach, describe, expect, it } from '@jest/globals';
-import { FallbackBuckets, type FallbackHost } from '../../../lib/worker/buckets/fallback-buckets.js';
+import { FallbackBuckets, type FallbackHost } from '../../../lib/worker/node/fallback-buckets.js';
 import { type OwnedBucket } from '../../../lib/worker/buckets/owned-bucket.js';
 import { EngineEvents } from '../../../lib/events/engine-events.js';
 import { type FallbackNeed, type StarvingStream } from '../../../lib/store/upkeep/upkeep.js';

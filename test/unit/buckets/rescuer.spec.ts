@@ -1,5 +1,5 @@
 import { describe, expect, it, jest } from '@jest/globals';
-import { Rescuer } from '../../../lib/worker/buckets/rescuer.js';
+import { Rescuer } from '../../../lib/worker/maintenance/rescuer.js';
 import { EngineEvents } from '../../../lib/events/engine-events.js';
 import { type DrainedBucket, type LostReport, type NodeRef } from '../../../lib/store/nodes/membership.js';
 import { FakeClock, settled } from '../../support/fake-clock.js';

@@ -1,6 +1,6 @@
 import { EventEmitter } from 'node:events';
 import { describe, expect, it } from '@jest/globals';
-import { DrainSignals, exitOnSignalAsPid1 } from '../../../lib/worker/node/shutdown.js';
+import { DrainSignals, exitOnSignalAsPid1 } from '../../../lib/worker/basics/shutdown.js';
 import { FakeClock } from '../../support/fake-clock.js';
 
 /** A process that only notes how it would end. */

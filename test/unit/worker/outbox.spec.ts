@@ -9,7 +9,7 @@ import {
   type Outcome,
   PARKED_MS,
   SKIPS_BEFORE_WAITING,
-} from '../../../lib/worker/recording/outbox.js';
+} from '../../../lib/worker/buckets/outbox.js';
 import { claimed } from './executor-fixture.js';
 
 const BIG = 'x'.repeat(MAX_BATCH_BYTES * 0.6);

@@ -1,7 +1,7 @@
 import { describe, expect, it } from '@jest/globals';
 import fc from 'fast-check';
 import { type PollSettings } from '../../../lib/settings/worker-settings.js';
-import { paceOf, Poll, PollPace, type PollSituation } from '../../../lib/worker/claiming/poll.js';
+import { paceOf, Poll, PollPace, type PollSituation } from '../../../lib/worker/buckets/poll.js';
 
 const DEFAULT: PollSettings = {
   burstMs: 500,

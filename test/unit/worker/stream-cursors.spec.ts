@@ -8,7 +8,7 @@ import {
   PassOver,
   StreamCursors,
   type StreamCursorsParts,
-} from '../../../lib/worker/claiming/stream-cursors.js';
+} from '../../../lib/worker/buckets/stream-cursors.js';
 import type { BucketRef } from '../../../lib/store/nodes/membership.js';
 import { FakeClock } from '../../support/fake-clock.js';
 import fc from 'fast-check';

@@ -11,14 +11,14 @@ import type { LimitStore } from '../../store/limits/limit-store.js';
 import type { ClaimedJob, ClaimRef } from '../../store/queue/exchange.js';
 import type { JobQueue } from '../../store/queue/job-queue.js';
 import { Alarm, type Clock, inOwnContext } from '../../support/timing/clock.js';
-import type { JobBuffer } from '../claiming/buffer.js';
-import type { Admissions } from '../claiming/poll.js';
-import type { ServedHandlers } from '../node/served-handlers.js';
+import type { JobBuffer } from './buffer.js';
+import type { Admissions } from './poll.js';
+import type { ServedHandlers } from './served-handlers.js';
 import type { NodeLimits } from '../limits/node-limits.js';
-import type { RunningJobs } from '../buckets/running.js';
-import { type BucketSlots, Suspects } from '../buckets/slots.js';
-import { endWaitsAtFullLimits } from './full-limits.js';
-import { type Chunk, Gathering, type HandlerWithChunk, type Keyed, keyedOf } from './gathering.js';
+import type { RunningJobs } from './running.js';
+import { type BucketSlots, Suspects } from './slots.js';
+import { endWaitsAtFullLimits } from '../chunks/full-limits.js';
+import { type Chunk, Gathering, type HandlerWithChunk, type Keyed, keyedOf } from '../chunks/gathering.js';
 
 /**
  * A chunk that has gathered for longer than this is checked against the database before it starts. The node may have

@@ -10,8 +10,8 @@ import { Throttle } from '../../support/logging/throttle.js';
 import type { EngineEvents } from '../../events/engine-events.js';
 import type { DrainedBucket, LostReport, NodeRef, RescueReport } from '../../store/nodes/membership.js';
 import type { NodeRegistry } from '../../store/nodes/node-registry.js';
-import type { NodeBasics } from '../node-basics.js';
-import { appListensFor } from '../node/shutdown.js';
+import type { NodeBasics } from '../basics/node-basics.js';
+import { appListensFor } from '../basics/shutdown.js';
 import { withRunbook } from '../../store/findings/finding.js';
 
 export interface RescuerParts extends Pick<NodeBasics, 'clock' | 'events'> {

@@ -8,7 +8,7 @@
 import type { ClaimedJob, ClaimRef, ProgressReport, Settlement } from '../../store/queue/exchange.js';
 import type { LateOutcome } from '../../store/queue/job-queue.js';
 import { faultDelayMs, retryDelayMs, type RetryPace } from '../../support/timing/retry.js';
-import { Suspects } from '../buckets/slots.js';
+import { Suspects } from './slots.js';
 
 /**
  * With this many unrecorded outcomes, the bucket starts no more jobs, because a crash would make all of those jobs run

@@ -20,9 +20,9 @@ import type { JobQueue } from '../../store/queue/job-queue.js';
 import type { BucketRef } from '../../store/nodes/membership.js';
 import type { Throttle } from '../../support/logging/throttle.js';
 import { Alarm } from '../../support/timing/clock.js';
-import { Suspects } from '../buckets/slots.js';
-import type { ServedHandlers } from '../node/served-handlers.js';
-import type { NodeBasics } from '../node-basics.js';
+import { Suspects } from './slots.js';
+import type { ServedHandlers } from './served-handlers.js';
+import type { NodeBasics } from '../basics/node-basics.js';
 
 /**
  * A probe (the query for the oldest runnable job) that is faster than this did not have to read past many dead index

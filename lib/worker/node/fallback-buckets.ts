@@ -9,9 +9,9 @@ import type { NodeRegistry } from '../../store/nodes/node-registry.js';
 import { PeriodicTask } from '../../support/timing/periodic-task.js';
 import { spread } from '../../support/timing/retry.js';
 import type { LaneWatch } from '../../cluster/lane-watch.js';
-import { OwnedBucket } from './owned-bucket.js';
-import type { ServedHandlers } from '../node/served-handlers.js';
-import type { NodeBasics } from '../node-basics.js';
+import { OwnedBucket } from '../buckets/owned-bucket.js';
+import type { ServedHandlers } from '../buckets/served-handlers.js';
+import type { NodeBasics } from '../basics/node-basics.js';
 
 /**
  * The longest interval between two checks for lanes that no node serves. Below this limit, the interval is a fifth of
