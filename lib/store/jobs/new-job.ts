@@ -160,7 +160,7 @@ export function scopedKeysOf({ businessKey, idempotencyKey }: NewJob, tenant: st
 
 /** True if the job was enqueued with `orderKey` instead of its definition. */
 export function hasStatedKey({ id, limits }: NewJob): boolean {
-  return limits !== undefined && statedKeyOf(id, limits.turns) !== undefined;
+  return statedKeyOf(id, limits?.turns) !== undefined;
 }
 
 /** Puts the jobs with a stated key into the queues that their handlers have declared. `rules` is keyed by job name. */
