@@ -179,7 +179,7 @@ export default {
   // Oxlint has no `no-restricted-syntax` of its own.
   jsPlugins: [{ name: 'eslint-js', specifier: 'oxlint-plugin-eslint' }],
   categories: { correctness: 'error' },
-  ignorePatterns: ['test/fixtures'],
+  ignorePatterns: ['test/fixtures', 'lib/stores/postgres/migrations/generated'],
   rules: rulesForAllCode,
   overrides: [
     { files: ['**/*.{ts,tsx}'], rules: rulesForTypeScript },

@@ -1,4 +1,4 @@
--- The PostgreSQL schema of Ratchet after migration 20. "npm run docs:schema" generates this file, so do not edit it.
+-- The PostgreSQL schema of Ratchet after migration 21. "npm run docs:schema" generates this file, so do not edit it.
 --
 -- This file is for reading, and most of what it shows may change in any release. To create or upgrade a schema, use
 -- "npx nestjs-ratchet migrate" or "npx nestjs-ratchet sql", which also take care of the privileges of roles.
@@ -119,6 +119,10 @@ create index job_waiting on "ratchet".job (lane, priority, scheduled_at, id) whe
 
 -- Keeps the table debounce_failure. The triggers for a delete fire at the end of the statement, when the job has
 -- arrived in its next table.
+--
+-- The table notes which failed debounced jobs a later success of the same tenant has superseded, for
+-- control/workflows.ts. The history cannot answer that question, because it has no keys and may be dropped. A trigger
+-- keeps the notes, so that nodes of 0.2.0 keep them too.
 create or replace function "ratchet".note_debounced_end()
 returns trigger language plpgsql set search_path to "ratchet", pg_temp set enable_seqscan to 'off' as $ratchet$
 declare
@@ -211,6 +215,9 @@ create trigger line_left after delete on "ratchet".job
   execute function "ratchet".note_line_change();
 
 -- Adds a row to schedule_success if the job of a schedule has succeeded.
+--
+-- A trigger does this, so that the note commits with the outcome, also on a node of an older release. The notes are
+-- rows of their own, because the app may have locked the schedule's row.
 create or replace function "ratchet".note_run_success()
 returns trigger language plpgsql set search_path to "ratchet", pg_temp set enable_seqscan to 'off' as $ratchet$
 declare
@@ -376,6 +383,8 @@ create trigger redriven after delete on "ratchet".dead_letter
 -- The job of a failure handler inherits the context of the failed job, so it must be reserved like that job. The trigger
 -- fires at the end of the statement, which has inserted the handler's job by then. That job is due at the time of the
 -- failure.
+--
+-- The failure job inherits the context and the tenant, which a node of an older release would ignore.
 create or replace function "ratchet".reserve_failure_job()
 returns trigger language plpgsql set search_path to "ratchet", pg_temp as $ratchet$
 declare
@@ -531,6 +540,8 @@ create table "ratchet".node (
 );
 
 -- Rejects a node that cannot decrypt, once the database has a data key.
+--
+-- The feature "encryption" does that too, but an operator may delete the features in order to roll back.
 create or replace function "ratchet".check_node_decrypts()
 returns trigger language plpgsql set search_path to "ratchet", pg_temp as $ratchet$
 begin
@@ -574,6 +585,9 @@ create trigger departure after delete or update of epoch on "ratchet".node
   execute function "ratchet".note_departure();
 
 -- Rejects a node that lacks an active feature.
+--
+-- This is a trigger, because the rule must also apply to the statements of older releases. The statement that the error
+-- suggests must deactivate only the features that the node lacks, because the others still keep older nodes out.
 create or replace function "ratchet".check_node_features()
 returns trigger language plpgsql set search_path to "ratchet", pg_temp as $ratchet$
 declare
@@ -849,6 +863,10 @@ create index occurrence_waiting on "ratchet".occurrence (schedule_id, due_at) wh
 
 -- Adds the schedule's extras to a job that an older node has created, and reserves the job for the schedule's features.
 -- This runs at the end of the statement that has inserted the job, so no node can claim the job in between.
+--
+-- Nodes of older releases keep firing schedules that have dates, a context or derived tags, so that no occurrence is
+-- lost during a deploy. The triggers of this folder correct what those nodes write. A statement of a newer node sets
+-- occurrence.is_checked if there is nothing to correct, and then no trigger function runs.
 create or replace function "ratchet".complete_occurrence_job()
 returns trigger language plpgsql set search_path to "ratchet", pg_temp as $ratchet$
 declare
@@ -946,6 +964,8 @@ create index limit_key_rate on "ratchet".limit_key (turn) where rate_max is not 
 
 -- Sets has_key_numbers at the commit, so that an open transaction of the app does not lock the limit's row. It runs as
 -- its owner, because the app may have switched its role by then.
+--
+-- The flag changes for the first key of a limit that gets numbers of its own.
 create or replace function "ratchet".note_key_numbers()
 returns trigger language plpgsql security definer set search_path to "ratchet", pg_temp as $ratchet$
 begin
@@ -1543,6 +1563,23 @@ $ratchet$;
 -- "want" is the most jobs to claim. The first "free" of them start at once, and the others are claimed ahead.
 -- "suspect" allows one job that is suspected of crashes. With "alone", no slots are left for jobs without limits.
 -- "among" restricts the admission to these jobs and their children, for manualRatchet.
+--
+-- limits/admit.ts calls this function, and lists its rules. The other files of this folder are its steps. The steps
+-- inherit the settings of "admit". Even those that only read are volatile, so that each of their statements takes a new
+-- snapshot.
+--
+-- The functions in terms/ are inlined when PostgreSQL plans a statement, so they cost no call and can match an index.
+-- For that, a function must be one SELECT, stable, not strict, and without a SET clause. A scalar function must also
+-- have no subquery.
+--
+-- Terms in the SQL:
+-- - "turn" is a permit, written as a limit's name, a tab and a key. "room" is the number of free permits.
+-- - "line" is a key queue, which holds jobs that wait for the same permits. "head" is the first job of that queue.
+-- - "stream" is the key queues of one job name, lane and priority. "fronts" are the queues that a search takes jobs
+--   from.
+-- - A job's "status" is 0 for pending, 1 for running, 2 for paused and 3 for waiting.
+-- - "line_order" is 0 for an unordered queue, 1 for an ordered queue, and 2 if a failed or paused job also blocks the
+--   queue.
 create or replace function "ratchet".admit(
   offset_ms float8, bucket_id uuid, bucket_epoch integer, priorities smallint[], floors timestamptz[], want integer,
   free integer, handlers text[], versions integer[], limits jsonb, boost_ms float8, suspect boolean, alone boolean,
@@ -1677,6 +1714,13 @@ $ratchet$;
 
 -- Claims jobs under the shared lock. If neither is_done nor busy is true, the function has changed nothing and holds no
 -- lock, and the admission needs the exclusive lock. Inside this function, the SQLSTATE RA001 stands for that case.
+--
+-- An admission that finds the lock taken comes here, and shares the lock with other admissions of ordered keys. The
+-- rules:
+-- 1. All ordered jobs of a key wait in one queue, so the queue's row in "line" serves as the lock of the key's permit.
+-- 2. An admission first locks the row, then checks the permit, and then reads the first job, each in a new snapshot.
+-- 3. One admission at a time consumes changes and inserts rows. It leaves the changes of the rows that it cannot lock.
+-- 4. An admission never waits for a key, and never asks for the exclusive lock while it holds the shared lock.
 create or replace function "ratchet".admit_in_parallel(
   inout a "ratchet".admission_state, first_due_at timestamptz, out jobs "ratchet".job[], out large_payloads jsonb,
   out cut_off boolean, out is_done boolean, out busy boolean
@@ -1717,6 +1761,8 @@ $ratchet$;
 
 -- Stores in the table lane which priorities all live nodes of each lane have disabled. Call this after the arrival or
 -- departure of a node has committed.
+--
+-- The priority "normal" is never stored as disabled, because every job that names no priority has it.
 create or replace function "ratchet".agree_on_disabled()
 returns void language plpgsql set search_path to "ratchet", pg_temp as $ratchet$
 begin
@@ -1744,6 +1790,9 @@ end
 $ratchet$;
 
 -- Blocks the jobs of every open breaker whose trial is running, or whose trial's report may still arrive.
+--
+-- An open breaker first stops its jobs with an ordinary hold. This step takes over after the hold, and lets only one
+-- job at a time start as a trial. store/rules/breaker.ts has the rules.
 create or replace function "ratchet".apply_breakers(inout a "ratchet".admission_state)
 returns "ratchet".admission_state language plpgsql as $ratchet$
 declare
@@ -1852,6 +1901,10 @@ $ratchet$;
 -- One search for jobs under any limits. The fair order is the usual claim order, except that a job's waiting time restarts
 -- whenever another job of its key queue starts. "more" is true if another admission may find jobs at once.
 -- left_permits and left_rates list what the search has left to rivals.
+--
+-- One statement chooses and claims, so that only the row versions which were ranked can be claimed. A claim ends
+-- (cut_off) at the first job that needs a free slot and gets none, or after 8 MB of large payloads. The search reads
+-- past 300 jobs without limits, because some jobs may have no handler on this node.
 create or replace function "ratchet".claim_in_fair_order(
   a "ratchet".admission_state, out jobs "ratchet".job[], out large_payloads jsonb, out counted boolean,
   out cut_off boolean, out more boolean, out next_at timestamptz, out has_moved_queues boolean, out left_permits jsonb,
@@ -2105,6 +2158,8 @@ $ratchet$;
 
 -- The shortcut for ordered limits of one job per key, where no two queues compete for a permit. It must claim exactly
 -- what claim_in_fair_order would claim. If a job or limit is of another kind, it claims nothing and is_done is not true.
+--
+-- As in claim_in_fair_order, one statement chooses and claims, and cut_off says that the claim has ended early.
 create or replace function "ratchet".claim_one_per_key(
   a "ratchet".admission_state, out jobs "ratchet".job[], out large_payloads jsonb, out cut_off boolean,
   out is_done boolean
@@ -2264,6 +2319,19 @@ end
 $ratchet$;
 
 -- Enqueues a job from SQL, and returns its id. See enqueueing-from-sql.md.
+--
+-- The function is for triggers and for programs in other languages. It must do what enqueueNamed does in a process
+-- without the job's definition, and test/postgres/every-version/sql-enqueue.spec.ts compares the two.
+--
+-- PostgreSQL has no implicit cast from json to jsonb, so each type needs an overload. An untyped literal or parameter
+-- would fit both, so a third overload takes text, which PostgreSQL prefers. The name gets the default collation,
+-- because a function passes the collation of its arguments on to its variables. A case-insensitive collation of the
+-- caller's column would make the pattern matches fail.
+--
+-- The other functions of this folder are the SQL form of rules in jobs/ and support/input/. A function that reads a
+-- value takes the job's name and the value's path, which are only used in error messages. Such a function is strict, so
+-- it returns null for an absent value. A backslash appears only in an E'…' string, because PostgreSQL parses a
+-- function's body with the caller's standard_conforming_strings.
 create or replace function "ratchet".enqueue(name text, payload json, options anycompatible default null::jsonb)
 returns uuid language plpgsql set search_path to "ratchet", pg_temp as $ratchet$
 declare
@@ -2275,6 +2343,19 @@ end
 $ratchet$;
 
 -- Enqueues a job from SQL, and returns its id. See enqueueing-from-sql.md.
+--
+-- The function is for triggers and for programs in other languages. It must do what enqueueNamed does in a process
+-- without the job's definition, and test/postgres/every-version/sql-enqueue.spec.ts compares the two.
+--
+-- PostgreSQL has no implicit cast from json to jsonb, so each type needs an overload. An untyped literal or parameter
+-- would fit both, so a third overload takes text, which PostgreSQL prefers. The name gets the default collation,
+-- because a function passes the collation of its arguments on to its variables. A case-insensitive collation of the
+-- caller's column would make the pattern matches fail.
+--
+-- The other functions of this folder are the SQL form of rules in jobs/ and support/input/. A function that reads a
+-- value takes the job's name and the value's path, which are only used in error messages. Such a function is strict, so
+-- it returns null for an absent value. A backslash appears only in an E'…' string, because PostgreSQL parses a
+-- function's body with the caller's standard_conforming_strings.
 create or replace function "ratchet".enqueue(
   name text, payload jsonb default null::jsonb, options anycompatible default null::jsonb
 )
@@ -2288,6 +2369,19 @@ end
 $ratchet$;
 
 -- Enqueues a job from SQL, and returns its id. See enqueueing-from-sql.md.
+--
+-- The function is for triggers and for programs in other languages. It must do what enqueueNamed does in a process
+-- without the job's definition, and test/postgres/every-version/sql-enqueue.spec.ts compares the two.
+--
+-- PostgreSQL has no implicit cast from json to jsonb, so each type needs an overload. An untyped literal or parameter
+-- would fit both, so a third overload takes text, which PostgreSQL prefers. The name gets the default collation,
+-- because a function passes the collation of its arguments on to its variables. A case-insensitive collation of the
+-- caller's column would make the pattern matches fail.
+--
+-- The other functions of this folder are the SQL form of rules in jobs/ and support/input/. A function that reads a
+-- value takes the job's name and the value's path, which are only used in error messages. Such a function is strict, so
+-- it returns null for an absent value. A backslash appears only in an E'…' string, because PostgreSQL parses a
+-- function's body with the caller's standard_conforming_strings.
 create or replace function "ratchet".enqueue(name text, payload text, options anycompatible default null::jsonb)
 returns uuid language plpgsql set search_path to "ratchet", pg_temp as $ratchet$
 declare
@@ -2301,6 +2395,7 @@ $ratchet$;
 -- Creates the partitions of job_history and execution, from the day before "first" (null: today) to "days" days after
 -- it. Returns the number of following days that have partitions. A role that does not own the tables may call this
 -- function, but needs the right to insert into job_history to pass "first".
+-- The function runs with its owner's rights, so any role could otherwise create any number of tables by choosing other first days.
 create or replace function "ratchet".ensure_partitions(days integer, first date default null::date)
 returns integer language plpgsql security definer set search_path to "ratchet", pg_temp as $ratchet$
 declare
@@ -2347,6 +2442,9 @@ $ratchet$;
 -- Returns the number of the current generation, which is at least "known". Starts a new generation if the previous one
 -- has ended. The new number includes the elapsed seconds. Otherwise it could repeat the number of a generation whose
 -- own start was lost in a crash.
+--
+-- A standby gets a clear error, because it cannot read unlogged tables, and PostgreSQL's own error for that has a
+-- misleading SQLSTATE. failover/generation.ts explains generations.
 create or replace function "ratchet".enter_generation(known bigint)
 returns bigint language plpgsql set search_path to "ratchet", pg_temp as $ratchet$
 declare
@@ -2425,6 +2523,10 @@ $ratchet$;
 
 -- Reads or inserts the bucket's row in "contender", and checks for rivals. A node of the test kit has a grace period of 0
 -- and gets no row, because such a node does not poll for offers.
+--
+-- Rivals are buckets that share a limit, but can run different jobs. If a rival has a more urgent or older job, a
+-- bucket leaves the permit to that rival, which is called an offer. An offer expires after 1250 ms. That is long enough
+-- for a node that polls once a second, and keeps a full or dead node from blocking the others.
 create or replace function "ratchet".find_rivals(inout a "ratchet".admission_state)
 returns "ratchet".admission_state language plpgsql as $ratchet$
 begin
@@ -2516,6 +2618,10 @@ $ratchet$;
 create or replace function "ratchet".has_migration_20()
 returns boolean language sql immutable return true;
 
+-- Nothing calls this function. It shows that the schema has this migration, even if the table "migration" was emptied.
+create or replace function "ratchet".has_migration_21("ratchet".job)
+returns boolean language sql immutable return true;
+
 -- True if every stream with due jobs starts with an ordered key that needs no other permit. Null if no job is due.
 -- False if the bucket has rivals, or if a limit is on hold or has just changed.
 create or replace function "ratchet".has_only_ordered_keys(a "ratchet".admission_state)
@@ -2564,6 +2670,10 @@ $ratchet$;
 -- sent_at_ms: when the statement was sent, on the same clock as the field called_us.
 -- is_alone: true if the statement is a transaction of its own.
 -- Sequential scans are off, because a plan that was made for an empty table would otherwise stay in use as the table grows.
+--
+-- This is a function because PostgreSQL caches the plans of a function's statements in each session, even behind a
+-- pooler and for clients that cannot prepare statements. The insert names its columns, so that a column which is added
+-- later gets its default.
 create or replace function "ratchet".insert_job(given jsonb, offset_ms float8, sent_at_ms float8, is_alone boolean)
 returns text language plpgsql set search_path to "ratchet", pg_temp set enable_seqscan to 'off' as $ratchet$
 declare
@@ -2847,6 +2957,9 @@ $ratchet$;
 -- not_before: for each queue, the time until which admissions skip it. The value "clock" moves the queue to the back.
 -- strict_limits: the limits whose concurrency is 1. In an ordered queue of any other limit, later jobs may overtake a
 --   first job that is not due yet. The concurrency of a single key takes precedence.
+--
+-- A queue whose first job continues after a wait, or runs its compensations, has 5 added to the priority in its stream.
+-- Such queues then have their own index range, so a claim finds them however long the backlog is.
 create or replace function "ratchet".look_at_lines(
   ids uuid[], line_rows tid[], not_before timestamptz[], strict_limits text[], clock timestamptz
 )
@@ -2919,6 +3032,12 @@ $ratchet$;
 -- or null if the caller must insert the job, which it has to do in the same transaction.
 -- If another transaction holds the key, the function waits up to 2 seconds, and then returns null. A caller that does the
 -- waiting itself says in "waited_ms" how long it has waited. Within those 2 seconds, it gets the result "locked" instead.
+--
+-- insert/debounce.ts calls this function, and the rules must match jobs/debounce.ts. The function never waits in
+-- PostgreSQL's lock queue, but polls. So it cannot cause a deadlock or a lock timeout, which would abort the app's
+-- transaction. If the key stays locked, the call becomes a separate job. That is safe, because the jobs of a key run
+-- one after another. One transaction takes at most 50 advisory locks for new keys, because the server's lock table is
+-- small. Without such a lock, two concurrent transactions can each create a job for the same key.
 create or replace function "ratchet".merge_job(given jsonb, offset_ms float8)
 returns text language plpgsql set search_path to "ratchet", pg_temp set enable_seqscan to 'off' as $ratchet$
 declare
@@ -3011,6 +3130,11 @@ $ratchet$;
 
 -- Returns the milliseconds until the bucket should call "admit": 0 for now, and null if none of its jobs waits for a
 -- limit. "free" is the number of free slots.
+--
+-- A claim of jobs without limits calls this function (exchange/claim.ts), so that a node needs no separate admission
+-- while none of its jobs with limits can start. The function only reads, and takes no lock. It must return 0 whenever
+-- "admit" could claim a job, and an unnecessary 0 only costs time. It does not reuse the steps of "admit", because
+-- starting those costs more than the claim itself.
 create or replace function "ratchet".next_admission_in(
   offset_ms float8, bucket_id uuid, lane_name text, priorities smallint[], handlers text[], versions integer[],
   free integer
@@ -3344,6 +3468,9 @@ end
 $ratchet$;
 
 -- Applies the reports in order. Returns the position of each report that changed its breaker, counted from 1.
+--
+-- The function runs under the lock of admissions, so an admission never sees a breaker change. store/rules/breaker.ts
+-- has the rules.
 create or replace function "ratchet".report_to_breakers(
   offset_ms float8, reports jsonb, out no integer, out change text
 )
@@ -3465,6 +3592,9 @@ end
 $ratchet$;
 
 -- Returns the form that a tenant's key would have if perTenant were switched on or off. Returns null without a tenant.
+--
+-- A key of a perTenant job is stored as scopedKey in jobs/tenants.ts builds it. While perTenant is being turned on or
+-- off, a tenant's calls use both the scoped and the bare form.
 create or replace function "ratchet".twin_key(key text, tenant text)
 returns text language sql immutable return case when starts_with(key, 'tenant'::text) then substr(key, (length(tenant) + 10)) else ((('tenant'::text || tenant) || ''::text) || key) end;
 
@@ -3859,6 +3989,11 @@ end
 $ratchet$;
 
 -- Checks a duration of "enqueue", and returns it in milliseconds.
+--
+-- Only a string that PostgreSQL prints for an interval is cast to interval, because PostgreSQL would guess otherwise:
+-- it reads '5' as seconds, and '1M' as a minute. A form that is easy to misread, such as '5-10' for 5 years and 10
+-- months, matches only under the IntervalStyle that prints it. White space is listed as JavaScript knows it, because \s
+-- depends on the locale here.
 create or replace function "ratchet"._enqueue_duration(job text, path text, given jsonb, min_ms integer default 0)
 returns bigint language plpgsql stable strict set search_path to "ratchet", pg_temp as $ratchet$
 declare
@@ -3918,6 +4053,18 @@ end
 $ratchet$;
 
 -- Does the work of every variant of "enqueue": checks the options, applies the keys, and inserts the job.
+--
+-- No write is inside a block that catches errors, because each call would then use up a subtransaction id. Sequential
+-- scans are off, because a plan that was cached for an empty table would make many calls in one statement quadratic.
+-- - A JSON null counts as an absent option.
+-- - A number is a limit key only if JavaScript prints it without an exponent. Other numbers would give another key
+--   there.
+-- - A business key gets 100 attempts. Another attempt is needed only when other transactions take and free the key
+--   between two statements. The number is high, because the error would also fail the write that fired a trigger.
+-- - A job that needs a feature is reserved as JobCompleter does it. The function never activates the feature, because
+--   the lock of an activation would be held until the caller commits, and no node could start in the meantime. A call
+--   without such an option needs no right to read the table "feature".
+-- - The option orderKey follows statedPermits and placedPermits in jobs/permits.ts.
 create or replace function "ratchet"._enqueue_job(job_name text, job_payload jsonb, options jsonb)
 returns uuid language plpgsql set search_path to "ratchet", pg_temp set enable_seqscan to 'off' as $ratchet$
 declare
@@ -4365,6 +4512,12 @@ end
 $ratchet$;
 
 -- Notifies the nodes of a job that "enqueue" has inserted.
+--
+-- The message has the format of cluster/coordinators/coordinator-message.ts, and the channel is that of channelOf. The
+-- message has no part that is specific to the job, so PostgreSQL merges the messages of a transaction. For that reason,
+-- the ticket of a job that is due comes from the transaction's id. The message has no due time, because the time of the
+-- commit is unknown here: the woken nodes get the next due time from their claims. For the same reason, the message
+-- always says that the job may be behind the position that claims have reached.
 create or replace function "ratchet"._enqueue_wake(lane text, priority smallint, is_due boolean)
 returns void language plpgsql set search_path to "ratchet", pg_temp as $ratchet$
 declare
@@ -4408,7 +4561,8 @@ insert into "ratchet".migration (version, name, oldest_node) values
   (17, 'sql enqueue', 3),
   (18, 'job options', 3),
   (19, 'data keys and archive', 3),
-  (20, 'refinements', 3);
+  (20, 'refinements', 3),
+  (21, 'single rules', 3);
 
 select "ratchet".ensure_partitions(14);
 select "ratchet".enter_generation(0);

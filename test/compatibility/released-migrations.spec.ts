@@ -16,15 +16,18 @@ import { KEEP_BREAKER_MS, TRIAL_REPORT_MS } from '../../lib/store/rules/breaker.
 import { OPERATOR } from '../../lib/store/steps/step-store.js';
 import { FIRST_COLLECTIONS } from '../../lib/stores/mongodb/0001-collections.js';
 import { MIGRATIONS as MONGODB_MIGRATIONS } from '../../lib/stores/mongodb/migrations.js';
+import { batchOf, discardedKey } from '../../lib/stores/postgres/derived-ids.js';
 import {
   GENERATION_GAP,
   nextClaimSeq,
   UNCHECKED_GENERATION,
 } from '../../lib/stores/postgres/failover/generation.js';
 import { STATUS } from '../../lib/stores/postgres/job-codes.js';
-import * as frozen from '../../lib/stores/postgres/migrations/frozen.js';
+import { holdsLine, positionOf, standsInLine } from '../../lib/stores/postgres/limits/permit-sql.js';
 import { MIGRATIONS } from '../../lib/stores/postgres/migrations/index.js';
-import { hasMark, isInHashedRange, withoutMark } from '../../lib/stores/postgres/version-marks.js';
+import { hasMark, withoutMark } from '../../lib/stores/postgres/version-marks.js';
+import { generateFiles } from '../../tools/write-migration.mjs';
+import { SOURCES } from '../support/schema/postgres-schema.js';
 
 const LIB = join(import.meta.dirname, '../../lib');
 
@@ -85,9 +88,7 @@ it('every released migration of MongoDB is the same as in its release', () => {
 
 describe('the files of migrations', () => {
   const isFrozen = (path: string): boolean =>
-    /^stores\/(\w+\/(migrations\/)?\d{4}-[\w-]+|postgres\/migrations\/(frozen|migration))\.[jt]s$/.test(path);
-  /** Returns the number of the migration that a file belongs to, or 0. */
-  const numberOf = (path: string): number => Number(/\/(\d{4})-[\w-]+\.[jt]s$/.exec(path)?.[1] ?? 0);
+    /^stores\/(\w+\/\d{4}-[\w-]+|postgres\/migrations\/generated\/\w+)\.[jt]s$/.test(path);
   const files = readdirSync(LIB, { recursive: true, encoding: 'utf8' }).filter((file) =>
     file.endsWith('.ts'),
   );
@@ -106,10 +107,8 @@ describe('the files of migrations', () => {
     expect(migrations).toContain('stores/mongodb/0001-collections.ts');
     // A part whose name or folder `isFrozen` does not know would escape all of these rules.
     expect(files.filter((file) => /\d{4}/.test(file) && !isFrozen(file))).toEqual([]);
-    expect(importsOf('stores/postgres/migrations/0014-admission.ts')).toEqual(
-      expect.arrayContaining(
-        ['0014-candidates', 'frozen'].map((name) => `stores/postgres/migrations/${name}.js`),
-      ),
+    expect(importsOf('stores/postgres/migrations/generated/index.ts')).toContain(
+      'stores/postgres/migrations/generated/0014.js',
     );
     const liveImports = migrations.flatMap((file) =>
       importsOf(file).flatMap((from) => (isFrozen(from) ? [] : `${file} imports ${from}`)),
@@ -117,63 +116,45 @@ describe('the files of migrations', () => {
     expect(liveImports).toEqual([]);
   });
 
-  it('are the only files that import the frozen copies', () => {
-    const importers = files.filter((file) =>
-      importsOf(file).includes('stores/postgres/migrations/frozen.js'),
-    );
-    expect(importers.filter((file) => !isFrozen(file))).toEqual([]);
-  });
-
-  it('reach the rest of the library only through the files that name the current versions', () => {
-    const importers = files.filter((file) => !isFrozen(file) && importsOf(file).some(numberOf));
+  it('reach the rest of the library only through the files that list them', () => {
+    const importers = files.filter((file) => !isFrozen(file) && importsOf(file).some(isFrozen));
     expect(importers.sort()).toEqual([
       'stores/mongodb/collections.ts',
       'stores/mongodb/migrations.ts',
-      'stores/postgres/migrations/fragments.ts',
       'stores/postgres/migrations/index.ts',
     ]);
   });
 
-  describe('of PostgreSQL, from migration 20 on,', () => {
-    const plainFiles = files.filter((file) => file.startsWith('stores/postgres/') && numberOf(file) >= 20);
-
-    it('import no value except from migration.ts and their own parts, so that their files show the SQL that they run', () => {
-      expect(plainFiles).toContain('stores/postgres/migrations/0020-admit.ts');
-      const imports = plainFiles.flatMap((file) =>
-        importsOf(file)
-          .filter((from) => !from.endsWith('/migrations/migration.js') && numberOf(from) !== numberOf(file))
-          .map((from) => `${file} imports ${from}`),
-      );
-      expect(imports).toEqual([]);
-    });
-
-    it('write no function twice, because the later part would silently undo the earlier part', () => {
-      for (const { sql } of MIGRATIONS.slice(19)) {
-        const heads = sql.match(/\bcreate or replace function \$schema\$\.\w+\([^)]*/gi) ?? [];
-        expect(heads).toEqual([...new Set(heads)]);
-      }
-    });
-
-    it('write each function whole, as plain SQL in String.raw, which keeps the backslashes', () => {
-      const assembled = MIGRATIONS.slice(19).flatMap(({ version, sql }) => {
-        const source = plainFiles
-          .filter((file) => numberOf(file) === version)
-          .map((file) => readFileSync(join(LIB, file), 'utf8'));
-        return [...sql.matchAll(/\bfunction \$schema\$\.(\w+)\([^;]*?\bas (\$\w*\$)[^]*?\2/gi)]
-          .filter(([text, name]) => name !== 'carry_grants' && !source.join().includes(text))
-          .map(([, name]) => `${name} of migration ${version}`);
-      });
-      expect(assembled).toEqual([]);
-    });
+  it('of PostgreSQL are up to date with next.sql and the source files (if not, run "npm run schema")', () => {
+    const generated = generateFiles();
+    expect(generated.size).toBe(2);
+    for (const [path, text] of generated)
+      expect(readFileSync(path, 'utf8').replaceAll('\r\n', '\n')).toBe(text);
   });
 });
 
-/**
- * If one of these tests fails, the engine and the database disagree. A stored value must go back to what it was. For a rule, add a
- * migration that replaces the functions which contain it, and compare the constant with that migration instead.
- */
-describe('the engine agrees with the released migrations', () => {
-  const stored = {
+describe('each source file of PostgreSQL', () => {
+  it('has a name of its own', () => {
+    const files = readdirSync(join(LIB, 'stores/postgres/schema'), { recursive: true, encoding: 'utf8' });
+    expect(files.filter((file) => file.endsWith('.sql'))).toHaveLength(SOURCES.size);
+  });
+
+  it('starts with a comment, and defines only what it is named after', () => {
+    const wrong = [...SOURCES].filter(([name, sql]) => {
+      const heads = [
+        ...sql.matchAll(
+          /^create (?:or replace (?:function|view)|type) "ratchet"\.(\w+)|^(?:create|drop|alter) /gm,
+        ),
+      ];
+      return !sql.startsWith('-- ') || heads.length === 0 || heads.some(([, defined]) => defined !== name);
+    });
+    expect(wrong.map(([name]) => name)).toEqual([]);
+  });
+});
+
+/** Databases hold these values, so the engine's constants must never change. */
+it('the values that the releases have stored are those of the engine', () => {
+  expect({
     STATUS,
     NORMAL_PRIORITY: rankOf('normal'),
     STEPS_MARK,
@@ -188,30 +169,33 @@ describe('the engine agrees with the released migrations', () => {
     SCHEDULE_KEY: RECURRENCE_KEYS.schedule,
     ENCRYPTION_FEATURE,
     ARCHIVE_FEATURE,
-  };
-  const rules = { MAX_BOOSTS, LOOP_EXECUTIONS, FAIR_ROUND_EVERY, TRIAL_REPORT_MS, KEEP_BREAKER_MS };
-
-  it('on every stored value, and on every number of a rule that SQL functions apply too', () => {
-    const copies = Object.entries(frozen).filter(([, value]) => typeof value !== 'function');
-    expect({ ...stored, ...rules }).toEqual(Object.fromEntries(copies));
+    batch: batchOf('id'),
+    discarded: discardedKey('id'),
+  }).toEqual({
+    STATUS: { pending: 0, running: 1, paused: 2, waiting: 3 },
+    NORMAL_PRIORITY: 2,
+    STEPS_MARK: 2_100_000_000,
+    HASHED_KEYS_MARK: 2_050_000_000,
+    MAX_STEPS_VERSION: 47_483_647,
+    GENERATION_GAP: 1_000_000,
+    UNCHECKED_GENERATION: 'RTG01',
+    FEATURE_LIMIT: '#feature',
+    DEBOUNCE_SUFFIX: '#debounce',
+    FAILURE_SUFFIX: '#failed',
+    EXTRAS_KEY: 'ratchet:extras',
+    SCHEDULE_KEY: 'ratchet:schedule',
+    ENCRYPTION_FEATURE: 'encryption',
+    ARCHIVE_FEATURE: 'archive',
+    batch: "(left(id::text, 28) || '00000000')::uuid",
+    discarded: 'uuid_hash_extended(id, 0)',
   });
+});
 
-  it('on the SQL that numbers claims and reads version marks', () => {
-    const write = (
-      from: Pick<typeof frozen, 'nextClaimSeq' | 'isInHashedRange' | 'hasMark' | 'withoutMark'>,
-    ) =>
-      [
-        from.nextClaimSeq('seq', 'base'),
-        from.isInHashedRange('v'),
-        from.hasMark('s', 'j'),
-        from.withoutMark('s', 'j'),
-      ].map((sql) => sql.replaceAll(/\s+/g, ' '));
-    expect(write({ nextClaimSeq, isInHashedRange, hasMark, withoutMark })).toEqual(write(frozen));
-  });
-
-  // Migration 20 is plain SQL, so it has the values themselves and not the copies of frozen.ts.
-  describe('on what migration 20 has written out:', () => {
-    const { sql } = MIGRATIONS[19]!;
+/** If one of these tests fails, the engine and the database disagree. Change a rule in both places. */
+describe('the engine agrees with the schemas', () => {
+  describe('on what the SQL functions have written out:', () => {
+    const oneLine = (text: string): string => text.replaceAll(/\s+/g, ' ');
+    const sql = oneLine([...SOURCES.values()].join('\n'));
     const escaped = (text: string): string =>
       `E'${text.replaceAll('\u001f', '\\x1f').replaceAll('\t', '\\t')}'`;
     const [beforeTenant = '', afterTenant = ''] = scopedKey('?').split('?');
@@ -222,7 +206,6 @@ describe('the engine agrees with the released migrations', () => {
         'the form of a scoped key': `${escaped(beforeTenant)} || tenant || ${escaped(afterTenant)} || key`,
         'the longest tenant': `'tenant', given, ${MAX_TENANT_LENGTH})`,
         "the place of a job's tenant": `'{${EXTRAS_KEY},tenant}'`,
-        "the sender of an operator's signal": `ascii(tenant) <> ${OPERATOR.charCodeAt(0)}`,
         "the metadata of a schedule's job": `'{${Object.values(RECURRENCE_KEYS).join()}}'`,
         "the name of a schedule's job": `'%${RECURRING_SUFFIX}'`,
         "the name of a failure handler's job": `new.name || '${FAILURE_SUFFIX}'`,
@@ -233,15 +216,31 @@ describe('the engine agrees with the released migrations', () => {
         'the gap between generations': `a.claim_base + ${GENERATION_GAP - 1} `,
         'the executions after which a job counts as a loop': `l.resumed_after >= ${LOOP_EXECUTIONS} `,
         "the time for a trial's report": `b.trial_ended_at > a.clock - interval '${TRIAL_REPORT_MS} milliseconds'`,
+        'the most boosts of a priority': `a.boost_ms), ${MAX_BOOSTS})`,
+        'the share of fair rounds': `random() * ${FAIR_ROUND_EVERY} < 1`,
+        'how long a breaker is kept': `report.hold_ms) + ${KEEP_BREAKER_MS})`,
+        'the next claim number': nextClaimSeq('j.claim_seq', 'a.claim_base').replaceAll(
+          'claim_base::bigint',
+          'claim_base',
+        ),
+        'the version without its mark': withoutMark('"ratchet"', 'j'),
+        'whether a job has a mark': hasMark(undefined, 'old'),
+        'the position in a key queue': positionOf('j').slice(1, -1),
+        'the jobs of a key queue': standsInLine('j'),
+        'the failed jobs that block a key queue': holdsLine('d'),
       }),
     )('%s', (_, text) => {
-      expect({ text, isFound: sql.includes(text) }).toEqual({ text, isFound: true });
+      expect({ text, isFound: sql.includes(oneLine(text)) }).toEqual({ text, isFound: true });
     });
 
     it('the features for which a job is reserved', () => {
       const named = FEATURES.filter((feature) => sql.includes(escaped(`${FEATURE_LIMIT}\t${feature}`)));
       expect(named).toEqual(['context', 'tenant']);
     });
+  });
+
+  it("on the sender of an operator's signal, which the index signal_tenant leaves out", () => {
+    expect(MIGRATIONS[19]!.sql).toContain(`ascii(tenant) <> ${OPERATOR.charCodeAt(0)}`);
   });
 
   it("on the limit by which MongoDB's index finds reserved jobs", () => {

@@ -1,8 +1,7 @@
 // @heartbeat-thread: Some of these tests depend on heartbeats.
 import { describe, expect, it } from '@jest/globals';
-import { SCHEMA_VERSION } from '../../lib/stores/postgres/migrations/index.js';
+import { type Migration, SCHEMA_VERSION } from '../../lib/stores/postgres/migrations/index.js';
 import { stepSql } from '../../lib/stores/postgres/migrations/migration-sql.js';
-import { type Migration } from '../../lib/stores/postgres/migrations/migration.js';
 import { deferred, type TestHandlers } from '../support/engine-node.js';
 import { pollEvery } from '../support/poll.js';
 import { createStore, newJob, registerTestNode, turn } from '../support/store.js';

@@ -71,7 +71,7 @@ describe('a redrive by filter of a debounced job on PostgreSQL', () => {
     const { scheduler, run } = await boot();
     await run(1);
     await apps.database.query(
-      'drop table ratchet.debounce_failure; delete from ratchet.migration where version = 20',
+      'drop table ratchet.debounce_failure; delete from ratchet.migration where version >= 20',
     );
     await apps.database.query(migrationSql('ratchet', 19));
     await run(2);

@@ -5,7 +5,7 @@ import { COLLECTIONS } from '../../lib/stores/mongodb/collections.js';
 import { migrationSql } from '../../lib/stores/postgres/migrations/migration-sql.js';
 import { createTestDatabase, type TestDatabase } from '../support/database.js';
 import { renderMongoSchema } from '../support/schema/mongodb-schema.js';
-import { renderPostgresSchema } from '../support/schema/postgres-schema.js';
+import { renderPostgresSchema, SOURCES } from '../support/schema/postgres-schema.js';
 import { checkSchemaFile, readSchemaFile } from '../support/schema/schema-file.js';
 
 describe('docs/schema.sql', () => {
@@ -27,7 +27,6 @@ describe('docs/schema.sql', () => {
     checkSchemaFile('docs/schema.sql', sql, withoutQueries);
   });
 
-  // Whoever copies from the file into a migration replaces the name in the same way.
   it.each(['ratchet', 'other'])(
     'creates what the migrations create, as the schema "%s" (if not, run "npm run docs:schema", or extend postgres-schema.ts)',
     async (schema) => {
@@ -40,8 +39,21 @@ describe('docs/schema.sql', () => {
     },
   );
 
-  it('can be pasted into String.raw', () => {
-    expect(readSchemaFile('docs/schema.sql').match(/.*(`|\$\{).*/g)).toBeNull();
+  it('shows what the source files of the functions, views and types create', async () => {
+    const client = await databaseAfter(migrationSql());
+    const migrated = await renderPostgresSchema(client);
+    const [types, others] = [true, false].map((isType) =>
+      [...SOURCES].filter(([, sql]) => /^create type /m.test(sql) === isType),
+    );
+    await client.query(
+      [
+        'set check_function_bodies = off;',
+        ...types!.map(([name, sql]) => `drop type ratchet.${name} cascade; ${sql}`),
+        ...others!.map(([, sql]) => sql),
+      ].join('\n'),
+    );
+    expect(await renderPostgresSchema(client)).toBe(migrated);
+    expect(await listContents(client)).toEqual(await listContents(await databaseAfter(migrationSql())));
   });
 
   it.each([
@@ -49,7 +61,10 @@ describe('docs/schema.sql', () => {
       'create table ratchet.extra ()',
       '"extra" has no comment. Say in test/support/schema/postgres-comments.ts',
     ],
-    ['create function ratchet.extra() returns integer return 1', '"extra()" has no comment.'],
+    [
+      'create function ratchet.extra() returns integer return 1',
+      '"extra()" has no file in lib/stores/postgres/schema/.',
+    ],
     ['drop table ratchet.tally', '"tally" has a comment, but does not exist. Remove the comment from'],
     ['alter table ratchet.job drop column woken', '"job.woken" has a comment, but does not exist.'],
   ])('is not generated after "%s" until the comments agree', async (change, message) => {

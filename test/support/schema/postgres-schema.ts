@@ -2,12 +2,21 @@
  * Generates `docs/schema.sql` from the catalog of a migrated database. The text must not depend on the day or on the server, so
  * it leaves out the partitions and every oid. `test/smoke/schema-files.spec.ts` calls this file, and finds what it has left out.
  */
+import { readFileSync } from 'node:fs';
 import type pg from 'pg';
 import { MIGRATIONS } from '../../../lib/stores/postgres/migrations/index.js';
-import { FUNCTIONS, SECTIONS } from './postgres-comments.js';
+import { sourceFiles } from '../../../tools/write-migration.mjs';
+import { SECTIONS } from './postgres-comments.js';
 import { checkComments, type Comment, namesOf } from './schema-file.js';
 
 const WIDTH = 120;
+const LANDMARK = /^has_migration_\d+$/;
+const LANDMARK_COMMENT =
+  '-- Nothing calls this function. It shows that the schema has this migration, even if the table "migration" was emptied.\n';
+/** The text of each file in lib/stores/postgres/schema/, by the name that the file defines. */
+export const SOURCES = new Map(
+  [...sourceFiles()].map(([name, path]) => [name, readFileSync(path, 'utf8').replaceAll('\r\n', '\n')]),
+);
 const QUOTED = /('[^']*'|"[^"]*")/;
 
 const HEADER = `-- The PostgreSQL schema of Ratchet after migration ${MIGRATIONS.length}. "npm run docs:schema" generates this file, so do not edit it.
@@ -98,7 +107,7 @@ export async function renderPostgresSchema(client: pg.Client, schema = 'ratchet'
     `begin;\nset local check_function_bodies = off;\ncreate schema "${schema}";`,
     ...sections,
     heading('Functions'),
-    ...typesInMigrations(schema),
+    ...typesInSources(schema),
     ...take(() => true),
     heading('First rows and partitions'),
     `insert into "${schema}".migration (version, name, oldest_node) values\n${records.rows.map(({ row }) => row).join(',\n')};`,
@@ -107,11 +116,16 @@ export async function renderPostgresSchema(client: pg.Client, schema = 'ratchet'
 }
 
 function requireComments(relations: readonly Relation[], functions: readonly SqlFunction[]): void {
-  const explained = functions.map(({ name }) => name).filter(commentInMigration);
+  const withoutFile = functions.find(({ name }) => !SOURCES.has(name) && !LANDMARK.test(name));
+  if (withoutFile) {
+    throw new Error(
+      `"${withoutFile.name}()" has no file in lib/stores/postgres/schema/. Add the file, or drop the function in next.sql.`,
+    );
+  }
   checkComments(
     'postgres-comments.ts',
-    [...namesOf(SECTIONS), ...[...Object.keys(FUNCTIONS), ...explained].map((name) => `${name}()`)],
-    [...relations.map(({ name }) => name), ...functions.map(({ name }) => `${name}()`)],
+    namesOf(SECTIONS),
+    relations.map(({ name }) => name),
     relations.flatMap(({ name, columns, indexes }) =>
       [...columns, ...indexes].map((part) => `${name}.${part.name}`),
     ),
@@ -158,23 +172,15 @@ function renderFunction(schema: string, { name, sql, body }: SqlFunction): strin
     .split('\n');
   const wrapped = signature.replace(/\((.*)\)$/, (_, list: string) => `(\n${wrap(list, '  ', /(?<=,) /)})`);
   const head = `${signature.length > WIDTH ? wrapped : signature}\n${traits.map((trait) => trait.trim()).join(' ')}`;
-  const comment = commentOn(FUNCTIONS[name]) || commentInMigration(name);
+  // The catalog does not keep the comment above a definition.
+  const comment = /^(?:--.*\n)*/.exec(SOURCES.get(name) ?? LANDMARK_COMMENT)![0];
   return `${comment}${head}${body && ` as $ratchet$${body}$ratchet$`};`;
 }
 
-/** Returns the comment above the last definition of a function that has one. The catalog does not keep such comments. */
-function commentInMigration(name: string): string {
-  const definition = new RegExp(
-    String.raw`^((?:--.*\n)+)create (?:or replace )?function \$schema\$\.${name}\(`,
-    'm',
-  );
-  return MIGRATIONS.map(({ sql }) => definition.exec(sql)?.[1]).findLast(Boolean) ?? '';
-}
-
-/** Returns the composite types as the migrations have written them, because the catalog does not keep the comments on their fields. */
-function typesInMigrations(schema: string): string[] {
-  const types = MIGRATIONS.flatMap(({ sql }) => sql.match(/^(?:--.*\n)+create type [^]*?^\);/gm) ?? []);
-  return types.map((sql) => sql.replaceAll('$schema$', `"${schema}"`));
+/** Returns the composite types as their source files have them, because the catalog does not keep the comments on their fields. */
+function typesInSources(schema: string): string[] {
+  const types = [...SOURCES.values()].filter((sql) => /^create type /m.test(sql));
+  return types.map((sql) => sql.trim().replaceAll('"ratchet"', `"${schema}"`));
 }
 
 /** Writes what PostgreSQL has printed in the style of the migrations. The schema gets quotes, so that one search finds every mention. */

@@ -337,7 +337,7 @@ class CandidateSearch {
   /**
    * Returns how many jobs that need these permits are worth reading. If such jobs cannot wait in the node's buffer, one
    * job more than there are free slots is enough to show that a job waits for a slot. PostgreSQL stops at the same
-   * number (`OPEN_NAMES` in 0014-candidates.ts). The stores must agree on it, because every job that is read competes
+   * number (`find_open_names`). The stores must agree on it, because every job that is read competes
    * for a slot with the jobs without limits.
    */
   #maxJobs(quotas: readonly Quota[]): number {

@@ -1,13 +1,17 @@
 /**
  * Activates features, and looks for reserved jobs, for `postgresNodes`. The trigger that rejects nodes without an
- * active feature is in migrations/0018-features.ts. An activation and that trigger take the same advisory lock, so one
+ * active feature is `check_node_features`. An activation and that trigger take the same advisory lock, so one
  * of the two always sees the other's commit.
  */
 import type { FeatureState, Reservations } from '../../../store/nodes/membership.js';
 import { STATUS } from '../job-codes.js';
-import { featureLockKey, RESERVED_PREFIX, standsInLine } from '../migrations/fragments.js';
+import { RESERVED_PREFIX, standsInLine } from '../limits/permit-sql.js';
 import { ownTransaction, type PostgresSession } from '../session.js';
 import { type MakeStatement, storeClock } from '../sql.js';
+
+/** Returns the arguments of the advisory lock, as `check_node_features` has them. `table` is SQL for the name of the table `feature`. */
+const featureLockKey = (table: string): string =>
+  `hashtext('nestjs-ratchet features'), ${table}::regclass::oid::integer`;
 
 /**
  * Returns a query for the ids of the nodes that lack a feature. `name` is a SQL expression. A node that was declared dead

@@ -5,7 +5,7 @@
 import { jsonText } from '../../../jobs/json-writer.js';
 import type { ClaimRef } from '../../../store/queue/exchange.js';
 import type { NodeRef } from '../../../store/nodes/membership.js';
-import { discardedKey } from '../migrations/fragments.js';
+import { discardedKey } from '../derived-ids.js';
 import type { PostgresSession } from '../session.js';
 import { type MakeStatement, storeClock } from '../sql.js';
 import { isRolledBack } from '../steps/records.js';

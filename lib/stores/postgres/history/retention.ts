@@ -12,7 +12,7 @@ import type { RetentionReport, RetentionRequest } from '../../../store/upkeep/up
 import { faultKindOf, mayBeOneRow } from '../../../store/faults/store-fault.js';
 import { DISCARD_NOTE_MS } from '../../../store/jobs/watched-jobs.js';
 import { PatientClient } from '../connections/patient-client.js';
-import { batchOf } from '../migrations/fragments.js';
+import { batchOf } from '../derived-ids.js';
 import type { PostgresSession } from '../session.js';
 import { estimatedBytes, FIRST_ID, type MakeStatement, type Row, storeClock } from '../sql.js';
 import { isInBatch } from '../steps/batches.js';

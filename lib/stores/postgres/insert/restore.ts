@@ -9,7 +9,7 @@ import type { StoreTransaction } from '../../../store/transactions/sql-transacti
 import { StoreError } from '../../../store/faults/store-fault.js';
 import { failureJobs } from '../exchange/failure-jobs.js';
 import { bareKeyIn, KEPT_FOR_REDRIVE } from '../job-columns.js';
-import { discardedKey } from '../migrations/fragments.js';
+import { discardedKey } from '../derived-ids.js';
 import { ownTransaction, type PostgresSession } from '../session.js';
 import { type MakeStatement, storeClock, UNIQUE_VIOLATION } from '../sql.js';
 import type { JobInserter } from './job-inserter.js';

@@ -1,11 +1,11 @@
 /**
  * Claims jobs that are waiting for a limit and can now get their permits. The limit store (postgres-limit-store.ts)
- * calls this. The logic is in the SQL function `admit`, in migrations/0020-admit.ts.
+ * calls this. The logic is in the SQL function `admit`, in ../schema/admission/admit.sql.
  *
  * The function keeps these rules:
  *
  * 1. It first takes an advisory lock, and then counts the permits in a separate statement. So an admission is never part
- *    of the statement that records an outcome. Admissions of ordered keys can share the lock (0020-admit-parallel.ts).
+ *    of the statement that records an outcome. Admissions of ordered keys can share the lock (`admit_in_parallel`).
  * 2. The permits in use are those of running jobs, and the rows of `kept_permit` for handlers that still run after a
  *    cancel or timeout. The statement that ends such a claim inserts the row, and the node deletes it when the handler has
  *    ended and the outcome is confirmed. The row stops counting when it expires, or when its bucket is no longer in use.

@@ -22,7 +22,7 @@ import type {
 import { isLockTimeout } from '../../../store/faults/store-fault.js';
 import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 import { writeInside } from '../callers-transaction.js';
-import { holdsLine, isOfLimit } from '../migrations/fragments.js';
+import { holdsLine, isOfLimit } from './permit-sql.js';
 import type { PostgresSession } from '../session.js';
 import { type MakeStatement, storeClock } from '../sql.js';
 import { orderedLine, permitText } from './stored-permits.js';

@@ -5,7 +5,7 @@
  */
 import { BATCH_END } from '../../../store/steps/step-store.js';
 import type { HeldQueue, WaitGraph, WaitLink } from '../../../store/steps/wait-graph.js';
-import { batchOf } from '../migrations/fragments.js';
+import { batchOf } from '../derived-ids.js';
 import { askedAt } from '../query/live-status.js';
 import { type RunQuery, ownTransaction, type PostgresSession } from '../session.js';
 import { isInBatch } from '../steps/batches.js';

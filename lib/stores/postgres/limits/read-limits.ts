@@ -13,7 +13,7 @@ import type {
 } from '../../../store/limits/limit-store.js';
 import { breakerState } from '../../../store/rules/breaker.js';
 import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
-import { holdsLine, isOfLimit, positionOf, standsInLine } from '../migrations/fragments.js';
+import { holdsLine, isOfLimit, positionOf, standsInLine } from './permit-sql.js';
 import { askedAt, isWaiting } from '../query/live-status.js';
 import { ownTransaction, type PostgresSession } from '../session.js';
 import type { MakeStatement } from '../sql.js';

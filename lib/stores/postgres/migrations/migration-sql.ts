@@ -6,8 +6,7 @@
  * this file must never drop a table.
  */
 import { quoteLiteral, quoteSchema } from '../sql.js';
-import { MIGRATIONS } from './index.js';
-import type { Migration } from './migration.js';
+import { type Migration, MIGRATIONS } from './index.js';
 
 /** Returns the SQL that creates the table `migration`, which records the applied migrations. */
 export function migrationTableSql(schema: string): string {
@@ -62,8 +61,7 @@ export function migrationSql(schema = 'ratchet', fromVersion = 0): string {
 /**
  * Maps one thing that each migration creates to the number of that migration. These landmarks reveal the schema's
  * version even if the table `migration` was emptied. A landmark is a column of a table or index, or a function if the
- * migration creates no column. A migration without a column must be safe to run twice, because its functions remain
- * when the tables are dropped.
+ * migration creates no column. From migration 20 on, each migration creates a function for this purpose.
  */
 export const LANDMARKS: Readonly<Record<string, number>> = {
   'job.claim_seq': 1,
@@ -85,10 +83,13 @@ export const LANDMARKS: Readonly<Record<string, number>> = {
   '_enqueue_job()': 17,
   'feature.activated_at': 18,
   'data_key.wrapped': 19,
-  'has_migration_20()': 20,
+  ...Object.fromEntries(MIGRATIONS.slice(19).map(({ version }) => [`has_migration_${version}()`, version])),
 };
 
-/** The sequences and functions that the migrations create, and that remain when the tables are dropped. */
+/**
+ * The sequences and functions that remain when the tables are dropped, and that the early migrations cannot create again.
+ * A new function needs no entry, because later migrations write each function with `create or replace`.
+ */
 const SEQUENCES = ['node_epoch', 'schedule_revision'];
 const FUNCTIONS = [
   'ensure_partitions(integer, date)',

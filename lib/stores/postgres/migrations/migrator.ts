@@ -17,7 +17,7 @@ import { realTime, sleep } from '../../../support/timing/clock.js';
 import { toStoreError } from '../connections/classify-fault.js';
 import { NO_TRANSACTION_TIMEOUT } from '../connections/driver.js';
 import { quoteSchema, type SqlClient } from '../sql.js';
-import { MIGRATIONS, SCHEMA_VERSION } from './index.js';
+import { type Migration, MIGRATIONS, SCHEMA_VERSION } from './index.js';
 import {
   dropLeftoversSql,
   LANDMARKS,
@@ -26,7 +26,6 @@ import {
   stepSql,
   versionShownBy,
 } from './migration-sql.js';
-import type { Migration } from './migration.js';
 
 export type MigrationMode = 'auto' | 'check' | 'off';
 

@@ -18,7 +18,7 @@ import type { StoreTransaction } from '../../../store/transactions/sql-transacti
 import type { ShownAttributes } from '../../../jobs/job-attributes.js';
 import { wallClockMs } from '../../../support/timing/clock.js';
 import { ATTRIBUTE_COLUMNS, SHOWN } from '../job-columns.js';
-import { discardedKey } from '../migrations/fragments.js';
+import { discardedKey } from '../derived-ids.js';
 import type { PostgresSession } from '../session.js';
 import { type MakeStatement, type Row, estimatedBytes } from '../sql.js';
 import { askedAt, liveStatus, viewStatus } from './live-status.js';

@@ -9,7 +9,7 @@
  */
 import { LIVE_STATUSES } from '../../../jobs/job-status.js';
 import { STATUS } from '../job-codes.js';
-import { isForFeature } from '../migrations/fragments.js';
+import { isForFeature } from '../limits/permit-sql.js';
 
 /**
  * Returns SQL for the store's time at the start of the statement. `offset` is the placeholder of the clock offset.

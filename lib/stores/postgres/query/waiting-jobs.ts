@@ -26,7 +26,7 @@ import {
   permitHolders,
 } from '../limits/limit-facts.js';
 import { decodePermits, LINE_ORDERS } from '../limits/stored-permits.js';
-import { isForDebounce, positionOf } from '../migrations/fragments.js';
+import { isForDebounce, positionOf } from '../limits/permit-sql.js';
 import { type RunQuery, ownTransaction, type PostgresSession } from '../session.js';
 import { askedAt, isAtWait } from './live-status.js';
 import { LINE_ORDER } from '../job-codes.js';

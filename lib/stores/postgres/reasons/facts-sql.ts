@@ -21,7 +21,7 @@ import { PENDING, pendingLanes, WAITING } from '../cluster/lanes.js';
 import { hasNote, owesUndo } from '../control/workflows.js';
 import { needInDeadLetter, needInHistory, oldestJob } from '../history/needed.js';
 import { frontOf, limitOfPermit } from '../limits/limit-facts.js';
-import { holdsLine, isForDebounce, RESERVED_PREFIX } from '../migrations/fragments.js';
+import { holdsLine, isForDebounce, RESERVED_PREFIX } from '../limits/permit-sql.js';
 import { isAtWait, viewStatus } from '../query/live-status.js';
 import { type MakeStatement, storeClock } from '../sql.js';
 import { isInBatch } from '../steps/batches.js';

@@ -59,7 +59,7 @@ large_payloads as (
 
 /**
  * SQL for `occurrence.is_checked` of a job of the schedule `s`. If it is false, a trigger reserves the job for the
- * nodes that know its features (see migrations/0018-schedule-dates.ts).
+ * nodes that know its features (see schema/schedules/complete_occurrence_job.sql).
  */
 export const IS_CHECKED = '(s.features is null)';
 

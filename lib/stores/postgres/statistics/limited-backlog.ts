@@ -24,7 +24,7 @@ import {
   rateMsOf,
   permitHolders,
 } from '../limits/limit-facts.js';
-import { isForDebounce, positionOf, standsInLine } from '../migrations/fragments.js';
+import { isForDebounce, positionOf, standsInLine } from '../limits/permit-sql.js';
 import { askedAt } from '../query/live-status.js';
 import type { RunQuery, PostgresSession } from '../session.js';
 import type { MakeStatement } from '../sql.js';

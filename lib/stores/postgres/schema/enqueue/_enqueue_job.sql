@@ -1,0 +1,286 @@
+-- Does the work of every variant of "enqueue": checks the options, applies the keys, and inserts the job.
+--
+-- No write is inside a block that catches errors, because each call would then use up a subtransaction id. Sequential
+-- scans are off, because a plan that was cached for an empty table would make many calls in one statement quadratic.
+-- - A JSON null counts as an absent option.
+-- - A number is a limit key only if JavaScript prints it without an exponent. Other numbers would give another key
+--   there.
+-- - A business key gets 100 attempts. Another attempt is needed only when other transactions take and free the key
+--   between two statements. The number is high, because the error would also fail the write that fired a trigger.
+-- - A job that needs a feature is reserved as JobCompleter does it. The function never activates the feature, because
+--   the lock of an activation would be held until the caller commits, and no node could start in the meantime. A call
+--   without such an option needs no right to read the table "feature".
+-- - The option orderKey follows statedPermits and placedPermits in jobs/permits.ts.
+create or replace function "ratchet"._enqueue_job(job_name text, job_payload jsonb, options jsonb)
+returns uuid language plpgsql set search_path to "ratchet", pg_temp set enable_seqscan to 'off' as $ratchet$
+declare
+  new_job job%rowtype;
+  given jsonb;
+  setting text collate "C";
+  delay_ms bigint;
+  expiry_ms bigint;
+  on_conflict text;
+  max_bytes integer := 1000000;
+  payload_bytes integer;
+  notifies boolean := true;
+  micros bigint;
+  existing_id uuid;
+  holder_name text;
+  is_disabled boolean;
+  is_running boolean;
+  expires_in_ms bigint;
+  order_key text;
+  is_reserved boolean := false;
+  own_tenant text;
+  is_scoped constant boolean := has_tenant_keys(job_name);
+  scope text := '';
+  holder_tenant text;
+  tenant_conflict constant text := '%s %s is held by another tenant. To give each tenant its own keys, set perTenant: true in the job''s definition, and start a worker with that definition.';
+begin
+  new_job.name := _enqueue_text('', 'name', coalesce(to_jsonb(job_name), 'null'), 200);
+  if job_name like '%#failed' or job_name like '%#recurring' then
+    perform _enqueue_fail(job_name, format('name cannot end in "#%s", because Ratchet reserves that suffix.', split_part(job_name, '#', -1)));
+  end if;
+  if options not in ('null', '{}') then
+    if nullif(options -> 'transaction', 'null') is not null or nullif(options -> 'durability', 'null') <> '"saved"' then
+      perform _enqueue_fail(job_name, format('%s cannot be used in SQL, where a job is always saved in the current transaction. Leave it out.',
+                                             case when nullif(options -> 'transaction', 'null') is null then 'durability' else 'transaction' end));
+    end if;
+    if jsonb_typeof(options) = 'object' then options := options - '{transaction,durability}'::text[]; end if;
+    options := _enqueue_object(job_name, 'options', options, '{delay,runAt,lane,priority,version,idempotencyKey,businessKey,onConflict,tags,metadata,limitKey,orderKey,maxRetries,backoff,retry,timeout,expiresIn,tenant}');
+
+    new_job.version := _enqueue_number(job_name, 'version', nullif(options -> 'version', 'null'), 1, 2147483647);
+    new_job.lane := _enqueue_text(job_name, 'lane', nullif(options -> 'lane', 'null'), 100);
+    new_job.priority := array_position('{lowest,low,normal,high,critical}'::text[], _enqueue_choice(job_name, 'priority', nullif(options -> 'priority', 'null'), '{lowest,low,normal,high,critical}'::text[])) - 1;
+    new_job.tags := _enqueue_tags(job_name, nullif(options -> 'tags', 'null'));
+    new_job.timeout_ms := _enqueue_duration(job_name, 'timeout', nullif(options -> 'timeout', 'null'), 1);
+    new_job.limit_key := _enqueue_text(job_name, 'limitKey', case when (options -> 'limitKey') @? 'strict $ ? (@ == 0 || (@.abs() >= 0.000001 && @.abs() < 1e21))'
+      then to_jsonb(trim_scale((options -> 'limitKey')::numeric)::text) else nullif(options -> 'limitKey', 'null') end, 200);
+    order_key := _enqueue_text(job_name, 'orderKey', case when (options -> 'orderKey') @? 'strict $ ? (@ == 0 || (@.abs() >= 0.000001 && @.abs() < 1e21))'
+      then to_jsonb(trim_scale((options -> 'orderKey')::numeric)::text) else nullif(options -> 'orderKey', 'null') end, 200);
+
+    delay_ms := _enqueue_duration(job_name, 'delay', nullif(options -> 'delay', 'null'));
+    new_job.scheduled_at := _enqueue_time(job_name, 'runAt', nullif(options -> 'runAt', 'null'));
+    if delay_ms is not null and new_job.scheduled_at is not null then
+      perform _enqueue_fail(job_name, 'runAt cannot be combined with delay. Pass only one of them.');
+    end if;
+
+    new_job.max_retries := _enqueue_number(job_name, 'maxRetries', nullif(options -> 'maxRetries', 'null'), 0, 1000000);
+    new_job.backoff := _enqueue_backoff(job_name, 'backoff', nullif(options -> 'backoff', 'null'));
+    given := nullif(options -> 'retry', 'null');
+    if given is not null then
+      if given = 'false' then
+        given := '{"attempts": 1}';
+      elsif jsonb_typeof(given) = 'number' then
+        given := jsonb_build_object('attempts', _enqueue_number(job_name, 'retry', given, 1, 1000001));
+      end if;
+      given := _enqueue_object(job_name, 'retry', given, '{attempts,backoff}',
+                               'a number of attempts, false, or an object with the keys attempts and backoff');
+      if nullif(given -> 'attempts', 'null') is not null and new_job.max_retries is not null then
+        perform _enqueue_fail(job_name, 'retry cannot be combined with maxRetries. Pass only one of them.');
+      elsif nullif(given -> 'backoff', 'null') is not null and new_job.backoff is not null then
+        perform _enqueue_fail(job_name, 'retry cannot be combined with backoff. Pass only one of them.');
+      end if;
+      new_job.max_retries := coalesce(new_job.max_retries,
+        _enqueue_number(job_name, 'retry.attempts', nullif(given -> 'attempts', 'null'), 1, 1000001) - 1);
+      new_job.backoff := coalesce(new_job.backoff, _enqueue_backoff(job_name, 'retry.backoff', nullif(given -> 'backoff', 'null')));
+    end if;
+
+    new_job.business_key := _enqueue_text(job_name, 'businessKey', nullif(options -> 'businessKey', 'null'), 200);
+    on_conflict := _enqueue_choice(job_name, 'onConflict', nullif(options -> 'onConflict', 'null'), '{reject,return,replace}');
+    if on_conflict is not null and new_job.business_key is null then
+      perform _enqueue_fail(job_name, 'onConflict needs a businessKey.');
+    end if;
+    given := nullif(options -> 'idempotencyKey', 'null');
+    if jsonb_typeof(given) = 'object' then
+      given := _enqueue_object(job_name, 'idempotencyKey', given, '{key,expiresIn}');
+      new_job.idempotency_key := _enqueue_text(job_name, 'idempotencyKey.key', coalesce(given -> 'key', 'null'), 200);
+      expiry_ms := _enqueue_duration(job_name, 'idempotencyKey.expiresIn', nullif(given -> 'expiresIn', 'null'), 1);
+    else
+      new_job.idempotency_key := _enqueue_text(job_name, 'idempotencyKey', given, 200);
+    end if;
+    if starts_with(new_job.business_key, E'\x1ftenant\x1f') or starts_with(new_job.idempotency_key, E'\x1ftenant\x1f') then
+      perform _enqueue_fail(job_name, format('A key cannot start with %s, which Ratchet reserves. Choose another key.', to_json(E'\x1ftenant\x1f'::text)));
+    end if;
+
+    given := options -> 'tenant';
+    if given is not null then
+      own_tenant := case when given @? 'strict $ ? (@ == @.floor() && @.abs() <= 9007199254740991)' then trim_scale(given::numeric)::text
+                         else _enqueue_text(job_name, 'tenant', given, 200) end;
+      if strpos(own_tenant, E'\x1f') > 0 then perform _enqueue_reject(job_name, 'tenant', given, 'a string without U+001F'); end if;
+    end if;
+
+    new_job.metadata := nullif(options -> 'metadata', 'null');
+    if _enqueue_measure(job_name, 'metadata', new_job.metadata, 16000, 'INVALID_ENQUEUE_OPTION') > 16000 then
+      perform _enqueue_reject(job_name, 'metadata', new_job.metadata, 'JSON of at most 16000 bytes');
+    end if;
+    if jsonb_typeof(new_job.metadata) = 'object' and new_job.metadata ?| '{ratchet:schedule,ratchet:scheduledFor,ratchet:previous,ratchet:missed}'::text[] then
+      perform _enqueue_fail(job_name, format(
+        'metadata cannot have the key "%s", which is reserved for the jobs of recurring schedules. Remove the key.',
+        (select min(k) from unnest('{ratchet:schedule,ratchet:scheduledFor,ratchet:previous,ratchet:missed}'::text[]) k where new_job.metadata ? k)));
+    end if;
+    if jsonb_typeof(new_job.metadata) = 'object' and new_job.metadata ? 'ratchet:extras' then
+      perform _enqueue_fail(job_name, 'metadata cannot have the key "ratchet:extras", which Ratchet reserves. Choose another key.');
+    end if;
+    expires_in_ms := _enqueue_duration(job_name, 'expiresIn', nullif(options -> 'expiresIn', 'null'), 1);
+    if expires_in_ms is not null or own_tenant is not null then
+      given := jsonb_strip_nulls(jsonb_build_object('expiresInMs', expires_in_ms, 'tenant', own_tenant,
+                                                    'isNumericTenant', nullif(jsonb_typeof(options -> 'tenant') = 'number', false)));
+      if jsonb_typeof(new_job.metadata) = 'object' and new_job.metadata <> '{}' then
+        new_job.metadata := new_job.metadata || jsonb_build_object('ratchet:extras', given);
+      else
+        if new_job.metadata is not null then given := given || jsonb_build_object('metadata', new_job.metadata); end if;
+        new_job.metadata := jsonb_build_object('ratchet:extras', given);
+      end if;
+    end if;
+  end if;
+  if is_scoped is not null and own_tenant is null then
+    perform _enqueue_fail(job_name, 'The job or one of its limits is perTenant, but the call has no tenant. Pass the option tenant.', 'TENANT_REQUIRED');
+  elsif own_tenant is null and coalesce(new_job.idempotency_key, new_job.business_key) is not null
+        and is_held_in_scope(job_name, new_job.idempotency_key, new_job.business_key, clock_timestamp()) then
+    perform _enqueue_fail(job_name, 'A perTenant job of this name holds the key, but the call has no tenant. Pass the option tenant.', 'TENANT_REQUIRED');
+  elsif is_scoped then
+    scope := twin_key('', own_tenant);
+  end if;
+
+  setting := nullif(current_setting('ratchet.payload_bytes', true), '');
+  if setting is not null then
+    max_bytes := _enqueue_number(job_name, 'The setting ratchet.payload_bytes',
+      case when setting ~ '^[0-9]+$' then to_jsonb(setting::numeric) else to_jsonb(setting) end, 100, 100000000);
+  end if;
+  setting := lower(nullif(current_setting('ratchet.notify', true), ''));
+  if setting is not null then
+    notifies := _enqueue_choice(job_name, 'The setting ratchet.notify', to_jsonb(setting), '{on,off,true,false,1,0}') in ('on', 'true', '1');
+  end if;
+
+  payload_bytes := _enqueue_measure(job_name, 'payload', job_payload, max_bytes, 'PAYLOAD_NOT_JSON');
+  if payload_bytes > max_bytes then
+    perform _enqueue_fail(job_name, format(
+      'The payload has %s bytes, but at most %s are allowed. Store the data elsewhere and pass its id, or raise the setting ratchet.payload_bytes.',
+      payload_bytes, max_bytes), 'PAYLOAD_TOO_LARGE', 'program_limit_exceeded');
+  end if;
+  if payload_bytes <= 1000 then new_job.payload := nullif(job_payload, 'null'); end if;
+
+  new_job.version := coalesce(new_job.version, 1);
+  new_job.lane := coalesce(new_job.lane, 'default');
+  new_job.priority := coalesce(new_job.priority, 2);
+  new_job.created_at := clock_timestamp();
+  new_job.scheduled_at := coalesce(new_job.scheduled_at, new_job.created_at + coalesce(delay_ms, 0) * interval '1 millisecond');
+  -- The id is a UUIDv7. The 12 bits after the version hold the fraction of the millisecond, so that ids ascend.
+  micros := extract(epoch from new_job.created_at) * 1000000;
+  new_job.id := (lpad(to_hex(micros / 1000), 12, '0') || '7' || lpad(to_hex(micros % 1000 * 4096 / 1000), 3, '0')
+                 || right(gen_random_uuid()::text, 17))::uuid;
+
+  if new_job.idempotency_key is not null then
+    select k.id, k.name, k.tenant into existing_id, holder_name, holder_tenant
+      from take_key(scope || new_job.idempotency_key, new_job.id, new_job.name, own_tenant, new_job.created_at + coalesce(expiry_ms, 86400000) * interval '1 millisecond', 0) k;
+    if holder_tenant <> own_tenant then
+      perform _enqueue_fail(job_name, format(tenant_conflict, 'idempotencyKey', to_json(new_job.idempotency_key)), 'TENANT_CONFLICT', 'unique_violation');
+    elsif existing_id is not null then
+      if holder_name <> new_job.name then
+        raise warning 'IDEMPOTENCY_KEY_HELD: Job % does not run, because its idempotencyKey % was already used for % (job %). All job names share one set of keys, so start the key with a prefix, as in %.',
+          to_json(new_job.name), to_json(new_job.idempotency_key), to_json(holder_name), existing_id, to_json(new_job.name || ':' || new_job.idempotency_key);
+      end if;
+      return existing_id;
+    end if;
+  end if;
+  new_job.idempotency_key := scope || new_job.idempotency_key;
+  new_job.business_key := scope || new_job.business_key;
+
+  is_disabled := exists (select from lane l where l.name = new_job.lane and new_job.priority = any (l.disabled));
+  -- A duplicate adds nothing to the lane, so only its business key decides what happens.
+  if is_disabled and new_job.business_key is not null and on_conflict is distinct from 'replace' then
+    is_disabled := not exists (select from job j where j.business_key = new_job.business_key);
+  end if;
+  if is_disabled then
+    perform _enqueue_fail(job_name, format(
+      'Priority "%s" of lane %s is turned off on every node that serves the lane, so the job would never run. '
+      || 'Use another priority or lane, or give this priority at least 1 bucket in the "buckets" option of the lane.',
+      ('{lowest,low,normal,high,critical}'::text[])[new_job.priority + 1], to_json(new_job.lane)), 'PRIORITY_DISABLED', 'object_not_in_prerequisite_state');
+  end if;
+  new_job.status := 0;
+  if expires_in_ms is not null or own_tenant is not null then
+    select array_agg(E'#feature\t' || u.name order by u.name) into new_job.turns
+      from (values ('expiry', expires_in_ms::text), ('tenant', own_tenant)) u (name, value)
+     where u.value is not null and not exists (select from feature f where f.name = u.name and f.activated_at is not null);
+    if new_job.turns is not null then
+      is_reserved := true;
+      new_job.status := 3;
+      new_job.line_order := 0;
+      new_job.line := left(encode(sha256(convert_to(new_job.name, 'UTF8') || decode('00', 'hex') || convert_to(new_job.version::text, 'UTF8') || decode('00', 'hex') || convert_to(new_job.lane, 'UTF8') || decode('00', 'hex') || convert_to(new_job.priority::text, 'UTF8') || decode('00', 'hex') || convert_to(to_json(new_job.turns)::text, 'UTF8') || decode('00', 'hex') || convert_to('null', 'UTF8')), 'hex'), 32)::uuid;
+    end if;
+  end if;
+  if order_key is not null then
+    -- The job's first claim replaces this provisional permit, which has the job's id as its rate key.
+    new_job.status := 3;
+    new_job.rate_turns := (new_job.name || E'\t' || new_job.id) || new_job.turns;
+    new_job.turns := (new_job.name || E'\t' || order_key) || new_job.turns;
+    new_job.line_order := 1;
+    new_job.line := left(encode(sha256(convert_to(new_job.turns[1], 'UTF8')), 'hex'), 32)::uuid;
+  end if;
+
+  if new_job.business_key is null then
+    insert into job (id, name, version, lane, priority, scheduled_at, created_at, payload, max_retries, backoff, timeout_ms,
+             business_key, idempotency_key, tags, metadata, limit_key, status, line, line_order, turns, rate_turns)
+      values (new_job.id, new_job.name, new_job.version, new_job.lane, new_job.priority, new_job.scheduled_at, new_job.created_at, new_job.payload, new_job.max_retries, new_job.backoff, new_job.timeout_ms,
+             new_job.business_key, new_job.idempotency_key, new_job.tags, new_job.metadata, new_job.limit_key, new_job.status, new_job.line, new_job.line_order, new_job.turns, new_job.rate_turns);
+  else
+    for attempt in 1 .. 100 loop
+      select j.id, j.status = 1 or j.undo is not null, o.tenant into existing_id, is_running, holder_tenant
+        from job j, job_owner(j.id) o
+       -- A stricter transaction may see a holder that has ended, so the insert comes first if no twin or replacement is involved.
+       where (attempt > 1 or on_conflict = 'replace' or j.business_key <> new_job.business_key)
+         and j.business_key in (new_job.business_key, twin_key(new_job.business_key, own_tenant))
+         and (j.business_key = new_job.business_key or o.name = new_job.name and (o.tenant <> own_tenant) is not true)
+       order by j.business_key <> new_job.business_key limit 1;
+      if holder_tenant <> own_tenant then
+        perform _enqueue_fail(job_name, format(tenant_conflict, 'businessKey', options -> 'businessKey'), 'TENANT_CONFLICT', 'unique_violation');
+      elsif found and on_conflict = 'replace' and not is_running then
+        with replaced as (
+          delete from job j where j.id = existing_id and j.status <> 1 and j.undo is null returning j.*
+        )
+        insert into job_history (id, name, version, lane, priority, scheduled_at, created_at, payload, max_retries, business_key, tags, metadata,
+             parent_id, claim_seq, executions, failures, crashes, progress, outcome, ended_at, error)
+        select id, name, version, lane, priority, scheduled_at, created_at, payload, max_retries, business_key, tags, metadata,
+             parent_id, claim_seq, executions, failures, crashes, progress, 'canceled', new_job.created_at, 'superseded by ' || new_job.id from replaced;
+      elsif found and on_conflict = 'return' then
+        if new_job.idempotency_key is not null then
+          update idempotency_key k set job_id = existing_id, tenant = coalesce(own_tenant, holder_tenant) where k.key = new_job.idempotency_key;
+        end if;
+        return existing_id;
+      elsif found then
+        perform _enqueue_fail(job_name, format('businessKey %s is held by job %s. %s', options -> 'businessKey', existing_id,
+          case when is_running then 'That job is running or has steps to undo, so it cannot be replaced.'
+               else 'To get the id of that job instead, set onConflict to "return". To cancel that job, set it to "replace".' end),
+          'BUSINESS_KEY_HELD', 'unique_violation');
+      else
+        insert into job (id, name, version, lane, priority, scheduled_at, created_at, payload, max_retries, backoff, timeout_ms,
+               business_key, idempotency_key, tags, metadata, limit_key, status, line, line_order, turns, rate_turns)
+        values (new_job.id, new_job.name, new_job.version, new_job.lane, new_job.priority, new_job.scheduled_at, new_job.created_at, new_job.payload, new_job.max_retries, new_job.backoff, new_job.timeout_ms,
+               new_job.business_key, new_job.idempotency_key, new_job.tags, new_job.metadata, new_job.limit_key, new_job.status, new_job.line, new_job.line_order, new_job.turns, new_job.rate_turns)
+            on conflict do nothing;
+        exit when found;
+      end if;
+      if attempt = 100 then
+        perform _enqueue_fail(job_name, format('Other jobs kept taking and freeing the businessKey %s. Run the transaction again.',
+          options -> 'businessKey'), 'ENQUEUE_CONFLICT', 'serialization_failure');
+      end if;
+    end loop;
+  end if;
+  if payload_bytes > 1000 then
+    insert into job_payload (job_id, payload) values (new_job.id, job_payload);
+  end if;
+  if new_job.line is not null then
+    if order_key is null then
+      insert into line_change (line, name) values (new_job.line, new_job.name);
+    else
+      perform place_jobs(array[new_job.id]);
+      if notifies then perform _enqueue_wake('#order:' || left(new_job.name, 40), 2::smallint, false); end if;
+    end if;
+    if notifies and is_reserved then perform _enqueue_wake('#feature', 2::smallint, false); end if;
+  end if;
+  -- A node does not look for jobs with limits after the wakeup for a due job.
+  if notifies then perform _enqueue_wake(new_job.lane, new_job.priority, order_key is null and new_job.scheduled_at <= clock_timestamp()); end if;
+  return new_job.id;
+end
+$ratchet$;
