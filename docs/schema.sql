@@ -889,7 +889,11 @@ begin
   if permits <> '{}' then
     update job j
        set status = 3, line_order = 0, turns = permits,
-           line = left(encode(sha256(convert_to(j.name, 'UTF8') || decode('00', 'hex') || convert_to(j.version::text, 'UTF8') || decode('00', 'hex') || convert_to(j.lane, 'UTF8') || decode('00', 'hex') || convert_to(j.priority::text, 'UTF8') || decode('00', 'hex') || convert_to(to_json(permits)::text, 'UTF8') || decode('00', 'hex') || convert_to('null', 'UTF8')), 'hex'), 32)::uuid
+           -- This is the key queue of a job without limits, as permitFields computes it.
+           line = left(encode(sha256(
+             convert_to(j.name, 'UTF8') || decode('00', 'hex') || convert_to(j.version::text, 'UTF8') || decode('00', 'hex')
+             || convert_to(j.lane, 'UTF8') || decode('00', 'hex') || convert_to(j.priority::text, 'UTF8') || decode('00', 'hex')
+             || convert_to(to_json(permits)::text, 'UTF8') || decode('00', 'hex') || convert_to('null', 'UTF8')), 'hex'), 32)::uuid
      where j.id = new.job_id and j.status = 0;
   end if;
   return null;
@@ -1649,12 +1653,7 @@ begin
     cut_off := shared.cut_off;
   else
     a := apply_queue_changes(a);
-    -- Count the permits before reading the first jobs of the key queues. A job that is released in between is then seen
-    -- as running, as first in its queue, or as both, but is never missed.
-    a := count_permits(a);
-    if a.breakers is not null then a := apply_breakers(a); end if;
-    a := find_open_names(a);
-    if a.has_rates then a := block_held_keys(a); end if;
+    a := find_free_permits(a);
     a := find_rivals(a);
   end if;
   clock := a.clock;
@@ -1678,10 +1677,11 @@ begin
     more := search.more;
     a.next_at := search.next_at;
     exit when jobs is not null;
-    if search.left_permits is not null or search.left_rates is not null then
+    if search.left_permits is not null or search.left_rates is not null or search.left_trials is not null then
       has_left := true;
       a.full_permits := a.full_permits || coalesce(search.left_permits, '{}');
       a.spent_rates := a.spent_rates || coalesce(search.left_rates, '{}');
+      if search.left_trials is not null then a := find_open_names(block_breakers(a, search.left_trials)); end if;
     else
       exit when not (search.has_moved_queues and a.has_rates);
       spent := find_spent_rates(a);
@@ -1795,8 +1795,6 @@ $ratchet$;
 -- job at a time start as a trial. store/rules/breaker.ts has the rules.
 create or replace function "ratchet".apply_breakers(inout a "ratchet".admission_state)
 returns "ratchet".admission_state language plpgsql as $ratchet$
-declare
-  trial record;
 begin
   -- A trial can end without a report, for example because its node died.
   update limit_breaker b set trial_ended_at = a.clock where b.trial_job is not null and b.trial_ended_at is null
@@ -1806,15 +1804,9 @@ begin
      where (select true from limit_breaker b where b.is_open and b.turn >= n.name || E'\t' and b.turn < n.name || E'\n' order by b.turn limit 1));
   if not a.has_open_breakers then return; end if;
   a.has_rates := true;
-  for trial in
-    select b.turn, a.breakers ->> split_part(b.turn, E'\t', 1) as scope from limit_breaker b where b.trial_job is not null
-           and coalesce(b.trial_ended_at > a.clock - interval '5000 milliseconds', true) order by b.turn
-  loop
-    if trial.scope = 'key' then a.full_permits := a.full_permits || jsonb_build_object(trial.turn, true);
-    elsif trial.scope = 'rateKey' then a.spent_rates := a.spent_rates || jsonb_build_object(trial.turn, true);
-    elsif trial.scope = 'all' and right(trial.turn, 1) = E'\t' then a.paused[array_position(a.limit_names, split_part(trial.turn, E'\t', 1))] := true;
-    end if;
-  end loop;
+  a := block_breakers(a, array(
+    select b.turn collate "default" from limit_breaker b
+     where b.trial_job is not null and coalesce(b.trial_ended_at > a.clock - interval '5000 milliseconds', true) order by b.turn));
 end
 $ratchet$;
 
@@ -1885,6 +1877,23 @@ begin
 end
 $ratchet$;
 
+-- Blocks all jobs of these open breakers, because another job is their trial.
+create or replace function "ratchet".block_breakers(inout a "ratchet".admission_state, turns text[])
+returns "ratchet".admission_state language plpgsql as $ratchet$
+declare
+  turn text;
+  scope text;
+begin
+  foreach turn in array turns loop
+    scope := a.breakers ->> split_part(turn, E'\t', 1);
+    if scope = 'key' then a.full_permits := a.full_permits || jsonb_build_object(turn, true);
+    elsif scope = 'rateKey' then a.spent_rates := a.spent_rates || jsonb_build_object(turn, true);
+    elsif scope = 'all' and right(turn, 1) = E'\t' then a.paused[array_position(a.limit_names, split_part(turn, E'\t', 1))] := true;
+    end if;
+  end loop;
+end
+$ratchet$;
+
 -- Treats a key on hold as full, if its limit has a concurrency per key but one shared rate. rate_room applies all other
 -- holds, but never sees the keys of such a limit.
 create or replace function "ratchet".block_held_keys(inout a "ratchet".admission_state)
@@ -1898,25 +1907,45 @@ begin
 end
 $ratchet$;
 
--- One search for jobs under any limits. The fair order is the usual claim order, except that a job's waiting time restarts
--- whenever another job of its key queue starts. "more" is true if another admission may find jobs at once.
--- left_permits and left_rates list what the search has left to rivals.
+-- Returns the jobs that the bucket "rival" would claim now with "slots" free slots, under the limits that it declares. The
+-- steps are those of the rival's own admission. Returns null if that bucket has no key queue at all.
+create or replace function "ratchet".choose_for_rival(
+  a "ratchet".admission_state, rival "ratchet".contender, slots integer
+)
+returns jsonb language plpgsql as $ratchet$
+declare
+  r admission_state;
+  first_due_at timestamptz;
+begin
+  select a.clock, a.is_fair_round, a.more_changes, rival.lane, rival.ranks, rival.job_names, rival.job_versions, rival.features, rival.aging_ms,
+         rival.declared, rival.declared ? 'hashed_keys', rival.declared -> 'breakers',
+         array(select p + woken from unnest(rival.ranks) as p, unnest(array[0, 5]) as woken), slots, slots, true, false, false, false, '{}'::jsonb
+    into r.clock, r.is_fair_round, r.more_changes, r.lane, r.priorities, r.handlers, r.versions, r.features, r.boost_ms,
+         r.limits, r.knows_hashed_keys, r.breakers,
+         r.streams, r.want, r.free, r.suspect, r.alone, r.has_rivals, r.has_open_breakers, r.spent_rates;
+  select min(l.due_at) into first_due_at from first_key_queues(r, 'all') l;
+  if first_due_at is null then return null; end if;
+  if first_due_at <= r.clock then r := find_free_permits(read_limits(r)); end if;
+  if r.open_names is null then return '[]'; end if;
+  r.pending_at := first_pending_at(r);
+  return coalesce((choose_in_fair_order(r, true)).rival_jobs, '[]');
+end
+$ratchet$;
+
+-- Chooses the jobs that a bucket may claim under any limits, as chooseAdmissions in store/rules/admission.ts does. The fair
+-- order is the usual claim order, except that a job's waiting time restarts whenever another job of its key queue starts.
+-- The choice ends (cut_off) at the first job that needs a free slot and gets none, or after 8 MB of large payloads.
 --
--- One statement chooses and claims, so that only the row versions which were ranked can be claimed. A claim ends
--- (cut_off) at the first job that needs a free slot and gets none, or after 8 MB of large payloads. The search reads
--- past 300 jobs without limits, because some jobs may have no handler on this node.
-create or replace function "ratchet".claim_in_fair_order(
-  a "ratchet".admission_state, out jobs "ratchet".job[], out large_payloads jsonb, out counted boolean,
-  out cut_off boolean, out more boolean, out next_at timestamptz, out has_moved_queues boolean, out left_permits jsonb,
-  out left_rates jsonb
+-- For the bucket that asks, the function locks the row versions that it ranks, so only those versions can be claimed.
+-- "places" has the chosen rows, and "beginning" those of them that start at once. "lines" has the queues to update.
+-- For a rival, the function locks nothing, and describes the chosen jobs in rival_jobs.
+create or replace function "ratchet".choose_in_fair_order(
+  a "ratchet".admission_state, is_rival boolean, out places tid[], out beginning tid[], out rival_jobs jsonb,
+  out cut_off boolean, out more boolean, out next_at timestamptz, out lines uuid[], out line_rows tid[],
+  out skip_until timestamptz[], out left_permits jsonb, out left_rates jsonb, out left_trials text[],
+  out winning_buckets uuid[], out idle_buckets uuid[]
 )
 returns record language plpgsql as $ratchet$
-declare
-  lines uuid[];
-  line_rows tid[];
-  skip_until timestamptz[];
-  winning_buckets uuid[];
-  idle_buckets uuid[];
 begin
   with
   -- Part 1: choose the key queues.
@@ -1992,43 +2021,41 @@ begin
 
   -- Part 3: lock the first jobs of the queues, and refuse those that get no permit.
   startable as materialized (
-      select c.*, f.rank, c.ran or coalesce(r.needs_slot[f.rank], right(f.turns[1], 1) = E'\t') as needs_slot,
-             greatest(c.scheduled_at, f.served_at) as since,
-             coalesce(case when c.is_resumed then f.first_at end, greatest(c.scheduled_at, f.served_at)) as fair_at,
-             c.priority + priority_boost(a, coalesce(case when c.is_resumed then f.first_at end, greatest(c.scheduled_at, f.served_at))) as fair_level,
-             least(c.scheduled_at, case when c.is_resumed then f.first_at end) as claim_at,
-             case when c.is_resumed then f.first_at end is not null as goes_first
-        from rooms r cross join fronts f cross join lateral (
-          -- A strictly ordered queue offers only its first job. head_row points to that job, unless the queue has changed.
-          select * from (select j.ctid as place, j.id, coalesce(f.trial_priority, j.priority) as priority, j.scheduled_at, j.executions > 0 as ran,
-                   j.crashes >= 2 as is_suspect, j.payload is null as is_large, j.name, j.version, j.turns, j.rate_turns,
-                   (j.waits is not null or j.undo is not distinct from 2) as is_resumed
-              from job j
-             where f.is_strict and is_admissible(a, j, f.turns, f.rate_turns)
-               and not (j.line_order = 2 and exists (select from dead_letter d where d.line = j.line and d.line_order = 2 and d.unblocked is null))
-               and (j.id = f.head or a.among is not null) and j.ctid = case
-                     when a.among is null and not a.more_changes
-                      and f.id <> all (array(select c.line from line_change c where c.line is not null order by c.at))
-                     then f.head_row
-                     else (select h.ctid from job h where h.line = f.id and is_in_key_queue(h)
-                              and (a.among is null or h.id = any (a.among) or h.parent_id = any (a.among))
-                            order by h.line, key_queue_position(h), h.id limit 1) end
-               for update of j skip locked) head
-          union all
-          -- From other queues, take at most as many jobs as there are free permits. Later queues contribute fewer jobs.
-          select * from (
-            select j.ctid as place, j.id, coalesce(f.trial_priority, j.priority) as priority, j.scheduled_at, j.executions > 0 as ran,
-                   j.crashes >= 2 as is_suspect, j.payload is null as is_large, j.name, j.version, j.turns, j.rate_turns,
-                   (j.waits is not null or j.undo is not distinct from 2) as is_resumed
-              from job j
-             where not f.is_strict and j.line = f.id and is_in_key_queue(j) and key_queue_position(j) <= a.clock
-               and is_admissible(a, j, f.turns, f.rate_turns)
-               and (a.among is null or j.id = any (a.among) or j.parent_id = any (a.among))
-               and not (j.line_order = 2 and exists (select from dead_letter d where d.line = j.line and d.line_order = 2 and d.unblocked is null))
-             order by j.line, key_queue_position(j), j.id limit least(greatest(r.room[f.rank], 0), f.most, 3 * a.want / f.rank + 1)
-               for update of j skip locked) several
-        ) c
-       where coalesce(r.room[f.rank], 1) > 0
+    select c.*, f.rank, f.is_trial, c.ran or coalesce(r.needs_slot[f.rank], right(f.turns[1], 1) = E'\t') as needs_slot,
+           coalesce(c.first_at, c.since) as fair_at, c.priority + priority_boost(a, coalesce(c.first_at, c.since)) as fair_level,
+           least(c.scheduled_at, c.first_at) as claim_at, c.first_at is not null as goes_first
+      from rooms r cross join fronts f cross join lateral (
+        select j.place, j.id, coalesce(f.trial_priority, j.priority) as priority, j.priority as job_priority, j.scheduled_at,
+               j.executions > 0 as ran, j.crashes >= 2 as is_suspect, j.payload is null as is_large, j.name, j.version, j.turns, j.rate_turns,
+               greatest(j.scheduled_at, f.served_at) as since, case when j.waits is not null or j.undo = 2 then f.first_at end as first_at
+          from (
+            -- A strictly ordered queue offers only its first job.
+            (select j.ctid as place, j.* from job j
+              where f.is_strict and is_admissible(a, j, f.turns, f.rate_turns) and (j.id = f.head or a.among is not null)
+                and not (j.line_order = 2 and exists (select from dead_letter d where d.line = j.line and d.line_order = 2 and d.unblocked is null))
+                -- head_row points to that job, unless the queue has changed.
+                and j.ctid = case
+                      when a.among is null and not a.more_changes
+                       and f.id <> all (array(select c.line from line_change c where c.line is not null order by c.at))
+                      then f.head_row
+                      else (select h.ctid from job h where h.line = f.id and is_in_key_queue(h)
+                               and (a.among is null or h.id = any (a.among) or h.parent_id = any (a.among))
+                             order by h.line, key_queue_position(h), h.id limit 1) end
+             offset 0)
+            union all
+            (select j.ctid, j.* from job j
+              where not f.is_strict and j.line = f.id and is_in_key_queue(j) and key_queue_position(j) <= a.clock
+                and is_admissible(a, j, f.turns, f.rate_turns) and (a.among is null or j.id = any (a.among) or j.parent_id = any (a.among))
+                and not (j.line_order = 2 and exists (select from dead_letter d where d.line = j.line and d.line_order = 2 and d.unblocked is null))
+              order by j.line, key_queue_position(j), j.id offset 0)
+          ) j
+         -- "offset 0" keeps this condition out of the scans, so only the rows that are taken get locked. A row that has
+         -- changed since the snapshot has another ctid.
+         where is_rival or j.place = (select k.ctid from job k where k.ctid = j.place for update skip locked)
+         -- Take at most as many jobs as there are free permits. Later queues contribute fewer jobs.
+         limit case when f.is_strict then 1 else least(greatest(r.room[f.rank], 0), f.most, 3 * a.want / f.rank + 1) end
+      ) c
+     where coalesce(r.room[f.rank], 1) > 0
   ),
   candidates as materialized (
     -- With "among", open_queues and fronts have no limit, because their first queues may have none of those jobs. So
@@ -2046,7 +2073,8 @@ begin
     -- always gets its permits, so every admission makes progress.
     -- "sort" is 0 for a concurrency, 1 for a rate, 2 for a job that is suspected of crashes, and 3 for a breaker's trial.
     select id from (
-      select c.id, t.room, row_number() over (partition by t.sort, t.turn collate "C" order by c.fair_level desc, c.fair_at, c.since, c.scheduled_at, c.id) as nth
+      select c.id, t.room,
+             row_number() over (partition by t.sort, t.turn collate "C" order by c.fair_level desc, c.fair_at, c.since, c.scheduled_at, c.id) as nth
         from candidates c cross join lateral (
           select 0 as sort, t as turn, permit_concurrency(a, t) - coalesce((a.running ->> t)::int, 0) as room from unnest(c.turns) t
           union all
@@ -2079,16 +2107,18 @@ begin
   ),
   slots as materialized (
     -- Jobs without limits take part in the numbering, so that their slots stay free for the normal claim that follows.
+    -- The search reads past 300 of them, because some may have no handler on this node.
     select s.*, row_number() over first as slot, sum(s.bytes) over first - s.bytes as bytes_before from (
-      select c.place, c.nth, o.ids[c.nth] as id, o.levels[c.nth] as level, o.times[c.nth] as scheduled_at, c.needs_slot,
+      select c.place, c.rank, c.nth, o.ids[c.nth] as id, o.levels[c.nth] as level, o.times[c.nth] as scheduled_at, c.needs_slot,
              case when c.is_large then coalesce((
                select pg_column_size(p.payload) * case when pg_column_compression(p.payload) is null then 1 else 20 end
                  from job_payload p where p.job_id = c.id), 0) else 0 end as bytes
         from standing o cross join (
-          select c.id, c.place, c.needs_slot, c.is_large, row_number() over (order by c.fair_level desc, c.fair_at, c.since, c.scheduled_at, c.id) as nth
+          select c.id, c.place, c.rank, c.needs_slot, c.is_large,
+                 row_number() over (order by c.fair_level desc, c.fair_at, c.since, c.scheduled_at, c.id) as nth
             from candidates c where c.id not in (select id from refused)) c
       union all
-      select null, null, j.id, j.priority + priority_boost(a, j.scheduled_at), j.scheduled_at, j.executions > 0, 0
+      select null, null, null, j.id, j.priority + priority_boost(a, j.scheduled_at), j.scheduled_at, j.executions > 0, 0
         from unnest(a.priorities, a.floors) as t (p, floor) cross join lateral (
           select * from (
             select j.id, j.parent_id, j.name, j.version, j.priority, j.scheduled_at, j.executions from job j
@@ -2105,28 +2135,7 @@ begin
     select min(slot) as slot from slots where slot <= a.want and ((needs_slot and slot > a.free) or bytes_before >= 8000000)
   ),
   taken as materialized (
-    select array_agg(place) as places, array_agg(place) filter (where slot <= a.free) as beginning
-      from slots where place is not null and slot <= a.want and slot < coalesce((select slot from cut), a.want + 1)
-  ),
-
-  -- Part 5: claim the jobs, and count their starts against the rates.
-  claimed as (
-    update job j
-       set status = 1, claim_seq = next_claim_seq(a, j), bucket = a.bucket_id,
-           begun_at = case when j.ctid = any ((select beginning from taken)::tid[]) then a.clock end,
-           executions = j.executions + (j.ctid = any ((select beginning from taken)::tid[]) is true)::int
-     where j.ctid = any ((select places from taken)::tid[])
-    returning j as job, j.line, j.id, j.payload is null as is_large, coalesce(j.rate_turns, j.turns) as rate_turns
-  ),
-  started as (
-    insert into limit_start (turn, last_no, starts, at, keep_until, bucket)
-    select t.turn, t.starts + coalesce((select s.last_no from limit_start s where s.turn = t.turn order by s.turn desc, s.last_no desc limit 1), 0),
-           t.starts, a.clock,
-           a.clock + greatest(case when a.has_key_numbers then (key_numbers(t.turn)).rate_ms end,
-                              a.keep_ms[array_position(a.limit_names, split_part(t.turn, E'\t', 1))]) * interval '1 millisecond' + interval '5 seconds', a.bucket_id
-      from (select turn, count(*) as starts from (select unnest(c.rate_turns) as turn from claimed c where a.has_rates) c group by turn) t
-     where permit_rate(a, t.turn) is not null
-    returning 1
+    select place, rank, slot from slots where place is not null and slot <= a.want and slot < coalesce((select slot from cut), a.want + 1)
   ),
   to_update as materialized (
     -- The key queues whose rows must be updated. A queue that started a job has a new first job. A queue that had no
@@ -2136,30 +2145,77 @@ begin
                 when right(f.turns[1], 1) <> E'\t' or exists (select from unnest(f.turns || f.rate_turns) t where right(t, 1) <> E'\t')
                 then a.clock end as not_before
       from rooms r cross join (select f.id, f.line_row, f.rank, f.turns, f.rate_turns,
-                                      f.id in (select c.line from claimed c) as has_claim from fronts f offset 0) f
+                                      f.rank in (select rank from taken) as has_claim from fronts f where not is_rival offset 0) f
      where f.has_claim or (a.among is null and f.rank not in (select c.rank from candidates c where a.suspect or not c.is_suspect))
   )
-  select (select array_agg(c.job) from claimed c),
-         (select jsonb_object_agg(c.id, (select p.payload from job_payload p where p.job_id = c.id)) from claimed c where c.is_large),
-         exists (select from started), (select slot from cut) is not null,
-         l.ids, l.places, l.not_before, exists (select from slots) or l.ids is not null,
-         least(a.next_at, (select min(free_at) from needs)), r.left_permits, r.left_rates, r.winning_buckets, r.idle_buckets
-    into jobs, large_payloads, counted, cut_off, lines, line_rows, skip_until, more, next_at, left_permits, left_rates, winning_buckets, idle_buckets
-    from (select array_agg(k.line) as ids, array_agg(k.line_row) as places, array_agg(k.not_before) as not_before from to_update k) l
+  select t.places, t.beginning,
+         (select jsonb_agg(to_jsonb(c) || jsonb_build_object('lane', a.lane)) from candidates c where is_rival and c.place = any (t.places)),
+         (select slot from cut) is not null, exists (select from slots) or l.ids is not null, least(a.next_at, (select min(free_at) from needs)),
+         l.ids, l.places, l.not_before, r.left_permits, r.left_rates, r.left_trials, r.winning_buckets, r.idle_buckets
+    into places, beginning, rival_jobs, cut_off, more, next_at,
+         lines, line_rows, skip_until, left_permits, left_rates, left_trials, winning_buckets, idle_buckets
+    from (select array_agg(place) as places, array_agg(place) filter (where slot <= a.free) as beginning from taken) t
+   cross join (select array_agg(k.line) as ids, array_agg(k.line_row) as places, array_agg(k.not_before) as not_before from to_update k) l
     left join contest r on true;
+end
+$ratchet$;
 
-  if winning_buckets <> '{}' then update contender c set offered_at = a.clock where c.bucket = any (winning_buckets); end if;
+-- One search for jobs under any limits: claims what choose_in_fair_order has chosen and locked, and counts the starts
+-- against the rates. "more" is true if another admission may find jobs at once. left_permits, left_rates and left_trials
+-- list what the search has left to rivals.
+create or replace function "ratchet".claim_in_fair_order(
+  a "ratchet".admission_state, out jobs "ratchet".job[], out large_payloads jsonb, out counted boolean,
+  out cut_off boolean, out more boolean, out next_at timestamptz, out has_moved_queues boolean, out left_permits jsonb,
+  out left_rates jsonb, out left_trials text[]
+)
+returns record language plpgsql as $ratchet$
+declare
+  choice record := choose_in_fair_order(a, false);
+begin
+  cut_off := choice.cut_off;
+  more := choice.more;
+  next_at := choice.next_at;
+  left_permits := choice.left_permits;
+  left_rates := choice.left_rates;
+  left_trials := choice.left_trials;
+  has_moved_queues := choice.lines is not null;
+
+  if choice.places is not null then
+    with claimed as (
+      update job j
+         set status = 1, claim_seq = next_claim_seq(a, j), bucket = a.bucket_id,
+             begun_at = case when j.ctid = any (choice.beginning) then a.clock end,
+             executions = j.executions + (j.ctid = any (choice.beginning) is true)::int
+       where j.ctid = any (choice.places)
+      returning j as job, j.id, j.payload is null as is_large, coalesce(j.rate_turns, j.turns) as rate_turns
+    ),
+    started as (
+      insert into limit_start (turn, last_no, starts, at, keep_until, bucket)
+      select t.turn, t.starts + coalesce((select s.last_no from limit_start s where s.turn = t.turn order by s.turn desc, s.last_no desc limit 1), 0),
+             t.starts, a.clock,
+             a.clock + greatest(case when a.has_key_numbers then (key_numbers(t.turn)).rate_ms end,
+                                a.keep_ms[array_position(a.limit_names, split_part(t.turn, E'\t', 1))]) * interval '1 millisecond'
+                     + interval '5 seconds', a.bucket_id
+        from (select turn, count(*) as starts from (select unnest(c.rate_turns) as turn from claimed c where a.has_rates) c group by turn) t
+       where permit_rate(a, t.turn) is not null
+      returning 1
+    )
+    select array_agg(c.job), jsonb_object_agg(c.id, (select p.payload from job_payload p where p.job_id = c.id)) filter (where c.is_large),
+           exists (select from started)
+      into jobs, large_payloads, counted from claimed c;
+  end if;
+
+  if choice.winning_buckets <> '{}' then update contender c set offered_at = a.clock where c.bucket = any (choice.winning_buckets); end if;
   -- A bucket with no key queue does not compete for permits. The bucket registers again when it finds a due queue.
-  if idle_buckets <> '{}' then delete from contender c where c.bucket = any (idle_buckets); end if;
-  has_moved_queues := lines is not null;
-  if has_moved_queues then perform look_at_lines(lines, line_rows, skip_until, a.strict_limits, a.clock); end if;
+  if choice.idle_buckets <> '{}' then delete from contender c where c.bucket = any (choice.idle_buckets); end if;
+  if has_moved_queues then perform look_at_lines(choice.lines, choice.line_rows, choice.skip_until, a.strict_limits, a.clock); end if;
 end
 $ratchet$;
 
 -- The shortcut for ordered limits of one job per key, where no two queues compete for a permit. It must claim exactly
 -- what claim_in_fair_order would claim. If a job or limit is of another kind, it claims nothing and is_done is not true.
 --
--- As in claim_in_fair_order, one statement chooses and claims, and cut_off says that the claim has ended early.
+-- One statement chooses and claims, so that only the row versions which were ranked can be claimed.
 create or replace function "ratchet".claim_one_per_key(
   a "ratchet".admission_state, out jobs "ratchet".job[], out large_payloads jsonb, out cut_off boolean,
   out is_done boolean
@@ -2489,6 +2545,19 @@ begin
   delete from live_generation l where l.number >= 0;
   insert into live_generation values (entered, 'live_generation'::regclass);
   return entered;
+end
+$ratchet$;
+
+-- Finds out which permits are free, and which job names may start. The limits must have been read.
+create or replace function "ratchet".find_free_permits(inout a "ratchet".admission_state)
+returns "ratchet".admission_state language plpgsql as $ratchet$
+begin
+  -- Count the permits before reading the first jobs of the key queues. A job that is released in between is then seen
+  -- as running, as first in its queue, or as both, but is never missed.
+  a := count_permits(a);
+  if a.breakers is not null then a := apply_breakers(a); end if;
+  a := find_open_names(a);
+  if a.has_rates then a := block_held_keys(a); end if;
 end
 $ratchet$;
 
@@ -2968,33 +3037,38 @@ begin
   with heads as materialized (
     select l.id as line, coalesce(l.line_row, (select o.ctid from line o where o.id = l.id)) as line_row,
            hashtextextended(h.name || E'\t' || h.lane collate "C", h.priority + case when h.resumed_after is null then 0 else 5 end) as stream,
-           h.resumed_after, h.id, h.head_row, h.name, h.version, h.lane, h.priority, h.turns, h.rate_turns, h.line_order > 0 as ordered, h.scheduled_at,
-           case when l.not_before = clock then clock end as served_at,
-           greatest(l.not_before, case when h.line_order = 0 or h.scheduled_at <= h.place or (split_part(h.turns[1], E'\t', 1) collate "C" like '%#debounce')
-                                         or coalesce((key_numbers(h.turns[1])).concurrency = 1, split_part(h.turns[1], E'\t', 1) = any (strict_limits))
-                                       then h.scheduled_at else h.place end) as due_at
+           h.resumed_after, h.id, h.head_row, h.name, h.version, h.lane, h.priority, h.turns, h.rate_turns, h.line_order > 0 as ordered,
+           h.scheduled_at, case when l.not_before = clock then clock end as served_at,
+           greatest(l.not_before, case
+             when h.line_order = 0 or h.scheduled_at <= h.place or split_part(h.turns[1], E'\t', 1) collate "C" like '%#debounce'
+               or coalesce((key_numbers(h.turns[1])).concurrency = 1, split_part(h.turns[1], E'\t', 1) = any (strict_limits))
+             then h.scheduled_at else h.place end) as due_at
       from unnest(ids, line_rows, not_before) as l (id, line_row, not_before)
       left join lateral (
         select * from (
-          select j.id, j.ctid as head_row, j.name, j.version % 2100000000 as version, j.lane, j.priority, j.turns, j.rate_turns, j.line, j.line_order, j.scheduled_at, j.status,
-                 (case when j.line_order = 0 then j.scheduled_at when j.executions = 0 then greatest(j.scheduled_at, j.created_at) else j.created_at end) as place, case when (j.waits is not null or j.undo is not distinct from 2) then j.executions end as resumed_after
-            from job j where j.line = l.id and j.line is not null and (j.status = 3 or (j.status = 2 and j.line_order = 2)) order by j.line, (case when j.line_order = 0 then j.scheduled_at when j.executions = 0 then greatest(j.scheduled_at, j.created_at) else j.created_at end), j.id limit 1
-        ) j where j.status = 3 and not (j.line_order = 2 and exists (select from dead_letter d where d.line = j.line and d.line_order = 2 and d.unblocked is null))
+          select j.id, j.ctid as head_row, j.name, j.version % 2100000000 as version, j.lane, j.priority, j.turns, j.rate_turns, j.line,
+                 j.line_order, j.scheduled_at, j.status, key_queue_position(j) as place,
+                 case when j.waits is not null or j.undo = 2 then j.executions end as resumed_after
+            from job j where j.line = l.id and is_in_key_queue(j) order by j.line, key_queue_position(j), j.id limit 1
+        ) j where j.status = 3
+              and not (j.line_order = 2 and exists (select from dead_letter d where d.line = j.line and d.line_order = 2 and d.unblocked is null))
       ) h on true
   ),
   gone as (delete from line l where l.ctid = any (array(select h.line_row from heads h where h.id is null and h.line_row is not null))),
   moved as (
     update line l
        set (stream, resumed_after, head, head_row, name, version, lane, priority, turns, rate_turns, served_at, since, due_at)
-         = (h.stream, h.resumed_after, h.id, h.head_row, h.name, h.version, h.lane, h.priority, h.turns, h.rate_turns, coalesce(h.served_at, least(l.served_at, clock)),
-            greatest(h.scheduled_at, h.served_at, least(l.served_at, clock)), greatest(h.due_at, least(l.served_at, clock)))
+         = (h.stream, h.resumed_after, h.id, h.head_row, h.name, h.version, h.lane, h.priority, h.turns, h.rate_turns,
+            coalesce(h.served_at, least(l.served_at, clock)), greatest(h.scheduled_at, h.served_at, least(l.served_at, clock)),
+            greatest(h.due_at, least(l.served_at, clock)))
       from heads h
      where l.ctid = h.line_row and h.id is not null
        and (l.head, l.head_row, l.version, l.stream, l.due_at, l.turns, l.rate_turns)
            is distinct from (h.id, h.head_row, h.version, h.stream, greatest(h.due_at, least(l.served_at, clock)), h.turns, h.rate_turns)
   )
   insert into line (id, stream, resumed_after, head, head_row, name, version, lane, priority, turns, rate_turns, ordered, since, due_at)
-  select h.line, h.stream, h.resumed_after, h.id, h.head_row, h.name, h.version, h.lane, h.priority, h.turns, h.rate_turns, h.ordered, h.scheduled_at, h.due_at
+  select h.line, h.stream, h.resumed_after, h.id, h.head_row, h.name, h.version, h.lane, h.priority, h.turns, h.rate_turns, h.ordered,
+         h.scheduled_at, h.due_at
     from heads h where h.id is not null and h.line_row is null;
 end
 $ratchet$;
@@ -3142,7 +3216,6 @@ create or replace function "ratchet".next_admission_in(
 returns float8 language plpgsql stable set search_path to "ratchet", pg_temp as $ratchet$
 declare
   clock constant timestamptz := clock_timestamp() + offset_ms * interval '1 millisecond';
-  knows_hashed_keys constant boolean := true;
   last_stream bigint := -9223372036854775808;
   queue record;
   own contender;
@@ -3182,7 +3255,9 @@ begin
       select c.* into own from contender c where c.bucket = bucket_id;
       limit_names := own.declared_names;
       features := own.features;
-      if own.bucket is null then select (select n.features from node n where n.id = b.node_id and n.epoch = b.node_epoch) into features from bucket b where b.id = bucket_id; end if;
+      if own.bucket is null then
+        select (select n.features from node n where n.id = b.node_id and n.epoch = b.node_epoch) into features from bucket b where b.id = bucket_id;
+      end if;
       -- Only an admission answers an offer, keeps slots reserved, and tells rivals the number of free slots.
       if own.slots = 0 or own.offered_at is not null or own.reserved_until > clock then return 0; end if;
       if own.slots <> greatest(free, 1) then
@@ -3214,9 +3289,10 @@ begin
             (select unnest(j.turns) collate "C" as turn from job j where j.status = 1 and j.line is not null order by j.bucket)
             union all
             select unnest(k.turns) from (
-  select k.* from kept_permit k
-   where k.until > clock and (select b.status in ('active', 'completing') from bucket b where b.id = k.bucket)
-   order by k.job_id) k) p where starts_with(turn, shared_turn) group by turn
+              select k.* from kept_permit k
+               where k.until > clock and (select b.status in ('active', 'completing') from bucket b where b.id = k.bucket)
+               order by k.job_id) k) p
+           where starts_with(turn, shared_turn) group by turn
                 having count(*) >= coalesce(case when override.has_key_numbers then (key_numbers(turn)).concurrency end, most)) t;
       end if;
       continue streams when (use -> 'shared')::boolean and full_turns ? shared_turn;
@@ -3229,8 +3305,10 @@ begin
       scope := own.declared -> 'breakers' ->> limit_name;
       if scope is not null then
         select coalesce(jsonb_object_agg(b.turn, true), '{}') into trials from limit_breaker b
-         where b.turn >= limit_name || E'\t' and b.turn < limit_name || E'\n' and b.trial_job is not null and coalesce(b.trial_ended_at > clock - interval '5000 milliseconds', true) and not (b.trial_job is not null and b.trial_ended_at is null
-       and (select j.status = 1 and j.claim_seq = b.trial_seq from job j where j.id = b.trial_job) is not true);
+         where b.turn >= limit_name || E'\t' and b.turn < limit_name || E'\n' and b.trial_job is not null
+           -- A trial that has ended without a report needs an admission, which notes that end.
+           and coalesce(b.trial_ended_at > clock - interval '5000 milliseconds',
+                        (select j.status = 1 and j.claim_seq = b.trial_seq from job j where j.id = b.trial_job));
         continue streams when scope = 'all' and trials ? shared_turn;
         if scope = 'key' then full_turns := full_turns || trials; end if;
         if scope = 'rateKey' then spent_rates := spent_rates || trials; end if;
@@ -3245,22 +3323,25 @@ begin
 
     loop
       select l.due_at, l.turns[1] into free_at, first_turn from line l
-       where l.stream = last_stream and case when knows_hashed_keys and l.version between 2050000001 and 2097483647 and versions[array_position(handlers, l.name)] <= 47483647
-        then l.version - 2050000000 else l.version % 2100000000 end <= versions[array_position(handlers, l.name)] and (not starts_with(l.turns[cardinality(l.turns)], E'#feature\t') or has_features(features, l.turns))
+       where l.stream = last_stream
+         and case when l.version between 2050000001 and 2097483647 and versions[array_position(handlers, l.name)] <= 47483647
+                  then l.version - 2050000000 else l.version % 2100000000 end <= versions[array_position(handlers, l.name)]
+         and (not starts_with(l.turns[cardinality(l.turns)], E'#feature\t') or has_features(features, l.turns))
          and (l.due_at > clock or not (full_turns ?| l.turns or spent_rates ?| coalesce(l.rate_turns, l.turns)))
        order by l.stream, l.due_at limit 1;
       -- The limit of a debounced job applies even if the node does not declare it.
       limit_name := split_part(first_turn, E'\t', 1);
-      exit when (free_at <= clock and (split_part(first_turn, E'\t', 1) collate "C" like '%#debounce') and limit_name <> all (counted_limits)) is not true;
+      exit when (free_at <= clock and limit_name collate "C" like '%#debounce' and limit_name <> all (counted_limits)) is not true;
       counted_limits := counted_limits || limit_name;
       select full_turns || coalesce(jsonb_object_agg(turn, true), '{}') into full_turns
         from (
             (select unnest(j.turns) collate "C" as turn from job j where j.status = 1 and j.line is not null order by j.bucket)
             union all
             select unnest(k.turns) from (
-  select k.* from kept_permit k
-   where k.until > clock and (select b.status in ('active', 'completing') from bucket b where b.id = k.bucket)
-   order by k.job_id) k) p where starts_with(turn, limit_name || E'\t');
+              select k.* from kept_permit k
+               where k.until > clock and (select b.status in ('active', 'completing') from bucket b where b.id = k.bucket)
+               order by k.job_id) k) p
+           where starts_with(turn, limit_name || E'\t');
     end loop;
     if free_at <= clock then return 0; end if;
     next_at := least(next_at, free_at);
@@ -3283,7 +3364,9 @@ begin
   return query
     select b.turn collate "default" from limit_breaker b
      where b.is_open and b.turn = any (array(
-       select case breakers ->> split_part(t.turn, E'\t', 1) when 'all' then split_part(t.turn, E'\t', 1) || E'\t' when 'key' then t.turn when 'rateKey' then coalesce(t.rate_turn, t.turn) end collate "C"
+       select case breakers ->> split_part(t.turn, E'\t', 1)
+                when 'all' then split_part(t.turn, E'\t', 1) || E'\t' when 'key' then t.turn
+                when 'rateKey' then coalesce(t.rate_turn, t.turn) end collate "C"
          from unnest(turns, rate_turns) as t (turn, rate_turn)));
 end
 $ratchet$;
@@ -3352,13 +3435,13 @@ returns integer language sql stable as $ratchet$
 $ratchet$;
 
 -- Finds the candidates whose permits go to better jobs of rivals. All buckets use the same ranking, so two buckets never
--- leave a permit to each other. The function is stable, so that it reads in the snapshot that chose the candidates.
+-- leave a permit to each other.
 create or replace function "ratchet".rank_against_rivals(
   a "ratchet".admission_state, own_jobs jsonb, crowded_ids uuid[], rate_rooms jsonb, trial_priority smallint,
-  out outranked_ids uuid[], out left_permits jsonb, out left_rates jsonb, out winning_buckets uuid[],
-  out idle_buckets uuid[]
+  out outranked_ids uuid[], out left_permits jsonb, out left_rates jsonb, out left_trials text[],
+  out winning_buckets uuid[], out idle_buckets uuid[]
 )
-returns record language plpgsql stable as $ratchet$
+returns record language plpgsql as $ratchet$
 begin
   with candidates as materialized (
     select * from jsonb_to_recordset(own_jobs) as c (
@@ -3366,7 +3449,7 @@ begin
       goes_first boolean, turns text[], rate_turns text[])
   ),
   rivals as materialized (
-    select r.kind, would_admit(c, least(r.slots, 1000)::int, a.clock, a.is_fair_round, a.more_changes) as jobs
+    select r.kind, choose_for_rival(a, c, least(r.slots, 1000)::int) as jobs
       from (select c.kind, (array_agg(c.bucket))[1] as bucket, sum(c.slots) as slots from active_rivals(a) c
              where c.slots > 0 and coalesce(c.offered_at > a.clock - interval '1250 milliseconds', true)
                and c.declared_names && array(select distinct split_part(unnest(c.turns), E'\t', 1) from candidates c)
@@ -3381,16 +3464,15 @@ begin
       from (
         select null::bigint as kind, c.* from candidates c where c.id not in (select unnest(crowded_ids))
         union all
-        (select distinct on (j.id) r.kind, j.id, j.priority, j.scheduled_at, j.since, case when t.is_trial then j.since else j.fair_at end,
-                case when t.is_trial then coalesce(trial_priority, j.priority) + priority_boost(a, j.since) else j.fair_level end,
-                j.goes_first and not t.is_trial, j.turns, j.rate_turns
+        -- The trials of all buckets share one priority, as do those of one bucket.
+        (select distinct on (j.id) r.kind, j.id, j.job_priority, j.scheduled_at, j.since, j.fair_at,
+                case when j.is_trial then coalesce(trial_priority, j.job_priority) + priority_boost(a, j.since) else j.fair_level end,
+                j.goes_first, j.turns, j.rate_turns
            from rivals r cross join lateral jsonb_to_recordset(r.jobs) as j (
-             id uuid, priority smallint, scheduled_at timestamptz, since timestamptz, fair_at timestamptz, fair_level int,
-             goes_first boolean, turns text[], rate_turns text[], name text, version int, lane text)
-          -- would_admit ranks a job whose breaker is open like any other job, so its rank is corrected here.
-          cross join lateral (select a.has_open_breakers and exists (select from open_breakers(a.breakers, j.turns, j.rate_turns)) as is_trial) t
+             id uuid, job_priority smallint, scheduled_at timestamptz, since timestamptz, fair_at timestamptz, fair_level int,
+             goes_first boolean, is_trial boolean, turns text[], rate_turns text[], name text, version int, lane text)
           -- Ignore jobs that this bucket can run itself. There is no reason to leave a permit for such a job.
-          where (j.lane = a.lane and j.priority = any (a.priorities) and fits_version(a, j.version, a.versions[array_position(a.handlers, j.name)])
+          where (j.lane = a.lane and j.job_priority = any (a.priorities) and fits_version(a, j.version, a.versions[array_position(a.handlers, j.name)])
             and (not starts_with(j.turns[cardinality(j.turns)], E'#feature\t') or has_features(a.features, j.turns))) is not true order by j.id, r.kind)
       ) c window same as (partition by c.priority)
   ),
@@ -3406,10 +3488,11 @@ begin
   ),
   outranked as materialized (select id, sort, turn from ranks where kind is null and not wins)
   select array_agg(o.id), jsonb_object_agg(o.turn, true) filter (where o.sort = 0), jsonb_object_agg(o.turn, true) filter (where o.sort = 1),
+         array_agg(o.turn) filter (where o.sort = 3),
          array(select c.bucket from active_rivals(a) c where c.slots > 0 and c.offered_at is null
                   and c.kind in (select r.kind from ranks r where r.wins and (r.sort, r.turn) in (select sort, turn from outranked))),
          array(select c.bucket from active_rivals(a) c where c.kind in (select kind from rivals r where r.jobs is null))
-    into outranked_ids, left_permits, left_rates, winning_buckets, idle_buckets from outranked o;
+    into outranked_ids, left_permits, left_rates, left_trials, winning_buckets, idle_buckets from outranked o;
 end
 $ratchet$;
 
@@ -3643,317 +3726,6 @@ create or replace function "ratchet".uuid_at(at timestamptz)
 returns uuid language sql parallel safe set search_path to pg_catalog, pg_temp as $ratchet$
   select encode(set_bit(set_bit(overlay(uuid_send(gen_random_uuid())
                  placing substring(int8send((extract(epoch from at) * 1000)::bigint) from 3) from 1 for 6), 52, 1), 53, 1), 'hex')::uuid
-$ratchet$;
-
--- Returns the jobs that the bucket "rival" would claim now with "want" free slots, under the limits that it declares.
--- Returns null if that bucket has no key queue at all.
-create or replace function "ratchet".would_admit(
-  rival "ratchet".contender, want integer, clock timestamptz, is_fair_round boolean, more_changes boolean
-)
-returns jsonb language plpgsql stable as $ratchet$
-declare
-  lane_name constant text := rival.lane;
-  priorities constant smallint[] := rival.ranks;
-  handlers constant text[] := rival.job_names;
-  versions constant integer[] := rival.job_versions;
-  limits constant jsonb := rival.declared;
-  boost_ms constant float8 := rival.aging_ms;
-  free constant integer := want;
-  floors constant timestamptz[] := '{}';
-  suspect constant boolean := true;
-  alone constant boolean := false;
-  among constant uuid[] := null;
-  knows_hashed_keys constant boolean := limits ? 'hashed_keys';
-  streams constant integer[] := array(select p + woken from unnest(priorities) as p, unnest(array[0, 5]) as woken);
-  -- These arrays have one entry for each limit that the node declares. Overrides made at run time are already applied.
-  limit_names text[];
-  numbers integer[];
-  rates integer[];
-  spans float8[];
-  -- How long starts are kept. This also covers the window declared in code, which applies again when an override ends.
-  kept_spans float8[];
-  paused boolean[];
-  strict_limits text[];
-  has_rates boolean;
-  -- True if a key of one of these limits has its own numbers.
-  has_key_numbers boolean := false;
-  features text[];
-  breakers constant jsonb := limits -> 'breakers';
-  has_open_breakers boolean := false;
-  trial record;
-  -- Both are keyed by permit. "running" counts the holders where permits are still free, and "full_turns" lists the
-  -- permits that are used up.
-  running jsonb;
-  full_turns jsonb;
-  spent_rates jsonb := '{}';
-  open_names text[];
-  open_versions integer[];
-  open_most integer[];
-  next_at timestamptz;
-  pending_at timestamptz;
-begin
-  features := rival.features;
-  select min(l.due_at) into next_at from (
-    select h.name, h.version, min(l.due_at) as due_at
-      from unnest(handlers, versions) as h (name, version) cross join unnest(streams) as p
-     cross join lateral (
-       select l.due_at from line l
-        where l.stream = hashtextextended(h.name || E'\t' || lane_name collate "C", p) and l.name = h.name and l.lane = lane_name and l.priority = p % 5 and case when knows_hashed_keys and l.version between 2050000001 and 2097483647 and h.version <= 47483647
-        then l.version - 2050000000 else l.version % 2100000000 end <= h.version and (not starts_with(l.turns[cardinality(l.turns)], E'#feature\t') or has_features(features, l.turns)) and true
-        order by l.stream, l.due_at limit 1
-     ) l
-     group by h.name, h.version) l;
-  if next_at is null then return null; end if;
-  if next_at > clock then return '[]'; end if;
-
-  select array_agg(n.name order by n.no), array_agg(n.concurrency order by n.no), array_agg(n.rate order by n.no),
-         array_agg(n.span order by n.no), array_agg(greatest(n.span, n.ms) order by n.no),
-         array_agg(n.is_paused order by n.no), array_agg(n.name) filter (where n.concurrency = 1),
-         count(n.rate) > 0 or exists (select from limit_hold h where h.until > clock), bool_or(n.has_key_numbers) is true
-    into limit_names, numbers, rates, spans, kept_spans, paused, strict_limits, has_rates, has_key_numbers
-    from (
-      select d.no, d.name, coalesce(r.concurrency, d.concurrency) as concurrency, coalesce(r.rate_max, d.max) as rate,
-             coalesce(r.rate_ms, d.ms) as span, d.ms, r.paused_at is not null as is_paused, r.has_key_numbers
-        from rows from (jsonb_to_recordset(limits -> 'rules') as (name text, concurrency int, max int, ms float8))
-             with ordinality as d (name, concurrency, max, ms, no)
-        left join limit_rule r on r.name = d.name
-    ) n;
-  strict_limits := coalesce(strict_limits, '{}');
-  if has_key_numbers then
-    select coalesce(bool_or((select true from limit_key k where k.turn > n.name || E'\t' and k.turn < n.name || E'\n' and true order by k.turn limit 1)), false), has_rates or bool_or((select true from limit_key k where k.turn > n.name || E'\t' and k.turn < n.name || E'\n' and k.rate_max is not null order by k.turn limit 1)) is true
-      into has_key_numbers, has_rates from unnest(limit_names) as n (name);
-  end if;
-  select coalesce(jsonb_object_agg(t.turn, t.jobs) filter (where t.jobs < t.most), '{}'),
-         coalesce(jsonb_object(array_agg(t.turn) filter (where t.jobs >= t.most), array_agg(''::text) filter (where t.jobs >= t.most)), '{}')
-    into running, full_turns
-    from (select turn, count(*) as jobs, coalesce(case when has_key_numbers then (key_numbers(turn)).concurrency end, numbers[array_position(limit_names, split_part(turn, E'\t', 1))], case when (split_part(turn, E'\t', 1) collate "C" like '%#debounce') then 1 end) as most
-            from (
-            (select unnest(j.turns) collate "C" as turn from job j where j.status = 1 and j.line is not null order by j.bucket)
-            union all
-            select unnest(k.turns) from (
-  select k.* from kept_permit k
-   where k.until > clock and (select b.status in ('active', 'completing') from bucket b where b.id = k.bucket)
-   order by k.job_id) k) j group by 1 offset 0) t;
-  if breakers is not null then
-    has_open_breakers := exists (
-      select from jsonb_object_keys(breakers) as n (name)
-       where (select true from limit_breaker b where b.is_open and b.turn >= n.name || E'\t' and b.turn < n.name || E'\n' order by b.turn limit 1));
-  end if;
-  if has_open_breakers then
-    has_rates := true;
-    for trial in
-      select b.turn, breakers ->> split_part(b.turn, E'\t', 1) as scope from limit_breaker b where b.trial_job is not null and coalesce(b.trial_ended_at > clock - interval '5000 milliseconds', true) order by b.turn
-    loop
-      if trial.scope = 'key' then full_turns := full_turns || jsonb_build_object(trial.turn, true);
-      elsif trial.scope = 'rateKey' then spent_rates := spent_rates || jsonb_build_object(trial.turn, true);
-      elsif trial.scope = 'all' and right(trial.turn, 1) = E'\t' then paused[array_position(limit_names, split_part(trial.turn, E'\t', 1))] := true;
-      end if;
-    end loop;
-  end if;
-    with due as materialized (
-    select h.name, h.version, min(l.due_at) as due_at
-      from unnest(handlers, versions) as h (name, version) cross join unnest(streams) as p
-     cross join lateral (
-       select l.due_at from line l
-        where l.stream = hashtextextended(h.name || E'\t' || lane_name collate "C", p) and l.name = h.name and l.lane = lane_name and l.priority = p % 5 and case when knows_hashed_keys and l.version between 2050000001 and 2097483647 and h.version <= 47483647
-        then l.version - 2050000000 else l.version % 2100000000 end <= h.version and (not starts_with(l.turns[cardinality(l.turns)], E'#feature\t') or has_features(features, l.turns)) and l.due_at <= clock
-        order by l.stream, l.due_at limit 1
-     ) l
-     group by h.name, h.version
-    ),
-    uses as materialized (
-      select u.job, paused[u.no] as is_paused, rates[u.no] is not null or u.shared or (breakers ? limit_names[u.no]) is true as needs_slot, r.free_at,
-             least(r.room, case when u.shared and full_turns ? (limit_names[u.no] || E'\t') then 0
-                                when u.shared then numbers[u.no] - coalesce((running ->> (limit_names[u.no] || E'\t'))::int, 0) end) as room
-        from jsonb_to_recordset(limits -> 'uses') as u (job text, no int, shared boolean, shared_rate boolean)
-       cross join lateral rate_room(limit_names[u.no] || E'\t', case when u.shared_rate then rates[u.no] end, spans[u.no], clock) r
-       where u.job in (select name from due)
-    ),
-    names as materialized (
-      select d.name, d.version, max(u.free_at) as free_at,
-             case when bool_or(u.is_paused) then 0
-                  -- Take one job more than there are free slots, to find out whether another job is waiting for a slot.
-                  else least(want, min(u.room), case when bool_or(u.needs_slot) then free + 1 end) end as most
-        from due d left join uses u on u.job = d.name group by d.name, d.version
-    )
-    select array_agg(name) filter (where most > 0), array_agg(version) filter (where most > 0), array_agg(most) filter (where most > 0),
-           min(coalesce(free_at, clock + interval '1 second'))
-      into open_names, open_versions, open_most, next_at from names;
-  if open_names is null then return '[]'; end if;
-
-  if has_rates then
-    select full_turns || coalesce(jsonb_object_agg(h.turn, true), '{}'), least(next_at, min(h.until)) into full_turns, next_at
-      from (select distinct limit_names[u.no] collate "C" as name from jsonb_to_recordset(limits -> 'uses') as u (no int, shared boolean, shared_rate boolean)
-             where u.shared_rate and not u.shared) n
-     cross join lateral (
-       select h.turn, h.until from limit_hold h where h.turn > n.name || E'\t' and h.turn < n.name || E'\n' and h.until > clock offset 0) h;
-  end if;
-  select min(j.scheduled_at) into pending_at from (
-    select j.scheduled_at from unnest(priorities, floors) as t (p, floor) cross join lateral (
-      select j.scheduled_at from job j
-       where j.status = 0 and j.crashes < 2 and j.lane = lane_name and j.priority = t.p and j.scheduled_at >= coalesce(t.floor, '-infinity')
-       order by j.lane, j.priority, j.scheduled_at, j.id limit 1) j
-    union all
-    (select j.scheduled_at from job j where j.status = 0 and j.crashes >= 2 and j.lane = lane_name order by j.lane, j.scheduled_at limit 1)
-  ) j;
-  return (
-    with 
-    open_lines as materialized (
-      -- The first key queues of each stream, without the queues that need a permit which is used up.
-      select l.* from unnest(open_names, open_versions, open_most) as n (name, version, most) cross join unnest(streams) as p
-       cross join lateral (
-         select l.id, l.ctid as line_row, l.head, l.head_row, l.turns, l.rate_turns, l.served_at, l.since, l.priority,
-                l.ordered and coalesce(case when has_key_numbers then (key_numbers(l.turns[1])).concurrency end, numbers[array_position(limit_names, split_part(l.turns[1], E'\t', 1))], case when (split_part(l.turns[1], E'\t', 1) collate "C" like '%#debounce') then 1 end) is not distinct from 1 as is_strict, n.most, l.resumed_after is not null
-                  and not (is_fair_round and (l.resumed_after >= 10 or (not l.ordered and l.since = l.served_at))) as goes_first
-           from line l
-          where l.stream = hashtextextended(n.name || E'\t' || lane_name collate "C", p) and l.name = n.name and l.lane = lane_name and l.priority = p % 5 and l.due_at <= clock and case when knows_hashed_keys and l.version between 2050000001 and 2097483647 and n.version <= 47483647
-        then l.version - 2050000000 else l.version % 2100000000 end <= n.version and (not starts_with(l.turns[cardinality(l.turns)], E'#feature\t') or has_features(features, l.turns))
-              and not full_turns ?| l.turns and not (has_rates and spent_rates ?| coalesce(l.rate_turns, l.turns))
-          order by l.stream, l.due_at, l.head limit case when among is null then n.most end
-       ) l
-    ),
-    oldest as materialized (
-      -- A woken job counts as slightly older than the oldest job of its priority, whether or not that job has limits.
-      -- This CTE is only evaluated if there is a woken job.
-      select o.priority, least(o.since, (
-               select j.scheduled_at from job j
-                where j.status = 0 and j.crashes < 2 and j.lane = lane_name and j.priority = o.priority
-                  and j.scheduled_at >= coalesce(floors[array_position(priorities, o.priority)], '-infinity')
-                order by j.lane, j.priority, j.scheduled_at, j.id limit 1)) - interval '1 microsecond' as at
-        from (select priority, min(since) as since from open_lines group by priority) o
-    ),
-    fronts as materialized (
-      -- The key queues from open_lines that come first in claim order.
-      select f.*, row_number() over () as rank from (
-        select l.* from (
-          select l.*, case when l.goes_first then (select o.at from oldest o where o.priority = l.priority) end as first_at
-            from open_lines l offset 0
-        ) l
-         order by l.priority + case when boost_ms = 0 then 0 else least(floor(date_part('epoch', clock - coalesce(l.first_at, l.since)) * 1000 / boost_ms), 20)::int end desc, coalesce(l.first_at, l.since), l.since, l.head
-         limit case when among is null then want end
-      ) f
-    ),
-    kind as materialized (
-      -- is_simple marks the usual case, in which no permits need to be counted: every queue runs one job per key at a
-      -- time, and has no other limit.
-      select not has_rates and breakers is null and true <> all (paused) and bool_and(f.is_strict and cardinality(f.turns) = 1) as is_simple from fronts f
-    ),
-    rated as materialized (
-      select jsonb_object_agg(t.turn, r.room) as room, jsonb_object_agg(t.turn, r.free_at) as free_at
-        from (select distinct unnest(coalesce(f.rate_turns, f.turns)) as turn from fronts f where has_rates) t
-       cross join lateral rate_room(t.turn, coalesce(case when has_key_numbers then (key_numbers(t.turn)).rate_max end, rates[array_position(limit_names, split_part(t.turn, E'\t', 1))]), coalesce(case when has_key_numbers then (key_numbers(t.turn)).rate_ms end, spans[array_position(limit_names, split_part(t.turn, E'\t', 1))]), clock) r
-    ),
-    needs as materialized (
-      -- The permits that each key queue needs, and how many are free ("room", null if unlimited). A job cannot be
-      -- claimed ahead (needs_slot) if it has a rate limit, a breaker, or a concurrency limit without a key.
-      select t.rank, t.turn, t.rate_turn, ((select room from rated) ->> t.rate_turn)::int as rate_room,
-             ((select free_at from rated) ->> t.rate_turn)::timestamptz as free_at,
-             case when paused[t.no] then 0 else coalesce(case when has_key_numbers then (key_numbers(t.turn)).concurrency end, numbers[t.no], case when (split_part(t.turn, E'\t', 1) collate "C" like '%#debounce') then 1 end) - coalesce((running ->> t.turn)::int, 0) end as room,
-             coalesce(case when has_key_numbers then (key_numbers(t.rate_turn)).rate_max end, rates[t.no]) is not null or (numbers[t.no] is not null and right(t.turn, 1) = E'\t')
-               or (breakers ? limit_names[t.no]) is true as needs_slot
-        from (select t.*, array_position(limit_names, split_part(t.turn, E'\t', 1)) as no
-                from (select f.rank, unnest(f.turns) as turn, unnest(coalesce(f.rate_turns, f.turns)) as rate_turn from fronts f
-                       where not (select is_simple from kind)) t offset 0) t
-    ),
-    rooms as materialized (
-      select array_agg(room order by rank) as room, array_agg(free_at order by rank) as free_at, array_agg(needs_slot order by rank) as needs_slot
-        from (select rank, coalesce(min(least(room, rate_room)), want) as room, coalesce(max(free_at), '-infinity') as free_at,
-                     bool_or(needs_slot) as needs_slot from needs group by rank) n
-    ),
-    candidates as materialized (
-        select c.*, f.rank, c.ran or coalesce(r.needs_slot[f.rank], right(f.turns[1], 1) = E'\t') as needs_slot,
-               greatest(c.scheduled_at, f.served_at) as since, coalesce(case when c.is_resumed then f.first_at end, greatest(c.scheduled_at, f.served_at)) as fair_at, c.priority + case when boost_ms = 0 then 0 else least(floor(date_part('epoch', clock - coalesce(case when c.is_resumed then f.first_at end, greatest(c.scheduled_at, f.served_at))) * 1000 / boost_ms), 20)::int end as fair_level,
-               least(c.scheduled_at, case when c.is_resumed then f.first_at end) as claim_at, case when c.is_resumed then f.first_at end is not null as goes_first
-          from rooms r cross join fronts f cross join lateral (
-            select * from (select j.ctid as place, j.id, j.priority, j.scheduled_at, j.executions > 0 as ran, j.crashes >= 2 as is_suspect,
-                j.payload is null as is_large, j.name, j.version, j.turns, j.rate_turns, (j.waits is not null or j.undo is not distinct from 2) as is_resumed 
-                from job j
-               where f.is_strict and j.status = 3 and j.scheduled_at <= clock and j.lane = lane_name and j.priority = any (priorities) and case when knows_hashed_keys and j.version between 2050000001 and 2097483647 and versions[array_position(handlers, j.name)] <= 47483647
-        then j.version - 2050000000 else j.version % 2100000000 end <= versions[array_position(handlers, j.name)]
-             and j.turns = f.turns and j.rate_turns is not distinct from f.rate_turns and not (j.line_order = 2 and exists (select from dead_letter d where d.line = j.line and d.line_order = 2 and d.unblocked is null)) and (j.id = f.head or among is not null) and j.ctid = case
-                       when among is null and not more_changes and f.id <> all (array(select c.line from line_change c where c.line is not null order by c.at))
-                       then f.head_row
-                       else (select h.ctid from job h where h.line = f.id and h.line is not null and (h.status = 3 or (h.status = 2 and h.line_order = 2)) and (among is null or h.id = any (among) or h.parent_id = any (among))
-                              order by h.line, (case when h.line_order = 0 then h.scheduled_at when h.executions = 0 then greatest(h.scheduled_at, h.created_at) else h.created_at end), h.id limit 1) end
-                 ) head
-            union all
-            -- From other queues, take at most as many jobs as there are free permits. Later queues contribute fewer
-            -- jobs.
-            select * from (
-              select j.ctid as place, j.id, j.priority, j.scheduled_at, j.executions > 0 as ran, j.crashes >= 2 as is_suspect,
-                j.payload is null as is_large, j.name, j.version, j.turns, j.rate_turns, (j.waits is not null or j.undo is not distinct from 2) as is_resumed
-                from job j
-               where not f.is_strict and j.line = f.id and j.line is not null and (j.status = 3 or (j.status = 2 and j.line_order = 2)) and (case when j.line_order = 0 then j.scheduled_at when j.executions = 0 then greatest(j.scheduled_at, j.created_at) else j.created_at end) <= clock and j.status = 3 and j.scheduled_at <= clock and j.lane = lane_name and j.priority = any (priorities) and case when knows_hashed_keys and j.version between 2050000001 and 2097483647 and versions[array_position(handlers, j.name)] <= 47483647
-        then j.version - 2050000000 else j.version % 2100000000 end <= versions[array_position(handlers, j.name)]
-             and j.turns = f.turns and j.rate_turns is not distinct from f.rate_turns
-                 and (among is null or j.id = any (among) or j.parent_id = any (among)) and not (j.line_order = 2 and exists (select from dead_letter d where d.line = j.line and d.line_order = 2 and d.unblocked is null))
-               order by j.line, (case when j.line_order = 0 then j.scheduled_at when j.executions = 0 then greatest(j.scheduled_at, j.created_at) else j.created_at end), j.id limit least(greatest(r.room[f.rank], 0), f.most, 3 * want / f.rank + 1)
-                 ) several
-          ) c
-         where coalesce(r.room[f.rank], 1) > 0
-    ),
-    crowded as materialized (
-      -- The candidates that get no permit, because earlier candidates use up one of their limits. The first candidate
-      -- always gets its permits, so every admission makes progress.
-      select id from (
-        select c.id, t.room, row_number() over (partition by t.sort, t.turn collate "C" order by c.fair_level desc, c.fair_at, c.since, c.scheduled_at, c.id) as nth
-          from candidates c cross join lateral (
-            select 0 as sort, t as turn, coalesce(case when has_key_numbers then (key_numbers(t)).concurrency end, numbers[array_position(limit_names, split_part(t, E'\t', 1))], case when (split_part(t, E'\t', 1) collate "C" like '%#debounce') then 1 end) - coalesce((running ->> t)::int, 0) as room from unnest(c.turns) t
-            union all
-            select 1, t, ((select room from rated) ->> t)::int from unnest(coalesce(c.rate_turns, c.turns)) t where has_rates
-            union all
-            select 3, open_breakers(breakers, c.turns, c.rate_turns), 1 where has_open_breakers
-            union all
-            select 2, '', suspect::int where c.is_suspect
-          ) t
-         where t.room is not null and (c.is_suspect or not (select is_simple from kind))
-      ) t where nth > room
-    ),
-    refused as not materialized (select id from crowded),
-    standing as materialized (
-      -- The positions of the candidates in claim order, for the comparison with jobs without limits. The candidates
-      -- then fill these positions in fair order. The arrays are null if no job without limits is due.
-      select array_agg(c.level order by c.level desc, c.scheduled_at, c.id) as levels, array_agg(c.scheduled_at order by c.level desc, c.scheduled_at, c.id) as times,
-             array_agg(c.id order by c.level desc, c.scheduled_at, c.id) as ids
-        from (select c.id, c.claim_at as scheduled_at, c.priority + case when boost_ms = 0 then 0 else least(floor(date_part('epoch', clock - c.claim_at) * 1000 / boost_ms), 20)::int end as level from candidates c
-               where pending_at <= clock and c.id not in (select id from refused)) c
-    ),
-    slots as materialized (
-      -- Jobs without limits take part in the numbering, so that their slots stay free for the normal claim that
-      -- follows.
-      select s.*, row_number() over first as slot, sum(s.bytes) over first - s.bytes as bytes_before from (
-        select c.place, c.nth, o.ids[c.nth] as id, o.levels[c.nth] as level, o.times[c.nth] as scheduled_at, c.needs_slot,
-               case when c.is_large then coalesce((
-                 select pg_column_size(p.payload) * case when pg_column_compression(p.payload) is null then 1 else 20 end
-                   from job_payload p where p.job_id = c.id), 0) else 0 end as bytes
-          from standing o cross join (
-            select c.id, c.place, c.needs_slot, c.is_large, row_number() over (order by c.fair_level desc, c.fair_at, c.since, c.scheduled_at, c.id) as nth
-              from candidates c where c.id not in (select id from refused)) c
-        union all
-        select null, null, j.id, j.priority + case when boost_ms = 0 then 0 else least(floor(date_part('epoch', clock - j.scheduled_at) * 1000 / boost_ms), 20)::int end, j.scheduled_at, j.executions > 0, 0
-          from unnest(priorities, floors) as t (p, floor) cross join lateral (
-            select * from (
-              select j.id, j.parent_id, j.name, j.version, j.priority, j.scheduled_at, j.executions from job j
-               where j.status = 0 and j.crashes < 2 and j.lane = lane_name and j.priority = t.p
-                 and j.scheduled_at between coalesce(t.floor, '-infinity') and clock
-               order by j.lane, j.priority, j.scheduled_at, j.id limit want + 300
-            ) j where case when knows_hashed_keys and j.version between 2050000001 and 2097483647 and versions[array_position(handlers, j.name)] <= 47483647
-        then j.version - 2050000000 else j.version % 2100000000 end <= versions[array_position(handlers, j.name)] and (among is null or j.id = any (among) or j.parent_id = any (among)) limit want
-          ) j
-         where not alone and pending_at <= clock and exists (select from candidates c where c.id not in (select id from refused))
-      ) s window first as (order by s.level desc, s.scheduled_at, s.id, s.nth rows unbounded preceding)
-    ),
-    cut as materialized (
-      select min(slot) as slot from slots where slot <= want and ((needs_slot and slot > free) or bytes_before >= 8000000)
-    ),
-    taken as materialized (
-      select array_agg(place) as places, array_agg(place) filter (where slot <= free) as beginning
-        from slots where place is not null and slot <= want and slot < coalesce((select slot from cut), want + 1)
-    )
-    select coalesce(jsonb_agg(c), '[]') from (
-      select c.id, c.priority, c.scheduled_at, c.since, c.fair_at, c.fair_level, c.goes_first, c.turns, c.rate_turns, c.name, c.version, lane_name as lane from candidates c
-       where c.place = any ((select places from taken)::tid[])) c);
-end
 $ratchet$;
 
 -- Checks the backoff of "enqueue", and returns it as it is stored, with the defaults filled in.

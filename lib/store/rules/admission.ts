@@ -3,7 +3,7 @@
  * same limit keys form a queue. The memory store reads the first jobs of each queue that has free permits, calls
  * `chooseAdmissions`, and claims the chosen jobs before any other admission runs.
  *
- * PostgreSQL has the same rules in the SQL functions `admit`, `rate_room` and `look_at_lines` of migrations 10, 14 and 20.
+ * PostgreSQL has the same rules in the SQL functions `choose_in_fair_order`, `rate_room` and `look_at_lines`.
  */
 import { isDeepStrictEqual } from 'node:util';
 import { claimOrder, PRIORITY_RANKS, type PriorityRank } from '../../jobs/priority.js';

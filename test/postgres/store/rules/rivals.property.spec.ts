@@ -31,7 +31,6 @@ interface Round {
 interface History {
   readonly setup: Setup;
   readonly rounds: readonly Round[];
-  readonly ignoresRecheck?: boolean;
 }
 
 /** The share of the histories in which a rival must have taken a permit away from the bucket that asked. */
@@ -90,39 +89,10 @@ function historiesOf(policies: Policy[]): fc.Arbitrary<History> {
     priorityBoostMs: fc.constantFrom(0, 0, 4 * MINUTE_MS),
   });
   const rounds = fc.array(round, { minLength: 14, maxLength: 14 });
-  return fc.noBias(fc.record({ setup, rounds })).map(avoidFaultsOfPostgres);
+  return fc.noBias(fc.record({ setup, rounds }));
 }
 
-/**
- * Keeps the histories with a breaker away from two faults of the SQL. Each fault has an `it.failing` in `rivals.spec.ts`.
- * When such a test passes, delete its part of this function.
- */
-function avoidFaultsOfPostgres(history: History): History {
-  if (!history.setup.shared.breaker) return history;
-  let { setup, rounds } = history;
-
-  // `would_admit` chooses a rival's trial by priority and head start, and not by its due time. So the jobs with limits get
-  // one priority for each bucket, and do not sleep.
-  rounds = rounds.map((round) => ({
-    ...round,
-    jobs: round.jobs.map((one) =>
-      one.name === 'plain' || setup.difference === 'priority'
-        ? one
-        : { ...one, priority: setup.difference === 'lane' && one.side === 0 ? 2 : 3 },
-    ),
-    endings: round.endings.map((ending) => (ending === 'sleeps' ? 'succeeds' : ending)),
-  }));
-
-  // `rank_against_rivals` does not report that it has left a trial. So `admit` neither asks the bucket to check again soon,
-  // nor searches on for other keys. With enough slots and no limit for all keys, the first search reads every key.
-  if (setup.shared.hasKey) {
-    setup = { ...setup, extra: setup.extra.rateLimit ? rateByKey(1) : { concurrency: 1, hasKey: true } };
-    rounds = rounds.map((round) => ({ ...round, want: 100 }));
-  }
-  return { setup, rounds, ignoresRecheck: true };
-}
-
-async function playHistory(play: Play, { setup, rounds, ignoresRecheck }: History): Promise<void> {
+async function playHistory(play: Play, { setup, rounds }: History): Promise<void> {
   const contest = await Contest.open(play, setup);
   await contest.keepBothClaiming();
   for (const { jobs, endings, change, rivalSlots, side, want, wantAhead } of rounds) {
@@ -135,8 +105,7 @@ async function playHistory(play: Play, { setup, rounds, ignoresRecheck }: Histor
     }
     if (change) await contest.change(change);
     if (rivalSlots > 0) await contest.showSlots(side === 0 ? 1 : 0, rivalSlots);
-    const admission = await contest.admit(side, want, wantAhead);
-    play.lines.push(ignoresRecheck ? { ...admission, waitsForRival: undefined } : admission);
+    play.lines.push(await contest.admit(side, want, wantAhead));
   }
   // PostgreSQL takes a slower path while any limit is on hold, which would hide the usual path from the next history.
   for (const limit of ['shared', 'extra'])

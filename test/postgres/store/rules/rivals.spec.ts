@@ -1,6 +1,5 @@
 /**
- * Examples of admissions with rivals that `rivals.property.spec.ts` leaves out. An `it.failing` marks where PostgreSQL breaks the
- * manual's rule. Such a fault changes which job starts first, and never exceeds a limit.
+ * Examples of admissions with rivals that `rivals.property.spec.ts` leaves out.
  */
 import { afterAll, beforeAll, describe, expect, it } from '@jest/globals';
 import { uuidv7 } from 'uuidv7';
@@ -13,7 +12,6 @@ const own: Job = { name: 'job', side: 0, key: 'a', priority: 2 };
 const rivals: Job = { ...own, side: 1 };
 
 describe.each(['postgres', 'memory'] as const)('on the %s store', (kind) => {
-  const itFailsOnPostgres = kind === 'postgres' ? it.failing : it;
   let testStore: TestStore;
   let store: StoreConnection;
   let play: Play;
@@ -122,30 +120,24 @@ describe.each(['postgres', 'memory'] as const)('on the %s store', (kind) => {
     expect(await contest.admit(0, 2)).toMatchObject({ taken: [third] });
   });
 
-  itFailsOnPostgres(
-    'a bucket leaves the trial to the job of a rival that has been due the longest, although the rival also has a more urgent job',
-    async () => {
-      const contest = await openWithOpenBreaker({ breaker: 'all' });
-      await contest.enqueue([rivals, own, { ...rivals, priority: 3 }]);
+  it('a bucket leaves the trial to the job of a rival that has been due the longest, although the rival also has a more urgent job', async () => {
+    const contest = await openWithOpenBreaker({ breaker: 'all' });
+    await contest.enqueue([rivals, own, { ...rivals, priority: 3 }]);
 
-      expect(await contest.admit(0, 1)).toMatchObject({ taken: [] });
-    },
-  );
+    expect(await contest.admit(0, 1)).toMatchObject({ taken: [] });
+  });
 
-  itFailsOnPostgres('a bucket that has left a trial to a rival is told to check again soon', async () => {
+  it('a bucket that has left a trial to a rival is told to check again soon', async () => {
     const contest = await openWithOpenBreaker({ breaker: 'all' });
     await contest.enqueue([rivals, own]);
 
     expect(await contest.admit(0, 1)).toMatchObject({ taken: [], waitsForRival: true });
   });
 
-  itFailsOnPostgres(
-    'a bucket that has left the trial of one key to a rival starts a job of another key',
-    async () => {
-      const contest = await openWithOpenBreaker({ breaker: 'key', hasKey: true });
-      const [, , healthy] = await contest.enqueue([rivals, own, { ...own, key: 'b' }]);
+  it('a bucket that has left the trial of one key to a rival starts a job of another key', async () => {
+    const contest = await openWithOpenBreaker({ breaker: 'key', hasKey: true });
+    const [, , healthy] = await contest.enqueue([rivals, own, { ...own, key: 'b' }]);
 
-      expect(await contest.admit(0, 1)).toMatchObject({ taken: [healthy] });
-    },
-  );
+    expect(await contest.admit(0, 1)).toMatchObject({ taken: [healthy] });
+  });
 });

@@ -98,12 +98,7 @@ begin
     cut_off := shared.cut_off;
   else
     a := apply_queue_changes(a);
-    -- Count the permits before reading the first jobs of the key queues. A job that is released in between is then seen
-    -- as running, as first in its queue, or as both, but is never missed.
-    a := count_permits(a);
-    if a.breakers is not null then a := apply_breakers(a); end if;
-    a := find_open_names(a);
-    if a.has_rates then a := block_held_keys(a); end if;
+    a := find_free_permits(a);
     a := find_rivals(a);
   end if;
   clock := a.clock;
@@ -127,10 +122,11 @@ begin
     more := search.more;
     a.next_at := search.next_at;
     exit when jobs is not null;
-    if search.left_permits is not null or search.left_rates is not null then
+    if search.left_permits is not null or search.left_rates is not null or search.left_trials is not null then
       has_left := true;
       a.full_permits := a.full_permits || coalesce(search.left_permits, '{}');
       a.spent_rates := a.spent_rates || coalesce(search.left_rates, '{}');
+      if search.left_trials is not null then a := find_open_names(block_breakers(a, search.left_trials)); end if;
     else
       exit when not (search.has_moved_queues and a.has_rates);
       spent := find_spent_rates(a);

@@ -3,8 +3,6 @@
 -- An open breaker first stops its jobs with an ordinary hold. This step takes over after the hold, and lets only one
 -- job at a time start as a trial. store/rules/breaker.ts has the rules.
 create or replace function "ratchet".apply_breakers(inout a "ratchet".admission_state) language plpgsql as $ratchet$
-declare
-  trial record;
 begin
   -- A trial can end without a report, for example because its node died.
   update limit_breaker b set trial_ended_at = a.clock where b.trial_job is not null and b.trial_ended_at is null
@@ -14,14 +12,8 @@ begin
      where (select true from limit_breaker b where b.is_open and b.turn >= n.name || E'\t' and b.turn < n.name || E'\n' order by b.turn limit 1));
   if not a.has_open_breakers then return; end if;
   a.has_rates := true;
-  for trial in
-    select b.turn, a.breakers ->> split_part(b.turn, E'\t', 1) as scope from limit_breaker b where b.trial_job is not null
-           and coalesce(b.trial_ended_at > a.clock - interval '5000 milliseconds', true) order by b.turn
-  loop
-    if trial.scope = 'key' then a.full_permits := a.full_permits || jsonb_build_object(trial.turn, true);
-    elsif trial.scope = 'rateKey' then a.spent_rates := a.spent_rates || jsonb_build_object(trial.turn, true);
-    elsif trial.scope = 'all' and right(trial.turn, 1) = E'\t' then a.paused[array_position(a.limit_names, split_part(trial.turn, E'\t', 1))] := true;
-    end if;
-  end loop;
+  a := block_breakers(a, array(
+    select b.turn collate "default" from limit_breaker b
+     where b.trial_job is not null and coalesce(b.trial_ended_at > a.clock - interval '5000 milliseconds', true) order by b.turn));
 end
 $ratchet$;

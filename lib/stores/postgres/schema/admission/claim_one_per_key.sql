@@ -1,7 +1,7 @@
 -- The shortcut for ordered limits of one job per key, where no two queues compete for a permit. It must claim exactly
 -- what claim_in_fair_order would claim. If a job or limit is of another kind, it claims nothing and is_done is not true.
 --
--- As in claim_in_fair_order, one statement chooses and claims, and cut_off says that the claim has ended early.
+-- One statement chooses and claims, so that only the row versions which were ranked can be claimed.
 create or replace function "ratchet".claim_one_per_key(
   a "ratchet".admission_state, out jobs "ratchet".job[], out large_payloads jsonb, out cut_off boolean, out is_done boolean
 ) language plpgsql as $ratchet$

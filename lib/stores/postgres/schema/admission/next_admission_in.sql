@@ -10,7 +10,6 @@ create or replace function "ratchet".next_admission_in(
 ) returns float8 language plpgsql stable set search_path = "ratchet", pg_temp as $ratchet$
 declare
   clock constant timestamptz := clock_timestamp() + offset_ms * interval '1 millisecond';
-  knows_hashed_keys constant boolean := true;
   last_stream bigint := -9223372036854775808;
   queue record;
   own contender;
@@ -50,7 +49,9 @@ begin
       select c.* into own from contender c where c.bucket = bucket_id;
       limit_names := own.declared_names;
       features := own.features;
-      if own.bucket is null then select (select n.features from node n where n.id = b.node_id and n.epoch = b.node_epoch) into features from bucket b where b.id = bucket_id; end if;
+      if own.bucket is null then
+        select (select n.features from node n where n.id = b.node_id and n.epoch = b.node_epoch) into features from bucket b where b.id = bucket_id;
+      end if;
       -- Only an admission answers an offer, keeps slots reserved, and tells rivals the number of free slots.
       if own.slots = 0 or own.offered_at is not null or own.reserved_until > clock then return 0; end if;
       if own.slots <> greatest(free, 1) then
@@ -82,9 +83,10 @@ begin
             (select unnest(j.turns) collate "C" as turn from job j where j.status = 1 and j.line is not null order by j.bucket)
             union all
             select unnest(k.turns) from (
-  select k.* from kept_permit k
-   where k.until > clock and (select b.status in ('active', 'completing') from bucket b where b.id = k.bucket)
-   order by k.job_id) k) p where starts_with(turn, shared_turn) group by turn
+              select k.* from kept_permit k
+               where k.until > clock and (select b.status in ('active', 'completing') from bucket b where b.id = k.bucket)
+               order by k.job_id) k) p
+           where starts_with(turn, shared_turn) group by turn
                 having count(*) >= coalesce(case when override.has_key_numbers then (key_numbers(turn)).concurrency end, most)) t;
       end if;
       continue streams when (use -> 'shared')::boolean and full_turns ? shared_turn;
@@ -97,8 +99,10 @@ begin
       scope := own.declared -> 'breakers' ->> limit_name;
       if scope is not null then
         select coalesce(jsonb_object_agg(b.turn, true), '{}') into trials from limit_breaker b
-         where b.turn >= limit_name || E'\t' and b.turn < limit_name || E'\n' and b.trial_job is not null and coalesce(b.trial_ended_at > clock - interval '5000 milliseconds', true) and not (b.trial_job is not null and b.trial_ended_at is null
-       and (select j.status = 1 and j.claim_seq = b.trial_seq from job j where j.id = b.trial_job) is not true);
+         where b.turn >= limit_name || E'\t' and b.turn < limit_name || E'\n' and b.trial_job is not null
+           -- A trial that has ended without a report needs an admission, which notes that end.
+           and coalesce(b.trial_ended_at > clock - interval '5000 milliseconds',
+                        (select j.status = 1 and j.claim_seq = b.trial_seq from job j where j.id = b.trial_job));
         continue streams when scope = 'all' and trials ? shared_turn;
         if scope = 'key' then full_turns := full_turns || trials; end if;
         if scope = 'rateKey' then spent_rates := spent_rates || trials; end if;
@@ -113,22 +117,25 @@ begin
 
     loop
       select l.due_at, l.turns[1] into free_at, first_turn from line l
-       where l.stream = last_stream and case when knows_hashed_keys and l.version between 2050000001 and 2097483647 and versions[array_position(handlers, l.name)] <= 47483647
-        then l.version - 2050000000 else l.version % 2100000000 end <= versions[array_position(handlers, l.name)] and (not starts_with(l.turns[cardinality(l.turns)], E'#feature\t') or has_features(features, l.turns))
+       where l.stream = last_stream
+         and case when l.version between 2050000001 and 2097483647 and versions[array_position(handlers, l.name)] <= 47483647
+                  then l.version - 2050000000 else l.version % 2100000000 end <= versions[array_position(handlers, l.name)]
+         and (not starts_with(l.turns[cardinality(l.turns)], E'#feature\t') or has_features(features, l.turns))
          and (l.due_at > clock or not (full_turns ?| l.turns or spent_rates ?| coalesce(l.rate_turns, l.turns)))
        order by l.stream, l.due_at limit 1;
       -- The limit of a debounced job applies even if the node does not declare it.
       limit_name := split_part(first_turn, E'\t', 1);
-      exit when (free_at <= clock and (split_part(first_turn, E'\t', 1) collate "C" like '%#debounce') and limit_name <> all (counted_limits)) is not true;
+      exit when (free_at <= clock and limit_name collate "C" like '%#debounce' and limit_name <> all (counted_limits)) is not true;
       counted_limits := counted_limits || limit_name;
       select full_turns || coalesce(jsonb_object_agg(turn, true), '{}') into full_turns
         from (
             (select unnest(j.turns) collate "C" as turn from job j where j.status = 1 and j.line is not null order by j.bucket)
             union all
             select unnest(k.turns) from (
-  select k.* from kept_permit k
-   where k.until > clock and (select b.status in ('active', 'completing') from bucket b where b.id = k.bucket)
-   order by k.job_id) k) p where starts_with(turn, limit_name || E'\t');
+              select k.* from kept_permit k
+               where k.until > clock and (select b.status in ('active', 'completing') from bucket b where b.id = k.bucket)
+               order by k.job_id) k) p
+           where starts_with(turn, limit_name || E'\t');
     end loop;
     if free_at <= clock then return 0; end if;
     next_at := least(next_at, free_at);

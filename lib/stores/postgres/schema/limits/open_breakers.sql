@@ -5,7 +5,9 @@ begin
   return query
     select b.turn collate "default" from limit_breaker b
      where b.is_open and b.turn = any (array(
-       select case breakers ->> split_part(t.turn, E'\t', 1) when 'all' then split_part(t.turn, E'\t', 1) || E'\t' when 'key' then t.turn when 'rateKey' then coalesce(t.rate_turn, t.turn) end collate "C"
+       select case breakers ->> split_part(t.turn, E'\t', 1)
+                when 'all' then split_part(t.turn, E'\t', 1) || E'\t' when 'key' then t.turn
+                when 'rateKey' then coalesce(t.rate_turn, t.turn) end collate "C"
          from unnest(turns, rate_turns) as t (turn, rate_turn)));
 end
 $ratchet$;

@@ -26,7 +26,11 @@ begin
   if permits <> '{}' then
     update job j
        set status = 3, line_order = 0, turns = permits,
-           line = left(encode(sha256(convert_to(j.name, 'UTF8') || decode('00', 'hex') || convert_to(j.version::text, 'UTF8') || decode('00', 'hex') || convert_to(j.lane, 'UTF8') || decode('00', 'hex') || convert_to(j.priority::text, 'UTF8') || decode('00', 'hex') || convert_to(to_json(permits)::text, 'UTF8') || decode('00', 'hex') || convert_to('null', 'UTF8')), 'hex'), 32)::uuid
+           -- This is the key queue of a job without limits, as permitFields computes it.
+           line = left(encode(sha256(
+             convert_to(j.name, 'UTF8') || decode('00', 'hex') || convert_to(j.version::text, 'UTF8') || decode('00', 'hex')
+             || convert_to(j.lane, 'UTF8') || decode('00', 'hex') || convert_to(j.priority::text, 'UTF8') || decode('00', 'hex')
+             || convert_to(to_json(permits)::text, 'UTF8') || decode('00', 'hex') || convert_to('null', 'UTF8')), 'hex'), 32)::uuid
      where j.id = new.job_id and j.status = 0;
   end if;
   return null;

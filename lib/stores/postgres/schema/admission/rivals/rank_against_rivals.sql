@@ -1,9 +1,10 @@
 -- Finds the candidates whose permits go to better jobs of rivals. All buckets use the same ranking, so two buckets never
--- leave a permit to each other. The function is stable, so that it reads in the snapshot that chose the candidates.
+-- leave a permit to each other.
 create or replace function "ratchet".rank_against_rivals(
   a "ratchet".admission_state, own_jobs jsonb, crowded_ids uuid[], rate_rooms jsonb, trial_priority smallint,
-  out outranked_ids uuid[], out left_permits jsonb, out left_rates jsonb, out winning_buckets uuid[], out idle_buckets uuid[]
-) language plpgsql stable as $ratchet$
+  out outranked_ids uuid[], out left_permits jsonb, out left_rates jsonb, out left_trials text[],
+  out winning_buckets uuid[], out idle_buckets uuid[]
+) language plpgsql as $ratchet$
 begin
   with candidates as materialized (
     select * from jsonb_to_recordset(own_jobs) as c (
@@ -11,7 +12,7 @@ begin
       goes_first boolean, turns text[], rate_turns text[])
   ),
   rivals as materialized (
-    select r.kind, would_admit(c, least(r.slots, 1000)::int, a.clock, a.is_fair_round, a.more_changes) as jobs
+    select r.kind, choose_for_rival(a, c, least(r.slots, 1000)::int) as jobs
       from (select c.kind, (array_agg(c.bucket))[1] as bucket, sum(c.slots) as slots from active_rivals(a) c
              where c.slots > 0 and coalesce(c.offered_at > a.clock - interval '1250 milliseconds', true)
                and c.declared_names && array(select distinct split_part(unnest(c.turns), E'\t', 1) from candidates c)
@@ -26,16 +27,15 @@ begin
       from (
         select null::bigint as kind, c.* from candidates c where c.id not in (select unnest(crowded_ids))
         union all
-        (select distinct on (j.id) r.kind, j.id, j.priority, j.scheduled_at, j.since, case when t.is_trial then j.since else j.fair_at end,
-                case when t.is_trial then coalesce(trial_priority, j.priority) + priority_boost(a, j.since) else j.fair_level end,
-                j.goes_first and not t.is_trial, j.turns, j.rate_turns
+        -- The trials of all buckets share one priority, as do those of one bucket.
+        (select distinct on (j.id) r.kind, j.id, j.job_priority, j.scheduled_at, j.since, j.fair_at,
+                case when j.is_trial then coalesce(trial_priority, j.job_priority) + priority_boost(a, j.since) else j.fair_level end,
+                j.goes_first, j.turns, j.rate_turns
            from rivals r cross join lateral jsonb_to_recordset(r.jobs) as j (
-             id uuid, priority smallint, scheduled_at timestamptz, since timestamptz, fair_at timestamptz, fair_level int,
-             goes_first boolean, turns text[], rate_turns text[], name text, version int, lane text)
-          -- would_admit ranks a job whose breaker is open like any other job, so its rank is corrected here.
-          cross join lateral (select a.has_open_breakers and exists (select from open_breakers(a.breakers, j.turns, j.rate_turns)) as is_trial) t
+             id uuid, job_priority smallint, scheduled_at timestamptz, since timestamptz, fair_at timestamptz, fair_level int,
+             goes_first boolean, is_trial boolean, turns text[], rate_turns text[], name text, version int, lane text)
           -- Ignore jobs that this bucket can run itself. There is no reason to leave a permit for such a job.
-          where (j.lane = a.lane and j.priority = any (a.priorities) and fits_version(a, j.version, a.versions[array_position(a.handlers, j.name)])
+          where (j.lane = a.lane and j.job_priority = any (a.priorities) and fits_version(a, j.version, a.versions[array_position(a.handlers, j.name)])
             and (not starts_with(j.turns[cardinality(j.turns)], E'#feature\t') or has_features(a.features, j.turns))) is not true order by j.id, r.kind)
       ) c window same as (partition by c.priority)
   ),
@@ -51,9 +51,10 @@ begin
   ),
   outranked as materialized (select id, sort, turn from ranks where kind is null and not wins)
   select array_agg(o.id), jsonb_object_agg(o.turn, true) filter (where o.sort = 0), jsonb_object_agg(o.turn, true) filter (where o.sort = 1),
+         array_agg(o.turn) filter (where o.sort = 3),
          array(select c.bucket from active_rivals(a) c where c.slots > 0 and c.offered_at is null
                   and c.kind in (select r.kind from ranks r where r.wins and (r.sort, r.turn) in (select sort, turn from outranked))),
          array(select c.bucket from active_rivals(a) c where c.kind in (select kind from rivals r where r.jobs is null))
-    into outranked_ids, left_permits, left_rates, winning_buckets, idle_buckets from outranked o;
+    into outranked_ids, left_permits, left_rates, left_trials, winning_buckets, idle_buckets from outranked o;
 end
 $ratchet$;
