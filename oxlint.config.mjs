@@ -42,6 +42,32 @@ const layerRules = layers.flatMap((folders, layer) =>
   ),
 );
 
+/** The folders of `lib/worker/`, lowest first. Its own files, such as `runtime.ts`, lie above them all. */
+const workerFolders = [
+  'basics',
+  'steps',
+  'heartbeat',
+  'limits',
+  'execution',
+  'chunks',
+  'buckets',
+  'claiming',
+  'recording',
+  'maintenance',
+  'node',
+];
+
+/** A second setting of `no-restricted-imports` would replace the layer rules, so these use the rule's twin. */
+const workerRules = workerFolders.map((folder, at) => {
+  const above = workerFolders.slice(at + 1).map((other) => `${other}/`);
+  const regex = `^\\.\\./(${[...above, '[^/]+$'].join('|')})`;
+  const message = `lib/worker/${folder} may only import the folders of the worker below it (docs/architecture.md).`;
+  return {
+    files: [`lib/worker/${folder}/*.ts`],
+    rules: { 'eslint-js/no-restricted-imports': ['error', { patterns: [{ regex, message }] }] },
+  };
+});
+
 /** What the fake timers of jest and vitest replace. An engine that used them would stand still in its users' tests. */
 const fakedGlobals = [
   ...['Timeout', 'Interval', 'Immediate']
@@ -198,24 +224,7 @@ export default {
       rules: { 'typescript/consistent-type-imports': ['error', { fixStyle: 'inline-type-imports' }] },
     },
     ...layerRules,
-    {
-      // A second setting of `no-restricted-imports` would replace the layer rules, so this uses the rule's twin.
-      files: ['lib/worker/steps/**/*.ts'],
-      rules: {
-        'eslint-js/no-restricted-imports': [
-          'error',
-          {
-            patterns: [
-              {
-                regex: '/execution/',
-                message:
-                  'Executions import steps. Declare what steps need from an execution in steps/step.ts.',
-              },
-            ],
-          },
-        ],
-      },
-    },
+    ...workerRules,
     {
       // Entries of their own, with optional peers: they know of the library what users know.
       files: ['lib/class-validator/**/*.ts', 'lib/health/**/*.ts'],

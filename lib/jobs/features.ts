@@ -41,7 +41,7 @@ export type Feature = (typeof FEATURES)[number];
 
 /**
  * A node has this feature only if it sets the module option `context`. The feature is never activated, so a node without
- * the option can always start. Such a node reserves each job with a context that it claims (worker/limits/missing-context.ts).
+ * the option can always start. Such a node reserves each job with a context that it claims (worker/execution/claim-gate.ts).
  */
 export const CONTEXT_OPTION = 'context-option';
 

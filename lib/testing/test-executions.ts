@@ -4,27 +4,24 @@
  */
 
 import { setImmediate } from 'node:timers';
-import { errorText } from '../errors/describe-error.js';
-import { cleanText } from '../errors/wording.js';
 import { currentJob } from '../jobs/current-job.js';
 import type { RegisteredHandler } from '../jobs/handler-registry.js';
 import { tenantOf, withTenant } from '../jobs/job-extras.js';
 import type { ExecutionOutcome } from '../jobs/job-status.js';
 import { keptResult } from '../jobs/payload-codec.js';
-import { payloadVersion } from '../jobs/steps.js';
-import { type JobPermits, lacksPermits, permitsOfStored, wrongKeyWarning } from '../jobs/permits.js';
 import type { WorkerSettings } from '../settings/worker-settings.js';
 import type { JobInfo } from '../client/job-info.js';
 import type { ClaimedJob, Settlement } from '../store/queue/exchange.js';
 import type { ScheduleStore } from '../store/schedules/schedule-store.js';
+import { loggerOf } from '../support/logging/line-logger.js';
 import { realTime, within } from '../support/timing/clock.js';
 import { ChunkCall } from '../worker/chunks/chunk-call.js';
 import type { Chunk } from '../worker/chunks/gathering.js';
 import { Breakers } from '../worker/limits/breakers.js';
 import { Executor, type RunningExecution } from '../worker/execution/execution.js';
 import type { HandlerTransactions, TransactionSource } from '../worker/execution/handler-transactions.js';
-import { ExecutionLog, outcomeOf } from '../worker/execution/outcome.js';
-import { MissingContext } from '../worker/limits/missing-context.js';
+import { outcomeOf } from '../worker/execution/outcome.js';
+import { ClaimGate } from '../worker/execution/claim-gate.js';
 import { emitLost, emitSettled, emitStarted } from '../worker/buckets/running.js';
 import type { JobSource, Settled } from './job-source.js';
 import { TestChunks } from './test-chunks.js';
@@ -126,7 +123,7 @@ export class TestExecutions {
   readonly #gathering = new Set<TestChunks>();
   /** The job name of each execution whose outcome is not recorded yet. */
   readonly #unsettled = new Map<Promise<RanJob>, string>();
-  readonly #missingContext: MissingContext;
+  readonly #gate: ClaimGate;
   readonly #breakers: Breakers;
 
   /** @param runExclusive - Runs `work` under the tester's mutex, after all earlier operations have finished. */
@@ -135,11 +132,9 @@ export class TestExecutions {
     private readonly runExclusive: <T>(work: () => Promise<T>) => Promise<T>,
   ) {
     const { limits, nodes } = parts.source.store;
-    this.#missingContext = new MissingContext(
-      limits !== undefined && nodes.reservations !== undefined,
-      parts.events.instance,
-      parts.settings.context,
-    );
+    const canReserve = limits !== undefined && nodes.reservations !== undefined;
+    const logger = loggerOf('RatchetTester', parts.events.instance);
+    this.#gate = new ClaimGate({ ...parts, logger, canReserve });
     this.#breakers = new Breakers({
       events: parts.events,
       store: {
@@ -168,47 +163,20 @@ export class TestExecutions {
   }
 
   /**
-   * Checks that a claimed job has the permits of its handler's limits. If not, the job is sent back to the queue to
-   * wait for them, which does not count as an attempt. Permits can be missing if a schedule created the job, or if it
-   * was enqueued by name only. A job with a context is sent back too if the app does not set the option `context`.
+   * Passes a claimed job through the gate of a real node, and records the outcome if the gate refuses the job.
    *
-   * @returns `'run'` if the job has all of its permits, or `'waits'` if it was sent back. If a limit key cannot be
-   * computed, the job fails, and the failed execution is returned.
+   * @returns `'run'` if the job may run, `'waits'` if it was sent back to the queue, or else its failed execution.
    */
   async sendToWait(job: ClaimedJob): Promise<'run' | 'waits' | RanJob> {
-    const { handlers, source, settings } = this.parts;
-    const { id, claimSeq, name, lane, priority } = job;
-    const definition = handlers.find(name)?.definition;
-    const checkStatedKey = (computed?: JobPermits): void => {
-      const warning = wrongKeyWarning(job, computed);
-      if (warning) new ExecutionLog(job, this.parts.events.instance).warn(warning);
-    };
-    if (!definition || !lacksPermits(definition, job)) {
-      if (definition) checkStatedKey();
-      const leaving = this.#missingContext.settlementOf(job, definition);
-      if (leaving) await source.settle(leaving);
-      return leaving ? 'waits' : 'run';
-    }
-    const version = payloadVersion(job.version, definition.version);
-    const found = await permitsOfStored(definition, { ...job, version }).catch((error: unknown) => ({
-      error,
-    }));
-    if (!found) return 'run';
-    if (!('error' in found)) {
-      checkStatedKey(found);
-      await source.settle({
-        id,
-        claimSeq,
-        outcome: 'released',
-        limits: { ...found, name, version: job.version, lane, priority },
-      });
-      return 'waits';
-    }
-    const error = cleanText(errorText(found.error), settings.limits.errorBytes);
-    const settlement: Settlement = { id, claimSeq, outcome: 'failed', error };
-    const settled = await source.settle(settlement);
-    if (settled === 'lost') return ranJob(job, 'lost');
-    return this.#recorded(job, settlement, settled, found.error, undefined);
+    const handler = this.parts.handlers.find(job.name);
+    const refusal = handler && this.#gate.check(job, handler.definition);
+    if (!refusal) return 'run';
+    const { settlement, error } = await refusal;
+    const settled = await this.parts.source.settle(settlement);
+    if (settlement.outcome !== 'failed') return 'waits';
+    return settled === 'lost'
+      ? ranJob(job, 'lost')
+      : this.#recorded(job, settlement, settled, error, undefined);
   }
 
   /** Calls `work` with a place to gather chunks, and afterwards releases the jobs that are still gathered there. */

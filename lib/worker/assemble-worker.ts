@@ -36,6 +36,7 @@ import { Rescuer } from './maintenance/rescuer.js';
 import { Claimer } from './claiming/claimer.js';
 import type { Breakers } from './limits/breakers.js';
 import type { HoldLimit } from './execution/context.js';
+import { ClaimGate } from './execution/claim-gate.js';
 import type { Executor } from './execution/execution.js';
 import type { HandlerTransactions } from './execution/handler-transactions.js';
 import type { Beater } from './heartbeat/beater.js';
@@ -292,7 +293,7 @@ function assembleRecording(
 /** Returns the parts that all buckets of the node share. */
 function bucketPartsOf(
   {
-    store: { queue, limits: limitStore },
+    store: { queue, nodes, limits: limitStore },
     settings,
     messages,
     clock,
@@ -306,6 +307,7 @@ function bucketPartsOf(
   { recorder, lateOutcomes }: Recording,
   executor: Executor,
 ): BucketParts {
+  const canReserve = unlessMissing(limitStore) !== undefined && nodes.reservations !== undefined;
   return {
     clock,
     events,
@@ -316,6 +318,7 @@ function bucketPartsOf(
     served,
     slots,
     limits,
+    gate: new ClaimGate({ clock, events, logger, messages, settings, canReserve }),
     claimer,
     recorder,
     running: { clock, events, executor, suspects, limits, lateOutcomes, tally, waker },

@@ -3,7 +3,7 @@
  * and removes buckets. The claimer (the loop that claims jobs) fills a bucket, and the recorder (the loop that writes
  * outcomes) empties it. The outbox holds the outcomes that are not written yet.
  *
- *     claimer → buffer → running → outbox → recorder
+ *     claimer → gate → buffer → running → outbox → recorder
  *
  * Jobs whose handler has the option `chunk` wait in `BucketChunks` before they run.
  */
@@ -14,8 +14,7 @@ import type { ClaimedJob, ClaimRef, ExchangeAnswer, ExchangeRequest } from '../.
 import type { JobQueue } from '../../store/queue/job-queue.js';
 import type { OwnedBucket } from './owned-bucket.js';
 import type { WakeupHint } from '../../store/nodes/cluster-coordinator.js';
-import { errorText } from '../../errors/describe-error.js';
-import { cleanText } from '../../errors/wording.js';
+import type { JobDefinition } from '../../jobs/job-definition.js';
 import { rankOf } from '../../jobs/priority.js';
 import { FailureStreak } from '../../store/faults/fault-log.js';
 import type { BucketRef } from '../../store/nodes/membership.js';
@@ -23,6 +22,7 @@ import { inOwnContext, Waiters } from '../../support/timing/clock.js';
 import type { Loop } from '../../support/timing/loop.js';
 import { JobBuffer } from './buffer.js';
 import { BucketChunks, type BucketChunksParts } from './bucket-chunks.js';
+import type { ClaimGate, Refusal } from '../execution/claim-gate.js';
 import type { NodeLimits } from '../limits/node-limits.js';
 import { type JobFacts, Outbox } from './outbox.js';
 import { Admissions, Poll, type PollSituation } from './poll.js';
@@ -62,6 +62,7 @@ export interface BucketParts extends Pick<NodeBasics, 'clock' | 'events' | 'faul
   readonly served: ServedHandlers;
   readonly slots: NodeSlots;
   readonly limits: NodeLimits;
+  readonly gate: ClaimGate;
   readonly claimer: Pick<Loop, 'trigger' | 'triggerIn'>;
   readonly recorder: Pick<Loop, 'trigger'>;
   readonly running: RunningParts;
@@ -94,8 +95,8 @@ export class WorkerBucket {
   readonly claimFailures: FailureStreak;
   readonly recordFailures: FailureStreak;
 
-  /** Jobs that were claimed without the required permits. A job stays here while the node computes its limit keys. */
-  readonly #lackingPermits = new Set<ClaimedJob>();
+  /** Jobs that the gate has refused. A job stays here while the gate computes its limit keys. */
+  readonly #refused = new Set<ClaimedJob>();
   readonly #idleWaiters = new Waiters();
   readonly #recordedWaiters = new Waiters();
   #state: BucketState = 'serving';
@@ -190,7 +191,7 @@ export class WorkerBucket {
   }
 
   get isIdle(): boolean {
-    const unstarted = this.buffer.size + this.#lackingPermits.size + (this.chunks?.size ?? 0);
+    const unstarted = this.buffer.size + this.#refused.size + (this.chunks?.size ?? 0);
     return this.running.size + unstarted === 0 && this.isRecorded;
   }
 
@@ -231,7 +232,7 @@ export class WorkerBucket {
   knownClaims(): ClaimRef[] {
     const all = [
       ...this.buffer.jobs(),
-      ...this.#lackingPermits,
+      ...this.#refused,
       ...(this.chunks?.jobs() ?? []),
       ...this.running.heldClaims(),
       ...this.outbox.claims(),
@@ -324,17 +325,13 @@ export class WorkerBucket {
   /** Takes newly claimed jobs. Jobs claimed for a free slot start at once, and jobs claimed ahead go to the buffer. */
   accept(jobs: readonly ClaimedJob[]): void {
     const nowMs = this.parts.clock.monotonicMs();
-    const { limits, served } = this.parts;
     const { canceled, withdrawn } = this.#request ?? {};
     for (const job of jobs) {
+      const handler = this.parts.served.claimable.get(job.name);
       if (canceled?.has(job.id) && (canceled.get(job.id) ?? job.claimSeq) === job.claimSeq)
         this.#dropCanceled(job);
-      else if (this.hasEnded || !served.claimable.has(job.name) || withdrawn?.has(job.name))
-        this.releaseUnstarted([job]);
-      else if (limits.isActive && limits.lacksPermits(job)) void this.#releaseToWaitForLimits(job);
-      else if (job.metadata !== undefined && this.#leaveToOthers(job)) this.parts.recorder.trigger();
-      else if (!job.begun) this.buffer.add(job, nowMs);
-      else if (!this.chunks?.gather(job, nowMs)) this.running.start(job, 0);
+      else if (this.hasEnded || !handler || withdrawn?.has(job.name)) this.releaseUnstarted([job]);
+      else this.#take(job, handler.definition, nowMs);
     }
   }
 
@@ -526,39 +523,23 @@ export class WorkerBucket {
     return this.poll.mayHaveWork ? Infinity : this.poll.nextInMs(nowMs, situation);
   }
 
-  /**
-   * Releases a job that was claimed without the required permits, so that the job waits for its limits. The job fails
-   * if the limit keys cannot be computed. Never rejects.
-   */
-  async #releaseToWaitForLimits(job: ClaimedJob): Promise<void> {
-    const { limits, settings } = this.parts;
-    const { id, claimSeq, name, version, lane, priority } = job;
-    this.#lackingPermits.add(job);
-    limits.notStarted(job);
-    try {
-      const permits = await limits.permitsFor(job);
-      // Mark the job as not started. If the node then loses the claim, no lost execution is reported.
-      const waits = permits && { ...permits, name, version, lane, priority };
-      this.outbox.add({ ...job, begun: false }, { id, claimSeq, outcome: 'released', limits: waits });
-    } catch (error) {
-      this.outbox.add(job, {
-        id,
-        claimSeq,
-        outcome: 'failed',
-        error: cleanText(errorText(error), settings.limits.errorBytes),
-      });
-    }
-    this.#lackingPermits.delete(job);
-    this.parts.recorder.trigger();
+  /** Starts, gathers or buffers a job, unless the gate refuses the job. */
+  #take(job: ClaimedJob, definition: JobDefinition, nowMs: number): void {
+    const { gate, limits } = this.parts;
+    const refusal = gate.check(job, definition, limits.twins?.detours.get(job));
+    if (refusal) void this.#settleRefused(job, refusal);
+    else if (!job.begun) this.buffer.add(job, nowMs);
+    else if (!this.chunks?.gather(job, nowMs)) this.running.start(job, 0);
   }
 
-  /** Settles a job whose context this node cannot restore. Returns false if the job may run here. */
-  #leaveToOthers(job: ClaimedJob): boolean {
-    const settlement = this.parts.limits.leaveToOthers(job);
-    if (!settlement) return false;
+  async #settleRefused(job: ClaimedJob, refusal: Refusal | Promise<Refusal>): Promise<void> {
+    this.#refused.add(job);
     this.parts.limits.notStarted(job);
-    this.outbox.add({ ...job, begun: false }, settlement);
-    return true;
+    const { settlement } = await refusal;
+    // Mark the job as not started. If the node then loses the claim, no lost execution is reported.
+    this.outbox.add(settlement.outcome === 'failed' ? job : { ...job, begun: false }, settlement);
+    this.#refused.delete(job);
+    this.parts.recorder.trigger();
   }
 
   /**

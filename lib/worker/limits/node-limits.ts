@@ -6,34 +6,13 @@
  */
 import { LimitsUnsupportedError } from '../../errors/limit-errors.js';
 import { showValue } from '../../errors/wording.js';
-import { reservedFor, reserveFor } from '../../jobs/features.js';
-import { tenantOf } from '../../jobs/job-extras.js';
 import type { RegisteredHandler } from '../../jobs/handler-registry.js';
 import type { JobDefinition } from '../../jobs/job-definition.js';
-import { FEATURE_LIMIT } from '../../jobs/job-rules.js';
 import { rankOf } from '../../jobs/priority.js';
-import { recurrenceOf } from '../../jobs/recurrence.js';
-import {
-  type JobPermits,
-  lacksPermits,
-  orderLaneOf,
-  type Permit,
-  permitsOfStored,
-  shownKey,
-  statedKeyOf,
-  unqueuedNames,
-  wrongKeyWarning,
-} from '../../jobs/permits.js';
-import { payloadVersion } from '../../jobs/steps.js';
+import { orderLaneOf, type Permit, shownKey, unqueuedNames } from '../../jobs/permits.js';
 import type { WorkerSettings } from '../../settings/worker-settings.js';
 import { Throttle } from '../../support/logging/throttle.js';
-import type {
-  ClaimedJob,
-  ClaimRef,
-  ExchangeAnswer,
-  ExchangeRequest,
-  Settlement,
-} from '../../store/queue/exchange.js';
+import type { ClaimedJob, ClaimRef, ExchangeAnswer, ExchangeRequest } from '../../store/queue/exchange.js';
 import {
   type AdmissionAnswer,
   type AdmissionRequest,
@@ -49,7 +28,6 @@ import { PeriodicTask } from '../../support/timing/periodic-task.js';
 import { faultDelayMs, retry } from '../../support/timing/retry.js';
 import { Breakers } from './breakers.js';
 import { DifferingNumbers } from './differing-numbers.js';
-import { MissingContext } from './missing-context.js';
 import type { NodeBasics } from '../basics/node-basics.js';
 import { ReservedJobs } from './reserved-jobs.js';
 import { declaredScopes } from '../../store/rules/keys.js';
@@ -61,8 +39,6 @@ import { TwinQueues } from './twin-queues.js';
  * the other nodes are woken to use it.
  */
 const OFFER_AFTER_MS = 3;
-/** A job's creation and its due time can differ by the time that the insert took. */
-const MIN_NOTICED_DELAY_MS = 1_000;
 /**
  * At this interval, the node declares its limits to the store. It also checks for jobs that were enqueued with limits,
  * although their handler on this node has none.
@@ -73,8 +49,6 @@ const CHECK_INTERVAL_MS = 30_000;
  * that lock.
  */
 const BUSY_ADMISSIONS_BEFORE_WARNING = 3;
-/** While this node reserves jobs, it notifies the other nodes at most this often. */
-const RESERVATION_NEWS_MS = 1_000;
 
 const RELEASE = 'release of kept permits';
 
@@ -100,6 +74,8 @@ export class NodeLimits {
   readonly reserved: ReservedJobs;
   /** Undefined until a limit has a circuit breaker. */
   breakers: Breakers | undefined;
+  /** Undefined without the module option `context.tenant`. */
+  readonly twins: TwinQueues | undefined;
   readonly #task: PeriodicTask;
   #handlers: readonly RegisteredHandler[] = [];
   #declared: readonly DeclaredLimit[] = [];
@@ -108,13 +84,6 @@ export class NodeLimits {
   readonly #freed = new Map<string, number>();
   readonly #offer: Alarm;
   readonly #warnedNames = new Throttle();
-  readonly #warnedOfWrongKey = new Throttle();
-  readonly #warnedOfDelay = new Throttle();
-  /** Undefined if this node sets the module option `context`. */
-  readonly #missingContext: MissingContext | undefined;
-  /** Undefined without the module option `context.tenant`. */
-  readonly #twins: TwinQueues | undefined;
-  readonly #reservationNews: Throttle;
   /**
    * The claims that have ended, but whose permits must still be released in the database. A request to release the
    * first entries may already be in flight.
@@ -130,7 +99,7 @@ export class NodeLimits {
   #busy = 0;
 
   constructor(private readonly parts: NodeLimitsParts) {
-    const { store, nodes, clock, events, faults, messages } = parts;
+    const { store, nodes, clock, faults, messages } = parts;
     this.reserved = new ReservedJobs({
       clock,
       faults,
@@ -139,15 +108,8 @@ export class NodeLimits {
       names: () => (store ? this.#unlimitedNames : []),
       onChange: () => this.#updateIsActive(),
     });
-    if (!parts.settings.context?.tenant)
-      this.#missingContext = new MissingContext(
-        store !== undefined && nodes.reservations !== undefined,
-        events.instance,
-        parts.settings.context,
-      );
     if (parts.settings.context?.tenant !== undefined && store?.queueFronts)
-      this.#twins = new TwinQueues(store, this.#limited);
-    this.#reservationNews = new Throttle({ clock, gapMs: RESERVATION_NEWS_MS });
+      this.twins = new TwinQueues(store, this.#limited);
     this.#offer = new Alarm(clock);
     const { overriddenLimits } = parts.settings;
     const differing =
@@ -265,7 +227,6 @@ export class NodeLimits {
     });
     if (this.#freed.size > 0) for (const { turns: permits } of answer.claimed) this.#count(permits, -1);
     if (mayRetake) this.#offerFreed();
-    for (const job of answer.claimed) if (!this.#limited.has(job.name)) this.#checkStatedKey(job, undefined);
     this.#busy = answer.busy ? this.#busy + 1 : 0;
     if (this.#busy === BUSY_ADMISSIONS_BEFORE_WARNING) {
       logger.warn(
@@ -275,7 +236,7 @@ export class NodeLimits {
           'Otherwise, find the session that holds the lock. On PostgreSQL, it is an advisory lock in pg_locks.',
       );
     }
-    if (this.#twins) await this.#twins.check(answer.claimed);
+    if (this.twins) await this.twins.check(answer.claimed);
     return { ...answer, ...NO_OUTCOMES };
   }
 
@@ -309,47 +270,6 @@ export class NodeLimits {
    */
   stop(): void {
     this.#stop.abort();
-  }
-
-  /**
-   * Returns true if a job was claimed without the permits that its definition on this node requires. This happens when
-   * the job was created by a schedule, by name, by an older release, or before a deploy changed its limits.
-   */
-  lacksPermits(job: ClaimedJob): boolean {
-    if (this.#twins?.detours.has(job)) return true;
-    const definition = this.#limited.get(job.name);
-    // A node without the option cannot build the context that the key functions of a job from SQL need.
-    if (definition && this.#missingContext && tenantOf(job.metadata) !== undefined) return false;
-    // The permits of a job that cannot be decrypted are unknown. Its handler is not called, so it needs none.
-    return definition !== undefined && !job.unreadable && lacksPermits(definition, job);
-  }
-
-  /**
-   * Computes the permits for a job that was claimed without them. A reserved job stays reserved. Rejects if the payload
-   * cannot be decoded or a key function throws.
-   */
-  async permitsFor(job: ClaimedJob): Promise<JobPermits | undefined> {
-    const definition = this.#limited.get(job.name);
-    const detour = this.#twins?.detours.get(job);
-    if (!definition || detour) return detour;
-    const version = payloadVersion(job.version, definition.version);
-    const permits = await permitsOfStored(definition, { ...job, version });
-    this.#checkStatedKey(job, permits);
-    if (permits?.delayMs !== undefined && statedKeyOf(job.id, job.turns) === undefined)
-      this.#warnOfUnmergedJob(job);
-    else if (definition.debounce) this.#checkDelay(job, definition.debounce.periodMs);
-    return reserveFor(reservedFor(job.turns), permits);
-  }
-
-  /**
-   * Returns the settlement that leaves a job to other nodes, because this node cannot restore the job's context. Returns
-   * undefined if the job may run here.
-   */
-  leaveToOthers(job: ClaimedJob): Settlement | undefined {
-    const settlement = this.#missingContext?.settlementOf(job, this.#limited.get(job.name));
-    if (settlement?.limits && this.#reservationNews.allows())
-      this.parts.messages.newWork(FEATURE_LIMIT, rankOf('normal'));
-    return settlement;
   }
 
   /** Implements `ctx.limit().hold()`: no job with this key starts under the limit for `forMs` milliseconds. */
@@ -389,35 +309,6 @@ export class NodeLimits {
           'definition that you enqueue. This warning is logged only once.',
       );
     }
-  }
-
-  #checkStatedKey(job: ClaimedJob, computed: JobPermits | undefined): void {
-    const warning = wrongKeyWarning(job, computed);
-    if (warning && this.#warnedOfWrongKey.allows(job.name))
-      this.parts.logger.warn(`${warning} This warning is logged only once for each job name.`);
-  }
-
-  /** Only a call without the definition can combine a delay with `debounce`, so the enqueue could not reject that delay. */
-  #checkDelay({ id, name, turns, createdAt, scheduledAt, firstDueAt }: ClaimedJob, periodMs: number): void {
-    const delayMs = (firstDueAt ?? scheduledAt).getTime() - createdAt.getTime() - periodMs;
-    if (delayMs < MIN_NOTICED_DELAY_MS || statedKeyOf(id, turns) === undefined) return;
-    if (!this.#warnedOfDelay.allows(name)) return;
-    this.parts.logger.warn(
-      `Job ${id} (${showValue(name)}) was due later than the period of its option debounce. Later calls overtake such a ` +
-        'job despite its orderKey, so an older payload can run last. Unless you have rescheduled the job or ' +
-        'shortened the period, remove delay or runAt from the call. This warning is logged only once for each job name.',
-    );
-  }
-
-  /** Warns that a call was not debounced. The jobs of a schedule are not calls, and are not meant to be merged. */
-  #warnOfUnmergedJob({ name, metadata }: ClaimedJob): void {
-    if (recurrenceOf(metadata) || !this.#warnedNames.allows(name)) return;
-    this.parts.logger.warn(
-      `A job named ${showValue(name)} was enqueued without its option debounce, for example from SQL or with ` +
-        'enqueueNamed. Such jobs are not merged, so each one runs, and an older payload can run last. Unless you have ' +
-        "just added debounce, enqueue these jobs with the handler's definition, or pass the option orderKey. " +
-        'This warning is logged only once.',
-    );
   }
 
   #updateIsActive(): void {

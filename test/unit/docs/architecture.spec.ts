@@ -68,6 +68,23 @@ describe('docs/architecture.md', () => {
     expect(wrong).toEqual([]);
   });
 
+  it('lists each folder of the worker before those that it imports', () => {
+    const listed = found(/imports only those after it:([^.]*)\./.exec(page)![1]!, /`(\w+)\/`/g);
+    // The worker's own files have no folder, and come first.
+    const order = [undefined, ...listed];
+    const partOf = (file: string): string | undefined => /^worker\/(\w+)\//.exec(file)?.[1];
+    const isInWorker = (file: string): boolean => folderOf(file) === 'worker';
+    const files = [...imports.keys()].filter(isInWorker);
+    expect(new Set(files.map(partOf))).toEqual(new Set(order));
+    const upward = files.flatMap((file) =>
+      imports
+        .get(file)!
+        .filter((to) => isInWorker(to) && order.indexOf(partOf(to)) < order.indexOf(partOf(file)))
+        .map((to) => `${file} → ${to}`),
+    );
+    expect(upward).toEqual([]);
+  });
+
   it('is right that no file imports its importer', () => {
     expect(circlesIn(imports)).toEqual([]);
     expect(

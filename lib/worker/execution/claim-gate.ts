@@ -1,0 +1,177 @@
+/**
+ * Decides whether a claimed job runs, is released to wait for permits, is left to other nodes, or fails.
+ * `WorkerBucket` and the test kit pass each claimed job through this gate before its handler is called.
+ *
+ * A job that is released or left to others uses no retry. For a job that runs, the gate does not wait.
+ */
+import { errorText } from '../../errors/describe-error.js';
+import { cleanText, showValue } from '../../errors/wording.js';
+import { CONTEXT_OPTION, hasRealLimit, reservedFor, reserveFor, TENANT_OPTION } from '../../jobs/features.js';
+import type { JobDefinition } from '../../jobs/job-definition.js';
+import { extrasOf } from '../../jobs/job-extras.js';
+import { FEATURE_LIMIT } from '../../jobs/job-rules.js';
+import type { LimitOrder } from '../../jobs/limits.js';
+import {
+  type JobPermits,
+  lacksPermits,
+  permitsOfStored,
+  statedKeyOf,
+  wrongKeyWarning,
+} from '../../jobs/permits.js';
+import { rankOf } from '../../jobs/priority.js';
+import { recurrenceOf } from '../../jobs/recurrence.js';
+import { payloadVersion } from '../../jobs/steps.js';
+import type { WorkerSettings } from '../../settings/worker-settings.js';
+import type { ClaimedJob, Settlement } from '../../store/queue/exchange.js';
+import { Throttle } from '../../support/logging/throttle.js';
+import type { NodeBasics } from '../basics/node-basics.js';
+import { ExecutionLog } from './outcome.js';
+
+/** A job that cannot be reserved is snoozed for this long. Afterwards any node can claim the job. */
+const SNOOZE_MS = 5_000;
+/** While this node reserves jobs, it notifies the other nodes at most this often. */
+const RESERVATION_NEWS_MS = 1_000;
+/** A job's creation and its due time can differ by the time that the insert took. */
+const MIN_NOTICED_DELAY_MS = 1_000;
+
+const LACKS = {
+  [CONTEXT_OPTION]: {
+    problem: 'The job was enqueued with a context, but this node does not set the module option context.',
+    wayOut:
+      'To run the jobs without their context, use { capture: () => undefined, run: (saved, ctx, next) => next() }. ',
+  },
+  [TENANT_OPTION]: {
+    problem: 'The job has a tenant, but this node does not set the module option context.tenant.',
+    wayOut: '',
+  },
+};
+
+export interface ClaimGateParts extends Pick<NodeBasics, 'clock' | 'events' | 'logger' | 'messages'> {
+  readonly settings: Pick<WorkerSettings, 'context' | 'limits'>;
+  /** False if the store cannot reserve jobs. */
+  readonly canReserve: boolean;
+}
+
+/** What to record for a job that must not run. If the job fails, `error` is the value that was thrown. */
+export interface Refusal {
+  readonly settlement: Settlement;
+  readonly error?: unknown;
+}
+
+export class ClaimGate {
+  readonly #warnedOfOption = new Throttle();
+  readonly #warnedOfWrongKey = new Throttle();
+  readonly #warnedOfDelay = new Throttle();
+  readonly #warnedNames = new Throttle();
+  readonly #reservationNews: Throttle;
+
+  constructor(private readonly parts: ClaimGateParts) {
+    this.#reservationNews = new Throttle({ clock: parts.clock, gapMs: RESERVATION_NEWS_MS });
+  }
+
+  /**
+   * Returns undefined if the job runs. The promise never rejects.
+   *
+   * @param detour - The permits with which the job must wait behind a job of its twin queue (`TwinQueues`).
+   */
+  check(
+    job: ClaimedJob,
+    definition: JobDefinition,
+    detour?: JobPermits,
+  ): Refusal | Promise<Refusal> | undefined {
+    if (detour) return releasedWith(job, detour);
+    if (job.turns && !definition.limits) this.#checkStatedKey(job, undefined);
+    const extras = extrasOf(job.metadata);
+    const hooks = this.parts.settings.context;
+    // The tenant comes before the permits, because only a node with the option can build the key functions' context.
+    if (extras?.tenant !== undefined && !hooks?.tenant) return this.#leave(job, definition, TENANT_OPTION);
+    // The permits of a job that cannot be decrypted are unknown. Its handler is not called, so it needs none.
+    if (!job.unreadable && lacksPermits(definition, job)) return this.#sendToWait(job, definition);
+    if (extras?.context !== undefined && !hooks) return this.#leave(job, definition, CONTEXT_OPTION);
+    return undefined;
+  }
+
+  /**
+   * Releases a job with the permits that its definition on this node requires. A job lacks them if it was created by a
+   * schedule, by name, by an older release, or before a deploy changed its limits. A reserved job stays reserved.
+   * The job fails if its payload cannot be decoded or a key function throws.
+   */
+  async #sendToWait(job: ClaimedJob, definition: JobDefinition): Promise<Refusal> {
+    const { id, claimSeq, turns } = job;
+    try {
+      const version = payloadVersion(job.version, definition.version);
+      const permits = await permitsOfStored(definition, { ...job, version });
+      this.#checkStatedKey(job, permits);
+      if (permits?.delayMs !== undefined && statedKeyOf(id, turns) === undefined)
+        this.#warnOfUnmergedJob(job);
+      else if (definition.debounce) this.#checkDelay(job, definition.debounce.periodMs);
+      return releasedWith(job, reserveFor(reservedFor(turns), permits));
+    } catch (error) {
+      const text = cleanText(errorText(error), this.parts.settings.limits.errorBytes);
+      return { settlement: { id, claimSeq, outcome: 'failed', error: text }, error };
+    }
+  }
+
+  /** Reserves a job for the nodes that set the module option. See "Rolling deploys" in docs/architecture.md. */
+  #leave(job: ClaimedJob, definition: JobDefinition, feature: keyof typeof LACKS): Refusal {
+    const { canReserve, events, messages } = this.parts;
+    const { problem, wayOut } = LACKS[feature];
+    const { id, claimSeq, name, turns = [] } = job;
+    if (this.#warnedOfOption.allows(name))
+      new ExecutionLog(job, events.instance).warn(
+        `${problem} Such jobs wait for a node that sets the option, and use no retries. This is normal during the ` +
+          `deploy that adds the option. Otherwise set the option in every worker. ${wayOut}` +
+          'This warning is logged only once for each job name.',
+      );
+    const order = orderOf(job, definition);
+    // A store that gives a reserved job to this node would do so again at once.
+    if (!canReserve || !order || reservedFor(turns).includes(feature))
+      return {
+        settlement: { id, claimSeq, outcome: 'snoozed', delayMs: SNOOZE_MS, error: problem, outage: true },
+      };
+    if (this.#reservationNews.allows()) messages.newWork(FEATURE_LIMIT, rankOf('normal'));
+    return releasedWith(job, reserveFor([feature], { turns, order }));
+  }
+
+  #checkStatedKey(job: ClaimedJob, computed: JobPermits | undefined): void {
+    const warning = wrongKeyWarning(job, computed);
+    if (warning && this.#warnedOfWrongKey.allows(job.name))
+      this.parts.logger.warn(`${warning} This warning is logged only once for each job name.`);
+  }
+
+  /** Only a call without the definition can combine a delay with `debounce`, so the enqueue could not reject that delay. */
+  #checkDelay({ id, name, turns, createdAt, scheduledAt, firstDueAt }: ClaimedJob, periodMs: number): void {
+    const delayMs = (firstDueAt ?? scheduledAt).getTime() - createdAt.getTime() - periodMs;
+    if (delayMs < MIN_NOTICED_DELAY_MS || statedKeyOf(id, turns) === undefined) return;
+    if (!this.#warnedOfDelay.allows(name)) return;
+    this.parts.logger.warn(
+      `Job ${id} (${showValue(name)}) was due later than the period of its option debounce. Later calls overtake such a ` +
+        'job despite its orderKey, so an older payload can run last. Unless you have rescheduled the job or ' +
+        'shortened the period, remove delay or runAt from the call. This warning is logged only once for each job name.',
+    );
+  }
+
+  /** Warns that a call was not debounced. The jobs of a schedule are not calls, and are not meant to be merged. */
+  #warnOfUnmergedJob({ name, metadata }: ClaimedJob): void {
+    if (recurrenceOf(metadata) || !this.#warnedNames.allows(name)) return;
+    this.parts.logger.warn(
+      `A job named ${showValue(name)} was enqueued without its option debounce, for example from SQL or with ` +
+        'enqueueNamed. Such jobs are not merged, so each one runs, and an older payload can run last. Unless you have ' +
+        "just added debounce, enqueue these jobs with the handler's definition, or pass the option orderKey. " +
+        'This warning is logged only once.',
+    );
+  }
+}
+
+function releasedWith(job: ClaimedJob, permits: JobPermits): Refusal {
+  const { id, claimSeq, name, version, lane, priority } = job;
+  const limits = { ...permits, name, version, lane, priority };
+  return { settlement: { id, claimSeq, outcome: 'released', limits } };
+}
+
+/** Returns the order of the job's key queue, or undefined if this node does not know the limit that sets that order. */
+function orderOf({ turns: permits }: ClaimedJob, definition: JobDefinition): LimitOrder | undefined {
+  if (!hasRealLimit(permits)) return 'none';
+  const first = definition.limits?.find(({ name }) => name === permits?.[0]?.limit);
+  return first && (first.concurrency?.order ?? 'none');
+}
