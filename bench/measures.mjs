@@ -51,10 +51,10 @@ const drainOf = (jobs, options) => async (url) => {
 export const drain = (slots) => drainOf(JOBS, { concurrency: slots });
 
 /** The same with another ceiling for the buffer, or more buckets. */
-export const drainAhead = (slots, { bufferSize = 500, buckets = 1, exchange = 1 } = {}) =>
+export const drainAhead = (slots, { buckets = 1, exchange = 1 } = {}) =>
   drainOf(AHEAD_JOBS, {
     concurrency: slots,
-    lanes: { default: { bufferSize, buckets } },
+    lanes: { default: { bufferSize: 500, buckets } },
     pool: { exchange },
   });
 

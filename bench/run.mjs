@@ -29,7 +29,6 @@ const { values: args } = parseArgs({
 const figures = {
   drain24: { measure: drain(24), unit: 'jobs/s', what: '50 000 no-op jobs, 24 slots' },
   drain100: { measure: drain(100), unit: 'jobs/s', what: '50 000 no-op jobs, 100 slots' },
-  // With a ceiling of 500 for the buffer; `node bench/ahead.mjs` compares others.
   ahead24: {
     measure: drainAhead(24),
     unit: 'jobs/s',

@@ -36,9 +36,14 @@ function filesIn(folder: string): string[] {
 
 const FOR_CONTRIBUTORS = ['docs/architecture.md', 'docs/chaos.md', 'docs/simulation.md'];
 
-const all = [...pages(), 'CONTRIBUTING.md', 'CHANGELOG.md', 'SECURITY.md', 'sample/README.md'].flatMap(
-  (page) => linksOf(page).map((link) => ({ page, ...link })),
-);
+const all = [
+  ...pages(),
+  'CONTRIBUTING.md',
+  'CHANGELOG.md',
+  'SECURITY.md',
+  'sample/README.md',
+  'bench/README.md',
+].flatMap((page) => linksOf(page).map((link) => ({ page, ...link })));
 
 describe('links of README and docs', () => {
   it('lead somewhere', () => {
