@@ -65,7 +65,6 @@ async function requireClean(url) {
   await client.connect();
   const { rows } = await client.query(
     `select (select count(*) from ratchet.node)::int as nodes, (select count(*) from ratchet.bucket)::int as buckets,
-            (select count(*) from ratchet.start_mark)::int as marks,
             (select count(*) from ratchet.job where status = 1)::int as claims,
             (select count(*) from ratchet.execution where outcome <> 'succeeded')::int as charged`,
   );

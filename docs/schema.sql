@@ -522,7 +522,7 @@ create table "ratchet".node (
   grace_ms float8 not null default 0,
   -- The priorities that the node has disabled, as {"lane": [0, 1]}.
   disabled jsonb not null default '{}'::jsonb,
-  -- True if the node may claim jobs ahead, so that other nodes may ask it for some.
+  -- Always false. Nodes of 0.1.0 to 0.3.0 write and read the column.
   buffers boolean not null default false,
   -- When an operator drained the node.
   cordoned_at timestamptz,
@@ -654,13 +654,11 @@ create table "ratchet".bucket (
 create unique index bucket_fallback on "ratchet".bucket (lane) where kind = 'fallback'::text and status = 'active'::text;
 create index bucket_node on "ratchet".bucket (node_id, node_epoch);
 
--- Says which of the jobs that a bucket has claimed ahead have started. Only nodes of older releases, and exchanges with
--- the deprecated field "ahead", write these rows. Rescues, cancels and the views still read them.
+-- Always empty. The statements of nodes of 0.1.0 to 0.3.0 read this table.
 create table "ratchet".start_mark (
   bucket uuid not null,
   no bigint not null,
   ids uuid[] not null,
-  -- The claim number of each job in "ids".
   seqs bigint[] not null,
   begun_at timestamptz not null,
   constraint start_mark_pkey primary key (bucket, no)
@@ -1435,13 +1433,7 @@ create or replace view "ratchet".jobs as
     j.lane, j.priority, coalesce(j.payload, p.payload) as payload, null::jsonb as result, j.last_error as error,
     j.progress, j.scheduled_at, j.created_at,
         case
-            when j.status = 1 then coalesce(j.begun_at, ( select m.begun_at
-               from "ratchet".start_mark m
-              where m.bucket = j.bucket and (exists ( select
-                       from unnest(m.ids, m.seqs) s(id, seq)
-                      where s.id = j.id and s.seq = j.claim_seq))
-              order by m.no desc
-             limit 1))
+            when j.status = 1 then j.begun_at
             else null::timestamptz
         end as begun_at,
     null::timestamptz as ended_at, b.node_id as node, j.executions, j.failures, j.crashes, j.claim_seq,
@@ -1488,19 +1480,12 @@ create or replace view "ratchet".executions as
     e.late_error, e.late_at
    from "ratchet".execution e
 union all
- select j.id as job_id, j.claim_seq, j.executions + (j.begun_at is null)::integer as number, b.node_id as node,
-    'running'::text as outcome, null::text as error, w.began as began_at, null::timestamptz as ended_at,
-    null::text as late_outcome, null::text as late_error, null::timestamptz as late_at
+ select j.id as job_id, j.claim_seq, j.executions as number, b.node_id as node, 'running'::text as outcome,
+    null::text as error, j.begun_at as began_at, null::timestamptz as ended_at, null::text as late_outcome,
+    null::text as late_error, null::timestamptz as late_at
    from "ratchet".job j
      left join "ratchet".bucket b on b.id = j.bucket
-     cross join lateral ( select coalesce(j.begun_at, ( select m.begun_at
-                   from "ratchet".start_mark m
-                  where m.bucket = j.bucket and (exists ( select
-                           from unnest(m.ids, m.seqs) s(id, seq)
-                          where s.id = j.id and s.seq = j.claim_seq))
-                  order by m.no desc
-                 limit 1)) as began) w
-  where j.status = 1 and w.began is not null
+  where j.status = 1 and j.begun_at is not null
 union all
  select h.id as job_id, h.claim_seq, h.executions as number, h.node, h.outcome, h.error, h.begun_at as began_at,
     h.ended_at, null::text as late_outcome, null::text as late_error, null::timestamptz as late_at
@@ -1562,7 +1547,7 @@ $ratchet$;
 -- "limits" holds the limits that the node declares:
 --   {"rules": [{name, concurrency, max, ms}], "uses": [{job, no, shared, shared_rate}], "hashed_keys": true,
 --    "breakers": {name: scope}}
--- Nodes of schema 10 and 11 leave out "hashed_keys". Nodes without a breaker leave out "breakers".
+-- Nodes of schema 11 leave out "hashed_keys". Nodes without a breaker leave out "breakers".
 -- "uncalled" lists the ids of the jobs from earlier admissions whose handlers the bucket has yet to call, if there are any.
 -- "want" is the most jobs to claim. The first "free" of them start at once, and the others are claimed ahead.
 -- "suspect" allows one job that is suspected of crashes. With "alone", no slots are left for jobs without limits.
@@ -4334,7 +4319,7 @@ insert into "ratchet".migration (version, name, oldest_node) values
   (18, 'job options', 3),
   (19, 'data keys and archive', 3),
   (20, 'refinements', 3),
-  (21, 'single rules', 3);
+  (21, 'single rules', 11);
 
 select "ratchet".ensure_partitions(14);
 select "ratchet".enter_generation(0);

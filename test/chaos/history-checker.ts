@@ -40,8 +40,6 @@ export interface Known {
   readonly budget?: number;
   /** `concurrency` of the nodes: so many jobs of one can have begun without a word of it when it was killed. */
   readonly slots?: number;
-  /** Processes whose jobs a node of schema 6 took back: it leaves no record of what was claimed ahead without a start mark. */
-  readonly rescuedBySchema6?: readonly number[];
   /** Jobs whose handlers fail for good on purpose. */
   readonly doomed?: readonly string[];
 }
@@ -59,7 +57,7 @@ const CANCELED_UNSEEN = `exists (select from ratchet.job_history h
   where h.id = s.job and h.outcome = 'canceled' and h.claim_seq = s.seq + 1 and h.executions = 0)`;
 /** Before the execution `s`. */
 const RAN_BEFORE = 'exists (select from side b where b.job = s.job and b.seq < s.seq)';
-const NEEDS_RECORD = `((s.pid <> all (known.rescued_by_schema_6) or ${RAN_BEFORE}) and not ${CANCELED_UNSEEN})`;
+const NEEDS_RECORD = `(not ${CANCELED_UNSEEN})`;
 /** The execution `e` has left its handler where it was, at a wait, in an undo or at a batch in an outage; or a cancel has taken the job from it. */
 const LEFT_HANDLER = `(e.outcome in ('waited', 'undone', 'canceled')
   or (e.outcome = 'snoozed' and exists (select from ratchet.step b where b.job_id = e.job_id and b.kind = 'batch')) or (e.outcome = 'failed' and exists
@@ -142,13 +140,12 @@ export async function judge(database: TestDatabase, known: Known): Promise<Findi
     known.graceMs ?? 30_000,
     known.budget ?? 3,
     known.slots ?? null,
-    known.rescuedBySchema6 ?? [],
     known.doomed ?? [],
   ];
   const read = <Row extends Record<string, unknown>>(select: string): Promise<Row[]> =>
     database.query<Row>(
       `with known as (select $1::uuid[] as ids, $2::int[] as rolled_back, $3::int[] as killed, $4::float8 as grace_ms, $5::int as budget, $6::int as slots,
-                             $7::int[] as rescued_by_schema_6, $8::uuid[] as doomed)
+                             $7::uuid[] as doomed)
        select * from (${select}) found`,
       parameters,
     );

@@ -1,11 +1,13 @@
 /** Nodes of earlier releases on today's schema, as in a rolling deploy or after a rollback. */
 import { beforeAll, describe, expect, it } from '@jest/globals';
+import { NestFactory } from '@nestjs/core';
 import { defineJob, defineSignal } from 'nestjs-ratchet';
 import {
   hasRelease,
   RECENT_RELEASES,
   SCHEMA_11_RELEASE,
   SCHEMA_19_RELEASE,
+  SCHEMA_6_RELEASE,
 } from '../support/last-release.mjs';
 import { until } from '../support/until.js';
 import { begun, ChaosFixture, said, SOON } from './chaos-fixture.js';
@@ -30,6 +32,19 @@ for (const { version, commit } of [{ version: '0.1.0', commit: SCHEMA_11_RELEASE
     describe.skip(`${title}: NOT RUN, because git does not have the commit ${commit}`, () =>
       describeSideBySide(commit));
 }
+
+(hasRelease(SCHEMA_6_RELEASE) ? it : it.skip)(
+  'a node of schema 6 does not boot, and its error says to upgrade',
+  async () => {
+    const { library } = bundleRelease(SCHEMA_6_RELEASE, 'schema-6');
+    const { RatchetModule } = (await import(library)) as typeof import('nestjs-ratchet');
+    const old = RatchetModule.forRoot({ connection: chaos.database.url });
+    await expect(
+      NestFactory.createApplicationContext(old, { logger: false, abortOnError: false }),
+    ).rejects.toThrow(/SCHEMA_NEWER.*Upgrade/i);
+  },
+  60_000,
+);
 
 function describeSideBySide(commit: string): void {
   let release: ReturnType<typeof bundleRelease>;

@@ -165,7 +165,6 @@ async function insist(statement, parameters) {
   }
 }
 
-const Quick = defineJob('chaos.quick');
 const effect = (ctx, name) => side.query('insert into side_effect values ($1, $2)', [ctx.jobId, name]);
 
 const handlers = {
@@ -193,17 +192,6 @@ const handlers = {
       });
     die();
     await ctx.step('ship', () => effect(ctx, 'ship'));
-  },
-
-  /** The release of schema 6 has a handler of this name, too; and that of the children, which this node has not. */
-  async 'chaos.hold'({ children, failsAt }, ctx) {
-    await ctx.step('first', () => effect(ctx, 'first').then(() => {}));
-    say('begin', { job: ctx.jobId });
-    if (children) return (await ctx.all('children', Quick, Array(children).fill({}))).succeeded;
-    while ((await side.query('select from side_go where job = $1', [ctx.jobId])).rowCount === 0)
-      await sleep(20);
-    if (failsAt === process.pid) throw new UnrecoverableError('failed on purpose');
-    return 'with steps';
   },
 };
 

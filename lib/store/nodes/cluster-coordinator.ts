@@ -50,8 +50,7 @@ export interface JobSignal {
 /**
  * Announces that a node has free slots in a lane, but found no due jobs.
  *
- * @deprecated Only nodes of earlier releases send this signal, or react to it by releasing their buffered jobs. Nodes
- * now buffer too few jobs to need it.
+ * @deprecated No node sends this signal or reacts to it. A coordinator still delivers it.
  */
 export interface HungrySignal {
   readonly kind: 'hungry';
@@ -60,7 +59,7 @@ export interface HungrySignal {
   readonly lane: string;
 }
 
-// oxlint-disable-next-line typescript/no-deprecated -- older nodes may be in the cluster
+// oxlint-disable-next-line typescript/no-deprecated -- an app may send this signal
 export type ClusterSignal = JobSignal | HungrySignal;
 
 /**

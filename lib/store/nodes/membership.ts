@@ -35,10 +35,7 @@ export interface NodeRegistration {
   readonly schedules?: readonly string[];
   /** The priorities that the node has disabled, by lane. */
   readonly disabled?: Readonly<Record<string, readonly PriorityRank[]>>;
-  /**
-   * Only nodes of earlier releases set this field. It means that the node releases buffered jobs when it receives a
-   * `hungry` signal.
-   */
+  /** @deprecated No node sets this field, and a store may ignore it. */
   readonly buffers?: boolean;
   /**
    * True if an operator had drained the node before it was declared dead. The node then stays drained when it registers
@@ -202,7 +199,7 @@ export interface BeatAnswer {
   readonly scheduleInMs: number | undefined;
   /** True if an operator has drained this node, so it must not have any buckets. */
   readonly cordoned?: boolean;
-  /** True if another node has set `buffers` in its registration. Only nodes of earlier releases read this field. */
+  /** @deprecated No node reads this field, and a store may leave it out. */
   readonly buffersElsewhere?: boolean;
 }
 

@@ -176,15 +176,9 @@ export interface ExchangeRequest {
     readonly beginNow: number;
     /** Jobs that were claimed ahead earlier, and whose start this request records. */
     readonly begin: readonly { readonly id: string; readonly claimSeq: string }[];
-    /**
-     * The store saves the list `begin` as one row, and this number identifies that row. A bucket uses each number only
-     * once.
-     */
+    /** A number that identifies the list `begin`. A bucket uses each number only once. A store may ignore it. */
     readonly mark: number;
-    /**
-     * The `mark` numbers of earlier requests. The store deletes the list of started jobs that it saved under each
-     * number, because all of those jobs have ended.
-     */
+    /** The `mark` numbers of earlier requests whose jobs have all ended. A store may ignore them. */
     readonly forget: readonly number[];
   };
   /**

@@ -92,7 +92,6 @@ export class MemoryNodes implements Required<NodeRegistry> {
         notices: node?.notices.splice(0) ?? [],
         scheduleInMs: schedules.promotable().length > 0 ? 0 : schedules.nextInMs(now),
         cordoned: node?.drainedAt !== undefined,
-        buffersElsewhere: others.some(({ registration }) => registration.buffers),
       };
     });
   }

@@ -183,7 +183,7 @@ describe('a bucket that claims ahead', () => {
     expect(
       jobs.filter(({ executions, begunAt, endedAt }) => executions !== 1 || !begunAt || begunAt > endedAt!),
     ).toEqual([]);
-    // Only such a request writes start marks.
+    // Only such a request makes a store record the start of a buffered job.
     expect(exchange.mock.calls.filter(([request]) => 'ahead' in request)).toEqual([]);
   });
 

@@ -35,11 +35,7 @@ describe('query plans for listing buckets and lanes, and for moving a lane', () 
       insert into ratchet.job (id, name, version, lane, priority, scheduled_at, created_at)
         select gen_random_uuid(), 'job', 1, 'lane-' || n % 10, n % 5, now(), now() from generate_series(1, ${String(PENDING)}) n;
       insert into ratchet.job (id, name, version, lane, priority, scheduled_at, created_at, status, line)
-        select gen_random_uuid(), 'job', 1, 'limited', n % 5, now(), now(), 3, gen_random_uuid() from generate_series(1, 30000) n;
-      insert into ratchet.start_mark (bucket, no, ids, seqs, begun_at)
-        select b.id, 1, array(select j.id from ratchet.job j where j.bucket = b.id and j.begun_at is null order by j.id limit 10),
-               array_fill(1::bigint, array[10]), now()
-          from ratchet.bucket b`);
+        select gen_random_uuid(), 'job', 1, 'limited', n % 5, now(), now(), 3, gen_random_uuid() from generate_series(1, 30000) n`);
   }, 120_000);
   afterAll(() => database.drop());
 
@@ -68,7 +64,6 @@ describe('query plans for listing buckets and lanes, and for moving a lane', () 
     const found = await plan('buckets(0)');
     expect(byIndex(found)).toBe(true);
     expect(found.rows).toBeGreaterThanOrEqual(RUNNING);
-    // And the rows that a start mark names.
     expect(found.rows).toBeLessThan(RUNNING * 1.1);
   }
 
@@ -88,14 +83,13 @@ describe('query plans for listing buckets and lanes, and for moving a lane', () 
   it.each(['before', 'after'])(
     'the bucket list reads each running job once, by index, %s an ANALYZE',
     async (when) => {
-      if (when === 'after')
-        await database.query('vacuum analyze ratchet.job, ratchet.bucket, ratchet.start_mark');
+      if (when === 'after') await database.query('vacuum analyze ratchet.job, ratchet.bucket');
       await expectCheapBucketList();
       const { rows } = await client.query<{ row: string }>('execute buckets(0)');
       const shown = rows.map(({ row }) => JSON.parse(row) as { begun: number; buffered: number });
       expect(shown.length).toBe(BUCKETS);
       expect(shown.reduce((sum, { begun, buffered }) => sum + begun + buffered, 0)).toBe(RUNNING);
-      expect(shown.reduce((sum, { buffered }) => sum + buffered, 0)).toBe(RUNNING / 2 - BUCKETS * 10);
+      expect(shown.reduce((sum, { buffered }) => sum + buffered, 0)).toBe(RUNNING / 2);
     },
   );
 

@@ -45,9 +45,7 @@ export async function check(world: FleetWorld): Promise<void> {
     .map(({ ref, status, taken }) => ({ id: ref.id, status, owned: !taken }));
   expect(byId(buckets)).toEqual(byId(known));
   const homeless = await database.query(`
-    select 'job' as what, j.id from ratchet.job j where j.status = 1 and not exists (select from ratchet.bucket b where b.id = j.bucket)
-    union all
-    select 'start mark', m.bucket from ratchet.start_mark m where not exists (select from ratchet.bucket b where b.id = m.bucket)`);
+    select 'job' as what, j.id from ratchet.job j where j.status = 1 and not exists (select from ratchet.bucket b where b.id = j.bucket)`);
   expect(homeless).toEqual([]);
 }
 

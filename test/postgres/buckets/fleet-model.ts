@@ -15,7 +15,7 @@ export const GRACE_MS = 600_000;
 export const OUTCOMES = ['succeeded', 'failed', 'retried', 'snoozed', 'released'] as const;
 export type Outcome = (typeof OUTCOMES)[number];
 
-/** How a bucket claims ahead: not at all, as the worker does, or with the start marks of an older release. */
+/** How a bucket claims ahead: not at all, as the worker does, or with the deprecated field `ahead`. */
 export type Buffers = 'none' | 'unmarked' | 'marked';
 
 /** A process, under one registration. */
@@ -74,7 +74,7 @@ export interface ModelClaim {
   readonly seq: string;
   readonly bucket: ModelBucket;
   /** Undefined: it waits in a buffer. `unrecorded`: only its process knows that it has begun. */
-  begun: 'by claim' | 'by mark' | 'unrecorded' | undefined;
+  begun: 'recorded' | 'unrecorded' | undefined;
 }
 
 export class ModelJob {
@@ -97,13 +97,13 @@ export class ModelJob {
     this.place = 'running';
     this.seq += 1;
     this.executions += begun ? 1 : 0;
-    this.claim = { job: this, seq: String(this.seq), bucket, begun: begun ? 'by claim' : undefined };
+    this.claim = { job: this, seq: String(this.seq), bucket, begun: begun ? 'recorded' : undefined };
     return this.claim;
   }
 
   settled(outcome: Outcome): void {
     const begun = this.claim?.begun;
-    if (begun && begun !== 'by claim') this.executions += 1;
+    if (begun && begun !== 'recorded') this.executions += 1;
     this.#leave();
     if (outcome === 'succeeded') this.place = 'succeeded';
     else if (outcome === 'failed') this.place = 'dead';
@@ -114,7 +114,7 @@ export class ModelJob {
   /** Its node stopped: charged if the database knows that it had begun. Any other may have, and counts an execution. */
   takenBack(): void {
     const begun = this.claim?.begun;
-    if (begun !== 'by claim') this.executions += 1;
+    if (begun !== 'recorded') this.executions += 1;
     this.#leave();
     this.seq += 1;
     if (!begun || begun === 'unrecorded') return;

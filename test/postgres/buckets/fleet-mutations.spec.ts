@@ -37,13 +37,16 @@ const MUTATIONS: readonly Mutation[] = [
   },
   {
     what: 'a rescue counts a crash for a job that was only claimed ahead',
-    edit: { from: 'coalesce(h.begun_at, m.begun_at) as', to: 'coalesce(h.begun_at, m.begun_at, now()) as' },
+    edit: {
+      from: 'select j.id, j.begun_at from clock',
+      to: 'select j.id, coalesce(j.begun_at, now()) as begun_at from clock',
+    },
     finds: /\+ +"crashes": 1/,
   },
   {
-    what: 'a rescue ignores start marks',
-    edit: { from: 'coalesce(h.begun_at, m.begun_at) as', to: 'h.begun_at as' },
-    finds: /- +"crashes": 1/,
+    what: 'a request with the field ahead records no start',
+    edit: { from: 'where k.begun_at is null and', to: 'where false and' },
+    finds: /- +"(crashes|executions)": 1/,
   },
   {
     what: 'a manual drain skips the bucket status completing',

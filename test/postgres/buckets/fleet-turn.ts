@@ -13,7 +13,7 @@ type Settling = readonly [ModelClaim, Outcome];
 
 /**
  * The next requests of a process that may have lost its bucket long ago, and what must follow from it: a write counts exactly while its claim
- * stands, and a claim, a check or a start mark exactly while the bucket is its node's and the lane is not paused.
+ * stands, and a claim, a check or a recorded start exactly while the bucket is its node's and the lane is not paused.
  */
 export async function takeTurn(
   world: FleetWorld,
@@ -97,7 +97,7 @@ async function insertClaimed(world: FleetWorld, bucket: ModelBucket, count: numb
   claimed(bucket, models, { claimed: born }, count);
 }
 
-/** As a node of an older release: everything in one exchange. */
+/** Sends everything in one exchange, with the deprecated field `ahead`. */
 async function turnWithMarks(
   world: FleetWorld,
   bucket: ModelBucket,
@@ -122,7 +122,10 @@ async function turnWithMarks(
   });
   settled(settling, answer);
   const claims = mayBegin(world, beginning, answer);
-  for (const claim of claims) claim.begun = 'by mark';
+  for (const claim of claims) {
+    claim.begun = 'recorded';
+    claim.job.executions += 1;
+  }
   if (claims.length > 0) bucket.marks.push({ no: mark, claims });
   expect(claimed(bucket, all, answer, free).length).toBeGreaterThanOrEqual(Math.min(want, sure.length));
 }
@@ -203,6 +206,6 @@ function settlementOf([claim, outcome]: Settling): Settlement {
     outcome,
     ...(outcome === 'retried' || outcome === 'snoozed' ? { delayMs: 0 } : {}),
     ...(outcome === 'failed' || outcome === 'retried' ? { error: 'e' } : {}),
-    ...(claim.begun && claim.begun !== 'by claim' ? { ranMs: 1 } : {}),
+    ...(claim.begun && claim.begun !== 'recorded' ? { ranMs: 1 } : {}),
   };
 }

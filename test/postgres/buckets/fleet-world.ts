@@ -34,7 +34,7 @@ export class FleetWorld {
 
   static async create(fleet: FleetStore, database: TestDatabase): Promise<FleetWorld> {
     await database.query(
-      `truncate ratchet.job, ratchet.job_history, ratchet.dead_letter, ratchet.execution, ratchet.bucket, ratchet.start_mark,
+      `truncate ratchet.job, ratchet.job_history, ratchet.dead_letter, ratchet.execution, ratchet.bucket,
                 ratchet.node, ratchet.lane, side_bucket_violation, side_bucket_seen`,
     );
     fleet.travel(0);
@@ -389,6 +389,5 @@ function registrationOf(id: string): NodeRegistration {
     lanes: [...LANES],
     handlers: ['test.job'],
     process,
-    buffers: true,
   };
 }

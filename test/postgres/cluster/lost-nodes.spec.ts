@@ -78,7 +78,6 @@ describe('a heartbeat', () => {
       notices: [],
       scheduleInMs: undefined,
       cordoned: false,
-      buffersElsewhere: false,
     });
     const [view] = await store.nodes();
     expect(view).toMatchObject({ id: 'a', epoch: node.epoch, state: 'running', running: 3, lagMs: 13 });

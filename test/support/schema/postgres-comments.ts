@@ -116,7 +116,7 @@ export const SECTIONS: Sections = {
         grace_ms:
           "The node's own heartbeat grace. A node with a shorter grace does not declare this node dead any sooner.",
         disabled: 'The priorities that the node has disabled, as {"lane": [0, 1]}.',
-        buffers: 'True if the node may claim jobs ahead, so that other nodes may ask it for some.',
+        buffers: 'Always false. Nodes of 0.1.0 to 0.3.0 write and read the column.',
         cordoned_at: 'When an operator drained the node.',
         vitals:
           'The measurements of the last heartbeat. They are text, so that no value can make a heartbeat fail.',
@@ -139,9 +139,7 @@ export const SECTIONS: Sections = {
       },
     },
     start_mark: {
-      about:
-        'Says which of the jobs that a bucket has claimed ahead have started. Only nodes of older releases, and exchanges with the deprecated field "ahead", write these rows. Rescues, cancels and the views still read them.',
-      parts: { seqs: 'The claim number of each job in "ids".' },
+      about: 'Always empty. The statements of nodes of 0.1.0 to 0.3.0 read this table.',
     },
     notice: {
       about:

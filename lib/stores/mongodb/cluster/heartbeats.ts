@@ -29,7 +29,7 @@ const URL_ADVICE =
 interface BeatRow {
   readonly _id: string;
   readonly bucket?: BucketOwnership;
-  readonly node?: Pick<NodeDocument, 'epoch' | 'heartbeatAt' | 'graceMs' | 'drainedAt' | 'buffers'> & {
+  readonly node?: Pick<NodeDocument, 'epoch' | 'heartbeatAt' | 'graceMs' | 'drainedAt'> & {
     readonly now: Date;
   };
   readonly notice?: JobDocument['notice'];
@@ -50,7 +50,7 @@ export class Heartbeats {
     const bucket = { node: '$node', status: '$status', statusAt: '$statusAt', drainer: '$drainer' };
     const node = {
       ...{ epoch: '$epoch', heartbeatAt: '$heartbeatAt', graceMs: '$graceMs' },
-      ...{ drainedAt: '$drainedAt', buffers: '$buffers', now },
+      ...{ drainedAt: '$drainedAt', now },
     };
     return {
       nodes: database.nameOf('node'),
@@ -136,7 +136,6 @@ export class Heartbeats {
       ),
       scheduleInMs: scheduleInMsOf(rows, now),
       cordoned: nodes.some(({ epoch, drainedAt }) => epoch === own.epoch && drainedAt),
-      buffersElsewhere: others.some(({ buffers }) => buffers),
     };
   }
 

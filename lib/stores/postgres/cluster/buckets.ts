@@ -93,8 +93,7 @@ with gone as (
    where b.id = m.id and b.epoch = m.epoch and b.status = 'ready_to_delete'
      and not exists (select from ${schema}.job j where j.bucket = b.id and j.status = ${STATUS.running})
   returning b.id
-),
-unmarked as (delete from ${schema}.start_mark m using gone g where m.bucket = g.id)
+)
 select id from gone
 union all
 select m.id from unnest($1::uuid[]) as m (id) where not exists (select from ${schema}.bucket b where b.id = m.id)`,
@@ -125,12 +124,8 @@ update ${schema}.bucket set status = 'lost', epoch = epoch + 1, status_at = ${st
  */
 export const deleteEmptyBucketsOf: MakeStatement = (schema) => ({
   text: `
-with gone as (
-  delete from ${schema}.bucket b where b.node_id = $1 and b.node_epoch = $2::bigint and b.status = 'lost'
-     and not exists (select from ${schema}.job j where j.bucket = b.id and j.status = ${STATUS.running})
-  returning b.id
-)
-delete from ${schema}.start_mark m using gone g where m.bucket = g.id`,
+delete from ${schema}.bucket b where b.node_id = $1 and b.node_epoch = $2::bigint and b.status = 'lost'
+   and not exists (select from ${schema}.job j where j.bucket = b.id and j.status = ${STATUS.running})`,
 });
 
 interface Move {
@@ -270,11 +265,7 @@ select ${node} from old o`,
 
 /**
  * Lists all buckets, each as a JSON string. `$1` is the clock offset. The jobs of each bucket are read through the
- * index of running jobs.
- *
- * A job without `begun_at` counts as waiting in the node's buffer, unless a node of an older release has recorded the
- * job's start in the table `start_mark`. That table may also list jobs that have ended, so only jobs that are still
- * running are counted.
+ * index of running jobs. A job without `begun_at` counts as waiting in the node's buffer.
  */
 export const selectBuckets: MakeStatement = (schema) => ({
   text: `
@@ -286,26 +277,16 @@ select json_build_object('id', b.id, 'lane', b.lane, 'priority', b.priority, 'ki
          'createdAt', b.created_at, 'statusAt', b.status_at,
          'ageMs', greatest(0, round(extract(epoch from c.now - b.created_at) * 1000)),
          'statusAgeMs', greatest(0, round(extract(epoch from c.now - b.status_at) * 1000)),
-         'begun', h.held - h.ahead + m.begun, 'buffered', h.ahead - m.begun,
-         'oldestBegunMs', case when h.held - h.ahead + m.begun > 0 then
-           greatest(0, round(extract(epoch from c.now - least(h.oldest, m.oldest)) * 1000)) end,
+         'begun', h.begun, 'buffered', h.buffered,
+         'oldestBegunMs', case when h.begun > 0 then greatest(0, round(extract(epoch from c.now - h.oldest) * 1000)) end,
          'lanePaused', l.paused_at is not null)::text as row
   from clock c
  cross join ${schema}.bucket b
   left join ${schema}.lane l on l.name = b.lane
  cross join lateral (
-   select count(*) as held, count(*) filter (where j.begun_at is null) as ahead, min(j.begun_at) as oldest
+   select count(j.begun_at) as begun, count(*) filter (where j.begun_at is null) as buffered, min(j.begun_at) as oldest
      from ${schema}.job j where j.bucket = b.id and j.status = ${STATUS.running}
  ) h
- cross join lateral (
-   select count(*) as begun, min(k.begun_at) as oldest
-     from ${schema}.start_mark k cross join lateral unnest(k.ids, k.seqs) as n (id, seq)
-    cross join lateral (
-      select from ${schema}.job j
-       where j.id = n.id and j.claim_seq = n.seq and j.status = ${STATUS.running} and j.begun_at is null limit 1
-    ) j
-    where k.bucket = b.id
- ) m
  order by b.lane, b.created_at, b.id`,
 });
 

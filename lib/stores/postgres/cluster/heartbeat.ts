@@ -79,8 +79,7 @@ select (exists (select from beaten))::text as alive, (select generation from clo
           from noticed n)::text as notices,
        case when exists (${promotableSchedules(schema)}) then '0'
             else ${nextDueInMs(schema, '(select now from clock)')}::text end as schedule_in_ms,
-       (exists (select from beaten where cordoned_at is not null))::text as cordoned,
-       (exists (select from ${schema}.node n where n.buffers and n.id <> $2::text))::text as buffers_elsewhere`,
+       (exists (select from beaten where cordoned_at is not null))::text as cordoned`,
 });
 
 export async function sendBeat(session: PostgresSession, request: BeatRequest): Promise<BeatAnswer> {
@@ -114,7 +113,6 @@ function decodeBeat(session: PostgresSession, row: Row | undefined): BeatAnswer 
     notices: notices ? (JSON.parse(notices) as Notice[]) : [],
     scheduleInMs: millisecondsOf(row?.['schedule_in_ms']),
     cordoned: row?.['cordoned'] === 'true',
-    buffersElsewhere: row?.['buffers_elsewhere'] === 'true',
   };
 }
 

@@ -19,7 +19,7 @@ const upsertNode: MakeStatement = (schema) => ({
     `on conflict (id) do update set epoch = excluded.epoch, host = excluded.host, pid = excluded.pid, version = excluded.version,
        lanes = excluded.lanes, handlers = excluded.handlers, state = 'running', started_at = excluded.started_at,
        heartbeat_at = excluded.heartbeat_at, process = excluded.process, schedules = excluded.schedules, grace_ms = excluded.grace_ms,
-       disabled = excluded.disabled, buffers = excluded.buffers, cordoned_at = excluded.cordoned_at,
+       disabled = excluded.disabled, cordoned_at = excluded.cordoned_at,
        features = excluded.features, features_epoch = excluded.features_epoch,
        profile = excluded.profile, vitals = null, vitals_at = null`,
   ),
@@ -66,10 +66,10 @@ kept_schedules as (
    where id = any ($11::text[]) and orphaned_at is not null and removed_at is null
 )
 insert into ${schema}.node as n (id, epoch, host, pid, version, lanes, handlers, state, started_at, heartbeat_at, process,
-       schedules, grace_ms, disabled, cordoned_at, buffers, profile, features)
+       schedules, grace_ms, disabled, cordoned_at, profile, features)
 values ($2, nextval('${schema.replaceAll("'", "''")}.node_epoch'), $3, $4, $5, $6::text[], $7::text[], 'running',
         ${storeClock('$1')}, ${storeClock('$1')}, $10::text, $11::text[], $12::float8, $13::jsonb,
-        case when $14::boolean then ${storeClock('$1')} end, $15::boolean, $16::jsonb, $17::text[])
+        case when $14::boolean then ${storeClock('$1')} end, $15::jsonb, $16::text[])
 ${onConflict}
 returning epoch::text as epoch`;
 
@@ -92,7 +92,6 @@ function registerParameters(node: NodeRegistration, offsetMs: number): unknown[]
     graceMs,
     jsonText(node.disabled ?? {}),
     node.cordoned ?? false,
-    node.buffers ?? false,
     profileOf(node),
     [...(node.features ?? [])],
   ];

@@ -16,7 +16,6 @@ import type {
 import { withTenant } from '../../../jobs/job-extras.js';
 import { faultKindOf, isLockTimeout, mayBeOneRow } from '../../../store/faults/store-fault.js';
 import { failureJobs } from '../exchange/failure-jobs.js';
-import { marksOf, orphanedMarks } from '../exchange/start-marks.js';
 import { ensurePartitions } from '../history/partitions.js';
 import { KEPT_FOR_REDRIVE, tenantIn } from '../job-columns.js';
 import type { PostgresSession } from '../session.js';
@@ -379,23 +378,15 @@ update ${schema}.bucket
  */
 const deleteDrainedBucket: MakeStatement = (schema) => ({
   text: `
-with gone as (
-  delete from ${schema}.bucket b where b.id = $1::uuid and b.epoch = $2::int and b.status = 'draining'
-     and not exists (select from ${schema}.job j where j.bucket = b.id and j.status = ${STATUS.running})
-  returning b.id
-),
-unmarked as (delete from ${schema}.start_mark m using gone g where m.bucket = g.id)
-select id from gone`,
+delete from ${schema}.bucket b where b.id = $1::uuid and b.epoch = $2::int and b.status = 'draining'
+   and not exists (select from ${schema}.job j where j.bucket = b.id and j.status = ${STATUS.running})
+returning b.id`,
 });
 
 /**
  * Finds the ids of buckets that running jobs refer to, but that do not exist. The result cannot be a false alarm from a
  * claim in progress, because a claim locks its bucket's row against deletion. The query skips from bucket to bucket in
  * the index of running jobs, so its cost does not depend on the number of jobs.
- *
- * The statement also cleans up `start_mark`, the table in which nodes of older releases record that a prefetched job
- * has started. Such a node can still write a row while its bucket is being deleted. The rows of a deleted bucket are
- * removed once no running job needs them.
  */
 export const selectMissingBuckets: MakeStatement = (schema) => {
   const nextBucket = (after: string): string =>
@@ -403,8 +394,7 @@ export const selectMissingBuckets: MakeStatement = (schema) => {
   return {
     name: 'ratchet-missing-buckets',
     text: `
-with recursive swept as (${orphanedMarks(schema)}),
-named as (
+with recursive named as (
   ${nextBucket('')}
   union all
   select ${nextBucket('and j.bucket > n.bucket')} from named n where n.bucket is not null
@@ -430,8 +420,7 @@ select j.id::text as id from ${schema}.job j
  * - A job that was prefetched into the node's buffer may or may not have started. It is released without counting a
  *   crash. Its execution count rises, so that it is never prefetched again and its next crash is counted.
  * - A job that had started counts one crash. After its first crash, it runs again at once. After later crashes, it
- *   waits 1 s, doubling up to one minute. The start is known from `begun_at`, or from the table `start_mark` that nodes
- *   of older releases write.
+ *   waits 1 s, doubling up to one minute.
  * - A job that exceeds `maxCrashRedeliveries` moves to the dead letter. If its steps have compensations, those run
  *   first.
  *
@@ -452,19 +441,14 @@ with clock as materialized (
   select ${storeClock('$1')} as now, coalesce('node ' || $4::text || ' stopped', 'its bucket was deleted') || '; outcome unknown' as error,
          set_config('lock_timeout', '${ROW_LOCK_TIMEOUT}', true)
 ),
-${marksOf(schema, '$2')},
-held as materialized (
-  select j.id, j.claim_seq, j.begun_at from clock c cross join ${schema}.job j
-   where j.bucket = $2::uuid and j.status = ${STATUS.running} and j.id = any ($5::uuid[]) order by j.id for update of j ${locking}
-),
 taken as materialized (
-  select h.id, coalesce(h.begun_at, m.begun_at) as begun_at, (h.begun_at is null and m.begun_at is not null)::int as counts
-    from held h left join marks m on h.begun_at is null and m.id = h.id and m.seq = h.claim_seq
+  select j.id, j.begun_at from clock c cross join ${schema}.job j
+   where j.bucket = $2::uuid and j.status = ${STATUS.running} and j.id = any ($5::uuid[]) order by j.id for update of j ${locking}
 ),
 dead as (
   delete from ${schema}.job j using taken t where j.id = t.id and t.begun_at is not null and j.crashes >= $3::int and j.undo is distinct from ${UNDO.owed}
   returning ${columnsOf('j', KEPT_FOR_REDRIVE)}, j.scheduled_at, j.claim_seq, t.begun_at,
-            j.executions + t.counts as executions, j.failures, j.crashes, j.progress, j.undo
+            j.executions, j.failures, j.crashes, j.progress, j.undo
 ),
 fallen as (
   select ${columnsOf('d', KEPT_FOR_REDRIVE)}, d.scheduled_at, d.claim_seq, d.begun_at, c.now,
@@ -486,8 +470,7 @@ back as (
          waits = case when j.waits then false else j.waits end,
          scheduled_at = case when j.crashes = 0 then j.scheduled_at
                              else c.now + least(60, 2 ^ least(j.crashes - 1, 10)) * interval '1 second' end,
-         first_due_at = coalesce(j.first_due_at, case when j.crashes > 0 then j.scheduled_at end),
-         executions = j.executions + t.counts
+         first_due_at = coalesce(j.first_due_at, case when j.crashes > 0 then j.scheduled_at end)
     from taken t cross join clock c
    where j.id = t.id and t.begun_at is not null and j.crashes < $3::int
   returning j.id, j.claim_seq - 1 as claim_seq, j.executions, t.begun_at
@@ -495,7 +478,7 @@ back as (
 undoing as (
   update ${schema}.job j
      set status = case when j.pause_requested then ${STATUS.paused} else ${STATUS.pending} end, pause_requested = false, bucket = null, begun_at = null,
-         claim_seq = j.claim_seq + 1, undo = ${UNDO.begun}, failures = 0, crashes = 0, last_error = ${overBudget('j')}, executions = j.executions + t.counts
+         claim_seq = j.claim_seq + 1, undo = ${UNDO.begun}, failures = 0, crashes = 0, last_error = ${overBudget('j')}
     from taken t cross join clock c
    where j.id = t.id and t.begun_at is not null and j.crashes >= $3::int and j.undo = ${UNDO.owed}
   returning j.id, j.claim_seq - 1 as claim_seq, j.executions, t.begun_at, j.last_error, j.name, j.lane, j.metadata

@@ -8,7 +8,6 @@ import { isUuid } from '../../../support/input/values.js';
 import type { PriorityRank } from '../../../jobs/priority.js';
 import { HASHED_KEYS_MARK } from '../../../jobs/steps.js';
 import type { Canceled, ControlledJob, Redriven } from '../../../store/jobs/job-control.js';
-import { startTimeOf } from '../exchange/start-marks.js';
 import { notedLines } from '../insert/insert-jobs.js';
 import { selectHolders } from '../insert/keys.js';
 import { KEPT, KEPT_FOR_REDRIVE, tenantIn } from '../job-columns.js';
@@ -49,7 +48,7 @@ export function canceling(schema: string, { abandon = false } = {}): string {
 gone as (delete from ${schema}.job j using taken g where j.id = any (array[g.id]) and ${owes} is null),
 owned as materialized (
   select g.*, ${owes} as owes, c.now, b.node_id, b.node_epoch, w.began, g.executions + (g.begun_at is null and w.began is not null)::int as counted
-    from taken g cross join clock c cross join lateral (select case when g.status = ${STATUS.running} then coalesce(${startTimeOf(schema, 'g')}, ${firstStep}) end as began) w
+    from taken g cross join clock c cross join lateral (select case when g.status = ${STATUS.running} then coalesce(g.begun_at, ${firstStep}) end as began) w
     left join ${schema}.bucket b on b.id = g.bucket
    where ${owes} is distinct from 2
 ),

@@ -65,10 +65,10 @@ const among = (row: string, only = false): string =>
  */
 export function claimPart(
   schema: string,
-  { mark, only, bounded, yields }: { mark: boolean; only: boolean; bounded: boolean; yields?: boolean },
+  { begin, only, bounded, yields }: { begin: boolean; only: boolean; bounded: boolean; yields?: boolean },
   now: string,
 ): string {
-  const needsSlot = mark ? 'null' : 'array_position(ran, true, @free::int + 1) - 1';
+  const needsSlot = begin ? 'null' : 'array_position(ran, true, @free::int + 1) - 1';
   const begins =
     '(@free::int >= @want::int or j.ctid = any ((select places[:@free::int] from taken)::tid[]))';
   return `slices as (
@@ -193,16 +193,14 @@ export function checkPart(schema: string): string {
 }
 
 /**
- * Returns the CTEs that record the start of the jobs in `may_begin` as a row of the table `start_mark`, and that delete
- * old rows of that table. Only requests with the deprecated field `ahead` need these CTEs. Ratchet's own worker does
- * not send that field.
+ * Returns the CTE that records the start of the jobs in `may_begin`. Only requests with the deprecated field `ahead`
+ * need it, and Ratchet's own worker does not send that field. One statement can change a row only once, so the CTE leaves
+ * out the jobs whose outcome the same request records.
  */
-export function markPart(schema: string, now: string): string {
-  return `marked as (
-  insert into ${schema}.start_mark (bucket, no, ids, seqs, begun_at)
-  select @bucket::uuid, @markNo::bigint, array_agg(m.id), array_agg(m.seq), ${now} from may_begin m having count(*) > 0
-),
-forgotten as (
-  delete from ${schema}.start_mark m using bucket_row where m.bucket = @bucket::uuid and m.no = any (@forget::bigint[])
+export function beginPart(schema: string, now: string): string {
+  return `started as (
+  update ${schema}.job j set begun_at = ${now}, executions = j.executions + 1
+   where j.id = any (array(select k.id from may_begin m join ${schema}.job k on k.id = m.id and k.claim_seq = m.seq
+                            where k.begun_at is null and k.id <> all (@ids::uuid[]) for update of k skip locked))
 )`;
 }

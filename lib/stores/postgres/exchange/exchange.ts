@@ -28,7 +28,7 @@ import { insertRows, isLarge, parentParameters } from '../insert/insert-jobs.js'
 import { permitFields } from '../limits/stored-permits.js';
 import type { PostgresSession } from '../session.js';
 import { ALL_RANKS, type MakeStatement, type Row, type Statement } from '../sql.js';
-import { checkPart, claimPart, markPart, nextAdmissionIn, nextDue, READ_AHEAD } from './claim.js';
+import { beginPart, checkPart, claimPart, nextAdmissionIn, nextDue, READ_AHEAD } from './claim.js';
 import { decodeClaimedJobs } from './claimed-job.js';
 import {
   CANCELED_BY_HANDLER,
@@ -179,11 +179,8 @@ export interface ExchangeShape {
   readonly wait: boolean;
   /** True if the statement verifies that buffered jobs may still start. */
   readonly check: boolean;
-  /**
-   * True if the statement records the start of buffered jobs in the table `start_mark`. Only requests with the
-   * deprecated field `ahead` need this.
-   */
-  readonly mark: boolean;
+  /** True if the statement records the start of buffered jobs. Only requests with the deprecated field `ahead` need this. */
+  readonly begin: boolean;
   readonly claim: boolean;
   /** True if the claim reads only a limited number of rows. */
   readonly bounded: boolean;
@@ -208,7 +205,7 @@ export function shapeOf({
   checkAdmission,
 }: ExchangeRequest): ExchangeShape {
   const claim = want + wantAhead > 0;
-  const mark = ahead !== undefined;
+  const begin = ahead !== undefined;
   const succeed =
     !wait &&
     progress.length === 0 &&
@@ -219,20 +216,20 @@ export function shapeOf({
   const records = settle.length + progress.length > 0 || !(claim || check);
   return {
     succeed,
-    optimistic: succeed && settle.length >= MIN_OPTIMISTIC_SUCCESSES && !(claim || mark || check),
+    optimistic: succeed && settle.length >= MIN_OPTIMISTIC_SUCCESSES && !(claim || begin || check),
     settle: records && !succeed,
     failing: !succeed && settle.some(({ outcome }) => outcome === 'failed'),
     limits: !succeed && settle.some(({ limits }) => limits),
     steps: !succeed && settle.some(({ steps }) => steps),
     keeping: !succeed && settle.some(({ keepPermitsMs }) => keepPermitsMs),
     wait,
-    check: mark || check !== undefined,
-    mark,
+    check: begin || check !== undefined,
+    begin,
     claim,
     bounded: claim && !readAll,
     yields: claim && checkAdmission,
     only: only !== undefined,
-    lock: claim || mark,
+    lock: claim || begin,
   };
 }
 
@@ -285,7 +282,7 @@ export function exchangeStatement(schema: string, shape: ExchangeShape): Exchang
     shape.succeed && succeedPart(schema, NOW, shape.optimistic),
     shape.settle && settlePart(schema, shape, NOW),
     shape.check && checkPart(schema),
-    shape.mark && markPart(schema, NOW),
+    shape.begin && beginPart(schema, NOW),
     shape.claim && claimPart(schema, shape, NOW),
   ];
   return {
@@ -372,8 +369,6 @@ export function exchangeParameters(
     suspect: () => request.suspect,
     checkIds: () => plainArray(checked, ({ id }) => id),
     checkSeqs: () => plainArray(checked, ({ claimSeq }) => claimSeq),
-    markNo: () => ahead?.mark,
-    forget: () => ahead?.forget,
   };
   return names.map((name) => values[name]?.());
 }

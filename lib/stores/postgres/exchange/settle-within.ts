@@ -11,7 +11,6 @@ import { selectParentClaimsHeld } from '../insert/keys.js';
 import { KEPT } from '../job-columns.js';
 import type { PostgresSession } from '../session.js';
 import { columnsOf, type MakeStatement, type MarkableStatement, storeClock } from '../sql.js';
-import { startTimeOf } from './start-marks.js';
 import { STATUS } from '../job-codes.js';
 
 /**
@@ -46,7 +45,8 @@ with clock as materialized (
    ${inside === undefined ? '' : `where ${inside}`}
 ),
 locked as materialized (
-  select j.id, ${startTimeOf(schema, 'j', `c.now - $9::float8 * interval '1 millisecond'`)} as begun_at, (j.begun_at is null)::int as counts, c.now, (select b.node_id from ${schema}.bucket b where b.id = j.bucket) as node
+  select j.id, coalesce(j.begun_at, c.now - $9::float8 * interval '1 millisecond') as begun_at, (j.begun_at is null)::int as counts, c.now,
+         (select b.node_id from ${schema}.bucket b where b.id = j.bucket) as node
     from clock c join ${schema}.job j on j.id = any (array[$2::uuid])
    where j.claim_seq = $3::bigint and j.status is not distinct from ${STATUS.running} and ${requireGeneration(schema)}
      for update of j

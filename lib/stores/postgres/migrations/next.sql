@@ -2,15 +2,22 @@
 -- "npm run schema" adds the changed files of ../schema/, and writes the result into generated/. CONTRIBUTING.md has the rules.
 --
 -- Migration 21: single rules
--- Oldest node: 3
+-- Oldest node: 11
 
--- Admissions wait from here to the commit, so that no running step calls a function that is dropped.
-create function "ratchet".pause_admissions() returns boolean language sql set search_path = "ratchet", pg_temp as 'select lock_admissions()';
-select "ratchet".pause_admissions();
-drop function "ratchet".pause_admissions();
+-- Only nodes of schema 6 wrote start marks. The table stays, because the nodes of 0.1.0 to 0.3.0 read it.
+with marks as (delete from "ratchet".start_mark returning bucket, ids, seqs, begun_at)
+update "ratchet".job j set begun_at = m.begun_at, executions = j.executions + 1
+  from marks m, unnest(m.ids, m.seqs) as s (id, seq)
+ where j.id = any (array[s.id]) and j.claim_seq = s.seq and j.bucket = m.bucket and j.status = 1 and j.begun_at is null;
+
 drop function if exists "ratchet".would_admit("ratchet".contender, integer, timestamptz, boolean, boolean);
 -- These functions get one more result, which "create or replace" cannot add.
 drop function if exists "ratchet".claim_in_fair_order("ratchet".admission_state);
 drop function if exists "ratchet".rank_against_rivals("ratchet".admission_state, jsonb, uuid[], jsonb, smallint);
 
 -- <changed functions and views>
+
+-- Admissions wait from here to the commit, so that no running step calls a function that is dropped.
+create function "ratchet".pause_admissions() returns boolean language sql set search_path = "ratchet", pg_temp as 'select lock_admissions()';
+select "ratchet".pause_admissions();
+drop function "ratchet".pause_admissions();

@@ -180,34 +180,6 @@ describe('an outcome recorded within the application’s transaction', () => {
   });
 });
 
-describe('the start time of a job that was claimed ahead', () => {
-  it.each(['ratchet.jobs', 'ratchet.executions'])(
-    'is looked up in the newest start marks first (%s)',
-    async (view) => {
-      await store.insert([newJob()]);
-      const [job] = (await store.exchange(turn(bucket, { want: 0, wantAhead: 1 }))).claimed;
-      await database.query(
-        `insert into ratchet.start_mark (bucket, no, ids, seqs, begun_at)
-       select $1, no, array[case when no = 500 then $2::uuid else gen_random_uuid() end], array[$3::bigint], now()
-         from generate_series(1, 500) as no`,
-        [bucket.id, job!.id, job!.claimSeq],
-      );
-      await client.query('begin');
-      await client.query('set local enable_seqscan = off; set local enable_bitmapscan = off');
-      const key = view === 'ratchet.jobs' ? 'id' : 'job_id';
-      const { rows } = await client.query<{ 'QUERY PLAN': string }>(
-        `explain (analyze, costs off, timing off) select * from ${view} where ${key} = '${job!.id}'`,
-      );
-      await client.query('rollback');
-      const plan = rows.map((row) => row['QUERY PLAN']);
-      const scans = plan.filter((line) => line.includes('on start_mark'));
-      expect(scans.length).toBeGreaterThan(0);
-      for (const scan of scans) expect(scan).toMatch(/Index Scan Backward|never executed/);
-      expect(plan.filter((line) => /Rows Removed by (Join )?Filter: (499|500)/.test(line))).toEqual([]);
-    },
-  );
-});
-
 describe('the check whether a claim is still held', () => {
   it('does not wait for a lock on the job', async () => {
     const job = await claimed();

@@ -3,7 +3,7 @@
 -- "limits" holds the limits that the node declares:
 --   {"rules": [{name, concurrency, max, ms}], "uses": [{job, no, shared, shared_rate}], "hashed_keys": true,
 --    "breakers": {name: scope}}
--- Nodes of schema 10 and 11 leave out "hashed_keys". Nodes without a breaker leave out "breakers".
+-- Nodes of schema 11 leave out "hashed_keys". Nodes without a breaker leave out "breakers".
 -- "uncalled" lists the ids of the jobs from earlier admissions whose handlers the bucket has yet to call, if there are any.
 -- "want" is the most jobs to claim. The first "free" of them start at once, and the others are claimed ahead.
 -- "suspect" allows one job that is suspected of crashes. With "alone", no slots are left for jobs without limits.

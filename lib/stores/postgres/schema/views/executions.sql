@@ -4,13 +4,9 @@ create or replace view "ratchet".executions as
          e.late_outcome, e.late_error, e.late_at
     from "ratchet".execution e
   union all
-  select j.id, j.claim_seq, j.executions + (j.begun_at is null)::int, b.node_id, 'running', null, w.began, null, null, null, null
+  select j.id, j.claim_seq, j.executions, b.node_id, 'running', null, j.begun_at, null, null, null, null
     from "ratchet".job j left join "ratchet".bucket b on b.id = j.bucket
-    cross join lateral (select coalesce(j.begun_at, (
-           select m.begun_at from "ratchet".start_mark m where m.bucket = j.bucket
-              and exists (select from unnest(m.ids, m.seqs) as s (id, seq) where s.id = j.id and s.seq = j.claim_seq)
-            order by m.no desc limit 1)) as began) w
-   where j.status = 1 and w.began is not null
+   where j.status = 1 and j.begun_at is not null
   union all
   select h.id, h.claim_seq, h.executions, h.node, h.outcome, h.error, h.begun_at, h.ended_at, null, null, null
     from "ratchet".job_history h where h.outcome <> 'canceled'

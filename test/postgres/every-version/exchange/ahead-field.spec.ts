@@ -12,10 +12,7 @@ import { ContractNode, keyOf } from '../../../../lib/testing/contract/job-store/
 import { createTestDatabase, type TestDatabase } from '../../../support/database.js';
 import { createStore, registerTestNode } from '../../../support/store.js';
 
-/**
- * A start mark is a row that lists the buffered jobs that a node has started. Custom stores need no start marks. The
- * PostgreSQL store reads the marks of nodes of the previous release, and writes marks for callers that send `ahead`.
- */
+/** The worker does not send the deprecated field `ahead`, but a program that calls `JobStore.exchange` may. */
 type Ahead = NonNullable<ExchangeRequest['ahead']>;
 
 let database: TestDatabase;
@@ -38,7 +35,7 @@ async function newNode(): Promise<ContractNode> {
   return new ContractNode(store, ref, await store.openBucket(ref, `lane-${ref.id}`));
 }
 
-describe('PostgresJobStore with start marks', () => {
+describe('PostgresJobStore with requests that have the field ahead', () => {
   const turn = (
     node: ContractNode,
     ahead: Partial<Ahead>,
@@ -66,7 +63,7 @@ describe('PostgresJobStore with start marks', () => {
     expect(await store.executions(jobs[1]?.id ?? '')).toMatchObject([{ outcome: 'running' }]);
   });
 
-  it('treats a job that a start mark lists as started', async () => {
+  it('treats a job in the list begin as started', async () => {
     const node = await newNode();
     const [job] = await buffered(node, 1);
     if (!job) throw new Error('nothing was claimed');
@@ -77,11 +74,13 @@ describe('PostgresJobStore with start marks', () => {
     expect(begunAt).toEqual(execution?.beganAt);
   });
 
-  it('counts the execution of a started job when its outcome is recorded, and keeps its duration', async () => {
+  it('counts the execution of a started job once, and keeps its start time', async () => {
     const node = await newNode();
     const [done, retried, unbegun] = await buffered(node, 3);
     if (!done || !retried || !unbegun) throw new Error('nothing was claimed');
     await turn(node, { begin: [keyOf(done), keyOf(retried)], mark: 1 });
+    const { begunAt } = (await store.get(done.id))!;
+    expect(begunAt).toBeDefined();
     const answer = await turn(
       node,
       { forget: [1] },
@@ -95,12 +94,21 @@ describe('PostgresJobStore with start marks', () => {
     );
     expect(answer).toMatchObject({ skipped: [], lost: [] });
     const ended = await store.get(done.id);
-    expect(ended).toMatchObject({ status: 'succeeded', executions: 1 });
-    expect((ended?.endedAt?.getTime() ?? 0) - (ended?.begunAt?.getTime() ?? 0)).toBe(5_000);
+    expect(ended).toMatchObject({ status: 'succeeded', executions: 1, begunAt });
     expect(await store.get(retried.id)).toMatchObject({ status: 'pending', executions: 1 });
     expect(await store.executions(retried.id)).toMatchObject([{ outcome: 'retried', number: 1 }]);
     expect(await store.get(unbegun.id)).toMatchObject({ status: 'pending', executions: 0 });
     expect(await store.executions(unbegun.id)).toEqual([]);
+  });
+
+  it('records the outcome of a job whose start is in the same request', async () => {
+    const node = await newNode();
+    const [job] = await buffered(node, 1);
+    const settle = [{ ...keyOf(job!), outcome: 'succeeded' as const, ranMs: 1 }];
+    expect(await turn(node, { begin: [keyOf(job!)], mark: 1 }, { settle })).toMatchObject({
+      recorded: [job!.id],
+    });
+    expect(await store.get(job!.id)).toMatchObject({ status: 'succeeded', executions: 1 });
   });
 
   it('counts a crash for jobs that a claim or mark has started, and releases the others without a crash', async () => {
@@ -124,7 +132,7 @@ describe('PostgresJobStore with start marks', () => {
     expect(late).toMatchObject({ owned: false, gone: [waiting.id] });
   });
 
-  it('does not apply a start mark to a later claim of the same job', async () => {
+  it('does not apply a recorded start to a later claim of the same job', async () => {
     const node = await newNode();
     const [job] = await buffered(node, 1);
     if (!job) throw new Error('nothing was claimed');
@@ -182,7 +190,6 @@ describe('PostgresJobStore with start marks', () => {
     const jobs = await buffered(node, 4);
     await turn(node, { begin: jobs.slice(0, 2).map(keyOf), mark: 1 });
     expect(await shown()).toMatchObject({ begun: 2, buffered: 2 });
-    // A mark goes on naming what has ended.
     await store.cancel(jobs[0]!.id);
     expect(await shown()).toMatchObject({ begun: 1, buffered: 2 });
     store.travel(90_000);
