@@ -1,6 +1,5 @@
 /** Nodes of earlier releases on today's schema, as in a rolling deploy or after a rollback. */
 import { beforeAll, describe, expect, it } from '@jest/globals';
-import { NestFactory } from '@nestjs/core';
 import { defineJob, defineSignal } from 'nestjs-ratchet';
 import {
   hasRelease,
@@ -36,12 +35,9 @@ for (const { version, commit } of [{ version: '0.1.0', commit: SCHEMA_11_RELEASE
 (hasRelease(SCHEMA_6_RELEASE) ? it : it.skip)(
   'a node of schema 6 does not boot, and its error says to upgrade',
   async () => {
-    const { library } = bundleRelease(SCHEMA_6_RELEASE, 'schema-6');
-    const { RatchetModule } = (await import(library)) as typeof import('nestjs-ratchet');
-    const old = RatchetModule.forRoot({ connection: chaos.database.url });
-    await expect(
-      NestFactory.createApplicationContext(old, { logger: false, abortOnError: false }),
-    ).rejects.toThrow(/SCHEMA_NEWER.*Upgrade/i);
+    const { library, worker } = bundleRelease(SCHEMA_6_RELEASE, 'schema-6');
+    const old = chaos.start(SOON, 'old', { library, script: worker });
+    await expect(old.ready()).rejects.toThrow(/SCHEMA_NEWER.*upgrade/i);
   },
   60_000,
 );
