@@ -111,10 +111,11 @@ begin
               where not f.is_strict and j.line = f.id and is_in_key_queue(j) and key_queue_position(j) <= a.clock
                 and is_admissible(a, j, f.turns, f.rate_turns) and (a.among is null or j.id = any (a.among) or j.parent_id = any (a.among))
                 and not (j.line_order = 2 and exists (select from dead_letter d where d.line = j.line and d.line_order = 2 and d.unblocked is null))
-              order by j.line, key_queue_position(j), j.id offset 0)
+              -- This limit is null. But the planner cannot know that, and so reads the index in order instead of sorting the queue.
+              order by j.line, key_queue_position(j), j.id limit nullif(a.want, a.want))
           ) j
-         -- "offset 0" keeps this condition out of the scans, so only the rows that are taken get locked. A row that has
-         -- changed since the snapshot has another ctid.
+         -- "offset" and "limit" keep this condition out of the scans, so only the rows that are taken get locked. A row that
+         -- has changed since the snapshot has another ctid.
          where is_rival or j.place = (select k.ctid from job k where k.ctid = j.place for update skip locked)
          -- Take at most as many jobs as there are free permits. Later queues contribute fewer jobs.
          limit case when f.is_strict then 1 else least(greatest(r.room[f.rank], 0), f.most, 3 * a.want / f.rank + 1) end
