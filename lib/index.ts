@@ -1,6 +1,6 @@
 /**
- * Durable background jobs for NestJS on PostgreSQL. Start with {@link RatchetModule}, {@link defineJob}, {@link Job}
- * and {@link JobScheduler}.
+ * Durable background jobs for NestJS on PostgreSQL or MongoDB. Start with {@link RatchetModule}, {@link defineJob},
+ * {@link Job} and {@link JobScheduler}.
  *
  * @packageDocumentation
  *

@@ -489,14 +489,14 @@ export class JobScheduler {
   }
 
   /**
-   * Cancels the jobs that have a tag. With several tags, a job must have all of them. This is short for
-   * `cancel({ tag })`.
+   * Cancels the jobs that have a tag. With several tags, a job must have all of them.
    *
-   * @example
-   * await scheduler.cancelByTag('import-42');
+   * @deprecated Use `cancel({ tag }, options)`.
    */
   cancelByTag(tag: string | readonly string[], options: PreviewOptions): Promise<BulkPreview>;
+  /** @deprecated Use `cancel({ tag }, options)`. */
   cancelByTag(tag: string | readonly string[], options?: BulkOptions): Promise<BulkOutcome>;
+  /** @deprecated Use `cancel({ tag }, options)`. */
   cancelByTag(
     tag: string | readonly string[],
     options?: MaybePreviewOptions,

@@ -1,5 +1,5 @@
 /**
- * Reads the `retry` option, which expresses `maxRetries` and `backoff` in the style of Nest's own packages. Every
+ * Reads the deprecated option `retry`, which is another form of `maxRetries` and `backoff`. Every
  * options object with `retry` uses `readRetry`, so the rest of the code sees only `maxRetries` and `backoff`.
  */
 import { defined } from '../support/collections/defined.js';
@@ -8,7 +8,7 @@ import { parseBoolean, parseInteger } from '../support/input/values.js';
 import type { Backoff, ResolvedBackoff } from './backoff.js';
 import { JOB_LIMITS, JOB_RULES } from './job-rules.js';
 
-/** How many times a job is attempted, and the delay between attempts. */
+/** The value of the deprecated option `retry`: how many times a job is attempted, and the delay between attempts. */
 export interface RetryOptions {
   /**
    * The total number of attempts, **including the first**.
@@ -23,11 +23,10 @@ export interface RetryOptions {
 /** Adds the `retry` option to options that have `maxRetries` and `backoff`. */
 export interface WithRetry {
   /**
-   * An alternative to `maxRetries` and `backoff` that **counts the first attempt**. A number is short for
-   * `{ attempts }`, and `false` means one attempt without retries.
+   * A deprecated form of `maxRetries` and `backoff` that **counts the first attempt**.
    *
-   * @example
-   * retry: { attempts: 5, backoff: { delay: '10s' } } // the first attempt and 4 retries
+   * @deprecated Use `maxRetries`, which is one less, and `backoff`. `retry: 5` and `retry: { attempts: 5 }` become
+   * `maxRetries: 4`, `retry: false` becomes `maxRetries: 0`, and `retry.backoff` becomes `backoff`.
    */
   retry?: RetryOptions | number | false | undefined;
 }

@@ -143,7 +143,7 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
   overrides?:
     | {
         /**
-         * By job name: `maxRetries`, `backoff`, `retry`, `timeout`, `lane`, `priority`, and the numbers of
+         * By job name: `maxRetries`, `backoff`, `timeout`, `lane`, `priority`, and the numbers of
          * `concurrency`, `rateLimit` and `breaker`.
          *
          * Use the name that the dashboard shows.

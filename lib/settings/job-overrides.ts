@@ -37,6 +37,7 @@ export interface JobOverride extends ConfiguredLimit {
   maxRetries?: number | string | undefined;
   /** A field that you leave out keeps its value from the definition, or else from the module. */
   backoff?: { [Key in keyof Backoff]?: Backoff[Key] | (string & {}) } | undefined;
+  /** @deprecated Use `maxRetries`, which is one less than `attempts`, and `backoff`. */
   retry?:
     | number
     | string

@@ -1,7 +1,6 @@
 /**
  * The interface between Ratchet and a database, for authors of stores. Start at {@link Store}, and see
- * docs/writing-a-store.md. The interface is experimental, and may change in any release until a second database has
- * passed the contract tests.
+ * docs/writing-a-store.md. The interface is experimental, and may change in any release.
  *
  * @experimental
  * @packageDocumentation

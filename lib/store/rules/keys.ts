@@ -1,6 +1,6 @@
 /**
- * Decides how idempotency keys, business keys and `debounce` keys affect the insert of new jobs. The memory store calls these rules, and
- * PostgreSQL has the same rules in SQL.
+ * Decides how idempotency keys, business keys and `debounce` keys affect the insert of new jobs. The memory store and
+ * MongoDB call these rules. PostgreSQL has the same rules in SQL.
  */
 import type { JobStatus } from '../../jobs/job-status.js';
 import { type PlacedJob, placedPermits, type QueueRule, statedKeyOf } from '../../jobs/permits.js';

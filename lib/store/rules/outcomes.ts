@@ -1,6 +1,6 @@
 /**
- * Decides how the outcome of an execution changes a job. The memory store calls these rules. PostgreSQL has the same
- * rules as SQL in `exchange/settle.ts` and `exchange/settle-within.ts`, so change both together.
+ * Decides how the outcome of an execution changes a job. The memory store and MongoDB call these rules. PostgreSQL
+ * has the same rules as SQL in `exchange/settle.ts` and `exchange/settle-within.ts`, so change both together.
  */
 import type { Settlement } from '../queue/exchange.js';
 import {

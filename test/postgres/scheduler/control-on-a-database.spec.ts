@@ -78,9 +78,9 @@ describe('JobScheduler with a running worker', () => {
     await scheduler.enqueue(Held, { n: 0 }, { delay: '1h' });
     await started.promise;
 
-    await expect(scheduler.cancelByTag('bulk', { preview: true })).resolves.toEqual({ matched: 3_000 });
+    await expect(scheduler.cancel({ tag: 'bulk' }, { preview: true })).resolves.toEqual({ matched: 3_000 });
     await expect(scheduler.count({ tag: 'bulk', status: ['pending', 'running'] })).resolves.toBe(3_000);
-    await expect(scheduler.cancelByTag('bulk')).resolves.toEqual({
+    await expect(scheduler.cancel({ tag: 'bulk' })).resolves.toEqual({
       matched: 3_000,
       changed: 3_000,
       aborted: false,

@@ -124,7 +124,7 @@ describe('an action that races with another transaction', () => {
     await app.scheduler.enqueue(Note, undefined, { tags: ['raced'] });
     const signals: unknown[] = [];
     const off = app.messages.onSignal((signal) => signals.push(signal));
-    const acting = after(id, CLAIM, (scheduler) => scheduler.cancelByTag('raced'));
+    const acting = after(id, CLAIM, (scheduler) => scheduler.cancel({ tag: 'raced' }));
     await expect(acting).resolves.toEqual({ matched: 2, changed: 2, aborted: false });
     off();
     expect(signals).toContainEqual({ kind: 'cancel', jobId: id, claimSeq: '1', source: 'test' });
