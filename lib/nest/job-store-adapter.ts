@@ -25,27 +25,6 @@ const ADAPTED = 'jobStore';
  */
 const SQL_METHODS = ['enlist', 'reachedBy', 'stands', 'settleWithin', 'fateOf'];
 
-type PartMember = keyof (StoreConnection['jobs'] & StoreConnection['queue'] & StoreConnection['nodes']);
-
-/**
- * The members of `jobs`, `queue` and `nodes` that `JobStore` does not declare. The engine uses them if the app's own
- * `JobStore` has them, but a subclass that delegates the declared methods does not. So a new member must be optional,
- * and does not compile until this table says what such an app loses.
- */
-export const NEWER_MEMBERS: Record<Exclude<PartMember, keyof JobStore>, string> = {
-  restore: 'JobScheduler.restore rejects, so jobs cannot leave the spool',
-  restoredIds: 'Ratchet cannot tell whether a spooled job has reached the database',
-  addTags: "a job that was enqueued without its definition is not found by that definition's tags",
-  cancelWithin: 'JobScheduler.cancel rejects a transaction',
-  declareScopes: 'a call without the definition of a perTenant job uses global keys',
-  removeTenant: "a removed tenant's idempotency keys stay until they expire",
-  holdersWithin: 'a cancel by businessKey in a transaction needs a second connection if the app has tenants',
-  updateNode: 'RatchetHandlers rejects new handlers after the node has started',
-  activateFeatures: 'no jobs are reserved during a rolling upgrade',
-  reservations: 'nothing, because no jobs are reserved',
-  isInProcess: 'nothing, because no jobs are reserved',
-};
-
 const jobStores = new WeakMap<StoreConnection, JobStore>();
 
 /** Returns the object that apps get when they inject `JobStore`. The same connection always gives the same object. */
@@ -83,7 +62,7 @@ function forwardTo(connection: StoreConnection): JobStore {
 /** Returns the part that has the member `key`, if there is one. */
 function partWith(key: PropertyKey, connection: StoreConnection): object | undefined {
   if (key in Object.prototype) return undefined;
-  const owner = OWNERS.get(key) ?? (key in NEWER_MEMBERS ? 'jobs' : undefined);
+  const owner = OWNERS.get(key);
   // A store's own additions, such as the SQL methods, can be in any part.
   if (!owner) return [connection.jobs, connection.queue, connection.nodes].find((part) => key in part);
   // A part can be a `Proxy` with only a `get` trap, whose members `in` does not find.

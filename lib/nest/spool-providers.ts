@@ -6,7 +6,6 @@ import { Spool } from '../client/spool/spool.js';
 import { EntryCipher } from '../encryption/entry-cipher.js';
 import { describeError } from '../errors/describe-error.js';
 import { InvalidOptionError } from '../errors/boot-errors.js';
-import { StoreCapabilityError } from '../errors/store-capability-error.js';
 import { InstanceRoute } from '../jobs/instance-route.js';
 import { loggerOf } from '../support/logging/line-logger.js';
 import { awaitWork } from './await-work.js';
@@ -41,8 +40,6 @@ export function spoolProviders(): Provider[] {
                 },
               });
         const settings = { ...spool, put };
-        if (!store.jobs.restore)
-          throw new StoreCapabilityError(store.name, 'the module option spool', 'receipts for the spool');
         const cipher = new EntryCipher(encryption, keys);
         return new Spool({
           instance: route.name,

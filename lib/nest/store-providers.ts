@@ -179,22 +179,7 @@ async function connect(
  */
 async function open(store: StoreConnection, options: ResolvedOptions): Promise<StoreConnection> {
   try {
-    if (options.transaction && !store.transactions && !optionalTransactions.has(options.transaction))
-      throw new StoreCapabilityError(store.name, 'the module option transaction', 'transactions');
-    if (options.handlerTransactions && !store.transactions?.forHandlers)
-      throw new StoreCapabilityError(
-        store.name,
-        'the module option handlerTransactions',
-        'transactions for handlers',
-      );
-    if (options.encryption && !store.dataKeys)
-      throw new StoreCapabilityError(store.name, 'the module option encryption', 'data keys');
-    if (options.archive && !store.archive)
-      throw new StoreCapabilityError(
-        store.name,
-        'the module option retention.archive',
-        'support for archiving',
-      );
+    requireSupport(store, options);
     await store.open();
     return store;
   } catch (error) {
@@ -204,6 +189,20 @@ async function open(store: StoreConnection, options: ResolvedOptions): Promise<S
         .catch(() => undefined);
     throw withInstanceName(error, options.engine.instance);
   }
+}
+
+/** Rejects the module options that need something that the store lacks. */
+function requireSupport(store: StoreConnection, options: ResolvedOptions): void {
+  const refuse = (option: string, lack: string): never => {
+    throw new StoreCapabilityError(store.name, `the module option ${option}`, lack);
+  };
+  if (options.transaction && !store.transactions && !optionalTransactions.has(options.transaction))
+    refuse('transaction', 'transactions');
+  if (options.handlerTransactions && !store.transactions?.forHandlers)
+    refuse('handlerTransactions', 'transactions for handlers');
+  if (options.encryption && !store.dataKeys) refuse('encryption', 'data keys');
+  if (options.archive && !store.archive) refuse('retention.archive', 'support for archiving');
+  if (options.spool && !store.jobs.restore) refuse('spool', 'receipts for the spool');
 }
 
 /** Returns the lock store. Ratchet cannot run without locks, so a missing lock store fails the boot. */

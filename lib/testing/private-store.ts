@@ -32,27 +32,28 @@ import { TestingNeedsDatabaseError } from './testing-errors.js';
 import { bareKey } from '../jobs/job-rules.js';
 import { tenantInText } from '../jobs/job-extras.js';
 
+type WrappedPart = 'limits' | 'schedules' | 'steps' | 'statistics';
+
 /**
  * Wraps the connection to the memory store. No node starts in a unit test, so the limits and the `@Recurring` schedules
  * are written on the first call that needs them. The connection is never closed, so that a test can still read jobs
  * after `app.close()`.
  *
- * The memory store's own reply is right for a unit test, so a method needs no entry here unless it is an exception.
+ * The memory store's own reply is right for a unit test, so a part or method needs no entry here unless it is an exception.
  */
 export function privateConnection(
-  store: StoreConnection,
+  store: StoreConnection & { [Part in WrappedPart]: NonNullable<StoreConnection[Part]> },
   handlers: HandlerRegistry,
   events: EngineEvents,
 ): StoreConnection {
-  const { name, jobs, queue, nodes, locks, limits, schedules, steps, waitGraph, statistics, testing } = store;
+  const { jobs, nodes, limits, schedules, steps, statistics } = store;
   let declaring: Promise<void> | undefined;
-  const declare = async () => (declaring ??= limits?.declare(declaredLimits(handlers.all())));
+  const declare = async () => (declaring ??= limits.declare(declaredLimits(handlers.all())));
   const forget = () => (declaring = undefined);
   handlers.watch({ added: forget, removed: forget });
-  const register = once(async () => schedules && registerSchedules(schedules, handlers, events));
+  const register = once(() => registerSchedules(schedules, handlers, events));
   const refuse = (what: string) => () => Promise.reject(new TestingNeedsDatabaseError(what));
-  return {
-    name,
+  return withMembers<StoreConnection>(store, {
     // Unlike the other methods, `insert` does not first save the handlers' limits to the store. A provider may enqueue
     // while Nest is still creating other providers, and not all handlers can be found at that time.
     jobs: withMembers(after(declare, jobs), {
@@ -60,46 +61,23 @@ export function privateConnection(
       cancelWithin: (query, mock) =>
         declare().then(() => cancelInMock(jobs, query, mock as MockTransaction | undefined)),
     }),
-    queue,
     // The tester sends no heartbeats and counts no executions, so `nodes` and `series` would return misleading data.
     nodes: withMembers(nodes, { nodes: refuse('JobStore.nodes') }),
-    statistics:
-      statistics && withMembers(after(declare, statistics), { series: refuse('RatchetStatistics.series') }),
-    locks,
-    limits:
-      limits &&
-      after(
-        declare,
-        withMembers(limits, {
-          within: (mock) => Promise.resolve(limitsInMock(limits, mock as MockTransaction | undefined)),
-        }),
-      ),
-    schedules: schedules && after(register, servedHere(schedules, handlers)),
-    steps: steps && privateSteps(steps),
-    waitGraph,
-    reasons: store.reasons,
-    dataKeys: store.dataKeys,
-    archive: store.archive,
-    testing,
-    open: () => store.open(),
+    statistics: withMembers(after(declare, statistics), { series: refuse('RatchetStatistics.series') }),
+    limits: after(
+      declare,
+      withMembers(limits, {
+        within: (mock) => Promise.resolve(limitsInMock(limits, mock as MockTransaction | undefined)),
+      }),
+    ),
+    schedules: after(register, servedHere(schedules, handlers)),
+    steps: privateSteps(steps),
     close: () => Promise.resolve(),
     // A unit test has no database, no running node and no operator.
     buckets: undefined,
     tallies: undefined,
     actions: undefined,
-    migrations: undefined,
-    transactions: undefined,
-    disconnect: undefined,
-    coordinator: undefined,
-    heartbeatThread: undefined,
-    upkeep: undefined,
-    repairFor: undefined,
-    databaseName: undefined,
-    location: undefined,
-    countConnections: undefined,
-    load: undefined,
-    watchRequests: undefined,
-  } satisfies Treatments<StoreConnection, never>;
+  });
 }
 
 function once(work: () => Promise<void>): () => Promise<void> {

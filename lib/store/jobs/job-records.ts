@@ -137,7 +137,10 @@ export interface JobRecords<Tx = unknown> {
    * With `'optional'`, the tags only save later work, so the store should skip a locked job or reject, instead of waiting.
    */
   addTags?(jobs: readonly AddedTags[], purpose: TagsPurpose): Promise<void>;
-  /** Saves what an insert with `isScopeUnknown` must know. A scope whose flags are both false is deleted. */
+  /**
+   * Saves what an insert with `isScopeUnknown` must know. A scope whose flags are both false is deleted. Without this
+   * method, a call without the definition of a `perTenant` job uses global keys.
+   */
   declareScopes?(scopes: readonly DeclaredScope[]): Promise<void>;
   /** Deletes a tenant's idempotency keys and what its debounced jobs have left. Returns the number of deleted rows. */
   removeTenant?(tenant: string): Promise<number>;

@@ -1,16 +1,16 @@
 /** The members of `jobs`, `queue` and `nodes` must survive the conversion to a `JobStore` and back. */
 import { describe, expect, it } from '@jest/globals';
 import { memoryStore } from 'nestjs-ratchet/memory';
-import { jobStoreOf, NEWER_MEMBERS, withJobStore } from '../../../lib/nest/job-store-adapter.js';
+import { jobStoreOf, withJobStore } from '../../../lib/nest/job-store-adapter.js';
 import { OWNERS } from '../../../lib/store/part-owners.js';
 import { standaloneContext } from '../../../lib/store/standalone-context.js';
 
 const context = standaloneContext();
 
 describe('the JobStore of a store with separate parts', () => {
-  it.each(Object.keys(NEWER_MEMBERS))('passes %s on to the engine when an app wraps it', async (name) => {
+  it.each([...OWNERS])('passes %s on to the engine when an app wraps it', async (key, part) => {
+    const name = String(key);
     const connection = await memoryStore().connect(context);
-    const part = OWNERS.get(name) ?? 'jobs';
     // This wrapper has no `has` trap, so the operator `in` does not find its members.
     const get = (_: object, key: PropertyKey) => (key === name ? `${part}.${name}` : undefined);
     Reflect.set(connection, part, new Proxy({}, { get }));
