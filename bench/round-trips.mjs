@@ -4,6 +4,7 @@ import { uuidv7 } from 'uuidv7';
 import { clientConfigOf } from '../build/stores/postgres/connections/connection-config.js';
 import { PoolSqlClient } from '../build/stores/postgres/connections/pool-sql-client.js';
 import { postgresJobStore } from '../build/stores/postgres/postgres-job-store.js';
+import { EngineLogger } from '../build/support/logging/engine-logger.js';
 
 /** A store with one registered node and one bucket. */
 export async function openStore(url) {
@@ -13,6 +14,7 @@ export async function openStore(url) {
     migrations: 'auto',
     engine: config,
     client: new PoolSqlClient(config, 2),
+    logger: new EngineLogger(),
     exchangeConnections: 1,
     nodeLabel: 'bench',
     startup: { onDatabaseDown: 'fail', timeoutMs: 10_000 },

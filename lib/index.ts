@@ -351,6 +351,7 @@ export { migrationSql } from './stores/postgres/migrations/migration-sql.js';
 
 // Error classes. To identify an error, compare its `code`.
 export type { RatchetErrorCode } from './errors/error-code.js';
+export type { RatchetWarningCode } from './support/warnings/catalogue.js';
 export {
   DataSourceNotFoundError,
   DataSourceUnfitError,

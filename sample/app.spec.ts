@@ -7,6 +7,7 @@ import { JobScheduler } from 'nestjs-ratchet';
 import { manualRatchet, RatchetTester } from 'nestjs-ratchet/testing';
 import { DataSource } from 'typeorm';
 import { createTestDatabase, type TestDatabase } from '../test/support/database.js';
+import { watchWarnings } from '../test/support/warnings.js';
 import { AppModule } from './app.module.js';
 import { BuildInvoice } from './invoices/invoice.jobs.js';
 import { OrderDesk } from './orders/order-desk.js';
@@ -21,6 +22,7 @@ describe('the shop', () => {
   let database: TestDatabase;
   let folder: string;
   let app: TestingModule;
+  const warnings = watchWarnings();
 
   async function open(ordersFile = 'sample/data/orders.csv'): Promise<void> {
     const options = new SampleOptions(false, 0, '', ordersFile, join(folder, 'invoices'));
@@ -52,6 +54,7 @@ describe('the shop', () => {
     const ran = await tester.drain({ within: '1h' });
     const failed = ran.filter(({ outcome }) => outcome === 'failed');
     expect(failed).toMatchObject([{ payload: { orderNumber: 'A-1042' }, execution: 1 }]);
+    expect(warnings()).toEqual(['JOB_FAILED']);
     expect(ran.filter(({ outcome }) => outcome === 'retried').length).toBeGreaterThan(0);
     expect(ran.filter(({ outcome }) => outcome === 'succeeded')).toHaveLength(59);
 

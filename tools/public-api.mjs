@@ -28,6 +28,11 @@ function reach(found) {
   const symbol = found.flags & ts.SymbolFlags.Alias ? checker.getAliasedSymbol(found) : found;
   const declarations = (symbol.declarations ?? []).filter((node) => isOurs(node) && isTopLevel(node));
   if (reached.has(symbol) || declarations.length === 0) return;
+  // The codes of warnings are the keys of a table, whose texts are no promise.
+  if (symbol.name === 'RatchetWarningCode') {
+    const codes = checker.getDeclaredTypeOfSymbol(symbol).types.map(({ value }) => `'${value}'`);
+    return void reached.set(symbol, `# ${symbol.name}\ntype ${symbol.name} = ${codes.sort().join(' | ')};`);
+  }
   reached.set(symbol, `# ${symbol.name}\n${declarations.map(textOf).join('\n')}`);
   declarations.forEach(follow);
 }

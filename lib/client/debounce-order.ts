@@ -2,13 +2,11 @@
  * Warns when a pause or a new due time can make an older debounced payload run last. `JobControl` calls this file after
  * such an action, and the dashboard before it. The action still takes effect, because someone has asked for it.
  */
-import { showValue } from '../errors/wording.js';
 import { DEBOUNCE_SUFFIX } from '../jobs/job-rules.js';
 import type { ControlAction, ControlledJob } from '../store/jobs/job-control.js';
 import type { JobRecords } from '../store/jobs/job-records.js';
 import type { ReasonStore } from '../store/operations/reason-store.js';
-import { loggerOf } from '../support/logging/line-logger.js';
-import { Throttle } from '../support/logging/throttle.js';
+import type { EngineLogger } from '../support/logging/engine-logger.js';
 
 /** Each check is a request. So an action on more debounced jobs of one name gets the warning without a check. */
 const MAX_CHECKED_JOBS = 10;
@@ -34,12 +32,10 @@ export async function mayReorder(
 }
 
 export class DebounceOrder {
-  readonly #logger = loggerOf('RatchetDebounce');
-  readonly #warnings = new Throttle();
-
   constructor(
     private readonly store: Pick<JobRecords, 'count'>,
     private readonly reasons: Pick<ReasonStore, 'job'>,
+    private readonly logger: EngineLogger,
   ) {}
 
   /**
@@ -53,8 +49,13 @@ export class DebounceOrder {
     for (const name of new Set(limited.map((job) => job.name))) {
       const ids = limited.flatMap((job) => (job.name === name ? job.id : []));
       const id = await this.#findReordered(move, name, ids).catch(() => undefined);
-      if (id && this.#warnings.allows(name))
-        this.#logger.warn(`Job ${id} (${showValue(name)}) was ${move.kind}d. ${REORDER_ADVICE}`);
+      if (id)
+        this.logger.warn('DEBOUNCE_REORDERED', {
+          id,
+          jobName: name,
+          action: move.kind,
+          advice: REORDER_ADVICE,
+        });
     }
   }
 

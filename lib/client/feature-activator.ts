@@ -14,8 +14,7 @@ import type { WorkerSettings } from '../settings/worker-settings.js';
 import { listed, nodesNamed } from '../store/findings/words.js';
 import type { FeatureState } from '../store/nodes/membership.js';
 import { isOutage } from '../store/faults/store-fault.js';
-import type { LineLogger } from '../support/logging/line-logger.js';
-import { redactedMessage } from '../support/logging/redact-error.js';
+import type { EngineLogger } from '../support/logging/engine-logger.js';
 import { Throttle } from '../support/logging/throttle.js';
 import { Alarm, type Clock, inOwnContext, within } from '../support/timing/clock.js';
 
@@ -38,7 +37,7 @@ export interface FeatureActivatorParts {
   readonly connectsLazily: boolean;
   readonly messages: Pick<ClusterMessages, 'newWork'>;
   readonly clock: Clock;
-  readonly logger: LineLogger;
+  readonly logger: EngineLogger;
 }
 
 export class FeatureActivator implements FeatureGate, OnApplicationBootstrap {
@@ -49,7 +48,6 @@ export class FeatureActivator implements FeatureGate, OnApplicationBootstrap {
   readonly #wanted = new Set<string>();
   readonly #retry: Alarm;
   readonly #reservations: Throttle;
-  readonly #faultWarning = new Throttle();
   #attempt: Promise<void> | undefined;
   #hasBooted = false;
   #isClosed = false;
@@ -122,12 +120,8 @@ export class FeatureActivator implements FeatureGate, OnApplicationBootstrap {
     try {
       this.#note(await activate(asked));
     } catch (error) {
-      if (asked.length > 0 && !this.#isClosed && !isOutage(error) && this.#faultWarning.allows()) {
-        logger.warn(
-          `The features ${listed(asked)} could not be activated: ${redactedMessage(error)} ` +
-            'Jobs that use them still run, but are claimed more slowly. Ratchet keeps trying, and logs this only once.',
-        );
-      }
+      if (asked.length > 0 && !this.#isClosed && !isOutage(error))
+        logger.warn('FEATURES_NOT_ACTIVATED', { features: listed(asked), error });
     }
     this.#attempt = undefined;
     if (this.#wanted.size === 0 || this.#isClosed) return;

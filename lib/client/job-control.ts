@@ -18,8 +18,6 @@ import { BusinessKeyHeldError } from '../errors/enqueue-errors.js';
 import { StoreCapabilityError } from '../errors/store-capability-error.js';
 import { at } from '../support/input/shapes.js';
 import { isAborted } from '../support/input/values.js';
-import { loggerOf } from '../support/logging/line-logger.js';
-import { Throttle } from '../support/logging/throttle.js';
 import { newId } from '../support/randomness.js';
 import { realTime, within } from '../support/timing/clock.js';
 import { jobStorage } from '../jobs/current-job.js';
@@ -92,8 +90,6 @@ const SECOND_CONNECTION_MS = 2_000;
  * causes a delay.
  */
 export class JobControl {
-  readonly #warnings = new Throttle();
-
   constructor(
     private readonly store: ControlStore,
     private readonly messages: Pick<ClusterMessages, 'newWork' | 'signal'>,
@@ -187,12 +183,8 @@ export class JobControl {
     // Ids rise with time, so a job that the caller enqueues after its cancel does not count.
     const idAtCancel = newId();
     const { jobs } = await this.store.find({ ...query, statuses }, { limit: 1 });
-    if (!jobs.some(({ id }) => id < idAtCancel) || !this.#warnings.allows()) return;
-    loggerOf('RatchetTransaction').warn(
-      'scheduler.cancel found no job in its transaction, but a matching job is live outside. Unless the transaction has ' +
-        'already canceled that job, the job is newer than its snapshot, and will run. Cancel it with transaction: false. ' +
-        'This warning is logged once.',
-    );
+    if (jobs.some(({ id }) => id < idAtCancel))
+      this.events.logger.named('RatchetTransaction').warn('CANCEL_OUTSIDE_SNAPSHOT');
   }
 
   async abandon(id: string): Promise<boolean> {

@@ -5,12 +5,11 @@
 import { types } from 'node:util';
 import { describeError } from '../errors/describe-error.js';
 import { InvalidEnqueueOptionError } from '../errors/enqueue-errors.js';
-import { showValue } from '../errors/wording.js';
 import { jobStorage } from '../jobs/current-job.js';
 import { FAILURE_SUFFIX } from '../jobs/define-job.js';
 import type { StepsAwareContext } from '../jobs/handler-registry.js';
 import type { JobExtras } from '../jobs/job-extras.js';
-import type { JobContextOptions } from '../jobs/job-hooks.js';
+import { capturedWithoutClsTenant, type JobContextOptions } from '../jobs/job-hooks.js';
 import { jsonText } from '../jobs/json-writer.js';
 import { encodeOptionValue } from '../jobs/payload-codec.js';
 import {
@@ -24,9 +23,11 @@ import {
 import { parsed } from '../store/rules/claims.js';
 import { NOTES } from '../store/steps/step-store.js';
 import { isPlainObject } from '../support/input/reader.js';
-import { loggerOf } from '../support/logging/line-logger.js';
+import type { EngineLogger } from '../support/logging/engine-logger.js';
 
 export interface OriginOptions {
+  /** Logs the warnings about `context`. */
+  readonly logger?: EngineLogger;
   /** The module option `context`. */
   readonly context?: Omit<JobContextOptions, 'run'> | undefined;
   /** The tenant of `forTenant`, which takes precedence over the caller's tenant. */
@@ -102,6 +103,8 @@ export class JobOrigins {
       value.catch(() => undefined);
       throw new InvalidEnqueueOptionError(jobName, option, value, 'JSON. The function must not be async.');
     }
+    if (capturedWithoutClsTenant.has(value as object))
+      this.options.logger?.warn('CLS_TENANT_MISSING', { key: context.tenant ?? '' });
     // JSON has no ObjectId and no bigint, so such a tenant is saved as its string.
     const id = context.tenant && tenantField(value, context.tenant);
     if (context.tenant && (typeof id === 'object' || typeof id === 'bigint'))
@@ -120,12 +123,12 @@ export class JobOrigins {
     }
     if (this.#isFieldChecked || this.options.asTenant !== undefined) return;
     this.#isFieldChecked = true;
-    if (field in value) return;
-    loggerOf('RatchetTenants').warn(
-      `${showValue(jobName)} has no tenant, because context.capture() returned no field ${showValue(field)}, only ` +
-        `${showValue(Object.keys(value).join(', '))}. Check the spelling in the module option context.tenant. If the call ` +
-        `really has no tenant, return { ${field}: undefined } to avoid this warning, which is logged only once.`,
-    );
+    if (!(field in value))
+      this.options.logger?.warn('TENANT_FIELD_MISSING', {
+        jobName,
+        field,
+        fields: Object.keys(value).join(', '),
+      });
   }
 }
 

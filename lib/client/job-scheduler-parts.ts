@@ -10,7 +10,6 @@ import type { ReasonStore } from '../store/operations/reason-store.js';
 import type { ControlStore } from './job-control.js';
 import type { StepParts } from './step-parts.js';
 import type { JobMaker } from './job-maker.js';
-import type { DebounceOrder } from './debounce-order.js';
 import type { TenantRemover } from './tenant-remover.js';
 import type { JobScope, Results } from './results/result-waiter.js';
 import type { Restorer } from './spool/restorer.js';
@@ -32,8 +31,6 @@ export interface JobSchedulerParts {
   readonly results: Results;
   /** Set for one tenant. It narrows `handle` and `watch`, but not the handle of an enqueue, whose job may be unsaved. */
   readonly scope?: JobScope;
-  /** The schedulers of all tenants share this part, so that each warning is logged once. */
-  readonly debounceOrder?: DebounceOrder;
   readonly remover: Pick<TenantRemover, 'remove'>;
   readonly reasons: ReasonStore;
   readonly spoolReasons?: Pick<SpoolReasons, 'explain' | 'findings'> | null;

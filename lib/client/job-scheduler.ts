@@ -95,8 +95,8 @@ export class JobScheduler {
   constructor(parts: JobSchedulerParts) {
     const { store, messages, events, steps, maker } = parts;
     const onCanceled = (id: string): void => steps?.waker.childEnded(id);
-    const order = parts.debounceOrder ?? new DebounceOrder(store, parts.reasons);
-    this.#parts = { ...parts, debounceOrder: order };
+    const order = new DebounceOrder(store, parts.reasons, parts.events.logger.named('RatchetDebounce'));
+    this.#parts = parts;
     this.#control = new JobControl(
       store,
       messages,

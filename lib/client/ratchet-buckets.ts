@@ -3,9 +3,9 @@
  * dashboard and the command line use it too.
  * Every change is written to the database first. The wakeups only make the nodes notice the change sooner.
  */
-import { unservedLaneWarning } from '../cluster/lane-watch.js';
 import type { ClusterMessages } from '../cluster/cluster-messages.js';
 import { defined } from '../support/collections/defined.js';
+import type { EngineLogger } from '../support/logging/engine-logger.js';
 import {
   BucketNotFoundError,
   BulkInterruptedError,
@@ -13,13 +13,12 @@ import {
   NodeNotFoundError,
   PriorityDisabledError,
 } from '../errors/control-errors.js';
-import { counted, showValue, unknownKey } from '../errors/wording.js';
+import { counted, nearest, showValue, unknownKey } from '../errors/wording.js';
 import { rejectTransactions } from '../support/input/no-transaction.js';
 import { accept, type Input, type InputRefusal, readInput, textFault } from '../support/input/reader.js';
 import { NODE_ID_LENGTH } from '../support/input/values.js';
 import { JOB_RULES } from '../jobs/job-rules.js';
 import { JOB_PRIORITIES, type JobPriority, priorityOf, type PriorityRank, rankOf } from '../jobs/priority.js';
-import { loggerOf } from '../support/logging/line-logger.js';
 import type { EngineEvents } from '../events/engine-events.js';
 import type { BucketStore, BucketView, DrainedByHand, LaneView } from '../store/buckets/bucket-store.js';
 import type { Intake } from './intake/intake.js';
@@ -77,7 +76,7 @@ export class RatchetBuckets {
     rejectTransactions(this.prototype, ['pauseLane', 'resumeLane', ...drains], bucketRefusal);
   }
 
-  readonly #logger = loggerOf('RatchetBuckets');
+  readonly #logger: EngineLogger;
 
   readonly #store: BucketStore;
   readonly #messages: Pick<ClusterMessages, 'newWork'>;
@@ -86,6 +85,7 @@ export class RatchetBuckets {
 
   constructor({ store, messages, events, intake }: RatchetBucketsParts) {
     this.#intake = intake;
+    this.#logger = events.logger.named('RatchetBuckets');
     this.#store = store;
     this.#messages = messages;
     this.#events = events;
@@ -330,9 +330,10 @@ export class RatchetBuckets {
   /** Warns if no node serves the lane, because the name may be misspelt. The action is carried out regardless. */
   async #warnIfUnserved(lane: string): Promise<void> {
     const lanes = await this.#store.lanes().catch(() => undefined);
-    const served = lanes?.filter(({ nodes }) => nodes.length > 0).map(({ name }) => name);
-    const line = unservedLaneWarning(lane, served ?? []);
-    if (line) this.#logger.warn(line);
+    const served = lanes?.filter(({ nodes }) => nodes.length > 0).map(({ name }) => name) ?? [];
+    // Without a served lane, there are no names to compare with.
+    if (served.length > 0 && !served.includes(lane))
+      this.#logger.warn('LANE_UNKNOWN', { lane, near: nearest(lane, served) });
   }
 }
 

@@ -6,6 +6,7 @@ import type { ClusterMessages } from '../cluster/cluster-messages.js';
 import { InvalidLimitError, LimitNotFoundError, LimitsUnsupportedError } from '../errors/limit-errors.js';
 import { showValue } from '../errors/wording.js';
 import { rejectTransactions } from '../support/input/no-transaction.js';
+import type { EngineLogger } from '../support/logging/engine-logger.js';
 import {
   accept,
   type Input,
@@ -37,8 +38,6 @@ import { changeWithin, isPassed, transactionRule } from './transaction-option.js
 import { type LimitTarget, storedKeyOf } from './limit-target.js';
 import { shownKey, tenantKey } from '../jobs/permits.js';
 import type { JobMaker } from './job-maker.js';
-import { loggerOf } from '../support/logging/line-logger.js';
-import { Throttle } from '../support/logging/throttle.js';
 import { readTenant, tenantField, type TenantId } from '../jobs/tenants.js';
 
 /** Identifies a limit: its name, the result of `defineLimit`, or the definition of a job that has its own limit. */
@@ -78,6 +77,7 @@ export interface RatchetLimitsParts {
   readonly messages: Pick<ClusterMessages, 'newWork'>;
   readonly maker?: Pick<JobMaker, 'context'>;
   readonly events?: Pick<EngineEvents, 'emit'>;
+  readonly logger: EngineLogger;
   /**
    * The job handlers of this process. A limit that they use can be changed even before any worker has stored it in the
    * database.
@@ -125,7 +125,6 @@ export class RatchetLimits {
   readonly #parts: RatchetLimitsParts;
   /** Each limit as it was last read from a store without `declarationOf`, to check which of its settings have keys. */
   readonly #seen = new Map<string, LimitShape>();
-  readonly #warnings = new Throttle();
 
   /** @internal Inject this service instead of constructing it. */
   constructor(parts: RatchetLimitsParts) {
@@ -369,11 +368,11 @@ export class RatchetLimits {
       return;
     }
     const { perTenant } = shape ?? (await this.#parts.store.declarationOf?.(name)) ?? {};
-    if (!perTenant || !this.#warnings.allows(`${call} ${name}`)) return;
-    loggerOf('RatchetTenants').warn(
-      `limits.${call}(${showValue(name)}) was called in one tenant's context, but affects all tenants. For one tenant, ` +
-        `pass { tenant } to limits.${call === 'pause' ? 'hold' : call}. This warning is logged only once.`,
-    );
+    if (!perTenant) return;
+    const instead = call === 'pause' ? 'hold' : call;
+    this.#parts.logger
+      .named('RatchetTenants')
+      .warn('LIMIT_CHANGED_FOR_ALL_TENANTS', { call, limit: name, instead });
   }
 
   #notifyChanged(limit: string, change: LimitChange['kind'], { key, tenant }: LimitTarget = {}): void {

@@ -8,7 +8,7 @@ import type { ClusterMessages } from '../cluster/cluster-messages.js';
 import { TENANT_OPTION } from '../jobs/features.js';
 import { nodesNamed } from '../store/findings/words.js';
 import type { ReasonStore } from '../store/operations/reason-store.js';
-import { loggerOf } from '../support/logging/line-logger.js';
+import type { EngineLogger } from '../support/logging/engine-logger.js';
 import { inOwnContext } from '../support/timing/clock.js';
 import { Batches, type BatchesParts } from './batches.js';
 import { JobControl } from './job-control.js';
@@ -21,6 +21,7 @@ export class StepParts {
   readonly maker: JobMaker;
   readonly waker: Waker;
   readonly batches: Batches;
+  readonly logger: EngineLogger;
 
   constructor(
     parts: BatchesParts,
@@ -32,24 +33,22 @@ export class StepParts {
     this.store = store;
     this.intake = intake;
     this.maker = maker;
-    this.waker = new Waker(store, messages, control);
+    this.logger = events.logger.named('RatchetSteps');
+    this.waker = new Waker(store, messages, control, this.logger);
     this.batches = new Batches(parts, this.waker);
   }
 }
 
 /** Returns the function to call when a `perTenant` signal is sent or awaited. It checks the nodes once, in the background. */
-export function tenantNodesCheck(reasons: ReasonStore | undefined): () => void {
+export function tenantNodesCheck(reasons: ReasonStore | undefined, logger: EngineLogger): () => void {
   let checking: Promise<unknown> | undefined;
   const check = async (): Promise<void> => {
     const nodes = (await reasons?.examination?.nodes())?.cluster.nodes ?? [];
     const ids = nodes.flatMap(({ id, silent, features }) =>
       silent || features?.includes(TENANT_OPTION) ? [] : id,
     );
-    if (ids.length === 0) return;
-    loggerOf('RatchetTenants').warn(
-      `A perTenant signal is in use, but the module option context.tenant is not set on ${nodesNamed(ids)}. Such a node can ` +
-        "give one tenant's signal to another tenant's job. Deploy context.tenant to every process before you add perTenant.",
-    );
+    if (ids.length > 0)
+      logger.named('RatchetTenants').warn('TENANT_OPTION_MISSING', { nodes: nodesNamed(ids) });
   };
   return () => void (checking ??= inOwnContext(check).catch(() => (checking = undefined)));
 }

@@ -16,7 +16,6 @@ import type { ReasonStore } from '../store/operations/reason-store.js';
 import type { ScheduleStore } from '../store/schedules/schedule-store.js';
 import type { StoreConnection } from '../store/store.js';
 import { accept, readInput } from '../support/input/reader.js';
-import { loggerOf } from '../support/logging/line-logger.js';
 import { newId } from '../support/randomness.js';
 import { filterRefusal } from './job-arguments.js';
 import { JobControl } from './job-control.js';
@@ -75,7 +74,6 @@ const HANDLER_WAIT_MS = 600_000;
 
 export class TenantRemover {
   readonly #control: JobControl;
-  #hasWarned = false;
 
   constructor(private readonly parts: TenantRemoverParts) {
     const { store, messages, events, steps } = parts;
@@ -137,13 +135,13 @@ export class TenantRemover {
 
   #warnOfOtherInstances(): void {
     const { route } = this.parts.maker;
-    if (!route || route.all.length < 2 || this.#hasWarned) return;
-    this.#hasWarned = true;
+    if (!route || route.all.length < 2) return;
     const others = route.all.flatMap(({ name }) => (name === route.name ? [] : describeInstance(name)));
-    loggerOf('RatchetTenants').warn(
-      `removeTenant() covers only ${describeInstance(route.name)}. If tenants also have data in ` +
-        `${others.join(' or ')}, call it there too. This warning is logged only once.`,
-    );
+    const logger = this.parts.events.logger.named('RatchetTenants');
+    logger.warn('TENANT_IN_OTHER_INSTANCES', {
+      instance: describeInstance(route.name),
+      others: others.join(' or '),
+    });
   }
 
   /** Yields the ids of the canceled jobs whose handlers have not ended, and so could still enqueue jobs. */

@@ -14,7 +14,7 @@ import type { JobScope } from './results/result-waiter.js';
 import type { StepParts } from './step-parts.js';
 
 export function partsForTenant(parts: JobSchedulerParts, tenant: TenantId): JobSchedulerParts {
-  const { intake, messages, events, results, spooledResults, debounceOrder, reasons, logs, steps } = parts;
+  const { intake, messages, events, results, spooledResults, reasons, logs, steps } = parts;
   const maker = parts.maker.forTenant(tenant);
   const scope = new TenantScope(parts.store, requireTenant('The id for forTenant()', tenant));
   return {
@@ -23,7 +23,6 @@ export function partsForTenant(parts: JobSchedulerParts, tenant: TenantId): JobS
     events,
     results,
     spooledResults,
-    debounceOrder,
     maker,
     scope,
     store: scope.jobs(),

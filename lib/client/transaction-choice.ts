@@ -7,7 +7,7 @@ import { TransactionNotActiveError } from '../errors/enqueue-errors.js';
 import { RatchetError } from '../errors/ratchet-error.js';
 import { OwnTransaction } from '../jobs/own-transaction.js';
 import { at } from '../support/input/shapes.js';
-import { loggerOf } from '../support/logging/line-logger.js';
+import type { EngineEvents } from '../events/engine-events.js';
 
 /** The module option `joinTransactions`. */
 export interface JoinSettings {
@@ -30,13 +30,10 @@ const OPT_OUT = 'To commit separately on purpose, pass transaction: false.';
 const CANNOT_JOIN = 'This call cannot join a transaction, so make the call after the commit.';
 
 export class TransactionChoice {
-  readonly #logger = loggerOf('RatchetTransaction');
-  readonly #warned = new Set<string>();
-
-  /** @param instance - See `OwnTransaction.instance`. */
+  /** @param events - Also identifies the instance. See `OwnTransaction.instance`. */
   constructor(
     private readonly ambient: () => unknown,
-    private readonly instance: object,
+    private readonly events: EngineEvents,
     private readonly joins: JoinSettings = { handlers: false, actions: false },
   ) {}
 
@@ -72,7 +69,7 @@ export class TransactionChoice {
   }
 
   #mayJoin(own: OwnTransaction): boolean {
-    return this.joins.handlers && own.instance === this.instance;
+    return this.joins.handlers && own.instance === this.events;
   }
 
   /** Apps also take actions at boot, and their option `transaction` may throw outside a request. */
@@ -86,7 +83,7 @@ export class TransactionChoice {
   }
 
   #fixFor({ isAction }: JoiningCall, own: OwnTransaction | undefined): string {
-    if (own && own.instance !== this.instance)
+    if (own && own.instance !== this.events)
       return 'The job belongs to another instance of Ratchet. Make the call from a child job, which runs after the commit.';
     const options = [own && 'handlers: true', isAction && 'actions: true'].filter(Boolean).join(', ');
     return `To join, pass the transaction, or set the module option defaults: '0.3' or joinTransactions: { ${options} }.`;
@@ -96,10 +93,9 @@ export class TransactionChoice {
     const own = ownUnlessNested(ambient);
     if (own ? own.isCommitted : ambient === undefined) return;
     const where = own ? `the transaction of job "${own.jobName}"` : 'a transaction';
-    const line = `${name} was called inside ${where}, but commits separately, so a rollback does not undo it. ${fix}`;
-    if (this.#warned.has(line)) return;
-    this.#warned.add(line);
-    this.#logger.warn(`${line} This warning is logged once.`);
+    this.events.logger
+      .named('RatchetTransaction')
+      .warn('COMMITS_SEPARATELY', { call: `${name} was called inside ${where}`, fix });
   }
 }
 

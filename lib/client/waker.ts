@@ -5,9 +5,7 @@
  */
 import type { ClusterMessages } from '../cluster/cluster-messages.js';
 import { batchIdOf } from '../jobs/batches.js';
-import { loggerOf } from '../support/logging/line-logger.js';
-import { redactedMessage } from '../support/logging/redact-error.js';
-import { Throttle } from '../support/logging/throttle.js';
+import type { EngineLogger } from '../support/logging/engine-logger.js';
 import type { CheckedBatches, StepStore } from '../store/steps/step-store.js';
 import { realTime, Waiters, within } from '../support/timing/clock.js';
 import { Loop } from '../support/timing/loop.js';
@@ -29,7 +27,6 @@ const LOCKED_RETRY_DELAYS_MS = [1, 2, 5, 10, 20, 50, 100, 200];
 const CLOSE_MS = 1_000;
 
 export class Waker extends Loop {
-  readonly #logger = loggerOf('RatchetSteps');
   /**
    * The periodic task that wakes waiting jobs and ends finished batches. It is started only in a process that runs a
    * worker.
@@ -38,7 +35,6 @@ export class Waker extends Loop {
   readonly #batches = new Set<string>();
   readonly #stopping = new Map<string, Promise<void>>();
   readonly #idle = new Waiters();
-  readonly #warnings = new Throttle();
   #wakeAtMs = Infinity;
   #lockedRetries = 0;
   #isInUse = false;
@@ -49,6 +45,7 @@ export class Waker extends Loop {
     private readonly store: StepStore,
     private readonly messages: ClusterMessages,
     private readonly control: JobControl,
+    private readonly logger: EngineLogger,
   ) {
     super(realTime, (error) => this.#failed(error));
     this.sweep = new PeriodicTask({
@@ -121,7 +118,7 @@ export class Waker extends Loop {
   async #wake(): Promise<void> {
     this.#wakeAtMs = Infinity;
     const { streams, again } = await this.store.wake();
-    this.#warnings.forget();
+    this.logger.resolved('WAITS_NOT_WOKEN');
     for (const { lane, priority, behind } of streams)
       this.messages.newWork(lane, priority, behind ? { behind } : {});
     const inMs = again === 'now' ? 0 : again && LOCKED_RETRY_DELAYS_MS[this.#lockedRetries++];
@@ -158,10 +155,6 @@ export class Waker extends Loop {
   }
 
   #failed(error: unknown): void {
-    if (this.state === 'stopped' || !this.#warnings.allows()) return;
-    this.#logger.warn(
-      'Jobs that wait for a signal or a batch could not be woken. A worker tries again every second. ' +
-        `Error: ${redactedMessage(error)}`,
-    );
+    if (this.state !== 'stopped') this.logger.warn('WAITS_NOT_WOKEN', { error });
   }
 }

@@ -6,14 +6,12 @@
  * @module nestjs-ratchet/cls
  */
 import { CLS_ID, ClsServiceManager } from 'nestjs-cls';
-import { type JobContextOptions, optionalTransactions } from '../jobs/job-hooks.js';
-import { Throttle } from '../support/logging/throttle.js';
+import { type JobContextOptions, capturedWithoutClsTenant, optionalTransactions } from '../jobs/job-hooks.js';
 import type { DefaultAmbient } from '../jobs/transaction-types.js';
-import { redactedMessage } from '../support/logging/redact-error.js';
 import { readOption } from '../support/input/option-section.js';
 import { accept, type Input } from '../support/input/reader.js';
+import { loggerOfJob } from '../jobs/current-job.js';
 import { at, hasMethods } from '../support/input/shapes.js';
-import { loggerOf } from '../support/logging/line-logger.js';
 import { adoptTransaction, hostFinder } from './transaction-host.js';
 
 type SavedValues = { readonly requestId?: string; readonly [key: string]: unknown };
@@ -62,26 +60,18 @@ export function fromCls<Saved = SavedValues>(
   fields.set(fields.has('requestId') ? 'clsId' : 'requestId', CLS_ID);
   const cls = ClsServiceManager.getClsService<Record<string | symbol, unknown>>();
   const findHost = hostFinder(transactionHost);
-  const warnings = new Throttle();
-  let uncheckedTenant = tenant;
-
-  // A provider that needs the request must not fail the jobs that never use it.
-  const warnOfProxy = (error: unknown): void => {
-    if (!warnings.allows('proxy')) return;
-    loggerOf('RatchetContext').warn(
-      `A job runs without all CLS proxy providers, because one failed: ${redactedMessage(error)}. Add the keys that it ` +
-        'needs to fromCls({ keys }), or set resolveProxyProviders: false. This warning is logged only once.',
-    );
-  };
+  let isTenantChecked = false;
   const capture = (): unknown => {
     if (!cls.isActive()) return undefined;
-    if (uncheckedTenant !== undefined && !cls.has(JOB_ID)) {
-      if (!cls.has(uncheckedTenant)) warnOfMissingTenant(uncheckedTenant);
-      uncheckedTenant = undefined;
+    const saved = Object.fromEntries([...fields].map(([field, key]) => [field, cls.get(key)]));
+    if (tenant !== undefined && !isTenantChecked && !cls.has(JOB_ID)) {
+      isTenantChecked = true;
+      if (!cls.has(tenant)) capturedWithoutClsTenant.add(saved);
     }
-    return Object.fromEntries([...fields].map(([field, key]) => [field, cls.get(key)]));
+    return saved;
   };
-  const run: JobContextOptions['run'] = (saved, { jobId, transaction }, next) => {
+  const run: JobContextOptions['run'] = (saved, ctx, next) => {
+    const { jobId, transaction } = ctx;
     // A transactional step keeps every value of its handler, as any other step does.
     const isStep = transaction !== undefined && cls.get(JOB_ID) === jobId;
     return cls.runWith(isStep ? { ...cls.get() } : { [JOB_ID]: jobId }, () => {
@@ -92,8 +82,11 @@ export function fromCls<Saved = SavedValues>(
       if (isStep || saved === undefined || !resolveProxyProviders) return next();
       // Older versions of nestjs-cls have this method under another name.
       const older = cls as unknown as { proxy?: unknown; resolveProxyProviders(): Promise<void> };
+      // A provider that needs the request must not fail the jobs that never use it.
       return (older.proxy ? cls.proxy.resolve() : older.resolveProxyProviders())
-        .catch(warnOfProxy)
+        .catch((error: unknown) =>
+          loggerOfJob(ctx).named('RatchetContext').warn('CLS_PROXY_FAILED', { error }),
+        )
         .then(next);
     });
   };
@@ -101,13 +94,6 @@ export function fromCls<Saved = SavedValues>(
   const transaction = () => findHost?.()?.tx as DefaultAmbient | undefined;
   optionalTransactions.add(transaction);
   return findHost ? { context, transaction } : { context };
-}
-
-function warnOfMissingTenant(key: string): void {
-  loggerOf('RatchetTenants').warn(
-    `The CLS store has no value for "${key}", so jobs get no tenant from it. Check the spelling in fromCls({ tenant }). ` +
-      'If the request really has no tenant, set the key to null to avoid this warning, which is logged only once.',
-  );
 }
 
 const isName = (value: unknown): boolean => typeof value === 'string' && value !== '';

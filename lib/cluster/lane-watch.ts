@@ -6,19 +6,15 @@ import type { OnApplicationBootstrap } from '@nestjs/common';
 import { counted, listOf, nearest, showValue } from '../errors/wording.js';
 import type { HandlerRegistry, RegisteredHandler } from '../jobs/handler-registry.js';
 import { JOB_PRIORITIES, priorityOf } from '../jobs/priority.js';
-import { guardedLogger, type LineLogger } from '../support/logging/line-logger.js';
-import { Throttle } from '../support/logging/throttle.js';
+import type { EngineLogger } from '../support/logging/engine-logger.js';
 import { lanesOfNode } from '../settings/lanes.js';
 import type { WorkerSettings } from '../settings/worker-settings.js';
 import type { StarvingAnswer, StarvingStream } from '../store/upkeep/upkeep.js';
 import type { NodeRegistry } from '../store/nodes/node-registry.js';
 import type { Clock } from '../support/timing/clock.js';
-import { withRunbook } from '../store/findings/finding.js';
 
 /** How long the list of live nodes is cached before it is read again. */
 const CHECK_EVERY_MS = 30_000;
-/** The minimum time between two warnings about the same lane name. */
-const LOG_EVERY_MS = 60_000;
 /** The maximum number of names that a log line lists. Further names are only counted. */
 const MAX_LISTED_NAMES = 10;
 /**
@@ -29,17 +25,13 @@ const MAX_UNKNOWN_LANES = 1_000;
 /** The store stops counting due jobs at this number. */
 const MAX_COUNTED_JOBS = 1_000;
 
-const HOW_TO_SERVE =
-  'To serve the lane, add it to the serveLanes option of a node. On a node without serveLanes, ' +
-  'add it to the lanes option, or register a handler whose job definition uses the lane.';
-
 export interface LaneWatchParts {
   readonly store: Pick<NodeRegistry, 'nodes' | 'unservedLanes'>;
   readonly settings: WorkerSettings;
   /** The registered handlers. They are only read after Nest has discovered all of them. */
   readonly handlers: Pick<HandlerRegistry, 'all' | 'lanes' | 'watch'>;
   readonly clock: Pick<Clock, 'monotonicMs'>;
-  readonly logger: Pick<LineLogger, 'warn'>;
+  readonly logger: EngineLogger;
 }
 
 /**
@@ -70,7 +62,6 @@ export class LaneWatch implements OnApplicationBootstrap {
    * used the lane, so that the warning can name it.
    */
   readonly #unknownLanes = new Map<string, string>();
-  readonly #lines: Throttle;
   /**
    * The lanes in which the last `sweep()` found due jobs but no node. Each value lists the job names that were logged
    * for the lane, if any.
@@ -79,8 +70,7 @@ export class LaneWatch implements OnApplicationBootstrap {
   #starving: readonly string[] = [];
 
   constructor(parts: LaneWatchParts) {
-    this.#parts = { ...parts, logger: guardedLogger(parts.logger) };
-    this.#lines = new Throttle({ clock: parts.clock, gapMs: LOG_EVERY_MS });
+    this.#parts = parts;
   }
 
   /**
@@ -132,15 +122,12 @@ export class LaneWatch implements OnApplicationBootstrap {
       const list = before.has(lane) ? [...names].sort().join(', ') : undefined;
       this.#waiting.set(lane, list);
       if (list === undefined || list === before.get(lane)) continue;
-      logger.warn(
-        withRunbook(
-          'lane_unserved',
-          `No running node serves lane "${lane}", which has ` +
-            `${due >= MAX_COUNTED_JOBS ? `${due} or more due jobs` : counted(due, 'due job')} (${list}). ` +
-            `The oldest job has been due for ${Math.round(oldestMs / 1_000)} s. ` +
-            `Serve the lane, fix the lane name where the jobs are enqueued, or cancel the jobs. ${HOW_TO_SERVE}`,
-        ),
-      );
+      logger.warn('LANE_JOBS_WAITING', {
+        lane,
+        jobs: dueJobs(due),
+        names: list,
+        seconds: Math.round(oldestMs / 1_000),
+      });
     }
   }
 
@@ -164,7 +151,7 @@ export class LaneWatch implements OnApplicationBootstrap {
    */
   logFallback(lane: string, { streams, served }: StarvingAnswer): void {
     const laneStreams = streams.filter((stream) => stream.lane === lane);
-    this.#parts.logger.warn(withRunbook('lane_fallback', fallbackLine(lane, laneStreams, served)));
+    this.#parts.logger.warn('LANE_FALLBACK', fallbackDetails(lane, laneStreams, served));
   }
 
   /** Resolves when the list of nodes is no longer being read. Only tests call this. */
@@ -214,7 +201,7 @@ export class LaneWatch implements OnApplicationBootstrap {
     this.#unknownLanes.clear();
     if (this.#nodes === 0) return;
     for (const [lane, what] of unknownLanes) {
-      if (!this.served.has(lane) && this.#lines.allows(lane)) this.#warnUnserved(lane, what);
+      if (!this.served.has(lane)) this.#warnUnserved(lane, what);
     }
   }
 
@@ -225,24 +212,8 @@ export class LaneWatch implements OnApplicationBootstrap {
       served.length === 0
         ? 'The live nodes serve no lanes at all.'
         : `Served lanes: ${listed(served.map((name) => showValue(name)))}.`;
-    const meant = near === undefined ? '' : ` Did you mean ${showValue(near)}?`;
-    this.#parts.logger.warn(
-      withRunbook(
-        'lane_unserved',
-        `${what}, but no live node serves this lane.${meant} ${others} Fix the name, or serve the lane. ${HOW_TO_SERVE}`,
-      ),
-    );
+    this.#parts.logger.warn('LANE_UNSERVED', { lane, what, near, others });
   }
-}
-
-/**
- * Returns a warning if no node serves the lane that a user named in an action, such as a pause. Returns `undefined` if
- * the lane is served, or if `served` is empty and so there are no names to compare with.
- */
-export function unservedLaneWarning(lane: string, served: readonly string[]): string | undefined {
-  if (served.length === 0 || served.includes(lane)) return undefined;
-  const near = nearest(lane, served);
-  return `No node serves lane ${showValue(lane)}.${near === undefined ? '' : ` Did you mean ${showValue(near)}?`}`;
 }
 
 function listed(names: readonly string[]): string {
@@ -250,31 +221,26 @@ function listed(names: readonly string[]): string {
   return names.slice(0, MAX_LISTED_NAMES).join(', ') + more;
 }
 
-/** Builds the warning for a fallback bucket: which jobs are waiting, for how long, and what the configuration lacks. */
-function fallbackLine(lane: string, streams: readonly StarvingStream[], served: readonly string[]): string {
-  const jobs = streams.map(({ priority, due, oldestMs, names }) => {
-    const count = due >= MAX_COUNTED_JOBS ? `${due} or more due jobs` : counted(due, 'due job');
-    return (
-      `${count} of priority ${priorityOf(priority)} ` +
-      `(${[...names].sort().join(', ')}; the oldest has been due for ${Math.round(oldestMs / 1_000)} s)`
-    );
-  });
-  const rest = 'Until that is fixed, this node runs the jobs in a fallback bucket.';
-  const near = nearest(lane, served);
+/** Says for a fallback bucket which jobs are waiting, for how long, and what the configuration lacks. */
+function fallbackDetails(lane: string, streams: readonly StarvingStream[], served: readonly string[]) {
+  const waiting = streams.map(
+    ({ priority, due, oldestMs, names }) =>
+      `${dueJobs(due)} of priority ${priorityOf(priority)} ` +
+      `(${[...names].sort().join(', ')}; the oldest has been due for ${Math.round(oldestMs / 1_000)} s)`,
+  );
+  const jobs = listOf(waiting, 'and');
   if (!served.includes(lane)) {
-    return (
-      `No live node serves lane "${lane}", which has ${listOf(jobs, 'and')}. ${rest} ` +
-      'Add the lane to the lanes option, or fix the lane name where the jobs are enqueued.' +
-      (near === undefined ? '' : ` Did you mean "${near}"?`)
-    );
+    const fix = 'Add the lane to the lanes option, or fix the lane name where the jobs are enqueued.';
+    return { what: `lane "${lane}"`, jobs, fix, near: nearest(lane, served) };
   }
   const priorities = JOB_PRIORITIES.filter((name) =>
     streams.some(({ priority }) => priorityOf(priority) === name),
   );
   const options = priorities.map((name) => `lanes.${lane}.buckets.${name}`);
-  return (
-    `No live node serves priority ${listOf(priorities, 'or')} of lane "${lane}", ` +
-    `which has ${listOf(jobs, 'and')}. ${rest} ` +
-    `Set ${listOf(options, 'and')} to at least 1 on some node, or cancel the jobs.`
-  );
+  const fix = `Set ${listOf(options, 'and')} to at least 1 on some node, or cancel the jobs.`;
+  return { what: `priority ${listOf(priorities, 'or')} of lane "${lane}"`, jobs, fix, near: undefined };
+}
+
+function dueJobs(count: number): string {
+  return count >= MAX_COUNTED_JOBS ? `${count} or more due jobs` : counted(count, 'due job');
 }

@@ -6,7 +6,6 @@ import { createHash, timingSafeEqual } from 'node:crypto';
 import { OptionSection } from '../support/input/option-section.js';
 import { isPlainObject } from '../support/input/reader.js';
 import type { WithStrings } from '../support/input/with-strings.js';
-import { loggerOf } from '../support/logging/line-logger.js';
 import type { DashboardGuardFunction } from './guard.js';
 
 /**
@@ -18,6 +17,9 @@ const PLACEHOLDER = /^(?:undefined|null|NaN|false|\[object \w+\]|\$\{\w+\}|\$\(\
 const PASSWORD_VARIABLE = /^\$[A-Z][A-Z0-9_]*_(?:PASSWORD|PASSWD|PASS|PWD)$/;
 /** Matches any `$name`. Such a string may be a real password, so it only causes a warning. */
 const POSSIBLE_VARIABLE = /^\$[a-z_]\w*$/i;
+
+/** The users with such a password. A guard is created before its app, so the dashboard logs the warning when it starts. */
+export const usersToWarnOf = new Set<string>();
 
 /** The settings of one user of {@link basicAuthGuard}. */
 export interface BasicAuthUser {
@@ -97,12 +99,7 @@ function readUser(all: OptionSection, name: string): BasicAuthUser | undefined {
         'is a placeholder for a missing value, such as "undefined", "null" or "${NAME}", which anybody can guess. ' +
           'Check that its environment variable is set.',
       );
-    } else if (POSSIBLE_VARIABLE.test(password)) {
-      loggerOf('RatchetDashboard').warn(
-        `basicAuthGuard: The password of ${JSON.stringify(name)} looks like an environment variable that was not expanded, which is easy to guess. ` +
-          'It is used as it is written. Check your configuration, or choose a password that does not start with "$".',
-      );
-    }
+    } else if (POSSIBLE_VARIABLE.test(password)) usersToWarnOf.add(name);
     return { password, readOnly: user.flag('readOnly', false), reveal: user.flag('reveal', true) };
   });
 }

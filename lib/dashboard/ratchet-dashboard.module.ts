@@ -31,6 +31,8 @@ import {
   withSenderCheck,
   thisMachineOnly,
 } from './guard.js';
+import { loggerOfApp } from '../nest/instances/instance-directory.js';
+import { usersToWarnOf } from './basic-auth.js';
 import { InstanceRouter } from './instance-router.js';
 import {
   stripSegments,
@@ -208,12 +210,11 @@ export class RatchetDashboardModule implements NestModule {
     const made = isClass(guard) ? await this.#instanceOf(guard) : guard;
     // Validate the guard again, because `authorize` may be a field that exists only on the instance.
     readSettings({ guard: made });
+    const logger = loggerOfApp(this.providers, 'RatchetDashboard');
+    for (const user of usersToWarnOf) logger.warn('DASHBOARD_PASSWORD_UNEXPANDED', { user });
+    usersToWarnOf.clear();
     const warn = (problem: string): void =>
-      loggerOf('RatchetDashboard').warn(
-        `The guard of the dashboard at ${fullPath} ${problem}, so it cannot see who sent a request. ` +
-          'Anybody who gets around your proxy or middleware can read and change jobs. Let the guard read what your login has set: ' +
-          'guard: ({ request }) => (request.user ?? request.raw?.user)?.email',
-      );
+      void logger.warn('DASHBOARD_GUARD_BLIND', { path: fullPath, problem });
     const ask: DashboardGuardFunction =
       typeof made === 'function' ? made : (context) => made.authorize(context);
     const source = typeof made === 'function' ? made.toString() : made.authorize.toString();

@@ -6,6 +6,7 @@ import { createSecretKey, type KeyObject } from 'node:crypto';
 import { types } from 'node:util';
 import { counted, listOf } from '../errors/wording.js';
 import type { OptionSection } from '../support/input/option-section.js';
+import type { EngineLogger } from '../support/logging/engine-logger.js';
 import { isPlainObject } from '../support/input/reader.js';
 import { KEY_BYTES } from './aes-gcm.js';
 
@@ -106,18 +107,13 @@ export function readEncryption(options: OptionSection): EncryptionSettings | und
   });
 }
 
-/** Returns a warning for each key that is clearly not random, such as a placeholder of zeros. */
-export function weakKeyWarnings(settings: EncryptionSettings | undefined): string[] {
+/** Warns of each key that is clearly not random, such as a placeholder of zeros. */
+export function warnOfWeakKeys(settings: EncryptionSettings | undefined, logger: EngineLogger): void {
   // The command line also passes here, but the app's own boot has already warned.
-  if (!settings || settings.isPassive) return [];
-  return [...settings.keys]
-    .filter(([, key]) => new Set(key.export()).size < MIN_DIFFERENT_BYTES)
-    .map(
-      ([name]) =>
-        `The key ${JSON.stringify(name)} in encryption.keys is not random, so anyone with a copy of the database can guess it. ` +
-        `Add a key from "${GENERATE_COMMAND}" under a new name, make that key current, and call rotateKey(). ` +
-        'Remove the weak key only afterwards.',
-    );
+  if (!settings || settings.isPassive) return;
+  for (const [name, key] of settings.keys)
+    if (new Set(key.export()).size < MIN_DIFFERENT_BYTES)
+      logger.warn('ENCRYPTION_KEY_WEAK', { name, command: GENERATE_COMMAND });
 }
 
 type KmsService = Record<'wrap' | 'unwrap', (argument: unknown) => unknown>;

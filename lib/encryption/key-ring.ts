@@ -11,7 +11,7 @@ import type { EncryptionStatus } from '../events/encryption-status.js';
 import { ENCRYPTION_FEATURE } from '../jobs/features.js';
 import type { DataKeyStore, StoredDataKey } from '../store/data-keys/data-key-store.js';
 import type { NodeRegistry } from '../store/nodes/node-registry.js';
-import type { LineLogger } from '../support/logging/line-logger.js';
+import type { EngineLogger } from '../support/logging/engine-logger.js';
 import { redactedMessage } from '../support/logging/redact-error.js';
 import { Alarm, type Clock, inOwnContext, within } from '../support/timing/clock.js';
 import { withRunbook } from '../store/findings/finding.js';
@@ -41,7 +41,7 @@ export interface KeyRingParts {
   readonly nodes: Pick<NodeRegistry, 'activateFeatures'>;
   readonly isWorker: boolean;
   readonly clock: Clock;
-  readonly logger: LineLogger;
+  readonly logger: EngineLogger;
 }
 
 export class KeyRing implements OnApplicationBootstrap {
@@ -198,10 +198,7 @@ export class KeyRing implements OnApplicationBootstrap {
     await within(this.parts.clock, waitMs, check);
     if (!this.#mayHaveStarted || waitMs <= this.#failedWaitMs) return;
     this.#failedWaitMs = waitMs;
-    this.parts.logger.warn(
-      'This process could not check in time whether encryption has started, so it stores plain values until the ' +
-        'database replies. To find such jobs, run diagnose after the deploy.',
-    );
+    this.parts.logger.warn('ENCRYPTION_UNCHECKED');
   }
 
   #writes(): EncryptionStatus['writes'] {
@@ -275,14 +272,7 @@ export class KeyRing implements OnApplicationBootstrap {
     const states = (await nodes.activateFeatures?.([ENCRYPTION_FEATURE])) ?? [];
     const feature = states.find(({ name }) => name === ENCRYPTION_FEATURE);
     if (feature && !feature.isActive) {
-      if (!this.#waitingFor)
-        logger.warn(
-          withRunbook(
-            'encryption_waiting',
-            'Values are not encrypted yet, because some nodes cannot decrypt them. ' +
-              'Encryption starts when the last of those nodes has stopped. This is normal during a deploy.',
-          ),
-        );
+      if (!this.#waitingFor) logger.warn('ENCRYPTION_WAITING');
       this.#waitingFor = feature.lackedBy;
       this.#failedWaitMs = 0;
       this.#waitingAtMs = this.parts.clock.monotonicMs();

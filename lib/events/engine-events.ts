@@ -5,6 +5,7 @@
  */
 
 import { neverThrowing } from '../support/logging/line-logger.js';
+import { EngineLogger } from '../support/logging/engine-logger.js';
 import type { JobMeter, JobTracer } from './instrumentation.js';
 import type {
   ExecutionEvent,
@@ -340,6 +341,8 @@ export class EngineEvents {
   readonly #listeners = new Map<EngineEvent, Map<Listener, Demand>>();
   meter: JobMeter | undefined;
   tracer: JobTracer | undefined;
+  /** @internal The logger from which the parts of this instance derive theirs. */
+  readonly logger: EngineLogger;
   readonly #onListenerError: (event: EngineEvent, error: unknown) => void;
 
   /** @param instance - The name of the instance, which public events carry. Undefined for the default instance. */
@@ -348,6 +351,7 @@ export class EngineEvents {
     readonly instance?: string,
   ) {
     this.#onListenerError = onListenerError;
+    this.logger = new EngineLogger(instance);
     for (const [deprecated, current] of RENAMED_EVENTS) {
       const listeners = new Map<Listener, Demand>();
       this.#listeners.set(deprecated, listeners).set(current, listeners);

@@ -2,6 +2,8 @@
  * Lets any code find the job that it is running in. The worker enters `jobStorage` before it calls a handler or a step.
  */
 import { AsyncLocalStorage } from 'node:async_hooks';
+import { EngineLogger, type JobWarnings } from '../support/logging/engine-logger.js';
+import type { StepsAwareContext } from './handler-registry.js';
 import type { JobContext } from './job-definition.js';
 
 /**
@@ -21,4 +23,20 @@ export const jobStorage = new AsyncLocalStorage<{
  */
 export function currentJob(): JobContext | undefined {
   return jobStorage.getStore()?.job;
+}
+
+/** Returns the logger of the instance that runs a job. A context that a test has made belongs to no instance. */
+export function loggerOfJob(context: JobContext): EngineLogger {
+  return (context as Partial<StepsAwareContext>).engineLogger?.() ?? new EngineLogger();
+}
+
+/** Returns the warnings that go to `ctx.logger`, and so are kept with the job. Nothing is created until one is logged. */
+export function warningsOf(context: JobContext): JobWarnings {
+  return {
+    warn: (code, ...details) =>
+      loggerOfJob(context)
+        .writingTo(context.logger)
+        .forJob(context.name)
+        .warn(code, ...details),
+  };
 }

@@ -11,6 +11,7 @@ import type { JobExtras } from './job-extras.js';
 import type { AnnotatedSchedule } from './recurrence.js';
 import type { TransactionSettings } from './transactional.js';
 import type { Permit } from './permits.js';
+import type { EngineLogger } from '../support/logging/engine-logger.js';
 
 /** A decorated method, or a function from `RatchetHandlers`, that is ready to be called. */
 export interface RegisteredHandler {
@@ -24,7 +25,7 @@ export interface RegisteredHandler {
    * `TransactionalJobContext`.
    */
   readonly transactional?: TransactionSettings;
-  /** True if the handler's source code shows a transactional step. This is a guess, so use it only for warnings. */
+  /** @deprecated Ratchet neither sets nor reads this. */
   readonly showsTransactionalStep?: boolean;
   /**
    * True for the method of a schedule with scope `node`. The node calls such a method directly, without a stored job.
@@ -77,6 +78,7 @@ export interface StepsAwareContext {
   warnIfRepeated(method: string, options?: () => unknown): void;
   /** See `JobExtras.cleanupDepth`. */
   cleanupDepth(): number | undefined;
+  engineLogger(): EngineLogger;
 }
 
 /**

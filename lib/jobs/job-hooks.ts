@@ -78,3 +78,6 @@ export interface FailedAttempt {
   /** True if the error is from the compensation of `step`. */
   readonly isCompensation: boolean;
 }
+
+/** The contexts that `fromCls` has captured from a store that lacks the tenant's key. The enqueue then logs a warning. */
+export const capturedWithoutClsTenant = new WeakSet<object>();

@@ -7,7 +7,7 @@ import { AsyncLocalStorage } from 'node:async_hooks';
 import { types } from 'node:util';
 import { RatchetError } from '../errors/ratchet-error.js';
 import { redactedHeadline } from '../support/logging/redact-error.js';
-import { Throttle } from '../support/logging/throttle.js';
+import type { JobWarnings } from '../support/logging/engine-logger.js';
 import { realTime } from '../support/timing/clock.js';
 
 const WARN_AFTER_MS = 60_000;
@@ -35,7 +35,7 @@ interface Subscribable {
 export interface LazySource {
   /** Names the function at the start of a message, such as `Step "charge"`. */
   readonly subject: string;
-  readonly log: { warn(line: string): void };
+  readonly log: JobWarnings;
   /**
    * Aborting this signal unsubscribes from the returned Observable. `signal` is a getter that creates the signal on
    * first use, so it is read only if the function returned an Observable.
@@ -89,7 +89,9 @@ function lastValueOf(observable: Subscribable, source: LazySource): Promise<unkn
     const signal = source.abortedBy?.signal;
     signal?.throwIfAborted();
     const inCallersContext = AsyncLocalStorage.snapshot();
-    const cancelWarning = realTime.timer(WARN_AFTER_MS, () => warnStillOpen(source), true);
+    const warn = (): void =>
+      source.log.warn('OBSERVABLE_STILL_OPEN', { subject: source.subject, seconds: WARN_AFTER_MS / 1_000 });
+    const cancelWarning = realTime.timer(WARN_AFTER_MS, warn, true);
     let subscription: ReturnType<Subscribable['subscribe']> | undefined;
     let last: unknown;
     const stopWatching = (): void => {
@@ -106,9 +108,10 @@ function lastValueOf(observable: Subscribable, source: LazySource): Promise<unkn
       try {
         inCallersContext(() => subscription?.unsubscribe());
       } catch (error) {
-        source.log.warn(
-          `${source.subject} returned an Observable whose teardown failed. ${redactedHeadline(error)}`,
-        );
+        source.log.warn('OBSERVABLE_TEARDOWN_FAILED', {
+          subject: source.subject,
+          headline: redactedHeadline(error),
+        });
       }
     };
     const abort = (): void => {
@@ -134,13 +137,6 @@ function lastValueOf(observable: Subscribable, source: LazySource): Promise<unkn
   });
 }
 
-function warnStillOpen({ subject, log }: LazySource): void {
-  log.warn(
-    `${subject} returned an Observable that is still open after ${WARN_AFTER_MS / 1_000} s. ` +
-      'The job waits until the Observable completes. If it never completes, end it with take(1) or timeout().',
-  );
-}
-
 function checkEmitted(last: unknown, source: LazySource): unknown {
   if (isColdObservable(last)) {
     throw new LazyValueError(
@@ -152,8 +148,6 @@ function checkEmitted(last: unknown, source: LazySource): unknown {
   return last;
 }
 
-const functionWarnings = new Throttle();
-
 /**
  * Checks that a value is a finished result, and not work that has yet to start. A returned function only causes a
  * warning, because many APIs return a function that the caller does not need.
@@ -163,10 +157,8 @@ const functionWarnings = new Throttle();
 export function checkFinished(value: unknown, { subject, log }: LazySource): void {
   const problem = unstartedWorkIn(value);
   if (problem !== undefined) throw new LazyValueError(subject, problem);
-  if (typeof value === 'function' && functionWarnings.allows(subject.replace(/\d+/g, '')))
-    log.warn(
-      `${subject} returned a function, which Ratchet does not call. If that function does the work, call it yourself.`,
-    );
+  if (typeof value === 'function')
+    log.warn('FUNCTION_RETURNED', { subject, function: subject.replace(/\d+/g, '') });
 }
 
 function unstartedWorkIn(value: unknown): string | undefined {

@@ -39,8 +39,6 @@ export interface Outage {
    * seconds.
    */
   readonly isBareNumber?: boolean;
-  /** A numeric `retryAfter` that was read as milliseconds, but is so small that it probably means seconds. */
-  readonly likelySeconds?: number;
 }
 
 export const UNTIMED_OUTAGE: Outage = { retryAfterMs: undefined };
@@ -65,12 +63,7 @@ export function outageOf(error: unknown, nowMs: number): Outage | undefined {
     const isShortHeader =
       typeof retryAfter === 'string' && SECONDS.test(retryAfter.trim()) && namedMs < 1_000;
     const isBareNumber = typeof retryAfter === 'number' || isShortHeader;
-    const isSmall = typeof retryAfter === 'number' && retryAfter > 0 && retryAfter < 1_000;
-    return {
-      ...outageFor(namedMs),
-      ...(isBareNumber && { isBareNumber }),
-      ...(isSmall && { likelySeconds: retryAfter }),
-    };
+    return { ...outageFor(namedMs), ...(isBareNumber && { isBareNumber }) };
   }
 
   const isOpenCircuit =

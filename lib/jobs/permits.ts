@@ -269,11 +269,11 @@ export function placedPermits(
   };
 }
 
-/** Returns a warning if the job's enqueue has stated another key than the one in its computed permits. */
-export function wrongKeyWarning(
-  { id, name, turns }: { id: string; name: string; turns?: readonly Permit[] | undefined },
+/** Describes the mistake if the job's enqueue has stated another key than the one in its computed permits. */
+export function wrongStatedKey(
+  { id, turns }: { id: string; turns?: readonly Permit[] | undefined },
   computed: JobPermits | undefined,
-): string | undefined {
+): { stated: string; problem: string } | undefined {
   const stored = [statedKeyOf(id, turns), computed?.order === 'none' ? undefined : computed?.turns[0]?.key];
   const [stated, key] = stored.map((one) => one && (shownKey(one).key ?? ''));
   if (stated === undefined || stated === key) return undefined;
@@ -282,7 +282,7 @@ export function wrongKeyWarning(
       ? 'its definition has neither debounce nor an ordered limit. The job runs as usual. Remove orderKey.'
       : `its definition computes the key ${showValue(key)}. The job was moved to the queue of that key, so it may run ` +
         'out of order. Pass the key that the definition computes.';
-  return `Job ${id} (${showValue(name)}) was enqueued with the orderKey ${showValue(stated)}, but ${problem}`;
+  return { stated, problem };
 }
 
 /**

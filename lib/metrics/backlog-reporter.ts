@@ -6,8 +6,7 @@
  * left.
  */
 import { processRef } from '../cluster/startup-coordinator.js';
-import type { LineLogger } from '../support/logging/line-logger.js';
-import { redactedMessage } from '../support/logging/redact-error.js';
+import type { EngineLogger } from '../support/logging/engine-logger.js';
 import { Throttle } from '../support/logging/throttle.js';
 import type { RatchetStatistics } from '../admin/statistics/ratchet-statistics.js';
 import { QueryCache } from '../admin/statistics/query-cache.js';
@@ -40,13 +39,12 @@ export interface BacklogReporterParts {
   readonly locks: LockStore;
   readonly nodeId: string;
   readonly leaseMs: number;
-  readonly logger: LineLogger;
+  readonly logger: EngineLogger;
 }
 
 export class BacklogReporter {
   readonly #owner: NodeRef;
   readonly #pollThrottle = new Throttle({ clock: realTime, gapMs: MIN_POLL_INTERVAL_MS });
-  readonly #once = new Throttle();
   #polling: Promise<void> | undefined;
   readonly #shared = new QueryCache(realTime);
   #figures: ClusterFigures = {};
@@ -116,15 +114,10 @@ export class BacklogReporter {
   async #attempt<T>(subject: string, query: () => Promise<T>): Promise<T | undefined> {
     try {
       const result = await query();
-      this.#once.forget(subject);
+      this.parts.logger.resolved('METRICS_INCOMPLETE', subject);
       return result;
     } catch (error) {
-      if (!this.#stopped && this.#once.allows(subject)) {
-        this.parts.logger.warn(
-          `The metrics do not include ${subject}, because a query failed. Ratchet tries again at each collection, ` +
-            `unless you set backlogLease to false. The error was: ${redactedMessage(error)}`,
-        );
-      }
+      if (!this.#stopped) this.parts.logger.warn('METRICS_INCOMPLETE', { subject, error });
       return undefined;
     }
   }

@@ -4,10 +4,8 @@
  * The number of label values must stay bounded. Lanes, job names and limits beyond `maxLanes` or `maxNames` share the
  * label value `_other`.
  */
-import { showValue } from '../errors/wording.js';
 import { JOB_PRIORITIES, priorityOf, type PriorityRank } from '../jobs/priority.js';
-import type { LineLogger } from '../support/logging/line-logger.js';
-import { Throttle } from '../support/logging/throttle.js';
+import type { EngineLogger } from '../support/logging/engine-logger.js';
 import type { EngineEvent, EngineEventMap, EngineEvents } from '../events/engine-events.js';
 import type { JobMeter, MeasuredJob } from '../events/instrumentation.js';
 import type { RatchetSnapshot } from '../events/ratchet-monitor.js';
@@ -77,11 +75,10 @@ export class EngineMeter implements JobMeter {
   readonly #lanes = new Map<string, LaneSeries>();
   readonly #limits = new Set<string>();
   readonly #admitted = { lanes: 0, names: 0, limits: 0 };
-  readonly #once = new Throttle();
 
   constructor(
     private readonly bounds: Bounds,
-    private readonly logger: LineLogger,
+    private readonly logger: EngineLogger,
     fixedLabels: Labels = {},
   ) {
     for (const instrument of Object.values(this.instruments)) instrument.fixedLabels = fixedLabels;
@@ -334,13 +331,8 @@ export class EngineMeter implements JobMeter {
   #admits(kind: keyof typeof BOUND_BY, label: string): boolean {
     const option = BOUND_BY[kind];
     if (label === OTHER || this.#admitted[kind]++ < this.bounds[option]) return true;
-    if (this.#once.allows(kind)) {
-      this.logger.warn(
-        `The metrics count ${showValue(label)} and any further ${kind} as "${OTHER}", because ${option} is ` +
-          `${this.bounds[option]}. Raise ${option}, or do not put ids into job names and lane names. ` +
-          'This warning is logged only once.',
-      );
-    }
+    const bound = this.bounds[option];
+    this.logger.warn('METRICS_TOO_MANY_LABELS', { kind, label, other: OTHER, option, bound });
     return false;
   }
 }

@@ -9,7 +9,7 @@ import type { AddressInfo } from 'node:net';
 import type { HttpServer } from '@nestjs/common';
 import { describeError } from '../errors/describe-error.js';
 import { plainPath } from '../support/input/values.js';
-import type { LineLogger } from '../support/logging/line-logger.js';
+import type { EngineLogger } from '../support/logging/engine-logger.js';
 import { redactedMessage } from '../support/logging/redact-error.js';
 import { Throttle } from '../support/logging/throttle.js';
 import { moveBeforeControllers } from './express-route-order.js';
@@ -53,7 +53,7 @@ export class PageRoute {
   constructor(
     private readonly path: string,
     private readonly metrics: RatchetMetrics,
-    private readonly logger: LineLogger,
+    private readonly logger: EngineLogger,
   ) {}
 
   /**
@@ -67,12 +67,8 @@ export class PageRoute {
       return adapter.reply(response, text, status);
     });
     // Only Express needs the route to be moved. Fastify already prefers a fixed path to a pattern.
-    if (adapter.getType() === 'express' && !moveBeforeControllers(adapter.getInstance(), this.path)) {
-      this.logger.warn(
-        `The app has its own route for GET ${this.path}, so Ratchet does not serve its metrics there. ` +
-          'Set prometheus.path to another path, or to false if your route already serves the metrics.',
-      );
-    }
+    if (adapter.getType() === 'express' && !moveBeforeControllers(adapter.getInstance(), this.path))
+      this.logger.warn('METRICS_PATH_TAKEN', { path: this.path });
   }
 
   /**

@@ -13,13 +13,14 @@ import { HttpAdapterHost, type ModuleRef } from '@nestjs/core';
 import type * as Api from '@opentelemetry/api';
 import { MetricsPackageMissingError } from '../errors/subpath-errors.js';
 import { HandlerRegistry } from '../jobs/handler-registry.js';
-import { DEFAULT_INSTANCE, instanceField } from '../jobs/instance-route.js';
-import { loggerOf } from '../support/logging/line-logger.js';
+import { DEFAULT_INSTANCE } from '../jobs/instance-route.js';
+import type { EngineLogger } from '../support/logging/engine-logger.js';
 import { PACKAGE_VERSION } from '../nest/boot-checks.js';
 import { OPEN_STORE, RESOLVED_OPTIONS } from '../nest/ports.js';
 import { type RatchetInstance, RatchetInstances } from '../nest/instances/ratchet-instances.js';
 import { EngineEvents } from '../events/engine-events.js';
 import { RatchetMonitor } from '../events/ratchet-monitor.js';
+import { loggerOfApp } from '../nest/instances/instance-directory.js';
 import { Redaction } from '../admin/operator/redaction.js';
 import type { ResolvedOptions } from '../nest/resolve-options.js';
 import { RatchetStatistics } from '../admin/statistics/ratchet-statistics.js';
@@ -42,7 +43,6 @@ import { type Collection, INSTANCE_LABEL, type Labels } from './series.js';
 import { SpanTracer } from './tracer.js';
 
 const SCOPE = 'nestjs-ratchet';
-const START_THE_SDK = 'Start the OpenTelemetry SDK before the app';
 
 interface Peers {
   readonly registry?: PrometheusRegistry;
@@ -81,7 +81,6 @@ export class Telemetry
   implements OnModuleInit, OnApplicationBootstrap, OnModuleDestroy, OnApplicationShutdown
 {
   override url: string | undefined = undefined;
-  readonly #logger = loggerOf('RatchetMetrics');
   readonly #closers: (() => void)[] = [];
   #measured: readonly InstanceMetrics[] = [];
   #refreshing: Promise<void> | undefined;
@@ -92,6 +91,10 @@ export class Telemetry
     private readonly modules: ModuleRef,
   ) {
     super();
+  }
+
+  get #logger(): EngineLogger {
+    return loggerOfApp(this.modules, 'RatchetMetrics');
   }
 
   override async page(): Promise<MetricsPage> {
@@ -154,15 +157,15 @@ export class Telemetry
   #checkContextManager(api: typeof Api): void {
     const probe = api.ROOT_CONTEXT.setValue(Symbol(), true);
     if (api.context.with(probe, () => api.context.active()) !== probe)
-      this.#logger.warn(
-        'No OpenTelemetry context manager is registered, so jobs are not connected to the traces of their callers. ' +
-          `${START_THE_SDK}, or set openTelemetry.traces to false.`,
-      );
+      this.#logger.warn('CONTEXT_MANAGER_MISSING');
   }
 
   #tracer(api: typeof Api, links: boolean, instance: RatchetInstance): SpanTracer {
     const tracer = api.trace.getTracer(SCOPE, PACKAGE_VERSION);
-    const redaction = new Redaction(instance.get<ResolvedOptions>(RESOLVED_OPTIONS).redact);
+    const redaction = new Redaction(
+      instance.get<ResolvedOptions>(RESOLVED_OPTIONS).redact,
+      loggerFor(instance).named('RatchetOperator'),
+    );
     return new SpanTracer({
       api,
       tracer,
@@ -208,10 +211,7 @@ export class Telemetry
   #observe(api: typeof Api, collection: Collection): void {
     const meter = api.metrics.getMeter(SCOPE, PACKAGE_VERSION);
     if (meter === api.createNoopMeter()) {
-      this.#logger.warn(
-        'No OpenTelemetry MeterProvider is registered, so no metrics are sent to OpenTelemetry. ' +
-          `${START_THE_SDK}, or set openTelemetry.metrics to false.`,
-      );
+      this.#logger.warn('METER_PROVIDER_MISSING');
       return;
     }
     observe(meter, collection);
@@ -244,11 +244,7 @@ export class Telemetry
     }
     const { httpAdapter } = this.#getProvider<Partial<HttpAdapterHost>>(HttpAdapterHost);
     if (httpAdapter) route.mount(httpAdapter);
-    else
-      this.#logger.warn(
-        `The metrics are not served at ${path}, because this app has no HTTP server. ` +
-          'Set prometheus.port to serve them on a separate server.',
-      );
+    else this.#logger.warn('METRICS_WITHOUT_SERVER', { path });
   }
 
   /**
@@ -268,8 +264,8 @@ export class Telemetry
   }
 }
 
-function loggerFor({ name }: RatchetInstance): ReturnType<typeof loggerOf> {
-  return loggerOf('RatchetMetrics', instanceField(name).instance);
+function loggerFor(instance: RatchetInstance): EngineLogger {
+  return instance.get(EngineEvents).logger.named('RatchetMetrics');
 }
 
 /** The unnamed instance has no label, so its series keep their identity when an app adds a named instance. */

@@ -8,7 +8,7 @@
 import type * as Api from '@opentelemetry/api';
 import { describeError, errorText } from '../errors/describe-error.js';
 import { tenantInText, tenantOf } from '../jobs/job-extras.js';
-import type { LineLogger } from '../support/logging/line-logger.js';
+import type { EngineLogger } from '../support/logging/engine-logger.js';
 import { redactedMessage } from '../support/logging/redact-error.js';
 import { Throttle } from '../support/logging/throttle.js';
 import type { ExecutionTrace, JobTracer, TracedJob } from '../events/instrumentation.js';
@@ -43,7 +43,7 @@ export interface SpanTracerParts {
   /** True if each execution starts its own trace, with a link to the enqueue span (`traces: 'link'`). */
   readonly links: boolean;
   readonly redaction: Redaction;
-  readonly logger: LineLogger;
+  readonly logger: EngineLogger;
   /** The attributes that every span gets, such as the name of the instance. */
   readonly attributes?: Api.Attributes | undefined;
 }
@@ -173,12 +173,7 @@ export class SpanTracer implements JobTracer {
     api.propagation.inject(api.trace.setSpan(caller, span), fields);
     const query = new URLSearchParams(fields).toString();
     if (query.length <= MAX_FIELD_BYTES) return `${traceparent} ${query}`;
-    if (this.#once.allows('baggage')) {
-      logger.warn(
-        `The baggage and trace state have ${query.length} bytes, which is more than the maximum of ${MAX_FIELD_BYTES}. ` +
-          'The job continues the trace, but without them. Reduce the baggage. This warning is logged only once.',
-      );
-    }
+    logger.warn('BAGGAGE_TOO_LARGE', { bytes: query.length, maxBytes: MAX_FIELD_BYTES });
     return traceparent;
   }
 

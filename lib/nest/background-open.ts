@@ -12,12 +12,11 @@ import type { Examination } from '../store/operations/reason-store.js';
 import { isOutage, StoreError } from '../store/faults/store-fault.js';
 import type { StoreConnection } from '../store/store.js';
 import type { Transactions } from '../store/transactions/transactions.js';
-import { loggerOf } from '../support/logging/line-logger.js';
 import { redactedMessage } from '../support/logging/redact-error.js';
+import type { EngineLogger } from '../support/logging/engine-logger.js';
 import { Alarm, realTime, Waiters, within } from '../support/timing/clock.js';
 import { retryDelayMs, type RetryPace } from '../support/timing/retry.js';
 import { type Treatments, withTreatments } from '../support/with-members.js';
-import { withRunbook } from '../store/findings/finding.js';
 import type { ResolvedOptions } from './resolve-options.js';
 
 /** The boot waits this long for the first reply of the database. */
@@ -61,7 +60,6 @@ const EXCEPTIONS: Partial<Record<PropertyKey, Exception>> = {
 } satisfies Record<KeysWithoutPromise<GuardedPart> | 'open' | 'close', Exception>;
 
 export class BackgroundOpen {
-  readonly #logger = loggerOf('RatchetStore');
   readonly #guarded = new WeakSet<StoreConnection>();
   readonly #retry = new Alarm(realTime, { background: true });
   readonly #keepAlive = new Alarm(realTime);
@@ -73,6 +71,7 @@ export class BackgroundOpen {
 
   constructor(
     private readonly options: Pick<ResolvedOptions, 'startup' | 'encryption' | 'mayLackKeys' | 'spool'>,
+    private readonly logger: EngineLogger,
   ) {}
 
   /** Says how long the app has run without its store, and why. Undefined once the store is open. */
@@ -203,13 +202,10 @@ export class BackgroundOpen {
     if (this.#state !== 'booting') return;
     this.#state = 'waiting';
     this.#waitingSinceMs = realTime.monotonicMs();
-    this.#logger.warn(
-      withRunbook(
-        'database_unreachable',
-        'The database is not available, so the app starts without it. Ratchet keeps trying to connect. ' +
-          `Until then, no jobs run and calls that need the database fail.${this.options.spool ? ' New jobs go to the spool.' : ''} ${cause}`,
-      ),
-    );
+    this.logger.warn('DATABASE_UNREACHABLE', {
+      spool: this.options.spool && 'New jobs go to the spool.',
+      cause,
+    });
     this.#retryAfter(attempt, store, 1);
   }
 
@@ -217,7 +213,7 @@ export class BackgroundOpen {
     await store.open();
     if (this.#state === 'waiting') await this.#checkEncryption(store);
     if (this.#state === 'closed') return;
-    if (this.#state === 'waiting') this.#logger.log('The database is available now, so Ratchet starts.');
+    if (this.#state === 'waiting') this.logger.log('The database is available now, so Ratchet starts.');
     this.#state = 'open';
     this.#keepAlive.clear();
     this.#opened.notify();
@@ -243,7 +239,7 @@ export class BackgroundOpen {
       const fault = isDown(error) ? undefined : (error as Error);
       const isNew = fault && redactedMessage(fault) !== this.waiting?.fault;
       if (isNew) {
-        this.#logger.error(
+        this.logger.error(
           'The database is reachable now, but Ratchet cannot use it, so no jobs run and calls fail. ' +
             `Fix this error. Ratchet keeps trying. The error was: ${redactedMessage(fault)}`,
         );

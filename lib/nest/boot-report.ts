@@ -4,14 +4,14 @@
  */
 import type { OnApplicationBootstrap } from '@nestjs/common';
 import { DynamicHeartbeatCalculator } from '../worker/heartbeat/dynamic-heartbeat-calculator.js';
-import { type EncryptionSettings, weakKeyWarnings } from '../encryption/encryption-options.js';
+import { type EncryptionSettings, warnOfWeakKeys } from '../encryption/encryption-options.js';
 import { counted, escapeControls, showValue } from '../errors/wording.js';
 import { type AnnotatedSchedule, NO_EXPRESSION } from '../jobs/recurrence.js';
 import type { ConnectionCounts } from '../store/store.js';
-import { loggerOf } from '../support/logging/line-logger.js';
-import { laneNameWarnings, servedOnlyLine } from '../settings/lanes.js';
+import type { EngineLogger } from '../support/logging/engine-logger.js';
+import { servedOnlyLine, warnOfSimilarLanes } from '../settings/lanes.js';
 import { PACKAGE_VERSION } from './boot-checks.js';
-import { overridesLine, unusedOverrideWarnings, watchProducers } from './override-report.js';
+import { overridesLine, reportUnusedOverrides } from './override-report.js';
 import type { Services } from './services.js';
 
 export const BOOT_SERVICES = [
@@ -35,15 +35,15 @@ interface BootFacts extends Services<typeof BOOT_SERVICES> {
 
 /** Logs a summary of this process at boot. Operators compare these summaries when two nodes behave differently. */
 export class BootReport implements OnApplicationBootstrap {
-  readonly #logger = loggerOf('RatchetModule');
+  readonly #logger: EngineLogger;
 
-  constructor(private readonly facts: BootFacts) {}
+  constructor(private readonly facts: BootFacts) {
+    this.#logger = facts.events.logger.named('RatchetModule');
+  }
 
   onApplicationBootstrap(): void {
-    const { options, boot, events, handlers } = this.facts;
-    watchProducers(options, handlers, events, this.#logger);
     // The bootstrap hooks of other modules can still register handlers.
-    boot.afterHooks(() => this.#report());
+    this.facts.boot.afterHooks(() => this.#report());
   }
 
   #report(): void {
@@ -54,16 +54,14 @@ export class BootReport implements OnApplicationBootstrap {
     if (options.engine.worker === true) {
       const only = servedOnlyLine(options.engine, handlers.lanes());
       if (only) this.#logger.log(only);
-      for (const line of laneNameWarnings(options.engine, handlers.currentLanes())) this.#logger.warn(line);
-      for (const line of unusedOverrideWarnings(options.overrides, handlers)) this.#logger.warn(line);
+      warnOfSimilarLanes(options.engine, handlers.currentLanes(), this.#logger);
+      reportUnusedOverrides(options.overrides, handlers, this.#logger);
     }
-    if (options.engine.worker !== false && options.engine.heartbeat.baseIsGiven) {
-      const adjusted = new DynamicHeartbeatCalculator(options.engine.heartbeat).adjustment();
-      if (adjusted) this.#logger[adjusted.level](adjusted.line);
-    }
-    for (const line of weakKeyWarnings(options.encryption)) this.#logger.warn(line);
+    if (options.engine.worker !== false && options.engine.heartbeat.baseIsGiven)
+      new DynamicHeartbeatCalculator(options.engine.heartbeat).logAdjustment(this.#logger);
+    warnOfWeakKeys(options.encryption, this.#logger);
     if (options.adoptCron) this.#logger.log(adoptedLine(handlers.schedules(), options.engine.worker));
-    for (const line of adoptedCronWarnings(handlers.schedules())) this.#logger.warn(line);
+    for (const schedule of handlers.schedules()) warnOfAdoptedCron(schedule, this.#logger);
     // This check only gives advice, so the boot neither waits for the check nor fails with it.
     this.#warnOfOtherMembers().catch(() => undefined);
   }
@@ -77,11 +75,12 @@ export class BootReport implements OnApplicationBootstrap {
     for (const { id, silent, profile } of facts?.cluster.nodes ?? []) {
       const other = profile?.groupMembers ?? own;
       if (silent || id === nodeId || other.join() === own.join()) continue;
-      return this.#logger.warn(
-        `The group ${showValue(route.group)} has the members ${own.join(', ')} in this process, but ${other.join(', ')} on node ${showValue(id)}. ` +
-          'So pick() sends some keys to different instances, and their jobs lose their order and deduplication. ' +
-          'Give the same members to every process that calls pick().',
-      );
+      return void this.#logger.warn('GROUP_MEMBERS_DIFFER', {
+        group: route.group,
+        own: own.join(', '),
+        other: other.join(', '),
+        node: id,
+      });
     }
   }
 
@@ -151,19 +150,10 @@ function adoptedLine(schedules: readonly AnnotatedSchedule[], worker: boolean | 
   return `adoptCron took over ${counted(adopted.length, '@Cron method')}: ${shown.join(', ')}${more}. ${run}`;
 }
 
-/** Returns a warning for each adopted `@Cron` whose expression probably does not mean what its author intended. */
-function adoptedCronWarnings(schedules: readonly AnnotatedSchedule[]): string[] {
-  return schedules
-    .filter(({ spec, override }) => override?.expression === undefined && spec.expression !== NO_EXPRESSION)
-    .filter(
-      ({ spec, adopted }) => adopted && adopted.text !== spec.expression && !adopted.text.startsWith('@'),
-    )
-    .map(
-      ({ spec, adopted }) =>
-        `adoptCron: The cron expression ${showValue(adopted?.text)} of ${spec.owner ?? spec.id} runs as ` +
-        `${showValue(spec.expression)}, as it does with @nestjs/schedule. A step that is larger than the range of ` +
-        'its field matches only the first value, and a month or weekday name in the wrong field is read as its ' +
-        'number. Write the second expression, or the one that you intended. For an interval of any length, use ' +
-        '@Recurring({ every: "90m" }).',
-    );
+/** Warns if an adopted `@Cron` runs at other times than its expression reads. */
+function warnOfAdoptedCron({ spec, override, adopted }: AnnotatedSchedule, logger: EngineLogger): void {
+  const { expression, owner = spec.id } = spec;
+  if (override?.expression !== undefined || expression === NO_EXPRESSION) return;
+  if (adopted && adopted.text !== expression && !adopted.text.startsWith('@'))
+    logger.warn('CRON_READ_DIFFERENTLY', { written: adopted.text, owner, expression });
 }

@@ -15,7 +15,7 @@ import type { DataKeyStore } from '../store/data-keys/data-key-store.js';
 import { unlessMissing } from '../store/missing-part.js';
 import { ScheduleStore } from '../store/schedules/schedule-store.js';
 import type { StoreConnection } from '../store/store.js';
-import { loggerOf } from '../support/logging/line-logger.js';
+import { EngineEvents } from '../events/engine-events.js';
 import { realTime } from '../support/timing/clock.js';
 import { InstanceDirectory } from './instances/instance-directory.js';
 import { PlainInstanceCheck } from './instances/plain-instance.js';
@@ -36,7 +36,7 @@ const NO_DATA_KEYS: DataKeyStore = {
 
 export function encryptionProviders(): Provider[] {
   return [
-    factoryProvider(KeyRing, [OPEN_STORE, RESOLVED_OPTIONS], keyRing),
+    factoryProvider(KeyRing, [OPEN_STORE, RESOLVED_OPTIONS, EngineEvents], keyRing),
     factoryProvider(EncryptionOptionCheck, [KeyRing, RESOLVED_OPTIONS], optionCheckOf),
     factoryProvider(
       PlainInstanceCheck,
@@ -68,7 +68,11 @@ export function encryptionProviders(): Provider[] {
   ];
 }
 
-function keyRing({ dataKeys = NO_DATA_KEYS, nodes }: StoreConnection, options: ResolvedOptions): KeyRing {
+function keyRing(
+  { dataKeys = NO_DATA_KEYS, nodes }: StoreConnection,
+  options: ResolvedOptions,
+  { logger }: EngineEvents,
+): KeyRing {
   return new KeyRing({
     settings: options.encryption,
     store: dataKeys,
@@ -76,7 +80,7 @@ function keyRing({ dataKeys = NO_DATA_KEYS, nodes }: StoreConnection, options: R
     isWorker: options.engine.worker !== false,
     // The keys come from a real database and a real KMS, so they use real time instead of the replaceable clock.
     clock: realTime,
-    logger: loggerOf('RatchetEncryption'),
+    logger: logger.named('RatchetEncryption'),
   });
 }
 

@@ -87,8 +87,11 @@ export async function withJobStore(
   const link = (connection as Partial<PostgresConnection> | null)?.link;
   return {
     load: () => ({ pooled: false, pool: link?.client.load?.() }),
-    ...(siblingsOf(jobStore, context) ?? { ...partsOf(jobStore), ...workerSupportOf(jobStore) }),
-    transactions: new CallersTransactions(jobStore, link, context.handlerTransactions),
+    ...(siblingsOf(jobStore, context) ?? {
+      ...partsOf(jobStore),
+      ...workerSupportOf(jobStore, context.events.logger),
+    }),
+    transactions: new CallersTransactions(jobStore, context.events.logger, link, context.handlerTransactions),
     disconnect: async () => connection?.disconnect?.(),
   };
 }

@@ -8,6 +8,7 @@ import type { PostgresStoreOptions } from '../stores/postgres/options.js';
 import type { DefaultAmbient } from '../jobs/transaction-types.js';
 import type { HandlerTransactionSource } from '../stores/postgres/clients/client.js';
 import type { Duration } from '../support/input/values.js';
+import type { RatchetWarningCode } from '../support/warnings/catalogue.js';
 import type { WithStrings } from '../support/input/with-strings.js';
 import type { Backoff } from '../jobs/backoff.js';
 import type { EncryptionOptions } from '../encryption/encryption-options.js';
@@ -581,6 +582,11 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
    * @defaultValue `redactSecrets`
    */
   redact?: Redact | undefined;
+  /**
+   * The codes of the warnings that are not logged. Each warning ends with its code. See docs/warnings.md.
+   * @defaultValue `[]`
+   */
+  silenceWarnings?: readonly RatchetWarningCode[] | undefined;
   /** Settings for recurring schedules. */
   recurring?:
     | {

@@ -6,6 +6,7 @@
 import type { FactoryProvider, Provider } from '@nestjs/common';
 import { DiscoveryService, ExternalContextCreator, ModulesContainer } from '@nestjs/core';
 import { BrokerCoordinator } from '../cluster/brokers/broker-coordinator.js';
+import { BroadcastCoordinator } from '../cluster/coordinators/broadcast-coordinator.js';
 import { LaneWatch } from '../cluster/lane-watch.js';
 import { ClusterMessages } from '../cluster/cluster-messages.js';
 import { healthToEvents } from '../cluster/coordinators/connection-health.js';
@@ -91,10 +92,12 @@ export function engineProviders(ports: RatchetPorts, core: unknown): Provider[] 
   return [
     factoryProvider(
       RESOLVED_OPTIONS,
-      [RATCHET_OPTIONS, ModulesContainer, InstanceRoute],
-      (raw: RatchetOptions, modules, { name }) => {
+      [RATCHET_OPTIONS, ModulesContainer, InstanceRoute, EngineEvents],
+      (raw: RatchetOptions, modules, { name }, { logger }) => {
         guardModuleGraph(modules, core);
-        return namingInstance(name, () => resolveOptions(raw, Boolean(ports.jobStore), name));
+        const options = namingInstance(name, () => resolveOptions(raw, Boolean(ports.jobStore), name));
+        logger.silence(options.silenceWarnings);
+        return options;
       },
     ),
     ...portProviders(ports),
@@ -166,6 +169,7 @@ function eventProviders(): Provider[] {
       ClusterMessages,
       ['coordinator', 'nodeId', 'options', 'events'],
       ({ coordinator, nodeId, options, events }) => {
+        if (coordinator instanceof BroadcastCoordinator) coordinator.logThrough(events.logger);
         if (coordinator instanceof BrokerCoordinator) {
           const { schema, engine } = options;
           coordinator.serve({
@@ -232,8 +236,10 @@ export function handlersProvider(): FactoryProvider {
       RESOLVED_OPTIONS,
       InstanceRoute,
       InstanceDirectory,
+      EngineEvents,
     ],
-    (discovery, creator, modules, options: ResolvedOptions, route, directory) => {
+    (discovery, creator, modules, options: ResolvedOptions, route, directory, events) => {
+      const logger = events.logger.named('RatchetHandlers');
       const { enhancers: wanted, recurringTimeZone: timeZone, engine, adoptCron } = options;
       const defaults = {
         timeZone,
@@ -243,7 +249,9 @@ export function handlersProvider(): FactoryProvider {
       };
       // If guards and interceptors are both off, handlers are called directly, without Nest's context creator.
       const enhancers =
-        wanted.guards || wanted.interceptors ? new HandlerEnhancers(creator, modules, wanted) : undefined;
+        wanted.guards || wanted.interceptors
+          ? new HandlerEnhancers(creator, modules, wanted, logger)
+          : undefined;
       if (adoptCron) directory.adoptCron(route.name);
       const { builtInHandlers } = directory.entry(route.name);
       const explorer = new JobExplorer(
@@ -253,6 +261,7 @@ export function handlersProvider(): FactoryProvider {
         defaults,
         route,
         builtInHandlers,
+        logger,
       );
       const check = adoptCron ? () => refuseLocalCron(modules) : undefined;
       return new DiscoveredHandlers(explorer, check, options.overrides.jobs.replacedLanes);
@@ -265,33 +274,37 @@ export function handlersProvider(): FactoryProvider {
  * jobs, and wait for results.
  */
 function enqueueProviders(): Provider[] {
-  // The logger gets the name of the instance only if a factory creates it.
-  const logger = () => loggerOf('RatchetIntake');
   return [
     providerWithServices(
       LaneWatch,
-      ['store', 'options', 'handlers', 'clock'],
-      ({ store, options, ...rest }) =>
-        new LaneWatch({ ...rest, store: store.nodes, settings: options.engine, logger: logger() }),
+      ['store', 'options', 'handlers', 'clock', 'events'],
+      ({ store, options, events, ...rest }) =>
+        new LaneWatch({
+          ...rest,
+          store: store.nodes,
+          settings: options.engine,
+          logger: events.logger.named('RatchetIntake', rest.clock),
+        }),
     ),
     providerWithServices(
       Intake,
       [...INTAKE_SERVICES, 'lanes', 'spool'],
-      (given) =>
-        new Intake({ ...intakeOptions(given), lanes: given.lanes, spool: given.spool, logger: logger() }),
+      (given) => new Intake({ ...intakeOptions(given), lanes: given.lanes, spool: given.spool }),
     ),
     providerWithServices(FeatureActivator, FEATURE_SERVICES, featureActivator),
     providerWithServices(
       JobMaker,
-      ['options', 'handlers', 'store', 'features', 'route'],
+      ['options', 'handlers', 'store', 'features', 'route', 'events'],
       ({
         options: { engine, idempotencyExpiryMs, strictIdempotencyKeys, overrides },
         handlers,
         store,
         features,
         route,
+        events,
       }) =>
         new JobMaker({
+          logger: events.logger.named('RatchetTenants'),
           route,
           payloadBytes: engine.limits.payloadBytes,
           idempotencyExpiryMs,
@@ -314,7 +327,7 @@ function enqueueProviders(): Provider[] {
           store: store.jobs,
           settings: options.engine,
           onFirstWait: () => boot.end(),
-          stalls: new StalledWaits((id) => explain(reasons, id), loggerOf('RatchetResults')),
+          stalls: new StalledWaits((id) => explain(reasons, id), rest.events.logger.named('RatchetResults')),
         }),
     ),
     providerWithServices(ReasonStore, ['store', 'buckets', 'options'], (given) => {
@@ -351,7 +364,12 @@ function enqueueProviders(): Provider[] {
         // A node reports its encryption with its heartbeats, so `diagnose` asks only a process without a node directly.
         new JobScheduler({
           ...rest,
-          store: new DefinitionTags(store.jobs, handlers, options.engine.context?.tenant).inRecords(),
+          store: new DefinitionTags(
+            store.jobs,
+            handlers,
+            rest.events.logger,
+            options.engine.context?.tenant,
+          ).inRecords(),
           keyFilter: mayHaveTenants(options)
             ? new KeyFilter(
                 store.jobs,
@@ -379,7 +397,7 @@ function enqueueProviders(): Provider[] {
       RatchetLimits,
       [LimitStore, ClusterMessages, HandlerRegistry, EngineEvents, Intake, JobMaker],
       (store, messages, handlers, events, intake, maker) =>
-        new RatchetLimits({ store, messages, handlers, events, intake, maker }),
+        new RatchetLimits({ store, messages, handlers, events, intake, maker, logger: events.logger }),
     ),
     factoryProvider(
       ChildIntake,
@@ -391,11 +409,18 @@ function enqueueProviders(): Provider[] {
 
 // Each of the following lists names the dependencies of one service. A function further down builds or configures that
 // service. The test kit reuses the lists and the functions to build its own versions of these services.
-const FEATURE_SERVICES = ['store', 'options', 'handlers', 'messages'] as const;
+const FEATURE_SERVICES = ['events', 'store', 'options', 'handlers', 'messages'] as const;
 export const INTAKE_SERVICES = ['store', 'options', 'messages', 'events'] as const;
 export const RESULT_SERVICES = ['store', 'options', 'clock', 'events', 'messages', 'handlers'] as const;
 export const STEP_SERVICES = ['store', 'intake', 'maker', 'messages', 'events'] as const;
-export const STATISTICS_SERVICES = ['options', 'statisticsStore', 'store', 'handlers', 'route'] as const;
+export const STATISTICS_SERVICES = [
+  'options',
+  'statisticsStore',
+  'store',
+  'handlers',
+  'route',
+  'events',
+] as const;
 export const RECURRING_SERVICES = [
   'store',
   'schedules',
@@ -423,7 +448,7 @@ function featureActivator({
     connectsLazily: options.migrations === 'off',
     // The activation waits for a real database, so it uses real time instead of the replaceable clock.
     clock: realTime,
-    logger: loggerOf('RatchetFeatures'),
+    logger: rest.events.logger.named('RatchetFeatures'),
   });
 }
 
@@ -464,11 +489,11 @@ function mayHaveTenants({ engine, mayLackKeys, encryption }: Services<['options'
 }
 
 export function ratchetStatistics(
-  { statisticsStore, store, handlers, route, options }: Services<typeof STATISTICS_SERVICES>,
+  { statisticsStore, store, handlers, route, options, events }: Services<typeof STATISTICS_SERVICES>,
   clock: Clock,
 ): RatchetStatistics {
   return new RatchetStatistics(
-    new DefinitionTags(store.jobs, handlers, options.engine.context?.tenant).inStatistics(
+    new DefinitionTags(store.jobs, handlers, events.logger, options.engine.context?.tenant).inStatistics(
       mayHaveTenants(options) ? withScopedKeys(statisticsStore) : statisticsStore,
     ),
     clock,
@@ -482,7 +507,11 @@ export function stepParts(
   steps: StepStore | undefined,
 ): StepParts | null {
   return steps && waitGraph
-    ? new StepParts({ ...rest, store: steps, jobs, waitGraph }, rest.messages, tenantNodesCheck(reasons))
+    ? new StepParts(
+        { ...rest, store: steps, jobs, waitGraph },
+        rest.messages,
+        tenantNodesCheck(reasons, rest.events.logger),
+      )
     : null;
 }
 
@@ -554,7 +583,12 @@ function operatorProvider(): Provider {
         limits,
         redact: options.redact,
         examination: options.encryption || options.mayLackKeys ? store.reasons?.examination : undefined,
-        store: new DefinitionTags(store.jobs, handlers, options.engine.context?.tenant).inRecords(),
+        store: new DefinitionTags(
+          store.jobs,
+          handlers,
+          rest.events.logger,
+          options.engine.context?.tenant,
+        ).inRecords(),
         steps: store.steps,
         reasons: store.reasons,
         log: store.actions,

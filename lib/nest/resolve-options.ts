@@ -12,7 +12,7 @@ import { describeError } from '../errors/describe-error.js';
 import { InvalidTimeZoneError } from '../errors/recurring-errors.js';
 import { showValue, nearest, wrongValue } from '../errors/wording.js';
 import { OptionSection } from '../support/input/option-section.js';
-import { accept, type InputRefusal, isPlainObject, readInput } from '../support/input/reader.js';
+import { accept, type Input, type InputRefusal, isPlainObject, readInput } from '../support/input/reader.js';
 import { zoneName } from '../support/input/zone-name.js';
 import { readBackoff } from '../jobs/backoff.js';
 import type { JobContextOptions, JobErrorHook } from '../jobs/job-hooks.js';
@@ -22,6 +22,7 @@ import { type Redact, redactSecrets } from '../support/logging/redact-secrets.js
 import type { Store } from '../store/store.js';
 import { readDatabase } from '../stores/postgres/database-choice.js';
 import { PostgresStore } from '../stores/postgres/lazy-store.js';
+import { type RatchetWarningCode, WARNINGS } from '../support/warnings/catalogue.js';
 import { DEFAULTS, type Defaults, type DefaultsVersion, VERSIONED_DEFAULTS } from '../settings/defaults.js';
 import { JobOverrides } from '../settings/job-overrides.js';
 import { readScheduleOverrides, type ScheduleOverrides } from '../schedules/schedule-overrides.js';
@@ -57,6 +58,7 @@ export interface ResolvedOptions {
     readonly instance: string | undefined;
   };
   readonly redact: Redact;
+  readonly silenceWarnings: readonly RatchetWarningCode[];
   readonly encryption?: EncryptionSettings;
   readonly archive?: ArchiveSettings;
   /** Set for the command line, which can show an encrypted database without its keys. See `WITHOUT_KEYS`. */
@@ -245,6 +247,7 @@ function read(reader: OptionSection, hasJobStore: boolean, instance: string): Re
     ),
     enhancers: reader.section('enhancers', readEnhancers),
     redact: reader.get('redact', readRedact) ?? redactSecrets,
+    silenceWarnings: reader.get('silenceWarnings', readWarningCodes) ?? [],
     recurringTimeZone: recurring.timeZone,
     adoptCron: reader.flag('adoptCron', DEFAULTS.adoptCron),
     drainFirst: reader.flag('drainFirst', defaults.drainFirst || reader.has('handlerTransactions')),
@@ -255,6 +258,17 @@ function read(reader: OptionSection, hasJobStore: boolean, instance: string): Re
     transaction: reader.get('transaction', readTransaction),
     handlerTransactions: readHandlerTransactions(reader),
   };
+}
+
+function readWarningCodes(input: Input): RatchetWarningCode[] {
+  const codes = Object.keys(WARNINGS);
+  const given = accept.when(Array.isArray, "an array of codes, such as ['POOLER']")(input) as unknown[];
+  return Array.from(given, (code, index) => {
+    if (codes.includes(code as string)) return code as RatchetWarningCode;
+    const near = nearest(code, codes);
+    const hint = near ? `Did you mean '${near}'?` : 'See node_modules/nestjs-ratchet/docs/warnings.md.';
+    return input.item(index, code).refuse(`the code of a warning. ${hint}`);
+  });
 }
 
 function readDefaults(reader: OptionSection): Defaults {

@@ -9,7 +9,7 @@ import { Restorer } from '../client/spool/restorer.js';
 import { SpareEntries } from '../client/spool/spare-entries.js';
 import { InvalidOptionError } from '../errors/boot-errors.js';
 import type { StoreConnection } from '../store/store.js';
-import { loggerOf } from '../support/logging/line-logger.js';
+import { EngineEvents } from '../events/engine-events.js';
 import type { InstanceEntry } from './instances/instance-directory.js';
 import { ENCRYPTED_STORE, RESOLVED_OPTIONS } from './ports.js';
 import type { ResolvedOptions } from './resolve-options.js';
@@ -46,17 +46,12 @@ export class SpareLink implements OnModuleInit {
       const problem = `must name another instance that has no spool.instance of its own, but the instance "${main.name}" names "${spare.name}".`;
       throw new InvalidOptionError([{ option: 'spool.instance', problem }]);
     }
-    if (spare.get<StoreConnection>(ENCRYPTED_STORE).name === 'memory') {
-      loggerOf('RatchetSpool').warn(
-        `The spool is the instance "${spare.name}", which uses the memory store. Spooled jobs are lost when this process ends.`,
-      );
-    }
+    const logger = main.get(EngineEvents).logger.named('RatchetSpool');
+    if (spare.get<StoreConnection>(ENCRYPTED_STORE).name === 'memory')
+      logger.warn('SPOOL_IN_MEMORY', { instance: spare.name });
     const { worker, serveLanes } = spare.get<ResolvedOptions>(RESOLVED_OPTIONS).engine;
-    if (worker === true && serveLanes?.includes('spool') === false) {
-      loggerOf('RatchetSpool').warn(
-        `The option serveLanes of the instance "${spare.name}" lacks the lane "spool", so this process does not move spooled jobs. Add the lane, unless another process serves it.`,
-      );
-    }
+    if (worker === true && serveLanes?.includes('spool') === false)
+      logger.warn('SPOOL_LANE_UNSERVED', { instance: spare.name });
     spare.get(Intake).closeAfter(main.get(Intake));
   }
 }

@@ -7,7 +7,6 @@ import { EntryCipher } from '../encryption/entry-cipher.js';
 import { describeError } from '../errors/describe-error.js';
 import { InvalidOptionError } from '../errors/boot-errors.js';
 import { InstanceRoute } from '../jobs/instance-route.js';
-import { loggerOf } from '../support/logging/line-logger.js';
 import { awaitWork } from './await-work.js';
 import { InstanceDirectory, type InstanceEntry } from './instances/instance-directory.js';
 import { factoryProvider, RESOLVED_OPTIONS, type Token } from './ports.js';
@@ -47,7 +46,7 @@ export function spoolProviders(): Provider[] {
           store: store.jobs,
           cipher,
           events,
-          logger: loggerOf('RatchetSpool'),
+          logger: events.logger.named('RatchetSpool'),
         });
       },
     ),
@@ -67,7 +66,7 @@ export function spoolProviders(): Provider[] {
           ...rest,
           instance: route.name,
           cipher: new EntryCipher(options.encryption, keys),
-          logger: loggerOf('RatchetSpool'),
+          logger: rest.events.logger.named('RatchetSpool'),
         }),
     ),
   ];

@@ -69,7 +69,7 @@ export function storeProviders(ports: RatchetPorts): Provider[] {
       ],
       storeContext,
     ),
-    factoryProvider(BackgroundOpen, [RESOLVED_OPTIONS, InstanceDirectory], backgroundOpen),
+    factoryProvider(BackgroundOpen, [RESOLVED_OPTIONS, InstanceDirectory, EngineEvents], backgroundOpen),
     factoryProvider(
       CONNECTION,
       [BackgroundOpen, RESOLVED_OPTIONS, STORE_CONTEXT, InstanceDirectory],
@@ -101,9 +101,15 @@ export function storeProviders(ports: RatchetPorts): Provider[] {
  * With `migrations: 'off'`, the boot must not depend on the database. But one of several instances must not use its
  * tables before `exclusiveStore` has checked them. So such an instance opens its store in the background too.
  */
-function backgroundOpen(options: ResolvedOptions, { entries }: InstanceDirectory): BackgroundOpen | null {
+function backgroundOpen(
+  options: ResolvedOptions,
+  { entries }: InstanceDirectory,
+  { logger }: EngineEvents,
+): BackgroundOpen | null {
   const checksLate = options.migrations === 'off' && entries.length > 1;
-  return checksLate || options.startup.onDatabaseDown === 'continue' ? new BackgroundOpen(options) : null;
+  return checksLate || options.startup.onDatabaseDown === 'continue'
+    ? new BackgroundOpen(options, logger.named('RatchetStore'))
+    : null;
 }
 
 /** Wraps the factory of a connection, so that `BackgroundOpen` guards the connection if the app has one. */

@@ -15,7 +15,6 @@ import type { NodeView } from '../store/nodes/membership.js';
 import type { StoreConnection } from '../store/store.js';
 import { PostgresStore } from '../stores/postgres/lazy-store.js';
 import { defined } from '../support/collections/defined.js';
-import { loggerOf } from '../support/logging/line-logger.js';
 import { realTime } from '../support/timing/clock.js';
 import { Executor } from '../worker/execution/execution.js';
 import { HandlerTransactions } from '../worker/execution/handler-transactions.js';
@@ -159,7 +158,7 @@ function workerParts(services: WorkerServices, ports: RatchetPorts): WorkerParts
     groupMembers: services.route.groupMembers,
     drainsFirst: options.drainFirst,
     resources: resources.filter((resource) => resource !== undefined),
-    createBeater: () => createBeater(store, clock, settings.heartbeat.stallMs),
+    createBeater: () => createBeater(store, clock, settings.heartbeat.stallMs, events.logger),
     createExecutor: (holdLimit, breakers) =>
       new Executor({
         settings,
@@ -195,7 +194,8 @@ function lateStoreOf({ background, options, keys, features }: WorkerServices): L
 }
 
 function ratchetRuntime(parts: WorkerParts): RatchetRuntime {
-  if (parts.settings.worker) parts.boot.expectInit(parts.clock, parts.events, loggerOf('RatchetRuntime'));
+  if (parts.settings.worker)
+    parts.boot.expectInit(parts.clock, parts.events, parts.events.logger.named('RatchetRuntime'));
   return new RatchetRuntime(parts);
 }
 

@@ -142,7 +142,7 @@ export class DueRound {
 
   constructor(parts: DueRoundParts) {
     this.#parts = parts;
-    this.#missed = createMissedCounter(parts.clock, parts.logger);
+    this.#missed = createMissedCounter(parts.logger);
     this.#refused = createRefusedCounter(parts.clock, parts.logger);
     this.#counts = new LongCounts({ ...parts, onEnded: parts.requestRound });
   }

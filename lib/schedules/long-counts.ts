@@ -4,8 +4,7 @@
  * other schedules.
  */
 import { setImmediate as nextTick } from 'node:timers/promises';
-import { showValue } from '../errors/wording.js';
-import type { LineLogger } from '../support/logging/line-logger.js';
+import type { EngineLogger } from '../support/logging/engine-logger.js';
 import type { DueAnswer, DueSchedule } from '../store/schedules/schedule-store.js';
 import { type Clock, within } from '../support/timing/clock.js';
 import type { DueTimes, FiringPlanner } from './occurrence-planner.js';
@@ -26,7 +25,7 @@ const WARN_AFTER_MS = 5_000;
 
 export interface LongCountsParts {
   readonly clock: Clock;
-  readonly logger: Pick<LineLogger, 'warn'>;
+  readonly logger: EngineLogger;
   readonly planner: Pick<FiringPlanner, 'count'>;
   /** Stops counting the due runs of all schedules. */
   readonly signal: AbortSignal;
@@ -204,11 +203,11 @@ export class LongCounts {
 
   #warnSlow(id: string, { nextAt }: LongCount, { controller }: Run): void {
     if (controller.signal.aborted) return;
-    this.#parts.logger.warn(
-      `The recurring schedule ${showValue(id)} has missed so many occurrences since ${nextAt.toISOString()} that ` +
-        `counting them has already taken ${WARN_AFTER_MS / 1_000} s. The schedule will run when the count is done. ` +
-        'To drop the missed occurrences instead, pause the schedule and then resume it.',
-    );
+    this.#parts.logger.warn('SCHEDULE_COUNT_SLOW', {
+      schedule: id,
+      since: nextAt.toISOString(),
+      seconds: WARN_AFTER_MS / 1_000,
+    });
   }
 }
 

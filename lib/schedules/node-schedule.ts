@@ -6,7 +6,7 @@ import type { AbortKind } from '../errors/execution-errors.js';
 import { showValue } from '../errors/wording.js';
 import { SCHEDULE_ATTRIBUTES } from '../jobs/job-attributes.js';
 import { type AnnotatedSchedule, type Recurrence, recurrenceMetadata } from '../jobs/recurrence.js';
-import type { LineLogger } from '../support/logging/line-logger.js';
+import type { EngineLogger } from '../support/logging/engine-logger.js';
 import { redactErrorText } from '../support/logging/redact-error.js';
 import type { EngineEvents } from '../events/engine-events.js';
 import type { ClaimedJob, Settlement } from '../store/queue/exchange.js';
@@ -33,7 +33,7 @@ const STUCK = { skips: 3, ms: 60_000 };
 
 export interface NodeScheduleParts {
   readonly events: EngineEvents;
-  readonly logger: LineLogger;
+  readonly logger: EngineLogger;
   readonly run: (job: ClaimedJob) => NodeRun;
   /** Called when a run has ended and no queued occurrence is waiting to follow it. */
   readonly onEnded: () => void;
@@ -55,7 +55,6 @@ export class NodeSchedule {
   #previous: Date | undefined;
   #lastSucceeded: Date | undefined;
   #skipsInRow = 0;
-  #hasWarned = false;
 
   constructor(
     readonly annotated: AnnotatedSchedule,
@@ -77,12 +76,8 @@ export class NodeSchedule {
       this.parts.events.emit('schedule_skipped', { scheduleId: id, scheduledFor: occurrence.at, reason });
       this.#skipsInRow += 1;
       const isLong = Number(occurrence.at) - Number(this.#previous) >= STUCK.ms;
-      if (this.#skipsInRow < STUCK.skips || !isLong || this.#hasWarned) return;
-      this.#hasWarned = true;
-      this.parts.logger.warn(
-        `The schedule ${showValue(id)} (scope 'node') has skipped ${this.#skipsInRow} runs in a row, because an earlier run has not ended. ` +
-          'If the method hangs, restart this process, set a timeout, and make the method stop when ctx.signal is aborted.',
-      );
+      if (this.#skipsInRow >= STUCK.skips && isLong)
+        this.parts.logger.warn('SCHEDULE_RUN_STUCK', { schedule: id, count: this.#skipsInRow });
     }
   }
 

@@ -5,7 +5,6 @@
 import type { AnnotatedSchedule } from '../jobs/recurrence.js';
 import type { NodeRef } from '../store/nodes/membership.js';
 import type { NodeRegistry } from '../store/nodes/node-registry.js';
-import { redactedMessage } from '../support/logging/redact-error.js';
 import { Alarm, inOwnContext, realTime } from '../support/timing/clock.js';
 import { ScheduleRegistration, type ScheduleRegistrationParts, shownIds } from './schedule-registration.js';
 
@@ -22,7 +21,6 @@ export class PostponedSchedules {
   // The key comes from a real KMS, so the retries use real time instead of the replaceable clock.
   readonly #alarm = new Alarm(realTime, { background: true });
   #node: NodeRef | undefined;
-  #hasWarned = false;
 
   /** @param onRegistered - Called after a schedule may have been written. */
   constructor(
@@ -33,10 +31,7 @@ export class PostponedSchedules {
   add(ids: ReadonlySet<string>): void {
     if (ids.size === 0) return;
     for (const id of ids) this.#ids.add(id);
-    this.parts.logger.warn(
-      `These @Recurring schedules cannot be registered yet, because a data key is unavailable: ${shownIds([...ids])}. ` +
-        'New schedules and changes take effect when the key is back.',
-    );
+    this.parts.logger.warn('SCHEDULES_POSTPONED', { ids: shownIds([...ids]) });
     this.#planRetry();
   }
 
@@ -60,12 +55,8 @@ export class PostponedSchedules {
     try {
       await this.#register();
     } catch (error) {
-      if (this.#node && !this.#hasWarned)
-        this.parts.logger.warn(
-          `The @Recurring schedules ${shownIds([...this.#ids])} could not be registered. ` +
-            `Ratchet keeps trying. Error: ${redactedMessage(error)}`,
-        );
-      this.#hasWarned = true;
+      if (this.#node)
+        this.parts.logger.warn('SCHEDULES_NOT_REGISTERED', { ids: shownIds([...this.#ids]), error });
     }
     this.#planRetry();
   }

@@ -6,7 +6,7 @@
 import type { ClusterMessages } from '../cluster/cluster-messages.js';
 import type { FeatureGate } from '../jobs/features.js';
 import { rankOf } from '../jobs/priority.js';
-import type { LineLogger } from '../support/logging/line-logger.js';
+import type { EngineLogger } from '../support/logging/engine-logger.js';
 import type { DebugPoints, EngineEvents } from '../events/engine-events.js';
 import type { FaultLog } from '../store/faults/fault-log.js';
 import type { LockStore } from '../store/locks/lock-store.js';
@@ -21,7 +21,7 @@ export interface RecurringParts {
   readonly clock: Clock;
   readonly events: EngineEvents;
   readonly debug: DebugPoints;
-  readonly logger: LineLogger;
+  readonly logger: EngineLogger;
   readonly faults: Pick<FaultLog, 'failed' | 'worked'>;
   /** Undefined if the store cannot have nodes of an older release. */
   readonly features?: FeatureGate | undefined;

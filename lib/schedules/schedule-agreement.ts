@@ -10,7 +10,6 @@ import type { NodeRef, NodeView } from '../store/nodes/membership.js';
 import type { NodeRegistry } from '../store/nodes/node-registry.js';
 import type { ScheduleRow } from '../store/schedules/schedule-store.js';
 import { within } from '../support/timing/clock.js';
-import { withRunbook } from '../store/findings/finding.js';
 import { notifyScheduleDue, type RecurringParts } from './recurring-parts.js';
 import { isComparable, resumingWrite, type ScheduleRegistrationParts } from './schedule-registration.js';
 import { suspending, warnOfRunsLeftOut } from './schedule-suspension.js';
@@ -210,7 +209,7 @@ export class ScheduleAgreement {
     const timings = new Set(votes.map(({ settings }) => describeTiming(settings)));
     const key = [describeTiming(row), ...[...timings].sort()].join();
     if (sentence && this.#warned.get(row.id) !== key)
-      this.parts.logger.warn(withRunbook('schedule_disputed', `${sentence} ${AGREE_ON_SCHEDULE}`));
+      this.parts.logger.warn('SCHEDULE_DISPUTED', { sentence, fix: AGREE_ON_SCHEDULE });
     this.#warned.set(row.id, key);
   }
 

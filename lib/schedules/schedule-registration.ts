@@ -16,7 +16,7 @@ import {
   NO_EXPRESSION,
   type ScheduleSpec,
 } from '../jobs/recurrence.js';
-import type { LineLogger } from '../support/logging/line-logger.js';
+import type { EngineLogger } from '../support/logging/engine-logger.js';
 import type { EngineEvents } from '../events/engine-events.js';
 import type { ScheduleRow, ScheduleStore, ScheduleWrite } from '../store/schedules/schedule-store.js';
 import { missedRanges, occurrencesToKeep } from './occurrence-planner.js';
@@ -38,7 +38,7 @@ export interface ScheduleRegistrationParts {
   readonly store: ScheduleStore;
   readonly rules: RuleCache;
   readonly events: EngineEvents;
-  readonly logger: LineLogger;
+  readonly logger: EngineLogger;
   readonly features?: FeatureGate | undefined;
   /** The ids of the schedules that must not be switched off here. See `ScheduleAgreement.yielded`. */
   readonly yielded?: ReadonlySet<string>;
@@ -141,11 +141,7 @@ export class ScheduleRegistration {
     const first = rule.next(removedAt, anchor);
     if (!first) return;
     const { count, newest } = await occurrencesUntil(rule, first, now, anchor, occurrencesToKeep('skip'));
-    logger.warn(
-      `The recurring schedule ${showValue(id, 200)} is back, and has missed ${counted(count, 'run')}. It was removed at ` +
-        `${removedAt.toISOString()}, because no running node declared it. That removal also canceled its queued runs. ` +
-        'If another service uses the same schema, give each service its own schema, or raise recurring.convergence in all services.',
-    );
+    logger.warn('SCHEDULE_RETURNED', { schedule: id, count, removedAt: removedAt.toISOString() });
     const through = newest.at(-1);
     if (!through) return;
     const missed = missedRanges(first, newest, count);
@@ -200,13 +196,7 @@ export class ScheduleRegistration {
     }
     for (const schedule of created) {
       const old = others.find((row) => looksRenamed(row, schedule));
-      if (!old) continue;
-      logger.warn(
-        `The new recurring schedule ${showValue(schedule.spec.id)} has the same method name and times as ` +
-          `${showValue(old.id)}, which this node does not declare. If the class was renamed or minified, ` +
-          'both schedules run until no node declares the old one. ' +
-          `To continue the old schedule instead, set id: ${showValue(old.id)} in the @Recurring decorator.`,
-      );
+      if (old) logger.warn('SCHEDULE_RENAMED', { id: schedule.spec.id, oldId: old.id });
     }
   }
 }
@@ -286,16 +276,13 @@ export function resumingWrite(
 
 /** Warns if a pause or a change has replaced an overdue time with `nextAt`, because no misfire policy applies then. */
 export function warnOfDroppedRuns(
-  logger: LineLogger,
+  logger: EngineLogger,
   row: ScheduleRow | undefined,
   nextAt: ScheduleWrite['nextAt'],
   now: Date,
 ): void {
   if (!row?.nextAt || row.nextAt > now || nextAt === 'keep' || (nextAt && nextAt <= now)) return;
-  logger.warn(
-    `The recurring schedule ${showValue(row.id, 200)} was paused or got new times, so its overdue runs since ` +
-      `${row.nextAt.toISOString()} are dropped. To run the schedule once, call trigger().`,
-  );
+  logger.warn('SCHEDULE_RUNS_DROPPED', { id: row.id, since: row.nextAt.toISOString() });
 }
 
 function datesOf({ from, until }: ScheduleSpec): unknown {
@@ -341,7 +328,7 @@ export interface ScheduleSweepParts {
   readonly convergenceMs: number;
   /** How long occurrences are kept, in milliseconds. This is the retention time of the job history. */
   readonly historyMs: number;
-  readonly logger: Pick<LineLogger, 'warn'>;
+  readonly logger: EngineLogger;
 }
 
 /**
@@ -356,11 +343,8 @@ export class ScheduleSweep {
     const { store, convergenceMs, logger } = this.parts;
     const removed = await store.sweep(convergenceMs);
     if (removed.length === 0) return;
-    logger.warn(
-      `Removed ${counted(removed.length, 'recurring schedule')} that no node has declared with @Recurring for ` +
-        `${Math.round(convergenceMs / 1_000)} s: ${shownIds(removed)}. ` +
-        `${removed.length === 1 ? 'Its' : 'Their'} waiting jobs were canceled.`,
-    );
+    const [seconds, their] = [Math.round(convergenceMs / 1_000), removed.length === 1 ? 'Its' : 'Their'];
+    logger.warn('SCHEDULES_REMOVED', { count: removed.length, seconds, ids: shownIds(removed), their });
   }
 
   async forget(signal?: AbortSignal): Promise<void> {

@@ -8,6 +8,7 @@ import { withTenant } from '../jobs/job-extras.js';
 import type { PriorityRank } from '../jobs/priority.js';
 import type { JobTemplate } from '../jobs/recurrence.js';
 import type { LineLogger } from '../support/logging/line-logger.js';
+import type { EngineLogger } from '../support/logging/engine-logger.js';
 import { redactSecrets } from '../support/logging/redact-secrets.js';
 import { Throttle } from '../support/logging/throttle.js';
 import type {
@@ -106,7 +107,6 @@ export function missedCount({ missed }: Firing): number {
   return missed.reduce((sum, { count }) => sum + count, 0);
 }
 
-const MISSED_LINE_EVERY_MS = 10_000;
 const REFUSED_LINE_EVERY_MS = 60_000;
 /** The maximum number of schedule ids that a log line lists. Further schedules are only counted. */
 const MAX_LISTED_IDS = 5;
@@ -116,10 +116,8 @@ export class OccurrenceCounter {
   #count = 0;
   readonly #ids = new Set<string>();
 
-  constructor(
-    private readonly lines: Throttle,
-    private readonly log: (occurrences: string, schedules: string) => void,
-  ) {}
+  /** @param log - Returns false if it has held the line back. */
+  constructor(private readonly log: (occurrences: string, schedules: string) => boolean) {}
 
   note(id: string, count: number): void {
     if (count === 0) return;
@@ -132,25 +130,20 @@ export class OccurrenceCounter {
    * next line.
    */
   flush(): void {
-    if (this.#count === 0 || !this.lines.allows()) return;
+    if (this.#count === 0) return;
     const ids = [...this.#ids];
     const shown = ids.slice(0, MAX_LISTED_IDS).map((id) => showValue(id));
     const more = ids.length > MAX_LISTED_IDS ? `, and ${ids.length - MAX_LISTED_IDS} more` : '';
-    this.log(counted(this.#count, 'occurrence'), shown.join(', ') + more);
+    if (!this.log(counted(this.#count, 'occurrence'), shown.join(', ') + more)) return;
     this.#count = 0;
     this.#ids.clear();
   }
 }
 
 /** Returns a counter that warns about occurrences that were missed, because all nodes were down or frozen. */
-export function createMissedCounter(clock: Clock, logger: Pick<LineLogger, 'warn'>): OccurrenceCounter {
-  return new OccurrenceCounter(
-    new Throttle({ clock, gapMs: MISSED_LINE_EVERY_MS }),
-    (occurrences, schedules) =>
-      logger.warn(
-        `Recurring schedules missed ${occurrences}, because no node was able to fire the schedules in time (misfire). ` +
-          `The option misfire of each schedule decides whether a job runs in their place. Affected schedules: ${schedules}.`,
-      ),
+export function createMissedCounter(logger: EngineLogger): OccurrenceCounter {
+  return new OccurrenceCounter((occurrences, schedules) =>
+    logger.warn('SCHEDULES_MISSED', { occurrences, schedules }),
   );
 }
 
@@ -158,15 +151,16 @@ export function createMissedCounter(clock: Clock, logger: Pick<LineLogger, 'warn
  * Returns a counter that logs an error for occurrences whose priority is disabled, which is a configuration mistake.
  */
 export function createRefusedCounter(clock: Clock, logger: Pick<LineLogger, 'error'>): OccurrenceCounter {
-  return new OccurrenceCounter(
-    new Throttle({ clock, gapMs: REFUSED_LINE_EVERY_MS }),
-    (occurrences, schedules) =>
-      logger.error(
-        `No job was created for ${occurrences} of recurring schedules (PRIORITY_DISABLED), because every node that ` +
-          `serves the lane has disabled the schedule's priority. Affected schedules: ${schedules}. ` +
-          "Give that priority a bucket in the lane's buckets option, or give the schedule another priority.",
-      ),
-  );
+  const lines = new Throttle({ clock, gapMs: REFUSED_LINE_EVERY_MS });
+  return new OccurrenceCounter((occurrences, schedules) => {
+    if (!lines.allows()) return false;
+    logger.error(
+      `No job was created for ${occurrences} of recurring schedules (PRIORITY_DISABLED), because every node that ` +
+        `serves the lane has disabled the schedule's priority. Affected schedules: ${schedules}. ` +
+        "Give that priority a bucket in the lane's buckets option, or give the schedule another priority.",
+    );
+    return true;
+  });
 }
 
 const FAULT_BYTES = 2_000;

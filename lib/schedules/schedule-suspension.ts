@@ -5,9 +5,8 @@
  * A disabled row cannot keep `nextAt`, because the stores would fire it. The row needs no anchor, so the anchor holds
  * the negated due time. The sign tells a suspension from `enabled: false` in the code, which never catches up.
  */
-import { counted, showValue } from '../errors/wording.js';
 import type { ScheduleRow, ScheduleStore, ScheduleWrite } from '../store/schedules/schedule-store.js';
-import type { LineLogger } from '../support/logging/line-logger.js';
+import type { EngineLogger } from '../support/logging/engine-logger.js';
 import { occurrencesUntil } from './time/occurrences.js';
 import { anchorFor, MAX_EVERY_MS, type RuleCache } from './time/recurrence-rule.js';
 
@@ -36,7 +35,7 @@ export function droppingOverdue(row: ScheduleRow, now: Date, rules: RuleCache): 
 
 /** Warns if `write` has ended a suspension without leaving the overdue runs to `misfire`. */
 export async function warnOfRunsLeftOut(
-  { logger, rules, store }: { logger: Pick<LineLogger, 'warn'>; rules: RuleCache; store: ScheduleStore },
+  { logger, rules, store }: { logger: EngineLogger; rules: RuleCache; store: ScheduleStore },
   row: ScheduleRow | undefined,
   { anchor, nextAt }: ScheduleWrite,
   now: Date,
@@ -49,9 +48,5 @@ export async function warnOfRunsLeftOut(
   const first = fired ? rules.of(old).next(fired.through, old.anchor) : old.nextAt;
   if (!first || first > now) return;
   const { count } = await occurrencesUntil(rules.of(old), first, now, old.anchor, 1);
-  logger.warn(
-    `The recurring schedule ${showValue(old.id, 200)} has left out ${counted(count, 'run')} since ` +
-      `${first.toISOString()}, because no live node enabled it. The option misfire only applies if a node enables ` +
-      'the same times again within recurring.convergence. To run the schedule once, call trigger().',
-  );
+  logger.warn('SCHEDULE_RUNS_LEFT_OUT', { schedule: old.id, count, since: first.toISOString() });
 }

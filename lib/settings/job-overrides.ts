@@ -59,8 +59,6 @@ export class JobOverrides {
   readonly isEmpty: boolean;
   /** By job name, the lanes from the app's code that `apply` has replaced. */
   readonly replacedLanes = new Map<string, Set<string>>();
-  /** By job name, the priority from the app's code that `apply` has replaced. */
-  readonly replacedPriorities = new Map<string, JobPriority>();
   readonly #applied = new WeakMap<JobDefinition, JobDefinition>();
 
   /** The maps hold only the names and the settings that have a value. */
@@ -119,7 +117,6 @@ export class JobOverrides {
       limits: this.#limitsOf(definition),
     }) as Partial<JobDefinition>;
     if (job?.lane) this.replacedLanes.set(name, new Set(this.replacedLanes.get(name)).add(definition.lane));
-    if (job?.priority) this.replacedPriorities.set(name, definition.priority);
     return unlessEmpty(changes) ? Object.freeze({ ...definition, ...changes }) : definition;
   }
 

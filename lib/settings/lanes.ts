@@ -4,6 +4,7 @@
  */
 import { counted, nearest, showValue } from '../errors/wording.js';
 import type { OptionSection } from '../support/input/option-section.js';
+import type { EngineLogger } from '../support/logging/engine-logger.js';
 import { isPlainObject, textFault } from '../support/input/reader.js';
 import { parseInteger } from '../support/input/values.js';
 import { JOB_LIMITS } from '../jobs/job-rules.js';
@@ -242,45 +243,20 @@ export function servedOnlyLine(
 }
 
 /**
- * Returns a startup warning for each lane name that may be misspelled: a configured lane that no handler of this node
- * uses, or a handler's lane that is very similar to a configured lane.
+ * Warns of a handler's lane that is not configured, although a very similar name is. Nothing else would show that a
+ * misspelled lane has lost its settings.
  */
-export function laneNameWarnings(
+export function warnOfSimilarLanes(
   { lanes, serveLanes }: Settings,
   handlerLanes: readonly string[],
-): readonly string[] {
-  const named = [...new Set(handlerLanes)];
-  if (named.length === 0) return [];
-  if (serveLanes) return unusedLaneWarnings(serveLanes, named, () => 'serveLanes');
-  const configured = [...lanes.keys()];
-  const handlerLaneWarnings = named
-    .filter((lane) => lane !== 'default' && !lanes.has(lane))
-    .flatMap((lane) => {
-      const near = nearest(lane, configured);
-      // `near` is a configured lane with a similar name. If no handler uses `near`, `unusedLaneWarnings` already warns
-      // about the two names, so do not warn twice.
-      if (near === undefined || !named.includes(near)) return [];
-      return [
-        `A handler of this node uses the lane ${showValue(lane)}, which is not in the option lanes. ` +
-          `Did you mean ${showValue(near)}? The node still serves ${showValue(lane)}, with the default lane settings.`,
-      ];
-    });
-  return [...handlerLaneWarnings, ...unusedLaneWarnings(configured, named, (lane) => `lanes.${lane}`)];
-}
-
-function unusedLaneWarnings(
-  configured: readonly string[],
-  named: readonly string[],
-  optionOf: (lane: string) => string,
-): string[] {
-  return configured
-    .filter((lane) => lane !== 'default' && !named.includes(lane))
-    .map((lane) => {
-      const near = nearest(lane, named);
-      return (
-        `${optionOf(lane)}: No handler of this node uses the lane ${showValue(lane)}, so the name may be misspelled.` +
-        (near === undefined ? '' : ` Did you mean ${showValue(near)}?`) +
-        ` The node still runs jobs that are enqueued with the lane ${showValue(lane)}.`
-      );
-    });
+  logger: EngineLogger,
+): void {
+  const configured = serveLanes ?? [...lanes.keys()];
+  const [option, effect] = serveLanes
+    ? ['serveLanes', 'The node does not serve that lane.']
+    : ['lanes', 'The node serves that lane with the default settings.'];
+  for (const lane of new Set(handlerLanes)) {
+    const near = configured.includes(lane) ? undefined : nearest(lane, configured);
+    if (near !== undefined) logger.warn('LANE_NOT_CONFIGURED', { lane, option, near, effect });
+  }
 }

@@ -1,8 +1,7 @@
 /** Waits for the database when a store opens, as the option `startup` says. The stores call this from `open`. */
 import { describeError } from '../errors/describe-error.js';
 import { DatabaseUnavailableError, StoreClosedError } from '../errors/store-errors.js';
-import { loggerOf } from '../support/logging/line-logger.js';
-import { redactSecrets } from '../support/logging/redact-secrets.js';
+import type { EngineLogger } from '../support/logging/engine-logger.js';
 import { realTime } from '../support/timing/clock.js';
 import { retry, retryDelayMs, type RetryPace } from '../support/timing/retry.js';
 import { isOutage } from './faults/store-fault.js';
@@ -20,12 +19,12 @@ const RETRIES: RetryPace = { firstMs: 100, maxMs: 2_000, jitter: 0.5 };
  * starting.
  */
 export class StartUp {
-  readonly #logger = loggerOf('RatchetStore');
   readonly #stopped = new AbortController();
 
   constructor(
     private readonly migrator: { migrate(): Promise<unknown> },
     private readonly options: StartUpOptions,
+    private readonly logger: EngineLogger,
   ) {}
 
   stop(): void {
@@ -44,11 +43,7 @@ export class StartUp {
         if (this.options.onDatabaseDown === 'fail' || waited >= this.options.timeoutMs) {
           throw new DatabaseUnavailableError(waited, message, { cause: error });
         }
-        if (failures === 1)
-          this.#logger.warn(
-            'The database is not available yet. Ratchet keeps trying, and will start when it can connect. ' +
-              `The error was: ${redactSecrets(message)}`,
-          );
+        if (failures === 1) this.logger.warn('DATABASE_STARTING', { error });
         return retryDelayMs(RETRIES, failures);
       },
     });

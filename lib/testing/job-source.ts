@@ -35,6 +35,7 @@ import { OwnedBucket } from '../worker/buckets/owned-bucket.js';
 import type { SharedStore } from './shared-store.js';
 import type { Services } from '../nest/services.js';
 import { declaredScopes } from '../store/rules/keys.js';
+import { EngineLogger } from '../support/logging/engine-logger.js';
 
 /** The maximum number of running jobs to read when searching for jobs that an earlier process left running. */
 const MAX_RUNNING = 1_000;
@@ -43,7 +44,7 @@ const PAGE_SIZE = 500;
 /**
  * A logger that discards everything. Otherwise every test's application would log its schedules and clutter the output.
  */
-const SILENT = { log: () => {}, warn: () => {}, error: () => {} };
+const SILENT = new EngineLogger(undefined, {});
 
 export interface JobSourceParts extends Services<['schedules', 'events', 'handlers', 'nodeId']> {
   readonly store: Pick<StoreConnection, 'name' | 'jobs' | 'queue' | 'nodes' | 'limits' | 'testing'>;

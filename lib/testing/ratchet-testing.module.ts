@@ -236,10 +236,16 @@ function ownProviders(options: TestingOptionsInput): FactoryProvider[] {
   if (mockTransaction !== undefined) readOption(mockTransaction, 'mockTransaction', readMockTransaction);
   return [
     ...manualProviders(() => startMs),
-    factoryProvider(RESOLVED_OPTIONS, [ModulesContainer, Clock], (modules, clock) => {
-      guardModuleGraph(modules, RatchetTestingModule);
-      return resolveTestingOptions(options, clock);
-    }),
+    factoryProvider(
+      RESOLVED_OPTIONS,
+      [ModulesContainer, Clock, EngineEvents],
+      (modules, clock, { logger }) => {
+        guardModuleGraph(modules, RatchetTestingModule);
+        const resolved = resolveTestingOptions(options, clock);
+        logger.silence(resolved.silenceWarnings);
+        return resolved;
+      },
+    ),
     factoryProvider(NODE_ID, [], () => TESTING_NODE),
     factoryProvider(NodeIdentityProvider, [], () => new DefaultNodeIdentity(TESTING_NODE)),
     factoryProvider(StartupCoordinator, [], () => new LoneStartupCoordinator()),
@@ -262,8 +268,9 @@ function ownProviders(options: TestingOptionsInput): FactoryProvider[] {
     // the test asserts.
     factoryProvider(
       RatchetLimits,
-      [LimitStore, ClusterMessages, Intake, JobMaker],
-      (store, messages, intake, maker) => new RatchetLimits({ store, messages, intake, maker }),
+      [LimitStore, ClusterMessages, Intake, JobMaker, EngineEvents],
+      (store, messages, intake, maker, { logger }) =>
+        new RatchetLimits({ store, messages, intake, maker, logger }),
     ),
     // Statistics are cached for a few seconds, and that cache must expire by the tester's clock.
     providerWithServices(RatchetStatistics, [...STATISTICS_SERVICES, 'clock'], (given) =>

@@ -3,11 +3,9 @@
  * and undoes the effects of moving the clock, so that no test inherits times from the future. Only `manualRatchet` uses
  * it, because `RatchetTestingModule` has a private store.
  */
-import { showValue } from '../errors/wording.js';
 import { RuleCache } from '../schedules/time/recurrence-rule.js';
 import type { JobView } from '../store/jobs/job-control.js';
 import type { NodeRef } from '../store/nodes/membership.js';
-import { loggerOf } from '../support/logging/line-logger.js';
 import type { Traces } from './traces.js';
 import type { Services } from '../nest/services.js';
 
@@ -32,7 +30,6 @@ export interface SharedStoreParts extends Services<['store', 'schedules', 'handl
 }
 
 export class SharedStore {
-  readonly #logger = loggerOf('RatchetTester');
   readonly traces: Traces;
   /** The ids of the schedules that this application has created, changed or triggered. */
   readonly #usedSchedules = new Set<string>();
@@ -43,7 +40,6 @@ export class SharedStore {
    */
   #rewoundIds: readonly string[] = [];
   #holder: NodeRef | undefined;
-  #hasWarned = false;
   #startedAt = EARLIEST_DATE;
   #offsetMs = 0;
 
@@ -94,12 +90,7 @@ export class SharedStore {
     if (this.#rewoundIds.length === 0) return;
     this.#holder = await node();
     const other = await this.parts.store.testing?.holdSchedules?.(this.#holder, this.#rewoundIds);
-    if (!other || this.#hasWarned) return;
-    this.#hasWarned = true;
-    this.#logger.warn(
-      `Node ${showValue(other.nodeId)} also uses schedule ${showValue(other.scheduleId)}, ` +
-        'so this test may miss occurrences. Close that application, or give this test its own schema.',
-    );
+    if (other) this.parts.events.logger.named('RatchetTester').warn('TEST_SCHEDULE_SHARED', other);
   }
 
   /** Returns the jobs that this application enqueued, in the order in which they were enqueued. */

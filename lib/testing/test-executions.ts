@@ -13,7 +13,6 @@ import type { WorkerSettings } from '../settings/worker-settings.js';
 import type { JobInfo } from '../client/job-info.js';
 import type { ClaimedJob, Settlement } from '../store/queue/exchange.js';
 import type { ScheduleStore } from '../store/schedules/schedule-store.js';
-import { loggerOf } from '../support/logging/line-logger.js';
 import { realTime, within } from '../support/timing/clock.js';
 import { ChunkCall } from '../worker/chunks/chunk-call.js';
 import type { Chunk } from '../worker/chunks/gathering.js';
@@ -133,7 +132,7 @@ export class TestExecutions {
   ) {
     const { limits, nodes } = parts.source.store;
     const canReserve = limits !== undefined && nodes.reservations !== undefined;
-    const logger = loggerOf('RatchetTester', parts.events.instance);
+    const logger = parts.events.logger.named('RatchetTester');
     this.#gate = new ClaimGate({ ...parts, logger, canReserve });
     this.#breakers = new Breakers({
       events: parts.events,

@@ -23,11 +23,10 @@ import { unlessMissing } from '../store/missing-part.js';
 import type { ScheduleStore } from '../store/schedules/schedule-store.js';
 import { ClaimedJobs, ClaimSource } from '../store/queue/claimed-jobs.js';
 import { withMembers } from '../support/with-members.js';
+import type { EngineLogger } from '../support/logging/engine-logger.js';
 import type { StoreConnection } from '../store/store.js';
 import type { StoreUpkeep } from '../store/upkeep/store-upkeep.js';
 import type { EncryptionSource } from '../events/encryption-status.js';
-import type { LineLogger } from '../support/logging/line-logger.js';
-import { Throttle } from '../support/logging/throttle.js';
 import type { PeriodicTask } from '../support/timing/periodic-task.js';
 import { KeyedMutex } from '../support/timing/keyed-mutex.js';
 import { type BucketParts, WorkerBucket } from './buckets/bucket.js';
@@ -98,7 +97,7 @@ export interface WorkerInput extends Omit<WorkerParts, 'createNode'> {
 interface NodePlan {
   readonly served: ServedHandlers;
   readonly annotated: readonly AnnotatedSchedule[];
-  readonly logger: LineLogger;
+  readonly logger: EngineLogger;
   readonly faults: FaultLog;
 }
 
@@ -128,7 +127,7 @@ export function assembleWorker(input: WorkerInput): WorkerParts {
   };
 }
 
-function planNode({ settings, handlers, clock, events }: WorkerInput, logger: LineLogger): NodePlan {
+function planNode({ settings, handlers, clock, events }: WorkerInput, logger: EngineLogger): NodePlan {
   return {
     served: new ServedHandlers(handlers, settings),
     annotated: settings.worker === true ? handlers.schedules() : [],
@@ -219,7 +218,7 @@ function assembleClaiming(input: WorkerInput, { served, logger, faults }: NodePl
   const { settings, handlers, messages, clock, events, debug } = input;
   const { nodes, jobs } = input.store;
   const exchanger = withSafeExchanges(input.store.queue);
-  const claimed = new ClaimedJobs(jobs, handlers, settings.context?.tenant);
+  const claimed = new ClaimedJobs(jobs, handlers, events.logger, settings.context?.tenant);
   const source = new ClaimSource(exchanger, unlessMissing(input.limits), claimed);
   const wake = (): void => claimer.wake();
   const limits = new NodeLimits({
@@ -322,7 +321,7 @@ function bucketPartsOf(
     claimer,
     recorder,
     running: { clock, events, executor, suspects, limits, lateOutcomes, tally, waker },
-    cursors: { clock, events, debug, logger, faults, queue, served, passedOver: new Throttle() },
+    cursors: { clock, events, debug, logger, faults, queue, served },
     chunks: { clock, faults, settings, queue, limits, limitStore, served },
   };
 }
@@ -447,7 +446,13 @@ function assembleBackground(
 ): BackgroundTasks {
   const { store, settings, handlers, messages, clock, events } = input;
   const { served, logger, faults } = plan;
-  const laneWatch = new LaneWatch({ store: store.nodes, settings, handlers, clock, logger });
+  const laneWatch = new LaneWatch({
+    store: store.nodes,
+    settings,
+    handlers,
+    clock,
+    logger,
+  });
   const fallback = new FallbackBuckets({
     clock,
     events,
@@ -483,7 +488,7 @@ function assembleBackground(
     served,
     buckets,
   });
-  const upkeep = store.upkeep?.(clock, logger);
+  const upkeep = store.upkeep?.(clock, logger.lines);
   return new BackgroundTasks({
     orphanedClaimWatch: orphanedClaims.watch,
     createMaintenance: (node) => assembleMaintenance(input, plan, node, upkeep, laneWatch),

@@ -16,7 +16,8 @@ import type { HandlerRegistry } from '../jobs/handler-registry.js';
 import type { WorkerSettings } from '../settings/worker-settings.js';
 import type { ClusterCoordinator } from '../store/nodes/cluster-coordinator.js';
 import { type Duration, durationMs } from '../support/input/values.js';
-import { type LineLogger, loggerOf, withInstanceLoggers } from '../support/logging/line-logger.js';
+import type { EngineLogger } from '../support/logging/engine-logger.js';
+import { withInstanceLoggers } from '../support/logging/line-logger.js';
 import { redactedMessage } from '../support/logging/redact-error.js';
 import type { DebugPoints, DrainStep, EngineEvents } from '../events/engine-events.js';
 import type { RatchetSnapshot } from '../events/ratchet-monitor.js';
@@ -78,7 +79,7 @@ export interface WorkerParts {
   readonly drainsFirst: boolean;
   /** The resources that are closed at the end of a shutdown, in this order and each with a time limit. */
   readonly resources: readonly Resource[];
-  readonly createNode: (logger: LineLogger) => WorkerNode;
+  readonly createNode: (logger: EngineLogger) => WorkerNode;
   readonly clock: Clock;
   readonly events: EngineEvents;
   readonly debug: DebugPoints;
@@ -136,7 +137,7 @@ const LONG_WAIT_FOR_OTHERS_MS = 200;
 export class RatchetRuntime
   implements OnModuleInit, OnApplicationBootstrap, OnModuleDestroy, OnApplicationShutdown
 {
-  readonly #logger = loggerOf('RatchetRuntime');
+  readonly #logger: EngineLogger;
   readonly #parts: WorkerParts;
   #state: RuntimeState = 'idle';
   #node: WorkerNode | undefined;
@@ -162,6 +163,7 @@ export class RatchetRuntime
 
   constructor(parts: WorkerParts) {
     this.#parts = parts;
+    this.#logger = parts.events.logger.named('RatchetRuntime', parts.clock);
     if (parts.drainsFirst) {
       parts.boot.drainFirst(() => {
         this.onModuleDestroy();
@@ -223,10 +225,7 @@ export class RatchetRuntime
       clock.timer(BOOT_OVERTIME_MS, () => (this.#bootWaitMs = 0), true);
     }
     if (inTime) return starting;
-    this.#logger.warn(
-      `The node is still not registered after ${Math.round(clock.monotonicMs() - beganMs)} ms. ` +
-        'The app continues to start, and jobs will run as soon as the database replies.',
-    );
+    this.#logger.warn('NODE_NOT_REGISTERED', { ms: Math.round(clock.monotonicMs() - beganMs) });
     void starting.catch((error: unknown) => this.#reportStartError(error));
   }
 
@@ -399,10 +398,7 @@ export class RatchetRuntime
     const { handlers } = this.#parts;
     // Schedules with the scope `node` run without a lane, so a node that has only such schedules needs no warning.
     if (this.#state !== 'running' || handlers.schedules().length + handlers.all().length > 0) return;
-    this.#logger.warn(
-      `Node ${node.ref?.id ?? ''} has no @Job handler. It can enqueue jobs, but does not run any. ` +
-        "To run jobs here, add the class with the @Job methods to a module's providers, or use RatchetHandlers.",
-    );
+    this.#logger.warn('NODE_WITHOUT_HANDLERS', { node: node.ref?.id ?? '' });
   }
 
   #shutDown(signal: string): Promise<void> {
@@ -480,11 +476,12 @@ export class RatchetRuntime
     const { refused } = node;
     const left = node.release();
     if (left > 0)
-      this.#logger.warn(
-        `${counted(left, 'job was', 'jobs were')} still running after ` +
-          `${Math.round(this.#parts.clock.monotonicMs() - beganMs)} ms${signal ? `, when ${signal} ended the wait` : ''}. ` +
-          `${left === 1 ? 'It was' : 'They were'} released and will run again. This does not use a retry.`,
-      );
+      this.#logger.warn('DRAIN_TIMED_OUT', {
+        jobs: counted(left, 'job was', 'jobs were'),
+        ms: Math.round(this.#parts.clock.monotonicMs() - beganMs),
+        signal: signal && `, when ${signal} ended the wait`,
+        they: left === 1 ? 'It was' : 'They were',
+      });
     if (refused > 0)
       this.#logger.error(
         `The database refuses to record the outcome of ${counted(refused, 'job')}. ` +
@@ -497,26 +494,16 @@ export class RatchetRuntime
     const leaving = this.#announced.then(() => node.leave());
     if ((await deadline.wait(leaving, STEP_LIMITS.leave)) && (await leaving)) return true;
     if (!node.ref) return false;
-    this.#logger.warn(
-      node.holdsClaims
-        ? `Node ${node.ref.id} could not record the state of all its jobs before it stopped. ` +
-            'Those jobs are rescued when a node with the same id starts, or by another node after the ' +
-            'heartbeat grace period. This counts as a crash for them.'
-        : `Node ${node.ref.id} could not unregister in time. It holds no jobs, and another node will remove ` +
-            'its rows after the heartbeat grace period.',
-    );
+    this.#logger.warn(node.holdsClaims ? 'NODE_STOPPED_WITH_JOBS' : 'NODE_NOT_UNREGISTERED', {
+      node: node.ref.id,
+    });
     return false;
   }
 
   #expectClose(): void {
     if (this.#closing || !this.#node) return;
     const warn = (): void => {
-      if (this.#closing) return;
-      this.#logger.warn(
-        'The drain has ended, but the app is not closing. Either a shutdown hook is slow, or Nest is waiting for ' +
-          'an open HTTP connection, such as a stream or a long poll. End such connections in onModuleDestroy, ' +
-          'or create the app with forceCloseConnections: true.',
-      );
+      if (!this.#closing) this.#logger.warn('APP_NOT_CLOSING');
     };
     this.#parts.clock.timer(NOT_CLOSED_MS, warn, true);
   }
@@ -563,9 +550,7 @@ export class RatchetRuntime
     try {
       await resource.close();
     } catch (error) {
-      this.#logger.warn(
-        `A resource could not be closed, but the shutdown continues: ${redactedMessage(error)}`,
-      );
+      this.#logger.warn('RESOURCE_NOT_CLOSED', { error });
     }
   }
 

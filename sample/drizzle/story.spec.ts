@@ -1,6 +1,9 @@
 import { expect, it } from '@jest/globals';
 import { createTestDatabase } from '../../test/support/database.js';
+import { watchWarnings } from '../../test/support/warnings.js';
 import { tellStory } from './story.js';
+
+const warnings = watchWarnings();
 
 it('the Drizzle sample rolls back the failed sign-up, and credits the other customer once', async () => {
   const database = await createTestDatabase();
@@ -12,4 +15,5 @@ it('the Drizzle sample rolls back the failed sign-up, and credits the other cust
     'customer Ada, credit 10',
     'schedule report:Ada',
   ]);
+  expect(warnings()).toEqual([]);
 });

@@ -1,6 +1,9 @@
 import { expect, it } from '@jest/globals';
 import { createTestDatabase } from '../../test/support/database.js';
+import { watchWarnings } from '../../test/support/warnings.js';
 import { tellStory } from './story.js';
+
+const warnings = watchWarnings();
 
 it('the order sample refunds the late order, and asks for a review of the delivered order', async () => {
   const database = await createTestDatabase();
@@ -32,4 +35,6 @@ Day 8: a week after the delivery
     /^B-2 succeeded: {"labels":2}\n.*days 1-8 +wait +before the review.*batch +labels/s,
   );
   expect(stock).toBe('In stock (5 of each at the start): grinder 4, kettle 4, scale 5');
+  // The late order fails on purpose.
+  expect(warnings()).toEqual(['JOB_FAILED']);
 });

@@ -1,10 +1,13 @@
 import { expect, it } from '@jest/globals';
 import { createTestDatabase } from '../../test/support/database.js';
+import { watchWarnings } from '../../test/support/warnings.js';
 import { captureLogs } from '../../test/support/engine-node.js';
 import '../../test/support/nestjs-cls.js';
 
 // The sample imports nestjs-cls, which Jest can load only after the support file has run.
 const { tellStory } = await import('./story.js');
+
+const warnings = watchWarnings();
 
 it('the SaaS sample keeps the notes, plans, signals and exports of two tenants apart', async () => {
   captureLogs();
@@ -23,4 +26,6 @@ it('the SaaS sample keeps the notes, plans, signals and exports of two tenants a
   globex: GET /exports -> 200 [{"id":"ID","status":"succeeded"}]
   globex: GET /exports/ID -> 404`);
   expect(lines.at(-1)).toBe('  globex: GET /exports -> 200 []');
+  // The story opens a breaker on purpose.
+  expect(warnings()).toEqual(['BREAKER_OPEN']);
 });

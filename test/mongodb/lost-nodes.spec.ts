@@ -8,6 +8,7 @@ import { standaloneContext } from '../../lib/store/standalone-context.js';
 import type { StoreConnection } from '../../lib/store/store.js';
 import { Database } from '../../lib/stores/mongodb/database.js';
 import { realTime } from '../../lib/support/timing/clock.js';
+import { testLogger } from '../support/test-logger.js';
 import { createBeater } from '../../lib/worker/heartbeat/worker-thread-beater.js';
 import { deferred } from '../support/engine-node.js';
 import { borrowDatabase, type MongoTestDatabase } from '../support/mongodb/database.js';
@@ -193,6 +194,7 @@ describe('the heartbeat thread', () => {
       { ...store, heartbeatThread: () => Promise.resolve(thread) },
       realTime,
       60_000,
+      testLogger(),
     );
     const [answers, failures] = [[] as BeatAnswer[], [] as string[]];
     beater.start({

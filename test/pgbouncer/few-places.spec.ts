@@ -5,6 +5,7 @@ import { clientConfigOf } from '../../lib/stores/postgres/connections/connection
 import { EngineConnections } from '../../lib/stores/postgres/connections/engine-connections.js';
 import { ChaosFixture } from '../chaos/chaos-fixture.js';
 import { pollOption } from '../support/poll.js';
+import { testLogger } from '../support/test-logger.js';
 import { until } from '../support/until.js';
 import { type PgBouncer, startPgBouncer } from './pgbouncer.js';
 
@@ -50,7 +51,7 @@ it.each([
 
 it("a busy recorder gives PgBouncer's last connection to a waiting client, and keeps recording", async () => {
   pooler = await startPgBouncer(chaos.database.url, { pool_mode: 'session', default_pool_size: 2 });
-  const engine = new EngineConnections(clientConfigOf(pooler.url), 1, 'busy');
+  const engine = new EngineConnections(clientConfigOf(pooler.url), 1, 'busy', testLogger());
   const client = new pg.Client(pooler.url);
   const pid = () => [{ statement: { text: 'select pg_backend_pid()' }, parameters: [] }];
   const sharesAPlace = async (): Promise<boolean> =>

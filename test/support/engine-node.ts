@@ -25,6 +25,7 @@ import { type NewJob } from '../../lib/store/jobs/new-job.js';
 import { type StoreConnection } from '../../lib/store/store.js';
 import { workerSupportOf } from '../../lib/stores/postgres/postgres-store.js';
 import { chance } from '../../lib/support/randomness.js';
+import { testLogger } from './test-logger.js';
 import { SystemClock } from '../../lib/support/timing/clock.js';
 import { Executor } from '../../lib/worker/execution/execution.js';
 import { assembleWorker, type WorkerInput } from '../../lib/worker/assemble-worker.js';
@@ -274,7 +275,7 @@ export async function createPostgresNode(
     close: () => real.close(),
   });
   const store = faults.store.jobs as JobStore;
-  const connection = { ...faults.store, ...workerSupportOf(store) };
+  const connection = { ...faults.store, ...workerSupportOf(store, testLogger()) };
   return { ...createEngineNode(connection, options), store, real, faults };
 }
 

@@ -12,6 +12,7 @@ import { type JobStore } from '../../lib/store/job-store.js';
 import { type NewJob } from '../../lib/store/jobs/new-job.js';
 import { type StoreTransaction } from '../../lib/store/transactions/sql-transaction.js';
 import { newId } from '../../lib/support/randomness.js';
+import { testLogger } from './test-logger.js';
 
 /** A PostgreSQL job store on a test database, as the module would build one. Not opened. */
 export function createStore(url: string, options: Partial<PostgresJobStoreOptions> = {}): PostgresJobStore {
@@ -24,6 +25,7 @@ export function createStore(url: string, options: Partial<PostgresJobStoreOption
     exchangeConnections: 1,
     nodeLabel: 'test',
     startup: { onDatabaseDown: 'fail', timeoutMs: 0 },
+    logger: testLogger(),
     ...options,
   });
 }

@@ -16,8 +16,7 @@ import type { BatchProgress } from '../../jobs/batches.js';
 import type { EnqueueNamedOptions } from '../../jobs/enqueue-options.js';
 import type { FindOptions, JobFilter } from '../../jobs/job-filter.js';
 import type { StepInfo } from '../../jobs/steps.js';
-import { loggerOf } from '../../support/logging/line-logger.js';
-import { redactedMessage } from '../../support/logging/redact-error.js';
+import type { EngineLogger } from '../../support/logging/engine-logger.js';
 import type { Redact } from '../../support/logging/redact-secrets.js';
 import type { EncryptionStatus } from '../../events/encryption-status.js';
 import type { NodeInfo } from '../../events/ratchet-monitor.js';
@@ -121,13 +120,14 @@ const MAX_EXECUTIONS = 100;
 const DEFAULT_MAX_STEPS = 200;
 
 export class Operator {
-  readonly #logger = loggerOf('RatchetOperator');
+  readonly #logger: EngineLogger;
   readonly #parts: OperatorParts;
   readonly #redaction: Redaction;
 
   constructor(parts: OperatorParts) {
     this.#parts = parts;
-    this.#redaction = new Redaction(parts.redact);
+    this.#logger = parts.events.logger.named('RatchetOperator');
+    this.#redaction = new Redaction(parts.redact, this.#logger);
   }
 
   /**
@@ -416,9 +416,7 @@ export class Operator {
     this.#parts.statistics.refresh();
     this.#parts.events.emit('operator_acted', act);
     await this.#parts.log?.record(id, act, tenant).catch((error: unknown) => {
-      this.#logger.warn(
-        `The action was performed, but it could not be recorded in operator_action: ${redactedMessage(error)}`,
-      );
+      this.#logger.warn('ACTION_NOT_SAVED', { error });
     });
   }
 }

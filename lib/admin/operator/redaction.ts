@@ -5,12 +5,11 @@
 import { REDACTED, withoutUrlCredentials } from '../../errors/credentials.js';
 import { describeError } from '../../errors/describe-error.js';
 import { isDate, isPlainObject } from '../../support/input/reader.js';
+import type { EngineLogger } from '../../support/logging/engine-logger.js';
 import { FAILURE_SUFFIX } from '../../jobs/define-job.js';
 import { ENTRY_JOB_PREFIX } from '../../store/jobs/spooled-job.js';
-import { loggerOf } from '../../support/logging/line-logger.js';
 import { redactErrorText } from '../../support/logging/redact-error.js';
 import { type Redact, type RedactContext, redactSecrets } from '../../support/logging/redact-secrets.js';
-import { Throttle } from '../../support/logging/throttle.js';
 import { mapInSlices } from '../../support/timing/slices.js';
 
 /** The fields that hold JSON data of the app. All other redacted fields are strings. */
@@ -46,10 +45,10 @@ const QUOTED_FAILURE = /JOB_FAILED: (.{1,250}?): job [\da-f-]{36} /g;
 const MAX_QUOTED_JOBS = 10;
 
 export class Redaction {
-  readonly #logger = loggerOf('RatchetOperator');
-  readonly #warnOnce = new Throttle();
-
-  constructor(private readonly hook: Redact) {}
+  constructor(
+    private readonly hook: Redact,
+    private readonly logger: EngineLogger,
+  ) {}
 
   /**
    * Returns a redacted copy of a record. Nested jobs, executions, log lines and findings are redacted at any depth.
@@ -141,12 +140,7 @@ export class Redaction {
   }
 
   #reportHookFailure({ field }: RedactContext, how: string): string {
-    if (this.#warnOnce.allows()) {
-      this.#logger.warn(
-        `The redact hook ${how} for the field "${field}", so the whole field is hidden. ` +
-          'The hook must return a JSON value synchronously for any input. This warning is logged only once.',
-      );
-    }
+    this.logger.warn('REDACT_HOOK_FAILED', { how, field });
     return REDACTED;
   }
 }

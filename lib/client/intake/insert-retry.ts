@@ -6,7 +6,6 @@
  */
 import { isKeyUnavailable } from '../../errors/encryption-error.js';
 import { EnqueueConflictError, EnqueueInDoubtError } from '../../errors/enqueue-errors.js';
-import { showValue } from '../../errors/wording.js';
 import { type Inserted, type NewJob, repeatKeyOf } from '../../store/jobs/new-job.js';
 import type { JobRecords } from '../../store/jobs/job-records.js';
 import {
@@ -16,8 +15,7 @@ import {
   isStatementMissing,
   StoreError,
 } from '../../store/faults/store-fault.js';
-import { loggerOf } from '../../support/logging/line-logger.js';
-import { Throttle } from '../../support/logging/throttle.js';
+import type { EngineLogger } from '../../support/logging/engine-logger.js';
 import { inTime, realTime, sleep } from '../../support/timing/clock.js';
 import { spread } from '../../support/timing/retry.js';
 
@@ -73,11 +71,9 @@ export interface UnlimitedRetry {
  * This class never splits a group of jobs (`InsertBatcher` does that), and never retries inside the app's transaction.
  */
 export class InsertRetry {
-  readonly #logger = loggerOf('RatchetIntake');
-  readonly #warnings = new Throttle();
-
   constructor(
     private readonly store: Pick<JobRecords, 'insert' | 'get'>,
+    private readonly logger: EngineLogger,
     private readonly deadlineMs = DEADLINE_MS,
   ) {}
 
@@ -154,7 +150,9 @@ export class InsertRetry {
     // - The job has `history: 'drop'`, and has already run and been deleted. At-least-once delivery allows a second
     //   run, and a warning says so.
     // - The job is debounced and was merged into a waiting job. Its receipt prevents a second merge or job.
-    for (const job of missing) if (job.mayDropHistory && !repeatKeyOf(job)) this.#warnOfSecondRun(job);
+    for (const job of missing)
+      if (job.mayDropHistory && !repeatKeyOf(job))
+        this.logger.warn('JOB_SENT_AGAIN', { id: job.id, jobName: job.name });
     const answers = await this.store.insert(missing);
     const inserted = new Map(missing.map((job, index) => [job.id, recognizeOwnWrite(job, answers[index])]));
     // The store skips a job (`left_out`) when another job of the same insert is rejected. In a retry, the rejection may
@@ -167,15 +165,6 @@ export class InsertRetry {
       const answer = inserted.get(id);
       return answer && (refused || answer.outcome !== 'left_out') ? answer : { outcome: 'created', id };
     });
-  }
-
-  #warnOfSecondRun({ id, name }: NewJob): void {
-    if (!this.#warnings.allows(name)) return;
-    this.#logger.warn(
-      `Job ${id} (${showValue(name)}) is sent again, because its insert got no reply and the job was not found. If the job has ` +
-        "history: 'drop', it may already have succeeded, and then runs twice. Pass an idempotencyKey to prevent that. " +
-        'This warning is logged only once for each job name.',
-    );
   }
 
   /**

@@ -7,9 +7,9 @@ import { types } from 'node:util';
 import { type ClusterMessages, forOneNode } from '../../cluster/cluster-messages.js';
 import { tenantInText, withTenant } from '../../jobs/job-extras.js';
 import { defined } from '../../support/collections/defined.js';
+import type { EngineLogger } from '../../support/logging/engine-logger.js';
 import { Outstanding } from '../../support/collections/renewed-map.js';
 import { priorityOf, rankOf } from '../../jobs/priority.js';
-import type { LineLogger } from '../../support/logging/line-logger.js';
 import type { EngineEvents } from '../../events/engine-events.js';
 import type { JobEnqueuedEvent } from '../../events/ratchet-event-map.js';
 import { jobStorage } from '../../jobs/current-job.js';
@@ -43,9 +43,9 @@ import {
   InsertBatcher,
   KeyedInsertQueue,
 } from './insert-batcher.js';
-import { EndlessDebounce } from './endless-debounce.js';
+import { warnOfEndlessDebounce } from './endless-debounce.js';
 import { enqueueError, InsertRetry } from './insert-retry.js';
-import { KeyConflicts } from './key-conflicts.js';
+import { reportKeyConflicts } from './key-conflicts.js';
 import type { JoinedCall, Transactions } from '../../store/transactions/transactions.js';
 import { type Buffered, SaveBuffer, UnsavedReport } from './save-buffer.js';
 import type { TransactionEnd } from '../../store/transactions/transaction-end.js';
@@ -85,8 +85,6 @@ export interface IntakeOptions {
   readonly lanes?: { readonly served: ReadonlySet<string>; note(lane: string): void };
   /** Caps the jobs and bytes that `durability: 'buffered'` may keep in memory. */
   readonly buffer: BacklogLimits;
-  /** Logs buffered jobs that could not be saved. */
-  readonly logger?: LineLogger;
   /** Takes the jobs that the database cannot take, if the app has the option `spool`. */
   readonly spool?: Spool | null;
 }
@@ -96,7 +94,6 @@ export interface IntakeOptions {
  * these jobs while the node drained.
  */
 const LAST_FLUSH_MS = 1_000;
-const SILENT: LineLogger = { log: () => undefined, warn: () => undefined, error: () => undefined };
 
 /**
  * Saves new jobs in one of three ways: in the caller's transaction, in an insert that is shared with other calls, or in
@@ -117,8 +114,7 @@ export class Intake {
   readonly #batcher: InsertBatcher;
   readonly #report: UnsavedReport;
   readonly #buffer: SaveBuffer;
-  readonly #endlessDebounce = new EndlessDebounce();
-  readonly #conflicts = new KeyConflicts();
+  readonly #logger: EngineLogger;
   readonly #keyed = new KeyedInsertQueue();
   /** Counts the jobs with a business key or idempotency key whose insert is queued or in progress in `#keyed`. */
   readonly #waiting: Backlog;
@@ -135,10 +131,11 @@ export class Intake {
     this.#events = events;
     this.#lanes = options.lanes;
     this.#waiting = new Backlog(limits);
-    this.#inserts = new InsertRetry(options.spool?.withoutSpooledJobs(store) ?? store);
+    this.#logger = events.logger.named('RatchetIntake');
+    this.#inserts = new InsertRetry(options.spool?.withoutSpooledJobs(store) ?? store, this.#logger);
     const committed = this.#afterCommit.bind(this);
     this.#batcher = new InsertBatcher({ insert: (jobs) => this.#insertUnkeyed(jobs) }, committed);
-    this.#report = new UnsavedReport(options.logger ?? SILENT, events);
+    this.#report = new UnsavedReport(this.#logger, events);
     this.#spool = options.spool ?? undefined;
     this.#buffer = new SaveBuffer(this.#inserts, committed, options.buffer, this.#report, this.#spool);
     this.#ambient = ambient;
@@ -294,7 +291,8 @@ export class Intake {
 
   /** Returns the results of one call. Throws if a job was rejected for its priority, its tenant or its idempotency key. */
   protected accept(jobs: readonly NewJob[], inserted: readonly Inserted[]): readonly Accepted[] {
-    if (inserted.some(({ outcome }) => outcome !== 'created')) this.#conflicts.report(jobs, inserted);
+    if (inserted.some(({ outcome }) => outcome !== 'created'))
+      reportKeyConflicts(jobs, inserted, this.#logger);
     return requireAccepted(jobs, inserted);
   }
 
@@ -449,7 +447,7 @@ export class Intake {
     wakeLanes(messages, unclaimedJobs(jobs, inserted), sinceInsertMs);
     if (jobs[0]?.debounce) {
       wakeLanes(this.#messages, mergedJobs(jobs, inserted), sinceInsertMs);
-      this.#endlessDebounce.check(jobs, inserted);
+      warnOfEndlessDebounce(jobs, inserted, this.#logger);
     }
     // A replaced job may have been the first job of an ordered key, and the next job can be in any lane.
     if (inserted.some((result) => 'replacedLimited' in result))

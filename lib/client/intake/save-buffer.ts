@@ -3,14 +3,13 @@
  * A buffered job must never be lost silently, so `UnsavedReport` reports every job that could not be saved.
  */
 import { Outstanding } from '../../support/collections/renewed-map.js';
+import type { EngineLogger } from '../../support/logging/engine-logger.js';
 import { tenantInText, withTenant } from '../../jobs/job-extras.js';
 import { describeError } from '../../errors/describe-error.js';
 import { isKeyUnavailable } from '../../errors/encryption-error.js';
 import { EnqueueAbandonedError } from '../../errors/enqueue-errors.js';
 import { counted } from '../../errors/wording.js';
-import type { LineLogger } from '../../support/logging/line-logger.js';
 import { redactedMessage } from '../../support/logging/redact-error.js';
-import { Throttle } from '../../support/logging/throttle.js';
 import type { EngineEvents } from '../../events/engine-events.js';
 import type { Inserted, NewJob } from '../../store/jobs/new-job.js';
 import { faultKindOf } from '../../store/faults/store-fault.js';
@@ -185,7 +184,6 @@ function savedOf(answer: unknown): unknown {
 
 /** The minimum time between two log lines about unsaved jobs. */
 const LOG_INTERVAL_MS = 1_000;
-const OUTAGE_LOG_INTERVAL_MS = 30_000;
 const MAX_NAMES = 5;
 
 /**
@@ -199,10 +197,9 @@ export class UnsavedReport {
   #lastError: unknown;
   #loggedAtMs = Number.NEGATIVE_INFINITY;
   readonly #nextLine = new Alarm(realTime, { background: true });
-  readonly #outageLines = new Throttle({ clock: realTime, gapMs: OUTAGE_LOG_INTERVAL_MS });
 
   constructor(
-    private readonly logger: LineLogger,
+    private readonly logger: EngineLogger,
     private readonly events: EngineEvents,
   ) {}
 
@@ -250,15 +247,12 @@ export class UnsavedReport {
 
   /** Warns that an insert failed and will be retried. The warning is throttled. */
   warnRetrying(jobs: number, error: unknown): void {
-    if (!this.#outageLines.allows()) return;
-    this.logger.warn(
-      `${counted(jobs, 'buffered job')} cannot be saved at the moment. ` +
-        `Ratchet keeps ${jobs === 1 ? 'it' : 'them'} in memory and tries again. Error: ${redactedMessage(error)}`,
-    );
+    this.logger.warn('BUFFERED_JOBS_NOT_SAVED', { count: jobs, them: jobs === 1 ? 'it' : 'them', error });
   }
 
   /** Called after each committed insert. Logs the recovery if an outage was logged before. */
   noteSuccess(): void {
-    if (this.#outageLines.forget()) this.logger.log('Buffered jobs are being saved again.');
+    if (this.logger.resolved('BUFFERED_JOBS_NOT_SAVED'))
+      this.logger.log('Buffered jobs are being saved again.');
   }
 }

@@ -6,7 +6,7 @@
 import type { JobContext } from '../../jobs/job-definition.js';
 import { OwnTransaction } from '../../jobs/own-transaction.js';
 import { type ResultWait, resultWaits } from '../../jobs/result-waits.js';
-import type { LineLogger } from '../../support/logging/line-logger.js';
+import type { EngineLogger } from '../../support/logging/engine-logger.js';
 import { Throttle } from '../../support/logging/throttle.js';
 import { laneSettings } from '../../settings/lanes.js';
 import type { WorkerSettings } from '../../settings/worker-settings.js';
@@ -41,14 +41,12 @@ export class LaneWaits {
    * The waiting executions of each lane and of the whole node, with the number of results that each execution awaits.
    */
   readonly #waiting = new Map<string | typeof NODE, Map<Runner, number>>();
-  readonly #pairThrottle = new Throttle();
-  readonly #signalThrottle = new Throttle();
   readonly #fullThrottle: Throttle;
 
   constructor(
     private readonly settings: Pick<WorkerSettings, 'lanes' | 'serveLanes' | 'concurrency'>,
     private readonly clock: Pick<Clock, 'monotonicMs'>,
-    private readonly logger: LineLogger,
+    private readonly logger: EngineLogger,
   ) {
     this.#fullThrottle = new Throttle({ clock, gapMs: MIN_LOG_GAP_MS });
   }
@@ -78,11 +76,7 @@ export class LaneWaits {
 
   #warnOfUnsentSignal({ name }: Runner): void {
     const own = OwnTransaction.current();
-    if (!own?.isOpen || !own.hasSignal || !this.#signalThrottle.allows(name)) return;
-    this.logger.warn(
-      `Job "${name}" awaits result() after it has sent a signal in its transaction. The signal arrives only after the ` +
-        'commit, so if the awaited job needs the signal, both jobs wait for ever. Send it with transaction: false.',
-    );
+    if (own?.isOpen && own.hasSignal) this.logger.warn('RESULT_BEFORE_SIGNAL', { jobName: name });
   }
 
   #enter(where: string | typeof NODE, running: Runner): () => void {
@@ -100,14 +94,9 @@ export class LaneWaits {
     return where === NODE ? this.settings.concurrency : laneSettings(this.settings, where).concurrency;
   }
 
-  #warn(running: Runner, awaited: KnownJob): void {
-    if (!this.#pairThrottle.allows(`${running.name}\n${awaited.name}`)) return;
-    const slots = this.#slotsOf(running.lane);
-    this.logger.warn(
-      `The handler of job "${running.name}" is waiting for the result of job "${awaited.name}" in the same lane ` +
-        `"${running.lane}" (concurrency ${slots}). If handlers like this fill the lane, no slot is left to run the jobs ` +
-        `that they are waiting for. ${ownLaneAdvice(awaited)}`,
-    );
+  #warn({ name, lane }: Runner, awaited: KnownJob): void {
+    const [slots, advice] = [this.#slotsOf(lane), ownLaneAdvice(awaited)];
+    this.logger.warn('RESULT_IN_SAME_LANE', { jobName: name, awaitedJob: awaited.name, lane, slots, advice });
   }
 
   #warnIfFull(where: string | typeof NODE, running: Runner, awaited: KnownJob): void {

@@ -19,6 +19,7 @@ import {
   readInput,
   type RulesFor,
 } from '../../support/input/reader.js';
+import type { EngineLogger } from '../../support/logging/engine-logger.js';
 import {
   abortReason,
   isAborted,
@@ -32,7 +33,6 @@ import type { HandlerRegistry } from '../../jobs/handler-registry.js';
 import type { JobContext, TransactionalJobContext } from '../../jobs/job-definition.js';
 import { OwnTransaction } from '../../jobs/own-transaction.js';
 import type { JobStatus } from '../../jobs/job-status.js';
-import { loggerOf } from '../../support/logging/line-logger.js';
 import { redactedMessage } from '../../support/logging/redact-error.js';
 import { Throttle } from '../../support/logging/throttle.js';
 import type { EngineEvents } from '../../events/engine-events.js';
@@ -117,7 +117,7 @@ const POLL_OPERATION = 'the poll for job results';
  * unreachable, callers keep waiting. `close` ends all waits.
  */
 export class ResultWaiter {
-  readonly #logger = loggerOf('RatchetResults');
+  readonly #logger: EngineLogger;
   readonly #parts: ResultWaiterParts;
   readonly #pacing: Clock;
   readonly #faults: FaultLog;
@@ -150,6 +150,7 @@ export class ResultWaiter {
     const { clock, pacing = clock, events, messages, settings } = parts;
     this.#parts = parts;
     this.#pacing = pacing;
+    this.#logger = events.logger.named('RatchetResults');
     this.#nextPoll = new Alarm(pacing);
     this.#faults = new FaultLog(pacing, this.#logger, events);
     this.#subscriberThrottle = new Throttle({ clock: pacing, gapMs: 1_000 });
@@ -324,9 +325,11 @@ export class ResultWaiter {
     const warn = (): void => {
       if (arrival.isOver || this.#warnedArrivals.has(arrival)) return;
       this.#warnedArrivals.add(arrival);
-      this.#logger.warn(
-        `A caller has been waiting ${String(UNSAVED_WARNING_MS / 1_000)} s for the result of job ${id} while ${arrival.reason}.`,
-      );
+      this.#logger.warn('RESULT_OF_UNSAVED_JOB', {
+        seconds: UNSAVED_WARNING_MS / 1_000,
+        id,
+        reason: arrival.reason,
+      });
     };
     return this.#pacing.timer(UNSAVED_WARNING_MS, warn, true);
   }

@@ -2,8 +2,7 @@
  * Warns when `result()` waits for a job that cannot start until somebody acts. `ResultWaiter` calls this file during
  * long waits. An obstacle counts only if two checks in a row find it, so that a restart of the workers causes no warning.
  */
-import type { LineLogger } from '../../support/logging/line-logger.js';
-import { Throttle } from '../../support/logging/throttle.js';
+import type { EngineLogger } from '../../support/logging/engine-logger.js';
 import type { Explanation } from '../reasons/explanation.js';
 
 export const STALL_CHECK_MS = 30_000;
@@ -19,12 +18,11 @@ const OBSTACLES = new Set([
 ]);
 
 export class StalledWaits {
-  readonly #warnings = new Throttle();
   #stalledIds = new Set<string>();
 
   constructor(
     private readonly explain: (id: string) => Promise<Explanation>,
-    private readonly logger: LineLogger,
+    private readonly logger: EngineLogger,
   ) {}
 
   /** Takes the awaited jobs, with the longest wait first. Never rejects, because the poll for results reports outages. */
@@ -36,11 +34,8 @@ export class StalledWaits {
       const isBlocked = why?.reason === 'limit' && (why.cause === 'paused' || why.cause === 'blocked');
       if (!why || !(isBlocked || OBSTACLES.has(why.reason))) continue;
       this.#stalledIds.add(id);
-      if (!before.has(id) || !this.#warnings.allows(why.reason)) continue;
-      this.logger.warn(
-        `result() is still waiting for job ${id}, which cannot start. ${why.sentence} ${why.fix ?? ''} ` +
-          'To limit the wait, pass the option timeout. This warning is logged once for each cause.',
-      );
+      if (before.has(id))
+        this.logger.warn('RESULT_STALLED', { id, cause: why.reason, sentence: why.sentence, fix: why.fix });
     }
   }
 }

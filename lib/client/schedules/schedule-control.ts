@@ -26,7 +26,7 @@ import { jsonText } from '../../jobs/json-writer.js';
 import { priorityOf } from '../../jobs/priority.js';
 import type { JobTemplate, ScheduleSpec } from '../../jobs/recurrence.js';
 import { areOtherTenants, contextAs, scopedKey, unscoped } from '../../jobs/tenants.js';
-import { loggerOf } from '../../support/logging/line-logger.js';
+import type { EngineLogger } from '../../support/logging/engine-logger.js';
 import type { EngineEvents } from '../../events/engine-events.js';
 import { notifyScheduleDue } from '../../schedules/recurring-parts.js';
 import { resolveDates } from '../../schedules/schedule-dates.js';
@@ -127,13 +127,14 @@ export class ScheduleControl {
   readonly #rules = new RuleCache();
   readonly #report: OccurrenceReport;
   /** Every change is logged, so that an operator can find out why a schedule has disappeared or stopped. */
-  readonly #logger = loggerOf('RatchetRecurring');
+  readonly #logger: EngineLogger;
 
   constructor(parts: ScheduleControlParts, caller: Origin, target?: WriteTarget) {
     this.#caller = caller;
     this.#field = parts.maker.context?.tenant;
     this.#target = target ?? { store: parts.store, afterCommit: (callback) => callback() };
     this.#parts = parts;
+    this.#logger = parts.events.logger.named('RatchetRecurring');
     this.#report = new OccurrenceReport(parts);
   }
 
@@ -291,8 +292,7 @@ export class ScheduleControl {
       hasOthers ||= own.length < rows.length;
       count += (await this.#delete(own)).size;
     }
-    if (hasOthers)
-      this.#logger.warn(`${label}: Other tenants' schedules keep running, because the call has a tenant.`);
+    if (hasOthers) this.#logger.warn('SCHEDULES_OF_OTHER_TENANTS', { call: label });
     const staying: string[] = [];
     for await (const rows of schedulePages(store, { tag, origin: 'annotation' })) {
       for (const { id } of rows.filter(({ paused }) => !paused)) {
@@ -300,13 +300,12 @@ export class ScheduleControl {
         else if (await this.pause(id)) count += 1;
       }
     }
-    if (staying.length > 0) {
-      this.#logger.warn(
-        `${label}: ${counted(staying.length, '@Recurring schedule', '@Recurring schedules')} cannot be deleted ` +
-          `and will keep running: ${shownIds(staying, 200)}. Call pause(id) to stop a single schedule, ` +
-          'or pass { pauseAnnotated: true } to pause all @Recurring schedules with this tag.',
-      );
-    }
+    if (staying.length > 0)
+      this.#logger.warn('SCHEDULES_NOT_DELETED', {
+        call: label,
+        count: staying.length,
+        ids: shownIds(staying, 200),
+      });
     return count;
   }
 

@@ -2,9 +2,9 @@
  * Knows whether the database is away, and probes it to find the end of an outage. `Spool` owns this class, and reports
  * the outcome of its inserts. A probe only reads the database's clock, so a reply does not prove that writes work.
  */
-import { clockSkew, withRunbook } from '../../store/findings/finding.js';
+import { clockSkew } from '../../store/findings/finding.js';
 import type { JobRecords } from '../../store/jobs/job-records.js';
-import type { LineLogger } from '../../support/logging/line-logger.js';
+import type { EngineLogger } from '../../support/logging/engine-logger.js';
 import { Alarm, inOwnContext, inTime, realTime, within } from '../../support/timing/clock.js';
 import { guessOrigin, measureOrigin, type ProcessOrigin, refineOrigin, skewMsOf } from './process-origin.js';
 
@@ -32,7 +32,7 @@ export class OutageWatch {
   constructor(
     private readonly store: Pick<JobRecords, 'now'>,
     private readonly afterMs: number,
-    private readonly logger: LineLogger,
+    private readonly logger: EngineLogger,
     private readonly onRecovery: () => void,
   ) {}
 
@@ -67,14 +67,10 @@ export class OutageWatch {
     const isRelapse = this.#endedAtMs !== undefined && this.#beganAtMs - this.#endedAtMs < IDLE_PROBE_GAP_MS;
     this.#holdMs = isRelapse ? Math.min(Math.max(2 * this.#holdMs, FIRST_HOLD_MS), MAX_HOLD_MS) : 0;
     if (!isRelapse || this.#holdMs === FIRST_HOLD_MS) {
-      this.logger.warn(
-        withRunbook(
-          'spool_active',
-          isRelapse
-            ? 'The database has saved no job since its last outage, so new jobs go to the spool again. If the database is up, check whether it is read-only, out of disk space or blocked by a lock.'
-            : 'The database is not available or has not replied in time, so new jobs go to the spool. They run after they have been restored.',
-        ),
-      );
+      const problem = isRelapse
+        ? 'The database has saved no job since its last outage, so new jobs go to the spool again. If the database is up, check whether it is read-only, out of disk space or blocked by a lock.'
+        : 'The database is not available or has not replied in time, so new jobs go to the spool. They run after they have been restored.';
+      this.logger.warn('SPOOL_ACTIVE', { problem });
     }
     this.#planProbe();
   }
@@ -122,13 +118,6 @@ export class OutageWatch {
     this.#origin = refineOrigin(this.#origin, measured);
     const [skew] = this.#guess ? clockSkew('This process', skewMsOf(this.#guess, measured)) : [];
     this.#guess = undefined;
-    if (!skew) return;
-    this.logger.warn(
-      withRunbook(
-        'clock_skew',
-        `${skew.sentence} It also shifts the delays and signals of the jobs that this process has spooled since its ` +
-          `start, if another process restores those jobs from spool.put. ${skew.fix}`,
-      ),
-    );
+    if (skew) this.logger.warn('SPOOL_CLOCK_SKEW', { sentence: skew.sentence, fix: skew.fix });
   }
 }

@@ -19,12 +19,12 @@ import { faultKindOf, isOutage, mayBeOneRow, StoreError } from '../../store/faul
 import type { JobRecords } from '../../store/jobs/job-records.js';
 import type { NewJob } from '../../store/jobs/new-job.js';
 import type { StoreConnection } from '../../store/store.js';
-import type { LineLogger } from '../../support/logging/line-logger.js';
+import type { EngineLogger } from '../../support/logging/engine-logger.js';
 import { Throttle } from '../../support/logging/throttle.js';
 import { realTime } from '../../support/timing/clock.js';
 import { requireAccepted } from '../intake/insert-batcher.js';
 import { emitEnqueued, wakeLanes } from '../intake/intake.js';
-import { KeyConflicts } from '../intake/key-conflicts.js';
+import { reportKeyConflicts } from '../intake/key-conflicts.js';
 import { measureOrigin, type ProcessOrigin, THIS_PROCESS } from './process-origin.js';
 import { datedJobs, type EntryContent, readEntry } from './spool-entry.js';
 
@@ -36,7 +36,7 @@ export interface RestorerParts {
   readonly instance: string;
   readonly features: FeatureGate | null;
   readonly handlers: Pick<HandlerRegistry, 'find'>;
-  readonly logger: LineLogger;
+  readonly logger: EngineLogger;
 }
 
 /** Returns the origin of the process that wrote an entry, given the origin of this process. */
@@ -48,11 +48,10 @@ interface PreviousJob {
   readonly isMissing?: boolean;
 }
 
-const WARNING_GAP_MS = 10_000;
+const ERROR_GAP_MS = 10_000;
 
 export class Restorer {
-  readonly #warnings = new Throttle({ clock: realTime, gapMs: WARNING_GAP_MS });
-  readonly #conflicts = new KeyConflicts();
+  readonly #errorLines = new Throttle({ clock: realTime, gapMs: ERROR_GAP_MS });
   /** The restores in progress, by the id of their last job. */
   readonly #running = new Map<string | undefined, Promise<void>>();
 
@@ -123,9 +122,9 @@ export class Restorer {
     const inserted = requireAccepted(jobs, await save(jobs));
     wakeLanes(messages, jobs);
     emitEnqueued(events, jobs, inserted);
-    this.#conflicts.report(jobs, inserted);
+    reportKeyConflicts(jobs, inserted, this.parts.logger);
     for (const result of inserted) {
-      if (!('error' in result) || !this.#warnings.allows(`key ${jobs[0]?.name}`)) continue;
+      if (!('error' in result) || !this.#errorLines.allows(jobs[0]?.name)) continue;
       this.parts.logger.error(
         `Job ${result.id} went from the spool to the dead letter. To run it, redrive it. ${result.error}`,
       );
@@ -171,11 +170,7 @@ export class Restorer {
   }
 
   #warnOutOfOrder({ id, name }: NewJob, when: string): void {
-    if (!this.#warnings.allows(`order ${name}`)) return;
-    this.parts.logger.warn(
-      `Job ${id} (${name}) was restored from the spool ${when}. If both have the same ordered or debounced key, they ` +
-        'may run out of order. Enqueue such jobs with their definition, so that they are not spooled. See "Order" in node_modules/nestjs-ratchet/docs/spool.md.',
-    );
+    this.parts.logger.warn('RESTORED_OUT_OF_ORDER', { id, jobName: name, when });
   }
 
   /** Logs what Ratchet could not verify about a restored job. Rejecting the entry instead would lose an accepted job. */
@@ -183,17 +178,9 @@ export class Restorer {
     const { logger } = this.parts;
     const ageMs = Math.max(0, nowMs - job.acceptedAt.getTime());
     const restored = `Job ${job.id} (${job.name}) was restored from the spool after ${roundedDuration(ageMs)}.`;
-    if (ageMs > RECEIPT_MS || (isInDoubt && (ageMs > MIN_TRACE_MS || !leavesTrace([job])))) {
-      if (this.#warnings.allows('repeat'))
-        logger.warn(
-          `${restored} If the database had already saved the job, and the job has ended and been deleted since, it runs a second time.`,
-        );
-    } else if (!isMeasured && this.#warnings.allows('clock')) {
-      logger.warn(
-        `${restored} The process that enqueued the job had never reached the database, so delays and signals count by ` +
-          "that process's clock. If that time is not plausible, synchronize the clocks with NTP.",
-      );
-    }
+    if (ageMs > RECEIPT_MS || (isInDoubt && (ageMs > MIN_TRACE_MS || !leavesTrace([job]))))
+      logger.warn('RESTORED_IN_DOUBT', { restored });
+    else if (!isMeasured) logger.warn('RESTORED_BY_UNCHECKED_CLOCK', { restored });
   }
 }
 

@@ -15,7 +15,7 @@ import { hasStatedKey, type Inserted, type NewJob } from '../../store/jobs/new-j
 import { leavesTrace, RECEIPT_MS } from '../../store/jobs/spooled-job.js';
 import { faultKindOf, isKeyLocked, isLockTimeout, isUnanswered } from '../../store/faults/store-fault.js';
 import { defined } from '../../support/collections/defined.js';
-import type { LineLogger } from '../../support/logging/line-logger.js';
+import type { EngineLogger } from '../../support/logging/engine-logger.js';
 import { redactedMessage } from '../../support/logging/redact-error.js';
 import { inOwnContext, inTime, realTime, within } from '../../support/timing/clock.js';
 import { KEY_WAIT_PACE } from '../intake/insert-batcher.js';
@@ -36,7 +36,7 @@ export interface SpoolParts {
   readonly store: Pick<JobRecords, 'now' | 'restore' | 'restoredIds'>;
   readonly cipher: EntryCipher;
   readonly events: EngineEvents;
-  readonly logger: LineLogger;
+  readonly logger: EngineLogger;
 }
 
 /** A failed `put` is reported for this time. Only another `put` could show that the spool still fails. */

@@ -17,7 +17,6 @@ import {
 import { OptionSection } from '../../support/input/option-section.js';
 import type { Duration } from '../../support/input/values.js';
 import type { WithStrings } from '../../support/input/with-strings.js';
-import { loggerOf } from '../../support/logging/line-logger.js';
 import { redactSecrets } from '../../support/logging/redact-secrets.js';
 import { Throttle } from '../../support/logging/throttle.js';
 import { inOwnContext, realTime, sleep, Waiters } from '../../support/timing/clock.js';
@@ -96,13 +95,14 @@ const MIN_MESSAGE_BYTES = 1_000;
  * ```
  */
 export abstract class BrokerCoordinator extends BroadcastCoordinator {
-  #logger = loggerOf('RatchetCoordinator');
   readonly #once = new Throttle();
   readonly #broker: Broker;
   readonly #brokerName: string;
   readonly #channel: string | undefined;
   readonly #timing: ListenTiming;
-  readonly #connectionHealth = new ConnectionHealth((health) => this.#host.onHealth?.(health));
+  readonly #connectionHealth = new ConnectionHealth(this.transportLog, (health) =>
+    this.#host.onHealth?.(health),
+  );
   readonly #closed = new AbortController();
   readonly #nextLink = new Waiters();
   #host: BrokerHost = { schema: 'ratchet', worker: true };
@@ -126,7 +126,6 @@ export abstract class BrokerCoordinator extends BroadcastCoordinator {
   /** Gives the coordinator the module's settings. `RatchetModule` calls this method, so your app does not need to. */
   serve(host: BrokerHost): void {
     this.#host = host;
-    this.#logger = loggerOf('RatchetCoordinator', host.instance);
     if (!this.#link || !this.#isOpen()) return;
     // A provider of the app has already registered a listener, which opened a connection before the schema was known.
     // The default channel name depends on the schema, so drop that connection and let a new one open.
@@ -217,7 +216,8 @@ export abstract class BrokerCoordinator extends BroadcastCoordinator {
   }
 
   #up(activity: string): void {
-    if (this.#connectionHealth.health.state === 'connecting') this.#logger.log(asSentence(activity));
+    if (this.#connectionHealth.health.state === 'connecting')
+      this.transportLog.logger.log(asSentence(activity));
     this.#connectionHealth.up(activity);
     this.#nextLink.notify();
     this.caughtUp();
@@ -231,7 +231,7 @@ export abstract class BrokerCoordinator extends BroadcastCoordinator {
         `Nodes find new jobs by polling while Ratchet tries to reconnect. ${fixFor(reason)}`,
     );
     if (error instanceof PermanentlyClosed && this.#once.allows())
-      this.#logger.error(`${this.#brokerName}: ${redactSecrets(reason)}`);
+      this.transportLog.logger.error(`${this.#brokerName}: ${redactSecrets(reason)}`);
   }
 }
 

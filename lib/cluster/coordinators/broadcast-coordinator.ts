@@ -5,9 +5,8 @@
  */
 import { randomBytes } from 'node:crypto';
 import { defined } from '../../support/collections/defined.js';
+import { EngineLogger } from '../../support/logging/engine-logger.js';
 import type { PriorityRank } from '../../jobs/priority.js';
-import { loggerOf } from '../../support/logging/line-logger.js';
-import { redactedMessage } from '../../support/logging/redact-error.js';
 import { Throttle } from '../../support/logging/throttle.js';
 import { inOwnContext, realTime, within } from '../../support/timing/clock.js';
 import {
@@ -78,7 +77,8 @@ const DISCONNECT_MS = 1_000;
  * ```
  */
 export abstract class BroadcastCoordinator extends ClusterCoordinator {
-  readonly #log = new TransportLog();
+  /** @internal */
+  protected readonly transportLog = new TransportLog();
   readonly #maxBytes: number;
   readonly #token = randomBytes(8).toString('hex');
   readonly #wakeups = new Listeners<Wakeup>();
@@ -87,7 +87,6 @@ export abstract class BroadcastCoordinator extends ClusterCoordinator {
   readonly #catchUps = new Listeners<undefined>();
   readonly #publisher: Publisher;
   #connected = false;
-  #sawUnrecognized = false;
   #closing: Promise<void> | undefined;
 
   constructor({ maxBytes = MAX_BYTES, intervalMs }: BroadcastOptions = {}) {
@@ -98,14 +97,14 @@ export abstract class BroadcastCoordinator extends ClusterCoordinator {
       clock: realTime,
       intervalMs,
       send: (messages) => this.#send(messages),
-      onFault: (error) =>
-        this.#log.warn(
-          'send',
-          'Could not send wakeups to other nodes. They find new jobs by polling while Ratchet tries again. ' +
-            `Cause: ${redactedMessage(error)}`,
-        ),
-      onRecovered: () => this.#log.log('sent', 'Sending wakeups to other nodes works again.'),
+      onFault: (error) => void this.transportLog.logger.warn('WAKEUPS_NOT_SENT', { error }),
+      onRecovered: () => this.transportLog.log('sent', 'Sending wakeups to other nodes works again.'),
     });
+  }
+
+  /** @internal `RatchetModule` calls this, because an app creates its coordinator without knowing the instance. */
+  logThrough(logger: EngineLogger): void {
+    this.transportLog.logger = logger.named('RatchetCoordinator');
   }
 
   /**
@@ -172,7 +171,7 @@ export abstract class BroadcastCoordinator extends ClusterCoordinator {
     if (this.#closing) return;
     const envelope = text.length > MAX_BYTES ? undefined : decode(text);
     if (!envelope) {
-      this.#warnUnrecognized();
+      this.transportLog.logger.warn('WAKEUP_UNRECOGNIZED');
       return;
     }
     if (envelope.from === this.#token) return;
@@ -196,19 +195,6 @@ export abstract class BroadcastCoordinator extends ClusterCoordinator {
    */
   protected encodeAlone(message: CoordinatorMessage): string | undefined {
     return encode({ from: this.#token, messages: [message] }, this.#maxBytes)[0];
-  }
-
-  /**
-   * Warns about an unrecognized message. The warning is logged only once, because more such messages usually follow.
-   */
-  #warnUnrecognized(): void {
-    if (this.#sawUnrecognized) return;
-    this.#sawUnrecognized = true;
-    this.#log.warn(
-      'foreign',
-      'The coordinator received a message that this version of Ratchet does not recognize. ' +
-        'Such messages are ignored, and this warning is logged only once.',
-    );
   }
 
   #publish(message: CoordinatorMessage): void {
@@ -257,14 +243,10 @@ const LOG_EVERY_MS = 1_000;
  * ignored.
  */
 export class TransportLog {
-  readonly #logger = loggerOf('RatchetCoordinator');
+  logger = new EngineLogger().named('RatchetCoordinator');
   readonly #lines = new Throttle({ clock: realTime, gapMs: LOG_EVERY_MS });
 
   log(kind: string, line: string): void {
-    if (this.#lines.allows(kind)) this.#logger.log(line);
-  }
-
-  warn(kind: string, line: string): void {
-    if (this.#lines.allows(kind)) this.#logger.warn(line);
+    if (this.#lines.allows(kind)) this.logger.log(line);
   }
 }

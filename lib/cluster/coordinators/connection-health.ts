@@ -9,8 +9,7 @@ import type { EngineEvents } from '../../events/engine-events.js';
 import { realTime } from '../../support/timing/clock.js';
 import { retryDelayMs } from '../../support/timing/retry.js';
 import type { CoordinatorHealth } from '../../store/nodes/cluster-coordinator.js';
-import { withRunbook } from '../../store/findings/finding.js';
-import { TransportLog } from './broadcast-coordinator.js';
+import type { TransportLog } from './broadcast-coordinator.js';
 
 /** The intervals and timeouts of a coordinator's connection, in milliseconds. */
 export interface ListenTiming {
@@ -58,12 +57,14 @@ export function reasonOf(error: unknown): string {
  */
 export class ConnectionHealth {
   health: CoordinatorHealth = { state: 'none', detail: 'this process does not listen' };
-  readonly #log = new TransportLog();
   readonly #onHealth: (health: CoordinatorHealth) => void;
   #downAtMs = 0;
 
   /** @param onHealth - Called when the state of the connection changes. */
-  constructor(onHealth: (health: CoordinatorHealth) => void = () => {}) {
+  constructor(
+    private readonly log: TransportLog,
+    onHealth: (health: CoordinatorHealth) => void = () => {},
+  ) {
     this.#onHealth = neverThrowing(onHealth);
   }
 
@@ -75,7 +76,7 @@ export class ConnectionHealth {
   up(activity: string): void {
     if (this.health.state === 'down') {
       const seconds = ((realTime.monotonicMs() - this.#downAtMs) / 1_000).toFixed(1);
-      this.#log.log('up', asSentence(`${activity} again, after an outage of ${seconds} s`));
+      this.log.log('up', asSentence(`${activity} again, after an outage of ${seconds} s`));
     }
     this.setHealth({ state: 'connected' });
   }
@@ -86,7 +87,7 @@ export class ConnectionHealth {
       return;
     }
     this.#downAtMs = realTime.monotonicMs();
-    if (warning !== undefined) this.#log.warn('down', withRunbook('coordinator_down', warning));
+    if (warning !== undefined) this.log.logger.warn('COORDINATOR_DOWN', { problem: warning });
     this.setHealth({ state: 'down', detail: reason });
   }
 

@@ -16,7 +16,6 @@ import { GuardRefusedError } from '../../errors/execution-errors.js';
 import { EnhancerUnreachableError } from '../../errors/handler-errors.js';
 import type { JobContext } from '../../jobs/job-definition.js';
 import type { EnhancerSettings } from '../../settings/worker-settings.js';
-import { EnhancerMistakes } from './enhancer-mistakes.js';
 import { subscribingCreator } from './interception.js';
 import {
   type CallMethod,
@@ -26,6 +25,7 @@ import {
   type ProviderMethod,
   type ProviderWrapper,
 } from './invoker.js';
+import type { EngineLogger } from '../../support/logging/engine-logger.js';
 
 /** The value that `context.getType()` returns in a guard or an interceptor. */
 const CONTEXT_TYPE = 'ratchet';
@@ -68,12 +68,12 @@ type HandlerMethod = ProviderMethod & { readonly wrapper: ProviderWrapper };
  */
 export class HandlerEnhancers {
   readonly #kinds: readonly (typeof KINDS)[number][];
-  readonly #mistakes = new EnhancerMistakes();
 
   constructor(
     private readonly creator: ExternalContextCreator,
     private readonly modules: ModulesContainer,
     readonly settings: EnhancerSettings,
+    private readonly logger: EngineLogger,
   ) {
     this.#kinds = KINDS.filter(({ option }) => settings[option]);
   }
@@ -140,7 +140,7 @@ export class HandlerEnhancers {
 
   #create({ wrapper, key, owner }: HandlerMethod, instance: object, contextId?: ContextId): Call {
     const { guards, interceptors } = this.settings;
-    return subscribingCreator(this.creator, owner, this.#mistakes).create(
+    return subscribingCreator(this.creator, owner, this.logger).create(
       instance,
       methodOf(instance, key),
       String(key),

@@ -9,8 +9,9 @@ import { Observable } from 'rxjs';
 import type { StepsAwareContext } from '../../jobs/handler-registry.js';
 import type { JobContext } from '../../jobs/job-definition.js';
 import { checkFinished, isObservable, type LazySource, runLazy } from '../../jobs/lazy-values.js';
-import { type Consumer, type EnhancerMistakes, withCallLog } from './enhancer-mistakes.js';
+import { type Consumer, withCallLog } from './enhancer-mistakes.js';
 import { handlerSource, runHandlerResult } from './invoker.js';
+import type { EngineLogger } from '../../support/logging/engine-logger.js';
 
 type CallHandler = () => Promise<unknown>;
 
@@ -38,7 +39,7 @@ interface InterceptorsConsumer {
 export function subscribingCreator(
   creator: ExternalContextCreator,
   owner: string,
-  mistakes: EnhancerMistakes,
+  logger: EngineLogger,
 ): ExternalContextCreator {
   const nest = creator as unknown as {
     interceptorsConsumer: InterceptorsConsumer & Consumer;
@@ -49,7 +50,8 @@ export function subscribingCreator(
       const consumer = withCallLog(nest.guardsConsumer);
       const verdict = consumer.tryActivate(...parameters);
       const isAllowed = await verdict.catch(() => false);
-      if (!isAllowed && consumer.calls.at(-1) === 'switchToHttp') mistakes.warnOfHttpGuard(owner);
+      if (!isAllowed && consumer.calls.at(-1) === 'switchToHttp')
+        logger.warn('GUARD_NEEDS_REQUEST', { handler: owner });
       return await verdict;
     },
   };
@@ -65,7 +67,7 @@ export function subscribingCreator(
       );
       const knowsOfJobs = consumer.calls.some((call) => call !== 'switchToHttp');
       if (!interception.hasReturned && !knowsOfJobs && !context.signal.aborted)
-        mistakes.warnOfFalseSuccess(owner);
+        logger.warn('INTERCEPTOR_HID_OUTCOME', { handler: owner });
       return result;
     },
   };
@@ -112,8 +114,8 @@ class Interception {
         log: {
           // Suppress the warning about an open Observable while the handler runs. A slow handler naturally keeps the
           // Observable of its interceptors open.
-          warn: (line) => {
-            if (this.#runningCalls === 0) log.warn(line);
+          warn: (code, ...details) => {
+            if (this.#runningCalls === 0) log.warn(code, ...details);
           },
         },
       },

@@ -13,7 +13,7 @@ import type { JobContext, JobDefinition } from '../../jobs/job-definition.js';
 import { type JobFailure, readFailure } from '../../jobs/job-failure.js';
 import { type LazySource, runLazy } from '../../jobs/lazy-values.js';
 import type { AnnotatedSchedule } from '../../jobs/recurrence.js';
-import { redactSecrets } from '../../support/logging/redact-secrets.js';
+import { warningsOf } from '../../jobs/current-job.js';
 import { declaredLimits } from '../../store/limits/limit-store.js';
 import type { JobMark } from './marks.js';
 
@@ -272,7 +272,7 @@ export function runHandlerResult(returned: unknown, owner: string, context: JobC
 export function handlerSource(owner: string, context: JobContext): LazySource {
   return {
     subject: owner,
-    log: { warn: (line) => warn(context, line) },
+    log: warningsOf(context),
     abortedBy: context,
     endedBy: context,
   };
@@ -368,21 +368,8 @@ export function failureInvoke(
       error,
       decodeError: unread,
     } = await readFailure(failureOf(), failure as JobFailure, decodeTimeoutMs);
-    if (unread !== undefined) {
-      warn(
-        context,
-        `The payload of the failed job ${error.jobId} could not be decoded, so the failure handler receives it ` +
-          `as it was stored. The error was: ${redactSecrets(unread)}`,
-      );
-    }
+    if (unread !== undefined)
+      warningsOf(context).warn('FAILED_PAYLOAD_UNDECODED', { id: error.jobId, error: unread });
     return call([payload, error, context], context);
   };
-}
-
-function warn(context: JobContext, line: string): void {
-  try {
-    context.logger.warn(line);
-  } catch {
-    // If the app's logger throws, that must not change the outcome of the job.
-  }
 }

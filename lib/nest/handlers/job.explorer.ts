@@ -8,7 +8,7 @@ import { DuplicateScheduleError } from '../../errors/recurring-errors.js';
 import type { RegisteredHandler } from '../../jobs/handler-registry.js';
 import { withChunks } from '../../worker/chunks/chunk-call.js';
 import { translateCron } from './adopted-cron.js';
-import { EnhancerMistakes } from './enhancer-mistakes.js';
+import { warnOfSkippedEnhancers } from './enhancer-mistakes.js';
 import type { HandlerEnhancers } from './enhancers.js';
 import { type FoundSchedule, buildSchedule, type ScheduleDefaults } from './found-schedule.js';
 import {
@@ -28,6 +28,7 @@ import { decoratorOf, recurringDecoratorOf, type RecurringMark } from './marks.j
 import { InstanceRoute } from '../../jobs/instance-route.js';
 import type { JobDefinition } from '../../jobs/job-definition.js';
 import { marksOfInstance } from './instance-marks.js';
+import { EngineLogger } from '../../support/logging/engine-logger.js';
 
 /** The method of a provider instance on which a handler or schedule was found. */
 interface MethodLocation extends ProviderMethod {
@@ -66,7 +67,6 @@ const DEFAULTS: ScheduleDefaults = { timeZone: 'UTC', payloadBytes: Infinity };
  * handlers for one job, or a handler that no job could reach, throw an error that names the method.
  */
 export class JobExplorer {
-  readonly #mistakes = new EnhancerMistakes();
   #singleton: ProviderWrapper | undefined;
 
   constructor(
@@ -78,6 +78,7 @@ export class JobExplorer {
     /** The instance to find handlers for. The methods of other instances are left out. */
     private readonly route = new InstanceRoute(),
     private readonly builtIn: readonly RegisteredHandler[] = [],
+    private readonly logger = new EngineLogger(),
   ) {}
 
   explore(): Discovered {
@@ -90,8 +91,7 @@ export class JobExplorer {
     for (const wrapper of wrappers) {
       for (const found of this.#methodsOf(wrapper)) {
         for (const scheduled of found.schedules) addSchedule(schedules, scheduled);
-        for (const handler of found.handlers)
-          addHandler(handlers, { ...handler, ...stepHintsOf(Reflect.get(handler.instance, handler.key)) });
+        for (const handler of found.handlers) addHandler(handlers, handler);
         if (found.elsewhere) elsewhere.set(found.elsewhere.name, found.elsewhere);
       }
     }
@@ -115,13 +115,13 @@ export class JobExplorer {
     this.#singleton ??= this.discovery.getProviders().find(({ instance }) => instance === this.discovery);
     const method = { owner, instance: new FunctionHandler(run), key: 'run' };
     const call = this.#callOf(this.#singleton as ProviderWrapper, method);
-    return { ...this.#build(owner, spec, call), ...stepHintsOf(run), isFunction: true };
+    return { ...this.#build(owner, spec, call), isFunction: true };
   }
 
   #callOf(wrapper: ProviderWrapper, location: ProviderMethod): CallMethod {
     const method: unknown = Reflect.get(location.instance, location.key);
     if (typeof method === 'function')
-      this.#mistakes.checkSkipped(location.owner, method, this.enhancers?.settings);
+      warnOfSkippedEnhancers(location.owner, method, this.enhancers?.settings, this.logger);
     return this.enhancers ? this.enhancers.call({ ...location, wrapper }) : directCall(wrapper, location);
   }
 
@@ -234,15 +234,6 @@ export class JobExplorer {
       handlers: [{ ...location, definition: found.definition, invoke }],
     };
   }
-}
-
-/** Steps are not declared, so only the source code can show them before a job runs. Minifiers write `true` as `!0`. */
-function stepHintsOf(method: unknown): Pick<RegisteredHandler, 'showsTransactionalStep'> {
-  if (typeof method !== 'function') return {};
-  const code = Function.prototype.toString.call(method).replaceAll(/\s\/\/.*|\s\/\*[^]*?\*\//g, '');
-  return code.includes('.step(') && /\btransactional:\s*(true|!0|\{)/.test(code)
-    ? { showsTransactionalStep: true }
-    : {};
 }
 
 function addSchedule(schedules: Map<string, Scheduled>, scheduled: Scheduled): void {

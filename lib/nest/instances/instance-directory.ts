@@ -14,6 +14,9 @@ import {
   InstanceRoute,
   knownNames,
 } from '../../jobs/instance-route.js';
+import { nestLogger } from '../../support/logging/line-logger.js';
+import { EngineLogger } from '../../support/logging/engine-logger.js';
+import { EngineEvents } from '../../events/engine-events.js';
 import type { Token } from '../ports.js';
 import { getRatchetToken } from './instance-tokens.js';
 
@@ -119,5 +122,16 @@ function requireDistinctNames(entries: readonly InstanceIdentity[]): void {
           'Rename the group.',
       );
     }
+  }
+}
+
+/** Returns the logger of a module that serves all instances, such as the dashboard. The first instance decides what is silenced. */
+export function loggerOfApp(app: Pick<ModuleRef, 'get'>, context: string): EngineLogger {
+  try {
+    const [first] = app.get(InstanceDirectory, { strict: false }).entries as [InstanceEntry];
+    return first.get(EngineEvents).logger.writingTo(nestLogger(context, undefined));
+  } catch {
+    // The app lacks `RatchetModule`, which the caller reports.
+    return new EngineLogger().named(context);
   }
 }

@@ -4,14 +4,12 @@
  */
 import type { OnApplicationBootstrap } from '@nestjs/common';
 import { HandlerRegistry } from '../../jobs/handler-registry.js';
-import { loggerOf } from '../../support/logging/line-logger.js';
+import { EngineEvents } from '../../events/engine-events.js';
 import { RESOLVED_OPTIONS } from '../ports.js';
 import type { ResolvedOptions } from '../resolve-options.js';
 import type { InstanceDirectory } from './instance-directory.js';
 
 export class PlainInstanceCheck implements OnApplicationBootstrap {
-  readonly #logger = loggerOf('RatchetEncryption');
-  #hasWarned = false;
   /** An instance that encrypts. Undefined unless this instance lacks the option. */
   encryptingInstance: string | undefined;
 
@@ -33,18 +31,10 @@ export class PlainInstanceCheck implements OnApplicationBootstrap {
     const isOnlySpare =
       encrypting.some((entry) => optionsOf(entry.name).spool?.instance === name) &&
       handlers.all().every(({ isBuiltIn }) => isBuiltIn);
-    const { encryptingInstance } = this;
-    if (isOnlySpare) handlers.watch({ added: () => this.#warnOnce(encryptingInstance) });
-    else this.#warnOnce(encryptingInstance);
-  }
-
-  #warnOnce(encryptingInstance: string): void {
-    if (this.#hasWarned) return;
-    this.#hasWarned = true;
-    this.#logger.warn(
-      `The instance "${encryptingInstance}" has the option encryption, but the instance "${this.name}" does not, so ` +
-        'its jobs are stored unencrypted. Each instance needs the option. If plain jobs are intended, set the option ' +
-        'with write: false.',
-    );
+    const logger = directory.entry(name).get(EngineEvents).logger.named('RatchetEncryption');
+    const details = { encrypting: this.encryptingInstance, name };
+    const warn = (): void => void logger.warn('INSTANCE_UNENCRYPTED', details);
+    if (isOnlySpare) handlers.watch({ added: warn });
+    else warn();
   }
 }

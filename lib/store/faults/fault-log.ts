@@ -5,7 +5,7 @@
  */
 import { describeError } from '../../errors/describe-error.js';
 import { counted } from '../../errors/wording.js';
-import type { LineLogger } from '../../support/logging/line-logger.js';
+import type { EngineLogger } from '../../support/logging/engine-logger.js';
 import { redactedMessage } from '../../support/logging/redact-error.js';
 import { Throttle } from '../../support/logging/throttle.js';
 import type { EngineEvents } from '../../events/engine-events.js';
@@ -36,7 +36,7 @@ export class FaultLog {
 
   constructor(
     private readonly clock: Clock,
-    private readonly logger: LineLogger,
+    private readonly logger: EngineLogger,
     private readonly events: EngineEvents,
   ) {
     this.#throttle = new Throttle({ clock, gapMs: MIN_GAP_MS });
@@ -113,7 +113,7 @@ export class FaultLog {
     const more = this.#suppressed > 0 ? ` (${counted(this.#suppressed, 'earlier failure')} not shown)` : '';
     this.#suppressed = 0;
     if (kind === 'fatal') this.logger.error(line + more);
-    else this.logger.warn(line + more);
+    else this.logger.warn('REQUEST_FAILED', { failure: line + more });
   }
 
   #mayLog(kind: StoreFaultKind, line: string): boolean {

@@ -17,10 +17,8 @@ import { decodePayload } from '../../jobs/payload-codec.js';
 import { payloadVersion } from '../../jobs/steps.js';
 import { alignTenant } from '../../jobs/tenants.js';
 import { defined } from '../../support/collections/defined.js';
+import type { EngineLogger } from '../../support/logging/engine-logger.js';
 import { throwIfAborted } from '../../support/input/values.js';
-import { loggerOf } from '../../support/logging/line-logger.js';
-import { redactedMessage } from '../../support/logging/redact-error.js';
-import { Throttle } from '../../support/logging/throttle.js';
 import { inTime, realTime } from '../../support/timing/clock.js';
 import { withMembers } from '../../support/with-members.js';
 import type { SearchedJobs, StatisticsStore } from '../operations/statistics-store.js';
@@ -43,12 +41,10 @@ const hasAll = (tags: readonly string[], { tags: wanted = [] }: JobQuery): boole
   wanted.every((tag) => tags.includes(tag));
 
 export class DefinitionTags {
-  readonly #logger = loggerOf('RatchetTags');
-  readonly #warnings = new Throttle({ clock: realTime, gapMs: 60_000 });
-
   constructor(
     private readonly store: JobRecords,
     private readonly handlers: Pick<HandlerRegistry, 'find' | 'all'>,
+    private readonly logger: EngineLogger,
     private readonly tenantField?: string,
   ) {}
 
@@ -305,11 +301,7 @@ export class DefinitionTags {
     jobName = '',
     problem = 'could not be given the tags of the definition',
   ): void {
-    if (!this.#warnings.allows(jobName)) return;
-    this.#logger.warn(
-      `${jobs} ${problem}, so a filter by tag can miss such jobs. ` +
-        `Pass the option tags when you enqueue from SQL or by name. Cause: ${redactedMessage(error)}`,
-    );
+    this.logger.named('RatchetTags').warn('TAGS_NOT_DERIVED', { jobs, problem, error, jobName });
   }
 }
 

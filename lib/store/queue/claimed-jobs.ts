@@ -4,29 +4,27 @@
  */
 import type { HandlerRegistry } from '../../jobs/handler-registry.js';
 import { withMembers } from '../../support/with-members.js';
+import type { EngineLogger } from '../../support/logging/engine-logger.js';
 import { DefinitionTags } from '../jobs/definition-tags.js';
 import type { JobRecords } from '../jobs/job-records.js';
 import type { LimitStore } from '../limits/limit-store.js';
 import type { ClaimedJob } from './exchange.js';
 import type { JobQueue } from './job-queue.js';
-import { showValue } from '../../errors/wording.js';
 import { tenantOf } from '../../jobs/job-extras.js';
 import { needsTenant, alignTenant } from '../../jobs/tenants.js';
-import { loggerOf } from '../../support/logging/line-logger.js';
-import { Throttle } from '../../support/logging/throttle.js';
 
 /** Gives claimed jobs their tenant's context and the tags of their definition. */
 export class ClaimedJobs {
   readonly #tags: DefinitionTags;
-  readonly #warnedNames = new Throttle();
 
   /** @param field - The module option `context.tenant`. */
   constructor(
     store: JobRecords,
     private readonly handlers: Pick<HandlerRegistry, 'find' | 'all'>,
+    private readonly logger: EngineLogger,
     private readonly field: string | undefined,
   ) {
-    this.#tags = new DefinitionTags(store, handlers, field);
+    this.#tags = new DefinitionTags(store, handlers, logger, field);
   }
 
   get mayBeIncomplete(): boolean {
@@ -75,13 +73,8 @@ export class ClaimedJobs {
   /** Such a job must still run, because it may have been accepted before its definition became `perTenant`. */
   #warnIfTenantIsNeeded({ id, name }: ClaimedJob): void {
     const handler = this.handlers.find(name);
-    if (!handler || handler.failureOf || !needsTenant(handler.definition) || !this.#warnedNames.allows(name))
-      return;
-    loggerOf('RatchetTenants').warn(
-      `Job ${id} (${showValue(name)}) has no tenant, although its definition or one of its limits is perTenant. ` +
-        'The job runs without a tenant. This is normal for jobs from before perTenant was set. Otherwise enqueue with ' +
-        'forTenant(id), or with the option tenant in SQL. This warning is logged only once for each job name.',
-    );
+    if (handler && !handler.failureOf && needsTenant(handler.definition))
+      this.logger.named('RatchetTenants').warn('JOB_WITHOUT_TENANT', { id, jobName: name });
   }
 }
 

@@ -7,13 +7,7 @@
  * @module nestjs-ratchet/memory
  */
 import type { Store } from '../../store/store.js';
-import { loggerOf } from '../../support/logging/line-logger.js';
 import { MemoryStore } from './memory-store.js';
-
-const PRODUCTION_WARNING =
-  'NODE_ENV is "production", but this app uses memoryStore(). All jobs are lost when the process ends, ' +
-  'and every replica runs each schedule separately. To keep jobs in PostgreSQL, ' +
-  'use the option connection or dataSource instead of store.';
 
 /**
  * Creates a store that keeps jobs in memory and needs no database, for tests and development. All jobs are lost when
@@ -28,7 +22,8 @@ export function memoryStore(): Store {
   const store = new MemoryStore();
   return {
     connect(context) {
-      if (process.env['NODE_ENV'] === 'production') loggerOf('RatchetStore').warn(PRODUCTION_WARNING);
+      if (process.env['NODE_ENV'] === 'production')
+        context.events.logger.named('RatchetStore').warn('MEMORY_STORE_IN_PRODUCTION');
       return store.connect(context);
     },
   };

@@ -33,10 +33,14 @@ interface MongooseConnection {
   asPromise(): Promise<unknown>;
 }
 
-export async function linkClient(options: MongoStoreOptions, { nodeId }: StoreContext): Promise<ClientLink> {
+export async function linkClient(
+  options: MongoStoreOptions,
+  { nodeId, events }: StoreContext,
+): Promise<ClientLink> {
   const { url } = options;
   const client = await (options.client ? clientOfApp(options.client) : createClient(url ?? '', nodeId));
-  return { client, isApps: options.client !== undefined, url, ...chooseDatabase(options, client) };
+  const logger = events.logger.named('RatchetStore');
+  return { client, isApps: options.client !== undefined, url, ...chooseDatabase(options, client, logger) };
 }
 
 async function clientOfApp(client: object): Promise<MongoClient> {

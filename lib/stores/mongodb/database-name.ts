@@ -5,7 +5,7 @@
 import type { Db, Document, MongoClient } from 'mongodb';
 import { InvalidOptionError } from '../../errors/boot-errors.js';
 import { at } from '../../support/input/shapes.js';
-import { loggerOf } from '../../support/logging/line-logger.js';
+import type { EngineLogger } from '../../support/logging/engine-logger.js';
 import type { CollectionName } from './collections.js';
 import { unlessForbidden } from './commands.js';
 import { isDatabaseName, type MongoStoreOptions } from './options.js';
@@ -31,6 +31,7 @@ const CONTENTS: readonly [string, CollectionName, Document?][] = [
 export function chooseDatabase(
   options: MongoStoreOptions,
   client: MongoClient,
+  logger: EngineLogger,
 ): { databaseName: string; former?: FormerDatabase } {
   const { database, trimDatabase = true } = options;
   if (database !== undefined) {
@@ -42,30 +43,15 @@ export function chooseDatabase(
   // A Mongoose connection gets its name only when it has connected. Until then, `$dbName` has its option `dbName`.
   const [connected, asked] = ['name', '$dbName'].map((key) => at(options.client, key) as string | undefined);
   const databaseName = [connected, asked].find(Boolean) ?? ofClient;
-  if (databaseName === 'test' && !asked) warnOfFallback([options.url, at(client, 's', 'url')]);
-  if (databaseName !== databaseName.trim()) warnOfWhiteSpace(databaseName);
+  const namesTest = (url: unknown): boolean => /^[^/]*\/\/[^/]*\/test(\?|$)/.test(String(url));
+  if (databaseName === 'test' && !asked && ![options.url, at(client, 's', 'url')].some(namesTest))
+    logger.warn('MONGODB_DATABASE_UNNAMED');
+  // This name is not trimmed, because the app keeps its own data in that database.
+  if (databaseName !== databaseName.trim())
+    logger.warn('MONGODB_DATABASE_UNTRIMMED', { name: databaseName, trimmed: databaseName.trim() });
   if (!asked || databaseName === ofClient) return { databaseName };
   const stayOption = `database: ${JSON.stringify(ofClient)}`;
   return { databaseName, former: { name: ofClient, stayOption, isDoubtful: Boolean(connected) } };
-}
-
-/** This name is not trimmed, because the app keeps its own data in that database. */
-function warnOfWhiteSpace(databaseName: string): void {
-  const name = JSON.stringify(databaseName);
-  loggerOf('RatchetStore').warn(
-    `The client of mongoStore uses the database ${name}, which begins or ends with white space. ` +
-      `That is another database than ${JSON.stringify(databaseName.trim())}. If it holds no data yet, trim the client's dbName. ` +
-      `To stay there, set database: ${name} and trimDatabase: false in mongoStore.`,
-  );
-}
-
-function warnOfFallback(urls: readonly unknown[]): void {
-  if (urls.some((url) => /^[^/]*\/\/[^/]*\/test(\?|$)/.test(String(url)))) return;
-  loggerOf('RatchetStore').warn(
-    'The client of mongoStore names no database, so Ratchet uses the database "test". Other apps on this server may ' +
-      'use that database too, and would then run your jobs. Set the option database of mongoStore. With the value ' +
-      '"test", the stored jobs stay in use.',
-  );
 }
 
 /** A database user who may not read the former database cannot have used it. */
@@ -73,6 +59,7 @@ export async function requireNoFormerData(
   former: FormerDatabase & { readonly db: Db },
   databaseName: string,
   schema: string,
+  logger: EngineLogger,
 ): Promise<void> {
   for (const [content, name, filter = {}] of CONTENTS) {
     const collection = former.db.collection(`${schema}.${name}`);
@@ -84,11 +71,7 @@ export async function requireNoFormerData(
       `which holds ${content} of the schema "${schema}". To stay there, set ${former.stayOption}. ` +
       `To leave that data behind, set database: ${chosen}. ` +
       "If several apps have shared that database, only one may stay, because they would run each other's jobs.";
-    if (former.isDoubtful)
-      return loggerOf('RatchetStore').warn(
-        `The option database of mongoStore ${problem} ` +
-          `If this app has always waited for its connection, as it does without lazyConnection, that data is not its own. Then set database: ${chosen}.`,
-      );
+    if (former.isDoubtful) return void logger.warn('MONGODB_DATABASE_CHANGED', { problem, chosen });
     throw new InvalidOptionError([{ option: 'database', problem }], undefined, 'mongoStore');
   }
 }

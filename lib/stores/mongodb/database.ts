@@ -19,6 +19,7 @@ import type { ClaimRef } from '../../store/queue/exchange.js';
 import { StoreError } from '../../store/faults/store-fault.js';
 import type { RequestUse, StoreContext } from '../../store/store.js';
 import { at } from '../../support/input/shapes.js';
+import type { EngineLogger } from '../../support/logging/engine-logger.js';
 import { inTime, realTime, within } from '../../support/timing/clock.js';
 import { retry, retryDelayMs, type RetryPace } from '../../support/timing/retry.js';
 import { AbandonedTransactions, type TransactionKind } from './abandoned-transactions.js';
@@ -90,6 +91,7 @@ export interface MongoTransaction {
 }
 
 export class Database {
+  readonly logger: EngineLogger;
   readonly client: MongoClient;
   readonly db: Db;
   readonly admin: Db;
@@ -119,6 +121,7 @@ export class Database {
   ) {
     if (/[$\0]|^system(\.|$)/.test(context.schema))
       throw new SchemaNameError(context.schema, 'contains "$" or is "system", which MongoDB does not allow');
+    this.logger = context.events.logger.named('RatchetStore');
     this.client = link.client;
     this.#primary = PrimaryWatch.of(link.client);
     this.db = link.client.db(link.databaseName, DB_OPTIONS);
@@ -191,7 +194,7 @@ export class Database {
     const { former } = this.link;
     if (former) {
       const db = this.client.db(former.name, DB_OPTIONS);
-      await requireNoFormerData({ ...former, db }, this.db.databaseName, this.context.schema);
+      await requireNoFormerData({ ...former, db }, this.db.databaseName, this.context.schema, this.logger);
     }
     this.#hasConnected = true;
   }

@@ -16,7 +16,6 @@ import { command } from '../../store/findings/fixes.js';
 import { describeApplied, type Login, type Migrations } from '../../store/upkeep/migrations.js';
 import { StoreError } from '../../store/faults/store-fault.js';
 import { at } from '../../support/input/shapes.js';
-import { loggerOf } from '../../support/logging/line-logger.js';
 import { realTime, within } from '../../support/timing/clock.js';
 import { type CollectionPlan, FIRST_COLLECTIONS } from './0001-collections.js';
 import { TENANT_INDEXES } from './0002-tenants.js';
@@ -58,7 +57,6 @@ export const MIGRATIONS: readonly Migration[] = [
 
 export class MongoMigrations implements Required<Migrations> {
   readonly all = MIGRATIONS.map(({ version, name }) => ({ version, name }));
-  readonly #logger = loggerOf('RatchetStore');
 
   constructor(private readonly database: Database) {}
 
@@ -111,7 +109,8 @@ export class MongoMigrations implements Required<Migrations> {
     for (const migration of missing) {
       const hasRecorded = await this.#connected('migrate', () => this.#apply(migration));
       // Nodes that start together all migrate. Only the node that records the last migration logs the line.
-      if (hasRecorded && migration === missing.at(-1)) this.#logger.log(describeApplied(missing, schema));
+      if (hasRecorded && migration === missing.at(-1))
+        this.database.logger.log(describeApplied(missing, schema));
     }
     // A later migration may have replaced an index.
     if (found === MIGRATIONS.length) await this.#requireIndexes(mode);
@@ -140,9 +139,7 @@ export class MongoMigrations implements Required<Migrations> {
       const fix = `Set the option migrations to "auto", or run ${command('migrate', `--schema=${schema}`)}.`;
       throw new StoreError('fatal', `${problem} ${fix}`, undefined, { refused: 'set_up' });
     }
-    this.#logger.warn(
-      `${problem} Ratchet creates them again, which can take a while if there are many jobs.`,
-    );
+    this.database.logger.warn('INDEXES_RECREATED', { problem });
     await this.#connected('migrate', () => createCollections(this.database, COLLECTIONS));
   }
 

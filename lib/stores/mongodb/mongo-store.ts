@@ -32,7 +32,11 @@ export async function connect(options: MongoStoreOptions, context: StoreContext)
   const link = await linkClient(options, context);
   const database = new Database(link, context);
   const migrations = new MongoMigrations(database);
-  const startUp = new StartUp({ migrate: () => migrations.prepare(context.migrations) }, context.startup);
+  const startUp = new StartUp(
+    { migrate: () => migrations.prepare(context.migrations) },
+    context.startup,
+    database.logger,
+  );
   const opened = new Waiters();
   const whenOpen = opened.wait(false);
   const poolLoad = watchPool(link.client);
@@ -52,7 +56,7 @@ export async function connect(options: MongoStoreOptions, context: StoreContext)
     archive: new MongoArchive(database),
     actions: new MongoActionLog(database),
     dataKeys: new MongoDataKeys(database),
-    upkeep: (_clock, logger) => upkeepOf(logger),
+    upkeep: (_clock, logger) => upkeepOf(database.logger.writingTo(logger)),
 
     // Transactions
     transactions: new MongoTransactions(database, options.client),

@@ -27,6 +27,7 @@ import { maxConnections } from './sql.js';
 import { CallersTransactions } from './transactions/callers-transactions.js';
 import { PostgresCoordinator } from './wakeups/postgres-coordinator.js';
 import { healthToEvents } from '../../cluster/coordinators/connection-health.js';
+import type { EngineLogger } from '../../support/logging/engine-logger.js';
 
 export { CallersTransactions };
 
@@ -50,11 +51,12 @@ export async function connect(database: DatabaseChoice, context: StoreContext): 
     exchangeConnections: context.pool.exchange,
     nodeLabel: context.nodeId,
     startup: context.startup,
+    logger: context.events.logger,
   });
   return {
     ...partsOf(jobStore, context),
     link,
-    transactions: new CallersTransactions(jobStore, link, context.handlerTransactions),
+    transactions: new CallersTransactions(jobStore, context.events.logger, link, context.handlerTransactions),
     disconnect: () => link.close(),
   };
 }
@@ -73,11 +75,12 @@ export function siblingsOf(jobStore: JobStore, context: StoreContext): StoreConn
  */
 export function workerSupportOf(
   jobStore: JobStore & Partial<Pick<PostgresJobStore, 'beatProgram'>>,
+  logger: EngineLogger,
 ): Pick<StoreConnection, 'upkeep' | 'repairFor' | 'heartbeatThread'> {
   const reason =
     'the connection settings contain functions (stream or ssl callbacks), which cannot be passed to another thread';
   return {
-    upkeep: (clock, logger) => new PartitionUpkeep(jobStore, clock, logger),
+    upkeep: (clock, lines) => new PartitionUpkeep(jobStore, clock, logger.writingTo(lines)),
     repairFor: (error) => partitionRepair(jobStore, error),
     heartbeatThread: async () => jobStore.beatProgram && ((await jobStore.beatProgram()) ?? { reason }),
   };
@@ -86,7 +89,7 @@ export function workerSupportOf(
 function partsOf(jobStore: PostgresJobStore, context: StoreContext): StoreConnection<StoreTransaction> {
   const { session } = jobStore;
   const { nodeId, worker } = context;
-  const migrator = new Migrator(session.client, session.schemaName, 'auto');
+  const migrator = new Migrator(session.client, session.schemaName, 'auto', session.logger);
   const statistics = new PostgresStatisticsStore(session, context.declaredLimits);
   return {
     name: 'PostgreSQL',
@@ -112,7 +115,7 @@ function partsOf(jobStore: PostgresJobStore, context: StoreContext): StoreConnec
     dataKeys: new PostgresDataKeys(session),
     archive: new PostgresArchive(session),
     testing: postgresTestSupport(jobStore, context.graceMs),
-    ...workerSupportOf(jobStore),
+    ...workerSupportOf(jobStore, session.logger),
     open: () => jobStore.open(),
     close: () => jobStore.close(),
     coordinator: () =>

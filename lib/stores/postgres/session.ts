@@ -7,8 +7,7 @@
 import type { ClientConfig } from 'pg';
 import { TransactionNotActiveError } from '../../errors/enqueue-errors.js';
 import { showValue } from '../../errors/wording.js';
-import { loggerOf } from '../../support/logging/line-logger.js';
-import { Throttle } from '../../support/logging/throttle.js';
+import type { EngineLogger } from '../../support/logging/engine-logger.js';
 import type { NewJob } from '../../store/jobs/new-job.js';
 import type { StoreTransaction } from '../../store/transactions/sql-transaction.js';
 import { faultKindOf, isReadOnlyFault, StoreError } from '../../store/faults/store-fault.js';
@@ -42,6 +41,7 @@ export interface PostgresSessionOptions {
   readonly client: SqlClient;
   readonly exchangeConnections: number;
   readonly nodeLabel: string;
+  readonly logger: EngineLogger;
 }
 
 /** Holds the state that all parts of the PostgreSQL store share: the schema, the connections and the clock offset. */
@@ -53,6 +53,7 @@ export class PostgresSession {
   readonly client: SqlClient;
   readonly engine: EngineConnections;
   readonly engineConfig: () => Promise<ClientConfig>;
+  readonly logger: EngineLogger;
   readonly roles: HandlerRoles;
   readonly encoding: DatabaseEncoding;
   /** The clock offset, which statements add to the database's time. It is 0 unless a test uses time travel. */
@@ -72,10 +73,16 @@ export class PostgresSession {
     this.schema = quoteSchema(options.schema);
     this.schemaName = options.schema;
     this.roles = new HandlerRoles(options.schema, this.schema);
-    this.encoding = new DatabaseEncoding(this.schema);
+    this.logger = options.logger.named('RatchetStore');
+    this.encoding = new DatabaseEncoding(this.schema, this.logger);
     this.client = options.client;
     this.engineConfig = options.engine;
-    this.engine = new EngineConnections(options.engine, options.exchangeConnections, options.nodeLabel);
+    this.engine = new EngineConnections(
+      options.engine,
+      options.exchangeConnections,
+      options.nodeLabel,
+      this.logger,
+    );
   }
 
   /**
@@ -340,13 +347,14 @@ const MANY_TEXTS = 2_000;
  * character is checked once on the server.
  */
 class DatabaseEncoding {
-  readonly #logger = loggerOf('RatchetStore');
   readonly #lacks = new Map<string, boolean>();
   #name: string | undefined;
-  readonly #once = new Throttle();
 
   /** @param schema - The schema name, quoted for use in SQL. */
-  constructor(private readonly schema: string) {}
+  constructor(
+    private readonly schema: string,
+    private readonly logger: EngineLogger,
+  ) {}
 
   /**
    * True if the encoding is already known, and can store every character. SQL_ASCII counts, because it stores the bytes
@@ -377,7 +385,10 @@ class DatabaseEncoding {
     );
     const [first] = lacking;
     if (first === undefined) return all;
-    this.#warnOnce(first);
+    this.logger.warn('CHARACTER_ESCAPED', {
+      character: this.#describe(first),
+      escape: `\\u{${hexOf(first)}}`,
+    });
     return all.map((output) => {
       const cleaned: Partial<Record<keyof HandlerOutput, string>> = {};
       for (const field of OUTPUT_FIELDS) {
@@ -445,15 +456,6 @@ class DatabaseEncoding {
   #describe(character: string): string {
     const point = `U+${hexOf(character).padStart(4, '0')}`;
     return `${showValue(character)} (${point}), which the database's encoding ${this.#name ?? ''} cannot store`;
-  }
-
-  #warnOnce(character: string): void {
-    if (!this.#once.allows()) return;
-    this.#logger.warn(
-      `A result, error, log line or progress report contains ${this.#describe(character)}. ` +
-        `Such characters are stored as escapes, like \\u{${hexOf(character)}}. To store them unchanged, use a ` +
-        'database with the encoding UTF8. This warning is only logged once.',
-    );
   }
 }
 

@@ -58,17 +58,26 @@ export function withInstanceLoggers<T>(instance: string | undefined, create: () 
 }
 
 /**
- * Returns a Nest logger for `context` that cleans every message and never throws. The logger of a named instance has a
- * context such as `RatchetStore:billing`, so do not share a logger between instances in a static field.
+ * Returns a logger for `context` that never throws. Warnings need an `EngineLogger`.
+ * The logger of a named instance has a context such as
+ * `RatchetStore:billing`, so do not share a logger between instances in a static field.
  */
-export function loggerOf(context: string, instance = loggingInstance.getStore()): Required<LineLogger> {
+export function loggerOf(
+  context: string,
+  instance = loggingInstance.getStore(),
+): Omit<Required<LineLogger>, 'warn'> {
+  return guardedLogger(nestLogger(context, instance));
+}
+
+/** Returns a Nest logger that cleans every message. */
+export function nestLogger(context: string, instance: string | undefined): Required<LineLogger> {
   const logger = new Logger(instance === undefined ? context : `${context}:${instance}`);
-  return guardedLogger({
+  return {
     debug: (message) => logger.debug(cleanLine(message)),
     log: (message) => logger.log(cleanLine(message)),
     warn: (message) => logger.warn(cleanLine(message)),
     error: (message, stack) => logger.error(cleanLine(message), ...(stack ? [cleanStack(stack)] : [])),
-  });
+  };
 }
 
 /**

@@ -1,6 +1,6 @@
 /**
- * Keeps repeated messages from flooding the log. Code that could log the same warning many times checks a `Throttle`
- * first.
+ * Keeps repeated work and repeated error lines from flooding the database or the log. Warnings have their frequency in
+ * the catalogue instead.
  */
 import type { Clock } from '../timing/clock.js';
 

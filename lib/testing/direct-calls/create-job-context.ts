@@ -35,6 +35,8 @@ import {
   readInput,
   type RulesFor,
 } from '../../support/input/reader.js';
+import { EngineLogger } from '../../support/logging/engine-logger.js';
+import { warningsOf } from '../../jobs/current-job.js';
 import { hasMethods } from '../../support/input/shapes.js';
 import type { Duration } from '../../support/input/values.js';
 import { newId } from '../../support/randomness.js';
@@ -210,6 +212,7 @@ class DirectContext extends JobContext implements TestJobContext {
   override readonly deadline: Date | undefined;
   override readonly signal: AbortSignal;
   override readonly logger: LoggerService;
+  readonly #engineLogger = new EngineLogger();
   readonly scheduleId: string;
   readonly previous: Date | undefined;
   readonly lastSucceeded: Date | undefined;
@@ -415,6 +418,10 @@ class DirectContext extends JobContext implements TestJobContext {
     return this.#steps.all(name, definition, payloads, options) as Promise<BatchResult<Result>>;
   }
 
+  engineLogger(): EngineLogger {
+    return this.#engineLogger;
+  }
+
   override defer(cleanup: unknown): void {
     this.#cleanups.push(readCleanup(cleanup));
   }
@@ -422,7 +429,7 @@ class DirectContext extends JobContext implements TestJobContext {
   /** As in production, a cleanup that fails is logged, and does not change the result of the handler. */
   async #cleanUp(cleanup: () => unknown): Promise<void> {
     try {
-      await runLazy(cleanup(), { subject: 'A function given to ctx.defer', log: this.logger });
+      await runLazy(cleanup(), { subject: 'A function given to ctx.defer', log: warningsOf(this) });
     } catch (error) {
       this.logger.error('A function given to ctx.defer failed.', error);
     }

@@ -11,7 +11,7 @@ import {
 } from '../../errors/step-errors.js';
 import { showValue } from '../../errors/wording.js';
 import { type BatchItem, type BatchOptions, type BatchResult, newBatchId } from '../../jobs/batches.js';
-import { jobStorage } from '../../jobs/current-job.js';
+import { jobStorage, warningsOf } from '../../jobs/current-job.js';
 import type { JobContext, JobDefinition } from '../../jobs/job-definition.js';
 import { runLazy } from '../../jobs/lazy-values.js';
 import { encodeResult } from '../../jobs/payload-codec.js';
@@ -228,7 +228,7 @@ export class DirectSteps {
       isTransactional: transaction !== undefined,
       isOver: false,
     };
-    const source = { subject: `Step "${name}"`, log: context.logger, abortedBy: given };
+    const source = { subject: `Step "${name}"`, log: warningsOf(context), abortedBy: given };
     try {
       const result = await isolated(() =>
         jobStorage.run({ job: context, step }, () => runLazy(run(given as never), source)),
@@ -249,7 +249,7 @@ export class DirectSteps {
 
   #encode(name: string, result: unknown): string | undefined {
     const { context } = this;
-    return encodeStepValue(name, result, { job: context, node: this, log: context.logger, resultBytes });
+    return encodeStepValue(name, result, { job: context, log: warningsOf(context), resultBytes });
   }
 
   /** Ends a wait with the first matching signal of the test, or else with its earliest timer. */

@@ -5,14 +5,14 @@
 import type { ClusterMessages } from '../../cluster/cluster-messages.js';
 import type { DebugPoints, EngineEvents } from '../../events/engine-events.js';
 import type { FaultLog } from '../../store/faults/fault-log.js';
-import type { LineLogger } from '../../support/logging/line-logger.js';
+import type { EngineLogger } from '../../support/logging/engine-logger.js';
 import type { Clock } from '../../support/timing/clock.js';
 
 export interface NodeBasics {
   readonly clock: Clock;
   readonly events: EngineEvents;
   readonly debug: DebugPoints;
-  readonly logger: LineLogger;
+  readonly logger: EngineLogger;
   readonly faults: FaultLog;
   readonly messages: ClusterMessages;
 }

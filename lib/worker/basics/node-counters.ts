@@ -3,8 +3,7 @@
  * `RunningJobs` and `Recorder` report to this class. Counting is cheap, and an idle node runs no timer. Counts that
  * cannot be written are dropped, because statistics must never delay a job or a shutdown.
  */
-import { loggerOf } from '../../support/logging/line-logger.js';
-import { redactedMessage } from '../../support/logging/redact-error.js';
+import type { EngineLogger } from '../../support/logging/engine-logger.js';
 import { Throttle } from '../../support/logging/throttle.js';
 import type { EngineEvents } from '../../events/engine-events.js';
 import { type LaneTally, TALLY_STEPS_MS, type TallyStore } from '../../store/operations/statistics-store.js';
@@ -20,7 +19,7 @@ const CLOSE_MS = 250;
  * two objects for each job.
  */
 export class NodeCounters {
-  readonly #logger = loggerOf('RatchetStatistics');
+  readonly #logger: EngineLogger;
   readonly #lanes = new Map<string, LaneTally>();
   readonly #alarm: Alarm;
   readonly #hourly: Throttle;
@@ -42,6 +41,7 @@ export class NodeCounters {
     events: EngineEvents,
   ) {
     this.#alarm = new Alarm(clock, { background: true });
+    this.#logger = events.logger.named('RatchetStatistics', clock);
     this.#hourly = new Throttle({ clock, gapMs: HOUR_MS });
     events.on('job_failed_in_rescue', ({ lane }) => this.settled(lane, 'failed', undefined));
     events.on('drain', ({ step }) => {
@@ -111,7 +111,7 @@ export class NodeCounters {
     if (this.#leaving) return;
     if (needsSample) this.#sawBacklog = (await this.store.sample()) && isBusy;
     if (this.#sawBacklog) this.#arm();
-    if (isBusy && this.#hourly.allows('forget')) await this.store.forget();
+    if (isBusy && this.#hourly.allows()) await this.store.forget();
   }
 
   /**
@@ -121,13 +121,10 @@ export class NodeCounters {
   #logFailure(error: unknown): void {
     const isLocked = isLockTimeout(error);
     const isUnreachable = !isLocked && isUnanswered(error);
-    if (this.#leaving || isUnreachable || !this.#hourly.allows('warn')) return;
+    if (this.#leaving || isUnreachable) return;
     const fix = isLocked
       ? 'End the transaction that locks Ratchet\'s "tally" or "job" data.'
       : 'Apply the migrations, and give the database role the same privileges on "tally" as on "job".';
-    this.#logger.warn(
-      'This node could not save its statistics. Jobs still run, but their counts are missing from the charts. ' +
-        `${fix} Cause: ${redactedMessage(error)}`,
-    );
+    this.#logger.warn('STATISTICS_NOT_SAVED', { fix, error });
   }
 }

@@ -5,9 +5,8 @@
  */
 import { withFullStop } from '../../errors/wording.js';
 import { defined } from '../../support/collections/defined.js';
-import { loggerOf } from '../../support/logging/line-logger.js';
+import type { EngineLogger } from '../../support/logging/engine-logger.js';
 import { redactedMessage } from '../../support/logging/redact-error.js';
-import { Throttle } from '../../support/logging/throttle.js';
 import type { EngineEvents } from '../../events/engine-events.js';
 import type { JobQueue, LateOutcome } from '../../store/queue/job-queue.js';
 import type { Settlement } from '../../store/queue/exchange.js';
@@ -29,15 +28,16 @@ export function toLateOutcome({ id, claimSeq, outcome, error }: Settlement): Lat
  * other work.
  */
 export class LateOutcomes {
-  readonly #logger = loggerOf('RatchetExecutor');
-  readonly #rejectionWarning = new Throttle();
+  readonly #logger: EngineLogger;
   #last: Promise<void> = Promise.resolve();
   #closed = false;
 
   constructor(
     private readonly store: Pick<JobQueue, 'recordLate'>,
     private readonly events: EngineEvents,
-  ) {}
+  ) {
+    this.#logger = events.logger.named('RatchetExecutor');
+  }
 
   record(late: LateOutcome, cause?: LateCause): void {
     if (this.#closed) return;
@@ -62,17 +62,11 @@ export class LateOutcomes {
     } catch (error) {
       // An unreachable database is logged elsewhere. A rejected write would be rejected every time, so log it only
       // once.
-      if (
-        !this.#closed &&
-        ['fatal', 'bad_row'].includes(faultKindOf(error)) &&
-        this.#rejectionWarning.allows()
-      ) {
-        this.#logger.warn(
-          `The handler of job ${late.jobId} ended late, and its outcome could not be noted: ${withFullStop(redactedMessage(error))} ` +
-            'Make sure that the node may update executions and failed jobs (on PostgreSQL, the tables "execution" and "dead_letter"). ' +
-            'This warning is logged only once.',
-        );
-      }
+      if (!this.#closed && ['fatal', 'bad_row'].includes(faultKindOf(error)))
+        this.#logger.warn('LATE_OUTCOME_NOT_SAVED', {
+          id: late.jobId,
+          cause: withFullStop(redactedMessage(error)),
+        });
       return false;
     }
   }

@@ -356,8 +356,8 @@ export function emitSettled(
   const failures = (advanced ? 0 : job.failures) + (failed ? 1 : 0);
   const begun = job.begun || beganMs !== undefined;
   if (failed && inHandlersContext)
-    inHandlersContext(() => logFailure(job, settlement, outcome, failures, events.instance));
-  else if (failed) logFailure(job, settlement, outcome, failures, events.instance);
+    inHandlersContext(() => logFailure(job, settlement, outcome, failures, events.logger));
+  else if (failed) logFailure(job, settlement, outcome, failures, events.logger);
   if (begun) events.meter?.settled(job, outcome, tookMs, settlement.outage);
   if (events.heard('settled')) {
     events.emit(

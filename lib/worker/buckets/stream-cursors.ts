@@ -18,7 +18,6 @@ import type {
 } from '../../store/queue/exchange.js';
 import type { JobQueue } from '../../store/queue/job-queue.js';
 import type { BucketRef } from '../../store/nodes/membership.js';
-import type { Throttle } from '../../support/logging/throttle.js';
 import { Alarm } from '../../support/timing/clock.js';
 import { Suspects } from './slots.js';
 import type { ServedHandlers } from './served-handlers.js';
@@ -349,8 +348,6 @@ export interface StreamCursorsParts extends Pick<
 > {
   readonly queue: Pick<JobQueue, 'probe' | 'foreign'>;
   readonly served: Pick<ServedHandlers, 'runnable'>;
-  /** All buckets share this throttle, so that each job name without a handler is logged only once for each lane. */
-  readonly passedOver: Throttle;
 }
 
 /**
@@ -515,18 +512,12 @@ export class StreamCursors {
   }
 
   #reportPassedOver(streams: readonly ForeignStream[]): void {
-    const { events, logger, passedOver } = this.parts;
+    const { events, logger } = this.parts;
     const { lane } = this.bucket;
     const names = [...new Set(streams.flatMap((stream) => stream.names))];
     const jobs = streams.reduce((sum, stream) => sum + stream.foreign, 0);
     events.emit('passed_over', { lane, names, jobs });
-    const fresh = names.filter((name) => passedOver.allows(`${lane}\n${name}`));
-    if (fresh.length === 0) return;
-    logger.warn(
-      `Lane "${lane}" has due jobs that this node skips, because it has no handler for them or only an older ` +
-        `version of the handler: ${fresh.sort().join(', ')} (${jobs} or more in total). ` +
-        'Check that the class of each handler is in the "providers" of a module. ' +
-        'Otherwise, run a node that has their handlers, move the jobs to a lane of their own, or cancel them.',
-    );
+    if (names.length > 0)
+      logger.warn('JOBS_WITHOUT_HANDLER', { lane, listOfNames: names.toSorted().join(', '), jobs });
   }
 }

@@ -10,11 +10,11 @@ import type { ChunkHandler, RegisteredHandler } from '../../jobs/handler-registr
 import type { JobContext } from '../../jobs/job-definition.js';
 import type { JobContextOptions } from '../../jobs/job-hooks.js';
 import type { ClaimedJob } from '../../store/queue/exchange.js';
-import { Throttle } from '../../support/logging/throttle.js';
 import { ExecutionContext, runInJob } from '../execution/context.js';
 import { copyOf, runInSavedContext } from '../execution/hooks.js';
 import { ExecutionLog } from '../execution/outcome.js';
 import { sharedPart, WholeChunkContext } from './chunk-context.js';
+import { loggerOfJob } from '../../jobs/current-job.js';
 import { contextAs, tenantField, type TenantId } from '../../jobs/tenants.js';
 import { chunkKeyOf, type HandlerWithChunk } from './gathering.js';
 
@@ -25,9 +25,6 @@ interface Participant {
   readonly reject: (error: unknown) => void;
   failure: { readonly error: unknown } | undefined;
 }
-
-/** The warnings that each handler has logged. */
-const warnings = new WeakMap<ChunkHandler, Throttle>();
 
 export class ChunkCall {
   readonly #participants: Participant[] = [];
@@ -70,7 +67,8 @@ export class ChunkCall {
     return new Promise((resolve, reject) => {
       const fail = (error: unknown): void => {
         if (!this.#hasEnded) participant.failure ??= { error: error ?? new Error(NO_ERROR) };
-        else logOf(ctx).warn(LATE_FAIL);
+        else
+          logOf(ctx).warn('CALLED_TOO_LATE', { call: 'fail()', when: 'the handler of the chunk had ended' });
       };
       const item = { payload, ctx, fail, context: copyOf(ExecutionContext.savedWith(ctx)) };
       const participant: Participant = { item, resolve, reject, failure: undefined };
@@ -90,7 +88,7 @@ export class ChunkCall {
     const context = this.#newContext();
     const saved = hooks && sharedPart(this.#participants.map(({ item }) => item.context));
     if (this.size < this.handler.chunk.size && context.failures === 0)
-      this.#warnOnce(context, 'retries', NO_RETRIES);
+      logOf(context).warn('CHUNK_WITHOUT_RETRIES', { handler: this.handler.owner });
     const around = (call: () => unknown): unknown => {
       const callAndTell = (): unknown => {
         try {
@@ -158,12 +156,7 @@ export class ChunkCall {
     if (isComplete) return new Map(inOrder.map((item, index) => [item, returned[index]]));
     if (this.handler.definition.history === 'drop') return undefined;
     const what = Array.isArray(returned) ? `an array of ${counted(returned.length, 'value')}` : 'one value';
-    this.#warnOnce(
-      context,
-      'results',
-      `returned ${what} for a chunk of ${counted(length, 'job')}, so the jobs succeed without a result. ` +
-        'Return an array with one result for each item, or return nothing.',
-    );
+    logOf(context).warn('CHUNK_RESULTS_UNMATCHED', { handler: this.handler.owner, what, count: length });
     return undefined;
   }
 
@@ -183,14 +176,11 @@ export class ChunkCall {
         !failed.has(items[index]) &&
         !failed.has(propertyOf(value, 'reason')),
     );
-    if (rejected.length === 0) return;
-    this.#warnOnce(
-      context,
-      'rejections',
-      `returned the results of Promise.allSettled with ${counted(rejected.length, 'rejected promise')}. ` +
-        'A returned value never fails a job, so those jobs are recorded as succeeded and are not retried. ' +
-        'Call fail() on each item that was rejected, as in save(item.payload).catch(item.fail).',
-    );
+    if (rejected.length > 0)
+      logOf(context).warn('CHUNK_REJECTIONS_IGNORED', {
+        handler: this.handler.owner,
+        count: rejected.length,
+      });
   }
 
   /** Says how to save the good jobs, if a job has failed permanently by an error of the whole call. */
@@ -204,31 +194,15 @@ export class ChunkCall {
       ? 'An error that is not retried cannot split the chunk, so call fail() on the bad item instead of throwing.'
       : 'To fail only that job, call fail() on its item, or set split: true in the option chunk, ' +
         'which retries in smaller chunks.';
-    logOf(item.ctx).warn(
-      `${owner} failed for a whole chunk of ${all.length} jobs, and the jobs that are not retried fail permanently. ` +
-        `One bad job may be the cause. ${fix}`,
-    );
-  }
-
-  /** @param problem - Completes a sentence that begins with the name of the handler. */
-  #warnOnce(context: JobContext, kind: string, problem: string): void {
-    const { owner, chunk } = this.handler;
-    const logged = warnings.get(chunk) ?? new Throttle();
-    warnings.set(chunk, logged);
-    if (logged.allows(kind)) logOf(context).warn(`${owner} ${problem} This warning is logged only once.`);
+    logOf(item.ctx).warn('CHUNK_FAILED', { handler: owner, count: all.length, fix });
   }
 }
 
-const NO_RETRIES =
-  'runs this job alone, because the job has no retries, and chunk.split runs a last attempt alone. ' +
-  'To run such jobs in chunks, allow a retry or remove split.';
 const NO_ERROR = 'The handler called fail() without an error.';
-const LATE_FAIL =
-  'fail() has no effect, because it was called after the handler of the chunk had ended. ' +
-  'Await everything that the handler starts.';
 
-function logOf({ jobId, name, tenant, instance }: JobContext): ExecutionLog {
-  return new ExecutionLog({ id: jobId, name, tenant }, instance);
+function logOf(context: JobContext): ExecutionLog {
+  const { jobId, name, tenant } = context;
+  return new ExecutionLog({ id: jobId, name, tenant }, loggerOfJob(context));
 }
 
 /**

@@ -12,10 +12,12 @@ import type { ChunkContext } from '../../jobs/chunks.js';
 import { CONTEXT_ATTRIBUTES } from '../../jobs/job-attributes.js';
 import { JobContext } from '../../jobs/job-definition.js';
 import { isObjectLiteral } from '../../jobs/lazy-values.js';
+import { loggerOfJob } from '../../jobs/current-job.js';
 import type { StepsAwareContext } from '../../jobs/handler-registry.js';
 import type { JobPriority } from '../../jobs/priority.js';
 import type { Recurrence } from '../../jobs/recurrence.js';
 import { redactedHeadline } from '../../support/logging/redact-error.js';
+import type { EngineLogger } from '../../support/logging/engine-logger.js';
 import { Cleanups } from '../execution/cleanups.js';
 import { guardListeners } from '../execution/guarded-signal.js';
 import { JobLogger } from '../execution/job-logger.js';
@@ -49,7 +51,10 @@ export class WholeChunkContext extends JobContext implements ChunkContext {
     super();
     const first = jobs[0] as JobContext;
     this.#jobs = jobs;
-    this.#log = new ExecutionLog({ id: first.jobId, name: first.name, tenant: first.tenant }, first.instance);
+    this.#log = new ExecutionLog(
+      { id: first.jobId, name: first.name, tenant: first.tenant },
+      loggerOfJob(first),
+    );
     this.jobId = first.jobId;
     this.name = first.name;
     this.instance = first.instance;
@@ -112,6 +117,10 @@ export class WholeChunkContext extends JobContext implements ChunkContext {
       else signal.addEventListener('abort', noteAbort);
     }
     return (this.#signal = controller.signal);
+  }
+
+  engineLogger(): EngineLogger {
+    return this.#log.logger;
   }
 
   override get logger(): LoggerService {

@@ -10,8 +10,6 @@ import type { WakeupOrder } from '../../cluster/wakeup-order.js';
 import { FEATURE_LIMIT } from '../../jobs/job-rules.js';
 import type { Availability, Wakeup, WakeupHint } from '../../store/nodes/cluster-coordinator.js';
 import type { ClaimSource } from '../../store/queue/claimed-jobs.js';
-import { redactedMessage } from '../../support/logging/redact-error.js';
-import { Throttle } from '../../support/logging/throttle.js';
 import {
   type ClaimedJob,
   type ExchangeAnswer,
@@ -85,7 +83,6 @@ export class Claimer extends Loop {
    * after a request for jobs with limits, to detect that a limit changed in between.
    */
   #limitChanges = 0;
-  readonly #insertWarning = new Throttle();
   readonly #exchange = (request: ExchangeRequest): Promise<ExchangeAnswer> =>
     this.parts.source.queue.exchange(request);
 
@@ -524,12 +521,7 @@ export class Claimer extends Loop {
       return claimed.length > 0;
     } catch (error) {
       const kind = faultKindOf(error);
-      if (kind === 'fatal' && !mayBeOneRow(error) && this.#insertWarning.allows()) {
-        logger.warn(
-          `A job could not be inserted and claimed in one step: ${redactedMessage(error)}. ` +
-            'The job is enqueued the normal way instead, which is slower. This warning is logged only once.',
-        );
-      }
+      if (kind === 'fatal' && !mayBeOneRow(error)) logger.warn('CLAIM_AT_INSERT_FAILED', { error });
       // Fall back to the normal insert. If the job itself is invalid, that insert fails too and reports the error to
       // the caller.
       if (kind !== 'unknown') return false;

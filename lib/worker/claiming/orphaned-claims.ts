@@ -95,11 +95,7 @@ export class OrphanedClaims {
   #logFound(bucket: WorkerBucket, count: number): void {
     const { logger } = this.parts;
     const jobs = counted(count, 'claimed job');
-    if (this.#withLostReply.has(bucket))
-      logger.warn(
-        `This node has found ${jobs} from a request that reached the database after it had failed. ` +
-          'The jobs will run now. No work was lost, and no action is needed.',
-      );
+    if (this.#withLostReply.has(bucket)) logger.warn('CLAIMS_FOUND', { jobs });
     else
       logger.error(
         `This node had lost track of ${jobs}, which will run now. No work was lost. ` +

@@ -5,7 +5,7 @@
  * A job that is released or left to others uses no retry. For a job that runs, the gate does not wait.
  */
 import { errorText } from '../../errors/describe-error.js';
-import { cleanText, showValue } from '../../errors/wording.js';
+import { cleanText } from '../../errors/wording.js';
 import { CONTEXT_OPTION, hasRealLimit, reservedFor, reserveFor, TENANT_OPTION } from '../../jobs/features.js';
 import type { JobDefinition } from '../../jobs/job-definition.js';
 import { extrasOf } from '../../jobs/job-extras.js';
@@ -16,7 +16,7 @@ import {
   lacksPermits,
   permitsOfStored,
   statedKeyOf,
-  wrongKeyWarning,
+  wrongStatedKey,
 } from '../../jobs/permits.js';
 import { rankOf } from '../../jobs/priority.js';
 import { recurrenceOf } from '../../jobs/recurrence.js';
@@ -31,14 +31,12 @@ import { ExecutionLog } from './outcome.js';
 const SNOOZE_MS = 5_000;
 /** While this node reserves jobs, it notifies the other nodes at most this often. */
 const RESERVATION_NEWS_MS = 1_000;
-/** A job's creation and its due time can differ by the time that the insert took. */
-const MIN_NOTICED_DELAY_MS = 1_000;
 
 const LACKS = {
   [CONTEXT_OPTION]: {
     problem: 'The job was enqueued with a context, but this node does not set the module option context.',
     wayOut:
-      'To run the jobs without their context, use { capture: () => undefined, run: (saved, ctx, next) => next() }. ',
+      'To run the jobs without their context, use { capture: () => undefined, run: (saved, ctx, next) => next() }.',
   },
   [TENANT_OPTION]: {
     problem: 'The job has a tenant, but this node does not set the module option context.tenant.',
@@ -59,10 +57,6 @@ export interface Refusal {
 }
 
 export class ClaimGate {
-  readonly #warnedOfOption = new Throttle();
-  readonly #warnedOfWrongKey = new Throttle();
-  readonly #warnedOfDelay = new Throttle();
-  readonly #warnedNames = new Throttle();
   readonly #reservationNews: Throttle;
 
   constructor(private readonly parts: ClaimGateParts) {
@@ -102,9 +96,13 @@ export class ClaimGate {
       const version = payloadVersion(job.version, definition.version);
       const permits = await permitsOfStored(definition, { ...job, version });
       this.#checkStatedKey(job, permits);
-      if (permits?.delayMs !== undefined && statedKeyOf(id, turns) === undefined)
-        this.#warnOfUnmergedJob(job);
-      else if (definition.debounce) this.#checkDelay(job, definition.debounce.periodMs);
+      // The jobs of a schedule are not calls, and are not meant to be merged.
+      if (
+        permits?.delayMs !== undefined &&
+        statedKeyOf(id, turns) === undefined &&
+        !recurrenceOf(job.metadata)
+      )
+        this.parts.logger.warn('DEBOUNCE_SKIPPED', { jobName: job.name });
       return releasedWith(job, reserveFor(reservedFor(turns), permits));
     } catch (error) {
       const text = cleanText(errorText(error), this.parts.settings.limits.errorBytes);
@@ -116,13 +114,8 @@ export class ClaimGate {
   #leave(job: ClaimedJob, definition: JobDefinition, feature: keyof typeof LACKS): Refusal {
     const { canReserve, events, messages } = this.parts;
     const { problem, wayOut } = LACKS[feature];
-    const { id, claimSeq, name, turns = [] } = job;
-    if (this.#warnedOfOption.allows(name))
-      new ExecutionLog(job, events.instance).warn(
-        `${problem} Such jobs wait for a node that sets the option, and use no retries. This is normal during the ` +
-          `deploy that adds the option. Otherwise set the option in every worker. ${wayOut}` +
-          'This warning is logged only once for each job name.',
-      );
+    const { id, claimSeq, turns = [] } = job;
+    new ExecutionLog(job, events.logger).warn('CONTEXT_OPTION_MISSING', { problem, wayOut });
     const order = orderOf(job, definition);
     // A store that gives a reserved job to this node would do so again at once.
     if (!canReserve || !order || reservedFor(turns).includes(feature))
@@ -134,32 +127,8 @@ export class ClaimGate {
   }
 
   #checkStatedKey(job: ClaimedJob, computed: JobPermits | undefined): void {
-    const warning = wrongKeyWarning(job, computed);
-    if (warning && this.#warnedOfWrongKey.allows(job.name))
-      this.parts.logger.warn(`${warning} This warning is logged only once for each job name.`);
-  }
-
-  /** Only a call without the definition can combine a delay with `debounce`, so the enqueue could not reject that delay. */
-  #checkDelay({ id, name, turns, createdAt, scheduledAt, firstDueAt }: ClaimedJob, periodMs: number): void {
-    const delayMs = (firstDueAt ?? scheduledAt).getTime() - createdAt.getTime() - periodMs;
-    if (delayMs < MIN_NOTICED_DELAY_MS || statedKeyOf(id, turns) === undefined) return;
-    if (!this.#warnedOfDelay.allows(name)) return;
-    this.parts.logger.warn(
-      `Job ${id} (${showValue(name)}) was due later than the period of its option debounce. Later calls overtake such a ` +
-        'job despite its orderKey, so an older payload can run last. Unless you have rescheduled the job or ' +
-        'shortened the period, remove delay or runAt from the call. This warning is logged only once for each job name.',
-    );
-  }
-
-  /** Warns that a call was not debounced. The jobs of a schedule are not calls, and are not meant to be merged. */
-  #warnOfUnmergedJob({ name, metadata }: ClaimedJob): void {
-    if (recurrenceOf(metadata) || !this.#warnedNames.allows(name)) return;
-    this.parts.logger.warn(
-      `A job named ${showValue(name)} was enqueued without its option debounce, for example from SQL or with ` +
-        'enqueueNamed. Such jobs are not merged, so each one runs, and an older payload can run last. Unless you have ' +
-        "just added debounce, enqueue these jobs with the handler's definition, or pass the option orderKey. " +
-        'This warning is logged only once.',
-    );
+    const wrong = wrongStatedKey(job, computed);
+    if (wrong) this.parts.logger.warn('ORDER_KEY_WRONG', { id: job.id, jobName: job.name, ...wrong });
   }
 }
 

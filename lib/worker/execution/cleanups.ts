@@ -37,10 +37,7 @@ export class Cleanups {
     for (let cleanup = this.#pending.pop(); cleanup; cleanup = this.#pending.pop()) {
       const running = cleanup();
       if (!running || (await within(realTime, MAX_CLEANUP_MS, running))) continue;
-      this.log.warn(
-        `A function given to ctx.defer was still running after ${MAX_CLEANUP_MS / 1_000} s. ` +
-          'The job continues without waiting for it.',
-      );
+      this.log.warn('CLEANUP_SLOW', { seconds: MAX_CLEANUP_MS / 1_000 });
     }
     this.#hasRun = true;
   }

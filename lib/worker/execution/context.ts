@@ -13,6 +13,7 @@ import { NodeRunError, NoEntityManagerError, RatchetAbort } from '../../errors/e
 import { LimitNotFoundError } from '../../errors/limit-errors.js';
 import { InvalidStepError } from '../../errors/step-errors.js';
 import { defined } from '../../support/collections/defined.js';
+import type { EngineLogger } from '../../support/logging/engine-logger.js';
 import type { Duration } from '../../support/input/values.js';
 import type { BatchResult } from '../../jobs/batches.js';
 import { jobStorage } from '../../jobs/current-job.js';
@@ -30,7 +31,7 @@ import { type CleanJson, encodeProgress } from '../../jobs/payload-codec.js';
 import { type JobPriority, priorityOf } from '../../jobs/priority.js';
 import { type Recurrence, recurrenceOf } from '../../jobs/recurrence.js';
 import type { TimerWait } from '../../jobs/steps.js';
-import { redactedHeadline, redactedMessage } from '../../support/logging/redact-error.js';
+import { redactedHeadline } from '../../support/logging/redact-error.js';
 import { redactSecrets } from '../../support/logging/redact-secrets.js';
 import {
   CONTEXT_ATTRIBUTES,
@@ -154,7 +155,6 @@ export class ExecutionContext
   #keptPayloads: { length: number } | undefined;
   #hasEnded = false;
   #hasRefusedCall = false;
-  #hasWarnedOfLateSnooze = false;
 
   constructor(
     job: ClaimedJob,
@@ -286,7 +286,12 @@ export class ExecutionContext
       throw new InvalidStepError('ctx.snooze', 'delay', delay, allowed);
     }
     this.#snoozeMs = ms;
-    if (this.#progress.stopped) this.#warnOfLateSnooze();
+    // A late call does not throw, because the handler may be cleaning up after `ctx.signal` was aborted.
+    if (this.#progress.stopped)
+      this.#log.warn('CALLED_TOO_LATE', {
+        call: 'ctx.snooze()',
+        when: 'the execution had ended or was aborted',
+      });
   }
 
   override limit(limit: string | LimitDefinition): JobLimit {
@@ -303,11 +308,7 @@ export class ExecutionContext
       hold: (duration, options) => {
         const { call, ...hold } = readHold(permit, permits, duration, options, this.#log, this.#owner);
         const holding = inOwnContext(() => this.#parts.holdLimit(hold.limit, hold.key, hold.forMs));
-        return holding.catch((error: unknown) =>
-          this.#log.warn(
-            `${call} could not be saved, so other jobs of the limit keep starting. Cause: ${redactedMessage(error)}`,
-          ),
-        );
+        return holding.catch((error: unknown) => this.#log.warn('HOLD_NOT_SAVED', { call, error }));
       },
     };
   }
@@ -416,6 +417,10 @@ export class ExecutionContext
     return steps !== undefined;
   }
 
+  engineLogger(): EngineLogger {
+    return this.#log.logger;
+  }
+
   warnIfRepeated(method: string, options?: () => unknown): void {
     if (!this.currentStep()) this.#owner.steps?.warnIfRepeated(method, options);
   }
@@ -521,19 +526,6 @@ export class ExecutionContext
   }
 
   /**
-   * Reports a `snooze` call that came too late to have an effect. This logs a warning instead of throwing, because the
-   * handler may be cleaning up after `ctx.signal` was aborted.
-   */
-  #warnOfLateSnooze(): void {
-    if (this.#hasWarnedOfLateSnooze) return;
-    this.#hasWarnedOfLateSnooze = true;
-    this.#log.warn(
-      'ctx.snooze() has no effect, because it was called after the execution had ended or was aborted. ' +
-        'Await everything that the handler starts.',
-    );
-  }
-
-  /**
    * Aborts `ctx.signal`. If the handler has not read the signal yet, the signal will be created in the aborted state.
    */
   abort(reason: Error): void {
@@ -608,7 +600,6 @@ export class ExecutionProgress {
   #last: CleanJson | undefined;
   #alarm: Alarm | undefined;
   #pending = false;
-  #warned = false;
   #stopped = false;
   #holdCount = 0;
 
@@ -632,12 +623,8 @@ export class ExecutionProgress {
     if (this.#stopped) return;
     // Serialize the value immediately, because the handler may change the object before the report is sent.
     this.#last = encodeProgress(value === undefined ? null : value);
-    if (this.#last.replaced !== undefined && !this.#warned) {
-      this.#warned = true;
-      this.log.warn(
-        `The value given to ctx.progress is not stored, because it is ${redactSecrets(this.#last.replaced)}.`,
-      );
-    }
+    if (this.#last.replaced !== undefined)
+      this.log.warn('PROGRESS_NOT_STORED', { error: this.#last.replaced });
     if (this.#holdCount > 0 || this.#alarm?.isSet) this.#pending = true;
     else this.#sendReport();
   }

@@ -36,7 +36,6 @@ import type { KeptLog } from './log-keeper.js';
 import { ExecutionLog, outcomeOf, SettlementMaker } from './outcome.js';
 import { RetryDeadline } from './retry-deadline.js';
 import { type Affected, Setbacks } from './setbacks.js';
-import { warnOfDefaultVersion } from './likely-mistakes.js';
 import { expiryOf, timeToExpiryMs } from './stored-extras.js';
 import { watchTimeout } from './timeout-watch.js';
 import { TransactionalRun } from './transactional-run.js';
@@ -64,9 +63,11 @@ export class Executor {
   #drain: { readonly isHalfOver: boolean } | undefined;
 
   constructor(parts: ExecutorParts) {
+    const logger = parts.events.logger.named('RatchetExecutor', parts.clock);
     this.#parts = {
       ...parts,
-      hungHandlers: new HungHandlerWatch(parts.clock),
+      logger,
+      hungHandlers: new HungHandlerWatch(parts.clock, logger),
       setbacks: new Setbacks(parts.clock),
       isDrainHalfOver: () => this.#drain?.isHalfOver === true,
     };
@@ -91,8 +92,7 @@ export class Executor {
    */
   prepare(job: ClaimedJob, listener: ExecutionListener, standIn?: RegisteredHandler): Execution {
     this.#started.add(job.name);
-    const handler =
-      standIn ?? this.#parts.handlers.find(job.name) ?? missingHandler(job, this.#parts.events.instance);
+    const handler = standIn ?? this.#parts.handlers.find(job.name) ?? missingHandler(job, this.#parts.logger);
     return new Execution(this.#parts, job, handler, listener);
   }
 
@@ -179,7 +179,7 @@ export class Execution {
   ) {
     const { clock, settings, retryPolicy } = parts;
     const { definition } = handler;
-    const log = new ExecutionLog(job, parts.events.instance);
+    const log = new ExecutionLog(job, parts.logger);
     const progress = new ExecutionProgress(
       clock,
       (value) => {
@@ -223,7 +223,6 @@ export class Execution {
       this.#retryDeadline,
     );
     this.#log = log;
-    if (definition.upcast) warnOfDefaultVersion(job, definition, log);
     this.#timeoutMs = job.timeoutMs ?? definition.timeoutMs ?? settings.timeoutMs;
     if (this.#context instanceof TransactionalExecutionContext)
       this.#transactional = this.#transactionalRun(this.#context);
@@ -543,7 +542,7 @@ export class Execution {
     this.#unwatch = watchTimeout(clock, timeoutMs, {
       onSoftLimit: (usedMs) => {
         if (this.handler.member?.isFirst !== false)
-          this.#log.warn(`${this.handler.owner} has used ${usedMs} ms of its timeout of ${timeoutMs} ms.`);
+          this.#log.warn('TIMEOUT_NEAR', { handler: this.handler.owner, usedMs, timeoutMs });
         // A timeout is recorded synchronously, so the schedule is read in advance.
         return this.#retryDeadline?.read();
       },
@@ -688,12 +687,7 @@ export class Execution {
     if (!hasRealLimit(this.job.turns) || graceMs === 0 || this.#permitAlarm) return;
     this.#permitAlarm = new Alarm(clock, { background: true });
     this.#permitAlarm.set(graceMs, () =>
-      this.#log.warn(
-        `${this.handler.owner} is still running at the end of permitGrace, ` +
-          `${graceMs} ms after its timeout or cancel. ` +
-          'Its permits are released, so the next job under the same limits may run at the same time. ' +
-          'Make the handler stop when ctx.signal is aborted, or raise permitGrace.',
-      ),
+      this.#log.warn('PERMITS_EXPIRED', { handler: this.handler.owner, graceMs }),
     );
   }
 }

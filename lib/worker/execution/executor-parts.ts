@@ -6,6 +6,7 @@ import type { ProgressReport, Settlement } from '../../store/queue/exchange.js';
 import type { LateOutcome } from '../../store/queue/job-queue.js';
 import type { ScheduleStore } from '../../store/schedules/schedule-store.js';
 import type { Clock } from '../../support/timing/clock.js';
+import type { EngineLogger } from '../../support/logging/engine-logger.js';
 import type { NodeSteps } from '../steps/node-steps.js';
 import type { Breakers } from '../limits/breakers.js';
 import type { HoldLimit } from './context.js';
@@ -62,6 +63,7 @@ export interface ListenerOf<Execution> {
 
 /** `Executor` passes these parts to each execution. */
 export type ExecutionParts = ExecutorParts & {
+  readonly logger: EngineLogger;
   readonly hungHandlers: HungHandlerWatch;
   readonly setbacks: Setbacks;
   readonly isDrainHalfOver: () => boolean;

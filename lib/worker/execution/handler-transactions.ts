@@ -8,9 +8,7 @@ import { RatchetAbort, TransactionalPoolTooSmallError } from '../../errors/execu
 import { StoreCapabilityError } from '../../errors/store-capability-error.js';
 import type { HandlerRegistry, RegisteredHandler } from '../../jobs/handler-registry.js';
 import type { TransactionSettings } from '../../jobs/transactional.js';
-import { loggerOf } from '../../support/logging/line-logger.js';
-import { redactedMessage } from '../../support/logging/redact-error.js';
-import { Throttle } from '../../support/logging/throttle.js';
+import type { EngineLogger } from '../../support/logging/engine-logger.js';
 import type { DebugPoints, EngineEvents } from '../../events/engine-events.js';
 import type {
   AppTransaction,
@@ -39,10 +37,6 @@ const RESERVED_CONNECTIONS = 2;
 const MIN_POOL_SIZE = RESERVED_CONNECTIONS + 1;
 /** The minimum time between two searches of the pool for a writable connection, while all connections are read-only. */
 const SEARCH_GAP_MS = 1_000;
-const HIDDEN_FROM_SERVICES =
-  "The module option transaction is set, but context is not, so your services do not see the job's transaction. " +
-  'Their writes commit separately, and a retry repeats them. Pass ctx.transaction on in the module option context ' +
-  '(node_modules/nestjs-ratchet/docs/jobs/context.md). If the job writes only through its own transaction, you need not act.';
 
 /** The members of `HandlerTransactions` that a running job needs. */
 export type TransactionSource = Pick<HandlerTransactions, 'begin' | 'mayBeStrict' | 'context'>;
@@ -68,8 +62,7 @@ export class HandlerTransactions implements OnModuleInit, StepTransactionSource 
   readonly #source: AppTransactions | undefined;
   readonly #retries: StoreRetries;
   readonly #trouble: TransactionTrouble;
-  readonly #logger = loggerOf('RatchetTransaction');
-  readonly #warnings = new Throttle();
+  readonly #logger: EngineLogger;
   readonly #excusedTries = new ExcusedTries();
   readonly #open = new Map<HandlerTransaction, ClaimedJob>();
   #permits: Permits | undefined;
@@ -77,6 +70,7 @@ export class HandlerTransactions implements OnModuleInit, StepTransactionSource 
   constructor(private readonly parts: HandlerTransactionsParts) {
     this.#source = parts.store.transactions?.forHandlers;
     const { clock, events } = parts;
+    this.#logger = events.logger.named('RatchetTransaction');
     const faults = new FaultLog(clock, this.#logger, events);
     this.#retries = new StoreRetries(clock, faults);
     this.#retries.moveToBackground();
@@ -84,7 +78,6 @@ export class HandlerTransactions implements OnModuleInit, StepTransactionSource 
     parts.handlers.watch({
       check: (handler) => {
         if (parts.worker && handler.transactional) this.#sourceFor([handler]);
-        if (parts.worker) this.#checkSteps(handler);
       },
     });
   }
@@ -132,20 +125,6 @@ export class HandlerTransactions implements OnModuleInit, StepTransactionSource 
     const { handlers, worker } = this.parts;
     const transactional = worker ? transactionalOf(handlers) : [];
     if (transactional.length > 0) this.#sourceFor(transactional);
-    if (worker) for (const handler of handlers.all()) this.#checkSteps(handler);
-  }
-
-  /** Warns of a transactional step that cannot run. The boot must not fail, because jobs may never reach that step. */
-  #checkSteps({ owner, showsTransactionalStep }: RegisteredHandler): void {
-    if (!showsTransactionalStep || !this.#warnings.allows(owner)) return;
-    try {
-      this.#sourceFor([{ owner }]);
-    } catch (error) {
-      this.#logger.warn(
-        `${owner} seems to have a transactional step. Its jobs will fail at that step, and their earlier steps ` +
-          `will not be undone. ${redactedMessage(error)}`,
-      );
-    }
   }
 
   /**
@@ -161,8 +140,7 @@ export class HandlerTransactions implements OnModuleInit, StepTransactionSource 
   ): Promise<HandlerTransaction | undefined> {
     const { store, debug } = this.parts;
     const source = this.#sourceFor([{ owner, transactional }]);
-    if (!this.#permits && this.parts.isHiddenFromServices)
-      this.#logger.warn(`${owner}: ${HIDDEN_FROM_SERVICES}`);
+    if (!this.#permits && this.parts.isHiddenFromServices) this.#logger.warn('TRANSACTION_HIDDEN', { owner });
     const permits = (this.#permits ??= new Permits(atOnceOf(source.pool)));
     await permits.take(signal);
     try {

@@ -78,10 +78,7 @@ export function readHold(
   if (askedMs === undefined) {
     const forMs = fallback.backoffInsteadOf(duration);
     if (duration !== null && duration !== undefined)
-      log.warn(
-        `${call} received ${redactSecrets(showValue(duration))}, which is not a duration or date. ` +
-          `The limit is held for the job's backoff instead, which is ${forMs} ms.`,
-      );
+      log.warn('HOLD_NOT_A_DURATION', { call, shown: redactSecrets(showValue(duration)), forMs });
     return { ...target, call, forMs };
   }
   // A `Retry-After` header is untrusted, so a duration that may come from one is capped at a day. Other durations are
@@ -90,14 +87,8 @@ export function readHold(
   const mayBeHeader = typeof duration === 'string' && scope !== undefined;
   const maxMs = mayBeHeader || durationMs(duration) === undefined ? MAX_OUTAGE_MS : YEAR_MS;
   if (askedMs <= maxMs) return { ...target, call, forMs: Math.round(askedMs) };
-  log.warn(
-    `${call} received ${redactSecrets(showValue(duration))}, which is too long. ` +
-      'The limit is held for one day instead. ' +
-      'For a longer hold, of up to a year, pass a number of milliseconds. ' +
-      `To end the hold sooner, run the command resume-limit ` +
-      `for ${showValue(target.limit)}${target.key ? ' with --key' : ''}. ` +
-      'If this job was snoozed, also use run-now on the job.',
-  );
+  const [shown, withKey] = [redactSecrets(showValue(duration)), target.key && 'with --key'];
+  log.warn('HOLD_TOO_LONG', { call, shown, limit: target.limit, withKey });
   return { ...target, call, forMs: MAX_OUTAGE_MS };
 }
 
@@ -118,9 +109,6 @@ function keyedTarget(
   const fix = only
     ? `call hold on ${keyed.map(({ limit }) => showValue(limit)).join(' or ')} instead`
     : 'give the job a concurrency limit with a key';
-  log.warn(
-    `${call} holds all jobs of the limit, because this job has no key for that limit. ` +
-      `To hold only one key, ${fix}. To hold all jobs, use scope 'all'.`,
-  );
+  log.warn('HOLD_WITHOUT_KEY', { call, fix });
   return { limit: permit.limit, key: '' };
 }

@@ -2,10 +2,9 @@
  * Tracks hung handlers: handlers that keep running after their signal was aborted. `Execution` registers them here.
  * They are logged, and listed in the node's snapshot and stats.
  */
-import { withRunbook } from '../../store/findings/finding.js';
 import type { AbortKind } from '../../errors/execution-errors.js';
 import { listWithCounts } from '../../errors/wording.js';
-import { loggerOf } from '../../support/logging/line-logger.js';
+import type { EngineLogger } from '../../support/logging/engine-logger.js';
 import type { HungHandlers } from '../../events/ratchet-monitor.js';
 import { Alarm, type Clock } from '../../support/timing/clock.js';
 import { logAbout } from './outcome.js';
@@ -40,11 +39,13 @@ interface HungHandler extends Aborted {
  * of handlers.
  */
 export class HungHandlerWatch {
-  readonly #logger = loggerOf('RatchetExecutor');
   readonly #all = new Set<HungHandler>();
   readonly #alarm: Alarm;
 
-  constructor(private readonly clock: Clock) {
+  constructor(
+    private readonly clock: Clock,
+    private readonly logger: EngineLogger,
+  ) {
     this.#alarm = new Alarm(clock, { background: true });
   }
 
@@ -89,7 +90,7 @@ export class HungHandlerWatch {
     const nowMs = this.clock.monotonicMs();
     const due = [...this.#all].filter(({ dueMs }) => dueMs <= nowMs + GROUP_WITHIN_MS);
     const [first] = due;
-    if (first) logAbout(first.job, () => this.#logger.warn(lineOf(first, due, nowMs)));
+    if (first) logAbout(first.job, () => this.logger.warn('HANDLER_HUNG', detailsOf(first, due, nowMs)));
     for (const hungHandler of due) {
       if (hungHandler.kind === 'shutdown') this.#all.delete(hungHandler);
       else hungHandler.dueMs = nowMs + (nowMs - hungHandler.abortedMs) + FIRST_WARNING_MS;
@@ -99,23 +100,14 @@ export class HungHandlerWatch {
   }
 }
 
-function lineOf(
-  { job, owner, kind, abortedMs }: HungHandler,
-  all: readonly HungHandler[],
-  nowMs: number,
-): string {
+function detailsOf({ job, owner, kind, abortedMs }: HungHandler, all: readonly HungHandler[], nowMs: number) {
   const when =
     kind === 'shutdown'
       ? 'although the node is shutting down'
       : `${Math.round((nowMs - abortedMs) / 1_000)} s after its signal was aborted (${kind}), ` +
         'and still occupies a slot';
   const others =
-    all.length > 1
-      ? ` In total, ${all.length} handlers are ignoring their signal: ${listWithCounts(all.map((hung) => hung.owner))}.`
-      : '';
-  return withRunbook(
-    'hung_jobs',
-    `Job "${job.name}" (${job.id}): ${owner} is still running ${when}. ` +
-      `Make the handler stop when ctx.signal is aborted.${others}`,
-  );
+    all.length > 1 &&
+    `In total, ${all.length} handlers are ignoring their signal: ${listWithCounts(all.map((hung) => hung.owner))}.`;
+  return { jobName: job.name, id: job.id, handler: owner, when, others };
 }

@@ -4,12 +4,11 @@
  * counted. While there is nothing to write, no timer runs and no request is sent.
  */
 import { defined } from '../../support/collections/defined.js';
+import type { EngineLogger } from '../../support/logging/engine-logger.js';
 import { cleanText, counted } from '../../errors/wording.js';
 import type { JobDefinition } from '../../jobs/job-definition.js';
 import { LogTail } from '../../jobs/log-tail.js';
-import { loggerOf } from '../../support/logging/line-logger.js';
 import { redactedMessage, redactErrorText } from '../../support/logging/redact-error.js';
-import { Throttle } from '../../support/logging/throttle.js';
 import type { EngineEvents } from '../../events/engine-events.js';
 import { FaultLog } from '../../store/faults/fault-log.js';
 import type { ClaimedJob } from '../../store/queue/exchange.js';
@@ -63,8 +62,7 @@ const WHERE = 'saving the logs of jobs';
 type Tail = LogTail<StoredLogLine>;
 
 export class LogKeeper {
-  readonly #logger = loggerOf('RatchetLogs');
-  readonly #warnings = new Throttle({ clock: realTime, gapMs: 60_000 });
+  readonly #logger: EngineLogger;
   readonly #nextRound = new Alarm(realTime, { background: true });
   readonly #closed = new AbortController();
   readonly #faults: FaultLog;
@@ -80,6 +78,7 @@ export class LogKeeper {
   #roundIsQueued = false;
 
   constructor(private readonly parts: LogKeeperParts) {
+    this.#logger = parts.events.logger.named('RatchetLogs');
     this.#faults = new FaultLog(realTime, this.#logger, parts.events);
   }
 
@@ -230,8 +229,7 @@ export class LogKeeper {
   }
 
   #warn(kind: 'close' | 'memory' | 'refused', why: string): void {
-    if (this.#warnings.allows(kind))
-      this.#logger.warn(`Some ctx.logger lines are not stored with their jobs. ${why}`);
+    this.#logger.warn('LOG_LINES_DROPPED', { kind, why });
   }
 }
 

@@ -9,7 +9,7 @@ import { tenantOf, withTenant } from '../../jobs/job-extras.js';
 import { failedStepPrefix } from '../../errors/step-errors.js';
 import { cleanText, showValue } from '../../errors/wording.js';
 import { MAX_DURATION_MS } from '../../support/input/values.js';
-import { instanceField } from '../../jobs/instance-route.js';
+import type { RatchetWarningCode } from '../../support/warnings/catalogue.js';
 import type { ResolvedBackoff } from '../../jobs/backoff.js';
 import { cancelText } from '../../jobs/cancel-reason.js';
 import type { JobDefinition } from '../../jobs/job-definition.js';
@@ -29,7 +29,9 @@ import {
   isUnrecoverable,
   type RetryPolicy,
 } from '../../jobs/retry-policy.js';
-import { type LineLogger, loggerOf, neverThrowing } from '../../support/logging/line-logger.js';
+import { type LineLogger, neverThrowing } from '../../support/logging/line-logger.js';
+import { hasMethod } from '../../jobs/lazy-values.js';
+import type { Details, EngineLogger } from '../../support/logging/engine-logger.js';
 import { withLogFields } from '../../support/logging/log-fields.js';
 import { redactedHeadline, redactErrorText } from '../../support/logging/redact-error.js';
 import { redactSecrets } from '../../support/logging/redact-secrets.js';
@@ -41,7 +43,6 @@ import type { BreakerWatch } from '../limits/breakers.js';
 import type { HandlerEnd, ReplayEnd } from '../steps/replay.js';
 import type { FailedStep, Step, StepDelay, StepsLog, StepsOutcome } from '../steps/step.js';
 import { isFaultOfDatabase } from './failed-calls.js';
-import { warnOfShortRetryAfter, warnOfUnawaitedItems, warnOfZeroRetries } from './likely-mistakes.js';
 
 export type ExecutionSettings = Pick<
   WorkerSettings,
@@ -184,11 +185,10 @@ export class SettlementMaker implements StepsOutcome {
   }
 
   succeeded(value: unknown): Settlement {
-    if (typeof value === 'object') warnOfUnawaitedItems(value, this.definition, this.log);
+    if (typeof value === 'object') warnOfUnawaitedItems(value, this.log);
     const drop = this.definition.history === 'drop';
     const result = drop ? undefined : encodeResult(value, this.settings.limits.resultBytes);
-    if (result?.replaced !== undefined)
-      this.log.warn(`The job's result is not stored, because it is ${redactSecrets(result.replaced)}.`);
+    if (result?.replaced !== undefined) this.log.warn('RESULT_NOT_STORED', { error: result.replaced });
     const { id, claimSeq } = this.job;
     const outcome = 'succeeded';
     if (result) return { id, claimSeq, outcome, result: result.text };
@@ -378,7 +378,6 @@ export class SettlementMaker implements StepsOutcome {
     this.#unreadable = undefined;
     if (isUnrecoverable(error)) return undefined;
     const outage = outageOf(error, nowMs);
-    warnOfShortRetryAfter(outage, this.definition, this.log);
     return outage ?? (held && hasRetryAfter(error, held.retryAfter) ? UNTIMED_OUTAGE : undefined);
   }
 
@@ -428,7 +427,6 @@ export class SettlementMaker implements StepsOutcome {
     // The delay of the forecast is kept, because a new jitter could fall on the other side of a deadline.
     if (delayMs !== undefined && this.policy.constructor === DefaultRetryPolicy)
       delayMs = this.#forecasts?.get(this.#attemptKey(step))?.delayMs ?? delayMs;
-    if (this.settings.retriesScheduledJobs) warnOfZeroRetries(this.job, this.definition, this.log);
     // The handler may have caught a capped step, and failed for another reason.
     if (describeError(error).code !== 'STEP_FAILED') this.#isCapped = false;
     const deadline = this.#deadlineOf(step);
@@ -456,14 +454,10 @@ export class SettlementMaker implements StepsOutcome {
       if (delayMs === undefined) return undefined;
       if (typeof delayMs === 'number' && delayMs >= 0 && delayMs <= MAX_DURATION_MS)
         return Math.round(delayMs);
-      this.log.warn(
-        `The RetryPolicy returned ${redactSecrets(showValue(delayMs))}, which is not a valid delay in milliseconds. ` +
-          'The default policy is used instead.',
-      );
+      const problem = `returned ${redactSecrets(showValue(delayMs))}, which is not a valid delay in milliseconds`;
+      this.log.warn('RETRY_POLICY_FAILED', { problem });
     } catch (fault) {
-      this.log.warn(
-        `The RetryPolicy threw an error, so the default policy is used instead. ${redactedHeadline(fault)}`,
-      );
+      this.log.warn('RETRY_POLICY_FAILED', { problem: 'threw an error', headline: redactedHeadline(fault) });
     }
     return FALLBACK_POLICY.nextDelayMs(failure);
   }
@@ -489,23 +483,33 @@ export function outcomeOf({
   return steps === 'canceled' ? 'undone' : outcome;
 }
 
+/** Never throws, because the result can be any value, such as a revoked proxy. */
+const warnOfUnawaitedItems = neverThrowing((result: unknown, log: ExecutionLog) => {
+  if (Array.isArray(result) && result.some((item) => hasMethod(item, 'then')))
+    log.warn('PROMISES_NOT_AWAITED');
+});
+
 /** Logs what happens to a job after its failure has been recorded. `failures` includes this failure. */
 export function logFailure(
   job: LoggedJob,
   { error = '', delayMs, steps }: Settlement,
   outcome: string,
   failures: number,
-  instance: string | undefined,
+  logger: EngineLogger,
 ): void {
-  const log = new ExecutionLog(job, instance);
+  const log = new ExecutionLog(job, logger);
   const first = failedStepPrefix(error) + redactErrorText(error.split('\n', 1).join()).slice(0, 500);
-  const which = `Failure ${failures}: ${first}`;
-  if (steps === 'final') log.warn(`The job was moved to the dead letter. Cause: ${first}`);
+  const cause = `Failure ${failures}: ${first}`;
+  if (steps === 'final')
+    log.warn('JOB_FAILED', { outcome: 'was moved to the dead letter', cause: `Cause: ${first}` });
   else if (outcome === 'failed')
-    log.warn(`The job failed permanently and was moved to the dead letter. ${which}`);
+    log.warn('JOB_FAILED', { outcome: 'failed permanently and was moved to the dead letter', cause });
   else if (outcome === 'undoing')
-    log.warn(`The job failed permanently, and its steps are being undone. ${which}`);
-  else if (outcome === 'retried') log.debug(`The job will be retried in ${delayMs} ms. ${which}`);
+    log.warn('JOB_FAILED', {
+      outcome: 'failed permanently, and ends after any compensations have run',
+      cause,
+    });
+  else if (outcome === 'retried') log.debug(`The job will be retried in ${delayMs} ms. ${cause}`);
 }
 
 export type LoggedJob = Pick<ClaimedJob, 'id' | 'name'> &
@@ -519,20 +523,18 @@ export const logAbout = neverThrowing((job: LoggedJob, write: () => void): void 
 
 /** Logs the worker's own lines about one execution. Each line starts with the job's name and id. */
 export class ExecutionLog implements StepsLog {
-  static readonly #logger = loggerOf('RatchetExecutor');
-
-  /** @param instance - The name of the job's instance, or undefined for the default instance. */
   constructor(
     private readonly job: LoggedJob,
-    private readonly instance: string | undefined,
+    readonly logger: EngineLogger,
   ) {}
 
   error(line: string, stack?: string): void {
     this.#write('error', line, stack);
   }
 
-  warn(line: string): void {
-    this.#write('warn', line);
+  warn<Code extends RatchetWarningCode>(code: Code, ...details: Details<Code, 'jobName'>): void {
+    const logger = this.logger.writingTo({ warn: (line) => this.#write('warn', line) });
+    logger.forJob(this.job.name).warn(code, ...details);
   }
 
   debug(line: string): void {
@@ -541,8 +543,7 @@ export class ExecutionLog implements StepsLog {
 
   #write(level: keyof LineLogger, line: string, stack?: string): void {
     const { job } = this;
-    const { instance } = instanceField(this.instance);
-    const logger = instance === undefined ? ExecutionLog.#logger : loggerOf('RatchetExecutor', instance);
-    logAbout(job, () => logger[level](`Job "${job.name}" (${job.id}): ${line}`, stack));
+    const { lines } = this.logger.named('RatchetExecutor');
+    logAbout(job, () => lines[level](`Job "${job.name}" (${job.id}): ${line}`, stack));
   }
 }

@@ -4,7 +4,6 @@
  * and before an attempt that may need it for `ctx.isLastAttempt`.
  * If the schedule cannot be read, the job is retried, and its next failure checks again.
  */
-import { showValue } from '../../errors/wording.js';
 import { type Recurrence, recurrenceOf } from '../../jobs/recurrence.js';
 import { MISFIRE_AFTER_MS } from '../../schedules/occurrence-planner.js';
 import type { ClaimedJob } from '../../store/queue/exchange.js';
@@ -77,10 +76,7 @@ export class RetryDeadline {
     const isOwed = this.#owesRetry;
     this.#owesRetry = false;
     if (isOwed || this.#fits(delayMs)) return true;
-    this.log.warn(
-      `The job is not retried, because the schedule ${showValue(this.run.scheduleId, 200)} would skip its next run. ` +
-        'To retry anyway, set maxRetries on the schedule.',
-    );
+    this.log.warn('SCHEDULE_RETRY_SKIPPED', { schedule: this.run.scheduleId });
     return false;
   }
 

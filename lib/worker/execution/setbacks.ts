@@ -7,8 +7,6 @@ import { describeError } from '../../errors/describe-error.js';
 import { isKeyUnavailable } from '../../errors/encryption-error.js';
 import { DATABASE_FAULT, KEY_FAULT, MAX_OUTAGE_MS } from '../../jobs/outage.js';
 import { at } from '../../support/input/shapes.js';
-import { redactSecrets } from '../../support/logging/redact-secrets.js';
-import { Throttle } from '../../support/logging/throttle.js';
 import type { ClaimedJob, Settlement } from '../../store/queue/exchange.js';
 import type { Clock } from '../../support/timing/clock.js';
 import { retryDelayMs } from '../../support/timing/retry.js';
@@ -25,7 +23,6 @@ const AFTER_LOST_CLAIMS = { firstMs: 500, maxMs: MAX_PAUSE_MS, jitter: 0 };
  */
 const SERIES_GAP_MS = 10 * MAX_PAUSE_MS;
 const MAX_REMEMBERED_JOBS = 10_000;
-const WARN_EVERY_MS = 10_000;
 
 const UNCONFIRMED = 'the node could not confirm its claim on the job or its last write';
 
@@ -37,12 +34,9 @@ export interface Affected {
 }
 
 export class Setbacks {
-  readonly #warnings: Throttle;
   readonly #lostClaims = new Map<string, { readonly count: number; readonly atMs: number }>();
 
-  constructor(private readonly clock: Pick<Clock, 'monotonicMs'>) {
-    this.#warnings = new Throttle({ clock, gapMs: WARN_EVERY_MS });
-  }
+  constructor(private readonly clock: Pick<Clock, 'monotonicMs'>) {}
 
   /**
    * Snoozes the job for half as long as the outage has lasted, but for at least 5 s and at most a minute.
@@ -83,22 +77,14 @@ export class Setbacks {
         "Check that all of the app's connections lead to the primary database.";
       return this.#pause(affected, why, retryDelayMs(AFTER_LOST_CLAIMS, count - 1), new Error(why));
     }
-    if (this.#warnings.allows('lost'))
-      log.warn(
-        `The execution was stopped, because ${UNCONFIRMED}. ` +
-          'If this node still holds the job, the job is released. This does not use a retry.',
-      );
+    log.warn('CLAIM_UNCONFIRMED', { reason: UNCONFIRMED });
     return outcome.releasedFor(UNCONFIRMED);
   }
 
   #pause(affected: Affected, why: string, pauseMs: number, cause: unknown): Settlement {
-    const { job, outcome, log } = affected;
+    const { outcome, log } = affected;
     if (outageMsOf(affected) >= MAX_OUTAGE_MS) return { ...outcome.failed(cause), outage: true };
-    if (this.#warnings.allows(`job ${job.name}`))
-      log.warn(
-        `The job will run again in ${pauseMs / 1_000} s. This does not use a retry. ` +
-          `The reason is that ${redactSecrets(why)}`,
-      );
+    log.warn('JOB_POSTPONED', { seconds: pauseMs / 1_000, error: why });
     return outcome.snoozedFor(DATABASE_FAULT + why, pauseMs);
   }
 }

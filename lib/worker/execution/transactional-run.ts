@@ -24,8 +24,6 @@ import type { HandlerTransaction } from './handler-transaction.js';
 import type { TransactionSource } from './handler-transactions.js';
 import type { Affected, Setbacks } from './setbacks.js';
 
-const warnedOfSnooze = new WeakSet<RegisteredHandler>();
-
 /** The members that a transactional run needs from its `Execution`. */
 export interface TransactionHost {
   /** True until the execution has an outcome, or is aborted or released. */
@@ -129,7 +127,6 @@ export class TransactionalRun {
       });
       this.commit = completed === 'recorded' ? 'done' : 'none';
       if (completed === 'recorded') {
-        if (settlement.outcome === 'snoozed') this.#warnOfSnooze();
         host.committed(settlement);
         return undefined;
       }
@@ -147,16 +144,6 @@ export class TransactionalRun {
     }
     host.cut();
     return host.settle(end);
-  }
-
-  #warnOfSnooze(): void {
-    if (warnedOfSnooze.has(this.handler)) return;
-    warnedOfSnooze.add(this.handler);
-    this.affected.log.warn(
-      'The handler called ctx.snooze(), which commits its transaction, so the next execution may repeat its writes and ' +
-        'child jobs. To roll back and run again later, throw an error with retryAfter. If the handler snoozes before ' +
-        'it writes, or continues where it stopped, you need not act. This warning is logged once for each job name.',
-    );
   }
 
   async #rollBackAndSettle(
@@ -182,9 +169,11 @@ export class TransactionalRun {
   #release(cause: unknown, transaction: HandlerTransaction): undefined {
     const { log, outcome } = this.affected;
     // A wait for a lock is routine, and needs no warning.
-    log[transaction.wasLocked(cause) ? 'debug' : 'warn'](
-      `The job is released and will run again. This does not use a retry. Cause: ${redactedMessage(cause)}`,
-    );
+    if (transaction.wasLocked(cause))
+      log.debug(
+        `The job is released and will run again. This does not use a retry. Cause: ${redactedMessage(cause)}`,
+      );
+    else log.warn('JOB_RELEASED', { error: cause });
     this.host.record(outcome.released(cause));
   }
 

@@ -3,6 +3,7 @@ import { makeDefinition } from '../../jobs/define-job.js';
 import type { RegisteredHandler } from '../../jobs/handler-registry.js';
 import type { ClaimedJob } from '../../store/queue/exchange.js';
 import { ExecutionLog } from './outcome.js';
+import type { EngineLogger } from '../../support/logging/engine-logger.js';
 
 /** The time for which a job is snoozed if this node has no handler for it. Afterwards any node can claim the job. */
 const NO_HANDLER_DELAY_MS = 30_000;
@@ -11,11 +12,8 @@ const NO_HANDLER_DELAY_MS = 30_000;
  * Returns a substitute handler that snoozes the job. A node claims only jobs that it has a handler for, so this should
  * not happen. Snoozing uses no retry, and keeps the job from being claimed in a tight loop.
  */
-export function missingHandler(job: ClaimedJob, instance: string | undefined): RegisteredHandler {
-  new ExecutionLog(job, instance).warn(
-    `This node has no handler for the job. The job can be claimed again in ${NO_HANDLER_DELAY_MS / 1_000} s. ` +
-      'This does not use a retry.',
-  );
+export function missingHandler(job: ClaimedJob, logger: EngineLogger): RegisteredHandler {
+  new ExecutionLog(job, logger).warn('HANDLER_MISSING', { seconds: NO_HANDLER_DELAY_MS / 1_000 });
   return {
     definition: makeDefinition('missing', {}),
     owner: 'no handler',

@@ -24,10 +24,9 @@ export interface BeatListener {
    */
   silenced(aliveAgoMs: number): void;
   /**
-   * Reports a change in how heartbeats are sent, such as a fallback to the main thread. `message` is a warning for the
-   * log.
+   * Reports a change in how heartbeats are sent, such as a fallback to the main thread. The arguments complete a warning.
    */
-  changed(message: string): void;
+  changed(problem: string, advice: string): void;
 }
 
 /** Sends the heartbeats of a node until it is stopped. A beater does not interpret the replies. */
@@ -45,11 +44,6 @@ export interface Beater {
   beatNow(): void;
   stop(): Promise<void>;
 }
-
-/** The text that all warnings about a missing or failing heartbeat thread share. */
-export const MAIN_THREAD_WARNING =
-  'Heartbeats are sent from the main thread instead, so this node will look dead to other nodes ' +
-  'if a handler blocks the event loop for longer than heartbeat.grace.';
 
 /** The maximum wait after a failed heartbeat. A quick retry keeps a short outage from costing the node its lease. */
 const RETRY_MS = 1_000;

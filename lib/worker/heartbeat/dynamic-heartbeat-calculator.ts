@@ -2,6 +2,7 @@
  * Calculates the interval between heartbeats from the cluster's size and the node's backlog. `Heartbeat` and the boot
  * report call this. The interval is never more than a third of the grace period.
  */
+import type { EngineLogger } from '../../support/logging/engine-logger.js';
 
 /** The cluster size and the node's backlog, on which the heartbeat interval depends. */
 export interface HeartbeatConditions {
@@ -50,30 +51,20 @@ export class DynamicHeartbeatCalculator {
     return Math.min(longest, Math.max(shortest, scaledMs));
   }
 
-  /**
-   * Returns a log line that explains how the option `heartbeat.interval` is adjusted. Returns undefined if the option
-   * is used unchanged.
-   */
-  adjustment(): { readonly level: 'log' | 'warn'; readonly line: string } | undefined {
+  /** Explains how the option `heartbeat.interval` is adjusted. Logs nothing if the option is used unchanged. */
+  logAdjustment(logger: EngineLogger): void {
     const { baseMs, graceMs } = this.limits;
     const minMs = Math.round(this.intervalMs({ nodes: Infinity, backlog: Infinity }));
     const maxMs = Math.round(this.intervalMs({ nodes: 1, backlog: 0 }));
-    if (minMs === baseMs && maxMs === baseMs) return undefined;
+    if (minMs === baseMs && maxMs === baseMs) return;
     const beats = `This node sends a heartbeat every ${minMs === maxMs ? minMs : `${minMs} to ${maxMs}`} ms.`;
-    if (minMs <= baseMs && baseMs <= maxMs) {
-      return {
-        level: 'log',
-        line: `heartbeat.interval (${baseMs} ms) is adjusted to the cluster's size and backlog. ${beats}`,
-      };
-    }
+    if (minMs <= baseMs && baseMs <= maxMs)
+      return logger.log(
+        `heartbeat.interval (${baseMs} ms) is adjusted to the cluster's size and backlog. ${beats}`,
+      );
     const fitting = baseMs * HEARTBEATS_PER_GRACE;
-    return {
-      level: 'warn',
-      line:
-        `heartbeat.interval (${baseMs} ms) is outside the usable range. ${beats} ` +
-        `The usable range depends on heartbeat.grace, which is ${graceMs} ms. Remove heartbeat.interval` +
-        (fitting < MIN_GRACE_MS ? '.' : `, or set heartbeat.grace to ${fitting} ms.`),
-    };
+    const orElse = fitting >= MIN_GRACE_MS && `, or set heartbeat.grace to ${fitting} ms`;
+    logger.warn('HEARTBEAT_INTERVAL_UNUSABLE', { baseMs, beats, graceMs, orElse });
   }
 }
 

@@ -4,7 +4,6 @@
  * only while a heartbeat was acknowledged within the grace period.
  */
 
-import { Throttle } from '../../support/logging/throttle.js';
 import type { EventLoopSnapshot, HeartbeatSnapshot } from '../../events/ratchet-monitor.js';
 import type { BeatAnswer, BeatVitals, NodeRef, Notice } from '../../store/nodes/membership.js';
 import { Alarm, type Clock } from '../../support/timing/clock.js';
@@ -74,7 +73,6 @@ const STEADY_FRACTION = 1 / 2;
 const PAUSE_FRACTION = 2 / 3;
 /** The minimum event loop lag that is logged. */
 const MIN_LOGGED_LAG_MS = 1_000;
-const LAG_LINE_EVERY_MS = 10_000;
 
 /**
  * The main thread's side of a node's heartbeat. It decides whether the node still holds the lease on its claims. That
@@ -103,14 +101,12 @@ export class Heartbeat {
   /** The start of the current unbroken series of successful heartbeats. A failure or a long gap ends the series. */
   #steadySinceMs: number | undefined;
   #answeredMs: number | undefined;
-  readonly #lagLines: Throttle;
 
   constructor(node: NodeRef, parts: HeartbeatParts) {
     this.#node = node;
     this.#parts = parts;
     this.#calculator = new DynamicHeartbeatCalculator(parts.limits);
     this.#lag = new LoopLag(parts.clock, Math.min(TICK_MS, parts.limits.graceMs / 10));
-    this.#lagLines = new Throttle({ clock: parts.clock, gapMs: LAG_LINE_EVERY_MS });
     this.#registeredMs = parts.clock.monotonicMs();
   }
 
@@ -162,7 +158,11 @@ export class Heartbeat {
       answered: (answer) => this.#answered(answer),
       failed: (error) => this.#failed(error),
       silenced: (aliveAgoMs) => this.#silenced(aliveAgoMs),
-      changed: (message) => this.#parts.logger.warn(`Node ${this.#node.id}: ${message}`),
+      changed: (problem, advice) =>
+        this.#parts.logger.warn('HEARTBEAT_IN_MAIN_THREAD', {
+          problem: `Node ${this.#node.id}: ${problem}`,
+          advice,
+        }),
     });
     this.#update();
     this.#lag.start((lagMs) => this.#tick(lagMs));
@@ -241,14 +241,7 @@ export class Heartbeat {
     const ageMs = this.#silentMs();
     if (held || this.#hasLoggedLoss || ageMs <= limits.graceMs) return;
     this.#hasLoggedLoss = true;
-    logger.warn(
-      withRunbook(
-        'node_silent',
-        `Node ${this.#node.id}: The database has not acknowledged a heartbeat for ${Math.round(ageMs)} ms ` +
-          `(heartbeat.grace is ${limits.graceMs} ms). The node claims no jobs until a heartbeat succeeds, ` +
-          'and other nodes may take over its running jobs.',
-      ),
-    );
+    logger.warn('NODE_SILENT', { node: this.#node.id, ageMs: Math.round(ageMs), graceMs: limits.graceMs });
   }
 
   #answered({ alive, nodes, lost, notices, scheduleInMs, ...answer }: BeatAnswer): void {
@@ -319,18 +312,11 @@ export class Heartbeat {
     const handlers = listener.recentHandlers();
     if (lagMs < MIN_LOGGED_LAG_MS) return;
     events.emit('loop_lag', { node: this.#node.id, lagMs: Math.round(lagMs), handlers });
-    if (!this.#lagLines.allows()) return;
     const which =
       handlers.length === 0
         ? 'No job ran in that time'
         : `Jobs that ran in that time: ${handlers.join(', ')}`;
-    logger.warn(
-      withRunbook(
-        'node_stalled',
-        `Node ${this.#node.id}: The event loop was blocked for ${Math.round(lagMs)} ms. ${which}. ` +
-          'Move CPU-intensive work to a worker thread.',
-      ),
-    );
+    logger.warn('NODE_STALLED', { node: this.#node.id, lagMs: Math.round(lagMs), which });
   }
 }
 

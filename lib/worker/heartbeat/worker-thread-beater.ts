@@ -8,19 +8,13 @@ import { performance } from 'node:perf_hooks';
 import { Worker } from 'node:worker_threads';
 import { describeError, type ErrorDescription } from '../../errors/describe-error.js';
 import { nodeFlags } from '../../support/node-flags.js';
-import { loggerOf } from '../../support/logging/line-logger.js';
+import type { EngineLogger } from '../../support/logging/engine-logger.js';
 import { redactSecrets } from '../../support/logging/redact-secrets.js';
 import type { HeartbeatThread } from '../../store/nodes/heartbeat-thread.js';
 import type { NodeRef } from '../../store/nodes/membership.js';
 import type { StoreConnection } from '../../store/store.js';
 import { Alarm, type Clock, inOwnContext, within } from '../../support/timing/clock.js';
-import {
-  type Beater,
-  type BeatListener,
-  type BeatState,
-  MAIN_THREAD_WARNING,
-  MainThreadBeater,
-} from './beater.js';
+import { type Beater, type BeatListener, type BeatState, MainThreadBeater } from './beater.js';
 
 export interface WorkerThreadBeaterOptions {
   readonly program: HeartbeatThread;
@@ -95,14 +89,19 @@ interface FromWorker {
  * Creates the object that sends the node's heartbeats. It uses a worker thread if the store supplies a script for one,
  * and otherwise the main thread.
  */
-export async function createBeater(store: StoreConnection, clock: Clock, stallMs: number): Promise<Beater> {
+export async function createBeater(
+  store: StoreConnection,
+  clock: Clock,
+  stallMs: number,
+  logger: EngineLogger,
+): Promise<Beater> {
   const program = await store.heartbeatThread?.();
   const fallback = new MainThreadBeater(store.nodes, clock);
   if (!program || 'reason' in program) {
     if (program)
-      loggerOf('RatchetCluster').warn(
-        `The heartbeat cannot run in a worker thread: ${program.reason}. ${MAIN_THREAD_WARNING}`,
-      );
+      logger.named('RatchetCluster').warn('HEARTBEAT_IN_MAIN_THREAD', {
+        problem: `The heartbeat cannot run in a worker thread: ${program.reason}.`,
+      });
     return fallback;
   }
   // Fetch the connection settings in advance, so that the thread can connect even if a handler blocks the main thread
@@ -283,8 +282,8 @@ export class WorkerThreadBeater implements Beater {
   #fallBack(state: BeatState, why: string): void {
     const { fallback } = this.options;
     this.#listener?.changed(
-      `The heartbeat's worker thread cannot be started (${redactSecrets(why)}). ${MAIN_THREAD_WARNING} ` +
-        'If you bundle the app, mark nestjs-ratchet as external.',
+      `The heartbeat's worker thread cannot be started (${redactSecrets(why)}).`,
+      'If you bundle the app, mark nestjs-ratchet as external.',
     );
     this.#fallenBack = true;
     if (this.#listener) fallback.start(this.#listener);
@@ -333,9 +332,9 @@ export class WorkerThreadBeater implements Beater {
     if (answer.alive) this.#coveredAtMs = sentAtMs;
     if (this.#covered === WARN_AFTER_COVERED) {
       this.#listener?.changed(
-        `The heartbeat's worker thread keeps failing (${redactSecrets(why)}), although other connections work. ` +
-          (program.advice ? `${program.advice} ` : '') +
-          `${MAIN_THREAD_WARNING} This lasts until the thread works again. The thread needs one connection of its own, ` +
+        `The heartbeat's worker thread keeps failing (${redactSecrets(why)}), although other connections work.` +
+          (program.advice ? ` ${program.advice}` : ''),
+        `This lasts until the thread works again. The thread needs one connection of its own, ` +
           `and does not see any patches that the app has applied to ${program.driver}, dns or tls.`,
       );
     }

@@ -17,19 +17,17 @@ import {
   type LimitStore,
 } from '../../store/limits/limit-store.js';
 import { breakerKeyOf, claimedAtMs } from '../../store/rules/breaker.js';
-import { loggerOf } from '../../support/logging/line-logger.js';
-import { redactedMessage } from '../../support/logging/redact-error.js';
+import type { EngineLogger } from '../../support/logging/engine-logger.js';
 import { inOwnContext, realTime } from '../../support/timing/clock.js';
 import { LocalSteps } from './local-steps.js';
 import { shownKey } from '../../jobs/permits.js';
-import { withRunbook } from '../../store/findings/finding.js';
 
 /** A node warns when this many trials of one job name have succeeded or snoozed in a row without closing their breaker. */
 const MAX_EMPTY_TRIALS = 5;
 
 export interface BreakersParts {
   readonly store: Pick<LimitStore, 'reportToBreakers' | 'isBreakerOpen' | 'list' | 'keys'>;
-  readonly events: Pick<EngineEvents, 'emit'>;
+  readonly events: Pick<EngineEvents, 'emit' | 'logger'>;
   /** Called after reports were sent, with the changes that they made to breakers. */
   readonly onSent?: (changes: readonly BreakerChange['change'][]) => void;
 }
@@ -55,8 +53,8 @@ export interface BreakerWatch {
 }
 
 export class Breakers {
-  readonly #logger = loggerOf('RatchetLimits');
-  readonly #localSteps = new LocalSteps(this.#logger);
+  readonly #logger: EngineLogger;
+  readonly #localSteps: LocalSteps;
   readonly #perTenantLimits = new Set<string>();
   #queued: BreakerReport[] = [];
   #sending: Promise<void> | undefined;
@@ -65,7 +63,10 @@ export class Breakers {
   /** Counts, by job name, the trials in a row that have succeeded or snoozed, and proved nothing. */
   readonly #emptyTrials = new Map<string, number>();
 
-  constructor(private readonly parts: BreakersParts) {}
+  constructor(private readonly parts: BreakersParts) {
+    this.#logger = parts.events.logger.named('RatchetLimits');
+    this.#localSteps = new LocalSteps(this.#logger);
+  }
 
   /**
    * Resolves when all reports have been sent, or is undefined if there are none. Until then, the node must not claim
@@ -171,13 +172,7 @@ export class Breakers {
   #noteEmptyTrial(name: string): void {
     const count = (this.#emptyTrials.get(name) ?? 0) + 1;
     this.#emptyTrials.set(name, count);
-    if (count !== MAX_EMPTY_TRIALS) return;
-    this.#logger.warn(
-      `${count} trials of job ${showValue(name)} have succeeded or snoozed without running a step, so their circuit breaker stays ` +
-        'half-open and starts one job at a time. If the handler calls the service outside a step, move that call ' +
-        'into ctx.step. To poll the service, use a loop of steps and ctx.sleep instead of ctx.snooze. ' +
-        'To close the breaker yourself, resume the limit.',
-    );
+    if (count === MAX_EMPTY_TRIALS) this.#logger.warn('TRIALS_WITHOUT_STEP', { count, jobName: name });
   }
 
   /**
@@ -198,10 +193,7 @@ export class Breakers {
           this.#announce(change);
         }
       } catch (error) {
-        this.#logger.warn(
-          `The results of ${counted(reports.length, 'job')} could not be reported to their circuit breakers, ` +
-            `so a breaker may open or close later than it should. Cause: ${redactedMessage(error)}`,
-        );
+        this.#logger.warn('BREAKER_REPORTS_NOT_SAVED', { count: reports.length, error });
       }
     }
     this.#sending = undefined;
@@ -226,13 +218,7 @@ export class Breakers {
     const why = afterTrial
       ? `stays open, because the trial job ${claim.id} failed`
       : `has opened after ${counted(breaker.failures, 'failure')} within ${roundedDuration(breaker.windowMs)}`;
-    this.#logger.warn(
-      withRunbook(
-        'breaker_open',
-        `${subject} ${why}. One trial job may start in ${roundedDuration(breaker.holdMs)}. ` +
-          'The other jobs wait, and use no retries. To close the breaker yourself, resume the limit.',
-      ),
-    );
+    this.#logger.warn('BREAKER_OPEN', { subject, why, hold: roundedDuration(breaker.holdMs) });
     events.emit('breaker_opened', { ...event, forMs: breaker.holdMs, afterTrial });
   }
 }

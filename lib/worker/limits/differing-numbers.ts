@@ -2,10 +2,9 @@
  * Warns if another live node has other numbers for a limit that this node overrides. The store keeps the latest
  * declaration of each limit, so `NodeLimits` calls this just before it repeats its own declaration.
  */
-import { showValue } from '../../errors/wording.js';
 import type { BreakerNumbers } from '../../jobs/limits.js';
 import type { DeclaredLimit, LimitNumbers, LimitStore } from '../../store/limits/limit-store.js';
-import type { LineLogger } from '../../support/logging/line-logger.js';
+import type { EngineLogger } from '../../support/logging/engine-logger.js';
 
 /** Reading a limit also counts its jobs, so most checks are skipped. A short rolling deploy then causes no warning. */
 const COMPARE_EVERY = 4;
@@ -17,7 +16,7 @@ export class DifferingNumbers {
   constructor(
     names: readonly string[],
     private readonly store: LimitStore,
-    private readonly logger: LineLogger,
+    private readonly logger: EngineLogger,
   ) {
     this.#checks = new Map(names.map((name) => [name, 0]));
   }
@@ -32,11 +31,7 @@ export class DifferingNumbers {
       const [here, there] = [showNumbers(own, own.breaker), showNumbers(stored.declared, stored.breaker)];
       if (here === there) continue;
       this.#checks.delete(own.name);
-      this.logger.warn(
-        `The limit ${showValue(own.name)} has ${here} on this node, but ${there} on another node. ` +
-          'Each node applies its own numbers, so the cluster can exceed the lower ones. ' +
-          'Unless a deploy is in progress, give all workers the same option overrides.',
-      );
+      this.logger.warn('LIMIT_NUMBERS_DIFFER', { limit: own.name, here, there });
     }
   }
 }

@@ -4,7 +4,7 @@
  * waiting jobs would use up their retries. So after one such mistake, only the steps that have failed count for that job name.
  */
 import { showValue } from '../../errors/wording.js';
-import type { LineLogger } from '../../support/logging/line-logger.js';
+import type { EngineLogger } from '../../support/logging/engine-logger.js';
 import { realTime } from '../../support/timing/clock.js';
 
 /** The names of steps can contain ids, so only the latest names are kept. */
@@ -43,7 +43,7 @@ interface Closer {
 export class LocalSteps {
   readonly #byJobName = new Map<string, JobSteps>();
 
-  constructor(private readonly logger: Pick<LineLogger, 'warn'>) {}
+  constructor(private readonly logger: EngineLogger) {}
 
   /** True if a success at the first attempt of this step says nothing about the service. */
   mayBeLocal(jobName: string, step: string, holdMs: number): boolean {
@@ -90,11 +90,7 @@ export class LocalSteps {
     known.failed = without(known.failed, steps);
     if (known.hasMisled) return;
     known.hasMisled = true;
-    this.logger.warn(
-      `The step ${showValue(steps[0])} of job ${showValue(jobName)} has closed a circuit breaker, but ${failure} failed right ` +
-        `afterwards. On this node, a step of ${showValue(jobName)} no longer closes a breaker, unless a failure shows that the step calls the service. ` +
-        'To avoid this, give the breaker to a child job that only calls the service.',
-    );
+    this.logger.warn('BREAKER_CLOSED_EARLY', { step: steps[0], jobName, failure });
   }
 
   #of(jobName: string): JobSteps {

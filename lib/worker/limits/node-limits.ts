@@ -5,13 +5,11 @@
  * admissions.
  */
 import { LimitsUnsupportedError } from '../../errors/limit-errors.js';
-import { showValue } from '../../errors/wording.js';
 import type { RegisteredHandler } from '../../jobs/handler-registry.js';
 import type { JobDefinition } from '../../jobs/job-definition.js';
 import { rankOf } from '../../jobs/priority.js';
 import { orderLaneOf, type Permit, shownKey, unqueuedNames } from '../../jobs/permits.js';
 import type { WorkerSettings } from '../../settings/worker-settings.js';
-import { Throttle } from '../../support/logging/throttle.js';
 import type { ClaimedJob, ClaimRef, ExchangeAnswer, ExchangeRequest } from '../../store/queue/exchange.js';
 import {
   type AdmissionAnswer,
@@ -83,7 +81,6 @@ export class NodeLimits {
   /** Counts, by limit and key, the permits that this node has freed and not taken again. */
   readonly #freed = new Map<string, number>();
   readonly #offer: Alarm;
-  readonly #warnedNames = new Throttle();
   /**
    * The claims that have ended, but whose permits must still be released in the database. A request to release the
    * first entries may already be in flight.
@@ -228,14 +225,7 @@ export class NodeLimits {
     if (this.#freed.size > 0) for (const { turns: permits } of answer.claimed) this.#count(permits, -1);
     if (mayRetake) this.#offerFreed();
     this.#busy = answer.busy ? this.#busy + 1 : 0;
-    if (this.#busy === BUSY_ADMISSIONS_BEFORE_WARNING) {
-      logger.warn(
-        'Jobs with limits cannot start on this node, because another node holds the lock that is needed to start them. ' +
-          'If such jobs still start on other nodes, the database is overloaded, and more nodes will not help. ' +
-          'If a node is frozen, the database frees the lock within 30 s. ' +
-          'Otherwise, find the session that holds the lock. On PostgreSQL, it is an advisory lock in pg_locks.',
-      );
-    }
+    if (this.#busy === BUSY_ADMISSIONS_BEFORE_WARNING) logger.warn('LIMIT_LOCK_BUSY');
     if (this.twins) await this.twins.check(answer.claimed);
     return { ...answer, ...NO_OUTCOMES };
   }
@@ -301,14 +291,7 @@ export class NodeLimits {
     if (this.reserved.areExpected) return wake();
     this.#hasLimits = true;
     this.#updateIsActive();
-    for (const name of names) {
-      if (!this.#warnedNames.allows(name)) continue;
-      logger.warn(
-        `Jobs named ${showValue(name)} were enqueued with limits, but their handler on this node has no limits, ` +
-          'so they run without limits. Unless you removed the limits on purpose, give the handler the same ' +
-          'definition that you enqueue. This warning is logged only once.',
-      );
-    }
+    for (const jobName of names) logger.warn('LIMITS_NOT_APPLIED', { jobName });
   }
 
   #updateIsActive(): void {

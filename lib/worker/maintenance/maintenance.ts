@@ -14,11 +14,9 @@ import type { NodeRegistry } from '../../store/nodes/node-registry.js';
 import type { StoreUpkeep } from '../../store/upkeep/store-upkeep.js';
 import { findBlockingWaits } from '../../store/findings/blocking-waits.js';
 import type { ReasonStore } from '../../store/operations/reason-store.js';
-import { Throttle } from '../../support/logging/throttle.js';
 import type { Archiver } from './archiver.js';
 import { LeasedTask, type LeasedTaskParts } from './leased-task.js';
 import type { NodeBasics } from '../basics/node-basics.js';
-import { withRunbook } from '../../store/findings/finding.js';
 
 const MINUTE_MS = 60_000;
 const HOUR_MS = 60 * MINUTE_MS;
@@ -70,7 +68,6 @@ export interface MaintenanceParts extends Pick<NodeBasics, 'clock' | 'events' | 
  */
 export class Maintenance {
   readonly #tasks: readonly LeasedTask[];
-  readonly #warnings = new Throttle();
   #sweeps = 0;
 
   constructor(private readonly parts: MaintenanceParts) {
@@ -137,12 +134,7 @@ export class Maintenance {
    */
   async #forgetFailureHandlers(): Promise<void> {
     const forgotten = await this.parts.nodes.forgetFailureHandlers(FAILURE_HANDLER_AGE_MS);
-    for (const name of forgotten) {
-      this.parts.logger.warn(
-        `No node has had an @OnJobFailure handler for job "${name}" for a day, so the handler was unregistered. ` +
-          'Failures of this job will not call a failure handler until a node with such a handler starts again.',
-      );
-    }
+    for (const jobName of forgotten) this.parts.logger.warn('FAILURE_HANDLER_FORGOTTEN', { jobName });
   }
 
   /**
@@ -169,8 +161,7 @@ export class Maintenance {
     this.#sweeps += 1;
     if (this.#sweeps % SWEEPS_PER_ORDER_CHECK !== 0 || !reasons?.examination) return;
     for (const { sentence, fix, data } of await findBlockingWaits(reasons, await reasons.examination.jobs()))
-      if (this.#warnings.allows(String(data['name'])))
-        logger.warn(withRunbook('line_blocked', `${sentence} ${fix}`));
+      logger.warn('KEY_BLOCKED_BY_WAIT', { jobName: String(data['name']), sentence, fix });
   }
 
   async #retain(signal: AbortSignal): Promise<void> {

@@ -5,7 +5,7 @@
  */
 import { counted } from '../../errors/wording.js';
 import { withTenant } from '../../jobs/job-extras.js';
-import type { LineLogger } from '../../support/logging/line-logger.js';
+import type { EngineLogger } from '../../support/logging/engine-logger.js';
 import { Throttle } from '../../support/logging/throttle.js';
 import type { EngineEvents } from '../../events/engine-events.js';
 import type { DrainedBucket, LostReport, NodeRef, RescueReport } from '../../store/nodes/membership.js';
@@ -18,7 +18,7 @@ export interface RescuerParts extends Pick<NodeBasics, 'clock' | 'events'> {
   readonly store: Pick<NodeRegistry, 'rescueLost'>;
   readonly graceMs: number;
   readonly maxCrashRedeliveries: number;
-  readonly logger: Pick<LineLogger, 'warn' | 'error'>;
+  readonly logger: EngineLogger;
   /** Called with the lanes in which rescued jobs are due again. */
   readonly onWork: (lanes: readonly string[]) => void;
   readonly onFault: (error: unknown) => void;
@@ -95,14 +95,10 @@ export class Rescuer {
     const { events, logger, onWork, onFault } = this.parts;
     for (const { id, epoch, host, pid, heartbeatAgeMs } of dead) {
       events.emit('node_dead', { node: id, epoch, heartbeatAgeMs });
-      logger.warn(
-        withRunbook(
-          'node_crashed',
-          `Node ${id} (host ${host}, pid ${pid}) sent no heartbeat for ${Math.round(heartbeatAgeMs / 1_000)} s. ` +
-            'It was declared dead, and its jobs are being rescued. ' +
-            `The node either cannot reach the database or stopped without a drain. ${adviseOnCrash()}`,
-        ),
-      );
+      const what =
+        `Node ${id} (host ${host}, pid ${pid}) sent no heartbeat for ${Math.round(heartbeatAgeMs / 1_000)} s. ` +
+        'It was declared dead, and its jobs are being rescued. The node either cannot reach the database or stopped without a drain.';
+      logger.warn('NODE_CRASHED', { what, advice: adviseOnCrash() });
     }
     for (const bucket of drained) this.#reportBucket(bucket);
     const [fault] = faults;
@@ -129,7 +125,7 @@ export class Rescuer {
     if (countRescued(bucket) === 0) return;
     const counts = { recovered, failed, ...(unbegun > 0 ? { unbegun } : {}) };
     emitRescued(events, { buckets: 1, ...counts, buried });
-    logger.warn(`Rescued bucket ${id} of lane "${lane}" from node ${node.id}. ${describeRescued(counts)}.`);
+    logger.warn('BUCKET_RESCUED', { id, lane, node: node.id, counts: describeRescued(counts) });
   }
 
   #logStuck(drained: readonly DrainedBucket[]): void {

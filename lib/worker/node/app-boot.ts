@@ -2,7 +2,7 @@
  * Tracks the boot of the Nest app, because jobs start to run only after all bootstrap hooks have finished. The core
  * module and `RatchetRuntime` report to this class.
  */
-import type { LineLogger } from '../../support/logging/line-logger.js';
+import type { EngineLogger } from '../../support/logging/engine-logger.js';
 import type { EngineEvents } from '../../events/engine-events.js';
 import type { Clock } from '../../support/timing/clock.js';
 
@@ -36,16 +36,12 @@ export class AppBoot {
   }
 
   /** Schedules a warning for the case that the app is not initialized soon. `forgetReminders` cancels the warning. */
-  expectInit(clock: Clock, events: EngineEvents, logger: LineLogger): void {
+  expectInit(clock: Clock, events: EngineEvents, logger: EngineLogger): void {
     const warn = (): void => {
       // Another instance may have failed the boot, or may still wait for its database.
       if (!this.app.awaitsInit) return;
       this.forgetReminders();
-      logger.warn(
-        'The app is not initialized yet, so this process can enqueue jobs but does not run any. ' +
-          'Call app.listen() or app.init(), because startAllMicroservices() alone does not initialize the app. ' +
-          'If this process should only enqueue, set worker: false.',
-      );
+      logger.warn('APP_NOT_INITIALIZED');
     };
     const off = events.on('enqueued', () => {
       off();
@@ -55,15 +51,10 @@ export class AppBoot {
   }
 
   /** Calls `serve` when the app has booted, or immediately if it has booted already. */
-  whenOver(serve: () => void, clock: Clock, logger: LineLogger): void {
+  whenOver(serve: () => void, clock: Clock, logger: EngineLogger): void {
     if (this.#over) return serve();
     this.#onOver = serve;
-    const warn = (): void =>
-      logger.warn(
-        `No jobs are running yet, because the app's onApplicationBootstrap hooks ` +
-          `have not finished after ${LONG_HOOKS_MS / 1_000} s. ` +
-          'If a hook needs jobs to run, call RatchetRuntime.start() at the beginning of that hook.',
-      );
+    const warn = (): void => void logger.warn('BOOT_HOOKS_SLOW', { seconds: LONG_HOOKS_MS / 1_000 });
     this.#reminders.push(clock.timer(LONG_HOOKS_MS, warn, true));
   }
 

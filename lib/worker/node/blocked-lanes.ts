@@ -18,7 +18,6 @@ import type { SlotHolder } from '../buckets/running.js';
 import type { LaneSlots } from '../buckets/slots.js';
 import type { ServedHandlers } from '../buckets/served-handlers.js';
 import type { NodeBasics } from '../basics/node-basics.js';
-import { withRunbook } from '../../store/findings/finding.js';
 import type { StuckJobs } from './stuck-jobs.js';
 
 /** A lane counts as blocked if jobs are due and none of its slots has become free for this long. */
@@ -132,19 +131,17 @@ export class BlockedLanes {
     const blocked = this.#eventOf(lane, holders);
     this.#blocked.add(lane.lane);
     events.emit('lane_blocked', blocked);
-    logger.warn(
-      withRunbook(
-        'lane_blocked',
-        `Lane "${lane.lane}" is blocked. Jobs are due, but no slot has become free ` +
-          `for ${roundedDuration(blocked.sinceMs)}. ` +
-          `The slots are occupied by ${listWithCounts(holders.map(({ job }) => job.name))}. ` +
-          (blocked.awaited
-            ? `These handlers await jobs named ${listed(blocked.awaited)}. ${FREE_AWAITED_JOBS}`
-            : 'If these jobs hang, restart this process, give them a timeout, ' +
-              'and make them stop when ctx.signal is aborted. ' +
-              'If they are only slow, raise concurrency or move them to a separate lane.'),
-      ),
-    );
+    const fix = blocked.awaited
+      ? `These handlers await jobs named ${listed(blocked.awaited)}. ${FREE_AWAITED_JOBS}`
+      : 'If these jobs hang, restart this process, give them a timeout, and make them stop when ctx.signal is aborted. ' +
+        'If they are only slow, raise concurrency or move them to a separate lane.';
+    const names = listWithCounts(holders.map(({ job }) => job.name));
+    logger.warn('LANE_BLOCKED', {
+      lane: lane.lane,
+      duration: roundedDuration(blocked.sinceMs),
+      holders: names,
+      fix,
+    });
   }
 
   #eventOf({ lane }: LaneSlots, holders: readonly SlotHolder[]): LaneBlockedEvent {

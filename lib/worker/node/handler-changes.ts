@@ -7,7 +7,7 @@
  */
 import { setImmediate } from 'node:timers';
 import { StoreCapabilityError } from '../../errors/store-capability-error.js';
-import { counted, showValue } from '../../errors/wording.js';
+import { counted } from '../../errors/wording.js';
 import { currentJob } from '../../jobs/current-job.js';
 import { FAILURE_SUFFIX } from '../../jobs/define-job.js';
 import type { HandlerRegistry, HandlerWatcher, RegisteredHandler } from '../../jobs/handler-registry.js';
@@ -72,10 +72,7 @@ export class HandlerChanges implements HandlerWatcher {
   }
 
   added({ owner }: RegisteredHandler): Promise<void> {
-    if (this.#state === 'closed')
-      this.parts.logger.warn(
-        `${owner} was called after this node had stopped claiming jobs. Only another node can run these jobs.`,
-      );
+    if (this.#state === 'closed') this.parts.logger.warn('HANDLER_ADDED_LATE', { handler: owner });
     return this.#changed();
   }
 
@@ -129,10 +126,7 @@ export class HandlerChanges implements HandlerWatcher {
       waiters.notify();
       if (this.#isOverdue) {
         this.#waiters.notify();
-        logger.warn(
-          `A change of this node's handlers is still not saved after ${MAX_WAIT_MS / 1_000} s. ` +
-            'The app continues, and new handlers will run jobs as soon as the database replies.',
-        );
+        logger.warn('HANDLERS_NOT_SAVED', { seconds: MAX_WAIT_MS / 1_000 });
       }
       await declaration;
       this.#isOverdue = false;
@@ -188,10 +182,11 @@ export class HandlerChanges implements HandlerWatcher {
     const untilMs = clock.monotonicMs() + drainTimeoutMs;
     for (let left = awaited.size; left > 0 && !buckets.isStopped;) {
       if (clock.monotonicMs() >= untilMs)
-        return logger.warn(
-          `The handler of ${showValue(name)} was unregistered, but ${counted(left, 'job has', 'jobs have')} not ended ` +
-            `within drainTimeout (${drainTimeoutMs} ms). unregister() stops waiting, and does not abort any job.`,
-        );
+        return void logger.warn('HANDLER_STILL_RUNNING', {
+          jobName: name,
+          jobs: counted(left, 'job has', 'jobs have'),
+          drainTimeoutMs,
+        });
       await sleep(clock, END_POLL_MS);
       left = unrecorded().filter(({ id, claimSeq }) => awaited.has(`${id} ${claimSeq}`)).length;
     }

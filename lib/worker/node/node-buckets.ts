@@ -8,7 +8,6 @@ import { newId } from '../../support/randomness.js';
 import type { FallbackHost } from './fallback-buckets.js';
 import { OwnedBucket } from '../buckets/owned-bucket.js';
 import { describeError } from '../../errors/describe-error.js';
-import { Throttle } from '../../support/logging/throttle.js';
 import type { PlannedBucket } from '../../settings/lanes.js';
 import type { BucketRef, NodeRef } from '../../store/nodes/membership.js';
 import { Alarm, Waiters } from '../../support/timing/clock.js';
@@ -19,7 +18,6 @@ import type { StoreRetries } from '../basics/store-retries.js';
 import type { OtherProcess, Registration } from './registration.js';
 import type { ServedHandlers } from '../buckets/served-handlers.js';
 import type { NodeBasics } from '../basics/node-basics.js';
-import { withRunbook } from '../../store/findings/finding.js';
 
 /**
  * A node that an operator has drained sends extra heartbeats to find out whether it is still drained. This is the
@@ -65,7 +63,6 @@ export class NodeBuckets implements FallbackHost {
   /** The store requests in flight that open, update or remove a bucket. `leave` waits for them. */
   readonly #pending = new Set<Promise<unknown>>();
   readonly #undrained = new Waiters();
-  readonly #drainedLine = new Throttle();
   readonly #checkAlarm: Alarm;
   #unregister: (() => void) | undefined;
   #checkedMs = -Infinity;
@@ -215,7 +212,7 @@ export class NodeBuckets implements FallbackHost {
       void this.#whenUndrained().then(() => this.#fillInBackground(entry));
       return;
     }
-    if (this.#drainedLine.forget())
+    if (logger.resolved('NODE_DRAINED'))
       logger.log('The node was undrained. It opens buckets and claims jobs again.');
     const row = new OwnedBucket(ref, nodes, events);
     if (this.#state === 'serving') this.#use(row, entry);
@@ -276,9 +273,12 @@ export class NodeBuckets implements FallbackHost {
       how === 'lost'
         ? `taken away from node ${node.id}. Its running jobs were aborted.`
         : 'drained manually. Its running jobs will finish.';
-    this.parts.logger.warn(
-      `Bucket ${id} of lane "${lane}" was ${what}${entry ? ' A new bucket will replace it.' : ''}`,
-    );
+    this.parts.logger.warn('BUCKET_ENDED', {
+      id,
+      lane,
+      what,
+      replacement: entry && 'A new bucket will replace it.',
+    });
     if (entry) this.#fillInBackground(entry);
   }
 
@@ -325,15 +325,7 @@ export class NodeBuckets implements FallbackHost {
   #whenUndrained(): Promise<void> {
     const { messages, logger, clock, served, registration, beatNow } = this.parts;
     if (this.#state === 'leaving' || this.#state === 'stopped') return Promise.resolve();
-    if (this.#drainedLine.allows()) {
-      logger.warn(
-        withRunbook(
-          'node_drained',
-          `Node ${registration.node?.id ?? ''} was drained manually. ` +
-            'It opens no buckets and claims no jobs until you undrain it.',
-        ),
-      );
-    }
+    logger.warn('NODE_DRAINED', { node: registration.node?.id ?? '' });
     this.#unregister ??= messages.onWakeup((wakeup) => {
       if (this.#checkAlarm.isSet || !served.lanes.some(({ lane }) => lane === wakeup.lane)) return;
       this.#checkAlarm.set(Math.max(0, this.#checkedMs + CHECK_EVERY_MS - clock.monotonicMs()), () => {

@@ -80,10 +80,7 @@ export class Registration {
     this.#past.push(old);
     this.#node = node;
     const { logger, onRenamed } = this.parts;
-    if (again)
-      logger.warn(
-        `Node ${old.id} has registered again, because it had been declared dead or deleted from the database.`,
-      );
+    if (again) logger.warn('NODE_REGISTERED_AGAIN', { node: old.id });
     else void this.#logIdConflict(old, node, by);
     onRenamed(node);
     return node;

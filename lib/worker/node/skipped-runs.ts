@@ -2,7 +2,6 @@
  * Finds out why the schedules that this node fires skip runs. `StuckJobs` calls this, because the job that blocks a schedule
  * may wait, sleep or be paused, and is then on no node. Nothing is read while no run is skipped.
  */
-import { showValue } from '../../errors/wording.js';
 import type { StuckJob } from '../../events/ratchet-monitor.js';
 import { tenantOf } from '../../jobs/job-extras.js';
 import { areOtherTenants } from '../../jobs/tenants.js';
@@ -10,7 +9,6 @@ import { parseExtras } from '../../schedules/template-extras.js';
 import { RuleCache } from '../../schedules/time/recurrence-rule.js';
 import type { JobRecords } from '../../store/jobs/job-records.js';
 import { MOST_WAITING, type ScheduleStore } from '../../store/schedules/schedule-store.js';
-import { Throttle } from '../../support/logging/throttle.js';
 import type { NodeBasics } from '../basics/node-basics.js';
 
 export const MIN_SKIPS = 3;
@@ -30,7 +28,6 @@ export class SkippedRuns {
     { readonly sinceMs: number; readonly skippedAt?: Date; readonly blocker?: StuckJob }
   >();
   readonly #rules = new RuleCache();
-  readonly #once = new Throttle();
 
   constructor(private readonly parts: SkippedRunsParts) {
     parts.events.on('schedule_skipped', ({ scheduleId: id, scheduledFor, reason, heldBy }) => {
@@ -41,11 +38,8 @@ export class SkippedRuns {
           sinceMs: parts.clock.monotonicMs(),
           ...(reason === 'overlap' && { skippedAt: scheduledFor }),
         });
-      if (reason === 'queue_full' && this.#once.allows(`queue ${id}`))
-        parts.logger.warn(
-          `The recurring schedule ${showValue(id, 200)} skips runs, because ${MOST_WAITING} runs are already queued. ` +
-            'Give its job a timeout, or leave more time between the runs.',
-        );
+      if (reason === 'queue_full')
+        parts.logger.warn('SCHEDULE_QUEUE_FULL', { schedule: id, count: MOST_WAITING });
     });
   }
 
@@ -68,11 +62,7 @@ export class SkippedRuns {
     const { schedules, jobs, logger } = this.parts;
     const holder = tenantOf((await jobs.get(heldBy))?.metadata);
     const { tenant } = parseExtras((await schedules?.byIds([id]))?.schedules[0]?.template.extras);
-    if (!areOtherTenants(tenant, holder) || !this.#once.allows(`tenant ${id}`)) return;
-    logger.warn(
-      `The recurring schedule ${showValue(id, 200)} skipped a run, because a job of another tenant holds its businessKey. ` +
-        'Put the tenant into the key, or set perTenant: true for the job and save the schedule again.',
-    );
+    if (areOtherTenants(tenant, holder)) logger.warn('SCHEDULE_KEY_OF_OTHER_TENANT', { schedule: id });
   }
 
   /** Users expect a skip behind a slow run, but not behind a retry or jitter. So one such skip is enough for a warning. */
@@ -82,12 +72,13 @@ export class SkippedRuns {
     const job = run?.jobId && (await jobs.get(run.jobId));
     if (!job) return;
     const wasRetried = job.failures > 0 && job.executions > 1;
-    if ((!wasRetried && job.scheduledAt < before) || !this.#once.allows(`delay ${job.name}`)) return;
-    logger.warn(
-      `The recurring schedule ${showValue(scheduleId, 200)} skipped its run of ${before.toISOString()}, because a retry, ` +
-        `a wait or jitter had delayed the earlier job ${job.id}. To keep such runs, set overlap: 'queue'. ` +
-        'This warning is logged once for each job name.',
-    );
+    if (!wasRetried && job.scheduledAt < before) return;
+    logger.warn('SCHEDULE_SKIPPED_BY_DELAY', {
+      schedule: scheduleId,
+      time: before.toISOString(),
+      id: job.id,
+      jobName: job.name,
+    });
   }
 
   async #blockerOf(scheduleId: string): Promise<StuckJob | undefined> {

@@ -7,10 +7,8 @@ import { recurrenceOf } from '../../jobs/recurrence.js';
 import { freeStuckJob } from '../../store/findings/fixes.js';
 import { mayBeStuck } from '../../store/findings/words.js';
 import type { ClaimedJob } from '../../store/queue/exchange.js';
-import { Throttle } from '../../support/logging/throttle.js';
 import type { WorkerBucket } from '../buckets/bucket.js';
 import type { SlotHolder } from '../buckets/running.js';
-import { withRunbook } from '../../store/findings/finding.js';
 import {
   MAX_READS_PER_CHECK,
   MIN_SKIPS,
@@ -28,11 +26,9 @@ export interface StuckJobsParts extends SkippedRunsParts {
 export class StuckJobs {
   /** The job's age when its schedule was last read, and the schedule's id if the job has caused too many skips. */
   readonly #reads = new WeakMap<ClaimedJob, { readonly ageMs: number; readonly schedule?: string }>();
-  readonly #warnings: Throttle;
   readonly #skipped: SkippedRuns;
 
   constructor(private readonly parts: StuckJobsParts) {
-    this.#warnings = new Throttle({ clock: parts.clock, gapMs: MAX_QUIET_MS });
     this.#skipped = new SkippedRuns(parts);
   }
 
@@ -53,15 +49,13 @@ export class StuckJobs {
       .sort((one, other) => unreadMs(other) - unreadMs(one));
     for (const holder of due.slice(0, MAX_READS_PER_CHECK)) await this.#readSkips(holder);
     await this.#skipped.check();
-    for (const job of this.report()) {
-      if (this.#warnings.allows(job.name))
-        this.parts.logger.warn(
-          withRunbook(
-            'job_stuck',
-            `Job "${job.name}" (${job.jobId}) ${mayBeStuck(job)}. ${freeStuckJob(job)}`,
-          ),
-        );
-    }
+    for (const job of this.report())
+      this.parts.logger.warn('JOB_STUCK', {
+        jobName: job.name,
+        id: job.jobId,
+        problem: mayBeStuck(job),
+        fix: freeStuckJob(job),
+      });
   }
 
   /** The store is asked, because any node may have fired the schedule. */

@@ -32,7 +32,6 @@ import type { NodeStatsCollector } from './node-stats-collector.js';
 import type { HandlerChanges } from './handler-changes.js';
 import type { ServedHandlers } from '../buckets/served-handlers.js';
 import type { NodeBasics } from '../basics/node-basics.js';
-import { withRunbook } from '../../store/findings/finding.js';
 
 /**
  * If a bucket's last claim got as many jobs as it asked for, more are probably due, and this number is used as an
@@ -91,7 +90,7 @@ export class WorkerNode {
     events.on('bucket', ({ bucket, lane, from, to }) => {
       // A shutdown closes every bucket, and Nest prints debug lines by default.
       if (this.#state === 'leaving') return;
-      logger.debug?.(`Bucket ${bucket} of lane "${lane}" changed its status from ${from} to ${to}.`);
+      logger.debug(`Bucket ${bucket} of lane "${lane}" changed its status from ${from} to ${to}.`);
     });
   }
 
@@ -349,12 +348,8 @@ export class WorkerNode {
     await debug.reach('start.rescued', node.id);
     emitRescued(events, rescued);
     if (countRescued(rescued) > 0) {
-      logger.warn(
-        withRunbook(
-          'node_crashed',
-          `An earlier process of node ${node.id} stopped without a drain. ${describeRescued(rescued)}. ${adviseOnCrash()}`,
-        ),
-      );
+      const what = `An earlier process of node ${node.id} stopped without a drain. ${describeRescued(rescued)}.`;
+      logger.warn('NODE_CRASHED', { what, advice: adviseOnCrash() });
     }
     await retries.until('declaration of limits', () => this.parts.limits.declare());
     await this.parts.recurring?.register(retries.until, node);

@@ -15,7 +15,7 @@ import type { StepRecord } from '../../store/steps/step-store.js';
 import { realTime, sleep } from '../../support/timing/clock.js';
 import { StepsTooLargeError } from './errors.js';
 import { IdempotencyKeys } from './idempotency-keys.js';
-import { isFirstWarning, type NodeSteps } from './node-steps.js';
+import type { NodeSteps } from './node-steps.js';
 import type { OpenWaits } from './open-waits.js';
 import type { RecordLoader } from './record-loader.js';
 import { type AttemptNote, attemptNoteOf, needsRun, owedNote, retryOf, undoOf } from './records.js';
@@ -76,7 +76,7 @@ class AttemptContext implements StepContext {
 
 const MAX_MESSAGE_BYTES = 2_000;
 const NOT_COMPENSATED =
-  ' (Its compensate function will not run. If a failed attempt can have an effect, use compensateAlways instead.)';
+  '(Its compensate function will not run. If a failed attempt can have an effect, use compensateAlways instead.)';
 /**
  * The share of the job's timeout that an execution may spend sleeping between the attempts of its steps. Once this
  * share is used up, the execution ends and frees its slot, and the job continues when the next attempt is due.
@@ -332,13 +332,7 @@ export class Attempts {
         this.#endForBrokenTransaction(error);
         throw new Halt();
       });
-    if (entered === 'impossible' && isFirstWarning(node, job.name, 'foreign transaction')) {
-      log.warn(
-        'The steps of this job run inside a transaction on another database, so Ratchet cannot tell whether ' +
-          'their writes were committed. After a rollback, a retry skips these steps although their writes are lost. ' +
-          'Open the transactions inside the steps instead.',
-      );
-    }
+    if (entered === 'impossible') log.warn('STEPS_IN_FOREIGN_TRANSACTION');
     return typeof entered === 'string' ? undefined : entered;
   }
 
@@ -423,11 +417,13 @@ export class Attempts {
       const ended = await replay.writeAnswer({ ...failed, no, state: 'failed', value }, { forget, records });
       if (isCancel) return ended;
       const skipsUndo = step.compensate && !step.compensatesFailure && !step.transactional && !earlier;
-      log.warn(
-        `Step "${step.name}" failed permanently on attempt ${failed.failures} with ${name}: ` +
-          redactedMessage(error).slice(0, 500) +
-          (skipsUndo ? NOT_COMPENSATED : ''),
-      );
+      const cause = `${name}: ${redactedMessage(error).slice(0, 500)}`;
+      log.warn('STEP_FAILED', {
+        step: step.name,
+        attempt: failed.failures,
+        cause,
+        advice: skipsUndo && NOT_COMPENSATED,
+      });
       return ended;
     }
     const { delayMs } = next;

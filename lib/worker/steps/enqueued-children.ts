@@ -12,8 +12,8 @@ import type { JobDefinition } from '../../jobs/job-definition.js';
 import { hashOfJson, hashOfPayload } from '../../jobs/payload-hash.js';
 import { ENQUEUED, type StepRecord } from '../../store/steps/step-store.js';
 import type { Replay } from './replay.js';
-import type { StepWarnings } from './step-warnings.js';
 import type { StepsContext, TrackedCall } from './step.js';
+import type { JobWarnings } from '../../support/logging/engine-logger.js';
 
 export const MAX_CHILDREN = 10_000;
 const PAGE_SIZE = 50;
@@ -67,7 +67,7 @@ export class EnqueuedChildren {
   constructor(
     private readonly context: Pick<StepsContext, 'handleOfChild' | 'isChildCommitted'>,
     private readonly replay: Replay,
-    private readonly warnings: StepWarnings,
+    private readonly log: JobWarnings,
   ) {}
 
   get pageCount(): number {
@@ -117,7 +117,8 @@ export class EnqueuedChildren {
     if (!pending) return this.#add(call, no);
     this.replay.inBackground(async () => {
       await pending;
-      if (isUnmatched && call.saved?.child.created) this.warnings.unmatchedChild(call.saved.child.name);
+      if (isUnmatched && call.saved?.child.created)
+        this.log.warn('REPLAY_ENQUEUED_CHILD', { child: call.saved.child.name });
       this.#add(call, no);
       if (this.#writeCount === 0) this.save();
     });

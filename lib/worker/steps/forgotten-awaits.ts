@@ -1,13 +1,12 @@
 /**
  * Finds a step or wait that the handler has left behind when it returns. `JobSteps` creates one instance for each
- * execution, and only warns about the finding. The loser of a race is left behind on purpose, so it does not count.
+ * execution, and only warns about the finding. A call that has lost a race against another step or wait does not count.
  */
 export class ForgottenAwaits {
   /** The calls whose promise no code has used, by their label, such as `ctx.step("charge")`. */
   readonly #unused = new Set<string>();
-  /** The pending calls that cannot have lost a race, because the handler has received no result since it made them. */
+  /** The pending calls since which the handler has received no result, so that they have lost no such race. */
   #unbeaten: string[] = [];
-  #lastCallbacks: readonly unknown[] = [];
 
   get first(): string | undefined {
     return [...this.#unused, ...this.#unbeaten][0];
@@ -22,22 +21,10 @@ export class ForgottenAwaits {
 
   noteResult(): void {
     this.#unbeaten = [];
-    this.#lastCallbacks = [];
   }
 
   noteUse(label: string): void {
     this.#unused.delete(label);
-  }
-
-  /**
-   * A call of `then` with both callbacks may come from a race, which a plain promise can win. `Promise.all` is told
-   * apart, because its promises share only the second callback.
-   */
-  noteCallbacks(label: string, onFulfilled: unknown, onRejected: unknown): void {
-    const isAll = onFulfilled !== this.#lastCallbacks[0] && onRejected === this.#lastCallbacks[1];
-    this.#lastCallbacks = [onFulfilled, onRejected];
-    const index = isAll ? -1 : this.#unbeaten.indexOf(label);
-    if (index >= 0) this.#unbeaten.splice(index, 1);
   }
 }
 
@@ -60,13 +47,5 @@ export class WatchedPromise<T> extends Promise<T> {
   reportTo(watcher: ForgottenAwaits, label: string): void {
     this.#watcher = watcher;
     this.#label = label;
-  }
-
-  override then<A = T, B = never>(
-    onFulfilled?: ((value: T) => A | PromiseLike<A>) | null,
-    onRejected?: ((reason: unknown) => B | PromiseLike<B>) | null,
-  ): Promise<A | B> {
-    if (onFulfilled && onRejected) this.#watcher?.noteCallbacks(this.#label, onFulfilled, onRejected);
-    return super.then(onFulfilled, onRejected);
   }
 }

@@ -98,7 +98,7 @@ export class JobSteps {
     const waits = (): OpenWaits => this.#openWaits();
     replay.setHandlerAwaited(true);
     this.#replay = replay;
-    this.#warnings = new StepWarnings(parts, replay);
+    this.#warnings = new StepWarnings(parts.log, replay);
     this.#batches = new BatchSteps(parts, replay, waits);
     this.#attempts = new Attempts(
       parts,
@@ -113,12 +113,14 @@ export class JobSteps {
   }
 
   get children(): EnqueuedChildren {
-    return (this.#children ??= new EnqueuedChildren(this.parts.context, this.#replay, this.#warnings));
+    return (this.#children ??= new EnqueuedChildren(this.parts.context, this.#replay, this.parts.log));
   }
 
   warnIfRepeated(method: string, options?: () => unknown): void {
     const { isRepeating, records, isOver } = this.#replay;
-    if (isRepeating && records.stoppedAtCall && !isOver()) this.#warnings.repeatedCall(method, options?.());
+    if (!isRepeating || !records.stoppedAtCall || isOver()) return;
+    if (propertyOf(options?.(), method === 'signal' ? 'id' : 'idempotencyKey') === undefined)
+      this.parts.log.warn('REPLAY_REPEATS_CALL', { method });
   }
 
   get isUndoing(): boolean {
@@ -184,10 +186,7 @@ export class JobSteps {
   abort(reason: Error): void {
     // The job's error names only the timeout, which would read as if the steps had been undone.
     if (this.#undo && !this.#replay.isOver() && propertyOf(reason, 'reason') === 'timeout')
-      this.parts.log.warn(
-        'The job has timed out while its steps were being undone, so some compensations may not have run. ' +
-          'If the job goes to the dead letter, redrive it to finish the undo.',
-      );
+      this.parts.log.warn('UNDO_TIMED_OUT');
     this.#replay.abort(reason);
   }
 
@@ -263,7 +262,8 @@ export class JobSteps {
       const answer =
         record && (this.#undo ? replay.records.answerInUndo(record) : !needsRun(record) && record);
       if (answer) return this.#answerFromRecord(request, answer, resultOf);
-      if (record?.isRolledBack && replay.records.hasWaitAfter(record)) this.#warnings.rerunAfterWait(name);
+      if (record?.isRolledBack && replay.records.hasWaitAfter(record))
+        this.parts.log.warn('STEP_RERUN_AFTER_WAIT', { step: name });
       return this.#startNewWork(request, resultOf, () =>
         record?.isRolledBack
           ? replay.rerun(() => this.#attempts.run(step, 'rerun'))
@@ -325,7 +325,7 @@ export class JobSteps {
     return this.#call('all', givenName, 'batch', (request) => {
       const { name, label, record } = request;
       const send = this.parts.node.batches.prepare(label, definition, payloads, options, (index) =>
-        this.#warnings.differingPayload(label, index),
+        this.parts.log.warn('BATCH_PAYLOADS_DIFFER', { label, index }),
       );
       const answerOf: AnswerOf<BatchResult> = (ended) => this.#batches.resultOf(ended);
       if (record && record.state !== 'open') return this.#answerFromRecord(request, record, answerOf);
@@ -477,10 +477,7 @@ export class JobSteps {
         `cannot be added, because a job can have at most ${MAX_RECORDS} steps. ${fix}`,
       );
     this.#recordCount += 1;
-    if (this.#names.size === MANY_RECORDS)
-      this.parts.log.warn(
-        `This job has ${MANY_RECORDS} steps, and every replay has to read all of them. ${fix}`,
-      );
+    if (this.#names.size === MANY_RECORDS) this.parts.log.warn('STEPS_MANY', { count: MANY_RECORDS, fix });
     return undefined;
   }
 
@@ -623,7 +620,7 @@ export class JobSteps {
 
   #openWaits(): OpenWaits {
     if (this.#waits) return this.#waits;
-    this.#waits = new OpenWaits(this.parts, this.#replay, (names) => this.#warnings.leftAt(names));
+    this.#waits = new OpenWaits(this.parts, this.#replay, () => this.#warnings.suspended());
     this.#replay.attachWaits(this.#waits);
     return this.#waits;
   }

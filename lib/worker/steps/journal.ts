@@ -8,9 +8,7 @@
 import { setImmediate } from 'node:timers';
 import { RatchetError } from '../../errors/ratchet-error.js';
 import { MAX_OUTAGE_MS } from '../../jobs/outage.js';
-import { loggerOf } from '../../support/logging/line-logger.js';
-import { redactedMessage } from '../../support/logging/redact-error.js';
-import { Throttle } from '../../support/logging/throttle.js';
+import type { EngineLogger } from '../../support/logging/engine-logger.js';
 import type { ClaimRef } from '../../store/queue/exchange.js';
 import type {
   OpenWaitsState,
@@ -22,7 +20,7 @@ import type {
   WaitEndings,
 } from '../../store/steps/step-store.js';
 import { isOutage, isServerFault, StoreError } from '../../store/faults/store-fault.js';
-import { type Clock, realTime } from '../../support/timing/clock.js';
+import type { Clock } from '../../support/timing/clock.js';
 import { Loop } from '../../support/timing/loop.js';
 import { faultDelayMs } from '../../support/timing/retry.js';
 
@@ -45,7 +43,6 @@ const LOCKED_RETRY_DELAYS_MS = [1, 2, 5, 20, 100];
  * alone, because a larger request in the same round trip may be what exhausts the server's resources.
  */
 const MAX_SHARED_TRIES = 4;
-const WARN_EVERY_MS = 10_000;
 /** A frozen or cut-off server gives no error at first. So a write that has had no answer for this long counts as waiting for the server. */
 const SILENCE_MS = 1_000;
 
@@ -108,11 +105,10 @@ interface Finishing {
 class Queue<Input extends ClaimRef, Answer> {
   #waiting: Request<Input, Answer>[] = [];
   #sent: readonly Request<Input, Answer>[] = [];
-  readonly #logger = loggerOf('RatchetSteps');
-  readonly #warnings = new Throttle({ clock: realTime, gapMs: WARN_EVERY_MS });
 
   constructor(
     private readonly clock: Clock,
+    private readonly logger: EngineLogger,
     private readonly send: (asked: Input[]) => Promise<Unserved & { answerOf(id: string): Answer }>,
     private readonly options: QueueOptions<Input>,
   ) {}
@@ -197,17 +193,6 @@ class Queue<Input extends ClaimRef, Answer> {
     return true;
   }
 
-  /**
-   * Warns that steps cannot be recorded. Claims and outcomes may still succeed, so no other loop would log the problem.
-   */
-  #warn(error: unknown): void {
-    if (!this.#warnings.allows()) return;
-    this.#logger.warn(
-      'The database cannot record steps at the moment, so jobs with steps wait until it can. ' +
-        `This does not use a retry. The cause: ${redactedMessage(error)}`,
-    );
-  }
-
   /** Sends one round trip, and then resolves, rejects or requeues each request. Never rejects. */
   async #serve(requests: readonly Request<Input, Answer>[]): Promise<void> {
     const again: Request<Input, Answer>[] = [];
@@ -229,7 +214,8 @@ class Queue<Input extends ClaimRef, Answer> {
       }
     } catch (error) {
       const { refused, kind } = (isServerFault(error) ? error : {}) as Partial<StoreError>;
-      if (refused || kind === 'unknown') this.#warn(error);
+      // Claims and outcomes may still succeed, so no other loop would log the problem.
+      if (refused || kind === 'unknown') this.logger.warn('STEPS_NOT_SAVED', { error });
       const isClosed = error instanceof RatchetError && !(error instanceof StoreError);
       for (const request of requests) {
         request.awaitsServer = isServerFault(error);
@@ -262,7 +248,11 @@ export class Journal extends Loop {
   readonly #endings: Queue<WaitEndings, ReadonlyMap<string, string>>;
   readonly #finishing = new Map<string, Finishing>();
 
-  constructor(store: Pick<StepStore, 'load' | 'write' | 'checkWaits' | 'endWaits'>, clock: Clock) {
+  constructor(
+    store: Pick<StepStore, 'load' | 'write' | 'checkWaits' | 'endWaits'>,
+    clock: Clock,
+    logger: EngineLogger,
+  ) {
     // The loop needs no error handler, because the queues pass each error to the request that caused it.
     super(clock, () => undefined);
     this.#clock = clock;
@@ -274,18 +264,25 @@ export class Journal extends Loop {
       const { values, ...unserved } = await store.endWaits(jobs);
       return { ...unserved, answerOf: (id: string) => values.get(id) ?? new Map<string, string>() };
     };
-    this.#loads = new Queue(clock, async (claims) => replyOfRead(claims, await store.load(claims)), {
+    this.#loads = new Queue(clock, logger, async (claims) => replyOfRead(claims, await store.load(claims)), {
       bytesOf: () => LOAD_BYTES,
     });
-    this.#writes = new Queue(clock, write, {
+    this.#writes = new Queue(clock, logger, write, {
       bytesOf: bytesOfWrite,
       namesOf: namesOfWrite,
       outlastsExecution: (asked) => this.#finishing.get(keyOf(asked))?.isOver() === false,
     });
-    this.#checks = new Queue(clock, async (checks) => replyOfRead(checks, await store.checkWaits(checks)), {
-      bytesOf: ({ signalsAhead = 0 }) => WAIT_BYTES + signalsAhead * RECORD_BYTES,
+    this.#checks = new Queue(
+      clock,
+      logger,
+      async (checks) => replyOfRead(checks, await store.checkWaits(checks)),
+      {
+        bytesOf: ({ signalsAhead = 0 }) => WAIT_BYTES + signalsAhead * RECORD_BYTES,
+      },
+    );
+    this.#endings = new Queue(clock, logger, endWaits, {
+      bytesOf: ({ endings }) => endings.length * WAIT_BYTES,
     });
-    this.#endings = new Queue(clock, endWaits, { bytesOf: ({ endings }) => endings.length * WAIT_BYTES });
   }
 
   load(claim: ClaimRef, isOver: () => boolean): Promise<readonly StepRecord[] | 'large' | typeof LOST> {

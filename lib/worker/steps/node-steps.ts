@@ -3,6 +3,7 @@
  * (nest/worker-providers.ts) and the test kit (testing/test-steps.ts) call `nodeSteps`.
  */
 import { RenewedMap } from '../../support/collections/renewed-map.js';
+import type { EngineLogger } from '../../support/logging/engine-logger.js';
 import type { ChildBatches } from '../../jobs/handler-registry.js';
 import type { StepStore } from '../../store/steps/step-store.js';
 import { realTime } from '../../support/timing/clock.js';
@@ -26,10 +27,6 @@ export interface NodeSteps {
   /** The executions that have work in progress (see `Replay.busy`). */
   readonly busy: RenewedMap<Replay, true>;
   /**
-   * The warnings that were already logged, as `<topic> <job name>`. Each of these warnings is logged once per job name.
-   */
-  readonly warnings: Set<string>;
-  /**
    * When a handler is replayed, this is how long it may take to reach a step that an earlier execution has saved. It is
    * also the longest time that compensations wait for steps that an earlier execution is still running.
    */
@@ -52,6 +49,7 @@ export function nodeSteps(
     readonly intake: AmbientIntake;
     readonly waker: { readonly used: () => void };
     readonly onPerTenant: () => void;
+    readonly logger: EngineLogger;
   },
   pace: Pick<NodeSteps, 'maxPauseMs' | 'graceMs'> = { maxPauseMs: 1_000, graceMs: 5_000 },
 ): NodeSteps {
@@ -59,19 +57,12 @@ export function nodeSteps(
   return {
     store,
     batches,
-    journal: new Journal(store, realTime),
+    journal: new Journal(store, realTime, parts.logger),
     surrounding: new SurroundingTransactions(intake, store),
     largeReplays: new LargeReplays(),
     onWait: waker.used,
     onPerTenant: parts.onPerTenant,
     busy: new RenewedMap(),
-    warnings: new Set(),
     ...pace,
   };
-}
-
-/** Returns true only for the first call with this job name and topic on the node. */
-export function isFirstWarning({ warnings }: NodeSteps, jobName: string, topic: string): boolean {
-  const key = `${topic} ${jobName}`;
-  return !warnings.has(key) && warnings.add(key).has(key);
 }

@@ -11,6 +11,7 @@
  */
 import { setImmediate } from 'node:timers';
 import type { RenewedMap } from '../../support/collections/renewed-map.js';
+import type { JobWarnings } from '../../support/logging/engine-logger.js';
 import { describeError } from '../../errors/describe-error.js';
 import { isKeyUnavailable } from '../../errors/encryption-error.js';
 import { RatchetAbort } from '../../errors/execution-errors.js';
@@ -94,7 +95,7 @@ export interface ReplayParts {
     /** The executions on this node that have work in progress. */
     readonly busy: RenewedMap<Replay, true>;
   };
-  readonly log: { warn(line: string): void };
+  readonly log: JobWarnings;
   readonly context: { abort(reason: Error): void };
   /** Returns the milliseconds until the job times out. */
   readonly timeLeftMs: () => number;
@@ -532,11 +533,7 @@ export class Replay {
     if (this.#pendingChangeChecks.length > 0)
       for (const answer of this.#pendingChangeChecks.splice(0)) answer(false);
     else if (this.answers.isHolding) {
-      log.warn(
-        'The handler did not call its steps in the recorded order, so this replay returns their results in the order ' +
-          'of the calls. This is expected after a deploy that reorders steps. Otherwise the handler probably does ' +
-          'slow work between two steps. Move that work into a step.',
-      );
+      log.warn('STEPS_REORDERED');
       this.answers.giveUpOrder();
     } else if (firstUnmet !== undefined && !this.answers.isFlowing && this.#rerunCount === 0) {
       const how = this.#returned ? 'returned without reaching' : 'no longer reaches';

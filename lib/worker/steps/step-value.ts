@@ -8,18 +8,11 @@ import { InvalidStepError } from '../../errors/step-errors.js';
 import { withFullStop } from '../../errors/wording.js';
 import { type JsonChange, JsonFault, JsonTooLarge, JsonWriter, pathText } from '../../jobs/json-writer.js';
 import { hasMethod, isObservable } from '../../jobs/lazy-values.js';
-
-/**
- * For each job name, the maximum number of warnings that a step's result lost data in JSON. Step names that contain ids
- * without digits each get their own warning, and could otherwise fill the log and the memory.
- */
-const MAX_WARNINGS_PER_JOB_NAME = 50;
+import type { JobWarnings } from '../../support/logging/engine-logger.js';
 
 export interface StepValueParts {
   readonly job: { readonly name: string };
-  /** Identifies the node, so that each node logs a warning only once. */
-  readonly node: object;
-  readonly log: { warn(line: string): void };
+  readonly log: JobWarnings;
   readonly resultBytes: number;
 }
 
@@ -48,10 +41,13 @@ export function encodeStepValue(step: string, result: unknown, parts: StepValueP
   } catch (error) {
     throw refusalOf(step, error, parts.resultBytes);
   }
-  if (loss && isFirstLoss(step, loss, parts))
-    parts.log.warn(
-      `The result of step "${step}" was changed when it was recorded: ${loss.path} ${loss.problem}`,
-    );
+  // Steps whose names differ only in a number or an id, such as `pay 1` and `pay 2`, share one warning for each problem.
+  if (loss)
+    parts.log.warn('STEP_RESULT_CHANGED', {
+      ...loss,
+      name: step,
+      step: `${parts.job.name} ${step.replace(/[\da-f-]{16,}|\d+/gi, '#')}`,
+    });
   return text;
 }
 
@@ -147,21 +143,4 @@ function gettersOf(prototype: object | null): readonly string[] {
     gettersByPrototype.set(prototype, getters);
   }
   return getters;
-}
-
-/** The warnings that were already logged, by node and then by job name. */
-const warnings = new WeakMap<object, Map<string, Set<string>>>();
-
-/**
- * Returns true if the node has not yet warned that this step's result loses this data in JSON. Steps whose names differ
- * only in a number or an id, such as `pay 1` and `pay 2`, share one warning for each problem.
- */
-function isFirstLoss(step: string, { problem }: Loss, { node, job }: StepValueParts): boolean {
-  const byJobName = warnings.get(node) ?? new Map<string, Set<string>>();
-  const keys = byJobName.get(job.name) ?? new Set<string>();
-  warnings.set(node, byJobName.set(job.name, keys));
-  const key = `${step.replace(/[\da-f-]{16,}|\d+/gi, '#')} ${problem}`;
-  if (keys.has(key) || keys.size >= MAX_WARNINGS_PER_JOB_NAME) return false;
-  keys.add(key);
-  return true;
 }

@@ -11,6 +11,7 @@ import type { StepContext } from '../../jobs/steps.js';
 import type { TransactionSettings } from '../../jobs/transactional.js';
 import type { ClaimedJob } from '../../store/queue/exchange.js';
 import type { HandlerChildren } from './handler-children.js';
+import type { JobWarnings } from '../../support/logging/engine-logger.js';
 
 export type Compensate = (result: unknown, step: StepContext) => unknown;
 
@@ -64,8 +65,7 @@ export interface StepsContext {
 }
 
 /** Logs lines about the execution. */
-export interface StepsLog {
-  warn(line: string): void;
+export interface StepsLog extends JobWarnings {
   debug(line: string): void;
 }
 

@@ -153,11 +153,7 @@ export class Undo {
     if (earlierExecutions.length === 0) return;
     const hasEnded = await within(realTime, replay.patienceMs, Promise.all(earlierExecutions));
     this.#haltIfEnding();
-    if (hasEnded) return;
-    this.parts.log.warn(
-      'The undo starts although a step of an earlier execution is still running, so that step may take effect ' +
-        "after its compensation. Pass the step's signal to the calls that the step makes.",
-    );
+    if (!hasEnded) this.parts.log.warn('UNDO_BESIDE_RUNNING_STEP');
   }
 
   /**

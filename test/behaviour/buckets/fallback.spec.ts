@@ -65,7 +65,7 @@ describe('fallback buckets', () => {
       {
         level: 'warn',
         line: expect.stringMatching(
-          /^No live node serves lane "mial", which has 1 due job of priority critical \(work; the oldest has been due for 20\d s\), 1 due job of priority normal .* and 1 due job of priority lowest .*\. Until that is fixed, this node runs the jobs in a fallback bucket\. Add the lane to the lanes option, or fix the lane name where the jobs are enqueued\. Did you mean "mail"\? \(runbook: \S+#lane_fallback\)$/,
+          /^No live node serves lane "mial", which has 1 due job of priority critical \(work; the oldest has been due for 20\d s\), 1 due job of priority normal .* and 1 due job of priority lowest .*\. Until that is fixed, this node runs the jobs in a fallback bucket\. Add the lane to the lanes option, or fix the lane name where the jobs are enqueued\. Did you mean "mail"\? \(runbook: \S+#lane_fallback\) \[LANE_FALLBACK\]$/,
         ),
       },
     ]);
@@ -195,7 +195,7 @@ describe('fallback buckets', () => {
     await ran;
     expect(fixture.logs.map(({ line }) => line)).toContainEqual(
       expect.stringMatching(
-        /^No live node serves priority lowest of lane "default", which has 1 due job of priority lowest .*\. Set lanes\.default\.buckets\.lowest to at least 1 on some node, or cancel the jobs\. \(runbook: \S+#lane_fallback\)$/,
+        /^No live node serves priority lowest of lane "default", which has 1 due job of priority lowest .*\. Set lanes\.default\.buckets\.lowest to at least 1 on some node, or cancel the jobs\. \(runbook: \S+#lane_fallback\) \[LANE_FALLBACK\]$/,
       ),
     );
   });

@@ -13,13 +13,12 @@ async function boot(options: Options = {}) {
 }
 
 describe('a function handler', () => {
-  it('warns once if its jobs come from a process that does not know its lane', async () => {
+  it('gives its lane only to the jobs of a process that has registered it', async () => {
     const [worker, api] = [await boot(), await boot({ worker: false })];
     await worker.handlers.register('resize', (_, ctx) => ctx.lane, placement);
     const laneFrom = async ({ scheduler }: typeof api) => (await scheduler.enqueueNamed('resize')).result();
-    expect([await laneFrom(worker), apps.lines(/although/)]).toEqual(['images', []]);
+    expect(await laneFrom(worker)).toBe('images');
     expect([await laneFrom(api), await laneFrom(api)]).toEqual(['default', 'default']);
-    expect(apps.lines(/although .*"resize".* is "images".*worker: false/)).toHaveLength(1);
     await api.handlers.register('resize', () => 'api', placement);
     expect(await laneFrom(api)).toBe('images');
   });

@@ -52,7 +52,7 @@ describe('overrides of jobs and limits', () => {
     expect(apps.lines(/overrides\./)).toEqual([]);
   });
 
-  it('run and limit the jobs of a producer without them, and warn once about the lane', async () => {
+  it('run and limit the jobs of a producer without them', async () => {
     const seen: string[] = [];
     const jobs = { 'mail.send': { lane: 'mail', rateLimit: { max: '2', duration: '1h' } } };
     const { app } = await apps.boot(
@@ -65,25 +65,6 @@ describe('overrides of jobs and limits', () => {
       async () => seen.length >= 2 && (await app.get(RatchetLimits).get('mail.send')).waiting === 1,
     );
     expect(seen).toEqual(['default', 'default']);
-    expect(apps.lines(/lane "default", although overrides.jobs.mail.send.lane is "mail"/)).toHaveLength(1);
-  });
-
-  it('warn once for each name about the priority from a producer without them', async () => {
-    const Low = defineJob('low', { priority: 'low' });
-    const jobs = { 'mail.send': { priority: 'high' }, low: { priority: 'normal' } };
-    await apps.boot({ mail: [Mail, route], low: [Low, route] }, { overrides: { jobs } });
-    const { scheduler } = await apps.boot({}, { worker: false });
-    for (const job of [Mail, Mail, Low]) await (await scheduler.enqueue(job)).result({ timeout: '25s' });
-    expect(apps.lines(/although/)).toEqual([
-      expect.stringContaining('priority "normal", although overrides.jobs.mail.send.priority is "high"'),
-      expect.stringContaining('priority "low", although overrides.jobs.low.priority is "normal"'),
-    ]);
-  });
-
-  it('warn if serveLanes has the new lane but not the replaced lane', async () => {
-    for (const serveLanes of [['mail'], ['mail', 'default'], ['other']])
-      await apps.boot({ mail: [Mail, route] }, { overrides: moved, serveLanes });
-    expect(apps.lines(/mail.send.lane replaces the lane "default", which serveLanes/)).toHaveLength(1);
   });
 
   it('leave the replaced lane served, so that its backlog runs', async () => {

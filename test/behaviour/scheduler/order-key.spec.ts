@@ -100,14 +100,6 @@ describe('the option orderKey', () => {
     });
   });
 
-  it('warns if a delay lets later calls overtake a debounced job', async () => {
-    const { scheduler, bootWorker, untilEnded } = await boot({ debounce: { key: byKey, period: 10 } });
-    await bootWorker();
-    const { id } = await scheduler.enqueueNamed('book', { key: 'a', no: 1 }, { orderKey: 'a', delay: 1_500 });
-    await untilEnded();
-    expect(apps.lines(/older payload can run last/)).toEqual([expect.stringContaining(id)]);
-  });
-
   it('lets a debounced job wait for its period', async () => {
     const { runs, named, bootWorker } = await boot({ debounce: { key: byKey, period: 500 } });
     await bootWorker();

@@ -313,25 +313,6 @@ describe('handler cleanup on a real node', () => {
     expect(apps.lines(/cannot unlock/)).toHaveLength(1);
   });
 
-  it('a long retry warns once for a job name and names ctx.defer, while a wait does not warn', async () => {
-    const retried = (_: unknown, ctx: JobContext) =>
-      ctx.step('flaky', () => Promise.reject(new Error('down')), { backoff: { type: 'fixed', delay: '1h' } });
-    const { scheduler } = await apps.boot({
-      sleeps: (_, ctx) => ctx.sleep('pause', '1h'),
-      retriesLate: retried,
-      alsoRetriesLate: retried,
-    });
-    const warningsAfter = async (name: string): Promise<number> => {
-      const { id } = await scheduler.enqueueNamed(name);
-      await until(async () => (await outcomesOf(scheduler, id)).includes('waited'));
-      return apps.lines(/ctx\.defer/).length;
-    };
-    expect(await warningsAfter('sleeps')).toBe(0);
-    expect(await warningsAfter('retriesLate')).toBe(1);
-    expect(await warningsAfter('retriesLate')).toBe(1);
-    expect(await warningsAfter('alsoRetriesLate')).toBe(2);
-  });
-
   it('a step that is called after the job was suspended at a wait logs a warning, and runs in the next execution', async () => {
     const [loaded, reached] = [deferred(), deferred()];
     const { start, scheduler, done } = await bootFlow(apps, (ctx, did) => {

@@ -140,8 +140,13 @@ describe('the warning about a forgotten await', () => {
     ['a step that has only a catch', 'ctx.step("a")', (ctx) => void ctx.step('a', work).catch(work)],
     [
       'a step in a forgotten Promise.all',
-      'ctx.step("b")',
+      'ctx.step("a")',
       (ctx) => void Promise.all([ctx.step('a', work), ctx.step('b', work)]),
+    ],
+    [
+      'a step that is still running after it has lost against a plain promise',
+      'ctx.step("a")',
+      (ctx) => Promise.race([ctx.step('a', work), ctx.step('b', work), Promise.resolve()]),
     ],
     [
       'a step in forEach',
@@ -176,10 +181,6 @@ describe('the warning about a forgotten await', () => {
     ['a caught failure', (ctx) => ctx.step('a', fail, { maxRetries: 0 }).catch(work)],
     ['the loser of a race', (ctx) => Promise.race([ctx.sleep('a', '7d'), ctx.step('b', work)])],
     ['the loser of Promise.any', (ctx) => Promise.any([ctx.step('a', fail), ctx.step('b', work)])],
-    [
-      'steps that lose against a plain promise',
-      (ctx) => Promise.race([ctx.step('a', work), ctx.step('b', work), Promise.resolve()]),
-    ],
     [
       'an async function that loses a race',
       (ctx) => Promise.race([1_000, 9_000].map(async (ms) => await ctx.sleep(`for ${ms}`, ms))),

@@ -92,7 +92,7 @@ describe('events and metrics of a job with steps', () => {
         { type: 'step.succeeded', step: '@undo charge' },
         { type: 'job.failed', error },
       ]);
-      expect(apps.lines(/its steps are being undone/)).toHaveLength(1);
+      expect(apps.lines(/ends after any compensations have run/)).toHaveLength(1);
       expect(await counted(app)).toEqual({
         'executions_ended undoing': 1,
         'executions_ended failed': 1,

@@ -1,7 +1,6 @@
 import { describe, expect, it } from '@jest/globals';
 import { defineJob, type HookContext, JobScheduler } from 'nestjs-ratchet';
 import { HandlerApps } from '../../support/handler-app.js';
-import { captureLogs } from '../../support/engine-node.js';
 import { fromCls } from '../../support/nestjs-cls.js';
 import { itWithTransactions, STORE_ENTRY } from '../../support/test-store.js';
 import { expectServicesToJoin } from './cls-transactions.js';
@@ -12,6 +11,13 @@ const jobWith = (transaction?: object) => ({ jobId: '1', transaction }) as HookC
 
 describe('an app with fromCls', () => {
   const apps = new HandlerApps();
+
+  it('warns once if the key of the tenant is misspelled', async () => {
+    const app = await apps.create(apps.module({ read: () => 1 }, fromCls({ tenant: 'tenantID' })));
+    const scheduler = (await app.init()).get(JobScheduler);
+    await cls.runWith({ tenantId: 7 }, () => Promise.all([1, 2].map(() => scheduler.enqueueNamed('read'))));
+    expect(apps.lines(/no value for "tenantID"/)).toHaveLength(1);
+  });
 
   it('gives a handler only the named keys and the request id', async () => {
     const options = fromCls({
@@ -61,13 +67,6 @@ describe('fromCls', () => {
     expect(fromCls({ keys }).context.keepInSchedules).toEqual(keys);
     expect(fromCls({ keys, tenant: 't' }).context.keepInSchedules).toEqual([]);
     expect(fromCls({ keys, tenant: 't', keepInSchedules: keys }).context.keepInSchedules).toEqual(keys);
-  });
-
-  it('warns once if the key of the tenant is misspelled', () => {
-    const logs = captureLogs();
-    const { context } = fromCls({ tenant: 'tenantID' });
-    cls.runWith({ tenantId: 7 }, () => [context.capture(), context.capture()]);
-    expect(logs.filter(({ line }) => line.includes('no value for "tenantID"'))).toHaveLength(1);
   });
 
   it('fails enqueues and jobs if the connection is not registered', () => {

@@ -5,7 +5,7 @@ import { describe, expect, it, jest } from '@jest/globals';
 import { Injectable, Logger } from '@nestjs/common';
 import { defineJob, Job, type JobContext, RatchetEvents } from 'nestjs-ratchet';
 import { lastValueFrom, tap } from 'rxjs';
-import { loggerOf } from '../../../lib/support/logging/line-logger.js';
+import { testLogger } from '../../support/test-logger.js';
 import { HandlerApps } from '../../support/handler-app.js';
 import { until } from '../../support/until.js';
 
@@ -106,7 +106,8 @@ describe('a store that is set with enterWith', () => {
   it("in the app's logger does not reach the code that logs", () => {
     const { enter, found } = tracker();
     const spy = jest.spyOn(Logger.prototype, 'warn').mockImplementation(enter);
-    for (const line of ['one', 'two']) loggerOf('RatchetWorker').warn(line);
+    const logger = testLogger();
+    for (const path of ['one', 'two']) logger.warn('METRICS_PATH_TAKEN', { path });
     spy.mockRestore();
     expect(found).toEqual([undefined, undefined]);
   });

@@ -5,6 +5,7 @@ import { FailureStreak, FaultLog } from '../../../lib/store/faults/fault-log.js'
 import { type ExchangeRequest } from '../../../lib/store/queue/exchange.js';
 import { StoreError, type StoreFaultKind } from '../../../lib/store/faults/store-fault.js';
 import { faultDelayMs } from '../../../lib/support/timing/retry.js';
+import { testLogger } from '../../support/test-logger.js';
 import { FakeClock } from '../../support/fake-clock.js';
 import { claimingAhead, many } from './pace-fixture.js';
 import { WorkerFixture } from './worker-fixture.js';
@@ -84,7 +85,10 @@ describe('store faults', () => {
   it('are retried without a delay only a limited number of times', () => {
     const waitAfter = (kind: StoreFaultKind, failures: number): number => {
       const silent = { log: () => {}, warn: () => {}, error: () => {} };
-      const streak = new FailureStreak(new FaultLog(new FakeClock(), silent, new EngineEvents()), 'claims');
+      const streak = new FailureStreak(
+        new FaultLog(new FakeClock(), testLogger(silent), new EngineEvents()),
+        'claims',
+      );
       while (streak.count < failures) streak.failed('exchange', new StoreError(kind, 'no', undefined), 0);
       return streak.waitMs(0);
     };
@@ -97,7 +101,7 @@ describe('store faults', () => {
     const clock = new FakeClock();
     const lines: string[] = [];
     const say = (line: string): void => void lines.push(line);
-    const faults = new FaultLog(clock, { log: say, warn: say, error: say }, new EngineEvents());
+    const faults = new FaultLog(clock, testLogger({ log: say, warn: say, error: say }), new EngineEvents());
     const away = new StoreError('unavailable', 'no route', undefined);
     for (let at = 0; at < 2_500; at += 10) {
       faults.failed('exchange', away, 100, 'bucket-a');

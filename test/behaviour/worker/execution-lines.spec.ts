@@ -34,7 +34,7 @@ describe('the log lines of an execution', () => {
     await turn;
     expect(told(/failed permanently/)).toEqual([
       expect.stringMatching(
-        /^Job "work" \(.*\): The job failed permanently and was moved to the dead letter\. Failure 1: Error: broken$/,
+        /^Job "work" \(.*\): The job failed permanently and was moved to the dead letter\. Failure 1: Error: broken \[JOB_FAILED\]$/,
       ),
     ]);
   });

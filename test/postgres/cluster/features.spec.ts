@@ -10,6 +10,7 @@ import { FeatureActivator } from '../../../lib/client/feature-activator.js';
 import type { FeatureState, Reservations } from '../../../lib/store/nodes/membership.js';
 import { ReservedJobs, type ReservedJobsParts } from '../../../lib/worker/limits/reserved-jobs.js';
 import { Apps } from '../../support/module/app.js';
+import { testLogger } from '../../support/test-logger.js';
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';
 import { FakeClock, settled } from '../../support/fake-clock.js';
 import { until } from '../../support/until.js';
@@ -144,7 +145,7 @@ describe('the activation in the background', () => {
       handlers: { watch: () => undefined, all: () => [] },
       connectsLazily: true,
       messages: { newWork() {} },
-      logger: { log() {}, error() {}, warn: (line: unknown) => void warnings.push(line) },
+      logger: testLogger({ log() {}, error() {}, warn: (line: unknown) => void warnings.push(line) }),
     });
     const pass = async (ms: number): Promise<void> => {
       await settled();

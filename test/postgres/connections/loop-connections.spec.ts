@@ -4,6 +4,7 @@ import { type JobScheduler, type RatchetModuleOptions } from 'nestjs-ratchet';
 import { clientConfigOf } from '../../../lib/stores/postgres/connections/connection-config.js';
 import { EngineConnections } from '../../../lib/stores/postgres/connections/engine-connections.js';
 import { PostgresApps } from '../../support/postgres-apps.js';
+import { testLogger } from '../../support/test-logger.js';
 import { createTcpProxy } from '../../support/tcp-proxy.js';
 import { until } from '../../support/until.js';
 
@@ -107,7 +108,7 @@ describe('recording outcomes', () => {
   const pid = () => [{ statement: { text: 'select pg_backend_pid()' }, parameters: [] }];
 
   it('does not block claims when it hangs on the connection that it shares with them', async () => {
-    const engine = new EngineConnections(clientConfigOf(apps.database.url), 1, 'slow');
+    const engine = new EngineConnections(clientConfigOf(apps.database.url), 1, 'slow', testLogger());
     ends.push(() => engine.close());
     const { loops } = engine;
     const claimer = await loops.claim(pid);
@@ -133,6 +134,7 @@ describe('recording outcomes', () => {
       () => ((connects += 1) === 1 ? config : clientConfigOf(silent.url))(),
       3,
       'counted',
+      testLogger(),
     );
     ends.push(() => engine.close().then(() => silent.close()));
     for (let round = 0; round < 100; round++) {

@@ -71,9 +71,10 @@ describe('the guard of the dashboard', () => {
     ['$2b$10$abc', 0],
   ])(
     'accepts the password %j, which may be real, with %i warnings that do not show it',
-    (password, count) => {
+    async (password, count) => {
       const warn = jest.spyOn(Logger.prototype, 'warn').mockImplementation(() => undefined);
-      basicAuthGuard({ ops: { password } });
+      const guard = basicAuthGuard({ ops: { password } });
+      await guardedBy((context) => guard(context));
       const lines = warn.mock.calls.map(([line]) => String(line));
       expect(lines).toEqual(Array(count).fill(expect.stringMatching(/"ops" looks like .*variable/)));
       expect(lines.join()).not.toContain(password);

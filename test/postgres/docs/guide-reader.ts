@@ -44,6 +44,8 @@ export class GuideReader {
   readonly files: AppFiles = new Map();
   /** What the apps have logged since the test last emptied this field. */
   log = '';
+  /** All that the app has logged, also before a restart. */
+  wholeLog = '';
   readonly #packages = new Set<string>();
   readonly #exported: Variables = {};
   readonly #databases = new Map<string, TestDatabase>();
@@ -188,6 +190,7 @@ export class GuideReader {
       stream.setEncoding('utf8').on('data', (text: string) => {
         program.output += text;
         this.log += text;
+        this.wholeLog += text;
       });
     }
     this.#programs.push(program);

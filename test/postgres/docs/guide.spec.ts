@@ -5,6 +5,7 @@
  */
 import { afterAll, describe, expect, it } from '@jest/globals';
 import { until } from '../../support/until.js';
+import { warningCodesIn } from '../../support/warnings.js';
 import { applyBlock, blocksOf, GUIDE } from '../../unit/docs/guide.js';
 import { pages } from '../../unit/docs/markdown.js';
 import { linesOfShownLoggers, patternOf, tidy } from '../../unit/docs/shown-output.js';
@@ -60,6 +61,10 @@ describe('the app of the guide', () => {
     expect(await (await fetch(`${url}/metrics`)).text()).toContain('name="order.fulfil"');
     expect((await fetch(`${url}/jobs`)).status).toBe(401);
     expect((await fetch(`${url}/jobs`, { headers })).status).toBe(200);
+  });
+
+  it('gets no warning, apart from the failures that the guide causes', () => {
+    expect(warningCodesIn(reader.wholeLog)).toEqual(['JOB_FAILED', 'STEP_FAILED']);
   });
 
   it('control: a log with a second charge does not match the page', () => {

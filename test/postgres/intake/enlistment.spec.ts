@@ -8,11 +8,12 @@ import { type QueryRunnerShape } from '../../../lib/stores/postgres/clients/type
 import { type JobStore } from '../../../lib/store/job-store.js';
 import { type StoreTransaction } from '../../../lib/store/transactions/sql-transaction.js';
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';
+import { testLogger } from '../../support/test-logger.js';
 import { TYPEORM_VERSIONS } from './typeorm-versions.js';
 
 function ambientOf(ambient: () => unknown): unknown {
   const handle = ambient();
-  return new CallersTransactions({} as JobStore).isOpen(handle) ? handle : undefined;
+  return new CallersTransactions({} as JobStore, testLogger()).isOpen(handle) ? handle : undefined;
 }
 
 describe.each(TYPEORM_VERSIONS)('Enlistment with TypeORM $version', ({ make }) => {

@@ -9,6 +9,7 @@ import { type Inserted, type NewJob } from '../../../lib/store/jobs/new-job.js';
 import { type JobStore } from '../../../lib/store/job-store.js';
 import { StoreError } from '../../../lib/store/faults/store-fault.js';
 import { testIntake, testScheduler } from '../../support/client-parts.js';
+import { testLogger } from '../../support/test-logger.js';
 import { createRatchetDatabase, type RatchetDatabase } from './ratchet-database.js';
 import { CallersTransactions } from '../../../lib/stores/postgres/transactions/callers-transactions.js';
 
@@ -147,7 +148,7 @@ describe('Intake on a database', () => {
       const intake = testIntake({
         store,
         messages: app.messages,
-        transactions: new CallersTransactions(store, { dataSource: app.source }),
+        transactions: new CallersTransactions(store, testLogger(), { dataSource: app.source }),
       });
       const maker = new JobMaker({ payloadBytes: 1_000_000, idempotencyExpiryMs: 1_000 });
       return testScheduler({
@@ -208,7 +209,7 @@ describe('Intake on a database', () => {
     const intake = testIntake({
       store,
       messages,
-      transactions: new CallersTransactions(store),
+      transactions: new CallersTransactions(store, testLogger()),
       limits: { jobs: 20, bytes: 1_000_000 },
     });
     const maker = new JobMaker({ payloadBytes: 1_000, idempotencyExpiryMs: 1_000 });
@@ -236,7 +237,7 @@ describe('Intake on a database', () => {
     const intake = testIntake({
       store: app.store,
       messages: app.messages,
-      transactions: new CallersTransactions(app.store, { dataSource: app.source }),
+      transactions: new CallersTransactions(app.store, testLogger(), { dataSource: app.source }),
     });
     const maker = new JobMaker({ payloadBytes: 1_000, idempotencyExpiryMs: 1_000 });
     const scheduler = testScheduler({

@@ -8,6 +8,7 @@ import { postgresJobStore } from '../../../lib/stores/postgres/postgres-job-stor
 import { SchedulerChildIntake } from '../../../lib/client/child-intake.js';
 import { JobMaker } from '../../../lib/client/job-maker.js';
 import { createMigratedDatabase } from '../../support/migrated-database.js';
+import { testLogger } from '../../support/test-logger.js';
 import { testIntake, testScheduler } from '../../support/client-parts.js';
 import { resultWaiter } from '../../support/results.js';
 import { TYPEORM_VERSIONS } from './typeorm-versions.js';
@@ -25,6 +26,7 @@ export async function createRatchetDatabase(
     migrations: 'auto',
     engine: connectionConfigOf(source),
     client: new DataSourceSqlClient(source),
+    logger: testLogger(),
     exchangeConnections: 1,
     nodeLabel: 'test',
     startup: { onDatabaseDown: 'fail', timeoutMs: 10_000 },
@@ -38,7 +40,7 @@ export async function createRatchetDatabase(
     store,
     messages,
     events,
-    transactions: new CallersTransactions(store, { dataSource: source }),
+    transactions: new CallersTransactions(store, testLogger(), { dataSource: source }),
     ambient: options.ambient,
   });
   const maker = new JobMaker({ payloadBytes: 1_000_000, idempotencyExpiryMs: 86_400_000 });

@@ -4,6 +4,7 @@ import { defineJob } from '../../../lib/jobs/define-job.js';
 import { DataSourceTransactions } from '../../../lib/stores/postgres/transactions/data-source-transactions.js';
 import { createRatchetDatabase, type RatchetDatabase } from './ratchet-database.js';
 import { TYPEORM_VERSIONS } from './typeorm-versions.js';
+import { testLogger } from '../../support/test-logger.js';
 
 const Note = defineJob('note');
 
@@ -52,7 +53,7 @@ describe.each(TYPEORM_VERSIONS)('job.enqueued with TypeORM $version', ({ make })
   });
 
   it('is emitted only for the jobs that a raw rollback has left in the transaction of a handler', async () => {
-    const transactions = new DataSourceTransactions(app.source);
+    const transactions = new DataSourceTransactions(app.source, testLogger());
     const begun = (await transactions.begin({
       owner: 'test',
       wanted: () => Promise.resolve(true),

@@ -5,6 +5,7 @@ import { PostgresBucketStore } from '../../../lib/stores/postgres/cluster/postgr
 import { type PostgresJobStore } from '../../../lib/stores/postgres/postgres-job-store.js';
 import { PostgresLockStore } from '../../../lib/stores/postgres/cluster/postgres-lock-store.js';
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';
+import { testLogger } from '../../support/test-logger.js';
 import { FakeClock } from '../../support/fake-clock.js';
 import { createStore } from '../../support/store.js';
 
@@ -39,7 +40,7 @@ describe('the maintenance sweep', () => {
       buckets: new PostgresBucketStore(store.session),
       retention: { historyMs: 1e9, executionMs: 1e9, deadLetterMs: 1e9 },
       maxCrashRedeliveries: 3,
-      logger: { log: () => undefined, warn: () => undefined, error: () => undefined },
+      logger: testLogger({ log: () => undefined, warn: () => undefined, error: () => undefined }),
       onError: (_task, error) => errors.push(error),
       upkeep: undefined,
       schedules: undefined,

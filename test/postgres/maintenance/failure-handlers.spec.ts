@@ -5,6 +5,7 @@ import { type PostgresJobStore } from '../../../lib/stores/postgres/postgres-job
 import { PostgresLockStore } from '../../../lib/stores/postgres/cluster/postgres-lock-store.js';
 import { type NodeRef } from '../../../lib/store/nodes/membership.js';
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';
+import { testLogger } from '../../support/test-logger.js';
 import { FakeClock } from '../../support/fake-clock.js';
 import { createStore } from '../../support/store.js';
 
@@ -83,7 +84,7 @@ describe('failure handlers that no node has any more', () => {
       events,
       retention: { historyMs: HOUR_MS, executionMs: HOUR_MS, deadLetterMs: HOUR_MS },
       maxCrashRedeliveries: 3,
-      logger: { log: () => undefined, warn: tell, error: tell },
+      logger: testLogger({ log: () => undefined, warn: tell, error: tell }),
       onError: (task, error) => lines.push(`${task}: ${String(error)}`),
       upkeep: undefined,
       buckets: undefined,

@@ -7,6 +7,7 @@ import { type PostgresJobStore } from '../../../lib/stores/postgres/postgres-job
 import { PostgresLockStore } from '../../../lib/stores/postgres/cluster/postgres-lock-store.js';
 import { type NodeRef } from '../../../lib/store/nodes/membership.js';
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';
+import { testLogger } from '../../support/test-logger.js';
 import { FakeClock } from '../../support/fake-clock.js';
 import { laneWatch } from '../../support/lane-watch.js';
 import { createStore, newJob, registerTestNode } from '../../support/store.js';
@@ -175,14 +176,14 @@ describe('maintenance', () => {
       node: one,
       jobs: store,
       nodes: store,
-      upkeep: new PartitionUpkeep(store, new FakeClock(), console),
+      upkeep: new PartitionUpkeep(store, new FakeClock(), testLogger(console)),
       locks,
       clock,
       events,
       retention: { historyMs: day, executionMs: day, deadLetterMs: day },
       maxCrashRedeliveries: 3,
       lanes: laneWatch({ store, logger: { warn: (line) => warnings.push(line) } }),
-      logger: { log: () => {}, warn: (line) => warnings.push(line), error: () => {} },
+      logger: testLogger({ log: () => {}, warn: (line) => warnings.push(line), error: () => {} }),
       onError: (name, error) => warnings.push(`${name} ${String(error)}`),
       buckets: undefined,
       schedules: undefined,
@@ -248,13 +249,13 @@ describe('maintenance', () => {
       node: one,
       jobs: store,
       nodes: store,
-      upkeep: new PartitionUpkeep(store, new FakeClock(), console),
+      upkeep: new PartitionUpkeep(store, new FakeClock(), testLogger(console)),
       locks,
       clock: new FakeClock(),
       events,
       retention: { historyMs: 86_400_000, executionMs: 86_400_000, deadLetterMs: 86_400_000 },
       maxCrashRedeliveries: 3,
-      logger: { log: () => {}, warn: () => {}, error: () => {} },
+      logger: testLogger({ log: () => {}, warn: () => {}, error: () => {} }),
       onError: (name, error) => outcomes.push(`${name} ${String(error)}`),
       buckets: undefined,
       schedules: undefined,

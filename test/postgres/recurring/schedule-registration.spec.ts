@@ -7,6 +7,7 @@ import { ScheduleRegistration } from '../../../lib/schedules/schedule-registrati
 import { RuleCache } from '../../../lib/schedules/time/recurrence-rule.js';
 import { type ScheduleRow, type ScheduleStore } from '../../../lib/store/schedules/schedule-store.js';
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';
+import { testLogger } from '../../support/test-logger.js';
 import { createStore } from '../../support/store.js';
 import { jobTemplate, scheduleSpec } from '../../behaviour/recurring/schedule-fixture.js';
 
@@ -56,7 +57,7 @@ describe('registering @Recurring schedules', () => {
       store: on,
       rules: new RuleCache(),
       events,
-      logger: { log: say, warn: say, error: say },
+      logger: testLogger({ log: say, warn: say, error: say }),
       until: (_what, step) => step(),
     }).register(schedules);
     return { lines, told };

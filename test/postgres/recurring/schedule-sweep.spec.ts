@@ -5,6 +5,7 @@ import { PostgresLockStore } from '../../../lib/stores/postgres/cluster/postgres
 import { notifyScheduleDue } from '../../../lib/schedules/recurring-parts.js';
 import { ScheduleSweep } from '../../../lib/schedules/schedule-registration.js';
 import { FakeClock, settled } from '../../support/fake-clock.js';
+import { testLogger } from '../../support/test-logger.js';
 import { registerTestNode } from '../../support/store.js';
 import { type Node } from '../engine-fixture.js';
 import { annotated, recurringFixture } from '../../support/recurring/recurring-fixture.js';
@@ -29,7 +30,12 @@ describe('the sweep of schedules whose @Recurring decorator is gone', () => {
     const store = fixture.schedules(node);
     return {
       lines,
-      sweep: new ScheduleSweep({ store, convergenceMs: CONVERGENCE_MS, historyMs: HOUR_MS, logger }),
+      sweep: new ScheduleSweep({
+        store,
+        convergenceMs: CONVERGENCE_MS,
+        historyMs: HOUR_MS,
+        logger: testLogger(logger),
+      }),
     };
   }
 
@@ -125,7 +131,7 @@ describe('the sweep of schedules whose @Recurring decorator is gone', () => {
       schedules: sweep,
       retention: { historyMs: HOUR_MS, executionMs: HOUR_MS, deadLetterMs: HOUR_MS },
       maxCrashRedeliveries: 3,
-      logger: { log: () => undefined, warn: () => undefined, error: () => undefined },
+      logger: testLogger({ log: () => undefined, warn: () => undefined, error: () => undefined }),
       onError: (_task, error) => errors.push(error),
       upkeep: undefined,
       buckets: undefined,

@@ -10,6 +10,7 @@ import { THIS_PROCESS } from '../../../lib/client/spool/process-origin.js';
 import { SpareEntries } from '../../../lib/client/spool/spare-entries.js';
 import { StoreError } from '../../../lib/store/faults/store-fault.js';
 import { deferred } from '../../support/engine-node.js';
+import { testLogger } from '../../support/test-logger.js';
 import { connectionOf, type Options } from '../../support/handler-app.js';
 import { PostgresApps } from '../../support/postgres-apps.js';
 import { createTcpProxy, type TcpProxy } from '../../support/tcp-proxy.js';
@@ -78,7 +79,7 @@ it('is ready after a boot in an outage, explains its spooled jobs, and moves the
   expect(await spare.scheduler.explain(entryId)).toMatchObject({
     sentence: expect.stringContaining('moves spooled jobs to the instance "default"'),
   });
-  const shown = new Redaction((value) => value).of(await spare.scheduler.get(entryId));
+  const shown = new Redaction((value) => value, testLogger()).of(await spare.scheduler.get(entryId));
   expect(shown?.payload).toEqual({ ids: [handle!.id, delayed!.id], entry: REDACTED });
   await snoozed;
   expect(await spare.scheduler.get(entryId)).toMatchObject({ name: 'ratchet.spool.default', failures: 0 });

@@ -1,14 +1,7 @@
 import { afterAll, afterEach, beforeAll, describe, expect, it } from '@jest/globals';
 import { Injectable, type LoggerService, type Type } from '@nestjs/common';
 import { Test, type TestingModule } from '@nestjs/testing';
-import {
-  defineJob,
-  Job,
-  JobContext,
-  RatchetHandlers,
-  RatchetModule,
-  TransactionalJobContext,
-} from 'nestjs-ratchet';
+import { defineJob, Job, RatchetModule, TransactionalJobContext } from 'nestjs-ratchet';
 import { DataSource } from 'typeorm';
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';
 
@@ -23,27 +16,12 @@ class Writes {
   }
 }
 
-@Injectable()
-class Orders {
-  @Job(defineJob('order'))
-  async place(_payload: unknown, ctx: JobContext): Promise<void> {
-    await ctx.step('reserve', () => {}, { transactional: true });
-  }
-
-  @Job(defineJob('mail'))
-  async mail(_payload: unknown, ctx: JobContext): Promise<void> {
-    // Not { transactional: true }.
-    await ctx.step('send', () => {}, { transactional: false } as object);
-  }
-}
-
 let database: TestDatabase;
 const closing: (() => Promise<unknown>)[] = [];
 const lines: string[] = [];
-const warnings: string[] = [];
 const logger: LoggerService = {
   log: (line: unknown) => void lines.push(String(line)),
-  warn: (line: unknown) => void warnings.push(String(line)),
+  warn: () => undefined,
   error: () => undefined,
 };
 beforeAll(async () => {
@@ -64,7 +42,6 @@ async function sourceOf(options: object = {}): Promise<DataSource> {
 }
 
 async function boot(options: object, provider: Type = Writes): Promise<TestingModule> {
-  warnings.length = 0;
   const imports = [RatchetModule.forRoot(options as never)];
   const app = await Test.createTestingModule({ imports, providers: [provider] })
     .setLogger(logger)
@@ -72,26 +49,6 @@ async function boot(options: object, provider: Type = Writes): Promise<TestingMo
   closing.push(() => app.close());
   return await app.init();
 }
-
-describe('the boot of an app with transactional steps', () => {
-  it('warns without a DataSource, and so does a handler that is registered later', async () => {
-    const app = await boot({ connection: database.url }, Orders);
-    expect(warnings).toEqual([expect.stringMatching(/^Orders\.place .* option dataSource/)]);
-    await app
-      .get(RatchetHandlers)
-      .register(defineJob('late'), (_payload, ctx) =>
-        ctx.step('write', () => {}, { transactional: { isolation: 'SERIALIZABLE' } }),
-      );
-    expect(warnings.slice(1)).toEqual([expect.stringMatching(/late.* option dataSource/)]);
-  });
-
-  it('does not warn with a DataSource, or in a process that runs no jobs', async () => {
-    await boot({ dataSource: await sourceOf() }, Orders);
-    expect(warnings).toEqual([]);
-    await boot({ connection: database.url, worker: false }, Orders);
-    expect(warnings).toEqual([]);
-  });
-});
 
 describe('the boot of an app with transactional handlers', () => {
   it('fails without a DataSource, and names the handler and the fix', async () => {

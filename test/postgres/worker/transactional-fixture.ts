@@ -9,6 +9,7 @@ import { CallersTransactions } from '../../../lib/stores/postgres/transactions/c
 import { sqlAppTransactions } from '../../../lib/stores/postgres/transactions/sql-app-transactions.js';
 import { JobStore } from '../../../lib/store/job-store.js';
 import { SystemClock } from '../../../lib/support/timing/clock.js';
+import { testLogger } from '../../support/test-logger.js';
 import { HandlerTransactions } from '../../../lib/worker/execution/handler-transactions.js';
 import { ended } from '../../support/module/app.js';
 import { type TestDatabase } from '../../support/database.js';
@@ -74,8 +75,11 @@ export class TransactionalFixture {
           new HandlerTransactions({
             store: {
               name: 'PostgreSQL',
-              transactions: Object.assign(new CallersTransactions(store), {
-                forHandlers: sqlAppTransactions(store, new DataSourceTransactions(source, guardMs)),
+              transactions: Object.assign(new CallersTransactions(store, testLogger()), {
+                forHandlers: sqlAppTransactions(
+                  store,
+                  new DataSourceTransactions(source, testLogger(), guardMs),
+                ),
               }),
             },
             handlers: registry,

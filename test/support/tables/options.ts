@@ -70,7 +70,7 @@ const SECTIONS = {
     'limits',
     'retention',
   ],
-  context: ['context', 'onError'],
+  context: ['context', 'onError', 'silenceWarnings'],
   schedules: ['recurring', 'adoptCron'],
   secrets: ['encryption', 'redact'],
   polling: ['poll'],

@@ -119,7 +119,7 @@ describe('FallbackBuckets', () => {
       'No live node serves lane "mial", which has 3 due jobs of priority normal (mail.send; the oldest has been due for 151 s). ' +
         'Until that is fixed, this node runs the jobs in a fallback bucket. ' +
         'Add the lane to the lanes option, or fix the lane name where the jobs are enqueued. Did you mean "mail"?' +
-        ' (runbook: node_modules/nestjs-ratchet/docs/operations.md#lane_fallback)',
+        ' (runbook: node_modules/nestjs-ratchet/docs/operations.md#lane_fallback) [LANE_FALLBACK]',
     ]);
   });
 
@@ -136,7 +136,7 @@ describe('FallbackBuckets', () => {
         'and 1 due job of priority lowest (mail.send; the oldest has been due for 151 s). ' +
         'Until that is fixed, this node runs the jobs in a fallback bucket. ' +
         'Set lanes.mail.buckets.lowest and lanes.mail.buckets.low to at least 1 on some node, or cancel the jobs.' +
-        ' (runbook: node_modules/nestjs-ratchet/docs/operations.md#lane_fallback)',
+        ' (runbook: node_modules/nestjs-ratchet/docs/operations.md#lane_fallback) [LANE_FALLBACK]',
     ]);
   });
 

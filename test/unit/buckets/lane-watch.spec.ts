@@ -2,6 +2,7 @@ import { beforeEach, describe, expect, it } from '@jest/globals';
 import { LaneWatch } from '../../../lib/cluster/lane-watch.js';
 import { resolveOptions } from '../../../lib/nest/resolve-options.js';
 import { FakeClock } from '../../support/fake-clock.js';
+import { testLogger } from '../../support/test-logger.js';
 
 describe('LaneWatch', () => {
   let clock: FakeClock;
@@ -44,7 +45,7 @@ describe('LaneWatch', () => {
         lanes: () => own,
       },
       clock,
-      logger: { warn },
+      logger: testLogger({ warn }, clock),
     });
   }
 
@@ -60,7 +61,7 @@ describe('LaneWatch', () => {
         'Served lanes: "default", "mail", "reports". Fix the name, or serve the lane. ' +
         'To serve the lane, add it to the serveLanes option of a node. On a node without serveLanes, ' +
         'add it to the lanes option, or register a handler whose job definition uses the lane.' +
-        ' (runbook: node_modules/nestjs-ratchet/docs/operations.md#lane_unserved)',
+        ' (runbook: node_modules/nestjs-ratchet/docs/operations.md#lane_unserved) [LANE_UNSERVED]',
     ]);
     await note('elsewhere');
     expect(lines[1]).toContain('lane "elsewhere", but no live node serves this lane. Served lanes:');

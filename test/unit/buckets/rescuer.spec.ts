@@ -3,6 +3,7 @@ import { Rescuer } from '../../../lib/worker/maintenance/rescuer.js';
 import { EngineEvents } from '../../../lib/events/engine-events.js';
 import { type DrainedBucket, type LostReport, type NodeRef } from '../../../lib/store/nodes/membership.js';
 import { FakeClock, settled } from '../../support/fake-clock.js';
+import { testLogger } from '../../support/test-logger.js';
 
 const NODE: NodeRef = { id: 'n', epoch: '1' };
 
@@ -52,10 +53,10 @@ class Subject {
       events: this.events,
       graceMs: 30_000,
       maxCrashRedeliveries: 3,
-      logger: {
+      logger: testLogger({
         warn: (line) => void this.warnings.push(line),
         error: (line) => void this.errors.push(line),
-      },
+      }),
       onWork: (lanes) => void this.woken.push(lanes),
       onFault: () => undefined,
     });

@@ -6,6 +6,7 @@ import { Heartbeat } from '../../../lib/worker/heartbeat/heartbeat.js';
 import { EngineEvents } from '../../../lib/events/engine-events.js';
 import { type BeatAnswer, type BeatRequest, type NodeRef } from '../../../lib/store/nodes/membership.js';
 import { FakeClock, settled } from '../../support/fake-clock.js';
+import { testLogger } from '../../support/test-logger.js';
 
 const GRACE_MS = 30_000;
 
@@ -79,7 +80,7 @@ class Subject {
       clock: this.clock,
       events: this.events,
       limits: { baseMs: 10_000, graceMs: GRACE_MS },
-      logger: { warn: line, error: line, log: line },
+      logger: testLogger({ warn: line, error: line, log: line }),
       onFault: tell('fault'),
       onRecovered: tell('well'),
       listener: {

@@ -13,10 +13,12 @@ import { checkTables, type Tables, withTables } from '../../support/tables/markd
 import { metricTables } from '../../support/tables/metrics.js';
 import { optionTables, readOptions } from '../../support/tables/options.js';
 import { defaultValueOf, readSource, ROOT } from '../../support/tables/sources.js';
+import { warningTables } from '../../support/tables/warnings.js';
 
 const PAGES: Record<string, () => Tables> = {
   'docs/configuration.md': () => ({ ...optionTables(), 'safer-defaults': saferDefaultsTable() }),
   'docs/errors.md': errorTables,
+  'docs/warnings.md': warningTables,
   'docs/jobs/events.md': eventTables,
   'docs/command-line.md': commandTables,
   'docs/metrics.md': metricTables,

@@ -30,7 +30,7 @@ import { z } from 'zod';
 import { FeatureActivator } from '../../../lib/client/feature-activator.js';
 import { LaneWatch } from '../../../lib/cluster/lane-watch.js';
 import { realTime } from '../../../lib/support/timing/clock.js';
-import { loggerOf } from '../../../lib/support/logging/line-logger.js';
+import { testLogger } from '../../support/test-logger.js';
 import { HandlerRegistry } from '../../../lib/jobs/handler-registry.js';
 
 const Double = defineJob<{ n: number }, number>('double');
@@ -218,7 +218,7 @@ describe('RatchetHandlers', () => {
       connectsLazily: true,
       messages: { newWork: nothing },
       clock: realTime,
-      logger: loggerOf('RatchetFeatures'),
+      logger: testLogger(),
     });
     await features.onApplicationBootstrap();
     await handlers.register('x', nothing, { expiresIn: '1h', lane: 'late' });

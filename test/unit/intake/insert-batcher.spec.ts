@@ -4,6 +4,7 @@ import { Backlog, InsertBatcher } from '../../../lib/client/intake/insert-batche
 import { InsertRetry } from '../../../lib/client/intake/insert-retry.js';
 import { type NewJob } from '../../../lib/store/jobs/new-job.js';
 import { fault, HeldStore, newJob } from './support.js';
+import { testLogger } from '../../support/test-logger.js';
 
 describe('InsertBatcher', () => {
   let store: HeldStore;
@@ -13,7 +14,7 @@ describe('InsertBatcher', () => {
   beforeEach(() => {
     store = new HeldStore();
     committed = [];
-    gathering = new InsertBatcher(new InsertRetry(store), (jobs) => committed.push([...jobs]));
+    gathering = new InsertBatcher(new InsertRetry(store, testLogger()), (jobs) => committed.push([...jobs]));
   });
 
   const add = (
@@ -112,7 +113,7 @@ describe('InsertBatcher', () => {
   });
 
   it('rejects jobs with INTAKE_FULL while its backlog is full', async () => {
-    gathering = new InsertBatcher(new InsertRetry(store), () => undefined, {
+    gathering = new InsertBatcher(new InsertRetry(store, testLogger()), () => undefined, {
       waiting: new Backlog({ jobs: 10, bytes: 1_000 }),
     });
     const { answers } = add(11);

@@ -3,6 +3,7 @@ import { Logger } from '@nestjs/common';
 import { InsertRetry } from '../../../lib/client/intake/insert-retry.js';
 import { type Inserted } from '../../../lib/store/jobs/new-job.js';
 import { realTime } from '../../../lib/support/timing/clock.js';
+import { testLogger } from '../../support/test-logger.js';
 import { fault, HeldStore, newJob } from './support.js';
 
 describe('InsertRetry', () => {
@@ -11,7 +12,7 @@ describe('InsertRetry', () => {
 
   beforeEach(() => {
     store = new HeldStore();
-    inserts = new InsertRetry(store);
+    inserts = new InsertRetry(store, testLogger());
   });
 
   it.each(['rolled_back', 'unavailable'] as const)('retries an insert that fails with %s', async (kind) => {
@@ -72,7 +73,7 @@ describe('InsertRetry', () => {
       if (!lost) racing.rows.set(job.id, job);
       return { error: fault(lost ? 'unknown' : 'bad_row') };
     };
-    await expect(new InsertRetry(racing).insert([job])).resolves.toEqual([
+    await expect(new InsertRetry(racing, testLogger()).insert([job])).resolves.toEqual([
       { outcome: 'created', id: job.id },
     ]);
     expect(racing.calls).toHaveLength(2);
@@ -98,10 +99,14 @@ describe('InsertRetry', () => {
     async (answer) => {
       const job = newJob({ businessKey: 'k' });
       let calls = 0;
-      const racing = new InsertRetry({
-        get: () => Promise.resolve(undefined),
-        insert: () => (calls++ === 0 ? Promise.reject(fault('unknown')) : Promise.resolve([answer(job.id)])),
-      });
+      const racing = new InsertRetry(
+        {
+          get: () => Promise.resolve(undefined),
+          insert: () =>
+            calls++ === 0 ? Promise.reject(fault('unknown')) : Promise.resolve([answer(job.id)]),
+        },
+        testLogger(),
+      );
       await expect(racing.insert([job])).resolves.toEqual([{ outcome: 'created', id: job.id }]);
     },
   );
@@ -114,10 +119,13 @@ describe('InsertRetry', () => {
       { outcome: 'held', holder: keyed.id, running: false },
     ];
     let calls = 0;
-    const racing = new InsertRetry({
-      get: () => Promise.resolve(undefined),
-      insert: () => (calls++ === 0 ? Promise.reject(fault('unknown')) : Promise.resolve(answers)),
-    });
+    const racing = new InsertRetry(
+      {
+        get: () => Promise.resolve(undefined),
+        insert: () => (calls++ === 0 ? Promise.reject(fault('unknown')) : Promise.resolve(answers)),
+      },
+      testLogger(),
+    );
     await expect(racing.insert(jobs)).resolves.toEqual(jobs.map(({ id }) => ({ outcome: 'created', id })));
   });
 
@@ -141,13 +149,16 @@ describe('InsertRetry', () => {
       newJob({ idempotencyKey: { key: `i${n}`, expiresInMs: 60_000 } }),
     );
     let calls = 0;
-    const lost = new InsertRetry({
-      get: () => Promise.reject(new Error('asked')),
-      insert: (given) =>
-        calls++ === 0
-          ? Promise.reject(fault('unknown'))
-          : Promise.resolve(given.map(({ id }): Inserted => ({ outcome: 'existing', id }))),
-    });
+    const lost = new InsertRetry(
+      {
+        get: () => Promise.reject(new Error('asked')),
+        insert: (given) =>
+          calls++ === 0
+            ? Promise.reject(fault('unknown'))
+            : Promise.resolve(given.map(({ id }): Inserted => ({ outcome: 'existing', id }))),
+      },
+      testLogger(),
+    );
     await expect(lost.insert(jobs)).resolves.toEqual(jobs.map(({ id }) => ({ outcome: 'created', id })));
   });
 
@@ -164,7 +175,7 @@ describe('InsertRetry', () => {
   });
 
   it('rejects with the kind unknown when no reply arrives', async () => {
-    const silent = new InsertRetry(store, 20);
+    const silent = new InsertRetry(store, testLogger(), 20);
     await expect(silent.insert([newJob()])).rejects.toMatchObject({ kind: 'unknown' });
   });
 

@@ -4,6 +4,7 @@ import { type Buffered, SaveBuffer, UnsavedReport } from '../../../lib/client/in
 import { type EngineEventMap, EngineEvents } from '../../../lib/events/engine-events.js';
 import { type NewJob } from '../../../lib/store/jobs/new-job.js';
 import { fault, HeldStore, newJob } from './support.js';
+import { testLogger } from '../../support/test-logger.js';
 
 describe('SaveBuffer', () => {
   let store: HeldStore;
@@ -15,7 +16,7 @@ describe('SaveBuffer', () => {
   const hear = (reason: unknown): void => void unhandled.push(reason);
 
   const make = (limits = { jobs: 100, bytes: 10_000 }): SaveBuffer =>
-    new SaveBuffer(new InsertRetry(store), () => undefined, limits, report);
+    new SaveBuffer(new InsertRetry(store, testLogger()), () => undefined, limits, report);
   const several = (count: number, overrides: Partial<NewJob> = {}): NewJob[] =>
     Array.from({ length: count }, () => newJob(overrides));
   const addAll = (jobs: readonly NewJob[]): Promise<Buffered[]> =>
@@ -26,7 +27,7 @@ describe('SaveBuffer', () => {
     lines = [];
     const say = (line: string): void => void lines.push(line);
     events = new EngineEvents();
-    report = new UnsavedReport({ log: say, warn: say, error: say }, events);
+    report = new UnsavedReport(testLogger({ log: say, warn: say, error: say }), events);
     buffer = make();
     unhandled = [];
     process.on('unhandledRejection', hear);

@@ -27,9 +27,9 @@ describe('a guarded logger', () => {
     const logger = loggerOf('RatchetStore');
     const own = { log: jest.fn(), warn: jest.fn(), error: jest.fn() };
     Logger.overrideLogger(own);
-    logger.warn('slow');
+    logger.log('slow');
     logger.error('failed', 'the stack');
-    expect(own.warn.mock.calls).toEqual([['slow', 'RatchetStore']]);
+    expect(own.log.mock.calls).toEqual([['slow', 'RatchetStore']]);
     expect(own.error.mock.calls).toEqual([['failed', 'the stack', 'RatchetStore']]);
   });
 });

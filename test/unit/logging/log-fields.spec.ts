@@ -2,6 +2,7 @@ import { afterEach, expect, it, jest } from '@jest/globals';
 import { ConsoleLogger, Logger } from '@nestjs/common';
 import { Logger as NestPino, PinoLogger } from 'nestjs-pino';
 import { withLogFields } from '../../../lib/support/logging/log-fields.js';
+import { testLogger } from '../../support/test-logger.js';
 import { JobLogger } from '../../../lib/worker/execution/job-logger.js';
 import { ExecutionLog } from '../../../lib/worker/execution/outcome.js';
 
@@ -15,7 +16,9 @@ function logEverything(): void {
   logger.log('sent');
   logger.log({ to: 'ada' });
   logger.error('refused', 'Error: refused\n    at send (mail.js:1:1)');
-  new ExecutionLog({ id: 'id-1', name: 'mail.send', executions: 2 }, undefined).warn('It is slow.');
+  new ExecutionLog({ id: 'id-1', name: 'mail.send', executions: 2 }, testLogger()).warn('CLEANUP_SLOW', {
+    seconds: 5,
+  });
   new Logger('App').log('not a job');
 }
 

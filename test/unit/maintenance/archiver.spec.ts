@@ -10,6 +10,7 @@ import { NOTHING_ARCHIVED } from '../../../lib/store/upkeep/archive-store.js';
 import { type NodesFacts } from '../../../lib/store/operations/reason-store.js';
 import { Archiver } from '../../../lib/worker/maintenance/archiver.js';
 import { DAY_MS, endedJobs } from '../../support/ended-jobs.js';
+import { testLogger } from '../../support/test-logger.js';
 import { FakeClock } from '../../support/fake-clock.js';
 import { createTestStore } from '../../support/test-store.js';
 
@@ -33,7 +34,7 @@ async function archiverWith(archive: ArchiveJobs) {
     isEncrypted: false,
     clock: new FakeClock(),
     events,
-    logger,
+    logger: testLogger(logger),
   });
   return { archiver, events, jobs: connection.jobs, state: () => connection.archive!.state() };
 }
@@ -44,7 +45,7 @@ describe('the archiver', () => {
     const { archiver, events } = await archiverWith(() =>
       failuresLeft-- > 0 ? Promise.reject(new Error('down')) : undefined,
     );
-    const meter = new EngineMeter({ maxLanes: 1, maxNames: 1 }, logger);
+    const meter = new EngineMeter({ maxLanes: 1, maxNames: 1 }, testLogger(logger));
     meter.attachTo(events, {});
     const minutes: number[] = [];
     for (let run = 0; run < 9; run += 1) {

@@ -6,6 +6,7 @@ import { type JobStore } from '../../../lib/store/job-store.js';
 import { type RetentionReport, type RetentionRequest } from '../../../lib/store/upkeep/upkeep.js';
 import { type LockStore } from '../../../lib/store/locks/lock-store.js';
 import { FakeClock } from '../../support/fake-clock.js';
+import { testLogger } from '../../support/test-logger.js';
 
 const RETENTION: RetentionRequest = {
   historyMs: 86_400_000,
@@ -51,13 +52,13 @@ function retaining(...reports: Partial<RetentionReport>[]) {
     node: { id: 'n', epoch: '1' },
     jobs: store,
     nodes: store,
-    upkeep: new PartitionUpkeep(store, clock, logger),
+    upkeep: new PartitionUpkeep(store, clock, testLogger(logger)),
     locks,
     clock,
     events,
     retention: RETENTION,
     maxCrashRedeliveries: 3,
-    logger,
+    logger: testLogger(logger),
     onError: () => undefined,
     buckets: undefined,
     schedules: undefined,
@@ -111,9 +112,9 @@ describe('the retention task', () => {
     expect(lines).toEqual([
       'log Retention dropped 1 partition, and deleted 0 dead letters and 0 payloads.',
       'warn The job history was larger than retention.historyBytes (5000000), so retention dropped ' +
-        'job_history_20260101 early. Raise retention.historyBytes to keep finished jobs for longer.',
+        'job_history_20260101 early. Raise retention.historyBytes to keep finished jobs for longer. [HISTORY_TOO_LARGE]',
       'warn Retention cannot drop old partitions, because the database role does not own them. ' +
-        `Ask the owner of the schema to run this SQL:\n${sql}`,
+        `Ask the owner of the schema to run this SQL: ${sql} This warning is logged only once for each script. [PARTITIONS_NOT_OWNED]`,
     ]);
   });
 });

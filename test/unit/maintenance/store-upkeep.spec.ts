@@ -6,6 +6,7 @@ import { type JobStore } from '../../../lib/store/job-store.js';
 import { StoreError } from '../../../lib/store/faults/store-fault.js';
 import { type StoreConnection } from '../../../lib/store/store.js';
 import { SystemClock } from '../../../lib/support/timing/clock.js';
+import { testLogger } from '../../support/test-logger.js';
 import { standaloneContext } from '../../../lib/store/standalone-context.js';
 import { MainThreadBeater } from '../../../lib/worker/heartbeat/beater.js';
 import { createBeater } from '../../../lib/worker/heartbeat/worker-thread-beater.js';
@@ -107,7 +108,7 @@ describe('a custom JobStore', () => {
       ],
     ],
   ])('sends heartbeats from the main thread, %s', async (_how, methods, lines) => {
-    expect(await createBeater(await adapted(methods), new SystemClock(), 1_000)).toBeInstanceOf(
+    expect(await createBeater(await adapted(methods), new SystemClock(), 1_000, testLogger())).toBeInstanceOf(
       MainThreadBeater,
     );
     expect(logs.map(({ line }) => line)).toEqual(lines);

@@ -44,10 +44,10 @@ async function boot(settings: RatchetSettings) {
 }
 
 describe('serveLanes', () => {
-  it('warns about a lane that no handler uses', async () => {
+  it('warns about a misspelled lane', async () => {
     const { lines } = await boot({ serveLanes: ['mial'] });
     expect(lines).toContainEqual(
-      expect.stringMatching(/^warning: serveLanes: .*"mial".*Did you mean "mail"/),
+      expect.stringMatching(/^warning: .*lane "mail", which is not in the option serveLanes.*"mial"/),
     );
   });
 

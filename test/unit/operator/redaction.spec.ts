@@ -3,6 +3,7 @@ import { Logger } from '@nestjs/common';
 import { type Redact, redactSecrets } from 'nestjs-ratchet';
 import { withoutUrlCredentials } from '../../../lib/errors/credentials.js';
 import { Redaction } from '../../../lib/admin/operator/redaction.js';
+import { testLogger } from '../../support/test-logger.js';
 
 describe('redactSecrets', () => {
   it.each([
@@ -136,7 +137,7 @@ describe('redactSecrets', () => {
     const before = process.cpuUsage();
     redactSecrets({ [text]: 1 });
     withoutUrlCredentials(`https://${text} postgres://a:${text}`);
-    new Redaction(redactSecrets).of({ error: text });
+    new Redaction(redactSecrets, testLogger()).of({ error: text });
     // Quadratic would take a minute.
     expect(process.cpuUsage(before).user).toBeLessThan(3_000_000);
   });
@@ -211,7 +212,7 @@ describe('the redact hook of an app', () => {
   };
 
   it('receives the field and the job name', () => {
-    const shown = new Redaction((_, { field, name }) => `${field} of ${name!}`).of(job);
+    const shown = new Redaction((_, { field, name }) => `${field} of ${name!}`, testLogger()).of(job);
     expect(shown).toEqual({ ...job, payload: 'payload of send', executions: [{ error: 'error of send' }] });
   });
 
@@ -222,14 +223,14 @@ describe('the redact hook of an app', () => {
         'StepFailedError: STEP_FAILED: step "token:hunter2" failed after 1 attempt: password:reset';
       const seen: unknown[] = [];
       const hook: Redact = (value) => (seen.push(value), String(value).replace('hunter2', '***'));
-      const shown = new Redaction(hook).of({ [key]: text }, 'password:reset');
+      const shown = new Redaction(hook, testLogger()).of({ [key]: text }, 'password:reset');
       expect(seen).toEqual([text]);
       expect(shown[key]).toBe(text.replace('hunter2', '***'));
     },
   );
 
   it('falls back to the default redaction for strings when the hook returns an object', () => {
-    const shown = new Redaction((value) => ({ ...(value as object), to: '*' })).of(job);
+    const shown = new Redaction((value) => ({ ...(value as object), to: '*' }), testLogger()).of(job);
     expect(shown).toMatchObject({ payload: { to: '*' }, executions: [{ error: 'token=[redacted]' }] });
   });
 
@@ -239,7 +240,7 @@ describe('the redact hook of an app', () => {
   ])('hides every value and logs one warning when the hook %s', (_, hook) => {
     const lines: string[] = [];
     Logger.overrideLogger({ log() {}, error() {}, warn: (line: string) => lines.push(line) });
-    expect(new Redaction(hook).of(job)).toMatchObject({
+    expect(new Redaction(hook, testLogger()).of(job)).toMatchObject({
       payload: '[redacted]',
       executions: [{ error: '[redacted]' }],
     });

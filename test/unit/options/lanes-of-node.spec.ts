@@ -1,7 +1,8 @@
 import { describe, expect, it } from '@jest/globals';
-import { disabledPriorities, laneNameWarnings, lanesOfNode } from '../../../lib/settings/lanes.js';
+import { disabledPriorities, warnOfSimilarLanes, lanesOfNode } from '../../../lib/settings/lanes.js';
 import { resolveOptions } from '../../../lib/nest/resolve-options.js';
 import { type LaneSettings } from '../../../lib/settings/worker-settings.js';
+import { testLogger } from '../../support/test-logger.js';
 
 const lane = (given: Partial<LaneSettings> = {}): LaneSettings => ({
   concurrency: 10,
@@ -51,30 +52,30 @@ describe('the lanes of a node', () => {
   });
 });
 
-describe('laneNameWarnings', () => {
-  it('warns about a configured lane that no handler uses, and suggests the nearest name', () => {
-    const configured = {
-      concurrency: 10,
-      lanes: new Map(['default', 'mial', 'zzz', 'video'].map((name) => [name, lane()])),
-    };
-    expect(laneNameWarnings(configured, ['mail', 'video'])).toEqual([
-      'lanes.mial: No handler of this node uses the lane "mial", so the name may be misspelled. Did you mean "mail"? ' +
-        'The node still runs jobs that are enqueued with the lane "mial".',
-      'lanes.zzz: No handler of this node uses the lane "zzz", so the name may be misspelled. ' +
-        'The node still runs jobs that are enqueued with the lane "zzz".',
+describe('warnOfSimilarLanes', () => {
+  function warningsFor(configured: string[], used: string[]): string[] {
+    const lines: string[] = [];
+    const lanes = new Map(configured.map((name) => [name, lane()]));
+    warnOfSimilarLanes({ concurrency: 10, lanes }, used, testLogger({ warn: (line) => lines.push(line) }));
+    return lines;
+  }
+
+  it('warns about a misspelled name in the option lanes', () => {
+    expect(warningsFor(['default', 'mial', 'video'], ['mail', 'video'])).toEqual([
+      'A handler of this node uses the lane "mail", which is not in the option lanes, although the similar name "mial" is. ' +
+        'The node serves that lane with the default settings. If both mean the same lane, correct one of the names. [LANE_NOT_CONFIGURED]',
     ]);
   });
 
   it("warns about a handler's lane whose name is similar to a configured lane", () => {
-    const configured = { concurrency: 10, lanes: new Map([['mail', lane()]]) };
-    expect(laneNameWarnings(configured, ['mail', 'mial', 'report', 'default'])).toEqual([
-      'A handler of this node uses the lane "mial", which is not in the option lanes. Did you mean "mail"? ' +
-        'The node still serves "mial", with the default lane settings.',
+    expect(warningsFor(['mail'], ['mail', 'mial', 'report', 'default'])).toEqual([
+      expect.stringMatching(/uses the lane "mial", .* the similar name "mail" is/),
     ]);
   });
 
-  it('returns no warning for a node without handlers', () => {
-    expect(laneNameWarnings(settings, [])).toEqual([]);
+  it('does not warn about a configured lane that only enqueues or later handlers use', () => {
+    expect(warningsFor(['bulk'], ['mail'])).toEqual([]);
+    expect(warningsFor(['bulk'], [])).toEqual([]);
   });
 });
 

@@ -137,6 +137,7 @@ describe('resolveOptions', () => {
       enhancers: { interceptors: false, guards: false },
       recurringTimeZone: 'UTC',
       redact: redactSecrets,
+      silenceWarnings: [],
       adoptCron: false,
       strictIdempotencyKeys: false,
       joinTransactions: { handlers: false, actions: false },

@@ -3,6 +3,7 @@ import { EngineEvents } from '../../../lib/events/engine-events.js';
 import { FaultLog } from '../../../lib/store/faults/fault-log.js';
 import { StoreError, type StoreFaultKind } from '../../../lib/store/faults/store-fault.js';
 import { FakeClock } from '../../support/fake-clock.js';
+import { testLogger } from '../../support/test-logger.js';
 
 describe('the log line of a failed statement', () => {
   it.each<[StoreFaultKind, string | undefined, string]>([
@@ -15,7 +16,11 @@ describe('the log line of a failed statement', () => {
   ])('follows an error of the kind %s and the code %s with "%s"', (kind, code, fix) => {
     const lines: string[] = [];
     const say = (line: string): void => void lines.push(line);
-    const faults = new FaultLog(new FakeClock(), { log: say, warn: say, error: say }, new EngineEvents());
+    const faults = new FaultLog(
+      new FakeClock(),
+      testLogger({ log: say, warn: say, error: say }),
+      new EngineEvents(),
+    );
     faults.failed('exchange', new StoreError(kind, 'why', code), 100);
     expect(lines).toEqual([expect.stringContaining(`exchange failed: why. ${fix}`)]);
   });

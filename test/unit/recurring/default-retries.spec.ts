@@ -99,18 +99,6 @@ describe('recurring.retries', () => {
     expect(apps.lines(/skipped its run/)).toHaveLength(count);
   });
 
-  it('warns once about a run-time schedule that was created without the option', async () => {
-    const job = defineJob('sync');
-    const { app } = await apps.boot({ sync: [job, fail] });
-    await app.get(RecurringScheduler).create({ id: 'old', every: '10s', job });
-    await sleep(15_000);
-    await app.close();
-    expect(apps.lines(/maxRetries: 0/)).toEqual([]);
-    await apps.boot({ sync: [job, fail] }, SETTINGS);
-    await sleep(30_000);
-    expect(apps.lines(/"old" has stored maxRetries: 0/)).toHaveLength(1);
-  });
-
   it('a triggered run uses all retries', async () => {
     const { app, attempts } = await boot();
     await app.get(RecurringScheduler).trigger('report');

@@ -14,6 +14,7 @@ import {
 } from '../../../lib/store/schedules/schedule-store.js';
 import { faultKindOf } from '../../../lib/store/faults/store-fault.js';
 import { FakeClock } from '../../support/fake-clock.js';
+import { testLogger } from '../../support/test-logger.js';
 import { scheduleSpec } from '../../behaviour/recurring/schedule-fixture.js';
 
 export const NOW = new Date('2030-06-01T10:00:00.000Z');
@@ -121,7 +122,7 @@ export function scriptedParts() {
     clock,
     events,
     debug,
-    logger: { log: say, warn: say, error: say },
+    logger: testLogger({ log: say, warn: say, error: say }),
     faults: {
       failed: (where, error, retryInMs?: number) => {
         faults.push(`${where} ${Math.ceil(retryInMs ?? 0)}`);

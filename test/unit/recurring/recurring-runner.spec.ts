@@ -132,7 +132,9 @@ describe('RecurringRunner', () => {
       { scheduleId: 'b', scheduledFor: NOW, reason: 'queue_full' },
     ]);
     expect(lines).toEqual([
-      expect.stringMatching(/^Recurring schedules missed 3 occurrences, .*Affected schedules: "a"\.$/),
+      expect.stringMatching(
+        /^Recurring schedules missed 3 occurrences, .*Affected schedules: "a"\. \[SCHEDULES_MISSED\]$/,
+      ),
     ]);
   });
 
@@ -561,7 +563,7 @@ describe('RecurringRunner', () => {
       await pass(20_000);
       expect(lines).toEqual([
         expect.stringMatching(
-          /^The recurring schedule "a" .*since 2030-05-20T.*pause the schedule and then resume it\.$/,
+          /^The recurring schedule "a" .*since 2030-05-20T.*pause the schedule and then resume it\. \[SCHEDULE_COUNT_SLOW\]$/,
         ),
       ]);
       await Promise.all([runner.stop(), runner.stop()]);

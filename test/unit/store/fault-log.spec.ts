@@ -3,6 +3,7 @@ import { FaultLog } from '../../../lib/store/faults/fault-log.js';
 import { EngineEvents } from '../../../lib/events/engine-events.js';
 import { faultReasonOf, isServerFault, StoreError } from '../../../lib/store/faults/store-fault.js';
 import { FakeClock } from '../../support/fake-clock.js';
+import { testLogger } from '../../support/test-logger.js';
 
 const AWAY = new StoreError('unavailable', 'no route', undefined);
 
@@ -14,7 +15,7 @@ function faultLines(): { faults: FaultLog; clock: FakeClock; lines: string[] } {
     warn: (line: string): void => void lines.push(`warn ${line}`),
     error: (line: string): void => void lines.push(`error ${line}`),
   };
-  return { faults: new FaultLog(clock, logger, new EngineEvents()), clock, lines };
+  return { faults: new FaultLog(clock, testLogger(logger), new EngineEvents()), clock, lines };
 }
 
 describe('FaultLog', () => {
@@ -82,7 +83,9 @@ describe('the reason of a StoreError', () => {
         const { faults, lines } = faultLines();
         faults.failed('exchange', error, 100);
         const expected = error === released ? advice : advice.replace(' (see pg_locks)', '');
-        expect(lines).toEqual([`warn exchange failed: no. ${expected}. Ratchet will try again.`]);
+        expect(lines).toEqual([
+          `warn exchange failed: no. ${expected}. Ratchet will try again. [REQUEST_FAILED]`,
+        ]);
       }
     },
   );

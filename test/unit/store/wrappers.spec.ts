@@ -6,6 +6,7 @@ import type { StoreWrappers } from '../../../lib/encryption/wrap-store.js';
 import { BackgroundOpen } from '../../../lib/nest/background-open.js';
 import type { StoreConnection } from '../../../lib/store/store.js';
 import { type Treatments, withMembers, withTreatments } from '../../../lib/support/with-members.js';
+import { testLogger } from '../../support/test-logger.js';
 
 class Counter {
   label = 'old';
@@ -130,7 +131,7 @@ describe('an encrypted store', () => {
 
 describe('a store that opens in the background', () => {
   const guard = (given: object) =>
-    new BackgroundOpen({ startup: { timeoutMs: 1_000 } } as never).guard({
+    new BackgroundOpen({ startup: { timeoutMs: 1_000 } } as never, testLogger()).guard({
       open: () => Promise.resolve(),
       ...given,
     } as StoreConnection);

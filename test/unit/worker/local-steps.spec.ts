@@ -1,6 +1,7 @@
 import { describe, expect, it, jest } from '@jest/globals';
 import { LocalSteps } from '../../../lib/worker/limits/local-steps.js';
 import { monotonicMs, sleep, useVirtualTime } from '../../support/time.js';
+import { testLogger } from '../../support/test-logger.js';
 
 const HOLD_MS = 30_000;
 const HOUR_MS = 3_600_000;
@@ -10,7 +11,7 @@ describe('a step that has closed a circuit breaker', () => {
 
   function closeWithReserve(failedBefore: string[] = []) {
     const warn = jest.fn();
-    const steps = new LocalSteps({ warn });
+    const steps = new LocalSteps(testLogger({ warn }));
     const order = { jobName: 'order', breakers: [{ limit: 'api', key: 'a' }], beganMs: monotonicMs() };
     steps.failed(order, failedBefore);
     steps.closed(order, ['reserve'], HOLD_MS);

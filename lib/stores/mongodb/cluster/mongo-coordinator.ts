@@ -53,7 +53,7 @@ export class MongoCoordinator extends BroadcastCoordinator {
   ) {
     super();
     this.#wakeups = database.collection('wakeup');
-    this.#health = new ConnectionHealth(healthToEvents(database.context.events));
+    this.#health = new ConnectionHealth(this.transportLog, healthToEvents(database.context.events));
     this.#listeners = listenersByClient.get(database.client) ?? new Set();
     listenersByClient.set(database.client, this.#listeners);
   }

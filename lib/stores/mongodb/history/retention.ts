@@ -9,7 +9,7 @@ import { SIGNAL_RETENTION_MS } from '../../../jobs/steps.js';
 import { type ArchiveSource, deletableBeforeMs } from '../../../store/upkeep/archive-store.js';
 import type { StoreUpkeep } from '../../../store/upkeep/store-upkeep.js';
 import type { RetentionRequest, RetentionResult } from '../../../store/upkeep/upkeep.js';
-import type { LineLogger } from '../../../support/logging/line-logger.js';
+import type { EngineLogger } from '../../../support/logging/engine-logger.js';
 import type { CollectionName } from '../collections.js';
 import type { Database } from '../database.js';
 import { DISCARDED_PREFIX } from '../insert/restore-jobs.js';
@@ -142,7 +142,7 @@ export class Retention {
 }
 
 /** Returns the store's upkeep. MongoDB needs no tasks of its own, but a deletion because of size deserves a warning. */
-export function upkeepOf(logger: LineLogger): StoreUpkeep {
+export function upkeepOf(logger: EngineLogger): StoreUpkeep {
   return {
     tasks: [],
     logRetention(result, { historyBytes = Infinity }) {
@@ -152,10 +152,10 @@ export function upkeepOf(logger: LineLogger): StoreUpkeep {
           `Retention deleted ${counted(historyDeleted, 'finished job')} and ${counted(deadLettersDeleted, 'dead letter')}.`,
         );
       if (deletedForSize > 0)
-        logger.warn(
-          `The job history was larger than retention.historyBytes (${historyBytes}), so retention deleted ` +
-            `${counted(deletedForSize, 'job')} early. Raise retention.historyBytes to keep finished jobs for longer.`,
-        );
+        logger.warn('HISTORY_TOO_LARGE', {
+          historyBytes,
+          removed: `deleted ${counted(deletedForSize, 'job')}`,
+        });
     },
   };
 }

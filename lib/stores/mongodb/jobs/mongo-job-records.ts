@@ -39,7 +39,6 @@ import { restoredIds, restoreJobs } from '../insert/restore-jobs.js';
 import { withQueues } from '../limits/queue-rules.js';
 import { progressOfBatches } from '../steps/batches.js';
 import { countWorkflows } from '../steps/workflows.js';
-import { warnOfLateShards } from '../transactions/shard-warning.js';
 import { addTags } from './add-tags.js';
 import { deleteDetails, deleteLeftovers, deleteOfTenant } from './delete-jobs.js';
 import { discardedAmong, discardStep } from './discard.js';
@@ -58,7 +57,10 @@ export class MongoJobRecords implements Required<Omit<JobRecords<MongoTransactio
   insert(jobs: readonly NewJob[], transaction?: MongoTransaction): Promise<readonly Inserted[]> {
     const { database } = this;
     return database.request('app', async () => {
-      if (transaction && database.isSharded && jobs[0]) warnOfLateShards(database.client, jobs[0].name);
+      // A worker cannot wait until the other shards have committed. Only a read of the written documents waits, and
+      // Ratchet knows neither those documents nor their shards.
+      if (transaction && database.isSharded && jobs[0])
+        database.logger.warn('SHARDS_COMMIT_LATE', { jobName: jobs[0].name });
       const scoped = jobs.some((job) => job.isScopeUnknown) ? await withScopes(database, jobs) : jobs;
       const placed = jobs.some(hasStatedKey) ? await withQueues(database, scoped) : scoped;
       return await insertJobs(database, placed, transaction?.session);

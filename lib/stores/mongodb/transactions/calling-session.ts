@@ -5,12 +5,12 @@
  */
 import type { AsyncLocalStorage } from 'node:async_hooks';
 import type { ClientSession, MongoClient } from 'mongodb';
-import { jobStorage } from '../../../jobs/current-job.js';
+import { jobStorage, loggerOfJob } from '../../../jobs/current-job.js';
+import type { JobContext } from '../../../jobs/job-definition.js';
 import { requireMember } from '../../../errors/private-member.js';
 import type { TransactionContext } from '../../../store/transactions/transactions.js';
 import { at, hasMethods } from '../../../support/input/shapes.js';
-import { loggerOf, neverThrowing } from '../../../support/logging/line-logger.js';
-import { Throttle } from '../../../support/logging/throttle.js';
+import { neverThrowing } from '../../../support/logging/line-logger.js';
 
 type SessionStorage = AsyncLocalStorage<{ readonly session: unknown } | undefined>;
 
@@ -53,13 +53,12 @@ export function watchSessions(client: MongoClient): void {
   if (watchedClients.has(client)) return;
   watchedClients.add(client);
   const startSession = client.startSession.bind(client);
-  const warnings = new Throttle();
   client.startSession = (options) => {
     const session = startSession(options);
     const scope = session.explicit ? jobStorage.getStore() : undefined;
     if (scope && scope.step === undefined) watchSession(session, scope);
     const outer = scope && (at(scope.step, 'transaction') ?? at(scope.job, 'transaction'));
-    if (scope && outer) warnOfSecondTransaction(session, outer, scope.job.name, warnings);
+    if (scope && outer) warnOfSecondTransaction(session, outer, scope.job);
     return session;
   };
 }
@@ -70,21 +69,12 @@ export function sessionOfHandler(): ClientSession | undefined {
   return [...((scope && sessionsByScope.get(scope)) ?? [])].findLast((session) => session.inTransaction());
 }
 
-function warnOfSecondTransaction(
-  session: ClientSession,
-  outer: unknown,
-  name: string,
-  warnings: Throttle,
-): void {
+function warnOfSecondTransaction(session: ClientSession, outer: unknown, job: JobContext): void {
   const startTransaction = session.startTransaction.bind(session);
   const warn = neverThrowing(() => {
     // Reading `client` throws once the outer transaction has ended, as in `ctx.defer`. A new transaction is correct then.
-    if (at(outer, 'client') !== at(session, 'client') || !warnings.allows(name)) return;
-    loggerOf('RatchetStore').warn(
-      `Job "${name}" has started a second transaction inside a transactional handler or step. That transaction ` +
-        'commits by itself, so a retry repeats its writes. Use the session that Ratchet passes as transaction instead. ' +
-        'This warning is logged once for each job name.',
-    );
+    if (at(outer, 'client') === at(session, 'client'))
+      loggerOfJob(job).named('RatchetStore').warn('SECOND_TRANSACTION', { jobName: job.name });
   });
   session.startTransaction = (options) => {
     startTransaction(options);

@@ -55,6 +55,8 @@ export interface ClientTransaction {
    * statement must then write nothing, so an enqueue takes two statements.
    */
   readonly needsSeparateMark?: boolean;
+  /** True if an extension of the client moves the app's queries out of the transaction. */
+  readonly hasEscapingQueries?: boolean;
   /**
    * @param firstInsert - Only set for the statement that marks the transaction and inserts a job. Its last parameter is
    * null. An adapter that knows whether the connection is in a transaction when the statement is sent replaces that

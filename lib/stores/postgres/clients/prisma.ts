@@ -17,7 +17,6 @@ import {
   requireRoot,
 } from './client.js';
 import { at, hasMethods } from '../../../support/input/shapes.js';
-import { loggerOf } from '../../../support/logging/line-logger.js';
 
 /** The options of {@link fromPrisma}. */
 export interface PrismaTransactionOptions extends HandlerTransactionOptions {
@@ -80,7 +79,6 @@ export const prisma: Client = {
     if (hasMethods(tx, '$connect')) return undefined;
     const { _activeProvider: provider = 'postgresql', _engineConfig: database = {} } = tx;
     if (!provider.startsWith('postgres')) throw new ForeignTransactionError(`${provider} database`);
-    warnOfEscapingQueries(tx, database);
     const scope = at(tx, SCOPE);
     const openScopes = at(scope, 'scopeState', 'stack');
     // Only a client with savepoints has `$transaction` inside a transaction. A stand-in for a client has no version.
@@ -92,6 +90,7 @@ export const prisma: Client = {
     return {
       key: scope ?? at(tx, ID) ?? Symbol(),
       database,
+      hasEscapingQueries: hasEscapingQueries(at(tx, '_extensions', 'head')),
       needsSeparateMark: mayRaceWithRollback,
       async query(text, parameters) {
         // Check that the nested transaction is still open. Otherwise Prisma would silently run the statement in the
@@ -115,25 +114,20 @@ export const prisma: Client = {
   },
 };
 
-/** The extensions that were checked, and the databases that have had their warning. Apps may extend once per request. */
-const checked = new WeakSet<object>();
+/** The result for each extension that was checked. Apps may extend once per request. */
+const escapes = new WeakMap<object, boolean>();
 
 /**
- * Warns about a query extension that starts transactions, as Prisma's example for row-level security does. The check
- * reads the extension's source, because a trial query would run the app's code without its tenant.
+ * Finds a query extension that starts transactions, as Prisma's example for row-level security does. The check reads
+ * the extension's source, because a trial query would run the app's code without its tenant.
  */
-function warnOfEscapingQueries(tx: Prisma, database: object): void {
-  let link = at(tx, '_extensions', 'head');
-  for (; link && !checked.has(link) && !checked.has(database); link = at(link, 'previous')) {
-    checked.add(link);
-    if (!startsTransaction(at(link, 'extension', 'query'))) continue;
-    checked.add(database);
-    loggerOf('RatchetTransaction').warn(
-      'The Prisma client has a query extension that calls $transaction, as the extension for row-level security does. ' +
-        'Such queries leave your transaction, so a rollback keeps their writes and a retry repeats them. ' +
-        'For transactions, use the client without that extension (node_modules/nestjs-ratchet/docs/clients.md#prisma-and-row-level-security).',
-    );
-  }
+function hasEscapingQueries(link: unknown): boolean {
+  if (!link) return false;
+  const found =
+    escapes.get(link) ??
+    (startsTransaction(at(link, 'extension', 'query')) || hasEscapingQueries(at(link, 'previous')));
+  escapes.set(link, found);
+  return found;
 }
 
 /** `hooks` is a function, or an object with hooks for each model or operation. */

@@ -9,13 +9,10 @@ import type { Writable } from 'node:stream';
 import pg, { type ClientConfig } from 'pg';
 import { describeError } from '../../../errors/describe-error.js';
 import { StoreClosedError } from '../../../errors/store-errors.js';
-import { type LineLogger, loggerOf } from '../../../support/logging/line-logger.js';
-import { redactedMessage } from '../../../support/logging/redact-error.js';
-import { Throttle } from '../../../support/logging/throttle.js';
+import type { EngineLogger } from '../../../support/logging/engine-logger.js';
 import { StoreError } from '../../../store/faults/store-fault.js';
 import { Alarm, realTime, Waiters, within } from '../../../support/timing/clock.js';
 import type { Row, Statement } from '../sql.js';
-import { withRunbook } from '../../../store/findings/finding.js';
 import { toConnectError, toStoreError } from './classify-fault.js';
 import {
   destroySocket,
@@ -28,12 +25,6 @@ import {
   STATEMENT_GUARD_MS,
 } from './driver.js';
 import { meetSession, refusesOptions, type ServerSession } from './server-session.js';
-
-const BEHIND_A_POOLER =
-  'The database is reached through a pooler, which may share sessions with other clients. Ratchet therefore keeps ' +
-  'no state in a session, and PostgreSQL must plan each statement again. If the pooler is in transaction mode, jobs ' +
-  'from other processes are only found by polling, unless the option coordinator uses Redis, NATS, AMQP or STOMP. ' +
-  'For full speed, give Ratchet a direct URL with the option connection or with a second DataSource.';
 
 /**
  * The connections of a worker node. Background statements that may be slow or wait for locks, such as rescues and
@@ -58,13 +49,16 @@ export class EngineConnections {
   onServerChange: (() => void) | undefined;
   #newest: { readonly connection: EngineConnection; readonly found: string } | undefined;
 
-  constructor(config: () => Promise<ClientConfig>, maxRecorders: number, nodeLabel: string) {
+  constructor(
+    config: () => Promise<ClientConfig>,
+    maxRecorders: number,
+    nodeLabel: string,
+    logger: EngineLogger,
+  ) {
     this.applicationName = `ratchet/${nodeLabel}`;
-    const logger = loggerOf('RatchetStore');
-    const warning = new Throttle();
     const onPooler = (): void => {
       this.pooled = true;
-      if (warning.allows()) logger.warn(withRunbook('pooler', BEHIND_A_POOLER));
+      logger.warn('POOLER');
     };
     const onFault = (fault: StoreError): void => this.onFault?.(fault);
     const onConnect = (connection: EngineConnection, { server, isReadOnly }: ServerSession): void => {
@@ -448,7 +442,6 @@ const ENQUEUE_GUARD_MS = 6_000;
  */
 class LoopConnections {
   readonly #loadWindow = new Alarm(realTime, { background: true });
-  readonly #warning = new Throttle();
   /**
    * The requests that cannot be sent yet, because claims and outcomes share one connection and it is busy. They wait
    * until that connection is free, or until an extra connection is open.
@@ -466,7 +459,7 @@ class LoopConnections {
   constructor(
     private readonly connection: () => EngineConnection,
     private readonly maxRecorders: number,
-    private readonly logger: LineLogger,
+    private readonly logger: EngineLogger,
     private readonly watched: EngineConnections['watched'],
   ) {
     this.#claimer = connection();
@@ -605,11 +598,6 @@ class LoopConnections {
     // No warning is needed during shutdown or an outage. An outage is logged by the code whose statements fail.
     if (this.#openAgainMs === Infinity || !this.#claimer.isOpen) return;
     this.#openAgainMs = realTime.monotonicMs() + OPEN_AGAIN_MS;
-    if (!this.#warning.allows()) return;
-    this.logger.warn(
-      `Could not open an extra database connection for job outcomes (${redactedMessage(error)}). ` +
-        'Outcomes share an existing connection instead, which is slower but loses nothing. Allow each node the ' +
-        'number of connections that node_modules/nestjs-ratchet/docs/postgresql.md lists. This warning is logged only once.',
-    );
+    this.logger.warn('CONNECTION_SHARED', { error });
   }
 }

@@ -8,11 +8,9 @@ import { chown, mkdir, readdir, readFile, rename, rm, rmdir, stat, writeFile } f
 import { basename, dirname, join, resolve } from 'node:path';
 import { describeError } from '../../../errors/describe-error.js';
 import { EmbeddedFolderError, EmbeddedVersionError } from '../../../errors/subpath-errors.js';
-import { loggerOf } from '../../../support/logging/line-logger.js';
+import type { EngineLogger } from '../../../support/logging/engine-logger.js';
 import { isLive, LOGIN } from './postmaster.js';
 import { type Programs, sharedPathFor, requireOwned } from './programs.js';
-
-const logger = loggerOf('RatchetEmbedded');
 
 /**
  * The data folder of the server, and the folder `<dataDir>.run` next to it. The `.run` folder contains the lock file,
@@ -45,7 +43,7 @@ export class DataFolder {
    * Creates the `.run` folder. If the server's system user cannot enter that folder, both folders are placed in a
    * location that every user can enter.
    */
-  async prepare(programs: Programs): Promise<void> {
+  async prepare(programs: Programs, logger: EngineLogger): Promise<void> {
     await this.#make(programs);
     const { user } = programs;
     if (!user || (await programs.canEnter(this.#run))) return;
@@ -53,10 +51,7 @@ export class DataFolder {
     this.path = sharedPathFor(requestedPath, 'data');
     this.#run = `${this.path}.run`;
     await this.#make(programs, (made) => requireOwned(made, [0, user.uid]));
-    logger.warn(
-      `PostgreSQL cannot run as root, so it runs as the user ${user.name}. That user cannot enter ${requestedPath}, ` +
-        `so the data is stored in ${this.path} instead.`,
-    );
+    logger.warn('EMBEDDED_DATA_MOVED', { user: user.name, requestedPath, path: this.path });
   }
 
   async #make(programs: Programs, check?: (made: string) => Promise<void>): Promise<void> {

@@ -11,8 +11,7 @@ import { clearInterval, setInterval } from 'node:timers';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { describeError } from '../../../errors/describe-error.js';
 import { EmbeddedInProductionError, EmbeddedStartError } from '../../../errors/subpath-errors.js';
-import { loggerOf } from '../../../support/logging/line-logger.js';
-import { redactSecrets } from '../../../support/logging/redact-secrets.js';
+import { EngineLogger } from '../../../support/logging/engine-logger.js';
 import { DEFAULTS } from '../../../settings/defaults.js';
 import type { EmbeddedDatabaseOptions } from '../options.js';
 import { DataFolder } from './data-folder.js';
@@ -34,7 +33,6 @@ export interface EmbeddedPostgres {
 }
 
 const START_ATTEMPTS = 3;
-const logger = loggerOf('RatchetEmbedded');
 
 /**
  * Starts a PostgreSQL server on a data folder. If a server already runs on that folder, that server is reused. It may
@@ -50,22 +48,28 @@ const logger = loggerOf('RatchetEmbedded');
  * @throws EmbeddedVersionError if the data belongs to another major version of PostgreSQL.
  * @throws EmbeddedStartError if the server does not start.
  */
-export async function startEmbeddedPostgres(
-  options: EmbeddedDatabaseOptions = {},
+export function startEmbeddedPostgres(options: EmbeddedDatabaseOptions = {}): Promise<EmbeddedPostgres> {
+  return startServer(options, new EngineLogger());
+}
+
+export async function startServer(
+  options: EmbeddedDatabaseOptions,
+  engineLogger: EngineLogger,
 ): Promise<EmbeddedPostgres> {
+  const logger = engineLogger.named('RatchetEmbedded');
   if (process.env['NODE_ENV'] === 'production') throw new EmbeddedInProductionError();
   const folder = new DataFolder(options.dataDir ?? DEFAULTS.embedded.dataDir);
   const programs = await Programs.of(await findBinaries(), await folder.lastUid());
-  await folder.prepare(programs);
+  await folder.prepare(programs, logger);
   const server = await withLock(folder.lockFile, async () => {
     await folder.initialize(programs);
     const running = await findPostmaster(folder.path);
-    if (running && options.port !== undefined && options.port !== running.port) {
-      logger.warn(
-        `PostgreSQL is already running for ${folder.path} on port ${running.port}, ` +
-          `so the requested port ${options.port} is ignored.`,
-      );
-    }
+    if (running && options.port !== undefined && options.port !== running.port)
+      logger.warn('EMBEDDED_PORT_IGNORED', {
+        path: folder.path,
+        port: running.port,
+        requested: options.port,
+      });
     let found: Postmaster;
     try {
       found = running ?? (await start(folder, programs, options.port));
@@ -81,7 +85,7 @@ export async function startEmbeddedPostgres(
     );
     return found;
   });
-  return new RunningServer(server, folder, programs);
+  return new RunningServer(server, folder, programs, logger);
 }
 
 async function start(
@@ -122,6 +126,7 @@ class RunningServer implements EmbeddedPostgres {
     private readonly postmaster: Postmaster,
     private readonly folder: DataFolder,
     private readonly programs: Programs,
+    private readonly logger: EngineLogger,
   ) {
     this.port = postmaster.port;
     this.dataDir = folder.path;
@@ -137,12 +142,12 @@ class RunningServer implements EmbeddedPostgres {
   async #stop(): Promise<void> {
     process.removeListener('exit', this.#leaveAtExit);
     if (this.folder.leave() > 0) {
-      logger.log(`PostgreSQL on 127.0.0.1:${this.port} keeps running, because another process uses it.`);
+      this.logger.log(`PostgreSQL on 127.0.0.1:${this.port} keeps running, because another process uses it.`);
       return;
     }
     const { code, output } = await stop(this.folder, this.programs);
-    if (code === 0) logger.log(`PostgreSQL on 127.0.0.1:${this.port} has stopped.`);
-    else logger.warn(`PostgreSQL on 127.0.0.1:${this.port} did not stop: ${redactSecrets(output.trim())}`);
+    if (code === 0) this.logger.log(`PostgreSQL on 127.0.0.1:${this.port} has stopped.`);
+    else this.logger.warn('EMBEDDED_NOT_STOPPED', { port: this.port, error: output.trim() });
   }
 
   /**

@@ -10,8 +10,6 @@
  * promoted, unless the old primary had a synchronous standby or handed over in a planned switchover.
  */
 import { describeError } from '../../../errors/describe-error.js';
-import { counted } from '../../../errors/wording.js';
-import { loggerOf } from '../../../support/logging/line-logger.js';
 import { redactedMessage } from '../../../support/logging/redact-error.js';
 import { Throttle } from '../../../support/logging/throttle.js';
 import type { FailoverWatcher } from '../../../store/queue/job-queue.js';
@@ -53,7 +51,6 @@ const MAX_PROBE_MS = 2_000;
 
 export class FailoverCheck {
   watcher: FailoverWatcher | undefined;
-  readonly #logger = loggerOf('RatchetStore');
   readonly #errorLogThrottle = new Throttle();
   /**
    * Every identity (id and epoch) that this process has registered. If a failover loses the latest registration, an
@@ -117,7 +114,7 @@ export class FailoverCheck {
     this.#check(true).catch((error: unknown) => {
       if (isOutage(error) || describeError(error).code === 'STORE_CLOSED' || !this.#errorLogThrottle.allows())
         return;
-      this.#logger.error(
+      this.session.logger.error(
         'The database has restarted or failed over, and this node could not check which of its writes survived. ' +
           'The node keeps trying, and runs no jobs until the check succeeds. Make sure that the database role has ' +
           `privileges on the tables generation and live_generation. The error was: ${redactedMessage(error)}`,
@@ -167,26 +164,15 @@ export class FailoverCheck {
 
   #log(wentBackInTime: boolean, mayHaveLost: boolean, releasedCount: number): void {
     if (wentBackInTime) {
-      this.#logger.error(
+      this.session.logger.error(
         'The database went back in time: it has lost commits that it had acknowledged. This can happen after ' +
           'a failover to a standby that was behind. This node has stopped its running jobs. They will run again ' +
           'from the data that survived, without using a retry. Jobs that ended during the lost period will run ' +
           'again too. Jobs and signals that were sent during that period are lost, so check whether your app ' +
           'has to send them again.',
       );
-    } else if (mayHaveLost) {
-      this.#logger.warn(
-        'The database may have gone back in time: it failed over without a synchronous standby, so recent ' +
-          "commits may be missing. The writes that this node can check have survived, but your app's own writes " +
-          `may be lost. As a precaution, the node has released ${counted(releasedCount, 'job')} to run again. ` +
-          'This does not use a retry.',
-      );
-    } else if (releasedCount > 0) {
-      this.#logger.warn(
-        'The database has restarted or failed over, and this node cannot confirm that the writes of ' +
-          `${counted(releasedCount, 'running job')} survived. Each affected job will run again from the data that ` +
-          'survived, without using a retry. No action is needed.',
-      );
-    }
+    } else if (mayHaveLost)
+      this.session.logger.warn('DATABASE_MAY_HAVE_LOST_COMMITS', { count: releasedCount });
+    else if (releasedCount > 0) this.session.logger.warn('DATABASE_RESTARTED', { count: releasedCount });
   }
 }

@@ -8,8 +8,7 @@ import type { JobStore } from '../../../store/job-store.js';
 import type { RetentionReport, RetentionRequest } from '../../../store/upkeep/upkeep.js';
 import { faultKindOf } from '../../../store/faults/store-fault.js';
 import type { Repair, StoreUpkeep } from '../../../store/upkeep/store-upkeep.js';
-import type { LineLogger } from '../../../support/logging/line-logger.js';
-import { Throttle } from '../../../support/logging/throttle.js';
+import type { EngineLogger } from '../../../support/logging/engine-logger.js';
 import type { Clock } from '../../../support/timing/clock.js';
 
 const HOUR_MS = 3_600_000;
@@ -26,14 +25,12 @@ type Partitions = Pick<JobStore, 'ensurePartitions'>;
 
 export class PartitionUpkeep implements StoreUpkeep {
   readonly tasks = [{ name: 'ratchet:partitions', everyMs: HOUR_MS, work: () => this.#ensure() }];
-  /** Makes sure that each statement which the database role may not run is logged once, instead of every hour. */
-  readonly #refused = new Throttle();
   #ahead: { readonly days: number; readonly atMs: number } | undefined;
 
   constructor(
     private readonly store: Partitions,
     private readonly clock: Clock,
-    private readonly logger: LineLogger,
+    private readonly logger: EngineLogger,
   ) {}
 
   report(): ReturnType<NonNullable<StoreUpkeep['report']>> {
@@ -50,28 +47,18 @@ export class PartitionUpkeep implements StoreUpkeep {
           `${counted(deadLettersDeleted, 'dead letter')} and ${counted(payloadsDeleted, 'payload')}.`,
       );
     }
-    if (droppedForSize.length > 0) {
-      this.logger.warn(
-        `The job history was larger than retention.historyBytes (${historyBytes}), so retention dropped ` +
-          `${droppedForSize.join(', ')} early. Raise retention.historyBytes to keep finished jobs for longer.`,
-      );
-    }
-    const newStatements = refused.filter((sql) => this.#refused.allows(sql));
-    if (newStatements.length > 0)
-      this.logger.warn(
-        'Retention cannot drop old partitions, because the database role does not own them. ' +
-          `Ask the owner of the schema to run this SQL:\n${newStatements.join('\n')}`,
-      );
+    if (droppedForSize.length > 0)
+      this.logger.warn('HISTORY_TOO_LARGE', {
+        historyBytes,
+        removed: `dropped ${droppedForSize.join(', ')}`,
+      });
+    if (refused.length > 0) this.logger.warn('PARTITIONS_NOT_OWNED', { script: refused.join('\n') });
   }
 
   async #ensure(): Promise<void> {
     const days = await this.store.ensurePartitions(PARTITION_DAYS);
     this.#ahead = { days, atMs: this.clock.monotonicMs() };
-    if (days >= MIN_DAYS_AHEAD) return;
-    this.logger.warn(
-      `History partitions exist for only ${counted(days, 'more day')}, and finished jobs are stored in them. ` +
-        `Ask the owner of Ratchet's schema to call the function ensure_partitions(${PARTITION_DAYS}) in that schema.`,
-    );
+    if (days < MIN_DAYS_AHEAD) this.logger.warn('PARTITIONS_RUNNING_OUT', { days, wanted: PARTITION_DAYS });
   }
 }
 

@@ -5,8 +5,6 @@
  */
 import { describeError } from '../../../errors/describe-error.js';
 import { SIGNAL_RETENTION_MS } from '../../../jobs/steps.js';
-import { loggerOf } from '../../../support/logging/line-logger.js';
-import { redactedMessage } from '../../../support/logging/redact-error.js';
 import { type ArchiveSource, deletableBeforeMs } from '../../../store/upkeep/archive-store.js';
 import type { RetentionReport, RetentionRequest } from '../../../store/upkeep/upkeep.js';
 import { faultKindOf, mayBeOneRow } from '../../../store/faults/store-fault.js';
@@ -92,7 +90,6 @@ class Round {
  * left behind anyway, for example after a partition was dropped by hand.
  */
 export class Retention {
-  readonly #logger = loggerOf('RatchetStore');
   readonly #patient: PatientClient;
   /**
    * The expired partitions that could not be dropped yet, but whose payloads are already deleted. This set keeps
@@ -239,10 +236,7 @@ export class Retention {
           for (const step of this.#dropStatements(partition)) await send(step);
           dropped.push(partition.name);
         } catch (error) {
-          this.#logger.warn(
-            `Retention could not drop the partition ${partition.name}, and will try again in its next run: ` +
-              redactedMessage(error),
-          );
+          this.session.logger.warn('PARTITION_NOT_DROPPED', { name: partition.name, error });
           // The connection is lost. The next run of retention finishes any partition that is only partly detached or
           // dropped.
           if (faultKindOf(error) === 'unknown') break;

@@ -9,7 +9,7 @@ import {
   SchemaOlderError,
   SchemaPrivilegeError,
 } from '../../../errors/store-errors.js';
-import { loggerOf } from '../../../support/logging/line-logger.js';
+import type { EngineLogger } from '../../../support/logging/engine-logger.js';
 import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 import { faultKindOf, isLockTimeout } from '../../../store/faults/store-fault.js';
 import { describeApplied } from '../../../store/upkeep/migrations.js';
@@ -62,12 +62,11 @@ interface Versions {
  * pooler.
  */
 export class Migrator {
-  readonly #logger = loggerOf('RatchetStore');
-
   constructor(
     private readonly client: SqlClient,
     private readonly schema: string,
     private readonly mode: MigrationMode,
+    private readonly logger: EngineLogger,
   ) {
     quoteSchema(schema);
   }
@@ -88,13 +87,7 @@ export class Migrator {
     for (let tries = 1; ; tries += 1) {
       const lockWaitMs = Math.min(tries * FIRST_LOCK_WAIT_MS, MAX_LOCK_WAIT_MS);
       if (await this.#tryMigrate(lockWaitMs)) return;
-      if (tries === TRIES_BEFORE_WARNING) {
-        this.#logger.warn(
-          `The migration of the schema "${this.schema}" is waiting for another transaction that uses its tables, ` +
-            'such as a report or a backup. Running nodes keep working, and this node will start when that ' +
-            'transaction ends. Query pg_locks to find the transaction.',
-        );
-      }
+      if (tries === TRIES_BEFORE_WARNING) this.logger.warn('MIGRATION_WAITING', { schema: this.schema });
       await sleep(realTime, PAUSE_FACTOR * lockWaitMs);
     }
   }
@@ -122,7 +115,7 @@ export class Migrator {
       const applied = await this.#withSchemaErrors('migrate', () =>
         this.client.transaction((transaction) => this.#apply(transaction, lockWaitMs), { patient: true }),
       );
-      if (applied.length > 0) this.#logger.log(describeApplied(applied, this.schema));
+      if (applied.length > 0) this.logger.log(describeApplied(applied, this.schema));
       return true;
     } catch (error) {
       if (isLockTimeout(error) || faultKindOf(error) === 'rolled_back') return false;
@@ -153,15 +146,8 @@ export class Migrator {
     for (const step of MIGRATIONS.slice(recorded, found)) {
       await transaction.query(recordSql(this.schema, step), []);
     }
-    if (found !== recorded) {
-      this.#logger.warn(
-        found === 0
-          ? `All of Ratchet's tables in the schema "${this.schema}" except "migration" were dropped. ` +
-              'Ratchet is creating them again.'
-          : `The schema "${this.schema}" is at migration ${String(found)}, but its table "migration" was emptied. ` +
-              'Ratchet is restoring the rows. Skip that table when you clean the database.',
-      );
-    }
+    if (found === 0 && recorded !== 0) this.logger.warn('TABLES_RECREATED', { schema: this.schema });
+    else if (found !== recorded) this.logger.warn('MIGRATION_TABLE_EMPTIED', { schema: this.schema, found });
     const missing = MIGRATIONS.filter(({ version }) => version > found);
     for (const step of missing) await transaction.query(stepSql(this.schema, step), []);
     return missing;

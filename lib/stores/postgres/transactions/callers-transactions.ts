@@ -7,7 +7,7 @@
 import { clientOf } from '../clients/any-client.js';
 import { TransactionNotActiveError } from '../../../errors/enqueue-errors.js';
 import { TransactionalNeedsDataSourceError } from '../../../errors/execution-errors.js';
-import { loggerOf } from '../../../support/logging/line-logger.js';
+import type { EngineLogger } from '../../../support/logging/engine-logger.js';
 import type { JobStore } from '../../../store/job-store.js';
 import type { NewJob } from '../../../store/jobs/new-job.js';
 import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
@@ -42,23 +42,25 @@ export class CallersTransactions implements Transactions<StoreTransaction> {
   /** @param handlerTransactions - The value of the module option with the same name. */
   constructor(
     store: JobStore,
+    engineLogger: EngineLogger,
     link: Partial<Pick<DatabaseLink, 'client' | 'dataSource'>> = {},
     handlerTransactions?: unknown,
   ) {
     const { dataSource, client } = link;
     const source = handlerTransactions as HandlerTransactionSource | undefined;
-    this.watch = new CommitWatch(store, loggerOf('RatchetIntake'));
+    const logger = engineLogger.named('RatchetTransaction');
+    this.watch = new CommitWatch(store, logger.named('RatchetIntake'));
     const transactionSource =
       source && client
-        ? new LentTransactions({ source, store, outsideClient: client, onEnd: this.watch.checkNow })
-        : dataSource && new DataSourceTransactions(dataSource);
+        ? new LentTransactions({ source, store, outsideClient: client, onEnd: this.watch.checkNow, logger })
+        : dataSource && new DataSourceTransactions(dataSource, logger);
     this.forHandlers = transactionSource && sqlAppTransactions(store, transactionSource);
     const original = originalOf(store);
     // An app's own `JobStore` must see every job in its method `insert`, even if it wraps a `PostgresJobStore`.
     const insertFirst: InsertFirst = (request) =>
       store.insert === original?.insert ? original.insertFirst(request) : undefined;
     const isPooled = (): boolean => original !== undefined && (store as PostgresJobStore).session.isPooled;
-    this.#clients = new ClientCalls(store, this.watch, insertFirst, isPooled);
+    this.#clients = new ClientCalls(store, this.watch, insertFirst, isPooled, logger);
     this.#joined = new JoinedTransactions((transaction) => store.enlist(transaction), insertFirst);
     this.#afterCommit = new AfterCommit(this.#joined);
     this.#canReadMarks = store.enlist === original?.enlist;

@@ -13,13 +13,13 @@ import type { Client, ClientTransaction } from '../clients/client.js';
 import { ForeignTransactionError, TransactionNotActiveError } from '../../../errors/enqueue-errors.js';
 import { sendThrough } from '../connections/client-statements.js';
 import { STATEMENT_GUARD_MS } from '../connections/driver.js';
-import { ReadOnlyConnections } from '../connections/read-only-connections.js';
 import { SELECT_LAST_WRITER, type UncheckedTransaction } from '../callers-transaction.js';
 import type { FirstInsertResult, InsertFirst } from '../insert/insert-one.js';
 import type { NewJob } from '../../../store/jobs/new-job.js';
 import type { JobStore } from '../../../store/job-store.js';
 import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 import { inTime, realTime, within } from '../../../support/timing/clock.js';
+import type { EngineLogger } from '../../../support/logging/engine-logger.js';
 import type { CommitWatch } from './commit-watch.js';
 import { KeyedMutex } from '../../../support/timing/keyed-mutex.js';
 import type { JoinedCall } from '../../../store/transactions/transactions.js';
@@ -54,13 +54,13 @@ export class ClientCalls {
   readonly #idOfScope = new WeakMap<object, string | undefined>();
   readonly #checkedDatabases = new WeakSet();
   readonly #mutex = new KeyedMutex();
-  readonly #readOnly = new ReadOnlyConnections();
 
   constructor(
     private readonly store: JobStore,
     private readonly watch: CommitWatch,
     private readonly insertFirst: InsertFirst,
     private readonly isPooled: () => boolean,
+    private readonly logger: EngineLogger,
   ) {}
 
   /** @param job - A job that may be inserted by the statement that sets the mark. */
@@ -70,6 +70,7 @@ export class ClientCalls {
     opened: ClientTransaction,
     job?: NewJob,
   ): JoinedCall<StoreTransaction> {
+    if (opened.hasEscapingQueries) this.logger.warn('PRISMA_EXTENSION_ESCAPES');
     const pending = this.#pendingMarks.get(opened.key);
     const marked = pending ?? this.#mark(client, opened, job);
     marked.calls += 1;
@@ -133,7 +134,10 @@ export class ClientCalls {
       defersWrites,
       isUnchecked,
       unheard: { spentMarks: [this.#prefix, oldest?.transaction.mark ?? mark] },
-      onReadOnly: () => this.#readOnly.discardOnRelease(name, opened),
+      onReadOnly: () => {
+        // The pool closes the connection later, so that the app's transaction on it is not disturbed.
+        if (!opened.discardOnRelease?.()) this.logger.warn('CONNECTION_READ_ONLY', { client: name });
+      },
       query: (text, parameters) => {
         const reply = sendThrough(opened, text, parameters);
         return opened.dropsLateStatements ? this.#unlessDropped(reply, known) : reply;

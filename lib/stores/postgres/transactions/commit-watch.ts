@@ -5,9 +5,7 @@
  * worker finds the job at its next poll.
  */
 import type { ClientTransaction } from '../clients/client.js';
-import type { LineLogger } from '../../../support/logging/line-logger.js';
-import { redactedMessage } from '../../../support/logging/redact-error.js';
-import { Throttle } from '../../../support/logging/throttle.js';
+import type { EngineLogger } from '../../../support/logging/engine-logger.js';
 import type { JobStore } from '../../../store/job-store.js';
 import { Alarm, type Clock, inOwnContext, realTime, within } from '../../../support/timing/clock.js';
 
@@ -32,7 +30,6 @@ interface Watched {
 export class CommitWatch {
   readonly #open = new Map<string, Watched>();
   readonly #alarm: Alarm;
-  readonly #warning = new Throttle();
   #lastWriteMs = 0;
   #checking: Promise<void> | undefined;
   #checkAgain = false;
@@ -40,7 +37,7 @@ export class CommitWatch {
 
   constructor(
     private readonly store: Pick<JobStore, 'transactionEnds'>,
-    private readonly logger: LineLogger,
+    private readonly logger: EngineLogger,
     private readonly clock: Clock = realTime,
   ) {
     this.#alarm = new Alarm(clock, { background: true });
@@ -131,13 +128,9 @@ export class CommitWatch {
     try {
       for (const { id, committed } of await this.store.transactionEnds([...this.#open.keys()]))
         this.#end(id, committed);
-      this.#warning.forget();
+      this.logger.resolved('COMMITS_NOT_CHECKED');
     } catch (error) {
-      if (this.#closed || !this.#warning.allows()) return;
-      this.logger.warn(
-        'Could not check whether transactions with new jobs have been committed. Until the check works again, ' +
-          `such jobs start at the next poll. The cause: ${redactedMessage(error)}`,
-      );
+      if (!this.#closed) this.logger.warn('COMMITS_NOT_CHECKED', { error });
     }
   }
 }

@@ -17,8 +17,7 @@ import {
   TransactionOverError,
 } from '../../../errors/execution-errors.js';
 import { Outstanding } from '../../../support/collections/renewed-map.js';
-import { type LineLogger, loggerOf } from '../../../support/logging/line-logger.js';
-import { redactedMessage } from '../../../support/logging/redact-error.js';
+import type { EngineLogger } from '../../../support/logging/engine-logger.js';
 import type { CommitEnd } from '../../../store/transactions/transactions.js';
 import { realTime, within } from '../../../support/timing/clock.js';
 import { READ_ONLY_COLUMN, type Row } from '../sql.js';
@@ -49,11 +48,11 @@ type Runner = Pick<QueryRunner, 'connect' | 'isTransactionActive' | 'manager'> &
 /** Begins transactions on the app's own TypeORM DataSource (0.3 or 1.x). */
 export class DataSourceTransactions implements TransactionSource {
   readonly option = 'dataSource';
-  readonly #logger = loggerOf('RatchetTransaction');
 
   /** @param guardMs - If a statement of Ratchet gets no reply within this time, the connection is closed. */
   constructor(
     private readonly dataSource: DataSource,
+    private readonly logger: EngineLogger,
     private readonly guardMs = STATEMENT_GUARD_MS,
   ) {}
 
@@ -86,7 +85,7 @@ export class DataSourceTransactions implements TransactionSource {
         return undefined;
       }
       await guard(runner.startTransaction(isolation));
-      return new DataSourceTransaction(runner as unknown as Runner, owner, this.guardMs, this.#logger);
+      return new DataSourceTransaction(runner as unknown as Runner, owner, this.guardMs, this.logger);
     } catch (error) {
       await discardRunner(runner, error);
       throw error instanceof UnsupportedLibraryError ? error : toStoreError(error);
@@ -155,7 +154,7 @@ class DataSourceTransaction implements BegunTransaction {
     private readonly runner: Runner,
     private readonly owner: string,
     private readonly guardMs: number,
-    private readonly logger: LineLogger,
+    private readonly logger: EngineLogger,
   ) {
     this.handle = this.manager = runner.manager;
     this.#whenEnding = new Promise((resolve) => (this.#notifyEnding = resolve));
@@ -214,10 +213,7 @@ class DataSourceTransaction implements BegunTransaction {
         return { inDoubt: error };
       }
       if (!this.#is('committed')) throw error;
-      this.logger.warn(
-        `${this.owner}: A TypeORM subscriber failed after the commit. The transaction is still committed. ` +
-          `The cause: ${redactedMessage(error)}`,
-      );
+      this.logger.warn('SUBSCRIBER_FAILED', { handler: this.owner, error });
     }
     // If a TypeORM entity subscriber left a nested transaction open, TypeORM has committed only that nested
     // transaction.
@@ -252,10 +248,7 @@ class DataSourceTransaction implements BegunTransaction {
       if (!committed && runner.isTransactionActive) await this.#rollBack();
       await this.#own.release();
     } catch (error) {
-      this.logger.warn(
-        `${this.owner}: The handler's transaction could not be rolled back, so Ratchet closes its connection. ` +
-          `The cause: ${redactedMessage(error)}`,
-      );
+      this.logger.warn('ROLLBACK_FAILED', { handler: this.owner, error });
       await this.#discardConnection(error);
     } finally {
       this.#state = 'gone';

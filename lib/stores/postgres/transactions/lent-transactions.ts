@@ -15,7 +15,7 @@ import {
   TransactionOverError,
 } from '../../../errors/execution-errors.js';
 import { withFullStop } from '../../../errors/wording.js';
-import { type LineLogger, loggerOf } from '../../../support/logging/line-logger.js';
+import type { EngineLogger } from '../../../support/logging/engine-logger.js';
 import { redactedMessage } from '../../../support/logging/redact-error.js';
 import type { CommitEnd } from '../../../store/transactions/transactions.js';
 import type { JobStore } from '../../../store/job-store.js';
@@ -26,7 +26,6 @@ import { isRefusal, readOnlyFault, toConnectError, toStoreError } from '../conne
 import { driverErrorOf, sendThrough } from '../connections/client-statements.js';
 import { CANCEL_AFTER_MS, ROLLBACK_MS } from './data-source-transactions.js';
 import { STATEMENT_GUARD_MS } from '../connections/driver.js';
-import { ReadOnlyConnections } from '../connections/read-only-connections.js';
 import type { BegunTransaction, SourceRequest, TransactionSource } from './sql-app-transactions.js';
 
 const CONNECT_MS = 10_000;
@@ -52,13 +51,12 @@ export interface LentTransactionsParts {
   readonly store: Pick<JobStore, 'reachedBy'>;
   /** Called when a transaction has ended, because the app's client may not report the end itself. */
   readonly onEnd: () => void;
+  readonly logger: EngineLogger;
 }
 
 export class LentTransactions implements TransactionSource {
   readonly option = 'handlerTransactions';
   readonly #borrowers = new Set<{ readonly sinceMs: number }>();
-  readonly #logger = loggerOf('RatchetTransaction');
-  readonly #readOnly = new ReadOnlyConnections();
   /** The process ids of the read-only sessions that were discarded since a transaction last began successfully. */
   readonly #discardedPids = new Set<unknown>();
   #reaches = false;
@@ -83,7 +81,7 @@ export class LentTransactions implements TransactionSource {
     this.#borrowers.add(borrower);
     const loan = await borrow(this.parts.source, isolation).finally(() => this.#borrowers.delete(borrower));
     try {
-      const transaction = new LentTransaction(this.parts, loan, owner, isClaimHeld, this.#logger);
+      const transaction = new LentTransaction(this.parts, loan, owner, isClaimHeld);
       const backend = await transaction.findBackend();
       if (backend?.['readonly'] === 'on') {
         await this.#discard(transaction, backend['pid']);
@@ -105,7 +103,8 @@ export class LentTransactions implements TransactionSource {
    * returns the same session again.
    */
   async #discard(transaction: LentTransaction, pid: unknown): Promise<void> {
-    if (this.#discardedPids.has(pid)) this.#readOnly.warnCannotDiscard('client in handlerTransactions');
+    if (this.#discardedPids.has(pid))
+      this.parts.logger.warn('CONNECTION_READ_ONLY', { client: 'client in handlerTransactions' });
     if (this.#discardedPids.size > this.poolSize) this.#discardedPids.clear();
     this.#discardedPids.add(pid);
     await transaction.discard();
@@ -191,7 +190,6 @@ class LentTransaction implements BegunTransaction {
     private readonly loan: Loan,
     private readonly owner: string,
     private readonly isClaimHeld: () => Promise<boolean>,
-    private readonly logger: LineLogger,
   ) {
     const own = clientOf(loan.handle)?.open(loan.handle);
     if (!own) {
@@ -199,6 +197,7 @@ class LentTransaction implements BegunTransaction {
         'has a client that did not begin a transaction. Turn on transactions in the settings of that client.';
       throw new InvalidOptionError([{ option: 'handlerTransactions', problem }]);
     }
+    if (own.hasEscapingQueries) parts.logger.warn('PRISMA_EXTENSION_ESCAPES');
     this.#own = own;
     const requireOpen = (statement: unknown): void => {
       if (!this.#isOpen) throw this.#reason ?? new TransactionOverError(owner, statement);
@@ -289,10 +288,7 @@ class LentTransaction implements BegunTransaction {
     // run.
     while (!(await within(realTime, CANCEL_AFTER_MS, this.loan.ended))) {
       if (realTime.monotonicMs() > deadlineMs) {
-        this.logger.warn(
-          `${this.owner}: The handler's transaction has not ended within ${ROLLBACK_MS} ms. ` +
-            `It keeps its connection and its locks until it ends. The cause: ${cause}`,
-        );
+        this.parts.logger.warn('ROLLBACK_SLOW', { handler: this.owner, ms: ROLLBACK_MS, cause });
         return;
       }
       const cancel = this.parts.outsideClient

@@ -49,7 +49,7 @@ export class PostgresCoordinator extends BroadcastCoordinator {
     this.#options = options;
     session.wakeupOf = this.#wakeupOf;
     this.#channel = channelOf(session.schemaName);
-    this.#health = new ConnectionHealth(options.onHealth);
+    this.#health = new ConnectionHealth(this.transportLog, options.onHealth);
     this.#connection = new ListenConnection({
       config: session.engineConfig,
       applicationName: `ratchet/${options.nodeId}`,

@@ -3,6 +3,7 @@ import { pgTransaction } from '../../../../lib/stores/postgres/clients/pg.js';
 import { CommitWatch } from '../../../../lib/stores/postgres/transactions/commit-watch.js';
 import { type EndedTransaction } from '../../../../lib/store/job-store.js';
 import { admin } from '../../../support/database.js';
+import { testLogger } from '../../../support/test-logger.js';
 import { FakeClock, settled } from '../../../support/fake-clock.js';
 
 describe('CommitWatch', () => {
@@ -29,7 +30,7 @@ describe('CommitWatch', () => {
       asked.push(`${clock.monotonicMs()}: ${ids.join()}`);
       return answer();
     };
-    watch = new CommitWatch({ transactionEnds }, { log: warn, warn, error: warn }, clock);
+    watch = new CommitWatch({ transactionEnds }, testLogger({ log: warn, warn, error: warn }), clock);
   });
 
   it('polls all transactions in one query, first after 50 ms and then at growing intervals', async () => {

@@ -1,6 +1,7 @@
 import { describe, expect, it } from '@jest/globals';
 import { LaneWaits } from '../../../../lib/client/results/lane-waits.js';
 import { laneOf } from '../../../support/engine-node.js';
+import { testLogger } from '../../../support/test-logger.js';
 
 class Subject {
   readonly lines: string[] = [];
@@ -14,7 +15,11 @@ class Subject {
         void this.lines.push(`${level}: ${message}`);
     const logger = { log: say('log'), warn: say('warn'), error: say('error'), debug: say('debug') };
     const lanes = new Map([['pages', laneOf({ concurrency: 3, reserved })]]);
-    this.waits = new LaneWaits({ concurrency: 3, lanes }, { monotonicMs: () => this.nowMs }, logger);
+    this.waits = new LaneWaits(
+      { concurrency: 3, lanes },
+      { monotonicMs: () => this.nowMs },
+      testLogger(logger),
+    );
   }
 
   book(): (() => void) | undefined {

@@ -1,0 +1,106 @@
+/**
+ * The warnings about the code of handlers and steps. Each states a fact, unless it is the only sign of a silent loss.
+ * Correct code must not get a warning. warning.ts explains the format.
+ */
+
+export const HANDLER_WARNINGS = {
+  CALLED_TOO_LATE: `[once for each <jobName> and <call>] <call> has no effect, because it was called after <when>. Await
+    everything that the handler starts.`,
+  PROMISES_NOT_AWAITED: `[once for each <jobName>] The handler returned an array of promises, which Ratchet does not
+    await. So the job succeeds even if that work fails or never runs. Wrap the array in Promise.all().`,
+  FUNCTION_RETURNED: `[once for each <function>] <subject> returned a function, which Ratchet does not call. If that
+    function does the work, call it yourself.`,
+  OBSERVABLE_STILL_OPEN: `<subject> returned an Observable that is still open after <seconds> s. The job waits until the
+    Observable completes. If it never completes, end it with take(1) or timeout().`,
+  OBSERVABLE_TEARDOWN_FAILED: '<subject> returned an Observable whose teardown failed. <headline>',
+  RESULT_NOT_STORED: "The job's result is not stored, because it is <error>.",
+  PROGRESS_NOT_STORED: `[once for each <jobName>] The value given to ctx.progress is not stored, because it is
+    <error>.`,
+  CLEANUP_SLOW: `A function given to ctx.defer was still running after <seconds> s. The job continues without waiting
+    for it.`,
+  TIMEOUT_NEAR: '<handler> has used <usedMs> ms of its timeout of <timeoutMs> ms.',
+  PERMITS_EXPIRED: `<handler> is still running at the end of permitGrace, <graceMs> ms after its timeout or cancel. Its
+    permits are released, so the next job under the same limits may run at the same time. Make the handler stop when
+    ctx.signal is aborted, or raise permitGrace.`,
+  RETRY_POLICY_FAILED: 'The RetryPolicy <problem>. The default policy is used instead. <headline?>',
+  FAILED_PAYLOAD_UNDECODED: `The payload of the failed job <id> could not be decoded, so the failure handler receives it
+    as it was stored. The error was: <error>`,
+  SECOND_TRANSACTION: `[once for each <jobName>] Job "<jobName>" has started a second transaction inside a transactional
+    handler or step. That transaction commits by itself, so a retry repeats its writes. Use the session that Ratchet
+    passes as transaction instead.`,
+  SUBSCRIBER_FAILED: `<handler>: A TypeORM subscriber failed after the commit. The transaction is still committed. The
+    cause: <error>`,
+
+  ENHANCER_SKIPPED: `[once for each <handler> and <decorator>] <handler> has <decorator>, but its jobs run without
+    <option>. Set the module option enhancers: { <option>: true }, or remove the decorator.`,
+  GUARD_NEEDS_REQUEST: `[once for each <handler>] A guard of <handler> asked for the HTTP request and rejected the job.
+    A job has no request, so its retries will probably fail too. Return true from the guard when context.getType() ===
+    'ratchet'.`,
+  INTERCEPTOR_HID_OUTCOME: `[once for each <handler>] An interceptor skipped <handler> or hid its error, so the job
+    counts as succeeded and is not retried. Return next.handle() unchanged when context.getType() === 'ratchet'. If the
+    interceptor is meant for jobs, a check of context.getType() turns this warning off.`,
+
+  CHUNK_WITHOUT_RETRIES: `[once for each <handler>] <handler> runs this job alone, because the job has no retries, and
+    chunk.split runs a last attempt alone. To run such jobs in chunks, allow a retry or remove split.`,
+  CHUNK_RESULTS_UNMATCHED: `[once for each <handler>] <handler> returned <what> for a chunk of <count#job>, so the jobs
+    succeed without a result. Return an array with one result for each item, or return nothing.`,
+  CHUNK_REJECTIONS_IGNORED: `[once for each <handler>] <handler> returned the results of Promise.allSettled with
+    <count#rejected promise>. A returned value never fails a job, so those jobs are recorded as succeeded and are not
+    retried. Call fail() on each item that was rejected, as in save(item.payload).catch(item.fail).`,
+  CHUNK_FAILED: `<handler> failed for a whole chunk of <count> jobs, and the jobs that are not retried fail permanently.
+    One bad job may be the cause. <fix>`,
+
+  HOLD_NOT_A_DURATION: `<call> received <shown>, which is not a duration or date. The limit is held for the job's
+    backoff instead, which is <forMs> ms.`,
+  HOLD_TOO_LONG: `<call> received <shown>, which is too long. The limit is held for one day instead. For a longer hold,
+    of up to a year, pass a number of milliseconds. To end the hold sooner, run the command resume-limit for
+    <limit:value> <withKey?>. If this job was snoozed, also use run-now on the job.`,
+  HOLD_WITHOUT_KEY: `<call> holds all jobs of the limit, because this job has no key for that limit. To hold only one
+    key, <fix>. To hold all jobs, use scope 'all'.`,
+  TRIALS_WITHOUT_STEP: `<count> trials of job <jobName:value> have succeeded or snoozed without running a step, so their
+    circuit breaker stays half-open and starts one job at a time. If the handler calls the service outside a step, move
+    that call into ctx.step. To poll the service, use a loop of steps and ctx.sleep instead of ctx.snooze. To close the
+    breaker yourself, resume the limit.`,
+  BREAKER_CLOSED_EARLY: `The step <step:value> of job <jobName:value> has closed a circuit breaker, but <failure> failed
+    right afterwards. On this node, a step of <jobName:value> no longer closes a breaker, unless a failure shows that
+    the step calls the service. To avoid this, give the breaker to a child job that only calls the service.`,
+
+  STEP_NOT_AWAITED: `[once for each <jobName>] The handler returned without awaiting <call>, so the job can succeed
+    although that work is not done. Await every step and wait, and use for…of or Promise.all instead of forEach. If the
+    call is in a branch that lost a race, no change is needed.`,
+  WORK_OUTSIDE_STEP: `[once for each <jobName>] The handler <what> after the job had already stopped at a wait or a long
+    retry, because the handler was still awaiting async work outside any step. That code runs again only when the job
+    continues. Move the async work into a step. A wait that lost a Promise.race stays open, and can also cause this
+    warning.`,
+  EARLIER_WAIT_OPEN: `[once for each <jobName>] The wait "<earlier>" is still open, so it will receive the next signal
+    "<signal>" instead of the wait "<name>". A wait that loses a Promise.race stays open. Instead of Promise.race, use
+    ctx.waitForAny or the timeout option of ctx.waitForSignal.`,
+  STEP_RESULT_CHANGED: `[once for each <step> and <problem>] The result of step "<name>" was changed when it was
+    recorded: <path> <problem>`,
+  STEPS_REORDERED: `The handler did not call its steps in the recorded order, so this replay returns their results in
+    the order of the calls. This is expected after a deploy that reorders steps. Otherwise the handler probably does
+    slow work between two steps. Move that work into a step.`,
+  STEPS_MANY: 'This job has <count> steps, and every replay has to read all of them. <fix>',
+  STEPS_LARGE: `[once for each <jobName>] The steps of this job have recorded more than <size>, and every replay has to
+    read all of it. Store large results elsewhere, and return their ids from the steps. To enforce a limit, set
+    limits.stepBytes.`,
+  REPLAY_ENQUEUED_CHILD: `[once for each <jobName>] A replay has enqueued the job "<child>", which may be a duplicate,
+    because no recorded call of ctx.enqueue has the same payload and keys. Those may contain a time or a random value,
+    or the first call has failed, or the job has started over or was started by older code. Move the call into
+    ctx.step.`,
+  REPLAY_REPEATS_CALL: `[once for each <jobName> and <method>] The handler calls scheduler.<method> outside any step, so
+    every replay repeats the call. Move the call into ctx.step.`,
+  BATCH_PAYLOADS_DIFFER: `[once for each <jobName>] <label> continues an interrupted batch, but its payload at index
+    <index> differs from the one that was already enqueued. So some payloads may run twice, and others never. Supply the
+    same payloads in the same order in every execution: give the query an ORDER BY, or read the list in a step.`,
+  STEP_RERUN_AFTER_WAIT: `[once for each <jobName>] Step "<step>" runs again after a wait, because the transaction
+    around it was rolled back and the handler caught the error. Put the transaction and its catch block inside one
+    step.`,
+  STEPS_IN_FOREIGN_TRANSACTION: `[once for each <jobName>] The steps of this job run inside a transaction on another
+    database, so Ratchet cannot tell whether their writes were committed. After a rollback, a retry skips these steps
+    although their writes are lost. Open the transactions inside the steps instead.`,
+  UNDO_BESIDE_RUNNING_STEP: `The undo starts although a step of an earlier execution is still running, so that step may
+    take effect after its compensation. Pass the step's signal to the calls that the step makes.`,
+  UNDO_TIMED_OUT: `The job has timed out while its steps were being undone, so some compensations may not have run. If
+    the job goes to the dead letter, redrive it to finish the undo.`,
+} as const;
