@@ -2716,12 +2716,24 @@ returns table(turn text) language sql stable as $ratchet$
      order by k.job_id) k
 $ratchet$;
 
--- Inserts one job. Returns one of these strings:
+-- Inserts one job, and decides about its keys as store/rules/keys.ts does. Returns one of these strings:
 --   created <id of the transaction or savepoint, as in xmin> [<id of the replaced job> [limited, if that job had limits]]
---   existing <id of the job that has the key>
---   repeated <id of the job that has the idempotency key> <its status, or nothing> <the key's job name>, only with key_check
+--   existing <id of the job that has the key> [<milliseconds until it is due, after a merge> [<its status>]]
+--   repeated <id of the job that has the idempotency key> <its status, or nothing> <the key's job name>
 --   held <id of the job that has the business key> <whether that job is running>
--- In the rare cases that this function leaves to its caller, such as a disabled priority or another tenant's key, it writes nothing and returns null.
+--   locked, as from merge_job
+--   rejected fenced | disabled | contended | missing (the tenant) | idempotencyKey or businessKey (is another tenant's)
+--   rejected name <id of the job that has the idempotency key> <the key's job name>
+-- A rejected job leaves nothing behind. It raises no error, because an error would abort the caller's transaction.
+-- Besides the job, "given" can have these flags:
+--   explains   Nodes of 0.2.0 and 0.3.0 and mark_and_insert_job lack this flag. They get null instead of "rejected", and
+--              "repeated" only with key_check. With the flag, the id after "created" may be 0.
+--   key_check  Asks for the status. With is_strict, an idempotency key of another job name is rejected.
+--   is_check   Stops before the job is written, and returns "accepted".
+--   has_key    The caller has already taken the idempotency key for this job.
+--   is_part    The job is one of insert_jobs, which must be able to undo the call. So no job is replaced, and a debounced
+--              job is only "accepted". The status is left out.
+--   is_sql     The role may only enqueue. So the caller notes the job's key queue, and rolls a rejected job back with an error.
 -- sent_at_ms: when the statement was sent, on the same clock as the field called_us.
 -- is_alone: true if the statement is a transaction of its own.
 -- Sequential scans are off, because a plan that was made for an empty table would otherwise stay in use as the table grows.
@@ -2733,24 +2745,29 @@ create or replace function "ratchet".insert_job(given jsonb, offset_ms float8, s
 returns text language plpgsql set search_path to "ratchet", pg_temp set enable_seqscan to 'off' as $ratchet$
 declare
   new_job job := jsonb_populate_record(null::job, given || '{"status":0}');
-  inserted_at timestamptz := clock_timestamp() + offset_ms * interval '1 millisecond';
+  inserted_at timestamptz := coalesce((given ->> 'now')::timestamptz, clock_timestamp() + offset_ms * interval '1 millisecond');
+  is_disabled boolean := exists (select from lane l where l.name = new_job.lane and new_job.priority = any (l.disabled));
+  own_tenant text;
+  own_key text;
+  has_key boolean;
+  is_replacing boolean;
+  looks_first boolean;
+  twin record;
   replaced job;
   holder_id uuid;
+  holder_name text;
+  holder_tenant text;
   is_running boolean;
   writer xid;
-  holder_name text;
-  holder_status text;
-  holder_tenant text;
-  own_tenant text;
+  reply text;
 begin
-  if exists (select from lane l where l.name = new_job.lane and new_job.priority = any (l.disabled)) then return null; end if;
   new_job.scheduled_at := coalesce((given ->> 'run_at')::timestamptz,
                                    inserted_at + coalesce((given ->> 'delay_ms')::float8, 0) * interval '1 millisecond');
   new_job.created_at := least(inserted_at, case when is_alone then now() else statement_timestamp() end
                                 + (offset_ms - sent_at_ms + (given ->> 'called_us')::float8 / 1000) * interval '1 millisecond');
   -- Most jobs need nothing but the insert. Each expression that is skipped saves time, because PL/pgSQL sets up its
   -- expressions again in each transaction.
-  if not given ?| '{parent_seq,key,business_key,line,large}' then
+  if not (is_disabled or given ?| '{parent_seq,key,business_key,line,large,is_check,is_sql}') then
     insert into job (id, name, version, lane, priority, status, scheduled_at, created_at, payload, max_retries, backoff,
       timeout_ms, business_key, idempotency_key, tags, metadata, parent_id, trace, line, line_order, turns, rate_turns, limit_key)
     values (new_job.id, new_job.name, new_job.version, new_job.lane, new_job.priority, new_job.status, new_job.scheduled_at, new_job.created_at, new_job.payload, new_job.max_retries, new_job.backoff,
@@ -2758,92 +2775,309 @@ begin
     return 'created ' || writer::text;
   end if;
 
-  if given ? 'parent_seq' then
-    perform require_generation((given ->> 'generation')::bigint);
-    perform from job j
-      where j.id = new_job.parent_id and j.claim_seq = (given ->> 'parent_seq')::bigint and j.status is not distinct from 1;
-    if not found then return null; end if;
-  end if;
-  if is_alone and given ?| '{key,business_key}' then perform set_config('lock_timeout', '2s', true); end if;
-  if given ? 'is_scope_unknown' and has_tenant_keys(new_job.name) is not null then return null; end if;
   own_tenant := new_job.metadata #>> '{ratchet:extras,tenant}';
-  if own_tenant is not null and new_job.business_key is not null then
-    if exists (select from job j where j.business_key = twin_key(new_job.business_key, own_tenant)) then return null; end if;
-  elsif own_tenant is null and given ?| '{key,business_key}' then
-    if is_held_in_scope(new_job.name, given ->> 'key', new_job.business_key, inserted_at) then return null; end if;
+  own_key := coalesce(given ->> 'key', given ->> 'receipt');
+  has_key := own_key is not null and given ? 'has_key';
+  -- This block returns if the job is created or repeats an idempotency key. Otherwise it sets "reply".
+  <<decision>>
+  begin
+    if given ? 'parent_seq' then
+      perform require_generation((given ->> 'generation')::bigint);
+      perform from job j
+        where j.id = new_job.parent_id and j.claim_seq = (given ->> 'parent_seq')::bigint and j.status is not distinct from 1;
+      if not found then reply := 'rejected fenced'; exit decision; end if;
+    end if;
+    if given ?| '{key,business_key,is_scope_unknown}' then
+      new_job.idempotency_key := given ->> 'key';
+      if is_alone then perform set_config('lock_timeout', '2s', true); end if;
+      if own_tenant is null and (given ? 'is_scope_unknown' and has_tenant_keys(new_job.name) is not null
+                                 or is_held_in_scope(new_job.name, new_job.idempotency_key, new_job.business_key, inserted_at)) then
+        reply := 'rejected missing';
+        exit decision;
+      end if;
+    end if;
+
+    if own_key is not null and not has_key then
+      select k.id, coalesce(k.name, new_job.name), k.tenant, k.id is null into holder_id, holder_name, holder_tenant, has_key
+        from take_key(own_key, new_job.id, new_job.name, case when given ? 'key' then own_tenant end,
+                      inserted_at + (given ->> 'key_ms')::float8 * interval '1 millisecond', offset_ms, given ->> 'tenant_field') k;
+      if not has_key then
+        reply := case when holder_tenant <> own_tenant then 'rejected idempotencyKey'
+                      when holder_name <> new_job.name and given ? 'is_strict' then format('rejected name %s %s', holder_id, holder_name) end;
+        exit decision when reply is not null;
+        if not given ?| '{explains,key_check}' then return 'existing ' || holder_id::text; end if;
+        return format('repeated %s %s %s', holder_id,
+          case when given ? 'key_check' and not given ? 'is_part' then job_statuses(array[holder_id], inserted_at) ->> holder_id::text end, holder_name);
+      end if;
+    end if;
+
+    if given ?| '{line,large}' then
+      if given ? 'line' then new_job.status := 3; end if;
+      if given ? 'large' then new_job.payload := null; end if;
+    end if;
+    if new_job.business_key is null then
+      if is_disabled then reply := 'rejected disabled'; exit decision; end if;
+      if given ?| '{is_check,debounce}' then
+        if given ?| '{is_check,is_part}' then return 'accepted'; end if;
+        reply := merge_job(given, offset_ms);
+        holder_id := nullif(split_part(reply, ' ', 2), '');
+        exit decision when reply is not null;
+      end if;
+      insert into job (id, name, version, lane, priority, status, scheduled_at, created_at, payload, max_retries, backoff,
+        timeout_ms, business_key, idempotency_key, tags, metadata, parent_id, trace, line, line_order, turns, rate_turns, limit_key)
+      values (new_job.id, new_job.name, new_job.version, new_job.lane, new_job.priority, new_job.status, new_job.scheduled_at, new_job.created_at, new_job.payload, new_job.max_retries, new_job.backoff,
+        new_job.timeout_ms, new_job.business_key, new_job.idempotency_key, new_job.tags, new_job.metadata, new_job.parent_id, new_job.trace, new_job.line, new_job.line_order, new_job.turns, new_job.rate_turns, new_job.limit_key);
+    else
+      -- A stricter transaction may see a holder that has ended, so the insert comes first where that is possible. But no
+      -- index rejects a twin without a tenant.
+      is_replacing := given @> '{"on_conflict":"replace"}' and not given ? 'is_part';
+      looks_first := is_replacing or is_disabled or given ? 'is_part';
+      if own_tenant is not null and not looks_first then
+        looks_first := exists (select from job j where j.business_key = twin_key(new_job.business_key, own_tenant));
+      end if;
+      -- A further attempt is needed only if other transactions take and free the key between two statements. The number
+      -- is high, because the error of SQL's "enqueue" would also fail the write that has called it.
+      for attempt in 1 .. 100 loop
+        if looks_first or attempt > 1 then
+          select j.id, j.status = 1 or j.undo is not null,
+                 case when own_tenant is not null or has_key then coalesce((job_owner(j.id)).tenant, context_tenant(j.id, given ->> 'tenant_field')) end
+            into holder_id, is_running, holder_tenant from job j where j.business_key = new_job.business_key;
+          if own_tenant is not null then
+            select j.id, j.status = 1 or j.undo is not null as is_running, o.tenant into twin from job j, job_owner(j.id) o
+             where j.business_key = twin_key(new_job.business_key, own_tenant) and o.name = new_job.name
+               and (coalesce(o.tenant, context_tenant(j.id, given ->> 'tenant_field')) <> own_tenant) is not true;
+            -- If the tenant holds both forms of the key, replacing one job would not free the key.
+            is_running := case when holder_id is null then twin.is_running
+                               else is_running or twin.tenant is not null and given @> '{"on_conflict":"replace"}' end;
+            holder_id := coalesce(holder_id, twin.id);
+          end if;
+          reply := case when holder_id is null then case when is_disabled then 'rejected disabled' end
+                        when holder_tenant <> own_tenant then 'rejected businessKey'
+                        when given ->> 'on_conflict' = 'return' then 'existing ' || holder_id::text
+                        when is_running or not is_replacing then 'held ' || holder_id::text || ' ' || is_running::text
+                        when is_disabled then 'rejected disabled' end;
+          exit decision when reply is not null;
+          if holder_id is not null then
+            delete from job j where j.id = holder_id and j.status <> 1 and j.undo is null returning j.* into replaced;
+            continue when not found;
+            insert into job_history (id, name, version, lane, priority, scheduled_at, created_at, payload, max_retries, business_key, tags, metadata,
+              parent_id, claim_seq, executions, failures, crashes, progress, outcome, ended_at, error)
+            values (replaced.id, replaced.name, replaced.version, replaced.lane, replaced.priority, replaced.scheduled_at, replaced.created_at, replaced.payload, replaced.max_retries, replaced.business_key, replaced.tags, replaced.metadata,
+              replaced.parent_id, replaced.claim_seq, replaced.executions, replaced.failures, replaced.crashes, replaced.progress, 'canceled', inserted_at, 'superseded by ' || new_job.id::text);
+          end if;
+        end if;
+        insert into job (id, name, version, lane, priority, status, scheduled_at, created_at, payload, max_retries, backoff,
+          timeout_ms, business_key, idempotency_key, tags, metadata, parent_id, trace, line, line_order, turns, rate_turns, limit_key)
+        values (new_job.id, new_job.name, new_job.version, new_job.lane, new_job.priority, new_job.status, new_job.scheduled_at, new_job.created_at, new_job.payload, new_job.max_retries, new_job.backoff,
+          new_job.timeout_ms, new_job.business_key, new_job.idempotency_key, new_job.tags, new_job.metadata, new_job.parent_id, new_job.trace, new_job.line, new_job.line_order, new_job.turns, new_job.rate_turns, new_job.limit_key) on conflict do nothing;
+        exit when found;
+        -- The lock on a twin does not keep another transaction from taking the key itself. Only a rollback restores the twin.
+        if replaced.id is not null then
+          raise serialization_failure using message = 'ENQUEUE_CONFLICT: Another job took the businessKey at the same time. Run the transaction again.';
+        end if;
+      end loop;
+      if not found then reply := 'rejected contended'; exit decision; end if;
+    end if;
+
+    if given ?| '{line,large}' then
+      if given ? 'line' and not given ? 'is_sql' then insert into line_change (line, name) values (new_job.line, new_job.name); end if;
+      if given ? 'large' then insert into job_payload (job_id, payload) values (new_job.id, given -> 'payload'); end if;
+    end if;
+    -- The inserts do not return xmin, because that needs a privilege which a role that only enqueues lacks.
+    if not given ? 'explains' then select j.xmin into writer from job j where j.id = new_job.id; end if;
+    return concat_ws(' ', 'created', coalesce(writer, '0'), replaced.id, case when replaced.line is not null then 'limited' end);
+  end;
+
+  if starts_with(reply, 'existing') then
+    -- A repeated call with the same idempotency key must return the existing job too.
+    if has_key then update idempotency_key k set job_id = holder_id, tenant = coalesce(k.tenant, holder_tenant) where k.key = own_key; end if;
+    if given ? 'is_part' or not given ? 'key_check' then return reply; end if;
+    return format('existing %s %s %s', holder_id, split_part(reply, ' ', 3), job_statuses(array[holder_id], inserted_at) ->> holder_id::text);
+  end if;
+  if has_key and not given ? 'is_sql' then delete from idempotency_key k where k.key = own_key; end if;
+  return case when given ? 'explains' or starts_with(reply, 'held') then reply end;
+end
+$ratchet$;
+
+-- Inserts several jobs with keys, either all of them or none. Returns {"replies": [...], "statuses": {...}}, with a reply
+-- of insert_job for each job. One statement inserts the jobs whose keys are free, and insert_job decides about the others.
+--
+-- Locks are taken in one order, which nodes of 0.2.0 and 0.3.0 keep too: idempotency keys, the jobs to replace, business
+-- keys and debounce keys, each sorted by key. The function undoes a rejected call itself, because an exception block
+-- would add a subtransaction to the caller's transaction. So what cannot be undone comes last: cancels and merges.
+create or replace function "ratchet".insert_jobs(given json, offset_ms float8, sent_at_ms float8)
+returns json language plpgsql set search_path to "ratchet", pg_temp set enable_seqscan to 'off' set jit to 'off' as $ratchet$
+declare
+  items constant jsonb[] := array(select i::jsonb from json_array_elements(given) i);
+  inserted_at timestamptz := clock_timestamp() + offset_ms * interval '1 millisecond';
+  uses record;
+  has_own_twins boolean := false;
+  is_usual boolean;
+  -- These objects have job ids as their keys, because a search in an array would make the cost quadratic. They hold all jobs
+  -- of the call, those that got their idempotency key, those of the bulk insert, and the replies that are known early.
+  own_ids jsonb;
+  with_key jsonb;
+  in_bulk jsonb;
+  answered jsonb;
+  replaced_ids uuid[];
+  asked_ids uuid[];
+  replaced text;
+  holder_id uuid;
+  merged text;
+  part record;
+  place integer;
+  reply text;
+  replies text[];
+begin
+  select bool_or(i ? 'key' and i #> '{metadata,ratchet:extras}' ? 'tenant') as tenant_keys, bool_or(i ?| '{key,receipt}') as keys,
+         bool_or(i ? 'business_key' and i #> '{metadata,ratchet:extras}' ? 'tenant') as twins, bool_or(i @> '{"on_conflict":"replace"}') as replaces,
+         bool_or(i ? 'line') as limits, bool_or(i ? 'large') as large, bool_or(i ? 'debounce') as debounce, bool_or(i ? 'key_check') as statuses
+    into uses from unnest(items) i;
+
+  -- The bulk insert sees only the conflicts that an index reports. If there may be any other, insert_job gets all jobs.
+  -- One check answers for all jobs that have the same lane, priority, parent and scope.
+  is_usual := not exists (
+    select from (select distinct on (i -> 'name', i -> 'lane', i -> 'priority', i -> 'parent_id', i -> 'parent_seq', i -> 'is_scope_unknown',
+                                     i #> '{metadata,ratchet:extras}' ? 'tenant') i from unnest(items) i offset 0) k
+     where insert_job(k.i - '{key,receipt,business_key}'::text[] || '{"is_check":true}', offset_ms, sent_at_ms, false) <> 'accepted'
+  ) and not exists (
+    select from unnest(items) i where i ?| '{key,business_key}' and i #>> '{metadata,ratchet:extras,tenant}' is null
+       and is_held_in_scope(i ->> 'name', i ->> 'key', i ->> 'business_key', inserted_at));
+
+  if uses.tenant_keys or uses.replaces then own_ids := (select jsonb_object_agg(i ->> 'id', true) from unnest(items) i); end if;
+  if uses.tenant_keys then
+    -- A bare key comes before its twin, as in take_key. A stored owner is reported at once, because a later job of this
+    -- call may take a key that only its twin has answered.
+    select jsonb_object_agg(s.i ->> 'id', true) filter (where owner.id is null),
+           jsonb_object_agg(s.i ->> 'id', insert_job(s.i || '{"is_part":true}', offset_ms, sent_at_ms, false)) filter (where not own_ids ? owner.id::text)
+      into with_key, answered
+      from (select i, k.key from unnest(items) with ordinality u (i, n), coalesce(i ->> 'key', i ->> 'receipt') k (key) where k.key is not null
+             order by regexp_replace(k.key, E'^\x1ftenant\x1f[^\x1f]*\x1f', ''), length(k.key), k.key, n offset 0) s,
+           take_key(s.key, (s.i ->> 'id')::uuid, s.i ->> 'name', case when s.i ? 'key' then s.i #>> '{metadata,ratchet:extras,tenant}' end,
+                    inserted_at + (s.i ->> 'key_ms')::float8 * interval '1 millisecond', offset_ms, s.i ->> 'tenant_field') owner;
+  elsif uses.keys then
+    with taken as (
+      insert into idempotency_key as k (key, job_id, expires_at, name, named_until)
+      select distinct on (e.key) e.key, (i ->> 'id')::uuid, e.at, i ->> 'name', e.at from unnest(items) with ordinality u (i, n),
+             lateral (select coalesce(i ->> 'key', i ->> 'receipt'), inserted_at + (i ->> 'key_ms')::float8 * interval '1 millisecond') e (key, at)
+       where e.key is not null order by e.key, n
+          on conflict (key) do update set job_id = excluded.job_id, expires_at = excluded.expires_at, name = excluded.name, named_until = excluded.named_until, tenant = null
+       where k.expires_at <= clock_timestamp() + offset_ms * interval '1 millisecond'
+      returning k.job_id)
+    select jsonb_object_agg(t.job_id, true) into with_key from taken t;
+  end if;
+  with_key := coalesce(with_key, '{}');
+
+  -- The lock keeps a job from starting before it is replaced. Another tenant's job must not be locked.
+  if uses.replaces then
+    perform from (select i from unnest(items) i where i @> '{"on_conflict":"replace"}' and (with_key ? (i ->> 'id') or not i ? 'key') order by i ->> 'business_key' offset 0) s,
+      lateral (select from job j where j.business_key = s.i ->> 'business_key' and j.status <> 1
+                  and (j.metadata #>> '{ratchet:extras,tenant}' <> s.i #>> '{metadata,ratchet:extras,tenant}') is not true for update) l;
   end if;
 
-  if given ? 'key' then
-    new_job.idempotency_key := given ->> 'key';
-    select k.id, coalesce(k.name, new_job.name), k.tenant into holder_id, holder_name, holder_tenant
-      from take_key(new_job.idempotency_key, new_job.id, new_job.name, own_tenant, inserted_at + (given ->> 'key_ms')::float8 * interval '1 millisecond', offset_ms, given ->> 'tenant_field') k;
-    if holder_id is not null then
-      if holder_tenant <> own_tenant then return null; end if;
-      if not given ? 'key_check' then return 'existing ' || holder_id::text; end if;
-      -- A role that may only enqueue gets no status, because an error would abort its transaction.
-      if not (has_table_privilege('dead_letter', 'select') and has_table_privilege('job_history', 'select')) then
-        return format('repeated %s  %s', holder_id, holder_name);
-      end if;
-      holder_status := (
-        select case when j.status = 1 then 'running' when j.status = 2 then 'paused'
-                    when j.scheduled_at > inserted_at then case when j.waits then 'waiting' else 'pending' end
-                    when j.status = 3 and not starts_with(j.turns[1], E'#feature\t') then 'waiting' else 'pending' end
-          from job j where j.id = holder_id
-         union all select 'failed' from dead_letter d where d.id = holder_id limit 1);
-      if holder_status is null then
-        -- A cached plan would lock every partition. This plan skips those from before the time in the job's id.
-        execute 'select outcome from job_history where id = $1 and ended_at >= $2' into holder_status using holder_id,
-          least(inserted_at, to_timestamp(('x' || left(replace(holder_id::text, '-', ''), 12))::bit(48)::bigint / 1000)) - interval '1 day';
-      end if;
-      return format('repeated %s %s %s', holder_id, holder_status, holder_name);
-    end if;
+  -- No index rejects a twin without a tenant.
+  if uses.twins then
+    has_own_twins := exists (select twin_key(i ->> 'business_key', i #>> '{metadata,ratchet:extras,tenant}') from unnest(items) i
+                             intersect select i ->> 'business_key' from unnest(items) i where i ? 'business_key');
+    is_usual := is_usual and not has_own_twins and not exists (
+      select from job j where j.business_key = any (array(select twin_key(i ->> 'business_key', i #>> '{metadata,ratchet:extras,tenant}') from unnest(items) i)));
+  end if;
+  -- All jobs get the same time, because ordered jobs start by their time and then by their id.
+  inserted_at := clock_timestamp() + offset_ms * interval '1 millisecond';
+  with created as (
+    insert into job (id, name, version, lane, priority, status, scheduled_at, created_at, payload, max_retries, backoff,
+      timeout_ms, business_key, idempotency_key, tags, metadata, parent_id, trace, line, line_order, turns, rate_turns, limit_key)
+    select j.id, j.name, j.version, j.lane, j.priority, case when j.line is null then 0 else 3 end,
+           coalesce((i ->> 'run_at')::timestamptz, inserted_at + coalesce((i ->> 'delay_ms')::float8, 0) * interval '1 millisecond'),
+           least(inserted_at, statement_timestamp() + (offset_ms - sent_at_ms + (i ->> 'called_us')::float8 / 1000) * interval '1 millisecond'),
+           case when not i ? 'large' then j.payload end, j.max_retries, j.backoff,
+           j.timeout_ms, j.business_key, i ->> 'key', j.tags, j.metadata, j.parent_id, j.trace, j.line, j.line_order, j.turns, j.rate_turns, j.limit_key
+      from unnest(items) with ordinality u (i, n), jsonb_populate_record(null::job, i) j
+     where is_usual and not i ? 'debounce' and (with_key ? (i ->> 'id') or not i ?| '{key,receipt}') order by j.business_key, n
+        on conflict do nothing
+    returning id)
+  select coalesce(jsonb_object_agg(c.id, true), '{}') into in_bulk from created c;
+  replies := array(select case when in_bulk ? (i ->> 'id') then 'created'
+                               when is_usual and i ? 'debounce' and (with_key ? (i ->> 'id') or not i ?| '{key,receipt}') then 'accepted'
+                               else answered ->> (i ->> 'id') end from unnest(items) i);
+
+  -- A job that repeats an idempotency key comes last, when that key leads to its final job.
+  for part in
+    select n, i || jsonb_strip_nulls(jsonb_build_object('now', inserted_at, 'is_part', true, 'has_key', with_key -> (i ->> 'id'))) as item
+      from unnest(items, replies) with ordinality u (i, r, n) where r is null
+     order by i ?| '{key,receipt}' and not with_key ? (i ->> 'id'), case when not has_own_twins then i ->> 'business_key' end, n
+  loop
+    replaced := null;
+    for attempt in 1 .. 100 loop
+      reply := insert_job(part.item, offset_ms, sent_at_ms, false);
+      exit when not (part.item @> '{"on_conflict":"replace"}' and reply like 'held % false') or own_ids ? split_part(reply, ' ', 2);
+      -- Until the call is certain, the holder only gives up its key. It keeps the key behind the id of its successor.
+      update job j set business_key = (part.item ->> 'id') || j.business_key where j.id = split_part(reply, ' ', 2)::uuid and j.status <> 1 and j.undo is null
+      returning j.id, concat_ws(' ', j.id, case when j.line is not null then 'limited' end) into holder_id, replaced;
+      if found then replaced_ids := array_append(replaced_ids, holder_id); end if;
+      -- The reply "held" has freed the idempotency key.
+      part.item := part.item - 'has_key';
+    end loop;
+    replies[part.n] := concat_ws(' ', reply, case when starts_with(reply, 'created') then replaced end);
+  end loop;
+
+  if exists (select from unnest(replies) r where r like 'held%' or r like 'rejected%') then
+    with undone as (select (i ->> 'id')::uuid as id, coalesce(i ->> 'key', i ->> 'receipt') as key, r from unnest(items, replies) u (i, r) where r ~ '^(created|existing|accepted)'),
+    jobs as (delete from job j where j.id = any (array(select id from undone where r like 'created%'))),
+    payloads as (delete from job_payload p where p.job_id = any (array(select id from undone where r like 'created%')))
+    delete from idempotency_key k where k.key = any (array(select key from undone));
+    if replaced_ids is not null then update job j set business_key = substr(j.business_key, 37) where j.id = any (replaced_ids); end if;
+    return json_build_object('replies', replies);
   end if;
 
-  if given ?| '{line,large}' then
-    if given ? 'line' then new_job.status := 3; end if;
-    if given ? 'large' then new_job.payload := null; end if;
+  if uses.limits then
+    insert into line_change (line, name) select distinct (i ->> 'line')::uuid, i ->> 'name' from unnest(items) i where i ? 'line' and in_bulk ? (i ->> 'id');
   end if;
-  if new_job.business_key is null then
-    insert into job (id, name, version, lane, priority, status, scheduled_at, created_at, payload, max_retries, backoff,
-      timeout_ms, business_key, idempotency_key, tags, metadata, parent_id, trace, line, line_order, turns, rate_turns, limit_key)
-    values (new_job.id, new_job.name, new_job.version, new_job.lane, new_job.priority, new_job.status, new_job.scheduled_at, new_job.created_at, new_job.payload, new_job.max_retries, new_job.backoff,
-      new_job.timeout_ms, new_job.business_key, new_job.idempotency_key, new_job.tags, new_job.metadata, new_job.parent_id, new_job.trace, new_job.line, new_job.line_order, new_job.turns, new_job.rate_turns, new_job.limit_key) returning xmin into writer;
-  else
-    if given ->> 'on_conflict' = 'replace' then
-      delete from job j where j.business_key = new_job.business_key and j.status <> 1 and j.undo is null
-         and (coalesce(j.metadata #>> '{ratchet:extras,tenant}', j.metadata #> '{ratchet:extras,context}' ->> (given ->> 'tenant_field')) <> own_tenant) is not true
-      returning j.* into replaced;
-      if found then
-        insert into job_history (id, name, version, lane, priority, scheduled_at, created_at, payload, max_retries, business_key, tags, metadata,
-          parent_id, claim_seq, executions, failures, crashes, progress, outcome, ended_at, error)
-        values (replaced.id, replaced.name, replaced.version, replaced.lane, replaced.priority, replaced.scheduled_at, replaced.created_at, replaced.payload, replaced.max_retries, replaced.business_key, replaced.tags, replaced.metadata,
-          replaced.parent_id, replaced.claim_seq, replaced.executions, replaced.failures, replaced.crashes, replaced.progress, 'canceled', inserted_at, 'superseded by ' || new_job.id::text);
+  if uses.large then
+    insert into job_payload (job_id, payload) select (i ->> 'id')::uuid, i -> 'payload' from unnest(items) i where i ? 'large' and in_bulk ? (i ->> 'id');
+  end if;
+  if replaced_ids is not null then
+    with gone as (delete from job j where j.id = any (replaced_ids) returning j.*)
+    insert into job_history (id, name, version, lane, priority, scheduled_at, created_at, payload, max_retries, business_key, tags, metadata,
+      parent_id, claim_seq, executions, failures, crashes, progress, outcome, ended_at, error)
+    select id, name, version, lane, priority, scheduled_at, created_at, payload, max_retries, substr(business_key, 37), tags, metadata,
+      parent_id, claim_seq, executions, failures, crashes, progress, 'canceled', inserted_at, 'superseded by ' || left(business_key, 36) from gone;
+  end if;
+
+  if uses.debounce then
+    -- The jobs of one debounce key are written once, with the first id and the last payload. Each further merge into one
+    -- row would take longer than the merge before it.
+    for part in
+      select array_agg(n order by n) as places, min(n)::integer as first, max(n)::integer as last
+        from unnest(items, replies) with ordinality u (i, r, n) where r = 'accepted'
+       group by i #>> '{metadata,ratchet:extras,tenant}' collate "C", i #>> '{turns,0}' collate "C"
+       order by i #>> '{metadata,ratchet:extras,tenant}' collate "C", i #>> '{turns,0}' collate "C"
+    loop
+      reply := insert_job(items[part.last] - '{key_check,receipt,parent_seq}'::text[] || jsonb_build_object('id', items[part.first] -> 'id', 'has_key', true),
+                          offset_ms, sent_at_ms, false);
+      -- Only an error can undo the earlier merges. A call in the app's transaction never gets "locked".
+      if reply = 'locked' then
+        raise lock_not_available using message = 'An open transaction holds a debounce key.';
+      elsif starts_with(reply, 'rejected') then
+        raise serialization_failure using message = 'ENQUEUE_CONFLICT: A lane or a scope changed during the call. Run the transaction again.';
       end if;
-    end if;
-    insert into job (id, name, version, lane, priority, status, scheduled_at, created_at, payload, max_retries, backoff,
-      timeout_ms, business_key, idempotency_key, tags, metadata, parent_id, trace, line, line_order, turns, rate_turns, limit_key)
-    values (new_job.id, new_job.name, new_job.version, new_job.lane, new_job.priority, new_job.status, new_job.scheduled_at, new_job.created_at, new_job.payload, new_job.max_retries, new_job.backoff,
-      new_job.timeout_ms, new_job.business_key, new_job.idempotency_key, new_job.tags, new_job.metadata, new_job.parent_id, new_job.trace, new_job.line, new_job.line_order, new_job.turns, new_job.rate_turns, new_job.limit_key) on conflict do nothing
-    returning xmin into writer;
-    if not found then
-      select j.id, j.status = 1 or j.undo is not null, j.metadata #>> '{ratchet:extras,tenant}' into holder_id, is_running, holder_tenant
-        from job j where j.business_key = new_job.business_key and (coalesce(j.metadata #>> '{ratchet:extras,tenant}', j.metadata #> '{ratchet:extras,context}' ->> (given ->> 'tenant_field')) <> own_tenant) is not true;
-      if found and given ->> 'on_conflict' = 'return' then
-        -- A repeated call with the same idempotency key must return the existing job too.
-        if given ? 'key' then update idempotency_key k set job_id = holder_id, tenant = coalesce(own_tenant, holder_tenant) where k.key = new_job.idempotency_key; end if;
-        return 'existing ' || holder_id::text;
-      end if;
-      if given ? 'key' then delete from idempotency_key k where k.key = new_job.idempotency_key; end if;
-      -- The caller must try again if the holder has ended since the insert, or is a new job that can be replaced.
-      if holder_id is null or (given ->> 'on_conflict' = 'replace' and not is_running) then return null; end if;
-      return 'held ' || holder_id::text || ' ' || is_running::text;
-    end if;
+      merged := case when starts_with(reply, 'existing') then reply else concat_ws(' ', 'existing', items[part.first] ->> 'id',
+        least((items[part.last] ->> 'delay_ms')::float8, (items[part.last] ->> 'max_wait_ms')::float8)) end;
+      foreach place in array part.places loop
+        replies[place] := case when place = part.first then reply else merged end;
+        continue when replies[place] <> merged or not items[place] ?| '{key,receipt}';
+        update idempotency_key k set job_id = split_part(merged, ' ', 2)::uuid where k.key = coalesce(items[place] ->> 'key', items[place] ->> 'receipt');
+      end loop;
+    end loop;
+    -- A job that repeats the idempotency key of a merged job gets the id that the key leads to now.
+    replies := array(select case when r like 'repeated%' and with_key ? split_part(r, ' ', 2) then
+      overlay(r placing (select k.job_id::text from idempotency_key k where k.key = i ->> 'key') from 10) else r end from unnest(items, replies) u (i, r));
   end if;
-  if given ?| '{line,large}' then
-    if given ? 'line' then insert into line_change (line, name) values (new_job.line, new_job.name); end if;
-    if given ? 'large' then insert into job_payload (job_id, payload) values (new_job.id, given -> 'payload'); end if;
+
+  if uses.statuses then
+    asked_ids := array(select distinct split_part(r, ' ', 2)::uuid from unnest(items, replies) u (i, r) where i ? 'key_check' and r ~ '^(existing|repeated)');
   end if;
-  return concat_ws(' ', 'created', writer, replaced.id, case when replaced.line is not null then 'limited' end);
+  return json_build_object('replies', replies, 'statuses', case when asked_ids <> '{}' then job_statuses(asked_ids, inserted_at) end);
 end
 $ratchet$;
 
@@ -2904,6 +3138,30 @@ create or replace function "ratchet".job_owner(job_id uuid, out name text, out t
 returns record language plpgsql stable security definer set search_path to "ratchet", pg_temp set enable_seqscan to 'off' as $ratchet$
 begin
   select j.name, j.metadata #>> '{ratchet:extras,tenant}' into name, tenant from job j where j.id = job_id;
+end
+$ratchet$;
+
+-- Returns the statuses that users see for these jobs, by id. A role that may not read ended jobs gets null, because an
+-- error would abort its transaction. Must match liveStatus in query/live-status.ts.
+create or replace function "ratchet".job_statuses(ids uuid[], asked_at timestamptz)
+returns jsonb language plpgsql stable set search_path to "ratchet", pg_temp set enable_seqscan to 'off' set plan_cache_mode to 'force_generic_plan' as $ratchet$
+declare
+  statuses jsonb;
+  job_count bigint;
+begin
+  if not (has_table_privilege('dead_letter', 'select') and has_table_privilege('job_history', 'select')) then return null; end if;
+  select coalesce(jsonb_object_agg(s.id, s.status), '{}'), count(*) into statuses, job_count from (
+    select j.id, case when j.status = 1 then 'running' when j.status = 2 then 'paused'
+                      when j.scheduled_at > asked_at then case when j.waits then 'waiting' else 'pending' end
+                      when j.status = 3 and not starts_with(j.turns[1], E'#feature\t') then 'waiting' else 'pending' end
+      from job j where j.id = any (ids)
+     union all select d.id, 'failed' from dead_letter d where d.id = any (ids)) s (id, status);
+  if job_count < cardinality(ids) then
+    -- A cached plan would lock every partition. This plan skips those from before the time in the oldest id.
+    execute 'select $3 || coalesce(jsonb_object_agg(id, outcome), ''{}'') from job_history where id = any ($1) and ended_at >= $2' into statuses
+      using ids, least(asked_at, (select min(to_timestamp(('x' || left(replace(id::text, '-', ''), 12))::bit(48)::bigint / 1000)) from unnest(ids) id)) - interval '1 day', statuses;
+  end if;
+  return statuses;
 end
 $ratchet$;
 
@@ -3093,7 +3351,7 @@ $ratchet$;
 -- If another transaction holds the key, the function waits up to 2 seconds, and then returns null. A caller that does the
 -- waiting itself says in "waited_ms" how long it has waited. Within those 2 seconds, it gets the result "locked" instead.
 --
--- insert/debounce.ts calls this function, and the rules must match jobs/debounce.ts. The function never waits in
+-- insert_job and older nodes call this function. The rules must match jobs/debounce.ts. The function never waits in
 -- PostgreSQL's lock queue, but polls. So it cannot cause a deadlock or a lock timeout, which would abort the app's
 -- transaction. If the key stays locked, the call becomes a separate job. That is safe, because the jobs of a key run
 -- one after another. One transaction takes at most 50 advisory locks for new keys, because the server's lock table is
@@ -3113,8 +3371,10 @@ begin
   -- The insert that follows reports a disabled priority.
   if exists (select from lane l where l.name = new_job.lane and new_job.priority = any (l.disabled)) then return null; end if;
   loop
+    -- A plan that was made while no job waited would read all waiting jobs for "status = 3". So only job_line can answer these conditions.
     select j.id into last_id from (
-      (select j.* from job j where j.line = new_job.line and j.status = 3 and j.metadata #>> '{ratchet:extras,tenant}' is not distinct from own_tenant
+      (select j.* from job j where j.line = new_job.line and (j.status = 3 or j.status = 2 and j.line_order = 2) and (j.status = 3) is true
+          and j.metadata #>> '{ratchet:extras,tenant}' is not distinct from own_tenant
         order by j.line desc, (case when j.line_order = 0 then j.scheduled_at when j.executions = 0 then greatest(j.scheduled_at, j.created_at) else j.created_at end) desc, j.id desc limit 1)
       union all
       (select j.* from job j where j.line = new_job.line and j.status = 2 and j.metadata #>> '{ratchet:extras,tenant}' is not distinct from own_tenant)
@@ -3122,7 +3382,8 @@ begin
       -- A job with an orderKey waits in this provisional queue until a node has declared where the job belongs.
       (select j.* from job j
         where j.line = left(encode(sha256(convert_to(new_job.name || substr(new_job.turns[1], strpos(new_job.turns[1], E'\t')), 'UTF8')), 'hex'), 32)::uuid
-          and j.status = 3 and right(j.rate_turns[1], 36) = j.id::text and j.metadata #>> '{ratchet:extras,tenant}' is not distinct from own_tenant
+          and (j.status = 3 or j.status = 2 and j.line_order = 2) and (j.status = 3) is true and right(j.rate_turns[1], 36) = j.id::text
+          and j.metadata #>> '{ratchet:extras,tenant}' is not distinct from own_tenant
         order by j.line desc, (case when j.line_order = 0 then j.scheduled_at when j.executions = 0 then greatest(j.scheduled_at, j.created_at) else j.created_at end) desc, j.id desc limit 1)
       order by created_at desc, id desc limit 1
     ) j where j.executions = 0 and j.metadata ->> 'ratchet:schedule' is null
@@ -3133,8 +3394,8 @@ begin
     -- A later job in the twin queue would run its older payload after the merged one.
     if last_id is not null and given ? 'twin_keys' then
       perform from jsonb_array_elements_text(given -> 'twin_keys') k, lateral (
-        select from job t where t.line = left(encode(sha256(convert_to(k, 'UTF8')), 'hex'), 32)::uuid and t.status = 3
-           and (t.metadata #>> '{ratchet:extras,tenant}' = own_tenant and t.created_at >= (select j.created_at from job j where j.id = last_id)) is true limit 1) t;
+        select from job t where t.line = left(encode(sha256(convert_to(k, 'UTF8')), 'hex'), 32)::uuid and (t.status = 3 or t.status = 2 and t.line_order = 2)
+           and (t.status = 3 and t.metadata #>> '{ratchet:extras,tenant}' = own_tenant and t.created_at >= (select j.created_at from job j where j.id = last_id)) is true limit 1) t;
       if found then last_id := null; end if;
     end if;
 
@@ -3810,15 +4071,13 @@ begin
 end
 $ratchet$;
 
--- Does the work of every variant of "enqueue": checks the options, applies the keys, and inserts the job.
+-- Does the work of every variant of "enqueue": checks the options, calls insert_job, and turns a rejection into an error.
 --
 -- No write is inside a block that catches errors, because each call would then use up a subtransaction id. Sequential
 -- scans are off, because a plan that was cached for an empty table would make many calls in one statement quadratic.
 -- - A JSON null counts as an absent option.
 -- - A number is a limit key only if JavaScript prints it without an exponent. Other numbers would give another key
 --   there.
--- - A business key gets 100 attempts. Another attempt is needed only when other transactions take and free the key
---   between two statements. The number is high, because the error would also fail the write that fired a trigger.
 -- - A job that needs a feature is reserved as JobCompleter does it. The function never activates the feature, because
 --   the lock of an activation would be held until the caller commits, and no node could start in the meantime. A call
 --   without such an option needs no right to read the table "feature".
@@ -3836,18 +4095,14 @@ declare
   payload_bytes integer;
   notifies boolean := true;
   micros bigint;
-  existing_id uuid;
-  holder_name text;
-  is_disabled boolean;
-  is_running boolean;
+  reply text;
+  words text[];
   expires_in_ms bigint;
   order_key text;
   is_reserved boolean := false;
   own_tenant text;
   is_scoped constant boolean := has_tenant_keys(job_name);
   scope text := '';
-  holder_tenant text;
-  tenant_conflict constant text := '%s %s is held by another tenant. To give each tenant its own keys, set perTenant: true in the job''s definition, and start a worker with that definition.';
 begin
   new_job.name := _enqueue_text('', 'name', coalesce(to_jsonb(job_name), 'null'), 200);
   if job_name like '%#failed' or job_name like '%#recurring' then
@@ -3948,9 +4203,6 @@ begin
   end if;
   if is_scoped is not null and own_tenant is null then
     perform _enqueue_fail(job_name, 'The job or one of its limits is perTenant, but the call has no tenant. Pass the option tenant.', 'TENANT_REQUIRED');
-  elsif own_tenant is null and coalesce(new_job.idempotency_key, new_job.business_key) is not null
-        and is_held_in_scope(job_name, new_job.idempotency_key, new_job.business_key, clock_timestamp()) then
-    perform _enqueue_fail(job_name, 'A perTenant job of this name holds the key, but the call has no tenant. Pass the option tenant.', 'TENANT_REQUIRED');
   elsif is_scoped then
     scope := twin_key('', own_tenant);
   end if;
@@ -3971,7 +4223,6 @@ begin
       'The payload has %s bytes, but at most %s are allowed. Store the data elsewhere and pass its id, or raise the setting ratchet.payload_bytes.',
       payload_bytes, max_bytes), 'PAYLOAD_TOO_LARGE', 'program_limit_exceeded');
   end if;
-  if payload_bytes <= 1000 then new_job.payload := nullif(job_payload, 'null'); end if;
 
   new_job.version := coalesce(new_job.version, 1);
   new_job.lane := coalesce(new_job.lane, 'default');
@@ -3983,104 +4234,67 @@ begin
   new_job.id := (lpad(to_hex(micros / 1000), 12, '0') || '7' || lpad(to_hex(micros % 1000 * 4096 / 1000), 3, '0')
                  || right(gen_random_uuid()::text, 17))::uuid;
 
-  if new_job.idempotency_key is not null then
-    select k.id, k.name, k.tenant into existing_id, holder_name, holder_tenant
-      from take_key(scope || new_job.idempotency_key, new_job.id, new_job.name, own_tenant, new_job.created_at + coalesce(expiry_ms, 86400000) * interval '1 millisecond', 0) k;
-    if holder_tenant <> own_tenant then
-      perform _enqueue_fail(job_name, format(tenant_conflict, 'idempotencyKey', to_json(new_job.idempotency_key)), 'TENANT_CONFLICT', 'unique_violation');
-    elsif existing_id is not null then
-      if holder_name <> new_job.name then
-        raise warning 'IDEMPOTENCY_KEY_HELD: Job % does not run, because its idempotencyKey % was already used for % (job %). All job names share one set of keys, so start the key with a prefix, as in %.',
-          to_json(new_job.name), to_json(new_job.idempotency_key), to_json(holder_name), existing_id, to_json(new_job.name || ':' || new_job.idempotency_key);
-      end if;
-      return existing_id;
-    end if;
-  end if;
-  new_job.idempotency_key := scope || new_job.idempotency_key;
-  new_job.business_key := scope || new_job.business_key;
-
-  is_disabled := exists (select from lane l where l.name = new_job.lane and new_job.priority = any (l.disabled));
-  -- A duplicate adds nothing to the lane, so only its business key decides what happens.
-  if is_disabled and new_job.business_key is not null and on_conflict is distinct from 'replace' then
-    is_disabled := not exists (select from job j where j.business_key = new_job.business_key);
-  end if;
-  if is_disabled then
-    perform _enqueue_fail(job_name, format(
-      'Priority "%s" of lane %s is turned off on every node that serves the lane, so the job would never run. '
-      || 'Use another priority or lane, or give this priority at least 1 bucket in the "buckets" option of the lane.',
-      ('{lowest,low,normal,high,critical}'::text[])[new_job.priority + 1], to_json(new_job.lane)), 'PRIORITY_DISABLED', 'object_not_in_prerequisite_state');
-  end if;
-  new_job.status := 0;
   if expires_in_ms is not null or own_tenant is not null then
     select array_agg(E'#feature\t' || u.name order by u.name) into new_job.turns
       from (values ('expiry', expires_in_ms::text), ('tenant', own_tenant)) u (name, value)
      where u.value is not null and not exists (select from feature f where f.name = u.name and f.activated_at is not null);
     if new_job.turns is not null then
       is_reserved := true;
-      new_job.status := 3;
       new_job.line_order := 0;
       new_job.line := left(encode(sha256(convert_to(new_job.name, 'UTF8') || decode('00', 'hex') || convert_to(new_job.version::text, 'UTF8') || decode('00', 'hex') || convert_to(new_job.lane, 'UTF8') || decode('00', 'hex') || convert_to(new_job.priority::text, 'UTF8') || decode('00', 'hex') || convert_to(to_json(new_job.turns)::text, 'UTF8') || decode('00', 'hex') || convert_to('null', 'UTF8')), 'hex'), 32)::uuid;
     end if;
   end if;
   if order_key is not null then
     -- The job's first claim replaces this provisional permit, which has the job's id as its rate key.
-    new_job.status := 3;
     new_job.rate_turns := (new_job.name || E'\t' || new_job.id) || new_job.turns;
     new_job.turns := (new_job.name || E'\t' || order_key) || new_job.turns;
     new_job.line_order := 1;
     new_job.line := left(encode(sha256(convert_to(new_job.turns[1], 'UTF8')), 'hex'), 32)::uuid;
   end if;
 
-  if new_job.business_key is null then
-    insert into job (id, name, version, lane, priority, scheduled_at, created_at, payload, max_retries, backoff, timeout_ms,
-             business_key, idempotency_key, tags, metadata, limit_key, status, line, line_order, turns, rate_turns)
-      values (new_job.id, new_job.name, new_job.version, new_job.lane, new_job.priority, new_job.scheduled_at, new_job.created_at, new_job.payload, new_job.max_retries, new_job.backoff, new_job.timeout_ms,
-             new_job.business_key, new_job.idempotency_key, new_job.tags, new_job.metadata, new_job.limit_key, new_job.status, new_job.line, new_job.line_order, new_job.turns, new_job.rate_turns);
+  -- Most jobs need nothing but the insert, and a call of insert_job would make them cost half as much again.
+  if num_nonnulls(new_job.idempotency_key, new_job.business_key, new_job.line) = 0 and payload_bytes <= 1000
+     and not exists (select from lane l where l.name = new_job.lane and new_job.priority = any (l.disabled)) then
+    insert into job (id, name, version, lane, priority, scheduled_at, created_at, payload, max_retries, backoff, timeout_ms, tags, metadata, limit_key)
+    values (new_job.id, new_job.name, new_job.version, new_job.lane, new_job.priority, new_job.scheduled_at, new_job.created_at, nullif(job_payload, 'null'),
+            new_job.max_retries, new_job.backoff, new_job.timeout_ms, new_job.tags, new_job.metadata, new_job.limit_key);
   else
-    for attempt in 1 .. 100 loop
-      select j.id, j.status = 1 or j.undo is not null, o.tenant into existing_id, is_running, holder_tenant
-        from job j, job_owner(j.id) o
-       -- A stricter transaction may see a holder that has ended, so the insert comes first if no twin or replacement is involved.
-       where (attempt > 1 or on_conflict = 'replace' or j.business_key <> new_job.business_key)
-         and j.business_key in (new_job.business_key, twin_key(new_job.business_key, own_tenant))
-         and (j.business_key = new_job.business_key or o.name = new_job.name and (o.tenant <> own_tenant) is not true)
-       order by j.business_key <> new_job.business_key limit 1;
-      if holder_tenant <> own_tenant then
-        perform _enqueue_fail(job_name, format(tenant_conflict, 'businessKey', options -> 'businessKey'), 'TENANT_CONFLICT', 'unique_violation');
-      elsif found and on_conflict = 'replace' and not is_running then
-        with replaced as (
-          delete from job j where j.id = existing_id and j.status <> 1 and j.undo is null returning j.*
-        )
-        insert into job_history (id, name, version, lane, priority, scheduled_at, created_at, payload, max_retries, business_key, tags, metadata,
-             parent_id, claim_seq, executions, failures, crashes, progress, outcome, ended_at, error)
-        select id, name, version, lane, priority, scheduled_at, created_at, payload, max_retries, business_key, tags, metadata,
-             parent_id, claim_seq, executions, failures, crashes, progress, 'canceled', new_job.created_at, 'superseded by ' || new_job.id from replaced;
-      elsif found and on_conflict = 'return' then
-        if new_job.idempotency_key is not null then
-          update idempotency_key k set job_id = existing_id, tenant = coalesce(own_tenant, holder_tenant) where k.key = new_job.idempotency_key;
-        end if;
-        return existing_id;
-      elsif found then
-        perform _enqueue_fail(job_name, format('businessKey %s is held by job %s. %s', options -> 'businessKey', existing_id,
-          case when is_running then 'That job is running or has steps to undo, so it cannot be replaced.'
-               else 'To get the id of that job instead, set onConflict to "return". To cancel that job, set it to "replace".' end),
-          'BUSINESS_KEY_HELD', 'unique_violation');
-      else
-        insert into job (id, name, version, lane, priority, scheduled_at, created_at, payload, max_retries, backoff, timeout_ms,
-               business_key, idempotency_key, tags, metadata, limit_key, status, line, line_order, turns, rate_turns)
-        values (new_job.id, new_job.name, new_job.version, new_job.lane, new_job.priority, new_job.scheduled_at, new_job.created_at, new_job.payload, new_job.max_retries, new_job.backoff, new_job.timeout_ms,
-               new_job.business_key, new_job.idempotency_key, new_job.tags, new_job.metadata, new_job.limit_key, new_job.status, new_job.line, new_job.line_order, new_job.turns, new_job.rate_turns)
-            on conflict do nothing;
-        exit when found;
-      end if;
-      if attempt = 100 then
-        perform _enqueue_fail(job_name, format('Other jobs kept taking and freeing the businessKey %s. Run the transaction again.',
-          options -> 'businessKey'), 'ENQUEUE_CONFLICT', 'serialization_failure');
-      end if;
-    end loop;
+    -- A null inside the payload, the metadata or the backoff must stay.
+    reply := insert_job(jsonb_build_object('payload', job_payload, 'metadata', new_job.metadata, 'backoff', new_job.backoff) || jsonb_strip_nulls(jsonb_build_object(
+      'id', new_job.id, 'name', new_job.name, 'version', new_job.version, 'lane', new_job.lane, 'priority', new_job.priority,
+      'now', new_job.created_at, 'run_at', new_job.scheduled_at, 'large', nullif(payload_bytes > 1000, false),
+      'max_retries', new_job.max_retries, 'timeout_ms', new_job.timeout_ms, 'tags', new_job.tags, 'limit_key', new_job.limit_key,
+      'line', new_job.line, 'line_order', new_job.line_order, 'turns', new_job.turns, 'rate_turns', new_job.rate_turns,
+      'key', scope || new_job.idempotency_key, 'key_ms', coalesce(expiry_ms, 86400000),
+      'business_key', scope || new_job.business_key, 'on_conflict', on_conflict, 'explains', true, 'is_sql', true)), 0, 0, false);
   end if;
-  if payload_bytes > 1000 then
-    insert into job_payload (job_id, payload) values (new_job.id, job_payload);
+  if not starts_with(reply, 'created') then
+    words := string_to_array(reply, ' ');
+    if words[1] = 'repeated' and array_to_string(words[4:], ' ') <> new_job.name then
+      raise warning 'IDEMPOTENCY_KEY_HELD: Job % does not run, because its idempotencyKey % was already used for % (job %). All job names share one set of keys, so start the key with a prefix, as in %.',
+        to_json(new_job.name), to_json(new_job.idempotency_key), to_json(array_to_string(words[4:], ' ')), words[2], to_json(new_job.name || ':' || new_job.idempotency_key);
+    end if;
+    if words[1] in ('existing', 'repeated') then
+      return words[2];
+    elsif words[1] = 'held' then
+      perform _enqueue_fail(job_name, format('businessKey %s is held by job %s. %s', options -> 'businessKey', words[2],
+        case when words[3] = 'true' then 'That job is running or has steps to undo, so it cannot be replaced.'
+             else 'To get the id of that job instead, set onConflict to "return". To cancel that job, set it to "replace".' end),
+        'BUSINESS_KEY_HELD', 'unique_violation');
+    elsif words[2] = 'missing' then
+      perform _enqueue_fail(job_name, 'A perTenant job of this name holds the key, but the call has no tenant. Pass the option tenant.', 'TENANT_REQUIRED');
+    elsif words[2] = 'disabled' then
+      perform _enqueue_fail(job_name, format(
+        'Priority "%s" of lane %s is turned off on every node that serves the lane, so the job would never run. '
+        || 'Use another priority or lane, or give this priority at least 1 bucket in the "buckets" option of the lane.',
+        ('{lowest,low,normal,high,critical}'::text[])[new_job.priority + 1], to_json(new_job.lane)), 'PRIORITY_DISABLED', 'object_not_in_prerequisite_state');
+    elsif words[2] = 'contended' then
+      perform _enqueue_fail(job_name, format('Other jobs kept taking and freeing the businessKey %s. Run the transaction again.',
+        options -> 'businessKey'), 'ENQUEUE_CONFLICT', 'serialization_failure');
+    end if;
+    perform _enqueue_fail(job_name, format(
+      '%s %s is held by another tenant. To give each tenant its own keys, set perTenant: true in the job''s definition, and start a worker with that definition.',
+      words[2], to_json(case words[2] when 'businessKey' then new_job.business_key else new_job.idempotency_key end)), 'TENANT_CONFLICT', 'unique_violation');
   end if;
   if new_job.line is not null then
     if order_key is null then

@@ -46,9 +46,9 @@ describe('debounced calls in concurrent transactions', () => {
     return (await database.query(text, [key])).map(({ no }) => no);
   }
 
-  const isPolling = async (calls = 1): Promise<boolean> => {
+  const isPolling = async (): Promise<boolean> => {
     const text = `select from pg_stat_activity where datname = current_database() and wait_event = 'PgSleep'`;
-    return (await database.query(text)).length >= calls;
+    return (await database.query(text)).length > 0;
   };
 
   it('waits outside the database for the transaction that created the job, and then merges into that job', async () => {
@@ -78,7 +78,9 @@ describe('debounced calls in concurrent transactions', () => {
       return results[0];
     });
     const second = call('overlap', 2);
-    await until(() => isPolling(2));
+    // One request polls for the key, and the other waits for the receipt of that request.
+    await until(isPolling);
+    await database.somebodyWaits();
     await end('commit');
     expect([(await second).id, merges]).toEqual([first.id, 1]);
     expect(await waiting('overlap')).toEqual([2]);

@@ -7,6 +7,7 @@ import { PLAIN_ATTRIBUTES, type PlainAttributes } from '../../lib/jobs/job-attri
 import { EXAMPLES } from '../../lib/testing/contract/store/attribute-examples.js';
 import { type NewJob } from '../../lib/store/jobs/new-job.js';
 import { createTestDatabase, type TestDatabase } from '../support/database.js';
+import { createMigratedDatabase } from '../support/migrated-database.js';
 import { createStore, newJob, registerTestNode, transactionOf, turn } from '../support/store.js';
 import { openBucket } from './exchange-fixture.js';
 
@@ -273,6 +274,123 @@ describe('PostgresJobStore.insert', () => {
     const answers = await Promise.all(groups.map((group) => store.insert(group)));
     const created = answers.flat().filter(({ outcome }) => outcome === 'created');
     expect(created).toHaveLength(keys.length);
+  });
+
+  it('does not deadlock when the order of the idempotency keys is opposite to that of the business keys', async () => {
+    const [first, second] = [await database.connect(), await database.connect()];
+    const job = (key: string, businessKey?: string) =>
+      newJob({
+        idempotencyKey: { key: `cross-${key}`, expiresInMs: 60_000 },
+        businessKey,
+        onConflict: businessKey ? 'return' : undefined,
+      });
+    await Promise.all([first.query('begin'), second.query('begin')]);
+    // These two inserts take the locks of a single job with both keys, with a pause between its keys.
+    await store.insert([job('b')], transactionOf(first));
+    const group = store.insert(
+      [job('a', 'cross-2'), job('b', 'cross-1'), job('0', 'cross-0')],
+      transactionOf(second),
+    );
+    await database.somebodyWaits();
+    const single = await store.insert([newJob({ businessKey: 'cross-2' })], transactionOf(first));
+    await first.query('commit');
+    expect([...single, ...(await group)].map(({ outcome }) => outcome)).toEqual([
+      'created',
+      'existing',
+      'existing',
+      'created',
+    ]);
+    await second.query('commit');
+  });
+
+  it('restores a replaced job when a key of its call is lost to a transaction that commits during the wait', async () => {
+    const [first, second] = [await database.connect(), await database.connect()];
+    const holder = newJob({ businessKey: 'lost-1' });
+    await store.insert([holder]);
+    await Promise.all([first.query('begin'), second.query('begin')]);
+    await store.insert([newJob({ businessKey: 'lost-2' })], transactionOf(first));
+    const group = [
+      newJob({ businessKey: 'lost-1', onConflict: 'replace' }),
+      newJob({ businessKey: 'lost-2' }),
+    ];
+    const results = store.insert(group, transactionOf(second));
+    await database.somebodyWaits();
+    await first.query('commit');
+    expect((await results).map(({ outcome }) => outcome)).toEqual(['left_out', 'held']);
+    expect((await second.query('commit')).command).toBe('COMMIT');
+    expect(await store.get(holder.id)).toMatchObject({ status: 'pending', businessKey: 'lost-1' });
+    expect(await store.get(group[0]!.id)).toBeUndefined();
+  });
+
+  it("adds no subtransaction to the caller's transaction for jobs with keys", async () => {
+    const client = await database.connect();
+    await client.query('begin');
+    for (let call = 0; call < 3; call += 1) {
+      const jobs = ['sub-1', 'sub-2'].map((businessKey) => newJob({ businessKey, onConflict: 'replace' }));
+      await store.insert(jobs, transactionOf(client));
+    }
+    const { rows } = await client.query(
+      `select xmin = pg_current_xact_id()::xid as is_own from ratchet.job where business_key like 'sub-_'`,
+    );
+    await client.query('rollback');
+    expect(rows).toEqual([{ is_own: true }, { is_own: true }]);
+  });
+
+  const debounced = (key: string): Partial<NewJob> => ({
+    debounce: { periodMs: 60_000, maxWaitMs: undefined },
+    delayMs: 60_000,
+    limits: { order: 'kept', turns: [{ limit: 'test.job#debounce', key, rateKey: key }] },
+  });
+  it.each<[string, (index: number, length: number) => Partial<NewJob>]>([
+    [
+      'one idempotency key',
+      () => ({ idempotencyKey: { key: 'one', expiresInMs: 60_000 }, keyCheck: 'report' }),
+    ],
+    ['one business key to replace', (_, length) => ({ businessKey: `one-${length}`, onConflict: 'replace' })],
+    ['many business keys to replace', (index) => ({ businessKey: `many-${index}`, onConflict: 'replace' })],
+    ['one debounce key', () => debounced('one')],
+    ['many debounce keys', (index) => debounced(`many-${index}`)],
+  ])(
+    'reads a few rows for each of many jobs with %s, although its plans were made for empty tables',
+    async (_, fields) => {
+      const empty = await createMigratedDatabase();
+      const own = createStore(empty.url);
+      try {
+        await own.open();
+        await empty.query('vacuum analyze ratchet.job, ratchet.idempotency_key');
+        const client = await empty.connect();
+        await client.query('begin');
+        const insert = (length: number) =>
+          own.insert(
+            Array.from({ length }, (_, index) => newJob(fields(index, length))),
+            transactionOf(client),
+          );
+        for (const length of [1, 2, 2, 2, 2, 2, 2, 2, 500, 500]) await insert(length);
+        const { rows } = await client.query<{
+          read: number;
+        }>(`select sum(pg_stat_get_xact_tuples_returned(oid))::int as read
+        from pg_class where relnamespace = 'ratchet'::regnamespace`);
+        expect(rows[0]!.read).toBeLessThan(20 * 1_000);
+      } finally {
+        await own.close();
+        await empty.drop();
+      }
+    },
+  );
+
+  it('gives older nodes null for a rejected job, and leaves its idempotency key free', async () => {
+    const metadata = (tenant: string) => ({ 'ratchet:extras': { tenant } });
+    await store.insert([newJob({ businessKey: 'old', metadata: JSON.stringify(metadata('a')) })]);
+    const { id, name, version, lane, priority } = newJob();
+    const given = { id, name, version, lane, priority, business_key: 'old', key: 'old', key_ms: 60_000 };
+    const call = async (fields: object) =>
+      (
+        await database.query('select ratchet.insert_job($1, 0, 0, true) as reply', [{ ...given, ...fields }])
+      )[0]?.['reply'];
+    expect(await call({ metadata: metadata('b') })).toBeNull();
+    expect(await call({ parent_id: id, parent_seq: 1, generation: 0 })).toBeNull();
+    expect(await call({ business_key: 'old-free' })).toMatch(/^created [1-9]\d*$/);
+    expect(await call({})).toBe(`existing ${id}`);
   });
 
   it("keeps the other writes of the caller's transaction when a call is rejected", async () => {

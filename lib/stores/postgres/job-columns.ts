@@ -26,8 +26,8 @@ interface AttributeColumn<Name> {
 
 /**
  * Maps each job attribute to its column. A new attribute also needs a migration, which adds the column to the three
- * tables, to the view `jobs`, and to the functions `insert_job`, `merge_job` and `_enqueue_job`. If the jobs of a
- * schedule inherit the attribute, the table `schedule` needs the column too.
+ * tables, to the view `jobs`, and to the functions `insert_job`, `insert_jobs`, `merge_job` and `_enqueue_job`. If the
+ * jobs of a schedule inherit the attribute, the table `schedule` needs the column too.
  */
 const COLUMNS: { readonly [Name in keyof Required<JobAttributes>]: AttributeColumn<Name> } = {
   maxRetries: { column: 'max_retries', type: 'integer', isShown: true },

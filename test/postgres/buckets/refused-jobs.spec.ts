@@ -173,7 +173,6 @@ describe('a job whose priority is disabled on every node of its lane', () => {
     );
     await database.query('vacuum analyze ratchet.lane');
     const { text } = insertJobs({
-      kind: 'plain',
       fenced: false,
       large: false,
       checked: false,

@@ -173,7 +173,7 @@ export interface Borrowed {
 
 type BorrowedClient = Borrowed & { readonly client: pg.PoolClient };
 
-const WRITES = /\b(insert|insert_job|update|delete)\b/i;
+const WRITES = /\b(insert|insert_jobs?|update|delete)\b/i;
 
 /**
  * Runs `work` on a pooled connection. After a failover, a pool may still have connections to the old primary, which

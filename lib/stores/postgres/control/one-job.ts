@@ -9,7 +9,6 @@ import type { PriorityRank } from '../../../jobs/priority.js';
 import { HASHED_KEYS_MARK } from '../../../jobs/steps.js';
 import type { Canceled, ControlledJob, Redriven } from '../../../store/jobs/job-control.js';
 import { notedLines } from '../insert/insert-jobs.js';
-import { selectHolders } from '../insert/keys.js';
 import { KEPT, KEPT_FOR_REDRIVE, tenantIn } from '../job-columns.js';
 import { statusOf } from '../query/by-id.js';
 import type { PostgresSession } from '../session.js';
@@ -214,6 +213,10 @@ export function flagsOf({
   );
 }
 
+const selectKeyHolder: MakeStatement = (schema) => ({
+  text: `select id::text as id from ${schema}.job where business_key = $1`,
+});
+
 /** Moves a job from the dead letter back to the live table, so that it runs again. */
 export async function redrive(session: PostgresSession, id: string): Promise<Redriven> {
   if (!isUuid(id)) return { outcome: 'not_found' };
@@ -230,7 +233,7 @@ export async function redrive(session: PostgresSession, id: string): Promise<Red
     };
   }
   const businessKey = row['business_key'] as string;
-  const [holder] = await session.app(selectHolders, [[businessKey], null]);
+  const [holder] = await session.app(selectKeyHolder, [businessKey]);
   return {
     outcome: 'held',
     holder: (holder?.['id'] ?? row['twin'] ?? undefined) as string | undefined,

@@ -7,7 +7,7 @@ import type { ClaimRef, Settlement } from '../../../store/queue/exchange.js';
 import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 import { isInside } from '../callers-transaction.js';
 import { requireGeneration } from '../failover/generation.js';
-import { selectParentClaimsHeld } from '../insert/keys.js';
+import { selectParentClaimsHeld } from '../insert/insert-jobs.js';
 import { KEPT } from '../job-columns.js';
 import type { PostgresSession } from '../session.js';
 import { columnsOf, type MakeStatement, type MarkableStatement, storeClock } from '../sql.js';

@@ -1,36 +1,22 @@
 /**
  * Builds the variants of the statement that inserts jobs, and encodes the jobs as the JSON parameter of that statement.
- * `JobInserter` chooses and sends the variant. The handling of keys must match store/rules/keys.ts.
+ * `JobInserter` chooses and sends the variant. The statement checks no keys.
  */
-import { tenantInText } from '../../../jobs/job-extras.js';
 import { isoText, jsonText } from '../../../jobs/json-writer.js';
-import { type NewJob, repeatKeyOf } from '../../../store/jobs/new-job.js';
+import type { NewJob } from '../../../store/jobs/new-job.js';
 import { twinDebounceKeys } from '../../../store/rules/keys.js';
 import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 import { realTime } from '../../../support/timing/clock.js';
 import { isInside } from '../callers-transaction.js';
 import { requireGeneration } from '../failover/generation.js';
 import { PLAIN_ATTRIBUTES } from '../../../jobs/job-attributes.js';
-import { columnOf, GIVEN, GIVEN_TYPED, KEPT, LIMIT_COLUMNS } from '../job-columns.js';
+import { columnOf, GIVEN, GIVEN_TYPED, LIMIT_COLUMNS } from '../job-columns.js';
 import { PERMIT_COLUMNS_TYPED, permitFields } from '../limits/stored-permits.js';
 import type { PostgresSession } from '../session.js';
 import { columnsOf, INLINE_PAYLOAD_BYTES, type MakeStatement, storeClock } from '../sql.js';
 import { STATUS } from '../job-codes.js';
 
-/** Says how the insert treats business keys. Idempotency keys are reserved by a separate statement. */
-export type InsertKind =
-  /** Checks no keys. */
-  | 'plain'
-  /** Skips the jobs whose business key is held by a live job. */
-  | 'keep'
-  /**
-   * Cancels the job that holds the business key, unless that job is running, and inserts the new job. In the SQL, the
-   * insert reads the result of deleting the old job, which forces the delete to run first.
-   */
-  | 'replace';
-
 export interface InsertVariant {
-  readonly kind: InsertKind;
   /** True if the jobs are inserted only while their parents still hold their claims. */
   readonly fenced: boolean;
   /**
@@ -52,8 +38,7 @@ export interface InsertVariant {
   readonly dated?: 'alone' | 'inside' | undefined;
   /**
    * True if the caller has already checked for disabled priorities. Otherwise the statement checks: if any job has a
-   * disabled priority, the statement inserts nothing and returns the rejected jobs. The caller must check jobs with
-   * keys, because a duplicate of an existing job must not be rejected for its priority.
+   * disabled priority, the statement inserts nothing and returns the rejected jobs.
    */
   readonly checked: boolean;
   /**
@@ -71,7 +56,7 @@ const statementsByVariant = new Map<string, MakeStatement>();
  */
 export function insertJobs(variant: InsertVariant): MakeStatement {
   const flags = [
-    variant.kind,
+    'plain',
     ...(['runs', 'traces', 'limited', 'fenced', 'large', 'checked', 'marked'] as const).filter(
       (flag) => variant[flag],
     ),
@@ -92,13 +77,10 @@ export function insertJobs(variant: InsertVariant): MakeStatement {
  * follow in order: two for the parents' claims, two for backdating, and one that identifies the caller's transaction.
  */
 function insertText(schema: string, variant: InsertVariant): string {
-  const { kind, runs, traces, limited, fenced, large, dated, checked, marked } = variant;
+  const { runs, traces, limited, fenced, large, dated, checked, marked } = variant;
   const next = fenced ? 5 : 3;
   const origin = dated ? callOrigin(dated, `$${next}`, `$${next + 1}`) : 'null::timestamptz';
   const calls = runs ? ['i.called_us', 'unnest(i.calls_us)'] : ['i.called_us'];
-  const byKey = kind === 'keep' || kind === 'replace';
-  // Rows are inserted in business key order, so that two concurrent inserts cannot deadlock.
-  const order = byKey ? 'order by i.business_key' : '';
   const payload = runs
     ? `nullif(jsonb_array_elements(i.payload), 'null')`
     : 'case when i.large is null then i.payload end';
@@ -111,16 +93,15 @@ function insertText(schema: string, variant: InsertVariant): string {
     `${checked ? 'input' : 'given'} as materialized (
   select i.*, clock.now, clock.origin
     from clock cross join json_to_recordset($2::json) as i (${GIVEN_TYPED}, id uuid, lane text, delay_ms float8,
-         run_at timestamptz, called_us float8, payload jsonb, large boolean, business_key text, held_key text, key text${runs ? ', ids uuid[], traces text[], calls_us float8[]' : ''}${limited ? `, ${PERMIT_COLUMNS_TYPED}, limit_key text` : ''})
+         run_at timestamptz, called_us float8, payload jsonb, large boolean, business_key text, key text${runs ? ', ids uuid[], traces text[], calls_us float8[]' : ''}${limited ? `, ${PERMIT_COLUMNS_TYPED}, limit_key text` : ''})
    ${fenced ? `where ${parentClaimsHeld(schema, '$3', '$4')}` : ''}
 )`,
     ...(checked
       ? []
       : [
-          refusedJobs(schema, []),
+          refusedJobs(schema),
           'input as not materialized (select g.* from given g where not exists (select from refused))',
         ]),
-    ...(kind === 'replace' ? [supersede(schema)] : []),
     `created as (
   insert into ${schema}.job (${GIVEN}, id, lane, scheduled_at, created_at, payload, business_key, idempotency_key${limited ? `, ${LIMIT_COLUMNS}, status` : ''})
   select ${given}, ${runs ? 'unnest(i.ids)' : 'i.id'}, i.lane,
@@ -128,9 +109,6 @@ function insertText(schema: string, variant: InsertVariant): string {
          ${createdAt('i.now', 'i.origin', calls)},
          ${payload}, i.business_key, i.key${limited ? `, ${columnsOf('i', LIMIT_COLUMNS)}, case when i.line is null then ${STATUS.pending} else ${STATUS.waiting} end` : ''}
     from input i
-    ${kind === 'replace' ? 'left join holders h on h.successor = i.id' : ''}
-   ${order}
-  ${byKey ? 'on conflict do nothing' : ''}
   returning id${limited ? ', line, name' : ''}
 )`,
     ...(limited ? [notedLines(schema, 'created')] : []),
@@ -138,11 +116,9 @@ function insertText(schema: string, variant: InsertVariant): string {
   ];
   return `
 with ${parts.join(',\n')}
-select c.id::text as id, ${kind === 'replace' ? 'h.id::text' : 'null'} as replaced, null as refused,
-       ${kind === 'replace' ? '(h.line is not null)::text' : 'null'} as limited
-  from ${runs ? '(select id from created limit 1)' : 'created'} c ${kind === 'replace' ? 'left join holders h on h.successor = c.id' : ''}${
-    checked ? '' : "\n union all select r.id::text, null, 'true', null from refused r"
-  }${inside ? '\n union all select null, null, null, null where not exists (select from clock)' : ''}`;
+select c.id::text as id, null as refused from ${runs ? '(select id from created limit 1)' : 'created'} c${
+    checked ? '' : "\n union all select r.id::text, 'true' from refused r"
+  }${inside ? '\n union all select null, null where not exists (select from clock)' : ''}`;
 }
 
 /**
@@ -211,20 +187,10 @@ export function parentClaimsHeld(schema: string, ids: string, sequences: string)
     ) = cardinality(${ids}::uuid[])`;
 }
 
-function supersede(schema: string): string {
-  return `holders as (
-  delete from ${schema}.job j using input i
-   where j.business_key = i.held_key and j.status <> ${STATUS.running} and j.undo is null
-  returning j.*, i.id as successor, i.now
-),
-superseded as (
-  insert into ${schema}.job_history (${KEPT}, outcome, scheduled_at, claim_seq, ended_at, executions, failures, crashes,
-         progress, error)
-  select ${columnsOf('h', KEPT)}, 'canceled', h.scheduled_at, h.claim_seq, h.now, h.executions, h.failures, h.crashes,
-         h.progress, 'superseded by ' || h.successor
-    from holders h
-)`;
-}
+/** Checks that the jobs with the ids `$1` are all still running under the claim numbers `$2`. */
+export const selectParentClaimsHeld: MakeStatement = (schema) => ({
+  text: `select (${parentClaimsHeld(schema, '$1', '$2')})::text as stand`,
+});
 
 /**
  * Returns a CTE that records which per-key queues of limits have received new jobs. It writes to the table
@@ -321,10 +287,7 @@ export function isLarge(job: NewJob): boolean {
   );
 }
 
-/** `heldKey` is the business key of the job to replace, which may be the twin of the new job's key. */
-export type ReplacingJob = NewJob & { readonly heldKey?: string };
-
-function fieldsOf(job: ReplacingJob, payload: string, called: number | null): string {
+function fieldsOf(job: NewJob, payload: string, called: number | null): string {
   const text: (value: string) => string = JSON.stringify;
   let row =
     `"id":"${job.id}","name":${text(job.name)},"version":${String(job.version)},"lane":${text(job.lane)},` +
@@ -339,7 +302,6 @@ function fieldsOf(job: ReplacingJob, payload: string, called: number | null): st
   if (job.backoff) row += `,"backoff":${jsonText(job.backoff)}`;
   if (job.timeoutMs !== undefined) row += `,"timeout_ms":${String(job.timeoutMs)}`;
   if (job.businessKey !== undefined) row += `,"business_key":${text(job.businessKey)}`;
-  if (job.heldKey !== undefined) row += `,"held_key":${text(job.heldKey)}`;
   if (job.tags.length > 0) row += `,"tags":${jsonText(job.tags)}`;
   if (job.metadata !== undefined) row += `,"metadata":${job.metadata}`;
   if (job.trace !== undefined) row += `,"trace":${text(job.trace)}`;
@@ -403,54 +365,19 @@ export function parentParameters(jobs: readonly NewJob[]): [ids: string[], seque
 /**
  * Returns the CTEs that produce `refused (id)`: the jobs in `given` whose priority is disabled in their lane. Usually
  * no lane has a disabled priority, and the check then reads one page of a partial index, regardless of the number of
- * jobs. A job whose key resolves to an existing job is not rejected, because that job was accepted earlier.
- *
- * The CTE `given` must have the columns `id`, `lane`, `priority` and `now`, and the keys that `answered` names.
+ * jobs. The CTE `given` must have the columns `id`, `lane` and `priority`.
  */
-function refusedJobs(schema: string, answered: readonly ('idempotency' | 'business')[]): string {
-  const answers = {
-    idempotency: `exists (select from ${schema}.idempotency_key k where k.key = g.key and k.expires_at > g.now)`,
-    business: `exists (select from ${schema}.job j where j.business_key = g.business_key)`,
-  };
+function refusedJobs(schema: string): string {
   return `switched_off as materialized (select l.name, l.disabled from ${schema}.lane l where l.disabled <> '{}'),
 refused as materialized (
   select g.id from given g join switched_off l on l.name = g.lane and g.priority = any (l.disabled)
-   where true${answered.map((key) => ` and not ${answers[key]}`).join('')}
 )`;
 }
 
-/**
- * Returns the ids of the jobs that are rejected because their priority is disabled, or because they lack a tenant. `$1`
- * is the clock offset, and `$2` the jobs from `refusableRows`.
- */
+/** Returns the ids of those of the jobs `$1` whose priority is disabled. */
 export const selectRefused: MakeStatement = (schema) => ({
   text: `
-with given as materialized (
-  select i.*, ${storeClock('$1')} as now
-    from json_to_recordset($2::json) as i (id uuid, lane text, priority smallint, key text, business_key text, unscoped_name text, is_scope_unknown boolean, bare_key text)
-),
-${refusedJobs(schema, ['idempotency', 'business'])}
-select id::text as id, null as lacks_tenant from refused
- union all select id::text, 'true' from given where unscoped_name is not null
-   and (is_scope_unknown and ${schema}.has_tenant_keys(unscoped_name) is not null or ${schema}.is_held_in_scope(unscoped_name, key, bare_key, now))`,
+with given as (select * from json_to_recordset($1::json) as i (id uuid, lane text, priority smallint)),
+${refusedJobs(schema)}
+select id::text as id from refused`,
 });
-
-/**
- * Encodes the fields that `selectRefused` needs. The business key is omitted for `onConflict: 'replace'`, because such
- * a job is inserted even if its key is held.
- */
-export function refusableRows(jobs: readonly NewJob[]): string {
-  return jsonText(
-    jobs.map((job) => ({
-      id: job.id,
-      lane: job.lane,
-      priority: job.priority,
-      key: repeatKeyOf(job)?.key,
-      business_key: job.onConflict === 'replace' ? undefined : job.businessKey,
-      unscoped_name:
-        (job.idempotencyKey ?? job.businessKey) && !tenantInText(job.metadata) ? job.name : undefined,
-      is_scope_unknown: job.isScopeUnknown,
-      bare_key: job.businessKey,
-    })),
-  );
-}

@@ -1,29 +1,34 @@
 /**
- * Inserts a single job with one call of a SQL function from migration 16, whose plans the server caches. `JobInserter`
- * tries this file first, and `transactions/` uses it to mark a transaction and insert its first job in one round trip.
- *
- * The functions handle all common cases, including keys that are taken. In a rare case they write nothing, and the
- * result here is `undefined`. The caller must then use the general statements of insert-jobs.ts.
+ * Calls the SQL functions `insert_job`, for a single job, and `insert_jobs`, for several jobs with keys. The server
+ * caches their plans. `JobInserter` calls this file, and `transactions/` uses it to mark a transaction and insert its
+ * first job in one round trip. The functions make every decision about keys, and this file only decodes their replies.
  */
 import { TransactionNotActiveError } from '../../../errors/enqueue-errors.js';
+import { showValue } from '../../../errors/wording.js';
+import { bareKey } from '../../../jobs/job-rules.js';
 import type { JobStatus } from '../../../jobs/job-status.js';
-import { KeyLockedError, type StoreError } from '../../../store/faults/store-fault.js';
+import { jsonText } from '../../../jobs/json-writer.js';
+import { KeyLockedError, StoreError } from '../../../store/faults/store-fault.js';
 import type { Inserted, NewJob } from '../../../store/jobs/new-job.js';
 import { repeatOf, withStatus } from '../../../store/rules/keys.js';
 import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 import { realTime } from '../../../support/timing/clock.js';
 import { isInside } from '../callers-transaction.js';
 import type { PostgresSession } from '../session.js';
-import { KEY_LOCK_TIMEOUT, type MakeStatement, storeClock, UNIQUE_VIOLATION } from '../sql.js';
+import { KEY_LOCK_TIMEOUT, type MakeStatement, type Row } from '../sql.js';
 import { insertWithWakeup, withWakeup } from '../wakeups/insert-wakeups.js';
 import { insertRow, SENT_AT } from './insert-jobs.js';
-import { BRIEF_LOCK_MS, MAX_KEY_WAIT_MS } from './keys.js';
 import { withReceiptFence } from './receipt-fence.js';
+
+/** A call waits this long for a key that an open transaction holds. The SQL function `merge_job` contains this number. */
+export const MAX_KEY_WAIT_MS = 2_000;
+/** The lock timeout of an insert whose caller does the waiting. PostgreSQL has no insert that fails without any wait. */
+const BRIEF_LOCK_MS = 3;
+/** A large insert waits 1 ms longer for a lock for each this many jobs, because its rollback would waste more time. */
+const JOBS_PER_LOCK_MS = 10;
 
 const callInsert = (schema: string, isAlone: boolean): string =>
   `${schema}.insert_job($1::jsonb, $2::float8, $3::float8, ${String(isAlone)})`;
-const callMerge = (schema: string, isAlone: boolean): string =>
-  `coalesce(${schema}.merge_job($1::jsonb, $2::float8), ${callInsert(schema, isAlone)})`;
 /**
  * Inserts a job with a brief lock timeout. `is_alone` is false, because `insert_job` would otherwise set its own timeout.
  * The usual timeout is restored for the commit, where a wakeup waits for a lock. `coalesce` allows the call after `from`.
@@ -32,11 +37,16 @@ const callBriefly = (schema: string): string =>
   `coalesce((array[set_config('lock_timeout', '${BRIEF_LOCK_MS}ms', true), ${callInsert(schema, false)},
                    set_config('lock_timeout', '${KEY_LOCK_TIMEOUT}', true)])[2])`;
 
+/** Outside a transaction, `$4` is the lock timeout. */
+const callInsertMany = (schema: string, isAlone: boolean): string => {
+  const call = `${schema}.insert_jobs($1::json, $2::float8, $3::float8)::text`;
+  return isAlone ? `(array[set_config('lock_timeout', $4, true), ${call}])[2]` : call;
+};
+
+type Statements = Record<'alone' | 'inside' | 'ifMarked', MakeStatement>;
+
 /** Returns the statements that make a call alone, in a transaction, and in a transaction that has a mark. */
-function statementsFor(
-  name: string,
-  call: typeof callInsert,
-): Record<'alone' | 'inside' | 'ifMarked', MakeStatement> {
+function statementsFor(name: string, call: typeof callInsert): Statements {
   return {
     alone: (schema) => ({ name, text: `select ${call(schema, true)} as result` }),
     inside: (schema) => ({ text: `select ${call(schema, false)} as result` }),
@@ -48,23 +58,7 @@ function statementsFor(
 
 const INSERT = statementsFor('ratchet-insert-one', callInsert);
 const INSERT_BRIEFLY = statementsFor('ratchet-insert-keyed', callBriefly);
-const MERGE_OR_INSERT = statementsFor('ratchet-merge-one', callMerge);
-/**
- * Merges or inserts a job, and writes its receipt `$4` for `$5` milliseconds. The receipt's primary key rolls a repeated
- * request back. The statement does not look the receipt up, because a plan that was cached for an empty table would scan it.
- */
-const mergeOnce: MakeStatement = (schema) => ({
-  name: 'ratchet-merge-once',
-  text: `
-with sent as materialized (select ${callMerge(schema, true)} as result),
-receipt as (
-  insert into ${schema}.idempotency_key (key, job_id, expires_at)
-  select $4, case when result like 'existing %' then split_part(result, ' ', 2) else $1::jsonb ->> 'id' end::uuid,
-         ${storeClock('$2')} + $5::float8 * interval '1 millisecond'
-    from sent where result <> 'locked'
-)
-select result from sent`,
-});
+const INSERT_MANY = statementsFor('ratchet-insert-many', callInsertMany);
 const insertAndWake: MakeStatement = (schema) => ({
   name: 'ratchet-insert-one-and-wake',
   text: withWakeup(schema, callInsert(schema, true)),
@@ -78,57 +72,68 @@ const markAndInsert: MakeStatement = (schema) => ({
        pg_backend_pid()::text as pid`,
 });
 
-/**
- * True if the SQL functions can insert the job. Jobs of a batch and jobs with `durability: 'buffered'` need further
- * statements. So does a debounced job whose parent or idempotency key must be checked before the merge.
- */
-export function isInsertableAlone(job: NewJob): boolean {
-  if (job.debounce && (job.parent ?? job.idempotencyKey)) return false;
-  return !job.batch && !job.isBuffered;
-}
-
-/** @throws TransactionNotActiveError if the transaction has a `mark`, and has already ended. */
 export async function insertOne(
   session: PostgresSession,
   job: NewJob,
   transaction: StoreTransaction | undefined,
-): Promise<Inserted | undefined> {
-  // `SENT_AT` only works with `pg`, and a transaction may use another client. A transaction does not wait for a
-  // connection, so the current time is the send time there.
-  const parameters = [encode(session, job), session.offsetMs, transaction ? realTime.monotonicMs() : SENT_AT];
-  if (job.receipt && !transaction) return await mergeWithReceipt(session, job, parameters);
-  const isBrief = !transaction && job.keyWaitedMs !== undefined;
-  const { alone, inside, ifMarked } = job.debounce ? MERGE_OR_INSERT : isBrief ? INSERT_BRIEFLY : INSERT;
+): Promise<Inserted> {
+  const parameters = parametersFor(session, encode(session, job), transaction);
+  // A debounced job without an idempotency key waits for no lock, because `merge_job` polls.
+  const isBrief = !transaction && job.keyWaitedMs !== undefined && !(job.debounce && !job.idempotencyKey);
   const waking = isBrief ? insertBrieflyAndWake : insertAndWake;
-  const woken = transaction ? undefined : await insertWithWakeup(session, job, waking, parameters);
-  const plain = transaction ? inside : alone;
-  const [make, values] = job.mayBeSpooled ? withReceiptFence([job], plain, parameters) : [plain, parameters];
-  const [row] =
-    woken ??
-    (await (transaction?.mark === undefined
-      ? session.app(make, values, transaction)
-      : session.app(ifMarked, [...parameters, transaction.mark], transaction)));
-  const result = row?.['result'] as string | null;
-  if (result === 'ended') throw TransactionNotActiveError.ended();
-  const inserted = decode(job, result?.split(' ') ?? []);
-  return inserted?.outcome === 'created' && row?.['announced'] === ''
+  const [woken] = (transaction ? undefined : await insertWithWakeup(session, job, waking, parameters)) ?? [];
+  const row =
+    woken ?? (await send(session, isBrief ? INSERT_BRIEFLY : INSERT, [job], parameters, transaction));
+  const inserted = decode(job, row['result'] as string);
+  return inserted.outcome === 'created' && row['announced'] === ''
     ? { ...inserted, announced: true }
     : inserted;
 }
 
-/** Returns `undefined` if the call has already committed. The general statements then find the job by the receipt. */
-async function mergeWithReceipt(
+/** Returns the result that each job has by itself. If any job is rejected, none has been inserted. */
+export async function insertKeyed(
   session: PostgresSession,
-  job: NewJob,
+  jobs: readonly NewJob[],
+  transaction: StoreTransaction | undefined,
+): Promise<Inserted[]> {
+  const parameters = parametersFor(
+    session,
+    `[${jobs.map((job) => encode(session, job)).join()}]`,
+    transaction,
+  );
+  const briefMs = Math.min(BRIEF_LOCK_MS + Math.floor(jobs.length / JOBS_PER_LOCK_MS), MAX_KEY_WAIT_MS);
+  if (!transaction) parameters.push(jobs[0]?.keyWaitedMs === undefined ? KEY_LOCK_TIMEOUT : `${briefMs}ms`);
+  const { result } = await send(session, INSERT_MANY, jobs, parameters, transaction);
+  const { replies, statuses } = JSON.parse(result as string) as {
+    replies: string[];
+    statuses?: object | null;
+  };
+  const statusById = new Map(Object.entries(statuses ?? {}) as [string, JobStatus][]);
+  return jobs.map((job, index) => withStatus(decode(job, replies[index] ?? ''), statusById));
+}
+
+function parametersFor(session: PostgresSession, json: string, transaction?: StoreTransaction): unknown[] {
+  // `SENT_AT` only works with `pg`, and a transaction may use another client. A transaction does not wait for a
+  // connection, so the current time is the send time there.
+  return [json, session.offsetMs, transaction ? realTime.monotonicMs() : SENT_AT];
+}
+
+/** @throws TransactionNotActiveError if the transaction has a `mark`, and has already ended. */
+async function send(
+  session: PostgresSession,
+  { alone, inside, ifMarked }: Statements,
+  jobs: readonly NewJob[],
   parameters: readonly unknown[],
-): Promise<Inserted | undefined> {
-  try {
-    const [row] = await session.app(mergeOnce, [...parameters, job.receipt?.key, job.receipt?.expiresInMs]);
-    return decode(job, (row?.['result'] as string | null)?.split(' ') ?? []);
-  } catch (error) {
-    if ((error as Partial<StoreError>).sourceCode === UNIQUE_VIOLATION) return undefined;
-    throw error;
-  }
+  transaction: StoreTransaction | undefined,
+): Promise<Row> {
+  const plain = transaction ? inside : alone;
+  const isFenced = jobs.some((job) => job.mayBeSpooled);
+  const [make, values] = isFenced ? withReceiptFence(jobs, plain, parameters) : [plain, parameters];
+  const [row = {}] = await (transaction?.mark === undefined
+    ? session.app(make, values, transaction)
+    : session.app(ifMarked, [...parameters, transaction.mark], transaction));
+  if (row['result'] === 'ended') throw TransactionNotActiveError.ended();
+  return row;
 }
 
 /** A request to mark a transaction of the app, and to insert a job with the same statement. */
@@ -167,8 +172,9 @@ export function insertFirst(
   { job, transaction, busyMarks = [], expectedId }: FirstInsert,
 ): Promise<FirstInsertResult> | undefined {
   // After a test has moved the clock, a partition of the history may have to be created first.
-  if (!isInsertableAlone(job) || job.debounce || session.offsetMs !== 0) return undefined;
-  const json = encode(session, job);
+  if (job.batch || job.isBuffered || job.debounce || session.offsetMs !== 0) return undefined;
+  // Only a reply without `explains` names the writer. A rejected job then gets no reply, and is sent again.
+  const json = encode(session, job, '');
   if (!session.encoding.certainlyHolds(json)) return undefined;
   const spentMarks = transaction.unheard?.spentMarks ?? ['', ''];
   const marks = [transaction.mark, ...spentMarks, busyMarks.join(' ')];
@@ -176,39 +182,69 @@ export function insertFirst(
   return session.app(markAndInsert, parameters, transaction).then(([row]) => {
     const result = row?.['result'] as string;
     const [id = '', ...words] = result.split(' ');
-    const inserted = decode(job, words);
+    const inserted = words.length > 0 ? decode(job, words.join(' ')) : undefined;
     if (inserted) session.recentWrites.inserted([job], [inserted], false);
     return { id, inserted, writer: inserted?.outcome === 'created' ? fullId(id, words[1]) : undefined };
   });
 }
 
-function encode(session: PostgresSession, job: NewJob): string {
-  let more = job.onConflict ? `,"on_conflict":"${job.onConflict}"` : '';
+function encode(session: PostgresSession, job: NewJob, flags = ',"explains":true'): string {
+  const { onConflict, keyCheck, receipt, parent } = job;
+  let more = flags;
+  if (onConflict) more += `,"on_conflict":"${onConflict}"`;
   if (job.isScopeUnknown) more += ',"is_scope_unknown":true';
-  if (job.keyCheck) more += ',"key_check":true';
-  if (job.parent) more += `,"parent_seq":${job.parent.claimSeq},"generation":${session.generation}`;
+  if (keyCheck) more += keyCheck === 'strict' ? ',"key_check":true,"is_strict":true' : ',"key_check":true';
+  if (job.debounce) more += ',"debounce":true';
+  if (receipt) more += `,"receipt":${jsonText(receipt.key)},"key_ms":${receipt.expiresInMs}`;
+  if (parent) more += `,"parent_seq":${parent.claimSeq},"generation":${session.generation}`;
   return insertRow(job, 0, more);
 }
 
-/** Returns the result for a job that was created, possibly in place of the job `replaced`. */
-export function created(id: string, replaced: string | null | undefined, hadLimits: boolean): Inserted {
-  if (!replaced) return { outcome: 'created', id };
-  return { outcome: 'created', id, replaced, ...(hadLimits && { replacedLimited: true }) };
+/** The comment of `insert_job` lists the replies. */
+function decode(job: NewJob, reply: string): Inserted {
+  const [outcome, first = '', second = '', ...rest] = reply.split(' ');
+  switch (outcome) {
+    // A debounced job is only accepted, and not written, if another job of its call is rejected.
+    case 'created':
+    case 'accepted':
+      return {
+        outcome: 'created',
+        id: job.id,
+        ...(second && { replaced: second }),
+        ...(rest[0] === 'limited' && { replacedLimited: true }),
+      };
+    case 'repeated':
+      return withStatus(
+        repeatOf(job, { id: first, name: rest.join(' ') }),
+        new Map([[first, second as JobStatus]]),
+      );
+    case 'existing':
+      return withStatus(
+        { outcome, id: first, ...(second && { mergedDueInMs: Number(second) }) },
+        new Map([[first, rest[0] as JobStatus]]),
+      );
+    case 'held':
+      return { outcome, holder: first, running: second === 'true' };
+    case 'locked':
+      throw new KeyLockedError(MAX_KEY_WAIT_MS);
+    default:
+      return first === 'name' ? repeatOf(job, { id: second, name: rest.join(' ') }) : rejection(job, first);
+  }
 }
 
-function decode(
-  job: NewJob,
-  [outcome, first = '', second, ...rest]: readonly string[],
-): Inserted | undefined {
-  if (outcome === 'locked') throw new KeyLockedError(MAX_KEY_WAIT_MS);
-  if (outcome === 'created') return created(job.id, second, rest[0] === 'limited');
-  if (outcome === 'repeated')
-    return withStatus(
-      repeatOf(job, { id: first, name: rest.join(' ') }),
-      new Map([[first, second as JobStatus]]),
-    );
-  if (outcome === 'existing') return { outcome, id: first, ...(second && { mergedDueInMs: Number(second) }) };
-  return outcome === 'held' ? { outcome, holder: first, running: second === 'true' } : undefined;
+function rejection({ onConflict = 'reject', businessKey }: NewJob, reason: string): Inserted {
+  if (reason === 'fenced') return { outcome: 'fenced' };
+  if (reason === 'disabled') return { outcome: 'disabled', nodes: [] };
+  if (reason === 'missing' || reason === 'idempotencyKey' || reason === 'businessKey')
+    return { outcome: 'held', running: false, tenantFault: reason };
+  // The key was taken at every insert, but free again at every lookup. Nothing is wrong with the call itself.
+  if (onConflict === 'reject') return { outcome: 'held', running: false };
+  throw new StoreError(
+    'rolled_back',
+    'STORE_FAULT: The job was not enqueued, because other jobs kept taking and freeing the business key ' +
+      `${showValue(bareKey(businessKey), 200)}. Try again.`,
+    undefined,
+  );
 }
 
 /**

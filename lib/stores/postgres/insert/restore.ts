@@ -3,6 +3,7 @@
  * only live jobs, so the receipts are what keeps a job that has ended from being inserted again.
  */
 import type { Inserted } from '../../../store/jobs/new-job.js';
+import type { KeyOwner } from '../../../store/rules/keys.js';
 import { type KeyPlan, type KeyRow, notesToRead, planKeys } from '../../../store/rules/spooled-keys.js';
 import { RECEIPT_MS, RECEIPT_PREFIX, type SpooledJob } from '../../../store/jobs/spooled-job.js';
 import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
@@ -11,9 +12,8 @@ import { failureJobs } from '../exchange/failure-jobs.js';
 import { bareKeyIn, KEPT_FOR_REDRIVE } from '../job-columns.js';
 import { discardedKey } from '../derived-ids.js';
 import { ownTransaction, type PostgresSession } from '../session.js';
-import { type MakeStatement, storeClock, UNIQUE_VIOLATION } from '../sql.js';
+import { type MakeStatement, type Row, storeClock, UNIQUE_VIOLATION } from '../sql.js';
 import type { JobInserter } from './job-inserter.js';
-import { KEY_OWNER, ownerIn, pointKeys, selectKeyOwners, TAKE_KEY } from './keys.js';
 
 const NIL_ID = '00000000-0000-0000-0000-000000000000';
 const FREE_KEY: KeyRow = { id: NIL_ID, expiresAtMs: 0 };
@@ -52,10 +52,14 @@ select key, '${NIL_ID}', 'epoch', case when key <> ${bareKeyIn('key')} then spli
     on conflict (key) do update set job_id = k.job_id`,
 });
 
-/** Reads the keys `$2`, and the keys `$3` in the scope of any tenant. `$4` is the `tenantField` of the jobs. */
+/**
+ * Reads the keys `$2`, and the keys `$3` in the scope of any tenant. `$4` is the `tenantField` of the jobs. A node of
+ * 0.2.0 leaves the old name and tenant when it takes an expired key, so they have their own expiry.
+ */
 const selectKeyRows: MakeStatement = (schema) => ({
   text: `
-select key, ${KEY_OWNER}, (extract(epoch from expires_at) * 1000)::text as expires_ms,
+select key, job_id::text as id, case when named_until = expires_at then name end as name,
+       case when named_until = expires_at then tenant end as tenant, (extract(epoch from expires_at) * 1000)::text as expires_ms,
        (extract(epoch from ${storeClock('$1')}) * 1000)::text as now_ms,
        case when expires_at > 'epoch' and (tenant is null or named_until <> expires_at) then ${schema}.context_tenant(job_id, $4) end as context_tenant
   from ${schema}.idempotency_key
@@ -67,7 +71,18 @@ const writeKeyRows: MakeStatement = (schema) => ({
 insert into ${schema}.idempotency_key (key, job_id, expires_at, name, named_until, tenant)
 select key, id, to_timestamp(ms / 1000), name, case when name <> '' then to_timestamp(ms / 1000) end, nullif(tenant, '')
   from unnest($1::text[], $2::uuid[], $3::float8[], $4::text[], $5::text[]) a (key, id, ms, name, tenant)
-    on conflict (key) do update set ${TAKE_KEY}`,
+    on conflict (key) do update set job_id = excluded.job_id, expires_at = excluded.expires_at, name = excluded.name,
+       named_until = excluded.named_until, tenant = excluded.tenant`,
+});
+
+/** Returns the id of the job that each of the idempotency keys `$1` leads to. */
+const selectKeyOwners: MakeStatement = (schema) => ({
+  text: `select key, job_id::text as id from ${schema}.idempotency_key where key = any ($1::text[])`,
+});
+
+/** Links the receipts `$1` to the jobs `$2`. */
+const pointReceipts: MakeStatement = (schema) => ({
+  text: `update ${schema}.idempotency_key k set job_id = p.id from unnest($1::text[], $2::uuid[]) as p (key, id) where k.key = p.key`,
 });
 
 /** Moves the new jobs `$2` to the dead letter with the errors `$3`, and enqueues the jobs of their failure handlers. */
@@ -129,7 +144,7 @@ export function restoreJobs(
     }
     if (repeats.size > 0) {
       const receiptKeys = [...repeats.keys()].map((id) => RECEIPT_PREFIX + id);
-      await session.write(pointKeys, [receiptKeys, [...repeats.values()], []], inside);
+      await session.app(pointReceipts, [receiptKeys, [...repeats.values()]], inside);
     }
     return all;
   }).catch((error: unknown) => {
@@ -167,6 +182,11 @@ async function lockAndPlanKeys(
   return planKeys(jobs, (key) => byKey.get(key), Number(rows[0]?.['now_ms']), { tenants });
 }
 
+function ownerIn(row: Row): KeyOwner {
+  const { name, tenant, context_tenant: ofContext } = row as Record<string, string | null>;
+  return { id: row['id'] as string, name: name ?? undefined, tenant: tenant ?? ofContext ?? undefined };
+}
+
 async function writeKeys(
   session: PostgresSession,
   rows: ReadonlyMap<string, KeyRow>,
@@ -194,7 +214,7 @@ async function pointToKeyOwners(
   const rows = await session.app(selectKeyOwners, [jobs.map((job) => job.idempotencyKey?.key)], inside);
   const ownerByKey = new Map(rows.map((row) => [row['key'], row['id']]));
   const owners = jobs.map(({ id, idempotencyKey }) => ownerByKey.get(idempotencyKey?.key) ?? id);
-  await session.write(pointKeys, [jobs.map(({ id }) => RECEIPT_PREFIX + id), owners, []], inside);
+  await session.app(pointReceipts, [jobs.map(({ id }) => RECEIPT_PREFIX + id), owners], inside);
 }
 
 export async function restoredIds(

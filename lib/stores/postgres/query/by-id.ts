@@ -14,7 +14,6 @@ import {
   type WatchedAnswer,
   type WatchMarks,
 } from '../../../store/jobs/watched-jobs.js';
-import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 import type { ShownAttributes } from '../../../jobs/job-attributes.js';
 import { wallClockMs } from '../../../support/timing/clock.js';
 import { ATTRIBUTE_COLUMNS, SHOWN } from '../job-columns.js';
@@ -134,31 +133,6 @@ export async function statusOf(session: PostgresSession, id: string): Promise<Jo
     ({ length }) => length > 0,
   );
   return row?.['status'] as JobStatus | undefined;
-}
-
-/** `offset 0` makes the planner look up one id at a time. */
-const selectStatuses: MakeStatement = (schema) => ({
-  text: `
-select a.id::text as id, s.status from unnest($1::uuid[]) a (id), lateral (
-  select ${liveStatus('j', askedAt('$3'))} as status from ${schema}.job j where j.id = a.id
-   union all select 'failed' from ${schema}.dead_letter d where d.id = a.id
-   union all select h.outcome from ${schema}.job_history h where h.id = a.id and h.ended_at >= $2::timestamptz offset 0) s`,
-});
-
-const mayReadEnded: MakeStatement = (schema) => ({
-  text: `select 1 as yes where has_table_privilege('${schema}.dead_letter', 'select') and has_table_privilege('${schema}.job_history', 'select')`,
-});
-
-/** A role that may only enqueue gets no statuses, because an error would abort its transaction. */
-export async function statusesOf(
-  session: PostgresSession,
-  ids: readonly string[],
-  transaction: StoreTransaction,
-): Promise<Map<string, JobStatus>> {
-  if (ids.length === 0 || (await session.app(mayReadEnded, [], transaction)).length === 0) return new Map();
-  const parameters = [ids, boundsOf(ids, session.offsetMs).since, session.offsetMs];
-  const rows = await session.app(selectStatuses, parameters, transaction);
-  return new Map(rows.map(({ id, status }) => [id as string, status as JobStatus]));
 }
 
 type Json = Record<string, unknown>;

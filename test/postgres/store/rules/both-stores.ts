@@ -4,6 +4,7 @@
  */
 import { afterAll, beforeAll, expect, it } from '@jest/globals';
 import fc from 'fast-check';
+import type pg from 'pg';
 import { uuidv7 } from 'uuidv7';
 import { type PriorityRank } from '../../../../lib/jobs/priority.js';
 import {
@@ -14,7 +15,8 @@ import {
 import { type BucketRef, type NodeRegistration } from '../../../../lib/store/nodes/membership.js';
 import { type NewJob } from '../../../../lib/store/jobs/new-job.js';
 import { type StoreConnection } from '../../../../lib/store/store.js';
-import { createTestStore, type TestStore } from '../../../support/test-store.js';
+import { createPostgresStore } from '../../../support/stores/postgres.js';
+import { createTestStore, type TestStore, withConnections } from '../../../support/test-store.js';
 
 export const MINUTE_MS = 60_000;
 const RUNS = Number(process.env['RATCHET_PROPERTY_RUNS'] ?? 12);
@@ -30,6 +32,8 @@ export class Play {
   constructor(
     readonly store: StoreConnection,
     readonly bucket: BucketRef,
+    /** A connection of the app. The memory store has none. */
+    readonly client?: pg.Client,
   ) {}
 
   /** A name that no other history uses. */
@@ -96,15 +100,22 @@ export function itAgreesWithPostgres<History>(
 ): void {
   let stores: TestStore[] = [];
   let connections: StoreConnection[] = [];
+  let client: pg.Client;
   beforeAll(async () => {
-    stores = await Promise.all([createTestStore('postgres'), createTestStore('memory')]);
+    const postgres = withConnections(await createPostgresStore());
+    stores = [postgres, await createTestStore('memory')];
+    client = await postgres.database.connect();
     connections = await Promise.all(stores.map((store) => store.open()));
   });
   afterAll(() => Promise.all(stores.map((store) => store.drop())));
 
   const linesOf = async (store: StoreConnection, history: History): Promise<unknown[]> => {
     store.jobs.travel(0);
-    const play = new Play(store, await openBucket(store, uuidv7()));
+    const play = new Play(
+      store,
+      await openBucket(store, uuidv7()),
+      store === connections[0] ? client : undefined,
+    );
     await run(play, history);
     return play.lines;
   };

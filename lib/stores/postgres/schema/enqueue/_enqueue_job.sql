@@ -1,12 +1,10 @@
--- Does the work of every variant of "enqueue": checks the options, applies the keys, and inserts the job.
+-- Does the work of every variant of "enqueue": checks the options, calls insert_job, and turns a rejection into an error.
 --
 -- No write is inside a block that catches errors, because each call would then use up a subtransaction id. Sequential
 -- scans are off, because a plan that was cached for an empty table would make many calls in one statement quadratic.
 -- - A JSON null counts as an absent option.
 -- - A number is a limit key only if JavaScript prints it without an exponent. Other numbers would give another key
 --   there.
--- - A business key gets 100 attempts. Another attempt is needed only when other transactions take and free the key
---   between two statements. The number is high, because the error would also fail the write that fired a trigger.
 -- - A job that needs a feature is reserved as JobCompleter does it. The function never activates the feature, because
 --   the lock of an activation would be held until the caller commits, and no node could start in the meantime. A call
 --   without such an option needs no right to read the table "feature".
@@ -24,18 +22,14 @@ declare
   payload_bytes integer;
   notifies boolean := true;
   micros bigint;
-  existing_id uuid;
-  holder_name text;
-  is_disabled boolean;
-  is_running boolean;
+  reply text;
+  words text[];
   expires_in_ms bigint;
   order_key text;
   is_reserved boolean := false;
   own_tenant text;
   is_scoped constant boolean := has_tenant_keys(job_name);
   scope text := '';
-  holder_tenant text;
-  tenant_conflict constant text := '%s %s is held by another tenant. To give each tenant its own keys, set perTenant: true in the job''s definition, and start a worker with that definition.';
 begin
   new_job.name := _enqueue_text('', 'name', coalesce(to_jsonb(job_name), 'null'), 200);
   if job_name like '%#failed' or job_name like '%#recurring' then
@@ -136,9 +130,6 @@ begin
   end if;
   if is_scoped is not null and own_tenant is null then
     perform _enqueue_fail(job_name, 'The job or one of its limits is perTenant, but the call has no tenant. Pass the option tenant.', 'TENANT_REQUIRED');
-  elsif own_tenant is null and coalesce(new_job.idempotency_key, new_job.business_key) is not null
-        and is_held_in_scope(job_name, new_job.idempotency_key, new_job.business_key, clock_timestamp()) then
-    perform _enqueue_fail(job_name, 'A perTenant job of this name holds the key, but the call has no tenant. Pass the option tenant.', 'TENANT_REQUIRED');
   elsif is_scoped then
     scope := twin_key('', own_tenant);
   end if;
@@ -159,7 +150,6 @@ begin
       'The payload has %s bytes, but at most %s are allowed. Store the data elsewhere and pass its id, or raise the setting ratchet.payload_bytes.',
       payload_bytes, max_bytes), 'PAYLOAD_TOO_LARGE', 'program_limit_exceeded');
   end if;
-  if payload_bytes <= 1000 then new_job.payload := nullif(job_payload, 'null'); end if;
 
   new_job.version := coalesce(new_job.version, 1);
   new_job.lane := coalesce(new_job.lane, 'default');
@@ -171,104 +161,67 @@ begin
   new_job.id := (lpad(to_hex(micros / 1000), 12, '0') || '7' || lpad(to_hex(micros % 1000 * 4096 / 1000), 3, '0')
                  || right(gen_random_uuid()::text, 17))::uuid;
 
-  if new_job.idempotency_key is not null then
-    select k.id, k.name, k.tenant into existing_id, holder_name, holder_tenant
-      from take_key(scope || new_job.idempotency_key, new_job.id, new_job.name, own_tenant, new_job.created_at + coalesce(expiry_ms, 86400000) * interval '1 millisecond', 0) k;
-    if holder_tenant <> own_tenant then
-      perform _enqueue_fail(job_name, format(tenant_conflict, 'idempotencyKey', to_json(new_job.idempotency_key)), 'TENANT_CONFLICT', 'unique_violation');
-    elsif existing_id is not null then
-      if holder_name <> new_job.name then
-        raise warning 'IDEMPOTENCY_KEY_HELD: Job % does not run, because its idempotencyKey % was already used for % (job %). All job names share one set of keys, so start the key with a prefix, as in %.',
-          to_json(new_job.name), to_json(new_job.idempotency_key), to_json(holder_name), existing_id, to_json(new_job.name || ':' || new_job.idempotency_key);
-      end if;
-      return existing_id;
-    end if;
-  end if;
-  new_job.idempotency_key := scope || new_job.idempotency_key;
-  new_job.business_key := scope || new_job.business_key;
-
-  is_disabled := exists (select from lane l where l.name = new_job.lane and new_job.priority = any (l.disabled));
-  -- A duplicate adds nothing to the lane, so only its business key decides what happens.
-  if is_disabled and new_job.business_key is not null and on_conflict is distinct from 'replace' then
-    is_disabled := not exists (select from job j where j.business_key = new_job.business_key);
-  end if;
-  if is_disabled then
-    perform _enqueue_fail(job_name, format(
-      'Priority "%s" of lane %s is turned off on every node that serves the lane, so the job would never run. '
-      || 'Use another priority or lane, or give this priority at least 1 bucket in the "buckets" option of the lane.',
-      ('{lowest,low,normal,high,critical}'::text[])[new_job.priority + 1], to_json(new_job.lane)), 'PRIORITY_DISABLED', 'object_not_in_prerequisite_state');
-  end if;
-  new_job.status := 0;
   if expires_in_ms is not null or own_tenant is not null then
     select array_agg(E'#feature\t' || u.name order by u.name) into new_job.turns
       from (values ('expiry', expires_in_ms::text), ('tenant', own_tenant)) u (name, value)
      where u.value is not null and not exists (select from feature f where f.name = u.name and f.activated_at is not null);
     if new_job.turns is not null then
       is_reserved := true;
-      new_job.status := 3;
       new_job.line_order := 0;
       new_job.line := left(encode(sha256(convert_to(new_job.name, 'UTF8') || decode('00', 'hex') || convert_to(new_job.version::text, 'UTF8') || decode('00', 'hex') || convert_to(new_job.lane, 'UTF8') || decode('00', 'hex') || convert_to(new_job.priority::text, 'UTF8') || decode('00', 'hex') || convert_to(to_json(new_job.turns)::text, 'UTF8') || decode('00', 'hex') || convert_to('null', 'UTF8')), 'hex'), 32)::uuid;
     end if;
   end if;
   if order_key is not null then
     -- The job's first claim replaces this provisional permit, which has the job's id as its rate key.
-    new_job.status := 3;
     new_job.rate_turns := (new_job.name || E'\t' || new_job.id) || new_job.turns;
     new_job.turns := (new_job.name || E'\t' || order_key) || new_job.turns;
     new_job.line_order := 1;
     new_job.line := left(encode(sha256(convert_to(new_job.turns[1], 'UTF8')), 'hex'), 32)::uuid;
   end if;
 
-  if new_job.business_key is null then
-    insert into job (id, name, version, lane, priority, scheduled_at, created_at, payload, max_retries, backoff, timeout_ms,
-             business_key, idempotency_key, tags, metadata, limit_key, status, line, line_order, turns, rate_turns)
-      values (new_job.id, new_job.name, new_job.version, new_job.lane, new_job.priority, new_job.scheduled_at, new_job.created_at, new_job.payload, new_job.max_retries, new_job.backoff, new_job.timeout_ms,
-             new_job.business_key, new_job.idempotency_key, new_job.tags, new_job.metadata, new_job.limit_key, new_job.status, new_job.line, new_job.line_order, new_job.turns, new_job.rate_turns);
+  -- Most jobs need nothing but the insert, and a call of insert_job would make them cost half as much again.
+  if num_nonnulls(new_job.idempotency_key, new_job.business_key, new_job.line) = 0 and payload_bytes <= 1000
+     and not exists (select from lane l where l.name = new_job.lane and new_job.priority = any (l.disabled)) then
+    insert into job (id, name, version, lane, priority, scheduled_at, created_at, payload, max_retries, backoff, timeout_ms, tags, metadata, limit_key)
+    values (new_job.id, new_job.name, new_job.version, new_job.lane, new_job.priority, new_job.scheduled_at, new_job.created_at, nullif(job_payload, 'null'),
+            new_job.max_retries, new_job.backoff, new_job.timeout_ms, new_job.tags, new_job.metadata, new_job.limit_key);
   else
-    for attempt in 1 .. 100 loop
-      select j.id, j.status = 1 or j.undo is not null, o.tenant into existing_id, is_running, holder_tenant
-        from job j, job_owner(j.id) o
-       -- A stricter transaction may see a holder that has ended, so the insert comes first if no twin or replacement is involved.
-       where (attempt > 1 or on_conflict = 'replace' or j.business_key <> new_job.business_key)
-         and j.business_key in (new_job.business_key, twin_key(new_job.business_key, own_tenant))
-         and (j.business_key = new_job.business_key or o.name = new_job.name and (o.tenant <> own_tenant) is not true)
-       order by j.business_key <> new_job.business_key limit 1;
-      if holder_tenant <> own_tenant then
-        perform _enqueue_fail(job_name, format(tenant_conflict, 'businessKey', options -> 'businessKey'), 'TENANT_CONFLICT', 'unique_violation');
-      elsif found and on_conflict = 'replace' and not is_running then
-        with replaced as (
-          delete from job j where j.id = existing_id and j.status <> 1 and j.undo is null returning j.*
-        )
-        insert into job_history (id, name, version, lane, priority, scheduled_at, created_at, payload, max_retries, business_key, tags, metadata,
-             parent_id, claim_seq, executions, failures, crashes, progress, outcome, ended_at, error)
-        select id, name, version, lane, priority, scheduled_at, created_at, payload, max_retries, business_key, tags, metadata,
-             parent_id, claim_seq, executions, failures, crashes, progress, 'canceled', new_job.created_at, 'superseded by ' || new_job.id from replaced;
-      elsif found and on_conflict = 'return' then
-        if new_job.idempotency_key is not null then
-          update idempotency_key k set job_id = existing_id, tenant = coalesce(own_tenant, holder_tenant) where k.key = new_job.idempotency_key;
-        end if;
-        return existing_id;
-      elsif found then
-        perform _enqueue_fail(job_name, format('businessKey %s is held by job %s. %s', options -> 'businessKey', existing_id,
-          case when is_running then 'That job is running or has steps to undo, so it cannot be replaced.'
-               else 'To get the id of that job instead, set onConflict to "return". To cancel that job, set it to "replace".' end),
-          'BUSINESS_KEY_HELD', 'unique_violation');
-      else
-        insert into job (id, name, version, lane, priority, scheduled_at, created_at, payload, max_retries, backoff, timeout_ms,
-               business_key, idempotency_key, tags, metadata, limit_key, status, line, line_order, turns, rate_turns)
-        values (new_job.id, new_job.name, new_job.version, new_job.lane, new_job.priority, new_job.scheduled_at, new_job.created_at, new_job.payload, new_job.max_retries, new_job.backoff, new_job.timeout_ms,
-               new_job.business_key, new_job.idempotency_key, new_job.tags, new_job.metadata, new_job.limit_key, new_job.status, new_job.line, new_job.line_order, new_job.turns, new_job.rate_turns)
-            on conflict do nothing;
-        exit when found;
-      end if;
-      if attempt = 100 then
-        perform _enqueue_fail(job_name, format('Other jobs kept taking and freeing the businessKey %s. Run the transaction again.',
-          options -> 'businessKey'), 'ENQUEUE_CONFLICT', 'serialization_failure');
-      end if;
-    end loop;
+    -- A null inside the payload, the metadata or the backoff must stay.
+    reply := insert_job(jsonb_build_object('payload', job_payload, 'metadata', new_job.metadata, 'backoff', new_job.backoff) || jsonb_strip_nulls(jsonb_build_object(
+      'id', new_job.id, 'name', new_job.name, 'version', new_job.version, 'lane', new_job.lane, 'priority', new_job.priority,
+      'now', new_job.created_at, 'run_at', new_job.scheduled_at, 'large', nullif(payload_bytes > 1000, false),
+      'max_retries', new_job.max_retries, 'timeout_ms', new_job.timeout_ms, 'tags', new_job.tags, 'limit_key', new_job.limit_key,
+      'line', new_job.line, 'line_order', new_job.line_order, 'turns', new_job.turns, 'rate_turns', new_job.rate_turns,
+      'key', scope || new_job.idempotency_key, 'key_ms', coalesce(expiry_ms, 86400000),
+      'business_key', scope || new_job.business_key, 'on_conflict', on_conflict, 'explains', true, 'is_sql', true)), 0, 0, false);
   end if;
-  if payload_bytes > 1000 then
-    insert into job_payload (job_id, payload) values (new_job.id, job_payload);
+  if not starts_with(reply, 'created') then
+    words := string_to_array(reply, ' ');
+    if words[1] = 'repeated' and array_to_string(words[4:], ' ') <> new_job.name then
+      raise warning 'IDEMPOTENCY_KEY_HELD: Job % does not run, because its idempotencyKey % was already used for % (job %). All job names share one set of keys, so start the key with a prefix, as in %.',
+        to_json(new_job.name), to_json(new_job.idempotency_key), to_json(array_to_string(words[4:], ' ')), words[2], to_json(new_job.name || ':' || new_job.idempotency_key);
+    end if;
+    if words[1] in ('existing', 'repeated') then
+      return words[2];
+    elsif words[1] = 'held' then
+      perform _enqueue_fail(job_name, format('businessKey %s is held by job %s. %s', options -> 'businessKey', words[2],
+        case when words[3] = 'true' then 'That job is running or has steps to undo, so it cannot be replaced.'
+             else 'To get the id of that job instead, set onConflict to "return". To cancel that job, set it to "replace".' end),
+        'BUSINESS_KEY_HELD', 'unique_violation');
+    elsif words[2] = 'missing' then
+      perform _enqueue_fail(job_name, 'A perTenant job of this name holds the key, but the call has no tenant. Pass the option tenant.', 'TENANT_REQUIRED');
+    elsif words[2] = 'disabled' then
+      perform _enqueue_fail(job_name, format(
+        'Priority "%s" of lane %s is turned off on every node that serves the lane, so the job would never run. '
+        || 'Use another priority or lane, or give this priority at least 1 bucket in the "buckets" option of the lane.',
+        ('{lowest,low,normal,high,critical}'::text[])[new_job.priority + 1], to_json(new_job.lane)), 'PRIORITY_DISABLED', 'object_not_in_prerequisite_state');
+    elsif words[2] = 'contended' then
+      perform _enqueue_fail(job_name, format('Other jobs kept taking and freeing the businessKey %s. Run the transaction again.',
+        options -> 'businessKey'), 'ENQUEUE_CONFLICT', 'serialization_failure');
+    end if;
+    perform _enqueue_fail(job_name, format(
+      '%s %s is held by another tenant. To give each tenant its own keys, set perTenant: true in the job''s definition, and start a worker with that definition.',
+      words[2], to_json(case words[2] when 'businessKey' then new_job.business_key else new_job.idempotency_key end)), 'TENANT_CONFLICT', 'unique_violation');
   end if;
   if new_job.line is not null then
     if order_key is null then

@@ -1,9 +1,21 @@
--- Inserts one job. Returns one of these strings:
+-- Inserts one job, and decides about its keys as store/rules/keys.ts does. Returns one of these strings:
 --   created <id of the transaction or savepoint, as in xmin> [<id of the replaced job> [limited, if that job had limits]]
---   existing <id of the job that has the key>
---   repeated <id of the job that has the idempotency key> <its status, or nothing> <the key's job name>, only with key_check
+--   existing <id of the job that has the key> [<milliseconds until it is due, after a merge> [<its status>]]
+--   repeated <id of the job that has the idempotency key> <its status, or nothing> <the key's job name>
 --   held <id of the job that has the business key> <whether that job is running>
--- In the rare cases that this function leaves to its caller, such as a disabled priority or another tenant's key, it writes nothing and returns null.
+--   locked, as from merge_job
+--   rejected fenced | disabled | contended | missing (the tenant) | idempotencyKey or businessKey (is another tenant's)
+--   rejected name <id of the job that has the idempotency key> <the key's job name>
+-- A rejected job leaves nothing behind. It raises no error, because an error would abort the caller's transaction.
+-- Besides the job, "given" can have these flags:
+--   explains   Nodes of 0.2.0 and 0.3.0 and mark_and_insert_job lack this flag. They get null instead of "rejected", and
+--              "repeated" only with key_check. With the flag, the id after "created" may be 0.
+--   key_check  Asks for the status. With is_strict, an idempotency key of another job name is rejected.
+--   is_check   Stops before the job is written, and returns "accepted".
+--   has_key    The caller has already taken the idempotency key for this job.
+--   is_part    The job is one of insert_jobs, which must be able to undo the call. So no job is replaced, and a debounced
+--              job is only "accepted". The status is left out.
+--   is_sql     The role may only enqueue. So the caller notes the job's key queue, and rolls a rejected job back with an error.
 -- sent_at_ms: when the statement was sent, on the same clock as the field called_us.
 -- is_alone: true if the statement is a transaction of its own.
 -- Sequential scans are off, because a plan that was made for an empty table would otherwise stay in use as the table grows.
@@ -15,24 +27,29 @@ create or replace function "ratchet".insert_job(given jsonb, offset_ms float8, s
 returns text language plpgsql set search_path to "ratchet", pg_temp set enable_seqscan to 'off' as $ratchet$
 declare
   new_job job := jsonb_populate_record(null::job, given || '{"status":0}');
-  inserted_at timestamptz := clock_timestamp() + offset_ms * interval '1 millisecond';
+  inserted_at timestamptz := coalesce((given ->> 'now')::timestamptz, clock_timestamp() + offset_ms * interval '1 millisecond');
+  is_disabled boolean := exists (select from lane l where l.name = new_job.lane and new_job.priority = any (l.disabled));
+  own_tenant text;
+  own_key text;
+  has_key boolean;
+  is_replacing boolean;
+  looks_first boolean;
+  twin record;
   replaced job;
   holder_id uuid;
+  holder_name text;
+  holder_tenant text;
   is_running boolean;
   writer xid;
-  holder_name text;
-  holder_status text;
-  holder_tenant text;
-  own_tenant text;
+  reply text;
 begin
-  if exists (select from lane l where l.name = new_job.lane and new_job.priority = any (l.disabled)) then return null; end if;
   new_job.scheduled_at := coalesce((given ->> 'run_at')::timestamptz,
                                    inserted_at + coalesce((given ->> 'delay_ms')::float8, 0) * interval '1 millisecond');
   new_job.created_at := least(inserted_at, case when is_alone then now() else statement_timestamp() end
                                 + (offset_ms - sent_at_ms + (given ->> 'called_us')::float8 / 1000) * interval '1 millisecond');
   -- Most jobs need nothing but the insert. Each expression that is skipped saves time, because PL/pgSQL sets up its
   -- expressions again in each transaction.
-  if not given ?| '{parent_seq,key,business_key,line,large}' then
+  if not (is_disabled or given ?| '{parent_seq,key,business_key,line,large,is_check,is_sql}') then
     insert into job (id, name, version, lane, priority, status, scheduled_at, created_at, payload, max_retries, backoff,
       timeout_ms, business_key, idempotency_key, tags, metadata, parent_id, trace, line, line_order, turns, rate_turns, limit_key)
     values (new_job.id, new_job.name, new_job.version, new_job.lane, new_job.priority, new_job.status, new_job.scheduled_at, new_job.created_at, new_job.payload, new_job.max_retries, new_job.backoff,
@@ -40,91 +57,126 @@ begin
     return 'created ' || writer::text;
   end if;
 
-  if given ? 'parent_seq' then
-    perform require_generation((given ->> 'generation')::bigint);
-    perform from job j
-      where j.id = new_job.parent_id and j.claim_seq = (given ->> 'parent_seq')::bigint and j.status is not distinct from 1;
-    if not found then return null; end if;
-  end if;
-  if is_alone and given ?| '{key,business_key}' then perform set_config('lock_timeout', '2s', true); end if;
-  if given ? 'is_scope_unknown' and has_tenant_keys(new_job.name) is not null then return null; end if;
   own_tenant := new_job.metadata #>> '{ratchet:extras,tenant}';
-  if own_tenant is not null and new_job.business_key is not null then
-    if exists (select from job j where j.business_key = twin_key(new_job.business_key, own_tenant)) then return null; end if;
-  elsif own_tenant is null and given ?| '{key,business_key}' then
-    if is_held_in_scope(new_job.name, given ->> 'key', new_job.business_key, inserted_at) then return null; end if;
-  end if;
+  own_key := coalesce(given ->> 'key', given ->> 'receipt');
+  has_key := own_key is not null and given ? 'has_key';
+  -- This block returns if the job is created or repeats an idempotency key. Otherwise it sets "reply".
+  <<decision>>
+  begin
+    if given ? 'parent_seq' then
+      perform require_generation((given ->> 'generation')::bigint);
+      perform from job j
+        where j.id = new_job.parent_id and j.claim_seq = (given ->> 'parent_seq')::bigint and j.status is not distinct from 1;
+      if not found then reply := 'rejected fenced'; exit decision; end if;
+    end if;
+    if given ?| '{key,business_key,is_scope_unknown}' then
+      new_job.idempotency_key := given ->> 'key';
+      if is_alone then perform set_config('lock_timeout', '2s', true); end if;
+      if own_tenant is null and (given ? 'is_scope_unknown' and has_tenant_keys(new_job.name) is not null
+                                 or is_held_in_scope(new_job.name, new_job.idempotency_key, new_job.business_key, inserted_at)) then
+        reply := 'rejected missing';
+        exit decision;
+      end if;
+    end if;
 
-  if given ? 'key' then
-    new_job.idempotency_key := given ->> 'key';
-    select k.id, coalesce(k.name, new_job.name), k.tenant into holder_id, holder_name, holder_tenant
-      from take_key(new_job.idempotency_key, new_job.id, new_job.name, own_tenant, inserted_at + (given ->> 'key_ms')::float8 * interval '1 millisecond', offset_ms, given ->> 'tenant_field') k;
-    if holder_id is not null then
-      if holder_tenant <> own_tenant then return null; end if;
-      if not given ? 'key_check' then return 'existing ' || holder_id::text; end if;
-      -- A role that may only enqueue gets no status, because an error would abort its transaction.
-      if not (has_table_privilege('dead_letter', 'select') and has_table_privilege('job_history', 'select')) then
-        return format('repeated %s  %s', holder_id, holder_name);
+    if own_key is not null and not has_key then
+      select k.id, coalesce(k.name, new_job.name), k.tenant, k.id is null into holder_id, holder_name, holder_tenant, has_key
+        from take_key(own_key, new_job.id, new_job.name, case when given ? 'key' then own_tenant end,
+                      inserted_at + (given ->> 'key_ms')::float8 * interval '1 millisecond', offset_ms, given ->> 'tenant_field') k;
+      if not has_key then
+        reply := case when holder_tenant <> own_tenant then 'rejected idempotencyKey'
+                      when holder_name <> new_job.name and given ? 'is_strict' then format('rejected name %s %s', holder_id, holder_name) end;
+        exit decision when reply is not null;
+        if not given ?| '{explains,key_check}' then return 'existing ' || holder_id::text; end if;
+        return format('repeated %s %s %s', holder_id,
+          case when given ? 'key_check' and not given ? 'is_part' then job_statuses(array[holder_id], inserted_at) ->> holder_id::text end, holder_name);
       end if;
-      holder_status := (
-        select case when j.status = 1 then 'running' when j.status = 2 then 'paused'
-                    when j.scheduled_at > inserted_at then case when j.waits then 'waiting' else 'pending' end
-                    when j.status = 3 and not starts_with(j.turns[1], E'#feature\t') then 'waiting' else 'pending' end
-          from job j where j.id = holder_id
-         union all select 'failed' from dead_letter d where d.id = holder_id limit 1);
-      if holder_status is null then
-        -- A cached plan would lock every partition. This plan skips those from before the time in the job's id.
-        execute 'select outcome from job_history where id = $1 and ended_at >= $2' into holder_status using holder_id,
-          least(inserted_at, to_timestamp(('x' || left(replace(holder_id::text, '-', ''), 12))::bit(48)::bigint / 1000)) - interval '1 day';
-      end if;
-      return format('repeated %s %s %s', holder_id, holder_status, holder_name);
     end if;
-  end if;
 
-  if given ?| '{line,large}' then
-    if given ? 'line' then new_job.status := 3; end if;
-    if given ? 'large' then new_job.payload := null; end if;
-  end if;
-  if new_job.business_key is null then
-    insert into job (id, name, version, lane, priority, status, scheduled_at, created_at, payload, max_retries, backoff,
-      timeout_ms, business_key, idempotency_key, tags, metadata, parent_id, trace, line, line_order, turns, rate_turns, limit_key)
-    values (new_job.id, new_job.name, new_job.version, new_job.lane, new_job.priority, new_job.status, new_job.scheduled_at, new_job.created_at, new_job.payload, new_job.max_retries, new_job.backoff,
-      new_job.timeout_ms, new_job.business_key, new_job.idempotency_key, new_job.tags, new_job.metadata, new_job.parent_id, new_job.trace, new_job.line, new_job.line_order, new_job.turns, new_job.rate_turns, new_job.limit_key) returning xmin into writer;
-  else
-    if given ->> 'on_conflict' = 'replace' then
-      delete from job j where j.business_key = new_job.business_key and j.status <> 1 and j.undo is null
-         and (coalesce(j.metadata #>> '{ratchet:extras,tenant}', j.metadata #> '{ratchet:extras,context}' ->> (given ->> 'tenant_field')) <> own_tenant) is not true
-      returning j.* into replaced;
-      if found then
-        insert into job_history (id, name, version, lane, priority, scheduled_at, created_at, payload, max_retries, business_key, tags, metadata,
-          parent_id, claim_seq, executions, failures, crashes, progress, outcome, ended_at, error)
-        values (replaced.id, replaced.name, replaced.version, replaced.lane, replaced.priority, replaced.scheduled_at, replaced.created_at, replaced.payload, replaced.max_retries, replaced.business_key, replaced.tags, replaced.metadata,
-          replaced.parent_id, replaced.claim_seq, replaced.executions, replaced.failures, replaced.crashes, replaced.progress, 'canceled', inserted_at, 'superseded by ' || new_job.id::text);
-      end if;
+    if given ?| '{line,large}' then
+      if given ? 'line' then new_job.status := 3; end if;
+      if given ? 'large' then new_job.payload := null; end if;
     end if;
-    insert into job (id, name, version, lane, priority, status, scheduled_at, created_at, payload, max_retries, backoff,
-      timeout_ms, business_key, idempotency_key, tags, metadata, parent_id, trace, line, line_order, turns, rate_turns, limit_key)
-    values (new_job.id, new_job.name, new_job.version, new_job.lane, new_job.priority, new_job.status, new_job.scheduled_at, new_job.created_at, new_job.payload, new_job.max_retries, new_job.backoff,
-      new_job.timeout_ms, new_job.business_key, new_job.idempotency_key, new_job.tags, new_job.metadata, new_job.parent_id, new_job.trace, new_job.line, new_job.line_order, new_job.turns, new_job.rate_turns, new_job.limit_key) on conflict do nothing
-    returning xmin into writer;
-    if not found then
-      select j.id, j.status = 1 or j.undo is not null, j.metadata #>> '{ratchet:extras,tenant}' into holder_id, is_running, holder_tenant
-        from job j where j.business_key = new_job.business_key and (coalesce(j.metadata #>> '{ratchet:extras,tenant}', j.metadata #> '{ratchet:extras,context}' ->> (given ->> 'tenant_field')) <> own_tenant) is not true;
-      if found and given ->> 'on_conflict' = 'return' then
-        -- A repeated call with the same idempotency key must return the existing job too.
-        if given ? 'key' then update idempotency_key k set job_id = holder_id, tenant = coalesce(own_tenant, holder_tenant) where k.key = new_job.idempotency_key; end if;
-        return 'existing ' || holder_id::text;
+    if new_job.business_key is null then
+      if is_disabled then reply := 'rejected disabled'; exit decision; end if;
+      if given ?| '{is_check,debounce}' then
+        if given ?| '{is_check,is_part}' then return 'accepted'; end if;
+        reply := merge_job(given, offset_ms);
+        holder_id := nullif(split_part(reply, ' ', 2), '');
+        exit decision when reply is not null;
       end if;
-      if given ? 'key' then delete from idempotency_key k where k.key = new_job.idempotency_key; end if;
-      -- The caller must try again if the holder has ended since the insert, or is a new job that can be replaced.
-      if holder_id is null or (given ->> 'on_conflict' = 'replace' and not is_running) then return null; end if;
-      return 'held ' || holder_id::text || ' ' || is_running::text;
+      insert into job (id, name, version, lane, priority, status, scheduled_at, created_at, payload, max_retries, backoff,
+        timeout_ms, business_key, idempotency_key, tags, metadata, parent_id, trace, line, line_order, turns, rate_turns, limit_key)
+      values (new_job.id, new_job.name, new_job.version, new_job.lane, new_job.priority, new_job.status, new_job.scheduled_at, new_job.created_at, new_job.payload, new_job.max_retries, new_job.backoff,
+        new_job.timeout_ms, new_job.business_key, new_job.idempotency_key, new_job.tags, new_job.metadata, new_job.parent_id, new_job.trace, new_job.line, new_job.line_order, new_job.turns, new_job.rate_turns, new_job.limit_key);
+    else
+      -- A stricter transaction may see a holder that has ended, so the insert comes first where that is possible. But no
+      -- index rejects a twin without a tenant.
+      is_replacing := given @> '{"on_conflict":"replace"}' and not given ? 'is_part';
+      looks_first := is_replacing or is_disabled or given ? 'is_part';
+      if own_tenant is not null and not looks_first then
+        looks_first := exists (select from job j where j.business_key = twin_key(new_job.business_key, own_tenant));
+      end if;
+      -- A further attempt is needed only if other transactions take and free the key between two statements. The number
+      -- is high, because the error of SQL's "enqueue" would also fail the write that has called it.
+      for attempt in 1 .. 100 loop
+        if looks_first or attempt > 1 then
+          select j.id, j.status = 1 or j.undo is not null,
+                 case when own_tenant is not null or has_key then coalesce((job_owner(j.id)).tenant, context_tenant(j.id, given ->> 'tenant_field')) end
+            into holder_id, is_running, holder_tenant from job j where j.business_key = new_job.business_key;
+          if own_tenant is not null then
+            select j.id, j.status = 1 or j.undo is not null as is_running, o.tenant into twin from job j, job_owner(j.id) o
+             where j.business_key = twin_key(new_job.business_key, own_tenant) and o.name = new_job.name
+               and (coalesce(o.tenant, context_tenant(j.id, given ->> 'tenant_field')) <> own_tenant) is not true;
+            -- If the tenant holds both forms of the key, replacing one job would not free the key.
+            is_running := case when holder_id is null then twin.is_running
+                               else is_running or twin.tenant is not null and given @> '{"on_conflict":"replace"}' end;
+            holder_id := coalesce(holder_id, twin.id);
+          end if;
+          reply := case when holder_id is null then case when is_disabled then 'rejected disabled' end
+                        when holder_tenant <> own_tenant then 'rejected businessKey'
+                        when given ->> 'on_conflict' = 'return' then 'existing ' || holder_id::text
+                        when is_running or not is_replacing then 'held ' || holder_id::text || ' ' || is_running::text
+                        when is_disabled then 'rejected disabled' end;
+          exit decision when reply is not null;
+          if holder_id is not null then
+            delete from job j where j.id = holder_id and j.status <> 1 and j.undo is null returning j.* into replaced;
+            continue when not found;
+            insert into job_history (id, name, version, lane, priority, scheduled_at, created_at, payload, max_retries, business_key, tags, metadata,
+              parent_id, claim_seq, executions, failures, crashes, progress, outcome, ended_at, error)
+            values (replaced.id, replaced.name, replaced.version, replaced.lane, replaced.priority, replaced.scheduled_at, replaced.created_at, replaced.payload, replaced.max_retries, replaced.business_key, replaced.tags, replaced.metadata,
+              replaced.parent_id, replaced.claim_seq, replaced.executions, replaced.failures, replaced.crashes, replaced.progress, 'canceled', inserted_at, 'superseded by ' || new_job.id::text);
+          end if;
+        end if;
+        insert into job (id, name, version, lane, priority, status, scheduled_at, created_at, payload, max_retries, backoff,
+          timeout_ms, business_key, idempotency_key, tags, metadata, parent_id, trace, line, line_order, turns, rate_turns, limit_key)
+        values (new_job.id, new_job.name, new_job.version, new_job.lane, new_job.priority, new_job.status, new_job.scheduled_at, new_job.created_at, new_job.payload, new_job.max_retries, new_job.backoff,
+          new_job.timeout_ms, new_job.business_key, new_job.idempotency_key, new_job.tags, new_job.metadata, new_job.parent_id, new_job.trace, new_job.line, new_job.line_order, new_job.turns, new_job.rate_turns, new_job.limit_key) on conflict do nothing;
+        exit when found;
+        -- The lock on a twin does not keep another transaction from taking the key itself. Only a rollback restores the twin.
+        if replaced.id is not null then
+          raise serialization_failure using message = 'ENQUEUE_CONFLICT: Another job took the businessKey at the same time. Run the transaction again.';
+        end if;
+      end loop;
+      if not found then reply := 'rejected contended'; exit decision; end if;
     end if;
+
+    if given ?| '{line,large}' then
+      if given ? 'line' and not given ? 'is_sql' then insert into line_change (line, name) values (new_job.line, new_job.name); end if;
+      if given ? 'large' then insert into job_payload (job_id, payload) values (new_job.id, given -> 'payload'); end if;
+    end if;
+    -- The inserts do not return xmin, because that needs a privilege which a role that only enqueues lacks.
+    if not given ? 'explains' then select j.xmin into writer from job j where j.id = new_job.id; end if;
+    return concat_ws(' ', 'created', coalesce(writer, '0'), replaced.id, case when replaced.line is not null then 'limited' end);
+  end;
+
+  if starts_with(reply, 'existing') then
+    -- A repeated call with the same idempotency key must return the existing job too.
+    if has_key then update idempotency_key k set job_id = holder_id, tenant = coalesce(k.tenant, holder_tenant) where k.key = own_key; end if;
+    if given ? 'is_part' or not given ? 'key_check' then return reply; end if;
+    return format('existing %s %s %s', holder_id, split_part(reply, ' ', 3), job_statuses(array[holder_id], inserted_at) ->> holder_id::text);
   end if;
-  if given ?| '{line,large}' then
-    if given ? 'line' then insert into line_change (line, name) values (new_job.line, new_job.name); end if;
-    if given ? 'large' then insert into job_payload (job_id, payload) values (new_job.id, given -> 'payload'); end if;
-  end if;
-  return concat_ws(' ', 'created', writer, replaced.id, case when replaced.line is not null then 'limited' end);
+  if has_key and not given ? 'is_sql' then delete from idempotency_key k where k.key = own_key; end if;
+  return case when given ? 'explains' or starts_with(reply, 'held') then reply end;
 end
 $ratchet$;

@@ -4,7 +4,7 @@
 -- If another transaction holds the key, the function waits up to 2 seconds, and then returns null. A caller that does the
 -- waiting itself says in "waited_ms" how long it has waited. Within those 2 seconds, it gets the result "locked" instead.
 --
--- insert/debounce.ts calls this function, and the rules must match jobs/debounce.ts. The function never waits in
+-- insert_job and older nodes call this function. The rules must match jobs/debounce.ts. The function never waits in
 -- PostgreSQL's lock queue, but polls. So it cannot cause a deadlock or a lock timeout, which would abort the app's
 -- transaction. If the key stays locked, the call becomes a separate job. That is safe, because the jobs of a key run
 -- one after another. One transaction takes at most 50 advisory locks for new keys, because the server's lock table is
@@ -24,8 +24,10 @@ begin
   -- The insert that follows reports a disabled priority.
   if exists (select from lane l where l.name = new_job.lane and new_job.priority = any (l.disabled)) then return null; end if;
   loop
+    -- A plan that was made while no job waited would read all waiting jobs for "status = 3". So only job_line can answer these conditions.
     select j.id into last_id from (
-      (select j.* from job j where j.line = new_job.line and j.status = 3 and j.metadata #>> '{ratchet:extras,tenant}' is not distinct from own_tenant
+      (select j.* from job j where j.line = new_job.line and (j.status = 3 or j.status = 2 and j.line_order = 2) and (j.status = 3) is true
+          and j.metadata #>> '{ratchet:extras,tenant}' is not distinct from own_tenant
         order by j.line desc, (case when j.line_order = 0 then j.scheduled_at when j.executions = 0 then greatest(j.scheduled_at, j.created_at) else j.created_at end) desc, j.id desc limit 1)
       union all
       (select j.* from job j where j.line = new_job.line and j.status = 2 and j.metadata #>> '{ratchet:extras,tenant}' is not distinct from own_tenant)
@@ -33,7 +35,8 @@ begin
       -- A job with an orderKey waits in this provisional queue until a node has declared where the job belongs.
       (select j.* from job j
         where j.line = left(encode(sha256(convert_to(new_job.name || substr(new_job.turns[1], strpos(new_job.turns[1], E'\t')), 'UTF8')), 'hex'), 32)::uuid
-          and j.status = 3 and right(j.rate_turns[1], 36) = j.id::text and j.metadata #>> '{ratchet:extras,tenant}' is not distinct from own_tenant
+          and (j.status = 3 or j.status = 2 and j.line_order = 2) and (j.status = 3) is true and right(j.rate_turns[1], 36) = j.id::text
+          and j.metadata #>> '{ratchet:extras,tenant}' is not distinct from own_tenant
         order by j.line desc, (case when j.line_order = 0 then j.scheduled_at when j.executions = 0 then greatest(j.scheduled_at, j.created_at) else j.created_at end) desc, j.id desc limit 1)
       order by created_at desc, id desc limit 1
     ) j where j.executions = 0 and j.metadata ->> 'ratchet:schedule' is null
@@ -44,8 +47,8 @@ begin
     -- A later job in the twin queue would run its older payload after the merged one.
     if last_id is not null and given ? 'twin_keys' then
       perform from jsonb_array_elements_text(given -> 'twin_keys') k, lateral (
-        select from job t where t.line = left(encode(sha256(convert_to(k, 'UTF8')), 'hex'), 32)::uuid and t.status = 3
-           and (t.metadata #>> '{ratchet:extras,tenant}' = own_tenant and t.created_at >= (select j.created_at from job j where j.id = last_id)) is true limit 1) t;
+        select from job t where t.line = left(encode(sha256(convert_to(k, 'UTF8')), 'hex'), 32)::uuid and (t.status = 3 or t.status = 2 and t.line_order = 2)
+           and (t.status = 3 and t.metadata #>> '{ratchet:extras,tenant}' = own_tenant and t.created_at >= (select j.created_at from job j where j.id = last_id)) is true limit 1) t;
       if found then last_id := null; end if;
     end if;
 
