@@ -64,7 +64,7 @@ describe('the app of the guide', () => {
   });
 
   it('gets no warning, apart from the failures that the guide causes', () => {
-    expect(warningCodesIn(reader.wholeLog)).toEqual(['JOB_FAILED', 'STEP_FAILED']);
+    expect(warningCodesIn(reader.wholeLog)).toEqual(['JOB_FAILED']);
   });
 
   it('control: a log with a second charge does not match the page', () => {

@@ -191,7 +191,7 @@ describe('the message of an error', () => {
     ]);
     for (const line of lines)
       expect(line).toMatch(
-        /^Job "password:reset" \(\S+\): The job failed permanently and was moved to the dead letter\. Failure 1: .*\[redacted\]$/,
+        /^Job "password:reset" \(\S+\): The job failed permanently and was moved to the dead letter\. Failure 1: .*\[redacted\] \[JOB_FAILED\]$/,
       );
     for (const { explanation } of pages) expect(explanation.sentence).toMatch(/\[redacted\]\)\.$/);
   });

@@ -59,7 +59,9 @@ describe('the sweep of schedules whose @Recurring decorator is gone', () => {
     expect(await look(HOUR_MS + CONVERGENCE_MS - 1_000)).toBeUndefined();
     expect(await look(HOUR_MS + CONVERGENCE_MS + 1_000)).toBeInstanceOf(Date);
     expect(lines).toEqual([
-      expect.stringMatching(/^Removed 1 recurring schedule .*: "old"\. Its waiting jobs were canceled\.$/),
+      expect.stringMatching(
+        /^Removed 1 recurring schedule .*: "old"\. Its waiting jobs were canceled\. \[SCHEDULES_REMOVED\]$/,
+      ),
     ]);
     expect(await fixture.row('kept')).toMatchObject({ removedAt: undefined, nextAt: expect.any(Date) });
     // It never fires again, whatever passes.

@@ -87,7 +87,10 @@ describe('RatchetBuckets', () => {
   it('pauses a lane that no node serves, and logs a warning with the nearest name', async () => {
     await node(['mail']);
     expect(await buckets.pauseLane('mial')).toBe(true);
-    expect(lines).toContainEqual({ level: 'warn', line: 'No node serves lane "mial". Did you mean "mail"?' });
+    expect(lines).toContainEqual({
+      level: 'warn',
+      line: 'No node serves lane "mial". Did you mean "mail"? [LANE_UNKNOWN]',
+    });
   });
 
   it('drains a bucket with an event, a log line and a wakeup', async () => {
