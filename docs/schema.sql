@@ -2770,8 +2770,10 @@ begin
   if not (is_disabled or given ?| '{parent_seq,key,business_key,line,large,is_check,is_sql}') then
     insert into job (id, name, version, lane, priority, status, scheduled_at, created_at, payload, max_retries, backoff,
       timeout_ms, business_key, idempotency_key, tags, metadata, parent_id, trace, line, line_order, turns, rate_turns, limit_key)
-    values (new_job.id, new_job.name, new_job.version, new_job.lane, new_job.priority, new_job.status, new_job.scheduled_at, new_job.created_at, new_job.payload, new_job.max_retries, new_job.backoff,
-      new_job.timeout_ms, new_job.business_key, new_job.idempotency_key, new_job.tags, new_job.metadata, new_job.parent_id, new_job.trace, new_job.line, new_job.line_order, new_job.turns, new_job.rate_turns, new_job.limit_key) returning xmin into writer;
+    values (new_job.id, new_job.name, new_job.version, new_job.lane, new_job.priority, new_job.status, new_job.scheduled_at,
+      new_job.created_at, new_job.payload, new_job.max_retries, new_job.backoff,
+      new_job.timeout_ms, new_job.business_key, new_job.idempotency_key, new_job.tags, new_job.metadata, new_job.parent_id,
+      new_job.trace, new_job.line, new_job.line_order, new_job.turns, new_job.rate_turns, new_job.limit_key) returning xmin into writer;
     return 'created ' || writer::text;
   end if;
 
@@ -2825,8 +2827,10 @@ begin
       end if;
       insert into job (id, name, version, lane, priority, status, scheduled_at, created_at, payload, max_retries, backoff,
         timeout_ms, business_key, idempotency_key, tags, metadata, parent_id, trace, line, line_order, turns, rate_turns, limit_key)
-      values (new_job.id, new_job.name, new_job.version, new_job.lane, new_job.priority, new_job.status, new_job.scheduled_at, new_job.created_at, new_job.payload, new_job.max_retries, new_job.backoff,
-        new_job.timeout_ms, new_job.business_key, new_job.idempotency_key, new_job.tags, new_job.metadata, new_job.parent_id, new_job.trace, new_job.line, new_job.line_order, new_job.turns, new_job.rate_turns, new_job.limit_key);
+      values (new_job.id, new_job.name, new_job.version, new_job.lane, new_job.priority, new_job.status,
+        new_job.scheduled_at, new_job.created_at, new_job.payload, new_job.max_retries, new_job.backoff,
+        new_job.timeout_ms, new_job.business_key, new_job.idempotency_key, new_job.tags, new_job.metadata,
+        new_job.parent_id, new_job.trace, new_job.line, new_job.line_order, new_job.turns, new_job.rate_turns, new_job.limit_key);
     else
       -- A stricter transaction may see a holder that has ended, so the insert comes first where that is possible. But no
       -- index rejects a twin without a tenant.
@@ -2862,14 +2866,17 @@ begin
             continue when not found;
             insert into job_history (id, name, version, lane, priority, scheduled_at, created_at, payload, max_retries, business_key, tags, metadata,
               parent_id, claim_seq, executions, failures, crashes, progress, outcome, ended_at, error)
-            values (replaced.id, replaced.name, replaced.version, replaced.lane, replaced.priority, replaced.scheduled_at, replaced.created_at, replaced.payload, replaced.max_retries, replaced.business_key, replaced.tags, replaced.metadata,
+            values (replaced.id, replaced.name, replaced.version, replaced.lane, replaced.priority, replaced.scheduled_at,
+              replaced.created_at, replaced.payload, replaced.max_retries, replaced.business_key, replaced.tags, replaced.metadata,
               replaced.parent_id, replaced.claim_seq, replaced.executions, replaced.failures, replaced.crashes, replaced.progress, 'canceled', inserted_at, 'superseded by ' || new_job.id::text);
           end if;
         end if;
         insert into job (id, name, version, lane, priority, status, scheduled_at, created_at, payload, max_retries, backoff,
           timeout_ms, business_key, idempotency_key, tags, metadata, parent_id, trace, line, line_order, turns, rate_turns, limit_key)
-        values (new_job.id, new_job.name, new_job.version, new_job.lane, new_job.priority, new_job.status, new_job.scheduled_at, new_job.created_at, new_job.payload, new_job.max_retries, new_job.backoff,
-          new_job.timeout_ms, new_job.business_key, new_job.idempotency_key, new_job.tags, new_job.metadata, new_job.parent_id, new_job.trace, new_job.line, new_job.line_order, new_job.turns, new_job.rate_turns, new_job.limit_key) on conflict do nothing;
+        values (new_job.id, new_job.name, new_job.version, new_job.lane, new_job.priority, new_job.status,
+          new_job.scheduled_at, new_job.created_at, new_job.payload, new_job.max_retries, new_job.backoff,
+          new_job.timeout_ms, new_job.business_key, new_job.idempotency_key, new_job.tags, new_job.metadata,
+          new_job.parent_id, new_job.trace, new_job.line, new_job.line_order, new_job.turns, new_job.rate_turns, new_job.limit_key) on conflict do nothing;
         exit when found;
         -- The lock on a twin does not keep another transaction from taking the key itself. Only a rollback restores the twin.
         if replaced.id is not null then
@@ -3107,13 +3114,15 @@ $ratchet$;
 create or replace function "ratchet".is_held_in_scope(
   job_name text, bare_key text, bare_business_key text, held_at timestamptz
 )
-returns boolean language plpgsql stable security definer set search_path to "ratchet", pg_temp set enable_seqscan to 'off' set plan_cache_mode to 'force_generic_plan' as $ratchet$
+returns boolean language plpgsql stable security definer set search_path to "ratchet", pg_temp set enable_seqscan to 'off' set enable_sort to 'off' set plan_cache_mode to 'force_generic_plan' as $ratchet$
 begin
-  -- "is true" keeps the planner from choosing another index while a table is empty.
+  -- "is true" keeps the planner from choosing another index while a table is empty. So does "order by", without which
+  -- a plan that was made while no job had a business key would read all business keys.
   return exists (select from idempotency_key k where regexp_replace(k.key, E'^\x1ftenant\x1f[^\x1f]*\x1f', '') = bare_key and strpos(k.key, E'\x1ftenant\x1f') = 1
                     and (k.name = job_name and k.expires_at > held_at) is true)
-      or exists (select from job j where regexp_replace(j.business_key, E'^\x1ftenant\x1f[^\x1f]*\x1f', '') = bare_business_key
-                    and j.metadata #>> '{ratchet:extras,tenant}' is not null and j.business_key <> bare_business_key and (j.name = job_name) is true);
+      or (select true from job j where regexp_replace(j.business_key, E'^\x1ftenant\x1f[^\x1f]*\x1f', '') = bare_business_key
+                    and j.metadata #>> '{ratchet:extras,tenant}' is not null and j.business_key <> bare_business_key and (j.name = job_name) is true
+           order by j.metadata #>> '{ratchet:extras,tenant}' limit 1) is not null;
 end
 $ratchet$;
 

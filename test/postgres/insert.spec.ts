@@ -276,7 +276,7 @@ describe('PostgresJobStore.insert', () => {
     expect(created).toHaveLength(keys.length);
   });
 
-  it('does not deadlock when the order of the idempotency keys is opposite to that of the business keys', async () => {
+  it('takes all idempotency keys of a call before its first business key, and so does not deadlock with a single job', async () => {
     const [first, second] = [await database.connect(), await database.connect()];
     const job = (key: string, businessKey?: string) =>
       newJob({
@@ -288,11 +288,11 @@ describe('PostgresJobStore.insert', () => {
     // These two inserts take the locks of a single job with both keys, with a pause between its keys.
     await store.insert([job('b')], transactionOf(first));
     const group = store.insert(
-      [job('a', 'cross-2'), job('b', 'cross-1'), job('0', 'cross-0')],
+      [job('a', 'cross-1'), job('b', 'cross-2'), job('0', 'cross-0')],
       transactionOf(second),
     );
     await database.somebodyWaits();
-    const single = await store.insert([newJob({ businessKey: 'cross-2' })], transactionOf(first));
+    const single = await store.insert([newJob({ businessKey: 'cross-1' })], transactionOf(first));
     await first.query('commit');
     expect([...single, ...(await group)].map(({ outcome }) => outcome)).toEqual([
       'created',
@@ -351,12 +351,13 @@ describe('PostgresJobStore.insert', () => {
     ['one debounce key', () => debounced('one')],
     ['many debounce keys', (index) => debounced(`many-${index}`)],
   ])(
-    'reads a few rows for each of many jobs with %s, although its plans were made for empty tables',
+    'reads a few rows for each of many jobs with %s, although its plans were made while no job had such keys',
     async (_, fields) => {
       const empty = await createMigratedDatabase();
       const own = createStore(empty.url);
       try {
         await own.open();
+        await own.insert(Array.from({ length: 2_000 }, () => newJob()));
         await empty.query('vacuum analyze ratchet.job, ratchet.idempotency_key');
         const client = await empty.connect();
         await client.query('begin');

@@ -52,8 +52,10 @@ begin
   if not (is_disabled or given ?| '{parent_seq,key,business_key,line,large,is_check,is_sql}') then
     insert into job (id, name, version, lane, priority, status, scheduled_at, created_at, payload, max_retries, backoff,
       timeout_ms, business_key, idempotency_key, tags, metadata, parent_id, trace, line, line_order, turns, rate_turns, limit_key)
-    values (new_job.id, new_job.name, new_job.version, new_job.lane, new_job.priority, new_job.status, new_job.scheduled_at, new_job.created_at, new_job.payload, new_job.max_retries, new_job.backoff,
-      new_job.timeout_ms, new_job.business_key, new_job.idempotency_key, new_job.tags, new_job.metadata, new_job.parent_id, new_job.trace, new_job.line, new_job.line_order, new_job.turns, new_job.rate_turns, new_job.limit_key) returning xmin into writer;
+    values (new_job.id, new_job.name, new_job.version, new_job.lane, new_job.priority, new_job.status, new_job.scheduled_at,
+      new_job.created_at, new_job.payload, new_job.max_retries, new_job.backoff,
+      new_job.timeout_ms, new_job.business_key, new_job.idempotency_key, new_job.tags, new_job.metadata, new_job.parent_id,
+      new_job.trace, new_job.line, new_job.line_order, new_job.turns, new_job.rate_turns, new_job.limit_key) returning xmin into writer;
     return 'created ' || writer::text;
   end if;
 
@@ -107,8 +109,10 @@ begin
       end if;
       insert into job (id, name, version, lane, priority, status, scheduled_at, created_at, payload, max_retries, backoff,
         timeout_ms, business_key, idempotency_key, tags, metadata, parent_id, trace, line, line_order, turns, rate_turns, limit_key)
-      values (new_job.id, new_job.name, new_job.version, new_job.lane, new_job.priority, new_job.status, new_job.scheduled_at, new_job.created_at, new_job.payload, new_job.max_retries, new_job.backoff,
-        new_job.timeout_ms, new_job.business_key, new_job.idempotency_key, new_job.tags, new_job.metadata, new_job.parent_id, new_job.trace, new_job.line, new_job.line_order, new_job.turns, new_job.rate_turns, new_job.limit_key);
+      values (new_job.id, new_job.name, new_job.version, new_job.lane, new_job.priority, new_job.status,
+        new_job.scheduled_at, new_job.created_at, new_job.payload, new_job.max_retries, new_job.backoff,
+        new_job.timeout_ms, new_job.business_key, new_job.idempotency_key, new_job.tags, new_job.metadata,
+        new_job.parent_id, new_job.trace, new_job.line, new_job.line_order, new_job.turns, new_job.rate_turns, new_job.limit_key);
     else
       -- A stricter transaction may see a holder that has ended, so the insert comes first where that is possible. But no
       -- index rejects a twin without a tenant.
@@ -144,14 +148,17 @@ begin
             continue when not found;
             insert into job_history (id, name, version, lane, priority, scheduled_at, created_at, payload, max_retries, business_key, tags, metadata,
               parent_id, claim_seq, executions, failures, crashes, progress, outcome, ended_at, error)
-            values (replaced.id, replaced.name, replaced.version, replaced.lane, replaced.priority, replaced.scheduled_at, replaced.created_at, replaced.payload, replaced.max_retries, replaced.business_key, replaced.tags, replaced.metadata,
+            values (replaced.id, replaced.name, replaced.version, replaced.lane, replaced.priority, replaced.scheduled_at,
+              replaced.created_at, replaced.payload, replaced.max_retries, replaced.business_key, replaced.tags, replaced.metadata,
               replaced.parent_id, replaced.claim_seq, replaced.executions, replaced.failures, replaced.crashes, replaced.progress, 'canceled', inserted_at, 'superseded by ' || new_job.id::text);
           end if;
         end if;
         insert into job (id, name, version, lane, priority, status, scheduled_at, created_at, payload, max_retries, backoff,
           timeout_ms, business_key, idempotency_key, tags, metadata, parent_id, trace, line, line_order, turns, rate_turns, limit_key)
-        values (new_job.id, new_job.name, new_job.version, new_job.lane, new_job.priority, new_job.status, new_job.scheduled_at, new_job.created_at, new_job.payload, new_job.max_retries, new_job.backoff,
-          new_job.timeout_ms, new_job.business_key, new_job.idempotency_key, new_job.tags, new_job.metadata, new_job.parent_id, new_job.trace, new_job.line, new_job.line_order, new_job.turns, new_job.rate_turns, new_job.limit_key) on conflict do nothing;
+        values (new_job.id, new_job.name, new_job.version, new_job.lane, new_job.priority, new_job.status,
+          new_job.scheduled_at, new_job.created_at, new_job.payload, new_job.max_retries, new_job.backoff,
+          new_job.timeout_ms, new_job.business_key, new_job.idempotency_key, new_job.tags, new_job.metadata,
+          new_job.parent_id, new_job.trace, new_job.line, new_job.line_order, new_job.turns, new_job.rate_turns, new_job.limit_key) on conflict do nothing;
         exit when found;
         -- The lock on a twin does not keep another transaction from taking the key itself. Only a rollback restores the twin.
         if replaced.id is not null then
