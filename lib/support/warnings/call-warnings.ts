@@ -2,7 +2,8 @@
 import { DOCS } from './warning.js';
 
 export const CALL_WARNINGS = {
-  COMMITS_SEPARATELY: `[once for each <call>] <call>, but commits separately, so a rollback does not undo it. <fix>`,
+  COMMITS_SEPARATELY: `[once for each <call> and <fix>] <call>, but commits separately, so a rollback does not undo it.
+    <fix>`,
   CANCEL_OUTSIDE_SNAPSHOT: `[once] scheduler.cancel found no job in its transaction, but a matching job is live outside.
     Unless the transaction has already canceled that job, the job is newer than its snapshot, and will run. Cancel it
     with transaction: false.`,

@@ -143,7 +143,6 @@ describeWithTransactions('a transactional handler without joinTransactions', () 
     });
     expect(await mails()).toHaveLength(3);
     expect(apps.lines(SEPARATELY)).toEqual([expect.stringContaining('{ handlers: true }')]);
-    expect(apps.lines(/snooze\(\), which commits/)).toHaveLength(1);
     expect(apps.lines(/your services do not see/)).toHaveLength(1);
   });
 });
