@@ -1894,6 +1894,7 @@ $ratchet$;
 
 -- Returns the jobs that the bucket "rival" would claim now with "slots" free slots, under the limits that it declares. The
 -- steps are those of the rival's own admission. Returns null if that bucket has no key queue at all.
+-- The only write is that apply_breakers notes ended trials, which any admission may do under the exclusive lock.
 create or replace function "ratchet".choose_for_rival(
   a "ratchet".admission_state, rival "ratchet".contender, slots integer
 )
@@ -2724,15 +2725,18 @@ $ratchet$;
 --   locked, as from merge_job
 --   rejected fenced | disabled | contended | missing (the tenant) | idempotencyKey or businessKey (is another tenant's)
 --   rejected name <id of the job that has the idempotency key> <the key's job name>
--- A rejected job leaves nothing behind. It raises no error, because an error would abort the caller's transaction.
+-- A rejected job leaves nothing behind. It raises no error, because an error would abort the caller's transaction. The
+-- only exception is a key that another transaction takes while its twin is being replaced.
 -- Besides the job, "given" can have these flags:
 --   explains   Nodes of 0.2.0 and 0.3.0 and mark_and_insert_job lack this flag. They get null instead of "rejected", and
 --              "repeated" only with key_check. With the flag, the id after "created" may be 0.
---   key_check  Asks for the status. With is_strict, an idempotency key of another job name is rejected.
+--   key_check  Asks for the status after "repeated", and with the value "all", which 0.3.0 does not send, also after
+--              "existing". With is_strict, an idempotency key of another job name is rejected.
 --   is_check   Stops before the job is written, and returns "accepted".
 --   has_key    The caller has already taken the idempotency key for this job.
 --   is_part    The job is one of insert_jobs, which must be able to undo the call. So no job is replaced, and a debounced
 --              job is only "accepted". The status is left out.
+--   is_apart   The payload is large, and the caller inserts it into job_payload.
 --   is_sql     The role may only enqueue. So the caller notes the job's key queue, and rolls a rejected job back with an error.
 -- sent_at_ms: when the statement was sent, on the same clock as the field called_us.
 -- is_alone: true if the statement is a transaction of its own.
@@ -2841,7 +2845,8 @@ begin
       end if;
       -- A further attempt is needed only if other transactions take and free the key between two statements. The number
       -- is high, because the error of SQL's "enqueue" would also fail the write that has called it.
-      for attempt in 1 .. 100 loop
+      for attempt in 1 .. 101 loop
+        if attempt > 100 then reply := 'rejected contended'; exit decision; end if;
         if looks_first or attempt > 1 then
           select j.id, j.status = 1 or j.undo is not null,
                  case when own_tenant is not null or has_key then coalesce((job_owner(j.id)).tenant, context_tenant(j.id, given ->> 'tenant_field')) end
@@ -2883,12 +2888,11 @@ begin
           raise serialization_failure using message = 'ENQUEUE_CONFLICT: Another job took the businessKey at the same time. Run the transaction again.';
         end if;
       end loop;
-      if not found then reply := 'rejected contended'; exit decision; end if;
     end if;
 
     if given ?| '{line,large}' then
       if given ? 'line' and not given ? 'is_sql' then insert into line_change (line, name) values (new_job.line, new_job.name); end if;
-      if given ? 'large' then insert into job_payload (job_id, payload) values (new_job.id, given -> 'payload'); end if;
+      if given ? 'large' and not given ? 'is_apart' then insert into job_payload (job_id, payload) values (new_job.id, given -> 'payload'); end if;
     end if;
     -- The inserts do not return xmin, because that needs a privilege which a role that only enqueues lacks.
     if not given ? 'explains' then select j.xmin into writer from job j where j.id = new_job.id; end if;
@@ -2898,7 +2902,7 @@ begin
   if starts_with(reply, 'existing') then
     -- A repeated call with the same idempotency key must return the existing job too.
     if has_key then update idempotency_key k set job_id = holder_id, tenant = coalesce(k.tenant, holder_tenant) where k.key = own_key; end if;
-    if given ? 'is_part' or not given ? 'key_check' then return reply; end if;
+    if given ? 'is_part' or not given @> '{"key_check":"all"}' then return reply; end if;
     return format('existing %s %s %s', holder_id, split_part(reply, ' ', 3), job_statuses(array[holder_id], inserted_at) ->> holder_id::text);
   end if;
   if has_key and not given ? 'is_sql' then delete from idempotency_key k where k.key = own_key; end if;
@@ -2932,17 +2936,17 @@ declare
   holder_id uuid;
   merged text;
   part record;
-  place integer;
+  job_index integer;
   reply text;
   replies text[];
 begin
   select bool_or(i ? 'key' and i #> '{metadata,ratchet:extras}' ? 'tenant') as tenant_keys, bool_or(i ?| '{key,receipt}') as keys,
          bool_or(i ? 'business_key' and i #> '{metadata,ratchet:extras}' ? 'tenant') as twins, bool_or(i @> '{"on_conflict":"replace"}') as replaces,
-         bool_or(i ? 'line') as limits, bool_or(i ? 'large') as large, bool_or(i ? 'debounce') as debounce, bool_or(i ? 'key_check') as statuses
+         bool_or(i ? 'line') as limits, bool_or(i ? 'large' and not i ? 'is_apart') as large, bool_or(i ? 'debounce') as debounce, bool_or(i ? 'key_check') as statuses
     into uses from unnest(items) i;
 
   -- The bulk insert sees only the conflicts that an index reports. If there may be any other, insert_job gets all jobs.
-  -- One check answers for all jobs that have the same lane, priority, parent and scope.
+  -- One check covers all jobs that have the same lane, priority, parent and scope.
   is_usual := not exists (
     select from (select distinct on (i -> 'name', i -> 'lane', i -> 'priority', i -> 'parent_id', i -> 'parent_seq', i -> 'is_scope_unknown',
                                      i #> '{metadata,ratchet:extras}' ? 'tenant') i from unnest(items) i offset 0) k
@@ -3018,7 +3022,8 @@ begin
     for attempt in 1 .. 100 loop
       reply := insert_job(part.item, offset_ms, sent_at_ms, false);
       exit when not (part.item @> '{"on_conflict":"replace"}' and reply like 'held % false') or own_ids ? split_part(reply, ' ', 2);
-      -- Until the call is certain, the holder only gives up its key. It keeps the key behind the id of its successor.
+      -- Until the call is certain, the holder is not canceled. Its key only gets the new job's id as a prefix, so that a
+      -- rejection can restore the key.
       update job j set business_key = (part.item ->> 'id') || j.business_key where j.id = split_part(reply, ' ', 2)::uuid and j.status <> 1 and j.undo is null
       returning j.id, concat_ws(' ', j.id, case when j.line is not null then 'limited' end) into holder_id, replaced;
       if found then replaced_ids := array_append(replaced_ids, holder_id); end if;
@@ -3041,7 +3046,8 @@ begin
     insert into line_change (line, name) select distinct (i ->> 'line')::uuid, i ->> 'name' from unnest(items) i where i ? 'line' and in_bulk ? (i ->> 'id');
   end if;
   if uses.large then
-    insert into job_payload (job_id, payload) select (i ->> 'id')::uuid, i -> 'payload' from unnest(items) i where i ? 'large' and in_bulk ? (i ->> 'id');
+    insert into job_payload (job_id, payload) select (i ->> 'id')::uuid, i -> 'payload' from unnest(items) i
+     where i ? 'large' and not i ? 'is_apart' and in_bulk ? (i ->> 'id');
   end if;
   if replaced_ids is not null then
     with gone as (delete from job j where j.id = any (replaced_ids) returning j.*)
@@ -3055,7 +3061,7 @@ begin
     -- The jobs of one debounce key are written once, with the first id and the last payload. Each further merge into one
     -- row would take longer than the merge before it.
     for part in
-      select array_agg(n order by n) as places, min(n)::integer as first, max(n)::integer as last
+      select array_agg(n order by n) as indexes, min(n)::integer as first, max(n)::integer as last
         from unnest(items, replies) with ordinality u (i, r, n) where r = 'accepted'
        group by i #>> '{metadata,ratchet:extras,tenant}' collate "C", i #>> '{turns,0}' collate "C"
        order by i #>> '{metadata,ratchet:extras,tenant}' collate "C", i #>> '{turns,0}' collate "C"
@@ -3070,10 +3076,10 @@ begin
       end if;
       merged := case when starts_with(reply, 'existing') then reply else concat_ws(' ', 'existing', items[part.first] ->> 'id',
         least((items[part.last] ->> 'delay_ms')::float8, (items[part.last] ->> 'max_wait_ms')::float8)) end;
-      foreach place in array part.places loop
-        replies[place] := case when place = part.first then reply else merged end;
-        continue when replies[place] <> merged or not items[place] ?| '{key,receipt}';
-        update idempotency_key k set job_id = split_part(merged, ' ', 2)::uuid where k.key = coalesce(items[place] ->> 'key', items[place] ->> 'receipt');
+      foreach job_index in array part.indexes loop
+        replies[job_index] := case when job_index = part.first then reply else merged end;
+        continue when replies[job_index] <> merged or not items[job_index] ?| '{key,receipt}';
+        update idempotency_key k set job_id = split_part(merged, ' ', 2)::uuid where k.key = coalesce(items[job_index] ->> 'key', items[job_index] ->> 'receipt');
       end loop;
     end loop;
     -- A job that repeats the idempotency key of a merged job gets the id that the key leads to now.

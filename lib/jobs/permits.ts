@@ -46,14 +46,14 @@ export type JobPermits = JobTurns;
 /**
  * Under a limit, a job that resumes after a sleep or a signal normally starts before the other queued jobs. After this
  * many executions it sometimes loses that advantage, because it may be polling in a loop for a job that is queued
- * behind it. The SQL of migration 14 contains this number.
+ * behind it. The SQL of admissions contains this number.
  */
 export const LOOP_EXECUTIONS = 10;
 
 /**
  * Under a limit, jobs that resume after a sleep or a signal normally start before the other queued jobs. That could
  * starve the other jobs. So about one claim in four ignores this advantage for the jobs that could cause starvation.
- * The SQL of migration 14 contains this number.
+ * The SQL of admissions contains this number.
  */
 export const FAIR_ROUND_EVERY = 4;
 

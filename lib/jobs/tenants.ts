@@ -14,7 +14,7 @@ export type TenantId = string | number | bigint | { toHexString(): string };
 export const MAX_TENANT_LENGTH = 200;
 /** No tenant contains this character, so it marks where the tenant ends in a scoped key. */
 const SEPARATOR = '\u001f';
-/** Every scoped key starts with this text. The SQL of migration 20 knows the form too. */
+/** Every scoped key starts with this text. The SQL functions know the form too. */
 export const SCOPE_PREFIX = `${SEPARATOR}tenant${SEPARATOR}`;
 
 const ALLOWED_TENANTS = `a safe integer, or a string of 1 to ${MAX_TENANT_LENGTH} characters without U+0000, U+001F or unpaired surrogates`;

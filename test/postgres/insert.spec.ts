@@ -379,6 +379,43 @@ describe('PostgresJobStore.insert', () => {
     },
   );
 
+  it('sends the large payloads of a call with keys in several statements, and saves all jobs or none', async () => {
+    const [taken] = await store.insert([newJob({ businessKey: 'apart-taken' })]);
+    const callOf = (onConflict: 'return' | 'reject') =>
+      Array.from({ length: 30 }, (_, index) =>
+        newJob({
+          lane: 'apart',
+          payload: JSON.stringify(`${index} `.padEnd(index % 10 === 9 ? 10 : 700_000, 'x')),
+          ...(index % 3 === 1 && { businessKey: index === 4 ? 'apart-taken' : `apart-${index}`, onConflict }),
+          ...(index % 3 === 2 && { idempotencyKey: { key: `apart-${index % 27}`, expiresInMs: 60_000 } }),
+        }),
+      );
+    const payloadsOf = (jobs: readonly NewJob[]) =>
+      database.query('select from ratchet.job_payload where job_id = any ($1)', [jobs.map(({ id }) => id)]);
+    const rejected = callOf('reject');
+    expect((await store.insert(rejected))[4]).toMatchObject({ outcome: 'held' });
+    expect([await count(`lane = 'apart'`), await payloadsOf(rejected)]).toEqual([0, []]);
+
+    const client = await database.connect();
+    const inside = transactionOf(client);
+    let longest = 0;
+    const query: typeof inside.query = (text, parameters) => {
+      longest = Math.max(longest, ...parameters.map((value) => String(value).length));
+      return inside.query(text, parameters);
+    };
+    const jobs = callOf('return');
+    await client.query('begin');
+    const results = await store.insert(jobs, { ...inside, query });
+    await client.query('commit');
+    expect(longest).toBeLessThan(9_000_000);
+    expect(results[4]).toMatchObject({ ...taken, outcome: 'existing' });
+    expect(results[29]).toMatchObject({ outcome: 'existing', id: jobs[2]!.id });
+    const created = jobs.filter((_, index) => index !== 4 && index !== 29);
+    for (const { id, payload } of created)
+      expect((await store.get(id))?.payload === JSON.parse(payload)).toBe(true);
+    expect(await payloadsOf(jobs)).toHaveLength(26);
+  });
+
   it('gives older nodes null for a rejected job, and leaves its idempotency key free', async () => {
     const metadata = (tenant: string) => ({ 'ratchet:extras': { tenant } });
     await store.insert([newJob({ businessKey: 'old', metadata: JSON.stringify(metadata('a')) })]);
@@ -392,6 +429,14 @@ describe('PostgresJobStore.insert', () => {
     expect(await call({ parent_id: id, parent_seq: 1, generation: 0 })).toBeNull();
     expect(await call({ business_key: 'old-free' })).toMatch(/^created [1-9]\d*$/);
     expect(await call({})).toBe(`existing ${id}`);
+    const repeat = {
+      id: uuidv7(),
+      key: 'old-other',
+      key_check: true,
+      on_conflict: 'return',
+      business_key: 'old-free',
+    };
+    expect(await call(repeat)).toBe(`existing ${id}`);
   });
 
   it("keeps the other writes of the caller's transaction when a call is rejected", async () => {

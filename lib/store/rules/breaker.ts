@@ -1,6 +1,6 @@
 /**
  * The rules of a circuit breaker, as pure functions. The memory store calls them, and PostgreSQL has the same rules in
- * the SQL functions `report_to_breakers` and `begin_trials` of migration 18.
+ * the SQL functions `report_to_breakers` and `begin_trials`.
  *
  * A closed breaker counts failures. When it opens, it puts its key on hold. After the hold, one job at a time may start
  * as a trial. Only the report of that trial changes an open breaker.
@@ -11,7 +11,7 @@ import type { BreakerChange, BreakerReport, BreakerState, DeclaredBreaker } from
 
 /**
  * A trial's outcome can be recorded just before its report arrives. So the next trial waits for the report, but only
- * for this long, because a node that was killed sends none. The SQL of migration 14 contains this number.
+ * for this long, because a node that was killed sends none. The SQL of admissions contains this number.
  */
 export const TRIAL_REPORT_MS = 5_000;
 

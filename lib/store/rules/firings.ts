@@ -169,7 +169,7 @@ export function triggerOutcomeOf({ at }: Run, { outcome }: FiringPlan): Occurren
   };
 }
 
-/** True if a waiting run must be skipped because of new dates. PostgreSQL has this rule in a trigger of migration 18. */
+/** True if a waiting run must be skipped because of new dates. PostgreSQL has this rule in `skip_waiting_out_of_range`. */
 export function isOutsideDates({ at, trigger }: Run, { from, until }: ScheduleDates): boolean {
   return !trigger && ((from !== undefined && at < from) || (until !== undefined && at > until));
 }

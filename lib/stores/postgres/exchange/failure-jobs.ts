@@ -28,7 +28,7 @@ const PASSED_ON_TAGS = `(select array_agg(t #>> '{}') from jsonb_path_query(i.me
  * `@OnJobFailure` handler is registered for that name. The move and the insert are one statement, so a crash cannot
  * lose the handler's job. The node that moves the failed job does not need to have the handler. The new job inherits
  * the metadata, the trace and the tags that are passed on to children, and has the failed job as its parent. If the
- * failed job is reserved, a trigger of migration 18 reserves the new job too.
+ * failed job is reserved, the trigger `reserve_failure_job` reserves the new job too.
  *
  * `source` names a CTE with the columns of `dead_letter`, and `now` is an SQL expression. The result is the CTE
  * `failure_jobs (id, lane, name, priority)`.

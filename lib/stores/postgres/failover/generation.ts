@@ -20,8 +20,8 @@ import type { Statement } from '../sql.js';
 export const UNCHECKED_GENERATION = 'RTG01';
 
 /**
- * The database has a counter, its generation, that rises by at least this amount after a failover or crash. A migration
- * contains this value, so it must not change.
+ * The database has a counter, its generation, that rises by at least this amount after a failover or crash. Released
+ * nodes and `enter_generation` have this value too, so it must not change.
  */
 export const GENERATION_GAP = 1_000_000;
 
@@ -41,8 +41,8 @@ export const requireGeneration = (schema: string): string =>
 
 /**
  * Returns the SQL for a job's next claim number. Higher numbers are reserved for claims after the next failover. If the
- * next number would reach that range, the current time in milliseconds is used instead. A migration contains this SQL,
- * so it must not change.
+ * next number would reach that range, the current time in milliseconds is used instead. The function `next_claim_seq` has
+ * the same rule.
  */
 export const nextClaimSeq = (claimSeq: string, generation: string): string =>
   `greatest(${claimSeq} + 1, case when ${claimSeq} < ${generation}::bigint + ${GENERATION_GAP - 1} then ${generation}::bigint + 1

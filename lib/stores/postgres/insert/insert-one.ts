@@ -1,7 +1,7 @@
 /**
  * Calls the SQL functions `insert_job`, for a single job, and `insert_jobs`, for several jobs with keys. The server
  * caches their plans. `JobInserter` calls this file, and `transactions/` uses it to mark a transaction and insert its
- * first job in one round trip. The functions make every decision about keys, and this file only decodes their replies.
+ * first job in one round trip. The functions decide about the keys, and this file only decodes their replies.
  */
 import { TransactionNotActiveError } from '../../../errors/enqueue-errors.js';
 import { showValue } from '../../../errors/wording.js';
@@ -90,17 +90,23 @@ export async function insertOne(
     : inserted;
 }
 
-/** Returns the result that each job has by itself. If any job is rejected, none has been inserted. */
+/**
+ * Returns the result that each job has by itself. If any job is rejected, none has been inserted.
+ *
+ * @param apart - The jobs whose large payloads the caller inserts afterwards, in the same transaction.
+ */
 export async function insertKeyed(
   session: PostgresSession,
   jobs: readonly NewJob[],
   transaction: StoreTransaction | undefined,
+  apart?: ReadonlySet<NewJob>,
 ): Promise<Inserted[]> {
-  const parameters = parametersFor(
-    session,
-    `[${jobs.map((job) => encode(session, job)).join()}]`,
-    transaction,
+  const rows = jobs.map((job) =>
+    apart?.has(job)
+      ? encode(session, { ...job, payload: 'null' }, ',"explains":true,"large":true,"is_apart":true')
+      : encode(session, job),
   );
+  const parameters = parametersFor(session, `[${rows.join()}]`, transaction);
   const briefMs = Math.min(BRIEF_LOCK_MS + Math.floor(jobs.length / JOBS_PER_LOCK_MS), MAX_KEY_WAIT_MS);
   if (!transaction) parameters.push(jobs[0]?.keyWaitedMs === undefined ? KEY_LOCK_TIMEOUT : `${briefMs}ms`);
   const { result } = await send(session, INSERT_MANY, jobs, parameters, transaction);
@@ -193,7 +199,7 @@ function encode(session: PostgresSession, job: NewJob, flags = ',"explains":true
   let more = flags;
   if (onConflict) more += `,"on_conflict":"${onConflict}"`;
   if (job.isScopeUnknown) more += ',"is_scope_unknown":true';
-  if (keyCheck) more += keyCheck === 'strict' ? ',"key_check":true,"is_strict":true' : ',"key_check":true';
+  if (keyCheck) more += keyCheck === 'strict' ? ',"key_check":"all","is_strict":true' : ',"key_check":"all"';
   if (job.debounce) more += ',"debounce":true';
   if (receipt) more += `,"receipt":${jsonText(receipt.key)},"key_ms":${receipt.expiresInMs}`;
   if (parent) more += `,"parent_seq":${parent.claimSeq},"generation":${session.generation}`;

@@ -1,6 +1,6 @@
 /**
  * Decides which statements an enqueue needs, and sends them in order. `JobRecords.insert` calls `JobInserter`. A call
- * inserts either all of its jobs or none. The SQL function `insert_job` makes every decision about keys.
+ * inserts either all of its jobs or none. The SQL function `insert_job` decides about the keys.
  */
 import { jsonText } from '../../../jobs/json-writer.js';
 import { allOrNothing, type Inserted, type NewJob } from '../../../store/jobs/new-job.js';
@@ -36,6 +36,9 @@ const setLockTimeout: MakeStatement = () => ({ text: `set local lock_timeout = '
 /** Takes the table locks that an insert with keys needs. */
 const lockTables: MakeStatement = (schema) => ({
   text: `lock table ${schema}.job, ${schema}.idempotency_key in row exclusive mode`,
+});
+const insertPayloads: MakeStatement = (schema) => ({
+  text: `insert into ${schema}.job_payload (job_id, payload) select (e ->> 0)::uuid, e -> 1 from jsonb_array_elements($1::jsonb) e`,
 });
 
 /**
@@ -73,10 +76,31 @@ export class JobInserter {
       const inserted = await insertOne(this.session, first, transaction);
       return this.#asOneCall(jobs, [inserted], transaction);
     }
-    if (jobs.some(isKeyed))
-      return this.#asOneCall(jobs, await insertKeyed(this.session, jobs, transaction), transaction);
+    if (jobs.some(isKeyed)) return this.#asOneCall(jobs, await this.#keyed(jobs, transaction), transaction);
     if (first.isBuffered) await this.#origin.refresh();
     return this.#plain(jobs, transaction);
+  }
+
+  /** One statement must see all keys of a call. Large payloads that do not fit into that statement follow in chunks. */
+  async #keyed(jobs: readonly NewJob[], transaction?: StoreTransaction): Promise<Inserted[]> {
+    const { session } = this;
+    // A merge needs the payload at once.
+    const apart = new Set(jobs.filter((job) => isLarge(job) && !job.debounce));
+    if (chunks([...apart]).length <= 1) return insertKeyed(session, jobs, transaction);
+    return this.#within(transaction, async (inside) => {
+      if (!transaction) await session.app(setLockTimeout, [], inside);
+      const results = await insertKeyed(session, jobs, inside, apart);
+      if (results.some(({ outcome }) => outcome !== 'created' && outcome !== 'existing')) return results;
+      for (const chunk of chunks(
+        jobs.filter((job, at) => apart.has(job) && results[at]?.outcome === 'created'),
+      ))
+        await session.app(
+          insertPayloads,
+          [`[${chunk.map(({ id, payload }) => `["${id}",${payload}]`).join()}]`],
+          inside,
+        );
+      return results;
+    });
   }
 
   /**

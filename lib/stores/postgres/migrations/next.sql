@@ -17,7 +17,9 @@ drop function if exists "ratchet".rank_against_rivals("ratchet".admission_state,
 
 -- <changed functions and views>
 
--- Admissions wait from here to the commit, so that no running step calls a function that is dropped.
+-- Admissions wait from here to the commit, so that no running step calls a function that is dropped. The migration goes on
+-- if an admission does not end in time, because that admission may be waiting for a table that migration 20 has locked.
+-- Such an admission can fail once.
 create function "ratchet".pause_admissions() returns boolean language sql set search_path = "ratchet", pg_temp as 'select lock_admissions()';
 select "ratchet".pause_admissions();
 drop function "ratchet".pause_admissions();

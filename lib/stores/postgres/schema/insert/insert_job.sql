@@ -6,15 +6,18 @@
 --   locked, as from merge_job
 --   rejected fenced | disabled | contended | missing (the tenant) | idempotencyKey or businessKey (is another tenant's)
 --   rejected name <id of the job that has the idempotency key> <the key's job name>
--- A rejected job leaves nothing behind. It raises no error, because an error would abort the caller's transaction.
+-- A rejected job leaves nothing behind. It raises no error, because an error would abort the caller's transaction. The
+-- only exception is a key that another transaction takes while its twin is being replaced.
 -- Besides the job, "given" can have these flags:
 --   explains   Nodes of 0.2.0 and 0.3.0 and mark_and_insert_job lack this flag. They get null instead of "rejected", and
 --              "repeated" only with key_check. With the flag, the id after "created" may be 0.
---   key_check  Asks for the status. With is_strict, an idempotency key of another job name is rejected.
+--   key_check  Asks for the status after "repeated", and with the value "all", which 0.3.0 does not send, also after
+--              "existing". With is_strict, an idempotency key of another job name is rejected.
 --   is_check   Stops before the job is written, and returns "accepted".
 --   has_key    The caller has already taken the idempotency key for this job.
 --   is_part    The job is one of insert_jobs, which must be able to undo the call. So no job is replaced, and a debounced
 --              job is only "accepted". The status is left out.
+--   is_apart   The payload is large, and the caller inserts it into job_payload.
 --   is_sql     The role may only enqueue. So the caller notes the job's key queue, and rolls a rejected job back with an error.
 -- sent_at_ms: when the statement was sent, on the same clock as the field called_us.
 -- is_alone: true if the statement is a transaction of its own.
@@ -123,7 +126,8 @@ begin
       end if;
       -- A further attempt is needed only if other transactions take and free the key between two statements. The number
       -- is high, because the error of SQL's "enqueue" would also fail the write that has called it.
-      for attempt in 1 .. 100 loop
+      for attempt in 1 .. 101 loop
+        if attempt > 100 then reply := 'rejected contended'; exit decision; end if;
         if looks_first or attempt > 1 then
           select j.id, j.status = 1 or j.undo is not null,
                  case when own_tenant is not null or has_key then coalesce((job_owner(j.id)).tenant, context_tenant(j.id, given ->> 'tenant_field')) end
@@ -165,12 +169,11 @@ begin
           raise serialization_failure using message = 'ENQUEUE_CONFLICT: Another job took the businessKey at the same time. Run the transaction again.';
         end if;
       end loop;
-      if not found then reply := 'rejected contended'; exit decision; end if;
     end if;
 
     if given ?| '{line,large}' then
       if given ? 'line' and not given ? 'is_sql' then insert into line_change (line, name) values (new_job.line, new_job.name); end if;
-      if given ? 'large' then insert into job_payload (job_id, payload) values (new_job.id, given -> 'payload'); end if;
+      if given ? 'large' and not given ? 'is_apart' then insert into job_payload (job_id, payload) values (new_job.id, given -> 'payload'); end if;
     end if;
     -- The inserts do not return xmin, because that needs a privilege which a role that only enqueues lacks.
     if not given ? 'explains' then select j.xmin into writer from job j where j.id = new_job.id; end if;
@@ -180,7 +183,7 @@ begin
   if starts_with(reply, 'existing') then
     -- A repeated call with the same idempotency key must return the existing job too.
     if has_key then update idempotency_key k set job_id = holder_id, tenant = coalesce(k.tenant, holder_tenant) where k.key = own_key; end if;
-    if given ? 'is_part' or not given ? 'key_check' then return reply; end if;
+    if given ? 'is_part' or not given @> '{"key_check":"all"}' then return reply; end if;
     return format('existing %s %s %s', holder_id, split_part(reply, ' ', 3), job_statuses(array[holder_id], inserted_at) ->> holder_id::text);
   end if;
   if has_key and not given ? 'is_sql' then delete from idempotency_key k where k.key = own_key; end if;

@@ -24,17 +24,17 @@ declare
   holder_id uuid;
   merged text;
   part record;
-  place integer;
+  job_index integer;
   reply text;
   replies text[];
 begin
   select bool_or(i ? 'key' and i #> '{metadata,ratchet:extras}' ? 'tenant') as tenant_keys, bool_or(i ?| '{key,receipt}') as keys,
          bool_or(i ? 'business_key' and i #> '{metadata,ratchet:extras}' ? 'tenant') as twins, bool_or(i @> '{"on_conflict":"replace"}') as replaces,
-         bool_or(i ? 'line') as limits, bool_or(i ? 'large') as large, bool_or(i ? 'debounce') as debounce, bool_or(i ? 'key_check') as statuses
+         bool_or(i ? 'line') as limits, bool_or(i ? 'large' and not i ? 'is_apart') as large, bool_or(i ? 'debounce') as debounce, bool_or(i ? 'key_check') as statuses
     into uses from unnest(items) i;
 
   -- The bulk insert sees only the conflicts that an index reports. If there may be any other, insert_job gets all jobs.
-  -- One check answers for all jobs that have the same lane, priority, parent and scope.
+  -- One check covers all jobs that have the same lane, priority, parent and scope.
   is_usual := not exists (
     select from (select distinct on (i -> 'name', i -> 'lane', i -> 'priority', i -> 'parent_id', i -> 'parent_seq', i -> 'is_scope_unknown',
                                      i #> '{metadata,ratchet:extras}' ? 'tenant') i from unnest(items) i offset 0) k
@@ -110,7 +110,8 @@ begin
     for attempt in 1 .. 100 loop
       reply := insert_job(part.item, offset_ms, sent_at_ms, false);
       exit when not (part.item @> '{"on_conflict":"replace"}' and reply like 'held % false') or own_ids ? split_part(reply, ' ', 2);
-      -- Until the call is certain, the holder only gives up its key. It keeps the key behind the id of its successor.
+      -- Until the call is certain, the holder is not canceled. Its key only gets the new job's id as a prefix, so that a
+      -- rejection can restore the key.
       update job j set business_key = (part.item ->> 'id') || j.business_key where j.id = split_part(reply, ' ', 2)::uuid and j.status <> 1 and j.undo is null
       returning j.id, concat_ws(' ', j.id, case when j.line is not null then 'limited' end) into holder_id, replaced;
       if found then replaced_ids := array_append(replaced_ids, holder_id); end if;
@@ -133,7 +134,8 @@ begin
     insert into line_change (line, name) select distinct (i ->> 'line')::uuid, i ->> 'name' from unnest(items) i where i ? 'line' and in_bulk ? (i ->> 'id');
   end if;
   if uses.large then
-    insert into job_payload (job_id, payload) select (i ->> 'id')::uuid, i -> 'payload' from unnest(items) i where i ? 'large' and in_bulk ? (i ->> 'id');
+    insert into job_payload (job_id, payload) select (i ->> 'id')::uuid, i -> 'payload' from unnest(items) i
+     where i ? 'large' and not i ? 'is_apart' and in_bulk ? (i ->> 'id');
   end if;
   if replaced_ids is not null then
     with gone as (delete from job j where j.id = any (replaced_ids) returning j.*)
@@ -147,7 +149,7 @@ begin
     -- The jobs of one debounce key are written once, with the first id and the last payload. Each further merge into one
     -- row would take longer than the merge before it.
     for part in
-      select array_agg(n order by n) as places, min(n)::integer as first, max(n)::integer as last
+      select array_agg(n order by n) as indexes, min(n)::integer as first, max(n)::integer as last
         from unnest(items, replies) with ordinality u (i, r, n) where r = 'accepted'
        group by i #>> '{metadata,ratchet:extras,tenant}' collate "C", i #>> '{turns,0}' collate "C"
        order by i #>> '{metadata,ratchet:extras,tenant}' collate "C", i #>> '{turns,0}' collate "C"
@@ -162,10 +164,10 @@ begin
       end if;
       merged := case when starts_with(reply, 'existing') then reply else concat_ws(' ', 'existing', items[part.first] ->> 'id',
         least((items[part.last] ->> 'delay_ms')::float8, (items[part.last] ->> 'max_wait_ms')::float8)) end;
-      foreach place in array part.places loop
-        replies[place] := case when place = part.first then reply else merged end;
-        continue when replies[place] <> merged or not items[place] ?| '{key,receipt}';
-        update idempotency_key k set job_id = split_part(merged, ' ', 2)::uuid where k.key = coalesce(items[place] ->> 'key', items[place] ->> 'receipt');
+      foreach job_index in array part.indexes loop
+        replies[job_index] := case when job_index = part.first then reply else merged end;
+        continue when replies[job_index] <> merged or not items[job_index] ?| '{key,receipt}';
+        update idempotency_key k set job_id = split_part(merged, ' ', 2)::uuid where k.key = coalesce(items[job_index] ->> 'key', items[job_index] ->> 'receipt');
       end loop;
     end loop;
     -- A job that repeats the idempotency key of a merged job gets the id that the key leads to now.

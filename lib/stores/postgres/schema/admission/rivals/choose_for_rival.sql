@@ -1,5 +1,6 @@
 -- Returns the jobs that the bucket "rival" would claim now with "slots" free slots, under the limits that it declares. The
 -- steps are those of the rival's own admission. Returns null if that bucket has no key queue at all.
+-- The only write is that apply_breakers notes ended trials, which any admission may do under the exclusive lock.
 create or replace function "ratchet".choose_for_rival(a "ratchet".admission_state, rival "ratchet".contender, slots integer)
 returns jsonb language plpgsql as $ratchet$
 declare
