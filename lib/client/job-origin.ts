@@ -9,7 +9,7 @@ import { jobStorage } from '../jobs/current-job.js';
 import { FAILURE_SUFFIX } from '../jobs/define-job.js';
 import type { StepsAwareContext } from '../jobs/handler-registry.js';
 import type { JobExtras } from '../jobs/job-extras.js';
-import { capturedWithoutClsTenant, type JobContextOptions } from '../jobs/job-hooks.js';
+import { type JobContextOptions, lastCapture } from '../jobs/job-hooks.js';
 import { jsonText } from '../jobs/json-writer.js';
 import { encodeOptionValue } from '../jobs/payload-codec.js';
 import {
@@ -91,6 +91,7 @@ export class JobOrigins {
     const option = 'context.capture()';
     const capture = (): unknown => context.capture();
     let value: unknown;
+    lastCapture.missingClsKey = undefined;
     try {
       value = capture();
     } catch (cause) {
@@ -103,8 +104,8 @@ export class JobOrigins {
       value.catch(() => undefined);
       throw new InvalidEnqueueOptionError(jobName, option, value, 'JSON. The function must not be async.');
     }
-    if (capturedWithoutClsTenant.has(value as object))
-      this.options.logger?.warn('CLS_TENANT_MISSING', { key: context.tenant ?? '' });
+    const key = lastCapture.missingClsKey as string | undefined;
+    if (key !== undefined) this.options.logger?.warn('CLS_TENANT_MISSING', { key });
     // JSON has no ObjectId and no bigint, so such a tenant is saved as its string.
     const id = context.tenant && tenantField(value, context.tenant);
     if (context.tenant && (typeof id === 'object' || typeof id === 'bigint'))

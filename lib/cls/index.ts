@@ -6,7 +6,7 @@
  * @module nestjs-ratchet/cls
  */
 import { CLS_ID, ClsServiceManager } from 'nestjs-cls';
-import { type JobContextOptions, capturedWithoutClsTenant, optionalTransactions } from '../jobs/job-hooks.js';
+import { type JobContextOptions, lastCapture, optionalTransactions } from '../jobs/job-hooks.js';
 import type { DefaultAmbient } from '../jobs/transaction-types.js';
 import { readOption } from '../support/input/option-section.js';
 import { accept, type Input } from '../support/input/reader.js';
@@ -60,15 +60,14 @@ export function fromCls<Saved = SavedValues>(
   fields.set(fields.has('requestId') ? 'clsId' : 'requestId', CLS_ID);
   const cls = ClsServiceManager.getClsService<Record<string | symbol, unknown>>();
   const findHost = hostFinder(transactionHost);
-  let isTenantChecked = false;
+  let hasSeenTenant = false;
   const capture = (): unknown => {
     if (!cls.isActive()) return undefined;
-    const saved = Object.fromEntries([...fields].map(([field, key]) => [field, cls.get(key)]));
-    if (tenant !== undefined && !isTenantChecked && !cls.has(JOB_ID)) {
-      isTenantChecked = true;
-      if (!cls.has(tenant)) capturedWithoutClsTenant.add(saved);
+    if (tenant !== undefined && !hasSeenTenant && !cls.has(JOB_ID)) {
+      hasSeenTenant = cls.has(tenant);
+      if (!hasSeenTenant) lastCapture.missingClsKey = tenant;
     }
-    return saved;
+    return Object.fromEntries([...fields].map(([field, key]) => [field, cls.get(key)]));
   };
   const run: JobContextOptions['run'] = (saved, ctx, next) => {
     const { jobId, transaction } = ctx;

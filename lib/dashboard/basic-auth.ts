@@ -6,6 +6,7 @@ import { createHash, timingSafeEqual } from 'node:crypto';
 import { OptionSection } from '../support/input/option-section.js';
 import { isPlainObject } from '../support/input/reader.js';
 import type { WithStrings } from '../support/input/with-strings.js';
+import type { EngineLogger } from '../support/logging/engine-logger.js';
 import type { DashboardGuardFunction } from './guard.js';
 
 /**
@@ -18,8 +19,10 @@ const PASSWORD_VARIABLE = /^\$[A-Z][A-Z0-9_]*_(?:PASSWORD|PASSWD|PASS|PWD)$/;
 /** Matches any `$name`. Such a string may be a real password, so it only causes a warning. */
 const POSSIBLE_VARIABLE = /^\$[a-z_]\w*$/i;
 
-/** The users with such a password. A guard is created before its app, so the dashboard logs the warning when it starts. */
-export const usersToWarnOf = new Set<string>();
+/** Logs the warnings about the passwords of a guard. A guard has no logger, so the dashboard calls this at its start. */
+export const warnersByGuard = new WeakMap<object, (logger: EngineLogger) => void>();
+/** The logger of the dashboard that has received a request. A guard that the app wraps or builds late warns through it. */
+export const loggersByRequest = new WeakMap<object, EngineLogger>();
 
 /** The settings of one user of {@link basicAuthGuard}. */
 export interface BasicAuthUser {
@@ -65,7 +68,12 @@ export function basicAuthGuard(
       all.refuse('users', 'must name at least one user, such as { ops: { password } }.');
     return new Map(all.keys().map((name) => [name, readUser(all, name)]));
   });
-  return ({ basic, access, reveal }) => {
+  const warn = (logger: EngineLogger | undefined): void => {
+    for (const [user, { password = '' } = {}] of known)
+      if (POSSIBLE_VARIABLE.test(password)) logger?.warn('DASHBOARD_PASSWORD_UNEXPANDED', { user });
+  };
+  const guard: DashboardGuardFunction = ({ basic, access, reveal, request }) => {
+    warn(loggersByRequest.get(request));
     const user = basic && known.get(basic.name);
     // Compare the password even if the name is unknown, so that the response time does not reveal which names exist.
     const fits = isSameSecret(basic?.password.trim() ?? '', user?.password ?? '');
@@ -73,6 +81,8 @@ export function basicAuthGuard(
     if (reveal && !user.reveal) return false;
     return (access === 'read' || !user.readOnly) && basic.name;
   };
+  warnersByGuard.set(guard, warn);
+  return guard;
 }
 
 /** Validates the settings of one user. The messages must not show the value, because it may contain a password. */
@@ -99,7 +109,7 @@ function readUser(all: OptionSection, name: string): BasicAuthUser | undefined {
         'is a placeholder for a missing value, such as "undefined", "null" or "${NAME}", which anybody can guess. ' +
           'Check that its environment variable is set.',
       );
-    } else if (POSSIBLE_VARIABLE.test(password)) usersToWarnOf.add(name);
+    }
     return { password, readOnly: user.flag('readOnly', false), reveal: user.flag('reveal', true) };
   });
 }

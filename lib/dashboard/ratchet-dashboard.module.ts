@@ -32,7 +32,7 @@ import {
   thisMachineOnly,
 } from './guard.js';
 import { loggerOfApp } from '../nest/instances/instance-directory.js';
-import { usersToWarnOf } from './basic-auth.js';
+import { loggersByRequest, warnersByGuard } from './basic-auth.js';
 import { InstanceRouter } from './instance-router.js';
 import {
   stripSegments,
@@ -211,17 +211,19 @@ export class RatchetDashboardModule implements NestModule {
     // Validate the guard again, because `authorize` may be a field that exists only on the instance.
     readSettings({ guard: made });
     const logger = loggerOfApp(this.providers, 'RatchetDashboard');
-    for (const user of usersToWarnOf) logger.warn('DASHBOARD_PASSWORD_UNEXPANDED', { user });
-    usersToWarnOf.clear();
+    warnersByGuard.get(made)?.(logger);
     const warn = (problem: string): void =>
       void logger.warn('DASHBOARD_GUARD_BLIND', { path: fullPath, problem });
     const ask: DashboardGuardFunction =
       typeof made === 'function' ? made : (context) => made.authorize(context);
     const source = typeof made === 'function' ? made.toString() : made.authorize.toString();
-    if (!takesNoArgument(made))
-      return createGate(withSenderCheck(ask, source, () => warn('ignores the request')));
-    warn('takes no argument');
-    return createGate(ask);
+    const isBlind = takesNoArgument(made);
+    if (isBlind) warn('takes no argument');
+    const checked = isBlind ? ask : withSenderCheck(ask, source, () => warn('ignores the request'));
+    return createGate((context) => {
+      loggersByRequest.set(context.request, logger);
+      return checked(context);
+    });
   }
 
   /** Returns the app's instance of the guard class. Creates an instance if no module provides the class. */

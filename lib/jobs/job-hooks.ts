@@ -79,5 +79,8 @@ export interface FailedAttempt {
   readonly isCompensation: boolean;
 }
 
-/** The contexts that `fromCls` has captured from a store that lacks the tenant's key. The enqueue then logs a warning. */
-export const capturedWithoutClsTenant = new WeakSet<object>();
+/**
+ * `fromCls` has no logger, so its `capture` notes here that the store lacks the tenant's key. An enqueue clears the note
+ * before its synchronous call of `capture`, and reads it afterwards. A mark on the result would be lost if the app copies it.
+ */
+export const lastCapture: { missingClsKey?: string | undefined } = {};

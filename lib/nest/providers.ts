@@ -257,11 +257,11 @@ export function handlersProvider(): FactoryProvider {
       const explorer = new JobExplorer(
         discovery,
         new JobMetadataAccessor(adoptCron),
+        logger,
         enhancers,
         defaults,
         route,
         builtInHandlers,
-        logger,
       );
       const check = adoptCron ? () => refuseLocalCron(modules) : undefined;
       return new DiscoveredHandlers(explorer, check, options.overrides.jobs.replacedLanes);

@@ -243,8 +243,8 @@ export function servedOnlyLine(
 }
 
 /**
- * Warns of a handler's lane that is not configured, although a very similar name is. Nothing else would show that a
- * misspelled lane has lost its settings.
+ * Warns of a handler's lane that is not configured, although a very similar name is, which no handler uses. Nothing
+ * else would show that a misspelled lane has lost its settings.
  */
 export function warnOfSimilarLanes(
   { lanes, serveLanes }: Settings,
@@ -255,8 +255,9 @@ export function warnOfSimilarLanes(
   const [option, effect] = serveLanes
     ? ['serveLanes', 'The node does not serve that lane.']
     : ['lanes', 'The node serves that lane with the default settings.'];
+  const unused = configured.filter((lane) => !handlerLanes.includes(lane));
   for (const lane of new Set(handlerLanes)) {
-    const near = configured.includes(lane) ? undefined : nearest(lane, configured);
+    const near = configured.includes(lane) ? undefined : nearest(lane, unused);
     if (near !== undefined) logger.warn('LANE_NOT_CONFIGURED', { lane, option, near, effect });
   }
 }

@@ -5,18 +5,24 @@ import { createInterface } from 'node:readline';
 import { afterAll, beforeAll, describe, expect, it } from '@jest/globals';
 import { compileFolder } from '../../test/support/compile.mjs';
 import { createTestDatabase, type TestDatabase } from '../../test/support/database.js';
+import { RECORD_WARNINGS, recordedWarningsBesideKill } from '../../test/support/warnings.js';
 
 const ROOT = join(import.meta.dirname, '..', '..');
 /** The folder for the compiled sample, with the library installed as a package, as users would run it. */
 const STAGE = join(ROOT, '.ratchet', 'sample-lanes-spec');
+const WARNINGS_FILE = join(STAGE, 'warnings.log');
 
 /** Runs the sample until it exits, and returns its exit code and output. */
 async function run(databaseUrl: string): Promise<{ code: number | null; lines: string[] }> {
   const lines: string[] = [];
-  const child = spawn(process.execPath, [join(STAGE, 'sample', 'dist', 'lanes', 'main.js')], {
-    env: { ...process.env, DATABASE_URL: databaseUrl },
-    stdio: ['ignore', 'pipe', 'pipe'],
-  });
+  const child = spawn(
+    process.execPath,
+    ['--import', RECORD_WARNINGS, join(STAGE, 'sample', 'dist', 'lanes', 'main.js')],
+    {
+      env: { ...process.env, DATABASE_URL: databaseUrl, RATCHET_TEST_WARNINGS_FILE: WARNINGS_FILE },
+      stdio: ['ignore', 'pipe', 'pipe'],
+    },
+  );
   for (const stream of [child.stdout, child.stderr]) {
     createInterface({ input: stream }).on('line', (line) => lines.push(line));
   }
@@ -33,6 +39,7 @@ describe('the sample of lanes and priorities, as users run it', () => {
     compileFolder(join(ROOT, 'lib'), join(STAGE, 'node_modules', 'nestjs-ratchet', 'dist'));
     cpSync(join(ROOT, 'package.json'), join(STAGE, 'node_modules', 'nestjs-ratchet', 'package.json'));
     writeFileSync(join(STAGE, 'package.json'), '{ "name": "lanes", "type": "module" }');
+    writeFileSync(WARNINGS_FILE, '');
     database = await createTestDatabase();
   }, 120_000);
 
@@ -58,6 +65,7 @@ describe('the sample of lanes and priorities, as users run it', () => {
     );
     expect(text).toMatch(/^mail: critical jobs waited \d+ ms, low jobs waited \d+ ms\.$/m);
     expect(text).toMatch(/^reports: critical jobs waited \d+ ms, lowest jobs waited \d+ ms\.$/m);
+    expect(recordedWarningsBesideKill(WARNINGS_FILE)).toEqual(['NODE_DRAINED']);
     expect(code).toBe(0);
   }, 120_000);
 });

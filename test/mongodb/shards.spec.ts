@@ -18,6 +18,7 @@ import { captureLogs, deferred } from '../support/engine-node.js';
 import { type MongoServers, startShardedCluster } from '../support/mongodb/servers.mjs';
 import { cli } from '../support/terminal.js';
 import { until } from '../support/until.js';
+import { watchWarnings } from '../support/warnings.js';
 
 const apps = new Apps();
 let servers: MongoServers;
@@ -91,6 +92,7 @@ describe('the sample with one database on each shard', () => {
   const [NEAR, FAR] = ['bob', 'ada'];
   const FAR_DATABASE = 'ratchet_sample_jobs1';
   const move = (to: string) => client.db('admin').command({ movePrimary: FAR_DATABASE, to });
+  const warnings = watchWarnings();
   beforeAll(() => createDatabases(client), 120_000);
 
   async function boot(options?: Parameters<typeof ShardsModule.forRoot>[2]) {
@@ -167,6 +169,7 @@ describe('the sample with one database on each shard', () => {
       expect(await jobs.countDocuments()).toBe(4);
       expect(await jobs.aggregate([{ $collStats: {} }]).toArray()).toMatchObject([{ shard }]);
     }
+    expect(warnings()).toEqual(['SHARDS_COMMIT_LATE']);
   }, 120_000);
 
   it("waits for a booking whose shard commits after the job's shard, as a snapshot read does and a plain read does not", async () => {

@@ -28,7 +28,7 @@ import { decoratorOf, recurringDecoratorOf, type RecurringMark } from './marks.j
 import { InstanceRoute } from '../../jobs/instance-route.js';
 import type { JobDefinition } from '../../jobs/job-definition.js';
 import { marksOfInstance } from './instance-marks.js';
-import { EngineLogger } from '../../support/logging/engine-logger.js';
+import type { EngineLogger } from '../../support/logging/engine-logger.js';
 
 /** The method of a provider instance on which a handler or schedule was found. */
 interface MethodLocation extends ProviderMethod {
@@ -72,13 +72,13 @@ export class JobExplorer {
   constructor(
     private readonly discovery: DiscoveryService,
     private readonly accessor: JobMetadataAccessor,
+    private readonly logger: EngineLogger,
     /** Applies guards and interceptors. Without this object, methods are called directly. */
     private readonly enhancers?: HandlerEnhancers,
     private readonly defaults = DEFAULTS,
     /** The instance to find handlers for. The methods of other instances are left out. */
     private readonly route = new InstanceRoute(),
     private readonly builtIn: readonly RegisteredHandler[] = [],
-    private readonly logger = new EngineLogger(),
   ) {}
 
   explore(): Discovered {

@@ -92,7 +92,7 @@ export class EngineLogger {
     const lastMs = loggedAtMs.get(key);
     if (lastMs !== undefined && nowMs - lastMs < gapMs) return false;
     if (lastMs === undefined && loggedAtMs.size >= MAX_KEYS) {
-      // A warning that promises "only once" must not forget its keys. It has said enough by now.
+      // A warning that promises "only once" would repeat itself if it forgot its keys, so it logs no further keys.
       if (isOnce) return false;
       loggedAtMs.clear();
     }

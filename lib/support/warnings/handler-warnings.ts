@@ -75,7 +75,7 @@ export const HANDLER_WARNINGS = {
   EARLIER_WAIT_OPEN: `[once for each <jobName>] The wait "<earlier>" is still open, so it will receive the next signal
     "<signal>" instead of the wait "<name>". A wait that loses a Promise.race stays open. Instead of Promise.race, use
     ctx.waitForAny or the timeout option of ctx.waitForSignal.`,
-  STEP_RESULT_CHANGED: `[once for each <step> and <problem>] The result of step "<name>" was changed when it was
+  STEP_RESULT_CHANGED: `[once for each <jobName> and <problem>] The result of step "<step>" was changed when it was
     recorded: <path> <problem>`,
   STEPS_REORDERED: `The handler did not call its steps in the recorded order, so this replay returns their results in
     the order of the calls. This is expected after a deploy that reorders steps. Otherwise the handler probably does

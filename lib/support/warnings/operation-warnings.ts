@@ -86,8 +86,8 @@ export const OPERATION_WARNINGS = {
     Ratchet is restoring the rows. Skip that table when you clean the database.`,
   HISTORY_TOO_LARGE: `The job history was larger than retention.historyBytes (<historyBytes>), so retention <removed>
     early. Raise retention.historyBytes to keep finished jobs for longer.`,
-  PARTITIONS_NOT_OWNED: `[once for each <script>] Retention cannot drop old partitions, because the database role does
-    not own them. Ask the owner of the schema to run this SQL: <script>`,
+  PARTITIONS_NOT_OWNED: `Retention cannot drop old partitions, because the database role does not own them. Each
+    statement is logged only once. Ask the owner of the schema to run this SQL: <script>`,
   PARTITIONS_RUNNING_OUT: `History partitions exist for only <days#more day>, and finished jobs are stored in them. Ask
     the owner of Ratchet's schema to call the function ensure_partitions(<wanted>) in that schema.`,
 } as const;

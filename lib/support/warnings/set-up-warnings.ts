@@ -41,7 +41,8 @@ export const SET_UP_WARNINGS = {
     option overrides.`,
 
   LANE_NOT_CONFIGURED: `A handler of this node uses the lane <lane:value>, which is not in the option <option>, although
-    the similar name <near:value> is. <effect> If both mean the same lane, correct one of the names.`,
+    the similar name <near:value> is, which no handler of this node uses. <effect> If both mean the same lane, correct
+    one of the names.`,
   LANE_UNSERVED: `[every 1m for each <lane>] <what>, but no live node serves this lane. <near:guess> <others> Fix the
     name, or serve the lane. ${HOW_TO_SERVE} (runbook: ${DOCS}/operations.md#lane_unserved)`,
   LANE_JOBS_WAITING: `No running node serves lane "<lane>", which has <jobs> (<names>). The oldest job has been due for
@@ -49,10 +50,10 @@ export const SET_UP_WARNINGS = {
     (runbook: ${DOCS}/operations.md#lane_unserved)`,
   LANE_FALLBACK: `No live node serves <what>, which has <jobs>. Until that is fixed, this node runs the jobs in a
     fallback bucket. <fix> <near:guess> (runbook: ${DOCS}/operations.md#lane_fallback)`,
-  JOBS_WITHOUT_HANDLER: `[once for each <lane> and <listOfNames>] Lane "<lane>" has due jobs that this node skips,
-    because it has no handler for them or only an older version of the handler: <listOfNames> (<jobs> or more in total).
-    Check that the class of each handler is in the "providers" of a module. Otherwise, run a node that has their
-    handlers, move the jobs to a lane of their own, or cancel them.`,
+  JOBS_WITHOUT_HANDLER: `[once for each <lane> and <jobName>] Lane "<lane>" has due jobs that this node skips, because
+    it has no handler for them or only an older version of the handler: <jobName> (<jobs> or more skipped jobs in the
+    lane). Check that the class of the handler is in the "providers" of a module. Otherwise, run a node that has the
+    handler, move the jobs to a lane of their own, or cancel them.`,
 
   CONTEXT_OPTION_MISSING: `[once for each <jobName>] <problem> Such jobs wait for a node that sets the option, and use
     no retries. This is normal during the deploy that adds the option. Otherwise set the option in every worker.
@@ -88,9 +89,9 @@ export const SET_UP_WARNINGS = {
     DataSource. (runbook: ${DOCS}/operations.md#pooler)`,
   CHARACTER_ESCAPED: `[once] A result, error, log line or progress report contains <character>. Such characters are
     stored as escapes, like <escape>. To store them unchanged, use a database with the encoding UTF8.`,
-  PRISMA_EXTENSION_ESCAPES: `[once] The Prisma client has a query extension that calls $transaction, as the extension
-    for row-level security does. Such queries leave your transaction, so a rollback keeps their writes and a retry
-    repeats them. For transactions, use the client without that extension
+  PRISMA_EXTENSION_ESCAPES: `[once] The Prisma client has a query extension that mentions $transaction, as the
+    extension for row-level security does. If it starts a transaction, its queries leave your transaction, so a rollback
+    keeps their writes and a retry repeats them. For transactions, use the client without such an extension
     (${DOCS}/clients.md#prisma-and-row-level-security).`,
   MONGODB_DATABASE_UNNAMED: `The client of mongoStore names no database, so Ratchet uses the database "test". Other apps
     on this server may use that database too, and would then run your jobs. Set the option database of mongoStore. With
@@ -114,9 +115,9 @@ export const SET_UP_WARNINGS = {
   DASHBOARD_GUARD_BLIND: `The guard of the dashboard at <path> <problem>, so it cannot see who sent a request. Anybody
     who gets around your proxy or middleware can read and change jobs. Let the guard read what your login has set:
     guard: ({ request }) => (request.user ?? request.raw?.user)?.email`,
-  DASHBOARD_PASSWORD_UNEXPANDED: `basicAuthGuard: The password of <user:value> looks like an environment variable that
-    was not expanded, which is easy to guess. It is used as it is written. Check your configuration, or choose a
-    password that does not start with "$".`,
+  DASHBOARD_PASSWORD_UNEXPANDED: `[once for each <user>] basicAuthGuard: The password of <user:value> looks like an
+    environment variable that was not expanded, which is easy to guess. It is used as it is written. Check your
+    configuration, or choose a password that does not start with "$".`,
 
   METRICS_PATH_TAKEN: `The app has its own route for GET <path>, so Ratchet does not serve its metrics there. Set
     prometheus.path to another path, or to false if your route already serves the metrics.`,

@@ -249,7 +249,7 @@ export class DirectSteps {
 
   #encode(name: string, result: unknown): string | undefined {
     const { context } = this;
-    return encodeStepValue(name, result, { job: context, log: warningsOf(context), resultBytes });
+    return encodeStepValue(name, result, { log: warningsOf(context), resultBytes });
   }
 
   /** Ends a wait with the first matching signal of the test, or else with its earliest timer. */

@@ -517,7 +517,6 @@ export class StreamCursors {
     const names = [...new Set(streams.flatMap((stream) => stream.names))];
     const jobs = streams.reduce((sum, stream) => sum + stream.foreign, 0);
     events.emit('passed_over', { lane, names, jobs });
-    if (names.length > 0)
-      logger.warn('JOBS_WITHOUT_HANDLER', { lane, listOfNames: names.toSorted().join(', '), jobs });
+    for (const jobName of names.toSorted()) logger.warn('JOBS_WITHOUT_HANDLER', { lane, jobName, jobs });
   }
 }

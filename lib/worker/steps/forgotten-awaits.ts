@@ -5,7 +5,7 @@
 export class ForgottenAwaits {
   /** The calls whose promise no code has used, by their label, such as `ctx.step("charge")`. */
   readonly #unused = new Set<string>();
-  /** The pending calls since which the handler has received no result, so that they have lost no such race. */
+  /** The pending calls that cannot have lost a race against a step or wait, because no result has arrived since the call. */
   #unbeaten: string[] = [];
 
   get first(): string | undefined {

@@ -11,7 +11,6 @@ import { hasMethod, isObservable } from '../../jobs/lazy-values.js';
 import type { JobWarnings } from '../../support/logging/engine-logger.js';
 
 export interface StepValueParts {
-  readonly job: { readonly name: string };
   readonly log: JobWarnings;
   readonly resultBytes: number;
 }
@@ -41,13 +40,7 @@ export function encodeStepValue(step: string, result: unknown, parts: StepValueP
   } catch (error) {
     throw refusalOf(step, error, parts.resultBytes);
   }
-  // Steps whose names differ only in a number or an id, such as `pay 1` and `pay 2`, share one warning for each problem.
-  if (loss)
-    parts.log.warn('STEP_RESULT_CHANGED', {
-      ...loss,
-      name: step,
-      step: `${parts.job.name} ${step.replace(/[\da-f-]{16,}|\d+/gi, '#')}`,
-    });
+  if (loss) parts.log.warn('STEP_RESULT_CHANGED', { ...loss, step });
   return text;
 }
 

@@ -44,5 +44,6 @@ describe('jobs that a node has no handler for', () => {
     await scheduler.enqueueNamed('latecomer', {});
     await told('latecomer');
     expect(apps.lines(/this node skips/)).toHaveLength(2);
+    expect(apps.lines(/this node skips.*burst/)).toHaveLength(1);
   });
 });

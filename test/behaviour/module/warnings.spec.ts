@@ -42,6 +42,25 @@ describe('a correct program gets no warning', () => {
     expect(apps.lines(/report.b matches no job .* so far. Did you mean "report.a"/)).toHaveLength(1);
   });
 
+  it.each([{ serveLanes: ['mail-eu'] }, { lanes: { 'mail-eu': { concurrency: 1 } } }])(
+    'if handlers use two lanes with similar names, and the node has %j',
+    async (options) => {
+      const [Eu, Us] = [defineJob('eu', { lane: 'mail-eu' }), defineJob('us', { lane: 'mail-us' })];
+      const { scheduler } = await apps.boot({ eu: [Eu, done], us: [Us, done] }, options);
+      await (await scheduler.enqueue(Eu)).result();
+      expect(warnings()).toEqual([]);
+    },
+  );
+
+  it('if an override moves a job to a lane that has a node of its own', async () => {
+    const overrides = { jobs: { video: { lane: 'heavy' } } };
+    const handlers = { video: done, mail: done };
+    await apps.boot(handlers, { overrides, serveLanes: ['default'] });
+    const { scheduler } = await apps.boot(handlers, { overrides, serveLanes: ['heavy'] });
+    await (await scheduler.enqueueNamed('video')).result();
+    expect(warnings()).toEqual([]);
+  });
+
   it('if a call chooses the default priority or lane beside an override', async () => {
     const Mail = defineJob('mail');
     const overrides = { jobs: { mail: { priority: 'high', lane: 'mail' } } } as const;
@@ -94,4 +113,22 @@ describe('a transactional poll', () => {
     expect((await scheduler.executions(job.id)).map(({ outcome }) => outcome)).toContain('snoozed');
     expect(warnings()).toEqual([]);
   });
+
+  itWithTransactions(
+    'that enqueues one page before each snooze keeps those jobs, and gets no warning',
+    async () => {
+      const [Poll, Page] = [defineJob('poll'), defineJob<number>('page')];
+      class Polls {
+        @Job(Poll, { transactional: true })
+        async poll(_: unknown, ctx: TransactionalJobContext): Promise<void> {
+          await ctx.enqueue(Page, ctx.execution, { delay: '1h' });
+          if (ctx.execution === 1) ctx.snooze(10);
+        }
+      }
+      const { scheduler } = await apps.boot(Polls);
+      await (await scheduler.enqueue(Poll)).result();
+      expect((await scheduler.find({ name: Page })).jobs).toHaveLength(2);
+      expect(warnings()).toEqual([]);
+    },
+  );
 });

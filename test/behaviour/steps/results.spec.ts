@@ -64,7 +64,13 @@ describe('the result of a step', () => {
       ['promise', [Promise.resolve(1)], [{}], 'result[0] is a promise'],
       ['observable', { id: 1, lazy: of(1) }, { id: 1, lazy: {} }, 'result.lazy is an Observable'],
     ];
-    const got = await record(Object.fromEntries(cases.map(([name, value]) => [name, () => value])));
+    // Each case is a job of its own, because the steps of one job name share a warning for each problem.
+    const got: Record<string, unknown> = {};
+    const handlers: Parameters<HandlerApps['boot']>[0] = {};
+    for (const [name, value] of cases)
+      handlers[name] = async (_, ctx) => void (got[name] = await ctx.step(name, () => value));
+    const { scheduler } = await apps.boot(handlers);
+    for (const [name] of cases) await (await scheduler.enqueueNamed(name)).result();
     expect(got).toEqual(Object.fromEntries(cases.map(([name, , stored]) => [name, stored])));
     expect(warnings()).toEqual(
       cases.map(([name, , , words]): unknown =>
@@ -86,7 +92,7 @@ describe('the result of a step', () => {
 
   it('logs only one warning for all jobs and for all iterations of a loop', async () => {
     const { start } = await bootFlow(apps, async (ctx) => {
-      for (const id of [1, 2, crypto.randomUUID()]) await ctx.step(`pay ${id}`, () => 1n);
+      for (const id of [1, 2, crypto.randomUUID(), 'ada@example.com']) await ctx.step(`pay ${id}`, () => 1n);
     });
     await (await start()).result();
     await (await start()).result();

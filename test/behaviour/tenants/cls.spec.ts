@@ -1,5 +1,5 @@
 import { describe, expect, it } from '@jest/globals';
-import { defineJob, type HookContext, JobScheduler } from 'nestjs-ratchet';
+import { defineJob, type HookContext, JobScheduler, RatchetLimits } from 'nestjs-ratchet';
 import { HandlerApps } from '../../support/handler-app.js';
 import { fromCls } from '../../support/nestjs-cls.js';
 import { itWithTransactions, STORE_ENTRY } from '../../support/test-store.js';
@@ -17,6 +17,30 @@ describe('an app with fromCls', () => {
     const scheduler = (await app.init()).get(JobScheduler);
     await cls.runWith({ tenantId: 7 }, () => Promise.all([1, 2].map(() => scheduler.enqueueNamed('read'))));
     expect(apps.lines(/no value for "tenantID"/)).toHaveLength(1);
+  });
+
+  it('warns of a misspelled key if the app copies what capture returns', async () => {
+    const { context } = fromCls({ tenant: 'tenantID' });
+    const capture = () => ({ ...(context.capture() as object), region: 'eu' });
+    const { scheduler } = await apps.boot({ read: () => 1 }, { context: { ...context, capture } });
+    await cls.runWith({ tenantId: 7 }, () => scheduler.enqueueNamed('read'));
+    expect(apps.lines(/no value for "tenantID"/)).toHaveLength(1);
+  });
+
+  it('warns of a misspelled key if limits.pause has captured the context first', async () => {
+    const Read = defineJob('read', { concurrency: 1 });
+    const { app, scheduler } = await apps.boot({ read: [Read, () => 1] }, fromCls({ tenant: 'tenantID' }));
+    await cls.runWith({ tenantId: 7 }, async () => {
+      await app.get(RatchetLimits).pause('read');
+      await scheduler.enqueue(Read);
+    });
+    expect(apps.lines(/no value for "tenantID"/)).toHaveLength(1);
+  });
+
+  it('does not warn of a request without a tenant after one that had the key', async () => {
+    const { scheduler } = await apps.boot({ read: () => 1 }, fromCls({ tenant: 'tenantId' }));
+    for (const store of [{ tenantId: 7 }, {}]) await cls.runWith(store, () => scheduler.enqueueNamed('read'));
+    expect(apps.lines(/CLS_TENANT_MISSING/)).toEqual([]);
   });
 
   it('gives a handler only the named keys and the request id', async () => {

@@ -31,10 +31,10 @@ describe('scanning a lane for due jobs', () => {
     one.messages.newWork('default', 2, { behind: true });
     await again;
     const warnings = fixture.logs.filter(({ line }) => line.includes('that this node skips'));
-    expect(warnings).toHaveLength(1);
-    expect(warnings[0]?.line).toMatch(
-      /Lane "default".*mail, video.*"providers".*run a node that has their handlers/,
-    );
+    expect(warnings.map(({ line }) => line)).toEqual([
+      expect.stringMatching(/Lane "default".*: mail \(.*"providers".*run a node that has the handler/),
+      expect.stringMatching(/Lane "default".*: video \(/),
+    ]);
   });
 
   it('a job is found behind many jobs without a handler that have the same due time', async () => {

@@ -29,6 +29,7 @@ it('warns once about a query extension that starts transactions, and not about o
     const forTenant: Hook = ({ args, query }) => prisma.$transaction([query(args)] as never);
     expect(await warningsAfter(({ args, query }) => query(args))).toBe(0);
     expect([await warningsAfter(forTenant), await warningsAfter(forTenant)]).toEqual([1, 1]);
+    expect(logs.filter(({ line }) => line.includes('that mentions $transaction'))).toHaveLength(1);
   } finally {
     await app.close();
     await prisma.$disconnect();

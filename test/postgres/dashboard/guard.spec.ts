@@ -74,7 +74,8 @@ describe('the guard of the dashboard', () => {
     async (password, count) => {
       const warn = jest.spyOn(Logger.prototype, 'warn').mockImplementation(() => undefined);
       const guard = basicAuthGuard({ ops: { password } });
-      await guardedBy((context) => guard(context));
+      // The dashboard cannot see a wrapped guard until a request reaches that guard.
+      await ask(await guardedBy((context) => guard(context)));
       const lines = warn.mock.calls.map(([line]) => String(line));
       expect(lines).toEqual(Array(count).fill(expect.stringMatching(/"ops" looks like .*variable/)));
       expect(lines.join()).not.toContain(password);

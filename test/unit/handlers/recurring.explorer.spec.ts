@@ -14,6 +14,7 @@ import {
   type PayloadOf,
   type TransactionalJobContext,
 } from '../../../lib/jobs/job-definition.js';
+import { testLogger } from '../../support/test-logger.js';
 
 let app: TestingModule | undefined;
 afterEach(async () => {
@@ -36,7 +37,10 @@ async function discover(
         provide: DiscoveredHandlers,
         useFactory: (discovery: DiscoveryService) =>
           new DiscoveredHandlers(
-            new JobExplorer(discovery, new JobMetadataAccessor(), undefined, { timeZone, payloadBytes }),
+            new JobExplorer(discovery, new JobMetadataAccessor(), testLogger(), undefined, {
+              timeZone,
+              payloadBytes,
+            }),
           ),
         inject: [DiscoveryService],
       },

@@ -99,7 +99,7 @@ describe('the retention task', () => {
         droppedForSize: ['job_history_20260101'],
         refused: [sql],
       },
-      { refused: [sql] },
+      { refused: [sql, 'drop table b;', 'drop table c;'] },
     );
     const first = round();
     maintenance.start();
@@ -113,8 +113,11 @@ describe('the retention task', () => {
       'log Retention dropped 1 partition, and deleted 0 dead letters and 0 payloads.',
       'warn The job history was larger than retention.historyBytes (5000000), so retention dropped ' +
         'job_history_20260101 early. Raise retention.historyBytes to keep finished jobs for longer. [HISTORY_TOO_LARGE]',
-      'warn Retention cannot drop old partitions, because the database role does not own them. ' +
-        `Ask the owner of the schema to run this SQL: ${sql} This warning is logged only once for each script. [PARTITIONS_NOT_OWNED]`,
+      ...[sql, 'drop table b;\ndrop table c;'].map(
+        (script) =>
+          'warn Retention cannot drop old partitions, because the database role does not own them. Each statement is ' +
+          `logged only once. Ask the owner of the schema to run this SQL: \n${script}\n [PARTITIONS_NOT_OWNED]`,
+      ),
     ]);
   });
 });

@@ -10,7 +10,11 @@ import {
   RatchetModule,
   type RatchetWarningCode,
 } from 'nestjs-ratchet';
-import { basicAuthGuard, RatchetDashboardModule } from 'nestjs-ratchet/dashboard';
+import {
+  basicAuthGuard,
+  type DashboardGuardFunction,
+  RatchetDashboardModule,
+} from 'nestjs-ratchet/dashboard';
 import { memoryStore } from 'nestjs-ratchet/memory';
 import { RatchetMetricsModule } from 'nestjs-ratchet/metrics';
 import { RatchetTester, RatchetTestingModule } from 'nestjs-ratchet/testing';
@@ -114,5 +118,27 @@ describe('the option silenceWarnings', () => {
     ['POOLER', /silenceWarnings must be an array of codes/],
   ])('fails the boot with %j', async (silenceWarnings, message) => {
     await expect(boot(instance({ silenceWarnings: silenceWarnings as never }))).rejects.toThrow(message);
+  });
+});
+
+describe('the warning about an unexpanded password', () => {
+  const weakGuard = () => basicAuthGuard({ ops: { password: '$SECRET' } });
+  const bootWith = (guard: DashboardGuardFunction) =>
+    boot(instance(), RatchetDashboardModule.forRoot({ path: '/jobs', guard }));
+
+  it('is logged by the app that has the guard', async () => {
+    const weak = weakGuard();
+    await bootWith(basicAuthGuard({ ops: { password: 'a long random password' } }));
+    expect(warnings()).toEqual([]);
+    await bootWith(weak);
+    expect(warnings()).toEqual(['DASHBOARD_PASSWORD_UNEXPANDED']);
+  });
+
+  it('is logged once if the guard is built for each request', async () => {
+    const app = await bootWith((context) => weakGuard()({ ...context }));
+    const logs = captureLogs();
+    await app.listen(0, '127.0.0.1');
+    for (let run = 0; run < 2; run++) expect((await fetch(`${await app.getUrl()}/jobs/`)).status).toBe(401);
+    expect(logs.filter(({ line }) => line.endsWith('[DASHBOARD_PASSWORD_UNEXPANDED]'))).toHaveLength(1);
   });
 });

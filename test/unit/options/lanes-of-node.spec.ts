@@ -62,15 +62,14 @@ describe('warnOfSimilarLanes', () => {
 
   it('warns about a misspelled name in the option lanes', () => {
     expect(warningsFor(['default', 'mial', 'video'], ['mail', 'video'])).toEqual([
-      'A handler of this node uses the lane "mail", which is not in the option lanes, although the similar name "mial" is. ' +
+      'A handler of this node uses the lane "mail", which is not in the option lanes, although the similar name "mial" is, ' +
+        'which no handler of this node uses. ' +
         'The node serves that lane with the default settings. If both mean the same lane, correct one of the names. [LANE_NOT_CONFIGURED]',
     ]);
   });
 
-  it("warns about a handler's lane whose name is similar to a configured lane", () => {
-    expect(warningsFor(['mail'], ['mail', 'mial', 'report', 'default'])).toEqual([
-      expect.stringMatching(/uses the lane "mial", .* the similar name "mail" is/),
-    ]);
+  it('does not warn if another handler uses the similar name', () => {
+    expect(warningsFor(['shard-1'], ['shard-1', 'shard-2', 'default'])).toEqual([]);
   });
 
   it('does not warn about a configured lane that only enqueues or later handlers use', () => {

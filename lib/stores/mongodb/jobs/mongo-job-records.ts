@@ -58,7 +58,7 @@ export class MongoJobRecords implements Required<Omit<JobRecords<MongoTransactio
     const { database } = this;
     return database.request('app', async () => {
       // A worker cannot wait until the other shards have committed. Only a read of the written documents waits, and
-      // Ratchet knows neither those documents nor their shards.
+      // Ratchet knows neither those documents nor their shards. So this warning is the only sign that a read may miss them.
       if (transaction && database.isSharded && jobs[0])
         database.logger.warn('SHARDS_COMMIT_LATE', { jobName: jobs[0].name });
       const scoped = jobs.some((job) => job.isScopeUnknown) ? await withScopes(database, jobs) : jobs;

@@ -118,22 +118,23 @@ export const prisma: Client = {
 const escapes = new WeakMap<object, boolean>();
 
 /**
- * Finds a query extension that starts transactions, as Prisma's example for row-level security does. The check reads
- * the extension's source, because a trial query would run the app's code without its tenant.
+ * Finds a query extension that mentions `$transaction`, as Prisma's example for row-level security does. The source
+ * proves no call, but is the only sign of a silent loss: the queries of such an extension survive a rollback. A trial
+ * query would run the app's code without its tenant.
  */
 function hasEscapingQueries(link: unknown): boolean {
   if (!link) return false;
   const found =
     escapes.get(link) ??
-    (startsTransaction(at(link, 'extension', 'query')) || hasEscapingQueries(at(link, 'previous')));
+    (mentionsTransaction(at(link, 'extension', 'query')) || hasEscapingQueries(at(link, 'previous')));
   escapes.set(link, found);
   return found;
 }
 
 /** `hooks` is a function, or an object with hooks for each model or operation. */
-function startsTransaction(hooks: unknown): boolean {
+function mentionsTransaction(hooks: unknown): boolean {
   if (typeof hooks === 'function') return hooks.toString().includes('$transaction');
-  return isPlainObject(hooks) && Object.values(hooks).some(startsTransaction);
+  return isPlainObject(hooks) && Object.values(hooks).some(mentionsTransaction);
 }
 
 /**

@@ -9,6 +9,7 @@ import type { RetentionReport, RetentionRequest } from '../../../store/upkeep/up
 import { faultKindOf } from '../../../store/faults/store-fault.js';
 import type { Repair, StoreUpkeep } from '../../../store/upkeep/store-upkeep.js';
 import type { EngineLogger } from '../../../support/logging/engine-logger.js';
+import { Throttle } from '../../../support/logging/throttle.js';
 import type { Clock } from '../../../support/timing/clock.js';
 
 const HOUR_MS = 3_600_000;
@@ -25,6 +26,8 @@ type Partitions = Pick<JobStore, 'ensurePartitions'>;
 
 export class PartitionUpkeep implements StoreUpkeep {
   readonly tasks = [{ name: 'ratchet:partitions', everyMs: HOUR_MS, work: () => this.#ensure() }];
+  /** The statements that were logged. One warning lists all new ones, so that they can be pasted together. */
+  readonly #refused = new Throttle();
   #ahead: { readonly days: number; readonly atMs: number } | undefined;
 
   constructor(
@@ -52,7 +55,8 @@ export class PartitionUpkeep implements StoreUpkeep {
         historyBytes,
         removed: `dropped ${droppedForSize.join(', ')}`,
       });
-    if (refused.length > 0) this.logger.warn('PARTITIONS_NOT_OWNED', { script: refused.join('\n') });
+    const script = refused.filter((sql) => this.#refused.allows(sql)).join('\n');
+    if (script) this.logger.warn('PARTITIONS_NOT_OWNED', { script: `\n${script}\n` });
   }
 
   async #ensure(): Promise<void> {
