@@ -50,7 +50,7 @@ export interface ClaimGateParts extends Pick<NodeBasics, 'clock' | 'events' | 'l
   readonly canReserve: boolean;
 }
 
-/** What to record for a job that must not run. If the job fails, `error` is the value that was thrown. */
+/** The outcome to record for a job that must not run. If the job fails, `error` is the value that was thrown. */
 export interface Refusal {
   readonly settlement: Settlement;
   readonly error?: unknown;
