@@ -687,6 +687,7 @@ declare
   payload_bytes integer;
   notifies boolean := true;
   micros bigint;
+  is_plain boolean;
   reply text;
   words text[];
   expires_in_ms bigint;
@@ -845,8 +846,10 @@ begin
   end if;
 
   -- Most jobs need nothing but the insert, and a call of insert_job would make them cost half as much again.
-  if num_nonnulls(new_job.idempotency_key, new_job.business_key, new_job.line) = 0 and payload_bytes <= 1000
-     and not exists (select from lane l where l.name = new_job.lane and new_job.priority = any (l.disabled)) then
+  -- The lane has a statement of its own, because PostgreSQL would plan the whole condition again for each job with a key.
+  is_plain := num_nonnulls(new_job.idempotency_key, new_job.business_key, new_job.line) = 0 and payload_bytes <= 1000;
+  if is_plain then is_plain := not exists (select from lane l where l.name = new_job.lane and new_job.priority = any (l.disabled)); end if;
+  if is_plain then
     insert into job (id, name, version, lane, priority, scheduled_at, created_at, payload, max_retries, backoff, timeout_ms, tags, metadata, limit_key)
     values (new_job.id, new_job.name, new_job.version, new_job.lane, new_job.priority, new_job.scheduled_at, new_job.created_at, nullif(job_payload, 'null'),
             new_job.max_retries, new_job.backoff, new_job.timeout_ms, new_job.tags, new_job.metadata, new_job.limit_key);
@@ -906,7 +909,7 @@ $ratchet$;
 create or replace function $schema$.insert_job(given jsonb, offset_ms float8, sent_at_ms float8, is_alone boolean)
 returns text language plpgsql set search_path to $schema$, pg_temp set enable_seqscan to 'off' as $ratchet$
 declare
-  new_job job := jsonb_populate_record(null::job, given || '{"status":0}');
+  new_job job := jsonb_populate_record(null::job, given);
   inserted_at timestamptz := coalesce((given ->> 'now')::timestamptz, clock_timestamp() + offset_ms * interval '1 millisecond');
   is_disabled boolean := exists (select from lane l where l.name = new_job.lane and new_job.priority = any (l.disabled));
   own_tenant text;
@@ -932,7 +935,7 @@ begin
   if not (is_disabled or given ?| '{parent_seq,key,business_key,line,large,is_check,is_sql}') then
     insert into job (id, name, version, lane, priority, status, scheduled_at, created_at, payload, max_retries, backoff,
       timeout_ms, business_key, idempotency_key, tags, metadata, parent_id, trace, line, line_order, turns, rate_turns, limit_key)
-    values (new_job.id, new_job.name, new_job.version, new_job.lane, new_job.priority, new_job.status, new_job.scheduled_at,
+    values (new_job.id, new_job.name, new_job.version, new_job.lane, new_job.priority, 0, new_job.scheduled_at,
       new_job.created_at, new_job.payload, new_job.max_retries, new_job.backoff,
       new_job.timeout_ms, new_job.business_key, new_job.idempotency_key, new_job.tags, new_job.metadata, new_job.parent_id,
       new_job.trace, new_job.line, new_job.line_order, new_job.turns, new_job.rate_turns, new_job.limit_key) returning xmin into writer;
@@ -975,10 +978,8 @@ begin
       end if;
     end if;
 
-    if given ?| '{line,large}' then
-      if given ? 'line' then new_job.status := 3; end if;
-      if given ? 'large' then new_job.payload := null; end if;
-    end if;
+    new_job.status := case when given ? 'line' then 3 else 0 end;
+    if given ? 'large' then new_job.payload := null; end if;
     if new_job.business_key is null then
       if is_disabled then reply := 'rejected disabled'; exit decision; end if;
       if given ?| '{is_check,debounce}' then
@@ -1082,9 +1083,10 @@ declare
   with_key jsonb;
   in_bulk jsonb;
   answered jsonb;
+  -- The id of the new job, by the id of the job that it replaces.
+  successors jsonb;
   replaced_ids uuid[];
   asked_ids uuid[];
-  replaced text;
   holder_id uuid;
   merged text;
   part record;
@@ -1131,13 +1133,6 @@ begin
   end if;
   with_key := coalesce(with_key, '{}');
 
-  -- The lock keeps a job from starting before it is replaced. Another tenant's job must not be locked.
-  if uses.replaces then
-    perform from (select i from unnest(items) i where i @> '{"on_conflict":"replace"}' and (with_key ? (i ->> 'id') or not i ? 'key') order by i ->> 'business_key' offset 0) s,
-      lateral (select from job j where j.business_key = s.i ->> 'business_key' and j.status <> 1
-                  and (j.metadata #>> '{ratchet:extras,tenant}' <> s.i #>> '{metadata,ratchet:extras,tenant}') is not true for update) l;
-  end if;
-
   -- No index rejects a twin without a tenant.
   if uses.twins then
     has_own_twins := exists (select twin_key(i ->> 'business_key', i #>> '{metadata,ratchet:extras,tenant}') from unnest(items) i
@@ -1145,6 +1140,24 @@ begin
     is_usual := is_usual and not has_own_twins and not exists (
       select from job j where j.business_key = any (array(select twin_key(i ->> 'business_key', i #>> '{metadata,ratchet:extras,tenant}') from unnest(items) i)));
   end if;
+
+  -- A job that is replaced is not canceled until the call is certain. Its key only gets the new job's id as a prefix, so
+  -- that a rejection can restore the key. The keys that are freed here let the new jobs join the bulk insert.
+  if uses.replaces then
+    select jsonb_object_agg(holder.id, s.i -> 'id') filter (where case when is_usual and s.is_first and not own_ids ? holder.id::text then
+             insert_job(s.i - '{key,receipt}'::text[] || '{"is_part":true}', offset_ms, sent_at_ms, false) = format('held %s false', holder.id) end)
+      into successors
+      from (select i, row_number() over (partition by i ->> 'business_key' order by n) = 1 as is_first from unnest(items) with ordinality u (i, n)
+             where with_key ? (i ->> 'id') or not i ?| '{key,receipt}' order by i ->> 'business_key' offset 0) s,
+           -- The lock keeps a job from starting before it is replaced. Another tenant's job must not be locked.
+           lateral (select j.id from job j where s.i @> '{"on_conflict":"replace"}' and j.business_key = s.i ->> 'business_key' and j.status <> 1
+                       and (j.metadata #>> '{ratchet:extras,tenant}' <> s.i #>> '{metadata,ratchet:extras,tenant}') is not true for update) holder;
+    if successors is not null then
+      replaced_ids := array(select jsonb_object_keys(successors)::uuid);
+      update job j set business_key = (successors ->> j.id::text) || j.business_key where j.id = any (replaced_ids);
+    end if;
+  end if;
+
   -- All jobs get the same time, because ordered jobs start by their time and then by their id.
   inserted_at := clock_timestamp() + offset_ms * interval '1 millisecond';
   with created as (
@@ -1170,19 +1183,17 @@ begin
       from unnest(items, replies) with ordinality u (i, r, n) where r is null
      order by i ?| '{key,receipt}' and not with_key ? (i ->> 'id'), case when not has_own_twins then i ->> 'business_key' end, n
   loop
-    replaced := null;
     for attempt in 1 .. 100 loop
       reply := insert_job(part.item, offset_ms, sent_at_ms, false);
       exit when not (part.item @> '{"on_conflict":"replace"}' and reply like 'held % false') or own_ids ? split_part(reply, ' ', 2);
-      -- Until the call is certain, the holder is not canceled. Its key only gets the new job's id as a prefix, so that a
-      -- rejection can restore the key.
+      -- This key was not freed before the bulk insert, for example because its holder is a twin or is newer than this call.
       update job j set business_key = (part.item ->> 'id') || j.business_key where j.id = split_part(reply, ' ', 2)::uuid and j.status <> 1 and j.undo is null
-      returning j.id, concat_ws(' ', j.id, case when j.line is not null then 'limited' end) into holder_id, replaced;
+      returning j.id into holder_id;
       if found then replaced_ids := array_append(replaced_ids, holder_id); end if;
       -- The reply "held" has freed the idempotency key.
       part.item := part.item - 'has_key';
     end loop;
-    replies[part.n] := concat_ws(' ', reply, case when starts_with(reply, 'created') then replaced end);
+    replies[part.n] := reply;
   end loop;
 
   if exists (select from unnest(replies) r where r like 'held%' or r like 'rejected%') then
@@ -1202,11 +1213,14 @@ begin
      where i ? 'large' and not i ? 'is_apart' and in_bulk ? (i ->> 'id');
   end if;
   if replaced_ids is not null then
-    with gone as (delete from job j where j.id = any (replaced_ids) returning j.*)
-    insert into job_history (id, name, version, lane, priority, scheduled_at, created_at, payload, max_retries, business_key, tags, metadata,
-      parent_id, claim_seq, executions, failures, crashes, progress, outcome, ended_at, error)
-    select id, name, version, lane, priority, scheduled_at, created_at, payload, max_retries, substr(business_key, 37), tags, metadata,
-      parent_id, claim_seq, executions, failures, crashes, progress, 'canceled', inserted_at, 'superseded by ' || left(business_key, 36) from gone;
+    with gone as (delete from job j where j.id = any (replaced_ids) returning j.*),
+    canceled as (
+      insert into job_history (id, name, version, lane, priority, scheduled_at, created_at, payload, max_retries, business_key, tags, metadata,
+        parent_id, claim_seq, executions, failures, crashes, progress, outcome, ended_at, error)
+      select id, name, version, lane, priority, scheduled_at, created_at, payload, max_retries, substr(business_key, 37), tags, metadata,
+        parent_id, claim_seq, executions, failures, crashes, progress, 'canceled', inserted_at, 'superseded by ' || left(business_key, 36) from gone)
+    select jsonb_object_agg(left(business_key, 36), concat_ws(' ', 'created 0', id, case when line is not null then 'limited' end)) into answered from gone;
+    replies := array(select coalesce(answered ->> (i ->> 'id'), r) from unnest(items, replies) u (i, r));
   end if;
 
   if uses.debounce then
@@ -1298,14 +1312,14 @@ begin
   loop
     -- A plan that was made while no job waited would read all waiting jobs for "status = 3". So only job_line can answer these conditions.
     select j.id into last_id from (
-      (select j.* from job j where j.line = new_job.line and (j.status = 3 or j.status = 2 and j.line_order = 2) and (j.status = 3) is true
+      (select j.id, j.created_at, j.executions, j.metadata, j.rate_turns from job j where j.line = new_job.line and (j.status = 3 or j.status = 2 and j.line_order = 2) and (j.status = 3) is true
           and j.metadata #>> '{ratchet:extras,tenant}' is not distinct from own_tenant
         order by j.line desc, (case when j.line_order = 0 then j.scheduled_at when j.executions = 0 then greatest(j.scheduled_at, j.created_at) else j.created_at end) desc, j.id desc limit 1)
       union all
-      (select j.* from job j where j.line = new_job.line and j.status = 2 and j.metadata #>> '{ratchet:extras,tenant}' is not distinct from own_tenant)
+      (select j.id, j.created_at, j.executions, j.metadata, j.rate_turns from job j where j.line = new_job.line and j.status = 2 and j.metadata #>> '{ratchet:extras,tenant}' is not distinct from own_tenant)
       union all
       -- A job with an orderKey waits in this provisional queue until a node has declared where the job belongs.
-      (select j.* from job j
+      (select j.id, j.created_at, j.executions, j.metadata, j.rate_turns from job j
         where j.line = left(encode(sha256(convert_to(new_job.name || substr(new_job.turns[1], strpos(new_job.turns[1], E'\t')), 'UTF8')), 'hex'), 32)::uuid
           and (j.status = 3 or j.status = 2 and j.line_order = 2) and (j.status = 3) is true and right(j.rate_turns[1], 36) = j.id::text
           and j.metadata #>> '{ratchet:extras,tenant}' is not distinct from own_tenant

@@ -22,6 +22,7 @@ declare
   payload_bytes integer;
   notifies boolean := true;
   micros bigint;
+  is_plain boolean;
   reply text;
   words text[];
   expires_in_ms bigint;
@@ -180,8 +181,10 @@ begin
   end if;
 
   -- Most jobs need nothing but the insert, and a call of insert_job would make them cost half as much again.
-  if num_nonnulls(new_job.idempotency_key, new_job.business_key, new_job.line) = 0 and payload_bytes <= 1000
-     and not exists (select from lane l where l.name = new_job.lane and new_job.priority = any (l.disabled)) then
+  -- The lane has a statement of its own, because PostgreSQL would plan the whole condition again for each job with a key.
+  is_plain := num_nonnulls(new_job.idempotency_key, new_job.business_key, new_job.line) = 0 and payload_bytes <= 1000;
+  if is_plain then is_plain := not exists (select from lane l where l.name = new_job.lane and new_job.priority = any (l.disabled)); end if;
+  if is_plain then
     insert into job (id, name, version, lane, priority, scheduled_at, created_at, payload, max_retries, backoff, timeout_ms, tags, metadata, limit_key)
     values (new_job.id, new_job.name, new_job.version, new_job.lane, new_job.priority, new_job.scheduled_at, new_job.created_at, nullif(job_payload, 'null'),
             new_job.max_retries, new_job.backoff, new_job.timeout_ms, new_job.tags, new_job.metadata, new_job.limit_key);

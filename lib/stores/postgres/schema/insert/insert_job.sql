@@ -29,7 +29,7 @@
 create or replace function "ratchet".insert_job(given jsonb, offset_ms float8, sent_at_ms float8, is_alone boolean)
 returns text language plpgsql set search_path to "ratchet", pg_temp set enable_seqscan to 'off' as $ratchet$
 declare
-  new_job job := jsonb_populate_record(null::job, given || '{"status":0}');
+  new_job job := jsonb_populate_record(null::job, given);
   inserted_at timestamptz := coalesce((given ->> 'now')::timestamptz, clock_timestamp() + offset_ms * interval '1 millisecond');
   is_disabled boolean := exists (select from lane l where l.name = new_job.lane and new_job.priority = any (l.disabled));
   own_tenant text;
@@ -55,7 +55,7 @@ begin
   if not (is_disabled or given ?| '{parent_seq,key,business_key,line,large,is_check,is_sql}') then
     insert into job (id, name, version, lane, priority, status, scheduled_at, created_at, payload, max_retries, backoff,
       timeout_ms, business_key, idempotency_key, tags, metadata, parent_id, trace, line, line_order, turns, rate_turns, limit_key)
-    values (new_job.id, new_job.name, new_job.version, new_job.lane, new_job.priority, new_job.status, new_job.scheduled_at,
+    values (new_job.id, new_job.name, new_job.version, new_job.lane, new_job.priority, 0, new_job.scheduled_at,
       new_job.created_at, new_job.payload, new_job.max_retries, new_job.backoff,
       new_job.timeout_ms, new_job.business_key, new_job.idempotency_key, new_job.tags, new_job.metadata, new_job.parent_id,
       new_job.trace, new_job.line, new_job.line_order, new_job.turns, new_job.rate_turns, new_job.limit_key) returning xmin into writer;
@@ -98,10 +98,8 @@ begin
       end if;
     end if;
 
-    if given ?| '{line,large}' then
-      if given ? 'line' then new_job.status := 3; end if;
-      if given ? 'large' then new_job.payload := null; end if;
-    end if;
+    new_job.status := case when given ? 'line' then 3 else 0 end;
+    if given ? 'large' then new_job.payload := null; end if;
     if new_job.business_key is null then
       if is_disabled then reply := 'rejected disabled'; exit decision; end if;
       if given ?| '{is_check,debounce}' then

@@ -18,9 +18,10 @@ declare
   with_key jsonb;
   in_bulk jsonb;
   answered jsonb;
+  -- The id of the new job, by the id of the job that it replaces.
+  successors jsonb;
   replaced_ids uuid[];
   asked_ids uuid[];
-  replaced text;
   holder_id uuid;
   merged text;
   part record;
@@ -67,13 +68,6 @@ begin
   end if;
   with_key := coalesce(with_key, '{}');
 
-  -- The lock keeps a job from starting before it is replaced. Another tenant's job must not be locked.
-  if uses.replaces then
-    perform from (select i from unnest(items) i where i @> '{"on_conflict":"replace"}' and (with_key ? (i ->> 'id') or not i ? 'key') order by i ->> 'business_key' offset 0) s,
-      lateral (select from job j where j.business_key = s.i ->> 'business_key' and j.status <> 1
-                  and (j.metadata #>> '{ratchet:extras,tenant}' <> s.i #>> '{metadata,ratchet:extras,tenant}') is not true for update) l;
-  end if;
-
   -- No index rejects a twin without a tenant.
   if uses.twins then
     has_own_twins := exists (select twin_key(i ->> 'business_key', i #>> '{metadata,ratchet:extras,tenant}') from unnest(items) i
@@ -81,6 +75,24 @@ begin
     is_usual := is_usual and not has_own_twins and not exists (
       select from job j where j.business_key = any (array(select twin_key(i ->> 'business_key', i #>> '{metadata,ratchet:extras,tenant}') from unnest(items) i)));
   end if;
+
+  -- A job that is replaced is not canceled until the call is certain. Its key only gets the new job's id as a prefix, so
+  -- that a rejection can restore the key. The keys that are freed here let the new jobs join the bulk insert.
+  if uses.replaces then
+    select jsonb_object_agg(holder.id, s.i -> 'id') filter (where case when is_usual and s.is_first and not own_ids ? holder.id::text then
+             insert_job(s.i - '{key,receipt}'::text[] || '{"is_part":true}', offset_ms, sent_at_ms, false) = format('held %s false', holder.id) end)
+      into successors
+      from (select i, row_number() over (partition by i ->> 'business_key' order by n) = 1 as is_first from unnest(items) with ordinality u (i, n)
+             where with_key ? (i ->> 'id') or not i ?| '{key,receipt}' order by i ->> 'business_key' offset 0) s,
+           -- The lock keeps a job from starting before it is replaced. Another tenant's job must not be locked.
+           lateral (select j.id from job j where s.i @> '{"on_conflict":"replace"}' and j.business_key = s.i ->> 'business_key' and j.status <> 1
+                       and (j.metadata #>> '{ratchet:extras,tenant}' <> s.i #>> '{metadata,ratchet:extras,tenant}') is not true for update) holder;
+    if successors is not null then
+      replaced_ids := array(select jsonb_object_keys(successors)::uuid);
+      update job j set business_key = (successors ->> j.id::text) || j.business_key where j.id = any (replaced_ids);
+    end if;
+  end if;
+
   -- All jobs get the same time, because ordered jobs start by their time and then by their id.
   inserted_at := clock_timestamp() + offset_ms * interval '1 millisecond';
   with created as (
@@ -106,19 +118,17 @@ begin
       from unnest(items, replies) with ordinality u (i, r, n) where r is null
      order by i ?| '{key,receipt}' and not with_key ? (i ->> 'id'), case when not has_own_twins then i ->> 'business_key' end, n
   loop
-    replaced := null;
     for attempt in 1 .. 100 loop
       reply := insert_job(part.item, offset_ms, sent_at_ms, false);
       exit when not (part.item @> '{"on_conflict":"replace"}' and reply like 'held % false') or own_ids ? split_part(reply, ' ', 2);
-      -- Until the call is certain, the holder is not canceled. Its key only gets the new job's id as a prefix, so that a
-      -- rejection can restore the key.
+      -- This key was not freed before the bulk insert, for example because its holder is a twin or is newer than this call.
       update job j set business_key = (part.item ->> 'id') || j.business_key where j.id = split_part(reply, ' ', 2)::uuid and j.status <> 1 and j.undo is null
-      returning j.id, concat_ws(' ', j.id, case when j.line is not null then 'limited' end) into holder_id, replaced;
+      returning j.id into holder_id;
       if found then replaced_ids := array_append(replaced_ids, holder_id); end if;
       -- The reply "held" has freed the idempotency key.
       part.item := part.item - 'has_key';
     end loop;
-    replies[part.n] := concat_ws(' ', reply, case when starts_with(reply, 'created') then replaced end);
+    replies[part.n] := reply;
   end loop;
 
   if exists (select from unnest(replies) r where r like 'held%' or r like 'rejected%') then
@@ -138,11 +148,14 @@ begin
      where i ? 'large' and not i ? 'is_apart' and in_bulk ? (i ->> 'id');
   end if;
   if replaced_ids is not null then
-    with gone as (delete from job j where j.id = any (replaced_ids) returning j.*)
-    insert into job_history (id, name, version, lane, priority, scheduled_at, created_at, payload, max_retries, business_key, tags, metadata,
-      parent_id, claim_seq, executions, failures, crashes, progress, outcome, ended_at, error)
-    select id, name, version, lane, priority, scheduled_at, created_at, payload, max_retries, substr(business_key, 37), tags, metadata,
-      parent_id, claim_seq, executions, failures, crashes, progress, 'canceled', inserted_at, 'superseded by ' || left(business_key, 36) from gone;
+    with gone as (delete from job j where j.id = any (replaced_ids) returning j.*),
+    canceled as (
+      insert into job_history (id, name, version, lane, priority, scheduled_at, created_at, payload, max_retries, business_key, tags, metadata,
+        parent_id, claim_seq, executions, failures, crashes, progress, outcome, ended_at, error)
+      select id, name, version, lane, priority, scheduled_at, created_at, payload, max_retries, substr(business_key, 37), tags, metadata,
+        parent_id, claim_seq, executions, failures, crashes, progress, 'canceled', inserted_at, 'superseded by ' || left(business_key, 36) from gone)
+    select jsonb_object_agg(left(business_key, 36), concat_ws(' ', 'created 0', id, case when line is not null then 'limited' end)) into answered from gone;
+    replies := array(select coalesce(answered ->> (i ->> 'id'), r) from unnest(items, replies) u (i, r));
   end if;
 
   if uses.debounce then

@@ -26,14 +26,14 @@ begin
   loop
     -- A plan that was made while no job waited would read all waiting jobs for "status = 3". So only job_line can answer these conditions.
     select j.id into last_id from (
-      (select j.* from job j where j.line = new_job.line and (j.status = 3 or j.status = 2 and j.line_order = 2) and (j.status = 3) is true
+      (select j.id, j.created_at, j.executions, j.metadata, j.rate_turns from job j where j.line = new_job.line and (j.status = 3 or j.status = 2 and j.line_order = 2) and (j.status = 3) is true
           and j.metadata #>> '{ratchet:extras,tenant}' is not distinct from own_tenant
         order by j.line desc, (case when j.line_order = 0 then j.scheduled_at when j.executions = 0 then greatest(j.scheduled_at, j.created_at) else j.created_at end) desc, j.id desc limit 1)
       union all
-      (select j.* from job j where j.line = new_job.line and j.status = 2 and j.metadata #>> '{ratchet:extras,tenant}' is not distinct from own_tenant)
+      (select j.id, j.created_at, j.executions, j.metadata, j.rate_turns from job j where j.line = new_job.line and j.status = 2 and j.metadata #>> '{ratchet:extras,tenant}' is not distinct from own_tenant)
       union all
       -- A job with an orderKey waits in this provisional queue until a node has declared where the job belongs.
-      (select j.* from job j
+      (select j.id, j.created_at, j.executions, j.metadata, j.rate_turns from job j
         where j.line = left(encode(sha256(convert_to(new_job.name || substr(new_job.turns[1], strpos(new_job.turns[1], E'\t')), 'UTF8')), 'hex'), 32)::uuid
           and (j.status = 3 or j.status = 2 and j.line_order = 2) and (j.status = 3) is true and right(j.rate_turns[1], 36) = j.id::text
           and j.metadata #>> '{ratchet:extras,tenant}' is not distinct from own_tenant
