@@ -16,9 +16,9 @@ import type { Transactional } from './transactional.js';
 import { instanceField, readInstanceName } from './instance-route.js';
 
 /**
- * An offset that is added to a job's stored `version` when its first step is recorded. A node never runs a job whose
- * version is newer than its own. So an old Ratchet release that does not support steps never restarts such a job from
- * the beginning, even after rescuing or redriving it. Releases that support steps subtract the offset.
+ * An offset that is added to a job's stored `version` when its first step is recorded. The offset tells a node that
+ * the job has records to load, and survives every rescue and redrive. Stored jobs have this value, so it must never
+ * change. A node subtracts the offset before it compares the version with that of its handler.
  */
 export const STEPS_MARK = 2_100_000_000;
 

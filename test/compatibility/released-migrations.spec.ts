@@ -224,7 +224,7 @@ describe('the engine agrees with the schemas', () => {
           'claim_base',
         ),
         'the version without its mark': withoutMark('"ratchet"', 'j'),
-        'whether a job has a mark': hasMark(undefined, 'old'),
+        'whether a job has a mark': hasMark('ratchet', 'old').replace('ratchet.', ''),
         'the position in a key queue': positionOf('j').slice(1, -1),
         'the jobs of a key queue': standsInLine('j'),
         'the failed jobs that block a key queue': holdsLine('d'),

@@ -11,14 +11,11 @@ import { HASHED_KEYS_MARK, MAX_STEPS_VERSION, STEPS_MARK } from '../../jobs/step
 export const isInHashedRange = (version: string): string =>
   `${version} between ${HASHED_KEYS_MARK + 1} and ${HASHED_KEYS_MARK + MAX_STEPS_VERSION}`;
 
-const hasHashedMark = (schema: string | undefined, row: string): string =>
-  `(${isInHashedRange(`${row}.version`)} and (select true from ${schema ? `${schema}.step` : 'step'} mark where mark.job_id = ${row}.id limit 1) is true)`;
+const hasHashedMark = (schema: string, row: string): string =>
+  `(${isInHashedRange(`${row}.version`)} and (select true from ${schema}.step mark where mark.job_id = ${row}.id limit 1) is true)`;
 
-/**
- * Returns a SQL condition that is true if the job has recorded steps. Inside the body of a SQL function, pass
- * `undefined` as the schema, because a schema name could end the body's dollar quotes.
- */
-export const hasMark = (schema: string | undefined, row: string): string =>
+/** Returns a SQL condition that is true if the job has recorded steps. */
+export const hasMark = (schema: string, row: string): string =>
   `(${row}.version > ${STEPS_MARK} or ${hasHashedMark(schema, row)})`;
 
 /**

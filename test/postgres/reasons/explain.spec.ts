@@ -245,7 +245,9 @@ describe('explain and diagnose', () => {
     await scene.worker({ work });
     const id = await scene.enqueue('work', { version: 2 });
     await scene.explained(id, 'version_too_new');
-    await scene.sql(`update ratchet.node set process = 'another'`);
+    const successor = { id: 'w1', host: 'test', pid: 1, version: '0', process: 'another' };
+    const node = await scene.store.registerNode({ ...successor, lanes: ['default'], handlers: ['work'] });
+    await scene.store.openBucket(node, 'default');
     await scene.explained(id, 'queued');
   });
 });

@@ -97,6 +97,7 @@ function registerParameters(node: NodeRegistration, offsetMs: number): unknown[]
   ];
 }
 
+/** Nodes up to 0.3.0 ignore a profile that does not name the node's process. */
 const profileOf = ({ profile, process }: NodeRegistration): string | null =>
   profile ? jsonText({ ...profile, process }) : null;
 
@@ -174,7 +175,7 @@ const selectNodes: MakeStatement = (schema) => ({
 select json_build_object('id', n.id, 'epoch', n.epoch::text, 'host', n.host, 'pid', n.pid, 'version', n.version, 'lanes', n.lanes,
          'handlers', n.handlers, 'schedules', n.schedules, 'state', n.state, 'startedAt', n.started_at, 'heartbeatAt', n.heartbeat_at,
          'heartbeatAgeMs', greatest(0, round(extract(epoch from ${storeClock('$1')} - n.heartbeat_at) * 1000)),
-         'scheduleSettings', case when n.profile ->> 'process' is not distinct from n.process then n.profile -> 'schedules' end,
+         'scheduleSettings', n.profile -> 'schedules',
          'running', n.running, 'lagMs', n.lag_ms, 'drainedAt', n.cordoned_at, 'graceMs', coalesce(n.grace_ms, 0))::text as row
   from ${schema}.node n order by n.started_at, n.id`,
 });

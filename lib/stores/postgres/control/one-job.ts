@@ -82,7 +82,7 @@ kept as (
   insert into ${schema}.kept_permit (job_id, claim_seq, bucket, turns, rate_turns, until)
   select o.id, o.claim_seq, o.bucket, o.turns, o.rate_turns, o.now + (n.profile ->> 'permitGraceMs')::float8 * interval '1 millisecond'
     from owned o join ${schema}.node n on n.id = o.node_id and n.epoch = o.node_epoch
-   where o.status = ${STATUS.running} and o.turns is not null and n.profile ->> 'process' = n.process and (n.profile ->> 'permitGraceMs')::float8 > 0
+   where o.status = ${STATUS.running} and o.turns is not null and (n.profile ->> 'permitGraceMs')::float8 > 0
   on conflict do nothing
 ),
 changed as (

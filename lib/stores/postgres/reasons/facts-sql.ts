@@ -126,7 +126,7 @@ select ${jsonArray(`
 };
 
 /** SQL condition: the handler of the job `j` has no option `chunk` on the node `own`. */
-const IS_NOT_CHUNKED = "(own.profile -> 'chunked' ? j.name) is not true";
+const IS_NOT_CHUNKED = "(n.profile -> 'chunked' ? j.name) is not true";
 
 /**
  * Selects the nodes with their buckets, and the paused lanes. For each job name, it also selects the node with such a
@@ -135,27 +135,22 @@ const IS_NOT_CHUNKED = "(own.profile -> 'chunked' ? j.name) is not true";
  * - `$2`: the grace period in ms for nodes that have not stored their own.
  * - `$3`: job names.
  * - `$4`: whether to count the claimed jobs of the nodes that handle those job names.
- *
- * A node's `profile` and stats (`vitals`) are only used if the profile names the node's current process. When a node of
- * an older release takes over a node id, it leaves the values of the previous process in the row.
  */
 export const selectClusterFacts: MakeStatement = (schema) => ({
   text: `with ${CLOCK} ${facts(`
 select ${jsonArray(`
          select n.id, n.state, n.cordoned_at as "drainedAt", n.heartbeat_at as "heartbeatAt", n.lanes, n.handlers, n.schedules, n.disabled, n.features,
                 n.started_at as "startedAt", coalesce(nullif(n.grace_ms, 0), $2::float8) as "graceMs",
-                ${msSince('n.heartbeat_at')} > coalesce(nullif(n.grace_ms, 0), $2::float8) as silent, own.*,
+                ${msSince('n.heartbeat_at')} > coalesce(nullif(n.grace_ms, 0), $2::float8) as silent, n.profile, n.vitals, n.vitals_at as "vitalsAt",
                 ${jsonArray(`
                   select b.lane, b.priority, b.kind, b.status, held.* from ${schema}.bucket b cross join lateral (
                     select count(*) filter (where ${IS_NOT_CHUNKED}) as claimed, count(*) filter (where j.crashes >= 2) as suspects from (
                       select j.name, j.crashes from ${schema}.job j
                        where $4::boolean and n.handlers && $3::text[] and j.status = ${STATUS.running} and j.bucket = b.id
                          and (${IS_NOT_CHUNKED} or j.crashes >= 2)
-                       limit coalesce((own.profile ->> 'slots')::int, 0)) j) held
+                       limit coalesce((n.profile ->> 'slots')::int, 0)) j) held
                    where b.node_id = n.id and b.node_epoch = n.epoch`)} as buckets
-           from ${schema}.node n left join lateral (
-             select n.profile, n.vitals, n.vitals_at as "vitalsAt" where n.profile ->> 'process' = n.process) own on true
-          order by n.id`)} as nodes,
+           from ${schema}.node n order by n.id`)} as nodes,
        ${jsonArray(`select name as lane, paused_at as "pausedAt" from ${schema}.lane where paused_at is not null order by name`)} as "pausedLanes",
        ${jsonArray(`
          select h.name, d.* from unnest($3::text[]) as h (name) cross join lateral (
