@@ -372,7 +372,7 @@ export class RatchetTester {
           continue;
         }
         if (!job) return { nextDueInMs };
-        const verdict = await this.#executions.sendToWait(job);
+        const verdict = await this.#executions.passGate(job);
         if (verdict === 'waits') continue;
         if (verdict !== 'run') return { ran: Promise.resolve([verdict]), nextDueInMs };
         await this.#executions.requireRunnable(job);

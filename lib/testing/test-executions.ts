@@ -166,7 +166,7 @@ export class TestExecutions {
    *
    * @returns `'run'` if the job may run, `'waits'` if it was sent back to the queue, or else its failed execution.
    */
-  async sendToWait(job: ClaimedJob): Promise<'run' | 'waits' | RanJob> {
+  async passGate(job: ClaimedJob): Promise<'run' | 'waits' | RanJob> {
     const handler = this.parts.handlers.find(job.name);
     const refusal = handler && this.#gate.check(job, handler.definition);
     if (!refusal) return 'run';
@@ -196,7 +196,7 @@ export class TestExecutions {
     while (!chunk.isComplete && ids?.length !== 0) {
       const { job } = await this.parts.source.claim(chunk.handler.definition.name, ids);
       if (!job) return;
-      if ((await this.sendToWait(job)) !== 'run' || (await chunks.gather(job))) continue;
+      if ((await this.passGate(job)) !== 'run' || (await chunks.gather(job))) continue;
       // The job has crashed too often to share a call, and would be claimed first again.
       await this.parts.source.settle({ id: job.id, claimSeq: job.claimSeq, outcome: 'released' });
       return;
