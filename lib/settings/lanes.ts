@@ -243,7 +243,7 @@ export function servedOnlyLine(
 }
 
 /**
- * Warns of a handler's lane that is not configured, although a very similar name is, which no handler uses. Nothing
+ * Warns if a handler's lane is not configured, and a configured lane with a very similar name has no handler. Nothing
  * else would show that a misspelled lane has lost its settings.
  */
 export function warnOfSimilarLanes(

@@ -2,6 +2,7 @@
 import { DOCS } from './warning.js';
 
 export const CALL_WARNINGS = {
+  /** A call did not join the transaction around it, so a rollback does not undo the call. The warning names the fix. */
   COMMITS_SEPARATELY: `[once for each <call> and <fix>] <call>, but commits separately, so a rollback does not undo it.
     <fix>`,
   CANCEL_OUTSIDE_SNAPSHOT: `[once] scheduler.cancel found no job in its transaction, but a matching job is live outside.
@@ -11,6 +12,7 @@ export const CALL_WARNINGS = {
     at the same instant, so such a job can start before a plain read shows the data of that transaction. In your
     handlers, read that data with { session: ctx.transaction } and transactional: true, or with { readConcern:
     'snapshot' }. If you already do, no action is needed.`,
+  /** A job does not run, because a job of another name has its idempotency key. Give the key a prefix. */
   IDEMPOTENCY_KEY_SHARED: `[once for each <pairOfNames>] <error> To make such a call throw, set defaults: '0.3' or
     strictIdempotencyKeys: true.`,
   JOB_SENT_AGAIN: `[once for each <jobName>] Job <id> (<jobName:value>) is sent again, because its insert got no reply
@@ -19,8 +21,10 @@ export const CALL_WARNINGS = {
   RESTORED_OUT_OF_ORDER: `[every 10s for each <jobName>] Job <id> (<jobName>) was restored from the spool <when>. If
     both have the same ordered or debounced key, they may run out of order. Enqueue such jobs with their definition, so
     that they are not spooled. See "Order" in ${DOCS}/spool.md.`,
+  /** Jobs lack the tags of their definition, so a filter can miss them. Pass `tags` from SQL or by name. */
   TAGS_NOT_DERIVED: `[every 1m for each <jobName>] <jobs> <problem>, so a filter by tag can miss such jobs. Pass the
     option tags when you enqueue from SQL or by name. Cause: <error>`,
+  /** A call names a lane that no node serves. Check the spelling. */
   LANE_UNKNOWN: 'No node serves lane <lane:value>. <near:guess>',
 
   DEBOUNCE_ENDLESS: `[once for each <jobName>] Job "<jobName>" (<id>) has waited for <waited>, and another call has
@@ -31,6 +35,7 @@ export const CALL_WARNINGS = {
     example from SQL or with enqueueNamed. Such jobs are not merged, so each one runs, and an older payload can run
     last. Unless you have just added debounce, enqueue these jobs with the handler's definition, or pass the option
     orderKey.`,
+  /** A job's `orderKey` does not match its definition. Pass the key that the definition computes, or none. */
   ORDER_KEY_WRONG: `[once for each <jobName>] Job <id> (<jobName:value>) was enqueued with the orderKey <stated:value>,
     but <problem>`,
   LIMITS_NOT_APPLIED: `[once for each <jobName>] Jobs named <jobName:value> were enqueued with limits, but their handler
@@ -51,9 +56,12 @@ export const CALL_WARNINGS = {
   SCHEDULE_RUNS_DROPPED: `The recurring schedule <id:value> was paused or got new times, so its overdue runs since
     <since> are dropped. To run the schedule once, call trigger().`,
 
+  /** `result()` waits for a job that is not saved yet. In a transaction, await the result after the commit. */
   RESULT_OF_UNSAVED_JOB: 'A caller has been waiting <seconds> s for the result of job <id> while <reason>.',
+  /** `result()` waits for a job that cannot start, and the warning says why. To limit the wait, pass `timeout`. */
   RESULT_STALLED: `[once for each <cause>] result() is still waiting for job <id>, which cannot start. <sentence> <fix?>
     To limit the wait, pass the option timeout.`,
+  /** A handler awaits a job of its own lane, which may then find no slot. Give that job another lane. */
   RESULT_IN_SAME_LANE: `[once for each <jobName> and <awaitedJob>] The handler of job "<jobName>" is waiting for the
     result of job "<awaitedJob>" in the same lane "<lane>" (concurrency <slots>). If handlers like this fill the lane,
     no slot is left to run the jobs that they are waiting for. <advice>`,

@@ -1,6 +1,6 @@
 /**
  * The warnings about the code of handlers and steps. Each states a fact, unless it is the only sign of a silent loss.
- * Correct code must not get a warning. warning.ts explains the format.
+ * warning.ts explains the format.
  */
 
 export const HANDLER_WARNINGS = {
@@ -13,15 +13,19 @@ export const HANDLER_WARNINGS = {
   OBSERVABLE_STILL_OPEN: `<subject> returned an Observable that is still open after <seconds> s. The job waits until the
     Observable completes. If it never completes, end it with take(1) or timeout().`,
   OBSERVABLE_TEARDOWN_FAILED: '<subject> returned an Observable whose teardown failed. <headline>',
+  /** A job's result is not stored. Return JSON data that fits into `limits.resultBytes`. */
   RESULT_NOT_STORED: "The job's result is not stored, because it is <error>.",
+  /** A value of `ctx.progress` is not stored. Pass a small JSON value. */
   PROGRESS_NOT_STORED: `[once for each <jobName>] The value given to ctx.progress is not stored, because it is
     <error>.`,
   CLEANUP_SLOW: `A function given to ctx.defer was still running after <seconds> s. The job continues without waiting
     for it.`,
+  /** A job has used most of its `timeout`. Raise the timeout, or split the work. */
   TIMEOUT_NEAR: '<handler> has used <usedMs> ms of its timeout of <timeoutMs> ms.',
   PERMITS_EXPIRED: `<handler> is still running at the end of permitGrace, <graceMs> ms after its timeout or cancel. Its
     permits are released, so the next job under the same limits may run at the same time. Make the handler stop when
     ctx.signal is aborted, or raise permitGrace.`,
+  /** Your `RetryPolicy` threw an error or returned an invalid delay, so the default policy is used. */
   RETRY_POLICY_FAILED: 'The RetryPolicy <problem>. The default policy is used instead. <headline?>',
   FAILED_PAYLOAD_UNDECODED: `The payload of the failed job <id> could not be decoded, so the failure handler receives it
     as it was stored. The error was: <error>`,
@@ -47,6 +51,7 @@ export const HANDLER_WARNINGS = {
   CHUNK_REJECTIONS_IGNORED: `[once for each <handler>] <handler> returned the results of Promise.allSettled with
     <count#rejected promise>. A returned value never fails a job, so those jobs are recorded as succeeded and are not
     retried. Call fail() on each item that was rejected, as in save(item.payload).catch(item.fail).`,
+  /** One bad job may have failed a whole chunk. Call `fail()` on its item, or set `chunk.split`. */
   CHUNK_FAILED: `<handler> failed for a whole chunk of <count> jobs, and the jobs that are not retried fail permanently.
     One bad job may be the cause. <fix>`,
 
@@ -55,6 +60,7 @@ export const HANDLER_WARNINGS = {
   HOLD_TOO_LONG: `<call> received <shown>, which is too long. The limit is held for one day instead. For a longer hold,
     of up to a year, pass a number of milliseconds. To end the hold sooner, run the command resume-limit for
     <limit:value> <withKey?>. If this job was snoozed, also use run-now on the job.`,
+  /** A hold stops all jobs of a limit, because the job has no key. Use a limit with a key, or the scope `'all'`. */
   HOLD_WITHOUT_KEY: `<call> holds all jobs of the limit, because this job has no key for that limit. To hold only one
     key, <fix>. To hold all jobs, use scope 'all'.`,
   TRIALS_WITHOUT_STEP: `<count> trials of job <jobName:value> have succeeded or snoozed without running a step, so their
@@ -70,16 +76,20 @@ export const HANDLER_WARNINGS = {
     call is in a branch that lost a race, no change is needed.`,
   WORK_OUTSIDE_STEP: `[once for each <jobName>] The handler <what> after the job had already stopped at a wait or a long
     retry, because the handler was still awaiting async work outside any step. That code runs again only when the job
-    continues. Move the async work into a step. A wait that lost a Promise.race stays open, and can also cause this
-    warning.`,
+    continues. Move the async work into a step, and use ctx.sleep instead of setTimeout. A wait that lost a
+    Promise.race stays open, and can also cause this warning.`,
+  TIMER_AWAITED: `[once for each <jobName>] The result of ctx.timer() was used as a promise, but it waits only inside
+    ctx.waitForAny. With await or Promise.race, use ctx.sleep instead.`,
   EARLIER_WAIT_OPEN: `[once for each <jobName>] The wait "<earlier>" is still open, so it will receive the next signal
     "<signal>" instead of the wait "<name>". A wait that loses a Promise.race stays open. Instead of Promise.race, use
     ctx.waitForAny or the timeout option of ctx.waitForSignal.`,
+  /** A step's result was changed when it was recorded. Return plain JSON data. */
   STEP_RESULT_CHANGED: `[once for each <jobName> and <problem>] The result of step "<step>" was changed when it was
     recorded: <path> <problem>`,
   STEPS_REORDERED: `The handler did not call its steps in the recorded order, so this replay returns their results in
     the order of the calls. This is expected after a deploy that reorders steps. Otherwise the handler probably does
     slow work between two steps. Move that work into a step.`,
+  /** A job has many steps, and every replay reads them all. Use `ctx.all`, or enqueue another job. */
   STEPS_MANY: 'This job has <count> steps, and every replay has to read all of them. <fix>',
   STEPS_LARGE: `[once for each <jobName>] The steps of this job have recorded more than <size>, and every replay has to
     read all of it. Store large results elsewhere, and return their ids from the steps. To enforce a limit, set

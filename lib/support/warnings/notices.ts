@@ -1,6 +1,6 @@
 /**
- * The warnings that report an event which Ratchet handles by itself. They ask for no action, so the manual only names
- * their codes. warning.ts explains the format.
+ * The warnings that report an event, and ask for no action. The manual does not list them. warning.ts explains the
+ * format.
  */
 import { DOCS } from './warning.js';
 
@@ -46,9 +46,6 @@ export const NOTICES = {
   SCHEDULES_MISSED: `[every 10s] Recurring schedules missed <occurrences>, because no node was able to fire the
     schedules in time (misfire). The option misfire of each schedule decides whether a job runs in their place. Affected
     schedules: <schedules>.`,
-  SCHEDULE_COUNT_SLOW: `The recurring schedule <schedule:value> has missed so many occurrences since <since> that
-    counting them has already taken <seconds> s. The schedule will run when the count is done. To drop the missed
-    occurrences instead, pause the schedule and then resume it.`,
   SCHEDULES_REMOVED: `Removed <count#recurring schedule> that no node has declared with @Recurring for <seconds> s:
     <ids>. <their> waiting jobs were canceled.`,
   SCHEDULES_POSTPONED: `These @Recurring schedules cannot be registered yet, because a data key is unavailable: <ids>.

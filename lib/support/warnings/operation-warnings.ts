@@ -28,6 +28,7 @@ export const OPERATION_WARNINGS = {
     start them. If such jobs still start on other nodes, the database is overloaded, and more nodes will not help. If a
     node is frozen, the database frees the lock within 30 s. Otherwise, find the session that holds the lock. On
     PostgreSQL, it is an advisory lock in pg_locks.`,
+  /** Lines of `ctx.logger` are not stored, because too many were waiting, a write failed, or the app closed. */
   LOG_LINES_DROPPED: '[every 1m for each <kind>] Some ctx.logger lines are not stored with their jobs. <why>',
 
   SCHEDULE_QUEUE_FULL: `[once for each <schedule>] The recurring schedule <schedule:value> skips runs, because <count>
@@ -43,6 +44,9 @@ export const OPERATION_WARNINGS = {
     the method stop when ctx.signal is aborted.`,
   SCHEDULE_RETRY_SKIPPED: `The job is not retried, because the schedule <schedule:value> would skip its next run. To
     retry anyway, set maxRetries on the schedule.`,
+  SCHEDULE_COUNT_SLOW: `The recurring schedule <schedule:value> has missed so many occurrences since <since> that
+    counting them has already taken <seconds> s. The schedule will run when the count is done. To drop the missed
+    occurrences instead, pause the schedule and then resume it.`,
   SCHEDULE_RETURNED: `The recurring schedule <schedule:value> is back, and has missed <count#run>. It was removed at
     <removedAt>, because no running node declared it. That removal also canceled its queued runs. If another service
     uses the same schema, give each service its own schema, or raise recurring.convergence in all services.`,
@@ -59,6 +63,7 @@ export const OPERATION_WARNINGS = {
   COORDINATOR_DOWN: `[every 1s] <problem> (${RUNBOOK}#coordinator_down)`,
   /** New jobs go to the spool, because the database does not save them. See docs/operations.md#spool_active. */
   SPOOL_ACTIVE: `<problem> (${RUNBOOK}#spool_active)`,
+  /** A wrong clock shifts the delays and signals of spooled jobs. See docs/operations.md#clock_skew. */
   SPOOL_CLOCK_SKEW: `<sentence> It also shifts the delays and signals of the jobs that this process has spooled since
     its start, if another process restores those jobs from spool.put. <fix> (${RUNBOOK}#clock_skew)`,
   RESTORED_BY_UNCHECKED_CLOCK: `[every 10s] <restored> The process that enqueued the job had never reached the database,
@@ -73,6 +78,7 @@ export const OPERATION_WARNINGS = {
   CONNECTION_SHARED: `[once] Could not open an extra database connection for job outcomes (<error>). Outcomes share an
     existing connection instead, which is slower but loses nothing. Allow each node the number of connections that
     ${DOCS}/postgresql.md lists.`,
+  /** The charts lack a node's counts. Check the migrations, and the privileges and locks on `tally`. */
   STATISTICS_NOT_SAVED: `[every 1h] This node could not save its statistics. Jobs still run, but their counts are
     missing from the charts. <fix> Cause: <error>`,
   LATE_OUTCOME_NOT_SAVED: `[once] The handler of job <id> ended late, and its outcome could not be noted: <cause> Make

@@ -14,12 +14,13 @@ export const SET_UP_WARNINGS = {
   APP_NOT_CLOSING: `The drain has ended, but the app is not closing. Either a shutdown hook is slow, or Nest is waiting
     for an open HTTP connection, such as a stream or a long poll. End such connections in onModuleDestroy, or create the
     app with forceCloseConnections: true.`,
-  NODE_WITHOUT_HANDLERS: `Node <node> has no @Job handler. It can enqueue jobs, but does not run any. To run jobs here,
-    add the class with the @Job methods to a module's providers, or use RatchetHandlers.`,
+  NODE_WITHOUT_HANDLERS: `Node <node> has no @Job handler so far. It can enqueue jobs, but does not run any. To run jobs
+    here, add the class with the @Job methods to a module's providers, or use RatchetHandlers.`,
   DATA_SOURCE_PENDING: `Ratchet cannot start yet, because it is still waiting for <module> to create dataSource <label>.
     Check that the DataSource does not depend on Ratchet, because each would then wait for the other.`,
   HEARTBEAT_INTERVAL_UNUSABLE: `heartbeat.interval (<baseMs> ms) is outside the usable range. <beats> The usable range
     depends on heartbeat.grace, which is <graceMs> ms. Remove heartbeat.interval<orElse?>.`,
+  /** The heartbeat has no thread, so a handler that blocks the event loop can make the node look dead. */
   HEARTBEAT_IN_MAIN_THREAD: `<problem> Heartbeats are sent from the main thread instead, so this node will look dead to
     other nodes if a handler blocks the event loop for longer than heartbeat.grace. <advice?>`,
   /** An entry of the option `overrides` has no effect. Move or remove the entry, as the warning says. */
@@ -40,9 +41,10 @@ export const SET_UP_WARNINGS = {
     its own numbers, so the cluster can exceed the lower ones. Unless a deploy is in progress, give all workers the same
     option overrides.`,
 
-  LANE_NOT_CONFIGURED: `A handler of this node uses the lane <lane:value>, which is not in the option <option>, although
-    the similar name <near:value> is, which no handler of this node uses. <effect> If both mean the same lane, correct
-    one of the names.`,
+  LANE_NOT_CONFIGURED: `A handler of this node uses the lane <lane:value>, which is not in the option <option>.
+    <effect> The option has the similar name <near:value>, which no handler of this node uses so far. If both mean the
+    same lane, correct one of the names.`,
+  /** No live node serves a lane. Fix its name, or serve it. See docs/operations.md#lane_unserved. */
   LANE_UNSERVED: `[every 1m for each <lane>] <what>, but no live node serves this lane. <near:guess> <others> Fix the
     name, or serve the lane. ${HOW_TO_SERVE} (runbook: ${DOCS}/operations.md#lane_unserved)`,
   LANE_JOBS_WAITING: `No running node serves lane "<lane>", which has <jobs> (<names>). The oldest job has been due for
@@ -55,6 +57,7 @@ export const SET_UP_WARNINGS = {
     lane). Check that the class of the handler is in the "providers" of a module. Otherwise, run a node that has the
     handler, move the jobs to a lane of their own, or cancel them.`,
 
+  /** A job waits, because this node lacks the option `context` or `context.tenant`. Set it in every worker. */
   CONTEXT_OPTION_MISSING: `[once for each <jobName>] <problem> Such jobs wait for a node that sets the option, and use
     no retries. This is normal during the deploy that adds the option. Otherwise set the option in every worker.
     <wayOut?>`,
@@ -99,6 +102,7 @@ export const SET_UP_WARNINGS = {
   MONGODB_DATABASE_UNTRIMMED: `The client of mongoStore uses the database <name:value>, which begins or ends with white
     space. That is another database than <trimmed:value>. If it holds no data yet, trim the client's dbName. To stay
     there, set database: <name:value> and trimDatabase: false in mongoStore.`,
+  /** Ratchet 0.2.0 may have used another database. Choose one with the option `database` of `mongoStore`. */
   MONGODB_DATABASE_CHANGED: `The option database of mongoStore <problem> If this app has always waited for its
     connection, as it does without lazyConnection, that data is not its own. Then set database: <chosen>.`,
   TEST_SCHEDULE_SHARED: `[once] Node <nodeId:value> also uses schedule <scheduleId:value>, so this test may miss
@@ -112,9 +116,10 @@ export const SET_UP_WARNINGS = {
     with write: false.`,
   REDACT_HOOK_FAILED: `[once] The redact hook <how> for the field "<field>", so the whole field is hidden. The hook must
     return a JSON value synchronously for any input.`,
-  DASHBOARD_GUARD_BLIND: `The guard of the dashboard at <path> <problem>, so it cannot see who sent a request. Anybody
-    who gets around your proxy or middleware can read and change jobs. Let the guard read what your login has set:
-    guard: ({ request }) => (request.user ?? request.raw?.user)?.email`,
+  /** The dashboard's guard does not read the request. Let the guard check the user that your login has set. */
+  DASHBOARD_GUARD_BLIND: `The guard of the dashboard at <path> <problem>. Unless the guard finds the user elsewhere,
+    such as in CLS, anybody who gets around your proxy or middleware can read and change jobs. Let the guard read what
+    your login has set: guard: ({ request }) => (request.user ?? request.raw?.user)?.email`,
   DASHBOARD_PASSWORD_UNEXPANDED: `[once for each <user>] basicAuthGuard: The password of <user:value> looks like an
     environment variable that was not expanded, which is easy to guess. It is used as it is written. Check your
     configuration, or choose a password that does not start with "$".`,

@@ -347,7 +347,9 @@ export class ExecutionContext
   }
 
   override timer(time: unknown): TimerWait {
-    return readTimer('ctx.timer', time);
+    // Both `await` and `Promise.race` read `then`, and would continue at once without any sign.
+    const get = (): undefined => void this.#log.warn('TIMER_AWAITED');
+    return Object.defineProperty({ ...readTimer('ctx.timer', time) }, 'then', { get });
   }
 
   override commit(name: string): Promise<void> {

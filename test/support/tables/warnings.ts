@@ -24,6 +24,10 @@ function tableOf(section: string, entries: Record<string, string>): Table {
   const source = readSource(`lib/support/warnings/${section}-warnings.ts`);
   const rows = Object.entries(entries).map(([name, entry]) => {
     const [, comment] = new RegExp(String.raw`/\*\* (.*) \*/\n  ${name}:`).exec(source) ?? [];
+    if (!comment && /<(fix|advice|problem|sentence|why)>/.test(entry) && !entry.includes('runbook:'))
+      throw new Error(
+        `The text of ${name} leaves its cause or fix to the caller. Give the entry a doc comment of one line.`,
+      );
     return [`<a id="${name.toLowerCase()}"></a>${code(name)}`, comment ?? proseOf(entry)];
   });
   return [['Code', 'Cause and fix'], ...rows.sort(([a], [b]) => (a! < b! ? -1 : 1))];

@@ -62,9 +62,9 @@ describe('warnOfSimilarLanes', () => {
 
   it('warns about a misspelled name in the option lanes', () => {
     expect(warningsFor(['default', 'mial', 'video'], ['mail', 'video'])).toEqual([
-      'A handler of this node uses the lane "mail", which is not in the option lanes, although the similar name "mial" is, ' +
-        'which no handler of this node uses. ' +
-        'The node serves that lane with the default settings. If both mean the same lane, correct one of the names. [LANE_NOT_CONFIGURED]',
+      'A handler of this node uses the lane "mail", which is not in the option lanes. ' +
+        'The node serves that lane with the default settings. ' +
+        'The option has the similar name "mial", which no handler of this node uses so far. If both mean the same lane, correct one of the names. [LANE_NOT_CONFIGURED]',
     ]);
   });
 
