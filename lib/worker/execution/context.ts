@@ -348,7 +348,9 @@ export class ExecutionContext
 
   override timer(time: unknown): TimerWait {
     // Both `await` and `Promise.race` read `then`, and would continue at once without any sign.
-    const get = (): undefined => void this.#log.warn('TIMER_AWAITED');
+    const get = (): undefined => {
+      this.#log.warn('TIMER_AWAITED');
+    };
     return Object.defineProperty({ ...readTimer('ctx.timer', time) }, 'then', { get });
   }
 

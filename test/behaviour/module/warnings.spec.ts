@@ -99,12 +99,16 @@ describe('a correct program gets no warning', () => {
 describe('ctx.timer', () => {
   const apps = new HandlerApps();
 
-  it.each<[string, (ctx: JobContext) => unknown, string[]]>([
+  it.each<[string, (ctx: JobContext) => Promise<unknown>, string[]]>([
     ['gets no warning in waitForAny', (ctx) => ctx.waitForAny('wait', { late: ctx.timer(10) }), []],
     ['gets a warning when it is awaited', (ctx) => Promise.resolve(ctx.timer('1h')), ['TIMER_AWAITED']],
-    ['gets a warning in Promise.race', (ctx) => Promise.race<unknown>([ctx.timer('1h')]), ['TIMER_AWAITED']],
+    [
+      'gets a warning in Promise.race',
+      (ctx) => Promise.race([ctx.timer('1h') as unknown]),
+      ['TIMER_AWAITED'],
+    ],
   ])('%s', async (_title, wait, expected) => {
-    const { scheduler } = await apps.boot({ remind: async (_, ctx) => void (await wait(ctx)) });
+    const { scheduler } = await apps.boot({ remind: (_, ctx) => wait(ctx).then(done) });
     await (await scheduler.enqueueNamed('remind')).result();
     expect(warnings()).toEqual(expected);
   });
