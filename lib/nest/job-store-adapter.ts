@@ -43,6 +43,13 @@ function forwardTo(connection: StoreConnection): JobStore {
     open: () => connection.open(),
     close: () => connection.close(),
     holderOf: async (id: string) => jobs.holderOf?.(id),
+    // Only PostgreSQL's report has these lists, but `JobStore` promises them.
+    retain: async (...given: Parameters<JobStore['retain']>) => ({
+      partitionsDropped: [],
+      droppedForSize: [],
+      refused: [],
+      ...(await jobs.retain(...given)),
+    }),
     ensurePartitions: (days: number) => Promise.resolve(days),
   };
   return new Proxy(Object.assign(Object.create(JobStore.prototype) as JobStore, own), {

@@ -176,6 +176,18 @@ describe('the public store ports', () => {
     expect(await app.get(ScheduleStore).byIds(['a'])).toMatchObject({ schedules: [] });
   });
 
+  it('return a complete retention report from a store without partitions', async () => {
+    const { app } = await apps.boot({}, { store: memoryStore(), worker: false });
+    expect(
+      await app.get(JobStore).retain({ historyMs: 60_000, executionMs: 60_000, deadLetterMs: 60_000 }),
+    ).toMatchObject({
+      partitionsDropped: [],
+      droppedForSize: [],
+      refused: [],
+      deadLettersDeleted: 0,
+    });
+  });
+
   it('keep the other parts of the store when one port is replaced', async () => {
     const { locks } = await apps.testStore.open();
     const Limited = defineJob('limited', { concurrency: 1 });
