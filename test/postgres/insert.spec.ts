@@ -427,6 +427,9 @@ describe('PostgresJobStore.insert', () => {
       )[0]?.['reply'];
     expect(await call({ metadata: metadata('b') })).toBeNull();
     expect(await call({ parent_id: id, parent_seq: 1, generation: 0 })).toBeNull();
+    await database.query(`insert into ratchet.job_scope (job_name, has_tenant_keys) values ('scoped', true)`);
+    const unscoped = { name: 'scoped', business_key: 'old-free', is_scope_unknown: true };
+    expect(await call({ ...unscoped, metadata: metadata('b') })).toBeNull();
     expect(await call({ business_key: 'old-free' })).toMatch(/^created [1-9]\d*$/);
     expect(await call({})).toBe(`existing ${id}`);
     const repeat = {
@@ -437,6 +440,35 @@ describe('PostgresJobStore.insert', () => {
       business_key: 'old-free',
     };
     expect(await call(repeat)).toBe(`existing ${id}`);
+  });
+
+  it('returns the old holder of a business key before its replacement in one call, and the new job after it', async () => {
+    const businessKey = uuidv7();
+    const holder = newJob({ businessKey });
+    await store.insert([holder]);
+    const jobs = (['return', 'replace', 'return'] as const).map((onConflict) =>
+      newJob({ businessKey, onConflict }),
+    );
+    expect(await store.insert(jobs)).toEqual([
+      { outcome: 'existing', id: holder.id },
+      { outcome: 'created', id: jobs[1]!.id, replaced: holder.id },
+      { outcome: 'existing', id: jobs[1]!.id },
+    ]);
+  });
+
+  it("returns a transaction's own job, although its snapshot still shows an ended holder of the key", async () => {
+    const keyed = { businessKey: uuidv7(), onConflict: 'return' } as const;
+    const [ended, own] = [newJob(keyed), newJob(keyed)];
+    await store.insert([ended]);
+    const client = await database.connect();
+    await client.query('begin isolation level repeatable read; select 1');
+    await store.cancel(ended.id);
+    const results = [
+      ...(await store.insert([own, newJob(keyed)], transactionOf(client))),
+      ...(await store.insert([newJob(keyed)], transactionOf(client))),
+    ];
+    await client.query('commit');
+    expect(results).toEqual(['created', 'existing', 'existing'].map((outcome) => ({ outcome, id: own.id })));
   });
 
   it("keeps the other writes of the caller's transaction when a call is rejected", async () => {

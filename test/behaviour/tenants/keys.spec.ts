@@ -1,6 +1,7 @@
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { describe, expect, it, jest } from '@jest/globals';
 import {
+  type AnyTransaction,
   defineJob,
   type EnqueueOptions,
   type JobContext,
@@ -145,6 +146,25 @@ describe('the keys of tenants', () => {
       const [a, b] = [await as('a', named), await as('b', named)];
       expect([a.created, b.created, (await call('b', Scoped, options)).id]).toEqual([true, true, b.id]);
     }
+  });
+
+  itWithTransactions('get the scope of the handler in the first call of each transaction', async () => {
+    const orm = await apps.testStore.appOrm();
+    await boot({ charge: [Scoped, () => undefined] });
+    const { scheduler } = await boot(undefined, { store: undefined, ...orm.options });
+    for (const kind of KINDS) {
+      const options = { ...keyed(kind, 'k'), delay: '1h' } as const;
+      for (const tenant of ['a', 'b', 'c']) {
+        await orm.transaction((handle) =>
+          scheduler
+            .forTenant(tenant)
+            .enqueueNamed('charge', '', { ...options, transaction: handle as AnyTransaction }),
+        );
+      }
+      // A key that was stored without its scope would block this job.
+      expect(await scheduler.enqueue(Other, '', options)).toMatchObject({ created: true });
+    }
+    expect(await scheduler.count({ name: 'charge' })).toBe(6);
   });
 
   it("never replace, cancel or lead to another tenant's job", async () => {

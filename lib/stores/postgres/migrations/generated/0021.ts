@@ -957,8 +957,9 @@ begin
     if given ?| '{key,business_key,is_scope_unknown}' then
       new_job.idempotency_key := given ->> 'key';
       if is_alone then perform set_config('lock_timeout', '2s', true); end if;
-      if own_tenant is null and (given ? 'is_scope_unknown' and has_tenant_keys(new_job.name) is not null
-                                 or is_held_in_scope(new_job.name, new_job.idempotency_key, new_job.business_key, inserted_at)) then
+      -- A caller without "explains" may not have looked up the scope of a tenant's keys. It does so after a rejection.
+      if given ? 'is_scope_unknown' and (own_tenant is null or not given ? 'explains') and has_tenant_keys(new_job.name) is not null
+         or own_tenant is null and is_held_in_scope(new_job.name, new_job.idempotency_key, new_job.business_key, inserted_at) then
         reply := 'rejected missing';
         exit decision;
       end if;
@@ -1007,9 +1008,10 @@ begin
       for attempt in 1 .. 101 loop
         if attempt > 100 then reply := 'rejected contended'; exit decision; end if;
         if looks_first or attempt > 1 then
+          -- A stricter transaction may see an ended holder beside its own, newer job. uuid_send keeps the sort off the primary key.
           select j.id, j.status = 1 or j.undo is not null,
                  case when own_tenant is not null or has_key then coalesce((job_owner(j.id)).tenant, context_tenant(j.id, given ->> 'tenant_field')) end
-            into holder_id, is_running, holder_tenant from job j where j.business_key = new_job.business_key;
+            into holder_id, is_running, holder_tenant from job j where j.business_key = new_job.business_key order by uuid_send(j.id) desc;
           if own_tenant is not null then
             select j.id, j.status = 1 or j.undo is not null as is_running, o.tenant into twin from job j, job_owner(j.id) o
              where j.business_key = twin_key(new_job.business_key, own_tenant) and o.name = new_job.name
