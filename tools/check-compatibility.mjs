@@ -10,8 +10,15 @@ import { Checks, ROOT, run } from './packed.mjs';
 
 const node = (...parameters) => run(process.execPath, parameters, { cwd: ROOT, maxBuffer: 2 ** 26 });
 
-const [current, compilerErrors] = await Promise.all([
+const [current, typings, compilerErrors] = await Promise.all([
   node('tools/public-api.mjs'),
+  // The typings of some peers have errors, so the exit code says nothing.
+  run('npx', ['tsgo', '-p', 'test/fixtures/released', '--skipLibCheck', 'false'], { cwd: ROOT }).catch(
+    (error) => {
+      if (!error.stdout) throw error;
+      return error;
+    },
+  ),
   node('node_modules/typescript/bin/tsc', '-p', 'test/fixtures/released').then(
     () => '',
     ({ stdout, message }) => stdout || message,
@@ -30,4 +37,9 @@ for (const [index, { version, accepted }] of RELEASES.entries()) {
     );
 }
 checks.equal('the programs that were written for the releases compile', compilerErrors, '');
+checks.equal(
+  'the typings compile without skipLibCheck',
+  typings.stdout.match(/^dist\/.*/gm)?.join('\n') ?? '',
+  '',
+);
 checks.finish();

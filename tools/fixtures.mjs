@@ -197,7 +197,7 @@ async function toolsOfNest12(folder, env) {
     checks.equal(
       `${bundler}: runs alone, and says once that the main thread beats`,
       await node(join(home, bundler), ['main.cjs'], env),
-      /^Node .*sent from the main thread.*mark nestjs-ratchet as external\.\n2030$/,
+      /^Node .*sent from the main thread.*mark nestjs-ratchet as external\. \[HEARTBEAT_IN_MAIN_THREAD\]\n2030$/,
     );
   }
 }

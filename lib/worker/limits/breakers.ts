@@ -27,7 +27,7 @@ const MAX_EMPTY_TRIALS = 5;
 
 export interface BreakersParts {
   readonly store: Pick<LimitStore, 'reportToBreakers' | 'isBreakerOpen' | 'list' | 'keys'>;
-  readonly events: Pick<EngineEvents, 'emit' | 'logger'>;
+  readonly events: EngineEvents;
   /** Called after reports were sent, with the changes that they made to breakers. */
   readonly onSent?: (changes: readonly BreakerChange['change'][]) => void;
 }
