@@ -116,6 +116,13 @@ describe('the reply timeout of PoolSqlClient', () => {
     await proxy.close();
   });
 
+  it('grows with the size of the parameters', async () => {
+    const client = new PoolSqlClient(clientConfigOf(database.url), 1, 1_000);
+    const slow = { text: 'select pg_sleep(1.1)::text, octet_length($1::text) as bytes' };
+    expect(await client.query(slow, ['x'.repeat(64_000_000)])).toMatchObject([{ bytes: 64_000_000 }]);
+    await client.close();
+  });
+
   it('does not apply to a transaction with patient: true', async () => {
     const client = new PoolSqlClient(clientConfigOf(database.url), 1, 50);
     const long = client.transaction((transaction) => transaction.query('select pg_sleep(0.2)::text', []), {

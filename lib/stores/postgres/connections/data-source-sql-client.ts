@@ -41,7 +41,7 @@ export class DataSourceSqlClient implements SqlClient {
   query(statement: Statement, parameters: readonly unknown[] = []): Promise<Row[]> {
     return this.#use(
       ({ runner, client }) =>
-        guarded(client, this.guardMs, run(runner, statement.text, parameters)).catch(rethrow),
+        guarded(client, this.guardMs, run(runner, statement.text, parameters), parameters).catch(rethrow),
       statement,
     );
   }
@@ -51,11 +51,13 @@ export class DataSourceSqlClient implements SqlClient {
     { patient = false }: TransactionOptions = {},
   ): Promise<T> {
     return this.#use(async ({ runner, client, session, release }) => {
-      const guard = <R>(reply: Promise<R>): Promise<R> =>
-        (patient ? reply : guarded(client, this.guardMs, reply)).catch(rethrow);
+      const guard = <R>(reply: Promise<R>, parameters?: readonly unknown[]): Promise<R> =>
+        (patient ? reply : guarded(client, this.guardMs, reply, parameters)).catch(rethrow);
       await beginOn(session, () => guard(runner.startTransaction()));
       try {
-        const result = await work({ query: (text, parameters) => guard(run(runner, text, parameters)) });
+        const result = await work({
+          query: (text, parameters) => guard(run(runner, text, parameters), parameters),
+        });
         await guard(runner.commitTransaction());
         return result;
       } catch (error) {

@@ -87,10 +87,20 @@ export function destroySocket(client: object | undefined): void {
 }
 
 /**
- * Waits for the reply to a statement. If there is no reply within `ms`, this destroys the socket and rejects with a
- * `StoreError` of kind `unknown`.
+ * Waits for the reply to a statement. If there is no reply within `guardMs`, this destroys the socket and rejects with
+ * a `StoreError` of kind `unknown`.
+ *
+ * @param parameters - Each `BYTES_PER_GUARD` of them add `guardMs`, because one statement has all keyed jobs of a call.
  */
-export function guarded<T>(client: object, ms: number, reply: Promise<T>): Promise<T> {
+export function guarded<T>(
+  client: object,
+  guardMs: number,
+  reply: Promise<T>,
+  parameters: readonly unknown[] = [],
+): Promise<T> {
+  let bytes = 0;
+  for (const value of parameters) if (typeof value === 'string') bytes += value.length;
+  const ms = guardMs * (1 + Math.floor(bytes / BYTES_PER_GUARD));
   return inTime(realTime, ms, reply, () => {
     destroySocket(client);
     return new StoreError(
@@ -148,6 +158,7 @@ export const NO_TRANSACTION_TIMEOUT = `select set_config(name, '0', $1::boolean)
  * that has died without being closed.
  */
 export const STATEMENT_GUARD_MS = 30_000;
+const BYTES_PER_GUARD = 8_000_000;
 
 /**
  * A connection to a read-only server is replaced at this age, because the same address may lead to a new primary by

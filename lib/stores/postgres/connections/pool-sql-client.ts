@@ -49,7 +49,7 @@ export class PoolSqlClient implements SqlClient {
   query(statement: Statement, parameters: readonly unknown[] = []): Promise<Row[]> {
     const work = async ({ client, session }: BorrowedClient): Promise<Row[]> => {
       const reply = session.query({ ...statement, values: [...parameters] });
-      return plainRows(await guarded(client, this.guardMs, reply));
+      return plainRows(await guarded(client, this.guardMs, reply, parameters));
     };
     return onPrimary(this.size, () => this.#borrow(), work, statement);
   }
@@ -61,7 +61,7 @@ export class PoolSqlClient implements SqlClient {
     const transact = async ({ client, session }: BorrowedClient): Promise<T> => {
       const send = async (text: string, values: unknown[] = []): Promise<Row[]> => {
         const reply = client.query<Row>({ text, values });
-        return plainRows(await (patient ? reply : guarded(client, this.guardMs, reply)));
+        return plainRows(await (patient ? reply : guarded(client, this.guardMs, reply, values)));
       };
       await beginOn(session, () => send('begin'));
       try {
