@@ -6,7 +6,7 @@
 import type { FactoryProvider, Provider } from '@nestjs/common';
 import { DiscoveryService, ExternalContextCreator, ModulesContainer } from '@nestjs/core';
 import { BrokerCoordinator } from '../cluster/brokers/broker-coordinator.js';
-import { BroadcastCoordinator } from '../cluster/coordinators/broadcast-coordinator.js';
+import { BroadcastCoordinator, TRANSPORT_LOG } from '../cluster/coordinators/broadcast-coordinator.js';
 import { LaneWatch } from '../cluster/lane-watch.js';
 import { ClusterMessages } from '../cluster/cluster-messages.js';
 import { healthToEvents } from '../cluster/coordinators/connection-health.js';
@@ -169,7 +169,8 @@ function eventProviders(): Provider[] {
       ClusterMessages,
       ['coordinator', 'nodeId', 'options', 'events'],
       ({ coordinator, nodeId, options, events }) => {
-        if (coordinator instanceof BroadcastCoordinator) coordinator.logThrough(events.logger);
+        if (coordinator instanceof BroadcastCoordinator)
+          coordinator[TRANSPORT_LOG].logger = events.logger.named('RatchetCoordinator');
         if (coordinator instanceof BrokerCoordinator) {
           const { schema, engine } = options;
           coordinator.serve({

@@ -6,7 +6,11 @@
 import { InvalidOptionError } from '../../errors/boot-errors.js';
 import { asSentence, wrongValue } from '../../errors/wording.js';
 import type { CoordinatorHealth } from '../../store/nodes/cluster-coordinator.js';
-import { BroadcastCoordinator, type BroadcastOptions } from '../coordinators/broadcast-coordinator.js';
+import {
+  BroadcastCoordinator,
+  type BroadcastOptions,
+  TRANSPORT_LOG,
+} from '../coordinators/broadcast-coordinator.js';
 import {
   ConnectionHealth,
   LISTEN_TIMING,
@@ -100,7 +104,7 @@ export abstract class BrokerCoordinator extends BroadcastCoordinator {
   readonly #brokerName: string;
   readonly #channel: string | undefined;
   readonly #timing: ListenTiming;
-  readonly #connectionHealth = new ConnectionHealth(this.transportLog, (health) =>
+  readonly #connectionHealth = new ConnectionHealth(this[TRANSPORT_LOG], (health) =>
     this.#host.onHealth?.(health),
   );
   readonly #closed = new AbortController();
@@ -217,7 +221,7 @@ export abstract class BrokerCoordinator extends BroadcastCoordinator {
 
   #up(activity: string): void {
     if (this.#connectionHealth.health.state === 'connecting')
-      this.transportLog.logger.log(asSentence(activity));
+      this[TRANSPORT_LOG].logger.log(asSentence(activity));
     this.#connectionHealth.up(activity);
     this.#nextLink.notify();
     this.caughtUp();
@@ -231,7 +235,7 @@ export abstract class BrokerCoordinator extends BroadcastCoordinator {
         `Nodes find new jobs by polling while Ratchet tries to reconnect. ${fixFor(reason)}`,
     );
     if (error instanceof PermanentlyClosed && this.#once.allows())
-      this.transportLog.logger.error(`${this.#brokerName}: ${redactSecrets(reason)}`);
+      this[TRANSPORT_LOG].logger.error(`${this.#brokerName}: ${redactSecrets(reason)}`);
   }
 }
 

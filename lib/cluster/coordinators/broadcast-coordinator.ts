@@ -21,6 +21,9 @@ import { Listeners } from '../cluster-messages.js';
 import { type CoordinatorMessage, decode, encode, readMessage } from './coordinator-message.js';
 import { Publisher } from './publisher.js';
 
+/** This key is a symbol, so that it cannot collide with a member of an app's subclass. */
+export const TRANSPORT_LOG = Symbol('transportLog');
+
 /** Describes the limits of the transport that a {@link BroadcastCoordinator} uses. */
 export interface BroadcastOptions {
   /**
@@ -77,8 +80,8 @@ const DISCONNECT_MS = 1_000;
  * ```
  */
 export abstract class BroadcastCoordinator extends ClusterCoordinator {
-  /** @internal */
-  protected readonly transportLog = new TransportLog();
+  /** @internal `RatchetModule` sets the logger, because an app creates its coordinator without knowing the instance. */
+  readonly [TRANSPORT_LOG] = new TransportLog();
   readonly #maxBytes: number;
   readonly #token = randomBytes(8).toString('hex');
   readonly #wakeups = new Listeners<Wakeup>();
@@ -97,14 +100,9 @@ export abstract class BroadcastCoordinator extends ClusterCoordinator {
       clock: realTime,
       intervalMs,
       send: (messages) => this.#send(messages),
-      onFault: (error) => void this.transportLog.logger.warn('WAKEUPS_NOT_SENT', { error }),
-      onRecovered: () => this.transportLog.log('sent', 'Sending wakeups to other nodes works again.'),
+      onFault: (error) => void this[TRANSPORT_LOG].logger.warn('WAKEUPS_NOT_SENT', { error }),
+      onRecovered: () => this[TRANSPORT_LOG].log('sent', 'Sending wakeups to other nodes works again.'),
     });
-  }
-
-  /** @internal `RatchetModule` calls this, because an app creates its coordinator without knowing the instance. */
-  logThrough(logger: EngineLogger): void {
-    this.transportLog.logger = logger.named('RatchetCoordinator');
   }
 
   /**
@@ -171,7 +169,7 @@ export abstract class BroadcastCoordinator extends ClusterCoordinator {
     if (this.#closing) return;
     const envelope = text.length > MAX_BYTES ? undefined : decode(text);
     if (!envelope) {
-      this.transportLog.logger.warn('WAKEUP_UNRECOGNIZED');
+      this[TRANSPORT_LOG].logger.warn('WAKEUP_UNRECOGNIZED');
       return;
     }
     if (envelope.from === this.#token) return;

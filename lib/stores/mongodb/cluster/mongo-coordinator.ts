@@ -6,7 +6,7 @@
 import type { Collection, MongoClient } from 'mongodb';
 import type { BrokerLink, BrokerSend } from '../../../cluster/brokers/broker.js';
 import { Link } from '../../../cluster/brokers/link.js';
-import { BroadcastCoordinator } from '../../../cluster/coordinators/broadcast-coordinator.js';
+import { BroadcastCoordinator, TRANSPORT_LOG } from '../../../cluster/coordinators/broadcast-coordinator.js';
 import {
   ConnectionHealth,
   healthToEvents,
@@ -53,7 +53,7 @@ export class MongoCoordinator extends BroadcastCoordinator {
   ) {
     super();
     this.#wakeups = database.collection('wakeup');
-    this.#health = new ConnectionHealth(this.transportLog, healthToEvents(database.context.events));
+    this.#health = new ConnectionHealth(this[TRANSPORT_LOG], healthToEvents(database.context.events));
     this.#listeners = listenersByClient.get(database.client) ?? new Set();
     listenersByClient.set(database.client, this.#listeners);
   }

@@ -11,7 +11,7 @@ import type { MakeStatement } from '../sql.js';
 import { realTime } from '../../../support/timing/clock.js';
 import type { CoordinatorHealth } from '../../../store/nodes/cluster-coordinator.js';
 import { forOneNode } from '../../../cluster/cluster-messages.js';
-import { BroadcastCoordinator } from '../../../cluster/coordinators/broadcast-coordinator.js';
+import { BroadcastCoordinator, TRANSPORT_LOG } from '../../../cluster/coordinators/broadcast-coordinator.js';
 import {
   ConnectionHealth,
   LISTEN_TIMING,
@@ -49,7 +49,7 @@ export class PostgresCoordinator extends BroadcastCoordinator {
     this.#options = options;
     session.wakeupOf = this.#wakeupOf;
     this.#channel = channelOf(session.schemaName);
-    this.#health = new ConnectionHealth(this.transportLog, options.onHealth);
+    this.#health = new ConnectionHealth(this[TRANSPORT_LOG], options.onHealth);
     this.#connection = new ListenConnection({
       config: session.engineConfig,
       applicationName: `ratchet/${options.nodeId}`,
