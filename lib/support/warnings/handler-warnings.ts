@@ -79,7 +79,8 @@ export const HANDLER_WARNINGS = {
     continues. Move the async work into a step, and use ctx.sleep instead of setTimeout. A wait that lost a
     Promise.race stays open, and can also cause this warning.`,
   TIMER_AWAITED: `[once for each <jobName>] The result of ctx.timer() was used as a promise, but it waits only inside
-    ctx.waitForAny. With await or Promise.race, use ctx.sleep instead.`,
+    ctx.waitForAny. With await or Promise.race, use ctx.sleep instead. If an async function only returns the timer for
+    ctx.waitForAny, no change is needed.`,
   EARLIER_WAIT_OPEN: `[once for each <jobName>] The wait "<earlier>" is still open, so it will receive the next signal
     "<signal>" instead of the wait "<name>". A wait that loses a Promise.race stays open. Instead of Promise.race, use
     ctx.waitForAny or the timeout option of ctx.waitForSignal.`,
