@@ -471,6 +471,28 @@ describe('PostgresJobStore.insert', () => {
     expect(results).toEqual(['created', 'existing', 'existing'].map((outcome) => ({ outcome, id: own.id })));
   });
 
+  it('accepts a replacement whose snapshot still shows the ended holder as running', async () => {
+    const keyed = { businessKey: uuidv7(), onConflict: 'replace' } as const;
+    const [ended, own] = [newJob(keyed), newJob(keyed)];
+    await store.insert([ended]);
+    await database.query('update ratchet.job set status = 1, bucket = id where id = $1', [ended.id]);
+    const client = await database.connect();
+    await client.query('begin isolation level repeatable read; select 1');
+    await database.query('delete from ratchet.job where id = $1', [ended.id]);
+    const results = await store.insert([own], transactionOf(client));
+    await client.query('commit');
+    expect(results).toEqual([{ outcome: 'created', id: own.id }]);
+  });
+
+  it('lets the next admission find a job whose replacement was rejected with its call', async () => {
+    const [businessKey, taken] = [uuidv7(), uuidv7()];
+    const limits = { order: 'kept', turns: [{ limit: 'account', key: 'a', rateKey: 'a' }] } as const;
+    await store.insert([newJob({ name: 'ordered', businessKey, limits }), newJob({ businessKey: taken })]);
+    await database.query('delete from ratchet.line_change');
+    await store.insert([newJob({ businessKey, onConflict: 'replace' }), newJob({ businessKey: taken })]);
+    expect(await database.query('select name from ratchet.line_change')).toEqual([{ name: 'ordered' }]);
+  });
+
   it("keeps the other writes of the caller's transaction when a call is rejected", async () => {
     const businessKey = uuidv7();
     await store.insert([newJob({ businessKey })]);

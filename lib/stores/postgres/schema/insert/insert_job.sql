@@ -116,10 +116,10 @@ begin
         new_job.timeout_ms, new_job.business_key, new_job.idempotency_key, new_job.tags, new_job.metadata,
         new_job.parent_id, new_job.trace, new_job.line, new_job.line_order, new_job.turns, new_job.rate_turns, new_job.limit_key);
     else
-      -- A stricter transaction may see a holder that has ended, so the insert comes first where that is possible. But no
+      -- A stricter transaction may see a holder that has ended, so only a failed insert proves a conflict. But no
       -- index rejects a twin without a tenant.
       is_replacing := given @> '{"on_conflict":"replace"}' and not given ? 'is_part';
-      looks_first := is_replacing or is_disabled or given ? 'is_part';
+      looks_first := is_disabled or given ? 'is_part';
       if own_tenant is not null and not looks_first then
         looks_first := exists (select from job j where j.business_key = twin_key(new_job.business_key, own_tenant));
       end if;
@@ -127,7 +127,7 @@ begin
       -- is high, because the error of SQL's "enqueue" would also fail the write that has called it.
       for attempt in 1 .. 101 loop
         if attempt > 100 then reply := 'rejected contended'; exit decision; end if;
-        if looks_first or attempt > 1 then
+        if looks_first or is_replacing or attempt > 1 then
           -- A stricter transaction may see an ended holder beside its own, newer job. uuid_send keeps the sort off the primary key.
           select j.id, j.status = 1 or j.undo is not null,
                  case when own_tenant is not null or has_key then coalesce((job_owner(j.id)).tenant, context_tenant(j.id, given ->> 'tenant_field')) end
@@ -146,8 +146,8 @@ begin
                         when given ->> 'on_conflict' = 'return' then 'existing ' || holder_id::text
                         when is_running or not is_replacing then 'held ' || holder_id::text || ' ' || is_running::text
                         when is_disabled then 'rejected disabled' end;
-          exit decision when reply is not null;
-          if holder_id is not null then
+          exit decision when reply is not null and (looks_first or attempt > 1);
+          if reply is null and holder_id is not null then
             delete from job j where j.id = holder_id and j.status <> 1 and j.undo is null returning j.* into replaced;
             continue when not found;
             insert into job_history (id, name, version, lane, priority, scheduled_at, created_at, payload, max_retries, business_key, tags, metadata,

@@ -136,7 +136,10 @@ begin
     jobs as (delete from job j where j.id = any (array(select id from undone where r like 'created%'))),
     payloads as (delete from job_payload p where p.job_id = any (array(select id from undone where r like 'created%')))
     delete from idempotency_key k where k.key = any (array(select key from undone));
-    if replaced_ids is not null then update job j set business_key = substr(j.business_key, 37) where j.id = any (replaced_ids); end if;
+    if replaced_ids is not null then
+      -- Setting scheduled_at fires the trigger line_changed, so that the job's key queue learns where the row is now.
+      update job j set business_key = substr(j.business_key, 37), scheduled_at = j.scheduled_at where j.id = any (replaced_ids);
+    end if;
     return json_build_object('replies', replies);
   end if;
 
