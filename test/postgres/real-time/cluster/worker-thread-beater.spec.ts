@@ -6,6 +6,8 @@ import { clientConfigOf } from '../../../../lib/stores/postgres/connections/conn
 import { type PostgresJobStore } from '../../../../lib/stores/postgres/postgres-job-store.js';
 import { type BeatAnswer, type NodeRef } from '../../../../lib/store/nodes/membership.js';
 import { SystemClock } from '../../../../lib/support/timing/clock.js';
+import { WARNINGS } from '../../../../lib/support/warnings/catalogue.js';
+import { lineOf, readWarning } from '../../../../lib/support/warnings/warning.js';
 import { createTestDatabase, type TestDatabase } from '../../../support/database.js';
 import { createStore, registerTestNode } from '../../../support/store.js';
 import { createTcpProxy } from '../../../support/tcp-proxy.js';
@@ -61,7 +63,8 @@ class Subject {
       answered: (answer) => tell({ answer }),
       failed: (error) => tell({ error }),
       silenced: (silencedMs) => tell({ silencedMs }),
-      changed: (changed) => tell({ changed }),
+      changed: (problem, advice) =>
+        tell({ changed: lineOf(readWarning(WARNINGS.HEARTBEAT_IN_MAIN_THREAD), { problem, advice }) }),
     });
   }
 
