@@ -307,11 +307,12 @@ export class JobSource {
     this.#usesLimits ||= ((await this.store.limits?.waitingNames(names)) ?? []).length > 0;
     let [nextInMs, mayStart] = [Infinity, false];
     if (!this.#usesLimits) return { nextInMs, mayStart };
-    const nowMs = (await this.store.jobs.now()).getTime() - this.#roundingMs;
+    const nowMs = (await this.store.jobs.now()).getTime();
+    const isAhead = (time: Date): boolean => time.getTime() > nowMs - this.#roundingMs;
     const query = { ids: this.shared?.only, names, lanes: this.lanes };
     for (const job of await this.#find({ ...query, statuses: ['pending', 'waiting'] })) {
-      const time = job.scheduledAt.getTime() > nowMs ? job.scheduledAt : job.waitingFor?.until;
-      if (time && time.getTime() > nowMs) nextInMs = Math.min(nextInMs, time.getTime() - nowMs);
+      const time = isAhead(job.scheduledAt) ? job.scheduledAt : job.waitingFor?.until;
+      if (time && isAhead(time)) nextInMs = Math.min(nextInMs, Math.max(1, time.getTime() - nowMs));
       mayStart ||= job.waitingFor?.cause === 'claim';
     }
     return { nextInMs, mayStart };

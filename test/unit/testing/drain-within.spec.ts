@@ -1,0 +1,19 @@
+import { expect, it } from '@jest/globals';
+import { Test } from '@nestjs/testing';
+import { defineJob, JobScheduler, RatchetHandlers, RatchetModule } from 'nestjs-ratchet';
+import { manualRatchet, RatchetTester } from 'nestjs-ratchet/testing';
+import { MemoryStore } from '../../../lib/stores/memory/memory-store.js';
+
+it('drain runs a job with a limit that is due exactly at the end of within, even if no real time passes', async () => {
+  const now = new Date();
+  const imports = [RatchetModule.forRoot({ store: new MemoryStore({ now: () => now }) })];
+  const app = await (await manualRatchet(Test.createTestingModule({ imports })).compile()).init();
+  try {
+    const Limited = defineJob('limited', { concurrency: 1 });
+    await app.get(RatchetHandlers).register(Limited, () => undefined);
+    await app.get(JobScheduler).enqueue(Limited, undefined, { delay: '1d' });
+    expect(await RatchetTester.of(app).drain({ within: '1d' })).toMatchObject([{ outcome: 'succeeded' }]);
+  } finally {
+    await app.close();
+  }
+});
