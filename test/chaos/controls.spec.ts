@@ -37,8 +37,8 @@ const TRUSTING: Mutation = {
 };
 /** Whoever takes back the jobs of a dead process charges for all of them. */
 const GREEDY: Edit = {
-  from: 'coalesce(h.begun_at, m.begun_at) as begun_at',
-  to: 'coalesce(h.begun_at, m.begun_at, now()) as begun_at',
+  from: 'select j.id, j.begun_at from clock c',
+  to: 'select j.id, coalesce(j.begun_at, now()) as begun_at from clock c',
 };
 /** A node that does not hear of its death: so nothing but the fence stands between it and the job of its heir. */
 const DEAF: readonly Mutation[] = [

@@ -99,7 +99,10 @@ const RULES: Readonly<Record<string, string>> = {
      where e.outcome = 'crashed' and e.node is null or e.outcome = 'running' and not exists
        (select from ratchet.job j join ratchet.bucket b on b.id = j.bucket where j.id = e.job_id)`,
   'the charges of a job are its crashed executions': `
-    select j.id, j.crashes from ratchet.jobs j where j.crashes <>
+    select j.id, j.crashes, j.status,
+           array(select concat_ws(' ', e.outcome, e.began_at, e.ended_at) from ratchet.executions e where e.job_id = j.id order by e.claim_seq) as executions,
+           array(select concat_ws(' ', t.name, t.kind, t.state, t.ended_at) from ratchet.step t where t.job_id = j.id order by t.ended_at) as steps
+      from ratchet.jobs j where j.crashes <>
       (select count(*) from ratchet.executions e where e.job_id = j.id and e.outcome = 'crashed' and ${SINCE_LAST_STEP})`,
   'what ran in a process that was killed is charged or given back': `
     select s.job, s.seq, e.outcome, e.error from known cross join side s
