@@ -53,6 +53,8 @@ export interface TransactionalAttempt {
   readonly call: (scope: StepScope) => Promise<StepRecord>;
   /** The other changes to write together with the step's record. */
   readonly write: Omit<Write, 'records'>;
+  /** Takes the place of `write` if the transaction turns out to be above READ COMMITTED. */
+  readonly strictWrite?: Omit<Write, 'records'>;
 }
 
 /**
@@ -90,7 +92,7 @@ export class StepTransactions {
     const releaseProgress = context.holdProgress();
     try {
       if (undo || this.replay.records.size === 0) await this.replay.write({ records: [], undo });
-      const record = await this.#runWithFreeRetries({ ...attempt, write: {} });
+      const record = await this.#runWithFreeRetries({ ...attempt, write: { advances }, strictWrite: {} });
       const write = { records: [], forget, advances };
       const forgetsFailures = !this.#hasCommitted && job.failures + job.crashes > 0;
       this.#hasCommitted = true;
@@ -157,7 +159,8 @@ export class StepTransactions {
       const [missed] = await Promise.all([children.missedRefusal(), transaction.own.close()]);
       if (missed) throw missed.error;
       hasReturned = true;
-      return await this.#commit(transaction, record, attempt.write);
+      const { write, strictWrite = write } = attempt;
+      return await this.#commit(transaction, record, transaction.begun.isStrict ? strictWrite : write);
     } catch (error) {
       transaction.own.end(false);
       await transaction.rollBack();

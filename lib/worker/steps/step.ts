@@ -125,7 +125,7 @@ export interface StepTransactionSource {
 /** The open transaction of one attempt of a step. */
 export interface StepTransaction {
   readonly own: OwnTransaction;
-  readonly begun: { readonly handle: unknown };
+  readonly begun: { readonly handle: unknown; readonly isStrict: boolean };
   /** Commits with `last` as the last statement. Resolves to false if `last` did, or if the result is unknown. */
   commitWith(
     last: (transaction: unknown) => Promise<boolean>,

@@ -138,3 +138,19 @@ describe('transactional steps under strict isolation', () => {
     expect(done).toEqual(['ran', 'ran']);
   });
 });
+
+describe('the first transactional step of a process under READ COMMITTED', () => {
+  it("resets the job's counts in its own commit, so that an outage right after the commit cannot keep them", async () => {
+    const { start, scheduler } = await boot(
+      (ctx) => (ctx.execution === 1 ? Promise.reject(new Error('once')) : insertStep(ctx, 'reserve')),
+      { maxRetries: 1 },
+    );
+    await apps.database.query(`
+      create function note_failures() returns trigger language plpgsql as
+        $$ begin insert into public.entry select 'failures: ' || failures from ratchet.job; return null; end $$;
+      create constraint trigger at_commit after insert on entry initially deferred
+        for each row when (new.what = 'reserve') execute function note_failures()`);
+    expect(await hurry(scheduler, (await start()).id)).toMatchObject({ status: 'succeeded' });
+    expect(await rows()).toEqual(['reserve', 'failures: 0']);
+  });
+});
