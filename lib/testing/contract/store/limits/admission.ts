@@ -380,6 +380,8 @@ export function describeOrder({ it, itWith, expect }: Cases): void {
     const limited = await Limited.declare(scene, { concurrency: 1 });
     const [looping, next] = await limited.insert(2);
     let job = await limited.admitOne();
+    // The first sleep stays open here. If it ended in the millisecond of the insert, the older id would win every round.
+    scene.travel(MINUTE_MS);
     for (let no = 1; job.id === looping && no < 100; no += 1) {
       await openWait(scene, job, [{ branch: 'time', delayMs: 0 }], `sleep ${no}`, no);
       await suspendAtWait(scene, job);
