@@ -455,7 +455,7 @@ export abstract class JobContext<out P = unknown> {
   waitForAny<Waits extends Record<string, Wait>>(name: string, waits: Waits): Promise<WaitAnswer<Waits>> {
     return noSteps('waitForAny');
   }
-  /** Creates a timer to pass to `waitForAny`. The timer is not a promise, so use `sleep` to wait for a time alone. */
+  /** Creates a timer to pass to `waitForAny`. The timer is not a promise. To pause the job, use `sleep`. */
   timer(time: SleepTime | Date | { until: Date | string }): TimerWait {
     throw new StepsUnsupportedError('ctx.timer', NEEDS_RATCHET_CONTEXT);
   }

@@ -87,10 +87,11 @@ export function destroySocket(client: object | undefined): void {
 }
 
 /**
- * Waits for the reply to a statement. If there is no reply within `guardMs`, this destroys the socket and rejects with
- * a `StoreError` of kind `unknown`.
+ * Waits for the reply to a statement. If the reply takes longer than `guardMs`, the function destroys the socket and
+ * rejects with a `StoreError` of kind `unknown`.
  *
- * @param parameters - Each `BYTES_PER_GUARD` of them add `guardMs`, because one statement has all keyed jobs of a call.
+ * @param parameters - The time limit grows by `guardMs` for every 8 MB of parameters. A call sends all its keyed jobs in
+ * one statement, which can take long.
  */
 export function guarded<T>(
   client: object,

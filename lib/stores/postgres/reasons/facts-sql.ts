@@ -125,7 +125,7 @@ select ${jsonArray(`
   };
 };
 
-/** SQL condition: the handler of the job `j` has no option `chunk` on the node `own`. */
+/** SQL condition: the handler of the job `j` has no option `chunk` on the node `n`. */
 const IS_NOT_CHUNKED = "(n.profile -> 'chunked' ? j.name) is not true";
 
 /**
