@@ -42,13 +42,13 @@ export type RatchetDatabase =
 /** All options of `RatchetModule`, except those that choose the database or replace a part of Ratchet. */
 export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
   /**
-   * `'0.3'` changes the defaults of some other options. See docs/configuration.md#safer-defaults.
+   * `'0.4'` and `'0.3'` change the defaults of some other options. See docs/configuration.md#safer-defaults.
    *
-   * An option that you set yourself always wins.
+   * `'0.4'` includes every change of `'0.3'`. An option that you set yourself always wins.
    *
    * @defaultValue none, so the defaults are those of version 0.2
    */
-  defaults?: '0.3' | undefined;
+  defaults?: '0.3' | '0.4' | undefined;
   /**
    * Whether this process runs jobs: `true`, `'drain'` or `false`. Every process can enqueue jobs. See
    * docs/clustering.md#worker-modes.
@@ -117,7 +117,7 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
    *
    * A job definition can override this.
    *
-   * @defaultValue `3`, or `12` with `defaults: '0.3'`
+   * @defaultValue `3`, or `12` with `defaults: '0.3'` or later
    */
   maxRetries?: number | undefined;
   /**
@@ -269,7 +269,7 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
    *
    * Handlers can then use clients that your app closes in `onModuleDestroy`.
    *
-   * @defaultValue `false`, or `true` with `defaults: '0.3'` or `handlerTransactions`
+   * @defaultValue `false`, or `true` with `defaults: '0.3'` or later, or with `handlerTransactions`
    */
   drainFirst?: boolean | undefined;
   /** Sets the conditions under which `RatchetHealthIndicator.isReady` reports this process as ready. */
@@ -280,7 +280,7 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
          *
          * With `false`, the node stays ready during an outage of the database, and reports `degraded`.
          *
-         * @defaultValue `true`, or `false` with `defaults: '0.3'`
+         * @defaultValue `true`, or `false` with `defaults: '0.3'` or later
          */
         requireDatabase?: boolean | undefined;
         /**
@@ -288,7 +288,7 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
          *
          * A failing KMS never affects readiness.
          *
-         * @defaultValue `false`, or `true` with `defaults: '0.3'`
+         * @defaultValue `false`, or `true` with `defaults: '0.3'` or later
          */
         requireKey?: boolean | undefined;
       }
@@ -301,6 +301,15 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
    * @defaultValue `'60s'`
    */
   permitGrace?: Duration | undefined;
+  /**
+   * Whether a node stops taking the jobs of a name while hung handlers of that name hold half of a lane's slots.
+   *
+   * A handler is hung if it keeps running after a timeout or cancel. With `true`, the liveness check also fails when
+   * hung handlers have held every slot for `heartbeat.stallLimit`.
+   *
+   * @defaultValue `false`, or `true` with `defaults: '0.4'`
+   */
+  limitHungHandlers?: boolean | undefined;
   /**
    * Whether Ratchet drains on SIGTERM and SIGINT if the process has no other listener for them. See
    * docs/lifecycle.md#signals.
@@ -323,22 +332,29 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
    *
    * With `false`, the enqueue returns that other job, and logs a warning once.
    *
-   * @defaultValue `false`, or `true` with `defaults: '0.3'`
+   * @defaultValue `false`, or `true` with `defaults: '0.3'` or later
    */
   strictIdempotencyKeys?: boolean | undefined;
+  /**
+   * Whether a debounced job without steps is canceled instead of being retried or resumed, if a later job of its key is
+   * live or has succeeded.
+   *
+   * @defaultValue `false`, or `true` with `defaults: '0.4'`
+   */
+  cancelSuperseded?: boolean | undefined;
   /** Sets which calls join an open transaction that was not passed to them. A call opts out with `transaction: false`. */
   joinTransactions?:
     | {
         /**
          * Whether `scheduler.enqueue` and signals join the transaction of the handler or step that calls them.
          *
-         * @defaultValue `false`, or `true` with `defaults: '0.3'`
+         * @defaultValue `false`, or `true` with `defaults: '0.3'` or later
          */
         handlers?: boolean | undefined;
         /**
          * Whether changes to schedules, `limits.set`, `limits.clear` and `cancel` join a transaction as an enqueue does.
          *
-         * @defaultValue `false`, or `true` with `defaults: '0.3'`
+         * @defaultValue `false`, or `true` with `defaults: '0.3'` or later
          */
         actions?: boolean | undefined;
       }
@@ -499,7 +515,7 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
          * Such data is a failed workflow that owes compensations, a failed job that blocks its ordered key, and results
          * and signals that an unfinished job can still read.
          *
-         * @defaultValue `false`, or `true` with `defaults: '0.3'`
+         * @defaultValue `false`, or `true` with `defaults: '0.3'` or later
          */
         keepNeeded?: boolean | undefined;
       }
@@ -610,7 +626,7 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
          *
          * With `overlap: 'skip'`, these retries end before the next occurrence, except for triggered and catch-up runs.
          *
-         * @defaultValue `false`, or `true` with `defaults: '0.3'`
+         * @defaultValue `false`, or `true` with `defaults: '0.3'` or later
          */
         retries?: boolean | undefined;
       }

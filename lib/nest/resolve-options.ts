@@ -334,6 +334,8 @@ function readEngine(
     maxCrashRedeliveries,
     drainTimeoutMs: reader.duration('drainTimeout', DEFAULTS.drainTimeout, 0, '1d'),
     permitGraceMs: reader.duration('permitGrace', DEFAULTS.permitGrace, 0, '1d'),
+    limitHungHandlers: reader.flag('limitHungHandlers', defaults.limitHungHandlers),
+    cancelSuperseded: reader.flag('cancelSuperseded', defaults.cancelSuperseded),
     shutdownSignals: reader.flag('shutdownSignals', DEFAULTS.shutdownSignals),
     keepLogs: reader.flag('keepLogs', DEFAULTS.keepLogs),
     context: readContext(reader),

@@ -28,9 +28,11 @@ export const DEFAULTS = Object.freeze({
   drainFirst: false,
   readiness: Object.freeze({ requireDatabase: true, requireKey: false }),
   permitGrace: '60s',
+  limitHungHandlers: false,
   shutdownSignals: true,
   idempotencyExpiry: '24h',
   strictIdempotencyKeys: false,
+  cancelSuperseded: false,
   joinTransactions: Object.freeze({ handlers: false, actions: false }),
   intake: Object.freeze({ bufferedJobs: 10_000, bufferedBytes: 16_000_000 }),
   spool: Object.freeze({ after: '1s', timeout: '5s' }),
@@ -58,22 +60,25 @@ export const DEFAULTS = Object.freeze({
   embedded: Object.freeze({ dataDir: '.ratchet/postgres' }),
 } as const);
 
+const DEFAULTS_0_3 = {
+  ...DEFAULTS,
+  strictIdempotencyKeys: true,
+  joinTransactions: { handlers: true, actions: true },
+  maxRetries: 12,
+  drainFirst: true,
+  readiness: { requireDatabase: false, requireKey: true },
+  recurring: { ...DEFAULTS.recurring, retries: true },
+  retention: { ...DEFAULTS.retention, keepNeeded: true },
+} as const;
+
 /**
  * The tables that the option `defaults` chooses from. Only `resolveOptions` knows which table was chosen, and a released
  * table never changes. To add a row, read its option with the fallback `defaults.x` instead of `DEFAULTS.x`, and run
  * `npm run docs:tables`.
  */
 export const VERSIONED_DEFAULTS = {
-  '0.3': {
-    ...DEFAULTS,
-    strictIdempotencyKeys: true,
-    joinTransactions: { handlers: true, actions: true },
-    maxRetries: 12,
-    drainFirst: true,
-    readiness: { requireDatabase: false, requireKey: true },
-    recurring: { ...DEFAULTS.recurring, retries: true },
-    retention: { ...DEFAULTS.retention, keepNeeded: true },
-  },
+  '0.3': DEFAULTS_0_3,
+  '0.4': { ...DEFAULTS_0_3, limitHungHandlers: true, cancelSuperseded: true },
 } as const;
 
 export type DefaultsVersion = keyof typeof VERSIONED_DEFAULTS;

@@ -51,6 +51,10 @@ export interface WorkerSettings {
    * cancel.
    */
   readonly permitGraceMs: number;
+  /** The module option `limitHungHandlers`. */
+  readonly limitHungHandlers?: boolean | undefined;
+  /** The module option `cancelSuperseded`. */
+  readonly cancelSuperseded?: boolean | undefined;
   /** The names of the limits that have numbers in the module option `overrides`. */
   readonly overriddenLimits?: readonly string[];
   /** If true, SIGTERM and SIGINT start a drain, unless other code listens to these signals. */

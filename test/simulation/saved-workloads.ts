@@ -26,8 +26,8 @@ interface Entry extends Partial<Omit<Workload, 'settings' | 'definitions'>> {
   readonly settings?: Partial<Settings>;
   readonly definitions?: readonly Partial<DefinitionPlan>[];
   readonly reaches?: readonly string[];
-  /** Runs the workload a second time, with `defaults: '0.3'`. */
-  readonly withBothDefaults?: boolean;
+  /** Runs the workload again with `defaults: '0.3'`, and with `'0.4'`. */
+  readonly withAllDefaults?: boolean;
 }
 
 const USUAL_SETTINGS: Settings = {
@@ -54,11 +54,15 @@ export function readSavedWorkloads(): SavedWorkload[] {
 /** @param entries - The content of the file. */
 export function savedWorkloadsOf(file: string, entries: object): SavedWorkload[] {
   return Object.entries(entries as Record<string, Entry>).flatMap(([title, entry]) => {
-    const { reaches = [], withBothDefaults, ...given } = entry;
+    const { reaches = [], withAllDefaults, ...given } = entry;
     const saved = { file, title, reaches, workload: complete(given) };
-    if (!withBothDefaults) return saved;
-    const workload = complete({ ...given, settings: { ...given.settings, saferDefaults: 'all' } });
-    return [saved, { ...saved, title: `${title}, with the defaults of 0.3`, workload }];
+    if (!withAllDefaults) return saved;
+    const again = (version: string, more: Partial<Settings>): SavedWorkload => ({
+      ...saved,
+      title: `${title}, with the defaults of ${version}`,
+      workload: complete({ ...given, settings: { ...given.settings, saferDefaults: 'all', ...more } }),
+    });
+    return [saved, again('0.3', {}), again('0.4', { defaultsVersion: '0.4' })];
   });
 }
 

@@ -4,6 +4,7 @@ import { NOTICE, type Workload } from './workload.js';
 /** These fields may be missing, whatever else the workload has. */
 const OPTIONAL_FIELDS = [
   ...[
+    'defaultsVersion',
     'saferDefaults',
     'hasTenants',
     'isEncrypted',

@@ -35,6 +35,8 @@ const NOTICE_PLAN: DefinitionPlan = {
 
 export function varyWorkload(workload: Workload, choose: Random): Workload {
   const saferDefaults = choose.one([undefined, undefined, 'all', 'all', 'rolling'] as const);
+  // This choice has its own random numbers, so that no other choice changes.
+  const hasNewest = saferDefaults && new Random(Math.imul(workload.seed, 0xc2b2ae35)).chance(0.6);
   const sendsNotices = choose.chance(0.3);
   const sharesKeys = choose.chance(0.5);
   const varyStep = (step: StepPart): StepPart =>
@@ -53,7 +55,11 @@ export function varyWorkload(workload: Workload, choose: Random): Workload {
   }));
   const varied = {
     ...workload,
-    settings: { ...workload.settings, ...(saferDefaults && { saferDefaults }) },
+    settings: {
+      ...workload.settings,
+      ...(saferDefaults && { saferDefaults }),
+      ...(hasNewest && { defaultsVersion: '0.4' as const }),
+    },
     definitions: [...definitions, NOTICE_PLAN],
     events: workload.events.map((event) =>
       sharesKeys && event.kind === 'enqueue' && event.idempotencyKey

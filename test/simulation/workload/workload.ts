@@ -31,8 +31,10 @@ export interface Settings {
   readonly maxCrashRedeliveries: number;
   /** The longest time that a request or its reply usually travels. */
   readonly latencyMs: number;
-  /** Says which processes have `defaults: '0.3'`. With `rolling`, the first node has it, and each other node after a restart. */
+  /** Says which processes have the option `defaults`. With `rolling`, the first node has it, and each other node after a restart. */
   readonly saferDefaults?: 'all' | 'rolling';
+  /** The table of those processes. Without this field, they have `'0.3'`. */
+  readonly defaultsVersion?: '0.4';
   readonly hasTenants?: boolean;
   /** Sets the module option `context.tenant`. With `perTenant`, the signal and most definitions are separate for each tenant. */
   readonly tenancy?: 'sharedKeys' | 'perTenant';

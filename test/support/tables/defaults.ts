@@ -18,25 +18,36 @@ const EFFECTS: Readonly<Record<string, string>> = {
     'Changes to schedules and limits, and cancels, roll back with your [ambient transaction](clients.md).',
   'retention.keepNeeded':
     '[Retention](jobs/retention.md) keeps what an undo, an ordered key or an unfinished job still needs.',
+  limitHungHandlers: 'Handlers of one name that ignore their timeout cannot take all slots of a node.',
+  cancelSuperseded:
+    'An outdated [debounced](enqueueing.md#debounce) job is canceled, and does not delay or overwrite a later job.',
 };
 
 export function saferDefaultsTable(): Table {
   const old = new Map(flatten(DEFAULTS));
-  const changed = new Map(
-    flatten(VERSIONED_DEFAULTS['0.3']).filter(([path, value]) => old.get(path) !== value),
-  );
-  const paths = [...changed.keys()].sort().join(', ');
+  const changes = changedDefaults();
+  const paths = [...changes.keys()].sort().join(', ');
   if (paths !== Object.keys(EFFECTS).sort().join(', '))
     throw new Error(`EFFECTS in test/support/tables/defaults.ts must have the keys [${paths}].`);
   return [
-    ['Option', 'Without', "With `'0.3'`", 'Effect'],
-    ...Object.entries(EFFECTS).map(([path, effect]) => [
-      code(path),
-      old.get(path)!,
-      changed.get(path)!,
-      effect,
-    ]),
+    ['Option', 'Without', 'With', 'Since', 'Effect'],
+    ...Object.entries(EFFECTS).map(([path, effect]) => {
+      const { value, version } = changes.get(path)!;
+      return [code(path), old.get(path)!, value, code(`'${version}'`), effect];
+    }),
   ];
+}
+
+/** Maps the path of each option that a table changes to its new value, and to the first table with that value. */
+export function changedDefaults(): Map<string, { value: string; version: string }> {
+  const changes = new Map<string, { value: string; version: string }>();
+  let earlier = new Map(flatten(DEFAULTS));
+  for (const [version, table] of Object.entries(VERSIONED_DEFAULTS)) {
+    for (const [path, value] of flatten(table))
+      if (earlier.get(path) !== value) changes.set(path, { value, version });
+    earlier = new Map(flatten(table));
+  }
+  return changes;
 }
 
 /** Lists the path of each value, with the value as a doc comment writes it. */

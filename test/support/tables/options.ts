@@ -52,6 +52,7 @@ const SECTIONS = {
     'shutdownSignals',
     'readiness',
     'permitGrace',
+    'limitHungHandlers',
     'enhancers',
   ],
   jobs: [
@@ -64,6 +65,7 @@ const SECTIONS = {
     'fallbackAfter',
     'idempotencyExpiry',
     'strictIdempotencyKeys',
+    'cancelSuperseded',
     'spool',
     'intake',
     'keepLogs',

@@ -2,10 +2,10 @@
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, it } from '@jest/globals';
-import { DEFAULTS, VERSIONED_DEFAULTS } from '../../../lib/settings/defaults.js';
+import { DEFAULTS } from '../../../lib/settings/defaults.js';
 import { alertTables } from '../../support/tables/alerts.js';
 import { commandTables } from '../../support/tables/commands.js';
-import { flatten, saferDefaultsTable } from '../../support/tables/defaults.js';
+import { changedDefaults, flatten, saferDefaultsTable } from '../../support/tables/defaults.js';
 import { errorTables } from '../../support/tables/errors.js';
 import { eventTables } from '../../support/tables/events.js';
 import { FEATURE_PAGES, featureTable } from '../../support/tables/feature-options.js';
@@ -94,12 +94,11 @@ describe('the default values in the doc comments of the options', () => {
     );
   });
 
-  it("name exactly the values that defaults: '0.3' changes", () => {
-    const old = new Map(flatten(DEFAULTS));
-    const changed = flatten(VERSIONED_DEFAULTS['0.3']).filter(([path, value]) => old.get(path) !== value);
-    const named = [...documented].map(
-      ([path, text]) => [path, /(\S+) with `defaults: '0.3'`/.exec(text)?.[1]] as const,
-    );
-    expect(new Map(named.filter(([, value]) => value))).toEqual(new Map(changed));
+  it('name exactly the values that the option defaults changes, and the first table with each value', () => {
+    const named = [...documented].flatMap(([path, text]) => {
+      const [, value, version] = /(\S+) with `defaults: '(.+?)'`/.exec(text) ?? [];
+      return value ? [[path, { value, version }] as const] : [];
+    });
+    expect(new Map(named)).toEqual(changedDefaults());
   });
 });

@@ -33,24 +33,25 @@ describe('the option defaults', () => {
   const store = memoryStore();
   const resolve = (options: object) => resolveOptions({ store, ...options });
 
-  function documented(column: number): object {
+  function documented(column: number, version: string): object {
     const section = readPage('docs/configuration.md')
       .split('\n## ')
       .find((text) => text.startsWith('Safer defaults'))!;
     const options: Record<string, unknown> = {};
     for (const row of tableRows(section.replaceAll('`', '')).slice(1)) {
+      if (row[3]! > `'${version}'`) continue;
       const [key = '', nested] = row[0]!.split('.');
       options[key] = nested ? { ...(options[key] as object), [nested]: row[column] } : row[column];
     }
     return options;
   }
 
-  it("equals the options in the manual's table", () => {
-    expect(resolve(NEW)).toEqual(resolve(documented(2)));
+  it.each(['0.3', '0.4'])("%s equals the options in the manual's table", (defaults) => {
+    expect(resolve({ defaults })).toEqual(resolve(documented(2, defaults)));
   });
 
-  it('has no effect if each of its options is set to the old value', () => {
-    expect(resolve({ ...NEW, ...documented(1) })).toEqual(resolve({}));
+  it.each(['0.3', '0.4'])('%s has no effect if each of its options is set to the old value', (defaults) => {
+    expect(resolve({ defaults, ...documented(1, defaults) })).toEqual(resolve({}));
   });
 
   it('yields to retry, but not to an undefined option or to another key of a section', () => {
@@ -58,8 +59,8 @@ describe('the option defaults', () => {
     expect(resolve({ ...NEW, maxRetries: undefined, recurring: { timeZone: 'UTC' } })).toEqual(resolve(NEW));
   });
 
-  it.each([0.3, '0.4', '', true, 'constructor'])('rejects the value %j', (defaults) => {
-    expect(() => resolve({ defaults })).toThrow(/defaults must be the string '0.3', but/);
+  it.each([0.3, 0.4, '0.5', '', true, 'constructor'])('rejects the value %j', (defaults) => {
+    expect(() => resolve({ defaults })).toThrow(/defaults must be the string '0.3' or '0.4', but/);
   });
 
   it('is rejected next to useFactory', () => {
