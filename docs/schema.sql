@@ -2720,6 +2720,7 @@ $ratchet$;
 -- Inserts one job, and decides about its keys as store/rules/keys.ts does. Returns one of these strings:
 --   created <id of the transaction or savepoint, as in xmin> [<id of the replaced job> [limited, if that job had limits]]
 --   existing <id of the job that has the key> [<milliseconds until it is due, after a merge> [<its status>]]
+--   existing <id of the job that has the key> <nothing> <nothing> <that job's name, which is not the new job's>
 --   repeated <id of the job that has the idempotency key> <its status, or nothing> <the key's job name>
 --   held <id of the job that has the business key> <whether that job is running>
 --   locked, as from merge_job
@@ -2762,6 +2763,7 @@ declare
   holder_name text;
   holder_tenant text;
   is_running boolean;
+  owner jsonb;
   writer xid;
   reply text;
 begin
@@ -2813,8 +2815,10 @@ begin
                       when holder_name <> new_job.name and given ? 'is_strict' then format('rejected name %s %s', holder_id, holder_name) end;
         exit decision when reply is not null;
         if not given ?| '{explains,key_check}' then return 'existing ' || holder_id::text; end if;
-        return format('repeated %s %s %s', holder_id,
-          case when given ? 'key_check' and not given ? 'is_part' then job_statuses(array[holder_id], inserted_at) ->> holder_id::text end, holder_name);
+        if given ? 'key_check' and not given ? 'is_part' then owner := job_statuses(array[holder_id], inserted_at) -> holder_id::text; end if;
+        -- An older release may have bound the key to a job of another name.
+        if holder_name = new_job.name and owner ->> 'name' <> new_job.name then return format('existing %s   %s', holder_id, owner ->> 'name'); end if;
+        return format('repeated %s %s %s', holder_id, owner ->> 'status', holder_name);
       end if;
     end if;
 
@@ -2848,9 +2852,9 @@ begin
         if attempt > 100 then reply := 'rejected contended'; exit decision; end if;
         if looks_first or is_replacing or attempt > 1 then
           -- A stricter transaction may see an ended holder beside its own, newer job. uuid_send keeps the sort off the primary key.
-          select j.id, j.status = 1 or j.undo is not null,
-                 case when own_tenant is not null or has_key then coalesce((job_owner(j.id)).tenant, context_tenant(j.id, given ->> 'tenant_field')) end
-            into holder_id, is_running, holder_tenant from job j where j.business_key = new_job.business_key order by uuid_send(j.id) desc;
+          select j.id, j.status = 1 or j.undo is not null, o.name,
+                 case when own_tenant is not null or has_key then coalesce(o.tenant, context_tenant(j.id, given ->> 'tenant_field')) end
+            into holder_id, is_running, holder_name, holder_tenant from job j, job_owner(j.id) o where j.business_key = new_job.business_key order by uuid_send(j.id) desc;
           if own_tenant is not null then
             select j.id, j.status = 1 or j.undo is not null as is_running, o.tenant into twin from job j, job_owner(j.id) o
              where j.business_key = twin_key(new_job.business_key, own_tenant) and o.name = new_job.name
@@ -2900,10 +2904,16 @@ begin
   end;
 
   if starts_with(reply, 'existing') then
+    if holder_name <> new_job.name then
+      -- A key that led to a job of another name would keep the caller's job from ever being created. The key expires
+      -- instead of being deleted, because a role that only enqueues may not delete.
+      if has_key then update idempotency_key k set expires_at = 'epoch' where k.key = own_key; end if;
+      return format('existing %s   %s', holder_id, holder_name);
+    end if;
     -- A repeated call with the same idempotency key must return the existing job too.
     if has_key then update idempotency_key k set job_id = holder_id, tenant = coalesce(k.tenant, holder_tenant) where k.key = own_key; end if;
     if given ? 'is_part' or not given @> '{"key_check":"all"}' then return reply; end if;
-    return format('existing %s %s %s', holder_id, split_part(reply, ' ', 3), job_statuses(array[holder_id], inserted_at) ->> holder_id::text);
+    return format('existing %s %s %s', holder_id, split_part(reply, ' ', 3), job_statuses(array[holder_id], inserted_at) -> holder_id::text ->> 'status');
   end if;
   if has_key and not given ? 'is_sql' then delete from idempotency_key k where k.key = own_key; end if;
   return case when given ? 'explains' or starts_with(reply, 'held') then reply end;
@@ -2922,7 +2932,8 @@ declare
   items constant jsonb[] := array(select i::jsonb from json_array_elements(given) i);
   inserted_at timestamptz := clock_timestamp() + offset_ms * interval '1 millisecond';
   uses record;
-  has_own_twins boolean := false;
+  -- True if a job's result can depend on any earlier job of the call, so that insert_job must get the jobs in their order.
+  keeps_order boolean := false;
   is_usual boolean;
   -- These objects have job ids as their keys, because a search in an array would make the cost quadratic. They hold all jobs
   -- of the call, those that got their idempotency key, those of the bulk insert, and the replies that are known early.
@@ -2943,7 +2954,8 @@ declare
 begin
   select bool_or(i ? 'key' and i #> '{metadata,ratchet:extras}' ? 'tenant') as tenant_keys, bool_or(i ?| '{key,receipt}') as keys,
          bool_or(i ? 'business_key' and i #> '{metadata,ratchet:extras}' ? 'tenant') as twins, bool_or(i @> '{"on_conflict":"replace"}') as replaces,
-         bool_or(i ? 'line') as limits, bool_or(i ? 'large' and not i ? 'is_apart') as large, bool_or(i ? 'debounce') as debounce, bool_or(i ? 'key_check') as statuses
+         bool_or(i ? 'line') as limits, bool_or(i ? 'large' and not i ? 'is_apart') as large, bool_or(i ? 'debounce') as debounce, bool_or(i ? 'key_check') as statuses,
+         bool_or(i ? 'key' and i @> '{"on_conflict":"return"}') as returns, bool_or(i -> 'name' <> items[1] -> 'name') as names
     into uses from unnest(items) i;
 
   -- The bulk insert sees only the conflicts that an index reports. If there may be any other, insert_job gets all jobs.
@@ -2956,7 +2968,7 @@ begin
     select from unnest(items) i where i ?| '{key,business_key}' and i #>> '{metadata,ratchet:extras,tenant}' is null
        and is_held_in_scope(i ->> 'name', i ->> 'key', i ->> 'business_key', inserted_at));
 
-  if uses.tenant_keys or uses.replaces then own_ids := (select jsonb_object_agg(i ->> 'id', true) from unnest(items) i); end if;
+  if uses.tenant_keys or uses.replaces or uses.debounce then own_ids := (select jsonb_object_agg(i ->> 'id', true) from unnest(items) i); end if;
   if uses.tenant_keys then
     -- A bare key comes before its twin, as in take_key. A stored owner is reported at once, because a later job of this
     -- call may take a key that only its twin has answered.
@@ -2982,11 +2994,20 @@ begin
 
   -- No index rejects a twin without a tenant.
   if uses.twins then
-    has_own_twins := exists (select twin_key(i ->> 'business_key', i #>> '{metadata,ratchet:extras,tenant}') from unnest(items) i
-                             intersect select i ->> 'business_key' from unnest(items) i where i ? 'business_key');
-    is_usual := is_usual and not has_own_twins and not exists (
+    keeps_order := exists (select twin_key(i ->> 'business_key', i #>> '{metadata,ratchet:extras,tenant}') from unnest(items) i
+                           intersect select i ->> 'business_key' from unnest(items) i where i ? 'business_key');
+    is_usual := is_usual and not exists (
       select from job j where j.business_key = any (array(select twin_key(i ->> 'business_key', i #>> '{metadata,ratchet:extras,tenant}') from unnest(items) i)));
   end if;
+  -- A job that gets a holder of another name leaves its idempotency key to the next job with that key.
+  if uses.returns and not keeps_order then
+    keeps_order := exists (
+      select from (select i, count(*) over (partition by i ->> 'key') as job_count
+                     from (select i - 'payload' from unnest(items) i offset 0) u (i) where i ? 'key') s
+       where s.job_count > 1 and s.i @> '{"on_conflict":"return"}'
+         and (uses.names or (select j.name from job j where j.business_key = s.i ->> 'business_key' limit 1) <> s.i ->> 'name'));
+  end if;
+  is_usual := is_usual and not keeps_order;
 
   -- A job that is replaced is not canceled until the call is certain. Its key only gets the new job's id as a prefix, so
   -- that a rejection can restore the key. The keys that are freed here let the new jobs join the bulk insert.
@@ -3028,7 +3049,7 @@ begin
   for part in
     select n, i || jsonb_strip_nulls(jsonb_build_object('now', inserted_at, 'is_part', true, 'has_key', with_key -> (i ->> 'id'))) as item
       from unnest(items, replies) with ordinality u (i, r, n) where r is null
-     order by i ?| '{key,receipt}' and not with_key ? (i ->> 'id'), case when not has_own_twins then i ->> 'business_key' end, n
+     order by case when keeps_order then n end, i ?| '{key,receipt}' and not with_key ? (i ->> 'id'), i ->> 'business_key', n
   loop
     for attempt in 1 .. 100 loop
       reply := insert_job(part.item, offset_ms, sent_at_ms, false);
@@ -3099,7 +3120,7 @@ begin
       end loop;
     end loop;
     -- A job that repeats the idempotency key of a merged job gets the id that the key leads to now.
-    replies := array(select case when r like 'repeated%' and with_key ? split_part(r, ' ', 2) then
+    replies := array(select case when r like 'repeated%' and own_ids ? split_part(r, ' ', 2) then
       overlay(r placing (select k.job_id::text from idempotency_key k where k.key = i ->> 'key') from 10) else r end from unnest(items, replies) u (i, r));
   end if;
 
@@ -3172,8 +3193,8 @@ begin
 end
 $ratchet$;
 
--- Returns the statuses that users see for these jobs, by id. A role that may not read ended jobs gets null, because an
--- error would abort its transaction. Must match liveStatus in query/live-status.ts.
+-- Returns the name and the status that users see for each of these jobs, by id. A role that may not read ended jobs gets null,
+-- because an error would abort its transaction. Must match liveStatus in query/live-status.ts.
 create or replace function "ratchet".job_statuses(ids uuid[], asked_at timestamptz)
 returns jsonb language plpgsql stable set search_path to "ratchet", pg_temp set enable_seqscan to 'off' set plan_cache_mode to 'force_generic_plan' as $ratchet$
 declare
@@ -3181,15 +3202,16 @@ declare
   job_count bigint;
 begin
   if not (has_table_privilege('dead_letter', 'select') and has_table_privilege('job_history', 'select')) then return null; end if;
-  select coalesce(jsonb_object_agg(s.id, s.status), '{}'), count(*) into statuses, job_count from (
-    select j.id, case when j.status = 1 then 'running' when j.status = 2 then 'paused'
-                      when j.scheduled_at > asked_at then case when j.waits then 'waiting' else 'pending' end
-                      when j.status = 3 and not starts_with(j.turns[1], E'#feature\t') then 'waiting' else 'pending' end
+  select coalesce(jsonb_object_agg(s.id, jsonb_build_object('name', s.name, 'status', s.status)), '{}'), count(*) into statuses, job_count from (
+    select j.id, j.name, case when j.status = 1 then 'running' when j.status = 2 then 'paused'
+                              when j.scheduled_at > asked_at then case when j.waits then 'waiting' else 'pending' end
+                              when j.status = 3 and not starts_with(j.turns[1], E'#feature\t') then 'waiting' else 'pending' end
       from job j where j.id = any (ids)
-     union all select d.id, 'failed' from dead_letter d where d.id = any (ids)) s (id, status);
+     union all select d.id, d.name, 'failed' from dead_letter d where d.id = any (ids)) s (id, name, status);
   if job_count < cardinality(ids) then
     -- A cached plan would lock every partition. This plan skips those from before the time in the oldest id.
-    execute 'select $3 || coalesce(jsonb_object_agg(id, outcome), ''{}'') from job_history where id = any ($1) and ended_at >= $2' into statuses
+    execute 'select $3 || coalesce(jsonb_object_agg(id, jsonb_build_object(''name'', name, ''status'', outcome)), ''{}'')
+               from job_history where id = any ($1) and ended_at >= $2' into statuses
       using ids, least(asked_at, (select min(to_timestamp(('x' || left(replace(id::text, '-', ''), 12))::bit(48)::bigint / 1000)) from unnest(ids) id)) - interval '1 day', statuses;
   end if;
   return statuses;

@@ -53,12 +53,12 @@ export class SchedulerChildIntake extends ChildIntake {
       const job = await validating;
       const handle = handleOf(this.results, job, inserted);
       const { name, lane, isPlain } = job;
-      const status = handle.created ? undefined : handle.status;
+      const found = !handle.created && { status: handle.status, foundName: handle.name };
       const needsCommit = inserted.within && true;
       // A debounced job survives the rollback of a merge, so a replay could not tell whether the merge has happened.
       if (!needsCommit || !('mergedDueInMs' in inserted))
         onSaved?.(
-          { id: handle.id, created: handle.created, status, name, lane, isPlain, needsCommit },
+          { id: handle.id, created: handle.created, ...found, name, lane, isPlain, needsCommit },
           job.payload,
         );
       return handle;
@@ -66,7 +66,7 @@ export class SchedulerChildIntake extends ChildIntake {
   }
 
   override handleOf(child: SavedChild): JobHandle {
-    return handleTo(this.results, child.id, child, child.created, child.status);
+    return handleTo(this.results, { ...child, name: child.foundName }, child);
   }
 
   override async isCommitted({ id }: SavedChild): Promise<boolean> {

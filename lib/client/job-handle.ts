@@ -89,6 +89,8 @@ async function buffer(
   return bufferedHandles(parts.results, await keyless, buffered);
 }
 
+type HandleFields = Pick<JobHandle, 'id' | 'created' | 'spooled' | 'name' | 'status'>;
+
 /**
  * Implements `JobHandle`. An app may hold a hundred thousand handles, so a handle keeps only the job's id, name and
  * lane, and never its payload.
@@ -98,13 +100,14 @@ class AwaitableHandle implements JobHandle<never> {
   readonly created: boolean;
   declare readonly spooled?: true;
   readonly #results: Pick<Results, 'result'>;
+  readonly #name: string | undefined;
   readonly #status: JobStatus | undefined;
   readonly #job: AwaitedJob;
   readonly #saved: Promise<void> | undefined;
 
   constructor(
     results: Pick<Results, 'result'>,
-    { id, created, spooled, status }: Pick<JobHandle, 'id' | 'created' | 'spooled' | 'status'>,
+    { id, created, spooled, name, status }: HandleFields,
     about: KnownJob | undefined,
     within: JobArrival | undefined,
     saved?: Promise<void>,
@@ -112,6 +115,7 @@ class AwaitableHandle implements JobHandle<never> {
     this.id = id;
     this.created = created;
     if (spooled) this.spooled = true;
+    this.#name = created ? about?.name : name;
     this.#status = created && !spooled ? 'pending' : status;
     this.#results = results;
     this.#job = { id, about: about && { name: about.name, lane: about.lane }, within };
@@ -126,7 +130,11 @@ class AwaitableHandle implements JobHandle<never> {
     return this.#results.result(this.#job, options) as Promise<never>;
   }
 
-  /** A getter keeps the status out of the JSON of a handle, and out of comparisons of handles. */
+  /** Getters keep the name and the status out of the JSON of a handle, and out of comparisons of handles. */
+  get name(): string | undefined {
+    return this.#name;
+  }
+
   get status(): JobStatus | undefined {
     return this.#status;
   }
@@ -162,12 +170,10 @@ function spooledHandle(results: Pick<Results, 'result'>, job: NewJob): JobHandle
 /** Returns a handle for a job id. Pass `created: true` if the current call created the job. */
 export function handleTo(
   results: Pick<Results, 'result'>,
-  id: string,
-  about?: KnownJob,
-  created = false,
-  status?: JobStatus,
+  fields: HandleFields,
+  about: KnownJob | undefined,
 ): JobHandle<never> {
-  return new AwaitableHandle(results, { id, created, status }, about, undefined);
+  return new AwaitableHandle(results, fields, about, undefined);
 }
 
 /**
@@ -218,13 +224,11 @@ export function handleOf(results: Results, job: NewJob, inserted: Submitted | un
     case 'created':
       inserted.within?.bring(inserted.id);
       return new AwaitableHandle(results, { id: inserted.id, created: true }, job, inserted.within);
-    case 'existing':
-      return new AwaitableHandle(
-        results,
-        { id: inserted.id, created: false, status: inserted.status },
-        job,
-        inserted.within,
-      );
+    case 'existing': {
+      const { id, status, within, otherName, holderName } = inserted;
+      const name = holderName ?? otherName ?? job.name;
+      return new AwaitableHandle(results, { id, created: false, name, status }, job, within);
+    }
     case 'held':
       throw heldError(job, inserted);
     case 'fenced':

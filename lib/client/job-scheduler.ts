@@ -287,7 +287,8 @@ export class JobScheduler {
   handle(...args: readonly unknown[]): JobHandle {
     const { id, about } = readHandleTarget(args, this.#parts.maker.route);
     const { results, scope } = this.#parts;
-    return handleTo({ result: (job, options) => results.result({ ...job, scope }, options) }, id, about);
+    const fields = { id, created: false };
+    return handleTo({ result: (job, options) => results.result({ ...job, scope }, options) }, fields, about);
   }
 
   /**

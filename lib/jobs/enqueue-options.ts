@@ -103,7 +103,8 @@ export interface EnqueueKeys {
    * What to do if another job holds the business key.
    *
    * - `'reject'`: throw a `BusinessKeyHeldError`.
-   * - `'return'`: return the handle of the other job, with `created: false`.
+   * - `'return'`: return the handle of the other job, with `created: false`. If that job has another name, the handle's
+   *   `name` shows that, and the call does not use up its `idempotencyKey`.
    * - `'replace'`: if the other job is pending, cancel it and enqueue this job instead.
    *
    * @defaultValue `'reject'`
@@ -253,6 +254,14 @@ export interface JobHandle<Result = unknown> {
    * business key and `onConflict` is `'return'`, or if a debounced call was merged into a waiting job.
    */
   readonly created: boolean;
+  /**
+   * The name of the job with this `id`. All job names share their keys, so a call with `created: false` can get a job of
+   * another name. The name is `undefined` for a handle from `JobScheduler.handle`, which does not read the job.
+   *
+   * @example
+   * if (job.name !== ShipOrder.name) throw new ConflictException(`The order is busy with ${job.name}.`);
+   */
+  readonly name?: string | undefined;
   /**
    * True if the database was away, so the job is in the spool until it is restored. Its idempotency key has not been
    * checked yet, so `created` is true even for a repeated key. `result()` then returns the result of the earlier job.

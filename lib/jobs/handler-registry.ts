@@ -147,6 +147,8 @@ export interface ParentClaim {
 /** Describes a job from `ctx.enqueue`, so that a replay of the parent can rebuild its handle. */
 export interface SavedChild extends Pick<JobHandle, 'id' | 'created' | 'status'> {
   readonly name: string;
+  /** The name of the existing job that the call got instead of a new job. Older releases did not record this name. */
+  readonly foundName?: string | undefined;
   readonly lane: string;
   readonly isPlain?: boolean | undefined;
   /** True if the child was inserted in a transaction whose commit has not been seen. */

@@ -76,6 +76,8 @@ export interface Request<Asked extends Action = Action> extends Span {
   /** `no` means that the call changed nothing. After `unknown`, the change may have happened or not. */
   outcome: 'yes' | 'no' | 'unknown';
   errorCode?: string;
+  /** The `name` of the handle that an enqueue has returned. */
+  jobName?: string | undefined;
 }
 
 /** The time from a call of `unregister`, or from a boot without the handler, until the next `register` has resolved. */

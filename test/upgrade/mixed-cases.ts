@@ -173,6 +173,17 @@ function describeCases(
       expect(await callOn(first, keyed('return'))).toEqual({ id: heir.id, created: false });
     });
 
+    it('both nodes return a holder of another name, and the new node stores no idempotency key for it', async () => {
+      const keys = { businessKey: `shared ${first}`, onConflict: 'return' } as const;
+      const holder = await scheduler.enqueue(mixed.jobs.Failing, {}, { ...later, ...keys });
+      const callFrom = (lane: string) =>
+        callOn(lane, { job: 'Echo', options: { ...later, ...keys, idempotencyKey: `${first} ${lane}` } });
+      for (const lane of [first, second])
+        expect(await callFrom(lane)).toEqual({ id: holder.id, created: false });
+      await scheduler.cancel(holder.id);
+      expect(await callFrom('new')).toMatchObject({ created: true });
+    });
+
     it("the other node uses the job's last retry, and the failure handler runs once", async () => {
       const job = await scheduler.enqueue(mixed.jobs.Failing, {}, { lane: first });
       await until(async () => (await scheduler.get(job.id))?.failures === 1);

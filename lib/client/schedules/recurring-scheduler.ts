@@ -206,7 +206,7 @@ export class RecurringScheduler {
     return {
       outcome: 'enqueued',
       scheduledFor: at,
-      job: handleTo(this.#parts.results, jobId, { name, lane }, true),
+      job: handleTo(this.#parts.results, { id: jobId, created: true }, { name, lane }),
     };
   }
 

@@ -205,6 +205,11 @@ export type Inserted =
       readonly status?: JobStatus;
       /** The job name under which the idempotency key was taken, if that name is known and differs. */
       readonly otherName?: string;
+      /**
+       * The name of the existing job, if that job holds the business key and has another name. The store must then not
+       * store the idempotency key, and reports no `status`.
+       */
+      readonly holderName?: string;
     }
   /**
    * A live job holds the business key. If `running` is true, even `onConflict: 'replace'` cannot replace that job.

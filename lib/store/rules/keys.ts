@@ -23,6 +23,7 @@ export interface KeyOwner {
 type LiveJob = KeyOwner & { readonly state: JobState; readonly createdAt?: Date };
 /** The idempotency keys and receipts that an insert takes. */
 export type TakenKeys = Map<string, KeyOwner & { readonly expiresInMs: number }>;
+export type FoundStatus = { readonly name: string; readonly status: JobStatus };
 
 export interface KnownTenants {
   /** Includes every tenant in whose scope a key of the new jobs without a tenant is held. */
@@ -81,7 +82,8 @@ export function checkKeys(
     if (isCreated && job.businessKey !== undefined) holders.set(job.businessKey, caller);
     // A key that leads to a tenant's job belongs to that tenant, even if the call has no tenant.
     const tenant = caller.tenant ?? (isCreated ? undefined : holder?.tenant);
-    if (key && 'id' in inserted)
+    // A key that led to a job of another name would keep the caller's job from ever being created.
+    if (key && 'id' in inserted && !('holderName' in inserted))
       taken.set(key.key, { id: inserted.id, name: job.name, tenant, expiresInMs: key.expiresInMs });
     return inserted;
   });
@@ -173,9 +175,19 @@ export function idsForStatus(jobs: readonly NewJob[], results: readonly Inserted
   );
 }
 
-export function withStatus(result: Inserted, statuses: ReadonlyMap<string, JobStatus | undefined>): Inserted {
-  const status = result.outcome === 'existing' && statuses.get(result.id);
-  return status ? { ...result, status } : result;
+/**
+ * Adds the status of the existing job, unless the caller could mistake the status of another name's job for that of its own.
+ * Older releases could bind an idempotency key to such a job.
+ */
+export function withStatus(
+  job: NewJob | undefined,
+  result: Inserted,
+  found: ReadonlyMap<string, FoundStatus | undefined>,
+): Inserted {
+  const existing = result.outcome === 'existing' && found.get(result.id);
+  if (!existing) return result;
+  const { name, status } = existing;
+  return name === job?.name || result.otherName ? { ...result, status } : { ...result, holderName: name };
 }
 
 /** The result has a `mergedDueInMs` of 0 if the job must be merged. The store replaces that value when it merges. */
@@ -200,10 +212,10 @@ function checkDebounceKey(job: NewJob, targets: Map<string, string>, known: Know
 }
 
 /** @param found - The holder of the job's business key. An earlier job of the same insert has no `state`. */
-function checkBusinessKey({ id, onConflict }: NewJob, found: KeyOwner | LiveJob | undefined): Inserted {
+function checkBusinessKey({ id, name, onConflict }: NewJob, found: KeyOwner | LiveJob | undefined): Inserted {
   if (!found) return { outcome: 'created', id };
   const stored = 'state' in found ? found : undefined;
-  const holder = found.id;
+  const { id: holder, name: holderName = name } = found;
   // Like a running job, a job whose completed steps have compensations cannot be replaced.
   const running = stored?.state.status === 'running' || stored?.state.undo !== undefined;
   if (stored && onConflict === 'replace' && !running) {
@@ -214,7 +226,8 @@ function checkBusinessKey({ id, onConflict }: NewJob, found: KeyOwner | LiveJob 
       ...(stored.state.limits && { replacedLimited: true }),
     };
   }
-  return onConflict === 'return' ? { outcome: 'existing', id: holder } : { outcome: 'held', holder, running };
+  if (onConflict !== 'return') return { outcome: 'held', holder, running };
+  return { outcome: 'existing', id: holder, ...(holderName !== name && { holderName }) };
 }
 
 /**

@@ -64,8 +64,9 @@ export function insertJobs(
   if (repeated)
     throw new StoreError('bad_row', `A job with the id ${repeated.id} already exists.`, undefined);
   const withStatuses = (): Inserted[] => {
-    const statuses = new Map(idsForStatus(given, results).map((id) => [id, jobs.get(id)?.statusAt(now)]));
-    return results.map((result) => withStatus(result, statuses));
+    const found = idsForStatus(given, results).flatMap((id) => jobs.get(id) ?? []);
+    const statuses = new Map(found.map((one) => [one.id, { name: one.job.name, status: one.statusAt(now) }]));
+    return results.map((result, index) => withStatus(given[index], result, statuses));
   };
   if (isDryRun) return withStatuses();
 

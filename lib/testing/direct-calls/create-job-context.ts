@@ -375,6 +375,7 @@ class DirectContext extends JobContext implements TestJobContext {
     return {
       id,
       created: true,
+      name,
       saved: Promise.resolve(),
       status: 'pending',
       result: () => Promise.reject(new NotSuppliedError(`result() of "${name}"`, 'a worker', fix)),

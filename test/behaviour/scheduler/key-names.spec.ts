@@ -77,6 +77,7 @@ describe.each([new ListKit(), new StoreKit()])('a key of another job name, with 
     const { id } = await scheduler.enqueue(Send, 'a', KEY);
     for (const definition of [Send, Ship, Ship, Index])
       expect(await scheduler.enqueue(definition, 'a', KEY)).toEqual({ id, created: false });
+    expect((await scheduler.enqueue(Ship, 'a', KEY)).name).toBe(Send.name);
     expect(logs.map(({ line }) => line).filter((line) => line.includes(HELD.code))).toEqual([
       expect.stringMatching(/"order.ship:42".*strictIdempotencyKeys/),
       expect.stringContaining('"index:42"'),

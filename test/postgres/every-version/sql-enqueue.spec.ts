@@ -804,6 +804,9 @@ describe('the SQL function enqueue', () => {
       const id = await enqueue({ businessKey: 'a' });
       for (let n = 0; n < 2; n += 1)
         expect(await enqueue({ businessKey: 'a', onConflict: 'return', idempotencyKey: 'a' })).toBe(id);
+      const ship = (options: object) => selectValue(client, `ratchet.enqueue('ship', null, $1)`, [options]);
+      expect(await ship({ businessKey: 'a', onConflict: 'return', idempotencyKey: 'ship' })).toBe(id);
+      expect(await ship({ idempotencyKey: 'ship' })).not.toBe(id);
       await enqueue({ expiresIn: '1h' });
       await expect(enqueue({ businessKey: 'a', onConflict: 'replace' })).rejects.toMatchObject({
         code: '42501',

@@ -14,7 +14,7 @@ export const KEY_RULES: Rules = {
     for (const [first, second] of pairsOf(facts.requests('enqueue'))) {
       const key = first.action.idempotencyKey;
       if (key === undefined || key !== second.action.idempotencyKey) continue;
-      // A call that returns the holder of its business key stores no idempotency key.
+      // Only a call that has created its job has certainly stored its idempotency key.
       if (
         first.outcome === 'yes' &&
         second.jobId &&
@@ -29,23 +29,28 @@ export const KEY_RULES: Rules = {
     const { saferDefaults } = facts.workload.settings;
     const hasWarned = facts.history.logs.some(({ line }) => line.includes('strictIdempotencyKeys'));
     const keyed = facts.requests('enqueue').filter(({ action }) => action.idempotencyKey);
-    for (const { action, jobId, errorCode } of keyed) {
+    for (const request of keyed) {
+      const { action, jobId, errorCode } = request;
       const { idempotencyKey: key, definition } = action;
-      // A call that returns the holder of its business key may tie its idempotency key to that job, whatever its name.
-      const mayBeHolder = keyed.some(
-        (other) =>
-          other.action.idempotencyKey === key &&
-          other.action.definition === definition &&
-          other.action.businessKey,
+      const otherNames = keyed.flatMap(({ action: other }) =>
+        other.idempotencyKey === key && other.definition !== definition ? other.definition : [],
       );
       const job = facts.job(jobId);
-      if (job && job.name !== definition && !mayBeHolder && (saferDefaults === 'all' || !hasWarned))
-        yield problem(`Job ${action.job.label} got a job of another name for the key ${key}.`, job);
-      const isShared = keyed.some(
-        (other) => other.action.idempotencyKey === key && other.action.definition !== definition,
-      );
-      if (errorCode === 'IDEMPOTENCY_KEY_HELD' && !(saferDefaults && isShared))
+      if (job && job.name !== definition && !mayHaveGotHolder(facts, request, job)) {
+        // An idempotency key leads only to a job of the name under which the key was taken.
+        if (!otherNames.includes(job.name) || saferDefaults === 'all' || !hasWarned)
+          yield problem(`Job ${action.job.label} got a job of another name for the key ${key}.`, job);
+      }
+      if (errorCode === 'IDEMPOTENCY_KEY_HELD' && !(saferDefaults && otherNames.length > 0))
         yield problem(`Job ${action.job.label} was rejected for the key ${key}.`);
+    }
+  },
+
+  *'a handle has the name of its job'(facts) {
+    for (const { action, jobId, jobName } of facts.requests('enqueue')) {
+      const job = facts.job(jobId);
+      if (job && jobName !== job.name)
+        yield problem(`The handle of ${action.job.label} has the name ${jobName}.`, job);
     }
   },
 
@@ -174,6 +179,15 @@ export const KEY_RULES: Rules = {
       }
   },
 };
+
+/** True if the call has asked for the holder of its business key, and the job may have held that key during the call. */
+function mayHaveGotHolder(facts: Facts, { action: { businessKey }, fromMs }: Enqueue, job: Job): boolean {
+  return (
+    businessKey?.onConflict === 'return' &&
+    businessKey.key === facts.enqueueOf(job)?.action.businessKey?.key &&
+    facts.endOf(job).toMs >= fromMs - (facts.isVirtual ? 0 : 2_000)
+  );
+}
 
 /** True if `later` certainly follows `job` under the same key, and was live or had succeeded during the whole redrive. */
 function supersedes(facts: Facts, later: Job, job: Job, { fromMs, toMs }: Request): boolean {

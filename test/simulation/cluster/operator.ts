@@ -145,7 +145,7 @@ export class Operator {
       const scheduler = app.get(JobScheduler);
       const { name, lane, limits } = definition;
       const isQueued = (limits?.[0]?.concurrency?.order ?? 'none') !== 'none';
-      const { id, created } = await asTenant(job.tenant!, () =>
+      const handle = await asTenant(job.tenant!, () =>
         action.isNamed && isQueued
           ? scheduler.enqueueNamed(name, payloadOf(job), {
               ...(!this.workload.settings.hasOverrides && { lane }),
@@ -156,8 +156,9 @@ export class Operator {
             })
           : scheduler.enqueue(definition, payloadOf(job), { ...options, ...more }),
       );
-      request.jobId = id;
-      return created;
+      request.jobId = handle.id;
+      request.jobName = handle.name;
+      return handle.created;
     };
     this.history.plans.set(job.label, job);
     const { transaction: plan } = action;

@@ -131,7 +131,7 @@ export async function insertWithin(
   if (!(await reserveBatchPositions(database, jobs, session))) return fenced(jobs);
   const written = await writeJobs(database, session, jobs, results, { ...keys, taken });
   const statuses = await readStatuses(database, session, idsForStatus(jobs, written));
-  return written.map((result) => withStatus(result, statuses));
+  return written.map((result, index) => withStatus(jobs[index], result, statuses));
 }
 
 function fenced(jobs: readonly NewJob[]): Inserted[] {

@@ -3,11 +3,11 @@
  * the last job of each `debounce` key. The inserts call this file inside their transaction, before they write.
  */
 import type { AbstractCursor, ClientSession, Collection } from 'mongodb';
-import type { JobStatus } from '../../../jobs/job-status.js';
 import { mergeGroupOf, type NewJob, repeatKeyOf } from '../../../store/jobs/new-job.js';
 import { isLive, statusAt } from '../../../store/rules/job-state.js';
 import {
   findOwner,
+  type FoundStatus,
   type KnownKeys,
   type KnownTenants,
   twinDebounceKeys,
@@ -76,10 +76,10 @@ export async function readStatuses(
   database: Database,
   session: ClientSession,
   ids: readonly string[],
-): Promise<Map<string, JobStatus>> {
+): Promise<Map<string, FoundStatus>> {
   const options = { session, projection: HEAD };
   const found = await readInParts(ids, ($in) => database.jobs.find({ _id: { $in } }, options));
-  return new Map(found.map((job) => [job._id, statusAt(job, database.now)]));
+  return new Map(found.map((job) => [job._id, { name: job.name, status: statusAt(job, database.now) }]));
 }
 
 /** @param isOld - True if the transaction began before the enqueue, so that its snapshot may be out of date. */

@@ -10,7 +10,7 @@ import type { JobStatus } from '../../../jobs/job-status.js';
 import { jsonText } from '../../../jobs/json-writer.js';
 import { KeyLockedError, StoreError } from '../../../store/faults/store-fault.js';
 import type { Inserted, NewJob } from '../../../store/jobs/new-job.js';
-import { repeatOf, withStatus } from '../../../store/rules/keys.js';
+import { type FoundStatus, repeatOf, withStatus } from '../../../store/rules/keys.js';
 import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
 import { realTime } from '../../../support/timing/clock.js';
 import { isInside } from '../callers-transaction.js';
@@ -112,10 +112,10 @@ export async function insertKeyed(
   const { result } = await send(session, INSERT_MANY, jobs, parameters, transaction);
   const { replies, statuses } = JSON.parse(result as string) as {
     replies: string[];
-    statuses?: object | null;
+    statuses?: Record<string, FoundStatus> | null;
   };
-  const statusById = new Map(Object.entries(statuses ?? {}) as [string, JobStatus][]);
-  return jobs.map((job, index) => withStatus(decode(job, replies[index] ?? ''), statusById));
+  const statusById = new Map(Object.entries(statuses ?? {}));
+  return jobs.map((job, index) => withStatus(job, decode(job, replies[index] ?? ''), statusById));
 }
 
 function parametersFor(session: PostgresSession, json: string, transaction?: StoreTransaction): unknown[] {
@@ -209,6 +209,7 @@ function encode(session: PostgresSession, job: NewJob, flags = ',"explains":true
 /** The comment of `insert_job` lists the replies. */
 function decode(job: NewJob, reply: string): Inserted {
   const [outcome, first = '', second = '', ...rest] = reply.split(' ');
+  const statusOf = (word?: string) => (word ? { status: word as JobStatus } : {});
   switch (outcome) {
     // A debounced job is only accepted, and not written, if another job of its call is rejected.
     case 'created':
@@ -220,15 +221,10 @@ function decode(job: NewJob, reply: string): Inserted {
         ...(rest[0] === 'limited' && { replacedLimited: true }),
       };
     case 'repeated':
-      return withStatus(
-        repeatOf(job, { id: first, name: rest.join(' ') }),
-        new Map([[first, second as JobStatus]]),
-      );
+      return { ...repeatOf(job, { id: first, name: rest.join(' ') }), ...statusOf(second) };
     case 'existing':
-      return withStatus(
-        { outcome, id: first, ...(second && { mergedDueInMs: Number(second) }) },
-        new Map([[first, rest[0] as JobStatus]]),
-      );
+      if (rest.length > 1) return { outcome, id: first, holderName: rest.slice(1).join(' ') };
+      return { outcome, id: first, ...(second && { mergedDueInMs: Number(second) }), ...statusOf(rest[0]) };
     case 'held':
       return { outcome, holder: first, running: second === 'true' };
     case 'locked':

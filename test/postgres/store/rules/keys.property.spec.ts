@@ -198,6 +198,7 @@ itAgreesWithPostgres(
       'replaced',
       'mergedDueInMs',
       'otherName',
+      'holderName',
       'left_out',
       'disabled',
       '"running":true',

@@ -1,6 +1,7 @@
 -- Inserts one job, and decides about its keys as store/rules/keys.ts does. Returns one of these strings:
 --   created <id of the transaction or savepoint, as in xmin> [<id of the replaced job> [limited, if that job had limits]]
 --   existing <id of the job that has the key> [<milliseconds until it is due, after a merge> [<its status>]]
+--   existing <id of the job that has the key> <nothing> <nothing> <that job's name, which is not the new job's>
 --   repeated <id of the job that has the idempotency key> <its status, or nothing> <the key's job name>
 --   held <id of the job that has the business key> <whether that job is running>
 --   locked, as from merge_job
@@ -43,6 +44,7 @@ declare
   holder_name text;
   holder_tenant text;
   is_running boolean;
+  owner jsonb;
   writer xid;
   reply text;
 begin
@@ -94,8 +96,10 @@ begin
                       when holder_name <> new_job.name and given ? 'is_strict' then format('rejected name %s %s', holder_id, holder_name) end;
         exit decision when reply is not null;
         if not given ?| '{explains,key_check}' then return 'existing ' || holder_id::text; end if;
-        return format('repeated %s %s %s', holder_id,
-          case when given ? 'key_check' and not given ? 'is_part' then job_statuses(array[holder_id], inserted_at) ->> holder_id::text end, holder_name);
+        if given ? 'key_check' and not given ? 'is_part' then owner := job_statuses(array[holder_id], inserted_at) -> holder_id::text; end if;
+        -- An older release may have bound the key to a job of another name.
+        if holder_name = new_job.name and owner ->> 'name' <> new_job.name then return format('existing %s   %s', holder_id, owner ->> 'name'); end if;
+        return format('repeated %s %s %s', holder_id, owner ->> 'status', holder_name);
       end if;
     end if;
 
@@ -129,9 +133,9 @@ begin
         if attempt > 100 then reply := 'rejected contended'; exit decision; end if;
         if looks_first or is_replacing or attempt > 1 then
           -- A stricter transaction may see an ended holder beside its own, newer job. uuid_send keeps the sort off the primary key.
-          select j.id, j.status = 1 or j.undo is not null,
-                 case when own_tenant is not null or has_key then coalesce((job_owner(j.id)).tenant, context_tenant(j.id, given ->> 'tenant_field')) end
-            into holder_id, is_running, holder_tenant from job j where j.business_key = new_job.business_key order by uuid_send(j.id) desc;
+          select j.id, j.status = 1 or j.undo is not null, o.name,
+                 case when own_tenant is not null or has_key then coalesce(o.tenant, context_tenant(j.id, given ->> 'tenant_field')) end
+            into holder_id, is_running, holder_name, holder_tenant from job j, job_owner(j.id) o where j.business_key = new_job.business_key order by uuid_send(j.id) desc;
           if own_tenant is not null then
             select j.id, j.status = 1 or j.undo is not null as is_running, o.tenant into twin from job j, job_owner(j.id) o
              where j.business_key = twin_key(new_job.business_key, own_tenant) and o.name = new_job.name
@@ -181,10 +185,16 @@ begin
   end;
 
   if starts_with(reply, 'existing') then
+    if holder_name <> new_job.name then
+      -- A key that led to a job of another name would keep the caller's job from ever being created. The key expires
+      -- instead of being deleted, because a role that only enqueues may not delete.
+      if has_key then update idempotency_key k set expires_at = 'epoch' where k.key = own_key; end if;
+      return format('existing %s   %s', holder_id, holder_name);
+    end if;
     -- A repeated call with the same idempotency key must return the existing job too.
     if has_key then update idempotency_key k set job_id = holder_id, tenant = coalesce(k.tenant, holder_tenant) where k.key = own_key; end if;
     if given ? 'is_part' or not given @> '{"key_check":"all"}' then return reply; end if;
-    return format('existing %s %s %s', holder_id, split_part(reply, ' ', 3), job_statuses(array[holder_id], inserted_at) ->> holder_id::text);
+    return format('existing %s %s %s', holder_id, split_part(reply, ' ', 3), job_statuses(array[holder_id], inserted_at) -> holder_id::text ->> 'status');
   end if;
   if has_key and not given ? 'is_sql' then delete from idempotency_key k where k.key = own_key; end if;
   return case when given ? 'explains' or starts_with(reply, 'held') then reply end;

@@ -10,7 +10,8 @@ declare
   items constant jsonb[] := array(select i::jsonb from json_array_elements(given) i);
   inserted_at timestamptz := clock_timestamp() + offset_ms * interval '1 millisecond';
   uses record;
-  has_own_twins boolean := false;
+  -- True if a job's result can depend on any earlier job of the call, so that insert_job must get the jobs in their order.
+  keeps_order boolean := false;
   is_usual boolean;
   -- These objects have job ids as their keys, because a search in an array would make the cost quadratic. They hold all jobs
   -- of the call, those that got their idempotency key, those of the bulk insert, and the replies that are known early.
@@ -31,7 +32,8 @@ declare
 begin
   select bool_or(i ? 'key' and i #> '{metadata,ratchet:extras}' ? 'tenant') as tenant_keys, bool_or(i ?| '{key,receipt}') as keys,
          bool_or(i ? 'business_key' and i #> '{metadata,ratchet:extras}' ? 'tenant') as twins, bool_or(i @> '{"on_conflict":"replace"}') as replaces,
-         bool_or(i ? 'line') as limits, bool_or(i ? 'large' and not i ? 'is_apart') as large, bool_or(i ? 'debounce') as debounce, bool_or(i ? 'key_check') as statuses
+         bool_or(i ? 'line') as limits, bool_or(i ? 'large' and not i ? 'is_apart') as large, bool_or(i ? 'debounce') as debounce, bool_or(i ? 'key_check') as statuses,
+         bool_or(i ? 'key' and i @> '{"on_conflict":"return"}') as returns, bool_or(i -> 'name' <> items[1] -> 'name') as names
     into uses from unnest(items) i;
 
   -- The bulk insert sees only the conflicts that an index reports. If there may be any other, insert_job gets all jobs.
@@ -44,7 +46,7 @@ begin
     select from unnest(items) i where i ?| '{key,business_key}' and i #>> '{metadata,ratchet:extras,tenant}' is null
        and is_held_in_scope(i ->> 'name', i ->> 'key', i ->> 'business_key', inserted_at));
 
-  if uses.tenant_keys or uses.replaces then own_ids := (select jsonb_object_agg(i ->> 'id', true) from unnest(items) i); end if;
+  if uses.tenant_keys or uses.replaces or uses.debounce then own_ids := (select jsonb_object_agg(i ->> 'id', true) from unnest(items) i); end if;
   if uses.tenant_keys then
     -- A bare key comes before its twin, as in take_key. A stored owner is reported at once, because a later job of this
     -- call may take a key that only its twin has answered.
@@ -70,11 +72,20 @@ begin
 
   -- No index rejects a twin without a tenant.
   if uses.twins then
-    has_own_twins := exists (select twin_key(i ->> 'business_key', i #>> '{metadata,ratchet:extras,tenant}') from unnest(items) i
-                             intersect select i ->> 'business_key' from unnest(items) i where i ? 'business_key');
-    is_usual := is_usual and not has_own_twins and not exists (
+    keeps_order := exists (select twin_key(i ->> 'business_key', i #>> '{metadata,ratchet:extras,tenant}') from unnest(items) i
+                           intersect select i ->> 'business_key' from unnest(items) i where i ? 'business_key');
+    is_usual := is_usual and not exists (
       select from job j where j.business_key = any (array(select twin_key(i ->> 'business_key', i #>> '{metadata,ratchet:extras,tenant}') from unnest(items) i)));
   end if;
+  -- A job that gets a holder of another name leaves its idempotency key to the next job with that key.
+  if uses.returns and not keeps_order then
+    keeps_order := exists (
+      select from (select i, count(*) over (partition by i ->> 'key') as job_count
+                     from (select i - 'payload' from unnest(items) i offset 0) u (i) where i ? 'key') s
+       where s.job_count > 1 and s.i @> '{"on_conflict":"return"}'
+         and (uses.names or (select j.name from job j where j.business_key = s.i ->> 'business_key' limit 1) <> s.i ->> 'name'));
+  end if;
+  is_usual := is_usual and not keeps_order;
 
   -- A job that is replaced is not canceled until the call is certain. Its key only gets the new job's id as a prefix, so
   -- that a rejection can restore the key. The keys that are freed here let the new jobs join the bulk insert.
@@ -116,7 +127,7 @@ begin
   for part in
     select n, i || jsonb_strip_nulls(jsonb_build_object('now', inserted_at, 'is_part', true, 'has_key', with_key -> (i ->> 'id'))) as item
       from unnest(items, replies) with ordinality u (i, r, n) where r is null
-     order by i ?| '{key,receipt}' and not with_key ? (i ->> 'id'), case when not has_own_twins then i ->> 'business_key' end, n
+     order by case when keeps_order then n end, i ?| '{key,receipt}' and not with_key ? (i ->> 'id'), i ->> 'business_key', n
   loop
     for attempt in 1 .. 100 loop
       reply := insert_job(part.item, offset_ms, sent_at_ms, false);
@@ -187,7 +198,7 @@ begin
       end loop;
     end loop;
     -- A job that repeats the idempotency key of a merged job gets the id that the key leads to now.
-    replies := array(select case when r like 'repeated%' and with_key ? split_part(r, ' ', 2) then
+    replies := array(select case when r like 'repeated%' and own_ids ? split_part(r, ' ', 2) then
       overlay(r placing (select k.job_id::text from idempotency_key k where k.key = i ->> 'key') from 10) else r end from unnest(items, replies) u (i, r));
   end if;
 
