@@ -1,6 +1,6 @@
 /**
  * Recognizes outage errors, which say that a service is down or asks the caller to retry later, and computes how long
- * to wait. `worker/execution/outcome.ts` snoozes the job for such an error, so the error does not use a retry.
+ * to wait. `verdictOn` snoozes the job for such an error, so the error does not use a retry.
  */
 import { describeError, propertyOf } from '../errors/describe-error.js';
 import { durationMs } from '../support/input/values.js';

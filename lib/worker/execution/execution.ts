@@ -4,7 +4,6 @@
  * handler ends after a timeout or abort, its result is a "late outcome", which does not change the job.
  */
 import { type AbortKind, JobTimeoutError, RatchetAbort } from '../../errors/execution-errors.js';
-import { isKeyUnavailable } from '../../errors/encryption-error.js';
 import { StepsUnsupportedError } from '../../errors/step-errors.js';
 import { hasRealLimit } from '../../jobs/features.js';
 import type { RegisteredHandler } from '../../jobs/handler-registry.js';
@@ -12,6 +11,7 @@ import { extrasOf, tenantOf, withTenant } from '../../jobs/job-extras.js';
 import { decodePayload } from '../../jobs/payload-codec.js';
 import { type ResultWait, resultWaits } from '../../jobs/result-waits.js';
 import { HASHED_KEYS_MARK, MAX_STEPS_VERSION, payloadVersion } from '../../jobs/steps.js';
+import { MAX_PAUSE_MS } from '../../jobs/verdict.js';
 import type { ExecutionTrace } from '../../events/instrumentation.js';
 import type { ClaimedJob, Settlement } from '../../store/queue/exchange.js';
 import type { LateOutcome } from '../../store/queue/job-queue.js';
@@ -35,8 +35,8 @@ import { HungHandlerWatch } from './hung-handler-watch.js';
 import type { KeptLog } from './log-keeper.js';
 import { ExecutionLog, outcomeOf, SettlementMaker } from './outcome.js';
 import { RetryDeadline } from './retry-deadline.js';
-import { type Affected, Setbacks } from './setbacks.js';
 import { expiryOf, timeToExpiryMs } from './stored-extras.js';
+import { Streaks } from './streaks.js';
 import { watchTimeout } from './timeout-watch.js';
 import { TransactionalRun } from './transactional-run.js';
 import { missingHandler, whyNoSteps } from './unrunnable.js';
@@ -44,6 +44,8 @@ import { missingHandler, whyNoSteps } from './unrunnable.js';
 export type { ExecutorParts };
 export type ExecutionListener = ListenerOf<Execution>;
 
+/** If a job loses its claim twice within this time, the two losses count as consecutive, and its next run is delayed. */
+const LOST_CLAIMS_GAP_MS = 10 * MAX_PAUSE_MS;
 const LATE_CANCEL =
   'This call of ctx.cancel has no effect. Await the code that calls ctx.cancel, or use scheduler.cancel.';
 
@@ -68,7 +70,7 @@ export class Executor {
       ...parts,
       logger,
       hungHandlers: new HungHandlerWatch(parts.clock, logger),
-      setbacks: new Setbacks(parts.clock),
+      lostClaims: new Streaks(parts.clock, LOST_CLAIMS_GAP_MS),
       isDrainHalfOver: () => this.#drain?.isHalfOver === true,
     };
   }
@@ -177,7 +179,7 @@ export class Execution {
     readonly handler: RegisteredHandler,
     private readonly listener: ExecutionListener,
   ) {
-    const { clock, settings, retryPolicy } = parts;
+    const { clock, settings } = parts;
     const { definition } = handler;
     const log = new ExecutionLog(job, parts.logger);
     const progress = new ExecutionProgress(
@@ -212,14 +214,12 @@ export class Execution {
     if (settings.retriesScheduledJobs && (job.maxRetries ?? definition.maxRetries) === undefined)
       this.#retryDeadline = RetryDeadline.of(job, parts, log, () => this.#steps?.isUndoing === true);
     this.#outcome = new SettlementMaker(
+      parts,
       job,
       definition,
-      settings,
-      retryPolicy,
       log,
       this.hooks,
       this.#breakers,
-      parts.outages,
       this.#retryDeadline,
     );
     this.#log = log;
@@ -429,20 +429,12 @@ export class Execution {
   }
 
   #settlementOfLeft(end: Extract<ReplayEnd, { left: string }>): Settlement {
-    if (end.left === 'lost') return this.parts.setbacks.lostClaim(this.#affected());
+    if (end.left === 'lost') return this.#outcome.lostClaim();
     // A step can call `ctx.cancel` after the execution has begun to end for another reason.
     if (this.#cancelReason !== undefined) return this.#outcome.canceled(this.#cancelReason);
     return end.left === 'outage'
-      ? this.#outage("the job's steps could not continue", end.cause)
+      ? this.#outcome.troubled("the job's steps could not continue", end.cause)
       : this.#outcome.left(end);
-  }
-
-  #outage(what: string, cause: unknown): Settlement {
-    return this.parts.setbacks.outage(this.#affected(), what, cause);
-  }
-
-  #affected(): Affected {
-    return { job: this.job, outcome: this.#outcome, log: this.#log };
   }
 
   #inJob<T>(work: () => T): T {
@@ -508,7 +500,7 @@ export class Execution {
   }
 
   #transactionalRun(context: TransactionalExecutionContext): TransactionalRun {
-    return new TransactionalRun(this.parts, this.#affected(), this.handler, context, {
+    return new TransactionalRun(this.parts.transactions, this.#outcome, this.handler, context, {
       isOpen: () => this.#state === 'open',
       isCanceled: () => this.isCanceled,
       ranMs: () => this.parts.clock.monotonicMs() - this.beganMs,
@@ -588,8 +580,11 @@ export class Execution {
 
   #settlementOf(end: HandlerEnd): Settlement {
     if (this.#cancelReason !== undefined) return this.#outcome.canceled(this.#cancelReason);
-    // Handle the error in the job's async context, so that the app's RetryPolicy runs as part of the job.
-    if ('error' in end) return this.#inJob(() => this.#threw(end.error));
+    // Handle the error in the job's async context, so that the app's RetryPolicy runs as part of the job. The run of a
+    // schedule with `scope: 'node'` has no job that could be postponed.
+    if ('error' in end && this.handler.ofNode) return this.#inJob(() => this.#outcome.failed(end.error));
+    if ('error' in end)
+      return this.#inJob(() => this.#outcome.threw(end.error, this.parts.clock.now().getTime()));
     const { snoozeMs } = this.#context;
     return snoozeMs === undefined ? this.#outcome.succeeded(end.result) : this.#outcome.snoozed(snoozeMs);
   }
@@ -614,16 +609,6 @@ export class Execution {
     return this.#bufferedMs + this.parts.clock.monotonicMs() - this.beganMs;
   }
 
-  #threw(error: unknown): Settlement {
-    const { outages, clock, setbacks } = this.parts;
-    if (isKeyUnavailable(error) && !this.handler.ofNode) return setbacks.missingKey(this.#affected(), error);
-    if (!this.handler.ofNode && this.#outcome.excusesCall(error))
-      return this.#outage('the database failed a call of the handler', error);
-    return outages && !this.handler.ofNode
-      ? this.#outcome.threw(error, clock.now().getTime())
-      : this.#outcome.failed(error);
-  }
-
   #lateOutcomeOf(end: HandlerEnd): LateOutcome {
     return this.#outcome.late(end, this.#transactional !== undefined, this.#context.snoozeMs);
   }
@@ -637,7 +622,9 @@ export class Execution {
     if (journal?.awaitsServer(this.job.id)) return this.#timeOutAfterWrites(journal, timeout);
     if (this.isCanceled) this.#record(this.#settlementOf({ error: timeout }));
     else if (this.#steps?.awaitsTransactionOnly)
-      this.#record(this.#outage("a step's transaction could not be started before the timeout", timeout));
+      this.#record(
+        this.#outcome.troubled("a step's transaction could not be started before the timeout", timeout),
+      );
     else if (!this.#breakers || !this.#steps?.isUndoing) this.#record(this.#outcome.failed(timeout));
     else
       this.#timingOut = this.#outcome.undoTimedOut(timeout).then((settlement) => {
@@ -652,7 +639,9 @@ export class Execution {
     this.#timingOut = journal.finishWrites(this.job, isOver).then(() => {
       if (isOver()) return;
       const excuse = "the database could not record the job's steps before the timeout";
-      this.#record(this.isCanceled ? this.#settlementOf({ error: timeout }) : this.#outage(excuse, timeout));
+      this.#record(
+        this.isCanceled ? this.#settlementOf({ error: timeout }) : this.#outcome.troubled(excuse, timeout),
+      );
       if (this.#handlerState === 'running') this.#watchAfterAbort('timeout');
     });
     this.#abortHandler('timeout');

@@ -1,7 +1,6 @@
 /** Declares what `Executor` needs from the node or the test kit, and how an execution reports back to them. */
 import type { EngineEvents } from '../../events/engine-events.js';
 import type { ChildIntake, HandlerRegistry } from '../../jobs/handler-registry.js';
-import type { RetryPolicy } from '../../jobs/retry-policy.js';
 import type { ProgressReport, Settlement } from '../../store/queue/exchange.js';
 import type { LateOutcome } from '../../store/queue/job-queue.js';
 import type { ScheduleStore } from '../../store/schedules/schedule-store.js';
@@ -12,26 +11,18 @@ import type { Breakers } from '../limits/breakers.js';
 import type { HoldLimit } from './context.js';
 import type { TransactionSource } from './handler-transactions.js';
 import type { LogKeeper } from './log-keeper.js';
-import type { ExecutionSettings } from './outcome.js';
+import type { OutcomeParts } from './outcome.js';
 import type { InstanceRoute } from '../../jobs/instance-route.js';
 import type { HungHandlerWatch } from './hung-handler-watch.js';
-import type { Setbacks } from './setbacks.js';
 
-export interface ExecutorParts {
-  readonly settings: ExecutionSettings;
+export interface ExecutorParts extends Omit<OutcomeParts, 'lostClaims'> {
   readonly handlers: Pick<HandlerRegistry, 'find'>;
-  readonly retryPolicy: RetryPolicy;
   readonly clock: Clock;
   readonly children: ChildIntake;
   readonly nodeId: string;
   readonly route: InstanceRoute | undefined;
   readonly logs: Pick<LogKeeper, 'open' | 'deleteAfterSuccess'>;
   readonly events: EngineEvents;
-  /**
-   * True if the store can track how long a job has been waiting for an unavailable service. Only then may an error with
-   * `retryAfter` snooze the job.
-   */
-  readonly outages: boolean | undefined;
   /** Undefined if the store does not support steps. */
   readonly steps: NodeSteps | undefined;
   /** Absent if the store does not support schedules. */
@@ -65,6 +56,6 @@ export interface ListenerOf<Execution> {
 export type ExecutionParts = ExecutorParts & {
   readonly logger: EngineLogger;
   readonly hungHandlers: HungHandlerWatch;
-  readonly setbacks: Setbacks;
+  readonly lostClaims: OutcomeParts['lostClaims'];
   readonly isDrainHalfOver: () => boolean;
 };

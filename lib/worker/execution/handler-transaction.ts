@@ -1,6 +1,6 @@
 /**
- * Commits or rolls back the transaction of one transactional handler or step, and decides whether a failure counts
- * against the job. A failure is "excused" if the handler did not cause it. An excused failure uses no retry.
+ * Commits or rolls back the transaction of one transactional handler or step. After a failure, this class finds out
+ * whether the database and not the handler was the cause. `verdictOn` then decides whether that uses a retry.
  * `HandlerTransactions` creates these objects for `Execution` and `StepTransactions`.
  */
 import { describeError } from '../../errors/describe-error.js';
@@ -21,20 +21,16 @@ import type {
   SettlementWithin,
   TransactionFault,
 } from '../../store/transactions/transactions.js';
-import { realTime, sleep } from '../../support/timing/clock.js';
 import type { StoreRetries } from '../basics/store-retries.js';
 import type { StepTransaction } from '../steps/step.js';
-import { lockedDelayMs } from '../steps/step-transactions.js';
+import type { Streaks } from './streaks.js';
 import type { TransactionTrouble } from './transaction-trouble.js';
 
 /**
  * If the last write of a handler's transaction fails in one of these ways, such as a write conflict or a lock that
- * another session holds, the handler is not to blame. No retry is used, up to `MAX_EXCUSED_TRIES` times in a row.
+ * another session holds, the handler is not to blame.
  */
 const EXCUSED: readonly StoreFaultKind[] = ['rolled_back', 'unavailable'];
-
-/** The result of a commit. `excused` holds an error that rolled the transaction back but uses no retry. */
-export type Completed = 'recorded' | 'lost' | { readonly excused: unknown };
 
 export interface HandlerTransactionParts {
   readonly job: ClaimedJob;
@@ -45,7 +41,7 @@ export interface HandlerTransactionParts {
   readonly store: Pick<StoreConnection, 'transactions' | 'repairFor'>;
   readonly debug: DebugPoints;
   readonly retries: StoreRetries;
-  readonly excusedTries: ExcusedTries;
+  readonly conflicts: Streaks;
   readonly trouble: TransactionTrouble;
   /** Called once, when the transaction's connection is free again. */
   readonly onEnd: () => void;
@@ -58,11 +54,18 @@ export interface HandlerTransactionParts {
  */
 export class HandlerTransaction implements StepTransaction {
   #hasEnded = false;
+  /** The stage after the handler or step has returned. `outcome` means that the statement for the job's outcome has failed. */
+  #stage: 'commit' | 'outcome' | undefined;
 
   constructor(private readonly parts: HandlerTransactionParts) {}
 
   get own(): OwnTransaction {
     return this.parts.own;
+  }
+
+  /** Counts the conflicts of this node's transactional handlers. */
+  get conflicts(): Streaks {
+    return this.parts.conflicts;
   }
 
   /** The members of the transaction that the handler's `ctx` needs. */
@@ -98,22 +101,13 @@ export class HandlerTransaction implements StepTransaction {
    * @throws the error that prevented the commit, once the rollback is certain.
    * @throws NodeStopping if the node stops before the result of the commit is known.
    */
-  async complete(settlementOf: () => SettlementWithin): Promise<Completed> {
-    const { job, excusedTries } = this.parts;
-    let fault: { readonly error: unknown } | undefined;
+  async complete(settlementOf: () => SettlementWithin): Promise<'recorded' | 'lost'> {
+    this.#stage = 'commit';
     try {
-      const completed = await this.#commit(settlementOf, (error) => (fault = { error }));
-      excusedTries.forget(job.id);
+      const completed = await this.#commit(settlementOf);
       if (completed === 'recorded') this.parts.trouble.worked('commit');
       return completed;
     } catch (error) {
-      if (
-        (fault?.error === error || this.wasLocked(error)) &&
-        this.#faultIn(error) !== 'out_of_resources' &&
-        (await this.#excuses(error, EXCUSED))
-      )
-        return { excused: error };
-      excusedTries.forget(job.id);
       throw this.#toUserError(error);
     }
   }
@@ -129,6 +123,7 @@ export class HandlerTransaction implements StepTransaction {
     isThere: () => Promise<boolean>,
   ): Promise<boolean> {
     const { transaction, debug, job } = this.parts;
+    this.#stage = 'commit';
     try {
       await transaction.close();
       const end = await transaction.commit(async () => {
@@ -146,70 +141,54 @@ export class HandlerTransaction implements StepTransaction {
   }
 
   /**
-   * Returns true if the handler's error should not use a retry. For example, enqueuing a child job can cause a database
-   * error that the store is able to repair. A job gets only a few such free tries in a row. Called after the rollback.
-   */
-  async excuses(error: unknown): Promise<boolean> {
-    const { excusedTries, job } = this.parts;
-    // The transaction was writable at its start, so a read-only error has two possible causes. Either the handler ran
-    // SET TRANSACTION READ ONLY, which waiting cannot fix, or it wrote through another connection that still leads to
-    // an old primary. A few extra tries cover the second case.
-    if (this.#faultIn(error) === 'read_only') return excusedTries.take(job.id);
-    return this.#excuses(error, []);
-  }
-
-  /**
    * Checks whether a problem of the database server made the handler or the commit fail. Returns a description of the
    * problem, or undefined. Called after the rollback. The server is checked directly, because the error alone proves
    * nothing: handlers wrap errors, and a handler can also break its own connection.
    */
-  async serverFault(error: unknown): Promise<string | undefined> {
+  async outageIn(error: unknown): Promise<{ kind: 'databaseDown'; what: string } | undefined> {
     const { source, trouble, job } = this.parts;
     if (this.#faultIn(error) === 'out_of_resources') {
       trouble.failed('commit', error);
-      return "the database cannot accept the job's transaction at the moment";
+      return { kind: 'databaseDown', what: "the database cannot accept the job's transaction at the moment" };
     }
-    return (await source.hasLostServer?.({ error, outageMs: job.outageMs ?? 0, jobId: job.id }))
-      ? "the database became unavailable during the job's transaction"
-      : undefined;
+    if (await source.hasLostServer?.({ error, outageMs: job.outageMs ?? 0, jobId: job.id }))
+      return { kind: 'databaseDown', what: "the database became unavailable during the job's transaction" };
+    return undefined;
   }
 
   /**
-   * Returns true if Ratchet's own statements or the connection caused a step's error, so that the error does not count
-   * as an attempt of the step. Called after the rollback.
-   *
-   * @param hasReturned - true if the step's function has returned, so that the error comes from writing the record or
-   * from the commit.
+   * Returns the kind of conflict if a lock or Ratchet's own statements have caused the error. For example, enqueuing a
+   * child job can cause a database error that the store is able to repair. Called after the rollback, because the repair
+   * may need a lock that this transaction held.
    */
-  async excusesStep(error: unknown, hasReturned: boolean): Promise<boolean> {
+  async conflictIn(error: unknown, subject: 'job' | 'step'): Promise<'conflict' | 'locked' | undefined> {
     const { code } = describeError(error);
     const fault = this.#faultIn(error);
+    if (fault === 'locked') return fault;
+    if (subject === 'job' && (this.#stage === 'commit' || (this.#stage && fault === 'out_of_resources')))
+      return undefined;
     const repair = this.parts.store.repairFor?.(error);
     await repair?.run('minimal').catch(() => undefined);
-    if (repair || code === 'ENQUEUE_CONFLICT' || fault === 'read_only' || fault === 'locked') return true;
-    return (
-      hasReturned &&
-      (EXCUSED.includes(faultKindOf(error)) || fault === 'conflict' || code === 'TRANSACTION_CUT_OFF')
-    );
+    // The transaction was writable at its start, so a read-only error has two possible causes. Either the handler ran
+    // SET TRANSACTION READ ONLY, which waiting cannot fix, or it wrote through another connection that still leads to
+    // an old primary. A few extra tries cover the second case.
+    if (repair || fault === 'read_only' || (this.#stage && EXCUSED.includes(faultKindOf(error))))
+      return 'conflict';
+    const isOfStep =
+      code === 'ENQUEUE_CONFLICT' ||
+      (this.#stage && (fault === 'conflict' || code === 'TRANSACTION_CUT_OFF'));
+    return subject === 'step' && isOfStep ? 'conflict' : undefined;
   }
 
-  /** True if the database has failed the transaction instead of letting it wait for a lock. */
-  wasLocked(error: unknown): boolean {
-    return this.#faultIn(error) === 'locked';
-  }
-
-  /** Writes the outcome and commits. `onFault` is called if the statement that writes the outcome fails. */
-  async #commit(
-    settlementOf: () => SettlementWithin,
-    onFault: (error: unknown) => void,
-  ): Promise<'recorded' | 'lost'> {
+  /** Writes the outcome and commits. */
+  async #commit(settlementOf: () => SettlementWithin): Promise<'recorded' | 'lost'> {
     const { transaction, source, debug, job } = this.parts;
     let settlement: SettlementWithin;
     const settle = async (): Promise<boolean> => {
       try {
         if (!(await source.settle(transaction, settlement))) return false;
       } catch (error) {
-        onFault(error);
+        this.#stage = 'outcome';
         throw error;
       }
       await debug.reach('transaction.committing', job.id);
@@ -228,21 +207,6 @@ export class HandlerTransaction implements StepTransaction {
     if (end === 'refused') return 'lost';
     if (end === 'committed') source.noteCommitted?.(settlement);
     return end === 'committed' ? 'recorded' : this.#resolveInDoubt(settlement, end.inDoubt);
-  }
-
-  async #excuses(error: unknown, kinds: readonly StoreFaultKind[]): Promise<boolean> {
-    const { store, excusedTries, job } = this.parts;
-    if (this.wasLocked(error)) {
-      const delayMs = lockedDelayMs(excusedTries.count(job.id, 'locked'));
-      if (delayMs === undefined) excusedTries.forget(job.id);
-      else await sleep(realTime, delayMs);
-      return delayMs !== undefined;
-    }
-    const repair = store.repairFor?.(error);
-    if (!(repair || kinds.includes(faultKindOf(error))) || !excusedTries.take(job.id)) return false;
-    // The repair must run after the rollback, because it may need a lock that this transaction held.
-    await repair?.run('minimal').catch(() => undefined);
-    return true;
   }
 
   #faultIn(error: unknown): TransactionFault | undefined {
@@ -267,47 +231,5 @@ export class HandlerTransaction implements StepTransaction {
       return new TransactionEndedByHandlerError(owner, 'a manual COMMIT or ROLLBACK');
     if (faultReasonOf(error) === 'aborted') return new TransactionBrokenError(owner, { cause: error });
     return faultKindOf(error) === 'unknown' ? new TransactionCutOffError(owner, { cause: error }) : error;
-  }
-}
-
-/**
- * How many times in a row a job can run again without using a retry, after errors that its handler did not cause. The
- * next such error uses a retry.
- */
-export const MAX_EXCUSED_TRIES = 3;
-/**
- * The maximum number of jobs to track. A cap is needed because this node never learns that a job has ended on another
- * node.
- */
-const MAX_TRACKED_JOBS = 1_000;
-
-/**
- * Counts how many times in a row each job was released without using a retry. The count keeps a job from repeating for
- * ever when conflicts do not stop. It does not need to be exact, so each node counts separately.
- */
-export class ExcusedTries {
-  readonly #tries = new Map<string, Record<'locked' | 'other', number>>();
-
-  /** Counts one more failure that uses no retry. Returns false if the job has already had too many of them in a row. */
-  take(jobId: string): boolean {
-    if (this.count(jobId, 'other') <= MAX_EXCUSED_TRIES) return true;
-    this.forget(jobId);
-    return false;
-  }
-
-  /** Counts one more failure with this cause, and returns how many the job has had. */
-  count(jobId: string, cause: 'locked' | 'other'): number {
-    const tries = this.#tries.get(jobId) ?? { locked: 0, other: 0 };
-    tries[cause] += 1;
-    this.#tries.delete(jobId);
-    this.#tries.set(jobId, tries);
-    const [oldest] = this.#tries.keys();
-    if (this.#tries.size > MAX_TRACKED_JOBS && oldest !== undefined) this.#tries.delete(oldest);
-    return tries[cause];
-  }
-
-  /** Resets the job's count, after an outcome or a failure that uses a retry. */
-  forget(jobId: string): void {
-    this.#tries.delete(jobId);
   }
 }

@@ -26,7 +26,8 @@ import { OwnTransaction } from '../../jobs/own-transaction.js';
 import type { Clock } from '../../support/timing/clock.js';
 import { NodeStopping, StoreRetries } from '../basics/store-retries.js';
 import type { StepTransactionSource } from '../steps/step.js';
-import { HandlerTransaction, ExcusedTries } from './handler-transaction.js';
+import { HandlerTransaction } from './handler-transaction.js';
+import { Streaks } from './streaks.js';
 import { TransactionTrouble } from './transaction-trouble.js';
 
 /**
@@ -63,7 +64,7 @@ export class HandlerTransactions implements OnModuleInit, StepTransactionSource 
   readonly #retries: StoreRetries;
   readonly #trouble: TransactionTrouble;
   readonly #logger: EngineLogger;
-  readonly #excusedTries = new ExcusedTries();
+  readonly #conflicts: Streaks;
   readonly #open = new Map<HandlerTransaction, ClaimedJob>();
   #permits: Permits | undefined;
 
@@ -74,6 +75,7 @@ export class HandlerTransactions implements OnModuleInit, StepTransactionSource 
     const faults = new FaultLog(clock, this.#logger, events);
     this.#retries = new StoreRetries(clock, faults);
     this.#retries.moveToBackground();
+    this.#conflicts = new Streaks(clock);
     this.#trouble = new TransactionTrouble(clock, events);
     parts.handlers.watch({
       check: (handler) => {
@@ -162,7 +164,7 @@ export class HandlerTransactions implements OnModuleInit, StepTransactionSource 
         store,
         debug,
         retries: this.#retries,
-        excusedTries: this.#excusedTries,
+        conflicts: this.#conflicts,
         trouble: this.#trouble,
         onEnd: () => {
           this.#open.delete(started);

@@ -1,9 +1,10 @@
 /**
- * Turns the result or error of a handler into a settlement, which is the outcome that the store records. This includes
- * the decision whether and when to retry. `Execution` and the code for steps call this. The file also has the logger
- * for lines about one execution.
+ * Turns the result or error of a handler into a settlement, which is the outcome that the store records. `Execution` and
+ * the code for steps call this. For a failure, this file only gathers the facts and reports the result, because
+ * `verdictOn` alone decides about retries. The file also has the logger for lines about one execution.
  */
 import { describeError, errorText } from '../../errors/describe-error.js';
+import { isKeyUnavailable } from '../../errors/encryption-error.js';
 import { ClaimLostError } from '../../errors/execution-errors.js';
 import { tenantOf, withTenant } from '../../jobs/job-extras.js';
 import { failedStepPrefix } from '../../errors/step-errors.js';
@@ -14,9 +15,9 @@ import type { ResolvedBackoff } from '../../jobs/backoff.js';
 import { cancelText } from '../../jobs/cancel-reason.js';
 import type { JobDefinition } from '../../jobs/job-definition.js';
 import {
+  DATABASE_FAULT,
   hasRetryAfter,
-  MIN_BACKOFF_MS,
-  type Outage,
+  KEY_FAULT,
   outageDelayMs,
   outageOf,
   UNTIMED_OUTAGE,
@@ -29,6 +30,8 @@ import {
   isUnrecoverable,
   type RetryPolicy,
 } from '../../jobs/retry-policy.js';
+import { type Cause, type Facts, type Trouble, type Verdict, verdictOn } from '../../jobs/verdict.js';
+import { at } from '../../support/input/shapes.js';
 import { type LineLogger, neverThrowing } from '../../support/logging/line-logger.js';
 import { hasMethod } from '../../jobs/lazy-values.js';
 import type { Details, EngineLogger } from '../../support/logging/engine-logger.js';
@@ -41,8 +44,9 @@ import type { LateOutcome } from '../../store/queue/job-queue.js';
 import { realTime, wallClockMs } from '../../support/timing/clock.js';
 import type { BreakerWatch } from '../limits/breakers.js';
 import type { HandlerEnd, ReplayEnd } from '../steps/replay.js';
-import type { FailedStep, Step, StepDelay, StepsLog, StepsOutcome } from '../steps/step.js';
-import { isFaultOfDatabase } from './failed-calls.js';
+import type { FailedStep, StepsLog, StepsOutcome } from '../steps/step.js';
+import { troubleIn } from '../steps/trouble.js';
+import type { Streaks } from './streaks.js';
 
 export type ExecutionSettings = Pick<
   WorkerSettings,
@@ -70,13 +74,27 @@ const NEVER_RETRIED_CODES = new Set([
   'JOB_EXPIRED',
 ]);
 
-/** The retry settings with which a step overrides the settings of its job. */
-type RetrySettings = Pick<Step, 'maxRetries' | 'backoff'>;
+/** The texts of these errors blame the handler, so an outage is described by their causes. */
+const BLAMES_HANDLER: readonly unknown[] = ['TRANSACTION_BROKEN', 'TRANSACTION_CUT_OFF'];
+const UNCONFIRMED = 'the node could not confirm its claim on the job or its last write';
+
+/** The parts of the node that all of its executions share. */
+export interface OutcomeParts {
+  readonly settings: ExecutionSettings;
+  readonly retryPolicy: RetryPolicy;
+  /**
+   * True if the store can track how long a job has been waiting for an unavailable service. Only then may an error with
+   * `retryAfter` or a failed trial snooze the job, which could otherwise be repeated for ever.
+   */
+  readonly outages: boolean | undefined;
+  readonly lostClaims: Streaks;
+}
 
 interface Deadline {
+  readonly leftMs: number;
   read(): Promise<void>;
-  allows(delayMs: number): boolean;
-  wouldAllow(delayMs: number): boolean;
+  noteForecast(): void;
+  noteVerdict(isSkipped: boolean): void;
 }
 
 /** How often an execution asks whether its breaker has closed, while the breaker holds the retry of a step. */
@@ -85,12 +103,17 @@ const BREAKER_POLL_MS = 1_000;
 const PARALLEL_STEPS_MS = 5_000;
 
 const FALLBACK_POLICY = new DefaultRetryPolicy();
+const PLACEHOLDER = 'This placeholder asks the RetryPolicy for ctx.isLastAttempt. Nothing has failed.';
 
 /**
  * Builds the settlements of one execution. This class never throws, regardless of what the handler returned or threw.
  * A setting is taken from the job first, then from the job's definition, and then from the module.
  */
 export class SettlementMaker implements StepsOutcome {
+  /**
+   * True once this execution has saved a step. The job has then made progress, so its earlier failures no longer count
+   * against its retries.
+   */
   #hasAdvanced = false;
   /** True if the deadline of a scheduled job has refused the last retry that it was asked about. */
   #isCapped = false;
@@ -100,34 +123,23 @@ export class SettlementMaker implements StepsOutcome {
   #heldRetry: { readonly untilMs: number; askAtMs: number } | undefined;
   /** How often this execution has retried a step although a breaker was open. */
   #forcedRetries = 0;
-  /** The policy's answers for `ctx.isLastAttempt`, by `#attemptKey`. */
-  #forecasts: Map<string, { readonly delayMs: number | undefined; readonly isFree?: boolean }> | undefined;
+  /** The policy's answers for `ctx.isLastAttempt`, by the counts and the name of the step. */
+  #forecasts: Map<string, number | undefined> | undefined;
   /** The delay that was decided when the job failed. `Infinity` means that the job is not retried. */
   #decidedMs: number | undefined;
 
   constructor(
-    private readonly job: ClaimedJob,
+    private readonly parts: OutcomeParts,
+    readonly job: ClaimedJob,
     private readonly definition: JobDefinition,
-    private readonly settings: ExecutionSettings,
-    private readonly policy: RetryPolicy,
-    private readonly log: ExecutionLog,
+    readonly log: ExecutionLog,
     /** Is notified of each failure, if the app has hooks. */
     private readonly hooks?: { jobFailed(error: unknown, willRetry: boolean): void },
     /** Is notified of each failed attempt of the job or a step, if a limit of the job has a circuit breaker. */
     private readonly breakers?: BreakerWatch,
-    /** True if the store measures how long an outage lasts. A failed trial could otherwise be repeated for ever. */
-    private readonly measuresOutages = false,
     /** Set for a scheduled job with default retries. */
     private readonly deadline?: Deadline,
   ) {}
-
-  /**
-   * True once this execution has saved a step. The job has then made progress, so its earlier failures no longer count
-   * against its retries.
-   */
-  get hasAdvanced(): boolean {
-    return this.#hasAdvanced;
-  }
 
   get maxRetries(): number {
     return this.#maxRetries();
@@ -135,45 +147,18 @@ export class SettlementMaker implements StepsOutcome {
 
   /**
    * Returns the delay that a plain error would get now, or `Infinity` if it would not be retried. After a failure, this
-   * is the real delay. Unlike `failed` and `stepDelay`, this notifies no breaker and no hook.
+   * is the real delay. Unlike `failed` and `stepFailed`, this notifies no breaker and no hook.
    */
   forecastDelayMs(step?: FailedStep, areStepsFailing = false): number {
     if (this.#decidedMs !== undefined) return this.#decidedMs;
     if (areStepsFailing && !step) return Infinity;
-    this.#forecasts ??= new Map();
-    const forecasts = this.#forecasts;
-    const key = this.#attemptKey(step);
-    if (!forecasts.has(key)) {
-      // This entry ends the recursion if the policy itself reads `ctx.isLastAttempt`.
-      forecasts.set(key, { delayMs: this.#failuresBefore(step) < this.#maxRetries(step) ? 0 : undefined });
-      const error = new Error(
-        'This placeholder asks the RetryPolicy for ctx.isLastAttempt. Nothing has failed.',
-      );
-      const isTrial =
-        this.hasBreaker && this.job.isTrial === true && (step !== undefined || this.measuresOutages);
-      const { outageMs = 0 } = step ?? this.job;
-      const freeMs = isTrial
-        ? this.#delayInOutageMs(error, outageMs, step?.isCompensation === true, step)
-        : undefined;
-      const delayMs = freeMs ?? this.#nextDelayMs(error, this.#failuresBefore(step), step);
-      forecasts.set(key, { delayMs, isFree: freeMs !== undefined });
-    }
-    const { delayMs, isFree } = forecasts.get(key) ?? {};
-    if (delayMs === undefined) return Infinity;
-    return isFree || this.#deadlineOf(step)?.wouldAllow(delayMs) !== false ? delayMs : Infinity;
+    this.#deadlineOf(step)?.noteForecast();
+    const facts = this.#facts(step, this.hasBreaker && this.job.isTrial, this.#policy(undefined, step));
+    return verdictOn({ kind: 'error' }, facts).delayMs ?? Infinity;
   }
 
   markAdvanced(): void {
     this.#hasAdvanced = true;
-  }
-
-  /**
-   * One postponement outlasts any outage of the job's own database, because no job starts meanwhile. A second failure in
-   * a row counts, because the call may go to another database, and each execution repeats the work before the call.
-   */
-  excusesCall(error: unknown): boolean {
-    const isFirst = this.job.outageMs === undefined || this.#hasAdvanced;
-    return this.measuresOutages && isFirst && isFaultOfDatabase(error);
   }
 
   stepStarted(name: string): void {
@@ -187,7 +172,7 @@ export class SettlementMaker implements StepsOutcome {
   succeeded(value: unknown): Settlement {
     if (typeof value === 'object') warnOfUnawaitedItems(value, this.log);
     const drop = this.definition.history === 'drop';
-    const result = drop ? undefined : encodeResult(value, this.settings.limits.resultBytes);
+    const result = drop ? undefined : encodeResult(value, this.parts.settings.limits.resultBytes);
     if (result?.replaced !== undefined) this.log.warn('RESULT_NOT_STORED', { error: result.replaced });
     const { id, claimSeq } = this.job;
     const outcome = 'succeeded';
@@ -209,76 +194,76 @@ export class SettlementMaker implements StepsOutcome {
     return { ...this.#claim(), outcome: 'released', error: this.errorOf(cause) };
   }
 
-  /**
-   * Works like `failed`, except that an error that reports the outage of a service snoozes the job. After a day of
-   * continuous outage, such an error counts as a failure.
-   */
-  threw(error: unknown, nowMs: number): Settlement {
-    const outage = this.#outageOf(error, nowMs);
-    if (!outage) return this.failed(error);
-    const delayMs = outageDelayMs(outage, this.job.outageMs ?? 0, this.#backoff());
-    if (delayMs === undefined) return { ...this.failed(error), outage: true };
-    this.breakers?.failed(error);
-    return { ...this.snoozed(delayMs), error: this.errorOf(error), outage: true };
-  }
-
   get hasBreaker(): boolean {
     return this.breakers !== undefined;
   }
 
-  /** Returns the settlement for an error or a timeout. The failed trial of a breaker is snoozed, as for an outage. */
-  failed(error: unknown): Settlement {
-    return this.#failed(error, this.breakers?.failed(error) === true && this.job.isTrial === true, false);
+  /** Returns the settlement for an error that the handler has thrown. */
+  threw(error: unknown, nowMs: number): Settlement {
+    const trouble = troubleIn(error);
+    if (trouble) return this.troubled('the database failed a call of the handler', error, trouble);
+    return this.failed(error, this.parts.outages ? this.#causeOf(error, nowMs) : undefined);
+  }
+
+  /** Returns the settlement for an error or a timeout. */
+  failed(error: unknown, cause: Cause = plainCauseOf(error)): Settlement {
+    return this.#settle(error, cause, this.breakers?.failed(error) === true && this.job.isTrial === true);
   }
 
   /** Works like `failed` for the timeout of an undo, which is also excused if the breaker has opened while it ran. */
   async undoTimedOut(timeout: Error): Promise<Settlement> {
-    return this.#failed(
-      timeout,
-      this.breakers?.failed(timeout) === true && (await this.breakers.isOpen()),
-      true,
-    );
-  }
-
-  #failed(error: unknown, isBreakerOpen: boolean, isUndoing: boolean): Settlement {
-    const { job } = this;
-    const isOutage = isBreakerOpen && this.measuresOutages;
-    const freeMs = isOutage ? this.#delayInOutageMs(error, job.outageMs ?? 0, isUndoing) : undefined;
-    const delayMs = freeMs ?? this.#retryDelayMs(error);
-    this.#decidedMs = delayMs ?? Infinity;
-    this.hooks?.jobFailed(error, delayMs !== undefined);
-    const failure = { ...this.#claim(), error: this.errorOf(error) };
-    if (delayMs === undefined)
-      return { ...failure, error: this.#finalError(failure.error), outcome: 'failed' };
-    const outcome = freeMs === undefined ? 'retried' : 'snoozed';
-    return { ...failure, outcome, delayMs, ...(isOutage && { outage: true }) };
+    const isBreakerOpen = this.breakers?.failed(timeout) === true && (await this.breakers.isOpen());
+    return this.#settle(timeout, { kind: 'timeout' }, isBreakerOpen, true);
   }
 
   /**
-   * Decides how to retry a step that threw, by the same rules as for a job. `delayMs` is undefined if the step is not
-   * retried.
+   * Returns the settlement for an execution that could not continue because of the database or the app's database client.
+   * If the job is postponed, the reason is logged.
+   *
+   * @param what - A clause that says what failed, such as "the job's transaction could not be started".
    */
-  async stepDelay(error: unknown, step: FailedStep): Promise<StepDelay> {
+  troubled(what: string, error: unknown, trouble: Trouble = { kind: 'databaseDown' }): Settlement {
+    const shown = BLAMES_HANDLER.includes(describeError(error).code) ? (at(error, 'cause') ?? error) : error;
+    return this.#postpone(trouble, error, `${what}: ${describeError(shown).message}`);
+  }
+
+  /**
+   * Returns the settlement for an execution whose claim seems to be lost, or whose commit has an unknown result. The claim
+   * may in fact still be valid, for example if an outdated server answered after a database failover. So the job is
+   * released, which has no effect if the claim really is lost. If this happens twice or more in a row, the job's next
+   * run is delayed. An execution that has saved a step starts the count again.
+   */
+  lostClaim(): Settlement {
+    const { lostClaims } = this.parts;
+    if (this.#hasAdvanced) lostClaims.forget(this.job.id);
+    const trouble = lostClaims.add(this.job.id, 'unconfirmed');
+    if (this.excuse(trouble)?.delayMs === 0) {
+      this.log.warn('CLAIM_UNCONFIRMED', { reason: UNCONFIRMED });
+      return this.releasedFor(UNCONFIRMED);
+    }
+    const why =
+      `${UNCONFIRMED}, ${trouble.count} times in a row. ` +
+      "Check that all of the app's connections lead to the primary database.";
+    return this.#postpone(trouble, new Error(why), why);
+  }
+
+  /** Returns the verdict if the trouble uses no retry. This asks neither the retry policy nor a breaker. */
+  excuse(trouble: Trouble, step?: FailedStep): Verdict | undefined {
+    const verdict = verdictOn(trouble, this.#facts(step));
+    return verdict.usesRetry ? undefined : verdict;
+  }
+
+  /** Decides how to retry a step that threw, by the same rules as for a job. */
+  async stepFailed(error: unknown, step: FailedStep): Promise<Verdict & { isBreakerOpen: boolean }> {
     const { breakers } = this;
-    const { outageMs, isCompensation } = step;
-    const outage = this.#outageOf(error, wallClockMs());
+    const cause = this.#causeOf(error, wallClockMs());
     // A failed compensation leaves the job half undone, so it is also excused if the breaker has opened while it ran.
     const isBreakerOpen =
       breakers?.failed(error, step.name) === true &&
-      (isCompensation || this.#forcedRetries > 0 ? await breakers.isOpen() : this.job.isTrial === true);
-    const freeMs = outage
-      ? outageDelayMs(outage, outageMs, this.#backoff(step))
-      : isBreakerOpen
-        ? this.#delayInOutageMs(error, outageMs, isCompensation, step)
-        : undefined;
-    if (this.deadline && freeMs === undefined) await this.deadline.read();
-    return {
-      delayMs: freeMs ?? this.#retryDelayMs(error, step),
-      isCharged: freeMs === undefined,
-      isReported: freeMs === undefined || !outage,
-      isOutage: outage !== undefined || isBreakerOpen,
-      isBreakerOpen,
-    };
+      (step.isCompensation || this.#forcedRetries > 0 ? await breakers.isOpen() : this.job.isTrial === true);
+    if (this.deadline) await this.deadline.read();
+    const facts = this.#facts(step, isBreakerOpen, this.#policy({ error }, step));
+    return { ...this.#judge(error, cause, facts, step), isBreakerOpen };
   }
 
   /**
@@ -310,18 +295,13 @@ export class SettlementMaker implements StepsOutcome {
     return outageDelayMs(UNTIMED_OUTAGE, this.job.outageMs ?? 0, this.#backoff()) ?? 0;
   }
 
-  /** Returns a settlement with which Ratchet itself snoozes the job during an outage. */
-  snoozedFor(why: string, delayMs: number): Settlement {
-    return { ...this.snoozed(delayMs), error: cleanText(why, this.settings.limits.errorBytes), outage: true };
-  }
-
   releasedFor(why: string): Settlement {
     return { ...this.#claim(), outcome: 'released', error: `The job was released, because ${why}.` };
   }
 
   /**
    * Returns the settlement for a job with steps whose execution ends before the handler has finished, for example to
-   * sleep or to wait for a signal. `Setbacks` handles the cases `lost` and `outage`.
+   * sleep or to wait for a signal. `lostClaim` and `troubled` handle the cases `lost` and `outage`.
    */
   left(end: Exclude<Extract<ReplayEnd, { left: string }>, { left: 'lost' | 'outage' }>): Settlement {
     switch (end.left) {
@@ -336,22 +316,11 @@ export class SettlementMaker implements StepsOutcome {
           ...this.#claim(),
           outcome: 'failed',
           steps: 'canceled',
-          ...(end.reason !== undefined && {
-            error: cleanText(cancelText(end.reason), this.settings.limits.errorBytes),
-          }),
+          ...(end.reason !== undefined && { error: this.#clean(cancelText(end.reason)) }),
         };
       case 'failed':
-        this.#decidedMs = Infinity;
-        if ('cause' in end) {
-          this.hooks?.jobFailed(end.cause, false);
-          this.breakers?.failed(end.cause);
-        }
-        return {
-          ...this.#claim(),
-          outcome: 'failed',
-          error: this.#finalError(cleanText(end.text, this.settings.limits.errorBytes)),
-          steps: 'final',
-        };
+        if ('cause' in end) this.failed(end.cause, { kind: 'permanent' });
+        return { ...this.#claim(), outcome: 'failed', error: this.#finalError(end.text), steps: 'final' };
     }
   }
 
@@ -370,87 +339,113 @@ export class SettlementMaker implements StepsOutcome {
 
   /** Returns the string to store for an error, truncated to `limits.errorBytes`. */
   errorOf(error: unknown): string {
-    return cleanText(errorText(error), this.settings.limits.errorBytes);
+    return this.#clean(errorText(error));
   }
 
-  #outageOf(error: unknown, nowMs: number): Outage | undefined {
+  #postpone(trouble: Trouble, error: unknown, why: string): Settlement {
+    const isKeyFault = isKeyUnavailable(error);
+    const delayMs = this.excuse(isKeyFault ? { kind: 'missingKey' } : trouble)?.delayMs;
+    const settlement = delayMs === undefined ? this.failed(error, trouble) : this.snoozed(delayMs);
+    // `KeyRing` logs the cause of a missing key.
+    if (isKeyFault)
+      return {
+        ...settlement,
+        error: this.#clean(KEY_FAULT + describeError(error).message),
+        outage: true,
+        isKeyFault,
+      };
+    if (delayMs === undefined) return settlement;
+    this.log.warn('JOB_POSTPONED', { seconds: delayMs / 1_000, error: why });
+    return { ...settlement, error: this.#clean(DATABASE_FAULT + why), outage: true };
+  }
+
+  #settle(error: unknown, cause: Cause, isBreakerOpen: boolean, isUndoing = false): Settlement {
+    const facts = this.#facts(undefined, isBreakerOpen, this.#policy({ error }));
+    const subject = isUndoing ? 'compensation' : 'job';
+    const { delayMs, usesRetry, reason, isOutage } = this.#judge(error, cause, { ...facts, subject });
+    if (reason !== 'retryAfter') {
+      this.#decidedMs = delayMs ?? Infinity;
+      this.hooks?.jobFailed(error, delayMs !== undefined);
+    }
+    const failure = { ...this.#claim(), error: this.errorOf(error) };
+    if (delayMs === undefined)
+      return { ...failure, outcome: 'failed', error: this.#finalError(failure.error) };
+    const outcome = usesRetry ? 'retried' : 'snoozed';
+    return { ...failure, outcome, delayMs, ...(isOutage && { outage: true }) };
+  }
+
+  /** Returns the verdict on a real failure, and notes whether the deadline of a scheduled job has refused the retry. */
+  #judge(error: unknown, cause: Cause, facts: Facts, step?: FailedStep): Verdict {
+    const verdict = verdictOn(cause, facts);
+    // The error of a capped step keeps that mark. But the handler may have caught it, and failed for another reason.
+    if (!verdict.usesRetry || describeError(error).code === 'STEP_FAILED') return verdict;
+    this.#isCapped = verdict.reason === 'deadline';
+    this.#deadlineOf(step)?.noteVerdict(this.#isCapped);
+    return verdict;
+  }
+
+  #facts(step?: FailedStep, isBreakerOpen = false, policy: Facts['policy'] = () => undefined): Facts {
+    const { job } = this;
+    const { outages } = this.parts;
+    return {
+      subject: !step ? 'job' : step.isCompensation ? 'compensation' : 'step',
+      failures: step?.failures ?? (this.#hasAdvanced ? 0 : job.failures),
+      maxRetries: this.#maxRetries(step),
+      backoff: this.#backoff(step),
+      policy,
+      outageMs: (step ?? job).outageMs ?? 0,
+      // If the store does not track outages, the last execution may have met one.
+      postponedMs: !outages ? 0 : this.#hasAdvanced ? undefined : job.outageMs,
+      isBreakerOpen: isBreakerOpen && (step !== undefined || outages === true),
+      deadlineMs: this.#deadlineOf(step)?.leftMs ?? Infinity,
+    };
+  }
+
+  #causeOf(error: unknown, nowMs: number): Cause {
     const held = this.#unreadable;
     this.#unreadable = undefined;
-    if (isUnrecoverable(error)) return undefined;
-    const outage = outageOf(error, nowMs);
-    return outage ?? (held && hasRetryAfter(error, held.retryAfter) ? UNTIMED_OUTAGE : undefined);
+    const isHeld = held && hasRetryAfter(error, held.retryAfter);
+    const outage = !isUnrecoverable(error) && (outageOf(error, nowMs) ?? (isHeld && UNTIMED_OUTAGE));
+    return outage ? { kind: 'retryAfter', outage } : plainCauseOf(error);
   }
 
-  #backoff(step?: RetrySettings): ResolvedBackoff {
-    return step?.backoff ?? this.job.backoff ?? this.definition.backoff ?? this.settings.backoff;
+  #backoff(step?: FailedStep): ResolvedBackoff {
+    return step?.backoff ?? this.job.backoff ?? this.definition.backoff ?? this.parts.settings.backoff;
   }
 
-  /**
-   * Returns the delay after a failure under an open breaker, which uses no retry. The delay is that of a first retry, and
-   * does not grow, because the breaker spaces the trials. Returns undefined if the error would not get a first retry, or if
-   * the outage has lasted too long.
-   *
-   * @param isUndoing - True for an undo, which is repeated even if the job or its step allows no retry.
-   */
-  #delayInOutageMs(
-    error: unknown,
-    sinceMs: number,
-    isUndoing: boolean,
-    step?: RetrySettings,
-  ): number | undefined {
-    const backoff = this.#backoff(step);
-    const maxRetries = Math.max(this.#maxRetries(step), Number(isUndoing));
-    const delayMs = this.#nextDelayMs(error, 0, { maxRetries, backoff });
-    if (delayMs === undefined) return undefined;
-    return outageDelayMs({ retryAfterMs: Math.max(delayMs, MIN_BACKOFF_MS) }, sinceMs, backoff);
-  }
-
-  #maxRetries(step?: RetrySettings): number {
-    return step?.maxRetries ?? this.job.maxRetries ?? this.definition.maxRetries ?? this.settings.maxRetries;
-  }
-
-  #failuresBefore(step?: FailedStep): number {
-    return step?.failures ?? (this.#hasAdvanced ? 0 : this.job.failures);
-  }
-
-  #attemptKey(step?: FailedStep): string {
-    return `${this.#failuresBefore(step)} ${step?.name ?? ''}`;
+  #maxRetries(step?: FailedStep): number {
+    return (
+      step?.maxRetries ?? this.job.maxRetries ?? this.definition.maxRetries ?? this.parts.settings.maxRetries
+    );
   }
 
   #deadlineOf(step?: FailedStep): Deadline | undefined {
     return step?.isCompensation || step?.maxRetries !== undefined ? undefined : this.deadline;
   }
 
-  /** Works like `#nextDelayMs`, but also ends the default retries of a scheduled job at its deadline. */
-  #retryDelayMs(error: unknown, step?: FailedStep): number | undefined {
-    let delayMs = this.#nextDelayMs(error, this.#failuresBefore(step), step);
-    // The delay of the forecast is kept, because a new jitter could fall on the other side of a deadline.
-    if (delayMs !== undefined && this.policy.constructor === DefaultRetryPolicy)
-      delayMs = this.#forecasts?.get(this.#attemptKey(step))?.delayMs ?? delayMs;
-    // The handler may have caught a capped step, and failed for another reason.
-    if (describeError(error).code !== 'STEP_FAILED') this.#isCapped = false;
-    const deadline = this.#deadlineOf(step);
-    if (delayMs === undefined || !deadline) return delayMs;
-    this.#isCapped = !deadline.allows(delayMs);
-    return this.#isCapped ? undefined : delayMs;
-  }
-
-  #finalError(text: string): string {
-    if (!this.#isCapped) return text;
-    return `${cleanText(text, this.settings.limits.errorBytes - RETRIES_CAPPED.length - 1)}\n${RETRIES_CAPPED}`;
-  }
-
-  #nextDelayMs(error: unknown, failuresBefore: number, step?: RetrySettings): number | undefined {
-    if (NEVER_RETRIED_CODES.has(describeError(error).code ?? '')) return undefined;
-    const failure: FailedExecution = {
-      name: this.job.name,
-      error,
-      failures: failuresBefore + 1,
-      maxRetries: this.#maxRetries(step),
-      backoff: this.#backoff(step),
+  /** Without `thrown`, the returned function makes a forecast, and remembers its answers. */
+  #policy(thrown: { readonly error: unknown } | undefined, step?: FailedStep): Facts['policy'] {
+    return (failures, maxRetries) => {
+      const key = `${failures} ${maxRetries} ${step?.name ?? ''}`;
+      const counts = { name: this.job.name, failures, maxRetries, backoff: this.#backoff(step) };
+      if (thrown) {
+        const delayMs = this.#askPolicy({ ...counts, ...thrown });
+        // The delay of the forecast is kept, because a new jitter could fall on the other side of a deadline.
+        const keepsForecast =
+          delayMs !== undefined && this.parts.retryPolicy.constructor === DefaultRetryPolicy;
+        return keepsForecast ? (this.#forecasts?.get(key) ?? delayMs) : delayMs;
+      }
+      const forecasts = (this.#forecasts ??= new Map<string, number | undefined>());
+      if (forecasts.has(key)) return forecasts.get(key);
+      // This entry ends the recursion if the policy itself reads `ctx.isLastAttempt`.
+      forecasts.set(key, failures <= maxRetries ? 0 : undefined);
+      return forecasts.set(key, this.#askPolicy({ ...counts, error: new Error(PLACEHOLDER) })).get(key);
     };
+  }
+
+  #askPolicy(failure: FailedExecution): number | undefined {
     try {
-      const delayMs: unknown = this.policy.nextDelayMs(failure);
+      const delayMs: unknown = this.parts.retryPolicy.nextDelayMs(failure);
       if (delayMs === undefined) return undefined;
       if (typeof delayMs === 'number' && delayMs >= 0 && delayMs <= MAX_DURATION_MS)
         return Math.round(delayMs);
@@ -462,10 +457,24 @@ export class SettlementMaker implements StepsOutcome {
     return FALLBACK_POLICY.nextDelayMs(failure);
   }
 
+  #finalError(text: string): string {
+    if (!this.#isCapped) return this.#clean(text);
+    return `${this.#clean(text, RETRIES_CAPPED.length + 1)}\n${RETRIES_CAPPED}`;
+  }
+
+  #clean(text: string, reservedBytes = 0): string {
+    return cleanText(text, this.parts.settings.limits.errorBytes - reservedBytes);
+  }
+
   #claim(): Pick<Settlement, 'id' | 'claimSeq' | 'advanced'> {
     const { id, claimSeq } = this.job;
     return this.#hasAdvanced ? { id, claimSeq, advanced: true } : { id, claimSeq };
   }
+}
+
+function plainCauseOf(error: unknown): Cause {
+  const { code = '' } = describeError(error);
+  return { kind: NEVER_RETRIED_CODES.has(code) ? 'permanent' : code === 'JOB_TIMEOUT' ? 'timeout' : 'error' };
 }
 
 /**

@@ -65,26 +65,22 @@ export class RetryDeadline {
     return failures > 0 || askingJobs.get(this.parts)?.has(name) ? this.read() : undefined;
   }
 
-  /** Returns what `allows` would return now. */
-  wouldAllow(delayMs: number): boolean {
+  /** A retry that is due sooner than this, and takes as long as this execution, ends in time. An undo is always retried. */
+  get leftMs(): number {
+    if (this.#owesRetry || this.isUndoing()) return Infinity;
+    const nowMs = this.parts.clock.monotonicMs();
+    return (this.#nextRunMs ?? Infinity) - nowMs - (nowMs - this.#startedMs) - MARGIN_MS;
+  }
+
+  /** Notes that the handler reads `ctx.isLastAttempt`. */
+  noteForecast(): void {
     askingJobs.set(this.parts, (askingJobs.get(this.parts) ?? new Set<string>()).add(this.job.name));
     this.#owesRetry = this.#nextRunMs === undefined;
-    return this.#fits(delayMs);
   }
 
-  allows(delayMs: number): boolean {
-    const isOwed = this.#owesRetry;
+  noteVerdict(isRetrySkipped: boolean): void {
     this.#owesRetry = false;
-    if (isOwed || this.#fits(delayMs)) return true;
-    this.log.warn('SCHEDULE_RETRY_SKIPPED', { schedule: this.run.scheduleId });
-    return false;
-  }
-
-  /** True if a retry that takes as long as this execution would end in time. An undo is always retried. */
-  #fits(delayMs: number): boolean {
-    const nowMs = this.parts.clock.monotonicMs();
-    const tookMs = nowMs - this.#startedMs;
-    return this.isUndoing() || nowMs + delayMs + tookMs + MARGIN_MS < (this.#nextRunMs ?? Infinity);
+    if (isRetrySkipped) this.log.warn('SCHEDULE_RETRY_SKIPPED', { schedule: this.run.scheduleId });
   }
 
   async #readNextRunMs(): Promise<number> {

@@ -5,9 +5,9 @@
 import { describeError } from '../../errors/describe-error.js';
 import { redactSecrets } from '../../support/logging/redact-secrets.js';
 import type { EngineEvents } from '../../events/engine-events.js';
+import { MAX_PAUSE_MS } from '../../jobs/verdict.js';
 import { faultKindOf } from '../../store/faults/store-fault.js';
 import type { Clock } from '../../support/timing/clock.js';
-import { MAX_PAUSE_MS } from './setbacks.js';
 
 /**
  * A transaction failure is forgotten after this time. The affected job would have been retried by then. If no new

@@ -17,12 +17,13 @@ import type { LateOutcome } from '../../store/queue/job-queue.js';
 import { isOutage } from '../../store/faults/store-fault.js';
 import type { SettlementWithin } from '../../store/transactions/transactions.js';
 import { redactedMessage } from '../../support/logging/redact-error.js';
+import { realTime, sleep } from '../../support/timing/clock.js';
 import type { HandlerEnd } from '../steps/replay.js';
 import { NodeStopping } from '../basics/store-retries.js';
 import type { TransactionalExecutionContext } from './context.js';
 import type { HandlerTransaction } from './handler-transaction.js';
 import type { TransactionSource } from './handler-transactions.js';
-import type { Affected, Setbacks } from './setbacks.js';
+import type { SettlementMaker } from './outcome.js';
 
 /** The members that a transactional run needs from its `Execution`. */
 export interface TransactionHost {
@@ -58,8 +59,8 @@ export class TransactionalRun {
   #transaction: HandlerTransaction | undefined;
 
   constructor(
-    private readonly parts: { readonly transactions: TransactionSource; readonly setbacks: Setbacks },
-    private readonly affected: Affected,
+    private readonly transactions: TransactionSource,
+    private readonly outcome: SettlementMaker,
     private readonly handler: RegisteredHandler,
     private readonly context: TransactionalExecutionContext,
     private readonly host: TransactionHost,
@@ -79,7 +80,7 @@ export class TransactionalRun {
     context.enter(transaction.begun);
     if (transaction.begun.isStrict) context.holdProgress();
     const start = (): Promise<unknown> => OwnTransaction.run(transaction.own, () => host.startHandler());
-    const running = this.parts.transactions.context?.run(transaction.begun.handle, start) ?? start();
+    const running = this.transactions.context?.run(transaction.begun.handle, start) ?? start();
     const end: HandlerEnd = await running.then(
       (result) => ({ result }),
       (error: unknown) => ({ error }),
@@ -91,26 +92,25 @@ export class TransactionalRun {
 
   /** Starts the handler's transaction. Returns undefined if the handler must not run, as after a lost claim. */
   async #beginTransaction(): Promise<HandlerTransaction | undefined> {
-    const { host, affected } = this;
-    const { transactions, setbacks } = this.parts;
+    const { host, outcome, transactions } = this;
     try {
-      const transaction = await transactions.begin(affected.job, this.handler, this.context.signal);
+      const transaction = await transactions.begin(outcome.job, this.handler, this.context.signal);
       if (transaction && host.isOpen()) return transaction;
       await transaction?.rollBack();
-      if (host.isOpen()) host.record(setbacks.lostClaim(affected));
+      if (host.isOpen()) host.record(outcome.lostClaim());
     } catch (error) {
       await host.beforeFailure();
       if (host.isOpen() && isOutage(error))
-        host.record(this.#outage("the job's transaction could not be started", error));
-      else if (host.isOpen()) host.record(affected.outcome.failed(error));
+        host.record(outcome.troubled("the job's transaction could not be started", error));
+      else if (host.isOpen()) host.record(outcome.failed(error));
     }
     host.markHandlerEnded();
     return undefined;
   }
 
   async #complete(end: HandlerEnd, transaction: HandlerTransaction): Promise<LateOutcome | undefined> {
-    const { host, context } = this;
-    const { job, outcome } = this.affected;
+    const { host, context, outcome } = this;
+    const { job } = outcome;
     let settlement = host.settlementOf(end);
     const calls = Promise.all([context.missedRefusal(), transaction.own.close()]);
     const [missed] = (await unlessAborted(context.signal, calls)) ?? [];
@@ -125,21 +125,20 @@ export class TransactionalRun {
         // The database has no start time for a job that waited in the node's buffer.
         return (job.begun ? settlement : { ...settlement, ranMs: host.ranMs() }) as SettlementWithin;
       });
+      transaction.conflicts.forget(job.id);
       this.commit = completed === 'recorded' ? 'done' : 'none';
       if (completed === 'recorded') {
         host.committed(settlement);
         return undefined;
       }
-      if (completed !== 'lost') return this.#release(completed.excused, transaction);
     } catch (error) {
       // The node is stopping and will never learn whether the commit succeeded, so `commit` stays `pending`.
       if (error instanceof NodeStopping) return undefined;
       this.commit = 'none';
       host.markHandlerEnded();
-      const serverFault = host.isOpen() ? await transaction.serverFault(error) : undefined;
-      if (host.isOpen() && !serverFault) await host.beforeFailure();
+      const settlement = host.isOpen() ? await this.#settlementOfTrouble(error, transaction) : undefined;
       if (!host.isOpen() || host.isCanceled()) return host.settle(end);
-      host.record(serverFault ? this.#outage(serverFault, error) : outcome.failed(error));
+      host.record(settlement ?? outcome.failed(error));
       return undefined;
     }
     host.cut();
@@ -157,28 +156,35 @@ export class TransactionalRun {
     await transaction.rollBack();
     this.commit = 'none';
     if (!host.isOpen() || host.isCanceled() || !('error' in end)) return host.settle(end);
-    if (await transaction.excuses(end.error)) return this.#release(end.error, transaction);
-    const serverFault = await transaction.serverFault(end.error);
-    if (!serverFault) await host.beforeFailure();
-    if (!host.isOpen() || !serverFault) return host.settle(end);
-    host.record(this.#outage(serverFault, end.error));
+    const settlement = await this.#settlementOfTrouble(end.error, transaction);
+    if (!host.isOpen() || !settlement) return host.settle(end);
+    host.record(settlement);
     return undefined;
   }
 
-  /** Releases the job after an error that the handler did not cause. The job is due immediately, and uses no retry. */
-  #release(cause: unknown, transaction: HandlerTransaction): undefined {
-    const { log, outcome } = this.affected;
-    // A wait for a lock is routine, and needs no warning.
-    if (transaction.wasLocked(cause))
-      log.debug(
-        `The job is released and will run again. This does not use a retry. Cause: ${redactedMessage(cause)}`,
-      );
-    else log.warn('JOB_RELEASED', { error: cause });
-    this.host.record(outcome.released(cause));
-  }
-
-  #outage(what: string, cause: unknown): Settlement {
-    return this.parts.setbacks.outage(this.affected, what, cause);
+  /** Returns the settlement if the database and not the handler has caused the error. Otherwise returns undefined. */
+  async #settlementOfTrouble(
+    error: unknown,
+    transaction: HandlerTransaction,
+  ): Promise<Settlement | undefined> {
+    const { outcome, host } = this;
+    const { conflicts } = transaction;
+    const conflict = await transaction.conflictIn(error, 'job');
+    const delayMs = conflict && outcome.excuse(conflicts.add(outcome.job.id, conflict))?.delayMs;
+    if (delayMs !== undefined) {
+      // A wait for a lock is routine, and needs no warning.
+      if (conflict === 'locked')
+        outcome.log.debug(
+          `The job is released and will run again. This does not use a retry. Cause: ${redactedMessage(error)}`,
+        );
+      else outcome.log.warn('JOB_RELEASED', { error });
+      if (delayMs > 0) await sleep(realTime, delayMs);
+      return outcome.released(error);
+    }
+    conflicts.forget(outcome.job.id);
+    const outage = await transaction.outageIn(error);
+    if (!outage || !outcome.excuse(outage)) await host.beforeFailure();
+    return outage && host.isOpen() ? outcome.troubled(outage.what, error, outage) : undefined;
   }
 }
 

@@ -3,7 +3,6 @@
  * `JobSteps` calls this for steps, and `Undo` for compensations.
  */
 import { describeError } from '../../errors/describe-error.js';
-import { isKeyUnavailable } from '../../errors/encryption-error.js';
 import { RatchetAbort } from '../../errors/execution-errors.js';
 import { StepFailedError } from '../../errors/step-errors.js';
 import { cleanText } from '../../errors/wording.js';
@@ -20,18 +19,11 @@ import type { OpenWaits } from './open-waits.js';
 import type { RecordLoader } from './record-loader.js';
 import { type AttemptNote, attemptNoteOf, needsRun, owedNote, retryOf, undoOf } from './records.js';
 import { Halt, type Replay, type WorkKind, type Write } from './replay.js';
-import type {
-  FailedStep,
-  Step,
-  StepDelay,
-  StepsContext,
-  StepScope,
-  StepsHooks,
-  StepsOutcome,
-} from './step.js';
+import type { FailedStep, Step, StepsContext, StepScope, StepsHooks, StepsOutcome } from './step.js';
 import { type StepTransactionParts, StepTransactions } from './step-transactions.js';
 import { encodeStepValue } from './step-value.js';
 import type { EnteredStep } from './surrounding-transactions.js';
+import { troubleIn } from './trouble.js';
 
 export interface AttemptParts extends StepTransactionParts {
   readonly node: NodeSteps;
@@ -205,7 +197,7 @@ export class Attempts {
       if (settings) {
         const call = (scope: StepScope) => this.#call(step, scope, key, record).then(success);
         this.#transactions ??= new StepTransactions(this.parts, replay);
-        return await this.#transactions.run({ name, settings, call, write });
+        return await this.#transactions.run({ step: this.#asFailed(step, record), settings, call, write });
       }
       const calling = this.#call(step, { name, isOver: false }, key, record);
       if (entered) this.#watchInTransaction(calling);
@@ -219,8 +211,8 @@ export class Attempts {
       if (hasReturned && step.compensate) this.#failJob(error);
       if (error instanceof Halt || replay.isOver()) throw new Halt();
       // A missing data key or database is not the step's fault, so the job is delayed and no attempt is recorded.
-      const isExcused = !this.#canceling?.has(name) && this.parts.outcome.excusesCall(error);
-      if (isExcused || isKeyUnavailable(error)) {
+      const trouble = !this.#canceling?.has(name) && troubleIn(error);
+      if (trouble && this.parts.outcome.excuse(trouble, this.#asFailed(step, record))) {
         replay.end({ left: 'outage', cause: error });
         throw new Halt();
       }
@@ -379,12 +371,10 @@ export class Attempts {
     const { outageSinceMs = claimedAtMs(job), earlier } = attemptNoteOf(record);
     const attempt = this.#asFailed(step, record);
     const { outageMs, isCompensation } = attempt;
-    const isCancel = this.#canceling?.has(step.name) === true;
-    const next: StepDelay = isCancel
-      ? { delayMs: undefined, isCharged: true }
-      : await outcome.stepDelay(error, attempt);
+    // A step that has called `ctx.cancel` is neither retried nor reported.
+    const next = this.#canceling?.has(step.name) ? undefined : await outcome.stepFailed(error, attempt);
     replay.noteNewOutcome();
-    if (next.isReported) {
+    if (next && next.reason !== 'retryAfter') {
       const stepName = isCompensation ? step.name.slice(undoOf('').length) : step.name;
       this.parts.hooks?.stepFailed(error, {
         willRetry: next.delayMs !== undefined,
@@ -396,10 +386,10 @@ export class Attempts {
       ...record,
       error: outcome.errorOf(error),
       tries: record.tries + 1,
-      failures: record.failures + (next.isCharged ? 1 : 0),
+      failures: record.failures + (next?.usesRetry === false ? 0 : 1),
     };
     const { name, message, code } = describeError(error);
-    if (next.delayMs === undefined) {
+    if (next?.delayMs === undefined) {
       // This failure will probably make the handler roll back its transaction, so wait for the parallel steps first.
       // Anything that those steps wrote after the rollback would be committed outside the transaction.
       if (record.needsCommit) await Promise.allSettled([...(this.#callsInTransaction ?? [])]);
@@ -415,7 +405,7 @@ export class Attempts {
       const no = earlier || step.compensatesFailure ? record.no : replay.records.nextNo();
       const records = step.compensatesFailure ? [owedNote(record)] : [];
       const ended = await replay.writeAnswer({ ...failed, no, state: 'failed', value }, { forget, records });
-      if (isCancel) return ended;
+      if (!next) return ended;
       const skipsUndo = step.compensate && !step.compensatesFailure && !step.transactional && !earlier;
       const cause = `${name}: ${redactedMessage(error).slice(0, 500)}`;
       log.warn('STEP_FAILED', {

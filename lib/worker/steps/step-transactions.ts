@@ -9,10 +9,10 @@ import { redactedMessage } from '../../support/logging/redact-error.js';
 import type { ClaimedJob } from '../../store/queue/exchange.js';
 import type { StepRecord, StepStore } from '../../store/steps/step-store.js';
 import { realTime, sleep } from '../../support/timing/clock.js';
-import { listedDelayMs, retryDelayMs, type RetryPace } from '../../support/timing/retry.js';
 import { HandlerChildren } from './handler-children.js';
 import { Halt, type Replay, type Write } from './replay.js';
 import type {
+  FailedStep,
   StepsContext,
   StepScope,
   StepsLog,
@@ -21,33 +21,19 @@ import type {
   StepTransactionSource,
 } from './step.js';
 
-/**
- * If an attempt fails through no fault of the step, it is repeated after each of these delays, without counting against
- * `maxRetries`. After the last delay, the next error counts as a failure of the step.
- */
-const FREE_RETRY_DELAYS_MS = [5, 10, 20, 50, 100, 200, 400, 800];
-
-/** A handler or step that keeps finding its data locked is repeated at this pace, for more than two minutes. */
-const LOCKED_PACE: RetryPace = { firstMs: 10, maxMs: 1_000, jitter: 0.8 };
-const MAX_LOCKED_TRIES = 240;
-
-/** Returns the pause after the fault `locked` has occurred `tries` times in a row, or undefined if the fault now uses a retry. */
-export function lockedDelayMs(tries: number): number | undefined {
-  return tries > MAX_LOCKED_TRIES ? undefined : retryDelayMs(LOCKED_PACE, tries);
-}
-
 export interface StepTransactionParts {
   readonly job: ClaimedJob;
   readonly owner: string;
   readonly node: { readonly store: Pick<StepStore, 'writeWithin' | 'noteCommitted' | 'loadResults'> };
   readonly transactions: StepTransactionSource;
-  readonly outcome: Pick<StepsOutcome, 'errorOf'>;
+  readonly outcome: Pick<StepsOutcome, 'errorOf' | 'excuse'>;
   readonly log: StepsLog;
   readonly context: StepsContext;
 }
 
 export interface TransactionalAttempt {
-  readonly name: string;
+  /** Describes the attempt as if it had failed. */
+  readonly step: FailedStep;
   readonly settings: TransactionSettings;
   /** Calls the step's function, and returns a succeeded record with the result. */
   readonly call: (scope: StepScope) => Promise<StepRecord>;
@@ -55,16 +41,6 @@ export interface TransactionalAttempt {
   readonly write: Omit<Write, 'records'>;
   /** Takes the place of `write` if the transaction turns out to be above READ COMMITTED. */
   readonly strictWrite?: Omit<Write, 'records'>;
-}
-
-/**
- * Wraps an error that rolled back the transaction, but that the step did not cause. Such an error does not use a retry.
- */
-class Excused {
-  constructor(
-    readonly error: unknown,
-    readonly wasLocked: boolean,
-  ) {}
 }
 
 export class StepTransactions {
@@ -119,38 +95,31 @@ export class StepTransactions {
 
   /** Repeats the attempt until it succeeds, or fails with an error that uses a retry. */
   async #runWithFreeRetries(attempt: TransactionalAttempt): Promise<StepRecord> {
-    const { log, context } = this.parts;
-    const tries = { locked: 0, other: 0 };
+    const counts = { conflict: 0, locked: 0 };
     for (;;) {
-      const ended = await this.#runOnce(attempt);
-      if (!(ended instanceof Excused)) return ended;
-      const delayMs = ended.wasLocked
-        ? lockedDelayMs((tries.locked += 1))
-        : listedDelayMs(FREE_RETRY_DELAYS_MS, (tries.other += 1));
-      if (delayMs === undefined) throw ended.error;
-      log.debug(
-        `Step "${attempt.name}" was rolled back and will run again. This does not use a retry. ` +
-          `The cause: ${redactedMessage(ended.error)}`,
-      );
-      await sleep(realTime, delayMs, context.signal);
+      const record = await this.#runOnce(attempt, counts);
+      if (record) return record;
       if (this.replay.isOver()) throw new Halt();
     }
   }
 
-  async #runOnce(attempt: TransactionalAttempt): Promise<StepRecord | Excused> {
-    const { signal } = this.parts.context;
+  /** Returns undefined if a conflict that the step did not cause has rolled the transaction back, and uses no retry. */
+  async #runOnce(
+    attempt: TransactionalAttempt,
+    counts: Record<'conflict' | 'locked', number>,
+  ): Promise<StepRecord | undefined> {
+    const { log, context, outcome } = this.parts;
+    const { signal } = context;
     const transaction = await this.#begin(attempt);
     // Roll back as soon as the job is aborted. The step's function may keep running, and its locks must not block the
     // next execution.
     const rollBack = (): void => void transaction.rollBack(signal.reason as Error);
     signal.addEventListener('abort', rollBack);
-    let hasReturned = false;
     try {
       if (this.replay.isOver()) throw new Halt();
       const children = new HandlerChildren();
-      const { name } = attempt;
       const record = await attempt.call({
-        name,
+        name: attempt.step.name,
         transaction: transaction.begun.handle,
         own: transaction.own,
         children,
@@ -158,30 +127,36 @@ export class StepTransactions {
       });
       const [missed] = await Promise.all([children.missedRefusal(), transaction.own.close()]);
       if (missed) throw missed.error;
-      hasReturned = true;
       const { write, strictWrite = write } = attempt;
       return await this.#commit(transaction, record, transaction.begun.isStrict ? strictWrite : write);
     } catch (error) {
       transaction.own.end(false);
       await transaction.rollBack();
-      const isStopped = error instanceof Halt || this.replay.isOver();
-      if (!isStopped && (await transaction.serverFault(error))) {
+      if (error instanceof Halt || this.replay.isOver()) throw error;
+      const outage = await transaction.outageIn(error);
+      if (outage && outcome.excuse(outage, attempt.step)) {
         this.replay.end({ left: 'outage', cause: error });
         throw new Halt();
       }
-      if (await transaction.excusesStep(error, hasReturned))
-        return new Excused(error, transaction.wasLocked(error));
-      throw error;
+      const kind = await transaction.conflictIn(error, 'step');
+      const delayMs = kind && outcome.excuse({ kind, count: (counts[kind] += 1) }, attempt.step)?.delayMs;
+      if (delayMs === undefined) throw error;
+      log.debug(
+        `Step "${attempt.step.name}" was rolled back and will run again. This does not use a retry. ` +
+          `The cause: ${redactedMessage(error)}`,
+      );
+      await sleep(realTime, delayMs, signal);
+      return undefined;
     } finally {
       signal.removeEventListener('abort', rollBack);
       await transaction.rollBack();
     }
   }
 
-  async #begin({ name, settings }: TransactionalAttempt): Promise<StepTransaction> {
+  async #begin({ step, settings }: TransactionalAttempt): Promise<StepTransaction> {
     const { replay } = this;
     const { transactions, job, context, outcome } = this.parts;
-    const owner = `${this.parts.owner}, step "${name}"`;
+    const owner = `${this.parts.owner}, step "${step.name}"`;
     this.waitingCount += 1;
     try {
       return (

@@ -9,6 +9,7 @@ import type { FailedAttempt } from '../../jobs/job-hooks.js';
 import type { OwnTransaction } from '../../jobs/own-transaction.js';
 import type { StepContext } from '../../jobs/steps.js';
 import type { TransactionSettings } from '../../jobs/transactional.js';
+import type { Trouble, Verdict } from '../../jobs/verdict.js';
 import type { ClaimedJob } from '../../store/queue/exchange.js';
 import type { HandlerChildren } from './handler-children.js';
 import type { JobWarnings } from '../../support/logging/engine-logger.js';
@@ -73,8 +74,8 @@ export interface StepsLog extends JobWarnings {
 export interface StepsOutcome {
   /** True if a limit of the job has a circuit breaker. */
   readonly hasBreaker: boolean;
-  /** True if the database has failed a call to Ratchet, and the job may be postponed without using a retry. */
-  excusesCall(error: unknown): boolean;
+  /** Returns the verdict if this trouble lets the step run again without using a retry. */
+  excuse(trouble: Trouble, step: FailedStep): Verdict | undefined;
   /** Resolves to true if the job's breakers let a step be retried now, without a new permit. */
   mayRetryInPlace(): Promise<boolean>;
   /** Returns the string to store for an error. */
@@ -83,26 +84,14 @@ export interface StepsOutcome {
   stepStarted(name: string): void;
   /** Notes that a step or a compensation has run and succeeded. */
   stepSucceeded(name: string, isRetry: boolean): void;
-  /** Decides how to retry a step that threw. */
-  stepDelay(error: unknown, step: FailedStep): Promise<StepDelay>;
+  /** Decides how to retry a step that threw. If the step has failed under an open breaker, its retry must wait to be a trial. */
+  stepFailed(error: unknown, step: FailedStep): Promise<Verdict & { isBreakerOpen: boolean }>;
 }
 
 export interface FailedStep extends Pick<Step, 'name' | 'maxRetries' | 'backoff'> {
   readonly failures: number;
   readonly outageMs: number;
   readonly isCompensation: boolean;
-}
-
-export interface StepDelay {
-  /** Undefined if the step is not retried. */
-  readonly delayMs: number | undefined;
-  /** True if the attempt uses a retry. */
-  readonly isCharged: boolean;
-  /** True if `onError` gets the error. */
-  readonly isReported?: boolean;
-  readonly isOutage?: boolean;
-  /** True if the step has failed under an open breaker, so that its retry must wait to be a trial. */
-  readonly isBreakerOpen?: boolean;
 }
 
 /** Reports a failed attempt to the app's `onError`. */
@@ -133,8 +122,7 @@ export interface StepTransaction {
   ): Promise<boolean>;
   rollBack(reason?: Error): Promise<void>;
   /** Describes the problem of the database server that made the attempt fail, if there was one. */
-  serverFault(error: unknown): Promise<string | undefined>;
-  /** Resolves to true if the step did not cause the error, so that the attempt uses no retry. */
-  excusesStep(error: unknown, hasReturned: boolean): Promise<boolean>;
-  wasLocked(error: unknown): boolean;
+  outageIn(error: unknown): Promise<{ readonly kind: 'databaseDown' } | undefined>;
+  /** Resolves to the kind of conflict that made the attempt fail, if the step did not cause that conflict. */
+  conflictIn(error: unknown, subject: 'step'): Promise<'conflict' | 'locked' | undefined>;
 }
