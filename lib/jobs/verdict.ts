@@ -31,6 +31,9 @@ export interface Facts {
   /** The subject's failures before this one. */
   readonly failures: number;
   readonly maxRetries: number;
+  /** The job's own `maxRetries`. Undefined before the handler is called and during an undo, when no work would be repeated. */
+  readonly handlerRetries: number | undefined;
+  readonly maxCrashRedeliveries: number;
   readonly backoff: ResolvedBackoff;
   /** Returns the `RetryPolicy`'s delay for these counts, or undefined if the policy allows no retry. */
   readonly policy: (failures: number, maxRetries: number) => number | undefined;
@@ -83,6 +86,7 @@ export function verdictOn(cause: Cause, facts: Facts): Verdict {
 /** Returns the delay if the cause itself excuses the failure, and otherwise undefined. */
 function excusedDelayMs(cause: Cause, facts: Facts): number | undefined {
   if (cause.kind === 'retryAfter') return outageDelayMs(cause.outage, facts.outageMs, facts.backoff);
+  if (!mayRepeat(cause, facts)) return undefined;
   const { subject, postponedMs = 0 } = facts;
   // To avoid a tight loop, the job pauses for half as long as the trouble has lasted.
   const pauseMs = Math.min(MAX_PAUSE_MS, Math.max(MIN_PAUSE_MS, Math.round(postponedMs / 2)));
@@ -109,6 +113,14 @@ function excusedDelayMs(cause: Cause, facts: Facts): number | undefined {
     default:
       return undefined;
   }
+}
+
+/** With no retry and no redelivery, the app has asked Ratchet not to repeat a handler or step that has started. */
+function mayRepeat({ kind }: Cause, facts: Facts): boolean {
+  if (facts.maxCrashRedeliveries > 0) return true;
+  if (facts.subject === 'job') return facts.handlerRetries !== 0;
+  // A conflict repeats only the step. Other trouble postpones the job, which also repeats the handler.
+  return facts.maxRetries > 0 && (kind === 'conflict' || kind === 'locked' || facts.handlerRetries !== 0);
 }
 
 /**

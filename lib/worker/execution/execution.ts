@@ -429,7 +429,7 @@ export class Execution {
   }
 
   #settlementOfLeft(end: Extract<ReplayEnd, { left: string }>): Settlement {
-    if (end.left === 'lost') return this.#outcome.lostClaim();
+    if (end.left === 'lost') return this.#outcome.lostClaim(end.isInDoubt);
     // A step can call `ctx.cancel` after the execution has begun to end for another reason.
     if (this.#cancelReason !== undefined) return this.#outcome.canceled(this.#cancelReason);
     return end.left === 'outage'
@@ -478,6 +478,7 @@ export class Execution {
       const obstacle = this.#hasRecords() && whyNoSteps(this.handler);
       if (obstacle) throw new StepsUnsupportedError('A job with recorded steps', obstacle);
       context.payload = payload;
+      if (!this.#steps?.isUndoing) this.#outcome.markStarted();
       return Promise.resolve(this.handler.invoke(payload, context));
     } catch (error) {
       // oxlint-disable-next-line typescript/prefer-promise-reject-errors -- whatever the handler threw

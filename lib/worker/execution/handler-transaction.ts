@@ -113,15 +113,14 @@ export class HandlerTransaction implements StepTransaction {
   }
 
   /**
-   * Commits the transaction of a step. `last` writes the step's record as the last statement. Returns false if `last`
-   * returned false, or if the result of the commit is unknown.
+   * Commits the transaction of a step. `last` writes the step's record as the last statement.
    *
    * @throws the error that prevented the commit, once the rollback is certain.
    */
   async commitWith(
     last: (transaction: unknown) => Promise<boolean>,
     isThere: () => Promise<boolean>,
-  ): Promise<boolean> {
+  ): Promise<CommitEnd> {
     const { transaction, debug, job } = this.parts;
     this.#stage = 'commit';
     try {
@@ -134,7 +133,7 @@ export class HandlerTransaction implements StepTransaction {
       await debug.reach('transaction.committed', job.id);
       if (end === 'committed') this.parts.trouble.worked('commit');
       else if (end !== 'refused') this.parts.trouble.failed('commit', end.inDoubt);
-      return end === 'committed';
+      return end;
     } catch (error) {
       throw this.#toUserError(error);
     }

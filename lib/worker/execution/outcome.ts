@@ -51,6 +51,7 @@ import type { Streaks } from './streaks.js';
 export type ExecutionSettings = Pick<
   WorkerSettings,
   | 'maxRetries'
+  | 'maxCrashRedeliveries'
   | 'backoff'
   | 'timeoutMs'
   | 'limits'
@@ -115,6 +116,8 @@ export class SettlementMaker implements StepsOutcome {
    * against its retries.
    */
   #hasAdvanced = false;
+  /** True if another execution would repeat work of the handler. */
+  #hasStarted = false;
   /** True if the deadline of a scheduled job has refused the last retry that it was asked about. */
   #isCapped = false;
   /** The last value that the handler passed to `hold` and that could not be read as a time. */
@@ -155,6 +158,10 @@ export class SettlementMaker implements StepsOutcome {
     this.#deadlineOf(step)?.noteForecast();
     const facts = this.#facts(step, this.hasBreaker && this.job.isTrial, this.#policy(undefined, step));
     return verdictOn({ kind: 'error' }, facts).delayMs ?? Infinity;
+  }
+
+  markStarted(): void {
+    this.#hasStarted = true;
   }
 
   markAdvanced(): void {
@@ -233,17 +240,19 @@ export class SettlementMaker implements StepsOutcome {
    * released, which has no effect if the claim really is lost. If this happens twice or more in a row, the job's next
    * run is delayed. An execution that has saved a step starts the count again.
    */
-  lostClaim(): Settlement {
+  lostClaim(isInDoubt = false): Settlement {
     const { lostClaims } = this.parts;
+    // If the database has said that the claim is lost, whoever took the job decides whether it runs again.
+    this.#hasStarted &&= isInDoubt;
     if (this.#hasAdvanced) lostClaims.forget(this.job.id);
     const trouble = lostClaims.add(this.job.id, 'unconfirmed');
     if (this.excuse(trouble)?.delayMs === 0) {
       this.log.warn('CLAIM_UNCONFIRMED', { reason: UNCONFIRMED });
       return this.releasedFor(UNCONFIRMED);
     }
+    const advice = "Check that all of the app's connections lead to the primary database.";
     const why =
-      `${UNCONFIRMED}, ${trouble.count} times in a row. ` +
-      "Check that all of the app's connections lead to the primary database.";
+      trouble.count > 1 ? `${UNCONFIRMED}, ${trouble.count} times in a row. ${advice}` : UNCONFIRMED;
     return this.#postpone(trouble, new Error(why), why);
   }
 
@@ -391,6 +400,8 @@ export class SettlementMaker implements StepsOutcome {
       subject: !step ? 'job' : step.isCompensation ? 'compensation' : 'step',
       failures: step?.failures ?? (this.#hasAdvanced ? 0 : job.failures),
       maxRetries: this.#maxRetries(step),
+      handlerRetries: this.#hasStarted ? this.#maxRetries() : undefined,
+      maxCrashRedeliveries: this.parts.settings.maxCrashRedeliveries,
       backoff: this.#backoff(step),
       policy,
       outageMs: (step ?? job).outageMs ?? 0,

@@ -39,7 +39,7 @@ export type ReplayEnd =
    * The claim is lost, or the node does not know which step results were written. The job is released, and the next
    * execution reads the results from the store.
    */
-  | { readonly left: 'lost' }
+  | { readonly left: 'lost'; readonly isInDoubt?: boolean }
   /** The job is released between two steps. This does not count as an attempt. */
   | { readonly left: 'released'; readonly why: string }
   /**

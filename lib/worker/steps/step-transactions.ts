@@ -186,14 +186,14 @@ export class StepTransactions {
     const claim = { id: job.id, claimSeq: job.claimSeq };
     const write = { ...claim, ...rest, records: [record] };
     try {
-      const isCommitted = await transaction.commitWith(
+      const end = await transaction.commitWith(
         (inside) => node.store.writeWithin(inside, write),
         async () => ((await node.store.loadResults(claim, [record.name])) ?? replay.lose()).has(record.name),
       );
-      if (!isCommitted) {
+      if (end !== 'committed') {
         // The claim may still be held, so call `replay.end` and not `replay.lose`. That lets steps that run in parallel
         // finish.
-        replay.end({ left: 'lost' });
+        replay.end({ left: 'lost', isInDoubt: end !== 'refused' });
         throw new Halt();
       }
     } catch (error) {

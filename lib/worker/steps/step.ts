@@ -11,6 +11,7 @@ import type { StepContext } from '../../jobs/steps.js';
 import type { TransactionSettings } from '../../jobs/transactional.js';
 import type { Trouble, Verdict } from '../../jobs/verdict.js';
 import type { ClaimedJob } from '../../store/queue/exchange.js';
+import type { CommitEnd } from '../../store/transactions/transactions.js';
 import type { HandlerChildren } from './handler-children.js';
 import type { JobWarnings } from '../../support/logging/engine-logger.js';
 
@@ -115,11 +116,11 @@ export interface StepTransactionSource {
 export interface StepTransaction {
   readonly own: OwnTransaction;
   readonly begun: { readonly handle: unknown; readonly isStrict: boolean };
-  /** Commits with `last` as the last statement. Resolves to false if `last` did, or if the result is unknown. */
+  /** Commits with `last` as the last statement. */
   commitWith(
     last: (transaction: unknown) => Promise<boolean>,
     isThere: () => Promise<boolean>,
-  ): Promise<boolean>;
+  ): Promise<CommitEnd>;
   rollBack(reason?: Error): Promise<void>;
   /** Describes the problem of the database server that made the attempt fail, if there was one. */
   outageIn(error: unknown): Promise<{ readonly kind: 'databaseDown' } | undefined>;
