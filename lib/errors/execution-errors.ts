@@ -204,8 +204,8 @@ export class NestedTransactionOpenError extends RatchetError {
 }
 
 /**
- * A transactional handler lost its connection before the commit. This counts as a failure of the job. For the
- * exception on MongoDB, see docs/mongodb.md#when-the-server-has-trouble.
+ * A transactional handler or step lost its connection before the commit. The job is postponed once, and a second loss in a
+ * row uses a retry. See docs/handlers.md#what-a-failure-costs.
  *
  * Nothing in the transaction was saved.
  */
@@ -215,7 +215,7 @@ export class TransactionCutOffError extends RatchetError {
   constructor(owner: string, options?: { cause?: unknown }) {
     super(
       `TRANSACTION_CUT_OFF: ${owner}: The database connection was lost before the commit, so nothing in the ` +
-        'transaction was saved. This counts as a normal failure, so the usual retries apply.',
+        'transaction was saved. If this repeats, check for a timeout of idle transactions on the server or the pooler.',
       options,
     );
   }

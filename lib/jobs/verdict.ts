@@ -11,7 +11,7 @@ import { MAX_OUTAGE_MS, MIN_BACKOFF_MS, type Outage, outageDelayMs } from './out
 export type Trouble =
   /** The database server is unavailable, or the app's pool has no connection. */
   | { readonly kind: 'databaseDown' }
-  /** The database has failed a call to Ratchet, such as `ctx.enqueue`. */
+  /** The database has failed a call to Ratchet, such as `ctx.enqueue`, or has closed the connection of a transaction. */
   | { readonly kind: 'lostConnection' }
   | { readonly kind: 'missingKey' }
   /** The node cannot confirm its claim or its last write. Like the other counts, `count` is the number in a row. */
@@ -117,7 +117,7 @@ function excusedDelayMs(cause: Cause, facts: Facts): number | undefined {
 
 /** With no retry and no redelivery, the app has asked Ratchet not to repeat a handler or step that has started. */
 function mayRepeat({ kind }: Cause, facts: Facts): boolean {
-  if (facts.maxCrashRedeliveries > 0) return true;
+  if (facts.maxCrashRedeliveries !== 0) return true;
   if (facts.subject === 'job') return facts.handlerRetries !== 0;
   // A conflict repeats only the step. Other trouble postpones the job, which also repeats the handler.
   return facts.maxRetries > 0 && (kind === 'conflict' || kind === 'locked' || facts.handlerRetries !== 0);

@@ -251,7 +251,8 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
    * How many times a job runs again after its node has crashed (0–1 000). After that, the job moves to the dead letter.
    *
    * A job that was claimed in advance (see the lane option `bufferSize`) may run once more than this option allows. So
-   * `0` also turns off claiming in advance, unless a lane sets `bufferSize`.
+   * `0` also turns off claiming in advance, unless a lane sets `bufferSize`. Together with `maxRetries: 0`, it also keeps
+   * trouble of the database from repeating a handler. See docs/handlers.md#what-a-failure-costs.
    *
    * @defaultValue `3`
    */

@@ -119,6 +119,8 @@ export interface RecordedExecution {
   readonly endedMs: number;
   /** True if Ratchet has postponed the job because its database failed. */
   readonly isDatabaseFault: boolean;
+  /** True if the execution has failed because a call to Ratchet or its transaction lost the connection. */
+  readonly hasLostConnection: boolean;
 }
 
 /** A job as the API showed it after it had ended. A job that was redriven has several endings. */

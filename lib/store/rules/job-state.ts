@@ -135,11 +135,11 @@ export function released(job: JobState): JobState {
 }
 
 /**
- * Returns the state of a job that stays live so that its next execution can undo its steps. The counters are reset,
- * because the undo gets its own retries.
+ * Returns the state of a job that stays live so that its next execution can undo its steps. The counters and the
+ * outage are reset, because the undo gets its own retries.
  */
 export function undoing(job: JobState): JobState {
-  return { ...released(job), undo: 'begun', failures: 0, crashes: 0 };
+  return { ...released(job), undo: 'begun', failures: 0, crashes: 0, outageSince: undefined };
 }
 
 export function ended(job: JobState, status: TerminalJobStatus, now: Date): JobState {

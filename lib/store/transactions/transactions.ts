@@ -207,6 +207,8 @@ export interface AppTransaction {
    * the transaction is open.
    */
   readonly isStrict: boolean;
+  /** True if `end` has found that the transaction had lost its connection. The job is then postponed once in a row. */
+  readonly wasCutOff?: boolean;
   /**
    * Stops the handler from sending more statements, and resolves when all statements already sent have finished.
    * TypeORM entity subscribers may still send statements from their commit and rollback hooks.

@@ -10,7 +10,9 @@ import {
   TransactionEndedByHandlerError,
 } from '../../errors/execution-errors.js';
 import type { DebugPoints } from '../../events/engine-events.js';
+import { outageOf } from '../../jobs/outage.js';
 import type { OwnTransaction } from '../../jobs/own-transaction.js';
+import { isUnrecoverable } from '../../jobs/retry-policy.js';
 import type { ClaimedJob, Settlement } from '../../store/queue/exchange.js';
 import { faultKindOf, faultReasonOf, type StoreFaultKind } from '../../store/faults/store-fault.js';
 import type { StoreConnection } from '../../store/store.js';
@@ -140,19 +142,24 @@ export class HandlerTransaction implements StepTransaction {
   }
 
   /**
-   * Checks whether a problem of the database server made the handler or the commit fail. Returns a description of the
+   * Checks whether a problem of the database server or the connection made the handler or the commit fail. Returns a description of the
    * problem, or undefined. Called after the rollback. The server is checked directly, because the error alone proves
    * nothing: handlers wrap errors, and a handler can also break its own connection.
    */
-  async outageIn(error: unknown): Promise<{ kind: 'databaseDown'; what: string } | undefined> {
-    const { source, trouble, job } = this.parts;
+  async outageIn(
+    error: unknown,
+  ): Promise<{ kind: 'databaseDown' | 'lostConnection'; what: string } | undefined> {
+    const { source, trouble, job, transaction } = this.parts;
     if (this.#faultIn(error) === 'out_of_resources') {
       trouble.failed('commit', error);
       return { kind: 'databaseDown', what: "the database cannot accept the job's transaction at the moment" };
     }
     if (await source.hasLostServer?.({ error, outageMs: job.outageMs ?? 0, jobId: job.id }))
       return { kind: 'databaseDown', what: "the database became unavailable during the job's transaction" };
-    return undefined;
+    // An error that forbids a retry, or that names the time of the retry, has the last word.
+    if (isUnrecoverable(error) || outageOf(error, 0)) return undefined;
+    if (!transaction.wasCutOff && describeError(error).code !== 'TRANSACTION_CUT_OFF') return undefined;
+    return { kind: 'lostConnection', what: "the job's transaction has lost its connection" };
   }
 
   /**
@@ -161,7 +168,6 @@ export class HandlerTransaction implements StepTransaction {
    * may need a lock that this transaction held.
    */
   async conflictIn(error: unknown, subject: 'job' | 'step'): Promise<'conflict' | 'locked' | undefined> {
-    const { code } = describeError(error);
     const fault = this.#faultIn(error);
     if (fault === 'locked') return fault;
     if (subject === 'job' && (this.#stage === 'commit' || (this.#stage && fault === 'out_of_resources')))
@@ -174,8 +180,7 @@ export class HandlerTransaction implements StepTransaction {
     if (repair || fault === 'read_only' || (this.#stage && EXCUSED.includes(faultKindOf(error))))
       return 'conflict';
     const isOfStep =
-      code === 'ENQUEUE_CONFLICT' ||
-      (this.#stage && (fault === 'conflict' || code === 'TRANSACTION_CUT_OFF'));
+      describeError(error).code === 'ENQUEUE_CONFLICT' || (this.#stage && fault === 'conflict');
     return subject === 'step' && isOfStep ? 'conflict' : undefined;
   }
 

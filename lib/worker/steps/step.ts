@@ -122,8 +122,8 @@ export interface StepTransaction {
     isThere: () => Promise<boolean>,
   ): Promise<CommitEnd>;
   rollBack(reason?: Error): Promise<void>;
-  /** Describes the problem of the database server that made the attempt fail, if there was one. */
-  outageIn(error: unknown): Promise<{ readonly kind: 'databaseDown' } | undefined>;
+  /** Resolves to the problem of the database server or the connection that made the attempt fail, if there was one. */
+  outageIn(error: unknown): Promise<Trouble | undefined>;
   /** Resolves to the kind of conflict that made the attempt fail, if the step did not cause that conflict. */
   conflictIn(error: unknown, subject: 'step'): Promise<'conflict' | 'locked' | undefined>;
 }

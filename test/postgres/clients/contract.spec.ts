@@ -29,6 +29,7 @@ import { ClusterMessages } from '../../../lib/cluster/cluster-messages.js';
 import { Apps } from '../../support/module/app.js';
 import { createTestDatabase, serverUrl, type TestDatabase } from '../../support/database.js';
 import { captureLogs } from '../../support/engine-node.js';
+import { hurry, outcomesOf } from '../../behaviour/steps/flows.js';
 import { until } from '../../support/until.js';
 import { Note, POOL_SIZE, SET_UPS, SOURCES, type Subject } from './set-ups.js';
 
@@ -768,6 +769,19 @@ describe.each(SOURCES)('a transactional handler on $name', ({ name, open }) => {
     });
     await expect(failing).rejects.toThrow(error);
     expect([await notes(), await waiting()]).toEqual([[], []]);
+  });
+
+  it.each<[string, (tx: AnyTransaction) => Promise<unknown>]>([
+    [
+      'during a statement',
+      (tx) => client.query(tx, 'select pg_terminate_backend(pg_backend_pid()), pg_sleep(9)::text'),
+    ],
+    ['before a statement', (tx) => cutOff(tx).then(() => note(tx, 'lost'))],
+  ])('is postponed once when its connection is closed %s', async (_, mishap) => {
+    body = (ctx) => mishap(ctx.transaction);
+    const { id } = await scheduler.enqueue(Work);
+    await hurry(scheduler, id);
+    expect(await outcomesOf(scheduler, id)).toEqual(['snoozed', 'failed']);
   });
 
   it('has its running statement canceled when the job is canceled, and cannot write afterwards', async () => {

@@ -9,15 +9,11 @@ afterEach(() => apps.closeAll());
 const stores = new PostgresApps();
 const raise = (code: string): string => `raise exception 'trouble' using errcode = '${code}'`;
 
-// On PostgreSQL, a handler's own statements can cause a conflict or end its session, so these errors can use a retry.
+// On PostgreSQL, a handler's own statements can cause a conflict, so that error can use a retry.
 it.each<[string, string, Operation[]]>([
   ['blocked writes', raise('25006'), []],
   ['a full disk', raise('53100'), []],
-  [
-    'a closed connection',
-    'perform pg_terminate_backend(pg_backend_pid()), pg_sleep(1)',
-    [...WRITES_OF_THE_APP, 'outcome of a transactional handler'],
-  ],
+  ['a closed connection', 'perform pg_terminate_backend(pg_backend_pid()), pg_sleep(1)', []],
   ['a write conflict', raise('40001'), WRITES_OF_THE_APP],
 ])('does not blame a job for %s that its handler cannot have caused', async (_, failure, blamed) => {
   const { database, testStore } = stores;

@@ -57,19 +57,19 @@ describe("a handler's COMMIT whose reply is lost", () => {
     expect(settled).toBe(1);
   });
 
-  it('counts as a failure and is retried if the database has not committed', async () => {
+  it('postpones the job without using a retry if the database has not committed', async () => {
     const { scheduler, ended, debug, store } = await fixture.boot(Writes);
     const off = debug.at('transaction.committing', async () => {
       off();
       await cutTransactions();
     });
     const { id } = await scheduler.enqueue(Write);
-    expect(await ended(id)).toMatchObject({ status: 'succeeded', failures: 1 });
+    expect(await ended(id)).toMatchObject({ status: 'succeeded', failures: 0 });
     expect(await fixture.notes()).toEqual(['execution 2']);
     const [first] = await store.executions(id);
     expect(first).toMatchObject({
-      outcome: 'retried',
-      error: expect.stringContaining('TRANSACTION_CUT_OFF'),
+      outcome: 'snoozed',
+      error: expect.stringContaining('has lost its connection'),
     });
   });
 
@@ -100,9 +100,7 @@ describe("a handler's COMMIT whose reply is lost", () => {
       const before = await silent.promise;
       await until(() => network.ended > before);
       network.restore();
-      // After the timeout, the node checks whether the server is reachable. If `restore` cuts that check, the node sees
-      // an outage and uses no retry. So the number of failures can be 0 or 1.
-      expect(await ended(id)).toMatchObject({ status: 'succeeded', executions: 2 });
+      expect(await ended(id)).toMatchObject({ status: 'succeeded', executions: 2, failures: 0 });
       expect(await fixture.notes()).toEqual(['execution 2']);
     },
   );
@@ -125,7 +123,7 @@ describe("a handler's COMMIT whose reply is lost", () => {
   });
 });
 
-describe('a transactional job fails and is retried if its connection is lost', () => {
+describe('a transactional job runs again without using a retry if its connection is lost', () => {
   it('while the handler runs', async () => {
     body = async (ctx) => {
       if (ctx.execution === 1) await cutTransactions();
@@ -133,7 +131,7 @@ describe('a transactional job fails and is retried if its connection is lost', (
     };
     const { scheduler, ended } = await fixture.boot(Writes);
     const { id } = await scheduler.enqueue(Write);
-    expect(await ended(id)).toMatchObject({ status: 'succeeded', failures: 1 });
+    expect(await ended(id)).toMatchObject({ status: 'succeeded', failures: 0 });
     expect(await fixture.notes()).toEqual(['execution 2']);
   });
 
@@ -144,7 +142,7 @@ describe('a transactional job fails and is retried if its connection is lost', (
       await cutTransactions();
     });
     const { id } = await scheduler.enqueue(Write);
-    expect(await ended(id)).toMatchObject({ status: 'succeeded', failures: 1 });
+    expect(await ended(id)).toMatchObject({ status: 'succeeded', failures: 0 });
     expect(await fixture.notes()).toEqual(['execution 2']);
   });
 });

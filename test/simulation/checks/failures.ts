@@ -11,6 +11,7 @@ import {
   livesOf,
 } from './endings.js';
 import { type Facts, type Job, problem, type Rules } from './facts.js';
+import { isUndo } from './workflows.js';
 
 /** A job whose outcome the database has refused runs again this many times in a row without using a retry. */
 const MAX_EXCUSED_TRIES = 3;
@@ -51,6 +52,26 @@ export const FAILURE_RULES: Rules = {
             `The job failed after ${retries.length} of ${maxRetries} retries: ${ending.error}`,
             job,
           );
+      }
+  },
+
+  *'without retries and redeliveries, the database never postpones a handler that has started'(facts) {
+    for (const [call, job] of facts.calls) {
+      if (!runsOnce(facts, job) || !facts.executionOf(call)?.isDatabaseFault) continue;
+      // An undo replays the handler in any case.
+      if (!job.calls.some((each) => each.claimSeq <= call.claimSeq && isUndo(facts, each, job)))
+        yield problem(`Claim ${call.claimSeq} was postponed.`, job);
+    }
+  },
+
+  *'the first lost connection in a row uses no retry'(facts) {
+    for (const job of facts.jobs.filter((each) => !each.definition.parts && !runsOnce(facts, each)))
+      for (const [, executions] of livesOf(job)) {
+        // A release and a crash leave an outage as it was.
+        const decided = executions.filter(({ outcome }) => outcome !== 'released' && outcome !== 'crashed');
+        for (const [index, { hasLostConnection, claimSeq }] of decided.entries())
+          if (hasLostConnection && decided[index - 1]?.outcome !== 'snoozed')
+            yield problem(`Claim ${claimSeq} used a retry.`, job);
       }
   },
 
@@ -170,6 +191,10 @@ export const FAILURE_RULES: Rules = {
   },
 };
 
+function runsOnce({ workload }: Facts, job: Job): boolean {
+  return job.maxRetries === 0 && workload.settings.maxCrashRedeliveries === 0;
+}
+
 /** True if a fault has kept a transactional handler from committing, in a way that uses a retry. */
 function hasFailedCommit(facts: Facts, job: Job, call: Call, ending: Ending): boolean {
   const released = ending.executions.filter(
@@ -178,6 +203,7 @@ function hasFailedCommit(facts: Facts, job: Job, call: Call, ending: Ending): bo
   return (
     job.definition.isTransactional === true &&
     facts.faults(call.fromMs, facts.executionOf(call)!.endedMs, call.node).length > 0 &&
-    (isCutOff(ending) || (isStoreFault(ending) && released.length >= MAX_EXCUSED_TRIES))
+    (isCutOff(ending) ||
+      (isStoreFault(ending) && (released.length >= MAX_EXCUSED_TRIES || runsOnce(facts, job))))
   );
 }

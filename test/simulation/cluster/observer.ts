@@ -125,6 +125,7 @@ export class Observer {
       outcome: each.outcome,
       node: each.node,
       isDatabaseFault: each.error?.startsWith('Database fault') === true,
+      hasLostConnection: /^\w+: (ENQUEUE_IN_DOUBT|TRANSACTION_CUT_OFF)/.test(each.error ?? ''),
       endedMs: each.endedAt ? history.msOf(each.endedAt) : Infinity,
     }));
     const steps = await this.#scheduler.steps(id);

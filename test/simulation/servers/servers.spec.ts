@@ -6,7 +6,7 @@ import { describe, expect, it } from '@jest/globals';
 import { createTestStore, HAS_TRANSACTIONS, STORE_ENTRY } from '../../support/test-store.js';
 import { runWorkload } from '../cluster/run-workload.js';
 import { report } from '../report.js';
-import { pathsOf, readSavedWorkloads } from '../saved-workloads.js';
+import { pathsOf, readSavedWorkloads, savedWorkloadsOf } from '../saved-workloads.js';
 import { judge, type Verdict } from '../simulate.js';
 import { generateWorkload } from '../workload/generate.js';
 import { FLOOD_SEEDS } from '../workload/variations.js';
@@ -25,6 +25,14 @@ const SCALE = 0.1;
 const PATIENCE_MS = 150_000;
 /** The jobs of this saved workload fail a fixed number of times, so its breaker opens and closes however slow the machine is. */
 const BREAKER_TITLE = 'two nodes share a breaker through errors, timeouts and trials';
+/** The memory store has no transactions, so this workload is not among the saved ones. */
+const CLOSED_CONNECTION = {
+  definitions: [{ maxRetries: 0, isTransactional: true }],
+  events: [
+    { kind: 'badNetwork', atMs: 0, forMs: 4_000, node: 'n1', only: 'transactions.settle', dropped: 1 },
+    { kind: 'enqueue', atMs: 100, job: { label: 'j1' } },
+  ],
+};
 
 function shortWorkload(seed: number): Workload {
   const workload = scaleWorkload(generateWorkload(seed), SCALE);
@@ -70,6 +78,17 @@ describe(`a cluster on ${STORE_ENTRY.name}`, () => {
       expect(pathsOf(verdict.history)).toEqual(
         expect.arrayContaining(['breaker opened', 'breaker reopened', 'breaker closed', 'abort by timeout']),
       );
+    },
+    3 * PATIENCE_MS,
+  );
+
+  it(
+    'keeps every rule when the connection of a transactional job is closed',
+    async () => {
+      const { workload } = savedWorkloadsOf('', { CLOSED_CONNECTION })[0]!;
+      const verdict = await runOnServer(workload);
+      if (verdict.findings.length > 0) throw new Error(report(verdict));
+      expect(pathsOf(verdict.history)).toContain('execution snoozed');
     },
     3 * PATIENCE_MS,
   );

@@ -116,6 +116,7 @@ export class ExecutorFixture {
       settings: {
         maxRetries: 3,
         permitGraceMs: 60_000,
+        maxCrashRedeliveries: 3,
         backoff: DEFAULT_BACKOFF,
         limits: {
           payloadBytes: 1_000_000,

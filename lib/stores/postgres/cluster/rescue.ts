@@ -478,7 +478,7 @@ back as (
 undoing as (
   update ${schema}.job j
      set status = case when j.pause_requested then ${STATUS.paused} else ${STATUS.pending} end, pause_requested = false, bucket = null, begun_at = null,
-         claim_seq = j.claim_seq + 1, undo = ${UNDO.begun}, failures = 0, crashes = 0, last_error = ${overBudget('j')}
+         claim_seq = j.claim_seq + 1, undo = ${UNDO.begun}, failures = 0, crashes = 0, outage_since = null, last_error = ${overBudget('j')}
     from taken t cross join clock c
    where j.id = t.id and t.begun_at is not null and j.crashes >= $3::int and j.undo = ${UNDO.owed}
   returning j.id, j.claim_seq - 1 as claim_seq, j.executions, t.begun_at, j.last_error, j.name, j.lane, j.metadata

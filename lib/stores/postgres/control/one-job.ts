@@ -54,7 +54,7 @@ owned as materialized (
 undoing as (
   update ${schema}.job j
      set status = ${STATUS.pending}, pause_requested = false, bucket = null, begun_at = null, claim_seq = j.claim_seq + (o.status = ${STATUS.running})::int,
-         scheduled_at = least(j.scheduled_at, o.now), undo = ${UNDO.begun}, failures = 0, crashes = 0, executions = o.counted,
+         scheduled_at = least(j.scheduled_at, o.now), undo = ${UNDO.begun}, failures = 0, crashes = 0, outage_since = null, executions = o.counted,
          waits = case when j.waits then false else j.waits end
     from owned o where j.id = any (array[o.id]) and o.owes = 1
   returning j.id

@@ -282,7 +282,7 @@ buried as (
 undoing as (
   update ${schema}.job j
      set status = case when j.pause_requested then ${STATUS.paused} else ${STATUS.pending} end, pause_requested = false, bucket = null, begun_at = null,
-         undo = ${UNDO.begun}, failures = 0, crashes = 0, last_error = l.error, waits = case when j.waits then false else j.waits end,
+         undo = ${UNDO.begun}, failures = 0, crashes = 0, outage_since = null, last_error = l.error, waits = case when j.waits then false else j.waits end,
          progress = coalesce(l.progress::jsonb, j.progress), executions = j.executions + l.counts
     from locked l where j.id = any (array[l.id]) and l.kind in (${TO_UNDO}, ${TO_UNDO_CANCELED})
   returning j.id, l.seq, j.executions, l.error, l.begun_at, l.kind = ${TO_UNDO_CANCELED} as is_canceled

@@ -21,7 +21,7 @@ import type { EngineLogger } from '../../../support/logging/engine-logger.js';
 import type { CommitEnd } from '../../../store/transactions/transactions.js';
 import { realTime, within } from '../../../support/timing/clock.js';
 import { READ_ONLY_COLUMN, type Row } from '../sql.js';
-import { isRefusal, readOnlyFault, toStoreError } from '../connections/classify-fault.js';
+import { classifyFault, isRefusal, readOnlyFault, toStoreError } from '../connections/classify-fault.js';
 import { borrowRunner, discardRunner, run } from '../connections/data-source-sql-client.js';
 import { cancelStatement, destroySocket, guarded, STATEMENT_GUARD_MS } from '../connections/driver.js';
 import type { BegunTransaction, SourceRequest, TransactionSource } from './sql-app-transactions.js';
@@ -130,6 +130,7 @@ class DataSourceTransaction implements BegunTransaction {
   readonly isForHandler = true;
   readonly handle: EntityManager;
   readonly manager: EntityManager;
+  wasCutOff = false;
   /** The original methods of the runner, which bypass the checks of this class. */
   readonly #own: Pick<
     Runner,
@@ -244,10 +245,12 @@ class DataSourceTransaction implements BegunTransaction {
     const committed = this.#state === 'committed';
     this.#state = 'over';
     try {
+      this.wasCutOff = runner.isReleased;
       if (runner.isReleased) return;
       if (!committed && runner.isTransactionActive) await this.#rollBack();
       await this.#own.release();
     } catch (error) {
+      this.wasCutOff = runner.isReleased || classifyFault(error) === 'unknown';
       this.logger.warn('ROLLBACK_FAILED', { handler: this.owner, error });
       await this.#discardConnection(error);
     } finally {

@@ -22,7 +22,13 @@ import type { JobStore } from '../../../store/job-store.js';
 import { StoreError } from '../../../store/faults/store-fault.js';
 import { inTime, realTime, within } from '../../../support/timing/clock.js';
 import { READ_ONLY_COLUMN, type Row, type SqlClient } from '../sql.js';
-import { isRefusal, readOnlyFault, toConnectError, toStoreError } from '../connections/classify-fault.js';
+import {
+  classifyFault,
+  isRefusal,
+  readOnlyFault,
+  toConnectError,
+  toStoreError,
+} from '../connections/classify-fault.js';
 import { driverErrorOf, sendThrough } from '../connections/client-statements.js';
 import { CANCEL_AFTER_MS, ROLLBACK_MS } from './data-source-transactions.js';
 import { STATEMENT_GUARD_MS } from '../connections/driver.js';
@@ -175,6 +181,7 @@ class LentTransaction implements BegunTransaction {
   readonly mark = randomUUID();
   readonly isForHandler = true;
   readonly handle: unknown;
+  wasCutOff = false;
   /** The transaction as Ratchet's own statements use it, without the checks that restrict the handler's statements. */
   readonly #own: ClientTransaction;
   readonly #abandoned = new AbortController();
@@ -280,7 +287,13 @@ class LentTransaction implements BegunTransaction {
   }
 
   async #end(): Promise<void> {
+    const hasThrown = this.#isOpen && !this.#reason;
     this.#isOpen = false;
+    // Some clients hide a failed ROLLBACK, and the handler's error may be about another server. So the connection is tested.
+    if (hasThrown) {
+      const noteFault = (error: unknown): boolean => (this.wasCutOff = classifyFault(error) === 'unknown');
+      await within(realTime, CANCEL_AFTER_MS, this.query('select 1', []).catch(noteFault));
+    }
     this.loan.decide(false);
     const deadlineMs = realTime.monotonicMs() + ROLLBACK_MS;
     let cause = 'The connection does not respond.';

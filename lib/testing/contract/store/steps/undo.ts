@@ -61,6 +61,16 @@ export function describeUndo({ it, itWith, expect }: Cases): void {
     expect(await scene.view(job)).toMatchObject({ status: 'failed', error: 'no' });
   });
 
+  it('an undo does not continue the outage of its job', async (scene) => {
+    await scene.node.settle(await claimJobWithCompensation(scene), {
+      outcome: 'snoozed',
+      delayMs: 0,
+      outage: true,
+    });
+    await scene.node.settle(await scene.claimNext(), FAILED);
+    expect((await scene.claimNext()).outageMs).toBe(undefined);
+  });
+
   it('a cancel by the handler starts the undo or ends the job, and reconcile reports it as recorded', async (scene) => {
     const [owing, plain] = [keyOf(await claimJobWithCompensation(scene)), keyOf(await scene.node.claimOne())];
     for (const claim of [owing, plain])
