@@ -169,6 +169,8 @@ export interface HungHandlers {
   readonly count: number;
   /** The names of the jobs whose handlers hang. */
   readonly handlers: readonly string[];
+  /** The names in `handlers` whose jobs the node does not take, because of `limitHungHandlers`. Absent if there are none. */
+  readonly stopped?: readonly string[];
   /** The id of the job that has been hanging the longest since its `ctx.signal` was aborted. */
   readonly exampleId: string;
   /** The time since the job in `exampleId` was aborted, in milliseconds. */
@@ -219,6 +221,8 @@ export interface RatchetSnapshot {
   readonly blocked?: readonly LaneBlockedEvent[];
   /** The handlers that have ignored a timeout or a cancel for 5 seconds or more. Absent if there are none. */
   readonly hung?: readonly HungHandlers[];
+  /** True if hung handlers have held every slot for `heartbeat.stallLimit`. Present only with `limitHungHandlers`. */
+  readonly isHung?: boolean;
   /** The running jobs that may hang. Absent if there are none. */
   readonly stuck?: readonly StuckJob[];
   /** The features that this process uses, and that older nodes lack. Absent if there are none. */

@@ -15,7 +15,7 @@ const MIN_PARTITION_DAYS_AHEAD = 3;
 /**
  * Returns why the process should be restarted, or `undefined` if it is live. Only problems that a restart fixes count.
  */
-export function whyNotLive({ state, startFault, eventLoop }: RatchetSnapshot): string | undefined {
+export function whyNotLive({ state, startFault, eventLoop, isHung }: RatchetSnapshot): string | undefined {
   if (startFault !== undefined) return `The node cannot start: ${startFault}`;
   switch (state) {
     case 'idle':
@@ -37,7 +37,9 @@ export function whyNotLive({ state, startFault, eventLoop }: RatchetSnapshot): s
       `and heartbeat.stallLimit is ${eventLoop.stallLimitMs} ms.`
     );
   }
-  return undefined;
+  return isHung
+    ? 'Hung handlers have held every slot for heartbeat.stallLimit, so no job can start.'
+    : undefined;
 }
 
 /** Returns why the process should not receive work or traffic right now, or `undefined` if it is ready. */
@@ -108,11 +110,12 @@ export function degradations(snapshot: RatchetSnapshot): string[] {
         `${minutesOrSeconds(sinceMs)} by ${handlers.join(', ')}.${abortedNote}`,
     );
   }
-  for (const { lane, count, handlers, sinceMs } of snapshot.hung ?? []) {
+  for (const { lane, count, handlers, sinceMs, stopped } of snapshot.hung ?? []) {
     const slots = lanes.find((candidate) => candidate.lane === lane)?.slots ?? snapshot.slots ?? count;
     found.push(
       `Hung handlers hold ${count} of ${slots} ${slots === 1 ? 'slot' : 'slots'} in lane "${lane}": ` +
-        `${handlers.join(', ')}. They have ignored a timeout or cancel for up to ${Math.round(sinceMs / 1_000)} s.`,
+        `${handlers.join(', ')}. They have ignored a timeout or cancel for up to ${Math.round(sinceMs / 1_000)} s.` +
+        (stopped ? ` Until enough of them end, this node takes no jobs named ${stopped.join(', ')}.` : ''),
     );
   }
   for (const { feature, nodes } of snapshot.waitingFeatures ?? []) {

@@ -142,12 +142,16 @@ export class EngineMeter implements JobMeter {
   }
 
   showNode(node: RatchetSnapshot): void {
-    const { running, hung, stuck, blocked, slots, heartbeat, grace, lag, coordinator } = this.instruments;
-    for (const gauge of [running, hung, stuck, blocked]) {
+    const { running, hung, stopped, stuck, blocked, slots, heartbeat, grace, lag, coordinator } =
+      this.instruments;
+    for (const gauge of [running, hung, stopped, stuck, blocked]) {
       gauge.reset();
       for (const { lane } of node.lanes) gauge.of(this.#lane(lane).label);
     }
-    for (const { lane, count } of node.hung ?? []) hung.of(this.#lane(lane).label).value += count;
+    for (const { lane, count, stopped: names = [] } of node.hung ?? []) {
+      hung.of(this.#lane(lane).label).value += count;
+      stopped.of(this.#lane(lane).label).value += names.length;
+    }
     for (const bucket of node.buckets) running.of(this.#lane(bucket.lane).label).value += bucket.running;
     for (const { lane } of node.stuck ?? []) stuck.of(this.#lane(lane).label).value += 1;
     for (const { lane } of node.blocked ?? []) blocked.of(this.#lane(lane).label).value = 1;

@@ -151,6 +151,11 @@ export function makeInstruments() {
       help: 'Number of handlers that are still running after their job timed out or was canceled.',
       labels: ['lane'],
     }),
+    stopped: new Gauge({
+      name: 'ratchet.lane.stopped_names',
+      help: 'Number of job names that this node does not take, because too many of their handlers hang in the lane.',
+      labels: ['lane'],
+    }),
     stuck: new Gauge({
       name: 'ratchet.executions.stuck',
       help: 'Number of jobs that run with no timeout or progress for an hour, or whose schedule has skipped 3 runs in a row.',

@@ -231,7 +231,7 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
         /**
          * If the event loop is blocked for this long (1s–1d), the node stops sending heartbeats.
          *
-         * The node is then considered dead.
+         * The node is then considered dead. `limitHungHandlers` uses this time too.
          *
          * @defaultValue `'5m'`
          */

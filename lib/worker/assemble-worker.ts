@@ -168,8 +168,10 @@ function assembleNode(input: WorkerInput, plan: NodePlan): WorkerNode {
     slots,
     buckets,
     claimer,
+    hungHandlers: executor.hungHandlers,
   });
   if (settings.worker === true) input.handlers.watch(changes);
+  if (settings.limitHungHandlers) executor.hungHandlers.limit(slots, () => changes.updateClaims());
   const node: WorkerNode = new WorkerNode({
     clock,
     events,

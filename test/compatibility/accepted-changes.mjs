@@ -5,7 +5,15 @@
  */
 
 /** @type {import('../../tools/api-changes.mjs').AcceptedChange[]} */
-const SINCE_0_3_0 = [];
+const SINCE_0_3_0 = [
+  {
+    declaration: 'ReasonData',
+    was: 'row_locked:',
+    now: 'handlers_hung: { name: string; nodes: readonly string[]; }; row_locked:',
+    reason:
+      'A new reason of `explain`. Programs only read this type, and its comment says that releases add reasons.',
+  },
+];
 
 /** @type {import('../../tools/api-changes.mjs').AcceptedChange[]} */
 const SINCE_0_2_0 = [

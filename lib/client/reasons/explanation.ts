@@ -154,6 +154,8 @@ export interface ReasonData extends ObstacleData {
   limit: Omit<WaitingForLimit, 'reason'> & { cycle?: WaitCycle | undefined };
   row_locked: { holder: RowHolder };
   node_stalled: { nodes: readonly string[] };
+  /** These nodes take no jobs of this name, because too many of its handlers hang. See the option `limitHungHandlers`. */
+  handlers_hung: { name: string; nodes: readonly string[] };
   /**
    * All slots are in use. `hung` is the number of slots held by handlers that still run after a cancel or timeout.
    * `ahead` is the number of jobs before this job, capped at 1000.

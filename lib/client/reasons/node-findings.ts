@@ -29,6 +29,7 @@ import { keyFindings, plainValueFindings } from './encryption-reasons.js';
 import { featureFindings } from './feature-reasons.js';
 import { describeMissedHeartbeats, slotsOf, STALLED_MS, stallOf, sum } from './nodes.js';
 import {
+  describeStopped,
   firstLine,
   listed,
   mayBeStuck,
@@ -154,10 +155,11 @@ function* checkHeldSlots(
     const slots = slotsOf(node, laneStats.lane);
     yield {
       code: 'hung_jobs',
-      severity: holdAll || laneStats.count >= slots ? 'critical' : 'warning',
+      severity: holdAll || laneStats.count >= slots || laneStats.stopped ? 'critical' : 'warning',
       sentence:
         `${who} has ${laneStats.count} of ${counted(slots, 'slot')} in lane ${quoted(laneStats.lane)} held by handlers that are ` +
-        `still running up to ${roundedDuration(laneStats.sinceMs)} after a timeout or cancel: ${listed(laneStats.handlers)}.`,
+        `still running up to ${roundedDuration(laneStats.sinceMs)} after a timeout or cancel: ${listed(laneStats.handlers)}.` +
+        (laneStats.stopped ? ` ${describeStopped(laneStats.stopped)}` : ''),
       fix: STOP_AT_SIGNAL,
       data: { ...laneStats, slots },
     };

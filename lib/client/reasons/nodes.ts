@@ -16,6 +16,7 @@ export interface Candidates {
   readonly live: readonly NodeFacts[];
   readonly withHandler: readonly NodeFacts[];
   readonly withVersion: readonly NodeFacts[];
+  /** Includes the nodes that hung handlers have stopped only if no other node is left, so that a rule can name them. */
   readonly claiming: readonly NodeFacts[];
 }
 
@@ -25,8 +26,14 @@ export function candidatesFor(work: Work, { nodes }: ClusterFacts): Candidates {
   const withVersion = withHandler.filter(
     (node) => canRun(node, work) && lackedFeatures(node, work).length === 0,
   );
-  return { live, withHandler, withVersion, claiming: withVersion.filter((node) => serves(node, work)) };
+  const serving = withVersion.filter((node) => serves(node, work));
+  const taking = serving.filter((node) => !hasStopped(node, work));
+  return { live, withHandler, withVersion, claiming: taking.length > 0 ? taking : serving };
 }
+
+/** True if the node takes no jobs of this name, because too many of their handlers hang. */
+export const hasStopped = ({ vitals }: NodeFacts, { name }: Work): boolean =>
+  vitals?.aborted.some(({ stopped }) => stopped?.includes(name)) === true;
 
 function canRun(node: NodeFacts, { name, version, hasSteps, hashedVersion }: Work): boolean {
   const known = versionOn(node, name);

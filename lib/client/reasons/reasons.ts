@@ -38,6 +38,7 @@ import {
   candidatesFor,
   describeMissedHeartbeats,
   disables,
+  hasStopped,
   idsOf,
   isDrained,
   isFull,
@@ -80,6 +81,7 @@ const REASONS: readonly ((context: JobCase) => Because | undefined)[] = [
   heldByLimit,
   rowLocked,
   nodesStalled,
+  handlersHung,
   slotsFull,
   isolated,
 ];
@@ -442,7 +444,7 @@ function noBucket({ job, live, withVersion, claiming }: WorkCase): Obstacle | un
   // while any node serves the job's lane and priority, even if that node lacks the handler.
   const others = idsOf(live.filter((node) => serves(node, job)));
   const fallback =
-    others.length > 0 || withVersion.every(isDrained)
+    others.length > 0 || withVersion.every((node) => isDrained(node) || hasStopped(node, job))
       ? ''
       : ' If you do nothing, a fallback bucket will run these jobs once `fallbackAfter` has passed.';
   if (inLane.length > 0 && enabled.length === 0) {
@@ -507,6 +509,20 @@ function nodesStalled({ claiming }: JobCase): Because | undefined {
     reason: 'node_stalled',
     sentence: `The job is due, but ${nodesNamed(nodes)} cannot start it, because ${[...new Set(stalls)].slice(0, 2).join(', or because ')}.`,
     fix: `Read the log of ${nodes.length === 1 ? 'that node' : 'each of these nodes'}, and run ${command('diagnose')}.`,
+    nodes,
+  };
+}
+
+function handlersHung({ job, claiming }: JobCase): Because | undefined {
+  if (!claiming.every((node) => hasStopped(node, job))) return undefined;
+  const nodes = idsOf(claiming);
+  return {
+    reason: 'handlers_hung',
+    sentence:
+      `The job is due, but no jobs named ${quoted(job.name)} start on ${nodesNamed(nodes)}. Handlers of that name ` +
+      "are still running after a timeout or cancel, and hold at least half of a lane's slots.",
+    fix: `${STOP_AT_SIGNAL} The job also starts when enough of those handlers end, or when you add a node.`,
+    name: job.name,
     nodes,
   };
 }

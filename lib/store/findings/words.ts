@@ -53,3 +53,7 @@ export function firstLine(text: string): string {
   const cut = line.length > MAX_LINE_LENGTH ? `${line.slice(0, MAX_LINE_LENGTH).replace(/\S*$/, '')}…` : line;
   return escapeControls(failedStepPrefix(redacted) + cut);
 }
+
+/** Says that a node has stopped claiming these job names, because of the option `limitHungHandlers`. */
+export const describeStopped = (names: readonly string[]): string =>
+  `The node takes no jobs named ${listed(names)} while their hung handlers hold at least half of a lane's slots.`;

@@ -14,7 +14,7 @@ export const OPERATION_WARNINGS = {
   NODE_DRAINED: `[until resolved] Node <node> was drained manually. It opens no buckets and claims no jobs until you
     undrain it. (${RUNBOOK}#node_drained)`,
   HANDLER_HUNG: `Job "<jobName>" (<id>): <handler> is still running <when>. Make the handler stop when ctx.signal is
-    aborted. <others?> (${RUNBOOK}#hung_jobs)`,
+    aborted. <others?> <stopped?> (${RUNBOOK}#hung_jobs)`,
   /** A job has not ended for so long that it may be stuck. See docs/operations.md#job_stuck. */
   JOB_STUCK: `[every 1h for each <jobName>] Job "<jobName>" (<id>) <problem>. <fix> (${RUNBOOK}#job_stuck)`,
   LANE_BLOCKED: `Lane "<lane>" is blocked. Jobs are due, but no slot has become free for <duration>. The slots are

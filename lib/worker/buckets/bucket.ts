@@ -345,7 +345,7 @@ export class WorkerBucket {
     this.wake();
   }
 
-  /** Leaves the jobs of a removed handler to the other nodes, unless those jobs have started. */
+  /** Leaves the jobs of a removed or hung handler to the other nodes, unless those jobs have started. */
   withdraw(name: string): void {
     if (this.hasEnded) return;
     if (this.#request) (this.#request.withdrawn ??= new Set()).add(name);

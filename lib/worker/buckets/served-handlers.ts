@@ -17,6 +17,8 @@ export class ServedHandlers {
   claimable = new Map<string, RegisteredHandler>();
   /** The names and versions of `claimable`. */
   runnable: readonly HandlerFilter[] = [];
+  /** The names that have a handler but are missing from `claimable`, because too many of their handlers hang. */
+  stopped: readonly string[] = [];
   chunkHandlers: ReadonlyMap<string, HandlerWithChunk> = new Map();
 
   constructor(
@@ -30,6 +32,7 @@ export class ServedHandlers {
 
   readRegistry(): void {
     this.all = this.registry.all();
+    this.chunkHandlers = chunkHandlersOf(this.all);
     // Entries of a spool wait in their slots during an outage, so they must leave slots for the other jobs of the spare.
     const movers = this.all.filter(({ definition }) => definition.name.startsWith(ENTRY_JOB_PREFIX));
     const entryLane = movers.length < this.all.length ? movers[0]?.definition.lane : undefined;
@@ -39,6 +42,5 @@ export class ServedHandlers {
   claimFor(handlers: readonly RegisteredHandler[]): void {
     this.claimable = new Map(handlers.map((handler) => [handler.definition.name, handler]));
     this.runnable = handlers.map(({ definition: { name, version } }) => ({ name, version }));
-    this.chunkHandlers = chunkHandlersOf(handlers);
   }
 }

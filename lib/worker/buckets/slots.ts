@@ -97,6 +97,13 @@ export class NodeSlots {
     return this.#used;
   }
 
+  /** Returns the most slots that a lane can ever use, which excludes the slots that are reserved for other lanes. */
+  maxOf(laneName: string): number {
+    let shared = this.capacity;
+    for (const [name, { reserved }] of this.#lanes) if (name !== laneName) shared -= reserved;
+    return Math.min(shared, this.#lanes.get(laneName)?.concurrency ?? shared);
+  }
+
   /**
    * Creates the slots of a new bucket. A taken slot stays taken until `release` is called, even after the bucket is
    * gone, because a handler that ignores the abort signal keeps running.

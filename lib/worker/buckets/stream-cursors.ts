@@ -347,7 +347,7 @@ export interface StreamCursorsParts extends Pick<
   'clock' | 'events' | 'debug' | 'logger' | 'faults'
 > {
   readonly queue: Pick<JobQueue, 'probe' | 'foreign'>;
-  readonly served: Pick<ServedHandlers, 'runnable'>;
+  readonly served: Pick<ServedHandlers, 'runnable' | 'stopped'>;
 }
 
 /**
@@ -512,11 +512,12 @@ export class StreamCursors {
   }
 
   #reportPassedOver(streams: readonly ForeignStream[]): void {
-    const { events, logger } = this.parts;
+    const { events, logger, served } = this.parts;
     const { lane } = this.bucket;
     const names = [...new Set(streams.flatMap((stream) => stream.names))];
     const jobs = streams.reduce((sum, stream) => sum + stream.foreign, 0);
     events.emit('passed_over', { lane, names, jobs });
-    for (const jobName of names.toSorted()) logger.warn('JOBS_WITHOUT_HANDLER', { lane, jobName, jobs });
+    for (const jobName of names.toSorted())
+      if (!served.stopped.includes(jobName)) logger.warn('JOBS_WITHOUT_HANDLER', { lane, jobName, jobs });
   }
 }

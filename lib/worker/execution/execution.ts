@@ -83,7 +83,7 @@ export class Executor {
     this.#drain = deadline;
   }
 
-  get hungHandlers(): Pick<HungHandlerWatch, 'report'> {
+  get hungHandlers(): Omit<HungHandlerWatch, 'watch'> {
     return this.#parts.hungHandlers;
   }
 
@@ -658,7 +658,7 @@ export class Execution {
     // Only a running handler can hang. A handler that still waits for its transaction will never be called, and the
     // handler of a chunk continues for its other jobs.
     if (this.#handlerState === 'running' && (this.handler.member?.noteAbort() ?? true))
-      this.#unwatch = this.parts.hungHandlers.watch({ job: this.job, kind, owner: this.handler.owner });
+      this.#unwatch = this.parts.hungHandlers.watch({ job: this.job, kind, handler: this.handler });
     if (kind === 'timeout' || kind === 'canceled') this.#warnWhenPermitsExpire();
   }
 

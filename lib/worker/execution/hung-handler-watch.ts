@@ -1,12 +1,16 @@
 /**
  * Tracks hung handlers: handlers that keep running after their signal was aborted. `Execution` registers them here.
- * They are logged, and listed in the node's snapshot and stats.
+ * They are logged, and listed in the node's snapshot and stats. With the option `limitHungHandlers`, this file also
+ * decides which job names the node stops claiming, and `HandlerChanges` applies that decision.
  */
+import { setImmediate } from 'node:timers';
 import type { AbortKind } from '../../errors/execution-errors.js';
 import { listWithCounts } from '../../errors/wording.js';
 import type { EngineLogger } from '../../support/logging/engine-logger.js';
 import type { HungHandlers } from '../../events/ratchet-monitor.js';
-import { Alarm, type Clock } from '../../support/timing/clock.js';
+import { describeStopped } from '../../store/findings/words.js';
+import { groupBy } from '../../support/collections/group-by.js';
+import { Alarm, type Clock, inOwnContext } from '../../support/timing/clock.js';
 import { logAbout } from './outcome.js';
 
 /**
@@ -25,8 +29,15 @@ const GROUP_WITHIN_MS = 300;
 /** An execution whose signal was aborted while its handler was running. */
 export interface Aborted {
   readonly job: { readonly id: string; readonly name: string; readonly lane: string };
-  readonly owner: string;
+  /** A run of a schedule with the scope `node` has `ofNode`, and takes no slot. */
+  readonly handler: { readonly owner: string; readonly ofNode?: boolean | undefined };
   readonly kind: AbortKind;
+}
+
+/** The members of `NodeSlots` that say how many slots the node and its lanes have. */
+interface SlotCounts {
+  readonly capacity: number;
+  maxOf(lane: string): number;
 }
 
 interface HungHandler extends Aborted {
@@ -40,7 +51,12 @@ interface HungHandler extends Aborted {
  */
 export class HungHandlerWatch {
   readonly #all = new Set<HungHandler>();
+  /** A second abort, such as a cancel after a timeout, must not make a handler look as if it had only just begun to hang. */
+  readonly #firstAbortsMs = new WeakMap<Aborted['job'], number>();
   readonly #alarm: Alarm;
+  /** Undefined without the option `limitHungHandlers`. */
+  #limit: { readonly slots: SlotCounts; readonly onChange: () => void } | undefined;
+  #isChangeDue = false;
 
   constructor(
     private readonly clock: Clock,
@@ -49,37 +65,84 @@ export class HungHandlerWatch {
     this.#alarm = new Alarm(clock, { background: true });
   }
 
+  /** Turns on the option `limitHungHandlers`. `onChange` is called when `stoppedNames` may have changed. */
+  limit(slots: SlotCounts, onChange: () => void): void {
+    this.#limit = { slots, onChange };
+  }
+
   /** Starts to watch an aborted handler. Returns the function to call when the handler has ended. */
   watch(aborted: Aborted): () => void {
-    const abortedMs = this.clock.monotonicMs();
-    const dueMs = abortedMs + (aborted.kind === 'shutdown' ? SHUTDOWN_WARNING_MS : FIRST_WARNING_MS);
+    const nowMs = this.clock.monotonicMs();
+    const abortedMs = this.#firstAbortsMs.get(aborted.job) ?? nowMs;
+    this.#firstAbortsMs.set(aborted.job, abortedMs);
+    const dueMs = nowMs + (aborted.kind === 'shutdown' ? SHUTDOWN_WARNING_MS : FIRST_WARNING_MS);
     const hungHandler = { ...aborted, abortedMs, dueMs };
     this.#all.add(hungHandler);
     this.#reportBy(dueMs);
+    this.#changed();
     return () => {
       this.#all.delete(hungHandler);
       if (this.#all.size === 0) this.#alarm.clear();
+      this.#changed();
     };
+  }
+
+  /**
+   * Returns the job names that the node must not claim, because their aborted handlers hold at least half of the slots
+   * of a lane or of the node. A handler counts from its abort, because a retry could otherwise take the next slot.
+   */
+  stoppedNames(): string[] {
+    const slots = this.#limit?.slots;
+    if (!slots) return [];
+    return [...groupBy(this.#jobsInSlots(0), ({ name }) => name)].flatMap(([name, jobs]) => {
+      const lanes = [...groupBy(jobs, ({ lane }) => lane)];
+      const holdsHalfOfLane = lanes.some(([lane, { length }]) => 2 * length >= slots.maxOf(lane));
+      return holdsHalfOfLane || 2 * jobs.length >= slots.capacity ? name : [];
+    });
+  }
+
+  /** True if hung handlers have held every slot of these lanes for `forMs`. Always false without `limitHungHandlers`. */
+  holdsAllSlots(lanes: readonly { readonly lane: string }[], forMs: number): boolean {
+    const slots = this.#limit?.slots;
+    const jobs = this.#jobsInSlots(forMs);
+    if (!slots || lanes.length === 0) return false;
+    const isFull = (lane: string): boolean =>
+      jobs.filter((job) => job.lane === lane).length >= slots.maxOf(lane);
+    return jobs.length >= slots.capacity || lanes.every(({ lane }) => isFull(lane));
   }
 
   /** Returns the handlers that were aborted at least `agoMs` ago and are still running, grouped by lane. */
   report(agoMs = FIRST_WARNING_MS): HungHandlers[] {
     const nowMs = this.clock.monotonicMs();
-    const lanes = new Map<string, HungHandlers>();
-    for (const { job, abortedMs } of this.#all) {
-      const sinceMs = Math.round(nowMs - abortedMs);
-      if (sinceMs < agoMs) break;
-      const known = lanes.get(job.lane) ?? {
-        lane: job.lane,
-        count: 0,
-        handlers: [],
-        exampleId: job.id,
-        sinceMs,
-      };
-      const handlers = [...new Set([...known.handlers, job.name])];
-      lanes.set(job.lane, { ...known, count: known.count + 1, handlers });
-    }
-    return [...lanes.values()];
+    const stoppedNames = this.stoppedNames();
+    return [...groupBy(this.#abortedFor(agoMs), ({ job }) => job.lane)].map(([lane, all]) => {
+      const oldest = all.reduce((one, other) => (other.abortedMs < one.abortedMs ? other : one));
+      const handlers = [...new Set(all.map(({ job }) => job.name))];
+      const stopped = handlers.filter((name) => stoppedNames.includes(name));
+      const sinceMs = Math.round(nowMs - oldest.abortedMs);
+      const hung = { lane, count: all.length, handlers, exampleId: oldest.job.id, sinceMs };
+      return stopped.length > 0 ? { ...hung, stopped } : hung;
+    });
+  }
+
+  #abortedFor(ms: number): HungHandler[] {
+    const nowMs = this.clock.monotonicMs();
+    return [...this.#all].filter(({ abortedMs }) => Math.round(nowMs - abortedMs) >= ms);
+  }
+
+  #jobsInSlots(abortedForMs: number): Aborted['job'][] {
+    return this.#abortedFor(abortedForMs).flatMap(({ job, handler }) => (handler.ofNode ? [] : job));
+  }
+
+  /** Waits for the end of this tick. A handler that stops at its signal has ended by then, and changes nothing. */
+  #changed(): void {
+    const onChange = this.#limit?.onChange;
+    if (!onChange || this.#isChangeDue) return;
+    this.#isChangeDue = true;
+    setImmediate(() => {
+      this.#isChangeDue = false;
+      inOwnContext(onChange);
+    });
   }
 
   #reportBy(atMs: number): void {
@@ -90,7 +153,13 @@ export class HungHandlerWatch {
     const nowMs = this.clock.monotonicMs();
     const due = [...this.#all].filter(({ dueMs }) => dueMs <= nowMs + GROUP_WITHIN_MS);
     const [first] = due;
-    if (first) logAbout(first.job, () => this.logger.warn('HANDLER_HUNG', detailsOf(first, due, nowMs)));
+    if (first) {
+      const names = first.kind === 'shutdown' ? [] : this.stoppedNames();
+      const stopped = names.length > 0 && describeStopped(names);
+      logAbout(first.job, () =>
+        this.logger.warn('HANDLER_HUNG', { ...detailsOf(first, due, nowMs), stopped }),
+      );
+    }
     for (const hungHandler of due) {
       if (hungHandler.kind === 'shutdown') this.#all.delete(hungHandler);
       else hungHandler.dueMs = nowMs + (nowMs - hungHandler.abortedMs) + FIRST_WARNING_MS;
@@ -100,7 +169,11 @@ export class HungHandlerWatch {
   }
 }
 
-function detailsOf({ job, owner, kind, abortedMs }: HungHandler, all: readonly HungHandler[], nowMs: number) {
+function detailsOf(
+  { job, handler, kind, abortedMs }: HungHandler,
+  all: readonly HungHandler[],
+  nowMs: number,
+) {
   const when =
     kind === 'shutdown'
       ? 'although the node is shutting down'
@@ -108,6 +181,6 @@ function detailsOf({ job, owner, kind, abortedMs }: HungHandler, all: readonly H
         'and still occupies a slot';
   const others =
     all.length > 1 &&
-    `In total, ${all.length} handlers are ignoring their signal: ${listWithCounts(all.map((hung) => hung.owner))}.`;
-  return { jobName: job.name, id: job.id, handler: owner, when, others };
+    `In total, ${all.length} handlers are ignoring their signal: ${listWithCounts(all.map((hung) => hung.handler.owner))}.`;
+  return { jobName: job.name, id: job.id, handler: handler.owner, when, others };
 }

@@ -4,6 +4,8 @@
  *
  * A removal stops claims at once. An addition is first declared to the store, because a job that fails before the store
  * knows its failure handler never gets that handler's call.
+ *
+ * Hung handlers stop the claims of their name in the same way. That is not declared, because the node still has the handler.
  */
 import { setImmediate } from 'node:timers';
 import { StoreCapabilityError } from '../../errors/store-capability-error.js';
@@ -16,6 +18,7 @@ import type { StoreConnection } from '../../store/store.js';
 import { Alarm, inOwnContext, sleep, Waiters, within } from '../../support/timing/clock.js';
 import type { NodeSlots } from '../buckets/slots.js';
 import type { Claimer } from '../claiming/claimer.js';
+import type { HungHandlerWatch } from '../execution/hung-handler-watch.js';
 import type { NodeLimits } from '../limits/node-limits.js';
 import type { NodeBasics } from '../basics/node-basics.js';
 import type { NodeBuckets } from './node-buckets.js';
@@ -43,6 +46,7 @@ export interface HandlerChangesParts extends Pick<NodeBasics, 'clock' | 'logger'
   readonly slots: NodeSlots;
   readonly buckets: NodeBuckets;
   readonly claimer: Claimer;
+  readonly hungHandlers: Pick<HungHandlerWatch, 'stoppedNames'>;
 }
 
 export class HandlerChanges implements HandlerWatcher {
@@ -77,12 +81,10 @@ export class HandlerChanges implements HandlerWatcher {
   }
 
   async removed({ definition: { name } }: RegisteredHandler): Promise<void> {
-    const { served, buckets, registry } = this.parts;
     // A job whose own handler is gone must not wait, because it could wait for itself, or for a job that waits for it.
     const caller = currentJob();
-    const mayWait = !caller || registry.find(caller.name) !== undefined;
-    served.claimable.delete(name);
-    for (const bucket of buckets.all) inOwnContext(() => bucket.withdraw(name));
+    const mayWait = !caller || this.parts.registry.find(caller.name) !== undefined;
+    this.#withdraw(name);
     await Promise.all([this.#changed(), mayWait && this.#whenJobsEnded(name)]);
   }
 
@@ -108,7 +110,7 @@ export class HandlerChanges implements HandlerWatcher {
     this.#isOutdated = this.#hasEverChanged = true;
     if (this.#state !== 'open') return Promise.resolve();
     inOwnContext(() => {
-      this.#updatingClaims ??= Promise.resolve().then(() => this.#updateClaims());
+      this.#updatingClaims ??= Promise.resolve().then(() => this.updateClaims());
       if (!this.#isDeclaring) void this.#updatingClaims.then(() => this.#declareUntilCurrent());
       this.#isDeclaring = true;
     });
@@ -133,7 +135,7 @@ export class HandlerChanges implements HandlerWatcher {
       // The caller continues before the first claim, because its next line may register the job's failure handler.
       await new Promise(setImmediate);
       this.#declared = new Set(this.parts.served.all);
-      this.#updateClaims();
+      this.updateClaims();
     }
     this.#isDeclaring = false;
   }
@@ -156,11 +158,20 @@ export class HandlerChanges implements HandlerWatcher {
     await buckets.followLanes();
   }
 
-  #updateClaims(): void {
-    const { served, registry, claimer, limits } = this.parts;
+  #withdraw(name: string): void {
+    this.parts.served.claimable.delete(name);
+    for (const bucket of this.parts.buckets.all) inOwnContext(() => bucket.withdraw(name));
+  }
+
+  /** Makes the node claim for its declared handlers, except for the names that hung handlers have stopped. */
+  updateClaims(): void {
+    const { served, registry, claimer, limits, hungHandlers } = this.parts;
     this.#updatingClaims = undefined;
+    served.stopped = hungHandlers.stoppedNames();
+    for (const name of served.stopped) if (served.claimable.has(name)) this.#withdraw(name);
     const handlers = [...this.#declared].filter((handler) => {
       const { name } = handler.definition;
+      if (served.stopped.includes(name)) return false;
       return (
         registry.find(name) === handler && this.#declared.has(registry.find(name + FAILURE_SUFFIX) ?? handler)
       );

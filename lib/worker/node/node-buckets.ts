@@ -182,7 +182,8 @@ export class NodeBuckets implements FallbackHost {
   }
 
   isBusy(row: OwnedBucket): boolean {
-    return this.all.some((bucket) => bucket.row === row && bucket.running.size + bucket.outbox.size > 0);
+    // A hung handler holds no claim. It must not keep the lane's only fallback bucket from a node that can run the jobs.
+    return this.all.some((one) => one.row === row && one.running.heldClaims().length + one.outbox.size > 0);
   }
 
   open(row: OwnedBucket): void {

@@ -137,7 +137,7 @@ export class NodeStatsCollector {
       ...Object.keys(runningMs),
       ...awaitingTransaction,
       `chunks ${longChunkCalls}`,
-      ...aborted.map(({ lane, count }) => `aborted ${lane} ${count}`),
+      ...aborted.map(({ lane, count, stopped = [] }) => `aborted ${lane} ${count} ${stopped.join()}`),
       ...hung.map(({ lane, count }) => `hung ${lane} ${count}`),
       ...blocked.map(({ lane }) => `blocked ${lane}`),
       ...(exhaustedPool ? ['pool'] : []),

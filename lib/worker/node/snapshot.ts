@@ -22,6 +22,7 @@ export type NodeReport = Pick<
   | 'buckets'
   | 'blocked'
   | 'hung'
+  | 'isHung'
   | 'stuck'
   | 'faults'
   | 'partitions'

@@ -137,6 +137,7 @@ export class WorkerNode {
       lanes: this.lanes.map((lane) => laneSnapshot(lane, buckets)),
       buckets,
       ...(hung.length > 0 && { hung }),
+      ...(executor.hungHandlers.holdsAllSlots(this.lanes, settings.heartbeat.stallMs) && { isHung: true }),
       faults: { ...faults.report(), ...(transactions !== undefined && { transactions }) },
       ...(heartbeat && {
         heartbeat: heartbeat.report(),

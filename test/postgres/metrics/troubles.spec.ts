@@ -28,6 +28,20 @@ describe('the metrics that the alerts use', () => {
     await reaches(app, BLOCKED, 0);
   });
 
+  it('count the names that hung handlers have stopped, and return to 0', async () => {
+    const STOPPED = 'lane_stopped_names{lane="default"}';
+    const options = { concurrency: 2, limitHungHandlers: true };
+    const { app } = await scene.worker({ hang: scene.hang }, options, measured());
+    const canceled = await scene.enqueue('hang');
+    await scene.hanging(1);
+    await scene.scheduler.cancel(canceled);
+    await reaches(app, STOPPED, 1);
+    await scene.explained(await scene.enqueue('hang'), 'handlers_hung');
+
+    scene.release();
+    await reaches(app, STOPPED, 0);
+  });
+
   it('count each occurrence that a schedule has missed', async () => {
     const { app: web } = await scene.apps.boot({}, { worker: false });
     await web

@@ -9,6 +9,7 @@ import { DATA_RULES } from './data.js';
 import { Facts, type Problem, type Rules } from './facts.js';
 import { FAILURE_RULES } from './failures.js';
 import { FENCING_RULES } from './fencing.js';
+import { HUNG_HANDLER_RULES } from './hung-handlers.js';
 import { JOB_RULES } from './jobs.js';
 import { KEY_RULES } from './keys.js';
 import { LIMIT_RULES } from './limits.js';
@@ -33,6 +34,7 @@ const RULES: Rules = {
   ...KEY_RULES,
   ...ACTION_RULES,
   ...NODE_RULES,
+  ...HUNG_HANDLER_RULES,
   ...LIMIT_RULES,
   ...BREAKER_REPORT_RULES,
   ...BREAKER_RULES,

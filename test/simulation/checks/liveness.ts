@@ -5,6 +5,7 @@ import { type NodePlan } from '../workload/workload.js';
 import { isExpiry } from './endings.js';
 import { isHeldBack, type Stay } from './excuses.js';
 import { type Facts, type Job, problem, type Rules } from './facts.js';
+import { mayBeStopped } from './hung-handlers.js';
 import { childrenOf, signalsFor } from './workflows.js';
 
 /** The longest that a job may wait beside a free slot in a healthy cluster. The manual allows 1.25 s for a permit that is reserved. */
@@ -210,7 +211,7 @@ function hasFreeSlot(
   { job, fromMs, toMs }: Stay,
 ): boolean {
   if (serveLanes?.includes(job.definition.lane) === false || !facts.isCalm(fromMs, toMs, id)) return false;
-  if (facts.lacksHandler(job, fromMs, toMs, id)) return false;
+  if (facts.lacksHandler(job, fromMs, toMs, id) || mayBeStopped(facts, job, fromMs, toMs, id)) return false;
   const calls = facts.history.calls.filter(
     (call) =>
       call.node === id &&

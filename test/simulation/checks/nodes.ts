@@ -2,6 +2,7 @@
 import { FLOOD, priorityRank } from '../workload/workload.js';
 import { type JobSnapshot, overlaps } from '../history.js';
 import { AFTERMATH_MS, type Job, problem, REACTION_MS, type Rules } from './facts.js';
+import { mayBeStopped } from './hung-handlers.js';
 import { countLimitUses } from './limit-use.js';
 
 /** The manual lets a waiting job rise by this many levels. */
@@ -124,7 +125,12 @@ export const NODE_RULES: Rules = {
           const lead =
             levelOf(left.job, left.seen, before.fromMs) - levelOf(taken.job, taken.seen, after.toMs);
           const isOlder = left.job.priority === taken.job.priority && left.seen.dueMs < taken.seen.dueMs;
-          if ((lead > 0 || isOlder) && !facts.lacksHandler(left.job, before.fromMs, after.toMs))
+          const span = [before.fromMs, after.toMs] as const;
+          if (
+            (lead > 0 || isOlder) &&
+            !facts.lacksHandler(left.job, ...span) &&
+            !mayBeStopped(facts, left.job, ...span)
+          )
             yield problem(
               `${taken.job.label} was claimed before ${left.job.label}, at about ${after.fromMs}.`,
               left.job,

@@ -245,6 +245,7 @@ export class Cluster {
     const { saferDefaults, defaultsVersion: defaults = '0.3', registersLate } = workload.settings;
     const isDeployed = id === 'n1' || machine.boots > 1;
     const isSafer = saferDefaults === 'all' || (saferDefaults === 'rolling' && isDeployed);
+    if (isSafer && defaults === '0.4') world.history.limitingHung.add(process.name);
     const app = await this.#createApp(
       { ...options, ...(isSafer && { defaults }), ...(plan && this.#workerOptions(plan)) },
       plan && handlersOf(world, process, registersLate ? [] : workload.definitions),

@@ -12,6 +12,7 @@ import {
   NOTICE,
   type Part,
   type StepPart,
+  stepsOf,
   type Workload,
 } from './workload.js';
 
@@ -67,7 +68,7 @@ export function varyWorkload(workload: Workload, choose: Random): Workload {
         : event,
     ),
   };
-  const complete = varyFailures(varyRegistration(varyTenancy(varied, choose), choose));
+  const complete = addHangs(varyFailures(varyRegistration(varyTenancy(varied, choose), choose)));
   const hasFlood = workload.seed >= FIRST_FLOOD_SEED && workload.seed % SEEDS_PER_FLOOD === 0;
   return hasFlood ? addFlood(complete, choose) : complete;
 }
@@ -140,6 +141,25 @@ function varyFailures(workload: Workload): Workload {
       return hangs ? { ...event, hangs } : event;
     }),
   };
+}
+
+/** Lets some jobs ignore their timeout in several attempts. It has its own random numbers, so that no other choice changes. */
+function addHangs(workload: Workload): Workload {
+  const choose = new Random(Math.imul(workload.seed, 0x27d4eb2f));
+  if (workload.settings.defaultsVersion !== '0.4' || !choose.chance(0.6)) return workload;
+  let left = 4;
+  const events = workload.events.map((event): Event => {
+    if (!('job' in event) || event.job.trouble) return event;
+    const definition = workload.definitions.find(({ name }) => name === event.definition)!;
+    if (!definition.timeoutMs || !choose.chance(0.3) || left-- <= 0) return event;
+    const at = stepsOf(definition)[0]?.name ?? 'handler';
+    const forMs = definition.timeoutMs + choose.one([20, 3_000, 20_000]);
+    return {
+      ...event,
+      job: { ...event.job, ignoresSignal: true, trouble: { kind: 'slow', at, times: 3, forMs } },
+    };
+  });
+  return { ...workload, events };
 }
 
 function varyRegistration(workload: Workload, choose: Random): Workload {

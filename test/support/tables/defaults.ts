@@ -18,7 +18,8 @@ const EFFECTS: Readonly<Record<string, string>> = {
     'Changes to schedules and limits, and cancels, roll back with your [ambient transaction](clients.md).',
   'retention.keepNeeded':
     '[Retention](jobs/retention.md) keeps what an undo, an ordered key or an unfinished job still needs.',
-  limitHungHandlers: 'Handlers of one name that ignore their timeout cannot take all slots of a node.',
+  limitHungHandlers:
+    'The retries of a job that [ignores its timeout](troubleshooting.md#handlers-that-ignore-their-timeout) cannot take all slots of a node.',
   cancelSuperseded:
     'An outdated [debounced](enqueueing.md#debounce) job is canceled, and does not delay or overwrite a later job.',
 };

@@ -146,6 +146,17 @@ describe('a job timeout', () => {
     expect(fixture.clock.pending).toBe(0);
   });
 
+  it('counts the time of a hung handler from its first abort', async () => {
+    const { fixture, end } = held();
+    const execution = fixture.start({ timeoutMs: 1_000 });
+    fixture.clock.advance(1_000);
+    fixture.clock.advance(60_000);
+    execution.abort('lost');
+    expect(fixture.executor.hungHandlers.report()).toMatchObject([{ count: 1, sinceMs: 60_000 }]);
+    end();
+    await execution.ended;
+  });
+
   it('does not repeat the warning about a hung handler when a cancel arrives after the shutdown', async () => {
     const { fixture, end } = held();
     const execution = fixture.start({ timeoutMs: 1_000 });

@@ -1,0 +1,68 @@
+/** Checks the option `limitHungHandlers`, and tells the other rules when that option excuses a node from taking a job. */
+import { type Call, overlaps, type Span } from '../history.js';
+import { type Facts, type Job, problem, type Rules } from './facts.js';
+
+export const HUNG_HANDLER_RULES: Rules = {
+  *"a node takes no job of a name while hung handlers of that name hold half of a lane's slots"(facts) {
+    for (const [call, job] of facts.calls) {
+      const { parts, restoreMs } = job.definition;
+      // A handler can be called long after its job has taken the slot. Then only the claim shows when that was.
+      const mayBeLate = !facts.isVirtual || parts || restoreMs;
+      const takenMs = (mayBeLate ? facts.claimedAfterMs(call) : call.fromMs) - facts.toleranceMs;
+      const hung = hangsOf(facts, job, call.process).filter(
+        ({ fromMs, toMs, isCertain }) =>
+          isCertain && fromMs < takenMs && toMs > call.fromMs + facts.toleranceMs,
+      );
+      if (hung.length > 0 && holdHalf(facts, job, call.node, hung.length))
+        yield problem(
+          `${call.process} started the job at ${call.fromMs}, beside ${hung.length} hung handlers.`,
+          job,
+        );
+    }
+  },
+
+  *'a node with hung handlers does not warn that it has no handler'({ history, workload }) {
+    const line = history.logs.find((each) => each.line.includes('[JOBS_WITHOUT_HANDLER]'))?.line;
+    if (line && history.absences.length === 0 && !workload.settings.registersLate) yield problem(line);
+  },
+};
+
+/** True if hung handlers may have kept the node, or any node, from taking the job at some moment of the given time. */
+export function mayBeStopped(facts: Facts, job: Job, fromMs: number, toMs: number, node?: string): boolean {
+  return [...facts.history.limitingHung].some((process) => {
+    const hung = hangsOf(facts, job, process).filter((hang) => overlaps(hang, fromMs, toMs));
+    const own = hung[0]?.node;
+    return own !== undefined && (node ?? own) === own && holdHalf(facts, job, own, hung.length);
+  });
+}
+
+interface Hang extends Span {
+  readonly node: string;
+  /** False if a handler has called `ctx.cancel`, which aborts the signal although the job still holds its claim. */
+  readonly isCertain: boolean;
+}
+
+/** Lists the times in which an aborted handler of the job's name held a slot. A chunk hangs once all its jobs are aborted. */
+function hangsOf(facts: Facts, { name }: Job, process: string): Hang[] {
+  const { calls, limitingHung } = facts.history;
+  if (!limitingHung.has(process)) return [];
+  return calls.flatMap((call, index) => {
+    if (
+      !call.abort ||
+      call.slot !== index ||
+      call.process !== process ||
+      facts.job(call.jobId)!.name !== name
+    )
+      return [];
+    const members: Call[] = calls.filter(({ slot }) => slot === index);
+    const fromMs = Math.max(...members.map(({ abort }) => abort?.atMs ?? Infinity));
+    const toMs = facts.slotEndMs(call);
+    const isCertain = members.every(({ end }) => end !== 'canceled');
+    return fromMs < toMs ? { fromMs, toMs, node: call.node, isCertain } : [];
+  });
+}
+
+function holdHalf({ workload }: Facts, { definition }: Job, node: string, count: number): boolean {
+  const { concurrency, mailSlots = concurrency } = workload.nodes.find(({ id }) => id === node)!;
+  return 2 * count >= (definition.lane === 'mail' ? mailSlots : concurrency);
+}
