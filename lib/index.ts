@@ -19,8 +19,8 @@ export type {
   RatchetOptions,
   RatchetOptionsFactory,
   RatchetOptionsInput,
-  RatchetSettings,
-} from './nest/options.js';
+} from './nest/root-options.js';
+export type { RatchetSettings } from './nest/options.js';
 export type { LaneOptions } from './nest/lane-options.js';
 export type { EmbeddedDatabaseOptions, RatchetConnectionOptions } from './stores/postgres/options.js';
 export {

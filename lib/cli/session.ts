@@ -15,7 +15,7 @@ import { isMongoUrl, migrationsAt, namesDatabase, optionsFor } from '../nest/sto
 import type { Login, Migrations } from '../store/upkeep/migrations.js';
 import { RatchetModule } from '../nest/ratchet.module.js';
 import { DEFAULTS } from '../settings/defaults.js';
-import type { RatchetOptions } from '../nest/options.js';
+import type { RatchetOptions } from '../nest/root-options.js';
 import { type ResolvedOptions, resolveOptions } from '../nest/resolve-options.js';
 import { PROGRAM } from '../store/findings/fixes.js';
 import { inTime, realTime } from '../support/timing/clock.js';

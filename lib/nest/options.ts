@@ -4,12 +4,10 @@
  * `npm run docs:tables` copies the first paragraph of each comment to docs/configuration.md.
  */
 import type { Observable } from 'rxjs';
-import type { PostgresStoreOptions } from '../stores/postgres/options.js';
 import type { DefaultAmbient } from '../jobs/transaction-types.js';
 import type { HandlerTransactionSource } from '../stores/postgres/clients/client.js';
 import type { Duration } from '../support/input/values.js';
 import type { RatchetWarningCode } from '../support/warnings/catalogue.js';
-import type { WithStrings } from '../support/input/with-strings.js';
 import type { Backoff } from '../jobs/backoff.js';
 import type { EncryptionOptions } from '../encryption/encryption-options.js';
 import type { JobContextHooks, JobContextOptions, JobErrorHook } from '../jobs/job-hooks.js';
@@ -18,26 +16,7 @@ import type { ScheduleOverride } from '../schedules/schedule-overrides.js';
 import type { JobOverride, ConfiguredLimit } from '../settings/job-overrides.js';
 import type { ArchiveJobs } from './archive-option.js';
 import type { LaneOptions } from './lane-options.js';
-import type { Store } from '../store/store.js';
 import type { Redact } from '../support/logging/redact-secrets.js';
-
-/**
- * The options that choose where jobs are stored. Set exactly one of `dataSource`, `connection`, `database` and `store`.
- * The first three are shorthands for the PostgreSQL store.
- */
-export type RatchetDatabase =
-  | (PostgresStoreOptions & { store?: Store | undefined })
-  | {
-      /**
-       * The store that keeps the jobs, such as `memoryStore()`. See docs/stores.md.
-       *
-       * Each store has its own entry, such as `nestjs-ratchet/memory` or `nestjs-ratchet/postgres`.
-       */
-      store: Store;
-      dataSource?: undefined;
-      connection?: undefined;
-      database?: undefined;
-    };
 
 /** All options of `RatchetModule`, except those that choose the database or replace a part of Ratchet. */
 export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
@@ -690,28 +669,4 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
    * change the outcome of the job.
    */
   onError?: JobErrorHook | undefined;
-}
-
-/**
- * The options that `RatchetModule.forRoot` takes, and that the factory of `forRootAsync` returns. Invalid options fail
- * the boot with `INVALID_OPTION`. The error lists every invalid option, its value, and the allowed values.
- */
-export type RatchetOptions<Ambient = DefaultAmbient> = RatchetSettings<Ambient> & RatchetDatabase;
-
-/**
- * {@link RatchetOptions} as they may come from environment variables. Each number, boolean and duration may also be a
- * string, such as `'20'`, `'false'` or `'5 min'`. An empty or invalid string fails the boot with `INVALID_OPTION`.
- */
-export type RatchetOptionsInput<Ambient = DefaultAmbient> = WithStrings<
-  RatchetOptions<Ambient>,
-  'store' | 'dataSource' | 'extra' | 'handlerTransactions' | 'context' | 'encryption'
->;
-
-/**
- * The interface for the class that you pass to `forRootAsync` as `useClass` or `useExisting`. If your class returns
- * strings in place of numbers, omit this interface and declare `RatchetOptionsInput` as the return type.
- */
-export interface RatchetOptionsFactory<Ambient = DefaultAmbient> {
-  /** Returns the options of `RatchetModule`. */
-  createRatchetOptions(): RatchetOptions<Ambient> | Promise<RatchetOptions<Ambient>>;
 }

@@ -34,7 +34,7 @@ import { Throttle } from '../support/logging/throttle.js';
 import { DebugPoints, EngineEvents } from '../events/engine-events.js';
 import { publishOnChannels, RatchetEvents } from '../events/ratchet-events.js';
 import { Operator } from '../admin/operator/operator.js';
-import type { RatchetOptions } from './options.js';
+import type { RatchetOptions } from './root-options.js';
 import { namingInstance, type ResolvedOptions, resolveOptions } from './resolve-options.js';
 import { explain } from '../client/reasons/examiner.js';
 import { StalledWaits } from '../client/results/stalled-waits.js';

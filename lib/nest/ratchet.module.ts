@@ -9,7 +9,8 @@ import {
   Module,
 } from '@nestjs/common';
 import type { AnyTransaction, DefaultAmbient } from '../jobs/transaction-types.js';
-import type { RatchetOptions, RatchetOptionsInput, RatchetSettings } from './options.js';
+import type { RatchetSettings } from './options.js';
+import type { RatchetOptions, RatchetOptionsInput } from './root-options.js';
 import { readingOptions, requireFactory, requireOptions } from './resolve-options.js';
 import { refuseSecondCopy } from './boot-checks.js';
 import type { JobStore } from '../store/job-store.js';

@@ -29,7 +29,7 @@ import { readScheduleOverrides, type ScheduleOverrides } from '../schedules/sche
 import { defaultBufferSize, readLanes } from '../settings/lanes.js';
 import { type ArchiveSettings, readArchive } from './archive-option.js';
 import { refuseGenerator } from './await-work.js';
-import type { RatchetOptionsInput } from './options.js';
+import type { RatchetOptionsInput } from './root-options.js';
 import { PORT_TOKENS } from './ports.js';
 import type { EnhancerSettings, WorkerSettings } from '../settings/worker-settings.js';
 import { DEFAULT_INSTANCE, instanceField, readInstanceName } from '../jobs/instance-route.js';

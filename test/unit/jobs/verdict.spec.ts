@@ -95,7 +95,7 @@ it.each<[string, Cause, Partial<Facts>, Expected]>([
 ])('%s', (_, cause, facts, [delay, usesRetry, reason]) => {
   const verdict = verdictOn(cause, { ...USUAL, ...facts });
   expect(verdict).toMatchObject({ usesRetry, reason });
-  if (!Array.isArray(delay)) return void expect(verdict.delayMs).toBe(delay);
-  expect(verdict.delayMs).toBeGreaterThanOrEqual(delay[0]);
-  expect(verdict.delayMs).toBeLessThanOrEqual(delay[1]);
+  const [min = Infinity, max = Infinity] = Array.isArray(delay) ? delay : [delay, delay];
+  expect(verdict.delayMs ?? Infinity).toBeGreaterThanOrEqual(min);
+  expect(verdict.delayMs ?? Infinity).toBeLessThanOrEqual(max);
 });

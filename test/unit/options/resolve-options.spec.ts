@@ -7,7 +7,7 @@ import {
   type RatchetModuleOptions,
 } from '../../../lib/nest/ratchet.module.js';
 import { redactSecrets } from '../../../lib/support/logging/redact-secrets.js';
-import { type RatchetOptions } from '../../../lib/nest/options.js';
+import { type RatchetOptions } from '../../../lib/nest/root-options.js';
 import { type ResolvedOptions, resolveOptions } from '../../../lib/nest/resolve-options.js';
 import { standaloneContext } from '../../../lib/store/standalone-context.js';
 import { databaseOf } from '../../support/database-choice.js';
