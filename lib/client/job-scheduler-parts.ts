@@ -33,6 +33,8 @@ export interface JobSchedulerParts {
   readonly scope?: JobScope;
   readonly remover: Pick<TenantRemover, 'remove'>;
   readonly reasons: ReasonStore;
+  /** The module option `cancelSuperseded`. */
+  readonly cancelsSuperseded?: boolean | undefined;
   readonly spoolReasons?: Pick<SpoolReasons, 'explain' | 'findings'> | null;
   readonly spooledResults: Pick<Results, 'result'>;
   readonly restorer: Pick<Restorer, 'restore'>;

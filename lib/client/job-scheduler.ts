@@ -95,7 +95,12 @@ export class JobScheduler {
   constructor(parts: JobSchedulerParts) {
     const { store, messages, events, steps, maker } = parts;
     const onCanceled = (id: string): void => steps?.waker.childEnded(id);
-    const order = new DebounceOrder(store, parts.reasons, parts.events.logger.named('RatchetDebounce'));
+    const order = new DebounceOrder(
+      store,
+      parts.reasons,
+      parts.events.logger.named('RatchetDebounce'),
+      parts.cancelsSuperseded,
+    );
     this.#parts = parts;
     this.#control = new JobControl(
       store,

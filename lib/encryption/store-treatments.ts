@@ -149,6 +149,7 @@ export const STORE_TREATMENTS = {
     isBreakerOpen: 'has no values',
     declarationOf: 'has no values',
     queueFronts: 'has no values',
+    successorsOf: 'has no values',
     removeTenant: 'has no values',
   },
   steps: {

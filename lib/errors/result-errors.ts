@@ -90,12 +90,12 @@ export class JobCanceledError extends RatchetError {
   constructor(
     readonly jobId: string,
     readonly jobName: string,
-    /** The reason that the handler passed to `ctx.cancel`. `undefined` if the job was canceled from outside. */
+    /** The reason that the handler passed to `ctx.cancel`, or `superseded by <id>`. `undefined` if the job was canceled from outside. */
     readonly reason?: string | undefined,
   ) {
     super(
       `JOB_CANCELED: ${jobName}: job ${jobId} was canceled, so it has no result.` +
-        (reason === undefined ? '' : ` Its handler gave this reason: ${showValue(reason, 500)}`),
+        (reason === undefined ? '' : ` The reason: ${showValue(reason, 500)}`),
     );
   }
 }

@@ -365,6 +365,7 @@ function enqueueProviders(): Provider[] {
         // A node reports its encryption with its heartbeats, so `diagnose` asks only a process without a node directly.
         new JobScheduler({
           ...rest,
+          cancelsSuperseded: options.engine.cancelSuperseded,
           store: new DefinitionTags(
             store.jobs,
             handlers,

@@ -77,7 +77,7 @@ export function testerOf(
   { shared, transactionsOf, fires }: TesterSetUp,
 ): RatchetTester {
   const { name, jobs, queue, nodes, testing } = app.store;
-  const claimed = new ClaimedJobs(jobs, app.handlers, app.events.logger, app.options.engine.context?.tenant);
+  const claimed = new ClaimedJobs(jobs, app.handlers, app.events.logger, app.options.engine);
   const limits = unlessMissing(app.limits) && claimed.inLimits(app.limits);
   const store = { name, jobs, queue: claimed.inQueue(queue), nodes, testing, limits };
   const settings = app.options.engine;

@@ -103,6 +103,7 @@ export class Traces {
       isBreakerOpen: 'only reads',
       declarationOf: 'only reads',
       queueFronts: 'only reads',
+      successorsOf: 'only reads',
     } satisfies Treatments<LimitStore, Unrecorded>);
   }
 

@@ -220,7 +220,7 @@ function assembleClaiming(input: WorkerInput, { served, logger, faults }: NodePl
   const { settings, handlers, messages, clock, events, debug } = input;
   const { nodes, jobs } = input.store;
   const exchanger = withSafeExchanges(input.store.queue);
-  const claimed = new ClaimedJobs(jobs, handlers, events.logger, settings.context?.tenant);
+  const claimed = new ClaimedJobs(jobs, handlers, events.logger, settings);
   const source = new ClaimSource(exchanger, unlessMissing(input.limits), claimed);
   const wake = (): void => claimer.wake();
   const limits = new NodeLimits({

@@ -402,3 +402,26 @@ describe('a change between two commands of one call', () => {
     expect([await scene[part].removeTenant!('acme'), await collection.countDocuments()]).toEqual([1, 0]);
   });
 });
+
+it.each([false, true])(
+  'finds no successor for a paused job into which an older release has merged a call, with drop: %s',
+  async (drop) => {
+    const scene = await begin();
+    const name = JOB_NAME + DEBOUNCE_SUFFIX;
+    const limited = new Limited(scene, [{ name, concurrency: 1, isKeyed: true, order: 'kept' }]);
+    const [id] = (await limited.insert(1, 'a')) as [string];
+    await scene.jobs.control({ kind: 'pause' }, {});
+    scene.travel(HOUR_MS);
+    await limited.insert(1, 'a');
+    await scene.node.settle(await limited.admitOne(), { outcome: 'succeeded', drop });
+    await scene.jobs.control({ kind: 'resume' }, {});
+    await limited.admitOne();
+    expect((await scene.limits.successorsOf?.([id]))?.size).toBe(1);
+    // A merge of 0.3.0 raises this number, and leaves no other trace.
+    const jobs = client.db().collection<{ _id: string; debounceNo: number }>('ratchet.job');
+    expect(await jobs.updateOne({ _id: id }, { $inc: { debounceNo: 1 } })).toMatchObject({
+      modifiedCount: 1,
+    });
+    expect((await scene.limits.successorsOf?.([id]))?.size).toBe(0);
+  },
+);

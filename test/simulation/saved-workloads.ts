@@ -73,6 +73,9 @@ export function pathsOf({ staleWrites, lostReplies, jobs, calls, requests, repor
     ...staleWrites.map(({ kind, isOnSameNode }) => `stale ${kind}${isOnSameNode ? ' on the same node' : ''}`),
     ...[...lostReplies].map((request) => `lost reply to ${request}`),
     ...executions.map(({ outcome }) => `execution ${outcome}`),
+    ...[...jobs.values()].flatMap(({ endings }) =>
+      endings.at(-1)?.error?.startsWith('superseded') ? 'superseded' : [],
+    ),
     ...calls.flatMap(({ abort }) => (abort ? `abort by ${abort.cause}` : [])),
     ...calls.flatMap(({ works }) =>
       works.flatMap(({ undoes }) => (undoes === undefined ? [] : 'compensation')),

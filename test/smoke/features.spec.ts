@@ -125,6 +125,23 @@ describe('on PostgreSQL, a job', () => {
     expect(await scheduler.count()).toBe(3);
   });
 
+  it('gives way to a later debounced job when it is resumed', async () => {
+    const Index = defineJob<number>('index', {
+      debounce: { period: 1 },
+      backoff: { type: 'fixed', delay: '1h' },
+    });
+    const index = (revision: number): unknown => revision > 1 || Promise.reject(new Error('broken'));
+    const { scheduler } = await apps.boot({ index: [Index, index] }, { defaults: '0.4' });
+    const old = await scheduler.enqueue(Index, 1);
+    await until(async () => (await scheduler.get(old.id))?.failures === 1);
+    await scheduler.pause(old.id);
+    const later = await scheduler.enqueue(Index, 2);
+    await later.result();
+    await scheduler.reschedule(old.id, { delay: 0 });
+    await scheduler.resume(old.id);
+    await expect(old.result()).rejects.toThrow(`superseded by ${later.id}`);
+  });
+
   it('waits in a paused lane, and then runs by its priority unless it has expired', async () => {
     const Mail = defineJob<string>('mail', { lane: 'mail' });
     const ran: string[] = [];

@@ -4,7 +4,7 @@
  */
 import { isFailedUndo } from '../../errors/step-errors.js';
 import { counted } from '../../errors/wording.js';
-import { cancelReasonOf } from '../../jobs/cancel-reason.js';
+import { cancelReasonOf, isSupersededText } from '../../jobs/cancel-reason.js';
 import { isoText } from '../../jobs/json-writer.js';
 import { SIGNAL_RETENTION_MS } from '../../jobs/steps.js';
 import type { StepWait } from '../../store/jobs/job-control.js';
@@ -168,15 +168,14 @@ export function beingUndone({ job, steps, now }: JobFacts, meanwhile: Because): 
   };
 }
 
-/** Adds the reason of `ctx.cancel` to the explanation of a job that was canceled, or is being undone after that. */
+/** Adds the reason of a cancel to the explanation of a job that was canceled, or is being undone after that. */
 export function withCancelReason(because: Because, { job }: JobFacts): Because {
   const error = cancelReasonOf(job.error);
   if (error === undefined || (because.reason !== 'canceled' && because.reason !== 'undoing')) return because;
-  return {
-    ...because,
-    sentence: `${because.sentence} Its handler called ctx.cancel${errorSuffix({ error })}.`,
-    error,
-  };
+  const why = isSupersededText(job.error)
+    ? `It was ${error}`
+    : `Its handler called ctx.cancel${errorSuffix({ error })}`;
+  return { ...because, sentence: `${because.sentence} ${why}.`, error };
 }
 
 export const hasFailedUndo = ({ error = '' }: JobFacts['job']): boolean => isFailedUndo(error);

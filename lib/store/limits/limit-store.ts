@@ -330,6 +330,12 @@ export abstract class LimitStore {
    * snapshot. Must not use the app's pool. Without this method, a deploy that changes `perTenant` can reorder jobs.
    */
   queueFronts?(queues: readonly Pick<Turn, 'limit' | 'key'>[]): Promise<readonly QueuedEntry[]>;
+  /**
+   * Maps each of these running debounced jobs to a later job of its key and tenant that is live or has succeeded, if there is
+   * one. A success does not count against a call that was merged after that job's enqueue. Must not use the app's pool.
+   * Without this method, the option `cancelSuperseded` has no effect.
+   */
+  successorsOf?(ids: readonly string[]): Promise<ReadonlyMap<string, string>>;
 }
 
 /** Sets the numbers of a limit, or of one of its keys. Without `numbers`, the values that were set are removed. */

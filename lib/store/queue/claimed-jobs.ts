@@ -3,6 +3,9 @@
  * request that can return a claimed job.
  */
 import type { HandlerRegistry } from '../../jobs/handler-registry.js';
+import type { JobDefinition } from '../../jobs/job-definition.js';
+import type { JobContextOptions } from '../../jobs/job-hooks.js';
+import { HASHED_KEYS_MARK } from '../../jobs/steps.js';
 import { withMembers } from '../../support/with-members.js';
 import type { EngineLogger } from '../../support/logging/engine-logger.js';
 import { DefinitionTags } from '../jobs/definition-tags.js';
@@ -13,25 +16,30 @@ import type { JobQueue } from './job-queue.js';
 import { tenantOf } from '../../jobs/job-extras.js';
 import { needsTenant, alignTenant } from '../../jobs/tenants.js';
 
-/** Gives claimed jobs their tenant's context and the tags of their definition. */
+/** Gives claimed jobs their tenant's context, the tags of their definition, and the successor that they give way to. */
 export class ClaimedJobs {
   readonly #tags: DefinitionTags;
+  /** The module option `context.tenant`. */
+  readonly #field: string | undefined;
 
-  /** @param field - The module option `context.tenant`. */
   constructor(
     store: JobRecords,
     private readonly handlers: Pick<HandlerRegistry, 'find' | 'all'>,
     private readonly logger: EngineLogger,
-    private readonly field: string | undefined,
+    private readonly settings: {
+      readonly context?: JobContextOptions | undefined;
+      readonly cancelSuperseded?: boolean | undefined;
+    },
   ) {
-    this.#tags = new DefinitionTags(store, handlers, logger, field);
+    this.#field = settings.context?.tenant;
+    this.#tags = new DefinitionTags(store, handlers, logger, this.#field);
   }
 
   get mayBeIncomplete(): boolean {
     return (
-      this.field !== undefined ||
+      this.#field !== undefined ||
       this.#tags.areUsed ||
-      this.handlers.all().some(({ definition }) => needsTenant(definition))
+      this.handlers.all().some(({ definition }) => needsTenant(definition) || this.#givesWay(definition))
     );
   }
 
@@ -54,7 +62,38 @@ export class ClaimedJobs {
   }
 
   inLimits(limits: LimitStore): LimitStore {
-    return withMembers(limits, { admit: async (request) => this.#inAnswer(await limits.admit(request)) });
+    return withMembers(limits, {
+      admit: async (request) => {
+        const answer = await this.#inAnswer(await limits.admit(request));
+        return { ...answer, claimed: await this.#withSuccessors(answer.claimed, limits) };
+      },
+    });
+  }
+
+  #givesWay(definition: JobDefinition | undefined): boolean {
+    return this.settings.cancelSuperseded === true && definition?.debounce !== undefined;
+  }
+
+  /**
+   * Looks for the successors of the debounced jobs that return after a setback or a pause. A redrive resets these facts, so a
+   * redriven job runs. No later job can start or succeed meanwhile, because the claimed job holds the only permit of its key.
+   */
+  async #withSuccessors(jobs: readonly ClaimedJob[], limits: LimitStore): Promise<readonly ClaimedJob[]> {
+    const ids = jobs.flatMap(({ id, name, version, failures, crashes, outageMs, wasPaused }) => {
+      const isBack = failures + crashes > 0 || outageMs !== undefined || wasPaused;
+      const hasSteps = version > HASHED_KEYS_MARK;
+      return isBack && !hasSteps && this.#givesWay(this.handlers.find(name)?.definition) ? id : [];
+    });
+    if (ids.length === 0 || !limits.successorsOf) return jobs;
+    try {
+      const successors = await limits.successorsOf(ids);
+      return jobs.map((job) => {
+        const id = successors.get(job.id);
+        return id === undefined ? job : { ...job, successor: { id } };
+      });
+    } catch (error) {
+      return jobs.map((job) => (ids.includes(job.id) ? { ...job, successor: { error } } : job));
+    }
   }
 
   async #inAnswer<Answer extends { readonly claimed: readonly ClaimedJob[] }>(
@@ -65,7 +104,7 @@ export class ClaimedJobs {
 
   /** The tenant comes first, because the function that derives the tags gets the context. */
   #complete(claimed: readonly ClaimedJob[]): Promise<readonly ClaimedJob[]> {
-    const jobs = claimed.map((job) => alignTenant(job, this.field));
+    const jobs = claimed.map((job) => alignTenant(job, this.#field));
     for (const job of jobs) if (tenantOf(job.metadata) === undefined) this.#warnIfTenantIsNeeded(job);
     return this.#tags.addToClaimed(jobs);
   }

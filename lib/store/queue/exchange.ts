@@ -67,8 +67,8 @@ export interface Settlement {
    */
   readonly steps?: 'waits' | 'canceled' | 'final';
   /**
-   * Set together with `steps: 'canceled'` if the handler called `ctx.cancel`, with or without steps. No compensation has
-   * run yet, so a job that has compensations stays live, as after a cancel from outside. `error` holds the reason.
+   * Set together with `steps: 'canceled'` if the handler called `ctx.cancel`, or if the job is superseded. No compensation
+   * has run yet, so a job that has compensations stays live, as after a cancel from outside. `error` holds the reason.
    */
   readonly byHandler?: true;
   /**
@@ -289,6 +289,10 @@ export interface ClaimedJob extends JobAttributes {
   /** True if the job is the trial of an open circuit breaker. */
   readonly isTrial?: boolean | undefined;
   readonly limitKey?: string | undefined;
+  /** True if the job was paused since its enqueue or its last redrive. Only a job with limits needs this field. */
+  readonly wasPaused?: boolean | undefined;
+  /** The later debounced job that this job must give way to, or the error of the search for it. Stores never set this field. */
+  readonly successor?: { readonly id: string } | { readonly error: unknown };
   /** Says why some values are only placeholders. Ratchet's encryption sets this field, and stores never do. */
   readonly unreadable?: Error;
 }

@@ -40,6 +40,8 @@ export function afterAction(
 ): JobChange | undefined {
   if (!isControllable(job, action.kind)) return undefined;
   const isRunning = job.status === 'running';
+  // A resume sets the time too, because an older release may have paused the job.
+  const marked = { ...job, pausedAt: job.pausedAt ?? now };
   switch (action.kind) {
     case 'cancel':
       return afterCancel(
@@ -48,14 +50,14 @@ export function afterAction(
         now,
       );
     case 'pause':
-      return { state: isRunning ? { ...job, pauseRequested: true } : { ...job, status: 'paused' } };
+      return { state: isRunning ? { ...marked, pauseRequested: true } : { ...marked, status: 'paused' } };
     case 'resume':
-      return { state: isRunning ? { ...job, pauseRequested: false } : { ...job, status: 'pending' } };
+      return { state: isRunning ? { ...marked, pauseRequested: false } : { ...marked, status: 'pending' } };
     case 'reschedule':
       return { state: { ...job, scheduledAt: dueAt(action, now) } };
     case 'redrive': {
       const fresh = { scheduledAt: now, firstDueAt: undefined, endedAt: undefined, failures: 0, crashes: 0 };
-      return { state: { ...released(job), ...fresh, claimSeq: job.claimSeq + 1 } };
+      return { state: { ...released(job), ...fresh, pausedAt: undefined, claimSeq: job.claimSeq + 1 } };
     }
   }
 }

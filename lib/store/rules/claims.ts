@@ -110,6 +110,7 @@ export function claimedJobOf(job: EnqueuedJob, state: JobState, now: Date): Clai
     outageMs: state.outageSince && now.getTime() - state.outageSince.getTime(),
     turns: state.limits?.turns.map((permit) => ({ ...permit })),
     limitKey: job.limitKey,
+    ...(state.pausedAt && state.limits && { wasPaused: true }),
   };
 }
 

@@ -32,6 +32,8 @@ export interface JobState {
   readonly begunAt?: Date | undefined;
   readonly endedAt?: Date | undefined;
   readonly pauseRequested: boolean;
+  /** When a live job was first paused since its enqueue or its last redrive. */
+  readonly pausedAt?: Date | undefined;
   readonly executions: number;
   readonly failures: number;
   readonly crashes: number;
@@ -149,6 +151,7 @@ export function ended(job: JobState, status: TerminalJobStatus, now: Date): JobS
     endedAt: now,
     bucketId: undefined,
     pauseRequested: false,
+    pausedAt: undefined,
     outageSince: undefined,
     // A failed job keeps its limits, because it needs them again after a redrive.
     limits: status === 'failed' ? job.limits : undefined,

@@ -140,7 +140,8 @@ function merge({ jobs }: MemoryData, id: string, given: NewJob, now: Date): Inse
   const runAt = dueAfterMerge(given.debounce, createdAt, now);
   jobs.delete(waiting);
   const merged = jobs.add({ ...given, id, runAt, calledAtMs, parent: waiting.job.parent }, createdAt);
-  jobs.update(merged, { status: state.status, claimSeq: state.claimSeq });
+  merged.lastCall = { createdAt: now, id: given.id };
+  jobs.update(merged, { status: state.status, claimSeq: state.claimSeq, pausedAt: state.pausedAt });
   return { outcome: 'existing', id, mergedDueInMs: Math.max(0, runAt.getTime() - now.getTime()) };
 }
 

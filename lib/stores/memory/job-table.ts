@@ -105,10 +105,10 @@ export class JobTable {
       .findLast((job) => job.isLive && !recurrenceOf(parsed(job.job.metadata)));
   }
 
-  /** True if a later job with the same `debounce` key is live or has succeeded. */
-  isSuperseded(job: MemoryJob): boolean {
+  /** Returns the id of a later job with the same `debounce` key that is live or has succeeded. */
+  successorOf(job: MemoryJob): string | undefined {
     const ofKey = this.#debounced(debounceKeyIn(job.state.limits), job.tenant);
-    return job.isSuperseded || ofKey.some((other) => other.isLive && compareCreation(other, job) > 0);
+    return job.supersededBy ?? ofKey.find((other) => other.isLive && compareCreation(other, job) > 0)?.id;
   }
 
   /** True if another job with the same `debounce` key is pending or paused. */
@@ -164,8 +164,11 @@ export class JobTable {
     if (wasLive && !job.isLive) this.#removeFromLive(job);
     if (state.status === 'succeeded')
       for (const other of this.#debounced(debounceKeyIn(before.limits), job.tenant))
-        other.isSuperseded ||=
-          (other.state.executions > 0 || other.state.status === 'paused') && compareCreation(other, job) < 0;
+        if (
+          (other.state.executions > 0 || other.state.pausedAt) &&
+          compareCreation(other.lastCall ?? other, job) < 0
+        )
+          other.supersededBy ??= job.id;
     if (!wasLive && job.isLive) this.#addToLive(job);
     if (execution) job.executions.push(undoCause ? { ...execution, beganUndo: true } : execution);
     for (const watcher of this.#watchers) watcher(job, before, change);
@@ -258,7 +261,7 @@ export function backlogOf(
   return { due, oldestMs, names: [...names].sort().slice(0, MAX_NAMES) };
 }
 
-function compareCreation(one: MemoryJob, other: MemoryJob): number {
+function compareCreation(one: Pick<MemoryJob, 'createdAt' | 'id'>, other: MemoryJob): number {
   return one.createdAt.getTime() - other.createdAt.getTime() || compareIds(one, other);
 }
 

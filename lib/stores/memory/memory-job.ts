@@ -41,8 +41,10 @@ export class MemoryJob {
   executions: StoredExecution[] = [];
   log: LogTail<StoredLogLine> | undefined;
   steps: JobSteps | undefined;
-  /** True once a later job of the same `debounce` key has succeeded, after this job had run or while it was paused. */
-  isSuperseded = false;
+  /** The id of a later job of the same `debounce` key that succeeded after this job had run or had been paused. */
+  supersededBy: string | undefined;
+  /** The time and the id of the last debounced call that was merged into this job. */
+  lastCall: Pick<MemoryJob, 'createdAt' | 'id'> | undefined;
   /**
    * The value of `performance.now()` when the job was enqueued. The job can receive signals that were sent after this
    * time.

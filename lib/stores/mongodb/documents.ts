@@ -47,6 +47,12 @@ export interface JobDocument extends JobState, JobInput, DerivedFields, StepFiel
   readonly mayRunLate?: true | undefined;
   /** Set if a later job of the same `debounce` key has succeeded, and was then deleted. */
   readonly isSuperseded?: true | undefined;
+  /** The id of that job. Absent if an older release has set `isSuperseded`. */
+  readonly supersededBy?: string | undefined;
+  /** When the last call was merged into this debounced job. Only a job that was created since then has a newer payload. */
+  readonly mergedAt?: Date | undefined;
+  /** The `debounceNo` at the job's pause or at `mergedAt`. The two numbers differ once an older release has merged a call. */
+  readonly checkedNo?: number | undefined;
   /** The error group of a failed job. */
   readonly errorGroup?: string | undefined;
   /** Set by the cancel of a running job, until the heartbeat of the job's node has fetched it. */

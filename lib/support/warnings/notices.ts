@@ -72,6 +72,8 @@ export const NOTICES = {
   HOLD_NOT_SAVED: '<call> could not be saved, so other jobs of the limit keep starting. Cause: <error>',
   BREAKER_REPORTS_NOT_SAVED: `The results of <count#job> could not be reported to their circuit breakers, so a breaker
     may open or close later than it should. Cause: <error>`,
+  SUCCESSOR_NOT_CHECKED: `[every 1m for each <jobName>] Job <id> (<jobName:value>) is postponed, because the search for a
+    later job of its debounce key failed. This does not use a retry. Cause: <error>`,
   ACTION_NOT_SAVED: 'The action was performed, but it could not be recorded in operator_action: <error>',
   CLAIM_AT_INSERT_FAILED: `[once] A job could not be inserted and claimed in one step: <error>. The job is enqueued the
     normal way instead, which is slower.`,

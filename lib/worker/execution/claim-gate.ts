@@ -1,11 +1,13 @@
 /**
- * Decides whether a claimed job runs, is released to wait for permits, is left to other nodes, or fails.
- * `WorkerBucket` and the test kit pass each claimed job through this gate before its handler is called.
+ * Decides whether a claimed job runs, is released to wait for permits, is left to other nodes, gives way to a later
+ * debounced job, or fails. `WorkerBucket` and the test kit pass each claimed job through this gate before its handler
+ * is called.
  *
  * A job that is released or left to others uses no retry. For a job that runs, the gate does not wait.
  */
 import { errorText } from '../../errors/describe-error.js';
 import { cleanText } from '../../errors/wording.js';
+import { supersededText } from '../../jobs/cancel-reason.js';
 import { CONTEXT_OPTION, hasRealLimit, reservedFor, reserveFor, TENANT_OPTION } from '../../jobs/features.js';
 import type { JobDefinition } from '../../jobs/job-definition.js';
 import { extrasOf } from '../../jobs/job-extras.js';
@@ -27,10 +29,12 @@ import { Throttle } from '../../support/logging/throttle.js';
 import type { NodeBasics } from '../basics/node-basics.js';
 import { ExecutionLog } from './outcome.js';
 
-/** A job that cannot be reserved is snoozed for this long. Afterwards any node can claim the job. */
+/** A job that cannot be reserved or checked is snoozed for this long. Afterwards any node can claim the job. */
 const SNOOZE_MS = 5_000;
 /** While this node reserves jobs, it notifies the other nodes at most this often. */
 const RESERVATION_NEWS_MS = 1_000;
+
+const NOT_CHECKED = 'The database could not check whether a later job supersedes this job.';
 
 const LACKS = {
   [CONTEXT_OPTION]: {
@@ -82,7 +86,20 @@ export class ClaimGate {
     // The permits of a job that cannot be decrypted are unknown. Its handler is not called, so it needs none.
     if (!job.unreadable && lacksPermits(definition, job)) return this.#sendToWait(job, definition);
     if (extras?.context !== undefined && !hooks) return this.#leave(job, definition, CONTEXT_OPTION);
-    return undefined;
+    // Without a key, the reason of the cancel could not be encrypted.
+    return job.successor && !job.unreadable ? this.#giveWay(job, job.successor) : undefined;
+  }
+
+  /** Cancels a superseded job. If the search for a successor has failed, the job waits, because it could overwrite newer data. */
+  #giveWay({ id, claimSeq, name }: ClaimedJob, successor: NonNullable<ClaimedJob['successor']>): Refusal {
+    if ('id' in successor) {
+      const error = supersededText(successor.id);
+      return { settlement: { id, claimSeq, outcome: 'failed', steps: 'canceled', byHandler: true, error } };
+    }
+    this.parts.logger.warn('SUCCESSOR_NOT_CHECKED', { id, jobName: name, error: successor.error });
+    return {
+      settlement: { id, claimSeq, outcome: 'snoozed', delayMs: SNOOZE_MS, error: NOT_CHECKED, outage: true },
+    };
   }
 
   /**

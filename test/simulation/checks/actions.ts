@@ -2,6 +2,7 @@
 import { overlaps } from '../history.js';
 import { isUndoFailure } from './endings.js';
 import { type Facts, type Job, problem, REACTION_MS, type Rules } from './facts.js';
+import { successorIdOf } from './successors.js';
 
 export const ACTION_RULES: Rules = {
   *'a canceled job ends as canceled, and starts no new work'(facts) {
@@ -73,6 +74,7 @@ export const ACTION_RULES: Rules = {
       const wasAsked =
         facts.requestsOn(job, 'cancel').length > 0 ||
         job.calls.some(({ end }) => end === 'canceled') ||
+        successorIdOf(job) !== undefined ||
         facts
           .requests('enqueue')
           .some(

@@ -18,6 +18,7 @@ import { NODE_RULES } from './nodes.js';
 import { REPORT_RULES } from './reports.js';
 import { SCHEDULE_RULES } from './schedules.js';
 import { STEP_RULES } from './steps.js';
+import { SUCCESSOR_RULES } from './successors.js';
 import { TENANT_RULES } from './tenants.js';
 import { TIME_RULES } from './times.js';
 import { UNDO_RULES } from './undo.js';
@@ -32,6 +33,7 @@ const RULES: Rules = {
   ...TIME_RULES,
   ...REPORT_RULES,
   ...KEY_RULES,
+  ...SUCCESSOR_RULES,
   ...ACTION_RULES,
   ...NODE_RULES,
   ...HUNG_HANDLER_RULES,

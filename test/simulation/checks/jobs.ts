@@ -74,7 +74,7 @@ export const JOB_RULES: Rules = {
             call?.works.at(-1)?.end === 'retryAfter' ||
             isFirstFaultOfDatabase(facts, job, claimSeq) ||
             job.definition.parts !== undefined ||
-            (!call && mayHaveLackedKey(facts, execution)) ||
+            (!call && mayHaveLackedAnswer(facts, job, execution)) ||
             !facts.isVirtual,
           waited: job.definition.parts !== undefined,
         }[outcome];
@@ -114,9 +114,11 @@ function claimHistoryOf(facts: Facts, job: Job): ClaimHistory {
   };
 }
 
-/** A node that cannot load a job's data key snoozes the job without calling its handler. */
-function mayHaveLackedKey(facts: Facts, { endedMs, node = '' }: RecordedExecution): boolean {
-  return facts.workload.settings.isEncrypted === true && !facts.isCalm(endedMs, endedMs, node.split('.')[0]);
+/** A node that cannot load a job's data key, or search for its successor, snoozes the job without calling its handler. */
+function mayHaveLackedAnswer(facts: Facts, job: Job, { endedMs, node = '' }: RecordedExecution): boolean {
+  const { isEncrypted, defaultsVersion } = facts.workload.settings;
+  const asks = isEncrypted === true || (defaultsVersion === '0.4' && job.definition.debounce !== undefined);
+  return asks && !facts.isCalm(endedMs, endedMs, node.split('.')[0]);
 }
 
 /** A job is postponed if the database fails its `ctx.enqueue`, but not twice in a row. */

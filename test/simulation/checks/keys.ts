@@ -1,11 +1,11 @@
 /** Checks idempotency keys, business keys and debouncing. */
-import { REORDER_ADVICE } from '../../../lib/client/debounce-order.js';
 import { type Request } from '../history.js';
 import { type EnqueueEvent } from '../workload/workload.js';
 import { isUndoFailure } from './endings.js';
 import { AFTERMATH_MS, type Facts, type Job, problem, type Problem, type Rules } from './facts.js';
 import { pairsOf } from './lists.js';
 import { busySpanOf } from './permits.js';
+import { givesWay } from './successors.js';
 
 type Enqueue = Request<EnqueueEvent>;
 
@@ -95,7 +95,7 @@ export const KEY_RULES: Rules = {
   *'a running job is not replaced'(facts) {
     for (const job of facts.jobs) {
       const ending = job.endings.at(-1);
-      if (!ending?.error?.startsWith('superseded')) continue;
+      if (job.definition.debounce || !ending?.error?.startsWith('superseded')) continue;
       const wasCutShort = job.calls.some(
         (call) => call.fromMs < ending.atMs && call.toMs > ending.atMs && !facts.executionOf(call),
       );
@@ -217,20 +217,37 @@ function* findStalePayloads(facts: Facts): Iterable<Problem> {
       const [olderRun, olderJob] = runsOf(older).at(-1) ?? [];
       // A redrive by id runs an old payload on purpose. Another rule checks a redrive by filter.
       if (!newerRun || !olderRun || facts.requestsOn(olderJob!, 'redrive').length > 0) continue;
+      // A resumed job does not give way to a job that has failed or was canceled.
+      const wasResumed =
+        facts.workload.settings.defaultsVersion && facts.requestsOn(olderJob!, 'pause').length > 0;
+      if (
+        wasResumed &&
+        newerJob!.endings.some(
+          ({ status, atMs }) => status !== 'succeeded' && atMs <= olderRun.fromMs + facts.toleranceMs,
+        )
+      )
+        continue;
       if (olderRun.fromMs > newerRun.fromMs && !wasMovedWithWarning(facts, olderJob!, newerJob!))
         yield problem(`${olderRun.label} ran after ${newerRun.label}.`, olderJob!, newerJob!);
     }
 }
 
-/** True if an operator has paused or rescheduled one of the jobs, and was warned. A fault can prevent the warning. */
+/**
+ * True if an operator has paused or rescheduled one of the jobs, and was warned. A fault can prevent the warning. With
+ * `cancelSuperseded`, a pause is no excuse, unless the job has steps.
+ */
 function wasMovedWithWarning(facts: Facts, ...jobs: Job[]): boolean {
   const wasWarned = ({ name }: Job, { toMs }: Request): boolean =>
     facts.history.logs.some(
-      ({ atMs, line }) => atMs <= toMs && line.includes(`("${name}")`) && line.includes(REORDER_ADVICE),
+      ({ atMs, line }) => atMs <= toMs && line.includes(`("${name}")`) && line.includes('DEBOUNCE_REORDERED'),
     );
   return jobs.some((job) =>
     facts
-      .requestsOn(job, 'pause', 'reschedule')
+      .requestsOn(
+        job,
+        'reschedule',
+        ...(givesWay(facts) && !job.definition.parts ? [] : (['pause'] as const)),
+      )
       .some(
         (request) =>
           facts.faults(request.fromMs - AFTERMATH_MS, request.toMs).length > 0 || wasWarned(job, request),

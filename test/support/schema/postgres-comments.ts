@@ -38,6 +38,8 @@ export const SECTIONS: Sections = {
         undo: '1 the job has steps to compensate if it fails or is canceled, 2 the compensations have started.',
         first_due_at:
           'When the job was first due. Null until a retry, a snooze or a crash has moved scheduled_at.',
+        was_paused: 'True if the job was paused since its enqueue or its last redrive.',
+        merged_at: 'When the last debounced call was merged into the job.',
         job_bucket:
           'Finds the jobs of a bucket. The index is partial, so that the statement that records an outcome cannot use it.',
         job_claim:
@@ -69,7 +71,10 @@ export const SECTIONS: Sections = {
         'The debounced jobs that have failed, were paused while a later job of their key ran, or got their key only after a job of that key had failed. A row stays until its job has succeeded, was canceled or was deleted. The function note_debounced_end keeps this table.',
       parts: {
         is_superseded:
-          'True once a later job of the key has succeeded. A redrive by filter then leaves the job out.',
+          'True once the job has failed, and a later job of the key has succeeded. A redrive by filter then leaves the job out.',
+        superseded_by: 'The later job that has succeeded. Null if that happened before migration 21.',
+        merged_at:
+          'The merged_at of the live job at that success. If a call was merged since, superseded_by does not count.',
         was_last:
           'True once the key has had no live job after this failure. A job without a row was then committed later, whenever it was created.',
       },

@@ -164,6 +164,18 @@ export class MemoryLimits extends LimitStore implements Required<Omit<LimitStore
     );
   }
 
+  override successorsOf(ids: readonly string[]): Promise<ReadonlyMap<string, string>> {
+    const { jobs } = this.session.data;
+    return this.session.run(() => {
+      const successors = new Map<string, string>();
+      for (const job of ids.flatMap((id) => jobs.get(id) ?? [])) {
+        const successorId = jobs.successorOf(job);
+        if (successorId) successors.set(job.id, successorId);
+      }
+      return successors;
+    });
+  }
+
   override removeTenant(tenant: string): Promise<number> {
     return this.session.run(() => {
       const { byName, holdsMs, starts, breakers, queues, kept } = this.#table;

@@ -38,7 +38,7 @@ export function isLeftOut(data: MemoryData, job: MemoryJob): boolean {
 
 /** True if this failed job would bring back an old payload of its `debounce` key, and has nothing to undo. */
 export function isSuperseded(data: MemoryData, job: MemoryJob): boolean {
-  return data.jobs.isSuperseded(job) && !owesUndo(recordsOf(job));
+  return data.jobs.successorOf(job) !== undefined && !owesUndo(recordsOf(job));
 }
 
 export function countWorkflows(

@@ -93,10 +93,11 @@ export async function writeJobs(
     const fresh = newJobDocument({ ...job, id, runAt }, now, target.createdAt);
     const { debounceKey, debounceNo = 0, parentId } = target;
     const fields = Object.fromEntries(MERGED_FIELDS.map((field) => [field, fresh[field]]));
+    const call = { mergedAt: now, debounceNo: debounceNo + 1, checkedNo: debounceNo + 1 };
     if (stored)
       changes.set(stored, {
         state: { ...stored, lane: job.lane, limits: job.limits, scheduledAt: runAt },
-        fields: { ...fields, debounceNo: debounceNo + 1 },
+        fields: { ...fields, ...call, isSuperseded: undefined, supersededBy: undefined },
       });
     else created.set(id, { ...fresh, debounceKey, debounceNo, parentId });
     return { outcome: 'existing', id, mergedDueInMs: Math.max(0, runAt.getTime() - now.getTime()) };

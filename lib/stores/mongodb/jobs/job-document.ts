@@ -52,6 +52,7 @@ const STATE_FIELDS = Object.keys({
   begunAt: 0,
   endedAt: 0,
   pauseRequested: 0,
+  pausedAt: 0,
   executions: 0,
   failures: 0,
   crashes: 0,
@@ -183,6 +184,8 @@ export function updateOf(
   if (job.debounceKey !== undefined)
     after['supersedableFrom'] =
       job.supersedableFrom ?? (state.status === 'paused' ? job.createdAt : execution?.endedAt);
+  if (state.pausedAt && !job.pausedAt && (state.status === 'paused' || state.pauseRequested))
+    after['checkedNo'] = job.debounceNo;
   const debounceKey = after['debounceKey'];
   if (debounceKey && (debounceKey !== job.debounceKey || (job.endedAt && !job.supersedableFrom)))
     after['mayRunLate'] = true;

@@ -1,5 +1,5 @@
 /**
- * Finds the failed debounced jobs that a later job of their key has superseded, for a bulk redrive and its preview.
+ * Finds the debounced jobs that a later job of their key has superseded, for a bulk redrive, its preview and `successorsOf`.
  * A job is later if its call came later, or if it was committed only after the other job had run.
  * The later job itself is the evidence. So whoever deletes a succeeded job must first call `markSuperseded`.
  */
@@ -8,7 +8,7 @@ import type { JobHead } from '../documents.js';
 import { CODE, codeOf } from '../faults.js';
 import { noteSuccesses } from '../schedules/last-success.js';
 import { LOCK_WAIT_MS } from './change-jobs.js';
-import { SCHEDULED_KEY_PREFIX } from './job-document.js';
+import { HEAD, SCHEDULED_KEY_PREFIX } from './job-document.js';
 import { allOf, type JobFilter } from './job-filter.js';
 import { SCAN_TIMEOUT } from './scan-jobs.js';
 
@@ -25,6 +25,7 @@ const projection = {
   supersedableFrom: 1,
   mayRunLate: 1,
   isSuperseded: 1,
+  mergedAt: 1,
 };
 
 /** Returns the ids of the superseded jobs among the failed jobs that match the filter. */
@@ -32,19 +33,8 @@ export async function supersededIds(database: Database, filter: JobFilter): Prom
   const ids = new Set<string>();
   let mayMissMarks = false;
   for await (const job of database.jobs.find(allOf(filter, DEBOUNCED), { projection, ...SCAN_TIMEOUT })) {
-    // A job that succeeded before this one first ran was committed earlier, even if its call came later.
-    const hasSucceeded = {
-      status: 'succeeded',
-      endedAt: { $gte: job.supersedableFrom ?? job.endedAt },
-    } as const;
-    const later = allOf(
-      ofKey(job),
-      { $or: [created('$gt', job), ...committedAfter(job)] },
-      { debounceNo: { $gte: job.createdAt.getTime() - MAX_TRANSACTION_MS } },
-      { $or: [{ status: { $in: ['pending', 'running', 'paused'] } }, hasSucceeded] },
-    );
-    const options = { projection: { _id: 1 }, hint: 'debounceKey' };
-    if (job.isSuperseded ?? (await database.jobs.findOne(later, options))) ids.add(job._id);
+    if (job.isSuperseded ?? (await laterJobOf(database, job, job.supersedableFrom ?? job.endedAt)))
+      ids.add(job._id);
     else mayMissMarks = true;
   }
   if (!mayMissMarks) return ids;
@@ -52,6 +42,42 @@ export async function supersededIds(database: Database, filter: JobFilter): Prom
   const marked = allOf(filter, DEBOUNCED, { isSuperseded: true });
   for await (const { _id } of database.jobs.find(marked, { projection, ...SCAN_TIMEOUT })) ids.add(_id);
   return ids;
+}
+
+/** Implements `LimitStore.successorsOf`. */
+export async function successorsOf(database: Database, ids: readonly string[]): Promise<Map<string, string>> {
+  const successors = new Map<string, string>();
+  const read = () =>
+    database.jobs.find({ _id: { $in: ids }, ...DEBOUNCED }, { projection: HEAD, hint: '_id_' }).toArray();
+  // An older release does not set `mergedAt`, so a job that it has merged a call into may have the newest payload.
+  const pauseOf = (job: JobHead) =>
+    job.checkedNo === job.debounceNo ? (job.pausedAt ?? job.supersedableFrom) : undefined;
+  const search = async (job: JobHead): Promise<void> => {
+    const later = await laterJobOf(database, job, firstRunOf(job) ?? pauseOf(job));
+    if (later) successors.set(job._id, later._id);
+  };
+  await Promise.all((await read()).map(search));
+  // The marks are read last, because a later job that was deleted before its search has left only a mark.
+  for (const job of successors.size < ids.length ? await read() : [])
+    if (job.supersededBy && (firstRunOf(job) ?? pauseOf(job))) successors.set(job._id, job.supersededBy);
+  return successors;
+}
+
+/** Finds a later job that is live, or has succeeded since `from`. An earlier success was committed first, even if its call came later. */
+function laterJobOf(
+  database: Database,
+  job: JobHead,
+  from: Date | undefined,
+): Promise<{ _id: string } | null> {
+  const isNewer = job.mergedAt && { createdAt: { $gte: job.mergedAt } };
+  const successes = from ? [{ status: 'succeeded', endedAt: { $gte: from }, ...isNewer } as const] : [];
+  const later = allOf(
+    ofKey(job),
+    { $or: [created('$gt', job), ...committedAfter(job)] },
+    { debounceNo: { $gte: job.createdAt.getTime() - MAX_TRANSACTION_MS } },
+    { $or: [{ status: { $in: ['pending', 'running', 'paused'] } }, ...successes] },
+  );
+  return database.jobs.findOne(later, { projection: { _id: 1 }, hint: 'debounceKey' });
 }
 
 /**
@@ -91,10 +117,12 @@ export async function markSuperseded(
     const filter = allOf(
       ofKey(job),
       { $or: [created('$lt', job), ...ranBeforeCommitOf(job)] },
-      { status: { $nin: ['succeeded', 'canceled'] }, isSuperseded: { $exists: false } },
+      { status: { $nin: ['succeeded', 'canceled'] }, supersededBy: { $exists: false } },
+      { mergedAt: { $not: { $gt: job.createdAt } } },
       { $or: [{ supersedableFrom: { $lte: job.endedAt } }, { endedAt: { $lte: job.endedAt } }] },
     );
-    return { updateMany: { filter, update: { $set: { isSuperseded: true as const } }, hint: 'debounceKey' } };
+    const update = { $set: { isSuperseded: true as const, supersededBy: job._id } };
+    return { updateMany: { filter, update, hint: 'debounceKey' } };
   });
   if (operations.length > 0) await database.jobs.bulkWrite(operations, options);
 }

@@ -28,6 +28,7 @@ import { ONE_BATCH } from '../commands.js';
 import type { Database, MongoTransaction } from '../database.js';
 import { defined } from '../../../support/collections/defined.js';
 import { changeJobs } from '../jobs/change-jobs.js';
+import { successorsOf } from '../jobs/superseded-jobs.js';
 import { HEAD, newRevision } from '../jobs/job-document.js';
 import type { ClaimWriter } from '../queue/claims.js';
 import { Admitter } from './admission.js';
@@ -188,6 +189,10 @@ export class MongoLimits extends LimitStore implements Required<LimitStore> {
       const found = await limitKeysOf(this.database).findOne({ _id: limitKeyId({ limit, key }) });
       return found?.breaker?.isOpen === true;
     });
+  }
+
+  override successorsOf(ids: readonly string[]): Promise<ReadonlyMap<string, string>> {
+    return this.database.request('service', () => successorsOf(this.database, ids));
   }
 
   override async declarationOf(name: string): Promise<LimitShape | undefined> {

@@ -239,12 +239,12 @@ function effects(schema: string, action: ControlAction, parameters: Parameters):
     case 'pause':
       return changing(
         schema,
-        `status = case j.status when ${STATUS.running} then ${STATUS.running} else ${STATUS.paused} end, pause_requested = (j.status = ${STATUS.running})`,
+        `status = case j.status when ${STATUS.running} then ${STATUS.running} else ${STATUS.paused} end, pause_requested = (j.status = ${STATUS.running}), was_paused = true`,
       );
     case 'resume':
       return changing(
         schema,
-        `status = case j.status when ${STATUS.paused} then ${STATUS.pending} else j.status end, pause_requested = false`,
+        `status = case j.status when ${STATUS.paused} then ${STATUS.pending} else j.status end, pause_requested = false, was_paused = true`,
       );
     case 'reschedule': {
       const { runAt, delayMs } = action;

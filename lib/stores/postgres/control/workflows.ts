@@ -15,6 +15,7 @@ import { STATUS } from '../job-codes.js';
 import { tenantIn } from '../job-columns.js';
 import { conditionOn, Parameters, tablesOf } from '../query/find-jobs.js';
 import { type PostgresSession, setForStep } from '../session.js';
+import type { MakeStatement } from '../sql.js';
 import { isInBatch } from '../steps/batches.js';
 
 /**
@@ -100,15 +101,40 @@ left_out as materialized (
 )`;
 }
 
+/** Returns SQL for the id of a job in `jobs` that has this status, and is later than the job of the row `f` of `debounce_failure`. */
+const laterJobIn = (schema: string, jobs: string, status: number): string =>
+  `(select j.id from ${jobs} j where j.line = f.line and j.status = ${status} and ${tenantIn('j')} is not distinct from f.tenant
+         and ((j.created_at, j.id) > (f.created_at, f.job_id)
+              or f.was_last and not exists (select from ${schema}.debounce_failure o where o.job_id = j.id)) limit 1)`;
+
+/** Finds the successors of the running jobs `$1`. No other job of their keys is running. */
+const selectSuccessors: MakeStatement = (schema) => ({
+  text: `
+select f.job_id::text as id, coalesce(f.superseded_by, ${laterJobIn(schema, `${schema}.job`, STATUS.waiting)}, ${laterJobIn(schema, `${schema}.job`, STATUS.paused)})::text as successor
+  from (select c.id as job_id, c.line, c.created_at, ${tenantIn('c')} as tenant, n.was_last,
+               case when n.is_superseded or n.merged_at is not distinct from c.merged_at then n.superseded_by end as superseded_by
+          from ${schema}.job c left join ${schema}.debounce_failure n on n.job_id = any (array[c.id])
+         where c.id = any ($1::uuid[]) and ${isForDebounce('c.turns[1]')}) f`,
+});
+
+/** Implements `LimitStore.successorsOf`. */
+export async function successorsOf(
+  session: PostgresSession,
+  ids: readonly string[],
+): Promise<Map<string, string>> {
+  const rows = await session.byWorker(selectSuccessors, [ids]);
+  return new Map(
+    rows.flatMap(({ id, successor }) => (successor ? [[id as string, successor as string] as const] : [])),
+  );
+}
+
 /**
  * Returns the CTE `outdated (id)`, with the failed debounced jobs that owe no undo, and whose key has a later job that is
  * live or has succeeded. `condition` selects among the rows `d` of the dead letter. Each status has its own index.
  */
 function outdatedAmong(schema: string, condition: string): string {
   const hasLater = (jobs: string, status: number): string =>
-    `(select true from ${jobs} j where j.line = f.line and j.status = ${status} and ${tenantIn('j')} is not distinct from f.tenant
-         and ((j.created_at, j.id) > (f.created_at, f.job_id)
-              or f.was_last and not exists (select from ${schema}.debounce_failure o where o.job_id = j.id)) limit 1)`;
+    `${laterJobIn(schema, jobs, status)} is not null`;
   return `
 running as materialized (
   select j.id, j.line, j.status, j.created_at, j.metadata from ${schema}.job j

@@ -34,6 +34,7 @@ type RareFields = [
   lastError: string | null,
   outageSinceUs: number | null,
   firstDueUs: number | null,
+  wasPaused: true | null,
   limitKey: string | null,
   ratePermits: string[] | null,
 ];
@@ -45,7 +46,7 @@ const micros = (time: string): string => `(date_part('epoch', ${time}) * 1000000
 
 /** The columns for the fields of `RareFields` that follow `failures` and `crashes`. */
 const RARE = `${ATTRIBUTE_COLUMNS.map(({ column }) => `j.${column}`).join(', ')}, j.last_error,
-                   ${micros('j.outage_since')}, ${micros('j.first_due_at')}, j.limit_key, j.rate_turns`;
+                   ${micros('j.outage_since')}, ${micros('j.first_due_at')}, j.was_paused, j.limit_key, j.rate_turns`;
 
 /** Returns SQL that reads the payload of the live job `j` from `job_payload`, where large payloads are stored. */
 export const largePayload = (schema: string): string =>
@@ -159,5 +160,6 @@ function fillRare(job: Partial<Record<keyof ClaimedJob, unknown>>, rare: RareFie
   if (outageSinceUs !== null) job.outageMs = (nowUs - outageSinceUs) / 1000;
   const firstDueUs = rare[index++] as number | null;
   if (firstDueUs !== null) job.firstDueAt = new Date(firstDueUs / 1000);
+  if (rare[index++] && job.turns) job.wasPaused = true;
   job.limitKey = rare[index] ?? undefined;
 }

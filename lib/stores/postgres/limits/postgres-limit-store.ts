@@ -3,6 +3,7 @@
  */
 import type { LimitStore } from '../../../store/limits/limit-store.js';
 import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
+import { successorsOf } from '../control/workflows.js';
 import { admit } from './admit.js';
 import {
   changeLimit,
@@ -37,6 +38,7 @@ export function postgresLimitStore(session: PostgresSession): Required<LimitStor
     hold: (name, key, forMs) => holdLimit(session, name, key, forMs),
     declarationOf: (name) => findDeclared(session, name),
     queueFronts: (queues) => queueFronts(session, queues),
+    successorsOf: (ids) => successorsOf(session, ids),
     removeTenant: (tenant) => removeTenant(session, tenant),
     names: () => limitNames(session),
     list: (name) => listLimits(session, name),

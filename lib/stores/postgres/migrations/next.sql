@@ -23,3 +23,7 @@ drop function if exists "ratchet".rank_against_rivals("ratchet".admission_state,
 create function "ratchet".pause_admissions() returns boolean language sql set search_path = "ratchet", pg_temp as 'select lock_admissions()';
 select "ratchet".pause_admissions();
 drop function "ratchet".pause_admissions();
+
+-- These locks come last, so that they are held only briefly, and in the order in which an outcome takes them.
+alter table "ratchet".job add column if not exists was_paused boolean, add column if not exists merged_at timestamptz;
+alter table "ratchet".debounce_failure add column if not exists superseded_by uuid, add column if not exists merged_at timestamptz;

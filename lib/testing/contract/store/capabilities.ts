@@ -70,6 +70,7 @@ const CHECKS = {
   forgetQueues: ({ limits }) => inPart(limits, 'forgetQueues'),
   fullPermits: ({ limits }) => inPart(limits, 'fullPermits'),
   isBreakerOpen: ({ limits }) => inPart(limits, 'isBreakerOpen'),
+  successorsOf: ({ limits }) => inPart(limits, 'successorsOf'),
   reportToBreakers: ({ limits }) => inPart(limits, 'reportToBreakers'),
   supportsExtendedSchedules: ({ schedules }) => !schedules || schedules.supportsExtendedSchedules,
   payloads: ({ statistics }) => inPart(statistics, 'payloads'),

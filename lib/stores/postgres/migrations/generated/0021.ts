@@ -1331,7 +1331,7 @@ declare
   pause_s float8 := 0.001;
   last_id uuid;
   target job;
-  merged_at timestamptz;
+  call_at timestamptz;
 begin
   -- The insert that follows reports a disabled priority.
   if exists (select from lane l where l.name = new_job.lane and new_job.priority = any (l.disabled)) then return null; end if;
@@ -1396,9 +1396,9 @@ begin
     pause_s := least(pause_s * 2, 0.025);
   end loop;
 
-  merged_at := clock_timestamp() + offset_ms * interval '1 millisecond';
+  call_at := clock_timestamp() + offset_ms * interval '1 millisecond';
   new_job.idempotency_key := given ->> 'key';
-  new_job.scheduled_at := least(merged_at + (given ->> 'delay_ms')::float8 * interval '1 millisecond',
+  new_job.scheduled_at := least(call_at + (given ->> 'delay_ms')::float8 * interval '1 millisecond',
                                 target.created_at + (given ->> 'max_wait_ms')::float8 * interval '1 millisecond');
   -- The trigger line_changed records this update for the next admission.
   update job j
@@ -1406,11 +1406,69 @@ begin
             idempotency_key, turns, rate_turns, limit_key)
        = (new_job.version, new_job.lane, new_job.priority, new_job.max_retries, new_job.backoff, new_job.timeout_ms, new_job.tags, new_job.metadata, new_job.trace,
             new_job.idempotency_key, new_job.turns, new_job.rate_turns, new_job.limit_key),
-         scheduled_at = new_job.scheduled_at, payload = case when not given ? 'large' then new_job.payload end
+         merged_at = call_at, scheduled_at = new_job.scheduled_at, payload = case when not given ? 'large' then new_job.payload end
    where j.id = target.id;
   if target.payload is null then delete from job_payload p where p.job_id = target.id; end if;
   if given ? 'large' then insert into job_payload (job_id, payload) values (target.id, given -> 'payload'); end if;
-  return concat_ws(' ', 'existing', target.id, greatest(0, ceil(extract(epoch from new_job.scheduled_at - merged_at) * 1000)));
+  return concat_ws(' ', 'existing', target.id, greatest(0, ceil(extract(epoch from new_job.scheduled_at - call_at) * 1000)));
+end
+$ratchet$;
+
+create or replace function $schema$.note_debounced_end()
+returns trigger language plpgsql set search_path to $schema$, pg_temp set enable_seqscan to 'off' as $ratchet$
+declare
+  own_tenant constant text := old.metadata #>> '{ratchet:extras,tenant}';
+  is_new boolean;
+  overtaken uuid[];
+begin
+  -- A job that gets its key only now may have been committed long ago. Its row in debounce_failure keeps was_last from applying.
+  if tg_op = 'UPDATE' then
+    insert into debounce_failure (job_id, line, created_at, tenant)
+    select new.id, new.line, new.created_at, own_tenant where exists (select from debounce_failure f where f.line = new.line and f.tenant is not distinct from own_tenant and not f.is_superseded)
+        on conflict do nothing;
+    return null;
+  end if;
+  if exists (select from dead_letter d where d.id = old.id) then
+    insert into debounce_failure (job_id, line, created_at, tenant) values (old.id, old.line, old.created_at, own_tenant) on conflict do nothing;
+    -- No call is merged into the job any more, so the note of a success becomes final, or is dropped.
+    update debounce_failure f
+       set is_superseded = f.merged_at is not distinct from old.merged_at, superseded_by = case when f.merged_at is not distinct from old.merged_at then f.superseded_by end
+     where f.job_id = old.id and f.superseded_by is not null and not f.is_superseded;
+    -- If the key has no live job now, each job without a row is committed later, even if its call came first.
+    if not exists (select from job j where j.line = old.line and j.status = 3 and j.metadata #>> '{ratchet:extras,tenant}' is not distinct from own_tenant)
+       and not exists (select from job j where j.line = old.line and j.status = 2 and j.metadata #>> '{ratchet:extras,tenant}' is not distinct from own_tenant) then
+      update debounce_failure f set was_last = true where f.job_id = any (array(
+        select o.job_id from debounce_failure o where o.line = old.line and o.tenant is not distinct from own_tenant and not o.is_superseded and not o.was_last for update skip locked));
+    end if;
+    return null;
+  end if;
+  -- A redriven job keeps its row, because the job may fail again.
+  if exists (select from job j where j.id = old.id) then return null; end if;
+  delete from debounce_failure f where f.job_id = old.id;
+  is_new := not found;
+  if tg_table_name <> 'job' then return null; end if;
+  if old.status <> 1 then return null; end if;
+  -- These jobs have let this job go first, because they are paused, or were resumed only after this job had started.
+  overtaken := array(
+    select j.id from job j where j.line = old.line and j.status = 2 and j.metadata #>> '{ratchet:extras,tenant}' is not distinct from own_tenant
+    union all
+    select j.id from job j where j.line = old.line and is_in_key_queue(j) and key_queue_position(j) <= greatest(old.scheduled_at, old.created_at)
+       and j.was_paused and j.metadata #>> '{ratchet:extras,tenant}' is not distinct from own_tenant);
+  if overtaken = '{}' and not exists (select from debounce_failure f where f.line = old.line and not f.is_superseded) then return null; end if;
+  -- A success may leave no history, but a cancel always does.
+  if exists (select from job_history h where h.id = old.id and h.outcome = 'canceled') then return null; end if;
+  insert into debounce_failure (job_id, line, created_at, tenant)
+  select j.id, j.line, j.created_at, own_tenant from job j where j.id = any (overtaken) on conflict do nothing;
+  -- A locked row is being deleted, and an outcome must not wait for that. A merged call can still give a live job the
+  -- newest payload, so the note for such a job only counts while the job's merged_at stays the same.
+  update debounce_failure f
+     set superseded_by = old.id, (is_superseded, merged_at) = (select count(*) = 0, max(j.merged_at) from job j where j.id = f.job_id)
+   where f.job_id = any (array(
+    select o.job_id from debounce_failure o
+     where o.line = old.line and o.tenant is not distinct from own_tenant and not o.is_superseded
+       and ((coalesce((select j.merged_at from job j where j.id = o.job_id), o.created_at), o.job_id) < (old.created_at, old.id) or o.was_last and is_new)
+       for update skip locked));
+  return null;
 end
 $ratchet$;
 
@@ -1580,6 +1638,10 @@ drop function $schema$.carry_grants();
 create function $schema$.pause_admissions() returns boolean language sql set search_path = $schema$, pg_temp as 'select lock_admissions()';
 select $schema$.pause_admissions();
 drop function $schema$.pause_admissions();
+
+-- These locks come last, so that they are held only briefly, and in the order in which an outcome takes them.
+alter table $schema$.job add column if not exists was_paused boolean, add column if not exists merged_at timestamptz;
+alter table $schema$.debounce_failure add column if not exists superseded_by uuid, add column if not exists merged_at timestamptz;
 
 -- Nothing calls this function. It shows that the schema has this migration, even if the table "migration" was emptied.
 create or replace function $schema$.has_migration_21($schema$.job) returns boolean language sql immutable return true;

@@ -19,7 +19,7 @@ declare
   pause_s float8 := 0.001;
   last_id uuid;
   target job;
-  merged_at timestamptz;
+  call_at timestamptz;
 begin
   -- The insert that follows reports a disabled priority.
   if exists (select from lane l where l.name = new_job.lane and new_job.priority = any (l.disabled)) then return null; end if;
@@ -84,9 +84,9 @@ begin
     pause_s := least(pause_s * 2, 0.025);
   end loop;
 
-  merged_at := clock_timestamp() + offset_ms * interval '1 millisecond';
+  call_at := clock_timestamp() + offset_ms * interval '1 millisecond';
   new_job.idempotency_key := given ->> 'key';
-  new_job.scheduled_at := least(merged_at + (given ->> 'delay_ms')::float8 * interval '1 millisecond',
+  new_job.scheduled_at := least(call_at + (given ->> 'delay_ms')::float8 * interval '1 millisecond',
                                 target.created_at + (given ->> 'max_wait_ms')::float8 * interval '1 millisecond');
   -- The trigger line_changed records this update for the next admission.
   update job j
@@ -94,10 +94,10 @@ begin
             idempotency_key, turns, rate_turns, limit_key)
        = (new_job.version, new_job.lane, new_job.priority, new_job.max_retries, new_job.backoff, new_job.timeout_ms, new_job.tags, new_job.metadata, new_job.trace,
             new_job.idempotency_key, new_job.turns, new_job.rate_turns, new_job.limit_key),
-         scheduled_at = new_job.scheduled_at, payload = case when not given ? 'large' then new_job.payload end
+         merged_at = call_at, scheduled_at = new_job.scheduled_at, payload = case when not given ? 'large' then new_job.payload end
    where j.id = target.id;
   if target.payload is null then delete from job_payload p where p.job_id = target.id; end if;
   if given ? 'large' then insert into job_payload (job_id, payload) values (target.id, given -> 'payload'); end if;
-  return concat_ws(' ', 'existing', target.id, greatest(0, ceil(extract(epoch from new_job.scheduled_at - merged_at) * 1000)));
+  return concat_ws(' ', 'existing', target.id, greatest(0, ceil(extract(epoch from new_job.scheduled_at - call_at) * 1000)));
 end
 $ratchet$;

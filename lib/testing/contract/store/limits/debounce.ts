@@ -1,4 +1,4 @@
-/** Cases of `describeStoreContract` for debounced jobs: merging the calls of a key, and not redriving an outdated call. */
+/** Cases of `describeStoreContract` for debounced jobs: merging the calls of a key, and finding outdated jobs. */
 import { scopedKey } from '../../../../jobs/tenants.js';
 import { DEBOUNCE_SUFFIX } from '../../../../jobs/job-rules.js';
 import type { NewJob } from '../../../../store/jobs/new-job.js';
@@ -14,6 +14,10 @@ function debouncing(scene: Scene): { limited: Limited; call: (key: string, no: n
   const call = (key: string, no: number): NewJob =>
     scene.node.job({ debounce, delayMs: HOUR_MS, limits: limited.turns(key), payload: String(no) });
   return { limited, call };
+}
+
+async function successorOf({ limits }: Scene, { id }: { id: string }): Promise<string | undefined> {
+  return (await limits.successorsOf?.([id]))?.get(id);
 }
 
 export function describeDebounce({ it, itWith, expect }: Cases): void {
@@ -121,6 +125,76 @@ export function describeDebounce({ it, itWith, expect }: Cases): void {
     });
   }
 
+  for (const later of [
+    'waiting',
+    'paused',
+    'succeeded',
+    'dropped',
+    'running',
+    'failed',
+    'canceled',
+  ] as const) {
+    const counts = later !== 'failed' && later !== 'canceled';
+    itWith('successorsOf')(
+      `successorsOf ${counts ? 'names' : 'ignores'} a later job that was ${later} when a paused job was resumed`,
+      async (scene) => {
+        const { jobs, node } = scene;
+        const { limited, job, successor } = await beforeLaterCall(scene);
+        await node.settle(job, { outcome: 'snoozed', delayMs: 0 });
+        await jobs.control({ kind: 'pause' }, { ids: [job.id] });
+        if (later === 'paused' || later === 'canceled')
+          await jobs.control({ kind: counts ? 'pause' : 'cancel' }, { ids: [successor.id] });
+        const claim = ['waiting', 'paused', 'canceled'].includes(later)
+          ? undefined
+          : await limited.admitOne();
+        const end =
+          later === 'failed' ? FAILED : ({ outcome: 'succeeded', drop: later === 'dropped' } as const);
+        if (claim && later !== 'running') await node.settle(claim, end);
+        await jobs.control({ kind: 'resume' }, { ids: [job.id] });
+        if (claim && later === 'running') await node.settle(claim, end);
+        expect(await limited.admitOne()).toMatchObject({ id: job.id, wasPaused: true });
+        expect(await successorOf(scene, job)).toBe(counts ? successor.id : undefined);
+      },
+    );
+  }
+
+  for (const merged of ['before its enqueue', 'before its success', 'after its success'] as const) {
+    const counts = merged === 'before its enqueue';
+    itWith('successorsOf')(
+      `a success ${counts ? 'supersedes' : 'does not supersede'} a paused job into which a call was merged ${merged}`,
+      async (scene) => {
+        const { jobs, node } = scene;
+        const { limited, call } = debouncing(scene);
+        const old = await node.inserted(call('a', 1));
+        const mergeAt = async (when: typeof merged): Promise<void> => {
+          scene.travel(MINUTE_MS);
+          if (when === merged) expect(await jobs.insert([call('a', 3)])).toMatchObject([{ id: old.id }]);
+          scene.travel(MINUTE_MS);
+        };
+        await jobs.control({ kind: 'pause' }, {});
+        await mergeAt('before its enqueue');
+        // This job gets its key at its first claim, so a call is still merged into the paused job.
+        const later = await node.claimOne();
+        await mergeAt('before its success');
+        await node.settle(later, { outcome: 'released', limits: { ...later, ...limited.turns('a') } });
+        await node.settle(await limited.admitOne(), { outcome: 'succeeded', drop: true });
+        await mergeAt('after its success');
+        await jobs.control({ kind: 'resume' }, {});
+        scene.travel(2 * HOUR_MS);
+        const resumed = await limited.admitOne();
+        expect(await successorOf(scene, resumed)).toBe(counts ? later.id : undefined);
+        await node.settle(resumed, FAILED);
+        expect((await jobs.control({ kind: 'redrive' }, {})).changed.length).toBe(counts ? 0 : 1);
+        if (counts) await jobs.redrive(old.id);
+        const redriven = await limited.admitOne();
+        expect([redriven.wasPaused, await successorOf(scene, redriven)]).toEqual([
+          undefined,
+          counts ? later.id : undefined,
+        ]);
+      },
+    );
+  }
+
   itWith('steps')('a bulk redrive takes a superseded debounced job that owes an undo', async (scene) => {
     const { job } = await beforeLaterCall(scene);
     await write(scene, job, { records: [CHARGE], undo: 'owed' });
@@ -136,6 +210,7 @@ export function describeDebounce({ it, itWith, expect }: Cases): void {
       await scene.node.settle(await limited.admitOne(), { outcome: 'succeeded' });
       await scene.jobs.insert([{ ...debouncing(scene).call('a', 3), ...extras({ tenant: 'b' }) }]);
       expect(idsOf((await scene.jobs.control({ kind: 'redrive' }, {})).changed)).toEqual([job.id]);
+      expect(await successorOf(scene, await limited.admitOne())).toBe(undefined);
     },
   );
 
