@@ -78,6 +78,24 @@ describe('migrations', () => {
     expect(await applied()).toHaveLength(SCHEMA_VERSION);
   });
 
+  it.each([
+    ['job', 'jobs'],
+    ['debounce_failure', 'job'],
+    ['executions', 'job'],
+  ])(
+    'hold no lock of migration 21 while they wait for a transaction that reads %s and then %s',
+    async (first, second) => {
+      await migrateTo(20);
+      const [application, owner] = [await database.connect(), await database.connect()];
+      await application.query(`begin; select from ratchet.${first}`);
+      const migrated = owner.query(stepSql('ratchet', MIGRATIONS[20]!));
+      await somebodyWaits();
+      // A deadlock would fail either side after the server's deadlock_timeout.
+      await application.query(`select from ratchet.${second}; commit`);
+      await expect(migrated).resolves.toBeDefined();
+    },
+  );
+
   it('let several nodes start at once when the database defaults to REPEATABLE READ', async () => {
     await database.query(
       `alter database ${database.name} set default_transaction_isolation = 'repeatable read'`,

@@ -4,6 +4,40 @@
 -- Migration 21: single rules
 -- Oldest node: 11
 
+-- Adds the columns, and locks the two views that are replaced below. Transactions use these four in any order, so this takes all
+-- locks or none. After a failed attempt, the next attempt first waits for the relation that was in use, and holds no other lock.
+create function "ratchet".lock_for_migration() returns void language plpgsql set search_path = "ratchet", pg_temp as $ratchet$
+declare
+  max_attempts constant integer := 40;
+  given_timeout constant text := current_setting('lock_timeout');
+  step_ms constant integer := ceil(coalesce(nullif(extract(epoch from given_timeout::interval), 0), 0.5) * 1000 / max_attempts);
+  changes text[] := array[
+    'alter table job add column if not exists was_paused boolean, add column if not exists merged_at timestamptz',
+    'alter table debounce_failure add column if not exists superseded_by uuid, add column if not exists merged_at timestamptz',
+    -- These two change nothing. "lock table" would also lock the tables of a view.
+    'alter view jobs alter column id drop default',
+    'alter view executions alter column job_id drop default'];
+  change text;
+begin
+  for attempt in 1..max_attempts loop
+    begin
+      foreach change in array changes loop
+        execute change;
+        perform set_config('lock_timeout', (attempt * step_ms)::text, true);
+      end loop;
+      exit;
+    exception when lock_not_available or deadlock_detected then
+      if change = changes[1] or attempt = max_attempts then raise; end if;
+      changes := change || array_remove(changes, change);
+      perform pg_sleep(3 * attempt * step_ms / 1000.0);
+    end;
+  end loop;
+  perform set_config('lock_timeout', given_timeout, true);
+end
+$ratchet$;
+select "ratchet".lock_for_migration();
+drop function "ratchet".lock_for_migration();
+
 -- Only nodes of schema 6 wrote start marks. The table stays, because the nodes of 0.1.0 to 0.3.0 read it.
 with marks as (delete from "ratchet".start_mark returning bucket, ids, seqs, begun_at)
 update "ratchet".job j set begun_at = m.begun_at, executions = j.executions + 1
@@ -18,12 +52,8 @@ drop function if exists "ratchet".rank_against_rivals("ratchet".admission_state,
 -- <changed functions and views>
 
 -- Admissions wait from here to the commit, so that no running step calls a function that is dropped. The migration goes on
--- if an admission does not end in time, because that admission may be waiting for a table that migration 20 has locked.
+-- if an admission does not end in time, because that admission may be waiting for a table that a migration has locked.
 -- Such an admission can fail once.
 create function "ratchet".pause_admissions() returns boolean language sql set search_path = "ratchet", pg_temp as 'select lock_admissions()';
 select "ratchet".pause_admissions();
 drop function "ratchet".pause_admissions();
-
--- These locks come last, so that they are held only briefly, and in the order in which an outcome takes them.
-alter table "ratchet".job add column if not exists was_paused boolean, add column if not exists merged_at timestamptz;
-alter table "ratchet".debounce_failure add column if not exists superseded_by uuid, add column if not exists merged_at timestamptz;
