@@ -11,7 +11,7 @@ import { bareKey } from '../jobs/job-rules.js';
 /** The current state of a job. The job may be live, in the history, or in the dead letter. */
 export interface JobInfo extends Omit<JobView, 'priority'> {
   readonly priority: JobPriority;
-  /** The reason that the job's handler passed to `ctx.cancel`, or `superseded by <id>`. `error` shows it too. */
+  /** The reason that the job's handler passed to `ctx.cancel`, or `superseded by <id>` for a debounced job. `error` shows it too. */
   readonly cancelReason?: string;
   /** The value that the module option `context.capture` returned when the job was enqueued. */
   readonly context?: unknown;

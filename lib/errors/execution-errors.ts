@@ -204,8 +204,8 @@ export class NestedTransactionOpenError extends RatchetError {
 }
 
 /**
- * A transactional handler or step lost its connection before the commit. The job is postponed once, and a second loss in a
- * row uses a retry. See docs/handlers.md#what-a-failure-costs.
+ * A transactional handler or step lost its connection before the commit. A first loss postpones the job, and
+ * further losses in a row can use retries. See docs/handlers.md#what-a-failure-costs.
  *
  * Nothing in the transaction was saved.
  */

@@ -90,7 +90,7 @@ export class JobCanceledError extends RatchetError {
   constructor(
     readonly jobId: string,
     readonly jobName: string,
-    /** The reason that the handler passed to `ctx.cancel`, or `superseded by <id>`. `undefined` if the job was canceled from outside. */
+    /** The reason that the handler passed to `ctx.cancel`, or `superseded by <id>` for a debounced job. `undefined` if the job was canceled from outside. */
     readonly reason?: string | undefined,
   ) {
     super(

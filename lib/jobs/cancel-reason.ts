@@ -10,17 +10,17 @@ export function cancelText(reason: string): string {
   return PREFIX + reason;
 }
 
-/** The SQL functions that replace a job write the same text. */
+/** The suffix sets the text apart from that of a job which `onConflict: 'replace'` has canceled, and which has no reason. */
 export function supersededText(successorId: string): string {
-  return `superseded by ${successorId}`;
+  return `superseded by ${successorId} (debounce)`;
 }
 
-export function isSupersededText(error: string | undefined): boolean {
-  return /^superseded by [\da-f-]{36}$/.test(error ?? '');
+/** Returns `superseded by <id>` if a debounced job has given way to a later job. */
+export function supersededReasonOf(error: string | undefined): string | undefined {
+  return /^(superseded by \S+) \(debounce\)$/.exec(error ?? '')?.[1];
 }
 
-/** Returns the reason that a handler passed to `ctx.cancel`, or `superseded by <id>`. Any other error has no reason. */
+/** Returns the reason that a handler passed to `ctx.cancel`, or that of a superseded job. Any other error has no reason. */
 export function cancelReasonOf(error: string | undefined): string | undefined {
-  if (isSupersededText(error)) return error;
-  return error?.startsWith(PREFIX) ? error.slice(PREFIX.length) : undefined;
+  return error?.startsWith(PREFIX) ? error.slice(PREFIX.length) : supersededReasonOf(error);
 }

@@ -31,7 +31,7 @@ export interface Facts {
   /** The subject's failures before this one. */
   readonly failures: number;
   readonly maxRetries: number;
-  /** The job's own `maxRetries`. Undefined before the handler is called and during an undo, when no work would be repeated. */
+  /** The job's own `maxRetries`. Undefined if another execution would repeat no work, as before the handler is called. */
   readonly handlerRetries: number | undefined;
   readonly maxCrashRedeliveries: number;
   readonly backoff: ResolvedBackoff;
@@ -51,7 +51,7 @@ export interface Verdict {
   /** The time until the next attempt. Undefined if the subject has failed permanently. */
   readonly delayMs: number | undefined;
   readonly usesRetry: boolean;
-  /** Names the cause if that alone has decided. Otherwise the breaker, the retry policy or the deadline has decided. */
+  /** What has decided the verdict: the kind of the cause, an open breaker, the retry policy, or the deadline. */
   readonly reason: Cause['kind'] | 'breaker' | 'policy' | 'deadline';
   /** True if the failure continues an outage, even if it uses a retry because that outage has lasted too long. */
   readonly isOutage: boolean;
@@ -116,7 +116,7 @@ function excusedDelayMs(cause: Cause, facts: Facts): number | undefined {
 }
 
 /** With no retry and no redelivery, the app has asked Ratchet not to repeat a handler or step that has started. */
-function mayRepeat({ kind }: Cause, facts: Facts): boolean {
+export function mayRepeat({ kind }: Cause, facts: Facts): boolean {
   if (facts.maxCrashRedeliveries !== 0) return true;
   if (facts.subject === 'job') return facts.handlerRetries !== 0;
   // A conflict repeats only the step. Other trouble postpones the job, which also repeats the handler.

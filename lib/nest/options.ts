@@ -208,9 +208,10 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
          */
         grace?: Duration | undefined;
         /**
-         * If the event loop is blocked for this long (1s–1d), the node stops sending heartbeats.
+         * If the event loop is blocked for this long (1s–1d), the node stops sending heartbeats. `limitHungHandlers` uses
+         * this time too.
          *
-         * The node is then considered dead. `limitHungHandlers` uses this time too.
+         * A node without heartbeats is considered dead.
          *
          * @defaultValue `'5m'`
          */
@@ -231,7 +232,7 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
    *
    * A job that was claimed in advance (see the lane option `bufferSize`) may run once more than this option allows. So
    * `0` also turns off claiming in advance, unless a lane sets `bufferSize`. Together with `maxRetries: 0`, it also keeps
-   * trouble of the database from repeating a handler. See docs/handlers.md#what-a-failure-costs.
+   * trouble of the database from repeating a handler. See docs/handlers.md#forbidding-a-second-run.
    *
    * @defaultValue `3`
    */

@@ -4,7 +4,7 @@
  */
 import { isFailedUndo } from '../../errors/step-errors.js';
 import { counted } from '../../errors/wording.js';
-import { cancelReasonOf, isSupersededText } from '../../jobs/cancel-reason.js';
+import { cancelReasonOf, supersededReasonOf } from '../../jobs/cancel-reason.js';
 import { isoText } from '../../jobs/json-writer.js';
 import { SIGNAL_RETENTION_MS } from '../../jobs/steps.js';
 import type { StepWait } from '../../store/jobs/job-control.js';
@@ -172,7 +172,7 @@ export function beingUndone({ job, steps, now }: JobFacts, meanwhile: Because): 
 export function withCancelReason(because: Because, { job }: JobFacts): Because {
   const error = cancelReasonOf(job.error);
   if (error === undefined || (because.reason !== 'canceled' && because.reason !== 'undoing')) return because;
-  const why = isSupersededText(job.error)
+  const why = supersededReasonOf(job.error)
     ? `It was ${error}`
     : `Its handler called ctx.cancel${errorSuffix({ error })}`;
   return { ...because, sentence: `${because.sentence} ${why}.`, error };

@@ -75,7 +75,7 @@ export class ClaimedJobs {
   }
 
   /**
-   * Looks for the successors of the debounced jobs that return after a setback or a pause. A redrive resets these facts, so a
+   * Looks for the successors of the debounced jobs that return after a failure, a crash or a pause. A redrive resets these facts, so a
    * redriven job runs. No later job can start or succeed meanwhile, because the claimed job holds the only permit of its key.
    */
   async #withSuccessors(jobs: readonly ClaimedJob[], limits: LimitStore): Promise<readonly ClaimedJob[]> {

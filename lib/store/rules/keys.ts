@@ -2,7 +2,6 @@
  * Decides how idempotency keys, business keys and `debounce` keys affect the insert of new jobs. The memory store and
  * MongoDB call these rules. PostgreSQL has the same rules in SQL.
  */
-import { supersededText } from '../../jobs/cancel-reason.js';
 import type { JobStatus } from '../../jobs/job-status.js';
 import { type PlacedJob, placedPermits, type QueueRule, statedKeyOf } from '../../jobs/permits.js';
 import { type Inserted, mergeGroupOf, type NewJob, repeatKeyOf, scopedKeysOf } from '../jobs/new-job.js';
@@ -262,5 +261,5 @@ export function afterDeclaration(job: PlacedJob, state: JobState, rule: QueueRul
 }
 
 export function afterReplacement(job: JobState, successorId: string, now: Date): JobState {
-  return { ...ended(job, 'canceled', now), error: supersededText(successorId) };
+  return { ...ended(job, 'canceled', now), error: `superseded by ${successorId}` };
 }

@@ -207,7 +207,7 @@ export interface AppTransaction {
    * the transaction is open.
    */
   readonly isStrict: boolean;
-  /** True if `end` has found that the transaction had lost its connection. The job is then postponed once in a row. */
+  /** True if `end` has found that the transaction had lost its connection. A first such loss uses no retry. */
   readonly wasCutOff?: boolean;
   /**
    * Stops the handler from sending more statements, and resolves when all statements already sent have finished.

@@ -32,7 +32,7 @@ export const CALL_WARNINGS = {
   /** A debounced job was paused or rescheduled, so an older payload can run last. Cancel the older job then. */
   DEBOUNCE_REORDERED: '[once for each <jobName>] Job <id> (<jobName:value>) was <action>d. <advice>',
   DEBOUNCE_SKIPPED: `[once for each <jobName>] A job named <jobName:value> was enqueued without its option debounce, for
-    example from SQL or with enqueueNamed. Such jobs are not merged, so each one runs, and an older payload can run
+    example from SQL or with enqueueNamed. Such jobs are not merged, and an older payload can run
     last. Unless you have just added debounce, enqueue these jobs with the handler's definition, or pass the option
     orderKey.`,
   /** A job's `orderKey` does not match its definition. Pass the key that the definition computes, or none. */

@@ -10,6 +10,8 @@ export const NOTICES = {
   JOB_RELEASED: 'The job is released and will run again. This does not use a retry. Cause: <error>',
   JOB_POSTPONED: `[every 10s for each <jobName>] The job will run again in <seconds> s. This does not use a retry. The
     reason is that <error>`,
+  JOB_NOT_POSTPONED: `[every 10s for each <jobName>] The database or a key is at fault, but this counts as a failure,
+    because maxRetries and maxCrashRedeliveries are both 0. Raise either option to let such work run again.`,
   CLAIM_UNCONFIRMED: `[every 10s] The execution was stopped, because <reason>. If this node still holds the job, the job
     is released. This does not use a retry.`,
   CLAIMS_FOUND: `This node has found <jobs> from a request that reached the database after it had failed. The jobs will

@@ -429,7 +429,10 @@ export class Execution {
   }
 
   #settlementOfLeft(end: Extract<ReplayEnd, { left: string }>): Settlement {
-    if (end.left === 'lost') return this.#outcome.lostClaim(end.isInDoubt);
+    // An outage between steps repeats no step, and a handler with recorded steps expects to be replayed. After a lost claim,
+    // whoever took the job decides whether it runs again.
+    if (end.left === 'lost' ? !end.isInDoubt : this.#steps?.hasRecords) this.#outcome.setStarted(false);
+    if (end.left === 'lost') return this.#outcome.lostClaim();
     // A step can call `ctx.cancel` after the execution has begun to end for another reason.
     if (this.#cancelReason !== undefined) return this.#outcome.canceled(this.#cancelReason);
     return end.left === 'outage'
@@ -478,7 +481,8 @@ export class Execution {
       const obstacle = this.#hasRecords() && whyNoSteps(this.handler);
       if (obstacle) throw new StepsUnsupportedError('A job with recorded steps', obstacle);
       context.payload = payload;
-      if (!this.#steps?.isUndoing) this.#outcome.markStarted();
+      // An undo replays the handler in any case.
+      this.#outcome.setStarted(!this.#steps?.isUndoing);
       return Promise.resolve(this.handler.invoke(payload, context));
     } catch (error) {
       // oxlint-disable-next-line typescript/prefer-promise-reject-errors -- whatever the handler threw

@@ -156,8 +156,9 @@ export class HungHandlerWatch {
     if (first) {
       const names = first.kind === 'shutdown' ? [] : this.stoppedNames();
       const stopped = names.length > 0 && describeStopped(names);
+      const all = [...new Set([...due, ...this.#abortedFor(FIRST_WARNING_MS)])];
       logAbout(first.job, () =>
-        this.logger.warn('HANDLER_HUNG', { ...detailsOf(first, due, nowMs), stopped }),
+        this.logger.warn('HANDLER_HUNG', { ...detailsOf(first, all, nowMs), stopped }),
       );
     }
     for (const hungHandler of due) {

@@ -30,7 +30,14 @@ import {
   isUnrecoverable,
   type RetryPolicy,
 } from '../../jobs/retry-policy.js';
-import { type Cause, type Facts, type Trouble, type Verdict, verdictOn } from '../../jobs/verdict.js';
+import {
+  type Cause,
+  type Facts,
+  mayRepeat,
+  type Trouble,
+  type Verdict,
+  verdictOn,
+} from '../../jobs/verdict.js';
 import { at } from '../../support/input/shapes.js';
 import { type LineLogger, neverThrowing } from '../../support/logging/line-logger.js';
 import { hasMethod } from '../../jobs/lazy-values.js';
@@ -160,8 +167,8 @@ export class SettlementMaker implements StepsOutcome {
     return verdictOn({ kind: 'error' }, facts).delayMs ?? Infinity;
   }
 
-  markStarted(): void {
-    this.#hasStarted = true;
+  setStarted(hasStarted: boolean): void {
+    this.#hasStarted = hasStarted;
   }
 
   markAdvanced(): void {
@@ -240,10 +247,8 @@ export class SettlementMaker implements StepsOutcome {
    * released, which has no effect if the claim really is lost. If this happens twice or more in a row, the job's next
    * run is delayed. An execution that has saved a step starts the count again.
    */
-  lostClaim(isInDoubt = false): Settlement {
+  lostClaim(): Settlement {
     const { lostClaims } = this.parts;
-    // If the database has said that the claim is lost, whoever took the job decides whether it runs again.
-    this.#hasStarted &&= isInDoubt;
     if (this.#hasAdvanced) lostClaims.forget(this.job.id);
     const trouble = lostClaims.add(this.job.id, 'unconfirmed');
     if (this.excuse(trouble)?.delayMs === 0) {
@@ -258,7 +263,9 @@ export class SettlementMaker implements StepsOutcome {
 
   /** Returns the verdict if the trouble uses no retry. This asks neither the retry policy nor a breaker. */
   excuse(trouble: Trouble, step?: FailedStep): Verdict | undefined {
-    const verdict = verdictOn(trouble, this.#facts(step));
+    const facts = this.#facts(step);
+    const verdict = verdictOn(trouble, facts);
+    if (!mayRepeat(trouble, facts)) this.log.warn('JOB_NOT_POSTPONED');
     return verdict.usesRetry ? undefined : verdict;
   }
 

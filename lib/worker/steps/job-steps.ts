@@ -123,6 +123,10 @@ export class JobSteps {
       this.parts.log.warn('REPLAY_REPEATS_CALL', { method });
   }
 
+  get hasRecords(): boolean {
+    return this.#replay.records.size > 0;
+  }
+
   get isUndoing(): boolean {
     return this.#undo !== undefined;
   }

@@ -85,7 +85,7 @@ describe('an outdated debounced job with the option cancelSuperseded', () => {
       await expect(scheduler.handle(id).result()).rejects.toMatchObject({ code: 'JOB_CANCELED', reason });
       expect(await scheduler.get(id)).toMatchObject({
         status: 'canceled',
-        error: reason,
+        error: `${reason} (debounce)`,
         cancelReason: reason,
       });
     };

@@ -58,6 +58,8 @@ export const FAILURE_RULES: Rules = {
   *'without retries and redeliveries, the database never postpones a handler that has started'(facts) {
     for (const [call, job] of facts.calls) {
       if (!runsOnce(facts, job) || !facts.executionOf(call)?.isDatabaseFault) continue;
+      // A workflow that is stopped between its steps repeats none of them.
+      if (job.definition.parts && (!call.error || call.error.code === 'EXECUTION_ENDED')) continue;
       // An undo replays the handler in any case.
       if (!job.calls.some((each) => each.claimSeq <= call.claimSeq && isUndo(facts, each, job)))
         yield problem(`Claim ${call.claimSeq} was postponed.`, job);
@@ -104,10 +106,12 @@ export const FAILURE_RULES: Rules = {
       for (const [ending, executions] of livesOf(job)) {
         const failure = executions.find(({ outcome }) => outcome === 'failed');
         const call = job.calls.find(({ claimSeq }) => claimSeq === failure?.claimSeq);
-        // An undo that is continued after a redrive ends with the error of an earlier life.
+        // An undo that is continued after a redrive ends with the error of an earlier life. If Ratchet has ended the
+        // execution, the job shows the cause of that.
         if (
           ending.status !== 'failed' ||
           !call?.error ||
+          call.error.code === 'EXECUTION_ENDED' ||
           call.abort ||
           isCrashEnding(ending) ||
           job.endings.some(isUndoFailure)

@@ -219,7 +219,9 @@ function* findStalePayloads(facts: Facts): Iterable<Problem> {
       if (!newerRun || !olderRun || facts.requestsOn(olderJob!, 'redrive').length > 0) continue;
       // A resumed job does not give way to a job that has failed or was canceled.
       const wasResumed =
-        facts.workload.settings.defaultsVersion && facts.requestsOn(olderJob!, 'pause').length > 0;
+        facts.workload.settings.defaultsVersion &&
+        !olderJob!.definition.parts &&
+        facts.requestsOn(olderJob!, 'pause').length > 0;
       if (
         wasResumed &&
         newerJob!.endings.some(

@@ -54,7 +54,7 @@ export function givesWay({ workload: { settings } }: Facts): boolean {
 
 /** Returns the id of the job that a debounced job has given way to. */
 export function successorIdOf({ definition, endings }: Job): string | undefined {
-  return definition.debounce && /^superseded by (\S+)$/.exec(endings.at(-1)?.error ?? '')?.[1];
+  return definition.debounce && /^superseded by (\S+) \(debounce\)$/.exec(endings.at(-1)?.error ?? '')?.[1];
 }
 
 /** True if the job has certainly failed, crashed or been paused since its last redrive, and before the call's claim. */

@@ -1,7 +1,11 @@
 /** Tries to reach jobs as one tenant, and notes in the history which jobs were reached. The observer calls these functions. */
 import { type JobScheduler } from '../../../lib/index.js';
+import { realTime, sleep } from '../../../lib/support/timing/clock.js';
 import { type History } from '../history.js';
 import { TENANTS } from '../workload/tenancy.js';
+
+/** The slowest handler of a workload has ended after this many seconds. */
+const MAX_REMOVALS = 120;
 
 /** Reads and cancels a live job as a tenant that does not own it. */
 export async function probeAsStranger(
@@ -41,6 +45,9 @@ export async function probeAtEnd(
     await scheduler.discard({ id: failedUndos });
     await scheduler.removeTenant(TENANTS[0]!);
   }
+  // A canceled job stays while its handler hangs, so the manual says to repeat the call.
+  for (let tries = 0; tries < MAX_REMOVALS && (await scheduler.removeTenant(TENANTS[0]!)).left > 0; tries++)
+    await sleep(realTime, 1_000);
   const left = await idsIn(scheduler);
   note('removeTenant', TENANTS[0]!, (id) => !left.has(id));
 }

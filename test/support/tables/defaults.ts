@@ -21,7 +21,7 @@ const EFFECTS: Readonly<Record<string, string>> = {
   limitHungHandlers:
     'The retries of a job that [ignores its timeout](troubleshooting.md#handlers-that-ignore-their-timeout) cannot take all slots of a node.',
   cancelSuperseded:
-    'An outdated [debounced](enqueueing.md#debounce) job is canceled, and does not delay or overwrite a later job.',
+    'An outdated [debounced](enqueueing.md#debounce) job is canceled instead of being retried or resumed.',
 };
 
 export function saferDefaultsTable(): Table {

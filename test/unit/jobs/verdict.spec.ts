@@ -99,3 +99,13 @@ it.each<[string, Cause, Partial<Facts>, Expected]>([
   expect(verdict.delayMs ?? Infinity).toBeGreaterThanOrEqual(min);
   expect(verdict.delayMs ?? Infinity).toBeLessThanOrEqual(max);
 });
+
+it.each<[Cause, Partial<Facts>, boolean]>([
+  [retryAfter(1), { outageMs: DAY_MS }, true],
+  [DOWN, { postponedMs: DAY_MS }, true],
+  [ERROR, { ...TRIAL, outageMs: DAY_MS }, true],
+  [LOST, { postponedMs: 0 }, false],
+  [ERROR, {}, false],
+])('after %j with %j has used a retry, the outage goes on: %j', (cause, facts, isOutage) => {
+  expect(verdictOn(cause, { ...USUAL, ...facts })).toMatchObject({ usesRetry: true, isOutage });
+});

@@ -92,6 +92,24 @@ describe('with maxCrashRedeliveries: 0', () => {
 
   it('a job without retries runs once', async () => {
     expect(await run(0, (_, charge) => charge())).toEqual({ charges: 1, outcomes: ['failed'] });
+    expect(apps.lines(/JOB_NOT_POSTPONED/)).toHaveLength(1);
+  }, 120_000);
+
+  it('a workflow without retries is still postponed between its steps', async () => {
+    let charges = 0;
+    const flow = async (_: unknown, ctx: JobContext): Promise<void> => {
+      await ctx.step('charge', () => (charges += 1), { compensate: () => (charges -= 1) });
+      jest.restoreAllMocks();
+      if (ctx.execution === 1) jest.spyOn(connectionOf(app).steps!, 'openBatch').mockRejectedValue(lostReply);
+      await ctx.all('mails', Mail, [undefined]);
+    };
+    const { app, scheduler } = await apps.boot(
+      { order: [Order, flow], mail: () => {} },
+      { maxCrashRedeliveries: 0 },
+    );
+    const job = await scheduler.enqueue(Order);
+    await job.result();
+    expect([charges, (await scheduler.executions(job.id))[0]?.outcome]).toEqual([1, 'snoozed']);
   }, 120_000);
 
   it('a step without retries runs once, although its job has retries', async () => {
