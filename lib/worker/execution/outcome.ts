@@ -125,6 +125,8 @@ export class SettlementMaker implements StepsOutcome {
   #hasAdvanced = false;
   /** True if another execution would repeat work of the handler. */
   #hasStarted = false;
+  /** `ended` means that a step has used a retry for an error of its own, so that later trouble does not continue an outage. */
+  #outage: 'unexcused' | 'ended' | undefined;
   /** True if the deadline of a scheduled job has refused the last retry that it was asked about. */
   #isCapped = false;
   /** The last value that the handler passed to `hold` and that could not be read as a time. */
@@ -266,6 +268,7 @@ export class SettlementMaker implements StepsOutcome {
     const facts = this.#facts(step);
     const verdict = verdictOn(trouble, facts);
     if (!mayRepeat(trouble, facts)) this.log.warn('JOB_NOT_POSTPONED');
+    if (verdict.usesRetry) this.#outage = 'unexcused';
     return verdict.usesRetry ? undefined : verdict;
   }
 
@@ -279,7 +282,9 @@ export class SettlementMaker implements StepsOutcome {
       (step.isCompensation || this.#forcedRetries > 0 ? await breakers.isOpen() : this.job.isTrial === true);
     if (this.deadline) await this.deadline.read();
     const facts = this.#facts(step, isBreakerOpen, this.#policy({ error }, step));
-    return { ...this.#judge(error, cause, facts, step), isBreakerOpen };
+    const verdict = this.#judge(error, cause, facts, step);
+    if (verdict.usesRetry) this.#outage = this.#outage === 'unexcused' ? undefined : 'ended';
+    return { ...verdict, isBreakerOpen };
   }
 
   /**
@@ -413,7 +418,7 @@ export class SettlementMaker implements StepsOutcome {
       policy,
       outageMs: (step ?? job).outageMs ?? 0,
       // If the store does not track outages, the last execution may have met one.
-      postponedMs: !outages ? 0 : this.#hasAdvanced ? undefined : job.outageMs,
+      postponedMs: !outages ? 0 : this.#hasAdvanced || this.#outage === 'ended' ? undefined : job.outageMs,
       isBreakerOpen: isBreakerOpen && (step !== undefined || outages === true),
       deadlineMs: this.#deadlineOf(step)?.leftMs ?? Infinity,
     };

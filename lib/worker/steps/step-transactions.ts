@@ -185,15 +185,16 @@ export class StepTransactions {
     // The store gets only the claim, because the job has the decrypted payload.
     const claim = { id: job.id, claimSeq: job.claimSeq };
     const write = { ...claim, ...rest, records: [record] };
+    const isThere = async (): Promise<boolean> =>
+      ((await node.store.loadResults(claim, [record.name])) ?? replay.lose()).has(record.name);
     try {
-      const end = await transaction.commitWith(
-        (inside) => node.store.writeWithin(inside, write),
-        async () => ((await node.store.loadResults(claim, [record.name])) ?? replay.lose()).has(record.name),
-      );
+      const end = await transaction.commitWith((inside) => node.store.writeWithin(inside, write), isThere);
       if (end !== 'committed') {
+        // If the record is there, only the reply was lost, and the next execution will not repeat the step.
+        const isInDoubt = end !== 'refused' && !(await isThere().catch(() => replay.isOver()));
         // The claim may still be held, so call `replay.end` and not `replay.lose`. That lets steps that run in parallel
         // finish.
-        replay.end({ left: 'lost', isInDoubt: end !== 'refused' });
+        replay.end({ left: 'lost', isInDoubt });
         throw new Halt();
       }
     } catch (error) {

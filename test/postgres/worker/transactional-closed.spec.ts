@@ -5,6 +5,7 @@ import { defineJob, Job, JobContext, TransactionalJobContext, UnrecoverableError
 import { DataSource, type EntityManager } from 'typeorm';
 import { DataSource as DataSource03 } from 'typeorm-03';
 import { hurry, outcomesOf } from '../../behaviour/steps/flows.js';
+import { createFlakyNetwork } from '../../support/flaky-network.js';
 import { TransactionalFixture } from './transactional-fixture.js';
 
 const fixture = new TransactionalFixture();
@@ -14,6 +15,7 @@ afterAll(() => fixture.close());
 
 const Handler = defineJob('handler', { maxRetries: 0 });
 const Order = defineJob('order', { maxRetries: 0 });
+const Retried = defineJob('retried', { maxRetries: 1 });
 type Mishap = (manager: EntityManager) => Promise<unknown>;
 let mishaps: Mishap[];
 let effects: string[];
@@ -35,6 +37,11 @@ class Works {
   async order(_: unknown, ctx: JobContext): Promise<void> {
     await ctx.step('charge', () => effects.push('charge'), { compensate: () => effects.push('refund') });
     await ctx.step('ship', ({ transaction }) => ship(transaction), { transactional: true });
+  }
+
+  @Job(Retried)
+  retried(payload: unknown, ctx: JobContext): Promise<void> {
+    return this.order(payload, ctx);
   }
 }
 
@@ -105,6 +112,16 @@ it.each<[string, Mishap]>([
   expect(await run(Handler, [mishap])).toMatchObject({ outcomes: ['failed'] });
 });
 
+it("a step's own error between two closed connections lets both be excused", async () => {
+  const ended = await run(Retried, [inStatement, () => Promise.reject(new Error('no')), inStatement]);
+  expect(ended).toMatchObject({ status: 'succeeded', outcomes: ['snoozed', 'snoozed', 'succeeded'] });
+});
+
+it('every further closed connection in a row uses a retry of the step', async () => {
+  const ended = await run(Retried, [inStatement, inStatement, inStatement]);
+  expect(ended).toMatchObject({ status: 'failed', effects: ['charge', 'ship', 'ship', 'ship', 'refund'] });
+});
+
 describe('with maxCrashRedeliveries: 0 and no retries', () => {
   const options = { maxCrashRedeliveries: 0 };
 
@@ -122,6 +139,16 @@ describe('with maxCrashRedeliveries: 0 and no retries', () => {
       status: 'failed',
       effects: ['charge', 'ship', 'refund'],
     });
+  });
+
+  it("a lost reply to a step's commit lets the workflow go on", async () => {
+    const network = await createFlakyNetwork(fixture.database.url);
+    const loseReply: Mishap = () => Promise.resolve(void network.loseReplyTo(/COMMIT/));
+    const ended = await run(Order, [loseReply], { options, url: network.url }).finally(async () => {
+      await fixture.clear();
+      await network.close();
+    });
+    expect(ended).toMatchObject({ status: 'succeeded', effects: ['charge', 'ship'], notes: ['shipped'] });
   });
 
   it("a step's commit with an unknown result does not repeat the step", async () => {
