@@ -51,7 +51,7 @@ export interface Verdict {
   /** The time until the next attempt. Undefined if the subject has failed permanently. */
   readonly delayMs: number | undefined;
   readonly usesRetry: boolean;
-  /** What has decided the verdict: the kind of the cause, an open breaker, the retry policy, or the deadline. */
+  /** The basis of the verdict: the kind of the cause, an open breaker, the retry policy, or the deadline. */
   readonly reason: Cause['kind'] | 'breaker' | 'policy' | 'deadline';
   /** True if the failure continues an outage, even if it uses a retry because that outage has lasted too long. */
   readonly isOutage: boolean;
