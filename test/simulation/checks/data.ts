@@ -98,6 +98,9 @@ export const DATA_RULES: Rules = {
     );
     // Each node cleans up when it starts.
     const lastCleanupMs = Math.max(...facts.history.disturbances.map(({ toMs }) => toMs)) + AFTERMATH_MS;
+    // But the first node keeps the lease for a while, so a job that is still needed then may stay until the next cleanup.
+    const longStops = facts.history.disturbances.filter(({ fromMs, toMs }) => toMs - fromMs >= RETENTION_MS);
+    const firstCleanupMs = Math.min(retentionMs, ...longStops.map(({ toMs }) => toMs));
     for (const job of facts.jobs) {
       const ending = job.endings.at(-1);
       const remains = remainingIds.has(job.id);
@@ -115,7 +118,7 @@ export const DATA_RULES: Rules = {
         isExpired &&
         retention === 'delete' &&
         !mayBeInterrupted &&
-        readableMs < retentionMs - 1_000
+        readableMs < firstCleanupMs - 1_000
       )
         yield problem('The job was not deleted.', job);
       if (

@@ -195,7 +195,12 @@ function supersedes(facts: Facts, later: Job, job: Job, { fromMs, toMs }: Reques
     Math.min(calls[0]?.fromMs ?? Infinity, endings[0]?.atMs ?? Infinity);
   // The job of a schedule has no key before its first claim.
   const hasKey = firstRunMs(later) < fromMs || facts.enqueueOf(later) !== undefined;
+  // A call that was merged after the other job's creation has given this job the newer payload.
+  const hasNewerCall = facts
+    .requests('enqueue')
+    .some((call) => call.jobId === job.id && call.toMs + facts.toleranceMs >= later.createdMs!);
   return (
+    !(hasNewerCall && later.endings.some(({ atMs }) => atMs <= toMs)) &&
     later.name === job.name &&
     later.plan.key === job.plan.key &&
     (!facts.workload.settings.tenancy || later.plan.tenant === job.plan.tenant) &&
