@@ -233,12 +233,12 @@ export class Facts {
 
   /** True if the job's handler was unregistered in the given time, on the given node or on any node. */
   lacksHandler({ definition }: Job, fromMs: number, toMs: number, node?: string): boolean {
-    return this.history.absences.some(
-      (each) =>
-        each.definition === definition.name &&
-        (node ?? each.node) === each.node &&
-        overlaps(each, fromMs, toMs),
-    );
+    return this.history.absences.some((each) => {
+      if (each.definition !== definition.name || (node ?? each.node) !== each.node) return false;
+      // During a fault, `register` returns before the store has the handler, and goes on in the background.
+      const savedMs = this.faults(each.toMs, each.toMs, each.node).map((fault) => fault.toMs + AFTERMATH_MS);
+      return overlaps({ ...each, toMs: Math.max(each.toMs, ...savedMs) }, fromMs, toMs);
+    });
   }
 }
 
