@@ -215,7 +215,9 @@ function hasFreeSlot(
   const calls = facts.history.calls.filter(
     (call) =>
       call.node === id &&
-      call.fromMs <= toMs &&
+      // Another job already has its slot while `context.run` restores its context.
+      call.fromMs - (call.jobId === job.id ? 0 : (facts.job(call.jobId)?.definition.restoreMs ?? 0)) <=
+        toMs &&
       Math.max(facts.slotEndMs(call), ...call.works.map((work) => work.toMs)) >= fromMs,
   );
   const others = facts.jobs.filter((other) =>
