@@ -4,7 +4,7 @@ import { realTime, sleep } from '../../../lib/support/timing/clock.js';
 import { type History } from '../history.js';
 import { TENANTS } from '../workload/tenancy.js';
 
-/** The slowest handler of a workload has ended after this many seconds. */
+/** `removeTenant` is called once a second, at most this often. Even the slowest handler of a workload has ended by then. */
 const MAX_REMOVALS = 120;
 
 /** Reads and cancels a live job as a tenant that does not own it. */
