@@ -100,8 +100,8 @@ export function defineMixedApp(ratchet, database, release, hasTenants = false) {
 
   const options = {
     nodeId: release,
-    lanes: { [release]: {} },
-    serveLanes: [release, 'failures'],
+    lanes: { [release]: {}, [`${release}-unbuffered`]: { bufferSize: 0 } },
+    serveLanes: [release, `${release}-unbuffered`, 'failures'],
     heartbeat: { interval: '1s', grace: '4s' },
     poll: { burst: '50ms', min: '50ms', max: '500ms' },
     encryption: { keys: { first: Buffer.alloc(32, 1) } },

@@ -239,11 +239,13 @@ function describeCases(
 
   // The cases above need the old node, which this case kills.
   it('the new node rescues the job of the old node when that node is killed', async () => {
-    const job = await scheduler.enqueue(mixed.jobs.Echo, { hangsOn: 'old' }, { lane: 'old' });
+    // Right after a fast job, a lane with a buffer may claim this job ahead. Then the rescue would count no crash.
+    const lane = 'old-unbuffered';
+    const job = await scheduler.enqueue(mixed.jobs.Echo, { hangsOn: 'old' }, { lane });
     await until(async () => (await callsOf(job.id)).length > 0);
     oldNode.kill('SIGKILL');
     await until(async () => (await scheduler.get(job.id))?.status === 'pending');
-    await buckets.moveLane('old', 'new');
+    await buckets.moveLane(lane, 'new');
     expect(await job.result()).toMatchObject({ release: 'new' });
     expect(await scheduler.get(job.id)).toMatchObject({ crashes: 1, executions: 2 });
   });
