@@ -7,8 +7,14 @@ import type { TransactionOption } from '../jobs/transaction-types.js';
 import { newId } from '../support/randomness.js';
 import type { Intake } from './intake/intake.js';
 import type { ChildEnqueueOptions, JobHandle } from '../jobs/enqueue-options.js';
-import { ChildIntake, type ParentClaim, type SavedChild } from '../jobs/handler-registry.js';
+import {
+  type CallersTenant,
+  ChildIntake,
+  type ParentClaim,
+  type SavedChild,
+} from '../jobs/handler-registry.js';
 import type { JobDefinition } from '../jobs/job-definition.js';
+import { tenantInText } from '../jobs/job-extras.js';
 import type { EngineEvents } from '../events/engine-events.js';
 import type { NewJob } from '../store/jobs/new-job.js';
 import { handleOf, handleTo } from './job-handle.js';
@@ -58,11 +64,24 @@ export class SchedulerChildIntake extends ChildIntake {
       // A debounced job survives the rollback of a merge, so a replay could not tell whether the merge has happened.
       if (!needsCommit || !('mergedDueInMs' in inserted))
         onSaved?.(
-          { id: handle.id, created: handle.created, ...found, name, lane, isPlain, needsCommit },
+          {
+            id: handle.id,
+            created: handle.created,
+            ...found,
+            name,
+            lane,
+            isPlain,
+            tenant: this.#named(tenantInText(job.metadata)),
+            needsCommit,
+          },
           job.payload,
         );
       return handle;
     });
+  }
+
+  override tenantOf(parent: ParentClaim, definition: JobDefinition): CallersTenant {
+    return this.#named(this.maker.originOf(definition, parent.extras)?.tenant);
   }
 
   override handleOf(child: SavedChild): JobHandle {
@@ -71,5 +90,9 @@ export class SchedulerChildIntake extends ChildIntake {
 
   override async isCommitted({ id }: SavedChild): Promise<boolean> {
     return (await this.results.status(id)) !== undefined;
+  }
+
+  #named(tenant: string | undefined): CallersTenant {
+    return this.maker.context?.tenant === undefined ? undefined : (tenant ?? null);
   }
 }

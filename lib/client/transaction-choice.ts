@@ -91,7 +91,7 @@ export class TransactionChoice {
 
   #warn(name: string, ambient: unknown, fix: string): void {
     const own = ownUnlessNested(ambient);
-    if (own ? own.isCommitted : ambient === undefined) return;
+    if (!own && ambient === undefined) return;
     const where = own ? `the transaction of job "${own.jobName}"` : 'a transaction';
     this.events.logger
       .named('RatchetTransaction')
@@ -99,10 +99,10 @@ export class TransactionChoice {
   }
 }
 
-/** Returns the transaction of the calling handler or step, unless `handle` is another transaction. */
+/** Returns the transaction of the calling handler or step, unless `handle` is another one or the caller has left it. */
 function ownUnlessNested(handle: unknown): OwnTransaction | undefined {
   const own = OwnTransaction.current();
-  return handle === undefined || handle === own?.handle ? own : undefined;
+  return (handle === undefined ? !own?.isLeft : handle === own?.handle) ? own : undefined;
 }
 
 async function joinOwn<T>(own: OwnTransaction, call: JoiningCall, write: JoiningWrite<T>): Promise<T> {

@@ -5,6 +5,7 @@
  *
  * @module nestjs-ratchet/cls
  */
+import type { InjectionToken } from '@nestjs/common';
 import { CLS_ID, ClsServiceManager } from 'nestjs-cls';
 import { type JobContextOptions, lastCapture, optionalTransactions } from '../jobs/job-hooks.js';
 import type { DefaultAmbient } from '../jobs/transaction-types.js';
@@ -12,7 +13,7 @@ import { readOption } from '../support/input/option-section.js';
 import { accept, type Input } from '../support/input/reader.js';
 import { loggerOfJob } from '../jobs/current-job.js';
 import { at, hasMethods } from '../support/input/shapes.js';
-import { adoptTransaction, hostFinder } from './transaction-host.js';
+import { adoptTransaction, hostFinder, isSuspended } from './transaction-host.js';
 
 type SavedValues = { readonly requestId?: string; readonly [key: string]: unknown };
 
@@ -32,8 +33,8 @@ export interface FromClsOptions<Saved = SavedValues> {
   keepInSchedules?: readonly string[] | undefined;
   /** A `connectionName`, an injected `TransactionHost`, or `false` to ignore the plugin. Defaults to the unnamed connection. */
   transactionHost?: string | { readonly tx: unknown } | false | undefined;
-  /** Resolves the proxy providers before each job that has saved values. Defaults to `true`, as in `ClsMiddleware`. */
-  resolveProxyProviders?: boolean | undefined;
+  /** The proxy providers to resolve before each job that has saved values. If one fails, so does the attempt. The default, `true`, resolves all and only warns. */
+  resolveProxyProviders?: readonly InjectionToken[] | boolean | undefined;
 }
 
 /** The key under which a CLS store holds the id of the job that the store was created for. */
@@ -52,8 +53,10 @@ export function fromCls<Saved = SavedValues>(
   context: JobContextOptions;
   transaction?: () => DefaultAmbient | undefined;
 } {
-  readOption(options, 'fromCls()', (input) => input.fields(RULES));
-  const { keys = [], transactionHost, resolveProxyProviders = true, ...settings } = options;
+  const { resolveProxyProviders: proxies = true } = readOption(options, 'fromCls()', (input) =>
+    input.fields(RULES),
+  );
+  const { keys = [], transactionHost, resolveProxyProviders: _, ...settings } = options;
   const { tenant, keepInSchedules = tenant === undefined ? keys : [] } = settings;
   const names = tenant === undefined ? keys : [...keys, tenant];
   const fields = new Map<string, string | symbol>(names.map((name) => [name, name]));
@@ -78,11 +81,11 @@ export function fromCls<Saved = SavedValues>(
         if (!isStep && at(saved, field) !== undefined) cls.set(key, at(saved, field));
       const host = findHost?.();
       if (host && transaction !== undefined) adoptTransaction(host, transaction);
-      if (isStep || saved === undefined || !resolveProxyProviders) return next();
-      // Older versions of nestjs-cls have this method under another name.
-      const older = cls as unknown as { proxy?: unknown; resolveProxyProviders(): Promise<void> };
+      if (isStep || saved === undefined || !proxies) return next();
+      // nestjs-cls would resolve all providers for an empty list.
+      if (proxies !== true) return proxies.length === 0 ? next() : resolveProxies(proxies).then(next);
       // A provider that needs the request must not fail the jobs that never use it.
-      return (older.proxy ? cls.proxy.resolve() : older.resolveProxyProviders())
+      return resolveProxies()
         .catch((error: unknown) =>
           loggerOfJob(ctx).named('RatchetContext').warn('CLS_PROXY_FAILED', { error }),
         )
@@ -91,17 +94,30 @@ export function fromCls<Saved = SavedValues>(
   };
   const context = { ...settings, keepInSchedules, capture, run };
   const transaction = () => findHost?.()?.tx as DefaultAmbient | undefined;
-  optionalTransactions.add(transaction);
+  optionalTransactions.set(transaction, () => isSuspended(findHost?.()));
   return findHost ? { context, transaction } : { context };
 }
 
+function resolveProxies(tokens?: unknown[]): Promise<void> {
+  const cls = ClsServiceManager.getClsService();
+  // Older versions of nestjs-cls have this method under another name.
+  const older = cls as unknown as {
+    proxy?: unknown;
+    resolveProxyProviders(tokens?: unknown[]): Promise<void>;
+  };
+  return older.proxy ? cls.proxy.resolve(tokens) : older.resolveProxyProviders(tokens);
+}
+
 const isName = (value: unknown): boolean => typeof value === 'string' && value !== '';
+const isToken = (value: unknown): boolean => isName(value) || ['function', 'symbol'].includes(typeof value);
+const readProxyFlag = accept.flagOr([], 'an array of proxy providers such as [Account], true or false');
 
 /** The module checks the options that become part of `context`. */
 const RULES = {
   tenant: accept.anything,
   tags: accept.anything,
-  resolveProxyProviders: accept.flag,
+  resolveProxyProviders: (input: Input): unknown[] | boolean =>
+    Array.isArray(input.value) && input.value.every(isToken) ? [...input.value] : readProxyFlag(input),
   keepInSchedules: accept.anything,
   keys: (input: Input) =>
     (Array.isArray(input.value) && input.value.every(isName)) || input.refuse("an array such as ['userId']"),

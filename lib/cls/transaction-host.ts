@@ -1,11 +1,16 @@
 /** Connects `fromCls` to `@nestjs-cls/transactional`. If the app's services cannot join a job's transaction, this file throws. */
+import { ClsServiceManager } from 'nestjs-cls';
 import { InvalidOptionError } from '../errors/boot-errors.js';
 import { requireMember } from '../errors/private-member.js';
 import { showValue } from '../errors/wording.js';
+import { OwnTransaction } from '../jobs/own-transaction.js';
 import { at, hasMethods } from '../support/input/shapes.js';
 import { requirePlugin } from './require-plugin.cjs';
 
 type Host = { readonly tx: unknown; setTxInstance?(transaction: unknown): void };
+
+const cls = ClsServiceManager.getClsService<Record<symbol, unknown>>();
+const keysByHost = new WeakMap<Host, readonly symbol[]>();
 
 /** Returns a function that finds the host, which exists only once Nest has started. Undefined without the plugin. */
 export function hostFinder(option: Host | string | false | undefined): (() => Host | undefined) | undefined {
@@ -32,7 +37,10 @@ export function hostFinder(option: Host | string | false | undefined): (() => Ho
   };
 }
 
-/** Makes `host.tx` the job's transaction in the current context. The plugin has no public method for that. */
+/**
+ * Makes `host.tx` the job's transaction in the current context, until the commit. The plugin clears its own transactions
+ * at that point too, so that work which outlives them uses the plain client. It has no public method for either step.
+ */
 export function adoptTransaction(host: Host, transaction: unknown): void {
   const client = clientOf(transaction);
   if (typeof client === 'object' && client !== clientOf(host.tx))
@@ -40,8 +48,33 @@ export function adoptTransaction(host: Host, transaction: unknown): void {
       "uses another database client than the job's transaction. Give the plugin's adapter and the module option " +
         'dataSource or handlerTransactions the same client, or pass the right connectionName or TransactionHost.',
     );
-  host.setTxInstance?.(transaction);
+  const store = cls.get();
+  for (const key of keysOf(host))
+    Object.defineProperty(store, key, {
+      configurable: true,
+      enumerable: true,
+      get: () => OwnTransaction.unlessLeft(transaction),
+      set: (value: unknown) => Object.defineProperty(store, key, { value, writable: true }),
+    });
   requireMember('@nestjs-cls/transactional', 'TransactionHost.setTxInstance', host.tx === transaction);
+  OwnTransaction.current()?.watchSuspension(() => isSuspended(host));
+}
+
+/** True if the plugin has cleared the transaction, as `Propagation.NotSupported` does. A fresh store lacks the key instead. */
+export function isSuspended(host: Host | undefined): boolean {
+  const [key] = host && cls.isActive() ? keysOf(host) : [];
+  const property = key && Object.getOwnPropertyDescriptor(cls.get(), key);
+  return property?.writable === true && property.value === undefined;
+}
+
+/** Returns the keys under which the plugin keeps its transaction in a store: one for `host.tx`, and one for its proxy. */
+function keysOf(host: Host): readonly symbol[] {
+  if (!keysByHost.has(host)) {
+    const store = {};
+    cls.runWith(store, () => host.setTxInstance?.(undefined));
+    keysByHost.set(host, Object.getOwnPropertySymbols(store));
+  }
+  return keysByHost.get(host) ?? [];
 }
 
 /** Returns an object that a TypeORM, Kysely, Prisma, Drizzle or Knex client shares with its transactions. MongoDB rejects foreign sessions itself. */

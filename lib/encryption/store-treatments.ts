@@ -240,6 +240,8 @@ export const STORE_TREATMENTS = {
       mayBeStrict: 'has no values',
       begin: 'has no values',
       'begin()': {
+        attach: 'has no values',
+        flush: 'has no values',
         close: 'has no values',
         commit: 'has no values',
         end: 'has no values',

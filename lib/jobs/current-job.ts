@@ -15,6 +15,8 @@ export const jobStorage = new AsyncLocalStorage<{
   readonly step: unknown;
   /** The `OwnTransaction` of a transactional handler or step. */
   readonly own?: unknown;
+  /** Set for the hooks that an ORM fires while it ends that transaction. Only hooks before the commit are `inside` it. */
+  readonly hooks?: 'inside' | 'outside';
 }>();
 
 /**

@@ -144,6 +144,9 @@ export interface ParentClaim {
   readonly extras?: JobExtras | undefined;
 }
 
+/** The tenant that a call enqueues for. `null` means no tenant, and `undefined` that the app has no tenants. */
+export type CallersTenant = string | null | undefined;
+
 /** Describes a job from `ctx.enqueue`, so that a replay of the parent can rebuild its handle. */
 export interface SavedChild extends Pick<JobHandle, 'id' | 'created' | 'status'> {
   readonly name: string;
@@ -151,6 +154,8 @@ export interface SavedChild extends Pick<JobHandle, 'id' | 'created' | 'status'>
   readonly foundName?: string | undefined;
   readonly lane: string;
   readonly isPlain?: boolean | undefined;
+  /** The result of `ChildIntake.tenantOf` for the call. Older releases did not record the tenant. */
+  readonly tenant?: CallersTenant;
   /** True if the child was inserted in a transaction whose commit has not been seen. */
   needsCommit?: boolean | undefined;
 }
@@ -170,6 +175,8 @@ export abstract class ChildIntake {
     options: ChildEnqueueOptions<TransactionOption>,
     onSaved?: (child: SavedChild, payloadJson: string) => void,
   ): Promise<JobHandle>;
+  /** Returns the tenant of a child that the calling code would enqueue. */
+  abstract tenantOf(parent: ParentClaim, definition: JobDefinition): CallersTenant;
   /** Returns the handle of a child that an earlier execution has enqueued. */
   abstract handleOf(child: SavedChild): JobHandle;
   abstract isCommitted(child: SavedChild): Promise<boolean>;

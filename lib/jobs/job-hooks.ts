@@ -56,8 +56,11 @@ export interface JobContextOptions<Saved = unknown> extends JobContextHooks<Save
   keepInSchedules?: readonly string[] | undefined;
 }
 
-/** The functions that `fromCls` made for the module option `transaction`. A store without transactions ignores them. */
-export const optionalTransactions = new WeakSet<object>();
+/**
+ * The functions that `fromCls` made for the module option `transaction`. A store without transactions ignores them. Each
+ * value tells whether the plugin has suspended the transaction for the calling code.
+ */
+export const optionalTransactions = new WeakMap<object, () => boolean>();
 
 /** The context of the job, as `context.run` receives it. */
 export type HookContext = JobContext & {

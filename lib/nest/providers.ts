@@ -462,13 +462,14 @@ export function intakeOptions({
 }: Services<typeof INTAKE_SERVICES>): IntakeOptions {
   const context = store.transactions?.context;
   const { transaction = context?.current.bind(context), intake: buffer } = options;
-  const isOptional = transaction && optionalTransactions.has(transaction);
+  const isSuspended = transaction && optionalTransactions.get(transaction);
+  const withContext = () => transaction?.() ?? (isSuspended?.() ? undefined : context?.current());
   return {
     store: store.jobs,
     transactions: transactionsOf(store),
     messages,
     events,
-    ambient: isOptional ? store.transactions && (() => transaction() ?? context?.current()) : transaction,
+    ambient: isSuspended ? store.transactions && withContext : transaction,
     joins: options.joinTransactions,
     buffer,
   };

@@ -82,6 +82,10 @@ class NoChildren extends ChildIntake {
     return this.handleOf();
   }
 
+  override tenantOf(): never {
+    return this.handleOf();
+  }
+
   override handleOf(): never {
     throw new Error('This test replays no ctx.enqueue.');
   }

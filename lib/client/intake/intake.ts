@@ -12,7 +12,7 @@ import { Outstanding } from '../../support/collections/renewed-map.js';
 import { priorityOf, rankOf } from '../../jobs/priority.js';
 import type { EngineEvents } from '../../events/engine-events.js';
 import type { JobEnqueuedEvent } from '../../events/ratchet-event-map.js';
-import { jobStorage } from '../../jobs/current-job.js';
+import { OwnTransaction } from '../../jobs/own-transaction.js';
 import { orderLaneOf } from '../../jobs/permits.js';
 import { FEW_JOBS } from '../../store/queue/exchange.js';
 import { LIMITS_LANE } from '../../store/limits/limit-store.js';
@@ -238,7 +238,7 @@ export class Intake {
   /** Runs a call of the app with the transaction that the call must use. `given` is its option `transaction`. */
   choose<T>(call: JoiningCall, given: unknown, write: JoiningWrite<T>): Promise<T> {
     // Outside a handler's transaction, a new job needs only the ambient transaction, which `#handleFor` finds.
-    return call.isAction || jobStorage.getStore()?.own ? this.#choice.run(call, given, write) : write(given);
+    return call.isAction || OwnTransaction.current() ? this.#choice.run(call, given, write) : write(given);
   }
 
   warnCannotJoin(name: string, fix?: string): void {
@@ -253,7 +253,7 @@ export class Intake {
   /** Returns the open transaction that the module option `transaction` finds for the calling code, if any. */
   ambientTransaction(): unknown {
     if (!this.#ambient) return undefined;
-    const handle = this.#ambient();
+    const handle = OwnTransaction.unlessLeft(this.#ambient());
     return this.transactions.isOpen(handle) ? handle : undefined;
   }
 

@@ -3,6 +3,7 @@
  * a transaction, and `worker/` to run transactional handlers and steps. The engine never inspects a transaction, and
  * only passes it back to the store's other parts.
  */
+import type { OwnTransaction } from '../../jobs/own-transaction.js';
 import type { TransactionIsolation } from '../../jobs/transactional.js';
 import type { EntityManager } from '../../jobs/transaction-types.js';
 import type { ClaimRef, Settlement } from '../queue/exchange.js';
@@ -209,6 +210,10 @@ export interface AppTransaction {
   readonly isStrict: boolean;
   /** True if `end` has found that the transaction had lost its connection. A first such loss uses no retry. */
   readonly wasCutOff?: boolean;
+  /** @internal Called before the handler runs. The transaction must then fire the hooks of the app's ORM through `own`. */
+  attach?(own: OwnTransaction): void;
+  /** Writes the changes that the client has kept in memory. Called in the handler's async context when the handler returns. */
+  flush?(): Promise<unknown>;
   /**
    * Stops the handler from sending more statements, and resolves when all statements already sent have finished.
    * TypeORM entity subscribers may still send statements from their commit and rollback hooks.

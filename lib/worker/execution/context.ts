@@ -502,7 +502,8 @@ export class ExecutionContext
       new ChildCall(kept, keys, (onSaved) =>
         children.enqueueChild(parent, definition, payload, options, onSaved),
       );
-    if (steps) return await steps.children.enqueue(definition, payload, keys, start);
+    const tenant = () => children.tenantOf(parent, definition);
+    if (steps) return await steps.children.enqueue({ definition, payload, keys, tenant }, start);
     const call = start();
     (this.#earlyChildren ??= []).push(call);
     return await call.handle;

@@ -483,7 +483,8 @@ export class Execution {
       context.payload = payload;
       // An undo replays the handler in any case.
       this.#outcome.setStarted(!this.#steps?.isUndoing);
-      return Promise.resolve(this.handler.invoke(payload, context));
+      const enclosed = this.#transactional?.enclose(() => this.handler.invoke(payload, context));
+      return enclosed ?? Promise.resolve(this.handler.invoke(payload, context));
     } catch (error) {
       // oxlint-disable-next-line typescript/prefer-promise-reject-errors -- whatever the handler threw
       return Promise.reject(error);

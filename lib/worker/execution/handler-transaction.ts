@@ -59,7 +59,9 @@ export class HandlerTransaction implements StepTransaction {
   /** The stage after the handler or step has returned. `outcome` means that the statement for the job's outcome has failed. */
   #stage: 'commit' | 'outcome' | undefined;
 
-  constructor(private readonly parts: HandlerTransactionParts) {}
+  constructor(private readonly parts: HandlerTransactionParts) {
+    parts.transaction.attach?.(parts.own);
+  }
 
   get own(): OwnTransaction {
     return this.parts.own;
@@ -73,6 +75,14 @@ export class HandlerTransaction implements StepTransaction {
   /** The members of the transaction that the handler's `ctx` needs. */
   get begun(): Pick<AppTransaction, 'handle' | 'manager' | 'isStrict'> {
     return this.parts.transaction;
+  }
+
+  /** Calls the handler or step, and then writes what the client has kept in memory. Call this inside `context.run`. */
+  async enclose<T>(work: () => T): Promise<Awaited<T>> {
+    this.own.keepScope();
+    const result = await work();
+    await this.parts.transaction.flush?.();
+    return result;
   }
 
   /**

@@ -4,7 +4,7 @@
  * and `onError` must never change a job.
  */
 import { AsyncResource } from 'node:async_hooks';
-import { types } from 'node:util';
+import { isDeepStrictEqual, types } from 'node:util';
 import { describeError, errorText, propertyOf } from '../../errors/describe-error.js';
 import type { JobContext } from '../../jobs/job-definition.js';
 import type { FailedAttempt, HookContext, JobContextHooks } from '../../jobs/job-hooks.js';
@@ -53,14 +53,31 @@ export class ExecutionHooks {
     const { context } = this.settings;
     if (!context) return work();
     const ctx = withTransaction(this.ctx, transaction);
-    return runInSavedContext(context, this.#current(context), ctx, work) as Promise<T>;
+    return runInSavedContext(context, this.capture(), ctx, work) as Promise<T>;
+  }
+
+  /** Returns the values of the calling code. They differ from the stored ones if the handler has switched its tenant. */
+  capture(): unknown {
+    try {
+      return copyOf(this.settings.context?.capture()) ?? this.saved;
+    } catch {
+      // `capture` may work only inside a request.
+      return this.saved;
+    }
+  }
+
+  /** Calls `work` with these results of `capture`. `context.run` is called only if the calling code has other values. */
+  withValues<T>(values: unknown, work: () => Promise<T>): Promise<T> {
+    const { context } = this.settings;
+    if (!context || isDeepStrictEqual(this.capture(), values)) return work();
+    return runInSavedContext(context, values, this.ctx, work) as Promise<T>;
   }
 
   /** Returns a function that runs `cleanup` in the caller's context, but without the caller's transaction. */
   afterTransaction(cleanup: () => unknown): () => unknown {
     const { context } = this.settings;
     if (!context) return cleanup;
-    const current = this.#current(context);
+    const current = this.capture();
     return () => this.#inNewContext(context, current, cleanup);
   }
 
@@ -115,16 +132,6 @@ export class ExecutionHooks {
 
   #inNewContext(context: JobContextHooks, saved: unknown, work: () => unknown): Promise<unknown> {
     return this.inJob(() => runInSavedContext(context, saved, withTransaction(this.ctx, undefined), work));
-  }
-
-  /** Returns the values of the calling code. They differ from the stored ones if the handler has switched its tenant. */
-  #current(context: JobContextHooks): unknown {
-    try {
-      return copyOf(context.capture()) ?? this.saved;
-    } catch {
-      // `capture` may work only inside a request.
-      return this.saved;
-    }
   }
 }
 

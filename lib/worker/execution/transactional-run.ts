@@ -71,6 +71,11 @@ export class TransactionalRun {
     void this.#transaction?.rollBack(reason);
   }
 
+  /** See `HandlerTransaction.enclose`. */
+  enclose(invoke: () => unknown): Promise<unknown> | undefined {
+    return this.#transaction?.enclose(invoke);
+  }
+
   /** Runs the handler in its transaction. Returns the handler's outcome if it came too late. Never rejects. */
   async run(): Promise<LateOutcome | undefined> {
     const { host, context } = this;

@@ -348,7 +348,8 @@ export class Attempts {
     scope.asFailed = () => this.#asFailed(step, record);
     if (scope.transaction) Object.assign(given, { transaction: scope.transaction });
     const source = { subject: `Step "${name}"`, log, abortedBy: given };
-    const call = (): Promise<unknown> => context.runInStep(scope, () => runLazy(run(given), source));
+    const work = (): unknown => runLazy(run(given), source);
+    const call = (): Promise<unknown> => context.runInStep(scope, () => scope.enclose?.(work) ?? work());
     // Run a transactional step outside the app's surrounding transaction. The step's record survives a rollback of that
     // transaction, so the step's writes must survive too.
     const leavesTransaction = scope.transaction !== undefined && surroundingTransaction !== undefined;

@@ -7,7 +7,7 @@
  */
 import { propertyOf } from '../../errors/describe-error.js';
 import type { JobHandle } from '../../jobs/enqueue-options.js';
-import type { SavedChild } from '../../jobs/handler-registry.js';
+import type { CallersTenant, SavedChild } from '../../jobs/handler-registry.js';
 import type { JobDefinition } from '../../jobs/job-definition.js';
 import { hashOfJson, hashOfPayload } from '../../jobs/payload-hash.js';
 import { ENQUEUED, type StepRecord } from '../../store/steps/step-store.js';
@@ -47,6 +47,14 @@ export function keysOf(options: unknown): string {
   return keys.map((key) => (typeof key === 'string' ? JSON.stringify(key) : '')).join();
 }
 
+/** What a call of `ctx.enqueue` asks for. Only a replay needs the tenant. */
+interface WantedChild {
+  readonly definition: JobDefinition;
+  readonly payload: unknown;
+  readonly keys: string;
+  readonly tenant: () => CallersTenant;
+}
+
 interface Entry extends SavedChild {
   /** The hash of the name and payload, followed by the call's keys. */
   readonly hash: string;
@@ -57,8 +65,8 @@ interface Entry extends SavedChild {
 export class EnqueuedChildren {
   readonly #pages: Entry[][] = [];
   readonly #unsaved = new Set<number>();
-  /** The children of earlier executions that this execution has not asked for, by hash and in the order of their calls. */
-  readonly #unmatched = new Map<string, Entry[]>();
+  /** The children of earlier executions that this execution has not asked for, by hash and tenant. The earliest call is last. */
+  readonly #unmatched = new Map<string, Map<CallersTenant, Entry[]>>();
   #resumedAfterNo = 0;
   #hasRolledBack = false;
   #isPastReplay = false;
@@ -81,26 +89,23 @@ export class EnqueuedChildren {
     this.#resumedAfterNo = this.replay.records.lastHandlerNo;
     await this.#confirm();
     this.#hasRolledBack = this.#forget(({ needsCommit }) => needsCommit === true);
-    for (const entry of this.#pages.flat().sort((a, b) => a.no - b.no)) {
-      if (!this.#unmatched.has(entry.hash)) this.#unmatched.set(entry.hash, []);
-      this.#unmatched.get(entry.hash)?.push(entry);
+    for (const entry of this.#pages.flat().sort((a, b) => b.no - a.no)) {
+      const queues = this.#unmatched.get(entry.hash) ?? new Map<CallersTenant, Entry[]>();
+      if (!queues.has(entry.tenant)) this.#unmatched.set(entry.hash, queues.set(entry.tenant, []));
+      queues.get(entry.tenant)?.push(entry);
     }
     this.save();
   }
 
-  enqueue(
-    definition: JobDefinition,
-    payload: unknown,
-    keys: string,
-    start: () => ChildCall,
-  ): Promise<JobHandle> {
+  enqueue(wanted: WantedChild, start: () => ChildCall): Promise<JobHandle> {
     const { isRepeating, records } = this.replay;
-    const match =
-      isRepeating && this.#unmatched.get(`${hashOfPayload(definition, payload) ?? ''}${keys}`)?.shift();
+    const match = isRepeating && this.#takeMatch(wanted);
     if (match) return Promise.resolve(this.context.handleOfChild(match));
     if (!isRepeating && !this.#isPastReplay) {
       // A retry or a snooze runs the code after the last record anew, so later replays must get the new children.
-      const unmatched = new Set([...this.#unmatched.values()].flat());
+      const unmatched = new Set(
+        [...this.#unmatched.values()].flatMap((queues) => [...queues.values()].flat()),
+      );
       this.#forget((entry) => unmatched.has(entry) && entry.no > this.#resumedAfterNo);
       this.#isPastReplay = true;
     }
@@ -152,6 +157,16 @@ export class EnqueuedChildren {
       await replay.write({ records });
       if ((this.#writeCount -= 1) === 0) this.save();
     });
+  }
+
+  /** Removes and returns the earliest child that fits the call. A side that knows no tenants fits every tenant. */
+  #takeMatch({ definition, payload, keys, tenant }: WantedChild): Entry | undefined {
+    const queues = this.#unmatched.get(`${hashOfPayload(definition, payload) ?? ''}${keys}`);
+    if (!queues) return undefined;
+    const own = tenant();
+    const fitting = own === undefined ? [...queues.values()] : [queues.get(own), queues.get(undefined)];
+    const firstNo = (queue?: Entry[]): number => queue?.at(-1)?.no ?? Infinity;
+    return fitting.reduce((a, b) => (firstNo(b) < firstNo(a) ? b : a))?.pop();
   }
 
   #add({ saved, keys }: TrackedCall, no: number): void {

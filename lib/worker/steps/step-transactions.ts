@@ -123,6 +123,7 @@ export class StepTransactions {
         transaction: transaction.begun.handle,
         own: transaction.own,
         children,
+        enclose: (work) => transaction.enclose(work),
         isOver: false,
       });
       const [missed] = await Promise.all([children.missedRefusal(), transaction.own.close()]);

@@ -33,10 +33,11 @@ export interface Step {
 /** The async scope of one call of a step's function, including all async work that the function starts. */
 export interface StepScope {
   readonly name: string;
-  /** The step's own transaction. `transaction`, `own` and `children` are set only for a transactional step. */
+  /** The step's own transaction. This member and the next three are set only for a transactional step. */
   readonly transaction?: unknown;
   readonly own?: OwnTransaction;
   readonly children?: HandlerChildren;
+  readonly enclose?: (work: () => unknown) => Promise<unknown>;
   /** Describes this attempt as if it had failed, for `ctx.isLastAttempt`. */
   asFailed?: () => FailedStep;
   isOver: boolean;
@@ -95,8 +96,12 @@ export interface FailedStep extends Pick<Step, 'name' | 'maxRetries' | 'backoff'
   readonly isCompensation: boolean;
 }
 
-/** Reports a failed attempt to the app's `onError`. */
+/** Calls the module options `context` and `onError`. */
 export interface StepsHooks {
+  /** Returns the values that `context.capture` finds for the calling code. Never throws. */
+  capture(): unknown;
+  /** Calls `work` so that `capture` returns `values`. */
+  withValues<T>(values: unknown, work: () => Promise<T>): Promise<T>;
   stepFailed(error: unknown, attempt: FailedAttempt): void;
 }
 
@@ -116,6 +121,8 @@ export interface StepTransactionSource {
 export interface StepTransaction {
   readonly own: OwnTransaction;
   readonly begun: { readonly handle: unknown; readonly isStrict: boolean };
+  /** Calls the step's function, so that the hooks of the app's ORM run in the function's async context. */
+  enclose(work: () => unknown): Promise<unknown>;
   /** Commits with `last` as the last statement. */
   commitWith(
     last: (transaction: unknown) => Promise<boolean>,

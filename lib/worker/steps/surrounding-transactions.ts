@@ -121,10 +121,12 @@ export class SurroundingTransactions {
    * `AsyncLocalStorage.snapshot()` is not enough. nestjs-cls keeps the transaction in the same mutable object as other
    * values, such as the tenant. Also, a nested `@Transactional()` still has the handle after a rollback. So this method
    * copies each context object that the module option `transaction` reads, and leaves the handle out of the copy.
+   *
+   * @param read - The context objects that this function reads are copied too.
    */
-  captureContext(handle: unknown): InContext {
+  captureContext(handle: unknown, read?: () => unknown): InContext {
     let capture = (): InContext => AsyncLocalStorage.snapshot();
-    for (const storage of storagesReadBy(() => this.current())) {
+    for (const storage of storagesReadBy(() => [this.current(), read?.()])) {
       const [inner, store] = [capture, copyWithout(storage.getStore(), handle)];
       capture = () => storage.run(store, inner);
     }

@@ -3,8 +3,8 @@
  * stops the job's batches, replays the handler to collect the compensations, finishes interrupted steps, and runs the
  * compensations in reverse order. Each compensation is recorded, so a crash repeats at most one.
  *
- * A compensation runs in the async context of its `ctx.step` call, but never inside a transaction that the handler
- * opened around that call.
+ * A compensation runs in the async context as it was at its `ctx.step` call, but never inside a transaction that the
+ * handler opened around that call.
  */
 import { setImmediate } from 'node:timers';
 import { slowBranchMend, UndoFailedError } from '../../errors/step-errors.js';
@@ -30,6 +30,8 @@ interface UndoableStep {
   readonly step: Step;
   readonly compensate: Compensate;
   readonly inCallersContext: InContext;
+  /** What `context.capture` returned at the call. */
+  readonly values: unknown;
 }
 
 export class Undo {
@@ -49,7 +51,7 @@ export class Undo {
   #hasEndedAtCancel = false;
 
   constructor(
-    private readonly parts: Pick<AttemptParts, 'job' | 'owner' | 'node' | 'log'>,
+    private readonly parts: Pick<AttemptParts, 'job' | 'owner' | 'node' | 'log' | 'hooks'>,
     private readonly cause: UndoCause,
     private readonly replay: Replay,
     private readonly attempts: Attempts,
@@ -96,8 +98,13 @@ export class Undo {
     // A deploy may have replaced `compensateAlways` with `compensate`, which must never be called without a result.
     const record = this.replay.records.get(name);
     if (record?.state === 'failed' && !attemptNoteOf(record).earlier && !step.compensatesFailure) return;
-    const inCallersContext = this.parts.node.surrounding.captureContext(surroundingTransaction);
-    this.#steps.set(name, { step, compensate, inCallersContext });
+    const { node, hooks } = this.parts;
+    let values: unknown;
+    const inCallersContext = node.surrounding.captureContext(
+      surroundingTransaction,
+      () => (values = hooks?.capture()),
+    );
+    this.#steps.set(name, { step, compensate, inCallersContext, values });
     this.#missing.delete(name);
   }
 
@@ -259,11 +266,11 @@ export class Undo {
 
   /** Runs the step or compensation that `variant` returns, in the async context of the original `ctx.step` call. */
   #runAs(name: string, variant: (step: Step, compensate: Compensate) => Step): Promise<StepRecord> {
-    const { surrounding } = this.parts.node;
-    const { step, compensate, inCallersContext } = this.#steps.get(name) as UndoableStep;
+    const { node, hooks } = this.parts;
+    const { step, compensate, inCallersContext, values } = this.#steps.get(name) as UndoableStep;
     const { surroundingTransaction: transaction } = step;
     const run = (): Promise<StepRecord> => {
-      if (transaction === undefined || surrounding.current() !== transaction)
+      if (transaction === undefined || node.surrounding.current() !== transaction)
         return this.attempts.run({ ...variant(step, compensate), surroundingTransaction: undefined }, 'own');
       const problem =
         `step "${name}" was called inside a transaction that is still open, ` +
@@ -271,7 +278,8 @@ export class Undo {
       this.replay.end(this.#failure(problem));
       throw new Halt();
     };
-    return inCallersContext(run);
+    // The copy of the context is shallow, so the handler may since have changed a nested value, such as `user.tenantId`.
+    return inCallersContext(() => hooks?.withValues(values, run) ?? run());
   }
 
   /** A compensation is a closure in the handler, so the undo cannot run one that the replay does not reach. */

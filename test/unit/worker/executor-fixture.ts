@@ -34,6 +34,10 @@ class Children extends ChildIntake {
     return this.handleOf();
   }
 
+  override tenantOf(): never {
+    return this.handleOf();
+  }
+
   override handleOf(): never {
     throw new Error('This test replays no ctx.enqueue.');
   }

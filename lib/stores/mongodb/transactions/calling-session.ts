@@ -7,6 +7,7 @@ import type { AsyncLocalStorage } from 'node:async_hooks';
 import type { ClientSession, MongoClient } from 'mongodb';
 import { jobStorage, loggerOfJob } from '../../../jobs/current-job.js';
 import type { JobContext } from '../../../jobs/job-definition.js';
+import { OwnTransaction } from '../../../jobs/own-transaction.js';
 import { requireMember } from '../../../errors/private-member.js';
 import type { TransactionContext } from '../../../store/transactions/transactions.js';
 import { at, hasMethods } from '../../../support/input/shapes.js';
@@ -34,7 +35,12 @@ export function mongooseContextOf(client: unknown): TransactionContext | undefin
     current: () => storage()?.getStore()?.session,
     run: (session, work) => {
       const current = storage();
-      return current ? current.run({ session }, work) : work();
+      const store = {
+        get session() {
+          return OwnTransaction.unlessLeft(session);
+        },
+      };
+      return current ? current.run(store, work) : work();
     },
   };
 }

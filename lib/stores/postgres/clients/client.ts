@@ -8,6 +8,8 @@ import { InvalidOptionError } from '../../../errors/boot-errors.js';
 import { readOption } from '../../../support/input/option-section.js';
 import { accept, type ReadFields, type RulesFor } from '../../../support/input/reader.js';
 import type { WithStrings } from '../../../support/input/with-strings.js';
+import { loggerOf } from '../../../support/logging/line-logger.js';
+import { redactedMessage } from '../../../support/logging/redact-error.js';
 import { withMembers } from '../../../support/with-members.js';
 
 export type ClientRows = Record<string, unknown>[];
@@ -119,6 +121,21 @@ export interface HandlerTransactionSource {
   guard?(transaction: unknown, requireOpen: (statement: unknown) => void): unknown;
   /** Writes the changes that the client has kept in memory. Ratchet calls this method before the commit. */
   flush?(transaction: unknown): Promise<unknown>;
+  /** @internal Makes the client fire its remaining hooks through `fire`. Called directly before the commit or rollback. */
+  bindHooks?(transaction: unknown, fire: FireHooks): void;
+  /** @internal True while the app's code has suspended the transaction through the client. */
+  isSuspended?(transaction: unknown): boolean;
+}
+
+/** @internal Calls `work` in the async context of the handler, either inside or outside the handler's transaction. */
+export type FireHooks = (hooks: 'inside' | 'outside', work: () => unknown) => unknown;
+
+/** Logs the error of a hook that ran after the commit. Throwing it would repeat the committed work. */
+export function logFailedHook(hook: string, error: unknown): void {
+  loggerOf('RatchetTransaction').error(
+    `An ${hook} hook of a transactional handler or step has failed. The transaction is committed, and is not ` +
+      `repeated. The cause: ${redactedMessage(error)}`,
+  );
 }
 
 /** The options of `fromPrisma`, `fromDrizzle`, `fromKysely`, `fromKnex`, `fromMikroOrm`, `fromSequelize` and `fromPg`. */

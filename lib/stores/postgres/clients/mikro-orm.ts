@@ -7,8 +7,10 @@ import { ForeignTransactionError } from '../../../errors/enqueue-errors.js';
 import type { WithStrings } from '../../../support/input/with-strings.js';
 import {
   type Client,
+  type FireHooks,
   type HandlerTransactionOptions,
   type HandlerTransactionSource,
+  logFailedHook,
   poolSizeOf,
   requireRoot,
 } from './client.js';
@@ -20,6 +22,9 @@ interface Manager extends MikroOrmHandle {
   readonly config: { get(key: string): unknown };
   fork(): Manager;
   flush(): Promise<void>;
+  /** The fork of a transaction has an event manager of its own. */
+  getEventManager(): { dispatchEvent(event: string, ...rest: unknown[]): unknown };
+  setTransactionContext(transaction: unknown): void;
   transactional(work: (em: unknown) => Promise<void>, options: object): Promise<unknown>;
 }
 
@@ -53,5 +58,30 @@ export function fromMikroOrm(
     poolSize: poolSizeOf(options, at(em.config.get('pool'), 'max')),
     run: (work, isolationLevel) => em.fork().transactional(work, { isolationLevel }),
     flush: (fork: Manager) => fork.flush(),
+    bindHooks,
+    isSuspended: (fork: Manager) => !fork.getTransactionContext(),
   };
+}
+
+function bindHooks(fork: Manager, fire: FireHooks): void {
+  const events = fork.getEventManager();
+  const dispatch = events.dispatchEvent.bind(events);
+  events.dispatchEvent = (event, ...rest) => {
+    const work = (): unknown => dispatch(event, ...rest);
+    if (event === 'afterTransactionCommit') return fire('outside', () => afterCommit(fork, work));
+    return fire(event.endsWith('Rollback') ? 'outside' : 'inside', work);
+  };
+}
+
+/** MikroORM leaves the ended transaction in the fork, where the queries and enqueues of the hooks would find it. */
+async function afterCommit(fork: Manager, fireHooks: () => unknown): Promise<void> {
+  const ended = fork.getTransactionContext();
+  fork.setTransactionContext(undefined);
+  try {
+    await fireHooks();
+  } catch (error) {
+    logFailedHook('afterTransactionCommit', error);
+  } finally {
+    fork.setTransactionContext(ended);
+  }
 }

@@ -8,12 +8,11 @@ import { TransactionEndedByHandlerError } from '../../../errors/execution-errors
 import type { SequelizeInstance } from '../../../jobs/transaction-types.js';
 import { at, hasMethods } from '../../../support/input/shapes.js';
 import type { WithStrings } from '../../../support/input/with-strings.js';
-import { loggerOf } from '../../../support/logging/line-logger.js';
-import { redactedMessage } from '../../../support/logging/redact-error.js';
 import {
   type Client,
   type HandlerTransactionOptions,
   type HandlerTransactionSource,
+  logFailedHook,
   poolSizeOf,
   requireRoot,
   withMethods,
@@ -33,6 +32,8 @@ interface Transaction {
   readonly parent?: Transaction | null;
   /** Sequelize sets this field before it sends the COMMIT or ROLLBACK. */
   readonly finished?: 'commit' | 'rollback';
+  /** Also fires the `afterCommit` hooks. */
+  commit(): unknown;
 }
 
 const isInstance = (handle: unknown): handle is Sequelize =>
@@ -103,6 +104,10 @@ export function fromSequelize(
     poolSize: poolSizeOf(options, at(db, 'connectionManager', 'config', 'pool', 'max')),
     run: (work, isolation) => runManaged(db as Sequelize, work, isolation),
     guard: guarded,
+    bindHooks(transaction: Transaction, fire) {
+      const commit = transaction.commit.bind(transaction);
+      transaction.commit = () => fire('outside', commit);
+    },
   };
 }
 
@@ -124,10 +129,7 @@ async function runManaged(
   } catch (error) {
     // Sequelize also rejects when an `afterCommit` hook throws. The committed work must not be repeated then.
     if (!commit.isDone) throw error;
-    loggerOf('RatchetTransaction').error(
-      'An afterCommit hook of a transactional handler or step has failed. The transaction is committed, and is not ' +
-        `repeated. The cause: ${redactedMessage(error)}`,
-    );
+    logFailedHook('afterCommit', error);
   }
 }
 

@@ -5,6 +5,7 @@
  */
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { randomUUID } from 'node:crypto';
+import type { OwnTransaction } from '../../../jobs/own-transaction.js';
 import type { DataSource, EntityManager, QueryRunner } from '../../../jobs/transaction-types.js';
 import { requireMember, UnsupportedLibraryError } from '../../../errors/private-member.js';
 import { DEFAULT_POOL_SIZE } from '../clients/client.js';
@@ -144,6 +145,7 @@ class DataSourceTransaction implements BegunTransaction {
   >;
   readonly #inFlight = new Outstanding();
   #state: State = 'open';
+  #job: OwnTransaction | undefined;
   #last: () => Promise<boolean> = () => Promise.resolve(false);
   #ending: Promise<void> | undefined;
   /** The reason why the transaction was ended while its handler was still running. */
@@ -183,6 +185,10 @@ class DataSourceTransaction implements BegunTransaction {
     });
   }
 
+  attach(own: OwnTransaction): void {
+    this.#job = own;
+  }
+
   query(text: string, parameters: readonly unknown[]): Promise<Row[]> {
     // The statement is sent before anything is awaited, as `JobStore.enlist` requires.
     const reply = run(this.#own as unknown as QueryRunner, text, parameters);
@@ -206,7 +212,7 @@ class DataSourceTransaction implements BegunTransaction {
   async commit(last: () => Promise<boolean>): Promise<CommitEnd> {
     this.#last = last;
     try {
-      await ending.run(this, () => this.#own.commitTransaction());
+      await this.#withSubscribers('inside', this.#own.commitTransaction);
     } catch (error) {
       if (this.#is('refused')) return 'refused';
       if (this.#is('sent') && !isRefusal(error) && describeError(error).code !== 'TRANSACTION_BROKEN') {
@@ -272,9 +278,15 @@ class DataSourceTransaction implements BegunTransaction {
     }
     // A depth of 1 makes TypeORM roll back the whole transaction, even if savepoints are still open.
     runner.transactionDepth = 1;
-    await this.#awaitReply(ending.run(this, () => this.#own.rollbackTransaction()));
+    await this.#awaitReply(this.#withSubscribers('outside', this.#own.rollbackTransaction));
     if (runner.isTransactionActive) throw new Error('A nested transaction began during the rollback.');
     if (canceled) await this.#discardConnection(new Error('A statement on this connection was canceled.'));
+  }
+
+  /** Commits or rolls back, so that TypeORM notifies its entity subscribers in the async context of the handler. */
+  #withSubscribers(hooks: 'inside' | 'outside', end: () => Promise<void>): Promise<void> {
+    const fire = (): Promise<void> => ending.run(this, end);
+    return this.#job?.fireHooks(hooks, fire) ?? fire();
   }
 
   /** Resolves when all statements that the handler has sent are answered. */
@@ -322,6 +334,7 @@ class DataSourceTransaction implements BegunTransaction {
     const { command } = await guarded(client, this.guardMs, client.query('COMMIT'));
     if (command !== 'COMMIT') throw new TransactionBrokenError(this.owner);
     this.#state = 'committed';
+    this.#job?.end(true);
   }
 
   #client(): Promise<{ query(text: string): Promise<{ command: string }> }> {

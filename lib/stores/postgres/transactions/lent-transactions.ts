@@ -15,6 +15,7 @@ import {
   TransactionOverError,
 } from '../../../errors/execution-errors.js';
 import { withFullStop } from '../../../errors/wording.js';
+import type { OwnTransaction } from '../../../jobs/own-transaction.js';
 import type { EngineLogger } from '../../../support/logging/engine-logger.js';
 import { redactedMessage } from '../../../support/logging/redact-error.js';
 import type { CommitEnd } from '../../../store/transactions/transactions.js';
@@ -186,6 +187,10 @@ class LentTransaction implements BegunTransaction {
   readonly #own: ClientTransaction;
   readonly #abandoned = new AbortController();
   readonly #beganMs = realTime.monotonicMs();
+  #job: OwnTransaction | undefined;
+  #isDecided = false;
+  /** The error with which a hook of the app has prevented the commit. */
+  #veto: unknown;
   #backend: Row | undefined;
   #isOpen = true;
   #ending: Promise<void> | undefined;
@@ -211,6 +216,11 @@ class LentTransaction implements BegunTransaction {
       if (loan.isLost()) throw new TransactionCutOffError(owner);
     };
     this.handle = parts.source.guard?.(loan.handle, requireOpen) ?? loan.handle;
+  }
+
+  attach(own: OwnTransaction): void {
+    this.#job = own;
+    own.watchSuspension(() => this.#isOpen && this.parts.source.isSuspended?.(this.handle) === true);
   }
 
   async findBackend(): Promise<Row | undefined> {
@@ -241,8 +251,13 @@ class LentTransaction implements BegunTransaction {
     return this.#awaitReply(sendThrough(this.#own, text, parameters));
   }
 
-  async close(): Promise<void> {
+  async flush(): Promise<void> {
     if (this.#isOpen) await this.parts.source.flush?.(this.handle);
+  }
+
+  async close(): Promise<void> {
+    // The option `context` may have changed more after the handler returned.
+    await this.#job?.fireHooks('inside', () => this.flush());
     this.#isOpen = false;
     if (this.#ending) throw this.#reason ?? new TransactionCutOffError(this.owner);
     const { timeoutMs = Infinity } = this.parts.source;
@@ -258,10 +273,12 @@ class LentTransaction implements BegunTransaction {
     isThere = async () => !(await this.isClaimHeld()),
   ): Promise<CommitEnd> {
     if (!(await last())) return 'refused';
-    this.loan.decide(true);
+    this.#decide(true);
     try {
       await this.#awaitReply(this.loan.ended);
+      this.#job?.noteReported();
     } catch (thrown) {
+      if (thrown === this.#veto) throw thrown;
       const error = driverErrorOf(thrown);
       if (isRefusal(error)) throw error;
       return { inDoubt: toStoreError(error) };
@@ -294,7 +311,7 @@ class LentTransaction implements BegunTransaction {
       const noteFault = (error: unknown): boolean => (this.wasCutOff = classifyFault(error) === 'unknown');
       await within(realTime, CANCEL_AFTER_MS, this.query('select 1', []).catch(noteFault));
     }
-    this.loan.decide(false);
+    this.#decide(false);
     const deadlineMs = realTime.monotonicMs() + ROLLBACK_MS;
     let cause = 'The connection does not respond.';
     // The ROLLBACK is queued behind the handler's statements, so those statements are canceled until the ROLLBACK has
@@ -310,6 +327,19 @@ class LentTransaction implements BegunTransaction {
       await within(realTime, ROLLBACK_MS, cancel);
     }
     this.parts.onEnd();
+  }
+
+  /** The client commits in the async context in which it began the transaction, so its hooks would lack the job's values. */
+  #decide(commit: boolean): void {
+    const job = this.#job;
+    if (job && !this.#isDecided)
+      this.parts.source.bindHooks?.(this.loan.handle, (hooks, work) => {
+        const fired = job.fireHooks(hooks, work);
+        if (hooks === 'inside') Promise.resolve(fired).catch((error: unknown) => (this.#veto = error));
+        return fired;
+      });
+    this.#isDecided = true;
+    this.loan.decide(commit);
   }
 
   #awaitReply<T>(reply: Promise<T>): Promise<T> {
