@@ -667,6 +667,7 @@ export class JobScheduler {
   /**
    * Deletes a tenant's schedules, cancels and discards its jobs, and then deletes its signals, keys and limit values.
    * Undos, failure handlers and the jobs that they enqueue are left to end. Repeat the call until `left` is 0.
+   * A job that makes this call is spared, with its parents and the jobs that they need. See {@link TenantRemoval.spared}.
    *
    * @throws `INVALID_TENANT`, like {@link JobScheduler.forTenant}. After a database error, repeat the call.
    */

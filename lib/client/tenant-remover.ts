@@ -1,6 +1,7 @@
 /**
  * Removes a tenant, for `JobScheduler.removeTenant` and the command line. The removal keeps no state, so it can be
  * repeated after any error. Signals, keys and limits are deleted only when no job is left, because an undo may need them.
+ * A job that asks for the removal must be able to finish, so `spared-jobs.ts` hides some jobs from the removal.
  */
 import type { ClusterMessages } from '../cluster/cluster-messages.js';
 import { StoreCapabilityError } from '../errors/store-capability-error.js';
@@ -8,9 +9,9 @@ import type { EngineEvents } from '../events/engine-events.js';
 import { batchIdOf } from '../jobs/batches.js';
 import { FAILURE_SUFFIX } from '../jobs/define-job.js';
 import { describeInstance } from '../jobs/instance-route.js';
-import { extrasOf } from '../jobs/job-extras.js';
+import { extrasOf, tenantOf } from '../jobs/job-extras.js';
 import { LIVE_STATUSES, TERMINAL_STATUSES } from '../jobs/job-status.js';
-import { requireTenant, tenantField, tenantText } from '../jobs/tenants.js';
+import { contextTenant, requireTenant } from '../jobs/tenants.js';
 import type { JobQuery, JobView } from '../store/jobs/job-control.js';
 import type { ReasonStore } from '../store/operations/reason-store.js';
 import type { ScheduleStore } from '../store/schedules/schedule-store.js';
@@ -23,6 +24,7 @@ import type { JobMaker } from './job-maker.js';
 import { iteratePages } from './job-reading.js';
 import type { Results } from './results/result-waiter.js';
 import { removeTenantSchedules } from './schedules/tenant-schedules.js';
+import { findSparedJobs } from './spared-jobs.js';
 import type { StepParts } from './step-parts.js';
 
 /** The options of `JobScheduler.removeTenant`. */
@@ -40,17 +42,28 @@ export interface TenantRemoval {
   readonly jobs: number;
   /** The number of deleted keys, signals, batches, values of limits and logged actions. They go when `left` is 0. */
   readonly records: number;
-  /** The number of the tenant's jobs that still exist. Repeat the call later, until this is 0. */
+  /** The number of the tenant's jobs that still exist, except those in `spared`. Repeat the call later, until this is 0. */
   readonly left: number;
   /** The ids of up to 10 of the jobs in `left`, for `explain`. */
   readonly leftIds: readonly string[];
   /** The ids of the jobs in `left` whose undo or failure handler has failed. Redrive or discard each of them. */
   readonly failedUndos: readonly string[];
   /**
+   * The number of the tenant's jobs that were left alone, because the call came from a job. These are that job, its
+   * parents, their children and the other jobs of their batches. The tenant's signals and batches then stay too, until
+   * retention or a call from outside deletes them. The field is absent if no job was spared.
+   */
+  readonly spared?: number;
+  /**
    * The limits without `perTenant` in which a key that equals the tenant's id has its own numbers, a hold or an open
    * breaker. These stay, because the key may mean something else. The list is empty until `left` is 0.
    */
   readonly globalLimits: readonly string[];
+  /**
+   * The limits without `perTenant` that can have keys. Ratchet cannot tell whose keys they are, so a key such as one of
+   * the tenant's e-mail addresses can remain in them, even if `left` is 0. The field is absent if there is no such limit.
+   */
+  readonly uncheckedLimits?: readonly string[];
 }
 
 export interface TenantRemoverParts {
@@ -94,9 +107,15 @@ export class TenantRemover {
     if (!store.jobs.features?.tenants)
       throw new StoreCapabilityError('custom', 'removeTenant', 'the feature tenants');
     this.#warnOfOtherInstances();
-    const pages = (query: JobQuery) =>
-      this.#pages(tenant, field, scanContexts ? query : { ...query, tenant });
-    const schedules = await removeTenantSchedules(this.parts.schedules, tenant, field);
+    const sparedJobs = await findSparedJobs(store.jobs, (job) => ownerOf(job, field) === tenant);
+    const sparedIds = new Set<string>();
+    const isTarget = async (job: JobView): Promise<boolean> => {
+      if (ownerOf(job, field) !== tenant) return false;
+      if (await sparedJobs.has(job)) sparedIds.add(job.id);
+      return !sparedIds.has(job.id);
+    };
+    const pages = (query: JobQuery) => this.#pages(scanContexts ? query : { ...query, tenant }, isTarget);
+    const schedules = await removeTenantSchedules(this.parts.schedules, tenant, field, sparedJobs.callerIds);
     const failedUndos = new Set<string>();
     let jobs = 0;
     let left = Infinity;
@@ -106,11 +125,13 @@ export class TenantRemover {
         const id = idsOf(page.filter((job) => !isCleanup(job)));
         if (id.length > 0) await this.#control.bulk('removeTenant', { kind: 'cancel' }, { id }, undefined);
       }
-      const isBusy = (await store.jobs.count({ tenant, statuses: LIVE_STATUSES })) > 0;
+      let isBusy = false;
       // A discard of a failed job would also delete the failed job of its failure handler.
       const kept = new Set<string | undefined>();
-      for await (const page of pages({ statuses: [...LIVE_STATUSES, 'failed'] }))
+      for await (const page of pages({ statuses: [...LIVE_STATUSES, 'failed'] })) {
+        isBusy ||= page.some(({ status }) => status !== 'failed');
         for (const job of page.filter(isFailureJob)) kept.add(job.parentId);
+      }
       for await (const page of pages({ statuses: TERMINAL_STATUSES })) {
         for (const job of page) if (await this.#hasFailedUndo(job)) failedUndos.add(job.id);
         for await (const id of this.#stillRunning(page)) kept.add(id);
@@ -128,9 +149,21 @@ export class TenantRemover {
         leftIds = [...leftIds, ...idsOf(page)].slice(0, MAX_LEFT_IDS);
       }
     }
-    const records = left === 0 ? await this.#removeRecords(tenant) : 0;
-    const globalLimits = left === 0 ? await this.#globalLimitsWith(tenant) : [];
-    return { schedules, jobs, records, left, leftIds, failedUndos: [...failedUndos], globalLimits };
+    const spared = sparedIds.size;
+    const records = left === 0 ? await this.#removeRecords(tenant, spared > 0) : 0;
+    const uncheckedLimits = await this.#globalLimitsWithKeys();
+    const globalLimits = left === 0 ? await this.#limitsWithKey(uncheckedLimits, tenant) : [];
+    return {
+      schedules,
+      jobs,
+      records,
+      left,
+      leftIds,
+      failedUndos: [...failedUndos],
+      ...(spared > 0 && { spared }),
+      globalLimits,
+      ...(uncheckedLimits.length > 0 && { uncheckedLimits }),
+    };
   }
 
   #warnOfOtherInstances(): void {
@@ -160,25 +193,33 @@ export class TenantRemover {
     }
   }
 
-  async #globalLimitsWith(key: string): Promise<string[]> {
-    const { limits } = this.parts.store;
+  /** A job's own limit needs no key function, because an enqueue can give it a key with `limitKey`. */
+  async #globalLimitsWithKeys(): Promise<string[]> {
+    return ((await this.parts.store.limits?.list()) ?? []).flatMap(({ name, keyed, perTenant, jobs }) =>
+      !perTenant && (keyed.concurrency || keyed.rateLimit || jobs.includes(name)) ? name : [],
+    );
+  }
+
+  async #limitsWithKey(candidates: readonly string[], key: string): Promise<string[]> {
     const names: string[] = [];
-    for (const { name, keyed, perTenant, jobs } of (await limits?.list()) ?? []) {
-      if (perTenant || !(keyed.concurrency || keyed.rateLimit || jobs.includes(name))) continue;
-      const [state] = (await limits?.keys(name, { most: 1, key })) ?? [];
+    for (const name of candidates) {
+      const [state] = (await this.parts.store.limits?.keys(name, { most: 1, key })) ?? [];
       if (state?.changed ?? state?.heldUntil ?? state?.breaker) names.push(name);
     }
     return names;
   }
 
-  async *#pages(tenant: string, field: string | undefined, query: JobQuery): AsyncGenerator<JobView[]> {
-    const isOwn = ({ metadata, unreadable }: JobView): boolean => {
-      const { tenant: stored, context } = extrasOf(metadata) ?? {};
-      // A job whose context cannot be decrypted might be the tenant's, so the removal must not report success.
-      if (unreadable && (stored ?? context) === undefined) throw unreadable;
-      return (stored ?? tenantText(tenantField(context, field))) === tenant;
-    };
-    for await (const page of iteratePages(this.parts.store.jobs, query)) yield page.filter(isOwn);
+  async *#pages(query: JobQuery, isTarget: (job: JobView) => Promise<boolean>): AsyncGenerator<JobView[]> {
+    for await (const page of iteratePages(this.parts.store.jobs, query)) {
+      const targets: JobView[] = [];
+      for (const job of page) {
+        const { tenant, context } = extrasOf(job.metadata) ?? {};
+        // A job whose context cannot be decrypted might be the tenant's, so the removal must not report success.
+        if (job.unreadable && (tenant ?? context) === undefined) throw job.unreadable;
+        if (await isTarget(job)) targets.push(job);
+      }
+      yield targets;
+    }
   }
 
   async #hasFailedUndo(job: JobView): Promise<boolean> {
@@ -195,8 +236,10 @@ export class TenantRemover {
     if ((await steps.store.checkBatches({ ids })).ended.length > 0) steps.waker.signaled();
   }
 
-  async #removeRecords(tenant: string): Promise<number> {
-    const { store, steps, results } = this.parts;
+  async #removeRecords(tenant: string, hasSparedJobs: boolean): Promise<number> {
+    const { store, results } = this.parts;
+    // A spared workflow reads its batches and the payloads of its signals again in every replay.
+    const steps = hasSparedJobs ? null : this.parts.steps;
     // This filter matches no job. But a discard by tag erases the errors, logs and steps of dropped and expired jobs.
     await this.#control.discardAll({ id: newId(), tag: 'none' }, undefined, results);
     let records = (await steps?.store.removeBatches?.(tenant)) ?? 0;
@@ -207,6 +250,8 @@ export class TenantRemover {
 }
 
 const idsOf = (jobs: readonly JobView[]): string[] => jobs.map(({ id }) => id);
+const ownerOf = ({ metadata }: JobView, field: string | undefined): string | undefined =>
+  tenantOf(metadata) ?? contextTenant(metadata, field);
 const isFailureJob = (job: JobView): boolean => job.name.endsWith(FAILURE_SUFFIX);
 const isFromUndo = (job: JobView): boolean =>
   (extrasOf(job.metadata)?.cleanupDepth ?? Infinity) <= MAX_CLEANUP_DEPTH;

@@ -78,6 +78,8 @@ export interface StepsAwareContext {
   warnIfRepeated(method: string, options?: () => unknown): void;
   /** See `JobExtras.cleanupDepth`. */
   cleanupDepth(): number | undefined;
+  /** Returns the ids of all jobs of a chunk. Only the context of a whole chunk has this method. */
+  jobIds?(): readonly string[];
   engineLogger(): EngineLogger;
 }
 

@@ -178,12 +178,15 @@ export class Operator {
     field?: string,
   ): Promise<TenantRemoval & { sentence: string }> {
     const removal = await this.#parts.remover.remove(tenant, { scanContexts: field !== undefined }, field);
-    const { schedules, jobs, records, left } = removal;
-    const sentence =
+    const { schedules, jobs, records, left, uncheckedLimits } = removal;
+    const summary =
       schedules + jobs + records + left === 0
         ? 'Found nothing to remove for a tenant.'
         : `Removed ${counted(schedules, 'schedule')}, ${counted(jobs, 'job')} and ${counted(records, 'other record')} of a tenant.` +
           (left > 0 ? ` ${counted(left, 'job is', 'jobs are')} left, so repeat this later.` : '');
+    const sentence = uncheckedLimits
+      ? `${summary} Keys of the tenant can remain in ${counted(uncheckedLimits.length, 'global limit')}.`
+      : summary;
     await this.#record(newId(), eventOf('remove_tenant', by, sentence));
     return { ...removal, sentence };
   }

@@ -34,6 +34,10 @@ export const removeTenant: Command = {
       ...json.leftIds.map((id) => `Job ${id} is left.`),
       ...json.failedUndos.map((id) => `Job ${id} has failed to undo or clean up. Redrive or discard it.`),
       ...json.globalLimits.map((name) => `The global limit ${showValue(name)} keeps a key with this id.`),
+      ...(json.uncheckedLimits ?? []).map(
+        (name) =>
+          `The global limit ${showValue(name)} may keep keys of this tenant, because Ratchet cannot tell whose keys they are.`,
+      ),
     ];
     const counts = { schedules: json.schedules, jobs: json.jobs, records: json.records, left: json.left };
     return { json, counts, lines: [json.sentence, scope], hints, exit: json.left > 0 ? 'refused' : 'done' };

@@ -29,11 +29,12 @@ export async function removeTenantSchedules(
   store: SchedulesWithin,
   tenant: string,
   field: string | undefined,
+  sparedJobIds?: readonly string[],
 ): Promise<number> {
   let count = 0;
   for await (const rows of schedulePages(store, { tenant, origin: 'api' })) {
     const ids = rows.filter((row) => certainTenantOf(row, field) === tenant).map(({ id }) => id);
-    if (ids.length > 0) count += (await store.delete(ids)).length;
+    if (ids.length > 0) count += (await store.delete(ids, sparedJobIds)).length;
   }
   return count;
 }

@@ -75,9 +75,12 @@ export abstract class ScheduleStore<Tx = StoreTransaction> {
   abstract mark(id: string, revision: string, mark: ScheduleMark): Promise<boolean>;
   /**
    * Deletes schedules with their occurrences, and cancels their jobs that are not running. Returns the schedules that
-   * existed.
+   * existed. The jobs in `sparedJobIds` are not canceled. The engine never passes that argument inside a transaction.
    */
-  abstract delete(ids: readonly string[]): Promise<readonly DeletedSchedule[]>;
+  abstract delete(
+    ids: readonly string[],
+    sparedJobIds?: readonly string[],
+  ): Promise<readonly DeletedSchedule[]>;
 
   /**
    * Returns methods that read and write schedules inside a transaction of the app. The default implementation rejects

@@ -145,6 +145,10 @@ export class WholeChunkContext extends JobContext implements ChunkContext {
     return depths.length > 0 ? Math.min(...depths) : undefined;
   }
 
+  jobIds(): readonly string[] {
+    return this.#jobs.map(({ jobId }) => jobId);
+  }
+
   override progress(): never {
     throw new NeedsChunkItemError(this.name, 'progress');
   }

@@ -3,6 +3,7 @@ import { describe, expect, it, jest } from '@jest/globals';
 import { Injectable } from '@nestjs/common';
 import {
   defineJob,
+  defineLimit,
   defineSignal,
   type JobContext,
   type JobScheduler,
@@ -260,8 +261,31 @@ describe('removeTenant', () => {
     const Keyed = defineJob<string>('keyed', { concurrency: { limit: 1, key } });
     const { app, scheduler } = await apps.boot({ keyed: [Keyed, key] }, OPTIONS);
     await app.get(RatchetLimits).set(Keyed, { concurrency: 3 }, { key: '7' });
-    expect(await scheduler.removeTenant(7)).toEqual({ ...NOTHING, globalLimits: ['keyed'] });
-    expect(await scheduler.removeTenant(77)).toEqual(NOTHING);
+    const unchecked = { ...NOTHING, uncheckedLimits: ['keyed'] };
+    expect(await scheduler.removeTenant(7)).toEqual({ ...unchecked, globalLimits: ['keyed'] });
+    expect(await scheduler.removeTenant(77)).toEqual(unchecked);
+  });
+
+  it("names the global limits in which a tenant's keys can remain, although no job is left", async () => {
+    const limits = [
+      defineLimit<string>('address', { rateLimit: { max: 5, duration: '1h', key } }),
+      defineLimit('without keys', { concurrency: 5 }),
+      defineLimit<string>('own', { perTenant: true, concurrency: { limit: 5, key } }),
+    ];
+    const Mail = defineJob<string>('mail', { limits });
+    const { app, scheduler } = await apps.boot({ mail: [Mail, key] }, OPTIONS);
+    const address = { key: 'ann@acme.example' };
+    await (await scheduler.forTenant('acme').enqueue(Mail, address.key)).result();
+    await app.get(RatchetLimits).set('address', { rateLimit: { max: 9, duration: '1h' } }, address);
+    expect(await scheduler.removeTenant('acme')).toEqual({
+      ...NOTHING,
+      jobs: 1,
+      uncheckedLimits: ['address'],
+    });
+    expect(await app.get(RatchetLimits).keys('address')).toMatchObject([address]);
+
+    await app.get(Operator).removeTenant('acme', BY);
+    expect(JSON.stringify(await app.get(Operator).actions())).toContain('can remain in 1 global limit.');
   });
 
   it('removes jobs from before the option only with scanContexts', async () => {

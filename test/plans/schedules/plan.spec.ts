@@ -84,7 +84,7 @@ async function expectCheapDeletion(): Promise<void> {
   const asked: Explained[] = [];
   for (const [name, { text }, types, parameters] of [
     ['lock', lockSchedules(SCHEMA), 'text[]', [['distant 0000010']]],
-    ['cancel', cancelJobsOf(SCHEMA), 'bigint, text[]', [0, ['distant 0000010']]],
+    ['cancel', cancelJobsOf(SCHEMA), 'bigint, text[], uuid[]', [0, ['distant 0000010'], []]],
     ['occurrences', deleteOccurrencesOf(SCHEMA), 'text[]', [['distant 0000010']]],
   ] as const) {
     await prepare(unpinned, { name, text }, types);

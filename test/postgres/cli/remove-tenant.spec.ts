@@ -33,3 +33,13 @@ it('remove-tenant shows a preview, and removes only that tenant with --yes', asy
   expect((await ratchet('remove-tenant old --yes')).out).toMatch(/Found nothing.*--tenant-field/s);
   expect((await ratchet('remove-tenant old --yes --tenant-field org')).out).toContain('1 schedule, 1 job');
 });
+
+it('remove-tenant names the global limits that may keep keys of the tenant, and still exits with 0', async () => {
+  const Mail = defineJob<string>('mail', { concurrency: { limit: 1, key: (address) => address } });
+  await apps.boot({ mail: [Mail, () => undefined] });
+  expect(await cli(apps.database.url, 'remove-tenant acme --yes')).toMatchObject({
+    code: 0,
+    out: expect.stringContaining('Keys of the tenant can remain in 1 global limit.'),
+    err: expect.stringContaining('The global limit "mail" may keep keys of this tenant'),
+  });
+});

@@ -113,11 +113,14 @@ export class MemorySchedules extends ScheduleStore<unknown> implements Required<
     });
   }
 
-  override delete(ids: readonly string[]): Promise<readonly DeletedSchedule[]> {
+  override delete(
+    ids: readonly string[],
+    sparedJobIds?: readonly string[],
+  ): Promise<readonly DeletedSchedule[]> {
     return this.session.run((now) =>
       this.#findByIds(ids).map((schedule) => {
         this.#table.byId.delete(schedule.spec.id);
-        return { id: schedule.spec.id, canceled: this.#cancelJobs(schedule, now) };
+        return { id: schedule.spec.id, canceled: this.#cancelJobs(schedule, now, sparedJobIds) };
       }),
     );
   }
@@ -303,9 +306,9 @@ export class MemorySchedules extends ScheduleStore<unknown> implements Required<
   }
 
   /** Cancels the schedule's live jobs, except for running jobs, and returns the ids of the canceled jobs. */
-  #cancelJobs(schedule: MemorySchedule, now: Date): string[] {
+  #cancelJobs(schedule: MemorySchedule, now: Date, sparedJobIds: readonly string[] = []): string[] {
     return [...this.#table.liveJobs(schedule)]
-      .filter(({ state }) => state.status !== 'running')
+      .filter(({ id, state }) => state.status !== 'running' && !sparedJobIds.includes(id))
       .flatMap((job) => actOn(this.session.data, job, { kind: 'cancel' }, now)?.id ?? []);
   }
 

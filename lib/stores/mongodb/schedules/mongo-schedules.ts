@@ -89,8 +89,11 @@ export class MongoSchedules
     return this.#own.mark(id, revision, mark);
   }
 
-  override delete(ids: readonly string[]): Promise<readonly DeletedSchedule[]> {
-    return this.#own.delete(ids);
+  override delete(
+    ids: readonly string[],
+    sparedJobIds?: readonly string[],
+  ): Promise<readonly DeletedSchedule[]> {
+    return this.#own.delete(ids, sparedJobIds);
   }
 
   override within(transaction: MongoTransaction): Promise<SchedulesWithin> {
@@ -256,6 +259,6 @@ function schedulesIn(database: Database, scope: Scope): SchedulesWithin {
     write: (writes) => scope.write((session) => writeSchedules(database, session, writes)),
     mark: (id, revision, mark) =>
       scope.write((session) => markSchedule(database, session, id, revision, mark)),
-    delete: (ids) => deleteSchedules(database, scope.write, ids, !!scope.isInApp),
+    delete: (ids, sparedJobIds) => deleteSchedules(database, scope.write, ids, !!scope.isInApp, sparedJobIds),
   };
 }

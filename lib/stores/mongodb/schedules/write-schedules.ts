@@ -133,12 +133,13 @@ export async function deleteSchedules(
   inTransaction: InTransaction,
   ids: readonly string[],
   isInApp: boolean,
+  sparedJobIds?: readonly string[],
 ): Promise<DeletedSchedule[]> {
   const deleted = new Map<string, string[]>();
   for (let isDone = ids.length === 0; !isDone;) {
     const { schedules, canceled, hasMore } = await inTransaction(async (session) => {
       const found = await readSchedules(database, session, { _id: { $in: ids } });
-      const jobs = await cancelJobs(database, session, found);
+      const jobs = await cancelJobs(database, session, found, sparedJobIds);
       const isLast = found.length > 0 && jobs.length < CANCEL_CHUNK;
       return {
         schedules: found,
@@ -237,11 +238,13 @@ async function cancelJobs(
   database: Database,
   session: ClientSession,
   schedules: readonly ScheduleDocument[],
+  sparedJobIds: readonly string[] = [],
 ): Promise<{ readonly id: string; readonly scheduleId: string | undefined }[]> {
   if (schedules.length === 0) return [];
   const ids = schedules.map(({ _id }) => _id);
   const filter = {
     liveScheduleId: { $in: ids },
+    _id: { $nin: sparedJobIds },
     status: { $ne: 'running' },
     undo: { $ne: 'begun' },
   } as const;

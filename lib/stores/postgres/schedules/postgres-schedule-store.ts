@@ -28,7 +28,7 @@ export function postgresScheduleStore(session: PostgresSession): ScheduleStore {
     now: () => session.now(),
 
     ...readsAndWrites(),
-    delete: (ids) => removal.delete(ids),
+    delete: (ids, sparedJobIds) => removal.delete(ids, undefined, sparedJobIds),
     within: (transaction) =>
       Promise.resolve({
         ...readsAndWrites(transaction),

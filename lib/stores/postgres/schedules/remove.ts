@@ -89,10 +89,12 @@ function decodeCanceledJobs(rows: readonly Row[]): CanceledJobs {
 }
 
 /**
- * Cancels jobs of the schedules in `$2`, and waits for jobs that are locked. `$1` is the clock offset. The caller's
- * transaction must have locked the schedules.
+ * Cancels jobs of the schedules in `$2`, except the jobs in `$3`, and waits for jobs that are locked. `$1` is the clock
+ * offset. The caller's transaction must have locked the schedules.
  */
-export const cancelJobsOf: MakeStatement = (schema) => ({ text: cancelText(schema, '', '') });
+export const cancelJobsOf: MakeStatement = (schema) => ({
+  text: cancelText(schema, 'and j.id <> all ($3::uuid[])', ''),
+});
 
 /**
  * Cancels jobs of removed schedules, and needs no surrounding transaction. A locked job is skipped, because it is about
@@ -212,14 +214,18 @@ export class ScheduleRemoval {
    * job can be created after the last check. If `transaction` is given, all of the work happens inside that
    * transaction.
    */
-  async delete(ids: readonly string[], transaction?: StoreTransaction): Promise<readonly DeletedSchedule[]> {
+  async delete(
+    ids: readonly string[],
+    transaction?: StoreTransaction,
+    sparedJobIds: readonly string[] = [],
+  ): Promise<readonly DeletedSchedule[]> {
     const canceled = new Map<string, string[]>();
     for (let complete = ids.length === 0; !complete;) {
       const step = await this.session.withPartitions(
         () =>
           transaction
-            ? this.#deleteStep(ids, transaction)
-            : ownTransaction(this.session, (inside) => this.#deleteStep(ids, inside)),
+            ? this.#deleteStep(ids, sparedJobIds, transaction)
+            : ownTransaction(this.session, (inside) => this.#deleteStep(ids, sparedJobIds, inside)),
         transaction,
       );
       for (const id of step.found) if (!canceled.has(id)) canceled.set(id, []);
@@ -229,11 +235,15 @@ export class ScheduleRemoval {
     return [...canceled].map(([id, jobs]) => ({ id, canceled: jobs }));
   }
 
-  async #deleteStep(ids: readonly string[], inside: StoreTransaction): Promise<DeleteStep> {
+  async #deleteStep(
+    ids: readonly string[],
+    sparedJobIds: readonly string[],
+    inside: StoreTransaction,
+  ): Promise<DeleteStep> {
     const { session } = this;
     const found = await writeInside(session, lockSchedules, [ids], 1, inside);
     const canceled = decodeCanceledJobs(
-      await writeInside(session, cancelJobsOf, [session.offsetMs, ids], 2, inside),
+      await writeInside(session, cancelJobsOf, [session.offsetMs, ids, sparedJobIds], 2, inside),
     );
     const [occurrences] = await writeInside(session, deleteOccurrencesOf, [ids], 1, inside);
     const complete = canceled.complete && Number(occurrences?.['deleted']) < DELETE_CHUNK;
