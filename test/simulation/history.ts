@@ -5,7 +5,12 @@
  *
  * All times are milliseconds since the start of the run. `Infinity` means that something has not ended.
  */
-import { type JobInfo, type RecurringOccurrence, type StepInfo } from '../../lib/index.js';
+import {
+  type JobInfo,
+  type RecurringOccurrence,
+  type StepInfo,
+  type TenantRemoval,
+} from '../../lib/index.js';
 import { type BreakerChange, type BreakerReport } from '../../lib/store/limits/limit-store.js';
 import { realTime } from '../../lib/support/timing/clock.js';
 import { type Action, type Fault, type JobPlan } from './workload/workload.js';
@@ -159,6 +164,13 @@ export interface Probe {
   readonly hasReached: boolean;
 }
 
+/** A job has removed its own tenant, and has got this answer. */
+export interface Removal extends TenantRemoval {
+  readonly jobId: string;
+  /** The job that the caller has enqueued before, which is not its child. */
+  readonly leftoverId: string;
+}
+
 /** One call of `result()`. */
 export interface AwaitedResult extends Span {
   readonly jobId: string;
@@ -210,6 +222,9 @@ export class History {
   readonly jobs = new Map<string, JobHistory>();
   readonly calls: Call[] = [];
   readonly probes: Probe[] = [];
+  readonly removals: Removal[] = [];
+  /** The jobs of the name `LEFTOVER` that still exist at the end of the run. */
+  readonly leftoverIds = new Set<string>();
   readonly failureCalls: FailureCall[] = [];
   readonly requests: Request[] = [];
   readonly disturbances: Disturbance[] = [];

@@ -67,7 +67,15 @@ export function savedWorkloadsOf(file: string, entries: object): SavedWorkload[]
 }
 
 /** Names the rare things that have happened in a run. */
-export function pathsOf({ staleWrites, lostReplies, jobs, calls, requests, reports }: History): string[] {
+export function pathsOf({
+  staleWrites,
+  lostReplies,
+  jobs,
+  calls,
+  requests,
+  reports,
+  removals,
+}: History): string[] {
   const executions = [...jobs.values()].flatMap(({ endings }) => endings.at(-1)?.executions ?? []);
   const paths = [
     ...staleWrites.map(({ kind, isOnSameNode }) => `stale ${kind}${isOnSameNode ? ' on the same node' : ''}`),
@@ -80,6 +88,7 @@ export function pathsOf({ staleWrites, lostReplies, jobs, calls, requests, repor
     ...calls.flatMap(({ works }) =>
       works.flatMap(({ undoes }) => (undoes === undefined ? [] : 'compensation')),
     ),
+    ...removals.map(({ spared = 0 }) => `removal spared ${spared}`),
     ...reports.flatMap(({ change }) => (change === 'none' ? [] : `breaker ${change}`)),
     ...requests.map(({ action, outcome, errorCode }) => `${action.kind} answered ${errorCode ?? outcome}`),
   ];

@@ -37,6 +37,29 @@ export const TENANT_RULES: Rules = {
     }
   },
 
+  *'a job that removes its tenant keeps itself and its parents, and does not wait for them'(facts) {
+    for (const job of facts.jobs.filter(({ definition }) => definition.removesTenant))
+      for (const kept of [job, facts.job(job.parentId) ?? job]) {
+        const isCanceled = kept.calls.some(({ abort }) => abort?.cause === 'canceled');
+        if (isCanceled || (kept.endings.at(-1)?.status ?? 'canceled') === 'canceled')
+          yield problem('The job was canceled or deleted.', kept);
+      }
+    for (const { jobId, leftIds, spared } of facts.history.removals) {
+      const job = facts.job(jobId)!;
+      if (leftIds.some((id) => facts.job(id)) || spared !== (job.parentId ? 2 : 1))
+        yield problem(`The removal has spared ${spared ?? 0} jobs, and left [${leftIds.join(', ')}].`, job);
+    }
+  },
+
+  *"a job that removes its tenant deletes the tenant's other jobs"(facts) {
+    for (const { jobId, left, leftoverId } of facts.history.removals)
+      if (left === 0 && facts.history.leftoverIds.has(leftoverId))
+        yield problem(
+          `The removal has reported no job as left, but ${leftoverId} remains.`,
+          facts.job(jobId)!,
+        );
+  },
+
   *'a tenant sees and changes its own jobs, and no others'(facts) {
     for (const { jobId, tenant, method, hasReached } of facts.history.probes) {
       const job = facts.history.jobs.get(jobId)!;

@@ -16,7 +16,14 @@ import {
 } from '../../../lib/index.js';
 import type { AppData } from '../../support/stores/store-entry.js';
 import { type Call, type History, type Mark, NO_WORK, type Request } from '../history.js';
-import { type DefinitionPlan, type JobPlan, NOTICE, type Part, type StepPart } from '../workload/workload.js';
+import {
+  type DefinitionPlan,
+  type JobPlan,
+  LEFTOVER,
+  NOTICE,
+  type Part,
+  type StepPart,
+} from '../workload/workload.js';
 import {
   type approvalOf,
   currentTenant,
@@ -26,7 +33,7 @@ import {
   retriesOf,
   SECRET,
 } from './definitions.js';
-import { type Service, ServiceError } from './service.js';
+import { FAULTS, type Service, ServiceError } from './service.js';
 import { type SimulatedProcess } from './simulated-process.js';
 
 /** What all processes of a run share. */
@@ -170,6 +177,7 @@ class Handler {
           await this.scheduler().enqueue(definitions.get(NOTICE)!, notice, retriesOf(job))
         ).id;
       }
+      if (this.plan.removesTenant && !this.plan.parts) await this.#removeTenant(ctx);
       const trouble = service.troubleOf(job, 'handler');
       // A workflow calls the service only in its steps, except to get its trouble.
       const request = {
@@ -207,6 +215,19 @@ class Handler {
       if (!call.end) call.error = { name, code, message };
       this.#end(call, 'threw');
       throw thrown;
+    }
+  }
+
+  async #removeTenant({ jobId, tenant }: JobContext): Promise<void> {
+    if (tenant === undefined) return;
+    const scheduler = this.scheduler();
+    try {
+      const leftover = await scheduler.enqueueNamed(LEFTOVER, {}, { delay: '30d', transaction: false });
+      const removal = await scheduler.removeTenant(tenant);
+      this.world.history.removals.push({ ...removal, jobId, leftoverId: leftover.id });
+    } catch (error) {
+      // An interrupted removal must not harm the job either, so the job goes on.
+      if (!FAULTS.includes((error as { code: string }).code) && !this.process.isKilled) throw error;
     }
   }
 
@@ -296,6 +317,7 @@ class Handler {
       undone?: Pick<Result, 'workId'>,
     ): Promise<Result> => {
       const { idempotencyKey, signal } = step;
+      if (this.plan.removesTenant) await this.#removeTenant(ctx);
       const request = {
         process: this.process,
         call,

@@ -4,7 +4,7 @@ import { type JobInfo, JobScheduler, RecurringScheduler, type StoreError } from 
 import { realTime } from '../../../lib/support/timing/clock.js';
 import { retry } from '../../../lib/support/timing/retry.js';
 import { type Ending, type History, type JobHistory, type JobSnapshot, type Sample } from '../history.js';
-import { type Workload } from '../workload/workload.js';
+import { LEFTOVER, type Workload } from '../workload/workload.js';
 import { type Payload } from './definitions.js';
 import { otherTenant } from '../workload/tenancy.js';
 import { probeAsStranger, probeAtEnd } from './tenant-probes.js';
@@ -51,6 +51,8 @@ export class Observer {
     }
     for (const [id, schedule] of history.schedules)
       schedule.occurrences = await this.app.get(RecurringScheduler).occurrences(id, { limit: 200 });
+    for (const { id } of (await this.#scheduler.find({ name: LEFTOVER }, { limit: 1_000 })).jobs)
+      history.leftoverIds.add(id);
     const keptIds = remaining.flatMap((info) => (info.endedAt && !this.#isDropped(info) ? info.id : []));
     if (this.workload.settings.tenancy) await probeAtEnd(this.#scheduler, history, keptIds);
   }
@@ -80,7 +82,7 @@ export class Observer {
         failures < 3 && (error as StoreError).sourceCode === SNAPSHOT_TOO_OLD ? 0 : undefined,
     });
     if (cursor) throw new Error('The run has more than 1000 jobs, which no workload explains.');
-    return jobs;
+    return jobs.filter(({ name }) => name !== LEFTOVER);
   }
 
   #jobOf(info: JobInfo): JobHistory {

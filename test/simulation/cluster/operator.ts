@@ -14,6 +14,7 @@ import { type Action, type EnqueueEvent, type ScheduleEvent, type Workload } fro
 import { type Cluster } from './cluster.js';
 import { asTenant, type Payload, payloadOf, retriesOf, SECRET } from './definitions.js';
 import { type Observer } from './observer.js';
+import { FAULTS } from './service.js';
 
 /** After these errors, nothing has changed. */
 const REJECTIONS = [
@@ -25,8 +26,6 @@ const REJECTIONS = [
   'JOB_ROW_HELD',
   'ENQUEUE_CONFLICT',
 ];
-/** After these errors, the caller cannot know what has happened. */
-const FAULTS = ['STORE_FAULT', 'ENQUEUE_IN_DOUBT', 'BULK_INTERRUPTED'];
 
 /** Makes one call. `false` means that the call changed nothing. */
 type Send = (app: INestApplicationContext, request: Request) => Promise<unknown>;

@@ -10,6 +10,9 @@ export class ServiceError extends Error {
   override readonly name = 'ServiceError';
 }
 
+/** After these errors of Ratchet, the caller cannot know what has happened. */
+export const FAULTS = ['STORE_FAULT', 'ENQUEUE_IN_DOUBT', 'BULK_INTERRUPTED'];
+
 export interface ServiceRequest {
   readonly process: SimulatedProcess;
   readonly call: Call;

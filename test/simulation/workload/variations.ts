@@ -68,7 +68,7 @@ export function varyWorkload(workload: Workload, choose: Random): Workload {
         : event,
     ),
   };
-  const complete = addHangs(varyFailures(varyRegistration(varyTenancy(varied, choose), choose)));
+  const complete = addClosings(addHangs(varyFailures(varyRegistration(varyTenancy(varied, choose), choose))));
   const hasFlood = workload.seed >= FIRST_FLOOD_SEED && workload.seed % SEEDS_PER_FLOOD === 0;
   return hasFlood ? addFlood(complete, choose) : complete;
 }
@@ -160,6 +160,41 @@ function addHangs(workload: Workload): Workload {
     };
   });
   return { ...workload, events };
+}
+
+/**
+ * Adds tenants that close their accounts from a job: a plain or transactional handler, or a step, with or without a parent.
+ * A workflow gets a signal before the removal, and replays after it. It has its own random numbers, so that no other choice changes.
+ */
+function addClosings(workload: Workload): Workload {
+  const choose = new Random(Math.imul(workload.seed, 0x165667b1));
+  if (!workload.settings.tenancy || !choose.chance(0.7)) return workload;
+  const [definitions, events] = [[...workload.definitions], [...workload.events]];
+  for (const tenant of ['hooli', 'umbrella']) {
+    const around = (part: Part): Part[] => [
+      { kind: 'signal', name: 'confirmed' },
+      part,
+      { kind: 'sleep', name: 'rest', forMs: choose.one([50, 3_000]) },
+      { kind: 'step', name: 'erase', compensates: false },
+    ];
+    const isTransactional = choose.chance(0.4);
+    const step: Part = { kind: 'step', name: 'remove', compensates: choose.chance(0.3), isTransactional };
+    const closer = { ...NOTICE_PLAN, name: `close-${tenant}`, removesTenant: true };
+    const onFailure = choose.one(['fail', 'failFast'] as const);
+    const batch: Part = { kind: 'batch', name: 'close', definition: closer.name, size: 1, onFailure };
+    const hasParent = choose.chance(0.5);
+    const hasSteps = choose.chance(0.5);
+    definitions.push({
+      ...closer,
+      ...(hasSteps ? { parts: hasParent ? [step] : around(step) } : { isTransactional }),
+    });
+    if (hasParent) definitions.push({ ...NOTICE_PLAN, name: `leave-${tenant}`, parts: around(batch) });
+    const atMs = choose.integer(0, workload.durationMs / 2);
+    const job = { label: tenant, key: tenant, tenant, workMs: choose.one([10, 1_000]) };
+    events.push({ kind: 'enqueue', definition: definitions.at(-1)!.name, job, atMs });
+    if (hasParent || hasSteps) events.push({ kind: 'signal', label: tenant, id: tenant, atMs: atMs + 200 });
+  }
+  return { ...workload, definitions, events: events.sort((one, other) => one.atMs - other.atMs) };
 }
 
 function varyRegistration(workload: Workload, choose: Random): Workload {

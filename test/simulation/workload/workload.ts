@@ -10,6 +10,8 @@ import { type JobPriority } from '../../../lib/index.js';
 export const NOTICE = 'notice';
 /** The definition of a flood of fast jobs, its lane, and the node that serves only that lane. */
 export const FLOOD = 'flood';
+/** The name of the jobs that a handler enqueues only for `removeTenant` to delete. No other rule sees these jobs. */
+export const LEFTOVER = 'leftover';
 
 export interface Workload {
   /** Also decides the delays of requests, and the engine's jitter and ids. */
@@ -99,6 +101,8 @@ export interface DefinitionPlan {
   readonly usesScheduler?: boolean;
   /** The handler enqueues one job of this definition. */
   readonly child?: string;
+  /** The handler, or each step of a workflow, removes the job's tenant. That tenant must have no job but this one and its parents. */
+  readonly removesTenant?: boolean;
   /** Makes the job a workflow. */
   readonly parts?: readonly Part[];
 }
