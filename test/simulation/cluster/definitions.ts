@@ -39,6 +39,16 @@ export function asTenant<T>(id: string, work: () => T): T {
   return contexts.run({ tenantId: id, tenant: { id, plan: SECRET } }, work);
 }
 
+/** Calls `work` in a copy of the context, and then changes the tenant of that copy in place, as `cls.set` would. */
+export function switchingTenantAfter<T>(work: () => Promise<T>): Promise<T> {
+  const context = structuredClone(contexts.getStore());
+  if (!context?.tenant) return work();
+  return contexts.run(context, work).finally(() => {
+    Object.assign(context, { tenantId: 'stranger' });
+    Object.assign(context.tenant!, { id: 'stranger' });
+  });
+}
+
 /** Returns `nobody` for a context that has a tenant without an id, which no caller ever had. */
 export function currentTenant(): string | undefined {
   const tenant = contexts.getStore()?.tenant;

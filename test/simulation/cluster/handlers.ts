@@ -3,6 +3,7 @@ import { isDeepStrictEqual } from 'node:util';
 import { type INestApplicationContext, Inject, type Type } from '@nestjs/common';
 import {
   type ChunkItem,
+  defineJob,
   Job,
   type JobContext,
   type JobDefinition,
@@ -16,6 +17,7 @@ import {
 } from '../../../lib/index.js';
 import type { AppData } from '../../support/stores/store-entry.js';
 import { type Call, type History, type Mark, NO_WORK, type Request } from '../history.js';
+import { TENANTS } from '../workload/tenancy.js';
 import {
   type DefinitionPlan,
   type JobPlan,
@@ -26,15 +28,19 @@ import {
 } from '../workload/workload.js';
 import {
   type approvalOf,
+  asTenant,
   currentTenant,
   keyOf,
   type Payload,
   payloadOf,
   retriesOf,
   SECRET,
+  switchingTenantAfter,
 } from './definitions.js';
 import { FAULTS, type Service, ServiceError } from './service.js';
 import { type SimulatedProcess } from './simulated-process.js';
+
+const Leftover = defineJob<string>(LEFTOVER);
 
 /** What all processes of a run share. */
 export interface World {
@@ -288,6 +294,7 @@ class Handler {
           retriesOf(job),
         );
         if (!this.process.isKilled) call.notices[part.name] = id;
+        if (this.plan.switchesTenants) await this.#enqueueForTenants(part.name, call, ctx);
         return undefined;
       }
       case 'commit':
@@ -348,7 +355,17 @@ class Handler {
       ...(transactional && { transactional }),
       ...(compensates && undo),
     };
-    return ctx.step(name, (step) => work(name, step), options);
+    const run = (): Promise<Result> => ctx.step(name, (step) => work(name, step), options);
+    return this.plan.switchesTenants ? switchingTenantAfter(run) : run();
+  }
+
+  /** Enqueues equal jobs for several tenants, in an order that changes with each claim. */
+  async #enqueueForTenants(part: string, call: Call, ctx: JobContext): Promise<void> {
+    const first = call.claimSeq % TENANTS.length;
+    for (const tenant of [...TENANTS.slice(first), ...TENANTS.slice(0, first)]) {
+      const { id } = await asTenant(tenant, () => ctx.enqueue(Leftover, part, { delay: '30d' }));
+      if (!this.process.isKilled) call.notices[`${part} for ${tenant}`] = id;
+    }
   }
 
   #planNotice(job: JobPlan, name: string): Payload {

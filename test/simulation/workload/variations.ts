@@ -68,7 +68,8 @@ export function varyWorkload(workload: Workload, choose: Random): Workload {
         : event,
     ),
   };
-  const complete = addClosings(addHangs(varyFailures(varyRegistration(varyTenancy(varied, choose), choose))));
+  const failing = addHangs(varyFailures(varyRegistration(varyTenancy(varied, choose), choose)));
+  const complete = addClosings(addSwitches(failing));
   const hasFlood = workload.seed >= FIRST_FLOOD_SEED && workload.seed % SEEDS_PER_FLOOD === 0;
   return hasFlood ? addFlood(complete, choose) : complete;
 }
@@ -160,6 +161,17 @@ function addHangs(workload: Workload): Workload {
     };
   });
   return { ...workload, events };
+}
+
+/** Lets workflows switch their tenant. It has its own random numbers, so that no other choice changes. */
+function addSwitches(workload: Workload): Workload {
+  const choose = new Random(Math.imul(workload.seed, 0x2c1b3c6d));
+  const definitions = workload.definitions.map((definition) =>
+    workload.settings.tenancy && definition.parts && choose.chance(0.5)
+      ? { ...definition, switchesTenants: true }
+      : definition,
+  );
+  return { ...workload, definitions };
 }
 
 /**

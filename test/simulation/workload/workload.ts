@@ -10,7 +10,7 @@ import { type JobPriority } from '../../../lib/index.js';
 export const NOTICE = 'notice';
 /** The definition of a flood of fast jobs, its lane, and the node that serves only that lane. */
 export const FLOOD = 'flood';
-/** The name of the jobs that a handler enqueues only for `removeTenant` to delete. No other rule sees these jobs. */
+/** The name of the jobs that a handler enqueues only for `removeTenant` to delete, or for their ids. No other rule sees these jobs. */
 export const LEFTOVER = 'leftover';
 
 export interface Workload {
@@ -103,6 +103,8 @@ export interface DefinitionPlan {
   readonly child?: string;
   /** The handler, or each step of a workflow, removes the job's tenant. That tenant must have no job but this one and its parents. */
   readonly removesTenant?: boolean;
+  /** The workflow changes the context of each step afterwards, and its `enqueue` parts also act for other tenants. */
+  readonly switchesTenants?: boolean;
   /** Makes the job a workflow. */
   readonly parts?: readonly Part[];
 }
