@@ -14,7 +14,8 @@ import { DataTypes, Sequelize as PlainSequelize, type Transaction } from 'sequel
 import { Sequelize } from 'sequelize-typescript';
 import { Apps } from '../../support/module/app.js';
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';
-import { captureLogs } from '../../support/engine-node.js';
+import { captureLogs, deferred } from '../../support/engine-node.js';
+import { until } from '../../support/until.js';
 
 const Later = defineJob<string>('later');
 const Work = defineJob('work', { maxRetries: 0 });
@@ -163,6 +164,22 @@ it('with CLS and the option context, models join the transaction of a handler or
   };
   await expect((await scheduler.enqueue(Steps)).result()).rejects.toThrow('undone');
   expect(await notes()).toEqual(['kept']);
+});
+
+it('with CLS, the models of an afterCommit hook and of late work write only after a commit', async () => {
+  for (const end of [() => undefined, undo]) {
+    const ended = deferred();
+    let late: Promise<unknown> | undefined;
+    await run(async ({ transaction }) => {
+      transaction.afterCommit(async () => void (await note('hook')));
+      late = ended.promise.then(() => note('late'));
+      end();
+    }).catch(() => undefined);
+    await until(async () => (await notes()).length > 0);
+    ended.resolve();
+    await (end === undo ? expect(late).rejects.toThrow() : late);
+    expect(await notes()).toEqual(['hook', 'late']);
+  }
 });
 
 it("a handler gets the instance's isolation level, and the pool has Sequelize's default size", async () => {

@@ -10,6 +10,7 @@ import { at, hasMethods } from '../../../support/input/shapes.js';
 import type { WithStrings } from '../../../support/input/with-strings.js';
 import {
   type Client,
+  type FireHooks,
   type HandlerTransactionOptions,
   type HandlerTransactionSource,
   logFailedHook,
@@ -34,6 +35,13 @@ interface Transaction {
   readonly finished?: 'commit' | 'rollback';
   /** Also fires the `afterCommit` hooks. */
   commit(): unknown;
+  /** `commit` calls this method between a successful COMMIT and the hooks. */
+  cleanup(): void;
+}
+
+interface Namespace {
+  get(key: 'transaction'): Transaction | null | undefined;
+  set(key: 'transaction', value: null): void;
 }
 
 const isInstance = (handle: unknown): handle is Sequelize =>
@@ -104,10 +112,20 @@ export function fromSequelize(
     poolSize: poolSizeOf(options, at(db, 'connectionManager', 'config', 'pool', 'max')),
     run: (work, isolation) => runManaged(db as Sequelize, work, isolation),
     guard: guarded,
-    bindHooks(transaction: Transaction, fire) {
-      const commit = transaction.commit.bind(transaction);
-      transaction.commit = () => fire('outside', commit);
-    },
+    bindHooks,
+  };
+}
+
+function bindHooks(transaction: Transaction, fire: FireHooks): void {
+  const [commit, cleanup] = [transaction.commit.bind(transaction), transaction.cleanup.bind(transaction)];
+  const namespace = Reflect.get(transaction.sequelize.constructor, '_cls') as Namespace | undefined;
+  transaction.commit = () => {
+    // Sequelize removes an ended transaction from the namespace of `useCLS`, but does not recognize the handler's wrapper.
+    transaction.cleanup = () => {
+      if (namespace?.get('transaction')?.options === transaction.options) namespace.set('transaction', null);
+      cleanup();
+    };
+    return fire('outside', commit);
   };
 }
 
