@@ -133,6 +133,22 @@ describe("Mongoose's transactionAsyncLocalStorage", () => {
     expect([await counts(), await children()]).toEqual([{ credit: 1, cleanup: 1 }, ['attempt 2']]);
   });
 
+  it.each([true, false])('lets late work of a handler write only after a commit (%s)', async (commits) => {
+    const { run, add, counts, scheduler, children } = await boot({ transactional: true, defaults: '0.3' });
+    const ended = deferred();
+    let late: Promise<unknown> | undefined;
+    await run(async () => {
+      await add('credit');
+      late = ended.promise.then(async () => [await add('late'), await scheduler.enqueue(Child, 'late')]);
+      if (!commits) throw new UnrecoverableError('Roll back.');
+    }).catch(() => undefined);
+    ended.resolve();
+    const [result] = await Promise.allSettled([late]);
+    expect([result.status, await counts(), await children()]).toEqual(
+      commits ? ['fulfilled', { credit: 1, late: 1 }, ['late']] : ['rejected', {}, []],
+    );
+  });
+
   it('makes a query that a transactional step returns join the transaction of that step', async () => {
     const { run, add, counts } = await boot();
     const unsavable = () => add('lost').transform(() => Promise.reject(new Error('after the write')));

@@ -18,7 +18,10 @@ import { isVirtualTime } from './time.js';
 
 type Handler = (payload: never, context: JobContext) => unknown;
 /** By the name of the job, which is defined in place unless a definition is given. */
-type Handlers = Record<string, Handler | readonly [definition: JobDefinition, handler: Handler]>;
+type Handlers = Record<
+  string,
+  Handler | readonly [definition: JobDefinition, handler: Handler, options?: { transactional: true }]
+>;
 export type Options = Partial<Omit<RatchetModuleOptions, 'dataSource' | 'database'>>;
 
 /**
@@ -52,11 +55,13 @@ export class HandlerApps {
   module(handlers: Handlers, options: Options = {}, more: ModuleMetadata = {}): Type {
     class Jobs {}
     for (const [name, given] of Object.entries(handlers)) {
-      const [definition, handler] = typeof given === 'function' ? [undefined, given] : given;
+      const [definition, handler, jobOptions] = typeof given === 'function' ? [undefined, given] : given;
       // A function of its own: the decorator marks it.
       const value = handler.bind(undefined);
       Object.defineProperty(Jobs.prototype, name, { value });
-      ((definition ? Job(definition) : Job(name)) as MethodDecorator)(Jobs.prototype, name, { value });
+      ((definition ? Job(definition, jobOptions) : Job(name)) as MethodDecorator)(Jobs.prototype, name, {
+        value,
+      });
     }
     // The default id is random, and the ids decide which node a wakeup chooses. A run on virtual time must repeat exactly.
     const nodeId = isVirtualTime() ? { nodeId: `test-${chance.random().toString(16).slice(2, 10)}` } : {};

@@ -15,7 +15,7 @@ for (const name of [
 }
 
 export const { ClsModule, ClsService } = await import('nestjs-cls');
-export const { ClsPluginTransactional, Transactional, TransactionHost } =
+export const { ClsPluginTransactional, Propagation, Transactional, TransactionHost } =
   await import('@nestjs-cls/transactional');
 export const { TransactionalAdapterTypeOrm } = await import('@nestjs-cls/transactional-adapter-typeorm');
 export const { fromCls } = await import('nestjs-ratchet/cls');

@@ -3,9 +3,11 @@
  * peer, but never loads it. So `overrides` in package.json installs a tiny package in place of those hundred packages.
  */
 import { afterAll, afterEach, beforeAll, describe, expect, it } from '@jest/globals';
+import { type EntityManager as MikroManager } from '@mikro-orm/postgresql';
 import { type HookContext } from 'nestjs-ratchet';
 import { DataSource } from 'typeorm';
 import { expectServicesToJoin } from '../../behaviour/tenants/cls-transactions.js';
+import { expectJobsToMatchRequests, type Orm, PROPAGATIONS } from '../../behaviour/tenants/service-calls.js';
 import { type TestDatabase } from '../../support/database.js';
 import { HandlerApps } from '../../support/handler-app.js';
 import { createMigratedDatabase } from '../../support/migrated-database.js';
@@ -26,18 +28,32 @@ async function open(name: string, url: string): Promise<Subject> {
   return subject;
 }
 
-describe('an app with fromCls', () => {
+/** MikroORM has no official adapter. This one is what its users write. */
+const mikroOrmAdapter = {
+  connectionToken: 'client',
+  optionsFactory: (em: MikroManager) => ({
+    wrapWithTransaction: (_: unknown, work: () => Promise<unknown>, setTx: (tx: unknown) => void) =>
+      em.fork().transactional((fork) => (setTx(fork), work())),
+    getFallbackInstance: () => em.fork(),
+  }),
+};
+
+describe.each<[string, unknown]>([
+  [
+    'Prisma with $extends',
+    new TransactionalAdapterPrisma({ prismaInjectionToken: 'client', sqlFlavor: 'postgresql' }),
+  ],
+  ['Drizzle on node-postgres', new TransactionalAdapterDrizzleOrm({ drizzleInstanceToken: 'client' })],
+  ['MikroORM', mikroOrmAdapter],
+])('an app with fromCls and %s', (name, adapter) => {
   const apps = new HandlerApps();
 
-  it.each<[string, unknown]>([
-    ['Prisma with $extends', new TransactionalAdapterPrisma({ prismaInjectionToken: 'client' })],
-    ['Drizzle on node-postgres', new TransactionalAdapterDrizzleOrm({ drizzleInstanceToken: 'client' })],
-  ])('commits and rolls back services and jobs together with %s', async (name, adapter) => {
+  async function openOrm(): Promise<Orm> {
     const database = await createMigratedDatabase();
     cleanups.push(() => database.drop());
     await database.query('create table entry (no serial, what text)');
     const subject = await open(name, database.url);
-    await expectServicesToJoin(apps, {
+    return {
       options: { connection: database.url, handlerTransactions: subject.source },
       client: { provide: 'client', useValue: subject.root },
       clsAdapter: adapter as never,
@@ -48,8 +64,19 @@ describe('an app with fromCls', () => {
         (await database.query<{ what: string }>('select what from entry order by no')).map(
           ({ what }) => what,
         ),
-    });
+    };
+  }
+
+  it('commits and rolls back services and jobs together', async () => {
+    await expectServicesToJoin(apps, await openOrm());
   });
+
+  it.each(PROPAGATIONS)(
+    'leaves the same rows and jobs in a job as in a request, with %s',
+    async (propagation) => {
+      await expectJobsToMatchRequests(apps, await openOrm(), propagation);
+    },
+  );
 });
 
 describe('fromCls with an injected TransactionHost', () => {

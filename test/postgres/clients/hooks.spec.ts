@@ -1,0 +1,231 @@
+/** Tests the hooks that MikroORM, TypeORM and Sequelize fire while a transactional handler or step commits. */
+import { AsyncLocalStorage } from 'node:async_hooks';
+import { afterEach, describe, expect, it } from '@jest/globals';
+import { type EntityManager, EntitySchema, MikroORM, TransactionPropagation } from '@mikro-orm/postgresql';
+import {
+  defineJob,
+  fromMikroOrm,
+  fromSequelize,
+  type HookContext,
+  type JobContext,
+  type JobContextOptions,
+} from 'nestjs-ratchet';
+import { Sequelize, type Transaction } from 'sequelize';
+import { type QueryRunner } from 'typeorm';
+import { type TestDatabase } from '../../support/database.js';
+import { deferred } from '../../support/engine-node.js';
+import { HandlerApps, type Options } from '../../support/handler-app.js';
+import { createMigratedDatabase } from '../../support/migrated-database.js';
+import { until } from '../../support/until.js';
+import { TYPEORM_VERSIONS } from '../intake/typeorm-versions.js';
+
+type Work<Tx> = (transaction: Tx, ctx: JobContext) => unknown;
+
+const Whole = defineJob('whole', { maxRetries: 0 });
+const Stepped = defineJob('stepped', { maxRetries: 0 });
+const Alert = defineJob<string>('alert');
+/** The server accepts this statement, and then refuses the commit. */
+const SPOIL_COMMIT = 'insert into once values (1), (1)';
+
+const tenants = new AsyncLocalStorage<string | undefined>();
+const context: JobContextOptions<{ tenantId: string | undefined }> = {
+  tenant: 'tenantId',
+  capture: () => ({ tenantId: tenants.getStore() }),
+  run: (saved, _ctx, next) => tenants.run(saved?.tenantId, next),
+};
+
+const apps = new HandlerApps();
+const cleanups: (() => Promise<unknown>)[] = [];
+afterEach(async () => {
+  for (const cleanup of cleanups.splice(0).reverse()) await cleanup();
+});
+
+async function createDatabase(): Promise<TestDatabase> {
+  const database = await createMigratedDatabase();
+  cleanups.push(() => database.drop());
+  await database.query('create table note (text text primary key, tenant text)');
+  await database.query('create table once (id int unique deferrable initially deferred)');
+  return database;
+}
+
+describe.each([Whole, Stepped].map((definition) => [definition.name, definition] as const))(
+  'the job "%s"',
+  (_, definition) => {
+    async function boot<Tx>(options: Options) {
+      let work: Work<Tx>;
+      const { app, scheduler } = await apps.boot(
+        {
+          whole: [
+            Whole,
+            (_, ctx) => work((ctx as HookContext).transaction as Tx, ctx),
+            { transactional: true },
+          ],
+          stepped: [
+            Stepped,
+            (_, ctx) =>
+              ctx.step('work', ({ transaction }) => work(transaction as Tx, ctx), {
+                transactional: true,
+                maxRetries: 0,
+              }),
+          ],
+        },
+        { store: undefined, defaults: '0.3', context, ...options },
+      );
+      cleanups.push(() => app.close());
+      return {
+        run: (given: Work<Tx>) =>
+          tenants.run('acme', async () => ((work = given), (await scheduler.enqueue(definition)).result())),
+        alert: (label: string) => scheduler.enqueue(Alert, label, { delay: '1h' }),
+        alerts: async () =>
+          (await scheduler.find({ name: Alert })).jobs
+            .map(({ payload, tenant }) => `${String(payload)} for ${tenant}`)
+            .sort(),
+      };
+    }
+
+    describe('with MikroORM', () => {
+      const Note = new EntitySchema<{ text: string; tenant?: string | undefined }>({
+        name: 'Note',
+        properties: { text: { type: 'text', primary: true }, tenant: { type: 'text', nullable: true } },
+      });
+
+      async function bootMikroOrm() {
+        const database = await createDatabase();
+        const orm = await MikroORM.init({ clientUrl: database.url, entities: [Note] });
+        cleanups.push(() => orm.close());
+        const app = await boot<EntityManager>({
+          connection: database.url,
+          handlerTransactions: fromMikroOrm(orm),
+        });
+        const subscribe = (subscriber: object) => orm.em.getEventManager().registerSubscriber(subscriber);
+        return { ...app, subscribe, notes: () => database.query('select * from note order by text') };
+      }
+
+      it('flushes with the tenant, and commits the jobs of the hooks with the rows', async () => {
+        const { run, alert, alerts, subscribe, notes } = await bootMikroOrm();
+        subscribe({
+          beforeCreate: ({ entity }: { entity: { tenant?: unknown } }) =>
+            (entity.tenant = tenants.getStore()),
+          afterCreate: () => alert('afterCreate'),
+          beforeTransactionCommit: () => alert('beforeTransactionCommit'),
+          afterTransactionCommit: () => alert('afterTransactionCommit'),
+        });
+
+        const refused = run(async (em) => {
+          await em.execute(SPOIL_COMMIT);
+          em.create(Note, { text: 'lost' });
+        });
+        await expect(refused).rejects.toThrow('once_id_key');
+        expect([await notes(), await alerts()]).toEqual([[], []]);
+
+        const hooksEnded = deferred();
+        subscribe({ afterTransactionCommit: () => alert('last').then(() => hooksEnded.resolve()) });
+        await run((em) => void em.create(Note, { text: 'kept' }));
+        await hooksEnded.promise;
+        expect(await notes()).toEqual([{ text: 'kept', tenant: 'acme' }]);
+        expect(await alerts()).toEqual(
+          ['afterCreate', 'afterTransactionCommit', 'beforeTransactionCommit', 'last'].map(
+            (hook) => `${hook} for acme`,
+          ),
+        );
+      });
+
+      it('commits a job that a hook does not await with the rows', async () => {
+        const { run, alert, alerts, subscribe } = await bootMikroOrm();
+        const calls: Promise<unknown>[] = [];
+        subscribe({ afterCreate: () => void calls.push(alert('afterCreate')) });
+        await run((em) => void em.create(Note, { text: 'kept' }));
+        await Promise.all(calls);
+        expect(await alerts()).toEqual(['afterCreate for acme']);
+      });
+
+      it('fails with the error of a hook that prevents the commit', async () => {
+        const { run, subscribe, notes } = await bootMikroOrm();
+        subscribe({ beforeTransactionCommit: () => Promise.reject(new Error('The quota is used up.')) });
+        await expect(run((em) => void em.create(Note, { text: 'lost' }))).rejects.toThrow('quota is used up');
+        expect(await notes()).toEqual([]);
+      });
+
+      it('succeeds, and logs the error, if a hook fails after the commit', async () => {
+        const { run, subscribe, notes } = await bootMikroOrm();
+        subscribe({ afterTransactionCommit: () => Promise.reject(new Error('The cache is down.')) });
+        await run((em) => void em.create(Note, { text: 'kept' }));
+        await until(() => apps.lines(/afterTransactionCommit hook .* The cache is down/).length === 1);
+        expect(await notes()).toHaveLength(1);
+      });
+
+      it('keeps the job of a hook that runs after the rollback', async () => {
+        const { run, alert, alerts, subscribe } = await bootMikroOrm();
+        const alerted = deferred();
+        subscribe({ afterTransactionRollback: () => alert('rollback').then(() => alerted.resolve()) });
+        await expect(run(() => Promise.reject(new Error('Roll back.')))).rejects.toThrow('Roll back.');
+        await alerted.promise;
+        expect(await alerts()).toEqual(['rollback for acme']);
+      });
+
+      it("keeps a job that was enqueued under MikroORM's own NOT_SUPPORTED", async () => {
+        const { run, alert, alerts } = await bootMikroOrm();
+        const failing = run(async (em) => {
+          await alert('before');
+          await em.transactional(() => alert('audit'), { propagation: TransactionPropagation.NOT_SUPPORTED });
+          await alert('after');
+          throw new Error('Roll back.');
+        });
+        await expect(failing).rejects.toThrow('Roll back.');
+        expect(await alerts()).toEqual(['audit for acme']);
+      });
+    });
+
+    it.each(TYPEORM_VERSIONS)('gives the subscribers of TypeORM $version its scope', async ({ make }) => {
+      const dataSource = await make((await createDatabase()).url).initialize();
+      cleanups.push(() => dataSource.destroy());
+      const { run, alert, alerts } = await boot<QueryRunner['manager']>({ dataSource } as Options);
+      let ended = deferred();
+      const hook =
+        (name: string, isLast = false) =>
+        async ({ queryRunner }: { queryRunner: QueryRunner }) => {
+          if (queryRunner.data['isOfJob'] !== true) return;
+          await alert(name);
+          if (isLast) ended.resolve();
+        };
+      dataSource.subscribers.push({
+        beforeTransactionCommit: hook('beforeCommit'),
+        afterTransactionCommit: hook('afterCommit', true),
+        afterTransactionRollback: hook('afterRollback', true),
+      });
+
+      await run((manager) => void (manager.queryRunner!.data['isOfJob'] = true));
+      await ended.promise;
+      expect(await alerts()).toEqual(['afterCommit for acme', 'beforeCommit for acme']);
+
+      ended = deferred();
+      const refused = run((manager) => {
+        manager.queryRunner!.data['isOfJob'] = true;
+        return manager.query(SPOIL_COMMIT);
+      });
+      await expect(refused).rejects.toThrow('once_id_key');
+      await ended.promise;
+      expect(await alerts()).toEqual([
+        'afterCommit for acme',
+        'afterRollback for acme',
+        'beforeCommit for acme',
+      ]);
+    });
+
+    it('gives the afterCommit hooks of Sequelize its tenant, and no transaction', async () => {
+      const { url } = await createDatabase();
+      const sequelize = new Sequelize(url, { logging: false });
+      cleanups.push(() => sequelize.close());
+      const { run, alert, alerts } = await boot<Transaction>({
+        connection: url,
+        handlerTransactions: fromSequelize(sequelize),
+      });
+      const alerted = deferred();
+      await run((transaction) =>
+        transaction.afterCommit(() => alert('afterCommit').then(() => alerted.resolve())),
+      );
+      await alerted.promise;
+      expect(await alerts()).toEqual(['afterCommit for acme']);
+    });
+  },
+);
