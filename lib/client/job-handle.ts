@@ -172,8 +172,9 @@ export function handleTo(
   results: Pick<Results, 'result'>,
   fields: HandleFields,
   about: KnownJob | undefined,
+  within?: JobArrival,
 ): JobHandle<never> {
-  return new AwaitableHandle(results, fields, about, undefined);
+  return new AwaitableHandle(results, fields, about, within);
 }
 
 /**

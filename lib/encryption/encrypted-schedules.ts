@@ -20,15 +20,20 @@ import { payloadLabel, PLAIN_WRITER, type ValueWriter } from './values.js';
 import type { ScheduleWrappers, WithinWrappers, Wrapped } from './wrap-store.js';
 
 export function encryptedSchedules(given: ScheduleStore, parts: EncryptedStoreParts): ScheduleStore {
-  const { cipher, guardsWrites, optionCheck } = parts;
+  const { cipher, optionCheck } = parts;
   const store = optionCheck?.guardSchedules(given) ?? given;
   return withMembers(store, {
     ...valueWrappers(store, parts),
     async within(transaction) {
       const inside = await store.within(transaction);
-      return withMembers(inside, valueWrappers(inside, parts, transaction));
+      return withMembers(inside, {
+        ...valueWrappers(inside, parts, transaction),
+        trigger:
+          inside.trigger &&
+          ((request) => trigger(inside as Required<SchedulesWithin>, request, parts, transaction)),
+      } satisfies WithinWrappers<Wrapped>);
     },
-    trigger: (request) => (guardsWrites ? trigger(store, request, parts) : store.trigger(request)),
+    trigger: (request) => trigger(store, request, parts),
     async due(request) {
       const answer = await store.due(request);
       const hasChanged = cipher.keys.isConfigured && (await encryptOlder(store, answer.due, parts));
@@ -38,11 +43,13 @@ export function encryptedSchedules(given: ScheduleStore, parts: EncryptedStorePa
 }
 
 async function trigger(
-  store: ScheduleStore,
+  store: Required<SchedulesWithin>,
   request: TriggerRequest,
   parts: EncryptedStoreParts,
+  transaction?: unknown,
 ): Promise<OccurrenceOutcome | undefined> {
-  const { cipher } = parts;
+  const { cipher, guardsWrites } = parts;
+  if (!guardsWrites) return store.trigger(request);
   const { id, payload, derived } = request;
   const { schedules } = await store.byIds([id]);
   await encryptOlder(store, schedules, parts);
@@ -57,14 +64,14 @@ async function trigger(
       payload: writer.json(payloadLabel(row.template.name), payload),
       ...(derived?.extras && { derived: { ...derived, extras: writer.extras(derived.extras) } }),
     });
-  });
+  }, transaction);
 }
 
 function valueWrappers(
   store: SchedulesWithin,
   parts: EncryptedStoreParts,
   transaction?: unknown,
-): WithinWrappers<Wrapped> {
+): Omit<WithinWrappers<Wrapped>, 'trigger'> {
   const { cipher, guardsWrites } = parts;
   return {
     async byIds(ids) {
@@ -111,7 +118,7 @@ function writerFor(
  * whether the definition opts out. Returns true if a schedule was written.
  */
 async function encryptOlder(
-  store: ScheduleStore,
+  store: SchedulesWithin,
   firing: readonly ScheduleSpec[],
   { cipher, handlers }: EncryptedStoreParts,
 ): Promise<boolean> {

@@ -62,8 +62,10 @@ export class EncryptionOptionCheck implements OnApplicationBootstrap {
       trigger: (request) => this.#before(undefined, () => store.trigger(request)),
       within: async (transaction): Promise<SchedulesWithin> => {
         const inside = await store.within(transaction);
+        const trigger = inside.trigger?.bind(inside);
         return withMembers(inside, {
           write: (writes) => this.#before(transaction, () => inside.write(writes)),
+          trigger: trigger && ((request) => this.#before(transaction, () => trigger(request))),
         } satisfies WithinWrappers<'client writes'>);
       },
     } satisfies ScheduleWrappers<'client writes'>);

@@ -23,6 +23,7 @@ const SCHEDULES_WITHIN = {
   write: 'client writes',
   mark: 'has no values',
   delete: 'has no values',
+  trigger: 'client writes',
 } as const;
 
 export const STORE_TREATMENTS = {
@@ -123,7 +124,6 @@ export const STORE_TREATMENTS = {
     due: 'worker uses',
     fire: 'has no values',
     promote: 'has no values',
-    trigger: 'client writes',
     occurrences: 'has no values',
     liveJobId: 'has no values',
     sweep: 'has no values',

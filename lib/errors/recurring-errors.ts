@@ -149,7 +149,10 @@ export class RecurringScheduleNotFoundError extends RatchetError {
         : `Did you mean ${showValue(near, 200)}?`;
     super(
       `RECURRING_SCHEDULE_NOT_FOUND: ${call}: There is no recurring schedule with the id ` +
-        `${showValue(scheduleId, 200)}. ${reason ?? fix}`,
+        `${showValue(scheduleId, 200)}. ${reason ?? fix}` +
+        (call === 'trigger' && reason === undefined
+          ? ' To trigger a schedule that your open transaction has created, pass { transaction }.'
+          : ''),
     );
   }
 }

@@ -4,6 +4,7 @@
  */
 import { InvalidOptionError } from '../../errors/boot-errors.js';
 import { JOB_LIMITS } from '../../jobs/job-rules.js';
+import { OwnTransaction } from '../../jobs/own-transaction.js';
 import type { TenantId } from '../../jobs/tenants.js';
 import type { TransactionOption } from '../../jobs/transaction-types.js';
 import { resolveDates } from '../../schedules/schedule-dates.js';
@@ -66,6 +67,8 @@ export interface RecurringSchedulerParts extends ScheduleControlParts {
 const LIST_ALL_PAGE_SIZE = 100;
 const DEFAULT_LIMIT = 50;
 const DEFAULT_PREVIEW = 10;
+const TRIGGER_FIX =
+  'To join, pass { transaction }. To commit separately on purpose, pass transaction: false.';
 
 /**
  * Manages recurring schedules at run time. Inject it to create, update and delete schedules in code. It can also pause,
@@ -182,7 +185,8 @@ export class RecurringScheduler {
 
   /**
    * Adds an extra occurrence now, without changing the regular due times. This also works for a schedule that is
-   * paused, has not started or has ended. The job gets the schedule's context, and not the caller's.
+   * paused, has not started or has ended. The job gets the schedule's context, and not the caller's. The call
+   * commits separately unless you pass `transaction`.
    *
    * @throws RecurringScheduleNotFoundError
    * @throws NodeScheduleError if the schedule has `scope: 'node'`.
@@ -194,19 +198,28 @@ export class RecurringScheduler {
    * const { job } = await recurring.trigger('daily-digest', { overlap: 'allow' });
    * await job?.result({ timeout: '1m' });
    */
-  async trigger(id: string, options?: TriggerOptions): Promise<TriggeredOccurrence> {
-    const read = readTrigger(id, options);
-    this.#parts.intake.warnCannotJoin('recurring.trigger');
-    const occurrence = await this.#control(read.label).trigger(readId('trigger', id), read);
+  async trigger(id: string, options?: TriggerOptions<TransactionOption>): Promise<TriggeredOccurrence> {
+    const { intake, results } = this.#parts;
+    const read = readTrigger(id, options, () => intake.inTransaction());
+    readId('trigger', id);
+    if (read.transaction === undefined) intake.warnCannotJoin('recurring.trigger', TRIGGER_FIX);
+    const { occurrence, end } = await this.#within(
+      read.label,
+      { transaction: read.transaction ?? false },
+      (control) => control.trigger(id, read),
+    );
     if (occurrence.outcome !== 'enqueued') {
       const { at: scheduledFor, ...decided } = occurrence;
       return { ...decided, scheduledFor, job: undefined };
     }
     const { at, jobId, name, lane } = occurrence.job;
+    const own = OwnTransaction.current();
+    if (end && own && own.handle === read.transaction) own.noteHeld(jobId);
+    end?.bring(jobId);
     return {
       outcome: 'enqueued',
       scheduledFor: at,
-      job: handleTo(this.#parts.results, { id: jobId, created: true }, { name, lane }),
+      job: handleTo(results, { id: jobId, created: true }, { name, lane }, end),
     };
   }
 

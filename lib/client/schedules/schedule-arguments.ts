@@ -22,6 +22,7 @@ import {
 } from '../../schedules/schedule-options.js';
 import type { RuleSource } from '../../schedules/time/recurrence-rule.js';
 import type { ListSchedulesFilter } from './schedule-types.js';
+import { transactionRule } from '../transaction-option.js';
 
 const MAX_SEARCH_LENGTH = 1_000;
 
@@ -162,21 +163,24 @@ export interface ReadTrigger {
   readonly label: string;
   readonly payload: { readonly value: unknown } | undefined;
   readonly ifBusy: 'run' | 'skip' | 'wait' | undefined;
+  readonly transaction: unknown;
 }
 
 const IF_BUSY: Record<Overlap, 'run' | 'skip' | 'wait'> = { allow: 'run', skip: 'skip', queue: 'wait' };
 
 /** @throws InvalidRecurringOptionError */
-export function readTrigger(id: unknown, given: unknown): ReadTrigger {
+export function readTrigger(id: unknown, given: unknown, isInTransaction: () => boolean): ReadTrigger {
   const label = labelOf('trigger', id);
-  const { payload, overlap } = readOptions(label, given, {
+  const { payload, overlap, transaction } = readOptions(label, given, {
     payload: accept.anything,
     overlap: SCHEDULE_RULES.overlap,
+    transaction: transactionRule(isInTransaction),
   });
   return {
     label,
     payload: payload === undefined ? undefined : { value: payload },
     ifBusy: overlap && IF_BUSY[overlap],
+    transaction,
   };
 }
 

@@ -3,6 +3,7 @@
  * If a change is part of the caller's transaction, it is logged and announced to other nodes only after the commit.
  */
 import type { ClusterMessages } from '../../cluster/cluster-messages.js';
+import { InvalidOptionError } from '../../errors/boot-errors.js';
 import { PriorityDisabledError } from '../../errors/control-errors.js';
 import {
   AnnotatedScheduleError,
@@ -15,6 +16,8 @@ import {
 } from '../../errors/recurring-errors.js';
 import { TenantConflictError, TenantRequiredError } from '../../errors/tenant-error.js';
 import { counted, nearest, showValue } from '../../errors/wording.js';
+import { isLockTimeout, StoreError } from '../../store/faults/store-fault.js';
+import type { TransactionEnd } from '../../store/transactions/transaction-end.js';
 import type { Transactions } from '../../store/transactions/transactions.js';
 import { makeDefinition } from '../../jobs/define-job.js';
 import type { FeatureGate } from '../../jobs/features.js';
@@ -96,6 +99,8 @@ export interface ScheduleControlParts {
  */
 interface WriteTarget {
   readonly store: SchedulesWithin;
+  /** Set in the caller's transaction. */
+  readonly end?: TransactionEnd;
   afterCommit(callback: () => void): void;
 }
 
@@ -103,6 +108,8 @@ interface WriteTarget {
 const MAX_TRIES = 20;
 /** When a schedule id is not found, at most this many existing ids are searched for a "did you mean" suggestion. */
 const MAX_SUGGESTION_IDS = 1_000;
+const CANNOT_TRIGGER =
+  'cannot trigger a schedule in a transaction. Return trigger() from its within(), or do not pass the transaction option.';
 
 /** The tenant and the context of a call or of a schedule. */
 type Origin = Pick<JobExtras, 'tenant' | 'context'>;
@@ -149,6 +156,7 @@ export class ScheduleControl {
         return await change(
           new ScheduleControl(this.#parts, this.#caller, {
             store,
+            end: joined.end,
             afterCommit: (callback) => joined.afterCommit(callback),
           }),
         );
@@ -218,7 +226,12 @@ export class ScheduleControl {
     });
   }
 
-  async trigger(id: string, { label, payload, ifBusy }: ReadTrigger): Promise<Decided> {
+  async trigger(
+    id: string,
+    { label, payload, ifBusy }: ReadTrigger,
+  ): Promise<{ occurrence: Decided; end: TransactionEnd | undefined }> {
+    const { store, end } = this.#target;
+    if (!store.trigger) throw new InvalidOptionError([{ option: 'scheduleStore', problem: CANNOT_TRIGGER }]);
     const { row } = await this.#existing('trigger', id);
     if (row.scope === 'node') throw new NodeScheduleError('trigger', id);
     this.#parts.events.emit('schedule_used', { scheduleId: id });
@@ -227,29 +240,40 @@ export class ScheduleControl {
     const derived = text === undefined ? undefined : await this.#derivedFrom(text, row);
     activateFeatures(row, this.#parts.features);
     const request = { id, jobId: newId(), ifBusy, payload: text, ...(derived && { derived }) };
-    const occurrence = await this.#parts.store.trigger(request);
+    const occurrence = await store.trigger(request).catch((error: unknown) => {
+      throw !end && isLockTimeout(error) ? lockedError(id, error as StoreError) : error;
+    });
     if (!occurrence) throw await this.notFound('trigger', id);
     if (occurrence.outcome === 'disabled') {
       const { lane, priority, nodes } = occurrence;
       throw new PriorityDisabledError(template.name, lane, priorityOf(priority), nodes);
     }
-    // Triggers are logged at debug level, because an app may trigger a schedule very often.
-    this.#logger.debug(
-      `Recurring schedule ${showValue(id, 200)} was triggered, with the outcome "${occurrence.outcome}".`,
-    );
-    const about = withTenant({ scheduleId: id }, tenantOfSchedule(row, undefined));
-    if (occurrence.outcome === 'enqueued') this.#report.fired([occurrence.job]);
-    else if (occurrence.heldBy !== undefined) {
-      this.#report.held({ ...about, at: occurrence.at, heldBy: occurrence.heldBy });
+    this.#target.afterCommit(() => this.#reportTriggered(row, occurrence, ifBusy));
+    if (occurrence.outcome !== 'enqueued' && occurrence.heldBy !== undefined) {
       const tenant = tenantOfSchedule(row, this.#field) ?? this.#caller.tenant;
       const holder = tenant && (await this.#parts.jobs.get(occurrence.heldBy));
       if (holder && areOtherTenants(tenant, tenantOf(holder.metadata))) throw keyConflict(label, row, 'job');
+    }
+    return { occurrence, end };
+  }
+
+  #reportTriggered(row: ScheduleRow, occurrence: Decided, ifBusy: ReadTrigger['ifBusy']): void {
+    // Triggers are logged at debug level, because an app may trigger a schedule very often.
+    this.#logger.debug(
+      `Recurring schedule ${showValue(row.id, 200)} was triggered, with the outcome "${occurrence.outcome}".`,
+    );
+    const about = withTenant({ scheduleId: row.id }, tenantOfSchedule(row, undefined));
+    if (occurrence.outcome === 'enqueued') this.#report.fired([occurrence.job]);
+    else if (occurrence.heldBy !== undefined) {
+      this.#report.held({ ...about, at: occurrence.at, heldBy: occurrence.heldBy });
     } else if (occurrence.outcome === 'skipped') {
       const reason = ifBusy === 'wait' || (!ifBusy && row.overlap === 'queue') ? 'queue_full' : 'overlap';
       const { events } = this.#parts;
       events.emit('schedule_skipped', { ...about, scheduledFor: occurrence.at, reason });
+    } else if (this.#target.end) {
+      // The job that the run waits for may have ended before the commit, when no node could see the run.
+      notifyScheduleDue(this.#parts.messages);
     }
-    return occurrence;
   }
 
   /** Deletes a schedule, and returns the number of its jobs that were canceled. */
@@ -560,6 +584,14 @@ export class ScheduleControl {
     const known = this.#parts.handlers.find(name)?.definition;
     return known?.version === version ? known : undefined;
   }
+}
+
+function lockedError(id: string, cause: StoreError): StoreError {
+  const message =
+    `STORE_FAULT: The schedule ${showValue(id, 200)} cannot be triggered now, because an open transaction has changed ` +
+    'it or holds its business key. If that is your own transaction, pass { transaction }. Otherwise try again when ' +
+    'that transaction has ended.';
+  return new StoreError('unavailable', message, cause.sourceCode, { cause, reason: 'locked' });
 }
 
 function keyConflict(label: string, { businessKey }: ScheduleRow, holder: 'schedule' | 'job'): Error {

@@ -99,7 +99,7 @@ export interface ScheduleChangeOptions<Transaction = AnyTransaction> {
 }
 
 /** The options of `RecurringScheduler.trigger`. */
-export interface TriggerOptions {
+export interface TriggerOptions<Transaction = AnyTransaction> {
   /**
    * Replaces the schedule's payload for this run only. It is validated against the job's definition if this process has
    * the job's handler.
@@ -111,6 +111,12 @@ export interface TriggerOptions {
    * @defaultValue the schedule's `overlap`
    */
   overlap?: Overlap | undefined;
+  /**
+   * Makes the run part of this transaction, so that the call sees the transaction's changes to the schedule.
+   *
+   * @defaultValue none, even with `joinTransactions.actions`
+   */
+  transaction?: Transaction | undefined;
 }
 
 /** The result of `RecurringScheduler.trigger`. */

@@ -130,8 +130,12 @@ export abstract class ScheduleStore<Tx = StoreTransaction> {
   abstract forget(ageMs: number, signal?: AbortSignal): Promise<number>;
 }
 
-/** The methods that {@link ScheduleStore.within} offers inside a transaction. */
-export type SchedulesWithin = Pick<ScheduleStore, 'byIds' | 'list' | 'write' | 'mark' | 'delete'>;
+/**
+ * The methods that {@link ScheduleStore.within} offers inside a transaction. Without `trigger`, Ratchet rejects a
+ * trigger in a transaction.
+ */
+export type SchedulesWithin = Pick<ScheduleStore, 'byIds' | 'list' | 'write' | 'mark' | 'delete'> &
+  Partial<Pick<ScheduleStore, 'trigger'>>;
 
 export interface ScheduleWrite {
   readonly spec: ScheduleSpec;

@@ -328,7 +328,7 @@ describe('an action that cannot join a transaction', () => {
       [scheduler, { abandon: [id], resume: [id], redrive: [id], discard: [id], reschedule: [id, later] }],
       [scheduler, { cancelByTag: ['a'], restore: ['entry'] }],
       [await scheduler.enqueueBatch(Export, ['acme']), { cancel: [] }],
-      [recurring, { trigger: ['a'], cancelRecurringJobsByTag: ['a'] }],
+      [recurring, { cancelRecurringJobsByTag: ['a'] }],
       [
         new RatchetLocks(app.get(LockStore)),
         { acquire: ['a', 'b', 1], renew: ['a', 'b', 1], release: ['a', 'b'] },

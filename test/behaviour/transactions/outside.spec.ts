@@ -79,6 +79,13 @@ const CALLS = Object.entries<Call>({
     await recurring.create({ id: 'daily', every: '24h', job: Mail, payload: 'a' }, options);
     return async () => (await recurring.get('daily')) !== undefined;
   },
+  async 'recurring.trigger'(app, options) {
+    const recurring = app.get(RecurringScheduler);
+    const schedule = { id: 'daily', every: '24h', job: Mail, payload: 'a', ifExists: 'keep' } as const;
+    await recurring.create(schedule, { transaction: false });
+    await recurring.trigger('daily', options);
+    return async () => (await recurring.occurrences('daily')).length === 1;
+  },
 });
 
 const handlers: Parameters<HandlerApps['boot']>[0] = {

@@ -59,7 +59,7 @@ export class MongoSchedules
   implements Required<ScheduleStore<MongoTransaction>>
 {
   override readonly supportsExtendedSchedules = true;
-  readonly #own: SchedulesWithin;
+  readonly #own: Required<SchedulesWithin>;
 
   constructor(private readonly database: Database) {
     super();
@@ -137,10 +137,7 @@ export class MongoSchedules
   }
 
   override trigger(request: TriggerRequest): Promise<OccurrenceOutcome | undefined> {
-    const { database } = this;
-    return database.request('app', () =>
-      database.transaction((session) => triggerWithin(database, session, request)),
-    );
+    return this.#own.trigger(request);
   }
 
   override occurrences(request: OccurrencesRequest): Promise<readonly OccurrenceRow[]> {
@@ -245,7 +242,7 @@ export class MongoSchedules
   }
 }
 
-function schedulesIn(database: Database, scope: Scope): SchedulesWithin {
+function schedulesIn(database: Database, scope: Scope): Required<SchedulesWithin> {
   return {
     byIds: (ids) =>
       scope.read(async (session) => {
@@ -260,5 +257,6 @@ function schedulesIn(database: Database, scope: Scope): SchedulesWithin {
     mark: (id, revision, mark) =>
       scope.write((session) => markSchedule(database, session, id, revision, mark)),
     delete: (ids, sparedJobIds) => deleteSchedules(database, scope.write, ids, !!scope.isInApp, sparedJobIds),
+    trigger: (request) => scope.write((session) => triggerWithin(database, session, request)),
   };
 }

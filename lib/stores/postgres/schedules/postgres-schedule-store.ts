@@ -18,11 +18,12 @@ import type { PostgresSession } from '../session.js';
 export function postgresScheduleStore(session: PostgresSession): ScheduleStore {
   const promotion = new Promotion(session);
   const removal = new ScheduleRemoval(session);
-  const readsAndWrites = (transaction?: StoreTransaction): Omit<SchedulesWithin, 'delete'> => ({
+  const readsAndWrites = (transaction?: StoreTransaction): Required<Omit<SchedulesWithin, 'delete'>> => ({
     byIds: (ids) => schedulesByIds(session, ids, transaction),
     list: (request) => listSchedules(session, request, transaction),
     write: (writes) => writeSchedules(session, writes, transaction),
     mark: (id, revision, mark) => writeMark(session, id, revision, mark, transaction),
+    trigger: (request) => triggerOccurrence(session, request, transaction),
   });
   const methods: Required<Omit<ScheduleStore, 'supportsExtendedSchedules'>> = {
     now: () => session.now(),
@@ -38,7 +39,6 @@ export function postgresScheduleStore(session: PostgresSession): ScheduleStore {
     due: (request) => dueSchedules(session, request),
     fire: (firings) => fireSchedules(session, firings),
     promote: (limit, onHeld) => promotion.promote(limit, onHeld),
-    trigger: (request) => triggerOccurrence(session, request),
     occurrences: (request) => listOccurrences(session, request),
     liveJobId: async (id) => (await session.service(selectLiveJob, [id]))[0]?.['id'] as string | undefined,
     sweep: (windowMs) => removal.sweep(windowMs),

@@ -9,6 +9,8 @@ import {
   type TriggerRequest,
 } from '../../../store/schedules/schedule-store.js';
 import { isLockTimeout, StoreError } from '../../../store/faults/store-fault.js';
+import type { StoreTransaction } from '../../../store/transactions/sql-transaction.js';
+import { writeInside } from '../callers-transaction.js';
 import { nodesThatDisable } from '../cluster/lanes.js';
 import { ownTransaction, type PostgresSession } from '../session.js';
 import { type MakeStatement, type Row, storeClock } from '../sql.js';
@@ -142,23 +144,22 @@ const MAX_ATTEMPTS = 10;
 export async function triggerOccurrence(
   session: PostgresSession,
   { id, jobId, ifBusy, payload, derived }: TriggerRequest,
+  transaction?: StoreTransaction,
 ): Promise<OccurrenceOutcome | undefined> {
-  await session.encoding.require([id], () => [`schedule ${id}`, { payload }], session.byApp());
+  await session.encoding.require([id], () => [`schedule ${id}`, { payload }], session.byApp(transaction));
   const own = derived ? [[...derived.tags], derived.extras ?? '{}'] : [];
   const statement = derived ? triggerDerived : trigger;
   const parameters = [session.offsetMs, id, jobId, ifBusy ?? null, payload ?? null, ...own];
   for (let attempt = 0; attempt < MAX_ATTEMPTS; attempt += 1) {
     try {
-      const rows = await ownTransaction(session, (inside) => session.app(statement, parameters, inside));
+      const rows = transaction
+        ? await writeInside(session, statement, parameters, 2, transaction)
+        : await ownTransaction(session, (inside) => session.app(statement, parameters, inside));
       const answer = decodeTriggered(rows);
       if (answer !== 'again') return answer;
     } catch (error) {
-      if (!isKeyRace(error)) throw error;
-      if (!isLockTimeout(error)) continue;
-      const problem =
-        `The schedule "${id}" cannot be triggered now, because an open transaction has enqueued a job with the ` +
-        "schedule's business key. Try again when that transaction has ended.";
-      throw new StoreError('unavailable', `STORE_FAULT: ${problem}`, '55P03', { cause: error });
+      // A failed statement aborts the caller's transaction, so no retry is possible there.
+      if (transaction || !isKeyRace(error) || isLockTimeout(error)) throw error;
     }
   }
   throw new StoreError(
