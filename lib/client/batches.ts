@@ -7,7 +7,7 @@ import { PLAIN_ATTRIBUTES } from '../jobs/job-attributes.js';
 import { UNREADABLE } from '../encryption/values.js';
 import { EnqueueConflictError, EnqueueInDoubtError } from '../errors/enqueue-errors.js';
 import { BatchFailedError, BatchNotFoundError, InvalidStepError } from '../errors/step-errors.js';
-import { ResultOfUncommittedError } from '../errors/result-errors.js';
+import { ResultAbandonedError, ResultOfUncommittedError } from '../errors/result-errors.js';
 import { OwnTransaction } from '../jobs/own-transaction.js';
 import { rejectTransactions } from '../support/input/no-transaction.js';
 import { accept, type Input, isPlainObject } from '../support/input/reader.js';
@@ -41,6 +41,7 @@ import { refuseHeldQueues } from './held-queues.js';
 import { filterRefusal } from './job-arguments.js';
 import type { JobOrigin } from './job-origin.js';
 import { type JobMaker, submitTraced, warnIfReplayed } from './job-maker.js';
+import type { ResultWaiter } from './results/result-waiter.js';
 import { transactionRule } from './transaction-option.js';
 import type { Waker } from './waker.js';
 
@@ -78,6 +79,7 @@ export interface BatchesParts {
   readonly intake: Intake;
   readonly maker: JobMaker;
   readonly events: EngineEvents;
+  readonly results: Pick<ResultWaiter, 'hasEndedWaits'>;
 }
 
 /** The validated arguments of one call to `enqueueBatch` or `ctx.all`. */
@@ -319,12 +321,17 @@ export class Batches implements ChildBatches {
     );
     const own = OwnTransaction.current();
     if (own?.holds(id)) throw new ResultOfUncommittedError(id, own.jobName);
+    const { results } = this.parts;
     const untilMs = realTime.monotonicMs() + timeout;
     for (let waitMs = FIRST_POLL_MS; ; waitMs = Math.min(waitMs * 1.5, MAX_POLL_MS)) {
       signal?.throwIfAborted();
-      const end = await this.endOf(id);
+      const end = await this.endOf(id).catch((error: unknown) => {
+        // The store may have been closed since the last poll.
+        if (!results.hasEndedWaits || error instanceof BatchNotFoundError) throw error;
+      });
       if (end?.isGood) return this.result(id, end.counts);
       if (end) throw new BatchFailedError(id, end.counts);
+      if (results.hasEndedWaits) throw new ResultAbandonedError(id, 'batch');
       const leftMs = untilMs - realTime.monotonicMs();
       if (leftMs <= 0)
         throw new DOMException(

@@ -227,10 +227,15 @@ export class ResultOfUncommittedError extends RatchetError {
 export class ResultAbandonedError extends RatchetError {
   override readonly code = 'RESULT_ABANDONED';
 
-  constructor(readonly jobId: string) {
+  /** @param jobId - The id of the job, or of the batch. */
+  constructor(
+    readonly jobId: string,
+    kind: 'job' | 'batch' = 'job',
+  ) {
     super(
-      `RESULT_ABANDONED: The application closed before the result of job ${jobId} was known. ` +
-        'The job itself is not affected. To get the result, await handle(id).result() in another process.',
+      `RESULT_ABANDONED: The application closed before the result of ${kind} ${jobId} was known. ` +
+        `The ${kind} itself is not affected. To get the result, await ` +
+        `${kind === 'job' ? 'handle' : 'batch'}(id).result() in another process.`,
     );
   }
 }

@@ -141,6 +141,7 @@ export interface BatchHandle<Result = unknown> extends BatchItems<Result> {
    *
    * @throws BatchFailedError if the batch failed.
    * @throws BatchNotFoundError if the batch does not exist.
+   * @throws ResultAbandonedError if the application closes first.
    * @throws A `TimeoutError` if `timeout` passes first. The batch keeps running.
    */
   result(options?: {

@@ -414,7 +414,7 @@ function enqueueProviders(): Provider[] {
 const FEATURE_SERVICES = ['events', 'store', 'options', 'handlers', 'messages'] as const;
 export const INTAKE_SERVICES = ['store', 'options', 'messages', 'events'] as const;
 export const RESULT_SERVICES = ['store', 'options', 'clock', 'events', 'messages', 'handlers'] as const;
-export const STEP_SERVICES = ['store', 'intake', 'maker', 'messages', 'events'] as const;
+export const STEP_SERVICES = ['store', 'intake', 'maker', 'messages', 'events', 'results'] as const;
 export const STATISTICS_SERVICES = [
   'options',
   'statisticsStore',

@@ -2,23 +2,49 @@
  * Completes `events$` and every `watch()` Observable when Nest shuts the app down. This happens after the running jobs
  * have been drained, so that subscribers still get the events of those jobs. `onApplicationShutdown` would be too late:
  * Nest closes the HTTP server before that hook, and the server waits for every open `@Sse` response.
+ * The server also waits for a request that awaits `result()`, so with `drainFirst` this file ends those waits too.
  */
 import type { Server } from 'node:http';
 import { setImmediate } from 'node:timers/promises';
-import { type BeforeApplicationShutdown, Inject, Injectable } from '@nestjs/common';
+import {
+  type BeforeApplicationShutdown,
+  Inject,
+  Injectable,
+  type OnApplicationShutdown,
+} from '@nestjs/common';
 import { HttpAdapterHost } from '@nestjs/core';
 import { EngineEvents } from '../events/engine-events.js';
 import { ResultWaiter } from '../client/results/result-waiter.js';
+import { Clock, realTime, sleep } from '../support/timing/clock.js';
+import { AppBoot } from '../worker/node/app-boot.js';
 import { RatchetRuntime } from '../worker/runtime.js';
+import { RESOLVED_OPTIONS } from './ports.js';
+import type { ResolvedOptions } from './resolve-options.js';
+
+/** How often idle HTTP connections are closed after the waits have ended. */
+const CLOSE_IDLE_EVERY_MS = 100;
 
 @Injectable()
-export class StreamEnds implements BeforeApplicationShutdown {
+export class StreamEnds implements BeforeApplicationShutdown, OnApplicationShutdown {
+  readonly #serverClosed = new AbortController();
+
   constructor(
     @Inject(RatchetRuntime) private readonly runtime: RatchetRuntime,
     @Inject(ResultWaiter) private readonly results: ResultWaiter,
     @Inject(EngineEvents) private readonly events: EngineEvents,
     @Inject(HttpAdapterHost) private readonly http: Partial<HttpAdapterHost>,
+    @Inject(RESOLVED_OPTIONS) private readonly options: ResolvedOptions,
+    @Inject(AppBoot) private readonly boot: AppBoot,
+    @Inject(Clock) private readonly clock: Clock,
   ) {}
+
+  /**
+   * With `drainFirst`, arranges for the waits for results to end after `drainTimeout`. Until then, another node may
+   * deliver a result. `RatchetInstancesModule` calls this method when the shutdown begins.
+   */
+  limitWaits(): void {
+    if (this.options.drainFirst) this.#endWaits().catch(() => undefined);
+  }
 
   /**
    * Arranges for `events$` and the `watch()` Observables to complete after the running jobs have been drained. This
@@ -29,14 +55,36 @@ export class StreamEnds implements BeforeApplicationShutdown {
     this.#end().catch(() => undefined);
   }
 
+  onApplicationShutdown(): void {
+    this.#serverClosed.abort();
+  }
+
+  async #endWaits(): Promise<void> {
+    const { signal } = this.#serverClosed;
+    await sleep(this.clock, this.options.engine.drainTimeoutMs, signal, { background: true });
+    // A handler of any instance may be waiting too. Its job must be released first, or the rejection would use a retry.
+    await Promise.all([this.runtime.drained(), ...this.boot.drainsInProgress()]);
+    if (!signal.aborted) await this.results.endWaits();
+    // Nothing reports when the app has answered the requests that were waiting.
+    while (!signal.aborted) {
+      await sleep(realTime, CLOSE_IDLE_EVERY_MS, signal, { background: true });
+      this.#closeIdleConnections();
+    }
+  }
+
   async #end(): Promise<void> {
     await this.runtime.drained();
     this.events.emit('closing', {});
     await this.results.endWatches();
-    // A closing HTTP server drops only the connections that were already idle when it began to close. The SSE
-    // connections become idle later, so close them here. Otherwise, Fastify would keep them alive for over a minute,
-    // and a browser that reconnects would keep them alive forever.
     await setImmediate();
+    this.#closeIdleConnections();
+  }
+
+  /**
+   * A closing HTTP server drops only the connections that were already idle when it began to close. Fastify would keep
+   * the others alive for over a minute, and a browser that reconnects would keep them alive forever.
+   */
+  #closeIdleConnections(): void {
     const server = this.http.httpAdapter?.getHttpServer() as Partial<Server> | undefined;
     if (!server?.listening) server?.closeIdleConnections?.();
   }

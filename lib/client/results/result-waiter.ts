@@ -104,7 +104,7 @@ const UNSAVED_WARNING_MS = 5_000;
 const APPEAR_WITHIN_MS = 2_000;
 /** How long the test kit or a discard waits for an extra poll. */
 const CATCH_UP_TIMEOUT_MS = 5_000;
-/** How long a shutdown waits for the final poll of the watched jobs. */
+/** How long a shutdown waits for the final poll of the awaited or watched jobs. */
 const FINAL_POLL_TIMEOUT_MS = 250;
 const POLL_OPERATION = 'the poll for job results';
 
@@ -114,7 +114,7 @@ const POLL_OPERATION = 'the poll for job results';
  * queries and no timers.
  *
  * A job that ends in this process, or that another node reports as ended, is polled immediately. While the database is
- * unreachable, callers keep waiting. `close` ends all waits.
+ * unreachable, callers keep waiting. `endWaits` and `close` end all waits.
  */
 export class ResultWaiter {
   readonly #logger: EngineLogger;
@@ -143,6 +143,7 @@ export class ResultWaiter {
   #stallCheckAtMs: number | undefined;
   #unsubscribes: (() => void)[] = [];
   #stopListeningToSignals: (() => void) | undefined;
+  #hasEndedWaits = false;
   #closed = false;
   #wasAwaited = false;
 
@@ -157,6 +158,11 @@ export class ResultWaiter {
     this.#announcer = new AwaitAnnouncer(pacing, messages);
     this.#batches = new WatchedBatches(parts.store, pacing);
     this.#laneWaits = new LaneWaits(settings, pacing, this.#logger);
+  }
+
+  /** True if the shutdown has no time left for waits. A caller then gets only a result that is already stored. */
+  get hasEndedWaits(): boolean {
+    return this.#hasEndedWaits || this.#closed;
   }
 
   /** Reads the status of a committed job, outside the caller's transaction. */
@@ -184,6 +190,7 @@ export class ResultWaiter {
       const onLeave = running && this.#laneWaits.enter(running, job.about);
       const call = new ResultCall(job.about?.name, job.within, resolve, reject);
       inOwnContext(() => this.#wait(job, settings, call, onLeave));
+      if (this.#hasEndedWaits) void this.#abandonAfterPoll([[job.id, call]]);
     });
     // A failed job must not crash the process with an unhandled rejection, because the caller may await the promise
     // later.
@@ -250,6 +257,24 @@ export class ResultWaiter {
     return (this.#watchesEnded ??= this.catchUp(FINAL_POLL_TIMEOUT_MS).then(() => {
       for (const [watcher, id] of this.#watchers) this.#dismiss(id, watcher, () => watcher.abandon());
     }));
+  }
+
+  /**
+   * Polls one last time and then rejects the pending `result()` calls with `ResultAbandonedError`. Later calls also get
+   * only one poll. Never rejects.
+   */
+  endWaits(): Promise<void> {
+    this.#hasEndedWaits = true;
+    return this.#abandonAfterPoll(
+      this.#awaited.ids().flatMap((id) => this.#awaited.of(id).map((awaiter) => [id, awaiter] as const)),
+    );
+  }
+
+  async #abandonAfterPoll(waits: readonly (readonly [id: string, awaiter: Awaiter])[]): Promise<void> {
+    await this.#pollNow([...new Set(waits.map(([id]) => id))], FINAL_POLL_TIMEOUT_MS);
+    for (const [id, awaiter] of waits) {
+      if (this.#awaited.of(id).includes(awaiter)) this.#dismiss(id, awaiter, () => awaiter.abandon(id));
+    }
   }
 
   /**

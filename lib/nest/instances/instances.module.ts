@@ -6,6 +6,7 @@ import { Inject, Module, type OnApplicationBootstrap, type OnModuleDestroy } fro
 import { ModulesContainer } from '@nestjs/core';
 import { AppBoot } from '../../worker/node/app-boot.js';
 import { factoryProvider } from '../ports.js';
+import { StreamEnds } from '../stream-ends.js';
 import { refuseDependencyCycle } from './dependency-cycle.js';
 import { InstanceDirectory } from './instance-directory.js';
 import { drainTogether } from './joint-shutdown.js';
@@ -37,6 +38,7 @@ export class RatchetInstancesModule implements OnApplicationBootstrap, OnModuleD
   }
 
   async onModuleDestroy(): Promise<void> {
+    for (const entry of this.directory.entries) entry.get(StreamEnds).limitWaits();
     const drains = this.#boots().flatMap((boot) => boot.beforeShutdown() ?? []);
     if (drains.length > 0) drainTogether(this.directory);
     await Promise.all(drains);
