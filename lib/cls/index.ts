@@ -117,7 +117,9 @@ const RULES = {
   tenant: accept.anything,
   tags: accept.anything,
   resolveProxyProviders: (input: Input): unknown[] | boolean =>
-    Array.isArray(input.value) && input.value.every(isToken) ? [...input.value] : readProxyFlag(input),
+    Array.isArray(input.value) && input.value.every(isToken)
+      ? Array.from<unknown>(input.value)
+      : readProxyFlag(input),
   keepInSchedules: accept.anything,
   keys: (input: Input) =>
     (Array.isArray(input.value) && input.value.every(isName)) || input.refuse("an array such as ['userId']"),

@@ -54,7 +54,9 @@ export function adoptTransaction(host: Host, transaction: unknown): void {
       configurable: true,
       enumerable: true,
       get: () => OwnTransaction.unlessLeft(transaction),
-      set: (value: unknown) => Object.defineProperty(store, key, { value, writable: true }),
+      set(value: unknown) {
+        Object.defineProperty(store, key, { value, writable: true });
+      },
     });
   requireMember('@nestjs-cls/transactional', 'TransactionHost.setTxInstance', host.tx === transaction);
   OwnTransaction.current()?.watchSuspension(() => isSuspended(host));

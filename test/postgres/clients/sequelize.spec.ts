@@ -171,7 +171,9 @@ it('with CLS, the models of an afterCommit hook and of late work write only afte
     const ended = deferred();
     let late: Promise<unknown> | undefined;
     await run(async ({ transaction }) => {
-      transaction.afterCommit(async () => void (await note('hook')));
+      transaction.afterCommit(async () => {
+        await note('hook');
+      });
       late = ended.promise.then(() => note('late'));
       end();
     }).catch(() => undefined);
