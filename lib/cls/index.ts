@@ -11,7 +11,7 @@ import { type JobContextOptions, lastCapture, optionalTransactions } from '../jo
 import type { DefaultAmbient } from '../jobs/transaction-types.js';
 import { readOption } from '../support/input/option-section.js';
 import { accept, type Input } from '../support/input/reader.js';
-import { loggerOfJob } from '../jobs/current-job.js';
+import { jobStorage, loggerOfJob } from '../jobs/current-job.js';
 import { at, hasMethods } from '../support/input/shapes.js';
 import { adoptTransaction, hostFinder, isSuspended } from './transaction-host.js';
 
@@ -74,11 +74,12 @@ export function fromCls<Saved = SavedValues>(
   };
   const run: JobContextOptions['run'] = (saved, ctx, next) => {
     const { jobId, transaction } = ctx;
-    // A transactional step keeps every value of its handler, as any other step does.
-    const isStep = transaction !== undefined && cls.get(JOB_ID) === jobId;
+    // A step or compensation keeps every value of its handler. Without a transaction, it is here to get `saved` back.
+    const isStep = cls.isActive() && jobStorage.getStore()?.step !== undefined;
     return cls.runWith(isStep ? { ...cls.get() } : { [JOB_ID]: jobId }, () => {
       for (const [field, key] of fields)
-        if (!isStep && at(saved, field) !== undefined) cls.set(key, at(saved, field));
+        if (isStep ? transaction === undefined : at(saved, field) !== undefined)
+          setIn(cls.get(), typeof key === 'string' ? key.split('.') : [key], at(saved, field));
       const host = findHost?.();
       if (host && transaction !== undefined) adoptTransaction(host, transaction);
       if (isStep || saved === undefined || !proxies) return next();
@@ -96,6 +97,13 @@ export function fromCls<Saved = SavedValues>(
   const transaction = () => findHost?.()?.tx as DefaultAmbient | undefined;
   optionalTransactions.set(transaction, () => isSuspended(findHost?.()));
   return findHost ? { context, transaction } : { context };
+}
+
+/** Like `cls.set`, but copies the objects along the path, because other stores share them. */
+function setIn(store: object, [key = '', ...rest]: readonly (string | symbol)[], value: unknown): object {
+  const inner: unknown = Reflect.get(store, key) ?? {};
+  const copy = () => Object.assign(Object.create(Object.getPrototypeOf(inner) as object) as object, inner);
+  return Object.assign(store, { [key]: rest.length === 0 ? value : setIn(copy(), rest, value) });
 }
 
 function resolveProxies(tokens?: unknown[]): Promise<void> {

@@ -38,8 +38,8 @@ export function hostFinder(option: Host | string | false | undefined): (() => Ho
 }
 
 /**
- * Makes `host.tx` the job's transaction in the current context, until the commit. The plugin clears its own transactions
- * at that point too, so that work which outlives them uses the plain client. It has no public method for either step.
+ * Makes `host.tx` the job's transaction in the current context, until the commit. Later work uses the plain client, as
+ * it does after one of the plugin's own transactions. The plugin has no public method to set or clear its transaction.
  */
 export function adoptTransaction(host: Host, transaction: unknown): void {
   const client = clientOf(transaction);

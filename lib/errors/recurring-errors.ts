@@ -142,6 +142,7 @@ export class RecurringScheduleNotFoundError extends RatchetError {
     readonly scheduleId: string,
     near: string | undefined,
     reason?: string,
+    hint = '',
   ) {
     const fix =
       near === undefined
@@ -149,10 +150,7 @@ export class RecurringScheduleNotFoundError extends RatchetError {
         : `Did you mean ${showValue(near, 200)}?`;
     super(
       `RECURRING_SCHEDULE_NOT_FOUND: ${call}: There is no recurring schedule with the id ` +
-        `${showValue(scheduleId, 200)}. ${reason ?? fix}` +
-        (call === 'trigger' && reason === undefined
-          ? ' To trigger a schedule that your open transaction has created, pass { transaction }.'
-          : ''),
+        `${showValue(scheduleId, 200)}. ${reason ?? fix}${hint}`,
     );
   }
 }

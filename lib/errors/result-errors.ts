@@ -223,7 +223,7 @@ export class ResultOfUncommittedError extends RatchetError {
   }
 }
 
-/** The application closed while `result()` was waiting. The job itself is not affected. */
+/** The application closed, or its `drainTimeout` passed, while `result()` was waiting. The job or batch itself is not affected. */
 export class ResultAbandonedError extends RatchetError {
   override readonly code = 'RESULT_ABANDONED';
 

@@ -121,7 +121,7 @@ export class OwnTransaction {
     if (this.#state === 'closed') this.#state = 'reported';
   }
 
-  /** Only the first call has an effect. */
+  /** Records how the transaction has ended. Only the first call has an effect. */
   end(isCommitted: boolean): void {
     if (this.#state === 'committed' || this.#state === 'rolledBack') return;
     this.#state = isCommitted ? 'committed' : 'rolledBack';

@@ -30,7 +30,7 @@ export class SaasModule {
           defaults: '0.3',
           dataSource: 'default',
           schema: 'saas_jobs',
-          ...fromCls({ tenant: 'tenantId' }),
+          ...fromCls({ tenant: 'tenantId', resolveProxyProviders: [] }), // the proxy providers that jobs need
         }),
       ],
     };

@@ -13,6 +13,24 @@ const SINCE_0_3_0 = [
     reason:
       'A new reason of `explain`. Programs only read this type, and its comment says that releases add reasons.',
   },
+  {
+    declaration: 'RecurringScheduler',
+    was: 'options?: TriggerOptions',
+    now: 'options?: TriggerOptions<TransactionOption>',
+    reason: 'The type parameter only types the new optional field `transaction`.',
+  },
+  {
+    declaration: 'SchedulesWithin',
+    was: "'delete'>",
+    now: "'delete'> & Partial<Pick<ScheduleStore, 'trigger'>>",
+    reason: 'The type gains an optional method.',
+  },
+  {
+    declaration: 'RecurringScheduleNotFoundError',
+    was: 'reason?: string',
+    now: 'reason?: string, hint?: string',
+    reason: 'The constructor gains an optional parameter.',
+  },
 ];
 
 /** @type {import('../../tools/api-changes.mjs').AcceptedChange[]} */

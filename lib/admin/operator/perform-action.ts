@@ -464,7 +464,7 @@ async function actOnTarget(
       return (await recurring.resume(action.id)) || 'is not paused';
     case 'run_schedule': {
       const overlap = 'overlap' in action ? action.overlap : undefined;
-      const { outcome, heldBy, job } = await recurring.trigger(action.id, { overlap });
+      const { outcome, heldBy, job } = await recurring.trigger(action.id, { overlap, transaction: false });
       if (job) return { sentence: `Its job is ${job.id}.`, jobId: job.id };
       if (heldBy) return `needs a business key that is held by job ${heldBy}`;
       if (outcome === 'skipped') return 'has an earlier job that has not ended yet';

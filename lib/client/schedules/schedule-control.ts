@@ -108,6 +108,7 @@ interface WriteTarget {
 const MAX_TRIES = 20;
 /** When a schedule id is not found, at most this many existing ids are searched for a "did you mean" suggestion. */
 const MAX_SUGGESTION_IDS = 1_000;
+const JOIN_HINT = ' If your own open transaction has created or changed the schedule, pass { transaction }.';
 const CANNOT_TRIGGER =
   'cannot trigger a schedule in a transaction. Return trigger() from its within(), or do not pass the transaction option.';
 
@@ -228,11 +229,12 @@ export class ScheduleControl {
 
   async trigger(
     id: string,
-    { label, payload, ifBusy }: ReadTrigger,
+    { label, payload, ifBusy, transaction }: ReadTrigger,
   ): Promise<{ occurrence: Decided; end: TransactionEnd | undefined }> {
     const { store, end } = this.#target;
     if (!store.trigger) throw new InvalidOptionError([{ option: 'scheduleStore', problem: CANNOT_TRIGGER }]);
-    const { row } = await this.#existing('trigger', id);
+    const hint = transaction === undefined ? JOIN_HINT : '';
+    const { row } = await this.#existing('trigger', id, hint);
     if (row.scope === 'node') throw new NodeScheduleError('trigger', id);
     this.#parts.events.emit('schedule_used', { scheduleId: id });
     const { template } = row;
@@ -241,7 +243,7 @@ export class ScheduleControl {
     activateFeatures(row, this.#parts.features);
     const request = { id, jobId: newId(), ifBusy, payload: text, ...(derived && { derived }) };
     const occurrence = await store.trigger(request).catch((error: unknown) => {
-      throw !end && isLockTimeout(error) ? lockedError(id, error as StoreError) : error;
+      throw !end && isLockTimeout(error) ? lockedError(id, error as StoreError, hint) : error;
     });
     if (!occurrence) throw await this.notFound('trigger', id);
     if (occurrence.outcome === 'disabled') {
@@ -334,7 +336,7 @@ export class ScheduleControl {
   }
 
   /** Builds the error for an unknown id. The existing ids are read from the store in order to suggest a similar id. */
-  async notFound(call: string, id: string): Promise<RecurringScheduleNotFoundError> {
+  async notFound(call: string, id: string, hint?: string): Promise<RecurringScheduleNotFoundError> {
     const { handlers } = this.#parts;
     // The list is needed only for the suggestion, so a failed query must not replace the not-found error.
     const rows = await this.#target.store
@@ -346,7 +348,7 @@ export class ScheduleControl {
       id,
       ids.filter((one) => one !== id),
     );
-    return new RecurringScheduleNotFoundError(call, id, near, whyNotStored(handlers.schedules(), id));
+    return new RecurringScheduleNotFoundError(call, id, near, whyNotStored(handlers.schedules(), id), hint);
   }
 
   #isOfOtherTenant(row: ScheduleRow): boolean {
@@ -561,10 +563,10 @@ export class ScheduleControl {
     return new Map(deleted.map(({ id, canceled }) => [id, canceled]));
   }
 
-  async #existing(call: string, id: string): Promise<ScheduleSnapshot> {
+  async #existing(call: string, id: string, hint?: string): Promise<ScheduleSnapshot> {
     const { now, schedules } = await this.#target.store.byIds([id]);
     const [row] = schedules;
-    if (!row || row.removedAt) throw await this.notFound(call, id);
+    if (!row || row.removedAt) throw await this.notFound(call, id, hint);
     this.#requireOwn(call, row);
     return { now, row };
   }
@@ -586,11 +588,10 @@ export class ScheduleControl {
   }
 }
 
-function lockedError(id: string, cause: StoreError): StoreError {
+function lockedError(id: string, cause: StoreError, hint: string): StoreError {
   const message =
     `STORE_FAULT: The schedule ${showValue(id, 200)} cannot be triggered now, because an open transaction has changed ` +
-    'it or holds its business key. If that is your own transaction, pass { transaction }. Otherwise try again when ' +
-    'that transaction has ended.';
+    `it or holds its business key. Try again when that transaction has ended.${hint}`;
   return new StoreError('unavailable', message, cause.sourceCode, { cause, reason: 'locked' });
 }
 

@@ -96,9 +96,9 @@ export const HANDLER_WARNINGS = {
     read all of it. Store large results elsewhere, and return their ids from the steps. To enforce a limit, set
     limits.stepBytes.`,
   REPLAY_ENQUEUED_CHILD: `[once for each <jobName>] A replay has enqueued the job "<child>", which may be a duplicate,
-    because no recorded call of ctx.enqueue has the same payload and keys. Those may contain a time or a random value,
-    or the first call has failed, or the job has started over or was started by older code. Move the call into
-    ctx.step.`,
+    because no recorded call of ctx.enqueue has the same payload, keys and tenant. Those may depend on a time, a random
+    value or a step's side effect, or the first call has failed, or the job has started over or was started by older
+    code. Move the call into ctx.step.`,
   REPLAY_REPEATS_CALL: `[once for each <jobName> and <method>] The handler calls scheduler.<method> outside any step, so
     every replay repeats the call. Move the call into ctx.step.`,
   BATCH_PAYLOADS_DIFFER: `[once for each <jobName>] <label> continues an interrupted batch, but its payload at index

@@ -404,9 +404,9 @@ export class ExecutionContext
     return scope?.job === this ? (scope.step as StepScope | undefined) : undefined;
   }
 
-  async runInStep<T>(step: StepScope, work: () => T): Promise<Awaited<T>> {
-    const hooks = step.transaction === undefined ? undefined : this.#owner.hooks;
-    let call: () => unknown = hooks ? () => hooks.aroundStep(step.transaction, work) : work;
+  async runInStep<T>(step: StepScope, work: () => T, contextValues?: unknown): Promise<Awaited<T>> {
+    const { hooks } = this.#owner;
+    let call: () => unknown = hooks ? () => hooks.aroundStep(step.transaction, contextValues, work) : work;
     if (step.transaction !== undefined) call = this.#withTransaction(step.transaction, call);
     try {
       return (await isolated(() => jobStorage.run({ job: this, step, own: step.own }, call))) as Awaited<T>;

@@ -81,7 +81,12 @@ export class HandlerTransaction implements StepTransaction {
   async enclose<T>(work: () => T): Promise<Awaited<T>> {
     this.own.keepScope();
     const result = await work();
-    await this.parts.transaction.flush?.();
+    try {
+      await this.parts.transaction.flush?.();
+    } catch (error) {
+      this.#stage = 'commit';
+      throw this.#toUserError(error);
+    }
     return result;
   }
 

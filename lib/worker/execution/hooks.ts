@@ -48,12 +48,19 @@ export class ExecutionHooks {
     return runInSavedContext(context, this.saved, this.ctx, work, abandoned);
   }
 
-  /** Calls the function of a transactional step inside `context.run`, which sees the step's transaction. */
-  aroundStep<T>(transaction: unknown, work: () => T): T | Promise<T> {
+  /**
+   * Calls the function of a step. `context.run` is called first if the calling code has other values than `values`, and
+   * then again if the step has a transaction.
+   */
+  aroundStep(transaction: unknown, values: unknown, work: () => unknown): unknown {
     const { context } = this.settings;
     if (!context) return work();
-    const ctx = withTransaction(this.ctx, transaction);
-    return runInSavedContext(context, this.capture(), ctx, work) as Promise<T>;
+    const call = (): unknown =>
+      transaction === undefined
+        ? work()
+        : runInSavedContext(context, this.capture(), withTransaction(this.ctx, transaction), work);
+    if (values === undefined || isDeepStrictEqual(this.capture(), values)) return call();
+    return runInSavedContext(context, values, withTransaction(this.ctx, undefined), call);
   }
 
   /** Returns the values of the calling code. They differ from the stored ones if the handler has switched its tenant. */
@@ -64,13 +71,6 @@ export class ExecutionHooks {
       // `capture` may work only inside a request.
       return this.saved;
     }
-  }
-
-  /** Calls `work` with these results of `capture`. `context.run` is called only if the calling code has other values. */
-  withValues<T>(values: unknown, work: () => Promise<T>): Promise<T> {
-    const { context } = this.settings;
-    if (!context || isDeepStrictEqual(this.capture(), values)) return work();
-    return runInSavedContext(context, values, this.ctx, work) as Promise<T>;
   }
 
   /** Returns a function that runs `cleanup` in the caller's context, but without the caller's transaction. */

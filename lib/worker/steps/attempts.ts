@@ -342,14 +342,15 @@ export class Attempts {
   }
 
   #call(step: Step, scope: StepScope, key: string, record: StepRecord): Promise<unknown> {
-    const { name, run, surroundingTransaction } = step;
+    const { name, run, surroundingTransaction, contextValues } = step;
     const { context, log, node } = this.parts;
     const given = new AttemptContext(key, record.failures + 1, context);
     scope.asFailed = () => this.#asFailed(step, record);
     if (scope.transaction) Object.assign(given, { transaction: scope.transaction });
     const source = { subject: `Step "${name}"`, log, abortedBy: given };
     const work = (): unknown => runLazy(run(given), source);
-    const call = (): Promise<unknown> => context.runInStep(scope, () => scope.enclose?.(work) ?? work());
+    const call = (): Promise<unknown> =>
+      context.runInStep(scope, () => scope.enclose?.(work) ?? work(), contextValues);
     // Run a transactional step outside the app's surrounding transaction. The step's record survives a rollback of that
     // transaction, so the step's writes must survive too.
     const leavesTransaction = scope.transaction !== undefined && surroundingTransaction !== undefined;

@@ -159,7 +159,7 @@ export class EnqueuedChildren {
     });
   }
 
-  /** Removes and returns the earliest child that fits the call. A side that knows no tenants fits every tenant. */
+  /** Removes and returns the earliest child that fits the call. The tenants are compared only if the call and the child both have one recorded. */
   #takeMatch({ definition, payload, keys, tenant }: WantedChild): Entry | undefined {
     const queues = this.#unmatched.get(`${hashOfPayload(definition, payload) ?? ''}${keys}`);
     if (!queues) return undefined;

@@ -28,6 +28,11 @@ export interface Step {
   readonly backoff: ResolvedBackoff | undefined;
   /** The app's transaction that was open when the handler called `ctx.step`, or undefined. */
   readonly surroundingTransaction: unknown;
+  /**
+   * What `context.capture` returned at the call. Only an undo sets this. Its copy of the async context is shallow, so the
+   * handler may since have changed a nested value, such as `user.tenantId`.
+   */
+  readonly contextValues?: unknown;
 }
 
 /** The async scope of one call of a step's function, including all async work that the function starts. */
@@ -56,7 +61,7 @@ export interface StepsContext {
   readonly signal: AbortSignal;
   /** Returns the scope of the step in which the calling code runs, or undefined outside any step of this job. */
   currentStep(): StepScope | undefined;
-  runInStep<T>(step: StepScope, work: () => T): Promise<Awaited<T>>;
+  runInStep<T>(step: StepScope, work: () => T, contextValues?: unknown): Promise<Awaited<T>>;
   /** Aborts `signal`. */
   abort(reason: Error): void;
   /** Holds back `ctx.progress` reports until the returned function is called. */
@@ -100,8 +105,6 @@ export interface FailedStep extends Pick<Step, 'name' | 'maxRetries' | 'backoff'
 export interface StepsHooks {
   /** Returns the values that `context.capture` finds for the calling code. Never throws. */
   capture(): unknown;
-  /** Calls `work` so that `capture` returns `values`. */
-  withValues<T>(values: unknown, work: () => Promise<T>): Promise<T>;
   stepFailed(error: unknown, attempt: FailedAttempt): void;
 }
 

@@ -30,8 +30,6 @@ interface UndoableStep {
   readonly step: Step;
   readonly compensate: Compensate;
   readonly inCallersContext: InContext;
-  /** What `context.capture` returned at the call. */
-  readonly values: unknown;
 }
 
 export class Undo {
@@ -99,12 +97,12 @@ export class Undo {
     const record = this.replay.records.get(name);
     if (record?.state === 'failed' && !attemptNoteOf(record).earlier && !step.compensatesFailure) return;
     const { node, hooks } = this.parts;
-    let values: unknown;
+    let contextValues: unknown;
     const inCallersContext = node.surrounding.captureContext(
       surroundingTransaction,
-      () => (values = hooks?.capture()),
+      () => (contextValues = hooks?.capture()),
     );
-    this.#steps.set(name, { step, compensate, inCallersContext, values });
+    this.#steps.set(name, { step: { ...step, contextValues }, compensate, inCallersContext });
     this.#missing.delete(name);
   }
 
@@ -266,11 +264,11 @@ export class Undo {
 
   /** Runs the step or compensation that `variant` returns, in the async context of the original `ctx.step` call. */
   #runAs(name: string, variant: (step: Step, compensate: Compensate) => Step): Promise<StepRecord> {
-    const { node, hooks } = this.parts;
-    const { step, compensate, inCallersContext, values } = this.#steps.get(name) as UndoableStep;
+    const { surrounding } = this.parts.node;
+    const { step, compensate, inCallersContext } = this.#steps.get(name) as UndoableStep;
     const { surroundingTransaction: transaction } = step;
     const run = (): Promise<StepRecord> => {
-      if (transaction === undefined || node.surrounding.current() !== transaction)
+      if (transaction === undefined || surrounding.current() !== transaction)
         return this.attempts.run({ ...variant(step, compensate), surroundingTransaction: undefined }, 'own');
       const problem =
         `step "${name}" was called inside a transaction that is still open, ` +
@@ -278,8 +276,7 @@ export class Undo {
       this.replay.end(this.#failure(problem));
       throw new Halt();
     };
-    // The copy of the context is shallow, so the handler may since have changed a nested value, such as `user.tenantId`.
-    return inCallersContext(() => hooks?.withValues(values, run) ?? run());
+    return inCallersContext(run);
   }
 
   /** A compensation is a closure in the handler, so the undo cannot run one that the replay does not reach. */

@@ -103,18 +103,42 @@ describe('a compensation', () => {
     });
   });
 
-  it('runs with the values of its step that the job does not save', async () => {
-    let locale: unknown;
+  it('is retried if the option context fails to restore the values of its step', async () => {
+    const undoneAs: unknown[] = [];
     const handler = async (_: unknown, ctx: JobContext) => {
-      cls.set('locale', 'de');
-      await ctx.step('first', () => 1, { compensate: () => void (locale = cls.get('locale')) });
-      cls.set('locale', 'fr');
+      cls.set('user.tenantId', 'payer');
+      await ctx.step('debit', () => 1, { compensate: () => void undoneAs.push(cls.get('user.tenantId')) });
+      cls.set('user.tenantId', 'payee');
       throw new UnrecoverableError('Undo.');
     };
-    const { scheduler } = await apps.boot({ work: [Work, handler] }, fromCls(OPTIONS));
+    const { context } = fromCls({ ...OPTIONS, tenant: 'user.tenantId' });
+    let restores = 0;
+    const run: typeof context.run = (saved, ctx, next) => {
+      if (saved !== undefined && (restores += 1) === 1) throw new Error('The account has timed out.');
+      return context.run(saved, ctx, next);
+    };
+    const { scheduler } = await apps.boot({ work: [Work, handler] }, { context: { ...context, run } });
     await expect((await scheduler.enqueue(Work)).result()).rejects.toThrow('Undo.');
-    expect(locale).toBe('de');
+    expect([undoneAs, restores]).toEqual([['payer'], 2]);
   });
+
+  it.each(['tenantId', 'user.tenantId'])(
+    'runs with the unsaved values of its step if "%s" has changed',
+    async (tenant) => {
+      let locale: unknown;
+      const handler = async (_: unknown, ctx: JobContext) => {
+        cls.set('locale', 'de');
+        cls.set(tenant, 'payer');
+        await ctx.step('first', () => 1, { compensate: () => void (locale = cls.get('locale')) });
+        cls.set('locale', 'fr');
+        cls.set(tenant, 'payee');
+        throw new UnrecoverableError('Undo.');
+      };
+      const { scheduler } = await apps.boot({ work: [Work, handler] }, fromCls({ ...OPTIONS, tenant }));
+      await expect((await scheduler.enqueue(Work)).result()).rejects.toThrow('Undo.');
+      expect(locale).toBe('de');
+    },
+  );
 });
 
 describe('a replay of equal calls of ctx.enqueue for several tenants', () => {

@@ -20,19 +20,19 @@ describe.each(STORE_ENTRY.appClients ?? ['any client'])('a service on %s', (clie
     );
 });
 
-describeWithTransactions('a transactional handler with fromCls', () => {
+describeWithTransactions('a transactional job with fromCls', () => {
   const Work = defineJob('work', { maxRetries: 0 });
   const Alert = defineJob<string>('alert');
   const host = () => TransactionHost.getInstance();
 
-  async function boot(handler: (ctx: JobContext) => Promise<unknown>) {
+  async function boot(handler: (ctx: JobContext) => Promise<unknown>, transactional = true) {
     const orm = await apps.testStore.appOrm();
     @Global()
     @Module({ providers: [orm.client], exports: [orm.client.provide] })
     class DatabaseModule {}
     const plugins = [new ClsPluginTransactional({ adapter: orm.clsAdapter })];
     const { scheduler } = await apps.boot(
-      { work: [Work, (_, ctx) => handler(ctx), { transactional: true }] },
+      { work: [Work, (_, ctx) => handler(ctx), transactional ? { transactional } : undefined] },
       { store: undefined, defaults: '0.3', ...orm.options, ...fromCls({ tenant: 'tenantId' }) },
       { imports: [DatabaseModule, ClsModule.forRoot({ global: true, plugins })] },
     );
@@ -57,6 +57,16 @@ describeWithTransactions('a transactional handler with fromCls', () => {
       expect(await alerts()).toEqual(['suspended']);
     },
   );
+
+  itWithTransactions('gives a transactional step the whole store from cls.runWith around it', async () => {
+    const store = { tenantId: 'other', role: 'admin' };
+    const read = () => Object.fromEntries(Object.entries(cls.get()));
+    const { scheduler } = await boot(
+      (ctx) => cls.runWith({ ...store }, () => ctx.step('read', read, { transactional: true })),
+      false,
+    );
+    expect(await (await scheduler.enqueue(Work)).result()).toEqual(store);
+  });
 
   itWithTransactions('refuses the writes of a handler that goes on after a cancel', async () => {
     const [started, refused] = [deferred(), deferred<PromiseSettledResult<unknown>[]>()];

@@ -88,6 +88,7 @@ const KNOWN: Record<string, Record<string, Partial<Outcome>>> = {
 
 /** The one difference from a request: after a rollback, a job refuses its late work, because a retry would repeat that work. */
 const REFUSED: Outcome = { rows: [], jobs: [], errors: ['The caller fails.', 'other error'] };
+const KEEP_AN_ENDED_TRANSACTION = ['Required', 'Nested'];
 const SHARE_THE_CALLERS_STORE = ['no decorator', 'Mandatory', 'Supports'];
 
 export async function expectJobsToMatchRequests(
@@ -164,9 +165,14 @@ export async function expectJobsToMatchRequests(
       actual[`${title}, plain handler with a transaction`] = await inJob(Wrapping, call);
       const isRefused =
         callerThrows && method.includes('late') && SHARE_THE_CALLERS_STORE.includes(propagation);
+      // In a request, Drizzle lets such work write on the connection of an ended transaction. A job must refuse that row.
+      const rows =
+        method.includes('late') && KEEP_AN_ENDED_TRANSACTION.includes(propagation)
+          ? request.jobs
+          : request.rows;
+      expect([title, request.jobs]).toEqual([title, rows]);
       for (const definition of [Whole, Stepped]) {
-        // Each row must have its job. In a request, Drizzle lets late work write on the connection of an ended transaction.
-        expected[`${title}, ${definition.name}`] = isRefused ? REFUSED : { ...request, rows: request.jobs };
+        expected[`${title}, ${definition.name}`] = isRefused ? REFUSED : { ...request, rows };
         actual[`${title}, ${definition.name}`] = await inJob(definition, call);
       }
     }

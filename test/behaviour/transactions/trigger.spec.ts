@@ -168,6 +168,7 @@ describeWithTransactions('a trigger without { transaction } in a transaction', (
     await service.run(async () => {
       await recurring.create(SCHEDULE);
       await expect(recurring.trigger('digest')).rejects.toThrow(/NOT_FOUND.*pass \{ transaction \}/);
+      await expect(recurring.trigger('digest', { transaction: false })).rejects.toThrow(/was removed\.$/);
     });
     for (const change of [
       () => recurring.update('digest', { payload: 'new' }),

@@ -1,7 +1,14 @@
 /** Tests the hooks that MikroORM, TypeORM and Sequelize fire while a transactional handler or step commits. */
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { afterEach, describe, expect, it } from '@jest/globals';
-import { type EntityManager, EntitySchema, MikroORM, TransactionPropagation } from '@mikro-orm/postgresql';
+import {
+  type EntityManager,
+  EntitySchema,
+  MikroORM,
+  RequestContext,
+  TransactionContext,
+  TransactionPropagation,
+} from '@mikro-orm/postgresql';
 import {
   defineJob,
   fromMikroOrm,
@@ -89,16 +96,17 @@ describe.each([Whole, Stepped].map((definition) => [definition.name, definition]
         properties: { text: { type: 'text', primary: true }, tenant: { type: 'text', nullable: true } },
       });
 
-      async function bootMikroOrm() {
+      async function bootMikroOrm(optionsFor: (orm: MikroORM) => Options = () => ({})) {
         const database = await createDatabase();
         const orm = await MikroORM.init({ clientUrl: database.url, entities: [Note] });
         cleanups.push(() => orm.close());
         const app = await boot<EntityManager>({
           connection: database.url,
           handlerTransactions: fromMikroOrm(orm),
+          ...optionsFor(orm),
         });
         const subscribe = (subscriber: object) => orm.em.getEventManager().registerSubscriber(subscriber);
-        return { ...app, subscribe, notes: () => database.query('select * from note order by text') };
+        return { ...app, orm, subscribe, notes: () => database.query('select * from note order by text') };
       }
 
       it('flushes with the tenant, and commits the jobs of the hooks with the rows', async () => {
@@ -162,6 +170,46 @@ describe.each([Whole, Stepped].map((definition) => [definition.name, definition]
         await alerted.promise;
         expect(await alerts()).toEqual(['rollback for acme']);
       });
+
+      it('lets the injected manager join with the recipe of the manual', async () => {
+        const { run, orm, alert, alerts, subscribe, notes } = await bootMikroOrm(({ em }) => ({
+          transaction: () =>
+            em.getContext(false).isInTransaction() ? (em.getContext(false) as never) : undefined,
+          context: {
+            ...context,
+            run: (saved, ctx, next) => {
+              const work = () => context.run(saved as never, ctx, next) as Promise<unknown>;
+              const fork = ctx.transaction as EntityManager | undefined;
+              return fork ? TransactionContext.create(fork, work) : RequestContext.create(em, work);
+            },
+          },
+        }));
+        subscribe({ afterCreate: ({ entity }: { entity: { text: string } }) => alert(entity.text) });
+        const save = async (text: string, propagation: TransactionPropagation) => {
+          await orm.em.transactional(() => void orm.em.create(Note, { text }), { propagation });
+        };
+        const failing = run(async () => {
+          await save('audit', TransactionPropagation.REQUIRES_NEW);
+          await save('lost', TransactionPropagation.REQUIRED);
+          throw new Error('Roll back.');
+        });
+        await expect(failing).rejects.toThrow('Roll back.');
+        await run(() => void orm.em.create(Note, { text: 'kept' }));
+        expect((await notes()).map(({ text }) => text)).toEqual(['audit', 'kept']);
+        expect(await alerts()).toEqual(['audit for acme', 'kept for acme']);
+      });
+
+      if (definition === Stepped)
+        it('repeats a step without using a retry if its flush has a conflict', async () => {
+          const { run, subscribe, notes } = await bootMikroOrm();
+          const CONFLICT = `do 'begin raise sqlstate ''40001''; end'`;
+          let flushes = 0;
+          subscribe({
+            afterCreate: ({ em }: { em: EntityManager }) => (flushes += 1) === 1 && em.execute(CONFLICT),
+          });
+          await run((em) => void em.create(Note, { text: 'kept' }));
+          expect([flushes, await notes()]).toEqual([2, [{ text: 'kept', tenant: null }]]);
+        });
 
       it("keeps a job that was enqueued under MikroORM's own NOT_SUPPORTED", async () => {
         const { run, alert, alerts } = await bootMikroOrm();
