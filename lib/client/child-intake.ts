@@ -48,7 +48,7 @@ export class SchedulerChildIntake extends ChildIntake {
     requireSaved(definition, options);
     const inTransaction = (): boolean => parent.transaction !== undefined || this.intake.inTransaction();
     const given = transactionOf(definition, options, inTransaction) ?? parent.transaction;
-    return await this.intake.choose({ name: 'ctx.enqueue' }, given, async (transaction) => {
+    return await this.intake.choose({ name: 'ctx.enqueue', isChild: true }, given, async (transaction) => {
       const validating = andThen(
         this.maker.make(id, definition, payload, options, ['transaction', 'durability'], parent.extras),
         (job): NewJob => ({ ...job, parent: { id: parentId, claimSeq } }),

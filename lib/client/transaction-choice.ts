@@ -21,6 +21,8 @@ export interface JoiningCall {
   /** True for a change other than a new job, batch or signal. */
   readonly isAction?: true;
   readonly isSignal?: true;
+  /** True for `ctx.enqueue`, which is bound to the transaction of its handler or step. */
+  readonly isChild?: true;
 }
 
 /** Makes the writes of a call in the transaction of a handle, or separately for `false`. */
@@ -48,12 +50,14 @@ export class TransactionChoice {
   async run<T>(call: JoiningCall, given: unknown, write: JoiningWrite<T>): Promise<T> {
     if (given !== undefined) {
       const own = ownUnlessNested(given);
+      if (call.isChild && own?.isLeft && !own.isOpen) throw tooLateForChild(own);
       return await (own?.isOpen && this.#mayJoin(own) ? joinOwn(own, call, write) : write(given));
     }
     const isEnabled = !call.isAction || this.joins.actions;
     const ambient = call.isAction ? this.#ambientOfAction(isEnabled) : this.ambient();
     const own = ownUnlessNested(ambient);
-    if (isEnabled && own && this.#mayJoin(own)) return await joinOwn(own, call, write);
+    if (isEnabled && own && (this.#mayJoin(own) || (ambient !== undefined && own.isCommitting)))
+      return await joinOwn(own, call, write);
     if (isEnabled && ambient !== undefined) return await write(ambient);
     this.#warn(
       call.name,
@@ -103,6 +107,14 @@ export class TransactionChoice {
 function ownUnlessNested(handle: unknown): OwnTransaction | undefined {
   const own = OwnTransaction.current();
   return (handle === undefined ? !own?.isLeft : handle === own?.handle) ? own : undefined;
+}
+
+function tooLateForChild({ jobName }: OwnTransaction): Error {
+  return new TransactionNotActiveError(
+    `transaction of job "${jobName}"`,
+    'has ended, so ctx.enqueue has saved nothing',
+    'In a hook after the commit or rollback, and in work that nobody awaits, use JobScheduler instead.',
+  );
 }
 
 async function joinOwn<T>(own: OwnTransaction, call: JoiningCall, write: JoiningWrite<T>): Promise<T> {

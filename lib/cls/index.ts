@@ -6,8 +6,13 @@
  * @module nestjs-ratchet/cls
  */
 import type { InjectionToken } from '@nestjs/common';
-import { CLS_ID, ClsServiceManager } from 'nestjs-cls';
-import { type JobContextOptions, lastCapture, optionalTransactions } from '../jobs/job-hooks.js';
+import { CLS_ID, ClsGuard, ClsInterceptor, ClsServiceManager } from 'nestjs-cls';
+import {
+  contextEnhancers,
+  type JobContextOptions,
+  lastCapture,
+  optionalTransactions,
+} from '../jobs/job-hooks.js';
 import type { DefaultAmbient } from '../jobs/transaction-types.js';
 import { readOption } from '../support/input/option-section.js';
 import { accept, type Input } from '../support/input/reader.js';
@@ -63,6 +68,7 @@ export function fromCls<Saved = SavedValues>(
   fields.set(fields.has('requestId') ? 'clsId' : 'requestId', CLS_ID);
   const cls = ClsServiceManager.getClsService<Record<string | symbol, unknown>>();
   const findHost = hostFinder(transactionHost);
+  for (const enhancer of [ClsGuard, ClsInterceptor]) contextEnhancers.set(enhancer, () => cls.has(JOB_ID));
   let hasSeenTenant = false;
   const capture = (): unknown => {
     if (!cls.isActive()) return undefined;

@@ -59,7 +59,10 @@ export function adoptTransaction(host: Host, transaction: unknown): void {
       },
     });
   requireMember('@nestjs-cls/transactional', 'TransactionHost.setTxInstance', host.tx === transaction);
-  OwnTransaction.current()?.watchSuspension(() => isSuspended(host));
+  const own = OwnTransaction.current();
+  if (!own) return;
+  own.isAdopted = true;
+  own.watchSuspension(() => isSuspended(host));
 }
 
 /** True if the plugin has cleared the transaction, as `Propagation.NotSupported` does. A fresh store lacks the key instead. */

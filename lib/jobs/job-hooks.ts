@@ -62,6 +62,9 @@ export interface JobContextOptions<Saved = unknown> extends JobContextHooks<Save
  */
 export const optionalTransactions = new WeakMap<object, () => boolean>();
 
+/** Guards and interceptors that would replace the restored context. A handler skips such a class while its function returns true. */
+export const contextEnhancers = new Map<unknown, () => boolean>();
+
 /** The context of the job, as `context.run` receives it. */
 export type HookContext = JobContext & {
   /** The transaction of a transactional handler or step. `undefined` if there is none. */

@@ -20,6 +20,8 @@ export class OwnTransaction {
   readonly committed: Promise<boolean>;
   /** True if a signal has joined, which no job can receive before the commit. */
   hasSignal = false;
+  /** True if the app's transaction manager hands the transaction to the app's services. */
+  isAdopted = false;
   #resolve!: (isCommitted: boolean) => void;
   #state: 'open' | 'closed' | 'reported' | 'committed' | 'rolledBack' = 'open';
   #scope: AsyncResource | undefined;
@@ -63,6 +65,11 @@ export class OwnTransaction {
   /** True if the job was aborted before the commit could start. */
   get isAborted(): boolean {
     return this.#takesCalls && this.signal.aborted;
+  }
+
+  /** True if the commit is under way, and the calling code is not one of its hooks. */
+  get isCommitting(): boolean {
+    return this.#state === 'closed' && jobStorage.getStore()?.hooks === undefined;
   }
 
   /** True if the calling code has no transaction, although the handler or step has started that code. */

@@ -8,6 +8,7 @@ import type { ExternalContextCreator } from '@nestjs/core';
 import { Observable } from 'rxjs';
 import type { StepsAwareContext } from '../../jobs/handler-registry.js';
 import type { JobContext } from '../../jobs/job-definition.js';
+import { contextEnhancers } from '../../jobs/job-hooks.js';
 import { checkFinished, isObservable, type LazySource, runLazy } from '../../jobs/lazy-values.js';
 import { type Consumer, withCallLog } from './enhancer-mistakes.js';
 import { handlerSource, runHandlerResult } from './invoker.js';
@@ -16,13 +17,13 @@ import type { EngineLogger } from '../../support/logging/engine-logger.js';
 type CallHandler = () => Promise<unknown>;
 
 interface GuardsConsumer {
-  tryActivate(...parameters: unknown[]): Promise<boolean>;
+  tryActivate(guards: readonly object[], ...parameters: unknown[]): Promise<boolean>;
 }
 
 /** The part of Nest that chains interceptors. It has the same shape in Nest 11 and 12. */
 interface InterceptorsConsumer {
   intercept(
-    interceptors: readonly unknown[],
+    interceptors: readonly object[],
     parameters: readonly unknown[],
     instance: object,
     method: unknown,
@@ -46,9 +47,9 @@ export function subscribingCreator(
     guardsConsumer: GuardsConsumer & Consumer;
   };
   const guardsConsumer: GuardsConsumer = {
-    tryActivate: async (...parameters) => {
+    tryActivate: async (guards, ...parameters) => {
       const consumer = withCallLog(nest.guardsConsumer);
-      const verdict = consumer.tryActivate(...parameters);
+      const verdict = consumer.tryActivate(guards.filter(keepsContext), ...parameters);
       const isAllowed = await verdict.catch(() => false);
       if (!isAllowed && consumer.calls.at(-1) === 'switchToHttp')
         logger.warn('GUARD_NEEDS_REQUEST', { handler: owner });
@@ -56,7 +57,8 @@ export function subscribingCreator(
     },
   };
   const interceptorsConsumer: InterceptorsConsumer = {
-    intercept: async (interceptors, parameters, instance, method, callHandler, type) => {
+    intercept: async (all, parameters, instance, method, callHandler, type) => {
+      const interceptors = all.filter(keepsContext);
       // The context is the last parameter of every kind of handler.
       const context = parameters.at(-1) as JobContext;
       if (interceptors.length === 0) return await runHandlerResult(callHandler(), owner, context);
@@ -76,6 +78,8 @@ export function subscribingCreator(
     guardsConsumer,
   });
 }
+
+const keepsContext = (enhancer: object): boolean => contextEnhancers.get(enhancer.constructor)?.() !== true;
 
 /**
  * One call of a handler through its interceptors. If the job is aborted, the interceptors' Observable stays subscribed

@@ -70,6 +70,20 @@ describe('fromCls with a list of proxy providers', () => {
   });
 });
 
+describe('a job with the option enhancers', () => {
+  it.each(['guard', 'interceptor'])(
+    'keeps its store if nestjs-cls is mounted as a global %s',
+    async (kind) => {
+      const { scheduler } = await apps.boot(
+        { work: [Work, () => cls.get('tenantId')] },
+        { ...fromCls(OPTIONS), enhancers: { guards: true, interceptors: true } },
+        { imports: [ClsModule.forRoot({ [kind]: { mount: true } })] },
+      );
+      expect(await (await scheduler.forTenant('acme').enqueue(Work)).result()).toBe('acme');
+    },
+  );
+});
+
 describe('a compensation', () => {
   it.each([
     ['tenantId', { tenantId: 'owner' }],

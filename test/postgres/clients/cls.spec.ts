@@ -4,10 +4,13 @@
  */
 import { afterAll, afterEach, beforeAll, describe, expect, it } from '@jest/globals';
 import { type EntityManager as MikroManager } from '@mikro-orm/postgresql';
-import { type HookContext } from 'nestjs-ratchet';
+import { defineJob, type HookContext } from 'nestjs-ratchet';
 import { DataSource } from 'typeorm';
 import { expectServicesToJoin } from '../../behaviour/tenants/cls-transactions.js';
 import { expectJobsToMatchRequests, type Orm, PROPAGATIONS } from '../../behaviour/tenants/service-calls.js';
+import { bootWithCls } from '../../support/cls-app.js';
+import { deferred } from '../../support/engine-node.js';
+import { until } from '../../support/until.js';
 import { type TestDatabase } from '../../support/database.js';
 import { HandlerApps } from '../../support/handler-app.js';
 import { createMigratedDatabase } from '../../support/migrated-database.js';
@@ -77,6 +80,47 @@ describe.each<[string, unknown]>([
       await expectJobsToMatchRequests(apps, await openOrm(), propagation);
     },
   );
+});
+
+describe('a write through txHost.tx of TypeORM that arrives during the commit of a handler', () => {
+  const apps = new HandlerApps();
+
+  it.each([
+    [true, ['handler', 'late']],
+    [false, []],
+  ])('is saved only if the commit succeeds (%s)', async (commits, rows) => {
+    const orm = await apps.testStore.appOrm();
+    const write = (what: string) => orm.write(TransactionHost.getInstance().tx, what);
+    const LOCK = 'select pg_advisory_xact_lock(76)';
+    const { manager } = orm.client.useValue as DataSource;
+    // The commit stops in this trigger while the test holds the lock.
+    await manager.query(`create function wait() returns trigger language plpgsql as 'begin perform (${LOCK}); return null; end';
+      create constraint trigger wait after insert on entry initially deferred for each row execute function wait()`);
+    const isCommitting = async () =>
+      (
+        await manager.query<unknown[]>(
+          `select from pg_stat_activity where datname = current_database() and wait_event = 'advisory'`,
+        )
+      ).length > 0;
+    const sent = deferred();
+    let late: Promise<unknown> | undefined;
+    const handler = async () => {
+      await write('handler');
+      if (!commits) await orm.failCommit(TransactionHost.getInstance().tx);
+      late = until(isCommitting).then(() => Promise.allSettled([write('late'), sent.resolve()]));
+    };
+    const Work = defineJob('work', { maxRetries: 0 });
+    const { scheduler } = await bootWithCls(apps, orm, { work: [Work, handler, { transactional: true }] });
+
+    await manager.transaction(async (blocker) => {
+      await blocker.query(LOCK);
+      await scheduler.enqueue(Work);
+      await sent.promise;
+    });
+
+    expect(await late).toMatchObject([{ status: commits ? 'fulfilled' : 'rejected' }, {}]);
+    expect(await orm.committed()).toEqual(rows);
+  });
 });
 
 describe('fromCls with an injected TransactionHost', () => {

@@ -147,6 +147,24 @@ describe.each([Whole, Stepped].map((definition) => [definition.name, definition]
         expect(await alerts()).toEqual(['afterCreate for acme']);
       });
 
+      it('commits the children of the hooks before the commit, awaited or not', async () => {
+        const { run, alerts } = await bootMikroOrm();
+        await run((em, ctx) => {
+          const beforeTransactionCommit = async () => {
+            await ctx.enqueue(Alert, 'awaited');
+            void ctx.enqueue(Alert, 'not awaited');
+          };
+          em.getEventManager().registerSubscriber({ beforeTransactionCommit });
+        });
+        expect(await alerts()).toEqual(['awaited for acme', 'not awaited for acme']);
+      });
+
+      it('reports why the commit was refused, also if a hook of the rollback fails', async () => {
+        const { run, subscribe } = await bootMikroOrm();
+        subscribe({ afterTransactionRollback: () => Promise.reject(new Error('The cache is down.')) });
+        await expect(run((em) => em.execute(SPOIL_COMMIT))).rejects.toThrow('once_id_key');
+      });
+
       it('fails with the error of a hook that prevents the commit', async () => {
         const { run, subscribe, notes } = await bootMikroOrm();
         subscribe({ beforeTransactionCommit: () => Promise.reject(new Error('The quota is used up.')) });
@@ -235,6 +253,7 @@ describe.each([Whole, Stepped].map((definition) => [definition.name, definition]
           if (queryRunner.data['isOfJob'] !== true) return;
           await alert(name);
           if (isLast) ended.resolve();
+          else alert('not awaited').catch(() => undefined);
         };
       dataSource.subscribers.push({
         beforeTransactionCommit: hook('beforeCommit'),
@@ -244,7 +263,11 @@ describe.each([Whole, Stepped].map((definition) => [definition.name, definition]
 
       await run((manager) => void (manager.queryRunner!.data['isOfJob'] = true));
       await ended.promise;
-      expect(await alerts()).toEqual(['afterCommit for acme', 'beforeCommit for acme']);
+      expect(await alerts()).toEqual([
+        'afterCommit for acme',
+        'beforeCommit for acme',
+        'not awaited for acme',
+      ]);
 
       ended = deferred();
       const refused = run((manager) => {
@@ -257,6 +280,7 @@ describe.each([Whole, Stepped].map((definition) => [definition.name, definition]
         'afterCommit for acme',
         'afterRollback for acme',
         'beforeCommit for acme',
+        'not awaited for acme',
       ]);
     });
 
@@ -274,6 +298,13 @@ describe.each([Whole, Stepped].map((definition) => [definition.name, definition]
       );
       await alerted.promise;
       expect(await alerts()).toEqual(['afterCommit for acme']);
+
+      await run((transaction, ctx) =>
+        transaction.afterCommit(async () => {
+          await ctx.enqueue(Alert, 'child');
+        }),
+      );
+      await until(() => apps.lines(/afterCommit hook .* use JobScheduler instead/).length === 1);
     });
   },
 );

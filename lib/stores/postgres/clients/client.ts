@@ -121,20 +121,22 @@ export interface HandlerTransactionSource {
   guard?(transaction: unknown, requireOpen: (statement: unknown) => void): unknown;
   /** Writes the changes that the client has kept in memory. Ratchet calls this method before the commit. */
   flush?(transaction: unknown): Promise<unknown>;
+  /** @internal Fires the hooks that the client would fire directly before the COMMIT, where the job's outcome must be. */
+  beforeCommit?(transaction: unknown): Promise<unknown>;
   /** @internal Makes the client fire its remaining hooks through `fire`. Called directly before the commit or rollback. */
   bindHooks?(transaction: unknown, fire: FireHooks): void;
   /** @internal True while the app's code has suspended the transaction through the client. */
   isSuspended?(transaction: unknown): boolean;
 }
 
-/** @internal Calls `work` in the async context of the handler, either inside or outside the handler's transaction. */
-export type FireHooks = (hooks: 'inside' | 'outside', work: () => unknown) => unknown;
+/** @internal Calls `work` in the async context of the handler, but outside the handler's transaction. */
+export type FireHooks = (work: () => unknown) => unknown;
 
-/** Logs the error of a hook that ran after the commit. Throwing it would repeat the committed work. */
+/** Logs the error of a hook of the commit or rollback. Throwing it would hide how the transaction has ended. */
 export function logFailedHook(hook: string, error: unknown): void {
   loggerOf('RatchetTransaction').error(
-    `An ${hook} hook of a transactional handler or step has failed. The transaction is committed, and is not ` +
-      `repeated. The cause: ${redactedMessage(error)}`,
+    `The ${hook} hook of a transactional handler or step has failed. This does not change the outcome of the ` +
+      `transaction. The cause: ${redactedMessage(error)}`,
   );
 }
 

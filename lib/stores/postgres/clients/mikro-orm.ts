@@ -58,6 +58,10 @@ export function fromMikroOrm(
     poolSize: poolSizeOf(options, at(em.config.get('pool'), 'max')),
     run: (work, isolationLevel) => em.fork().transactional(work, { isolationLevel }),
     flush: (fork: Manager) => fork.flush(),
+    beforeCommit: async (em: Manager) =>
+      await em
+        .getEventManager()
+        .dispatchEvent('beforeTransactionCommit', { em, transaction: em.getTransactionContext() }),
     bindHooks,
     isSuspended: (fork: Manager) => !fork.getTransactionContext(),
   };
@@ -66,22 +70,29 @@ export function fromMikroOrm(
 function bindHooks(fork: Manager, fire: FireHooks): void {
   const events = fork.getEventManager();
   const dispatch = events.dispatchEvent.bind(events);
+  // The flush and the hooks before the commit have already run. Nothing may follow the job's outcome.
+  fork.flush = () => Promise.resolve();
   events.dispatchEvent = (event, ...rest) => {
-    const work = (): unknown => dispatch(event, ...rest);
-    if (event === 'afterTransactionCommit') return fire('outside', () => afterCommit(fork, work));
-    return fire(event.endsWith('Rollback') ? 'outside' : 'inside', work);
+    if (event === 'beforeTransactionCommit') return undefined;
+    return fire(() => withoutTransaction(fork, event, () => dispatch(event, ...rest)));
   };
 }
 
-/** MikroORM leaves the ended transaction in the fork, where the queries and enqueues of the hooks would find it. */
-async function afterCommit(fork: Manager, fireHooks: () => unknown): Promise<void> {
-  const ended = fork.getTransactionContext();
+/** MikroORM leaves the ending transaction in the fork, where the queries and enqueues of the hooks would find it. */
+async function withoutTransaction(fork: Manager, event: string, fireHooks: () => unknown): Promise<void> {
+  const ending = fork.getTransactionContext();
+  const events = fork.getEventManager();
+  const bound = Object.getOwnPropertyDescriptor(events, 'dispatchEvent') ?? {};
+  // A hook may flush the fork in a new transaction, which must fire its hooks as usual.
+  Reflect.deleteProperty(fork, 'flush');
+  Reflect.deleteProperty(events, 'dispatchEvent');
   fork.setTransactionContext(undefined);
   try {
     await fireHooks();
   } catch (error) {
-    logFailedHook('afterTransactionCommit', error);
+    logFailedHook(event, error);
   } finally {
-    fork.setTransactionContext(ended);
+    fork.setTransactionContext(ending);
+    Object.defineProperty(events, 'dispatchEvent', bound);
   }
 }

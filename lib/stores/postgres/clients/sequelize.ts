@@ -125,7 +125,7 @@ function bindHooks(transaction: Transaction, fire: FireHooks): void {
       if (namespace?.get('transaction')?.options === transaction.options) namespace.set('transaction', null);
       cleanup();
     };
-    return fire('outside', commit);
+    return fire(commit);
   };
 }
 

@@ -86,7 +86,13 @@ export class DataSourceTransactions implements TransactionSource {
         return undefined;
       }
       await guard(runner.startTransaction(isolation));
-      return new DataSourceTransaction(runner as unknown as Runner, owner, this.guardMs, this.logger);
+      return new DataSourceTransaction(
+        runner as unknown as Runner,
+        this.dataSource,
+        owner,
+        this.guardMs,
+        this.logger,
+      );
     } catch (error) {
       await discardRunner(runner, error);
       throw error instanceof UnsupportedLibraryError ? error : toStoreError(error);
@@ -155,6 +161,7 @@ class DataSourceTransaction implements BegunTransaction {
 
   constructor(
     private readonly runner: Runner,
+    private readonly dataSource: DataSource,
     private readonly owner: string,
     private readonly guardMs: number,
     private readonly logger: EngineLogger,
@@ -315,7 +322,17 @@ class DataSourceTransaction implements BegunTransaction {
     const [text] = given;
     if (text === 'COMMIT' && ending.getStore() === this)
       return this.#is('closed') ? this.#commit() : this.#refuse(text);
+    // The app's services cannot know that the handler has returned. As in a request, their statements join or follow the commit.
+    if (this.#job?.isAdopted && this.#is('closed')) return this.#inFlight.add(this.#own.query(...given));
+    if (this.#job?.isAdopted && (this.#is('settling') || this.#is('sent')))
+      return this.#sendAfterCommit(given);
     return this.#ifOpen(text, () => this.#own.query(...given));
+  }
+
+  async #sendAfterCommit(given: Parameters<Runner['query']>): Promise<unknown> {
+    if (!(await this.#job?.committed)) return this.#refuse(given[0]);
+    const runner = this.dataSource.createQueryRunner() as unknown as Runner;
+    return runner.query(...given).finally(() => runner.release());
   }
 
   /**
@@ -323,6 +340,9 @@ class DataSourceTransaction implements BegunTransaction {
    * tag. An aborted transaction answers a COMMIT with the tag ROLLBACK instead of an error.
    */
   async #commit(): Promise<void> {
+    // A subscriber may not have awaited its calls.
+    await Promise.race([this.#job?.close(), this.#whenEnding]);
+    if (!this.#is('closed')) return this.#refuse('COMMIT');
     this.#state = 'settling';
     await Promise.race([this.#waitForStatements(), this.#whenEnding]);
     if (!(await this.#last())) {

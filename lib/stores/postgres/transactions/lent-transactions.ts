@@ -189,8 +189,6 @@ class LentTransaction implements BegunTransaction {
   readonly #beganMs = realTime.monotonicMs();
   #job: OwnTransaction | undefined;
   #isDecided = false;
-  /** The error with which a hook of the app has prevented the commit. */
-  #veto: unknown;
   #backend: Row | undefined;
   #isOpen = true;
   #ending: Promise<void> | undefined;
@@ -256,11 +254,19 @@ class LentTransaction implements BegunTransaction {
   }
 
   async close(): Promise<void> {
-    // The option `context` may have changed more after the handler returned.
-    await this.#job?.fireHooks('inside', () => this.flush());
+    const { source } = this.parts;
+    if (this.#isOpen && source.flush) {
+      await this.#job?.fireHooks('inside', async () => {
+        // The option `context` may have changed more after the handler returned.
+        await this.flush();
+        await source.beforeCommit?.(this.handle);
+      });
+      // A hook may not have awaited its calls.
+      await this.#job?.close();
+    }
     this.#isOpen = false;
     if (this.#ending) throw this.#reason ?? new TransactionCutOffError(this.owner);
-    const { timeoutMs = Infinity } = this.parts.source;
+    const { timeoutMs = Infinity } = source;
     if (realTime.monotonicMs() - this.#beganMs < timeoutMs) return;
     const problem =
       `was exceeded. ${this.owner} took longer than ${timeoutMs} ms, so the client rolled its transaction back. ` +
@@ -278,7 +284,6 @@ class LentTransaction implements BegunTransaction {
       await this.#awaitReply(this.loan.ended);
       this.#job?.noteReported();
     } catch (thrown) {
-      if (thrown === this.#veto) throw thrown;
       const error = driverErrorOf(thrown);
       if (isRefusal(error)) throw error;
       return { inDoubt: toStoreError(error) };
@@ -333,11 +338,7 @@ class LentTransaction implements BegunTransaction {
   #decide(commit: boolean): void {
     const job = this.#job;
     if (job && !this.#isDecided)
-      this.parts.source.bindHooks?.(this.loan.handle, (hooks, work) => {
-        const fired = job.fireHooks(hooks, work);
-        if (hooks === 'inside') Promise.resolve(fired).catch((error: unknown) => (this.#veto = error));
-        return fired;
-      });
+      this.parts.source.bindHooks?.(this.loan.handle, (work) => job.fireHooks('outside', work));
     this.#isDecided = true;
     this.loan.decide(commit);
   }
