@@ -54,7 +54,8 @@ describe('a process that freezes right before the commit of a transactional hand
     expect(await notes()).toEqual([]);
     worker.kill('SIGCONT');
     await chaos.ended([id]);
-    expect(await chaos.scheduler.get(id)).toMatchObject({ status: 'succeeded', failures: 1, crashes: 0 });
+    // The first lost connection of a transaction uses no retry.
+    expect(await chaos.scheduler.get(id)).toMatchObject({ status: 'succeeded', failures: 0, crashes: 0 });
     expect(await notes()).toEqual(['execution 2']);
   }, 60_000);
 
