@@ -107,7 +107,11 @@ describe('a write through txHost.tx of TypeORM that arrives during the commit of
     const handler = async () => {
       await write('handler');
       if (!commits) await orm.failCommit(TransactionHost.getInstance().tx);
-      late = until(isCommitting).then(() => Promise.allSettled([write('late'), sent.resolve()]));
+      late = until(isCommitting).then(() => {
+        const writing = write('late');
+        sent.resolve();
+        return Promise.allSettled([writing]);
+      });
     };
     const Work = defineJob('work', { maxRetries: 0 });
     const { scheduler } = await bootWithCls(apps, orm, { work: [Work, handler, { transactional: true }] });
@@ -118,7 +122,7 @@ describe('a write through txHost.tx of TypeORM that arrives during the commit of
       await sent.promise;
     });
 
-    expect(await late).toMatchObject([{ status: commits ? 'fulfilled' : 'rejected' }, {}]);
+    expect(await late).toMatchObject([{ status: commits ? 'fulfilled' : 'rejected' }]);
     expect(await orm.committed()).toEqual(rows);
   });
 });
