@@ -79,19 +79,23 @@ async function expectCheapSweep(): Promise<void> {
 
 async function expectCheapDeletion(): Promise<void> {
   const unpinned = await database.connect();
-  await unpinned.query('begin');
-  await unpinned.query(setForStep(SCHEMA).text, ['2s']);
   const asked: Explained[] = [];
-  for (const [name, { text }, types, parameters] of [
-    ['lock', lockSchedules(SCHEMA), 'text[]', [['distant 0000010']]],
-    ['cancel', cancelJobsOf(SCHEMA), 'bigint, text[], uuid[]', [0, ['distant 0000010'], []]],
-    ['occurrences', deleteOccurrencesOf(SCHEMA), 'text[]', [['distant 0000010']]],
-  ] as const) {
-    await prepare(unpinned, { name, text }, types);
-    asked.push(await explain(unpinned, name, [...parameters], 'savepoint mine', 'rollback to mine'));
+  try {
+    await unpinned.query('begin');
+    await unpinned.query(setForStep(SCHEMA).text, ['2s']);
+    for (const [name, { text }, types, parameters] of [
+      ['lock', lockSchedules(SCHEMA), 'text[]', [['distant 0000010']]],
+      ['cancel', cancelJobsOf(SCHEMA), 'bigint, text[], uuid[]', [0, ['distant 0000010'], `{${uuid(1)}}`]],
+      ['occurrences', deleteOccurrencesOf(SCHEMA), 'text[]', [['distant 0000010']]],
+    ] as const) {
+      await prepare(unpinned, { name, text }, types);
+      asked.push(await explain(unpinned, name, [...parameters], 'savepoint mine', 'rollback to mine'));
+    }
+    await unpinned.query('rollback');
+  } finally {
+    // A transaction that stayed open would block the vacuum before later tests.
+    await unpinned.end();
   }
-  await unpinned.query('rollback');
-  await unpinned.end();
   for (const explained of asked) expectBounded(explained, 3);
 }
 
