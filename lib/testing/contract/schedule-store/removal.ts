@@ -55,18 +55,6 @@ export function describeRemoval(bench: ScheduleBench): void {
     },
   );
 
-  bench.it('deleting a schedule does not cancel the jobs that the caller spares', async (each) => {
-    const { id } = await each.createSchedule({ overlap: 'allow' });
-    const [spared, other] = [
-      each.run(each.at(1), { ifBusy: 'run' }),
-      each.run(each.at(2), { ifBusy: 'run' }),
-    ];
-    await each.fire(id, [spared, other]);
-    each.expect(await each.store.delete([id], [spared.jobId])).toEqual([{ id, canceled: [other.jobId] }]);
-    each.expect((await each.jobs.get(spared.jobId))?.status).toBe('pending');
-    await each.jobs.control({ kind: 'cancel' }, { ids: [spared.jobId] });
-  });
-
   bench.it('no live job remains when a schedule is deleted while it is being fired', async (each) => {
     for (let round = 0; round < 10; round += 1) {
       const row = await each.createSchedule();

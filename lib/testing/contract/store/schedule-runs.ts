@@ -16,13 +16,14 @@ const FAILURE_JOB = JOB_NAME + FAILURE_SUFFIX;
 async function addSchedule(
   scene: Scene,
   spec: ScheduleSpec = specOf(ID, LANE),
+  ifBusy: 'skip' | 'run' = 'skip',
 ): Promise<() => Promise<FiringOutcome | undefined>> {
   const schedules = required(scene.connection.schedules, 'schedules');
   const anchor = await schedules.now();
   await schedules.write([{ spec, revision: undefined, anchor, nextAt: anchor }]);
   return async () => {
     const { revision, nextAt = anchor } = required((await schedules.byIds([ID])).schedules[0], 'a schedule');
-    const runs = [{ at: nextAt, jobId: uuidv7(), delayMs: 0, missed: 0, ifBusy: 'skip' } as const];
+    const runs = [{ at: nextAt, jobId: uuidv7(), delayMs: 0, missed: 0, ifBusy }];
     const advanceTo = new Date(nextAt.getTime() + MINUTE_MS);
     const [outcome] = await schedules.fire([{ id: ID, revision, nextAt, advanceTo, runs, missed: [] }]);
     scene.travel(MINUTE_MS);
@@ -38,6 +39,9 @@ async function failRun(scene: Scene, spec?: ScheduleSpec): ReturnType<typeof add
   await scene.node.settle(await scene.claimNext(), FAILED);
   return fire;
 }
+
+const jobIdOf = (firing: FiringOutcome | undefined): string =>
+  required(firing && 'jobs' in firing ? firing.jobs[0]?.jobId : undefined, 'a job');
 
 export function describeScheduleRuns({ it, itWith, expect }: Cases): void {
   itWith('lastSucceeded')(
@@ -103,6 +107,14 @@ export function describeScheduleRuns({ it, itWith, expect }: Cases): void {
       expect(await fire()).toMatchObject({ jobs: [named] });
     },
   );
+
+  it('deleting a schedule does not cancel the jobs that the caller spares', async (scene) => {
+    const fire = await addSchedule(scene, specOf(ID, LANE, { overlap: 'allow' }), 'run');
+    const [spared, other] = [jobIdOf(await fire()), jobIdOf(await fire())];
+    const deleted = await scene.connection.schedules?.delete([ID], [spared]);
+    expect(deleted).toEqual([{ id: ID, canceled: [other] }]);
+    expect((await scene.jobs.get(spared))?.status).toBe('pending');
+  });
 
   it('nodes lists the settings of the schedules in the profile of a node', async (scene) => {
     const schedules = [{ id: ID, expression: '* * * * *', timeZone: 'UTC', enabled: false }];
