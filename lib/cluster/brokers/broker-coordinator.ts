@@ -24,7 +24,7 @@ import type { WithStrings } from '../../support/input/with-strings.js';
 import { redactSecrets } from '../../support/logging/redact-secrets.js';
 import { Throttle } from '../../support/logging/throttle.js';
 import { inOwnContext, realTime, sleep, Waiters } from '../../support/timing/clock.js';
-import type { Broker } from './broker.js';
+import { type Broker, ENDED_DURING_LOGIN } from './broker.js';
 import { PermanentlyClosed, Link } from './link.js';
 import { withoutSecrets } from './source.js';
 
@@ -244,6 +244,8 @@ function fixFor(reason: string): string {
   if (TLS_FAILED.test(reason))
     return "Check the broker's certificate, the CA that this process trusts, and that the port uses TLS.";
   if (ACCESS_DENIED.test(reason)) return "Check the user name, the password and the user's permissions.";
+  if (reason.includes(ENDED_DURING_LOGIN))
+    return 'Check the user name, the password, and that the broker is running.';
   return 'Check that the broker is running and reachable.';
 }
 

@@ -65,3 +65,9 @@ export interface BrokerLink {
    */
   closeSignal(): AbortSignal;
 }
+
+/**
+ * The reason for a connection that the server closes without answering the login. ActiveMQ sometimes does that for a
+ * wrong password, and so does a proxy whose broker is down.
+ */
+export const ENDED_DURING_LOGIN = 'the connection ended during the login';

@@ -6,6 +6,7 @@
 import { connect as connectTcp, isIP, type Socket } from 'node:net';
 import { connect as connectTls } from 'node:tls';
 import { REDACTED } from '../../errors/credentials.js';
+import { ENDED_DURING_LOGIN } from './broker.js';
 import { type Frame, type FrameHeaders, FrameReader, writeFrame } from './stomp-frames.js';
 import type { StompServer } from './stomp-source.js';
 
@@ -38,6 +39,7 @@ export class StompConnection {
     this.#socket.setNoDelay();
     this.#socket
       .on('data', (chunk: Buffer) => this.#read(chunk))
+      .on('end', () => this.destroy(this.#waiting.has(LOGIN) ? new Error(ENDED_DURING_LOGIN) : undefined))
       .on('error', (error) => this.destroy(withReadableTlsMessage(error)));
     this.ended = new Promise((resolve) => this.#socket.on('close', () => resolve(this.destroy())));
   }

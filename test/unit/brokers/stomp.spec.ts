@@ -119,6 +119,19 @@ describe('StompCoordinator', () => {
     await until(() => sockets[0]!.closed);
   });
 
+  it('names the password as a cause when the server closes the connection without answering the login', async () => {
+    const { address, received, sockets } = await serverSaying('');
+    const party = parties.add(new StompCoordinator(`stomp://me:hunter2@${address}`));
+    await until(() => received.length > 0);
+    sockets[0]!.end();
+    await party.is('down');
+    expect(parties.lines).toEqual([
+      expect.stringMatching(
+        /ended during the login.* Check the user name, the password, and that the broker/,
+      ),
+    ]);
+  });
+
   it('names the failure of each server in a list', async () => {
     const [one, two] = [await serverSaying('ERROR\nmessage:full\n\n\0'), await serverSaying('HTTP/1.1 400')];
     const url = `stomp://${one.address}, stomp://${two.address}`;
