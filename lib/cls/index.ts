@@ -80,7 +80,8 @@ export function fromCls<Saved = SavedValues>(
   };
   const run: JobContextOptions['run'] = (saved, ctx, next) => {
     const { jobId, transaction } = ctx;
-    // A step or compensation keeps every value of its handler. Without a transaction, it is here to get `saved` back.
+    // A step or compensation keeps every value of its handler. A call without a transaction comes from a compensation,
+    // which needs `saved`: the values as they were at its step.
     const isStep = cls.isActive() && jobStorage.getStore()?.step !== undefined;
     return cls.runWith(isStep ? { ...cls.get() } : { [JOB_ID]: jobId }, () => {
       for (const [field, key] of fields)

@@ -58,7 +58,7 @@ export interface JobContextOptions<Saved = unknown> extends JobContextHooks<Save
 
 /**
  * The functions that `fromCls` made for the module option `transaction`. A store without transactions ignores them. Each
- * value tells whether the plugin has suspended the transaction for the calling code.
+ * maps to a check that returns true while `@nestjs-cls/transactional` has suspended the transaction for the calling code.
  */
 export const optionalTransactions = new WeakMap<object, () => boolean>();
 

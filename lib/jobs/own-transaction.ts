@@ -57,7 +57,7 @@ export class OwnTransaction {
     return own && own.handle === handle && (own.#state === 'reported' || own.isLeft) ? undefined : handle;
   }
 
-  /** True if a call of the calling code can join. */
+  /** True if the calling code can still join the transaction. */
   get isOpen(): boolean {
     return this.#takesCalls && !this.signal.aborted;
   }
@@ -72,7 +72,10 @@ export class OwnTransaction {
     return this.#state === 'closed' && jobStorage.getStore()?.hooks === undefined;
   }
 
-  /** True if the calling code has no transaction, although the handler or step has started that code. */
+  /**
+   * True if the calling code runs outside the transaction. That is so after the commit, in a hook after the commit or
+   * rollback, and while the app's transaction manager has suspended the transaction.
+   */
   get isLeft(): boolean {
     if (this.#state === 'committed' || jobStorage.getStore()?.hooks === 'outside') return true;
     return this.#suspensionChecks.some((isSuspended) => isSuspended());

@@ -49,8 +49,10 @@ export class ExecutionHooks {
   }
 
   /**
-   * Calls the function of a step. `context.run` is called first if the calling code has other values than `values`, and
-   * then again if the step has a transaction.
+   * Calls the function of a step. A transactional step runs inside `context.run`, which sees the step's transaction.
+   *
+   * @param values - For a compensation, the values as they were at its step. If the handler has changed them since, an
+   * outer call of `context.run` restores them.
    */
   aroundStep(transaction: unknown, values: unknown, work: () => unknown): unknown {
     const { context } = this.settings;

@@ -47,7 +47,7 @@ export function keysOf(options: unknown): string {
   return keys.map((key) => (typeof key === 'string' ? JSON.stringify(key) : '')).join();
 }
 
-/** What a call of `ctx.enqueue` asks for. Only a replay needs the tenant. */
+/** Describes a call of `ctx.enqueue`. `tenant` is a function, because only a replay has to find out the tenant. */
 interface WantedChild {
   readonly definition: JobDefinition;
   readonly payload: unknown;
@@ -159,7 +159,10 @@ export class EnqueuedChildren {
     });
   }
 
-  /** Removes and returns the earliest child that fits the call. The tenants are compared only if the call and the child both have one recorded. */
+  /**
+   * Removes and returns the earliest child that has the call's hash and tenant. The hash alone decides if the app has no
+   * tenants, or if an older release has recorded the child without its tenant.
+   */
   #takeMatch({ definition, payload, keys, tenant }: WantedChild): Entry | undefined {
     const queues = this.#unmatched.get(`${hashOfPayload(definition, payload) ?? ''}${keys}`);
     if (!queues) return undefined;

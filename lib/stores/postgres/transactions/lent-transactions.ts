@@ -257,7 +257,7 @@ class LentTransaction implements BegunTransaction {
     const { source } = this.parts;
     if (this.#isOpen && source.flush) {
       await this.#job?.fireHooks('inside', async () => {
-        // The option `context` may have changed more after the handler returned.
+        // Flush again, because the app's `context.run` may have changed entities after the handler returned.
         await this.flush();
         await source.beforeCommit?.(this.handle);
       });
