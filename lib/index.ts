@@ -120,7 +120,7 @@ export {
   type WaitAnswer,
   type WaitForSignalOptions,
 } from './jobs/steps.js';
-export type { Recorded } from './jobs/recorded.js';
+export type { Recorded, StoredResult } from './jobs/recorded.js';
 export type {
   BatchCounts,
   BatchHandle,

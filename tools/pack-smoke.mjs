@@ -262,6 +262,22 @@ async function classes() {
   );
 }
 
+async function declaredResults() {
+  for (const type of ['module', 'commonjs']) {
+    // The folder has its own manifest, so that the compiler does not resolve the package's name to the repository.
+    const folder = join(home, type);
+    await cp(join(ROOT, 'test/unit/slow/types/declared/results.ts'), join(folder, 'results.ts'));
+    await writeFile(join(folder, 'package.json'), JSON.stringify({ type }));
+    const settings = { extends: join(ROOT, 'test/fixtures/released/tsconfig.json'), files: ['results.ts'] };
+    await writeFile(join(folder, 'tsconfig.json'), JSON.stringify(settings));
+    const errors = await run(join(ROOT, 'node_modules', '.bin', 'tsc'), ['-p', folder]).then(
+      () => '',
+      ({ stdout, message }) => stdout || message,
+    );
+    checks.equal(`an app of the type ${type} can declare results: 'json'`, errors, '');
+  }
+}
+
 async function withoutTerminus() {
   checks.equal(
     'health: what is not installed is named',
@@ -343,6 +359,7 @@ try {
   await names();
   await commandLine();
   await classes();
+  await declaredResults();
   await withoutTerminus();
   await brokers();
   await metrics();

@@ -7,6 +7,7 @@ import type { Duration } from '../support/input/values.js';
 import { newId } from '../support/randomness.js';
 import type { EnqueueOverrides } from './enqueue-options.js';
 import type { JobStatus } from './job-status.js';
+import type { StoredResult } from './recorded.js';
 
 /**
  * The maximum number of jobs in a batch. Inside a batch, the last digits of a job's id hold its position. In other job
@@ -95,7 +96,7 @@ export interface BatchItem<Result = unknown> {
   /** Undefined if the job has ended and is no longer stored, because of `history: 'drop'` or retention. */
   readonly status: JobStatus | undefined;
   /** The value that the handler returned. Undefined unless the job has succeeded and its result was stored. */
-  readonly result: Result | undefined;
+  readonly result: StoredResult<Result> | undefined;
   /**
    * The reason why `result` is missing: the result was larger than `limits.resultBytes` or could not be read, or the
    * job is no longer stored.

@@ -9,6 +9,7 @@ import type { PlainAttributes } from './job-attributes.js';
 import type { JobStatus } from './job-status.js';
 import type { JobPriority } from './priority.js';
 import type { WithRetry } from './retry-option.js';
+import type { StoredResult } from './recorded.js';
 
 /** An idempotency key with its own expiry. */
 export interface IdempotencyKey {
@@ -288,7 +289,7 @@ export interface JobHandle<Result = unknown> {
    *
    * All waiting calls in a process share one database query, which runs at most 20 times a second.
    *
-   * @returns The value that the handler returned, or `undefined` if it returned nothing.
+   * @returns The value that the handler returned, as it was stored in JSON, or `undefined` if it returned nothing.
    * @throws JobFailedError if the job failed permanently.
    * @throws ResultNotKeptError if the job succeeded, but its result was too large to store or could not be read.
    * @throws JobCanceledError if the job was canceled.
@@ -305,7 +306,7 @@ export interface JobHandle<Result = unknown> {
    * const handle = await scheduler.enqueue(BuildReport, { month: '2026-11' });
    * const { pages } = await handle.result({ timeout: '30s' });
    */
-  result(options?: ResultOptions): Promise<Result>;
+  result(options?: ResultOptions): Promise<StoredResult<Result>>;
   /**
    * The status that the enqueue found. It is `'pending'` for a new job. For a repeated idempotency key, it is the status of
    * the first job, unless that job has been deleted. Otherwise, as for a spooled job, it can be `undefined`. The value never

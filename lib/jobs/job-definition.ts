@@ -609,7 +609,7 @@ const RESULT_TYPE = Object.freeze({});
  * Declares the result type of a job that has a `schema`. Such a job cannot use the type parameter `Result`, because
  * TypeScript stops inferring the schema's type once you pass any type argument. Nothing is checked at run time.
  *
- * @typeParam Result - The value that the handler returns, after a round trip through JSON.
+ * @typeParam Result - The value that the handler returns.
  *
  * @example
  * export const Resize = defineJob('image.resize', { schema: z.object({ url: z.url() }), result: resultType<{ bytes: number }>() });

@@ -9,6 +9,7 @@ import type { RegisteredHandler } from '../jobs/handler-registry.js';
 import { tenantOf, withTenant } from '../jobs/job-extras.js';
 import type { ExecutionOutcome } from '../jobs/job-status.js';
 import { keptResult } from '../jobs/payload-codec.js';
+import type { StoredResult } from '../jobs/recorded.js';
 import type { WorkerSettings } from '../settings/worker-settings.js';
 import type { JobInfo } from '../client/job-info.js';
 import type { ClaimedJob, Settlement } from '../store/queue/exchange.js';
@@ -57,7 +58,7 @@ export interface RanJob<Payload = unknown, Result = unknown> {
    */
   readonly outcome: Exclude<ExecutionOutcome, 'crashed'> | 'undoing' | 'lost';
   /** The handler's result as it is stored in JSON. It is `undefined` unless the job succeeded and keeps its history. */
-  readonly result: Result | undefined;
+  readonly result: StoredResult<Result> | undefined;
   /**
    * The reason why a successful job has no `result`: the result was larger than `limits.resultBytes`, or was
    * unreadable.

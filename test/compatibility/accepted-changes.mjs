@@ -31,6 +31,17 @@ const SINCE_0_3_0 = [
     now: 'reason?: string, hint?: string',
     reason: 'The constructor gains an optional parameter.',
   },
+  ...[
+    ['JobHandle', 'Promise<Result>', 'Promise<StoredResult<Result>>'],
+    ['BatchItem', 'result: Result', 'result: StoredResult<Result>'],
+    ['JobState', 'result?: Result', 'result?: StoredResult<Result>'],
+    ['RanJob', 'result: Result', 'result: StoredResult<Result>'],
+  ].map(([declaration, was, now]) => ({
+    declaration,
+    was,
+    now,
+    reason: "`StoredResult<Result>` is `Result` until an app declares `results: 'json'` in `RatchetTypes`.",
+  })),
 ];
 
 /** @type {import('../../tools/api-changes.mjs').AcceptedChange[]} */

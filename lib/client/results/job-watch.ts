@@ -9,6 +9,7 @@ import type { ResultOptions } from '../../jobs/enqueue-options.js';
 import type { HandlerRegistry } from '../../jobs/handler-registry.js';
 import type { JobStatus } from '../../jobs/job-status.js';
 import { keptResult } from '../../jobs/payload-codec.js';
+import type { StoredResult } from '../../jobs/recorded.js';
 import { GuardedObservable } from '../../events/guarded-observable.js';
 import type { EndedJob } from '../../store/jobs/job-control.js';
 import { ERROR_HEAD_LENGTH, type LiveJob } from '../../store/jobs/watched-jobs.js';
@@ -34,7 +35,7 @@ export interface JobState<Result = unknown> {
   /** The first line of the job's last error, without the stack trace. */
   readonly error?: string;
   /** The handler's return value, if the job succeeded and the result was stored. */
-  readonly result?: Result;
+  readonly result?: StoredResult<Result>;
   /** Why a successful job has no `result`: the result was larger than `limits.resultBytes`, or could not be read. */
   readonly resultNotKept?: string;
 }
