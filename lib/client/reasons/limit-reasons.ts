@@ -85,9 +85,9 @@ function describeCause(
         sentence: `The job is waiting for ${where}, which is on hold.${time ? ` The hold ends in ${time}.` : ''}`,
         fix:
           `Wait, or run ${commandOn('resume-limit', limit)} to end all holds of the limit.` +
-          (waitingFor.key === undefined
+          (keyFlag(waitingFor).length === 0
             ? ''
-            : ` To end only the hold of this key, run ${commandOn('resume-limit', limit, ...keyFlag(waitingFor))}.`),
+            : ` If only this ${unitOf(waitingFor)} is on hold, you can instead run ${commandOn('resume-limit', limit, ...keyFlag(waitingFor))}.`),
       };
     case 'breaker':
       return {
@@ -178,8 +178,12 @@ function breakerFinding({ approximate, ...breaker }: OpenBreaker, now: Date): Fi
   };
 }
 
-export const limitNamed = ({ limit, key }: LimitAndKey): string =>
-  `${key === undefined ? '' : `key ${quoted(key)} of `}limit ${quoted(limit)}`;
+export function limitNamed(line: LimitAndKey): string {
+  const name = line.key ?? line.tenant;
+  return `${name === undefined ? '' : `${unitOf(line)} ${quoted(name)} of `}limit ${quoted(line.limit)}`;
+}
+
+const unitOf = ({ key }: LimitAndKey): string => (key === undefined ? 'tenant' : 'key');
 
 const keyFlag = ({ key, tenant }: LimitAndKey): string[] =>
   Object.entries({ tenant, key }).flatMap(([flag, value]) =>
@@ -187,9 +191,9 @@ const keyFlag = ({ key, tenant }: LimitAndKey): string[] =>
   );
 
 const ownNumbersAdvice = (line: LimitAndKey, ...setting: string[]): string =>
-  line.key === undefined
+  keyFlag(line).length === 0
     ? ''
-    : ` To change only this key, or if the key has its own values, run ${commandOn('set-limit', line.limit, ...keyFlag(line), ...setting)}.`;
+    : ` To change only this ${unitOf(line)}, or if the ${unitOf(line)} has its own values, run ${commandOn('set-limit', line.limit, ...keyFlag(line), ...setting)}.`;
 
 const resumeAdvice = (limit: string): string =>
   `To resume the limit, run ${commandOn('resume-limit', limit)}.`;

@@ -88,7 +88,7 @@ function batch(facts: JobFacts, waits: readonly StepWait[]): Held | undefined {
     sentence: `${waited}. The batch has ${counted(total, 'job')} named ${quoted(name)}: ${some(live)} unfinished, ${some(failed)} failed, ${some(canceled)} canceled.`,
     fix: exampleId
       ? `Wait, or run ${command('explain', exampleId)} to check the first unfinished job of the batch.`
-      : `A worker should complete the batch shortly. If nothing changes, run ${command('diagnose')}.`,
+      : `A worker should complete the batch shortly. If nothing changes, look for the warning WAITS_NOT_WOKEN in the nodes' logs, and run ${command('diagnose')}.`,
     counts: { total, live, failed, canceled },
   };
 }

@@ -94,7 +94,7 @@ export interface WaitingForLimit {
   readonly limit: string;
   /** The tenant that `key` belongs to. Under a `perTenant` limit without keys, `key` is the tenant itself. */
   readonly tenant?: string;
-  /** The job's key under this limit, or `undefined` if the limit has no keys. */
+  /** The job's key under this limit, or `undefined` if the setting that holds the job back has no keys. */
   readonly key: string | undefined;
   /**
    * Why the limit holds the job back:

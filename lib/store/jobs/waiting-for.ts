@@ -5,6 +5,7 @@
 import { FEATURE_LIMIT } from '../../jobs/job-rules.js';
 import type { LimitOrder } from '../../jobs/limits.js';
 import { holdKeyOf, type Permit, shownKey } from '../../jobs/permits.js';
+import { SCOPE_PREFIX } from '../../jobs/tenants.js';
 import type { StepWait, WaitingAtStep, WaitingForLimit } from './job-control.js';
 import { BATCH_END, type WaitBranch } from '../steps/step-store.js';
 
@@ -66,6 +67,17 @@ export interface WaitingFacts {
  * that end when other jobs finish.
  */
 export function waitingForOf(facts: WaitingFacts): WaitingForLimit | undefined {
+  const waiting = longestDelayOf(facts);
+  if (waiting?.key === undefined || waiting.tenant !== undefined) return waiting;
+  // If only one setting of a `perTenant` limit has keys, the other setting stores the bare tenant. `RatchetLimits` and
+  // the command line reject that tenant as a key.
+  const { key = '', rateKey = '' } = facts.permits.find(({ limit }) => limit === waiting.limit) ?? {};
+  const isTenant =
+    [key, rateKey].includes(waiting.key) && [key, rateKey].some((one) => one.startsWith(SCOPE_PREFIX));
+  return isTenant ? { ...waiting, tenant: waiting.key, key: undefined } : waiting;
+}
+
+function longestDelayOf(facts: WaitingFacts): WaitingForLimit | undefined {
   const { order, ahead, headDueAt, blockedBy } = facts;
   const permits = facts.permits.filter(({ limit }) => limit !== FEATURE_LIMIT);
   const [first] = permits;

@@ -1,0 +1,4 @@
+import { FINDING_CASES } from './finding-cases.js';
+import { followFindings } from './follow-advice.js';
+
+followFindings(FINDING_CASES);
